@@ -22,6 +22,7 @@ import pyarrow.fs as pafs
 
 from tasks.errors import StorageError
 from tasks.storage._filesystems import arrow_view, fsspec_view, scheme_of
+from tasks.storage._listing import iterate_entries
 from tasks.storage._passing import error_code
 
 TEMPORARY_SUFFIX = ".partial"
@@ -30,6 +31,7 @@ TEMPORARY_SUFFIX = ".partial"
 PART_BYTES = 16 << 20
 """Size of one part of an upload to S3; two are in memory at a time."""
 
+_BLOCK_BYTES = 1 << 20
 _MAX_CONFLICTS = 20
 _Mode = Literal["overwrite", "create"]
 
@@ -121,6 +123,12 @@ class Location:
             filesystem, path = self.fsspec()
             return bytes(filesystem.cat_file(path))
 
+    def read_lines(self) -> Iterator[str]:
+        """Yield the lines of a text without their ends, with few in memory. Raises StorageError when that fails."""
+        filesystem, path = self.fsspec()
+        with _explained("read", self.uri), filesystem.open(path, "r", _BLOCK_BYTES, encoding="utf-8") as text:
+            yield from (line.rstrip("\n") for line in text)
+
     def open_input(self) -> pa.NativeFile:
         """Open the file for reading at any position, as Parquet needs it. The caller closes it."""
         with _explained("read", self.uri):
@@ -156,6 +164,13 @@ class Location:
     def list_folders(self) -> tuple[Location, ...]:
         """The folders directly in this folder, sorted by URI; empty when there is no such folder."""
         return self._children(pafs.FileType.Directory, recursive=False)
+
+    def folder_names(self) -> Iterator[str]:
+        """Yield the names of the folders directly in this folder, in any order, with few in memory."""
+        with _explained("list", self.uri), contextlib.suppress(FileNotFoundError):
+            for entry in iterate_entries(self.uri):
+                if entry["type"] == "directory":
+                    yield entry["name"].rstrip("/").rpartition("/")[2]
 
     def makedirs(self) -> None:
         """Make this folder and its parents; S3 has no folders, so nothing happens there."""
@@ -247,7 +262,7 @@ def write_local(target: Path, content: bytes | Path, mode: _Mode = "overwrite") 
                 stream.write(content)
             else:
                 with content.open("rb") as source:
-                    shutil.copyfileobj(source, stream, PART_BYTES)
+                    shutil.copyfileobj(source, stream, _BLOCK_BYTES)
             stream.flush()
             os.fsync(stream.fileno())
         if mode == "overwrite":
