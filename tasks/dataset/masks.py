@@ -25,6 +25,7 @@ from typing import Any
 
 import numpy as np
 import pyarrow as pa
+import pyarrow.compute as pc
 import pyarrow.parquet as pq
 from deltalake import DeltaTable, Schema
 from deltalake.transaction import AddAction, RemoveAction, create_table_with_add_actions
@@ -212,7 +213,7 @@ def _parquet(rows: Iterator[Mapping[str, Any]]) -> tuple[bytes, int]:
 def _commit(uri: str, added: Sequence[ClipMasks]) -> None:
     place = table_uri(uri, MASKS_TABLE)
     table = find_table(place)
-    new, gone = plan_commit(added, () if table is None else _published(table))
+    new, gone = plan_commit(added, () if table is None else _published(table, {masks.clip[0] for masks in added}))
     additions = [_add_action(masks, shard) for masks in new for shard in masks.shards]
     if table is None:
         create_table_with_add_actions(
@@ -247,13 +248,17 @@ def _add_action(masks: ClipMasks, shard: StoredShard) -> AddAction:
     return AddAction(shard.path, shard.num_bytes, {}, _now(), True, json.dumps(stats))
 
 
-def _published(table: DeltaTable) -> tuple[ClipMasks, ...]:
-    """Return what the log of the table holds. Raises NewerReleaseError for rows that a newer release wrote."""
+def _published(table: DeltaTable, video_ids: Collection[str] | None = None) -> tuple[ClipMasks, ...]:
+    """Return what the log of the table holds, or of some videos. Raises NewerReleaseError for a newer format."""
+    log = pa.table(table.get_add_actions(flatten=True))
+    if "min.format" in log.column_names and (number := pc.max(log["min.format"]).as_py() or 1) > _FORMAT:
+        place = location(table.table_uri).uri
+        refuse_newer(number, _FORMAT, place, writer_of(place))
+    if video_ids is not None and log.num_rows:
+        log = log.filter(pc.field("min.video_id").isin(list(video_ids)))
+    log = log.drop_columns([name for name in log.column_names if name.startswith(("max.", "null_count."))])
     files: dict[tuple[ClipKey, MaskMethod], list[Mapping[str, Any]]] = {}
-    for entry in pa.table(table.get_add_actions(flatten=True)).to_pylist():
-        if (number := entry.get("min.format") or 1) > _FORMAT:
-            place = location(table.table_uri).uri
-            refuse_newer(number, _FORMAT, place, writer_of(place))
+    for entry in log.to_pylist():
         video_id, recipe_hash, shot, name, version = (entry[f"min.{column}"] for column in _CONSTANT)
         files.setdefault(((video_id, recipe_hash, shot), MaskMethod(name=name, version=version)), []).append(entry)
     found = [
