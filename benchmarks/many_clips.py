@@ -1,8 +1,9 @@
-"""What the process that drives ``segment`` needs for a hundred thousand clips on a cluster of 64 nodes.
+"""What the process that drives ``gwm segment`` needs for a hundred thousand clips on a cluster of 64 nodes.
 
 The nodes are there in name, and all of their 1024 processes are two real ones of Ray. Their worker segments nothing and
-writes a record of some bytes for each clip. Names, the queue, progress, results and the page are real. ``--nodes 0``
-calls the worker in this process, without Ray.
+writes a record of some bytes for each clip. The clips are empty files in one folder. Finding them, names, the queue,
+progress, results, the page and the printed rows are real. ``--nodes 0`` calls the worker in this process, without Ray.
+The command is then repeated. Memory is the peak above that of 200 clips. It needs Linux.
 """
 
 from __future__ import annotations
@@ -10,10 +11,12 @@ from __future__ import annotations
 import argparse
 import itertools
 import json
+import os
 import tempfile
 import time
 from collections.abc import Callable
-from contextlib import ExitStack, nullcontext
+from concurrent.futures import ThreadPoolExecutor, wait
+from contextlib import ExitStack, nullcontext, redirect_stdout, suppress
 from dataclasses import dataclass
 from pathlib import Path
 from types import SimpleNamespace
@@ -23,16 +26,14 @@ from unittest.mock import patch
 import ray
 
 from benchmarks.million_videos import peak_megabytes
+from pipelines.commands.output import segment
 from tasks.compute import pool
 from tasks.compute.cluster import ray_session
-from tasks.footage import FootageItem
-from tasks.footage._discovery import Discovery
-from tasks.segmentation import ClipCard, ClipWorkers, SegmentProgress, needs_of_clip, segment
+from tasks.segmentation import ClipCard, ClipWorkers, needs_of_clip
 from tasks.segmentation.results._result_folder import PAGE_FILE, RESULT_FILE
 from tasks.segmentation.runs._workers import ClipTask
 from tasks.settings import Settings
 from tasks.storage import location
-from tasks.tracking import load_motion_model
 
 NODE = {"CPU": 16.0, "memory": 64e9}
 NUM_FRAMES, WARM_UP_CLIPS = 250, 200
@@ -47,9 +48,10 @@ class FakeSegmenting:
     def start(self, device: str) -> Callable[[ClipTask], ClipCard]:
         def write(task: ClipTask) -> ClipCard:
             folder = Path(self.out) / task.item.clip
-            folder.mkdir()
-            record = {"source": task.source, "num_frames": NUM_FRAMES, "num_empty_frames": 0}
-            (folder / RESULT_FILE).write_text(json.dumps(record))
+            if not folder.exists():
+                folder.mkdir()
+                record = {"source": task.source, "num_frames": NUM_FRAMES, "num_empty_frames": 0}
+                (folder / RESULT_FILE).write_text(json.dumps(record))
             return ClipCard(
                 name=task.item.clip,
                 source=task.source,
@@ -73,46 +75,51 @@ class CrewInName(pool._Crew):
         self._new = lambda: SimpleNamespace(start=(each := next(turns)).start, run=each.run)
 
 
-def fake_footage(num_clips: int) -> Discovery:
-    """Return clips that do not exist."""
-    names = (f"camera_{number:07d}" for number in range(num_clips))
-    items = (FootageItem(uri=f"s3://footage/site/{name}.mp4", clip=name, kind="video") for name in names)
-    return Discovery(items=tuple(items), rejections=(), ignored_files={})
+def write_footage(folder: Path, num_clips: int) -> None:
+    """Write empty videos."""
+    (folder / "videos").mkdir(parents=True)
+    for number in range(num_clips):
+        (folder / f"videos/camera_{number:07d}.mp4").touch()
 
 
-def simulate(num_clips: int, num_nodes: int, out: Path) -> dict[str, float]:
-    """Segment clips that do not exist, check that each has a result, and return the costs."""
+def temporary_bytes() -> int:
+    """Return the size of the files on a disk that this process has open, and that have no name."""
+    total = 0
+    for handle in Path("/proc/self/fd").iterdir():
+        with suppress(OSError):  # closed by now
+            if (file := handle.stat()).st_nlink == 0 and not handle.readlink().is_relative_to("/dev/shm"):
+                total += file.st_size
+    return total
+
+
+def simulate(folder: Path, num_clips: int, num_nodes: int, pattern: str = "") -> dict[str, float]:
+    """Run the command on the videos in a folder, check that it tells of each, and return the costs."""
+    out, printed = folder / "out", folder / "printed"
     workers = ClipWorkers(
         start=FakeSegmenting(str(out)).start, needs=needs_of_clip("dis"), settings=Settings(ray_address="in name")
     )
-    stages: list[tuple[float, float]] = []
-
-    def watch(now: SegmentProgress) -> None:
-        if now.clip_number in (1, num_clips):
-            stages.append((time.monotonic(), time.process_time()))
-
-    model, before, started = load_motion_model(), peak_megabytes(), time.monotonic()
+    started, cpu_started, most_bytes = time.monotonic(), time.process_time(), 0
     with ExitStack() as stack:
-        stack.enter_context(patch("tasks.segmentation.runs._segment.discover", lambda inputs: fake_footage(num_clips)))
+        stack.enter_context(patch("pipelines.masks.workers_for", lambda job, settings: workers))
         if num_nodes == 0:
             stack.enter_context(patch.object(ClipWorkers, "run", ClipWorkers.run_here))
         stack.enter_context(patch("tasks.compute.cluster.running_nodes", lambda settings: [NODE] * num_nodes))
         stack.enter_context(patch("tasks.compute.pool._Crew", CrewInName))
         stack.enter_context(patch("ray.kill", lambda actor: None))
-        result = segment(["in name"], model, out, estimator=None, on_progress=watch, workers=workers)
-    if len({clip.name for clip in result.clips}) != num_clips or result.rejections:
-        raise AssertionError(
-            f"{len(result.clips)} results and {len(result.rejections)} rejections of {num_clips} clips"
-        )
-    (first, cpu_first), (last, cpu_last) = stages
+        stack.enter_context(redirect_stdout(stack.enter_context(printed.open("w"))))
+        command = stack.enter_context(ThreadPoolExecutor(1)).submit(segment, [f"{folder}/videos/{pattern}"], str(out))
+        while wait([command], timeout=0.2).not_done:
+            most_bytes = max(most_bytes, temporary_bytes())
+        command.result()
+    with printed.open() as rows:
+        if (num_done := sum("\tdone\t" in row for row in rows)) != num_clips:
+            raise AssertionError(f"{num_done} results of {num_clips} clips")
     return {
         "clips": num_clips,
         "seconds": time.monotonic() - started,
-        "driver_cpu_ms_a_clip": 1e3 * (cpu_last - cpu_first) / num_clips,
-        "clips_a_second": num_clips / (last - first),
-        "page_seconds": time.monotonic() - last,
+        "driver_cpu_ms_a_clip": 1e3 * (time.process_time() - cpu_started) / num_clips,
         "page_megabytes": (out / PAGE_FILE).stat().st_size / 1e6,
-        "driver_megabytes": peak_megabytes() - before,
+        "temporary_megabytes": most_bytes / 1e6,
     }
 
 
@@ -121,13 +128,20 @@ def main(arguments: list[str] | None = None) -> None:
     parser = argparse.ArgumentParser(prog="python -m benchmarks many_clips", description=main.__doc__)
     parser.add_argument("--clips", type=int, default=10_000)
     parser.add_argument("--nodes", type=int, default=64, help="0 measures the driver alone")
+    parser.add_argument("--pattern", default="", help="names the clips in place of their folder, such as '*.mp4'")
     options = parser.parse_args(arguments or [])
+    os.environ["GWM_FEATURES"] = "none"
     ray_if_any = ray_session(Settings(ray_cpus=2)) if options.nodes else nullcontext()
     with tempfile.TemporaryDirectory() as folder, ray_if_any:
-        for number in (WARM_UP_CLIPS, options.clips):
-            (out := Path(folder) / str(number)).mkdir()
-            taken = simulate(number, options.nodes, out)
-        print(", ".join(f"{name} {value:.3f}".rstrip("0").rstrip(".") for name, value in taken.items()))
+        few, many = Path(folder) / "few", Path(folder) / "many"
+        write_footage(few, WARM_UP_CLIPS)
+        write_footage(many, options.clips)
+        simulate(few, WARM_UP_CLIPS, options.nodes)
+        before = peak_megabytes()
+        for turn in ("first", "repeated"):
+            taken = simulate(many, options.clips, options.nodes, options.pattern)
+            taken["driver_megabytes"] = peak_megabytes() - before
+            print(f"{turn}:", ", ".join(f"{name} {round(value, 2)}" for name, value in taken.items()), flush=True)
 
 
 if __name__ == "__main__":

@@ -11,6 +11,7 @@ from contextlib import ExitStack
 from dataclasses import replace
 from datetime import timedelta
 from functools import cache
+from itertools import chain
 from typing import Any
 
 from pipelines.runtime import ConsoleProgress, load_settings
@@ -18,7 +19,7 @@ from tasks.compute import own_device
 from tasks.errors import ConfigError
 from tasks.object_options import ObjectOptions
 from tasks.segmentation import SegmentJob, SegmentOptions, SegmentProgress, segment, with_model, workers_for
-from tasks.storage import location
+from tasks.storage import location, spooled
 from tasks.tracking import find_version
 from tasks.training.adaptation import AdaptationOptions
 
@@ -114,21 +115,22 @@ def write_masks(inputs: Sequence[str], job: SegmentJob, progress: ConsoleProgres
             on_progress=lambda now: progress(*position_of(now, time.monotonic() - began)),
             workers=workers_for(job, settings),
         )
-    rows: list[dict[str, Any]] = [
+    out = location(job.out)
+    finished = (
         {
             "clip": clip.name,
             "frames": clip.num_frames,
             "status": clip.doubt or clip.adapted or "done",
-            "result": (location(job.out) / clip.name).uri,
+            "result": (out / clip.name).uri,
         }
         for clip in result.clips
-    ]
-    rows += [
+    )
+    rejected = (
         {"clip": item.source, "frames": None, "status": f"rejected: {item.reason}", "result": item.detail}
         for item in result.rejections
-    ]
+    )
     return {
-        "clips": rows,
+        "clips": spooled(chain(finished, rejected)),
         "page": result.page,
         "num_rejected": len(result.rejections),
         "ignored_files": dict(result.ignored_files),

@@ -16,6 +16,8 @@ from tasks.object_options import ObjectOptions
 from tasks.segmentation import MASK_FORMATS, SegmentJob
 from tasks.weights.optical_flow import ESTIMATORS
 
+_MOST_ROWS = 1000  # of a table in Prefect, whose database keeps one for every run
+
 
 @flow(name="segment-footage")
 def segment_footage(
@@ -86,10 +88,15 @@ def name_model(model: str) -> str:
 @task(retries=1, retry_delay_seconds=10, **NOT_FOR_BAD_INPUT)
 def segment_clips(inputs: list[str], job: SegmentJob) -> dict[str, Any]:
     """Segment clip by clip."""
-    return write_masks(inputs, job, Progress("segment", key="segment"))
+    result = write_masks(inputs, job, Progress("segment", key="segment"))
+    return {**result, "clips": list(result["clips"])}  # flows return plain values
 
 
 @task
 def publish_clips(result: dict[str, Any]) -> None:
-    """Attach a table of clips to the flow run."""
-    publish_table(result["clips"], key="clips", description=f"Segmented; the page is {result['page']}")
+    """Attach a table of clips to the flow run; of very many, first those that were rejected or are doubtful."""
+    rows, description = result["clips"], f"Segmented; the page is {result['page']}"
+    if len(rows) > _MOST_ROWS:
+        description += f", with all {len(rows)} clips"
+        rows = sorted(rows, key=lambda row: row["status"] == "done")[:_MOST_ROWS]
+    publish_table(rows, key="clips", description=description)

@@ -91,11 +91,11 @@ class Rejection:
 
 def describe_away(rejections: Iterable[Rejection]) -> str | None:
     """Say how much footage can not be read for now, with the first cause; None where there is none."""
-    away = [rejection for rejection in rejections if rejection.reason == "unavailable"]
-    if not away:
+    away = (rejection for rejection in rejections if rejection.reason == "unavailable")
+    if (first := next(away, None)) is None:
         return None
-    number = f"{len(away)} pieces" if len(away) > 1 else "a piece"
-    return f"{number} of footage can not be read for now ({away[0].detail})"
+    number = f"{num_others + 1} pieces" if (num_others := sum(1 for _ in away)) else "a piece"
+    return f"{number} of footage can not be read for now ({first.detail})"
 
 
 class ConfigError(GwmError, ValueError):

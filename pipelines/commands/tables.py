@@ -7,11 +7,13 @@ import json
 import sys
 from collections.abc import Mapping, Sequence
 from datetime import datetime
+from itertools import chain, islice
 from typing import Any
 
 from tasks.errors import printable
 
 _UNITS = ("bytes", "kB", "MB", "GB", "TB", "PB")
+_MOST_ROWS = 1000  # of one table on a terminal, which is laid out in memory; more go on in the next
 
 
 def print_table(rows: Sequence[Mapping[str, Any]], *, title: str) -> None:
@@ -19,18 +21,19 @@ def print_table(rows: Sequence[Mapping[str, Any]], *, title: str) -> None:
     if not rows:
         return
     columns = list(rows[0])
-    texts = [[_text(column, row[column]) for column in columns] for row in rows]
+    texts = ([_text(column, row[column]) for column in columns] for row in rows)
     if not sys.stdout.isatty():
-        print("\n".join("\t".join(cells) for cells in (columns, *texts)))  # noqa: T201
+        sys.stdout.writelines("\t".join(cells) + "\n" for cells in chain([columns], texts))
         return
     from rich.console import Console  # takes a tenth of a second, which --help can do without
     from rich.table import Table
     from rich.text import Text
 
-    table = Table(*columns, title=title, title_justify="left")
-    for cells in texts:
-        table.add_row(*map(Text, cells))  # Text: a name may look like markup
-    Console().print(table)
+    while part := list(islice(texts, _MOST_ROWS)):
+        table = Table(*columns, title=title, title_justify="left")
+        for cells in part:
+            table.add_row(*map(Text, cells))  # Text: a name may look like markup
+        Console().print(table)
 
 
 def print_facts(facts: Mapping[str, Any], *, title: str) -> None:

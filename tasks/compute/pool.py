@@ -12,6 +12,7 @@ from collections import deque
 from collections.abc import Callable, Generator, Iterable, Iterator
 from contextlib import contextmanager, suppress
 from dataclasses import dataclass
+from itertools import islice
 from typing import Any, Generic, Literal, Protocol, TypeVar
 
 import ray
@@ -62,18 +63,19 @@ def run_pool(
 
     ``on_result`` is called in this process, once per item, in the order in which items end; if it raises, the pool
     ends. An exception of the constructor is raised here, since every item would fail. Raises ServiceError when
-    processes die before their first item.
+    processes die before their first item. Of ``items`` only one for each process is taken in advance.
 
     With ``num_actors=0`` this process does the work, for debuggers. A crash then ends everything.
     """
     if resources.num_actors == 0:
         _run_here(worker_class, arguments, items, on_result)
         return
-    waiting = deque(items)
+    later = iter(items)
+    waiting = deque(islice(later, resources.num_actors + resources.num_waiting))
     crew = _Crew(worker_class, arguments, resources, max_attempts)
     busy: dict[ray.ObjectRef, tuple[ActorHandle, Item]] = {}
     try:
-        crew.ask_for(min(resources.num_actors + resources.num_waiting, len(waiting)))
+        crew.ask_for(len(waiting))
         while crew.starting or busy:
             for done in _ended([*busy, *crew.starting]):
                 result = None
@@ -87,6 +89,7 @@ def run_pool(
                     continue  # it began when there was nothing left to do
                 if waiting:
                     item = waiting.popleft()
+                    waiting.extend(islice(later, 1))
                     busy[actor.run.remote(item)] = actor, item
                 else:
                     ray.kill(actor)

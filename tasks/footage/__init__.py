@@ -3,10 +3,11 @@
 ``rendering`` makes footage whose masks and optical flow are known exactly.
 """
 
-from tasks.footage._discovery import OWN_RESULTS, FootageItem, FootageKind, discover, possible_names, source_uri
+from tasks.footage._discovery import OWN_RESULTS, FootageItem, FootageKind, discover, source_uri
 from tasks.footage._files import base_name, child_uri, extension, list_folder, natural_key, open_footage
 from tasks.footage._frames import DecodeOptions, Frame, iterate_frames, probe
 from tasks.footage._identity import check_source, read_content, require_unchanged, stamp_of, video_id
+from tasks.footage._names import possible_names
 from tasks.footage._shots import split_into_shots
 
 __all__ = [

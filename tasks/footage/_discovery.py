@@ -17,15 +17,12 @@ A folder of frames below ``JPEGImages`` has its annotations at the same place be
 
 from __future__ import annotations
 
-import hashlib
 import logging
 import os
-import re
-import unicodedata
 from collections import Counter
 from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import dataclass, field, replace
-from pathlib import PurePosixPath
+from itertools import chain
 from typing import Literal
 
 from tasks.errors import FootageError, InputError, Rejection, StorageAwayError, describe_away
@@ -41,17 +38,16 @@ from tasks.footage._files import (
     storable,
     unreadable,
 )
+from tasks.footage._names import clip_names
 from tasks.footage._stacks import find_stacks, folder_of_frames
 from tasks.settings import Settings
-from tasks.storage import fsspec_view, location
+from tasks.storage import SpooledDict, fsspec_view, location, spooled
 
 FootageKind = Literal["video", "frames", "image"]
 
 _logger = logging.getLogger(__name__)
 
 DAVIS_FRAMES, DAVIS_ANNOTATIONS, DAVIS_RESOLUTION = "JPEGImages", "Annotations", "480p"
-MAX_CLIP_NAME_BYTES = 120
-"""File systems allow 255 bytes for a name; this leaves room for a prefix and an extension."""
 
 OWN_RESULTS = "results of gwm segment"
 _RESULT_RECORD, _RESULT_MASKS, _RESULTS_PAGE = "result.json", "masks", "index.html"
@@ -93,7 +89,7 @@ class Discovery:
     hint: what to name instead, where the clips seem to be the frames of one video.
     """
 
-    items: tuple[FootageItem, ...]
+    items: Sequence[FootageItem]
     rejections: tuple[Rejection, ...] = ()
     ignored_files: Mapping[str, int] = field(default_factory=dict)
     hint: str | None = None
@@ -127,10 +123,10 @@ def discover(sources: Sequence[str], *, follow_links: bool | None = None) -> Dis
         if describe_away(rejections):
             raise StorageAwayError(f"no footage found: {details}{more}")
         raise InputError(f"no footage found: {details}{more}. Expected {_EXPECTED}")
-    names = clip_names(list(search.items))
+    names = clip_names(search.items)
     images = [(uri, item.within) for uri, item in search.items.items() if item.kind == "image"]
     stacks = find_stacks(images)  # image files of several pictures are clips as videos are
-    items = tuple(
+    items = spooled(
         replace(item, clip=names[uri], kind="video" if uri in stacks else item.kind)
         for uri, item in search.items.items()
     )
@@ -156,38 +152,6 @@ def source_uri(source: str) -> str:
     return uri if is_web(uri) else child_uri(uri, fsspec_view(uri)[1])
 
 
-def clip_names(uris: Sequence[str]) -> dict[str, str]:
-    """Give every URI a name of its own.
-
-    This is its stem. Equal stems get the folder's name in front; if that is equal too, a hash of the URI behind. The
-    names do not depend on the order of the URIs. Names that differ only in case count as equal.
-    """
-    names = {uri: _safe(_stem(uri)) for uri in uris}
-    for uri in _colliding(names):
-        names[uri] = _safe(f"{PurePosixPath(uri).parent.name}_{_stem(uri)}")
-    for uri in _colliding(names):
-        names[uri] = _hashed_name(uri)
-    return names
-
-
-def possible_names(uris: Sequence[str]) -> dict[str, tuple[str, ...]]:
-    """Return names for each clip, the best first, where others may be taken already.
-
-    These are its stem, the same with more and more folders in front, and one with a hash, which no other clip has.
-    Names that another of the clips might have come last.
-    """
-    names = {uri: _longer_names(uri) for uri in uris}
-    counts = Counter(name.casefold() for longer in names.values() for name in longer)
-    return {uri: tuple(sorted(longer, key=lambda name: counts[name.casefold()] > 1)) for uri, longer in names.items()}
-
-
-def _longer_names(uri: str) -> tuple[str, ...]:
-    folders = [part for part in PurePosixPath(uri).parent.parts if part.strip("/") and not part.endswith(":")]
-    longer = ("_".join([*folders[len(folders) - count :], _stem(uri)]) for count in range(len(folders) + 1))
-    readable = [_safe(name) for name in longer if len(name.encode()) <= MAX_CLIP_NAME_BYTES]
-    return tuple(dict.fromkeys([*readable, _hashed_name(uri)]))
-
-
 def count_extensions(uris: Iterable[str]) -> dict[str, int]:
     """Count files by their extension, the most frequent first."""
     return dict(Counter(extension(uri) or "without an extension" for uri in uris).most_common())
@@ -199,10 +163,10 @@ class _Search:
     def __init__(self, follow_links: bool) -> None:
         self._follow_links = follow_links
         self._within: str | None = None
-        self.items: dict[str, FootageItem] = {}
+        self.items = SpooledDict[FootageItem]()
         self.rejections: list[Rejection] = []
-        self.ignored_files: set[str] = set()
-        self.own_results: set[str] = set()
+        self.ignored_files = SpooledDict[None]()
+        self.own_results = SpooledDict[None]()
         self._seen_folders: dict[str, bool] = {}
 
     def look_at(self, source: str) -> None:
@@ -252,7 +216,7 @@ class _Search:
             if filesystem.isdir(match):
                 self._walk_inside(uri, frozenset())
             elif base_name(uri).startswith(".") or extension(uri) not in VIDEO_EXTENSIONS | IMAGE_EXTENSIONS:
-                self.ignored_files.add(uri)
+                self.ignored_files[uri] = None
                 num_others += 1
             elif not self._is_own(uri):
                 self._add_file(uri)
@@ -269,7 +233,7 @@ class _Search:
             filesystem, path = fsspec_view(folder)
             own = filesystem.isdir(f"{path}/{_RESULT_MASKS}") and filesystem.exists(f"{path}/{_RESULT_RECORD}")
             self._seen_folders[folder] = own
-            self.own_results.update([folder] if own else [])
+            self.own_results.update({folder: None} if own else {})
         return self._seen_folders[folder]
 
     def _add_file(self, uri: str) -> None:
@@ -285,9 +249,9 @@ class _Search:
             return False
         parents |= {real}
         listing = list_folder(uri, self._within)
-        by_name = {base_name(folder): folder for folder in listing.folders}
+        by_name = {name: each for each in listing.folders if (name := base_name(each)) in (_RESULT_MASKS, DAVIS_FRAMES)}
         if _RESULT_MASKS in by_name and _RESULT_RECORD in map(base_name, listing.others):
-            self.own_results.add(uri)
+            self.own_results[uri] = None
             return False
         if DAVIS_FRAMES in by_name:
             return self._walk(self._davis_frames(by_name[DAVIS_FRAMES]), parents)
@@ -297,15 +261,15 @@ class _Search:
             entry for entry in listing.rejected if not (is_clip and extension(entry.source) in IMAGE_EXTENSIONS)
         ]
         self.rejections += rejected
-        self.ignored_files.update(listing.others, () if is_clip else listing.images)
+        self.ignored_files.update((file, None) for file in chain(listing.others, () if is_clip else listing.images))
         for video in listing.videos:
             self._add_file(video)
         if is_clip:
             self._add(FootageItem(uri=uri, clip="", kind="frames", annotation_uri=self._annotations_beside(uri)))
-        inside = [self._walk_inside(folder, parents) for folder in listing.folders]
-        if self.own_results.intersection(listing.folders):
-            self.ignored_files.discard(f"{uri}/{_RESULTS_PAGE}")
-        return is_clip or bool(listing.videos or rejected) or any(inside)
+        num_inside = sum(self._walk_inside(folder, parents) for folder in listing.folders)
+        if any(folder in self.own_results for folder in listing.folders):
+            self.ignored_files.pop(f"{uri}/{_RESULTS_PAGE}", None)
+        return is_clip or bool(listing.videos or rejected or num_inside)
 
     def _walk_inside(self, uri: str, parents: frozenset[str]) -> bool:
         """Walk one folder of several; if it can not be listed (``lost+found``), reject it and go on with the others."""
@@ -341,23 +305,3 @@ def _before_wildcards(uri: str) -> str:
     parts = uri.split("/")
     first = next(index for index, part in enumerate(parts) if _WILDCARDS & set(part))
     return "/".join(parts[:first]) or "/"
-
-
-def _stem(uri: str) -> str:
-    name = base_name(uri)
-    return PurePosixPath(name).stem if extension(uri) in VIDEO_EXTENSIONS | IMAGE_EXTENSIONS else name
-
-
-def _hashed_name(uri: str) -> str:
-    return f"{_safe(_stem(uri))}-{hashlib.sha256(uri.encode()).hexdigest()[:8]}"
-
-
-def _safe(name: str) -> str:
-    """Keep letters and digits of any script, ``-``, ``_`` and inner dots; anything else becomes ``_``."""
-    cleaned = re.sub(r"[^\w.\-]+", "_", unicodedata.normalize("NFC", name)).strip("._-")
-    return cleaned.encode()[:MAX_CLIP_NAME_BYTES].decode(errors="ignore") or "clip"
-
-
-def _colliding(names: dict[str, str]) -> list[str]:
-    counts = Counter(name.casefold() for name in names.values())
-    return [uri for uri, name in names.items() if counts[name.casefold()] > 1]

@@ -8,7 +8,7 @@ from __future__ import annotations
 import os
 import re
 import stat
-from collections.abc import Mapping
+from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass
 from pathlib import Path, PurePosixPath
 from typing import Any, BinaryIO
@@ -18,7 +18,7 @@ from weakref import WeakKeyDictionary
 from fsspec.implementations.local import LocalFileSystem
 
 from tasks.errors import FootageError, Rejection, printable
-from tasks.storage import fsspec_view, is_folder_away, may_pass
+from tasks.storage import fsspec_view, is_folder_away, iterate_entries, may_pass, spooled
 
 VIDEO_EXTENSIONS = frozenset({
     ".3g2", ".3gp", ".asf", ".avi", ".divx", ".dv", ".f4v", ".flv", ".m2t", ".m2ts", ".m4v", ".mkv", ".mod", ".mov",
@@ -41,11 +41,11 @@ class FolderListing:
     rejected: folders, videos and images that must not be opened. others: all files that are not footage.
     """
 
-    folders: tuple[str, ...]
-    videos: tuple[str, ...]
-    images: tuple[str, ...]
+    folders: Sequence[str]
+    videos: Sequence[str]
+    images: Sequence[str]
     rejected: tuple[Rejection, ...] = ()
-    others: tuple[str, ...] = ()
+    others: Sequence[str] = ()
 
 
 def base_name(uri: str) -> str:
@@ -64,10 +64,11 @@ def is_web(uri: str) -> bool:
     return uri.startswith(("http://", "https://"))
 
 
-def natural_key(uri: str) -> tuple[tuple[int, int, str], ...]:
-    """Return a sort key by which ``frame2`` comes before ``frame10``."""
-    parts = re.split(r"(\d+)", uri)
-    return tuple((0, int(part), part) if part.isdecimal() else (1, 0, part) for part in parts if part)
+def natural_key(uri: str) -> bytes:
+    """Return a sort key by which ``frame2`` comes before ``frame10``: numbers before words, shorter numbers first."""
+    parts = filter(None, re.split(r"(\d+)", uri))
+    keys = (f"0{chr(len(str(int(part))))}{int(part)}{part}" if part.isdecimal() else f"1{part}" for part in parts)
+    return "\0".join(keys).encode(errors="surrogatepass")
 
 
 def child_uri(uri: str, path: str) -> str:
@@ -97,41 +98,39 @@ def list_folder(uri: str, within: str | None = None) -> FolderListing:
     names that are not valid UTF-8. With ``within=None`` links may lead anywhere. Raises FootageError: ``unreadable``
     when the folder can not be listed, "forbidden" when it lies outside ``within`` itself.
     """
+    entries = spooled(_entries(uri, within), key=lambda entry: natural_key(entry[0]))
+    folders, videos, images, others = (
+        spooled(child for child, kind in entries if kind == wanted) for wanted in ("folder", "video", "image", "other")
+    )
+    rejected = tuple(kind for _, kind in entries if isinstance(kind, Rejection))
+    return FolderListing(folders=folders, videos=videos, images=images, rejected=rejected, others=others)
+
+
+def _entries(uri: str, within: str | None) -> Iterator[tuple[str, str | Rejection]]:
+    """Yield the URI of each entry of a folder that is not hidden, and what it is."""
     try:
         filesystem, path = fsspec_view(uri)
-        entries = filesystem.ls(path, detail=True)
+        if _is_local(filesystem) and (why := _why_outside(os.path.realpath(path), uri, within)):
+            raise FootageError("forbidden", why)
+        for entry in iterate_entries(uri):
+            child = child_uri(uri, str(entry["name"]).rstrip("/"))
+            if not base_name(child).startswith(".") and str(entry["name"]).strip("/") != path.strip("/"):
+                yield child, _kind_of(child, entry, filesystem, within)
+    except FootageError:
+        raise
     except Exception as error:
         raise unreadable(uri, error, "list") from error
-    is_local = _is_local(filesystem)
-    if is_local and (why := _why_outside(os.path.realpath(path), uri, within)):
-        raise FootageError("forbidden", why)
-    folders: list[str] = []
-    videos: list[str] = []
-    images: list[str] = []
-    others: list[str] = []
-    rejected: list[Rejection] = []
-    for entry in entries:
-        child = child_uri(uri, str(entry["name"]).rstrip("/"))
-        if base_name(child).startswith(".") or str(entry["name"]).strip("/") == path.strip("/"):
-            continue
-        # fsspec gives every link the type "other"
-        is_folder = entry["type"] == "directory" or (bool(entry.get("islink")) and filesystem.isdir(entry["name"]))
-        kind = None if is_folder else extension(child)
-        if not is_folder and kind not in VIDEO_EXTENSIONS | IMAGE_EXTENSIONS:
-            others.append(child)
-        elif why := _why_forbidden(child, entry, within, is_local=is_local):
-            rejected.append(Rejection(source=storable(child), reason="forbidden", detail=printable(why)))
-        elif is_folder:
-            folders.append(child)
-        else:
-            (videos if kind in VIDEO_EXTENSIONS else images).append(child)
-    return FolderListing(
-        folders=_ordered(folders),
-        videos=_ordered(videos),
-        images=_ordered(images),
-        rejected=tuple(rejected),
-        others=tuple(others),
-    )
+
+
+def _kind_of(uri: str, entry: Mapping[str, Any], filesystem: Any, within: str | None) -> str | Rejection:
+    # fsspec gives every link the type "other"
+    is_folder = entry["type"] == "directory" or (bool(entry.get("islink")) and filesystem.isdir(entry["name"]))
+    ending = extension(uri)
+    if not is_folder and ending not in VIDEO_EXTENSIONS | IMAGE_EXTENSIONS:
+        return "other"
+    if why := _why_forbidden(uri, entry, within, is_local=_is_local(filesystem)):
+        return Rejection(source=storable(uri), reason="forbidden", detail=printable(why))
+    return "folder" if is_folder else "video" if ending in VIDEO_EXTENSIONS else "image"
 
 
 def list_images(uri: str, within: str | None = None) -> tuple[str, ...]:
@@ -147,7 +146,7 @@ def list_images(uri: str, within: str | None = None) -> tuple[str, ...]:
     if not listing.images:
         expected = ", ".join(sorted(IMAGE_EXTENSIONS))
         raise FootageError("not_found", f"no images in {uri}: expected files ending in {expected}")
-    return listing.images
+    return tuple(listing.images)
 
 
 def open_footage(uri: str, within: str | None = None) -> BinaryIO:
@@ -223,7 +222,3 @@ def _why_outside(real: str, uri: str, within: str | None) -> str | None:
 
 def _is_local(filesystem: Any) -> bool:
     return isinstance(filesystem, LocalFileSystem)
-
-
-def _ordered(uris: list[str]) -> tuple[str, ...]:
-    return tuple(sorted(uris, key=natural_key))

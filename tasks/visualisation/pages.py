@@ -31,6 +31,11 @@ def render(template: str, **values: Any) -> str:
     return _environment().get_template(template).render(**values)
 
 
+def render_into(file: Path, template: str, **values: Any) -> None:
+    """Write what ``render`` returns, piece by piece: values may be iterators of any length."""
+    _environment().get_template(template).stream(**values).dump(str(file), encoding="utf-8")
+
+
 def data_uri(jpeg: bytes) -> str:
     """Return JPEG bytes as a data URI."""
     return "data:image/jpeg;base64," + base64.b64encode(jpeg).decode("ascii")

@@ -65,5 +65,5 @@ def test_masks_are_reviewed_right_after(monkeypatch: pytest.MonkeyPatch) -> None
 
 def test_of_many_clips_a_terminal_shows_those_to_look_at() -> None:
     rows = [{"clip": number, "status": "rejected: corrupt" if number == 7 else "done"} for number in range(41)]
-    assert notable(rows) == [rows[7]]
+    assert list(notable(rows)) == [rows[7]]
     assert notable(rows[:40]) == rows[:40]

@@ -77,7 +77,7 @@ def _distributed(name: str, folder: str) -> BenchmarkSequence:
         threshold=_THRESHOLDS.get(name, _THRESHOLD),
         white_is_background=any(extension(mask) == ".ppm" for mask in masks.values()),
     )
-    frames = list_folder(folder).images
+    frames = tuple(list_folder(folder).images)
     placed = {place: masks[number] for number, place in _places(name, frames, list(masks)).items()}
     return BenchmarkSequence(
         name=name,

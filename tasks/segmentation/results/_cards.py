@@ -1,4 +1,4 @@
-"""What remains of a clip in memory, and what the page over all clips shows of it: some hundred bytes and a file."""
+"""What a run keeps of a clip, and what the page over all clips shows of it: some hundred bytes and a file."""
 
 from __future__ import annotations
 

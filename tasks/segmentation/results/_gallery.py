@@ -8,22 +8,23 @@ written since.
 from __future__ import annotations
 
 import json
-from collections.abc import Iterable, Mapping, Sequence
-from concurrent.futures import ThreadPoolExecutor
+from collections.abc import Iterable, Iterator, Mapping, MutableMapping, Sequence
 from contextlib import suppress
 from dataclasses import asdict
+from itertools import takewhile
 from typing import Any
 
 from markupsafe import Markup
 from pydantic import TypeAdapter, ValidationError
 
+from tasks.compute import mapped
 from tasks.errors import Rejection, StorageError
 from tasks.footage import natural_key
 from tasks.segmentation.results._cards import ClipCard
 from tasks.segmentation.results._finished import read_card
 from tasks.segmentation.results._result_folder import PAGE_FILE, ResultFolder
-from tasks.storage import Location
-from tasks.visualisation.pages import render
+from tasks.storage import Location, SpooledDict, spooled
+from tasks.visualisation.pages import render_into
 
 _FIRST_LINE = '<script type="application/json" id="clips">['
 _Card = TypeAdapter(ClipCard)
@@ -38,39 +39,48 @@ def write_gallery(
     made: clips that are known already. is_last: looks for others in the folder. While a run works, results keep
     appearing there, and to look through thousands of them would hold up the processes that wait for their next clip.
     """
-    known = read_page(results.place / PAGE_FILE) | {card.name: card for card in made}
-
-    def draw(found: Mapping[str, float]) -> str:
-        changed = [name for name, written in found.items() if name not in known or known[name].written != written]
-        with ThreadPoolExecutor(_READ_AT_ONCE) as pool:
-            read = pool.map(lambda name: read_card(results.place / name, found[name]), changed)
-            known.update({card.name: card for card in read if card})
-        cards = [known[name] for name in sorted(found, key=natural_key) if name in known]
-        return render(
-            "clips.html",
-            title="Segmented footage",
-            clips=_lines(_Card.dump_python(card, mode="json", exclude_defaults=True) for card in cards),
-            rejections=_lines(map(asdict, rejections)),
-            first_line=Markup(_FIRST_LINE),
-        )
-
-    if is_last:
-        return results.write_page(draw)
     page = results.place / PAGE_FILE
-    page.write_bytes(draw({name: card.written for name, card in known.items()}).encode())
+    known = read_page(page)
+    known.update((card.name, card) for card in made)
+
+    def write(names: Iterable[str]) -> None:
+        cards = filter(None, map(known.get, names))
+        with results.scratch(PAGE_FILE) as folder:
+            render_into(
+                folder / PAGE_FILE,
+                "clips.html",
+                title="Segmented footage",
+                clips=_lines(_Card.dump_python(card, mode="json", exclude_defaults=True) for card in cards),
+                rejections=_lines(map(asdict, rejections)),
+                first_line=Markup(_FIRST_LINE),
+            )
+            page.upload(folder / PAGE_FILE)
+
+    try:
+        if not is_last:
+            write(spooled(known, key=natural_key))
+            return page.uri
+        for found in results.listings_for_page():
+            changed = ((name, when) for name, when in found if not (card := known.get(name)) or card.written != when)
+            read = mapped(lambda each: read_card(results.place / each[0], each[1]), changed, _READ_AT_ONCE)
+            known.update((each.name, each) for each in read if each)
+            write(name for name, _ in found)
+    except OSError as error:
+        raise StorageError(f"can not write {page.uri}: {error}") from error
     return page.uri
 
 
-def _lines(records: Iterable[Mapping[str, Any]]) -> Markup:
-    """Return JSON that can stand in a page: no record can end the script that holds it."""
-    return Markup(",\n".join(json.dumps(record).replace("<", "\\u003c") for record in records))
+def _lines(records: Iterable[Mapping[str, Any]]) -> Iterator[Markup]:
+    """Yield JSON that can stand in a page: no record can end the script that holds it."""
+    return (Markup(json.dumps(record).replace("<", "\\u003c")) for record in records)
 
 
-def read_page(page: Location) -> dict[str, ClipCard]:
+def read_page(page: Location) -> MutableMapping[str, ClipCard]:
     """Return what the page of an earlier run shows, by name; nothing where there is none, or of an earlier release."""
+    known, lines = SpooledDict[ClipCard](), page.read_lines()
     with suppress(StorageError, ValidationError, ValueError):
-        lines = iter(page.read_bytes().decode().splitlines())
-        if any(line == _FIRST_LINE for line in lines):
-            cards = (_Card.validate_json(line.rstrip(",")) for line in iter(lambda: next(lines), "]</script>"))
-            return {card.name: card for card in cards}
-    return {}
+        if _FIRST_LINE in lines:  # reads up to it
+            for line in takewhile(lambda line: line != "]</script>", lines):
+                card = _Card.validate_json(line.rstrip(","))
+                known[card.name] = card
+    return known

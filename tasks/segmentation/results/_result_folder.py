@@ -19,14 +19,17 @@ import shutil
 import tempfile
 import time
 import uuid
-from collections.abc import Callable, Iterator, Sequence
+from collections.abc import Iterator, Sequence
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import contextmanager, suppress
-from itertools import chain
+from functools import cached_property
+from itertools import chain, islice
 from pathlib import Path
 
+from tasks.compute import mapped
 from tasks.errors import StorageError
-from tasks.storage import Location, prove_writable
+from tasks.footage import natural_key
+from tasks.storage import Location, prove_writable, spooled
 from tasks.visualisation.pictures import Picture, jpeg_bytes
 
 RESULT_FILE, PAGE_FILE, POSTER_FILE = "result.json", "index.html", "poster.jpg"
@@ -40,7 +43,11 @@ CORRECTIONS_FILE, CORRECTIONS_FOLDER = "corrections.json", "corrections"
 
 _COPIES_AT_ONCE = 8
 _LOOKS_AT_ONCE = 32  # each is a short question to a store that is far away
+_LOOKS_IN_A_ROW = 16  # of one thread: to hand it a single one takes longer than a disk does to answer
+_MOST_PAGES = 5  # in a row: if results still appear then, another run is at work, which will write the page itself
 _DAY = 86400.0
+_SCRATCH = re.compile(r"\.(.+)\.[0-9a-f]{32}\.(partial|old)")
+_ANY_CLIP = "gwm_segment"  # names scratch folders among the temporary files of this machine
 
 
 class ResultFolder:
@@ -48,6 +55,7 @@ class ResultFolder:
 
     def __init__(self, place: Location) -> None:
         self.place = place
+        self._workplace = place.local_path if place.is_local else Path(tempfile.gettempdir())
         prove_writable(place)
 
     @contextmanager
@@ -64,6 +72,7 @@ class ResultFolder:
                 "choose another folder for the results"
             )
         try:
+            self._clear(name)  # also where the result is whole, and needs no scratch folder
             yield name
         finally:
             self._give_back(name)
@@ -82,11 +91,17 @@ class ResultFolder:
 
     def clips(self) -> dict[str, float]:
         """Return the name of each complete result, and when it was written."""
-        names = [folder.name for folder in self.place.list_folders() if not folder.name.startswith(".")]
-        parts = (names[first::_LOOKS_AT_ONCE] for first in range(_LOOKS_AT_ONCE))
-        with ThreadPoolExecutor(_LOOKS_AT_ONCE) as pool:
-            written = chain.from_iterable(pool.map(lambda part: [(name, self.written(name)) for name in part], parts))
-            return {name: time for name, time in sorted(written) if time is not None}
+        return dict(self._listed())
+
+    def _listed(self) -> Sequence[tuple[str, float]]:
+        """Return the items of ``clips`` in natural order, with few in memory."""
+
+        def look(part: Sequence[str]) -> list[tuple[str, float]]:
+            return [(name, when) for name in part if (when := self.written(name)) is not None]
+
+        names = (name for name in self.place.folder_names() if not name.startswith("."))
+        parts = iter(lambda: list(islice(names, _LOOKS_IN_A_ROW)), [])
+        return spooled(chain.from_iterable(mapped(look, parts, _LOOKS_AT_ONCE)), key=lambda each: natural_key(each[0]))
 
     def written(self, clip: str) -> float | None:
         """Return when the result of a clip was written, in seconds since 1970; None when there is no complete one."""
@@ -100,16 +115,10 @@ class ResultFolder:
     @contextmanager
     def scratch(self, clip: str) -> Iterator[Path]:
         """Yield an empty local folder to make a result in. Removes it afterwards, and first those of killed runs."""
-        if not self.place.is_local:
-            with tempfile.TemporaryDirectory(prefix="gwm_segment_") as temporary:
-                yield Path(temporary)
-            return
-        left_behind = re.compile(re.escape(f".{clip}.") + r"[0-9a-f]{32}\.(partial|old)")
-        for path in self.place.local_path.iterdir():
-            if left_behind.fullmatch(path.name) and not _is_in_use(path):
-                shutil.rmtree(path, ignore_errors=True)
-        new = self.place.local_path / f".{clip}.{uuid.uuid4().hex}.new"
-        new.mkdir()
+        name = clip if self.place.is_local else _ANY_CLIP
+        self._clear(name)
+        new = self._workplace / f".{name}.{uuid.uuid4().hex}.new"
+        new.mkdir(0o777 if self.place.is_local else 0o700)
         lock = os.open(new, os.O_RDONLY)
         with suppress(OSError):  # where there are no locks, age tells what is left behind
             fcntl.flock(lock, fcntl.LOCK_EX)
@@ -119,6 +128,18 @@ class ResultFolder:
         finally:
             shutil.rmtree(folder, ignore_errors=True)
             os.close(lock)
+
+    @cached_property
+    def _found_scratch(self) -> list[re.Match[str]]:
+        """Scratch folders of others. One look serves all clips: a process that takes over from a dead one is new."""
+        with os.scandir(self._workplace) as entries:
+            return [found for entry in entries if (found := _SCRATCH.fullmatch(entry.name))]
+
+    def _clear(self, name: str) -> None:
+        """Remove what killed runs have left of a clip."""
+        for found in self._found_scratch:
+            if found[1] == name and not _is_in_use(self._workplace / found[0]):
+                shutil.rmtree(self._workplace / found[0], ignore_errors=True)
 
     def fetch(self, clip: str, folder: Path) -> None:
         """Copy a complete result into a scratch folder, to add to it."""
@@ -158,19 +179,19 @@ class ResultFolder:
         preview.write_bytes(jpeg_bytes(picture))
         return preview.uri
 
-    def write_page(self, draw: Callable[[dict[str, float]], str]) -> str:
-        """Write the page over all clips in place of the preview, and return its URI.
+    def listings_for_page(self) -> Iterator[Sequence[tuple[str, float]]]:
+        """Remove the preview, and yield the items of ``clips`` for the page; again, if they have changed meanwhile.
 
-        draw: gets what ``clips`` returns. Of several runs that end at once, the last one has to see all.
+        Of several runs that end at once, the last one has to see all.
         """
         with suppress(StorageError):  # another run may have removed it
             (self.place / PREVIEW_FILE).delete()
-        page = self.place / PAGE_FILE
-        shown: dict[str, float] | None = None
-        while shown != (found := self.clips()):
-            page.write_bytes(draw(found).encode())
+        shown = None
+        for _ in range(_MOST_PAGES):
+            if shown == (found := self._listed()):
+                return
+            yield found
             shown = found
-        return page.uri
 
     def _owner(self, name: str) -> str | None:
         """Return the footage whose result has the name, or is going to; None when nobody holds it."""

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import os
 import shutil
 import zipfile
 from pathlib import Path
@@ -9,13 +10,13 @@ from typing import Any
 
 import fsspec
 import pytest
-from fsspec.implementations.local import LocalFileSystem
 from PIL import Image
 
 from tasks.errors import FootageError, InputError, StorageAwayError
 from tasks.footage import iterate_frames
-from tasks.footage._discovery import MAX_CLIP_NAME_BYTES, clip_names, discover
-from tasks.footage._files import list_images, open_footage
+from tasks.footage._discovery import discover
+from tasks.footage._files import list_images, natural_key, open_footage
+from tasks.footage._names import MAX_CLIP_NAME_BYTES, clip_names
 from tests.shared import DAVIS, shared_or_skip
 from tests.video_files import CODECS, write_video
 
@@ -149,14 +150,14 @@ def test_links_that_lead_out_of_the_source_are_rejected_unless_they_are_trusted(
 
 def test_a_folder_that_can_not_be_listed_is_rejected_alone(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     touch(tmp_path, "a.mp4", "lost+found/b.mp4", "more/c.mp4")
-    listing = LocalFileSystem.ls
+    listing = os.scandir
 
-    def ls(self: LocalFileSystem, path: str, detail: bool = False, **options: Any) -> Any:
-        if path.endswith("lost+found"):  # permissions do not bind the superuser, who may run this test
+    def scandir(path: str) -> Any:
+        if str(path).endswith("lost+found"):  # permissions do not bind the superuser, who may run this test
             raise PermissionError(13, "Permission denied", path)
-        return listing(self, path, detail=detail, **options)
+        return listing(path)
 
-    monkeypatch.setattr(LocalFileSystem, "ls", ls)
+    monkeypatch.setattr(os, "scandir", scandir)
     for source in (tmp_path, f"{tmp_path}/*"):
         discovery = discover([str(source)])
         assert [item.clip for item in discovery.items] == ["a", "c"]
@@ -241,3 +242,8 @@ def test_an_absent_store_is_not_an_empty_one(monkeypatch: pytest.MonkeyPatch) ->
     monkeypatch.setattr("tasks.footage._discovery.fsspec_view", refuse)
     with pytest.raises(StorageAwayError, match="no footage found: can not read s3://bucket/new: nobody there"):
         discover(["s3://bucket/new"])
+
+
+def test_numbers_in_names_are_ordered_by_their_value() -> None:
+    names = ["", "2", "10", "A", "a", "a0", "a02", "a2", "a2b", "a10", f"a{'9' * 30}", "a b", "ab", "й", "\udcff"]
+    assert sorted(names[::-1], key=natural_key) == names

@@ -1,0 +1,74 @@
+"""Names of clips: safe as names of files, and different where the clips are."""
+
+from __future__ import annotations
+
+import hashlib
+import re
+import unicodedata
+from collections.abc import Callable, Iterable, Mapping
+from pathlib import PurePosixPath
+
+from tasks.footage._files import IMAGE_EXTENSIONS, VIDEO_EXTENSIONS, base_name, extension
+from tasks.storage import SpooledDict
+
+MAX_CLIP_NAME_BYTES = 120
+"""File systems allow 255 bytes for a name; this leaves room for a prefix and an extension."""
+
+
+def clip_names(uris: Iterable[str]) -> Mapping[str, str]:
+    """Give every URI a name of its own.
+
+    This is its stem. Equal stems get the folder's name in front; if that is equal too, a hash of the URI behind. The
+    names do not depend on the order of the URIs. Names that differ only in case count as equal.
+    """
+    names = SpooledDict((uri, _safe(_stem(uri))) for uri in uris)
+    for rename in (_name_with_folder, _hashed_name):
+        if not (shared := _shared(names.values())):
+            break
+        names.update((uri, rename(uri)) for uri, name in names.items() if name.casefold() in shared)
+    return names
+
+
+def possible_names(uris: Iterable[str]) -> Callable[[str], tuple[str, ...]]:
+    """Return what gives names for each of the clips, the best first, where others may be taken already.
+
+    These are its stem, the same with more and more folders in front, and one with a hash, which no other clip has.
+    Names that another of the clips might have come last.
+    """
+    shared = _shared(name for uri in uris for name in _longer_names(uri))
+    return lambda uri: tuple(sorted(_longer_names(uri), key=lambda name: name.casefold() in shared))
+
+
+def _shared(names: Iterable[str]) -> Mapping[str, None]:
+    """Return the names that come more than once, in lower case."""
+    seen, shared = SpooledDict[None](), SpooledDict[None]()
+    for name in map(str.casefold, names):
+        (shared if name in seen else seen)[name] = None
+    return shared
+
+
+def _longer_names(uri: str) -> tuple[str, ...]:
+    folders = [part for part in PurePosixPath(uri).parent.parts if part.strip("/") and not part.endswith(":")]
+    stem = _stem(uri)
+    longer = ("_".join([*folders[len(folders) - count :], stem]) for count in range(len(folders) + 1))
+    readable = [_safe(name) for name in longer if len(name.encode()) <= MAX_CLIP_NAME_BYTES]
+    return tuple(dict.fromkeys([*readable, _hashed_name(uri)]))
+
+
+def _name_with_folder(uri: str) -> str:
+    return _safe(f"{PurePosixPath(uri).parent.name}_{_stem(uri)}")
+
+
+def _stem(uri: str) -> str:
+    name = base_name(uri)
+    return PurePosixPath(name).stem if extension(uri) in VIDEO_EXTENSIONS | IMAGE_EXTENSIONS else name
+
+
+def _hashed_name(uri: str) -> str:
+    return f"{_safe(_stem(uri))}-{hashlib.sha256(uri.encode()).hexdigest()[:8]}"
+
+
+def _safe(name: str) -> str:
+    """Keep letters and digits of any script, ``-``, ``_`` and inner dots; anything else becomes ``_``."""
+    cleaned = re.sub(r"[^\w.\-]+", "_", unicodedata.normalize("NFC", name)).strip("._-")
+    return cleaned.encode()[:MAX_CLIP_NAME_BYTES].decode(errors="ignore") or "clip"

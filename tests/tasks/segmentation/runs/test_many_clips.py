@@ -1,0 +1,69 @@
+"""Neither memory nor scratch folders nor the work for one clip grow with the number of clips."""
+
+from __future__ import annotations
+
+import gc
+import os
+import sys
+from itertools import islice
+from pathlib import Path
+from unittest.mock import patch
+
+import pytest
+
+from benchmarks.many_clips import simulate, write_footage
+from tasks.segmentation import ResultFolder
+from tasks.segmentation.results._gallery import read_page
+from tasks.storage import Location, location
+from tests.tasks.segmentation.results.test_gallery import write_result
+
+KILLED = "0" * 32
+
+
+def test_the_command_holds_nothing_for_each_clip(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setenv("GWM_FEATURES", "none")
+    monkeypatch.setattr("tasks.storage._spool.MOST_IN_MEMORY", 10)
+    blocks, upload = list[int](), Location.upload
+
+    def count_and_upload(page: Location, file: Path) -> None:
+        """Count Python's objects when the page is written, which is when every list of the run is there."""
+        gc.collect()
+        blocks.append(sys.getallocatedblocks())
+        upload(page, file)
+
+    monkeypatch.setattr(Location, "upload", count_and_upload)
+    for num_clips in (300, 500, 3500):
+        write_footage(folder := tmp_path / str(num_clips), num_clips)
+        simulate(folder, num_clips, num_nodes=0)
+        assert list(read_page(location(folder / "out/index.html"))) == [f"camera_{n:07d}" for n in range(num_clips)]
+        assert len(list((folder / "out").iterdir())) == num_clips + 1
+    assert blocks[-1] - blocks[1] < 1500  # half an object for each further clip
+
+
+def test_one_look_finds_what_killed_runs_left_of_all_clips(tmp_path: Path) -> None:
+    for name in ("a", "b", "c"):
+        for ending in ("partial", "old"):
+            (tmp_path / f".{name}.{KILLED}.{ending}").mkdir()
+    results = ResultFolder(location(tmp_path))
+    with patch("os.scandir", wraps=os.scandir) as scandir, patch("os.listdir", wraps=os.listdir) as listdir:
+        with results.scratch("a"), results.scratch("b"), results.taken(["c"], "c.mp4"):
+            pass
+        assert [call.args for call in scandir.mock_calls + listdir.mock_calls].count((tmp_path,)) == 1
+    assert list(tmp_path.iterdir()) == []
+
+
+def test_scratch_of_a_killed_run_for_a_store_is_removed(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr("tempfile.tempdir", str(tmp_path))
+    store = location(f"memory://{tmp_path.name}")
+    with ResultFolder(store).scratch("fox") as in_use:
+        (tmp_path / f".gwm_segment.{KILLED}.partial").mkdir()
+        with ResultFolder(store).scratch("hare") as other:
+            assert set(tmp_path.iterdir()) == {in_use, other}
+    assert list(tmp_path.iterdir()) == []
+
+
+def test_a_run_ends_while_another_keeps_adding_results(tmp_path: Path) -> None:
+    for number, found in enumerate(islice(ResultFolder(location(tmp_path)).listings_for_page(), 100)):
+        assert len(found) == number
+        write_result(tmp_path / f"fox{number}")
+    assert 1 < len(list(tmp_path.iterdir())) < 100
