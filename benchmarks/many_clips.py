@@ -65,13 +65,15 @@ class FakeSegmenting:
 
 
 class CrewInName(pool._Crew):
-    """Two processes that go by the names of many."""
+    """Two processes that go by the names of many. Those that the nodes have no room for wait for ever."""
 
     def __init__(self, worker_class: Any, arguments: tuple[Any, ...], share: Any, max_attempts: int) -> None:
         super().__init__(worker_class, arguments, share, max_attempts)
-        options = {"num_cpus": 0, "max_concurrency": 8}
+        options = {"num_cpus": 0, "max_concurrency": 8, "enable_task_events": False}
         self._real = [ray.remote(pool._Actor).options(**options).remote(worker_class, arguments) for _ in range(2)]
-        turns = itertools.cycle(self._real)
+        no_room = ray.remote(pool._Actor).options(**options, resources={"room": 1}).remote(worker_class, arguments)
+        with_room = itertools.islice(itertools.cycle(self._real), share.num_actors)
+        turns = itertools.chain(with_room, itertools.repeat(no_room))
         self._new = lambda: SimpleNamespace(start=(each := next(turns)).start, run=each.run)
 
 

@@ -160,6 +160,7 @@ class _Crew:
                 scheduling_strategy="SPREAD",  # Ray's default fills half of a node before it takes the next
                 max_restarts=-1,
                 max_task_retries=max_attempts - 1,
+                enable_task_events=False,  # Ray's head would keep 3 kB for each item
             )
             .remote(worker_class, arguments)
         )

@@ -5,6 +5,7 @@ from __future__ import annotations
 import os
 import shutil
 import zipfile
+from itertools import pairwise
 from pathlib import Path
 from typing import Any
 
@@ -246,4 +247,4 @@ def test_an_absent_store_is_not_an_empty_one(monkeypatch: pytest.MonkeyPatch) ->
 
 def test_numbers_in_names_are_ordered_by_their_value() -> None:
     names = ["", "2", "10", "A", "a", "a0", "a02", "a2", "a2b", "a10", f"a{'9' * 30}", "a b", "ab", "й", "\udcff"]
-    assert sorted(names[::-1], key=natural_key) == names
+    assert all(natural_key(one) < natural_key(other) for one, other in pairwise(names))
