@@ -1,8 +1,9 @@
 """``segment`` with two processes of one thread each against one, and many short clips against a plain loop.
 
-Clips of 240x426 with a patch that moves, ``--quick`` and without features. The first time runs from the end of the
-first clips to the end of the last, so that starting does not count. The second is that of the whole work, and the loop
-has as many threads as the machine has cores.
+Clips of 240x426 with a patch that moves, ``--quick`` and without features. The first time leaves out the first
+clips, while processes start, and the last, while one has nothing to do. One process is measured twice: on one core, and
+on two, where it decodes and encodes on the core that it has not reserved. The second time is that of the whole work,
+and the loop has as many threads as the machine has cores. It needs Linux.
 """
 
 from __future__ import annotations
@@ -21,7 +22,8 @@ from tasks.segmentation import SegmentJob, clip_tasks, segment, without_model, w
 from tasks.settings import Settings
 from tasks.visualisation.video import VideoWriter
 
-NUM_CLIPS, NUM_SHORT, SHORT_FRAMES, SHORT_SIZE = 12, 200, 8, (120, 214)
+NUM_CLIPS, NUM_SHORT, SHORT_FRAMES, SHORT_SIZE = 40, 200, 8, (120, 214)
+FIRST_CLIPS, LAST_CLIPS = 6, 2  # are not timed
 
 
 def write_short(path: Path, seed: int) -> None:
@@ -41,13 +43,19 @@ def job_into(out: Path) -> SegmentJob:
     return SegmentJob(folder=None, out=out, estimator=options.estimator, options=options)
 
 
-def rate(footage: Path, out: Path, num_processes: int) -> float:
-    """Return clips a second of so many processes."""
+def rate(footage: Path, out: Path, num_processes: int, num_cores: int) -> float:
+    """Return clips a second of so many processes, which share so many cores with Ray and this one."""
     ends: list[float] = []
     workers = workers_for(job_into(out), Settings(ingest_actors=num_processes, ray_cpus=num_processes))
     clips = clip_tasks(discover([str(footage)]).items)
-    workers.run(clips, lambda clip, outcome: ends.append(time.perf_counter()))
-    return (len(clips) - num_processes) / (ends[-1] - ends[num_processes - 1])
+    cores = os.sched_getaffinity(0)
+    os.sched_setaffinity(0, sorted(cores)[:num_cores])  # Ray's processes inherit it
+    try:
+        workers.run(clips, lambda clip, outcome: ends.append(time.perf_counter()))
+    finally:
+        os.sched_setaffinity(0, cores)
+    steady = ends[FIRST_CLIPS - 1 : -LAST_CLIPS]
+    return (len(steady) - 1) / (steady[-1] - steady[0])
 
 
 def whole_seconds(footage: Path, out: Path, *, by_pool: bool) -> float:
@@ -67,6 +75,8 @@ def main(arguments: list[str] | None = None) -> None:
     parser.add_argument("--clips", type=int, default=NUM_CLIPS, help="for one and two processes")
     parser.add_argument("--short", type=int, default=NUM_SHORT, help="short clips for the loop and the pool")
     options = parser.parse_args(arguments or [])
+    if 0 < options.clips <= FIRST_CLIPS + LAST_CLIPS:
+        parser.error(f"--clips {options.clips}: expected more than the {FIRST_CLIPS + LAST_CLIPS} that are not timed")
     os.environ["GWM_FEATURES"] = "none"
     with tempfile.TemporaryDirectory() as name:
         folder = Path(name)
@@ -75,8 +85,10 @@ def main(arguments: list[str] | None = None) -> None:
             for seed in range(number):
                 write(folder / part / f"clip{seed:03d}.mp4", seed)
         if options.clips:
-            one, two = (rate(folder / "clips", folder / f"out{number}", number) for number in (1, 2))
-            print(f"{options.clips} clips: one process {one:.3f}, two {two:.3f} clips/s: {two / one:.2f} x", flush=True)
+            two = rate(folder / "clips", folder / "out", 2, 2)
+            for cores in (1, 2):
+                one = rate(folder / "clips", folder / f"out{cores}", 1, cores)
+                print(f"one process on {cores} of 2 cores {one:.3f}, two {two:.3f} clips/s: {two / one:.2f} x")
         if options.short:
             loop, pool = (whole_seconds(folder / "short", folder / f"short{by}", by_pool=by) for by in (False, True))
             print(f"{options.short} short clips: a plain loop {loop:.1f} s, the pool {pool:.1f} s: {loop / pool:.2f} x")
