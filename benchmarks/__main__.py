@@ -19,7 +19,7 @@ def main() -> int:
     known = sorted(m.name for m in pkgutil.iter_modules(benchmarks.__path__) if m.name not in _HELPERS)
     names = list(itertools.takewhile(lambda word: not word.startswith("-"), sys.argv[1:]))
     options = sys.argv[1 + len(names) :]
-    wanted = names or known
+    wanted = names or [name for name in known if name != "clicks"]  # that one needs annotated footage
     if options and len(wanted) != 1:
         print(f"options {' '.join(options)} of which benchmark? Name one of {', '.join(known)}", file=sys.stderr)
         return 2

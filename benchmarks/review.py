@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import argparse
+import shutil
 import subprocess
 import sys
 import tempfile
@@ -19,7 +20,22 @@ from benchmarks.long_videos import write_round
 from tests.browser import chromium, until
 from tests.video_files import repeat_video
 
-_PLAYED_SECONDS = 5.0
+_PLAYED_SECONDS, _AIMED_SECONDS, _LATER_CLICKS = 5.0, 1.0, 7
+_BESIDE_MASK = """(() => {
+  const canvas = document.querySelector("#masks"), { width, height } = canvas, box = canvas.getBoundingClientRect();
+  const at = new Uint32Array(canvas.getContext("2d").getImageData(0, 0, width, height).data.buffer).findIndex(Boolean);
+  const scale = box.width / width;
+  return at >= 0 && [box.left + (at % width) * scale, box.top + Math.max(1, at / width - 3) * scale];
+})()"""
+_TIME_CLICK = """void (window.drawn = new Promise((done) => addEventListener("pointerdown", ({ timeStamp }) => {
+  const seen = new PerformanceObserver((list) => {
+    for (const { name, startTime, responseEnd } of list.getEntries()) {
+      if (name.includes("/click?")) seen.answered = responseEnd;
+      if (name.includes("/ids?") && startTime >= seen.answered) setTimeout(() => done(performance.now() - timeStamp));
+    }
+  });
+  seen.observe({ type: "resource" });
+}, { once: true })))"""
 _IS_SHOWN = """document.querySelector("#film").readyState >= 2 && document.querySelector("#tracks .chip")
   && document.querySelector("#masks").dataset.frame"""
 _COUNT = """(() => {
@@ -58,12 +74,13 @@ def _play(page: Page) -> tuple[int, float]:
 
 
 def main(options: Sequence[str] = ()) -> None:
-    """Open a clip whose first frame has a mask, play it and click into its corner."""
+    """Open a clip whose first frame has a mask, play it and click beside that."""
     parser = argparse.ArgumentParser(prog="python -m benchmarks review", description=main.__doc__)
     parser.add_argument("--results", help="folder that gwm segment wrote; unset: masks of a minute of 1080p")
     chosen = parser.parse_args(options)
     with tempfile.TemporaryDirectory() as name:
-        _measure(chosen.results or _segment_a_minute(Path(name)))
+        copy = chosen.results and shutil.copytree(chosen.results, f"{name}/copy")
+        _measure(copy or _segment_a_minute(Path(name)))
 
 
 def _segment_a_minute(folder: Path) -> str:
@@ -84,15 +101,28 @@ def _measure(results: str) -> None:
         print(f"{frames} frames, {seconds:.1f} s of film, are shown in {_PLAYED_SECONDS:.0f} s")
         page.keyboard.press("Space")
         time.sleep(1)
-        box = page.locator("#picture").bounding_box()
-        assert box
+        for stage in ("the first click", "a click while that one is looked for"):
+            print(f"{stage} is drawn after {_click(page):.2f} s")
         started = time.perf_counter()
-        page.mouse.click(box["x"] + box["width"] / 50, box["y"] + box["height"] / 50)
-        until(page, "!document.querySelector('#undo').disabled")
-        memory = server.memory_info().rss / 2**20
-        print(f"a click is answered after {time.perf_counter() - started:.2f} s; memory of the server: {memory:.0f} MB")
-        until(page, "document.querySelector('#told').textContent.endsWith(', in all frames')", seconds=600)
-        memory = server.memory_info().rss / 2**20
-        print(f"all frames have it after {time.perf_counter() - started:.0f} s; {memory:.0f} MB")
+        until(page, "document.querySelector('#told').textContent.endsWith(', in all frames')", seconds=900)
+        print(f"all frames have it after {time.perf_counter() - started:.0f} s")
+        later = sorted(_click(page, undoes=True) for _ in range(_LATER_CLICKS))
+        print("later clicks, each into another frame, are drawn after", *(f"{each:.2f}" for each in later), "s")
+        peak = Path(f"/proc/{server.pid}/status").read_text().partition("VmHWM:")[2].split()[0]
+        print(f"memory of the server at most: {int(peak) * 1024 / 1e6:.0f} MB")
+
+
+def _click(page: Page, *, undoes: bool = False) -> float:
+    """Aim just beside a mask, click, and return the seconds until the new one is drawn."""
+    if undoes:
+        page.keyboard.press("ArrowRight")
+    page.mouse.move(*until(page, _BESIDE_MASK))
+    time.sleep(_AIMED_SECONDS)
+    page.evaluate(_TIME_CLICK)
+    page.mouse.down()
+    page.mouse.up()
+    seconds = page.evaluate("window.drawn") / 1000
+    if undoes:
         page.keyboard.press("Control+z")
-        until(page, "document.querySelector('#undo').disabled")
+        time.sleep(1)
+    return seconds

@@ -74,6 +74,11 @@ class Settings(BaseSettings):
         description="Self-supervised features by which `gwm segment` knows whole things; their weights are downloaded "
         "once. none: without them and without a download, masks are those of what moves.",
     )
+    clicks: Literal["sam2", "label-free"] = Field(
+        default="sam2",
+        description="What reads a click in `gwm review`. sam2: learned from masks that people drew, and is downloaded "
+        "once. label-free: networks that never saw a label, and mend far less; also with `GWM_FEATURES=none`.",
+    )
     weights_dir: Path | None = Field(
         default=None, description="Cache of downloaded weights; by default in the home folder."
     )

@@ -12,7 +12,6 @@ from fastapi.staticfiles import StaticFiles
 
 from model.errors import GwmError
 from pipelines.review._state import describe_clip, describe_clips, describe_state, is_video
-from tasks.decoding.images import decode_image
 from tasks.errors import InputError
 from tasks.review import Desk, pack_runs
 from tasks.visualisation.pages import TEMPLATES
@@ -91,8 +90,14 @@ def _correcting(desk: Desk) -> APIRouter:
     def click(
         number: int, frame: int, x: Pixel, y: Pixel, data: Annotated[bytes, Depends(_body)], target: int | None = None
     ) -> dict[str, Any]:
-        done = desk.clip(number).click(frame, (x, y), target, decode_image(data, "the picture").image)
-        return {"object": done.object if done else None}
+        done = desk.clip(number).click(frame, (x, y), target, data)
+        return {"object": done.object if done else None, "adds": getattr(done, "adds", True)}
+
+    @routes.post("/expect")
+    def expect(
+        number: int, frame: int, x: Pixel, y: Pixel, data: Annotated[bytes, Depends(_body)], target: int | None = None
+    ) -> None:
+        desk.clip(number).expect_click(frame, (x, y), target, data)
 
     @routes.post("/prepare")
     def prepare(number: int) -> None:

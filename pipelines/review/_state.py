@@ -69,6 +69,7 @@ def describe_state(shown: OpenClip, known: int) -> dict[str, Any]:
         "confirmed": clip.touched["confirmed_frames"],
         "stage": search.stage if search else "",
         "share": search.share if search else 0,
+        "download": search.download if search else None,
         "busy": bool(search and search.is_busy),
         "problem": search.problem if search else "",
         "undo": bool(clip.corrections),

@@ -1,20 +1,22 @@
-"""From a click to the pixels that it means, in the frame that somebody clicked on."""
+"""From a click to the pixels that it means, where SAM 2 is not at hand: by networks that never saw a label."""
 
 from __future__ import annotations
 
 import logging
-from concurrent.futures import ThreadPoolExecutor
 from dataclasses import replace
+from functools import cached_property
 
 import cv2
 import numpy as np
 import torch
-from jaxtyping import Bool, Float, UInt8
+from jaxtyping import Float, UInt8
 from torch import Tensor
 
 from model.errors import WeightsError
 from model.methods import Things
 from tasks.review._click_network import inputs_of, load_network
+from tasks.review._pictures import sized
+from tasks.review._shapes import SPOT, Ids, Mask, part_at, spot
 from tasks.review._windows import Window, around
 from tasks.settings import Settings
 from tasks.tracking import load_things_model
@@ -30,33 +32,23 @@ _LIKE = 6  # levels of 255, by which neighbours in a plain area differ at most
 _PART, _LEAK = 0.9, 5
 """A region is part of a plain area when this share of it is; one that is so many times larger has no edge around it."""
 
-_SPOT = 3  # pixels around a click
 _CELLS = 252
 """Patches of a window. With 576 a click gains 0.2 J more in its frame, and the answer takes three times as long."""
-
-Ids = UInt8[np.ndarray, "H W"]
-Mask = Bool[np.ndarray, "H W"]
 
 
 class ClickReader:
     """Tells which pixels a click means. Without the features it works as well as it can."""
 
-    def __init__(self) -> None:
-        self._things = ThreadPoolExecutor(1, "things").submit(_load_things)
-
-    @property
-    def sees_features(self) -> bool:
-        """Whether it knows what looks alike; without that it hardly knows where a thing ends."""
-        return self._things.result() is not None
+    @cached_property
+    def _things(self) -> Things | None:
+        return _load_things()
 
     def region(self, picture: Picture, ids: Ids, point: tuple[int, int], target: int) -> Mask:
         """Return the pixels that a click at ``point``, its column and row, gives to object ``target``; 0: to none.
 
         They belong to the object, or the background, that was clicked on. picture: the frame, at any size.
         """
-        if picture.shape[:2] != ids.shape:
-            picture = cv2.resize(picture, ids.shape[::-1], interpolation=cv2.INTER_LINEAR)
-        picture = np.require(picture, requirements=["C", "W"])  # OpenCV refuses what may only be read
+        picture = np.require(sized(picture, ids.shape), requirements=["C", "W"])  # OpenCV refuses what may only be read
         column, row = point
         here = int(ids[row, column])
         if here == target:
@@ -72,7 +64,7 @@ class ClickReader:
         return _up_to_edges(picture, found, ids == here, point)
 
     def _look(self, picture: Picture, may_change: Mask, point: tuple[int, int], window: Window, *, adds: bool) -> Mask:
-        things, part = self._things.result(), torch.from_numpy(window.cut(picture)).permute(2, 0, 1).float()
+        things, part = self._things, torch.from_numpy(window.cut(picture)).permute(2, 0, 1).float()
         features = could_move = None
         if things is not None:
             features, could_move = described(things, picture, window)
@@ -134,16 +126,5 @@ def _up_to_edges(picture: Picture, found: Mask, may_change: Mask, point: tuple[i
 def _connected(sure: Float[np.ndarray, "H W"], may_change: Mask, point: tuple[int, int]) -> Mask:
     """Return what is connected to the click of the pixels that are sure enough; a spot at least."""
     column, row = point
-    spot = np.zeros(may_change.shape, np.uint8)
-    cv2.circle(spot, point, _SPOT, 1, cv2.FILLED)
-    enough = min(_SURE, _AS_SURE * float(sure[max(0, row - _SPOT) : row + _SPOT + 1, column].max()))
-    found = ((sure > enough) | (spot > 0)) & may_change
-    _, regions = cv2.connectedComponents(found.view(np.uint8), connectivity=4)
-    return regions == regions[row, column]
-
-
-def deepest(region: Mask) -> tuple[int, int]:
-    """Return column and row of the pixel that is farthest from the outline of a region."""
-    depth = cv2.distanceTransform(np.pad(region.view(np.uint8), 1), cv2.DIST_L2, 5)[1:-1, 1:-1]
-    row, column = np.unravel_index(depth.argmax(), depth.shape)
-    return int(column), int(row)
+    enough = min(_SURE, _AS_SURE * float(sure[max(0, row - SPOT) : row + SPOT + 1, column].max()))
+    return part_at(((sure > enough) | spot(point, may_change.shape)) & may_change, point)

@@ -9,9 +9,10 @@ from __future__ import annotations
 import json
 import shutil
 import threading
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Iterable, Mapping
 from contextlib import suppress
 from dataclasses import replace
+from itertools import takewhile
 from pathlib import Path
 from typing import Any
 
@@ -20,18 +21,19 @@ from jaxtyping import Bool, UInt8
 
 from tasks.errors import InputError, StorageError
 from tasks.review._corrections import (
-    Click,
     Confirm,
     Correction,
     Name,
+    Outline,
+    Painted,
     Part,
-    Stroke,
     corrected,
     corrections_json,
     frames_of,
     free_id,
     names_of,
     read_corrections,
+    to_spread,
 )
 from tasks.review._regions import Effect, Region
 from tasks.review._renumber import match_objects, renumbered
@@ -108,11 +110,20 @@ class ClipReview:
                     return read_ids(file)
         raise StorageError(f"{self.folder} has no mask of frame {frame}: segment the clip again")
 
-    def ids(self, frame: int) -> UInt8[np.ndarray, "H W"]:
-        """Return the ids in a frame after all corrections."""
+    def ids(self, frame: int, before: Correction | None = None) -> UInt8[np.ndarray, "H W"]:
+        """Return the ids in a frame after all corrections, or after those before one."""
         with self._lock:
-            corrections, effects = self._corrections, dict(self._effects)
+            corrections, effects = self.before(before), dict(self._effects)
         return corrected(self.found(frame), frame, corrections, effects)
+
+    def before(self, done: Correction | None) -> list[Correction]:
+        """Return the corrections before one."""
+        return list(takewhile(lambda each: each is not done, self._corrections))
+
+    def key_frames(self, outlines: Iterable[Outline]) -> set[int]:
+        """Return the frames in which outlines were looked for."""
+        effects = dict(self._effects)
+        return {at for each in outlines if each.id in effects for at in (each.frame, *effects[each.id].key_frames)}
 
     def _no_frame(self, frame: int) -> InputError:
         return InputError(f"frame {frame}: {self.name} has frames 0 to {self.num_frames - 1}")
@@ -133,9 +144,9 @@ class ClipReview:
         """Return an id that no object ever had."""
         return free_id(self._used, self._corrections)
 
-    def paint(self, done: Click | Stroke, mask: Bool[np.ndarray, "H W"]) -> bool:
+    def paint(self, done: Painted, mask: Bool[np.ndarray, "H W"]) -> bool:
         """Give the pixels of a mask to an object, in one frame; return False where it has them already."""
-        region = Region.of(mask & (self.ids(done.frame) != done.object))
+        region = Region.of(mask if isinstance(done, Outline) else mask & (self.ids(done.frame) != done.object))
         if region is not None:
             self._do(done, Effect(regions={done.frame: region}, seen=small(self.found(done.frame))))
         return region is not None
@@ -171,13 +182,12 @@ class ClipReview:
             self._undone = rest
         return True
 
-    def next_unspread(self) -> Click | Stroke | None:
+    def next_unspread(self) -> Painted | None:
         """Return the first correction that was not looked for in other frames yet."""
         with self._lock:
-            painted = (each for each in self._corrections if isinstance(each, Click | Stroke))
-            return next((each for each in painted if not self._effects[each.id].is_spread), None)
+            return next((each for each in to_spread(self._corrections) if not self._effects[each.id].is_spread), None)
 
-    def region(self, done: Click | Stroke) -> Bool[np.ndarray, "H W"]:
+    def region(self, done: Painted) -> Bool[np.ndarray, "H W"]:
         """Return the pixels that a person changed; none when that was undone."""
         effect = self._effects.get(done.id)
         return effect.regions[done.frame].mask(self.size) if effect else np.zeros(self.size, bool)
@@ -187,12 +197,17 @@ class ClipReview:
         """The frames that a person changed, and those that were confirmed."""
         return frames_of(self._corrections)
 
-    def spread(self, done: Click | Stroke, regions: Mapping[int, Region], *, is_all: bool) -> bool:
+    def spread(
+        self, done: Painted, regions: Mapping[int, Region], *, is_all: bool, key_frames: Iterable[int] = ()
+    ) -> bool:
         """Take what a correction changes in other frames; return False when it was undone meanwhile."""
         with self._lock:
             if (effect := self._effects.get(done.id)) is None:
                 return False
-            effect = replace(effect, regions={**regions, **effect.regions}, is_spread=is_all)
+            confirmed = self.touched["confirmed_frames"]  # also while this was looked for
+            regions = {frame: region for frame, region in regions.items() if frame not in confirmed}
+            keys = (*effect.key_frames, *key_frames)
+            effect = replace(effect, regions={**regions, **effect.regions}, is_spread=is_all, key_frames=keys)
             if is_all:
                 location(self._effect_file(done)).write_bytes(effect.pack())
             self._effects[done.id] = effect
@@ -259,7 +274,7 @@ class ClipReview:
         self._written = file.read_bytes()
         self._corrections, corrected_masks = read_corrections(self._written, str(file))
         for each in self._corrections:
-            if isinstance(each, Click | Stroke):
+            if isinstance(each, Painted):
                 effect = location(self._effect_file(each))
                 self._effects[each.id] = Effect.unpack(effect.read_bytes(), effect.uri)
         if corrected_masks != self._segmentation:
@@ -267,11 +282,12 @@ class ClipReview:
 
     def _repeat(self) -> None:
         """Take over what was corrected before the clip was segmented anew; all frames have to be searched again."""
-        painted = [each for each in self._corrections if isinstance(each, Click | Stroke)]
+        painted = [each for each in self._corrections if isinstance(each, Painted)]
         found = {each.id: small(self.found(each.frame)) for each in painted}
         known = match_objects((self._effects[name].seen, ids) for name, ids in found.items())
         for each in painted:
-            regions = {each.frame: self._effects[each.id].regions[each.frame]}
+            kept = {each.frame, *self.touched["confirmed_frames"]}
+            regions = {frame: region for frame, region in self._effects[each.id].regions.items() if frame in kept}
             self._effects[each.id] = Effect(regions=regions, seen=found[each.id])
             location(self._effect_file(each)).write_bytes(self._effects[each.id].pack())
         self._corrections = renumbered(self._corrections, known, self._used)

@@ -9,6 +9,7 @@ from __future__ import annotations
 import json
 import uuid
 from collections.abc import Mapping, Sequence
+from itertools import groupby
 from typing import Annotated, Literal
 
 import numpy as np
@@ -17,7 +18,8 @@ from pydantic import BaseModel, ConfigDict, Field, TypeAdapter, ValidationError
 
 from tasks.errors import InputError
 from tasks.release import stamped, unstamped
-from tasks.review._regions import Effect
+from tasks.review._regions import Effect, Region
+from tasks.review._shapes import Ids, Mask, part_at
 
 ObjectId = Annotated[int, Field(ge=1, le=255)]
 Paint = Annotated[int, Field(ge=0, le=255)]
@@ -39,6 +41,20 @@ class Click(_Correction):
     x: Pixel
     y: Pixel
     object: Paint
+
+
+class Outline(_Correction):
+    """Somebody pointed at what ``object`` lacked, or had too much, and it was outlined anew.
+
+    Its effect holds whole masks, which take the place of those that the object had.
+    """
+
+    do: Literal["outline"] = "outline"
+    frame: Frame
+    x: Pixel
+    y: Pixel
+    object: ObjectId
+    adds: bool
 
 
 class Stroke(_Correction):
@@ -90,9 +106,10 @@ class Confirm(_Correction):
     frame: Frame
 
 
-Painted = Click | Stroke
-Correction = Annotated[Click | Stroke | Name | Join | Part | Delete | Confirm, Field(discriminator="do")]
+Painted = Click | Outline | Stroke
+Correction = Annotated[Click | Outline | Stroke | Name | Join | Part | Delete | Confirm, Field(discriminator="do")]
 
+_WITH_OUTLINES = 2  # the format of a file that has any
 _Corrections = TypeAdapter(tuple[Correction, ...])
 _One: TypeAdapter[Correction] = TypeAdapter(Correction)
 
@@ -114,14 +131,15 @@ def corrections_json(corrections: Sequence[Correction], segmentation: str) -> by
     """Return the content of the file. segmentation: names what was corrected."""
     listed = _Corrections.dump_python(tuple(corrections), mode="json")
     lines = ",\n".join(json.dumps(each, ensure_ascii=False) for each in listed)
-    head = json.dumps(stamped({"segmentation": segmentation}))
+    number = _WITH_OUTLINES if any(isinstance(each, Outline) for each in corrections) else 1
+    head = json.dumps(stamped({"segmentation": segmentation}, number))
     return f'{head[:-1]}, "corrections": [\n{lines}\n]}}\n'.encode()
 
 
 def read_corrections(data: bytes, name: str) -> tuple[tuple[Correction, ...], str]:
     """Return what ``corrections_json`` got; raises InputError that names the file, or NewerReleaseError."""
     try:
-        record = unstamped(json.loads(data), name)
+        record = unstamped(json.loads(data), name, known=_WITH_OUTLINES)
         return _Corrections.validate_python(record["corrections"]), str(record["segmentation"])
     except ValidationError as error:
         detail = _first_fault(error)
@@ -150,16 +168,10 @@ def corrected(
     ids, by_hand, is_confirmed = found.copy(), np.zeros(found.shape, bool), False
     for each in corrections:
         match each:
-            case Click() | Stroke():
+            case Click() | Outline() | Stroke():
                 region = effects[each.id].regions.get(frame)
-                if region is None or (is_confirmed and each.frame != frame):
-                    continue
-                inside, window = region.inside(), region.window
-                if each.frame == frame:
-                    by_hand[window] |= inside
-                else:
-                    inside &= ~by_hand[window]
-                ids[window][inside] = each.object
+                if region is not None and (each.frame == frame or not is_confirmed):
+                    _paint(ids, by_hand, each, region, is_own_frame=each.frame == frame)
             case Join():
                 ids[ids == each.object] = each.into
             case Part() if frame >= each.frame:
@@ -169,6 +181,42 @@ def corrected(
             case Confirm():
                 is_confirmed |= each.frame == frame
     return ids
+
+
+def _paint(ids: Ids, by_hand: Mask, done: Painted, region: Region, *, is_own_frame: bool) -> None:
+    """Change the ids of a frame, and which of its pixels a person has set."""
+    inside, window = region.inside(), region.window
+    if isinstance(done, Outline):
+        if is_own_frame and by_hand[done.y, done.x]:  # a click takes back what was drawn there
+            by_hand &= ~part_at(by_hand, (done.x, done.y))
+        ids[(ids == done.object) & ~by_hand] = 0
+    if is_own_frame and not isinstance(done, Outline):
+        by_hand[window] |= inside
+    else:
+        inside &= ~by_hand[window]
+    ids[window][inside] = done.object
+
+
+def outlines_of(number: int, corrections: Sequence[Correction]) -> list[Outline]:
+    """Return the clicks that outlined an object."""
+    return [each for each in corrections if isinstance(each, Outline) and each.object == number]
+
+
+def clicks_on(number: int, corrections: Sequence[Correction]) -> dict[int, dict[tuple[int, int], bool]]:
+    """Return, by frame, column and row of the clicks that outlined an object, and whether each is of it."""
+    clicks: dict[int, dict[tuple[int, int], bool]] = {}
+    for each in outlines_of(number, corrections):
+        clicks.setdefault(each.frame, {})[each.x, each.y] = each.adds
+    return clicks
+
+
+def to_spread(corrections: Sequence[Correction]) -> list[Painted]:
+    """Return what is looked for in other frames: of clicks in a row that outline the same in one frame, the last."""
+
+    def outlined(each: Correction) -> object:
+        return (each.frame, each.object) if isinstance(each, Outline) else each.id
+
+    return [last for _, (*_, last) in groupby(corrections, outlined) if isinstance(last, Painted)]
 
 
 def names_of(corrections: Sequence[Correction]) -> dict[int, str]:
@@ -183,14 +231,14 @@ def gone(corrections: Sequence[Correction]) -> set[int]:
     for each in corrections:
         if isinstance(each, Join | Delete):
             ids.add(each.object)
-        elif isinstance(each, Click | Stroke):
+        elif isinstance(each, Painted):
             ids.discard(each.object)
     return ids
 
 
 def frames_of(corrections: Sequence[Correction]) -> dict[str, list[int]]:
     """Return in which frames a person changed something, and which ones were confirmed."""
-    touched = {each.frame for each in corrections if isinstance(each, Click | Stroke)}
+    touched = {each.frame for each in corrections if isinstance(each, Painted)}
     confirmed = {each.frame for each in corrections if isinstance(each, Confirm)}
     return {"touched_frames": sorted(touched), "confirmed_frames": sorted(confirmed)}
 

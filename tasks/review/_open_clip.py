@@ -5,28 +5,39 @@ from __future__ import annotations
 import threading
 from collections.abc import Mapping
 from dataclasses import dataclass
-from functools import cached_property
+from functools import cached_property, partial
 from pathlib import Path
 from typing import Any, TypeVar
 
 import cv2
 import numpy as np
-from jaxtyping import Bool, UInt8
+from jaxtyping import Bool
 
 from tasks.errors import InputError
 from tasks.review._clip import ClipReview
-from tasks.review._corrections import Click, Correction, Stroke, gone, names_of, new_id, parse_correction
+from tasks.review._corrections import (
+    Click,
+    Correction,
+    Outline,
+    Painted,
+    Stroke,
+    gone,
+    names_of,
+    new_id,
+    outlines_of,
+    parse_correction,
+)
 from tasks.review._film import frame_times
+from tasks.review._follow import is_outlined
+from tasks.review._meaning import Pointing
 from tasks.review._search import ClipSearch
+from tasks.review._shapes import Pixel, touched
 from tasks.review._watch import ClipWatch
 from tasks.segmentation import cuts_of
 from tasks.segmentation.measures import read_measures
 from tasks.visualisation.pictures import Picture
 
-Painted = TypeVar("Painted", Click, Stroke)
-
-_TOUCHING = 0.1
-"""Share of a region's outline along an object from which it is part of that: a leg is, a cat beside a dog is not."""
+Done = TypeVar("Done", bound=Painted)
 
 _AROUND = 24  # frames: an object that is missing for longer is not taken for the same
 _COMMON = 0.3  # share of a region that lies where the object was
@@ -50,7 +61,7 @@ class OpenClip:
         self.saving: Job | None = None
         self.filming: Job | None = None
         self.search: ClipSearch | None = None
-        self._lock = threading.Lock()
+        self._lock, self._clicking = threading.Lock(), threading.Lock()
 
     @cached_property
     def times(self) -> list[float]:
@@ -69,27 +80,36 @@ class OpenClip:
     def objects(self) -> list[tuple[int, str]]:
         """Return the id and the name, which may be empty, of each object."""
         names = names_of(self.clip.corrections)
-        marked = {each.object for each in self.clip.corrections if isinstance(each, Click | Stroke)}
+        marked = {each.object for each in self.clip.corrections if isinstance(each, Painted)}
         there = {*self.watch.overview.spans, *marked} - gone(self.clip.corrections) - {0}
         return [(number, names.get(number, "")) for number in sorted(there)]
 
-    def click(self, frame: int, point: tuple[int, int], target: int | None, picture: Picture) -> Click | None:
+    def click(self, frame: int, point: Pixel, target: int | None, picture: Picture | bytes) -> Click | Outline | None:
         """Correct what somebody pointed at; return None where that changes nothing.
 
-        target: the object that it belongs to; 0 stands for a new one. None decides: what has a mask loses it, what has
-        none becomes part of the object that it touches, and else a new one. picture: the frame, at any size.
+        target: as in ``Pointing``. picture: the frame, at any size, or a file of it.
         """
-        ids, search = self.clip.ids(frame), self.searching()
-        x, y = point
-        if not (x < ids.shape[1] and y < ids.shape[0]):
-            raise InputError(f"pixel {x}, {y}: the frame has {ids.shape[1]} columns and {ids.shape[0]} rows")
-        here = int(ids[y, x])
-        is_too_much = here > 0 and target in (None, here)
-        meant = 0 if is_too_much else target or self.clip.new_object()
-        region = search.region(picture, ids, point, meant, frame)
-        if target is None and meant:
-            meant = self._interrupted(frame, region) or touched(region, ids) or meant
-        return self._paint(Click(id=new_id(), frame=frame, x=x, y=y, object=meant), region)
+        with self._clicking:  # each builds on the one before
+            return self._paint(*self.searching().read(self._pointing(frame, point, target), picture))
+
+    def expect_click(self, frame: int, point: Pixel, target: int | None, picture: Picture | bytes) -> None:
+        """Do what takes long of a click, while the pointer is on its way; nothing changes."""
+        self.searching().read(self._pointing(frame, point, target), picture)
+
+    def _pointing(self, frame: int, point: Pixel, target: int | None) -> Pointing:
+        (x, y), (height, width) = point, self.clip.size
+        if not (x < width and y < height):
+            raise InputError(f"pixel {x}, {y}: the frame has {width} columns and {height} rows")
+        return Pointing(
+            frame=frame,
+            point=point,
+            target=target,
+            ids=self.clip.ids(frame),
+            corrections=self.clip.corrections,
+            new_object=self.clip.new_object,
+            is_outlined=lambda it: is_outlined(frame, self.clip.key_frames(outlines_of(it, self.clip.corrections))),
+            interrupted=partial(self._interrupted, frame),
+        )
 
     def _interrupted(self, frame: int, region: Bool[np.ndarray, "H W"]) -> int | None:
         """Return the object that is not seen in a frame, but lies where the region is in one of the frames around."""
@@ -117,7 +137,7 @@ class OpenClip:
         if is_open or wanted.get("object") == "new":
             wanted["object"] = self.clip.new_object()
         done = parse_correction(wanted)
-        if isinstance(done, Click):
+        if isinstance(done, Click | Outline):
             raise InputError("a click needs the picture that somebody clicked on")
         if isinstance(done, Stroke):
             mask = drawn(done.points, done.radius, self.clip.size)
@@ -127,7 +147,7 @@ class OpenClip:
         self.clip.correct(done)
         return done
 
-    def _paint(self, done: Painted, mask: Bool[np.ndarray, "H W"]) -> Painted | None:
+    def _paint(self, done: Done, mask: Bool[np.ndarray, "H W"]) -> Done | None:
         if not self.clip.paint(done, mask):
             return None
         self.searching().look_again()
@@ -142,13 +162,3 @@ def drawn(points: tuple[tuple[int, int], ...], radius: float, size: tuple[int, i
     for x, y in (points[0], points[-1]):
         cv2.circle(canvas, (x, y), round(radius), 1, cv2.FILLED)
     return canvas.astype(bool)
-
-
-def touched(region: Bool[np.ndarray, "H W"], ids: UInt8[np.ndarray, "H W"]) -> int | None:
-    """Return the object that has most of a region and its outline; None where that is hardly any."""
-    if not region.any():
-        return None
-    around = cv2.dilate(region.view(np.uint8), np.ones((5, 5), np.uint8)).astype(bool) & (~region | (ids > 0))
-    counts = np.bincount(ids[around], minlength=256)
-    number = int(counts[1:].argmax()) + 1
-    return number if counts[number] > _TOUCHING * around.sum() else None

@@ -57,12 +57,13 @@ class Effect:
     """What a click or a stroke changes, by frame.
 
     is_spread: whether all frames were looked at, not only its own. seen: the ids that were found in its frame, smaller:
-    they tell which object is meant when the clip is segmented anew.
+    they tell which object is meant when the clip is segmented anew. key_frames: in which an outline was looked for.
     """
 
     regions: Mapping[int, Region]
     seen: UInt8[np.ndarray, "h w"]
     is_spread: bool = False
+    key_frames: tuple[int, ...] = ()
 
     def pack(self) -> bytes:
         """Return it as a NumPy archive."""
@@ -77,6 +78,7 @@ class Effect:
             bits=np.frombuffer(b"".join(each.bits for each in self.regions.values()), np.uint8),
             seen=self.seen,
             is_spread=np.array(self.is_spread),
+            key_frames=np.array(self.key_frames, np.int64),
         )
         return stream.getvalue()
 
@@ -86,7 +88,7 @@ class Effect:
         try:
             with np.load(io.BytesIO(data), allow_pickle=False) as stored:
                 boxes, bits, seen = stored["boxes"], stored["bits"].tobytes(), stored["seen"]
-                is_spread = bool(stored["is_spread"])
+                is_spread, key_frames = bool(stored["is_spread"]), tuple(map(int, stored.get("key_frames", ())))
             regions, begin = {}, 0
             for frame, top, left, height, width, length in boxes.tolist():
                 packed = bits[begin : begin + length]
@@ -94,4 +96,4 @@ class Effect:
                 begin += length
         except (ValueError, KeyError, OSError, EOFError, zipfile.BadZipFile) as error:
             raise InputError(f"{name} is damaged ({error}): restore it, or undo that correction") from error
-        return cls(regions=regions, seen=seen, is_spread=is_spread)
+        return cls(regions=regions, seen=seen, is_spread=is_spread, key_frames=key_frames)

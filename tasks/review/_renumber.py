@@ -6,7 +6,6 @@ from collections.abc import Collection, Iterable, Mapping, Sequence
 
 import numpy as np
 from jaxtyping import UInt8
-from scipy.optimize import linear_sum_assignment
 
 from tasks.review._corrections import Correction, free_id
 
@@ -16,6 +15,8 @@ _SAME = 0.5
 
 def match_objects(seen: Iterable[tuple[UInt8[np.ndarray, "h w"], UInt8[np.ndarray, "h w"]]]) -> dict[int, int]:
     """Return the new id of each old one that has a counterpart. seen: old and new ids in some frames, of equal size."""
+    from scipy.optimize import linear_sum_assignment  # 40 MB that few reviews need
+
     common = np.zeros((256, 256))
     for old, new in seen:
         np.add.at(common, (old.ravel(), new.ravel()), 1)

@@ -6,19 +6,27 @@ import logging
 import os
 import threading
 from collections.abc import Callable, Iterator
+from concurrent.futures import ThreadPoolExecutor
 from contextlib import suppress
 from functools import partial
 
-import numpy as np
-from jaxtyping import Bool, UInt8
-
 from model.errors import GwmError
+from model.sam2 import Sam2
+from tasks.compute import return_free_memory
+from tasks.decoding.images import decode_image
+from tasks.errors import InputError
 from tasks.footage import DecodeOptions, iterate_frames
 from tasks.review._clip import ClipReview
-from tasks.review._corrections import Click, Stroke
+from tasks.review._corrections import Click, Outline, Painted, clicks_on, frames_of, outlines_of
+from tasks.review._follow import Follower, shot_around
 from tasks.review._look import ClipLook
+from tasks.review._meaning import Pointing
+from tasks.review._outline import Outliner
+from tasks.review._pictures import sized
 from tasks.review._regions import Region
-from tasks.segmentation import footage_of
+from tasks.review._shapes import Mask
+from tasks.review._view import load_sam2
+from tasks.segmentation import cuts_of, footage_of
 from tasks.visualisation.pictures import Picture
 
 _logger = logging.getLogger(__name__)
@@ -26,6 +34,7 @@ _logger = logging.getLogger(__name__)
 _NICENESS = 10
 _SIDE = 960  # pixels of the longer side of a frame that is looked at
 _AT_ONCE = 12  # frames that appear together: each time the page asks for them
+_ANSWERS = ThreadPoolExecutor(1, "review click")  # every thread that computes keeps memory of its own
 
 
 def step_back() -> None:
@@ -37,13 +46,17 @@ def step_back() -> None:
 class ClipSearch:
     """Looks through a clip when it is opened, and then for each correction in turn.
 
-    stage, share: what it does, and how much of that is done; ``problem`` says why it gave up.
+    stage, share: what it does, and how much of that is done; ``problem`` says why it gave up. download: share of
+    the network's weights that is here, while they are fetched.
     """
 
     def __init__(self, clip: ClipReview) -> None:
         self.clip = clip
         self.stage, self.share, self.problem = "", 0.0, ""
         self._look = ClipLook(self._frames, clip.num_frames)
+        self.download: float | None = None
+        self._network = _ANSWERS.submit(self._load)
+        self._shown: tuple[int, Picture, Outliner | None] | None = None
         self._has_work, self._is_over = threading.Event(), threading.Event()
         self._lock, self._has_ended = threading.Lock(), False
         self._thread = threading.Thread(target=self._run, name=f"review {clip.name}", daemon=True)
@@ -54,11 +67,20 @@ class ClipSearch:
         """Whether a correction was not looked for everywhere yet."""
         return not self.problem and self.clip.next_unspread() is not None
 
-    def region(
-        self, picture: Picture, ids: UInt8[np.ndarray, "H W"], point: tuple[int, int], target: int, frame: int
-    ) -> Bool[np.ndarray, "H W"]:
-        """Return the pixels that a click means."""
-        return self._look.region(picture, ids, point, target, frame)
+    def read(self, pointing: Pointing, picture: Picture | bytes) -> tuple[Click | Outline, Mask]:
+        """Return what a click means. picture: its frame, at any size, or a file of it."""
+        return _ANSWERS.submit(self._read, pointing, picture).result()
+
+    def _read(self, pointing: Pointing, picture: Picture | bytes) -> tuple[Click | Outline, Mask]:
+        if self._shown is None or self._shown[0] != pointing.frame:
+            if isinstance(picture, bytes):
+                picture = decode_image(picture, "the picture").image
+            picture, network = sized(picture, self.clip.size), self._network.result()
+            self._shown = (pointing.frame, picture, Outliner(network, picture) if network else None)
+        frame, shown, outliner = self._shown
+        if outliner:
+            return pointing.as_outline(outliner)
+        return pointing.as_region(lambda to: self._look.region(shown, pointing.ids, pointing.point, to, frame))
 
     def look_again(self) -> None:
         """Begin with what was corrected since."""
@@ -75,6 +97,14 @@ class ClipSearch:
         with self._lock:
             self._is_over.clear()
             return not self._has_ended
+
+    def _load(self) -> Sam2 | None:
+        def tell(done: int, total: int | None) -> None:
+            self.download = done / total if total else 0.0
+
+        network = load_sam2(tell)
+        self.download = None
+        return network
 
     def _run(self) -> None:
         step_back()
@@ -104,10 +134,42 @@ class ClipSearch:
     def _tell(self, share: float) -> None:
         self.share = share
 
-    def _spread(self, done: Click | Stroke, on_progress: Callable[[float], None]) -> None:
+    def _spread(self, done: Painted, on_progress: Callable[[float], None]) -> None:
+        if not isinstance(done, Outline):
+            self._carry(done, on_progress)
+        elif network := self._network.result():
+            self._follow(done, network, on_progress)
+        else:
+            raise InputError("a click was read by SAM 2, which is not at hand: start gwm review with it, or undo that")
+        return_free_memory()
+
+    def _follow(self, done: Outline, network: Sam2, on_progress: Callable[[float], None]) -> None:
+        clip, earlier = self.clip, self.clip.before(done)
+        outlines = outlines_of(done.object, earlier)
+        follower = Follower(
+            network=network,
+            picture=partial(self._look.pictures.read, size=clip.size),
+            ids=partial(clip.ids, before=done),
+            object=done.object,
+            takes_from={int(clip.ids(each.frame, each)[each.y, each.x]) for each in (*outlines, done)},
+            clicks=clicks_on(done.object, earlier),
+            known=clip.key_frames(outlines),
+            confirmed=frames_of(earlier)["confirmed_frames"],
+        )
+        shot = shot_around(done.frame, clip.num_frames, cuts_of(clip.folder), follower.picture)
+        for stretch in follower.follow(done.frame, clip.region(done), shot):
+            if clip.next_unspread() is not done:
+                return  # it was undone, or a click has followed that says more
+            found = {frame: region for frame, mask in stretch.masks.items() if (region := Region.of(mask))}
+            clip.spread(done, found, is_all=False, key_frames=[stretch.key_frame])
+            on_progress(stretch.share)
+        clip.spread(done, {}, is_all=True)
+
+    def _carry(self, done: Painted, on_progress: Callable[[float], None]) -> None:
         found: dict[int, Region] = {}
         changed, confirmed = {done.frame: self.clip.region(done)}, self.clip.touched["confirmed_frames"]
-        for frame, mask in self._look.spread(changed, done.object, self.clip.ids, confirmed, on_progress):
+        ids = partial(self.clip.ids, before=done)
+        for frame, mask in self._look.spread(changed, done.object, ids, confirmed, on_progress):
             if region := Region.of(mask):
                 found[frame] = region
             if len(found) == _AT_ONCE:

@@ -1,6 +1,6 @@
 """Pretrained weights by name, and the networks built from them: optical flow estimators, backbones, features."""
 
-from tasks.weights._catalogue import NAMED_WEIGHTS, THINGS_FEATURES, web_address
+from tasks.weights._catalogue import CLICK_WEIGHTS, NAMED_WEIGHTS, THINGS_FEATURES, web_address
 from tasks.weights._fetch import (
     IMPORTED_NAME,
     LocalWeights,
@@ -12,6 +12,7 @@ from tasks.weights._fetch import (
 from tasks.weights.optical_flow import parse_gaps
 
 __all__ = [
+    "CLICK_WEIGHTS",
     "IMPORTED_NAME",
     "NAMED_WEIGHTS",
     "THINGS_FEATURES",

@@ -91,6 +91,9 @@ def _from_hub(network: str, what: str, repository: str, revision: str, sha256: s
 THINGS_FEATURES = "dinov2-vit-s14"
 """By what whole things are known: the head in the package was trained on them."""
 
+CLICK_WEIGHTS = "sam2.1-hiera-tiny"
+"""By what ``gwm review`` outlines what somebody clicks on."""
+
 NAMED_WEIGHTS: dict[str, NamedWeights] = {
     **{f"raft-{name}": _raft(name, digits, what) for name, (digits, what) in _RAFT.items()},
     # The authors ship this file in an archive; several projects recorded the same hash from the archive and this copy.
@@ -131,6 +134,15 @@ NAMED_WEIGHTS: dict[str, NamedWeights] = {
         "facebook/dinov2-base",
         "f9e44c814b77203eaa57a6bdbbd535f21ede1415",
         "d73036b56966966d07975d696bde331762f37297e2f095de8cea0040c3aa0841",
+    ),
+    CLICK_WEIGHTS: NamedWeights(
+        CLICK_WEIGHTS,
+        "SAM 2.1 tiny, its authors' file: for clicks in gwm review alone",
+        "masks",
+        "Apache-2.0 (facebookresearch/sam2)",
+        "hf://facebook/sam2.1-hiera-tiny@de431c4043854a71d8101e17995dfe596bf101a5/model.safetensors",
+        "48c14467e5cf9e51870511feb72c89688e82dd74523142c0538b663e193ac2a7",
+        "sam2.1-hiera-tiny.safetensors",
     ),
     "moby-swin-t": NamedWeights(  # GWM, table 1
         "swin-tiny",

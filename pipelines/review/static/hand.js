@@ -8,12 +8,12 @@ export class Hand {
     picture.addEventListener("pointermove", (event) => this.move(event));
     picture.addEventListener("pointerup", (event) => this.up(event));
     picture.addEventListener("pointercancel", () => { this.line = null; });
-    picture.addEventListener("pointerleave", () => { tip.hidden = true; });
+    picture.addEventListener("pointerleave", () => { tip.hidden = true; this.at = null; });
     picture.parentElement.addEventListener("wheel", (event) => this.zoom(event), { passive: false });
   }
 
   open({ width, height }) {
-    Object.assign(this, { width, height, line: null, scale: 1, isNear: false });
+    Object.assign(this, { width, height, line: null, scale: 1, isNear: false, at: null });
     this.picture.style.transform = "";
   }
 
@@ -40,7 +40,7 @@ export class Hand {
     if (event.button !== 0) return;
     if (!this.isReady) { this.act.wait(); return; }
     event.preventDefault();
-    if (this.tool === "point") { this.act.click(...this.place(event)); return; }
+    if (this.tool === "point") { this.at = null; this.act.click(...this.place(event)); return; }
     this.paint = this.act.begin(this.tool === "eraser", this.place(event));
     this.picture.setPointerCapture(event.pointerId);
     this.line = [this.place(event)];
@@ -50,6 +50,8 @@ export class Hand {
   move(event) {
     this.follow(event);
     if (this.isReady && !this.isNear) { this.isNear = true; this.act.near(); }
+    this.at = this.place(event);
+    this.act.aim();
     if (!this.line) return;
     for (const each of event.getCoalescedEvents?.() ?? [event]) {
       const [at, before] = [this.place(each), this.line.at(-1)];

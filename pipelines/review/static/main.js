@@ -1,5 +1,6 @@
 // The page: which clip is shown, what a person does, and what the server says about it.
 
+import { Aim } from "./aim.js";
 import { Film } from "./film.js";
 import { Hand } from "./hand.js";
 import { listenToKeys } from "./keys.js";
@@ -11,7 +12,6 @@ const at = (id) => document.getElementById(id);
 const [BUSY, IDLE] = [300, 1500]; // milliseconds between two questions to the server
 const BLOCK = 24; // frames whose masks are fetched together
 const HINT = "Click on what is missing, or on what is too much";
-const MOST_PIXELS = 1920; // of the longer side of a picture that is sent
 const NEW = 0; // what the next click or stroke marks is a new object
 
 const clips = { list: [], number: 0 };
@@ -28,11 +28,13 @@ const tracks = new Tracks(at("tracks"), {
 });
 const hand = new Hand(at("picture"), at("tip"), masks, {
   near: () => attempt(() => post(`${clip.path}/prepare`)), // whoever points at the picture may correct it soon
+  aim: () => aim.soon(),
   wait: () => tell("This clip can be corrected as soon as there is a copy that this browser can play"),
   click: (x, y) => attempt(() => click(x, y)),
   begin: (erases, [x, y]) => { film.video.pause(); return erases ? 0 : clip.chosen || (clip.chosen === null && masks.at(x, y)) || 255; },
   stroke: (points, radius, erases) => stroke(points, radius, erases),
 });
+const aim = new Aim(film, hand, clip);
 
 function tell(text, isError = false) {
   at("told").textContent = text.charAt(0).toUpperCase() + text.slice(1);
@@ -53,6 +55,7 @@ function draw(frame) {
   if (!masks.has(frame)) attempt(() => masks.load(frame, 1)); // first what is looked at; once it is there, those around it
   else for (const ahead of film.video.paused ? [0] : [0, 1, 2]) attempt(() => masks.load(start + ahead * BLOCK, BLOCK));
   tracks.move(frame);
+  aim.soon();
   at("time").textContent = `${film.times[frame].toFixed(2)} s · frame ${frame} of ${film.times.length}`;
 }
 
@@ -107,6 +110,8 @@ function showState() {
     tell(state.busy ? `${clip.marked}; looking for it in all frames: ${share}` : `${clip.marked}, in all frames`);
     if (!state.busy) clip.marked = "";
   }
+  if (state.download !== null) tell(`Downloading the network that reads clicks, once: ${Math.floor(100 * state.download)} %`);
+  else if (at("told").textContent.startsWith("Downloading")) tell(HINT);
   const problem = state.problem || state.saving?.problem || state.copying?.problem;
   if (problem) tell(problem, true);
   if (state.copying && !state.copying.is_done) tell(`Making a copy that this browser can play: ${Math.floor(100 * state.copying.share)} %`);
@@ -144,31 +149,22 @@ async function settle() {
   return frame;
 }
 
-async function picture() {
-  const share = Math.min(1, MOST_PIXELS / Math.max(clip.about.width, clip.about.height));
-  const [width, height] = [clip.about.width, clip.about.height].map((pixels) => Math.round(share * pixels));
-  const canvas = new OffscreenCanvas(width, height);
-  canvas.getContext("2d").drawImage(film.video, 0, 0, width, height);
-  return canvas.convertToBlob({ type: "image/jpeg", quality: 0.92 });
-}
-
 const called = (id) => clip.state.objects.find((each) => each.id === id)?.name || `object ${id}`;
 
 async function click(x, y) {
   const there = masks.at(x, y);
   if (clip.joining) { if (there) choose(there); return; }
   const frame = await settle();
-  const { object } = await post(`${clip.path}/click`, { values: { frame, x, y, target: clip.chosen }, body: await picture() });
+  const { object, adds } = await aim.click(frame, x, y);
   if (object === null) { tell("Nothing to change there"); return; }
   if (clip.chosen === NEW) clip.chosen = object;
-  clip.marked = object ? `Marked as ${called(object)}` : "Removed";
+  clip.marked = object && adds ? `Marked as ${called(object)}` : "Removed";
   await renew(frame);
 }
 
 async function renew(frame) {
   masks.forget(frame, frame);
-  await masks.load(frame, 1);
-  await refresh();
+  await Promise.all([masks.load(frame, 1), refresh()]);
 }
 
 function stroke(points, radius, erases) {

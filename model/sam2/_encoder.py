@@ -1,0 +1,74 @@
+"""From a picture to its features: the transformer Hiera, whose four stages each halve the map."""
+
+from __future__ import annotations
+
+from dataclasses import dataclass
+
+import torch
+from jaxtyping import Float, UInt8
+from torch import Tensor
+from torch.nn import functional as F
+
+from model.images import IMAGENET_MEAN, IMAGENET_STD
+from model.sam2._layers import Layers, attend
+
+_WINDOWS = (8, 8, 4, 4, 14, 0, 14, 0, 14, 0, 14, 7)  # side within which each block attends; 0: the whole map
+_STAGE_ENDS = (0, 2, 9, 11)
+_HEAD_CHANNELS = 96
+_AT_ONCE = 1800  # cells
+_EPS = 1e-6
+
+
+@dataclass(frozen=True)
+class Features:
+    """A picture at a quarter, an eighth and a sixteenth of its size."""
+
+    fine: Float[Tensor, "_ _ 32"]
+    middle: Float[Tensor, "_ _ 64"]
+    coarse: Float[Tensor, "_ _ 256"]
+
+
+def encode(layers: Layers, picture: UInt8[Tensor, "H W 3"]) -> Features:
+    """Return the features of an RGB picture, whose sides are multiples of 32."""
+    trunk, neck = layers / "vision_encoder.backbone", layers / "vision_encoder.neck.convs"
+    x = picture.float()
+    x = trunk.conv("patch_embed.projection", (x - x.new_tensor(IMAGENET_MEAN)) / x.new_tensor(IMAGENET_STD), 4, 3)
+    x += F.interpolate(trunk["pos_embed"], x.shape[:2], mode="bicubic")[0].permute(1, 2, 0)
+    x += trunk["pos_embed_window"][0].permute(1, 2, 0).tile(x.shape[0] // 8, x.shape[1] // 8, 1)
+    stages = []
+    for number, window in enumerate(_WINDOWS):
+        x = _block(trunk / f"blocks.{number}", x, window)
+        if number in _STAGE_ENDS:
+            stages.append(x)
+    return Features(
+        fine=layers.linear("mask_decoder.conv_s0", neck.linear("3", stages[0])),
+        middle=layers.linear("mask_decoder.conv_s1", neck.linear("2", stages[1])),
+        coarse=neck.linear("1", stages[2])
+        + neck.linear("0", stages[3]).repeat_interleave(2, 0).repeat_interleave(2, 1),
+    )
+
+
+def _block(layers: Layers, x: Float[Tensor, "H W c"], window: int) -> Float[Tensor, "h w d"]:
+    """Apply a block to a few rows of windows at a time, which takes little memory."""
+    if not window:
+        return _rows(layers, x, (x.shape[0], x.shape[1]))
+    at_once = window * max(1, _AT_ONCE // (window * x.shape[1]))
+    return torch.cat([_rows(layers, rows, (window, window)) for rows in x.split(at_once)])
+
+
+def _rows(layers: Layers, x: Float[Tensor, "H W c"], window: tuple[int, int]) -> Float[Tensor, "h w d"]:
+    normed = layers.norm("layer_norm1", x, _EPS)
+    padded = F.pad(normed, (0, 0, 0, -x.shape[1] % window[1], 0, -x.shape[0] % window[0]))
+    windows = padded.unflatten(1, (-1, window[1])).unflatten(0, (-1, window[0])).transpose(1, 2)
+    query, key, value = layers.linear("attn.qkv", windows.flatten(0, 1)).chunk(3, -1)
+    if layers.has("proj"):  # a stage begins
+        x, query = _halved(layers.linear("proj", normed)[None])[0], _halved(query)
+    mixed = attend(query.flatten(1, 2), key.flatten(1, 2), value.flatten(1, 2), x.shape[2] // _HEAD_CHANNELS)
+    mixed = mixed.reshape(*windows.shape[:2], *query.shape[1:]).transpose(1, 2).flatten(2, 3).flatten(0, 1)
+    x = x + layers.linear("attn.proj", mixed[: x.shape[0], : x.shape[1]])
+    return x + layers.mlp("mlp", layers.norm("layer_norm2", x, _EPS), F.gelu)
+
+
+def _halved(x: Float[Tensor, "b H W c"]) -> Float[Tensor, "b h w c"]:
+    rows = torch.maximum(x[:, ::2], x[:, 1::2])
+    return torch.maximum(rows[:, :, ::2], rows[:, :, 1::2])
