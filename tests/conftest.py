@@ -171,3 +171,13 @@ def s3_bucket(request: pytest.FixtureRequest) -> Iterator[str]:
 def s3_root(s3_bucket: str, tmp_path: Path) -> str:
     """URI of a folder of this test's own on a running S3 server: what ``tmp_path`` is on a disk."""
     return f"{s3_bucket}/{tmp_path.name}-{uuid.uuid4().hex[:8]}"
+
+
+@pytest.fixture
+def sam2_weights(request: pytest.FixtureRequest, monkeypatch: pytest.MonkeyPatch) -> Path:
+    """Let clicks be read as those of users are; 156 MB are downloaded once, into pytest's cache."""
+    from tasks.weights import CLICK_WEIGHTS, fetch_weights
+
+    monkeypatch.setenv("GWM_FEATURES", "auto")
+    monkeypatch.setenv("GWM_WEIGHTS_DIR", str(request.config.cache.mkdir("weights")))
+    return fetch_weights(CLICK_WEIGHTS).path

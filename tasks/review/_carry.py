@@ -15,7 +15,7 @@ from tasks.review._windows import Pixels, close_around
 from tasks.visualisation.pictures import Picture
 
 _SIZE = (320, 320)  # in which the surroundings of a mask are compared
-_GRID = np.dstack(np.indices(_SIZE, np.float32)[::-1])
+_GRID = np.dstack([*np.indices(_SIZE, np.float32)[::-1]])
 _FLOW = DisEstimator()
 _ALIKE = 8.0  # levels of 255 by which a pixel differs from where it came from, so that it is believed half as much
 _SEARCHED = 1.5  # margin around a mask whose next place is not known, as in ``close_around``

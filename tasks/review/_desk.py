@@ -53,7 +53,8 @@ class Desk:
         names = ResultFolder(location(folder)).clips()
         if not names:
             raise InputError(f"{folder} has no results of gwm segment: run `gwm segment VIDEO --out {folder}` first")
-        self.names = sorted(names, key=lambda name: (name not in first, natural_key(name)))
+        wanted = set(first)
+        self.names = sorted(names, key=lambda name: (name not in wanted, natural_key(name)))
         self.folder = folder
         self._open: dict[int, OpenClip] = {}
         self._glances: dict[int, Glance] = {}

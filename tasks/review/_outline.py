@@ -44,7 +44,9 @@ class Outliner:
             view = self._view(around)
             found = [mask for mask in view.things_at(point) if not _is_scene(mask) and not view.window.cuts(mask)]
             if found:
-                return sorted(found, key=area, reverse=True)
+                largest, *others = sorted(found, key=area, reverse=True)
+                held = dict.fromkeys([*pins(largest, point), point], True)  # one point alone leaves holes
+                return [view.outlined(largest, held, trust=_ROUGH, may_grow=True) | spot(point, self._size), *others]
         return []
 
     def whole_part(self, mask: Mask, point: Pixel) -> Mask | None:

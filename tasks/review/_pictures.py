@@ -38,7 +38,7 @@ class Pictures:
             raise InputError(f"the footage has {len(self)} frames, but there are more masks: segment it again")
         begin, end = self._ends[frame : frame + 2]
         code = np.frombuffer(os.pread(self._file.fileno(), end - begin, begin), np.uint8)
-        return sized(cv2.imdecode(code, cv2.IMREAD_COLOR_RGB), size)
+        return sized(np.asarray(cv2.imdecode(code, cv2.IMREAD_COLOR_RGB)), size)
 
 
 def sized(picture: Picture, size: tuple[int, int]) -> Picture:

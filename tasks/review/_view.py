@@ -28,10 +28,7 @@ _logger = logging.getLogger(__name__)
 
 _SIZE = (448, 448)  # the network's windows fill it exactly; 384 takes a quarter less time, and costs 1.2 J
 _MASK_SIZE = (_SIZE[0] // 4, _SIZE[1] // 4)
-_GOOD = 0.5  # IoU that the network expects of a mask, below which it is a guess
-_CLEAR = (
-    0.75  # of the pixels with a logit above -1 have one above 1: a thing has an edge, a piece of landscape has none
-)
+_CLEAR = 0.5  # of the pixels with a logit above -1 have one above 1: a thing has an edge, landscape has none
 
 
 def load_sam2(on_bytes: OnBytes | None = None) -> Sam2 | None:
@@ -92,7 +89,7 @@ class View:
         found = self.network.find(self.features, given, recent)
         best = 1 + found.quality[1:].argmax()
         mask = self._mask(found.logits[best] + self._logits(before, trust))
-        return mask if found.presence > 0 and found.quality[best] > _GOOD and mask.any() else None
+        return mask if found.presence > 0 and mask.any() else None
 
     def _mask(self, logits: Float[Tensor, "h w"]) -> Mask:
         return self.window.marked(logits.cpu().numpy(), self.size)

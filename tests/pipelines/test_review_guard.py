@@ -91,7 +91,7 @@ def test_a_source_that_is_no_video_is_not_sent(tmp_path: Path) -> None:
         ("clips/0/corrections", {"do": "stroke", "frame": 99, "points": [[1, 1]], "radius": 3}, "has frames 0 to 3"),
         ("clips/0/corrections", {"do": "click", "frame": 0, "x": 1, "y": 1, "object": 1}, "needs the picture"),
         ("clips/0/click?frame=0&x=5&y=5", "no picture", "the picture"),
-        ("clips/0/click?frame=0&x=9999&y=5", "no picture", "the picture"),
+        ("clips/0/click?frame=0&x=9&y=5", "no picture", "the picture"),
     ],
 )
 def test_bad_requests_are_explained(shown: ReviewPage, path: str, sent: object, message: str) -> None:

@@ -83,7 +83,13 @@ def masks(results: Path, clip: str = "fox") -> NDArray[np.bool_]:
     return np.asarray(gwm.Clip(source="", folder=results / clip).masks)
 
 
-def test_a_click_marks_what_is_missing_in_the_whole_clip(page: Page, results: Path) -> None:
+@pytest.mark.parametrize("by", ["click", pytest.param("outline", marks=pytest.mark.slow)])
+def test_a_click_marks_what_is_missing_in_the_whole_clip(
+    page: Page, results: Path, by: str, request: pytest.FixtureRequest, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    if by == "outline":
+        request.getfixturevalue("sam2_weights")
+        monkeypatch.setattr("tasks.review._follow._KEY_FRAMES", 3)
     _, red, blue = pictures(NUM_FRAMES)
     assert overlap(masks(results), red) > 0.95
     left, top = blue_square(5)
@@ -93,9 +99,12 @@ def test_a_click_marks_what_is_missing_in_the_whole_clip(page: Page, results: Pa
         until(page, "document.querySelector('#film').currentTime > 0.2")
         page.keyboard.press("Space")
         go_to(page, 5)
+        with page.expect_response("**/expect?frame=5&*", timeout=120_000):  # the server looks before the click
+            page.hover("#picture")
         click(page, left + BLUE_SIDE / 2, top + BLUE_SIDE / 2)
         until(page, "document.querySelector('#told').textContent === 'Marked as object 2, in all frames'")
         save(page)
+        assert [each.do for each in shown.desk.clip(0).clip.corrections] == [by]
         found = masks(results)
         assert all(overlap(found[at], red[at] | blue[at]) > 0.8 for at in range(NUM_FRAMES))
         page.keyboard.press("Control+z")

@@ -13,16 +13,19 @@ from dataclasses import replace
 from functools import partial
 from itertools import islice
 from pathlib import Path
+from typing import TYPE_CHECKING
 
 from tasks.errors import FootageError, Rejection
 from tasks.footage import DecodeOptions, FootageItem, iterate_frames, probe
-from tasks.ingest import Cost, Footage, Sample, add_up, choose_samples
 from tasks.segmentation.results import frame_rate
 from tasks.segmentation.runs._clip_run import ClipRun
 from tasks.segmentation.runs._segment import SegmentJob
 from tasks.segmentation.runs._workers import ClipTask, ClipWorkers
 from tasks.settings import Settings
 from tasks.visualisation.video import VideoWriter
+
+if TYPE_CHECKING:  # it imports Ray, which a single clip and the review page do without
+    from tasks.ingest import Cost, Footage, Sample
 
 SAMPLE_FRAMES = 144
 """Frames of a sample at most: from 128 on a clip is looked at as a long one (``choose_stride``)."""
@@ -35,6 +38,8 @@ def estimate_masks(
 
     footage: by ``read_headers``. Returns None if no sample could be segmented.
     """
+    from tasks.ingest import add_up, choose_samples
+
     kinds = [[clip for clip in clips if (clip.item.kind == "image") == is_image] for is_image in (False, True)]
     chosen = [clip for kind in kinds for clip in choose_samples(kind, footage)]
     workers = ClipWorkers(start=partial(_sampler, job), needs=job.needs, settings=settings)
@@ -56,6 +61,8 @@ def estimate_masks(
 
 def _sampler(job: SegmentJob, device: str) -> Callable[[ClipTask], Sample | Rejection]:
     """Return what segments the start of a clip into a temporary folder."""
+    from tasks.ingest import Sample
+
     model, flow = job.load(device)
 
     def sample(clip: ClipTask) -> Sample | Rejection:

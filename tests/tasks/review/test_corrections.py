@@ -108,7 +108,7 @@ def test_the_file_says_all_in_plain_words() -> None:
 @pytest.mark.parametrize(
     ("data", "error", "message"),
     [
-        (b'{"format": 2, "release": "9.0", "corrections": []}', NewerReleaseError, "install gwm 9.0"),
+        (b'{"format": 3, "release": "9.0", "corrections": []}', NewerReleaseError, "install gwm 9.0"),
         (b'{"format": 1', InputError, "holds no corrections"),
         (b"[]", InputError, "holds no corrections"),
         (

@@ -1,0 +1,33 @@
+"""SAM 2 with its authors' weights, against a recording of another implementation."""
+
+import numpy as np
+import pytest
+from torch.nn import functional as F
+
+from model.sam2 import Point, Sam2
+from model.weights import load_state_dict
+from tests.resources.record_sam2 import CLICK, RECORDING, SIDE, STEP, picture
+
+pytestmark = pytest.mark.slow
+
+
+def best_of(found):
+    number = 1 + found.quality[1:].argmax()
+    return found.logits[number], found.pointers[number]
+
+
+def test_a_click_its_correction_and_the_next_frames_are_those_of_transformers(sam2_weights):
+    network, memories = Sam2(load_state_dict(sam2_weights)), []
+    click = [Point((CLICK[0] + 0.5) / SIDE, (CLICK[1] + 0.5) / SIDE, "inside")]
+    with np.load(RECORDING) as recorded:
+        followed, corrected = recorded["followed"], recorded["corrected"]
+    for time, expected in enumerate(followed):
+        features = network.encode(picture(time))
+        found = network.find(features, memories[:1], memories[1:]) if time else network.outline(features, click)
+        logits, pointer = best_of(found)
+        np.testing.assert_allclose(logits[::STEP, ::STEP], expected, atol=0.05)  # theirs remembers in bfloat16
+        mask = F.interpolate(logits[None, None], SIDE, mode="bilinear")[0, 0].sigmoid()
+        memories.append(network.remember(features, mask if time else mask.round(), pointer))
+        if not time:
+            again, _ = best_of(network.outline(features, click, logits))
+            np.testing.assert_allclose(again[::STEP, ::STEP], corrected, atol=0.05)

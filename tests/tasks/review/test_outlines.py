@@ -1,0 +1,161 @@
+"""Clicks that outline an object anew: as data, by their key frames, and in real footage with true masks."""
+
+import json
+import shutil
+
+import cv2
+import numpy as np
+import pytest
+from PIL import Image
+
+from model.errors import WeightsError
+from tasks.review import OpenClip
+from tasks.review._carry import KeyFrame, between
+from tasks.review._corrections import (
+    Confirm,
+    Outline,
+    Stroke,
+    corrected,
+    corrections_json,
+    new_id,
+    read_corrections,
+    to_spread,
+)
+from tasks.review._follow import key_frames, shot_around
+from tasks.review._regions import Effect, Region
+from tasks.review._shapes import deepest
+from tasks.review._view import load_sam2
+from tests.shared import SHARED, shared_or_skip
+from tests.tasks.review.test_desk import wait
+from tests.tasks.support.moving_square import overlap
+from tests.tasks.support.two_squares import pictures, segmented
+
+
+def outline(frame, x=0, number=1):
+    return Outline(id=new_id(), frame=frame, x=x, y=0, object=number, adds=True)
+
+
+def after(found, *steps):
+    """The only row of frame 0 after corrections, each with its pixels there."""
+    ids = np.array([list(map(int, found))], np.uint8)
+    effects = {done.id: Effect(regions={0: Region.of(np.array([list(row)]) == "x")}, seen=ids) for done, row in steps}
+    return "".join(map(str, corrected(ids, 0, [done for done, _ in steps], effects)[0]))
+
+
+def test_an_outline_replaces_a_mask_but_not_what_a_person_has_set():
+    assert after("111022", (outline(3), ".xxx..")) == "011122"
+    assert after("111022", (Confirm(id=new_id(), frame=0), "."), (outline(3), ".xxx..")) == "111022"
+    erased = Stroke(id=new_id(), frame=0, points=[(2, 0)], radius=1, object=0), "..x..."
+    assert after("111022", erased, (outline(3), ".xxx..")) == "010122"
+    assert after("111022", erased, (outline(0, x=3), ".xxx..")) == "010122"
+    assert after("111022", erased, (outline(0, x=2), ".xxx..")) == "011122"
+
+
+def test_of_clicks_in_a_row_the_last_is_followed():
+    clicks = [outline(1), outline(1), outline(1, number=2), outline(4, number=2)]
+    assert to_spread(clicks) == clicks[1:]
+
+
+def test_a_file_has_the_newer_format_only_where_it_needs_it():
+    for done, number in ((Confirm(id=new_id(), frame=0), 1), (outline(2), 2)):
+        data = corrections_json([done], "masks")
+        assert json.loads(data)["format"] == number
+        assert read_corrections(data, "file") == ((done,), "masks")
+
+
+def test_key_frames_lie_between_those_of_earlier_clicks():
+    assert key_frames(0, 16, 4, (), ()) == [4, 8, 12, 16]
+    assert key_frames(0, 16, 4, (0, 4, 8, 12, 16), ()) == [2, 6, 10, 16]
+    assert key_frames(16, 0, 4, (), (7, 30)) == [12, 7, 4, 0]
+    assert key_frames(3, 0, 1, (), ()) == [2, 1, 0]
+    assert key_frames(5, 5, 1, (), ()) == []
+
+
+def test_a_shot_ends_at_cuts_but_not_where_a_long_one_was_divided():
+    def picture(frame):
+        return np.full((36, 64, 3), frame + 100 * (10 <= frame < 30), np.uint8)
+
+    assert [shot_around(frame, 40, (10, 20, 30), picture) for frame in (9, 10, 25, 30)] == [
+        range(10),
+        range(10, 30),
+        range(10, 30),
+        range(30, 40),
+    ]
+
+
+def test_frames_between_key_frames_have_the_mask_where_the_thing_is():
+    frames, _, blue = pictures(13)
+    nothing = np.zeros_like(blue[0])
+    keys = [KeyFrame(at, frames[at], blue[at], nothing) for at in (0, 12)]
+    assert overlap(blue[0], blue[6]) < 0.7
+    assert overlap(between(keys, 6, frames[6], nothing, 0.1), blue[6]) > 0.9
+
+
+def test_clicks_do_without_the_network_where_it_is_not_wanted_or_not_there(monkeypatch, caplog):
+    def away(*_, **__):
+        raise WeightsError("no network")
+
+    monkeypatch.setattr("tasks.review._view.fetch_weights", away)
+    monkeypatch.setenv("GWM_FEATURES", "auto")
+    for clicks, warns in (("label-free", False), ("sam2", True)):
+        monkeypatch.setenv("GWM_CLICKS", clicks)
+        assert load_sam2() is None
+        assert ("no network" in caplog.text) == warns
+
+
+@pytest.mark.slow
+@pytest.mark.shared
+class TestBear:
+    NUM_FRAMES = 7
+
+    @pytest.fixture(autouse=True)
+    def _bear(self, tmp_path, sam2_weights, monkeypatch):
+        monkeypatch.setattr("tasks.review._follow._KEY_FRAMES", 2)
+        frames, masks = (
+            sorted(shared_or_skip(SHARED / f"data/davis16_train/{kind}/480p/bear").iterdir())[: self.NUM_FRAMES]
+            for kind in ("JPEGImages", "Annotations")
+        )
+        (tmp_path / "bear").mkdir()
+        self.files = [shutil.copy(file, tmp_path / "bear") for file in frames]
+        self.truth = np.stack([cv2.imread(str(file), cv2.IMREAD_GRAYSCALE) > 127 for file in masks])
+        self.folder = segmented([tmp_path / "bear"], tmp_path / "out") / "bear"
+
+    def opened(self, found):
+        for frame, ids in enumerate(found):
+            picture = Image.fromarray(ids.astype(np.uint8))
+            picture.putpalette(list(range(256)) * 3)
+            picture.save(self.folder / f"objects/{frame:05d}.png")
+        return OpenClip(self.folder)
+
+    def clicked(self, opened, region, target=None):
+        opened.click(3, deepest(region), target, cv2.imread(self.files[3], cv2.IMREAD_COLOR_RGB))
+        wait(lambda: not opened.search.is_busy)
+        opened.search.close()
+        assert opened.search.problem == ""
+        again = OpenClip(self.folder).clip
+        return np.stack([again.ids(frame) for frame in range(self.NUM_FRAMES)])
+
+    def test_a_missing_thing_is_marked_in_all_frames_and_a_click_on_it_takes_it_away(self):
+        opened = self.opened(np.zeros_like(self.truth))
+        assert overlap(self.clicked(opened, self.truth[3]) > 0, self.truth) > 0.9
+        assert self.clicked(opened, self.truth[3]).astype(bool).sum() < 0.01 * self.truth.sum()
+
+    def test_a_shadow_goes_but_other_objects_and_confirmed_frames_stay(self):
+        found = (self.truth | np.roll(self.truth, 40, axis=1)).astype(np.uint8)
+        found[:, 200:230, 250:280] = 7
+        opened = self.opened(found)
+        opened.correct({"do": "confirm", "frame": 6})
+        ids = self.clicked(opened, (found[3] == 1) & ~self.truth[3])
+        assert overlap(found > 0, self.truth) < 0.82
+        assert overlap(ids[:4] > 0, self.truth[:4]) > 0.92
+        assert np.array_equal(ids[6], found[6])
+        assert np.array_equal(ids == 7, found == 7)
+        assert opened.clip.undo()
+        assert np.array_equal(opened.clip.ids(1), found[1])
+
+    def test_missing_legs_become_part_of_the_object(self):
+        found = self.truth.copy()
+        found[:, 330:] = False
+        ids = self.clicked(self.opened(found), self.truth[3] & ~found[3])
+        assert set(np.unique(ids)) == {0, 1}
+        assert overlap(ids[:, 330:] > 0, self.truth[:, 330:]) > 0.7
