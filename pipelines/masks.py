@@ -141,7 +141,9 @@ def write_masks(inputs: Sequence[str], job: SegmentJob, progress: ConsoleProgres
 def position_of(now: SegmentProgress, seconds: float = 0.0) -> tuple[int, int, str]:
     """Return progress in percent of all clips, and what is being done. seconds: since the work began."""
     if now.stage == "done":
-        left = timedelta(seconds=round(seconds / now.clip_number * (now.num_clips - now.clip_number)))
+        if not (num_new := now.clip_number - now.num_earlier):
+            return now.clip_number, now.num_clips, f"clips were done before, {now.clip}"
+        left = timedelta(seconds=round(seconds / num_new * (now.num_clips - now.clip_number)))
         pace = f"{now.frames_done / max(seconds, 1):.1f} frames/s, {left} left"
         return now.clip_number, now.num_clips, f"clips, {pace}, {now.clip}"
     done = (now.clip_number + (now.share or 0.0)) / now.num_clips

@@ -29,12 +29,14 @@ from tasks.errors import FootageError, InputError, Rejection, StorageAwayError, 
 from tasks.footage._files import (
     IMAGE_EXTENSIONS,
     VIDEO_EXTENSIONS,
+    WILDCARDS,
     base_name,
+    before_wildcards,
     child_uri,
     extension,
     is_web,
     list_folder,
-    natural_key,
+    list_matches,
     storable,
     unreadable,
 )
@@ -55,7 +57,6 @@ _RESULT_RECORD, _RESULT_MASKS, _RESULTS_PAGE = "result.json", "masks", "index.ht
 
 _RESULT_FRAMES = (_RESULT_MASKS, "objects", "found", "rgba")  # folders with a picture for each frame
 
-_WILDCARDS = frozenset("*?[")
 _MAX_REASONS = 3  # in one error message
 _EXPECTED = (
     "videos (.3gp, .avi, .mkv, .mov, .mp4, .mts, .webm and others), folders of videos, folders of frames "
@@ -167,7 +168,7 @@ class _Search:
         self.rejections: list[Rejection] = []
         self.ignored_files = SpooledDict[None]()
         self.own_results = SpooledDict[None]()
-        self._seen_folders: dict[str, bool] = {}
+        self._seen_folders = SpooledDict[bool]()
 
     def look_at(self, source: str) -> None:
         """Add the clips of one source. Raises FootageError when it has none."""
@@ -201,19 +202,16 @@ class _Search:
                 raise FootageError("not_found", f"{source} is one of the {OWN_RESULTS}: name the footage itself")
             else:
                 self._add_file(uri)
-        elif _WILDCARDS & set(path):
-            self._within = None if self._follow_links else _dataset_root(_before_wildcards(uri))
+        elif WILDCARDS & set(path):
+            self._within = None if self._follow_links else _dataset_root(before_wildcards(uri))
             self._look_at_matches(uri)
         else:
             raise FootageError("not_found", f"nothing at {uri}")
 
     def _look_at_matches(self, pattern: str) -> None:
-        filesystem, path = fsspec_view(pattern)
-        matches = sorted((str(match) for match in filesystem.glob(path)), key=natural_key)
-        num_others = 0
-        for match in matches:
-            uri = child_uri(pattern, match)
-            if filesystem.isdir(match):
+        matches, num_others = list_matches(pattern), 0
+        for uri, is_folder in matches:
+            if is_folder:
                 self._walk_inside(uri, frozenset())
             elif base_name(uri).startswith(".") or extension(uri) not in VIDEO_EXTENSIONS | IMAGE_EXTENSIONS:
                 self.ignored_files[uri] = None
@@ -298,10 +296,3 @@ class _Search:
 def _dataset_root(uri: str) -> str:
     """Return the folder in which links must stay: the DAVIS root of frames, since annotations lie beside them."""
     return f"{uri}/".partition(f"/{DAVIS_FRAMES}/")[0].rstrip("/") or "/"
-
-
-def _before_wildcards(uri: str) -> str:
-    """Return the folder that a pattern starts from."""
-    parts = uri.split("/")
-    first = next(index for index, part in enumerate(parts) if _WILDCARDS & set(part))
-    return "/".join(parts[:first]) or "/"

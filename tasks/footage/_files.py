@@ -9,17 +9,21 @@ import os
 import re
 import stat
 from collections.abc import Iterator, Mapping, Sequence
+from contextlib import suppress
 from dataclasses import dataclass
+from itertools import chain, takewhile
 from pathlib import Path, PurePosixPath
 from typing import Any, BinaryIO
 from urllib.parse import urlsplit
 from weakref import WeakKeyDictionary
 
 from fsspec.implementations.local import LocalFileSystem
+from fsspec.utils import glob_translate
 
 from tasks.errors import FootageError, Rejection, printable
 from tasks.storage import fsspec_view, is_folder_away, iterate_entries, may_pass, spooled
 
+WILDCARDS = frozenset("*?[")
 VIDEO_EXTENSIONS = frozenset({
     ".3g2", ".3gp", ".asf", ".avi", ".divx", ".dv", ".f4v", ".flv", ".m2t", ".m2ts", ".m4v", ".mkv", ".mod", ".mov",
     ".mp4", ".mpe", ".mpeg", ".mpg", ".mts", ".mxf", ".ogg", ".ogm", ".ogv", ".qt", ".tod", ".trp", ".ts", ".vob",
@@ -73,8 +77,8 @@ def natural_key(uri: str) -> bytes:
 
 def child_uri(uri: str, path: str) -> str:
     """Return the URI of a path that the file system of ``uri`` listed; keeps chains such as ``zip://a::s3://b``."""
-    first, chain, rest = uri.partition("::")
-    if chain:
+    first, link, rest = uri.partition("::")
+    if link:
         return f"{first.partition('://')[0]}://{path.lstrip('/')}::{rest}"
     filesystem, _ = fsspec_view(uri)
     protocols = filesystem.protocol if isinstance(filesystem.protocol, tuple | list) else (filesystem.protocol,)
@@ -131,6 +135,34 @@ def _kind_of(uri: str, entry: Mapping[str, Any], filesystem: Any, within: str | 
     if why := _why_forbidden(uri, entry, within, is_local=_is_local(filesystem)):
         return Rejection(source=storable(uri), reason="forbidden", detail=printable(why))
     return "folder" if is_folder else "video" if ending in VIDEO_EXTENSIONS else "image"
+
+
+def list_matches(pattern: str) -> Sequence[tuple[str, bool]]:
+    """Return the URIs that a glob matches, in natural order, and whether each is a folder.
+
+    They are those of fsspec's ``glob``, which holds all files below the pattern's first folder in memory.
+    """
+    path = fsspec_view(pattern)[1]
+    is_match, slash = re.compile(glob_translate(path)).match, "/" if path.endswith("/**") else ""
+
+    def below(folder: str) -> Iterator[tuple[str, bool]]:
+        with suppress(FileNotFoundError, NotADirectoryError, PermissionError):
+            for entry in iterate_entries(child_uri(pattern, folder)):
+                name, is_folder = str(entry["name"]).rstrip("/"), entry["type"] == "directory"
+                if name.strip("/") != folder.strip("/"):
+                    yield name, is_folder
+                    if is_folder and not entry.get("islink") and ("**" in path or name.count("/") < path.count("/")):
+                        yield from below(name)
+
+    root = before_wildcards(path)
+    entries = chain([(root, True)] if slash else [], below(root))
+    found = ((child_uri(pattern, name), is_folder) for name, is_folder in entries if is_match(name + slash * is_folder))
+    return spooled(found, key=lambda match: natural_key(match[0]))
+
+
+def before_wildcards(pattern: str) -> str:
+    """Return the folder that a glob starts from."""
+    return "/".join(takewhile(WILDCARDS.isdisjoint, pattern.split("/"))) or "/"
 
 
 def list_images(uri: str, within: str | None = None) -> tuple[str, ...]:

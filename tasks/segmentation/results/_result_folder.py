@@ -29,7 +29,7 @@ from pathlib import Path
 from tasks.compute import mapped
 from tasks.errors import StorageError
 from tasks.footage import natural_key
-from tasks.storage import Location, prove_writable, spooled
+from tasks.storage import Location, may_pass, prove_writable, spooled
 from tasks.visualisation.pictures import Picture, jpeg_bytes
 
 RESULT_FILE, PAGE_FILE, POSTER_FILE = "result.json", "index.html", "poster.jpg"
@@ -196,11 +196,9 @@ class ResultFolder:
     def _owner(self, name: str) -> str | None:
         """Return the footage whose result has the name, or is going to; None when nobody holds it."""
         folder = self.place / name
-        with suppress(StorageError):  # no such file
-            return _source_of((folder / RESULT_FILE).read_bytes())
-        with suppress(StorageError):
-            return (folder / UNFINISHED_FILE).read_bytes().decode(errors="replace") or None
-        return None
+        if (record := _read_if_there(folder / RESULT_FILE)) is not None:
+            return _source_of(record)
+        return (_read_if_there(folder / UNFINISHED_FILE) or b"").decode(errors="replace") or None
 
     def _take(self, name: str, source: str) -> bool:
         self.require_free(name)
@@ -212,13 +210,24 @@ class ResultFolder:
         return self._owner(name) == source
 
     def _give_back(self, name: str) -> None:
-        """Leave no folder that holds nothing but the name of the footage."""
+        """Leave no folder that holds nothing but the name of the footage; what is half copied keeps that name."""
         folder = self.place / name
-        if not (folder / RESULT_FILE).exists():
+        if (folder / RESULT_FILE).exists():
+            return
+        if all(file.name == UNFINISHED_FILE for file in folder.list(recursive=True)):
             (folder / UNFINISHED_FILE).delete()
             if folder.is_local:
                 with suppress(OSError):
                     folder.local_path.rmdir()
+
+
+def _read_if_there(file: Location) -> bytes | None:
+    try:
+        return file.read_bytes()
+    except StorageError as error:
+        if may_pass(error):  # a store that is away has not said that there is none
+            raise
+        return None
 
 
 def _source_of(record: bytes) -> str:

@@ -19,8 +19,8 @@ Stage = Literal["segmenting", "fitting", "writing", "exporting", "done"]
 class SegmentProgress:
     """How far a run is. A long clip goes through the stages shot by shot.
 
-    Where several clips are segmented at once, each is told of when it is done: ``clip_number`` are done then, with
-    ``frames_done`` in all.
+    Where several clips are segmented at once, each is told of when it is done: ``clip_number`` are done then,
+    ``num_earlier`` of them by an earlier run, and the others have ``frames_done`` in all.
 
     frames_done: that are through the stage. share: of the whole work on the clip, 0..1; None where its length is not
     known.
@@ -34,6 +34,7 @@ class SegmentProgress:
     frames_total: int | None = None
     share: float | None = None
     preview: str | None = None
+    num_earlier: int = 0
 
 
 class Counter:

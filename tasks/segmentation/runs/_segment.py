@@ -128,7 +128,8 @@ class _Outcomes:
         self, results: ResultFolder, before: tuple[Rejection, ...], on_progress: Callable[[SegmentProgress], None]
     ) -> None:
         self._cards, self._rejected = SpooledDict[ClipCard](), SpooledDict[Rejection]()
-        self.num_tried = self._count = 0
+        self.num_tried = self._num_earlier = self._count = 0
+        self._began = int(time.time())  # stores know whole seconds
         self._results, self._before, self._on_progress = results, before, on_progress
         self._num_frames, self._next_page = 0, time.monotonic() + _PAGE_SECONDS
 
@@ -155,12 +156,16 @@ class _Outcomes:
             self._rejected[number] = outcome
         else:
             self._cards[number] = outcome
-            self._num_frames += outcome.num_frames
+            if outcome.written < self._began:
+                self._num_earlier += 1
+            else:
+                self._num_frames += outcome.num_frames
 
     def tell(self, task: ClipTask, outcome: ClipCard | Rejection) -> None:
         """Take what another process made of a clip."""
         self.keep(task, outcome)
-        self._on_progress(SegmentProgress(task.item.clip, self.num_tried, task.count, "done", self._num_frames))
+        done = SegmentProgress(task.item.clip, self.num_tried, task.count, "done", self._num_frames)
+        self._on_progress(replace(done, num_earlier=self._num_earlier))
         if (now := time.monotonic()) >= self._next_page:
             with suppress(StorageError):  # the last one has to be written
                 write_gallery(self._results, self.clips, self.rejections, is_last=False)

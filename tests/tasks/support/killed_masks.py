@@ -1,6 +1,7 @@
-"""Segments a dataset on a Ray that runs, and prints a line for each clip that is done, for tests that kill it::
+"""Segments on a Ray that runs, and prints a line for each clip that is done, for tests that kill it::
 
-python -m tests.tasks.support.killed_masks DATASET MODEL RAY_ADDRESS
+python -m tests.tasks.support.killed_masks RAY_ADDRESS dataset MODEL DATASET
+python -m tests.tasks.support.killed_masks RAY_ADDRESS footage MODEL FOOTAGE OUT
 """
 
 from __future__ import annotations
@@ -9,22 +10,40 @@ import json
 import sys
 from dataclasses import asdict
 
-from tasks.segmentation import ClipOptions, SegmentOptions, dataset
+from tasks.segmentation import ClipOptions, SegmentJob, SegmentOptions, dataset, segment, workers_for
 from tasks.settings import Settings
 from tasks.storage import _patience
 
 QUICK = SegmentOptions(clip=ClipOptions(flow_side=64))
 
 
-def main(uri: str, model: str, ray_address: str) -> None:
+def of_dataset(settings: Settings, model: str, uri: str) -> dict[str, object]:
+    found = dataset.segment_dataset(
+        uri, QUICK, settings, folder=model, on_clip=lambda clip, done, total: print(clip.clip, flush=True)
+    )
+    return asdict(found)
+
+
+def of_footage(settings: Settings, model: str, footage: str, out: str) -> dict[str, object]:
+    job, told = SegmentJob(folder=model, out=out, estimator=QUICK.estimator, options=QUICK), {0}
+
+    def tell(now):
+        if now.stage == "done" and now.frames_done not in told:  # not what an earlier run has made
+            told.add(now.frames_done)
+            print(now.clip, flush=True)
+
+    loaded, flow = job.load("cpu")
+    workers = workers_for(job, settings)
+    found = segment([footage], loaded, out, estimator=flow, options=QUICK, on_progress=tell, workers=workers)
+    return {"num_clips": len(found.clips), "failed": [each.source for each in found.rejections]}
+
+
+def main(ray_address: str, what: str, *places: str) -> None:
     dataset.PUBLISH_SECONDS = 0.5  # the clips are small
     _patience.PAUSES_SECONDS = (2.0,) * 10
     settings = Settings(ray_address=ray_address, ingest_actors=2, device="cpu")
     print("begun", flush=True)
-    found = dataset.segment_dataset(
-        uri, QUICK, settings, folder=model, on_clip=lambda clip, done, total: print(clip.clip, flush=True)
-    )
-    print(json.dumps(asdict(found)), flush=True)
+    print(json.dumps({"dataset": of_dataset, "footage": of_footage}[what](settings, *places)), flush=True)
 
 
 if __name__ == "__main__":

@@ -4,15 +4,16 @@ from __future__ import annotations
 
 import json
 from pathlib import Path
+from unittest.mock import patch
 
 import pytest
 
-from tasks.errors import InputError, NewerReleaseError, StorageError
+from tasks.errors import InputError, NewerReleaseError, StorageAwayError, StorageError
 from tasks.footage import discover
 from tasks.segmentation import SegmentProgress
 from tasks.segmentation.results._gallery import read_page
-from tasks.segmentation.results._result_folder import RESULT_FILE
-from tasks.storage import location
+from tasks.segmentation.results._result_folder import RESULT_FILE, ResultFolder
+from tasks.storage import Location, location
 from tests.tasks.segmentation.runs.test_segment import run, write_frames, write_video
 
 
@@ -118,3 +119,29 @@ def test_results_among_the_footage_are_no_footage(tmp_path: Path) -> None:
     for own in (out / "fox", out / "fox/overlay.mp4"):
         with pytest.raises(InputError, match="results of gwm segment"):
             discover([str(own)])
+
+
+def test_a_result_that_was_half_copied_to_a_store_is_made_again(tmp_path: Path) -> None:
+    video, out, upload = write_video(tmp_path / "fox.mp4", 3), f"memory://{tmp_path.name}", Location.upload
+
+    def interrupted(place: Location, file: Path) -> None:
+        if file.name == RESULT_FILE:
+            raise KeyboardInterrupt
+        upload(place, file)
+
+    with patch.object(Location, "upload", interrupted), pytest.raises(KeyboardInterrupt):
+        run([video], out)
+    assert [clip.name for clip in run([video], out).clips] == ["fox"]
+
+
+def test_a_clip_gets_no_second_name_while_its_store_is_away(tmp_path: Path) -> None:
+    video = write_video(tmp_path / "fox.mp4", 3)
+    run([video], tmp_path / "out")
+    taken = ResultFolder(location(tmp_path / "out")).taken(["fox", "other_fox"], str(video))
+    with (
+        patch.object(Location, "read_bytes", side_effect=StorageAwayError("away")),
+        pytest.raises(StorageAwayError),
+        taken,
+    ):
+        pass
+    assert not (tmp_path / "out/other_fox").exists()

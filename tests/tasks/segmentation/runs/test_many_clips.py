@@ -12,6 +12,7 @@ from unittest.mock import patch
 import pytest
 
 from benchmarks.many_clips import simulate, write_footage
+from pipelines.masks import position_of
 from tasks.segmentation import ResultFolder
 from tasks.segmentation.results._gallery import read_page
 from tasks.storage import Location, location
@@ -67,3 +68,19 @@ def test_a_run_ends_while_another_keeps_adding_results(tmp_path: Path) -> None:
         assert len(found) == number
         write_result(tmp_path / f"fox{number}")
     assert 1 < len(list(tmp_path.iterdir())) < 100
+
+
+def test_the_time_left_is_by_the_clips_of_this_run(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setenv("GWM_FEATURES", "none")
+    write_footage(tmp_path, 6)
+    simulate(tmp_path, 6, num_nodes=0)
+    for record in tmp_path.glob("out/*/result.json"):
+        os.utime(record, (1, 1))
+    for name in "wxyz":
+        (tmp_path / f"videos/{name}.mp4").touch()
+    with patch("pipelines.masks.position_of", wraps=position_of) as told:
+        simulate(tmp_path, 10, num_nodes=0)
+    assert [position_of(call.args[0], 50) for call in told.mock_calls[5:7]] == [
+        (6, 10, "clips were done before, camera_0000005"),
+        (7, 10, "clips, 5.0 frames/s, 0:02:30 left, w"),
+    ]

@@ -1,0 +1,27 @@
+"""Globs match what they match in fsspec."""
+
+import shutil
+
+import pytest
+
+from tasks.footage._files import child_uri, list_matches
+from tasks.storage import fsspec_view, location
+
+FILES = ("a1.mp4", "a10.mp4", ".hidden.mp4", "b.txt", "day/a2.mp4", "day/late/a3.mp4", "night/c.mp4")
+PATTERNS = ("*", "*.mp4", "a?.mp4", "[dn]*", "*/*.mp4", "*/late/*", "**/a*.mp4", "day/**", "none/*", "b.txt/*")
+
+
+@pytest.mark.parametrize("store", ["disk", "memory", "s3", "zip"])
+def test_matches_are_those_of_fsspec(store, tmp_path, request):
+    root = {"memory": f"memory://{tmp_path.name}"}.get(store, str(tmp_path / "footage"))
+    root = request.getfixturevalue("s3_root") if store == "s3" else root
+    for name in FILES:
+        (location(root) / name).write_bytes(b"x")
+    if store == "disk":
+        (tmp_path / "footage/day/round").symlink_to(root)
+    form = f"zip://%s::{shutil.make_archive(root, 'zip', root)}" if store == "zip" else f"{root}/%s"
+    for pattern in (form % each for each in PATTERNS):
+        filesystem, path = fsspec_view(pattern)
+        expected = {child_uri(pattern, match): filesystem.isdir(match) for match in filesystem.glob(path)}
+        assert dict(list_matches(pattern)) == expected, pattern
+    assert len(list_matches(form % "**/a*.mp4")) == 4
