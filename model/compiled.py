@@ -3,9 +3,8 @@
 from __future__ import annotations
 
 from collections.abc import Callable
-from typing import Any, TypeVar
-
-import numba
+from functools import cached_property
+from typing import Any, TypeVar, cast
 
 _Function = TypeVar("_Function", bound=Callable[..., Any])
 
@@ -15,8 +14,29 @@ def compiled(function: _Function) -> _Function:
 
     Compiled functions release the GIL, so threads run them in parallel.
     """
-    options: dict[str, Any] = {"nogil": True, "error_model": "numpy"}
-    try:
-        return numba.njit(cache=True, **options)(function)
-    except RuntimeError:  # numba finds no writable folder for its cache, as in a read-only image
-        return numba.njit(**options)(function)
+    return cast("_Function", _Compiled(function))
+
+
+class _Compiled:
+    """Imports numba when it is called: that takes 60 MB, which many commands do without."""
+
+    def __init__(self, function: Callable[..., Any]) -> None:
+        self._function = function
+
+    def __call__(self, *arguments: Any) -> Any:
+        return self._dispatcher(*arguments)
+
+    @property
+    def _numba_type_(self) -> Any:
+        """Lets one compiled function call another."""
+        return self._dispatcher._numba_type_
+
+    @cached_property
+    def _dispatcher(self) -> Any:
+        import numba
+
+        options: dict[str, Any] = {"nogil": True, "error_model": "numpy"}
+        try:
+            return numba.njit(cache=True, **options)(self._function)
+        except RuntimeError:  # numba finds no writable folder for its cache, as in a read-only image
+            return numba.njit(**options)(self._function)

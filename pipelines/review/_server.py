@@ -14,6 +14,7 @@ import uvicorn
 
 from pipelines.review._app import build_app
 from pipelines.review._guard import Guard
+from tasks.compute import share_free_memory
 from tasks.errors import ServiceError
 from tasks.review import Desk
 
@@ -35,6 +36,7 @@ def review_page(folder: Path, first: Sequence[str] = (), *, port: int = 0) -> It
     first: names of clips that come before the others. port: 0 takes any that is free.
     Raises InputError for a folder without results, ServiceError when the port is taken.
     """
+    share_free_memory()
     token = secrets.token_urlsafe(16)
     with Desk(folder, first) as desk, _listen(port) as listener:
         port = listener.getsockname()[1]

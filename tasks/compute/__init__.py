@@ -4,7 +4,7 @@
 """
 
 from tasks.compute._devices import gpu_fault, num_cpus, own_device, usable
-from tasks.compute._memory import return_free_memory
+from tasks.compute._memory import return_free_memory, share_free_memory
 from tasks.compute._threads import mapped, prefetched, use_threads
 
 __all__ = [
@@ -14,6 +14,7 @@ __all__ = [
     "own_device",
     "prefetched",
     "return_free_memory",
+    "share_free_memory",
     "usable",
     "use_threads",
 ]

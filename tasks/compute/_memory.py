@@ -4,6 +4,8 @@ from __future__ import annotations
 
 import ctypes
 
+_M_ARENA_MAX = -8  # of malloc.h
+
 
 def return_free_memory() -> None:
     """Give free memory back to the system, where the C library can; glibc takes a twentieth of a second.
@@ -14,3 +16,9 @@ def return_free_memory() -> None:
     trim = getattr(ctypes.CDLL(None), "malloc_trim", None)
     if trim is not None:
         trim(0)
+
+
+def share_free_memory() -> None:
+    """Let all threads that start from now on use what one of them has freed; glibc keeps that for each by itself."""
+    if (set_option := getattr(ctypes.CDLL(None), "mallopt", None)) is not None:
+        set_option(_M_ARENA_MAX, 1)
