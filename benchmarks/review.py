@@ -38,6 +38,7 @@ _TIME_CLICK = """void (window.drawn = new Promise((done) => addEventListener("po
 }, { once: true })))"""
 _IS_SHOWN = """document.querySelector("#film").readyState >= 2 && document.querySelector("#tracks .chip")
   && document.querySelector("#masks").dataset.frame"""
+_DRAWN_FRAME = "document.querySelector('#masks').dataset.frame"
 _COUNT = """(() => {
   const film = document.querySelector("#film");
   const count = () => { window.shown = (window.shown ?? 0) + 1; film.requestVideoFrameCallback(count); };
@@ -108,16 +109,19 @@ def _measure(results: str) -> None:
         print(f"all frames have it after {time.perf_counter() - started:.0f} s")
         later = sorted(_click(page, undoes=True) for _ in range(_LATER_CLICKS))
         print("later clicks, each into another frame, are drawn after", *(f"{each:.2f}" for each in later), "s")
+        print(f"one at the moment when its frame appears, after {_click(page, undoes=True, aimed_seconds=0):.2f} s")
         peak = Path(f"/proc/{server.pid}/status").read_text().partition("VmHWM:")[2].split()[0]
         print(f"memory of the server at most: {int(peak) * 1024 / 1e6:.0f} MB")
 
 
-def _click(page: Page, *, undoes: bool = False) -> float:
+def _click(page: Page, *, undoes: bool = False, aimed_seconds: float = _AIMED_SECONDS) -> float:
     """Aim just beside a mask, click, and return the seconds until the new one is drawn."""
     if undoes:
+        frame = int(until(page, _DRAWN_FRAME))
         page.keyboard.press("ArrowRight")
+        until(page, f"{_DRAWN_FRAME} > {frame}")  # nobody aims at what the browser has not decoded yet
     page.mouse.move(*until(page, _BESIDE_MASK))
-    time.sleep(_AIMED_SECONDS)
+    time.sleep(aimed_seconds)
     page.evaluate(_TIME_CLICK)
     page.mouse.down()
     page.mouse.up()

@@ -90,6 +90,14 @@ def evaluate_model(
     return result
 
 
+def require_benchmark(benchmark: str | None, root: str | None) -> None:
+    """Check before hours of training that a benchmark opens, if one is named; raises ConfigError or DatasetError."""
+    if (benchmark is None) != (root is None):
+        raise ConfigError(f"benchmark={benchmark!r}, root={root!r}: give both to score on a benchmark, or neither")
+    if benchmark is not None and root is not None:
+        open_benchmark(benchmark, root)
+
+
 def require_scorable(model: str | None, benchmark: str, adapt_steps: int) -> None:
     """Raise ConfigError for what can not be scored on a benchmark."""
     if benchmark in OBJECT_BENCHMARKS:

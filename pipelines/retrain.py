@@ -16,15 +16,13 @@ from prefect import flow, task
 from prefect.events import emit_event
 from prefect.runtime import flow_run
 
-from pipelines.evaluate import BenchmarkName, find_model, score_sequences
+from pipelines.evaluate import BenchmarkName, find_model, require_benchmark, score_sequences
 from pipelines.ingest import compare_footage, ingest_footage
 from pipelines.runtime import EXPERIMENTS, Progress, fitting_preset, load_settings, publish_facts, retried
 from pipelines.runtime.parameters import Preset
 from pipelines.train import run_training
 from tasks.compute import own_device
 from tasks.dataset import open_dataset
-from tasks.errors import ConfigError
-from tasks.evaluation.benchmarks import open_benchmark
 from tasks.experiment import load_experiment
 from tasks.ingest_options import RecipeRequest
 from tasks.promotion import (
@@ -105,10 +103,7 @@ def check_request(experiment: str | None, overrides: list[str] | None, benchmark
     """
     experiment = experiment or fitting_preset(load_settings())
     load_experiment(experiment, EXPERIMENTS, overrides or [])
-    if (benchmark is None) != (root is None):
-        raise ConfigError(f"benchmark={benchmark!r}, root={root!r}: give both to decide on a benchmark, or neither")
-    if benchmark is not None and root is not None:
-        open_benchmark(benchmark, root)
+    require_benchmark(benchmark, root)
     return experiment
 
 

@@ -11,6 +11,7 @@ from typing import Any
 
 from prefect import flow, get_run_logger, task
 
+from pipelines.evaluate import BenchmarkName, evaluate_model, require_benchmark
 from pipelines.runtime import EXPERIMENTS, Progress, load_settings, publish_facts, retried
 from pipelines.runtime.parameters import Natural, Preset
 from pipelines.segment import name_model
@@ -36,6 +37,8 @@ def train_gwm(
     initial_model: str | None = None,
     joint: list[str] | None = None,
     joint_versions: list[Natural] | None = None,
+    benchmark: BenchmarkName | None = None,
+    root: str | None = None,
 ) -> dict[str, Any]:
     """Train a preset on a version of a dataset, and register the model when a name is given.
 
@@ -44,13 +47,17 @@ def train_gwm(
     initial_model: reference of the model whose weights to start from; from scratch when None.
     joint, joint_versions: further datasets to train on together with the first, and their versions, the newest when
     None. Where they were ingested over unlike gaps, override data.gaps_from=recipe.
-    Returns ids, references and the last values of the curves.
+    benchmark, root: score the finished model there, such as on ``reviewed`` clips; training sees none of the labels.
+    Returns ids, references and the last values of the curves, and ``scores`` as ``evaluate_model`` does.
     """
+    require_benchmark(benchmark, root)
     pinned = pin_version(dataset, version)
     others = [(uri, pin_version(uri, wanted)) for uri, wanted in paired(joint or [], joint_versions)]
     result = run_training(experiment, overrides or [], dataset, pinned, initial_model, register_as, training_id, others)
     result["decision"] = crown_the_first(result["registered"], dataset, pinned)
     publish_training(result)
+    if benchmark and root:
+        result["scores"] = evaluate_model(result["registered"] or result["model"], benchmark, root)
     return result
 
 

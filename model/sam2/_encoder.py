@@ -15,7 +15,7 @@ from model.sam2._layers import Layers, attend
 _WINDOWS = (8, 8, 4, 4, 14, 0, 14, 0, 14, 0, 14, 7)  # side within which each block attends; 0: the whole map
 _STAGE_ENDS = (0, 2, 9, 11)
 _HEAD_CHANNELS = 96
-_AT_ONCE = 1800  # cells
+_AT_ONCE = 900  # cells
 _EPS = 1e-6
 
 
@@ -30,22 +30,27 @@ class Features:
 
 def encode(layers: Layers, picture: UInt8[Tensor, "H W 3"]) -> Features:
     """Return the features of an RGB picture, whose sides are multiples of 32."""
-    trunk, neck = layers / "vision_encoder.backbone", layers / "vision_encoder.neck.convs"
+    trunk = layers / "vision_encoder.backbone"
     x = picture.float()
     x = trunk.conv("patch_embed.projection", (x - x.new_tensor(IMAGENET_MEAN)) / x.new_tensor(IMAGENET_STD), 4, 3)
     x += F.interpolate(trunk["pos_embed"], x.shape[:2], mode="bicubic")[0].permute(1, 2, 0)
-    x += trunk["pos_embed_window"][0].permute(1, 2, 0).tile(x.shape[0] // 8, x.shape[1] // 8, 1)
-    stages = []
+    x.unflatten(0, (-1, 8)).add_(trunk["pos_embed_window"][0].permute(1, 2, 0).tile(1, x.shape[1] // 8, 1))
+    stages: list[Tensor] = []
     for number, window in enumerate(_WINDOWS):
         x = _block(trunk / f"blocks.{number}", x, window)
         if number in _STAGE_ENDS:
-            stages.append(x)
-    return Features(
-        fine=layers.linear("mask_decoder.conv_s0", neck.linear("3", stages[0])),
-        middle=layers.linear("mask_decoder.conv_s1", neck.linear("2", stages[1])),
-        coarse=neck.linear("1", stages[2])
-        + neck.linear("0", stages[3]).repeat_interleave(2, 0).repeat_interleave(2, 1),
-    )
+            stages.append(_narrowed(layers, x, len(stages)))
+    fine, middle, coarse, coarsest = stages
+    return Features(fine, middle, coarse + coarsest.repeat_interleave(2, 0).repeat_interleave(2, 1))
+
+
+def _narrowed(layers: Layers, x: Float[Tensor, "H W c"], stage: int) -> Float[Tensor, "H W d"]:
+    """Return what the decoder gets of a stage. Two linear layers are applied as one, without a wide map between."""
+    first, second = f"vision_encoder.neck.convs.{3 - stage}", f"mask_decoder.conv_s{stage}"
+    if not layers.has(second):
+        return layers.linear(first, x)
+    weight = layers[f"{second}.weight"].flatten(1) @ layers[f"{first}.weight"].flatten(1)
+    return F.linear(x, weight, layers.linear(second, layers[f"{first}.bias"]))
 
 
 def _block(layers: Layers, x: Float[Tensor, "H W c"], window: int) -> Float[Tensor, "h w d"]:
@@ -57,6 +62,11 @@ def _block(layers: Layers, x: Float[Tensor, "H W c"], window: int) -> Float[Tens
 
 
 def _rows(layers: Layers, x: Float[Tensor, "H W c"], window: tuple[int, int]) -> Float[Tensor, "h w d"]:
+    x = _attended(layers, x, window)
+    return x + layers.mlp("mlp", layers.norm("layer_norm2", x, _EPS), torch.ops.aten.gelu_)
+
+
+def _attended(layers: Layers, x: Float[Tensor, "H W c"], window: tuple[int, int]) -> Float[Tensor, "h w d"]:
     normed = layers.norm("layer_norm1", x, _EPS)
     padded = F.pad(normed, (0, 0, 0, -x.shape[1] % window[1], 0, -x.shape[0] % window[0]))
     windows = padded.unflatten(1, (-1, window[1])).unflatten(0, (-1, window[0])).transpose(1, 2)
@@ -65,8 +75,7 @@ def _rows(layers: Layers, x: Float[Tensor, "H W c"], window: tuple[int, int]) ->
         x, query = _halved(layers.linear("proj", normed)[None])[0], _halved(query)
     mixed = attend(query.flatten(1, 2), key.flatten(1, 2), value.flatten(1, 2), x.shape[2] // _HEAD_CHANNELS)
     mixed = mixed.reshape(*windows.shape[:2], *query.shape[1:]).transpose(1, 2).flatten(2, 3).flatten(0, 1)
-    x = x + layers.linear("attn.proj", mixed[: x.shape[0], : x.shape[1]])
-    return x + layers.mlp("mlp", layers.norm("layer_norm2", x, _EPS), F.gelu)
+    return x + layers.linear("attn.proj", mixed[: x.shape[0], : x.shape[1]])
 
 
 def _halved(x: Float[Tensor, "b H W c"]) -> Float[Tensor, "b h w c"]:

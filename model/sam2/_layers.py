@@ -18,12 +18,14 @@ class Layers:
     """The weights whose names begin with ``prefix``; ``layers / "name"`` are those of a part."""
 
     state: Mapping[str, Tensor]
+    on_step: Callable[[], None]
     prefix: str = ""
 
     def __truediv__(self, name: str) -> Layers:
-        return Layers(self.state, f"{self.prefix}{name}.")
+        return Layers(self.state, self.on_step, f"{self.prefix}{name}.")
 
     def __getitem__(self, name: str) -> Tensor:
+        self.on_step()
         return self.state[self.prefix + name].float()
 
     def has(self, name: str) -> bool:

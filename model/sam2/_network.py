@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Mapping, Sequence
+from collections.abc import Callable, Mapping, Sequence
 from dataclasses import replace
 
 from jaxtyping import Float, UInt8
@@ -17,10 +17,14 @@ from model.sam2._memory import Memory, memorise, recall
 class Sam2:
     """Holds nothing but weights, so several threads may use it."""
 
-    def __init__(self, state: Mapping[str, Tensor]) -> None:
+    def __init__(self, state: Mapping[str, Tensor], on_step: Callable[[], None] = lambda: None) -> None:
         """``state``: of ``facebook/sam2.1-hiera-tiny``, in any precision; it computes in float32."""
-        self._layers = Layers(state)
+        self._layers = Layers(state, on_step)
         self.device = state["no_memory_embedding"].device
+
+    def pausing(self, wait: Callable[[], None]) -> Sam2:
+        """Return the same network, which calls ``wait`` before each layer: more urgent work can then go first."""
+        return Sam2(self._layers.state, wait)
 
     def encode(self, picture: UInt8[Tensor, "H W 3"]) -> Features:
         """Return the features of an RGB picture, whose sides are multiples of 32. This takes most of the time."""

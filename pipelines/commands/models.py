@@ -40,6 +40,8 @@ def train(
     resume: Annotated[
         str | None, typer.Option(help="Training id of a run that was cut short; it goes on from its checkpoint.")
     ] = None,
+    benchmark: Annotated[str | None, typer.Option(help="Score the model on it at the end, such as reviewed.")] = None,
+    root: Annotated[str | None, typer.Option(help="Folder of the benchmark.")] = None,
 ) -> None:
     """Train a model on one or several datasets. If it is interrupted, the same command continues.
 
@@ -62,8 +64,13 @@ def train(
         register_as=register,
         training_id=resume,
         initial_model=initial_model,
+        benchmark=benchmark,
+        root=root,
     )
+    scores = result.pop("scores", None)
     print_facts(result, title="training")
+    if scores:
+        print_table(scores["averages"], title=f"{benchmark}, {scores['coverage']}")
 
 
 def refine(

@@ -110,11 +110,11 @@ def _correcting(desk: Desk) -> APIRouter:
 
     @routes.post("/undo")
     def undo(number: int) -> bool:
-        return desk.clip(number).clip.undo()
+        return desk.clip(number).undo()
 
     @routes.post("/redo")
     def redo(number: int) -> bool:
-        return desk.clip(number).clip.redo()
+        return desk.clip(number).redo()
 
     @routes.post("/save")
     def save(number: int) -> None:

@@ -39,6 +39,7 @@ def review_page(folder: Path, first: Sequence[str] = (), *, port: int = 0) -> It
     share_free_memory()
     token = secrets.token_urlsafe(16)
     with Desk(folder, first) as desk, _listen(port) as listener:
+        listener.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)  # else each short answer waits for 40 ms
         port = listener.getsockname()[1]
         app = Guard(build_app(desk, f"/{token}"), port=port, token=token)
         server = uvicorn.Server(

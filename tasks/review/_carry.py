@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Iterator, Sequence
 from dataclasses import dataclass
 
 import cv2
@@ -11,7 +11,7 @@ from jaxtyping import Float
 
 from model.optical_flow.dis import DisEstimator
 from tasks.review._shapes import Mask
-from tasks.review._windows import Pixels, close_around
+from tasks.review._windows import Pixels, Window, close_around
 from tasks.visualisation.pictures import Picture
 
 _SIZE = (320, 320)  # in which the surroundings of a mask are compared
@@ -45,17 +45,42 @@ def between(keys: Sequence[KeyFrame], frame: int, picture: Picture, before: Mask
     A key frame has up to one vote: by how near it is, and how well each pixel is found there. The mask of before has
     ``weight``, but none where the key frames show that it was wrong. It decides where limbs outrun the optical flow.
     """
-    first, last = keys
-    window = close_around(first.mask | last.mask | first.before | last.before | before, 0.15)
-    here = window.cut(picture, size=_SIZE)
+    window, here = _around(keys, picture, before)
     votes, wrong = np.zeros(_SIZE, np.float32), np.zeros(_SIZE, np.float32)
-    for key in keys:
-        origins, trust = _match(here, window.cut(key.picture, size=_SIZE))
-        near = 1 - abs((key.frame - frame) / (last.frame - first.frame))
-        votes += near * trust * (2 * _taken(_blurred(window.soft(key.mask, _SIZE), 1), origins) - 1)
+    for key, origins, vote in _votes(keys, frame, window, here):
+        votes += vote * (2 * _taken(_blurred(window.soft(key.mask, _SIZE), 1), origins) - 1)
         wrong = np.maximum(wrong, _taken(_blurred(window.soft(key.mask ^ key.before, _SIZE), 3), origins))
     votes += weight * (1 - 1.5 * wrong).clip(0) * (2 * window.soft(before, _SIZE) - 1)
     return window.marked(votes, before.shape)
+
+
+def amended(keys: Sequence[KeyFrame], frame: int, picture: Picture, before: Mask) -> Mask:
+    """Return a mask that is as good as those of the two key frames around it, with what has changed in these.
+
+    A change has to be in both of them, or surely found in the nearer one.
+    """
+    window, here = _around(keys, picture, before)
+    votes, surely, in_both = np.zeros(_SIZE, np.float32), np.zeros(_SIZE, np.float32), np.ones(_SIZE, np.float32)
+    for key, origins, vote in _votes(keys, frame, window, here):
+        votes += vote * (2 * _taken(_blurred(window.soft(key.mask, _SIZE), 1), origins) - 1)
+        changed = _taken(_blurred(window.soft(key.mask ^ key.before, _SIZE), 3), origins)
+        surely, in_both = surely + vote * changed, np.minimum(in_both, changed)
+    votes += (1 - 2 * np.maximum(surely, in_both)).clip(0) * (2 * window.soft(before, _SIZE) - 1)
+    return window.marked(votes, before.shape)
+
+
+def _around(keys: Sequence[KeyFrame], picture: Picture, before: Mask) -> tuple[Window, Picture]:
+    first, last = keys
+    window = close_around(first.mask | last.mask | first.before | last.before | before, 0.15)
+    return window, window.cut(picture, size=_SIZE)
+
+
+def _votes(
+    keys: Sequence[KeyFrame], frame: int, window: Window, here: Picture
+) -> Iterator[tuple[KeyFrame, Float[np.ndarray, "h w 2"], Float[np.ndarray, "h w"]]]:
+    for key in keys:
+        origins, trust = _match(here, window.cut(key.picture, size=_SIZE))
+        yield key, origins, trust * (1 - abs((key.frame - frame) / (keys[1].frame - keys[0].frame)))
 
 
 def _match(here: Picture, there: Picture) -> tuple[Float[np.ndarray, "h w 2"], Float[np.ndarray, "h w"]]:

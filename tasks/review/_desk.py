@@ -17,7 +17,7 @@ from tasks.errors import InputError
 from tasks.footage import natural_key
 from tasks.review._film import write_film
 from tasks.review._open_clip import Job, OpenClip
-from tasks.review._search import step_back
+from tasks.review._right_of_way import step_back
 from tasks.segmentation import ResultFolder, footage_of
 from tasks.storage import location
 
@@ -74,7 +74,7 @@ class Desk:
         self._jobs.shutdown()
         for each in self._open.values():
             if each.search:
-                each.search.close()
+                each.search.stop()
         self._measuring.join()
         self._films.cleanup()
 
@@ -104,6 +104,7 @@ class Desk:
             if left and left.search:
                 left.search.close()
             self._shown = number
+        shown.catch_up()
         return shown
 
     def unsaved(self) -> list[str]:
@@ -114,6 +115,7 @@ class Desk:
     def save(self, number: int) -> Job:
         """Write the masks of a clip with its corrections, as soon as those were looked for in all frames."""
         opened = self.clip(number)
+        opened.catch_up()
 
         def save(on_frame: Callable[[int], None]) -> None:
             while opened.search and opened.search.is_busy:

@@ -16,16 +16,18 @@ import numpy as np
 
 from model.sam2 import Memory, Sam2
 from tasks.compute import mapped
-from tasks.review._carry import KeyFrame, between, carried
-from tasks.review._shapes import Ids, Mask, Pixel, area, part_at, parts
-from tasks.review._view import View
+from tasks.review._carry import KeyFrame, amended, between, carried
+from tasks.review._shapes import Mask, Pixel, area, depth, part_at, parts, thick
+from tasks.review._view import Sought, View
 from tasks.review._windows import close_around
 from tasks.visualisation.pictures import Picture
 
 _KEY_FRAMES, _LONGEST_STEP = 16, 8  # of a short shot; frames between two of a long one
 _PATIENCE = 8  # key frames in a row without the object, after which it is looked for only where it has a mask
-_FOUND, _OUTLINED = 0.1, 1.0  # votes of a mask of before: as it was found, and of a key frame of an earlier click
+_FOUND, _OUTLINED = 0.1, 0.2  # votes of a mask of before: as it was found, and after an earlier click
 _TRUST = 1.0  # logit of a mask that an earlier click outlined: it stays where the network is in doubt
+_LIMB = 0.03  # of the side of a square as large as the object: what is thinner is its edge
+_THIN = 0.05  # of the side of its window, which no pixel of a rope or a stick lies inside
 _CUT = 12  # levels of 255, by which the frames at the border of two pieces differ on average where a shot ends
 
 
@@ -69,23 +71,22 @@ def shot_around(frame: int, num_frames: int, borders: Collection[int], picture: 
 class Follower:
     """Follows one object.
 
-    picture, ids: of a frame; the ids as they were before the click. takes_from: other objects that may lose
-    pixels to it. clicks: earlier ones by frame, and whether each is of the object. known: their key frames.
-    confirmed: frames whose masks are right.
+    picture, before: of a frame; the object's mask until the click. adds: whether that showed what is missing.
+    clicks: earlier ones by frame, and whether each is of the object. known: their key frames. confirmed: frames whose
+    masks are right.
     """
 
     network: Sam2
     picture: Callable[[int], Picture]
-    ids: Callable[[int], Ids]
-    object: int
-    takes_from: Collection[int] = ()
+    before: Callable[[int], Mask]
+    adds: bool
     clicks: Mapping[int, Mapping[Pixel, bool]] = field(default_factory=dict)
     known: Collection[int] = ()
     confirmed: Collection[int] = ()
 
     def follow(self, frame: int, mask: Mask, shot: range) -> Iterator[Stretch]:
         """Yield the masks in a shot from that of one frame, the nearest first."""
-        start = KeyFrame(frame, self.picture(frame), mask, self.ids(frame) == self.object)
+        start = KeyFrame(frame, self.picture(frame), mask, self.before(frame))
         given = View.of(self.network, start.picture, close_around(mask)).remember(mask)
         step, needed = min(max(1, len(shot) / _KEY_FRAMES), _LONGEST_STEP), {*self.clicks, *self.confirmed}
         ways = [key_frames(frame, end, step, self.known, needed) for end in (shot[-1], shot[0])]
@@ -97,45 +98,68 @@ class Follower:
         """Yield each key frame with the one before it."""
         recent: list[Memory] = []
         seen, missed = last.mask, 0
+        is_thin = bool(depth(seen).max() < _THIN * close_around(seen).area ** 0.5)
         for frame in frames:
-            picture, before = self.picture(frame), self.ids(frame) == self.object
+            picture, before = self.picture(frame), self.before(frame)
             mask, missed = before, missed + 1
             if missed <= _PATIENCE or before.any():
                 expected = carried(seen, last.picture, picture) | seen if missed == 1 else before
-                expected = expected | parts(before, expected, lambda size, common: common > 0)
-                view, found = self._find(frame, picture, expected, before, ([given], recent))
+                expected = expected | self._near(frame, before, expected)
+                view, found = self._find(frame, picture, expected, before, Sought([given], recent, is_thin))
+                if found is not None and self.adds and is_outlined(frame, self.known):
+                    found |= self._lost(frame, picture, before, found)
                 found = before if frame in self.confirmed else _as_clicked(found, before, self.clicks.get(frame, {}))
                 if found is not None and found.any():
                     recent, seen, missed = [view.remember(found)], found, 0
                     mask = found | _other_things(before, found)
             yield last, (last := KeyFrame(frame, picture, mask, before))
 
+    def _near(self, frame: int, before: Mask, expected: Mask) -> Mask:
+        """Return the parts of a mask that are looked at: of an outline also those beyond a post or a tree."""
+        if is_outlined(frame, self.known):
+            return before & ~_other_things(before, expected)
+        return parts(before, expected, lambda size, common: common > 0)
+
+    def _lost(self, frame: int, picture: Picture, before: Mask, found: Mask) -> Mask:
+        """Return limbs that earlier clicks have found, and this one has not: whoever adds one takes no other away."""
+        nearest = min(self.known, key=lambda at: abs(at - frame))
+        sure = before & carried(self.before(nearest), self.picture(nearest), picture)
+        return thick(sure & ~found, _LIMB * area(before) ** 0.5)
+
     def _find(
-        self, frame: int, picture: Picture, expected: Mask, before: Mask, memories: tuple[list[Memory], list[Memory]]
+        self, frame: int, picture: Picture, expected: Mask, before: Mask, sought: Sought
     ) -> tuple[View, Mask | None]:
         """Look where the object is expected, and once more from farther away if it is not all there."""
         trust = _TRUST if is_outlined(frame, self.known) and before.any() else 0.0
         view = View.of(self.network, picture, close_around(expected, 0.3))
-        found = view.find(*memories, before, trust)
+        found = view.find(sought, before, trust)
         if view.window.area < expected.size and (found is None or view.window.cuts(found)):
             wider = close_around(expected, 3.0) if found is None else close_around(found, 1.0)
             view = View.of(self.network, picture, wider)
-            found = view.find(*memories, before, trust)
+            found = view.find(sought, before, trust)
         return view, found
 
     def _masks(self, first: KeyFrame, last: KeyFrame) -> dict[int, Mask]:
-        """Return the masks after one key frame up to the next, without what other objects have."""
+        """Return the masks after one key frame up to the next. Those of earlier clicks serve as key frames too."""
         if all(np.array_equal(key.mask, key.before) for key in (first, last)):
             return {}
 
-        def mask_of(frame: int) -> Mask:
-            ids, mask = self.ids(frame), last.mask
-            if frame != last.frame:
-                weight = max(_FOUND, _OUTLINED / (1 + _distance(frame, self.known)) ** 1.5)
-                mask = between((first, last), frame, self.picture(frame), ids == self.object, weight)
-            return mask & np.any([ids == number for number in {0, self.object, *self.takes_from}], axis=0)
-
         frames = range(last.frame, first.frame, 1 if last.frame < first.frame else -1)
+
+        def earlier_key(frame: int) -> KeyFrame:
+            picture, before = self.picture(frame), self.before(frame)
+            return KeyFrame(frame, picture, amended((first, last), frame, picture, before), before)
+
+        earlier = mapped(earlier_key, (frame for frame in frames[1:] if frame in self.known), 2)
+        keys = {key.frame: key for key in (first, *earlier, last)}
+
+        def mask_of(frame: int) -> Mask:
+            if frame in keys:
+                return keys[frame].mask
+            around = keys[max(at for at in keys if at < frame)], keys[min(at for at in keys if at > frame)]
+            weight = _OUTLINED if is_outlined(frame, self.known) else _FOUND
+            return between(around, frame, self.picture(frame), self.before(frame), weight)
+
         return dict(zip(frames, mapped(mask_of, frames, 2), strict=True))
 
 

@@ -56,7 +56,7 @@ class Pointing:
         earlier, is_rough = clicks_on(number, self.corrections), not self.is_outlined(number)
         if not adds and (part := outliner.whole_part(mask, self.point)) is not None:
             mask = mask & ~part
-            if not is_rough or area(mask) < area(part):
+            if area(mask) < 2 * area(part):  # a thing of its own, which no outline of the rest takes away
                 return self._click(0), part
         if mask.any() and (ids == number).any():
             clicks = {at: is_in for at, is_in in earlier.get(self.frame, {}).items() if mask[at[::-1]] == is_in}

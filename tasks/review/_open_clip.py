@@ -30,6 +30,7 @@ from tasks.review._corrections import (
 from tasks.review._film import frame_times
 from tasks.review._follow import is_outlined
 from tasks.review._meaning import Pointing
+from tasks.review._right_of_way import RIGHT_OF_WAY
 from tasks.review._search import ClipSearch
 from tasks.review._shapes import Pixel, touched
 from tasks.review._watch import ClipWatch
@@ -39,6 +40,7 @@ from tasks.visualisation.pictures import Picture
 
 Done = TypeVar("Done", bound=Painted)
 
+_DRAWN_SECONDS = 0.1  # in which the page fetches and draws what a click has changed
 _AROUND = 24  # frames: an object that is missing for longer is not taken for the same
 _COMMON = 0.3  # share of a region that lies where the object was
 
@@ -77,6 +79,23 @@ class OpenClip:
                 self.search = ClipSearch(self.clip)
             return self.search
 
+    def catch_up(self) -> None:
+        """Look for what is not in all frames yet: after a restart, an undo or a redo."""
+        if self.clip.next_unspread():
+            self.searching().look_again()
+
+    def undo(self) -> bool:
+        """Take back the last correction; return whether there was one."""
+        is_done = self.clip.undo()
+        self.catch_up()
+        return is_done
+
+    def redo(self) -> bool:
+        """Do again what was undone last; return whether there was something."""
+        is_done = self.clip.redo()
+        self.catch_up()
+        return is_done
+
     def objects(self) -> list[tuple[int, str]]:
         """Return the id and the name, which may be empty, of each object."""
         names = names_of(self.clip.corrections)
@@ -89,12 +108,13 @@ class OpenClip:
 
         target: as in ``Pointing``. picture: the frame, at any size, or a file of it.
         """
-        with self._clicking:  # each builds on the one before
+        with RIGHT_OF_WAY.taken(_DRAWN_SECONDS), self._clicking:  # each builds on the one before
             return self._paint(*self.searching().read(self._pointing(frame, point, target), picture))
 
     def expect_click(self, frame: int, point: Pixel, target: int | None, picture: Picture | bytes) -> None:
         """Do what takes long of a click, while the pointer is on its way; nothing changes."""
-        self.searching().read(self._pointing(frame, point, target), picture)
+        with RIGHT_OF_WAY.taken():
+            self.searching().read(self._pointing(frame, point, target), picture)
 
     def _pointing(self, frame: int, point: Pixel, target: int | None) -> Pointing:
         (x, y), (height, width) = point, self.clip.size

@@ -32,13 +32,14 @@ class Pictures:
         self._file.flush()
         self._ends.append(self._file.tell())
 
-    def read(self, frame: int, size: tuple[int, int]) -> Picture:
-        """Return a frame with so many rows and columns."""
+    def read(self, frame: int, size: tuple[int, int] | None = None) -> Picture:
+        """Return a frame with so many rows and columns; None: as it was kept."""
         if frame >= len(self):
             raise InputError(f"the footage has {len(self)} frames, but there are more masks: segment it again")
         begin, end = self._ends[frame : frame + 2]
         code = np.frombuffer(os.pread(self._file.fileno(), end - begin, begin), np.uint8)
-        return sized(np.asarray(cv2.imdecode(code, cv2.IMREAD_COLOR_RGB)), size)
+        picture = np.asarray(cv2.imdecode(code, cv2.IMREAD_COLOR_RGB))
+        return sized(picture, size) if size else picture
 
 
 def sized(picture: Picture, size: tuple[int, int]) -> Picture:

@@ -3,11 +3,9 @@
 from __future__ import annotations
 
 import logging
-import os
 import threading
 from collections.abc import Callable, Iterator
 from concurrent.futures import ThreadPoolExecutor
-from contextlib import suppress
 from functools import partial
 
 from model.errors import GwmError
@@ -17,34 +15,28 @@ from tasks.decoding.images import decode_image
 from tasks.errors import InputError
 from tasks.footage import DecodeOptions, iterate_frames
 from tasks.review._clip import ClipReview
-from tasks.review._corrections import Click, Outline, Painted, clicks_on, frames_of, outlines_of
-from tasks.review._follow import Follower, shot_around
+from tasks.review._corrections import Click, Outline, Painted
+from tasks.review._in_clip import follow_outline
 from tasks.review._look import ClipLook
 from tasks.review._meaning import Pointing
 from tasks.review._outline import Outliner
 from tasks.review._pictures import sized
 from tasks.review._regions import Region
+from tasks.review._right_of_way import RIGHT_OF_WAY, step_back
 from tasks.review._shapes import Mask
 from tasks.review._view import load_sam2
-from tasks.segmentation import cuts_of, footage_of
+from tasks.segmentation import footage_of
 from tasks.visualisation.pictures import Picture
 
 _logger = logging.getLogger(__name__)
 
-_NICENESS = 10
 _SIDE = 960  # pixels of the longer side of a frame that is looked at
 _AT_ONCE = 12  # frames that appear together: each time the page asks for them
 _ANSWERS = ThreadPoolExecutor(1, "review click")  # every thread that computes keeps memory of its own
 
 
-def step_back() -> None:
-    """Let this thread, and the processes that it starts, wait for those that answer a person, where Linux can do so."""
-    with suppress(OSError, AttributeError):
-        os.setpriority(os.PRIO_PROCESS, threading.get_native_id(), _NICENESS)
-
-
 class ClipSearch:
-    """Looks through a clip when it is opened, and then for each correction in turn.
+    """Reads clicks, and looks through the clip for each correction in turn.
 
     stage, share: what it does, and how much of that is done; ``problem`` says why it gave up. download: share of
     the network's weights that is here, while they are fetched.
@@ -58,7 +50,7 @@ class ClipSearch:
         self._network = _ANSWERS.submit(self._load)
         self._shown: tuple[int, Picture, Outliner | None] | None = None
         self._has_work, self._is_over = threading.Event(), threading.Event()
-        self._lock, self._has_ended = threading.Lock(), False
+        self._lock, self._has_ended, self._is_stopped = threading.Lock(), False, False
         self._thread = threading.Thread(target=self._run, name=f"review {clip.name}", daemon=True)
         self._thread.start()
 
@@ -72,12 +64,14 @@ class ClipSearch:
         return _ANSWERS.submit(self._read, pointing, picture).result()
 
     def _read(self, pointing: Pointing, picture: Picture | bytes) -> tuple[Click | Outline, Mask]:
-        if self._shown is None or self._shown[0] != pointing.frame:
+        known = self._shown
+        if known is None or known[0] != pointing.frame:
+            known = self._shown = None  # its memory is needed
             if isinstance(picture, bytes):
                 picture = decode_image(picture, "the picture").image
             picture, network = sized(picture, self.clip.size), self._network.result()
-            self._shown = (pointing.frame, picture, Outliner(network, picture) if network else None)
-        frame, shown, outliner = self._shown
+            known = self._shown = (pointing.frame, picture, Outliner(network, picture) if network else None)
+        frame, shown, outliner = known
         if outliner:
             return pointing.as_outline(outliner)
         return pointing.as_region(lambda to: self._look.region(shown, pointing.ids, pointing.point, to, frame))
@@ -91,6 +85,12 @@ class ClipSearch:
         """End as soon as nothing is left to look for."""
         self._is_over.set()
         self._has_work.set()
+
+    def stop(self) -> None:
+        """End now, since a process that ends while torch computes is aborted. The next search does what is left."""
+        self._is_stopped = True
+        self.close()
+        self._thread.join()
 
     def go_on(self) -> bool:
         """Do not end after all; return False when it has ended already."""
@@ -112,17 +112,18 @@ class ClipSearch:
         while True:
             self._has_work.clear()
             try:
-                if not is_prepared:
-                    self._during("prepare", self._look.prepare)
-                    is_prepared = True
                 while done := self.clip.next_unspread():
+                    if not is_prepared:  # not before: whoever only watches needs the processor for that
+                        self._during("prepare", self._look.prepare)
+                        is_prepared = True
                     self._during("search", partial(self._spread, done))
             except Exception as error:  # the page tells it, and the next correction is tried again
                 _logger.log(logging.DEBUG if isinstance(error, GwmError) else logging.ERROR, "search", exc_info=True)
                 self.stage, self.problem = "", f"can not look for it in other frames: {error}"
             with self._lock:
                 self._has_ended = self._is_over.is_set()
-            if self._has_ended:
+            if self._has_ended:  # somebody may go through thousands of clips
+                self._look, self._shown = ClipLook(self._frames, self.clip.num_frames), None
                 return
             self._has_work.wait()
 
@@ -133,6 +134,16 @@ class ClipSearch:
 
     def _tell(self, share: float) -> None:
         self.share = share
+        self._give_way()
+
+    def _give_way(self) -> None:
+        if self._is_stopped:
+            raise InputError("the review has ended")
+        RIGHT_OF_WAY.give()
+
+    def _picture(self, frame: int) -> Picture:
+        self._give_way()
+        return self._look.pictures.read(frame)
 
     def _spread(self, done: Painted, on_progress: Callable[[float], None]) -> None:
         if not isinstance(done, Outline):
@@ -144,26 +155,13 @@ class ClipSearch:
         return_free_memory()
 
     def _follow(self, done: Outline, network: Sam2, on_progress: Callable[[float], None]) -> None:
-        clip, earlier = self.clip, self.clip.before(done)
-        outlines = outlines_of(done.object, earlier)
-        follower = Follower(
-            network=network,
-            picture=partial(self._look.pictures.read, size=clip.size),
-            ids=partial(clip.ids, before=done),
-            object=done.object,
-            takes_from={int(clip.ids(each.frame, each)[each.y, each.x]) for each in (*outlines, done)},
-            clicks=clicks_on(done.object, earlier),
-            known=clip.key_frames(outlines),
-            confirmed=frames_of(earlier)["confirmed_frames"],
-        )
-        shot = shot_around(done.frame, clip.num_frames, cuts_of(clip.folder), follower.picture)
-        for stretch in follower.follow(done.frame, clip.region(done), shot):
-            if clip.next_unspread() is not done:
+        for key_frame, found, share in follow_outline(self.clip, done, network.pausing(self._give_way), self._picture):
+            if self.clip.next_unspread() is not done:
                 return  # it was undone, or a click has followed that says more
-            found = {frame: region for frame, mask in stretch.masks.items() if (region := Region.of(mask))}
-            clip.spread(done, found, is_all=False, key_frames=[stretch.key_frame])
-            on_progress(stretch.share)
-        clip.spread(done, {}, is_all=True)
+            self.clip.spread(done, found, is_all=False, key_frames=[key_frame])
+            return_free_memory()
+            on_progress(share)
+        self.clip.spread(done, {}, is_all=True)
 
     def _carry(self, done: Painted, on_progress: Callable[[float], None]) -> None:
         found: dict[int, Region] = {}

@@ -66,6 +66,15 @@ def parts(mask: Mask, other: Mask, wanted: Callable[[_Counts, _Counts], Bool[np.
     return chosen
 
 
+def thick(mask: Mask, pixels: float) -> Mask:
+    """Return a mask without what is thinner than so many pixels."""
+    box, kept, side = _box(mask), np.zeros_like(mask), 2 * round(pixels / 2) + 1
+    kept[box] = cv2.morphologyEx(
+        mask[box].view(np.uint8), cv2.MORPH_OPEN, np.ones((side, side), np.uint8), borderValue=0
+    )
+    return kept
+
+
 def touched(region: Mask, ids: Ids) -> int | None:
     """Return the object that has most of a region and its outline; None where that is hardly any."""
     if not region.any():

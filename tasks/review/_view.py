@@ -28,7 +28,8 @@ _logger = logging.getLogger(__name__)
 
 _SIZE = (448, 448)  # the network's windows fill it exactly; 384 takes a quarter less time, and costs 1.2 J
 _MASK_SIZE = (_SIZE[0] // 4, _SIZE[1] // 4)
-_CLEAR = 0.5  # of the pixels with a logit above -1 have one above 1: a thing has an edge, landscape has none
+_CLEAR, _SHARP = 0.5, 0.8  # of ``_clearness``: a thing has an edge, landscape has none
+_SURE = 2.0  # logit
 
 
 def load_sam2(on_bytes: OnBytes | None = None) -> Sam2 | None:
@@ -50,6 +51,15 @@ def _load(weights: Path, device: str) -> Sam2:
 
 
 @dataclass(frozen=True, eq=False)
+class Sought:
+    """A thing as a person gave it, and as it was last seen. is_thin: a few cells of the network's masks across."""
+
+    given: Sequence[Memory]
+    recent: Sequence[Memory]
+    is_thin: bool
+
+
+@dataclass(frozen=True, eq=False)
 class View:
     """size: rows and columns of the frame."""
 
@@ -68,7 +78,7 @@ class View:
         """Return the things that a click by itself may mean, the likeliest first."""
         found = self.network.outline(self.features, [Point(*self.window.shares(point), "inside")])
         ranked = found.logits[1:][found.quality[1:].argsort(descending=True)]
-        masks = (self._mask(logits) for logits in ranked if (logits > 1).sum() > _CLEAR * (logits > -1).sum())
+        masks = (self._mask(logits) for logits in ranked if _clearness(logits) > _CLEAR)
         return [mask for mask in masks if mask[point[::-1]]]
 
     def outlined(self, rough: Mask, clicks: Mapping[Pixel, bool], *, trust: float, may_grow: bool) -> Mask:
@@ -84,11 +94,13 @@ class View:
         """Keep a thing, to find it in other frames."""
         return self.network.remember(self.features, self._soft(mask, _SIZE))
 
-    def find(self, given: Sequence[Memory], recent: Sequence[Memory], before: Mask, trust: float) -> Mask | None:
+    def find(self, sought: Sought, before: Mask, trust: float) -> Mask | None:
         """Return the mask of a thing that was remembered; None where it is not seen. trust: logit of ``before``."""
-        found = self.network.find(self.features, given, recent)
-        best = 1 + found.quality[1:].argmax()
-        mask = self._mask(found.logits[best] + self._logits(before, trust))
+        found = self.network.find(self.features, sought.given, sought.recent)
+        logits = found.logits[1 + found.quality[1:].argmax()]
+        mask = self._mask(logits + self._logits(before, trust))
+        if sought.is_thin and _clearness(logits) < _SHARP:  # else it grows into its surroundings, frame by frame
+            mask &= before | self._mask(logits - _SURE)
         return mask if found.presence > 0 and mask.any() else None
 
     def _mask(self, logits: Float[Tensor, "h w"]) -> Mask:
@@ -99,3 +111,8 @@ class View:
 
     def _soft(self, mask: Mask, size: tuple[int, int]) -> Float[Tensor, "h w"]:
         return torch.from_numpy(self.window.soft(mask, size)).to(self.network.device)
+
+
+def _clearness(logits: Float[Tensor, "h w"]) -> float:
+    """Return the share of the pixels with a logit above -1 that have one above 1."""
+    return float((logits > 1).sum() / (logits > -1).sum().clamp(min=1))

@@ -10,6 +10,7 @@ from jaxtyping import UInt8
 
 from tasks.review._clip import ClipReview, Span
 from tasks.review._doubts import Doubt, find_doubts
+from tasks.review._right_of_way import RIGHT_OF_WAY
 from tasks.segmentation.measures import Seen, measure, read_measures, small
 
 
@@ -51,6 +52,7 @@ class ClipWatch:
         elif not self._is_old.any():
             return False
         for frame in np.flatnonzero(self._is_old)[:num_frames].tolist():
+            RIGHT_OF_WAY.give()
             self._measure(frame)
         self._look()
         return True

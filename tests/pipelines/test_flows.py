@@ -26,7 +26,9 @@ from tasks.errors import ConfigError, ErrorBudgetError, InputError, ModelNotFoun
 from tasks.experiment import available_presets, load_experiment
 from tasks.ingest_options import IngestPolicy
 from tasks.promotion import promote, read_decisions
+from tasks.review import OpenClip
 from tasks.storage import hash_bytes
+from tests.tasks.support.two_squares import segmented, write_video
 
 pytestmark = pytest.mark.usefixtures("prefect_server")
 
@@ -96,6 +98,11 @@ def test_a_schedule_may_find_nothing(tmp_path: Path) -> None:
         ingest_footage([str(tmp_path)], str(tmp_path / "dataset"))
 
 
+def test_a_training_refuses_a_benchmark_before_it_begins(tmp_path: Path) -> None:
+    with pytest.raises(ConfigError, match="give both"):
+        train_gwm(str(tmp_path / "no dataset"), benchmark="reviewed")
+
+
 def test_a_model_is_trained_scored_and_used(
     ingested: tuple[str, dict[str, Any]], rendered: Path, tmp_path: Path
 ) -> None:
@@ -107,7 +114,11 @@ def test_a_model_is_trained_scored_and_used(
     assert find_champion.fn("tiny") is None
     promote("models:/tiny/1", "to try the rest", load_settings())
     assert trained["steps"] == load_experiment("debug", EXPERIMENTS).optimisation.num_steps
-    assert train_gwm(ingested[0], "debug")["already_finished"]
+    reviewed = segmented([write_video(tmp_path / "fox.mp4", 4)], tmp_path / "reviewed")
+    OpenClip(reviewed / "fox").clip.save()
+    again = train_gwm(ingested[0], "debug", benchmark="reviewed", root=str(reviewed))
+    assert again["already_finished"]
+    assert (list(again["scores"]["by_name"]), again["scores"]["mlflow_run"]) == (["fox"], trained["mlflow_run"])
 
     refined = refine_model("models:/tiny@champion", ingested[0], register_as="refined")
     assert (refined["registered"], refined["steps"]) == ("models:/refined/1", 1)

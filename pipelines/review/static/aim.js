@@ -3,7 +3,7 @@
 import { post } from "./server.js";
 
 const MOST_PIXELS = 1280; // of the longer side of a picture that is sent
-const PAUSE = 100; // milliseconds between two such messages
+const PAUSE = 40; // milliseconds between two such messages
 const MOVED = 0.04; // of the picture's width, from which the pointer is somewhere else
 
 export class Aim {
@@ -25,19 +25,13 @@ export class Aim {
 
   async tell() {
     const { film: { video, frame, now }, hand, clip, told } = this;
-    if (!hand.at || !hand.isReady || hand.tool !== "point") return false;
+    if (!hand.at || !hand.isReady || hand.isClicking || hand.tool !== "point") return false;
     if (!video.paused || video.seeking || video.readyState < 2 || frame !== now) return false;
     const [[x, y], what] = [hand.at, `${clip.path} ${frame} ${clip.chosen} ${hand.masks.at(...hand.at)}`];
     if (what === told.what && Math.hypot(x - told.x, y - told.y) < MOVED * hand.width) return false;
     this.told = { what, x, y };
     await this.send("expect", frame, x, y);
     return true;
-  }
-
-  async click(frame, x, y) {
-    const { style } = this.hand.picture;
-    style.cursor = "progress";
-    try { return await this.send("click", frame, x, y); } finally { style.cursor = ""; }
   }
 
   async send(what, frame, x, y) {

@@ -40,12 +40,24 @@ export class Hand {
     if (event.button !== 0) return;
     if (!this.isReady) { this.act.wait(); return; }
     event.preventDefault();
-    if (this.tool === "point") { this.at = null; this.act.click(...this.place(event)); return; }
+    if (this.tool === "point") { this.click(event); return; }
     this.paint = this.act.begin(this.tool === "eraser", this.place(event));
     this.picture.setPointerCapture(event.pointerId);
     this.line = [this.place(event)];
     this.masks.draw(this.line[0], this.line[0], this.radius, this.paint);
   }
+
+  // A ring shows the click at once, until its mask is drawn.
+  async click(event) {
+    const [[x, y], ring] = [this.place(event), document.createElement("div")];
+    ring.className = "clicked";
+    Object.assign(ring.style, { left: `${(100 * x) / this.width}%`, top: `${(100 * y) / this.height}%`, scale: 1 / this.scale });
+    this.picture.append(ring);
+    await this.act.click(x, y);
+    ring.remove();
+  }
+
+  get isClicking() { return this.picture.querySelector(".clicked") !== null; }
 
   move(event) {
     this.follow(event);

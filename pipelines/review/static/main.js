@@ -53,6 +53,7 @@ function draw(frame) {
   if (!isThere) masks.clear();
   const start = frame - (frame % BLOCK);
   if (!masks.has(frame)) attempt(() => masks.load(frame, 1)); // first what is looked at; once it is there, those around it
+  else if (film.video.paused && (clip.state.undo || clip.state.redo)) attempt(() => masks.load(Math.max(0, frame - 1), 3)); // clicks go first
   else for (const ahead of film.video.paused ? [0] : [0, 1, 2]) attempt(() => masks.load(start + ahead * BLOCK, BLOCK));
   tracks.move(frame);
   aim.soon();
@@ -155,7 +156,7 @@ async function click(x, y) {
   const there = masks.at(x, y);
   if (clip.joining) { if (there) choose(there); return; }
   const frame = await settle();
-  const { object, adds } = await aim.click(frame, x, y);
+  const { object, adds } = await aim.send("click", frame, x, y);
   if (object === null) { tell("Nothing to change there"); return; }
   if (clip.chosen === NEW) clip.chosen = object;
   clip.marked = object && adds ? `Marked as ${called(object)}` : "Removed";

@@ -11,7 +11,9 @@ import pytest
 
 import gwm
 from tasks.errors import InputError
-from tasks.review import Desk
+from tasks.review import Desk, OpenClip
+from tasks.review._corrections import Stroke, new_id
+from tasks.review._right_of_way import RIGHT_OF_WAY
 from tests.tasks.support.two_squares import BLUE_SIDE, blue_square, pictures, segmented, write_video
 
 NUM_FRAMES = 5
@@ -55,6 +57,34 @@ def test_a_correction_reaches_all_frames_though_another_clip_is_shown(out: Path)
     blue = pictures(NUM_FRAMES)[2]
     marked = np.asarray(gwm.Clip(source="", folder=out / "b9").objects[1].masks)
     assert all((marked[at] & blue[at]).sum() > 0.5 * marked[at].sum() > 0 for at in range(NUM_FRAMES))
+
+
+@pytest.mark.parametrize("how", ["shown", "saved", "redone"])
+def test_what_had_not_reached_all_frames_is_looked_for_again(out: Path, how: str) -> None:
+    blue = pictures(NUM_FRAMES)[2]
+    stroke = Stroke(id=new_id(), frame=2, points=[blue_square(2)], radius=1, object=2)
+    OpenClip(out / "b9").clip.paint(stroke, blue[2])  # by a server that was stopped then
+    with Desk(out) as desk:
+        opened = desk.clip(0)
+        if how == "redone":
+            assert opened.undo()
+            assert opened.redo()
+        else:
+            {"shown": desk.show, "saved": desk.save}[how](0)
+        wait(lambda: not opened.search.is_busy)
+    assert (opened.clip.ids(4)[blue[4]] == 2).mean() > 0.8
+    wait(lambda: len(opened.search._look.pictures) == 0)  # a clip that is left keeps no frames
+
+
+def test_the_search_waits_while_a_person_is_answered(out: Path) -> None:
+    with Desk(out) as desk:
+        with RIGHT_OF_WAY.taken():
+            desk.show(0).correct({"do": "stroke", "frame": 2, "points": [blue_square(2)], "radius": 9})
+            search = desk.show(0).search
+            wait(lambda: search.share)
+            time.sleep(0.2)
+            assert search.share == 1 / NUM_FRAMES
+        wait(lambda: not search.is_busy)
 
 
 def test_a_copy_for_the_browser_says_why_it_failed(out: Path, tmp_path: Path) -> None:
