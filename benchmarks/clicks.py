@@ -17,7 +17,7 @@ import numpy as np
 from PIL import Image
 
 from tasks.review import Desk, OpenClip
-from tasks.review._shapes import Mask, Pixel, area, deepest, iou
+from tasks.review.pixels._shapes import Mask, Pixel, area, deepest, iou
 
 
 def largest_mistake(found: Mask, truth: Mask) -> Pixel:
@@ -63,11 +63,12 @@ def main(options: Sequence[str] = ()) -> None:
             shutil.copytree(chosen.results / name, Path(copy, name))
             with Desk(Path(copy)) as desk:
                 opened = desk.show(0)
+                opened.searching()  # as the page does when the pointer comes near
                 for number, _ in opened.objects() if chosen.missing else ():
                     opened.correct({"do": "delete", "object": number})
                 scores, seconds = zip(*clicked(opened, chosen.root, chosen.clicks), strict=True)
         rows.append(scores)
-        print(f"{name:28}", *(f"{each:5.1f}" for each in scores), f" longest click {max(seconds):.1f} s", flush=True)
-    print(f"{'mean':28}", *(f"{each:5.1f}" for each in np.mean(rows, axis=0)))
+        print(f"{name:28}", *(f"{each:5.2f}" for each in scores), f" longest click {max(seconds):.1f} s", flush=True)
+    print(f"{'mean':28}", *(f"{each:5.2f}" for each in np.mean(rows, axis=0)))
     gains = np.diff(rows)
     print(f"{(gains < -0.05).sum()} of {gains.size} clicks cost 0.05 J or more; the least gain is {gains.min():.2f}")

@@ -39,11 +39,14 @@ ROOMS = (
 )
 """The rooms of tasks/: each may import those before it."""
 
-ROOMS_OF_SEGMENTATION = (
-    *("objects", "provenance", "measures"),
-    *("masks", "pieces", "motion", "things", "results", "runs", "dataset"),
-)
-"""The rooms and files of tasks/segmentation: each may import those before it."""
+INNER_ROOMS = {
+    "segmentation": (
+        *("objects", "provenance", "measures"),
+        *("masks", "pieces", "motion", "things", "results", "runs", "dataset"),
+    ),
+    "review": ("pixels", "corrections", "nearby", "outlines", "desk", "learn_clicks"),
+}
+"""The rooms and files in large rooms: each may import those before it."""
 
 LEAVES = (
     *("errors", "release", "former", "text", "limits", "settings", "experiment", "served_model"),
@@ -171,8 +174,8 @@ def room_complaints(modules: Mapping[str, str]) -> list[str]:
 def _why_not_from_there(module: str, name: str) -> str | None:
     if name.split(".")[0] not in LAYERS:
         return None
-    is_inside = module.startswith("tasks.segmentation") and name.startswith("tasks.segmentation.")
-    depth, rooms = (3, ROOMS_OF_SEGMENTATION) if is_inside else (2, ROOMS)
+    shared = (it for it in INNER_ROOMS if module.startswith(f"tasks.{it}") and name.startswith(f"tasks.{it}."))
+    depth, rooms = next(((3, INNER_ROOMS[it]) for it in shared), (2, ROOMS))
     own, other = module.split(".")[:depth], name.split(".")[:depth]
     if own == other:
         return None
@@ -200,10 +203,11 @@ def method_complaints(modules: Mapping[str, str], names: Collection[str]) -> lis
 
 
 def unknown_rooms(modules: Mapping[str, str]) -> set[str]:
-    """Return folders and files of tasks/ that are neither a room nor a leaf, and of tasks/segmentation no room."""
+    """Return folders and files of tasks/ that are neither a room nor a leaf, and of a large room no room."""
     loose = {module.split(".")[1] for module in modules if module.startswith("tasks.")} - {*ROOMS, *LEAVES}
-    inside = {module.split(".")[2] for module in modules if module.startswith("tasks.segmentation.")}
-    return loose | inside - set(ROOMS_OF_SEGMENTATION)
+    for room, inner in INNER_ROOMS.items():
+        loose |= {module.split(".")[2] for module in modules if module.startswith(f"tasks.{room}.")} - set(inner)
+    return loose
 
 
 def import_graph(modules: Mapping[str, str], *, module_level_only: bool) -> dict[str, set[str]]:

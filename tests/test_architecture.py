@@ -160,7 +160,7 @@ def test_a_right_import_passes(module: str, source: str) -> None:
         ("tasks.segmentation.motion._a", "from tasks.segmentation.things import A", "things comes after motion"),
         ("tasks.segmentation", "from tasks.segmentation.runs._segment import segment", "tasks.segmentation.runs"),
         (
-            "tasks.review._look",
+            "tasks.review.nearby._look",
             "from tasks.segmentation.runs._segment import segment",
             "take it from tasks.segmentation",
         ),

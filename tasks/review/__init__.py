@@ -7,9 +7,8 @@ Masks are a function of what was found and of the corrections, which are kept be
     out/<clip>/found/             the ids of the objects as they were found
 """
 
-from tasks.review._desk import Desk
-from tasks.review._look import ClipLook
-from tasks.review._open_clip import Job, OpenClip
-from tasks.review._runs import pack_runs, view_step
+from tasks.review.desk import Desk, Job, OpenClip
+from tasks.review.nearby import ClipLook
+from tasks.review.pixels import pack_runs, view_step
 
 __all__ = ["ClipLook", "Desk", "Job", "OpenClip", "pack_runs", "view_step"]

@@ -31,9 +31,8 @@ from model.methods import Things
 from model.networks.unet import BlockUNet
 from model.weights import save_state_dict
 from tasks.footage import iterate_frames
-from tasks.review._click_network import SIZE, build_network, inputs_of
-from tasks.review._clicks import described
-from tasks.review._windows import around
+from tasks.review.nearby import build_network, described, inputs_of
+from tasks.review.pixels import SIZE, around
 from tasks.segmentation import footage_of
 from tasks.segmentation.objects import read_clip_ids
 from tasks.tracking import load_things_model

@@ -89,7 +89,7 @@ def test_a_click_marks_what_is_missing_in_the_whole_clip(
 ) -> None:
     if by == "outline":
         request.getfixturevalue("sam2_weights")
-        monkeypatch.setattr("tasks.review._follow._KEY_FRAMES", 3)
+        monkeypatch.setattr("tasks.review.outlines._follow._KEY_FRAMES", 3)
     _, red, blue = pictures(NUM_FRAMES)
     assert overlap(masks(results), red) > 0.95
     left, top = blue_square(5)

@@ -12,9 +12,9 @@ import gwm
 from tasks.errors import FootageError, InputError
 from tasks.inspection import trace
 from tasks.object_options import ObjectOptions
-from tasks.review._clip import ClipReview
-from tasks.review._corrections import Click, Delete, Join, Name, new_id
-from tasks.review._regions import Region
+from tasks.review.corrections._clip import ClipReview
+from tasks.review.corrections._corrections import Click, Delete, Join, Name, new_id
+from tasks.review.pixels._regions import Region
 from tasks.settings import Settings
 from tests.tasks.support.two_squares import pictures, segmented, write_video
 

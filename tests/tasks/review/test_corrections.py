@@ -6,7 +6,7 @@ import numpy as np
 import pytest
 
 from tasks.errors import InputError, NewerReleaseError
-from tasks.review._corrections import (
+from tasks.review.corrections._corrections import (
     Click,
     Confirm,
     Delete,
@@ -22,8 +22,8 @@ from tasks.review._corrections import (
     parse_correction,
     read_corrections,
 )
-from tasks.review._regions import Effect, Region
-from tasks.review._renumber import match_objects, renumbered
+from tasks.review.corrections._renumber import match_objects, renumbered
+from tasks.review.pixels._regions import Effect, Region
 
 FOUND = np.array([[1, 1, 0, 0, 2, 2]] * 3, np.uint8)
 

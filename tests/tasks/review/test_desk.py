@@ -12,8 +12,8 @@ import pytest
 import gwm
 from tasks.errors import InputError
 from tasks.review import Desk, OpenClip
-from tasks.review._corrections import Stroke, new_id
-from tasks.review._right_of_way import RIGHT_OF_WAY
+from tasks.review.corrections._corrections import Stroke, new_id
+from tasks.review.desk._right_of_way import RIGHT_OF_WAY
 from tests.tasks.support.two_squares import BLUE_SIDE, blue_square, pictures, segmented, write_video
 
 NUM_FRAMES = 5

@@ -7,8 +7,8 @@ from pathlib import Path
 import numpy as np
 import pytest
 
-from tasks.review._doubts import Doubt, find_doubts
-from tasks.review._open_clip import OpenClip
+from tasks.review.desk._doubts import Doubt, find_doubts
+from tasks.review.desk._open_clip import OpenClip
 from tasks.segmentation.measures import measure, small
 from tests.tasks.support.two_squares import segmented, write_video
 

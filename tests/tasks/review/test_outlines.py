@@ -10,8 +10,7 @@ from PIL import Image
 
 from model.errors import WeightsError
 from tasks.review import OpenClip
-from tasks.review._carry import KeyFrame, between
-from tasks.review._corrections import (
+from tasks.review.corrections._corrections import (
     Confirm,
     Outline,
     Stroke,
@@ -21,10 +20,11 @@ from tasks.review._corrections import (
     read_corrections,
     to_spread,
 )
-from tasks.review._follow import key_frames, shot_around
-from tasks.review._regions import Effect, Region
-from tasks.review._shapes import deepest
-from tasks.review._view import load_sam2
+from tasks.review.outlines._follow import key_frames, shot_around
+from tasks.review.outlines._view import load_sam2
+from tasks.review.pixels._carry import KeyFrame, amended, between
+from tasks.review.pixels._regions import Effect, Region
+from tasks.review.pixels._shapes import deepest
 from tests.shared import SHARED, shared_or_skip
 from tests.tasks.review.test_desk import wait
 from tests.tasks.support.moving_square import overlap
@@ -91,11 +91,17 @@ def test_frames_between_key_frames_have_the_mask_where_the_thing_is():
     assert overlap(between(keys, 6, frames[6], nothing, 0.1), blue[6]) > 0.9
 
 
+def test_an_earlier_key_frame_takes_what_has_changed_and_keeps_the_rest():
+    frames, red, blue = pictures(7)
+    keys = [KeyFrame(at, frames[at], blue[at], np.zeros_like(blue[0])) for at in (0, 6)]
+    assert overlap(amended(keys, 3, frames[3], red[3]), red[3] | blue[3]) > 0.9
+
+
 def test_clicks_do_without_the_network_where_it_is_not_wanted_or_not_there(monkeypatch, caplog):
     def away(*_, **__):
         raise WeightsError("no network")
 
-    monkeypatch.setattr("tasks.review._view.fetch_weights", away)
+    monkeypatch.setattr("tasks.review.outlines._view.fetch_weights", away)
     monkeypatch.setenv("GWM_FEATURES", "auto")
     for clicks, warns in (("label-free", False), ("sam2", True)):
         monkeypatch.setenv("GWM_CLICKS", clicks)
@@ -110,7 +116,7 @@ class TestBear:
 
     @pytest.fixture(autouse=True)
     def _bear(self, tmp_path, sam2_weights, monkeypatch):
-        monkeypatch.setattr("tasks.review._follow._KEY_FRAMES", 2)
+        monkeypatch.setattr("tasks.review.outlines._follow._KEY_FRAMES", 2)
         frames, masks = (
             sorted(shared_or_skip(SHARED / f"data/davis16_train/{kind}/480p/bear").iterdir())[: self.NUM_FRAMES]
             for kind in ("JPEGImages", "Annotations")
@@ -140,7 +146,8 @@ class TestBear:
         assert overlap(self.clicked(opened, self.truth[3]) > 0, self.truth) > 0.9
         assert self.clicked(opened, self.truth[3]).astype(bool).sum() < 0.01 * self.truth.sum()
 
-    def test_a_shadow_goes_but_other_objects_and_confirmed_frames_stay(self):
+    def test_a_shadow_goes_but_other_objects_and_confirmed_frames_stay(self, monkeypatch):
+        monkeypatch.setattr("tasks.review.desk._search._SIDE", 500)  # smaller than the masks, as for 1080p
         found = (self.truth | np.roll(self.truth, 40, axis=1)).astype(np.uint8)
         found[:, 200:230, 250:280] = 7
         opened = self.opened(found)

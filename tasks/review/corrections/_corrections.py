@@ -18,8 +18,7 @@ from pydantic import BaseModel, ConfigDict, Field, TypeAdapter, ValidationError
 
 from tasks.errors import InputError
 from tasks.release import stamped, unstamped
-from tasks.review._regions import Effect, Region
-from tasks.review._shapes import Ids, Mask, part_at
+from tasks.review.pixels import Effect, Ids, Mask, Region, part_at
 
 ObjectId = Annotated[int, Field(ge=1, le=255)]
 Paint = Annotated[int, Field(ge=0, le=255)]

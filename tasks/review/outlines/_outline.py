@@ -13,9 +13,8 @@ from collections.abc import Mapping
 import numpy as np
 
 from model.sam2 import Sam2
-from tasks.review._shapes import Mask, Pixel, area, depth, iou, part_at, parts, spot
-from tasks.review._view import View
-from tasks.review._windows import Window, close_around
+from tasks.review.outlines._view import View
+from tasks.review.pixels import Mask, Pixel, Window, area, close_around, depth, iou, part_at, parts, spot
 from tasks.visualisation.pictures import Picture
 
 _VIEWS = 4  # that are kept, 3 MB each

@@ -14,10 +14,8 @@ from torch import Tensor
 
 from model.errors import WeightsError
 from model.methods import Things
-from tasks.review._click_network import inputs_of, load_network
-from tasks.review._pictures import sized
-from tasks.review._shapes import SPOT, Ids, Mask, part_at, spot
-from tasks.review._windows import Window, around
+from tasks.review.nearby._click_network import inputs_of, load_network
+from tasks.review.pixels import SPOT, Ids, Mask, Window, around, part_at, sized, spot
 from tasks.settings import Settings
 from tasks.tracking import load_things_model
 from tasks.visualisation.pictures import Picture

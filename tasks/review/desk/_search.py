@@ -6,7 +6,7 @@ import logging
 import threading
 from collections.abc import Callable, Iterator
 from concurrent.futures import ThreadPoolExecutor
-from functools import partial
+from functools import cache, partial
 
 from model.errors import GwmError
 from model.sam2 import Sam2
@@ -14,23 +14,18 @@ from tasks.compute import return_free_memory
 from tasks.decoding.images import decode_image
 from tasks.errors import InputError
 from tasks.footage import DecodeOptions, iterate_frames
-from tasks.review._clip import ClipReview
-from tasks.review._corrections import Click, Outline, Painted
-from tasks.review._in_clip import follow_outline
-from tasks.review._look import ClipLook
-from tasks.review._meaning import Pointing
-from tasks.review._outline import Outliner
-from tasks.review._pictures import sized
-from tasks.review._regions import Region
-from tasks.review._right_of_way import RIGHT_OF_WAY, step_back
-from tasks.review._shapes import Mask
-from tasks.review._view import load_sam2
+from tasks.review.corrections import Click, ClipReview, Outline, Painted
+from tasks.review.desk._right_of_way import RIGHT_OF_WAY, step_back
+from tasks.review.nearby import ClipLook
+from tasks.review.outlines import Outliner, Pointing, follow_outline, load_sam2
+from tasks.review.pixels import Mask, Region, sized
 from tasks.segmentation import footage_of
 from tasks.visualisation.pictures import Picture
 
 _logger = logging.getLogger(__name__)
 
 _SIDE = 960  # pixels of the longer side of a frame that is looked at
+_SHORT = 250  # frames that are read before any correction: a longer clip would stutter while it plays
 _AT_ONCE = 12  # frames that appear together: each time the page asks for them
 _ANSWERS = ThreadPoolExecutor(1, "review click")  # every thread that computes keeps memory of its own
 
@@ -108,14 +103,14 @@ class ClipSearch:
 
     def _run(self) -> None:
         step_back()
-        is_prepared = False
+        prepare = cache(partial(self._during, "prepare", self._look.prepare))
         while True:
             self._has_work.clear()
             try:
+                if self.clip.num_frames <= _SHORT:
+                    prepare()
                 while done := self.clip.next_unspread():
-                    if not is_prepared:  # not before: whoever only watches needs the processor for that
-                        self._during("prepare", self._look.prepare)
-                        is_prepared = True
+                    prepare()
                     self._during("search", partial(self._spread, done))
             except Exception as error:  # the page tells it, and the next correction is tried again
                 _logger.log(logging.DEBUG if isinstance(error, GwmError) else logging.ERROR, "search", exc_info=True)

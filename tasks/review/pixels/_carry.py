@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Sequence
+from collections.abc import Callable, Sequence
 from dataclasses import dataclass
 
 import cv2
@@ -10,9 +10,11 @@ import numpy as np
 from jaxtyping import Float
 
 from model.optical_flow.dis import DisEstimator
-from tasks.review._shapes import Mask
-from tasks.review._windows import Pixels, Window, close_around
+from tasks.review.pixels._shapes import Mask
+from tasks.review.pixels._windows import Pixels, close_around
 from tasks.visualisation.pictures import Picture
+
+_OfKeys = Float[np.ndarray, "2 h w"]
 
 _SIZE = (320, 320)  # in which the surroundings of a mask are compared
 _GRID = np.dstack([*np.indices(_SIZE, np.float32)[::-1]])
@@ -45,13 +47,7 @@ def between(keys: Sequence[KeyFrame], frame: int, picture: Picture, before: Mask
     A key frame has up to one vote: by how near it is, and how well each pixel is found there. The mask of before has
     ``weight``, but none where the key frames show that it was wrong. It decides where limbs outrun the optical flow.
     """
-    window, here = _around(keys, picture, before)
-    votes, wrong = np.zeros(_SIZE, np.float32), np.zeros(_SIZE, np.float32)
-    for key, origins, vote in _votes(keys, frame, window, here):
-        votes += vote * (2 * _taken(_blurred(window.soft(key.mask, _SIZE), 1), origins) - 1)
-        wrong = np.maximum(wrong, _taken(_blurred(window.soft(key.mask ^ key.before, _SIZE), 3), origins))
-    votes += weight * (1 - 1.5 * wrong).clip(0) * (2 * window.soft(before, _SIZE) - 1)
-    return window.marked(votes, before.shape)
+    return _voted(keys, frame, picture, before, lambda votes, changed: weight * (1 - 1.5 * changed.max(0)))
 
 
 def amended(keys: Sequence[KeyFrame], frame: int, picture: Picture, before: Mask) -> Mask:
@@ -59,28 +55,27 @@ def amended(keys: Sequence[KeyFrame], frame: int, picture: Picture, before: Mask
 
     A change has to be in both of them, or surely found in the nearer one.
     """
-    window, here = _around(keys, picture, before)
-    votes, surely, in_both = np.zeros(_SIZE, np.float32), np.zeros(_SIZE, np.float32), np.ones(_SIZE, np.float32)
-    for key, origins, vote in _votes(keys, frame, window, here):
-        votes += vote * (2 * _taken(_blurred(window.soft(key.mask, _SIZE), 1), origins) - 1)
-        changed = _taken(_blurred(window.soft(key.mask ^ key.before, _SIZE), 3), origins)
-        surely, in_both = surely + vote * changed, np.minimum(in_both, changed)
-    votes += (1 - 2 * np.maximum(surely, in_both)).clip(0) * (2 * window.soft(before, _SIZE) - 1)
-    return window.marked(votes, before.shape)
+
+    def weight(votes: _OfKeys, changed: _OfKeys) -> Pixels:
+        return 1 - 2 * np.maximum((votes * changed).sum(0), changed.min(0))
+
+    return _voted(keys, frame, picture, before, weight)
 
 
-def _around(keys: Sequence[KeyFrame], picture: Picture, before: Mask) -> tuple[Window, Picture]:
+def _voted(
+    keys: Sequence[KeyFrame], frame: int, picture: Picture, before: Mask, weight: Callable[[_OfKeys, _OfKeys], Pixels]
+) -> Mask:
+    """weight: gets the votes that the key frames have and where they changed, 0..1; returns those of ``before``."""
     first, last = keys
     window = close_around(first.mask | last.mask | first.before | last.before | before, 0.15)
-    return window, window.cut(picture, size=_SIZE)
-
-
-def _votes(
-    keys: Sequence[KeyFrame], frame: int, window: Window, here: Picture
-) -> Iterator[tuple[KeyFrame, Float[np.ndarray, "h w 2"], Float[np.ndarray, "h w"]]]:
-    for key in keys:
+    here, (votes, marked, changed) = window.cut(picture, size=_SIZE), np.empty((3, 2, *_SIZE), np.float32)
+    for number, key in enumerate(keys):
         origins, trust = _match(here, window.cut(key.picture, size=_SIZE))
-        yield key, origins, trust * (1 - abs((key.frame - frame) / (keys[1].frame - keys[0].frame)))
+        votes[number] = trust * (1 - abs((key.frame - frame) / (last.frame - first.frame)))
+        marked[number] = _taken(_blurred(window.soft(key.mask, _SIZE), 1), origins)
+        changed[number] = _taken(_blurred(window.soft(key.mask ^ key.before, _SIZE), 3), origins)
+    own = weight(votes, changed).clip(0) * (2 * window.soft(before, _SIZE) - 1)
+    return window.marked((votes * (2 * marked - 1)).sum(0) + own, before.shape)
 
 
 def _match(here: Picture, there: Picture) -> tuple[Float[np.ndarray, "h w 2"], Float[np.ndarray, "h w"]]:

@@ -9,10 +9,9 @@ import cv2
 import numpy as np
 from jaxtyping import Bool, Float
 
-from tasks.review._click_network import SIZE
-
 Pixels = np.ndarray[Any, np.dtype[Any]]
 
+SIZE = (128, 224)  # rows and columns of a window, as the label-free click network sees it
 _ROOM = 1.5  # times the sides of what lies in the middle
 _LEAST_SIDE = 0.3  # of the frame's sides
 _REACHES = 0.05  # of a side of a window

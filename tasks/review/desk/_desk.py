@@ -15,9 +15,9 @@ from pathlib import Path
 from model.errors import GwmError
 from tasks.errors import InputError
 from tasks.footage import natural_key
-from tasks.review._film import write_film
-from tasks.review._open_clip import Job, OpenClip
-from tasks.review._right_of_way import step_back
+from tasks.review.desk._film import write_film
+from tasks.review.desk._open_clip import Job, OpenClip
+from tasks.review.desk._right_of_way import step_back
 from tasks.segmentation import ResultFolder, footage_of
 from tasks.storage import location
 

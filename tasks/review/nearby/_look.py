@@ -1,7 +1,7 @@
 """From what a person changes in one frame to the same thing in all others.
 
 The change is carried along the optical flow, forward and back, for as long as it can be followed. This is for strokes,
-and for clicks that outline nothing; ``_follow.py`` is for those that do.
+and for clicks that outline nothing; ``outlines`` is for those that do.
 """
 
 from __future__ import annotations
@@ -9,10 +9,8 @@ from __future__ import annotations
 from collections.abc import Callable, Collection, Iterable, Iterator, Mapping
 from threading import Event
 
-from tasks.review._carry import carried
-from tasks.review._clicks import ClickReader
-from tasks.review._pictures import Pictures
-from tasks.review._shapes import Ids, Mask, area, iou, parts
+from tasks.review.nearby._clicks import ClickReader
+from tasks.review.pixels import Ids, Mask, Pictures, area, carried, iou, parts
 from tasks.visualisation.pictures import Picture
 
 _RENEWED = 4  # frames that a mask is carried to from the same one: step by step, what moves slowly would stay behind

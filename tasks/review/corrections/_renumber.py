@@ -7,7 +7,7 @@ from collections.abc import Collection, Iterable, Mapping, Sequence
 import numpy as np
 from jaxtyping import UInt8
 
-from tasks.review._corrections import Correction, free_id
+from tasks.review.corrections._corrections import Correction, free_id
 
 _SAME = 0.5
 """Share of the smaller of two objects that both have in common, from which they are taken for the same."""

@@ -8,11 +8,9 @@ import cv2
 import numpy as np
 
 from model.sam2 import Sam2
-from tasks.review._clip import ClipReview
-from tasks.review._corrections import Outline, clicks_on, frames_of, outlines_of
-from tasks.review._follow import Follower, shot_around
-from tasks.review._regions import Region
-from tasks.review._shapes import Mask
+from tasks.review.corrections import ClipReview, Outline, clicks_on, frames_of, outlines_of
+from tasks.review.outlines._follow import Follower, shot_around
+from tasks.review.pixels import Mask, Region
 from tasks.segmentation import cuts_of
 from tasks.visualisation.pictures import Picture
 

@@ -7,9 +7,9 @@ from dataclasses import dataclass
 
 import numpy as np
 
-from tasks.review._corrections import Click, Correction, Outline, clicks_on, new_id
-from tasks.review._outline import Outliner
-from tasks.review._shapes import Ids, Mask, Pixel, area, nearest_object, part_at, spot, touched
+from tasks.review.corrections import Click, Correction, Outline, clicks_on, new_id
+from tasks.review.outlines._outline import Outliner
+from tasks.review.pixels import Ids, Mask, Pixel, area, nearest_object, part_at, spot, touched
 
 _AT_EDGE, _IN_REACH = 0.1, 0.6  # distances of a click from an object, as in ``nearest_object``
 _MOST = 0.8  # of an object

@@ -16,13 +16,24 @@ import numpy as np
 
 from model.sam2 import Memory, Sam2
 from tasks.compute import mapped
-from tasks.review._carry import KeyFrame, amended, between, carried
-from tasks.review._shapes import Mask, Pixel, area, depth, part_at, parts, thick
-from tasks.review._view import Sought, View
-from tasks.review._windows import close_around
+from tasks.review.outlines._view import Sought, View
+from tasks.review.pixels import (
+    KeyFrame,
+    Mask,
+    Pixel,
+    amended,
+    area,
+    between,
+    carried,
+    close_around,
+    depth,
+    part_at,
+    parts,
+    thick,
+)
 from tasks.visualisation.pictures import Picture
 
-_KEY_FRAMES, _LONGEST_STEP = 16, 8  # of a short shot; frames between two of a long one
+_KEY_FRAMES, _LONGEST_STEP = 12, 9  # of a short shot; frames between two of a long one
 _PATIENCE = 8  # key frames in a row without the object, after which it is looked for only where it has a mask
 _FOUND, _OUTLINED = 0.1, 0.2  # votes of a mask of before: as it was found, and after an earlier click
 _TRUST = 1.0  # logit of a mask that an earlier click outlined: it stays where the network is in doubt

@@ -17,8 +17,7 @@ from model.errors import WeightsError
 from model.sam2 import Features, Memory, Point, Sam2
 from model.weights import load_state_dict
 from tasks.compute import own_device
-from tasks.review._shapes import Mask, Pixel
-from tasks.review._windows import Window
+from tasks.review.pixels import Mask, Pixel, Window
 from tasks.settings import Settings
 from tasks.storage import OnBytes
 from tasks.visualisation.pictures import Picture

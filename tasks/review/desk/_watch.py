@@ -8,9 +8,9 @@ from dataclasses import dataclass
 import numpy as np
 from jaxtyping import UInt8
 
-from tasks.review._clip import ClipReview, Span
-from tasks.review._doubts import Doubt, find_doubts
-from tasks.review._right_of_way import RIGHT_OF_WAY
+from tasks.review.corrections import ClipReview, Span
+from tasks.review.desk._doubts import Doubt, find_doubts
+from tasks.review.desk._right_of_way import RIGHT_OF_WAY
 from tasks.segmentation.measures import Seen, measure, read_measures, small
 
 

@@ -17,10 +17,9 @@ from torch.nn import functional as F
 
 from model.networks.unet import BlockUNet
 from model.weights import load_state_dict
+from tasks.review.pixels import SIZE
 
 WEIGHTS = Path(__file__).with_name("click_network.safetensors")
-SIZE = (128, 224)
-"""Rows and columns in which the network sees a window."""
 
 _CHANNELS, _WIDTH = 8, 12
 _SPREAD = 10.0  # pixels of the spot that marks a click

@@ -20,7 +20,7 @@ import numpy as np
 from jaxtyping import Bool, UInt8
 
 from tasks.errors import InputError, StorageError
-from tasks.review._corrections import (
+from tasks.review.corrections._corrections import (
     Confirm,
     Correction,
     Name,
@@ -35,8 +35,8 @@ from tasks.review._corrections import (
     read_corrections,
     to_spread,
 )
-from tasks.review._regions import Effect, Region
-from tasks.review._renumber import match_objects, renumbered
+from tasks.review.corrections._renumber import match_objects, renumbered
+from tasks.review.pixels import Effect, Region
 from tasks.segmentation import (
     CORRECTIONS_FILE,
     CORRECTIONS_FOLDER,

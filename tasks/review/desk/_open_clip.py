@@ -14,9 +14,9 @@ import numpy as np
 from jaxtyping import Bool
 
 from tasks.errors import InputError
-from tasks.review._clip import ClipReview
-from tasks.review._corrections import (
+from tasks.review.corrections import (
     Click,
+    ClipReview,
     Correction,
     Outline,
     Painted,
@@ -27,13 +27,12 @@ from tasks.review._corrections import (
     outlines_of,
     parse_correction,
 )
-from tasks.review._film import frame_times
-from tasks.review._follow import is_outlined
-from tasks.review._meaning import Pointing
-from tasks.review._right_of_way import RIGHT_OF_WAY
-from tasks.review._search import ClipSearch
-from tasks.review._shapes import Pixel, touched
-from tasks.review._watch import ClipWatch
+from tasks.review.desk._film import frame_times
+from tasks.review.desk._right_of_way import RIGHT_OF_WAY
+from tasks.review.desk._search import ClipSearch
+from tasks.review.desk._watch import ClipWatch
+from tasks.review.outlines import Pointing, is_outlined
+from tasks.review.pixels import Pixel, touched
 from tasks.segmentation import cuts_of
 from tasks.segmentation.measures import read_measures
 from tasks.visualisation.pictures import Picture
