@@ -62,6 +62,7 @@ class ClipSearch:
         known = self._shown
         if known is None or known[0] != pointing.frame:
             known = self._shown = None  # its memory is needed
+            return_free_memory()
             if isinstance(picture, bytes):
                 picture = decode_image(picture, "the picture").image
             picture, network = sized(picture, self.clip.size), self._network.result()

@@ -33,7 +33,7 @@ from tasks.review.pixels import (
 )
 from tasks.visualisation.pictures import Picture
 
-_KEY_FRAMES, _LONGEST_STEP = 12, 9  # of a short shot; frames between two of a long one
+_KEY_FRAMES, _LONGEST_STEP = 10, 10  # of a short shot; frames between two of a long one
 _PATIENCE = 8  # key frames in a row without the object, after which it is looked for only where it has a mask
 _FOUND, _OUTLINED = 0.1, 0.2  # votes of a mask of before: as it was found, and after an earlier click
 _TRUST = 1.0  # logit of a mask that an earlier click outlined: it stays where the network is in doubt
@@ -121,7 +121,7 @@ class Follower:
                     found |= self._lost(frame, picture, before, found)
                 found = before if frame in self.confirmed else _as_clicked(found, before, self.clicks.get(frame, {}))
                 if found is not None and found.any():
-                    recent, seen, missed = [view.remember(found)], found, 0
+                    recent, seen, missed = [] if frame == frames[-1] else [view.remember(found)], found, 0
                     mask = found | _other_things(before, found)
             yield last, (last := KeyFrame(frame, picture, mask, before))
 

@@ -99,7 +99,7 @@ class View:
         logits = found.logits[1 + found.quality[1:].argmax()]
         mask = self._mask(logits + self._logits(before, trust))
         if sought.is_thin and _clearness(logits) < _SHARP:  # else it grows into its surroundings, frame by frame
-            mask &= before | self._mask(logits - _SURE)
+            mask &= (before | self._mask(logits - _SURE)) & (_clearness(logits) > _CLEAR)
         return mask if found.presence > 0 and mask.any() else None
 
     def _mask(self, logits: Float[Tensor, "h w"]) -> Mask:
