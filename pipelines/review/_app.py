@@ -96,8 +96,8 @@ def _correcting(desk: Desk) -> APIRouter:
     @routes.post("/expect")
     def expect(
         number: int, frame: int, x: Pixel, y: Pixel, data: Annotated[bytes, Depends(_body)], target: int | None = None
-    ) -> None:
-        desk.clip(number).expect_click(frame, (x, y), target, data)
+    ) -> bool:
+        return desk.clip(number).expect_click(frame, (x, y), target, data)
 
     @routes.post("/prepare")
     def prepare(number: int) -> None:

@@ -30,7 +30,7 @@ export class Aim {
     const [[x, y], what] = [hand.at, `${clip.path} ${frame} ${clip.chosen} ${hand.masks.at(...hand.at)}`];
     if (what === told.what && Math.hypot(x - told.x, y - told.y) < MOVED * hand.width) return false;
     this.told = { what, x, y };
-    await this.send("expect", frame, x, y);
+    if (!await this.send("expect", frame, x, y)) this.told = {}; // it has more to look at, if the pointer stays
     return true;
   }
 

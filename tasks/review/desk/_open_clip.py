@@ -110,10 +110,10 @@ class OpenClip:
         with RIGHT_OF_WAY.taken(_DRAWN_SECONDS), self._clicking:  # each builds on the one before
             return self._paint(*self.searching().read(self._pointing(frame, point, target), picture))
 
-    def expect_click(self, frame: int, point: Pixel, target: int | None, picture: Picture | bytes) -> None:
-        """Do what takes long of a click, while the pointer is on its way; nothing changes."""
+    def expect_click(self, frame: int, point: Pixel, target: int | None, picture: Picture | bytes) -> bool:
+        """Do what takes long of a click, while the pointer is on its way; return False where more is to be done."""
         with RIGHT_OF_WAY.taken():
-            self.searching().read(self._pointing(frame, point, target), picture)
+            return self.searching().expect(self._pointing(frame, point, target), picture)
 
     def _pointing(self, frame: int, point: Pixel, target: int | None) -> Pointing:
         (x, y), (height, width) = point, self.clip.size

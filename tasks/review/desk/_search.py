@@ -58,19 +58,31 @@ class ClipSearch:
         """Return what a click means. picture: its frame, at any size, or a file of it."""
         return _ANSWERS.submit(self._read, pointing, picture).result()
 
+    def expect(self, pointing: Pointing, picture: Picture | bytes) -> bool:
+        """Do a part of what takes long of ``read``; return whether that was the last."""
+
+        def rehearse() -> bool:
+            _, outliner = self._show(pointing.frame, picture)
+            return outliner.rehearse(pointing.as_outline) if outliner else bool(self._read(pointing, picture))
+
+        return _ANSWERS.submit(rehearse).result()
+
     def _read(self, pointing: Pointing, picture: Picture | bytes) -> tuple[Click | Outline, Mask]:
+        shown, outliner = self._show(pointing.frame, picture)
+        if outliner:
+            return pointing.as_outline(outliner)
+        return pointing.as_region(lambda to: self._look.region(shown, pointing.ids, pointing.point, to, pointing.frame))
+
+    def _show(self, frame: int, picture: Picture | bytes) -> tuple[Picture, Outliner | None]:
         known = self._shown
-        if known is None or known[0] != pointing.frame:
+        if known is None or known[0] != frame:
             known = self._shown = None  # its memory is needed
             return_free_memory()
             if isinstance(picture, bytes):
                 picture = decode_image(picture, "the picture").image
             picture, network = sized(picture, self.clip.size), self._network.result()
-            known = self._shown = (pointing.frame, picture, Outliner(network, picture) if network else None)
-        frame, shown, outliner = known
-        if outliner:
-            return pointing.as_outline(outliner)
-        return pointing.as_region(lambda to: self._look.region(shown, pointing.ids, pointing.point, to, frame))
+            known = self._shown = (frame, picture, Outliner(network, picture) if network else None)
+        return known[1:]
 
     def look_again(self) -> None:
         """Begin with what was corrected since."""
@@ -117,7 +129,7 @@ class ClipSearch:
                 _logger.log(logging.DEBUG if isinstance(error, GwmError) else logging.ERROR, "search", exc_info=True)
                 self.stage, self.problem = "", f"can not look for it in other frames: {error}"
             with self._lock:
-                self._has_ended = self._is_over.is_set()
+                self._has_ended = self._is_stopped or self._is_over.is_set()
             if self._has_ended:  # somebody may go through thousands of clips
                 self._look, self._shown = ClipLook(self._frames, self.clip.num_frames), None
                 return

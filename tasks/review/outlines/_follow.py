@@ -99,8 +99,8 @@ class Follower:
         """Yield the masks in a shot from that of one frame, the nearest first."""
         start = KeyFrame(frame, self.picture(frame), mask, self.before(frame))
         given = View.of(self.network, start.picture, close_around(mask)).remember(mask)
-        step, needed = min(max(1, len(shot) / _KEY_FRAMES), _LONGEST_STEP), {*self.clicks, *self.confirmed}
-        ways = [key_frames(frame, end, step, self.known, needed) for end in (shot[-1], shot[0])]
+        step = min(max(1, len(shot) / _KEY_FRAMES), _LONGEST_STEP)
+        ways = [key_frames(frame, end, step, self.known, self.confirmed) for end in (shot[-1], shot[0])]
         in_turn = zip_longest(*(self._one_way(start, given, frames) for frames in ways))
         for number, (first, last) in enumerate((pair for both in in_turn for pair in both if pair), 1):
             yield Stretch(last.frame, self._masks(first, last), number / sum(map(len, ways)))
@@ -117,9 +117,12 @@ class Follower:
                 expected = carried(seen, last.picture, picture) | seen if missed == 1 else before
                 expected = expected | self._near(frame, before, expected)
                 view, found = self._find(frame, picture, expected, before, Sought([given], recent, is_thin))
-                if found is not None and self.adds and is_outlined(frame, self.known):
-                    found |= self._lost(frame, picture, before, found)
-                found = before if frame in self.confirmed else _as_clicked(found, before, self.clicks.get(frame, {}))
+                if frame in self.confirmed:
+                    found = before
+                elif found is not None:
+                    if self.adds and is_outlined(frame, self.known):
+                        found |= self._lost(frame, picture, before, found)
+                    found = _as_clicked(found, before, self.clicks.get(frame, {}))
                 if found is not None and found.any():
                     recent, seen, missed = [] if frame == frames[-1] else [view.remember(found)], found, 0
                     mask = found | _other_things(before, found)
@@ -159,7 +162,8 @@ class Follower:
 
         def earlier_key(frame: int) -> KeyFrame:
             picture, before = self.picture(frame), self.before(frame)
-            return KeyFrame(frame, picture, amended((first, last), frame, picture, before), before)
+            mask = _as_clicked(amended((first, last), frame, picture, before), before, self.clicks.get(frame, {}))
+            return KeyFrame(frame, picture, mask, before)
 
         earlier = mapped(earlier_key, (frame for frame in frames[1:] if frame in self.known), 2)
         keys = {key.frame: key for key in (first, *earlier, last)}
@@ -179,10 +183,10 @@ def is_outlined(frame: int, known: Collection[int]) -> bool:
     return _distance(frame, known) <= _LONGEST_STEP
 
 
-def _as_clicked(found: Mask | None, before: Mask, clicks: Mapping[Pixel, bool]) -> Mask | None:
+def _as_clicked(found: Mask, before: Mask, clicks: Mapping[Pixel, bool]) -> Mask:
     """Return a new mask without the changes that go against earlier clicks in its frame."""
     for point, is_in in clicks.items():
-        if found is not None and found[point[::-1]] != is_in:
+        if found[point[::-1]] != is_in:
             found = found ^ part_at(found ^ before, point)
     return found
 

@@ -8,7 +8,7 @@ from __future__ import annotations
 
 import math
 from collections import deque
-from collections.abc import Mapping
+from collections.abc import Callable, Mapping
 
 import numpy as np
 
@@ -23,10 +23,11 @@ _MIDDLE, _WHOLE = 0.6, 0.7  # of a part's greatest depth, from which a click is 
 _UNASKED = 0.25  # of an object: so much does not change in one piece where nobody clicked
 _AIMED = 0.4  # of a change's greatest depth: whoever clicks nearer to its edge has meant something smaller
 _ROUGH, _EXACT = 1.5, 6.0  # logits of a mask: the surer it is, the more the network repeats it, errors included
-_PINS, _PIN_STEPS = (
-    4,
-    400,
-)  # points that hold an object; along the longer side of the frame, among which they are chosen
+_PINS, _PIN_STEPS = 4, 400  # points that hold an object; places along the longer side of the frame to choose from
+
+
+class _NotYetError(Exception):
+    """One more view is needed."""
 
 
 class Outliner:
@@ -36,6 +37,18 @@ class Outliner:
         self._network, self._picture = network, picture
         self._size = (picture.shape[0], picture.shape[1])
         self._views: deque[View] = deque(maxlen=_VIEWS)
+        self._views_left = math.inf
+
+    def rehearse(self, click: Callable[[Outliner], object]) -> bool:
+        """Take one of the views that a click needs, since the pointer may move on; return whether all are there."""
+        self._views_left = 1
+        try:
+            click(self)
+        except _NotYetError:
+            return False
+        finally:
+            self._views_left = math.inf
+        return True
 
     def things_at(self, point: Pixel) -> list[Mask]:
         """Return the things that a click by itself may mean, the largest first; none for the scene."""
@@ -88,6 +101,9 @@ class Outliner:
         wanted = close_around(mask)
         view = next((view for view in self._views if _serves(view.window, wanted, mask)), None)
         if view is None:
+            if not self._views_left:
+                raise _NotYetError
+            self._views_left -= 1
             self._views.append(view := View.of(self._network, self._picture, wanted))
         return view
 

@@ -2,6 +2,7 @@
 
 import json
 import shutil
+from unittest.mock import patch
 
 import cv2
 import numpy as np
@@ -21,7 +22,7 @@ from tasks.review.corrections._corrections import (
     to_spread,
 )
 from tasks.review.outlines._follow import key_frames, shot_around
-from tasks.review.outlines._view import load_sam2
+from tasks.review.outlines._view import View, load_sam2
 from tasks.review.pixels._carry import KeyFrame, amended, between
 from tasks.review.pixels._regions import Effect, Region
 from tasks.review.pixels._shapes import deepest
@@ -159,6 +160,20 @@ class TestBear:
         assert np.array_equal(ids == 7, found == 7)
         assert opened.clip.undo()
         assert np.array_equal(opened.clip.ids(1), found[1])
+
+    def test_an_expected_click_is_looked_at_view_by_view_and_changes_nothing(self):
+        found = self.truth.copy()
+        found[:, 300:] = False
+        opened, picture = self.opened(found), cv2.imread(self.files[3], cv2.IMREAD_COLOR_RGB)
+        rows, columns = np.nonzero(self.truth[3, 350:])
+        point, views = (int(columns[20]), 350 + int(rows[20])), []
+        with patch.object(View, "of", wraps=View.of) as looked:
+            for _ in range(4):
+                views.append((opened.expect_click(3, point, None, picture), looked.call_count))
+        opened.search.stop()
+        assert views[0] == (False, 1)
+        assert views[-1] == views[-2] == (True, looked.call_count)
+        assert opened.clip.corrections == ()
 
     def test_missing_legs_become_part_of_the_object(self):
         found = self.truth.copy()
