@@ -142,11 +142,12 @@ def list_matches(pattern: str) -> Sequence[tuple[str, bool]]:
 
     They are those of fsspec's ``glob``, which holds all files below the pattern's first folder in memory.
     """
-    path = fsspec_view(pattern)[1]
+    filesystem, path = fsspec_view(pattern)
+    closed = [PermissionError] if _is_local(filesystem) else []  # ``lost+found``; a store that refuses has to say so
     is_match, slash = re.compile(glob_translate(path)).match, "/" if path.endswith("/**") else ""
 
     def below(folder: str) -> Iterator[tuple[str, bool]]:
-        with suppress(FileNotFoundError, NotADirectoryError, PermissionError):
+        with suppress(FileNotFoundError, NotADirectoryError, *closed):
             for entry in iterate_entries(child_uri(pattern, folder)):
                 name, is_folder = str(entry["name"]).rstrip("/"), entry["type"] == "directory"
                 if name.strip("/") != folder.strip("/"):

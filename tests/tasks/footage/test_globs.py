@@ -1,6 +1,7 @@
 """Globs match what they match in fsspec."""
 
 import shutil
+from unittest.mock import patch
 
 import pytest
 
@@ -25,3 +26,10 @@ def test_matches_are_those_of_fsspec(store, tmp_path, request):
         expected = {child_uri(pattern, match): filesystem.isdir(match) for match in filesystem.glob(path)}
         assert dict(list_matches(pattern)) == expected, pattern
     assert len(list_matches(form % "**/a*.mp4")) == 4
+
+
+def test_a_store_that_refuses_is_not_taken_for_empty(tmp_path):
+    with patch("tasks.footage._files.iterate_entries", side_effect=PermissionError):
+        assert list_matches(f"{tmp_path}/*.mp4") == ()
+        with pytest.raises(PermissionError):
+            list_matches("memory://videos/*.mp4")
