@@ -5,7 +5,7 @@ from __future__ import annotations
 import threading
 from collections.abc import Mapping
 from dataclasses import dataclass
-from functools import cached_property, partial
+from functools import cached_property
 from pathlib import Path
 from typing import Any, TypeVar
 
@@ -127,8 +127,15 @@ class OpenClip:
             corrections=self.clip.corrections,
             new_object=self.clip.new_object,
             is_outlined=lambda it: is_outlined(frame, self.clip.key_frames(outlines_of(it, self.clip.corrections))),
-            interrupted=partial(self._interrupted, frame),
+            interrupted=lambda region: self._lost(frame, region) or self._interrupted(frame, region),
         )
+
+    def _lost(self, frame: int, region: Bool[np.ndarray, "H W"]) -> int | None:
+        """Return the object that was found in a region, and is still seen elsewhere in the frame."""
+        counts = np.bincount(self.clip.found(frame)[region], minlength=2)
+        number = int(counts[1:].argmax()) + 1
+        is_seen = (self.clip.ids(frame)[~region] == number).any()
+        return number if is_seen and counts[number] > _COMMON * counts.sum() else None
 
     def _interrupted(self, frame: int, region: Bool[np.ndarray, "H W"]) -> int | None:
         """Return the object that is not seen in a frame, but lies where the region is in one of the frames around."""

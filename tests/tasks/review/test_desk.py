@@ -87,6 +87,14 @@ def test_the_search_waits_while_a_person_is_answered(out: Path) -> None:
         wait(lambda: not search.is_busy)
 
 
+def test_a_part_that_an_object_has_lost_goes_back_to_it(out: Path) -> None:
+    opened, (_, red, blue) = OpenClip(out / "b9"), pictures(NUM_FRAMES)
+    rows = np.cumsum(red[2].any(1))[:, None]
+    opened.clip.paint(Stroke(id=new_id(), frame=2, points=[(0, 0)], radius=1, object=0), red[2] & (rows > 4))
+    pointing = opened._pointing(2, (0, 0), None)
+    assert [pointing.as_region(lambda _, it=it: it)[0].object for it in (red[2] & (rows > 12), blue[2])] == [1, 2]
+
+
 def test_a_copy_for_the_browser_says_why_it_failed(out: Path, tmp_path: Path) -> None:
     (tmp_path / "b9.mp4").unlink()
     with Desk(out) as desk:
