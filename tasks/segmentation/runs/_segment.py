@@ -156,7 +156,7 @@ class _Outcomes:
             self._rejected[number] = outcome
         else:
             self._cards[number] = outcome
-            if outcome.written < self._began:
+            if 0 < outcome.written < self._began:  # 0: not known
                 self._num_earlier += 1
             else:
                 self._num_frames += outcome.num_frames
