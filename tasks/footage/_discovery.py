@@ -125,7 +125,7 @@ def discover(sources: Sequence[str], *, follow_links: bool | None = None) -> Dis
             raise StorageAwayError(f"no footage found: {details}{more}")
         raise InputError(f"no footage found: {details}{more}. Expected {_EXPECTED}")
     names = clip_names(search.items)
-    images = [(uri, item.within) for uri, item in search.items.items() if item.kind == "image"]
+    images = spooled((uri, item.within) for uri, item in search.items.items() if item.kind == "image")
     stacks = find_stacks(images)  # image files of several pictures are clips as videos are
     items = spooled(
         replace(item, clip=names[uri], kind="video" if uri in stacks else item.kind)

@@ -9,7 +9,7 @@ from collections.abc import Callable, Iterable, Mapping
 from pathlib import PurePosixPath
 
 from tasks.footage._files import IMAGE_EXTENSIONS, VIDEO_EXTENSIONS, base_name, extension
-from tasks.storage import SpooledDict
+from tasks.storage import SpooledDict, repeated
 
 MAX_CLIP_NAME_BYTES = 120
 """File systems allow 255 bytes for a name; this leaves room for a prefix and an extension."""
@@ -23,7 +23,7 @@ def clip_names(uris: Iterable[str]) -> Mapping[str, str]:
     """
     names = SpooledDict((uri, _safe(_stem(uri))) for uri in uris)
     for rename in (_name_with_folder, _hashed_name):
-        if not (shared := _shared(names.values())):
+        if not (shared := repeated(map(str.casefold, names.values()))):
             break
         names.update((uri, rename(uri)) for uri, name in names.items() if name.casefold() in shared)
     return names
@@ -35,16 +35,8 @@ def possible_names(uris: Iterable[str]) -> Callable[[str], tuple[str, ...]]:
     These are its stem, the same with more and more folders in front, and one with a hash, which no other clip has.
     Names that another of the clips might have come last.
     """
-    shared = _shared(name for uri in uris for name in _longer_names(uri))
+    shared = repeated(name.casefold() for uri in uris for name in _longer_names(uri))
     return lambda uri: tuple(sorted(_longer_names(uri), key=lambda name: name.casefold() in shared))
-
-
-def _shared(names: Iterable[str]) -> Mapping[str, None]:
-    """Return the names that come more than once, in lower case."""
-    seen, shared = SpooledDict[None](), SpooledDict[None]()
-    for name in map(str.casefold, names):
-        (shared if name in seen else seen)[name] = None
-    return shared
 
 
 def _longer_names(uri: str) -> tuple[str, ...]:

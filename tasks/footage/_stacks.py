@@ -15,6 +15,7 @@ from tasks.decoding import DecodeSession
 from tasks.footage._files import base_name, extension, natural_key, open_footage
 from tasks.limits import DecodeLimits
 from tasks.settings import Settings
+from tasks.storage import SpooledSet, spooled
 
 _STACK_EXTENSIONS = frozenset({".webp", ".png", ".tif", ".tiff"})
 _LEAST_FRAMES = 3  # of files in a row that may be frames of one video
@@ -25,10 +26,10 @@ File = tuple[str, str | None]
 """A URI, and the folder that its links must stay in."""
 
 
-def find_stacks(files: Iterable[File]) -> frozenset[str]:
+def find_stacks(files: Iterable[File]) -> SpooledSet:
     """Return the URIs of image files that hold several pictures: animations and stacks."""
     with _Looker() as looker:
-        return frozenset(
+        return SpooledSet(
             uri for uri, within in files if extension(uri) in _STACK_EXTENSIONS and looker.count(uri, within) > 1
         )
 
@@ -38,21 +39,24 @@ def folder_of_frames(files: Sequence[File]) -> str | None:
 
     Their names must differ by the next number only, and the first two pictures must look alike.
     """
-    files = sorted(files, key=lambda file: natural_key(file[0]))
-    folders = {uri.rpartition("/")[0] for uri, _ in files}
-    if len(files) < _LEAST_FRAMES or len(folders) > 1 or not all(_follows(a, b) for (a, _), (b, _) in pairwise(files)):
+    files = spooled(files, key=lambda file: natural_key(file[0]))
+    if len(files) < _LEAST_FRAMES or not all(_follows(a, b) for (a, _), (b, _) in pairwise(files)):
         return None
     with _Looker() as looker:
         first, second = (looker.thumbnail(*file) for file in files[:2])
     if first is None or second is None or first.shape != second.shape:
         return None
-    return folders.pop() if np.abs(first.astype(int) - second).mean() < _ALIKE else None
+    return _folder(files[0][0]) if np.abs(first.astype(int) - second).mean() < _ALIKE else None
+
+
+def _folder(uri: str) -> str:
+    return uri.rpartition("/")[0]
 
 
 def _follows(first: str, second: str) -> bool:
-    """Return whether two names are equal but for their last number, which is one higher in the second."""
+    """Return whether two URIs are equal but for their last number, which is one higher in the second."""
     parts = [re.fullmatch(r"(.*?)(\d+)(\D*)", base_name(uri)) for uri in (first, second)]
-    if parts[0] is None or parts[1] is None:
+    if parts[0] is None or parts[1] is None or _folder(first) != _folder(second):
         return False
     (head, number, tail), (other_head, other_number, other_tail) = parts[0].groups(), parts[1].groups()
     return (head, tail) == (other_head, other_tail) and int(other_number) == int(number) + 1

@@ -11,11 +11,11 @@ import math
 import tempfile
 import time
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
-from concurrent.futures import ThreadPoolExecutor
 from dataclasses import dataclass
 from itertools import islice
 from typing import Protocol, TypeVar
 
+from tasks.compute import mapped
 from tasks.compute.pool import PoolResult, run_pool
 from tasks.dataset import Recipe
 from tasks.dataset.writer import FrameRow, Outbox, write_video
@@ -27,6 +27,7 @@ from tasks.ingest._plan import IngestPlan, PlannedVideo
 from tasks.ingest._reuse import StaleRowsError, copied_gaps, find_stored
 from tasks.ingest._worker import IngestJob, IngestWorker, ingest_pool
 from tasks.settings import Settings
+from tasks.storage import SpooledDict, spooled
 
 SAMPLE_PERCENT = 1.0
 FEWEST_SAMPLES, MOST_SAMPLES = 3, 8
@@ -119,17 +120,17 @@ class Cost:
 
 def read_headers(
     videos: Sequence[Clip], recipe: Recipe | DecodeOptions, on_progress: Callable[[int, int], None] | None = None
-) -> dict[str, Footage]:
+) -> Mapping[str, Footage]:
     """Read the header of every video; return the results by source.
 
     on_progress: called with the number of videos done, and of all videos.
     """
-    footage = {}
-    with ThreadPoolExecutor(_THREADS) as threads:
-        for video, found in zip(videos, threads.map(lambda video: _read(video, recipe), videos), strict=True):
-            footage[video.source] = found
-            if on_progress:
-                on_progress(len(footage), len(videos))
+    footage = SpooledDict[Footage]()
+    headers = mapped(lambda video: (video.source, _read(video, recipe)), videos, _THREADS)
+    for done, (source, found) in enumerate(headers, 1):
+        footage[source] = found
+        if on_progress:
+            on_progress(done, len(videos))
     return footage
 
 
@@ -232,7 +233,7 @@ def by_kind(plan: IngestPlan) -> dict[object, list[PlannedVideo]]:
 
 def choose_samples(videos: Sequence[AnyClip], footage: Mapping[str, Footage]) -> tuple[AnyClip, ...]:
     """Choose SAMPLE_PERCENT of the readable videos, FEWEST_SAMPLES to MOST_SAMPLES, evenly over their order."""
-    willing = [video for video in videos if footage[video.source].work]
+    willing = spooled(video for video in videos if footage[video.source].work)
     wanted = max(FEWEST_SAMPLES, min(MOST_SAMPLES, math.ceil(len(willing) * SAMPLE_PERCENT / 100)))
     number = min(wanted, len(willing))
     return tuple(willing[(2 * index + 1) * len(willing) // (2 * number)] for index in range(number))
@@ -254,7 +255,7 @@ def add_up(
     seconds = stored = Range()
     num_videos = num_unknown = 0
     for videos in kinds:
-        known = [video for video in videos if footage[video.source].work]
+        known = spooled(video for video in videos if footage[video.source].work)
         taken = [samples[video.source] for video in known if video.source in samples]
         taken = [sample for sample in taken if sample.num_pixels]
         num_videos += len(videos)

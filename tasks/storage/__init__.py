@@ -11,7 +11,7 @@ from tasks.storage._listing import iterate_entries
 from tasks.storage._location import PART_BYTES, TEMPORARY_SUFFIX, Location, location
 from tasks.storage._passing import is_folder_away, may_pass
 from tasks.storage._patience import patiently
-from tasks.storage._spool import SpooledDict, spooled
+from tasks.storage._spool import SpooledDict, SpooledSet, repeated, spooled
 
 __all__ = [
     "PART_BYTES",
@@ -19,6 +19,7 @@ __all__ = [
     "Location",
     "OnBytes",
     "SpooledDict",
+    "SpooledSet",
     "download",
     "fsspec_view",
     "hash_bytes",
@@ -32,6 +33,7 @@ __all__ = [
     "prove_writable",
     "publish",
     "read_digest",
+    "repeated",
     "require_one_first_writer",
     "require_weights_bytes",
     "spooled",

@@ -167,9 +167,16 @@ class Location:
 
     def folder_names(self) -> Iterator[str]:
         """Yield the names of the folders directly in this folder, in any order, with few in memory."""
+        return self._names("directory")
+
+    def file_names(self) -> Iterator[str]:
+        """Yield those of its files likewise."""
+        return (name for name in self._names("file") if not _is_temporary(name))
+
+    def _names(self, kind: str) -> Iterator[str]:
         with _explained("list", self.uri), contextlib.suppress(FileNotFoundError):
             for entry in iterate_entries(self.uri):
-                if entry["type"] == "directory":
+                if entry["type"] == kind:
                     yield entry["name"].rstrip("/").rpartition("/")[2]
 
     def makedirs(self) -> None:

@@ -10,7 +10,7 @@ import psutil
 import pytest
 
 from tasks.errors import StorageError
-from tasks.storage import SpooledDict, iterate_entries, location, spooled
+from tasks.storage import SpooledDict, iterate_entries, location, repeated, spooled
 from tasks.storage._spool import MOST_IN_MEMORY
 
 
@@ -26,6 +26,20 @@ def test_a_spool_reads_like_a_tuple(count: int) -> None:
     assert list(spooled(values, key=lambda value: bytes([value % 7]))) == sorted(values, key=lambda value: value % 7)
 
 
+@pytest.mark.parametrize("count", [7, 53, 54, 55, 500])
+def test_runs_of_several_lengths_are_merged_as_python_sorts(count: int, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr("tasks.storage._spool.MOST_IN_MEMORY", 2)
+    monkeypatch.setattr("tasks.storage._spool._MERGED_AT_ONCE", 3)
+    values = random.Random(count).sample(range(count), count)
+    assert list(spooled(values, key=lambda value: value % 7)) == sorted(values, key=lambda value: value % 7)
+
+
+def test_names_that_come_again_are_found() -> None:
+    names = ["a", "A", "\udcff", "", "a", "\udcff", "a"]
+    found = repeated(names)
+    assert (len(found), [name in found for name in names]) == (2, [names.count(name) > 1 for name in names])
+
+
 def test_a_spooled_dictionary_does_what_a_dictionary_does() -> None:
     ours, truth, chance = SpooledDict[int](), dict[str, int](), random.Random(0)
     for step in range(300):
@@ -38,7 +52,7 @@ def test_a_spooled_dictionary_does_what_a_dictionary_does() -> None:
 
 
 def test_the_file_goes_with_its_spool() -> None:
-    spool = spooled(bytes(1000) for _ in range(5000))
+    spool = spooled(random.Random(seed).randbytes(1000) for seed in range(5000))
     with_it = psutil.Process().num_fds()
     del spool
     assert psutil.Process().num_fds() < with_it
@@ -46,9 +60,10 @@ def test_the_file_goes_with_its_spool() -> None:
 
 def test_a_full_disk_is_told() -> None:
     kept = SpooledDict[bytes]()
+    kept["first"] = b""
     kept._ask("PRAGMA max_page_count = 5")
     with pytest.raises(StorageError, match="disk is full; set TMPDIR"):
-        kept["large"] = bytes(100_000)
+        kept["large"] = random.Random(0).randbytes(100_000)
 
 
 @pytest.mark.parametrize("where", ["disk", "s3", "memory"])
@@ -61,5 +76,6 @@ def test_a_folder_is_listed_whole(where: str, tmp_path: Path, s3_root: str, monk
     truth = sorted((entry["name"], entry["type"]) for entry in filesystem.ls(path, detail=True))
     assert sorted((entry["name"], entry["type"]) for entry in iterate_entries(place.uri)) == truth
     assert sorted(place.folder_names()) == ["b", "d"]
+    assert sorted(place.file_names()) == ["a b+.mp4", "c", "й"]
     assert list((place / "missing").folder_names()) == []
     assert list((place / "c").read_lines()) == ["one", "два"]
