@@ -3,6 +3,7 @@
 ::
 
     open_dataset("./dataset")       a DatasetSnapshot: the videos, clips and shards of one version
+    list_clips                      the clips of the newest version, with few of them in memory
     list_versions, present_videos   the history; the videos of the newest version
     publish, remove_videos          make the next version
     vacuum                          remove files that killed ingests left behind
@@ -20,7 +21,7 @@ The rest is imported by module:
 ==============  ==================================================================
 """
 
-from tasks.dataset._catalog import dataset_exists, list_versions, open_dataset, present_videos
+from tasks.dataset._catalog import dataset_exists, list_clips, list_versions, open_dataset, present_videos
 from tasks.dataset._publish import publish, remove_videos
 from tasks.dataset._recipe import Recipe, recipe_difference
 from tasks.dataset._schema import SCHEMA_VERSION, flow_column
@@ -49,6 +50,7 @@ __all__ = [
     "WrittenShard",
     "dataset_exists",
     "flow_column",
+    "list_clips",
     "list_versions",
     "open_dataset",
     "present_videos",

@@ -13,17 +13,24 @@ import pyarrow as pa
 import pyarrow.compute as pc
 from deltalake import DeltaTable
 
+from tasks.dataset._log import find_log
 from tasks.dataset._schema import require_frame_columns
 from tasks.dataset._snapshot import (
+    DatasetPin,
     DatasetSnapshot,
     DatasetVersion,
+    StoredClip,
     StoredVideo,
     WrittenShard,
+    clips_of_videos,
+    group_videos,
+    order_of_video,
+    video_of_entry,
     videos_of_entries,
 )
-from tasks.dataset._tables import FRAMES_TABLE, find_table, open_table, table_exists, table_uri
+from tasks.dataset._tables import FRAMES_TABLE, find_table, no_dataset, open_table, table_exists, table_uri
 from tasks.errors import DatasetError
-from tasks.storage import location
+from tasks.storage import location, spooled
 
 METADATA_KEY = "gwm"
 """Key in a transaction's metadata for the totals of its version, by which versions are listed without opening them."""
@@ -47,6 +54,17 @@ def open_dataset(uri: str, version: int | None = None) -> DatasetSnapshot:
         videos=videos_of_entries(shard_entries(table, uri), uri),
         created=datetime.fromtimestamp(table.metadata().created_time / 1000, UTC),
     )
+
+
+def list_clips(uri: str) -> tuple[DatasetPin, Sequence[StoredClip]]:
+    """Return ``pin`` and ``clips`` of ``open_dataset(uri)``, with few clips in memory. Raises as that does."""
+    if (log := find_log(table_uri(uri, FRAMES_TABLE))) is None:
+        raise no_dataset(table_uri(uri, FRAMES_TABLE))
+    try:
+        videos = spooled(group_videos(spooled(log.entries(), key=video_of_entry), uri), key=order_of_video)
+    except KeyError as error:
+        raise _not_by_ingest(uri) from error
+    return DatasetPin(uri=location(uri).uri, version=log.version), spooled(clips_of_videos(videos))
 
 
 def present_videos(uri: str, video_ids: Collection[str] | None = None) -> tuple[StoredVideo, ...]:
@@ -91,10 +109,12 @@ def shard_entries(table: DeltaTable, place: str) -> pa.Table:
     """
     entries = pa.table(table.get_add_actions(flatten=True))
     if "min.video_id" not in entries.column_names or entries["min.video_id"].null_count:
-        raise DatasetError(
-            f"{place}: some files of {FRAMES_TABLE} were not written by ingest; remove them from the table"
-        )
+        raise _not_by_ingest(place)
     return entries
+
+
+def _not_by_ingest(place: str) -> DatasetError:
+    return DatasetError(f"{place}: some files of {FRAMES_TABLE} were not written by ingest; remove them from the table")
 
 
 def entries_of(entries: pa.Table, video_ids: Collection[str]) -> pa.Table:

@@ -3,12 +3,12 @@
 from __future__ import annotations
 
 import re
-from collections import Counter
-from collections.abc import Iterable, Mapping
+from collections.abc import Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field, replace
 from datetime import datetime
-from functools import cached_property
+from functools import cache, cached_property
 from itertools import groupby
+from operator import attrgetter, itemgetter
 from typing import Any
 
 import pyarrow as pa
@@ -19,7 +19,7 @@ from tasks.dataset._schema import SCHEMA_VERSION
 from tasks.dataset._tables import FRAMES_TABLE, MASKS_TABLE, table_uri, writer_of
 from tasks.errors import DatasetError
 from tasks.release import refuse_newer
-from tasks.storage import Location, location
+from tasks.storage import Location, location, repeated
 
 ClipKey = tuple[str, str, int]
 """Identity of a clip: video_id, recipe_hash, shot."""
@@ -174,12 +174,7 @@ class DatasetSnapshot:
     @cached_property
     def clips(self) -> tuple[StoredClip, ...]:
         """The shots of all videos, in the same order. Where two have the same name, the start of the id is appended."""
-        clips = [clip for video in self.videos for clip in video.clips]
-        count = Counter(clip.clip.casefold() for clip in clips)
-        return tuple(
-            replace(clip, clip=f"{clip.clip}-{clip.video_id[:8]}") if count[clip.clip.casefold()] > 1 else clip
-            for clip in clips
-        )
+        return tuple(clips_of_videos(self.videos))
 
     @cached_property
     def gaps(self) -> tuple[int, ...]:
@@ -217,29 +212,33 @@ def videos_of_entries(entries: pa.Table, place: str) -> tuple[StoredVideo, ...]:
 
     Raises DatasetError for an unknown recipe, or when frames of a shot are missing.
     """
-    by_video: dict[tuple[str, str], list[Mapping[str, Any]]] = {}
-    recipes: dict[str, Recipe] = {}
-    for entry in entries.to_pylist():
-        video_id, recipe_hash = entry["min.video_id"], entry["min.recipe_hash"]
-        if recipe_hash not in recipes:
-            recipes[recipe_hash] = _recipe(entry["min.recipe"], place)
-        by_video.setdefault((video_id, recipe_hash), []).append(entry)
-    videos = [_video(key, rows, recipes[key[1]], place) for key, rows in by_video.items()]
-    return tuple(sorted(videos, key=lambda video: (video.clip, video.video_id)))
+    videos = group_videos(sorted(entries.to_pylist(), key=video_of_entry), place)
+    return tuple(sorted(videos, key=order_of_video))
+
+
+video_of_entry = itemgetter("min.video_id", "min.recipe_hash")
+order_of_video = attrgetter("clip", "video_id")
+
+
+def group_videos(entries: Iterable[Mapping[str, Any]], place: str) -> Iterator[StoredVideo]:
+    """Yield the videos of entries that are sorted by ``video_of_entry``. Raises as ``videos_of_entries`` does."""
+    recipe_of = cache(lambda text: _recipe(text, place))
+    for key, group in groupby(entries, video_of_entry):
+        rows = list(group)
+        yield _video(key, rows, recipe_of(rows[0]["min.recipe"]), place)
+
+
+def clips_of_videos(videos: Sequence[StoredVideo]) -> Iterator[StoredClip]:
+    """Yield the shots of videos, by the names of ``DatasetSnapshot.clips``."""
+    shared = repeated(clip.clip.casefold() for video in videos for clip in video.clips)
+    for video in videos:
+        for clip in video.clips:
+            yield replace(clip, clip=f"{clip.clip}-{clip.video_id[:8]}") if clip.clip.casefold() in shared else clip
 
 
 def _video(key: tuple[str, str], rows: list[Mapping[str, Any]], recipe: Recipe, place: str) -> StoredVideo:
     rows = sorted(rows, key=lambda row: (_shot_of(row), int(row["min.frame_index"])))
-    shards = tuple(
-        StoredShard(
-            path=row["path"],
-            num_bytes=row["size_bytes"],
-            num_rows=row["num_records"],
-            first_frame=row["min.frame_index"],
-            shot=_shot_of(row),
-        )
-        for row in rows
-    )
+    shards = tuple(map(shard_of_entry, rows))
     _require_whole_shots(shards, f"{place}: {rows[0]['min.clip']}")
     return StoredVideo(
         video_id=key[0],
@@ -252,6 +251,17 @@ def _video(key: tuple[str, str], rows: list[Mapping[str, Any]], recipe: Recipe, 
         shards=shards,
         num_shots=shards[-1].shot + 1,
         published_ms=max(row["modification_time"] for row in rows),
+    )
+
+
+def shard_of_entry(entry: Mapping[str, Any]) -> StoredShard:
+    """Return the shard that an entry of a log tells of."""
+    return StoredShard(
+        path=entry["path"],
+        num_bytes=entry["size_bytes"],
+        num_rows=entry["num_records"],
+        first_frame=entry["min.frame_index"],
+        shot=_shot_of(entry),
     )
 
 

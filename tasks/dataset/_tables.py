@@ -26,12 +26,14 @@ Result = TypeVar("Result")
 FRAMES_TABLE, CLIPS_TABLE, REJECTED_TABLE, MASKS_TABLE = "frames", "clips", "rejected", "masks"
 """Folders of the Delta tables in a dataset."""
 
+COMMITS_PER_CHECKPOINT = 20
+
 TABLE_PROPERTIES = {
     # Old versions must stay readable, so neither the log nor removed files expire.
     "delta.enableExpiredLogCleanup": "false",
     "delta.logRetentionDuration": "interval 3650 days",
     "delta.deletedFileRetentionDuration": "interval 3650 days",
-    "delta.checkpointInterval": "20",
+    "delta.checkpointInterval": str(COMMITS_PER_CHECKPOINT),
 }
 
 MAX_SMALL_FILES = 50
@@ -64,7 +66,7 @@ def open_table(uri: str, version: int | None = None) -> DeltaTable:
     try:
         return DeltaTable(uri, version=version, storage_options=storage_options(uri))
     except TableNotFoundError as error:
-        raise DatasetError(f"no dataset at {uri}: create it with gwm ingest") from error
+        raise no_dataset(uri) from error
     except (OSError, DeltaError) as error:
         if version is not None and table_exists(uri):
             newest = DeltaTable(uri, storage_options=storage_options(uri)).version()
@@ -72,6 +74,11 @@ def open_table(uri: str, version: int | None = None) -> DeltaTable:
                 f"{uri} has no version {version}: expected 0 to {newest}; leave it out for the newest"
             ) from error
         raise StorageError(f"{uri}: {_causes(error)}; check the address, the credentials and the endpoint") from error
+
+
+def no_dataset(uri: str) -> DatasetError:
+    """Return the error for a table that is not there."""
+    return DatasetError(f"no dataset at {uri}: create it with gwm ingest")
 
 
 def find_table(uri: str) -> DeltaTable | None:

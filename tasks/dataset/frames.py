@@ -11,6 +11,7 @@ from bisect import bisect_right
 from collections import OrderedDict
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass
+from datetime import UTC, datetime
 from functools import cached_property
 from itertools import accumulate
 from typing import Any
@@ -25,7 +26,7 @@ from torch import Tensor
 
 from model.types import FramePair, PairPart
 from tasks.dataset._schema import flow_column
-from tasks.dataset._snapshot import ClipKey, DatasetSnapshot, StoredClip
+from tasks.dataset._snapshot import ClipKey, DatasetPin, DatasetSnapshot, StoredClip, StoredVideo
 from tasks.dataset.flow_codec import decode_flow
 from tasks.dataset.masks import MASK_COLUMNS, decode_objects
 from tasks.dataset.rows import StoredRow, why_unreadable
@@ -56,6 +57,13 @@ class FrameReader:
         self._snapshots = snapshots
         self._footers: dict[str, _Footer] = {}
         self._local = threading.local()
+
+    @classmethod
+    def of_clip(cls, dataset: DatasetPin, clip: StoredClip) -> FrameReader:
+        """Return a reader of one clip, without opening its dataset."""
+        video = StoredVideo(**{name: value for name, value in vars(clip).items() if name != "shot"})
+        unknown = datetime.fromtimestamp(0, UTC)
+        return cls(DatasetSnapshot(uri=dataset.uri, version=dataset.version, videos=(video,), created=unknown))
 
     def __reduce__(self) -> tuple[type[FrameReader], tuple[DatasetSnapshot, ...]]:
         """Travel to the processes of a ``DataLoader`` without open files."""

@@ -20,18 +20,18 @@ import time
 from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, replace
 from functools import partial
-from itertools import chain, islice
+from itertools import chain, groupby, islice
 from typing import Any
 
 import numpy as np
 import pyarrow as pa
-import pyarrow.compute as pc
 import pyarrow.parquet as pq
-from deltalake import DeltaTable, Schema
-from deltalake.transaction import AddAction, RemoveAction, create_table_with_add_actions
+from deltalake import Schema
+from deltalake.transaction import AddAction, create_table_with_add_actions
 from jaxtyping import UInt8
 
-from tasks.dataset._snapshot import ClipKey, DatasetSnapshot, StoredClip, StoredShard
+from tasks.dataset._log import find_log
+from tasks.dataset._snapshot import ClipKey, DatasetSnapshot, StoredClip, StoredShard, shard_of_entry
 from tasks.dataset._tables import (
     MASKS_TABLE,
     TABLE_PROPERTIES,
@@ -44,7 +44,7 @@ from tasks.dataset._tables import (
 from tasks.dataset.rows import read_rows
 from tasks.errors import DatasetError
 from tasks.release import refuse_newer
-from tasks.storage import hash_bytes, location, patiently, storage_options
+from tasks.storage import Location, SpooledSet, hash_bytes, location, patiently, spooled, storage_options
 
 Objects = UInt8[np.ndarray, "h w"]
 """0 for the background, else the number of an object."""
@@ -68,6 +68,7 @@ MASK_COLUMNS = ("width", "height", "objects", "run_lengths")
 """Those that ``decode_objects`` needs."""
 
 _FORMAT = 1
+_ID_DIGITS = 16  # of its video, with which the name of a file begins
 _CONSTANT = ("video_id", "recipe_hash", "shot", "method", "version")
 _FRAMES_PER_GROUP = 16
 """Frames that are read at once. Masks of neighbours are alike, so that together they take half of the bytes."""
@@ -113,7 +114,23 @@ class ClipMasks:
 def read_masks(uri: str) -> tuple[ClipMasks, ...]:
     """Return which clips have masks, and by what, the oldest first; none where nothing was segmented yet."""
     table = find_table(table_uri(uri, MASKS_TABLE))
-    return () if table is None else _published(table)
+    if table is None:
+        return ()
+    log = pa.table(table.get_add_actions(flatten=True))
+    log = log.drop_columns([name for name in log.column_names if name.startswith(("max.", "null_count."))])
+    return tuple(sorted(_published(uri, log.to_pylist()), key=lambda masks: masks.written_ms))
+
+
+def whole_masks(uri: str) -> Iterator[ClipMasks]:
+    """Yield those of ``read_masks`` whose files are all there, in any order, with few in memory."""
+    if log := find_log(table_uri(uri, MASKS_TABLE), to_write=True):
+        files = SpooledSet(mask_folder(uri).file_names())
+        yield from (masks for masks in _published(uri, log.entries()) if all(path in files for path in masks.paths))
+
+
+def mask_folder(uri: str) -> Location:
+    """Return the folder of the shards of a dataset's masks."""
+    return location(uri) / MASKS_TABLE
 
 
 def with_masks(snapshot: DatasetSnapshot, method: str | None = None) -> DatasetSnapshot:
@@ -155,8 +172,8 @@ def write_masks(uri: str, clip: StoredClip, method: MaskMethod, masks: Iterable[
     for first in rows:
         data, num_rows = _parquet(chain([first], islice(rows, _FRAMES_PER_FILE - 1)))
         start = int(first["frame_index"])
-        name = f"{clip.video_id[:16]}-{clip.shot:04d}-{start:06d}-{hash_bytes(data)[:24]}.parquet"
-        place = location(uri) / MASKS_TABLE / name
+        name = f"{clip.video_id[:_ID_DIGITS]}-{clip.shot:04d}-{start:06d}-{hash_bytes(data)[:24]}.parquet"
+        place = mask_folder(uri) / name
         patiently(partial(place.write_bytes, data))  # it may hold an hour of work
         shards.append(StoredShard(path=name, num_bytes=len(data), num_rows=num_rows, first_frame=start, shot=clip.shot))
     written = ClipMasks(clip=clip.key, method=method, shards=tuple(shards))
@@ -212,10 +229,11 @@ def _parquet(rows: Iterator[Mapping[str, Any]]) -> tuple[bytes, int]:
 
 def _commit(uri: str, added: Sequence[ClipMasks]) -> None:
     place = table_uri(uri, MASKS_TABLE)
-    table = find_table(place)
-    new, gone = plan_commit(added, () if table is None else _published(table, {masks.clip[0] for masks in added}))
+    log, videos = find_log(place, to_write=True), {masks.clip[0][:_ID_DIGITS] for masks in added}
+    entries = log.entries(lambda path: path[:_ID_DIGITS] in videos) if log else ()
+    new, gone = plan_commit(added, list(_published(uri, entries)))
     additions = [_add_action(masks, shard) for masks in new for shard in masks.shards]
-    if table is None:
+    if log is None:
         create_table_with_add_actions(
             place,
             Schema.from_arrow(MASKS_SCHEMA),
@@ -225,10 +243,8 @@ def _commit(uri: str, added: Sequence[ClipMasks]) -> None:
             commit_properties=commit_properties(),
         )
     elif new:
-        removals = [RemoveAction(shard.path, True, _now(), shard.num_bytes) for masks in gone for shard in masks.shards]
-        table.create_write_transaction(
-            [*additions, *removals], "append", table.schema(), commit_properties=commit_properties()
-        )
+        stay = {file.path for file in additions}  # a part of a long clip may be as it was
+        log.commit(additions, [path for masks in gone for path in masks.paths - stay])
 
 
 def _constant(clip: ClipKey, method: MaskMethod) -> dict[str, str | int]:
@@ -248,38 +264,27 @@ def _add_action(masks: ClipMasks, shard: StoredShard) -> AddAction:
     return AddAction(shard.path, shard.num_bytes, {}, _now(), True, json.dumps(stats))
 
 
-def _published(table: DeltaTable, video_ids: Collection[str] | None = None) -> tuple[ClipMasks, ...]:
-    """Return what the log of the table holds, or of some videos. Raises NewerReleaseError for a newer format."""
-    log = pa.table(table.get_add_actions(flatten=True))
-    if "min.format" in log.column_names and (number := pc.max(log["min.format"]).as_py() or 1) > _FORMAT:
-        place = location(table.table_uri).uri
-        refuse_newer(number, _FORMAT, place, writer_of(place))
-    if video_ids is not None and log.num_rows:
-        log = log.filter(pc.field("min.video_id").isin(list(video_ids)))
-    log = log.drop_columns([name for name in log.column_names if name.startswith(("max.", "null_count."))])
-    files: dict[tuple[ClipKey, MaskMethod], list[Mapping[str, Any]]] = {}
-    for entry in log.to_pylist():
-        video_id, recipe_hash, shot, name, version = (entry[f"min.{column}"] for column in _CONSTANT)
-        files.setdefault(((video_id, recipe_hash, shot), MaskMethod(name=name, version=version)), []).append(entry)
-    found = [
-        ClipMasks(
-            clip=clip,
-            method=method,
-            shards=tuple(
-                StoredShard(
-                    path=entry["path"],
-                    num_bytes=entry["size_bytes"],
-                    num_rows=entry["num_records"],
-                    first_frame=entry["min.frame_index"],
-                    shot=clip[2],
-                )
-                for entry in sorted(entries, key=lambda entry: int(entry["min.frame_index"]))
-            ),
-            written_ms=max(entry["modification_time"] for entry in entries),
+def _published(uri: str, entries: Iterable[Mapping[str, Any]]) -> Iterator[ClipMasks]:
+    """Yield the masks of entries of the log. Raises NewerReleaseError for a newer format."""
+
+    def owner(entry: Mapping[str, Any]) -> tuple[Any, ...]:
+        if (number := entry.get("min.format") or 1) > _FORMAT:
+            place = table_uri(uri, MASKS_TABLE)
+            refuse_newer(number, _FORMAT, place, writer_of(place))
+        if None in (found := tuple(entry.get(f"min.{column}") for column in _CONSTANT)):
+            raise DatasetError(
+                f"{uri}: {MASKS_TABLE}/{entry['path']} was not written by gwm segment-dataset; remove it from the table"
+            )
+        return found
+
+    for (video_id, recipe_hash, shot, name, version), group in groupby(spooled(entries, key=owner), owner):
+        files = sorted(group, key=lambda entry: int(entry["min.frame_index"]))
+        yield ClipMasks(
+            clip=(video_id, recipe_hash, shot),
+            method=MaskMethod(name=name, version=version),
+            shards=tuple(map(shard_of_entry, files)),
+            written_ms=max(entry["modification_time"] for entry in files),
         )
-        for (clip, method), entries in files.items()
-    ]
-    return tuple(sorted(found, key=lambda masks: masks.written_ms))
 
 
 def _now() -> int:

@@ -3,28 +3,31 @@
 Clips are segmented by the frames that the dataset stores: these are always there, whatever became of the footage, and
 the masks fit them pixel by pixel. Each process writes the masks of a clip by itself, and a transaction makes what is
 finished visible every half minute. So a run that is killed costs little more than the clips it was at work on.
+No process holds the list of all clips in its memory.
 """
 
 from __future__ import annotations
 
 import time
-from collections.abc import Callable, Collection, Sequence
+from collections.abc import Callable, Iterable, Sequence
 from dataclasses import dataclass, field, replace
+from functools import partial
+from itertools import chain
 
 from tasks.compute import own_device, usable, use_threads
 from tasks.compute.cluster import ray_session, resources
 from tasks.compute.pool import PoolResult, run_pool
 from tasks.compute.shares import HERE, PoolResources
-from tasks.dataset import DatasetPin, DatasetSnapshot, StoredClip, open_dataset
+from tasks.dataset import DatasetPin, StoredClip, list_clips
 from tasks.dataset.frames import FrameReader
-from tasks.dataset.masks import ClipMasks, MaskMethod, publish_masks, read_masks, write_masks
+from tasks.dataset.masks import ClipMasks, MaskMethod, mask_folder, publish_masks, whole_masks, write_masks
 from tasks.errors import DatasetError, GwmError, WeightsError
 from tasks.release import VERSION
 from tasks.segmentation.masks import build_refiner
 from tasks.segmentation.runs import SegmentOptions, StoredClipSegmenter, are_worth_it, build_segmenter, needs_of_clip
 from tasks.segmentation.things import ThingsOptions
 from tasks.settings import Settings
-from tasks.storage import location, may_pass, patiently, prove_writable
+from tasks.storage import SpooledSet, location, may_pass, patiently, prove_writable, spooled
 from tasks.tracking import load_model, read_description
 from tasks.weights.optical_flow import build_estimator
 
@@ -70,22 +73,20 @@ def name_method(options: SegmentOptions, folder: str | None) -> MaskMethod:
 
 
 def plan_masks(
-    clips: Sequence[StoredClip], present: Collection[ClipMasks], method: MaskMethod, *, redo: bool = True
-) -> list[StoredClip]:
+    clips: Sequence[StoredClip], present: Iterable[ClipMasks], method: MaskMethod, *, redo: bool = True
+) -> Sequence[StoredClip]:
     """Return the clips to segment, those without any masks first.
 
     redo: also those whose masks are by another version of the method.
     """
-    by_clip: dict[object, set[MaskMethod]] = {}
+    with_any, done = SpooledSet(), SpooledSet()
     for masks in present:
-        by_clip.setdefault(masks.clip, set()).add(masks.method)
-    left = [
-        clip
-        for clip in clips
-        if method not in (there := by_clip.get(clip.key, set()))
-        and (redo or method.name not in {each.name for each in there})
-    ]
-    return sorted(left, key=lambda clip: clip.key in by_clip)
+        with_any.add(str(masks.clip))
+        if masks.method == method or (not redo and masks.method.name == method.name):
+            done.add(str(masks.clip))
+    new = (clip for clip in clips if str(clip.key) not in with_any)
+    again = (clip for clip in clips if str(clip.key) in with_any and str(clip.key) not in done)
+    return spooled(chain(new, again))
 
 
 def segment_dataset(
@@ -108,17 +109,17 @@ def segment_dataset(
             "the features by which things are known can not be had now, and the masks of a dataset shall not be "
             "coarser for it: run this again when they can, or set GWM_FEATURES=none to do without them"
         )
-    snapshot, method = patiently(lambda: open_dataset(uri)), name_method(options, folder)
-    job = MaskJob(dataset=snapshot.pin, method=method, options=options, folder=folder)
-    work = _Work(snapshot=snapshot, job=job, settings=settings, redo=redo, on_clip=on_clip)
+    (dataset, clips), method = patiently(lambda: list_clips(uri)), name_method(options, folder)
+    job = MaskJob(dataset=dataset, method=method, options=options, folder=folder)
+    work = _Work(clips=clips, job=job, settings=settings, redo=redo, on_clip=on_clip)
     patiently(work.do_rest)
-    num_there = len(snapshot.clips) - work.num_made - len(work.failed)
+    num_there = len(clips) - work.num_made - len(work.failed)
     if work.failed and not work.num_made + num_there:
         reasons = "; ".join(f"{name}: {reason}" for name, reason in work.failed.items())
         raise DatasetError(f"no clip of {uri} could be segmented: {reasons}")
     return SegmentedDataset(
-        uri=snapshot.uri,
-        version=snapshot.version,
+        uri=dataset.uri,
+        version=dataset.version,
         method=method,
         num_made=work.num_made,
         num_frames=work.num_frames,
@@ -129,10 +130,7 @@ def segment_dataset(
 
 @dataclass(frozen=True, kw_only=True)
 class MaskJob:
-    """What a process needs to know before its first clip. folder: of the model; None takes the motion network.
-
-    Each process opens the dataset itself: Ray does not restart one whose arguments are large.
-    """
+    """What a process needs to know before its first clip. folder: of the model; None takes the motion network."""
 
     dataset: DatasetPin
     method: MaskMethod
@@ -147,11 +145,10 @@ class MaskWorker:
         if shares.num_actors:  # else this process has its own
             use_threads(shares.num_threads)
         options, device = job.options, usable(shares.device)
-        snapshot = patiently(lambda: open_dataset(job.dataset.uri, job.dataset.version))
         model = load_model(job.folder, device=device)
         self._job = job
-        self._segmenter = StoredClipSegmenter(
-            reader=FrameReader(snapshot),
+        self._segmenter = partial(
+            StoredClipSegmenter,
             segmenter=build_segmenter(model, build_estimator(options.estimator, device=device), options, device),
             refiner=build_refiner(options.crf, max_side=options.crf_max_side),
             options=options,
@@ -159,14 +156,15 @@ class MaskWorker:
 
     def run(self, clip: StoredClip) -> ClipMasks:
         """Segment one clip and write its masks, which are not published yet."""
-        return write_masks(self._job.dataset.uri, clip, self._job.method, self._segmenter.segment(clip))
+        reader = FrameReader.of_clip(self._job.dataset, clip)  # one for all would keep the footer of every shard
+        return write_masks(self._job.dataset.uri, clip, self._job.method, self._segmenter(reader=reader).segment(clip))
 
 
 @dataclass(kw_only=True)
 class _Work:
     """Segments what has no masks yet, and counts what is done, over several attempts."""
 
-    snapshot: DatasetSnapshot
+    clips: Sequence[StoredClip]
     job: MaskJob
     settings: Settings
     redo: bool
@@ -180,11 +178,10 @@ class _Work:
     def do_rest(self) -> None:
         """Segment all clips that are left. Raises an error that may pass when the others are done."""
         self._publish()
-        snapshot = self.snapshot
-        files = {file.name for file in snapshot.mask_folder.list()}  # somebody may have removed a damaged one
-        whole = [masks for masks in read_masks(snapshot.uri) if masks.paths <= files]
-        planned = plan_masks(snapshot.clips, whole, self.job.method, redo=self.redo)
-        left = [clip for clip in planned if clip.clip not in self.failed]
+        uri = self.job.dataset.uri
+        whole = whole_masks(uri)  # somebody may have removed a damaged file
+        left = plan_masks(self.clips, whole, self.job.method, redo=self.redo)
+        left = spooled(clip for clip in left if clip.clip not in self.failed) if self.failed else left
         total = self.num_made + len(self.failed) + len(left)
         passing: list[BaseException] = []
 
@@ -193,7 +190,7 @@ class _Work:
             if result.status == "done":
                 self._finish(result.value)
             elif result.status == "raised" and error is not None and may_pass(error):
-                passing.append(error)
+                passing[:] = passing or [error]
                 return
             elif result.status == "died":
                 self.failed[result.item.clip] = f"its process died {result.attempts} times, as where memory runs out"
@@ -202,7 +199,7 @@ class _Work:
             self.on_clip(result.item, self.num_made + len(self.failed), total)
 
         if left:
-            prove_writable(snapshot.mask_folder)  # not after an hour of work
+            prove_writable(mask_folder(uri))  # not after an hour of work
             self._segment(left, take)
         self._publish()
         if passing:
@@ -216,7 +213,7 @@ class _Work:
             self._publish()
 
     def _publish(self) -> None:
-        patiently(lambda: publish_masks(self.snapshot.uri, self._finished))
+        patiently(lambda: publish_masks(self.job.dataset.uri, self._finished))
         self._finished, self._published_at = [], time.monotonic()
 
     def _segment(self, clips: Sequence[StoredClip], take: Callable[[PoolResult[StoredClip]], None]) -> None:

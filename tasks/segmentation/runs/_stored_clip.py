@@ -22,7 +22,7 @@ from tasks.segmentation.runs._options import FRAME_RATE, SegmentOptions, choose_
 
 @dataclass(frozen=True, kw_only=True)
 class StoredClipSegmenter:
-    """What the clips of one dataset have in common. Its frames are read three times, a few at a time."""
+    """Segments clips that ``reader`` has. Their frames are read three times, a few at a time."""
 
     reader: FrameReader
     segmenter: ClipSegmenter

@@ -98,6 +98,16 @@ def test_later_masks_replace_those_of_the_same_method(snapshot: DatasetSnapshot)
     assert sorted(str(found.method) for found in read_masks(snapshot.uri)) == ["things 0.2.0", "things 0.3.0"]
 
 
+def test_a_part_of_a_clip_that_is_as_it_was_stays(snapshot: DatasetSnapshot, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(masks, "_FRAMES_PER_FILE", 17)
+    segment(snapshot, THINGS, 0)
+    clip = snapshot.clips[0]
+    again = write_masks(snapshot.uri, clip, THINGS, [*list(objects_of(clip))[:-1], np.zeros((HEIGHT, WIDTH), np.uint8)])
+    publish_masks(snapshot.uri, [again])
+    assert len(vacuum(snapshot.uri, older_than_hours=0)) == 1
+    assert [found.shards for found in read_masks(snapshot.uri)] == [again.shards]
+
+
 def test_masks_that_are_not_published_or_not_whole_are_not_seen(snapshot: DatasetSnapshot) -> None:
     clip = snapshot.clips[0]
     write_masks(snapshot.uri, clip, THINGS, objects_of(clip))
@@ -113,6 +123,10 @@ def test_masks_of_a_newer_release_are_refused(snapshot: DatasetSnapshot, monkeyp
         segment(snapshot, THINGS, 0)
     with pytest.raises(NewerReleaseError, match=r"masks was written by gwm 0\.9\.0 in format 2"):
         gwm.load_dataset(snapshot.uri)
+    with pytest.raises(NewerReleaseError):
+        segment(snapshot, THINGS, 0)
+    with pytest.raises(NewerReleaseError):
+        list(masks.whole_masks(snapshot.uri))
 
 
 def test_masks_stay_with_the_versions_that_have_their_clip(snapshot: DatasetSnapshot) -> None:

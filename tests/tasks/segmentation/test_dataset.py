@@ -129,6 +129,7 @@ def test_a_place_that_can_not_be_written_is_found_before_the_work(
     uri = ingest_here(footage, str(tmp_path / "dataset"))
     (tmp_path / "dataset/masks").write_text("in the way")
     monkeypatch.setattr(segmenting, "MaskWorker", None)  # nobody may want one
+    monkeypatch.setattr("tasks.storage._patience.PAUSES_SECONDS", (None,))  # nor wait for it to pass
     with pytest.raises(StorageError, match="dataset/masks"):
         segment_dataset(uri, without_model(quick=True), HERE)
 
