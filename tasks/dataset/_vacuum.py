@@ -40,6 +40,8 @@ def vacuum(uri: str, *, older_than_hours: float = DEFAULT_GRACE_HOURS, dry_run: 
     for name in tables:
         for file in _unused_files(table_uri(uri, name), int(older_than_hours), keeps_versions=name == FRAMES_TABLE):
             place = location(uri) / name / file
+            if not place.exists():  # the log goes on telling of what an earlier vacuum has removed
+                continue
             if place.modified() > latest:  # deltalake counts whole hours
                 continue
             sizes[f"{name}/{file}"] = place.size()

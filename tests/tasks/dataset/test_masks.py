@@ -149,3 +149,11 @@ def test_vacuum_removes_what_was_replaced_and_what_killed_writers_left(snapshot:
     assert set(removed) == {f"masks/{replaced}", f"masks/{orphan.path}"}
     assert not half.exists()
     assert numbers(snapshot.uri) == {"clip_0": 2, "clip_1": 1}
+    assert vacuum(snapshot.uri, older_than_hours=0) == {}  # the log still tells of what was replaced
+
+
+def test_vacuum_keeps_masks_that_came_back(snapshot: DatasetSnapshot) -> None:
+    for version in (3, 4, 3):  # a champion is rolled back
+        segment(snapshot, MaskMethod(name="models:/birds", version=str(version)), 0, number=version)
+    assert len(vacuum(snapshot.uri, older_than_hours=0)) == 1
+    assert numbers(snapshot.uri) == {"clip_0": 3, "clip_1": 0}
