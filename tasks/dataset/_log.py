@@ -167,6 +167,7 @@ class Log:
 def find_log(uri: str, *, to_write: bool = False) -> Log | None:
     """Return the newest version of a table; None where there is no table. Raises StorageError."""
     folder = location(uri) / "_delta_log"
+    folder.fsspec()[0].invalidate_cache()  # drivers such as gcsfs would answer by an earlier listing
     version = checkpoint = _last_checkpoint(folder)
     while _file(folder, version + 1).exists():  # a few questions, where a listing has all commits of years
         version += 1
