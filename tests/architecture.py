@@ -36,6 +36,7 @@ ROOMS = (
     "evaluation",
     "promotion",
     "inspection",
+    "recipes",
 )
 """The rooms of tasks/: each may import those before it."""
 

@@ -2,7 +2,7 @@
 # trains, so there is no footage to prepare and no mask that anybody drew. `gwm segment` uses it where no model is given.
 # Command:  gwm train --experiment motion                     # renders 3000 scenes
 #           The network in the package trained 2200 steps on 1600 simpler scenes, and then on harder ones:
-#           gwm train --experiment motion --dataset scenes:600 --initial-model tasks/tracking/motion_model
+#           gwm train --experiment motion --dataset scenes:600 --initial-model tasks/weights/bundled/motion_model
 #           --set optimisation.num_steps=600 --set optimisation.learning_rate=1.0e-3 --set optimisation.warmup_steps=30
 #           The same again with 500 scenes, half of them noisy and compressed; the package has the mean of the weights
 #           before and after.

@@ -3,7 +3,7 @@
 # Hardware: 2 CPU cores
 # Time:     2 minutes of one core: 0.46 s for each of 240 frames, and 0.06 s a step
 # Expected: label-free J 78.3 on ten sequences of DAVIS2016, learned on these; 81.4 of the model in the package, which this
-#           command made of the 101 clips in tasks/tracking/things_model/CREDITS.csv
+#           command made of the 101 clips in tasks/weights/bundled/things_model/CREDITS.csv
 method:
   name: things
 data:

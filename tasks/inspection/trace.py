@@ -29,6 +29,7 @@ from tasks.segmentation.provenance import PROVENANCE_FILE, MaskProvenance, parse
 from tasks.settings import Settings
 from tasks.storage import Location, location
 from tasks.tracking import ARTIFACT_NAME, Provenance, is_model, read_description, resolve_model, versions_of_run
+from tasks.weights import model_location
 
 LinkKind = Literal["mask", "frame", "footage", "model", "run", "dataset", "shard", "video", "source"]
 
@@ -79,7 +80,7 @@ def trace(target: str, settings: Settings, *, version: int | None = None) -> Tra
     """
     if target.startswith(("models:/", "runs:/")):
         return _trace_model(target, settings)
-    place = location(target)
+    place = model_location(target)
     if (provenance := _provenance_at(place)) is not None:
         return _trace_mask(place, provenance, settings)
     if is_model(place) or is_model(place / ARTIFACT_NAME):

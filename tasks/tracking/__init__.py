@@ -5,8 +5,6 @@
 
 from tasks.tracking._code_version import code_version
 from tasks.tracking._model_files import (
-    MOTION_MODEL,
-    THINGS_MODEL,
     WEIGHTS_FILE,
     LoadedModel,
     Provenance,
@@ -48,6 +46,7 @@ from tasks.tracking._runs import (
     flatten,
     open_run,
 )
+from tasks.weights import MOTION_MODEL, THINGS_MODEL
 
 __all__ = [
     "ARTIFACT_NAME",

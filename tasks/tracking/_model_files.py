@@ -16,7 +16,6 @@ from collections.abc import Mapping
 from dataclasses import asdict, dataclass
 from datetime import UTC, datetime
 from functools import lru_cache
-from pathlib import Path
 from typing import Any, cast
 
 import torch
@@ -34,18 +33,11 @@ from tasks.errors import ModelNotFoundError, WeightsError
 from tasks.experiment import ExperimentConfig
 from tasks.former import FORMER_PROVENANCE, without_keys
 from tasks.release import refuse_newer
-from tasks.storage import Location, location
+from tasks.storage import Location
+from tasks.weights import MOTION_MODEL, THINGS_MODEL, model_location
 from tasks.weights.features import fetch_backbone
 
 WEIGHTS_FILE = "model.safetensors"
-MOTION_MODEL = Path(__file__).with_name("motion_model")
-"""Trained by ``gwm train --experiment motion``; its description holds the recipe and the commit."""
-
-THINGS_MODEL = Path(__file__).with_name("things_model")
-"""Learned like ``gwm train --experiment things`` does, but from what moves over whole clips, seen in both directions,
-with pauses filled: J 81.2 on ten DAVIS sequences, where the command's own result has about 79. ``CREDITS.csv`` lists
-the clips."""
-
 DESCRIPTION_FILE = "model.json"
 _FORMAT = 1
 _ROLES = "segment_roles"  # absent in models of earlier releases and in imported ones
@@ -157,7 +149,7 @@ def load_model(folder: Location | str | None, *, device: str | torch.device = "c
     published weights that the model looks through can not be had.
     """
     folder = str(MOTION_MODEL) if folder is None else folder
-    place = folder if isinstance(folder, Location) else location(folder)
+    place = folder if isinstance(folder, Location) else model_location(folder)
     description = read_description(place)
     weights = (place / WEIGHTS_FILE).read_bytes()
     digest = hashlib.sha256(weights).hexdigest()

@@ -29,6 +29,7 @@ from tasks.settings import Settings
 from tasks.storage import Location, location
 from tasks.tracking._model_files import DESCRIPTION_FILE, WEIGHTS_FILE, is_model
 from tasks.tracking._runs import TrackedRun, mlflow_client, mlflow_errors, open_run
+from tasks.weights import model_location
 
 CHAMPION = "champion"
 """Alias of the version in use. Retraining starts from it and replaces it if the result is better."""
@@ -165,7 +166,7 @@ def resolve_model(reference: str, settings: Settings) -> Path:
         except StorageError as error:
             raise ModelNotFoundError(f"no model at {reference}: {error}") from error
         return _fetch_from_mlflow(f"{root}/{ARTIFACT_NAME}", reference, settings)
-    place = location(reference)
+    place = model_location(reference)
     for folder in (place, place / ARTIFACT_NAME):
         if is_model(folder) and folder.is_local:
             return folder.local_path

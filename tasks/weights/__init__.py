@@ -9,17 +9,23 @@ from tasks.weights._fetch import (
     imported_path,
     weights_table,
 )
+from tasks.weights.bundled import CLICK_NETWORK, MOTION_MODEL, OBJECT_FEATURES, THINGS_MODEL, model_location
 from tasks.weights.optical_flow import parse_gaps
 
 __all__ = [
+    "CLICK_NETWORK",
     "CLICK_WEIGHTS",
     "IMPORTED_NAME",
+    "MOTION_MODEL",
     "NAMED_WEIGHTS",
+    "OBJECT_FEATURES",
     "THINGS_FEATURES",
+    "THINGS_MODEL",
     "LocalWeights",
     "cached_file",
     "fetch_weights",
     "imported_path",
+    "model_location",
     "parse_gaps",
     "web_address",
     "weights_table",

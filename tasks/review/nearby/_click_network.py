@@ -2,13 +2,12 @@
 
 It sees a window of the frame: the picture, what may change, the place of the click, how much every pixel looks like
 that place by self-supervised features, and what could move. It learned from masks that ``gwm segment`` made, parts of
-which were marked wrongly on purpose (``learn_clicks.py``), so no label was needed.
+which were marked wrongly on purpose (``tasks/recipes``), so no label was needed.
 """
 
 from __future__ import annotations
 
 from functools import cache
-from pathlib import Path
 
 import torch
 from jaxtyping import Bool, Float
@@ -18,8 +17,7 @@ from torch.nn import functional as F
 from model.networks.unet import BlockUNet
 from model.weights import load_state_dict
 from tasks.review.pixels import SIZE
-
-WEIGHTS = Path(__file__).with_name("click_network.safetensors")
+from tasks.weights import CLICK_NETWORK
 
 _CHANNELS, _WIDTH = 8, 12
 _SPREAD = 10.0  # pixels of the spot that marks a click
@@ -35,7 +33,7 @@ def build_network() -> BlockUNet:
 def load_network() -> BlockUNet:
     """Return the network that comes with the package."""
     network = build_network()
-    network.load_state_dict({name: value.float() for name, value in load_state_dict(WEIGHTS).items()})
+    network.load_state_dict({name: value.float() for name, value in load_state_dict(CLICK_NETWORK).items()})
     return network.eval()
 
 

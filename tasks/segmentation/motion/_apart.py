@@ -4,7 +4,6 @@ from __future__ import annotations
 
 from dataclasses import dataclass, replace
 from functools import cache
-from pathlib import Path
 
 import torch
 from jaxtyping import Float, UInt8
@@ -18,10 +17,7 @@ from tasks.segmentation.masks import ClipSegments
 from tasks.segmentation.motion._neighbour_flows import NeighbourFlows
 from tasks.segmentation.motion.surroundings import cut_mask, put_back
 from tasks.segmentation.objects import PieceObjects
-
-_WEIGHTS = Path(__file__).with_name("object_features.safetensors")
-"""Learnt in seconds from 710 pictures into which things were set that moved in other footage, and from 77 clips of
-one thing (``tasks/tracking/things_model/CREDITS.csv``). Their masks are those of what moved: nobody drew any."""
+from tasks.weights import OBJECT_FEATURES
 
 _STRIDE = 3  # of the frames that are looked at where there are no features
 _MOST_IDS = 255
@@ -52,7 +48,7 @@ def surroundings_of(
 
 @cache
 def _object_features() -> ObjectFeatures:
-    state = load_state_dict(_WEIGHTS)
+    state = load_state_dict(OBJECT_FEATURES)
     network = ObjectFeatures(*state["layer.weight"].shape[::-1])
     network.load_state_dict(state)
     return network.eval()

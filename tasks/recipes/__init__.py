@@ -1,0 +1,1 @@
+"""Recipes that train the checkpoints in ``tasks/weights/bundled``."""
