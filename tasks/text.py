@@ -1,4 +1,4 @@
-"""Text files as people save them: in UTF-8 or UTF-16, with or without a byte order mark."""
+"""Text helpers: counts with correct plurals, and decoding of text files in the encodings that editors write."""
 
 from __future__ import annotations
 
@@ -7,8 +7,21 @@ import json
 from tasks.errors import InputError
 
 
+def plural(count: int, noun: str, plural_form: str | None = None) -> str:
+    """Return a count followed by its noun in the right number.
+
+    >>> plural(1, "clip"), plural(0, "clip"), plural(2, "process", "processes")
+    ('1 clip', '0 clips', '2 processes')
+    """
+    return f"{count} {noun if count == 1 else plural_form or noun + 's'}"
+
+
 def decode_text(data: bytes, name: str) -> str:
-    """Return the text of a file; raises InputError that names the file and the line for any other encoding."""
+    """Decode a text file in UTF-8 or UTF-16, with or without a byte order mark.
+
+    Raises:
+        InputError: For any other encoding; the message names the file and the line.
+    """
     encoding = json.detect_encoding(data)
     try:
         return data.decode(encoding)
