@@ -11,7 +11,6 @@ from contextlib import ExitStack
 from dataclasses import replace
 from datetime import timedelta
 from functools import cache
-from itertools import chain
 from typing import Any
 
 from pipelines.runtime import ConsoleProgress, load_settings
@@ -19,7 +18,7 @@ from tasks.compute import own_device
 from tasks.errors import ConfigError
 from tasks.object_options import ObjectOptions
 from tasks.segmentation import SegmentJob, SegmentOptions, SegmentProgress, segment, with_model, workers_for
-from tasks.storage import location, spooled
+from tasks.storage import location
 from tasks.tracking import find_version
 from tasks.training.adaptation import AdaptationOptions
 
@@ -130,7 +129,7 @@ def write_masks(inputs: Sequence[str], job: SegmentJob, progress: ConsoleProgres
         for item in result.rejections
     )
     return {
-        "clips": spooled(chain(finished, rejected)),
+        "clips": [*finished, *rejected],
         "page": result.page,
         "num_rejected": len(result.rejections),
         "ignored_files": dict(result.ignored_files),

@@ -2,12 +2,9 @@
 
 from __future__ import annotations
 
-import heapq
 from typing import Annotated, Any
 
 from prefect import flow, get_run_logger, task
-from prefect.context import FlowRunContext
-from prefect.results import should_persist_result
 
 from pipelines.evaluate import find_model
 from pipelines.masks import choose_options, name_job, name_version, write_masks
@@ -69,13 +66,7 @@ def segment_footage(
     job = name_job(folder, out, options, adapt_steps=adapt_steps, estimator=estimator, weights=weights)
     result = segment_clips(inputs, job)
     publish_clips(result)
-    return {**result, "clips": list(result["clips"])} if _is_result_read() else result
-
-
-def _is_result_read() -> bool:
-    """Tell whether anybody gets what the flow returns. Else its rows, which may be many, stay out of memory."""
-    context = FlowRunContext.get()
-    return not (context and context.flow_run and context.flow_run.deployment_id) or should_persist_result()
+    return result
 
 
 @task(retries=2, retry_delay_seconds=[2, 10], **NOT_FOR_BAD_INPUT)
@@ -100,11 +91,11 @@ def segment_clips(inputs: list[str], job: SegmentJob) -> dict[str, Any]:
     return write_masks(inputs, job, Progress("segment", key="segment"))
 
 
-@task(persist_result=False)  # to hash or store the rows, Prefect would read them all into memory
+@task(persist_result=False)  # Prefect would hash and store all rows
 def publish_clips(result: dict[str, Any]) -> None:
     """Attach a table of clips to the flow run; of very many, first those that were rejected or are doubtful."""
     rows, description = result["clips"], f"Segmented; the page is {result['page']}"
     if len(rows) > _MOST_ROWS:
         description += f", with all {len(rows)} clips"
-        rows = heapq.nsmallest(_MOST_ROWS, rows, key=lambda row: row["status"] == "done")
+        rows = sorted(rows, key=lambda row: row["status"] == "done")[:_MOST_ROWS]
     publish_table(rows, key="clips", description=description)

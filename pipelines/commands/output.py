@@ -103,9 +103,7 @@ def segment(
 
 def notable(rows: Sequence[Mapping[str, Any]]) -> Sequence[Mapping[str, Any]]:
     """Return the rows to read on a terminal: all of a few clips, else those that were rejected or are doubtful."""
-    from tasks.storage import spooled
-
-    return rows if len(rows) <= _FEW else spooled(row for row in rows if row["status"] != "done")
+    return rows if len(rows) <= _FEW else [row for row in rows if row["status"] != "done"]
 
 
 def render(

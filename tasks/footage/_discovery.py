@@ -22,7 +22,6 @@ import os
 from collections import Counter
 from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import dataclass, field, replace
-from itertools import chain
 from typing import Literal
 
 from tasks.errors import FootageError, InputError, Rejection, StorageAwayError, describe_away
@@ -43,7 +42,7 @@ from tasks.footage._files import (
 from tasks.footage._names import clip_names
 from tasks.footage._stacks import find_stacks, folder_of_frames
 from tasks.settings import Settings
-from tasks.storage import SpooledDict, fsspec_view, location, spooled
+from tasks.storage import fsspec_view, location
 
 FootageKind = Literal["video", "frames", "image"]
 
@@ -115,7 +114,7 @@ def discover(sources: Sequence[str], *, follow_links: bool | None = None) -> Dis
             search.look_at(str(source))
         except FootageError as error:
             search.reject(str(source), error)
-    rejections, ignored_files = tuple(search.rejections), count_extensions(search.ignored_files)
+    rejections, ignored_files = tuple(search.rejections), count_extensions(sorted(search.ignored_files))
     if search.own_results:
         ignored_files |= {OWN_RESULTS: len(search.own_results)}
     if not search.items:
@@ -125,9 +124,9 @@ def discover(sources: Sequence[str], *, follow_links: bool | None = None) -> Dis
             raise StorageAwayError(f"no footage found: {details}{more}")
         raise InputError(f"no footage found: {details}{more}. Expected {_EXPECTED}")
     names = clip_names(search.items)
-    images = spooled((uri, item.within) for uri, item in search.items.items() if item.kind == "image")
+    images = [(uri, item.within) for uri, item in search.items.items() if item.kind == "image"]
     stacks = find_stacks(images)  # image files of several pictures are clips as videos are
-    items = spooled(
+    items = tuple(
         replace(item, clip=names[uri], kind="video" if uri in stacks else item.kind)
         for uri, item in search.items.items()
     )
@@ -164,11 +163,11 @@ class _Search:
     def __init__(self, follow_links: bool) -> None:
         self._follow_links = follow_links
         self._within: str | None = None
-        self.items = SpooledDict[FootageItem]()
+        self.items: dict[str, FootageItem] = {}
         self.rejections: list[Rejection] = []
-        self.ignored_files = SpooledDict[None]()
-        self.own_results = SpooledDict[None]()
-        self._seen_folders = SpooledDict[bool]()
+        self.ignored_files: set[str] = set()
+        self.own_results: set[str] = set()
+        self._seen_folders: dict[str, bool] = {}
 
     def look_at(self, source: str) -> None:
         """Add the clips of one source. Raises FootageError when it has none."""
@@ -214,7 +213,7 @@ class _Search:
             if is_folder:
                 self._walk_inside(uri, frozenset())
             elif base_name(uri).startswith(".") or extension(uri) not in VIDEO_EXTENSIONS | IMAGE_EXTENSIONS:
-                self.ignored_files[uri] = None
+                self.ignored_files.add(uri)
                 num_others += 1
             elif not self._is_own(uri):
                 self._add_file(uri)
@@ -231,7 +230,8 @@ class _Search:
             filesystem, path = fsspec_view(folder)
             own = filesystem.isdir(f"{path}/{_RESULT_MASKS}") and filesystem.exists(f"{path}/{_RESULT_RECORD}")
             self._seen_folders[folder] = own
-            self.own_results.update({folder: None} if own else {})
+            if own:
+                self.own_results.add(folder)
         return self._seen_folders[folder]
 
     def _add_file(self, uri: str) -> None:
@@ -249,7 +249,7 @@ class _Search:
         listing = list_folder(uri, self._within)
         by_name = {name: each for each in listing.folders if (name := base_name(each)) in (_RESULT_MASKS, DAVIS_FRAMES)}
         if _RESULT_MASKS in by_name and _RESULT_RECORD in map(base_name, listing.others):
-            self.own_results[uri] = None
+            self.own_results.add(uri)
             return False
         if DAVIS_FRAMES in by_name:
             return self._walk(self._davis_frames(by_name[DAVIS_FRAMES]), parents)
@@ -259,14 +259,14 @@ class _Search:
             entry for entry in listing.rejected if not (is_clip and extension(entry.source) in IMAGE_EXTENSIONS)
         ]
         self.rejections += rejected
-        self.ignored_files.update((file, None) for file in chain(listing.others, () if is_clip else listing.images))
+        self.ignored_files.update(listing.others, () if is_clip else listing.images)
         for video in listing.videos:
             self._add_file(video)
         if is_clip:
             self._add(FootageItem(uri=uri, clip="", kind="frames", annotation_uri=self._annotations_beside(uri)))
         num_inside = sum(self._walk_inside(folder, parents) for folder in listing.folders)
         if any(folder in self.own_results for folder in listing.folders):
-            self.ignored_files.pop(f"{uri}/{_RESULTS_PAGE}", None)
+            self.ignored_files.discard(f"{uri}/{_RESULTS_PAGE}")
         return is_clip or bool(listing.videos or rejected or num_inside)
 
     def _walk_inside(self, uri: str, parents: frozenset[str]) -> bool:

@@ -21,7 +21,7 @@ from fsspec.implementations.local import LocalFileSystem
 from fsspec.utils import glob_translate
 
 from tasks.errors import FootageError, Rejection, printable
-from tasks.storage import fsspec_view, is_folder_away, iterate_entries, may_pass, spooled
+from tasks.storage import fsspec_view, is_folder_away, may_pass
 
 WILDCARDS = frozenset("*?[")
 VIDEO_EXTENSIONS = frozenset({
@@ -102,9 +102,9 @@ def list_folder(uri: str, within: str | None = None) -> FolderListing:
     names that are not valid UTF-8. With ``within=None`` links may lead anywhere. Raises FootageError: ``unreadable``
     when the folder can not be listed, "forbidden" when it lies outside ``within`` itself.
     """
-    entries = spooled(_entries(uri, within), key=lambda entry: natural_key(entry[0]))
+    entries = sorted(_entries(uri, within), key=lambda entry: natural_key(entry[0]))
     folders, videos, images, others = (
-        spooled(child for child, kind in entries if kind == wanted) for wanted in ("folder", "video", "image", "other")
+        tuple(child for child, kind in entries if kind == wanted) for wanted in ("folder", "video", "image", "other")
     )
     rejected = tuple(kind for _, kind in entries if isinstance(kind, Rejection))
     return FolderListing(folders=folders, videos=videos, images=images, rejected=rejected, others=others)
@@ -116,7 +116,7 @@ def _entries(uri: str, within: str | None) -> Iterator[tuple[str, str | Rejectio
         filesystem, path = fsspec_view(uri)
         if _is_local(filesystem) and (why := _why_outside(os.path.realpath(path), uri, within)):
             raise FootageError("forbidden", why)
-        for entry in iterate_entries(uri):
+        for entry in filesystem.ls(path, detail=True):
             child = child_uri(uri, str(entry["name"]).rstrip("/"))
             if not base_name(child).startswith(".") and str(entry["name"]).strip("/") != path.strip("/"):
                 yield child, _kind_of(child, entry, filesystem, within)
@@ -140,7 +140,7 @@ def _kind_of(uri: str, entry: Mapping[str, Any], filesystem: Any, within: str | 
 def list_matches(pattern: str) -> Sequence[tuple[str, bool]]:
     """Return the URIs that a glob matches, in natural order, and whether each is a folder.
 
-    They are those of fsspec's ``glob``, which holds all files below the pattern's first folder in memory.
+    They are those of fsspec's ``glob``, which would report a store that refuses the listing as empty.
     """
     filesystem, path = fsspec_view(pattern)
     closed = [PermissionError] if _is_local(filesystem) else []  # ``lost+found``; a store that refuses has to say so
@@ -148,8 +148,9 @@ def list_matches(pattern: str) -> Sequence[tuple[str, bool]]:
 
     def below(folder: str) -> Iterator[tuple[str, bool]]:
         with suppress(FileNotFoundError, NotADirectoryError, *closed):
-            for entry in iterate_entries(child_uri(pattern, folder)):
-                name, is_folder = str(entry["name"]).rstrip("/"), entry["type"] == "directory"
+            for entry in filesystem.ls(folder, detail=True):
+                name = str(entry["name"]).rstrip("/")
+                is_folder = filesystem.isdir(name) if entry.get("islink") else entry["type"] == "directory"
                 if name.strip("/") != folder.strip("/"):
                     yield name, is_folder
                     if is_folder and not entry.get("islink") and ("**" in path or name.count("/") < path.count("/")):
@@ -158,7 +159,7 @@ def list_matches(pattern: str) -> Sequence[tuple[str, bool]]:
     root = before_wildcards(path)
     entries = chain([(root, True)] if slash else [], below(root))
     found = ((child_uri(pattern, name), is_folder) for name, is_folder in entries if is_match(name + slash * is_folder))
-    return spooled(found, key=lambda match: natural_key(match[0]))
+    return sorted(found, key=lambda match: natural_key(match[0]))
 
 
 def before_wildcards(pattern: str) -> str:

@@ -5,11 +5,11 @@ from __future__ import annotations
 import hashlib
 import re
 import unicodedata
+from collections import Counter
 from collections.abc import Callable, Iterable, Mapping
 from pathlib import PurePosixPath
 
 from tasks.footage._files import IMAGE_EXTENSIONS, VIDEO_EXTENSIONS, base_name, extension
-from tasks.storage import SpooledDict, repeated
 
 MAX_CLIP_NAME_BYTES = 120
 """File systems allow 255 bytes for a name; this leaves room for a prefix and an extension."""
@@ -21,11 +21,10 @@ def clip_names(uris: Iterable[str]) -> Mapping[str, str]:
     This is its stem. Equal stems get the folder's name in front; if that is equal too, a hash of the URI behind. The
     names do not depend on the order of the URIs. Names that differ only in case count as equal.
     """
-    names = SpooledDict((uri, _safe(_stem(uri))) for uri in uris)
+    names = {uri: _safe(_stem(uri)) for uri in uris}
     for rename in (_name_with_folder, _hashed_name):
-        if not (shared := repeated(map(str.casefold, names.values()))):
-            break
-        names.update((uri, rename(uri)) for uri, name in names.items() if name.casefold() in shared)
+        counts = Counter(map(str.casefold, names.values()))
+        names = {uri: rename(uri) if counts[name.casefold()] > 1 else name for uri, name in names.items()}
     return names
 
 
@@ -35,8 +34,8 @@ def possible_names(uris: Iterable[str]) -> Callable[[str], tuple[str, ...]]:
     These are its stem, the same with more and more folders in front, and one with a hash, which no other clip has.
     Names that another of the clips might have come last.
     """
-    shared = repeated(name.casefold() for uri in uris for name in _longer_names(uri))
-    return lambda uri: tuple(sorted(_longer_names(uri), key=lambda name: name.casefold() in shared))
+    counts = Counter(name.casefold() for uri in uris for name in _longer_names(uri))
+    return lambda uri: tuple(sorted(_longer_names(uri), key=lambda name: counts[name.casefold()] > 1))
 
 
 def _longer_names(uri: str) -> tuple[str, ...]:

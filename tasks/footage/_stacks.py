@@ -15,7 +15,6 @@ from tasks.decoding import DecodeSession
 from tasks.footage._files import base_name, extension, natural_key, open_footage
 from tasks.limits import DecodeLimits
 from tasks.settings import Settings
-from tasks.storage import SpooledSet, spooled
 
 _STACK_EXTENSIONS = frozenset({".webp", ".png", ".tif", ".tiff"})
 _LEAST_FRAMES = 3  # of files in a row that may be frames of one video
@@ -26,12 +25,10 @@ File = tuple[str, str | None]
 """A URI, and the folder that its links must stay in."""
 
 
-def find_stacks(files: Iterable[File]) -> SpooledSet:
+def find_stacks(files: Iterable[File]) -> set[str]:
     """Return the URIs of image files that hold several pictures: animations and stacks."""
     with _Looker() as looker:
-        return SpooledSet(
-            uri for uri, within in files if extension(uri) in _STACK_EXTENSIONS and looker.count(uri, within) > 1
-        )
+        return {uri for uri, within in files if extension(uri) in _STACK_EXTENSIONS and looker.count(uri, within) > 1}
 
 
 def folder_of_frames(files: Sequence[File]) -> str | None:
@@ -39,7 +36,7 @@ def folder_of_frames(files: Sequence[File]) -> str | None:
 
     Their names must differ by the next number only, and the first two pictures must look alike.
     """
-    files = spooled(files, key=lambda file: natural_key(file[0]))
+    files = sorted(files, key=lambda file: natural_key(file[0]))
     if len(files) < _LEAST_FRAMES or not all(_follows(a, b) for (a, _), (b, _) in pairwise(files)):
         return None
     with _Looker() as looker:

@@ -27,7 +27,6 @@ from tasks.ingest._plan import IngestPlan, PlannedVideo
 from tasks.ingest._reuse import StaleRowsError, copied_gaps, find_stored
 from tasks.ingest._worker import IngestJob, IngestWorker, ingest_pool
 from tasks.settings import Settings
-from tasks.storage import SpooledDict, spooled
 
 SAMPLE_PERCENT = 1.0
 FEWEST_SAMPLES, MOST_SAMPLES = 3, 8
@@ -125,7 +124,7 @@ def read_headers(
 
     on_progress: called with the number of videos done, and of all videos.
     """
-    footage = SpooledDict[Footage]()
+    footage: dict[str, Footage] = {}
     headers = mapped(lambda video: (video.source, _read(video, recipe)), videos, _THREADS)
     for done, (source, found) in enumerate(headers, 1):
         footage[source] = found
@@ -233,7 +232,7 @@ def by_kind(plan: IngestPlan) -> dict[object, list[PlannedVideo]]:
 
 def choose_samples(videos: Sequence[AnyClip], footage: Mapping[str, Footage]) -> tuple[AnyClip, ...]:
     """Choose SAMPLE_PERCENT of the readable videos, FEWEST_SAMPLES to MOST_SAMPLES, evenly over their order."""
-    willing = spooled(video for video in videos if footage[video.source].work)
+    willing = [video for video in videos if footage[video.source].work]
     wanted = max(FEWEST_SAMPLES, min(MOST_SAMPLES, math.ceil(len(willing) * SAMPLE_PERCENT / 100)))
     number = min(wanted, len(willing))
     return tuple(willing[(2 * index + 1) * len(willing) // (2 * number)] for index in range(number))
@@ -255,7 +254,7 @@ def add_up(
     seconds = stored = Range()
     num_videos = num_unknown = 0
     for videos in kinds:
-        known = spooled(video for video in videos if footage[video.source].work)
+        known = [video for video in videos if footage[video.source].work]
         taken = [samples[video.source] for video in known if video.source in samples]
         taken = [sample for sample in taken if sample.num_pixels]
         num_videos += len(videos)

@@ -8,7 +8,7 @@ written since.
 from __future__ import annotations
 
 import json
-from collections.abc import Iterable, Iterator, Mapping, MutableMapping, Sequence
+from collections.abc import Iterable, Iterator, Mapping, Sequence
 from contextlib import suppress
 from dataclasses import asdict
 from itertools import takewhile
@@ -23,7 +23,7 @@ from tasks.footage import natural_key
 from tasks.segmentation.results._cards import ClipCard
 from tasks.segmentation.results._finished import read_card
 from tasks.segmentation.results._result_folder import PAGE_FILE, ResultFolder
-from tasks.storage import Location, SpooledDict, spooled
+from tasks.storage import Location
 from tasks.visualisation.pages import render_into
 
 _FIRST_LINE = '<script type="application/json" id="clips">['
@@ -58,10 +58,10 @@ def write_gallery(
 
     try:
         if not is_last:
-            write(spooled(known, key=natural_key))
+            write(sorted(known, key=natural_key))
             return page.uri
         for found in results.listings_for_page():
-            changed = ((name, when) for name, when in found if not (card := known.get(name)) or card.written != when)
+            changed = [(name, when) for name, when in found if not (card := known.get(name)) or card.written != when]
             read = mapped(lambda each: read_card(results.place / each[0], each[1]), changed, _READ_AT_ONCE)
             known.update((each.name, each) for each in read if each)
             write(name for name, _ in found)
@@ -75,10 +75,11 @@ def _lines(records: Iterable[Mapping[str, Any]]) -> Iterator[Markup]:
     return (Markup(json.dumps(record).replace("<", "\\u003c")) for record in records)
 
 
-def read_page(page: Location) -> MutableMapping[str, ClipCard]:
+def read_page(page: Location) -> dict[str, ClipCard]:
     """Return what the page of an earlier run shows, by name; nothing where there is none, or of an earlier release."""
-    known, lines = SpooledDict[ClipCard](), page.read_lines()
+    known: dict[str, ClipCard] = {}
     with suppress(StorageError, ValidationError, ValueError):
+        lines = iter(page.read_bytes().decode().split("\n"))
         if _FIRST_LINE in lines:  # reads up to it
             for line in takewhile(lambda line: line != "]</script>", lines):
                 card = _Card.validate_json(line.rstrip(","))

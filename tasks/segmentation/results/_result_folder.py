@@ -23,13 +23,13 @@ from collections.abc import Iterator, Sequence
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import contextmanager, suppress
 from functools import cached_property
-from itertools import chain, islice
+from itertools import chain
 from pathlib import Path
 
 from tasks.compute import mapped
 from tasks.errors import StorageError
 from tasks.footage import natural_key
-from tasks.storage import Location, may_pass, prove_writable, spooled
+from tasks.storage import Location, may_pass, prove_writable
 from tasks.visualisation.pictures import Picture, jpeg_bytes
 
 RESULT_FILE, PAGE_FILE, POSTER_FILE = "result.json", "index.html", "poster.jpg"
@@ -90,18 +90,15 @@ class ResultFolder:
         )
 
     def clips(self) -> dict[str, float]:
-        """Return the name of each complete result, and when it was written."""
-        return dict(self._listed())
-
-    def _listed(self) -> Sequence[tuple[str, float]]:
-        """Return the items of ``clips`` in natural order, with few in memory."""
+        """Return the name of each complete result in natural order, and when it was written."""
 
         def look(part: Sequence[str]) -> list[tuple[str, float]]:
             return [(name, when) for name in part if (when := self.written(name)) is not None]
 
-        names = (name for name in self.place.folder_names() if not name.startswith("."))
-        parts = iter(lambda: list(islice(names, _LOOKS_IN_A_ROW)), [])
-        return spooled(chain.from_iterable(mapped(look, parts, _LOOKS_AT_ONCE)), key=lambda each: natural_key(each[0]))
+        folders = (folder.uri.rpartition("/")[2] for folder in self.place.list_folders())
+        names = sorted((name for name in folders if not name.startswith(".")), key=natural_key)
+        parts = (names[start : start + _LOOKS_IN_A_ROW] for start in range(0, len(names), _LOOKS_IN_A_ROW))
+        return dict(chain.from_iterable(mapped(look, parts, _LOOKS_AT_ONCE)))
 
     def written(self, clip: str) -> float | None:
         """Return when the result of a clip was written, in seconds since 1970; None when there is no complete one."""
@@ -188,7 +185,7 @@ class ResultFolder:
             (self.place / PREVIEW_FILE).delete()
         shown = None
         for _ in range(_MOST_PAGES):
-            if shown == (found := self._listed()):
+            if shown == (found := list(self.clips().items())):
                 return
             yield found
             shown = found

@@ -22,7 +22,6 @@ from tasks.segmentation.runs._clip_run import ClipRun
 from tasks.segmentation.runs._segment import SegmentJob
 from tasks.segmentation.runs._workers import ClipTask, ClipWorkers
 from tasks.settings import Settings
-from tasks.storage import spooled
 from tasks.visualisation.video import VideoWriter
 
 if TYPE_CHECKING:  # it imports Ray, which a single clip and the review page do without
@@ -41,7 +40,7 @@ def estimate_masks(
     """
     from tasks.ingest import add_up, choose_samples
 
-    kinds = [spooled(clip for clip in clips if (clip.item.kind == "image") == is_image) for is_image in (False, True)]
+    kinds = [[clip for clip in clips if (clip.item.kind == "image") == is_image] for is_image in (False, True)]
     chosen = [clip for kind in kinds for clip in choose_samples(kind, footage)]
     workers = ClipWorkers(start=partial(_sampler, job), needs=job.needs, settings=settings)
     samples: dict[str, Sample] = {}

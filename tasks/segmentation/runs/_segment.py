@@ -12,16 +12,14 @@
     out/<clip>/.summary.json     for the next run, which does not make a finished clip again
 
 Frames are decoded twice, a few at a time, and shot by shot (``pieces``), so memory does not grow with the length.
-Lists of many clips lie in temporary files (``spooled``), so it does not grow with their number either.
 """
 
 from __future__ import annotations
 
 import time
-from collections.abc import Callable, Iterator, Mapping, Sequence
+from collections.abc import Callable, Mapping, Sequence
 from contextlib import suppress
 from dataclasses import dataclass, field, replace
-from itertools import chain
 from pathlib import Path
 
 from model.optical_flow import OpticalFlowEstimator
@@ -36,7 +34,7 @@ from tasks.segmentation.runs._progress import SegmentProgress
 from tasks.segmentation.runs._shared_pieces import LEAST_PROCESSES, MOST_PROCESSES, PieceWorkers, is_long
 from tasks.segmentation.runs._workers import LEAST_CLIPS, ClipTask, ClipWorkers, needs_of_clip, room_for
 from tasks.settings import Settings
-from tasks.storage import SpooledDict, patiently, spooled
+from tasks.storage import patiently
 from tasks.tracking import LoadedModel, load_model
 from tasks.training.adaptation import AdaptationOptions
 from tasks.weights.optical_flow import build_estimator
@@ -91,7 +89,7 @@ def segment(
 
     def segment_rest() -> Sequence[Rejection]:
         """Segment what was not tried yet, or could not be read for now."""
-        left = spooled(filter(outcomes.lack, tasks)) if outcomes.num_tried else tasks
+        left = [task for task in tasks if outcomes.lack(task)]
         if workers and workers.are_worth_it(len(left)) and not _are_few_and_long(left):
             workers.run(left, outcomes.tell)
         else:
@@ -100,7 +98,7 @@ def segment(
         return outcomes.rejections[len(found.rejections) :]
 
     patiently(segment_rest, lacks=describe_away)
-    clips, rejections = spooled(outcomes.clips), outcomes.rejections
+    clips, rejections = outcomes.clips, outcomes.rejections
     if not clips:
         details = "; ".join(f"{each.source}: {each.reason}, {each.detail}" for each in rejections[:_MOST_DETAILS])
         raise FootageError(rejections[0].reason, f"none of {len(rejections)} inputs could be used: {details}")
@@ -127,35 +125,31 @@ class _Outcomes:
     def __init__(
         self, results: ResultFolder, before: tuple[Rejection, ...], on_progress: Callable[[SegmentProgress], None]
     ) -> None:
-        self._cards, self._rejected = SpooledDict[ClipCard](), SpooledDict[Rejection]()
-        self.num_tried = self._num_earlier = self._count = 0
+        self._by_number: dict[int, ClipCard | Rejection] = {}
+        self._num_earlier = 0
         self._began = int(time.time())  # stores know whole seconds
         self._results, self._before, self._on_progress = results, before, on_progress
         self._num_frames, self._next_page = 0, time.monotonic() + _PAGE_SECONDS
 
     @property
-    def clips(self) -> Iterator[ClipCard]:
+    def clips(self) -> tuple[ClipCard, ...]:
         """Finished clips in their order."""
-        return filter(None, (self._cards.get(str(number)) for number in range(self._count)))
+        return tuple(card for _, card in sorted(self._by_number.items()) if isinstance(card, ClipCard))
 
     @property
-    def rejections(self) -> Sequence[Rejection]:
+    def rejections(self) -> tuple[Rejection, ...]:
         """All that were rejected."""
-        return spooled(chain(self._before, self._rejected.values()))
+        return (*self._before, *(each for each in self._by_number.values() if isinstance(each, Rejection)))
 
     def lack(self, task: ClipTask) -> bool:
         """Return whether a clip was not tried yet, or could not be read for now."""
-        rejection = self._rejected.get(str(task.number))
-        return rejection.reason == "unavailable" if rejection else str(task.number) not in self._cards
+        outcome = self._by_number.get(task.number)
+        return outcome is None or (isinstance(outcome, Rejection) and outcome.reason == "unavailable")
 
     def keep(self, task: ClipTask, outcome: ClipCard | Rejection) -> None:
         """Take what became of a clip, in place of an earlier rejection."""
-        number, self._count = str(task.number), task.count
-        self.num_tried += self._rejected.pop(number, None) is None
-        if isinstance(outcome, Rejection):
-            self._rejected[number] = outcome
-        else:
-            self._cards[number] = outcome
+        self._by_number[task.number] = outcome
+        if isinstance(outcome, ClipCard):
             if 0 < outcome.written < self._began:  # 0: not known
                 self._num_earlier += 1
             else:
@@ -164,7 +158,7 @@ class _Outcomes:
     def tell(self, task: ClipTask, outcome: ClipCard | Rejection) -> None:
         """Take what another process made of a clip."""
         self.keep(task, outcome)
-        done = SegmentProgress(task.item.clip, self.num_tried, task.count, "done", self._num_frames)
+        done = SegmentProgress(task.item.clip, len(self._by_number), task.count, "done", self._num_frames)
         self._on_progress(replace(done, num_earlier=self._num_earlier))
         if (now := time.monotonic()) >= self._next_page:
             with suppress(StorageError):  # the last one has to be written
@@ -176,7 +170,7 @@ class _Outcomes:
 def clip_tasks(items: Sequence[FootageItem]) -> Sequence[ClipTask]:
     """Return the work on all clips."""
     names = possible_names(item.uri for item in items)
-    return spooled(ClipTask(item, names(item.uri), number, len(items)) for number, item in enumerate(items))
+    return [ClipTask(item, names(item.uri), number, len(items)) for number, item in enumerate(items)]
 
 
 @dataclass(frozen=True, kw_only=True)

@@ -1,7 +1,7 @@
 """Globs match what they match in fsspec."""
 
 import shutil
-from unittest.mock import patch
+from unittest.mock import Mock
 
 import pytest
 
@@ -28,8 +28,9 @@ def test_matches_are_those_of_fsspec(store, tmp_path, request):
     assert len(list_matches(form % "**/a*.mp4")) == 4
 
 
-def test_a_store_that_refuses_is_not_taken_for_empty(tmp_path):
-    with patch("tasks.footage._files.iterate_entries", side_effect=PermissionError):
-        assert list_matches(f"{tmp_path}/*.mp4") == ()
-        with pytest.raises(PermissionError):
-            list_matches("memory://videos/*.mp4")
+def test_a_store_that_refuses_is_not_taken_for_empty(tmp_path, monkeypatch):
+    for driver in ("local.LocalFileSystem", "memory.MemoryFileSystem"):
+        monkeypatch.setattr(f"fsspec.implementations.{driver}.ls", Mock(side_effect=PermissionError))
+    assert list_matches(f"{tmp_path}/*.mp4") == []
+    with pytest.raises(PermissionError):
+        list_matches("memory://videos/*.mp4")

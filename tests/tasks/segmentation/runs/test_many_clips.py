@@ -1,11 +1,8 @@
-"""Neither memory nor scratch folders nor the work for one clip grow with the number of clips."""
+"""Scratch folders and the work for one clip do not grow with the number of clips."""
 
 from __future__ import annotations
 
-import gc
 import os
-import sys
-import tracemalloc
 from itertools import islice
 from pathlib import Path
 from unittest.mock import patch
@@ -17,50 +14,20 @@ from pipelines.masks import position_of
 from tasks.dataset.masks import read_masks
 from tasks.segmentation import ResultFolder
 from tasks.segmentation.results._gallery import read_page
-from tasks.storage import Location, location
+from tasks.storage import location
 from tests.tasks.segmentation.results.test_gallery import write_result
 
 KILLED = "0" * 32
 
 
-def test_the_command_holds_nothing_for_each_clip(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_many_clips_are_all_segmented_and_listed(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setenv("GWM_FEATURES", "none")
-    monkeypatch.setattr("tasks.storage._spool.MOST_IN_MEMORY", 10)
-    blocks, upload = list[int](), Location.upload
-
-    def count_and_upload(page: Location, file: Path) -> None:
-        """Count Python's objects when the page is written, which is when every list of the run is there."""
-        gc.collect()
-        blocks.append(sys.getallocatedblocks())
-        upload(page, file)
-
-    monkeypatch.setattr(Location, "upload", count_and_upload)
-    for num_clips in (300, 500, 3500):
-        write_footage(folder := tmp_path / str(num_clips), num_clips)
-        assert segment_footage(folder, num_nodes=0)[0] == num_clips
-        assert list(read_page(location(folder / "out/index.html"))) == [f"camera_{n:07d}" for n in range(num_clips)]
-        assert len(list((folder / "out").iterdir())) == num_clips + 1
-    assert blocks[-1] - blocks[1] < 1500  # half an object for each further clip
-
-
-def test_neither_does_that_for_a_dataset(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setenv("GWM_FEATURES", "none")
-    for name, small in {"MOST_IN_MEMORY": 50, "_BLOCK": 8, "_MERGED_AT_ONCE": 4}.items():
-        monkeypatch.setattr(f"tasks.storage._spool.{name}", small)
-    monkeypatch.setattr("tasks.dataset._log._ROWS_AT_ONCE", 50)
-    monkeypatch.setattr("tasks.dataset._log.COMMITS_PER_CHECKPOINT", 2)
-    monkeypatch.setattr("benchmarks.many_clips.CLIPS_A_COMMIT", 100)
-    monkeypatch.setattr("sys.intern", str)  # of pathlib: Python's table of such names is renewed now and then
-    peaks = []
-    for num_clips in (100, 300, 1300):
-        write_dataset(folder := tmp_path / str(num_clips), num_clips)
-        tracemalloc.start()
-        with patch("tasks.dataset._tables.DeltaTable", None):  # holds all entries, where Python does not count them
-            told = [segment_dataset(folder, num_nodes=0)[0] for _ in ("first", "repeated")]
-        peaks.append(tracemalloc.get_traced_memory()[1])
-        tracemalloc.stop()
-        assert [*told, len(read_masks(str(folder)))] == [num_clips] * 3
-    assert peaks[2] - peaks[1] < 300_000  # a thousand clips in memory take four times as much
+    write_footage(tmp_path, 100)
+    assert segment_footage(tmp_path, num_nodes=0)[0] == 100
+    assert list(read_page(location(tmp_path / "out/index.html"))) == [f"camera_{n:07d}" for n in range(100)]
+    write_dataset(dataset := tmp_path / "dataset", 100)
+    assert [segment_dataset(dataset, num_nodes=0)[0] for _ in ("first", "repeated")] == [100, 100]
+    assert len(read_masks(str(dataset))) == 100
 
 
 def test_one_look_finds_what_killed_runs_left_of_all_clips(tmp_path: Path) -> None:
