@@ -7,7 +7,8 @@ in all frames, and a network that sees only colours can not learn errors that co
 from __future__ import annotations
 
 import math
-from collections.abc import Callable
+from collections.abc import Callable, Iterable, Iterator
+from contextlib import contextmanager
 from dataclasses import dataclass
 
 import torch
@@ -70,7 +71,7 @@ class ClipNetwork(nn.Module):
         return logits[:, 0].float().sigmoid()
 
 
-def fit(
+def fit_clip(
     network: ClipNetwork,
     images: UInt8[Tensor, "n 3 h w"],
     targets: Float[Tensor, "n h w"],
@@ -93,7 +94,7 @@ def fit(
         targets = F.interpolate(targets[:, None], size=size, mode="area")[:, 0]
     weights = torch.ones(len(images)) if weights is None else weights
     generator = torch.Generator().manual_seed(options.seed)
-    optimiser = LightAdamW(network)
+    optimiser = LightAdamW(network.parameters())
     network.train()
     for step in range(num_steps):
         chosen = torch.multinomial(weights, options.batch_size, replacement=True, generator=generator)
@@ -110,11 +111,56 @@ def fit(
     network.eval()
 
 
+def fit(
+    parameters: Iterable[Tensor],
+    loss_at_step: Callable[[int], Tensor],
+    *,
+    num_steps: int,
+    learning_rate: float,
+    on_step: Callable[[int, Tensor], None] = lambda step, loss: None,
+) -> None:
+    """Minimise a loss with AdamW (weight decay 0.01) and a cosine learning rate schedule.
+
+    Args:
+        parameters: the tensors to optimise. The loss must depend on all of them.
+        loss_at_step: samples a batch for the given step and returns its loss.
+        num_steps: number of updates.
+        learning_rate: rate of the first update.
+        on_step: called after each update with the step and its loss.
+    """
+    optimiser = LightAdamW(parameters)
+    for step in range(num_steps):
+        with torch.enable_grad():
+            loss = loss_at_step(step)
+            loss.backward()
+        optimiser.step(learning_rate * (1 + math.cos(math.pi * step / num_steps)) / 2)
+        on_step(step, loss.detach())
+
+
+@contextmanager
+def seeded(seed: int, device: torch.device | str = "cpu") -> Iterator[None]:
+    """Seed torch's global generators of the CPU and of ``device`` for a block, and restore them afterwards.
+
+    Unlike ``torch.random.fork_rng``, this initialises no other CUDA device, which would fail with a broken driver.
+    """
+    generators = [torch.default_generator]
+    if torch.device(device).type == "cuda" and torch.cuda.is_initialized():
+        generators.append(torch.cuda.default_generators[torch.device(device).index or torch.cuda.current_device()])
+    states = [generator.get_state() for generator in generators]
+    try:
+        for generator in generators:
+            generator.manual_seed(seed)
+        yield
+    finally:
+        for generator, state in zip(generators, states, strict=True):
+            generator.set_state(state)
+
+
 class LightAdamW:
     """``torch.optim.AdamW`` without its class, whose first use imports torch's compiler: 3 to 5 seconds on a CPU."""
 
-    def __init__(self, network: nn.Module) -> None:
-        self._parameters: list[Tensor] = list(network.parameters())
+    def __init__(self, parameters: Iterable[Tensor] | nn.Module) -> None:
+        self._parameters = list(parameters.parameters() if isinstance(parameters, nn.Module) else parameters)
         self._means = [torch.zeros_like(parameter) for parameter in self._parameters]
         self._squares = [torch.zeros_like(parameter) for parameter in self._parameters]
         self._steps = [torch.zeros((), device=parameter.device) for parameter in self._parameters]

@@ -55,9 +55,11 @@ LEAVES = (
 )
 """What lies loose in tasks/, for all rooms."""
 
-MODEL_MAY_IMPORT = {"torch", "numpy", "timm", "torchvision", "jaxtyping", "cv2", "safetensors", "numba", "model"}
+MODEL_MAY_IMPORT = {
+    *("torch", "numpy", "timm", "torchvision", "jaxtyping", "safetensors", "numba"),
+    *("cv2", "scipy", "sklearn", "model"),
+}
 ONLY_IN = {
-    "cv2": "model.optical_flow.dis",
     "safetensors": "model.weights",
     "numba": "model.compiled",
 }  # inside model/: one room each

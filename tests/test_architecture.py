@@ -121,7 +121,7 @@ def test_model_runs_without_the_other_libraries() -> None:
     [
         ("model.networks.unet", "import pyarrow", "model/ may import"),
         ("model.networks.unet", "from tasks.errors import StorageError", "model/ may import"),
-        ("model.networks.unet", "def f():\n    import cv2", "belongs in model.optical_flow.dis only"),
+        ("model.networks.unet", "def f():\n    import numba", "belongs in model.compiled only"),
         ("model.optical_flow.raft", "from . import types", "relative imports"),
         ("tasks.training._train", "import prefect.artifacts", "knows neither Prefect"),
         ("tasks.training._train", "from pipelines import cli", "knows neither Prefect"),

@@ -2,15 +2,18 @@
 
 from __future__ import annotations
 
-from typing import Literal
+from typing import Any, Literal, TypeVar
 
 import torch
 from jaxtyping import Bool, Float
+from numpy.typing import NDArray
 from torch import Tensor
 from torch.nn import functional as F
 
 MIN_COVERAGE = 0.2
 """Share of a pixel that must be covered by the other frame for it to be visible (released ARFlow and AMD code)."""
+
+Mask = TypeVar("Mask", Tensor, NDArray[Any])
 
 
 def warp(
@@ -28,6 +31,23 @@ def warp(
     # -1 and 1 are the centres of the outermost pixels
     scaled = torch.stack([2 * columns / max(width - 1, 1) - 1, 2 * rows / max(height - 1, 1) - 1], dim=-1)
     return F.grid_sample(image, scaled, mode="bilinear", padding_mode=padding, align_corners=True)
+
+
+def warp_mask(mask: Mask, backward_flow: Tensor | NDArray[Any]) -> Mask:
+    """Propagate a mask [h, w] to another frame, given the flow [2, h, w] from that frame back to the mask's frame.
+
+    A float mask is sampled bilinearly, with replicated borders. Integer ids and boolean masks are sampled at the
+    nearest pixel, and are 0 where the flow leaves the frame.
+    """
+    values, flow = torch.as_tensor(mask), torch.as_tensor(backward_flow)[None].float()
+    if values.is_floating_point():
+        warped = warp(values[None, None].float(), flow)[0, 0]
+    else:
+        height, width = values.shape
+        columns, rows = (pixel_grid(flow) + flow[0]).round().long()
+        inside = (columns >= 0) & (columns < width) & (rows >= 0) & (rows < height)
+        warped = values[rows.clamp(0, height - 1), columns.clamp(0, width - 1)] * inside
+    return warped if isinstance(mask, Tensor) else warped.numpy()
 
 
 def pixel_grid(like: Float[Tensor, "b c h w"]) -> Float[Tensor, "2 h w"]:

@@ -3,9 +3,10 @@
 ``cluster`` and ``pool`` are imported by name, since they load Ray.
 """
 
+from model.memory import return_free_memory, share_free_memory
+from model.threads import mapped, prefetched
 from tasks.compute._devices import gpu_fault, num_cpus, own_device, usable
-from tasks.compute._memory import return_free_memory, share_free_memory
-from tasks.compute._threads import mapped, prefetched, use_threads
+from tasks.compute._threads import use_threads
 
 __all__ = [
     "gpu_fault",

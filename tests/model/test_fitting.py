@@ -10,7 +10,7 @@ import pytest
 import torch
 
 from model.errors import InputError
-from model.fitting import ClipNetwork, FitOptions, LightAdamW, centred, fit, otsu_threshold
+from model.fitting import ClipNetwork, FitOptions, LightAdamW, centred, fit_clip, otsu_threshold
 
 
 def test_a_fitted_network_is_better_than_the_masks_it_learned_from() -> None:
@@ -26,7 +26,7 @@ def test_a_fitted_network_is_better_than_the_masks_it_learned_from() -> None:
     options = FitOptions(base_channels=8)
     torch.manual_seed(0)
     network = ClipNetwork(options.base_channels)
-    fit(network, images, given, options, num_steps=150)
+    fit_clip(network, images, given, options, num_steps=150)
     with torch.no_grad():
         soft = network(images.float())
     found = soft > otsu_threshold(soft)
@@ -57,9 +57,9 @@ def test_light_adamw_makes_the_same_steps_as_the_optimiser_of_torch() -> None:
 def test_a_fit_does_without_the_compiler_of_torch_which_takes_seconds_to_import() -> None:
     code = """
 import sys, torch
-from model.fitting import ClipNetwork, FitOptions, fit
+from model.fitting import ClipNetwork, FitOptions, fit_clip
 images = torch.zeros(1, 3, 32, 32, dtype=torch.uint8)
-fit(ClipNetwork(1), images, torch.zeros(1, 32, 32), FitOptions(), num_steps=1)
+fit_clip(ClipNetwork(1), images, torch.zeros(1, 32, 32), FitOptions(), num_steps=1)
 sys.exit("torch._dynamo" in sys.modules)
 """
     subprocess.run([sys.executable, "-c", code], check=True)

@@ -20,7 +20,7 @@ import torch
 from jaxtyping import Float
 from torch import Tensor
 
-from model.fitting import ClipNetwork, FitOptions, centred, fit, otsu_threshold
+from model.fitting import ClipNetwork, FitOptions, centred, fit_clip, otsu_threshold
 from model.images import similar_size
 from tasks.compute import mapped
 from tasks.segmentation.masks import MaskRefiner, resized
@@ -84,7 +84,7 @@ class ColourFit:
         first, moving = before[chosen], moving_share((before > 0.5).float().mean((1, 2)))
         targets = ((first + self._refined(watched, first)) / 2).to(self._device)
         weights = moving[chosen]
-        fit(
+        fit_clip(
             network,
             shown,
             targets,
@@ -97,7 +97,7 @@ class ColourFit:
         if options.second_steps:
             agreed = _mixed(first, _predicted(network, shown), weights)
             targets = self._refined(watched, agreed).to(self._device)
-            fit(network, shown, targets, options, num_steps=options.second_steps, on_step=step)
+            fit_clip(network, shown, targets, options, num_steps=options.second_steps, on_step=step)
         mixed = _mixed(before, _predicted(network, images), moving)
         fitted = centred(mixed, otsu_threshold(mixed))
         return fitted if (fitted > 0.5).sum() <= MOST_GROWTH * (before > 0.5).sum() else before

@@ -12,8 +12,9 @@ from sklearn.metrics import adjusted_rand_score
 from torch import Tensor
 from torch.nn import functional as F
 
+from model.clustering import k_means
 from model.errors import InputError
-from model.methods.dino_clustering import KeyClustering, k_means, leading_eigenvectors, spectral_clusters
+from model.methods.dino_clustering import KeyClustering, leading_eigenvectors, spectral_clusters
 from model.types import Segmentation
 
 
@@ -33,7 +34,8 @@ def inertia(points: Tensor, labels: Tensor) -> float:
 @pytest.mark.parametrize("spread", [0.1, 0.8])
 def test_k_means_explains_as_much_as_scikit_learns(num_clusters: int, spread: float) -> None:
     points = torch.stack([blobs(num_clusters, spread=spread, seed=seed) for seed in range(3)])
-    for image, labels in zip(points, k_means(points, num_clusters), strict=True):
+    for image in points:
+        labels = k_means(image, num_clusters)
         theirs = KMeans(num_clusters, n_init=10, random_state=0).fit(image.numpy())
         assert inertia(image, labels) <= 1.001 * theirs.inertia_
         if spread == 0.1:
@@ -43,7 +45,8 @@ def test_k_means_explains_as_much_as_scikit_learns(num_clusters: int, spread: fl
 @pytest.mark.parametrize("num_clusters", [2, 3])
 def test_spectral_clusters_are_scikit_learns(num_clusters: int) -> None:
     points = torch.stack([blobs(num_clusters, spread=0.3, seed=seed, num_points=150) for seed in range(2)])
-    for image, labels in zip(points, spectral_clusters(points, num_clusters), strict=True):
+    for image in points:
+        labels = spectral_clusters(image, num_clusters)
         unit = F.normalize(image.double(), dim=-1)
         affinity = (unit @ unit.T).clamp_min(1e-6).numpy()
         theirs = SpectralClustering(num_clusters, affinity="precomputed", random_state=0).fit_predict(affinity)
@@ -60,28 +63,25 @@ def test_leading_eigenvectors_are_those_of_the_full_decomposition(spread: float)
 
 
 @pytest.mark.parametrize("cluster", [k_means, spectral_clusters])
-def test_an_image_is_clustered_alike_in_any_batch(cluster: Callable[[Tensor, int], Tensor]) -> None:
-    points = torch.stack([blobs(3, spread=0.5, seed=seed, num_points=80) for seed in range(3)])
-    together = cluster(points, 3)
-    alone = torch.cat([cluster(points[index : index + 1], 3) for index in range(3)])
-    assert torch.equal(together, alone)
-    assert torch.equal(together, cluster(points, 3))
+def test_clustering_is_deterministic(cluster: Callable[[Tensor, int], Tensor]) -> None:
+    points = blobs(3, spread=0.5, seed=0, num_points=80)
+    assert torch.equal(cluster(points, 3), cluster(points, 3))
 
 
 def test_points_that_are_all_alike_are_one_cluster_and_no_error() -> None:
-    labels = k_means(torch.ones(1, 12, 3), 3)
-    assert labels.shape == (1, 12)
-    two_places = torch.tensor([0.0, 0, 0, 5, 5, 5]).view(1, 6, 1)
-    found = k_means(two_places, 2)[0]
+    labels = k_means(torch.ones(12, 3), 3)
+    assert labels.shape == (12,)
+    two_places = torch.tensor([0.0, 0, 0, 5, 5, 5]).view(6, 1)
+    found = k_means(two_places, 2)
     assert found[0] != found[3]
     assert len(set(found[:3].tolist())) == len(set(found[3:].tolist())) == 1
 
 
 def test_impossible_counts_are_refused() -> None:
     with pytest.raises(InputError, match="expected 1 to 3"):
-        k_means(torch.rand(1, 3, 2), 4)
+        k_means(torch.rand(3, 2), 4)
     with pytest.raises(InputError, match="expected 2 to 3"):
-        spectral_clusters(torch.rand(1, 3, 2), 1)
+        spectral_clusters(torch.rand(3, 2), 1)
     with pytest.raises(InputError, match="num_segments=1"):
         KeyClustering(colours, algorithm="k-means", num_segments=1)
     with pytest.raises(InputError, match="expected one of k-means, spectral"):

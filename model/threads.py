@@ -1,0 +1,58 @@
+"""Thread pipelines over long sequences that hold only a few items in memory.
+
+Decoders, encoders, OpenCV and torch release the GIL, so these threads run in parallel.
+"""
+
+from __future__ import annotations
+
+from collections import deque
+from collections.abc import Callable, Generator, Iterable, Iterator
+from concurrent.futures import Future, ThreadPoolExecutor
+from contextlib import contextmanager
+from typing import Any, TypeVar
+
+Item = TypeVar("Item")
+Result = TypeVar("Result")
+_END = object()
+
+
+def mapped(function: Callable[[Item], Result], items: Iterable[Item], num_threads: int) -> Iterator[Result]:
+    """Yield ``function(item)`` for every item, in order.
+
+    Unlike ``Executor.map`` it takes an item only when a thread is free for it, so ``items`` may be long or large.
+    """
+    running: deque[Future[Result]] = deque()
+    with ThreadPoolExecutor(num_threads) as pool:
+        for item in items:
+            running.append(pool.submit(function, item))
+            if len(running) == num_threads:
+                yield running.popleft().result()
+        while running:
+            yield running.popleft().result()
+
+
+@contextmanager
+def prefetched(source: Iterable[Item], depth: int = 1) -> Iterator[Iterator[Item]]:
+    """Return an iterator over ``source`` that a background thread keeps up to ``depth`` items ahead.
+
+    An exception of the source is raised in place of its item. Leaving the block waits for the item in progress and
+    closes the source.
+    """
+    items = iter(source)
+    thread = ThreadPoolExecutor(1, "prefetch")
+    waiting: deque[Future[Any]] = deque(thread.submit(next, items, _END) for _ in range(depth))
+
+    def ahead() -> Iterator[Item]:
+        while True:
+            item = [waiting.popleft().result()]
+            if item[0] is _END:
+                return
+            waiting.append(thread.submit(next, items, _END))
+            yield item.pop()  # a variable would keep the item alive while the consumer works
+
+    try:
+        yield ahead()
+    finally:
+        thread.shutdown(cancel_futures=True)
+        if isinstance(items, Generator):
+            items.close()
