@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import hashlib
 import json
+import logging
 import time
 from typing import Any
 
@@ -18,6 +19,8 @@ from tasks.segmentation import SegmentJob, workers_for
 from tasks.storage import location
 from tasks.tracking import load_model
 from tasks.weights.optical_flow import build_estimator
+
+logger = logging.getLogger(__name__)
 
 
 @task(retries=1, retry_delay_seconds=10, **NOT_FOR_BAD_INPUT)
@@ -42,7 +45,14 @@ def score_objects(
     options = choose_options(folder, quick=quick, resting=resting, adapt_steps=0, formats=None, crf=crf)
     model = load_model(folder, device=device)
     asked = (benchmark, root, sequences, model.weights_sha256, options)
-    work = settings.home_path / "evaluations" / hashlib.sha256(repr(asked).encode()).hexdigest()[:20]
+    key = hashlib.sha256(repr(asked).encode()).hexdigest()[:20]
+    work = (location(settings.runs_uri or settings.home_path) / "evaluations" / key).uri  # workers write masks here
+    job = SegmentJob(folder=folder, out=work, estimator=options.estimator, options=options)
+    in_driver = settings.ray_address and not settings.runs_uri
+    if in_driver:
+        logger.warning(
+            "segmenting in this process: to use the cluster, set GWM_RUNS_URI to storage that its nodes share"
+        )
     with Progress(f"evaluate on {benchmark}", key="evaluate") as progress:
         found = evaluate_objects(
             benchmark,
@@ -55,9 +65,7 @@ def score_objects(
             options=options,
             device=device,
             on_progress=lambda now: progress(*position_of(now, time.monotonic() - began)),
-            workers=workers_for(
-                SegmentJob(folder=folder, out=work, estimator=options.estimator, options=options), settings
-            ),
+            workers=None if in_driver else workers_for(job, settings),
         )
     if json_file:
         location(json_file).write_bytes(json.dumps(found.document(), indent=1).encode())

@@ -151,6 +151,8 @@ class _Crew:
     def __init__(
         self, worker_class: Callable[..., Worker], arguments: tuple[Any, ...], share: PoolResources, max_attempts: int
     ) -> None:
+        # Stored once and referenced for as long as the pool lives: Ray can restart an actor only while they exist.
+        stored = ray.put(arguments)
         self._new = lambda: (
             ray.remote(_Actor)
             .options(
@@ -162,7 +164,7 @@ class _Crew:
                 max_task_retries=max_attempts - 1,
                 enable_task_events=False,  # Ray's head would keep 3 kB for each item
             )
-            .remote(worker_class, arguments)
+            .remote(worker_class, stored)
         )
         self._actors: list[ActorHandle] = []
         self.starting: dict[ray.ObjectRef, ActorHandle] = {}

@@ -42,7 +42,15 @@ from tasks.segmentation import (
 )
 from tasks.settings import Settings
 from tasks.storage import location
-from tasks.tracking import MetricPoint, find_run, load_model, read_description, read_experiment
+from tasks.tracking import (
+    MetricPoint,
+    ModelFiles,
+    find_run,
+    load_model,
+    read_description,
+    read_experiment,
+    read_model_files,
+)
 from tasks.training.adaptation import AdaptationRecord, ClipAdapter
 from tasks.visualisation.pages import data_uri
 from tasks.weights.features import build_features
@@ -82,9 +90,16 @@ class SequenceWorker:
     """Loads model and estimator once, then scores one sequence or still image per call.
 
     num_threads: that it may keep busy; None leaves them as they are.
+    files: the model, for a worker that can not read the driver's ``job.model_uri``.
     """
 
-    def __init__(self, job: EvaluationJob, of_images: bool = False, num_threads: int | None = None) -> None:
+    def __init__(
+        self,
+        job: EvaluationJob,
+        of_images: bool = False,
+        num_threads: int | None = None,
+        files: ModelFiles | None = None,
+    ) -> None:
         if num_threads is not None:
             use_threads(num_threads)
         job = replace(job, device=usable(job.device))
@@ -92,7 +107,7 @@ class SequenceWorker:
         roles, features, self._adapter = None, None, None
         estimator = build_estimator(job.optical_flow, device=job.device) if job.optical_flow and not of_images else None
         if job.baseline is None:
-            model = load_model(job.model_uri, device=job.device)
+            model = load_model(files or job.model_uri, device=job.device)
             method, roles, features = model.method, model.roles, build_features(job.merging, device=job.device)
             if job.adaptation is not None:
                 self._adapter = ClipAdapter(model, estimator, job.adaptation, device=job.device)
@@ -203,7 +218,8 @@ def _score_all(
             shares = resources(needs, min(parallel, len(left)), settings)
         if shares.num_actors:
             job = replace(job, device=shares.device)
-        arguments = (job, benchmark.family.of_images, shares.num_threads if shares.num_actors else None)
+        files = None if job.baseline else read_model_files(job.model_uri)
+        arguments = (job, benchmark.family.of_images, shares.num_threads if shares.num_actors else None, files)
         run_pool(SequenceWorker, arguments, left, resources=shares, on_result=collect)
     return [found[sequence.name] for sequence in benchmark.sequences]
 

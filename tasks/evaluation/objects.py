@@ -2,8 +2,9 @@
 
 from __future__ import annotations
 
-import shutil
-from collections.abc import Callable, Mapping, Sequence
+import tempfile
+from collections.abc import Callable, Iterator, Mapping, Sequence
+from contextlib import contextmanager
 from dataclasses import dataclass
 from datetime import UTC, datetime
 from pathlib import Path
@@ -17,7 +18,7 @@ from tasks.evaluation._report import with_nulls
 from tasks.evaluation._youtube_vis import YouTubeVis
 from tasks.release import stamped
 from tasks.segmentation import POSTER_FILE, ClipCard, ClipWorkers, SegmentOptions, SegmentProgress, segment
-from tasks.storage import location
+from tasks.storage import Location, location
 from tasks.tracking import LoadedModel
 from tasks.visualisation.pages import data_uri, render
 
@@ -64,7 +65,7 @@ def evaluate_objects(
     root: str,
     names: Sequence[str] | None,
     model: LoadedModel,
-    work: Path,
+    work: str | Path,
     *,
     reference: str,
     estimator: OpticalFlowEstimator | None,
@@ -95,9 +96,12 @@ def evaluate_objects(
         first = found.rejections[0]
         raise FootageError(first.reason, f"{first.source} can not be scored: {first.detail}")
     clips = {sources[clip.source]: clip for clip in found.clips}
-    compared = {name: opened.compare(name, work / clips[name].name) for name in opened.footage}
-    posters = {name: data_uri((work / clip.name / POSTER_FILE).read_bytes()) for name, clip in clips.items()}
-    shutil.rmtree(work, ignore_errors=True)
+    compared, posters = {}, {}
+    for name in opened.footage:
+        with _on_local_disk(location(work) / clips[name].name) as result:
+            compared[name] = opened.compare(name, result)
+            posters[name] = data_uri((result / POSTER_FILE).read_bytes())
+    location(work).delete()
     return ObjectReport(
         benchmark=benchmark,
         coverage=opened.coverage,
@@ -105,3 +109,15 @@ def evaluate_objects(
         summary=opened.summarise(compared),
         posters=posters,
     )
+
+
+@contextmanager
+def _on_local_disk(folder: Location) -> Iterator[Path]:
+    """Yield the folder itself if it is local, otherwise a temporary copy."""
+    if folder.is_local:
+        yield folder.local_path
+        return
+    with tempfile.TemporaryDirectory(prefix="gwm-evaluation-") as copy:
+        for file in folder.list(recursive=True):
+            (location(copy) / file.uri.removeprefix(f"{folder.uri}/")).write_bytes(file.read_bytes())
+        yield Path(copy)

@@ -28,7 +28,7 @@ from tasks.segmentation.runs import SegmentOptions, StoredClipSegmenter, are_wor
 from tasks.segmentation.things import ThingsOptions
 from tasks.settings import Settings
 from tasks.storage import SpooledSet, location, may_pass, patiently, prove_writable, spooled
-from tasks.tracking import load_model, read_description
+from tasks.tracking import ModelFiles, load_model, read_description, read_model_files
 from tasks.weights.optical_flow import build_estimator
 
 PUBLISH_SECONDS = 30.0
@@ -110,7 +110,7 @@ def segment_dataset(
             "coarser for it: run this again when they can, or set GWM_FEATURES=none to do without them"
         )
     (dataset, clips), method = patiently(lambda: list_clips(uri)), name_method(options, folder)
-    job = MaskJob(dataset=dataset, method=method, options=options, folder=folder)
+    job = MaskJob(dataset=dataset, method=method, options=options, model=read_model_files(folder))
     work = _Work(clips=clips, job=job, settings=settings, redo=redo, on_clip=on_clip)
     patiently(work.do_rest)
     num_there = len(clips) - work.num_made - len(work.failed)
@@ -130,12 +130,12 @@ def segment_dataset(
 
 @dataclass(frozen=True, kw_only=True)
 class MaskJob:
-    """What a process needs to know before its first clip. folder: of the model; None takes the motion network."""
+    """What a process needs to know before its first clip."""
 
     dataset: DatasetPin
     method: MaskMethod
     options: SegmentOptions
-    folder: str | None
+    model: ModelFiles
 
 
 class MaskWorker:
@@ -145,7 +145,7 @@ class MaskWorker:
         if shares.num_actors:  # else this process has its own
             use_threads(shares.num_threads)
         options, device = job.options, usable(shares.device)
-        model = load_model(job.folder, device=device)
+        model = load_model(job.model, device=device)
         self._job = job
         self._segmenter = partial(
             StoredClipSegmenter,

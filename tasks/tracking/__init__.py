@@ -7,6 +7,7 @@ from tasks.tracking._code_version import code_version
 from tasks.tracking._model_files import (
     WEIGHTS_FILE,
     LoadedModel,
+    ModelFiles,
     Provenance,
     is_model,
     load_model,
@@ -17,6 +18,7 @@ from tasks.tracking._model_files import (
     publish_copy,
     read_description,
     read_experiment,
+    read_model_files,
     save_model,
     unpack_weights,
 )
@@ -57,6 +59,7 @@ __all__ = [
     "WEIGHTS_FILE",
     "LoadedModel",
     "MetricPoint",
+    "ModelFiles",
     "PendingPoints",
     "Provenance",
     "RegisteredModel",
@@ -82,6 +85,7 @@ __all__ = [
     "publish_copy",
     "read_description",
     "read_experiment",
+    "read_model_files",
     "register_model",
     "resolve_model",
     "save_model",

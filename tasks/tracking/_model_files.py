@@ -13,7 +13,7 @@ from __future__ import annotations
 import hashlib
 import json
 from collections.abc import Mapping
-from dataclasses import asdict, dataclass
+from dataclasses import asdict, dataclass, field
 from datetime import UTC, datetime
 from functools import lru_cache
 from typing import Any, cast
@@ -84,6 +84,15 @@ class LoadedModel:
     roles: SegmentRoles | None = None
 
 
+@dataclass(frozen=True, kw_only=True)
+class ModelFiles:
+    """A model's two files in memory. Jobs carry them to Ray workers, which may share no disk with the driver."""
+
+    folder: Location
+    description: dict[str, Any] = field(repr=False)
+    weights: bytes = field(repr=False)
+
+
 def save_model(
     folder: Location,
     method: Method,
@@ -142,14 +151,14 @@ def load_things_model(device: str = "cpu") -> Things:
     return cast(Things, load_model(str(THINGS_MODEL), device=device).method)
 
 
-def load_model(folder: Location | str | None, *, device: str | torch.device = "cpu") -> LoadedModel:
-    """Rebuild the model in ``folder`` on ``device``, in evaluation mode; None takes the motion network.
+def read_model_files(folder: Location | str | None) -> ModelFiles:
+    """Read the model in ``folder`` into memory; None reads the bundled motion segmentation network.
 
-    Raises ModelNotFoundError when there is no model, WeightsError when the weights were altered or do not fit, or when
-    published weights that the model looks through can not be had.
+    Raises:
+        ModelNotFoundError: The folder holds no model.
+        WeightsError: The weights do not match the SHA-256 in ``model.json``.
     """
-    folder = str(MOTION_MODEL) if folder is None else folder
-    place = folder if isinstance(folder, Location) else model_location(folder)
+    place = folder if isinstance(folder, Location) else model_location(folder or str(MOTION_MODEL))
     description = read_description(place)
     weights = (place / WEIGHTS_FILE).read_bytes()
     digest = hashlib.sha256(weights).hexdigest()
@@ -158,17 +167,31 @@ def load_model(folder: Location | str | None, *, device: str | torch.device = "c
             f"{(place / WEIGHTS_FILE).uri} has SHA-256 {digest}, its description says {description['weights_sha256']}: "
             "the file was altered or only partly copied; copy the model again"
         )
-    experiment = _experiment_of(description, place)
+    return ModelFiles(folder=place, description=description, weights=weights)
+
+
+def load_model(source: ModelFiles | Location | str | None, *, device: str | torch.device = "cpu") -> LoadedModel:
+    """Build a model on ``device``, in evaluation mode.
+
+    Args:
+        source: The model's folder, or its files in memory. None loads the bundled motion segmentation network.
+
+    Raises:
+        ModelNotFoundError: The folder holds no model.
+        WeightsError: The weights were altered or do not fit the network, or its frozen backbone is unavailable.
+    """
+    files = source if isinstance(source, ModelFiles) else read_model_files(source)
+    experiment = _experiment_of(files.description, files.folder)
     method = build_method(experiment.method)
     method.attach_backbone(fetch_backbone)
-    fit_state_dict(method, unpack_weights(weights, place), source=str(place.uri))
+    fit_state_dict(method, unpack_weights(files.weights, files.folder), source=files.folder.uri)
     return LoadedModel(
         method=method.to(device).eval(),
         experiment=experiment,
-        provenance=Provenance.model_validate(description["provenance"]),
-        weights_sha256=digest,
-        uri=place.uri,
-        roles=_roles_of(description),
+        provenance=Provenance.model_validate(files.description["provenance"]),
+        weights_sha256=files.description["weights_sha256"],
+        uri=files.folder.uri,
+        roles=_roles_of(files.description),
     )
 
 

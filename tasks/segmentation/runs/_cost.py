@@ -42,7 +42,7 @@ def estimate_masks(
 
     kinds = [[clip for clip in clips if (clip.item.kind == "image") == is_image] for is_image in (False, True)]
     chosen = [clip for kind in kinds for clip in choose_samples(kind, footage)]
-    workers = ClipWorkers(start=partial(_sampler, job), needs=job.needs, settings=settings)
+    workers = ClipWorkers(start=partial(_sampler, job.for_workers()), needs=job.needs, settings=settings)
     samples: dict[str, Sample] = {}
     problems: list[str] = []
 

@@ -16,6 +16,7 @@ Frames are decoded twice, a few at a time, and shot by shot (``pieces``), so mem
 
 from __future__ import annotations
 
+import socket
 import time
 from collections.abc import Callable, Mapping, Sequence
 from contextlib import suppress
@@ -24,7 +25,7 @@ from pathlib import Path
 
 from model.optical_flow import OpticalFlowEstimator
 from tasks.compute.shares import Needs
-from tasks.errors import FootageError, Rejection, StorageError, describe_away
+from tasks.errors import ConfigError, FootageError, Rejection, StorageError, describe_away
 from tasks.footage import FootageItem, discover, possible_names
 from tasks.segmentation.motion import ClipSegmenter
 from tasks.segmentation.results import ClipCard, ResultFolder, require_formats, write_gallery
@@ -34,8 +35,8 @@ from tasks.segmentation.runs._progress import SegmentProgress
 from tasks.segmentation.runs._shared_pieces import LEAST_PROCESSES, MOST_PROCESSES, PieceWorkers, is_long
 from tasks.segmentation.runs._workers import LEAST_CLIPS, ClipTask, ClipWorkers, needs_of_clip, room_for
 from tasks.settings import Settings
-from tasks.storage import patiently
-from tasks.tracking import LoadedModel, load_model
+from tasks.storage import location, patiently
+from tasks.tracking import LoadedModel, ModelFiles, load_model, read_model_files
 from tasks.training.adaptation import AdaptationOptions
 from tasks.weights.optical_flow import build_estimator
 
@@ -178,7 +179,7 @@ class SegmentJob:
     """What a process needs to know before its first clip, where many are segmented at once.
 
     folder: of the model; None takes the motion network. estimator, weights: of optical flow, by name. The rest is as in
-    ``segment``.
+    ``segment``. files: the model itself, see ``for_workers``.
     """
 
     folder: str | None
@@ -187,6 +188,11 @@ class SegmentJob:
     options: SegmentOptions
     weights: str | None = None
     adaptation: AdaptationOptions | None = None
+    files: ModelFiles | None = None
+
+    def for_workers(self) -> SegmentJob:
+        """Return the job for Ray workers, which share neither the driver's home nor its working directory."""
+        return replace(self, files=read_model_files(self.folder), out=location(self.out).uri)
 
     @property
     def needs(self) -> Needs:
@@ -195,11 +201,17 @@ class SegmentJob:
 
     def load(self, device: str) -> tuple[LoadedModel, OpticalFlowEstimator | None]:
         """Return the model and what computes optical flow."""
-        model = load_model(self.folder, device=device)
+        model = load_model(self.files or self.folder, device=device)
         return model, build_estimator(self.estimator, self.weights, device=device) if self.estimator else None
 
     def start(self, device: str) -> Callable[[ClipTask], ClipCard | Rejection]:
         """Return what segments a clip."""
+        out = location(self.out)
+        if self.files and out.is_local and not out.is_folder():  # the driver has created it
+            raise ConfigError(
+                f"the Ray worker on {socket.gethostname()} does not see the output folder {out.uri}: expected a folder "
+                "that all nodes share; write to a shared file system or to s3://"
+            )
         return self._run(device).segment_or_reject
 
     def segmenter(self, device: str) -> ClipSegmenter:
@@ -213,5 +225,6 @@ class SegmentJob:
 
 def workers_for(job: SegmentJob, settings: Settings) -> ClipWorkers[ClipCard]:
     """Return where ``segment`` finds room for many clips at once."""
+    job = job.for_workers()
     pieces = PieceWorkers(build=job.segmenter, needs=job.needs, settings=settings)
     return ClipWorkers(start=job.start, needs=job.needs, settings=settings, pieces=pieces)

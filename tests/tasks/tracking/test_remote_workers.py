@@ -1,0 +1,90 @@
+"""Registered models reach Ray workers that can not read the driver's home folder."""
+
+from __future__ import annotations
+
+import os
+import pickle
+import shutil
+import subprocess
+import sys
+from collections.abc import Iterator
+from pathlib import Path
+
+import cv2
+import psutil
+import pytest
+from ray.cluster_utils import Cluster
+
+import gwm
+from tasks.errors import ConfigError
+from tasks.segmentation import SegmentJob, SegmentOptions, workers_for
+from tasks.settings import Settings
+from tasks.storage import location
+from tasks.tracking import find_or_create_run, log_model, register_model
+from tests.architecture import ROOT
+from tests.conftest import tell_ports_beforehand
+from tests.tasks.support.moving_square import square_clip, write_davis
+from tests.tasks.support.tiny_models import saved_model
+from tests.tasks.support.training_data import write_dataset
+
+PRIVATE_MOUNTS = ["unshare", "--user", "--map-root-user", "--mount"]
+
+
+def test_a_job_carries_its_model_and_names_an_output_folder_that_the_worker_lacks(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.chdir(tmp_path)
+    job = SegmentJob(folder=saved_model(tmp_path / "model"), out="out", estimator=None, options=SegmentOptions())
+    expected = job.load("cpu")[0].weights_sha256
+    start = pickle.loads(pickle.dumps(workers_for(job, Settings()).start))
+    shutil.rmtree(tmp_path / "model")
+    monkeypatch.chdir(tmp_path.parent)
+    with pytest.raises(ConfigError, match=f"does not see the output folder {tmp_path}/out"):
+        start("cpu")
+    (tmp_path / "out").mkdir()
+    assert start("cpu").__self__.model.weights_sha256 == expected
+
+
+@pytest.fixture
+def cluster_address(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[str]:
+    """A cluster whose only CPUs are on a node that has its own home and sees the driver's as an empty folder."""
+    if subprocess.run([*PRIVATE_MOUNTS, "true"], check=False).returncode:
+        pytest.skip("needs user namespaces to hide a folder from one node")
+    tell_ports_beforehand(monkeypatch)
+    cluster = Cluster(initialize_head=True, head_node_args={"num_cpus": 0, "include_dashboard": False})
+    ray_start = [sys.executable, "-m", "ray.scripts.scripts", "start", "--block", "--num-cpus=1", "--address"]
+    hide = ["sh", "-c", 'mount -t tmpfs none "$0" && exec "$@"', os.environ["GWM_HOME"]]
+    environment = {**os.environ, "GWM_HOME": str(tmp_path / "worker_home")}
+    with psutil.Popen([*PRIVATE_MOUNTS, *hide, *ray_start, cluster.address], env=environment) as node:
+        try:
+            yield cluster.address
+        finally:
+            for process in (*node.children(recursive=True), node):
+                process.kill()
+            cluster.shutdown()
+
+
+@pytest.mark.minutes
+@pytest.mark.timeout(1800)
+def test_commands_use_a_registered_model_on_a_node_with_its_own_home(cluster_address: str, tmp_path: Path) -> None:
+    run = find_or_create_run(Settings(), "tiny", tags={}, params={})
+    log_model(run, location(saved_model(Settings().home_path / "trained")))
+    model = register_model(Settings(), name="tiny", run_id=run.run_id).reference
+    davis = write_davis(tmp_path / "davis", {"bear": square_clip(4), "dog": square_clip(5)})
+    objects = shutil.copytree(davis / "Annotations", davis / "Annotations_unsupervised")
+    for file in objects.rglob("*.png"):
+        cv2.imwrite(str(file), cv2.imread(str(file), cv2.IMREAD_GRAYSCALE) // 255)
+    dataset = write_dataset(tmp_path / "dataset")
+    environment = {name: value for name, value in os.environ.items() if name != "GWM_INGEST_ACTORS"}
+    environment |= {"GWM_RAY_ADDRESS": cluster_address, "GWM_RUNS_URI": str(tmp_path / "runs")}
+    for command in (
+        f"segment {davis}/JPEGImages/480p/bear {davis}/JPEGImages/480p/dog --out {tmp_path}/out",
+        f"segment-dataset {dataset}",
+        f"evaluate --benchmark davis16 --root {davis}",
+        f"evaluate --benchmark davis17 --root {davis}",
+    ):
+        arguments = [sys.executable, "-m", "gwm", *command.split(), "--model", model]
+        done = subprocess.run(arguments, env=environment, cwd=ROOT, capture_output=True, text=True, check=False)
+        assert done.returncode == 0, f"{command}: {done.stderr}"
+    assert len(list((tmp_path / "out").glob("*/masks/*.png"))) == 9
+    assert [frame["has_objects"] for frame in gwm.load_dataset(dataset)] == [True] * 21
