@@ -25,6 +25,7 @@ from tasks.segmentation.results import (
     ResultFolder,
     cuts_of,
     footage_of,
+    refresh_gallery,
     request_of,
     write_corrected,
 )
@@ -74,6 +75,7 @@ __all__ = [
     "footage_of",
     "foreground_mask",
     "needs_of_clip",
+    "refresh_gallery",
     "request_of",
     "segment",
     "with_model",

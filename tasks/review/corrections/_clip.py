@@ -43,6 +43,7 @@ from tasks.segmentation import (
     RESULT_FILE,
     CorrectedClip,
     ResultFolder,
+    refresh_gallery,
     request_of,
     write_corrected,
 )
@@ -221,15 +222,19 @@ class ClipReview:
         Where nothing was corrected, only the record says from then on that a person found the clip right.
         Raises FootageError or InputError when the footage is not what it was.
         """
+        results = ResultFolder(location(self.folder.parent))
         if self.is_saved:
             file = location(self.folder / RESULT_FILE)
             file.write_bytes(
                 json.dumps({**json.loads(file.read_bytes()), "review": _record(self._corrections)}, indent=1).encode()
             )
             self.is_reviewed = True
-            return
-        results, corrections = ResultFolder(location(self.folder.parent)), self._corrections
-        effects = dict(self._effects)
+        else:
+            self._write_results(results, on_frame)
+        refresh_gallery(results)
+
+    def _write_results(self, results: ResultFolder, on_frame: Callable[[int], None]) -> None:
+        corrections, effects = self._corrections, dict(self._effects)
         clip = CorrectedClip(
             num_frames=self.num_frames,
             size=self.size,

@@ -2,9 +2,16 @@
 
 from tasks.segmentation.results._cards import ClipCard, card_of
 from tasks.segmentation.results._corrected import CorrectedClip, footage_of, write_corrected
-from tasks.segmentation.results._finished import cuts_of, name_request, read_summary, request_of, write_summary
+from tasks.segmentation.results._finished import (
+    cuts_of,
+    name_request,
+    read_summary,
+    request_of,
+    review_status,
+    write_summary,
+)
 from tasks.segmentation.results._formats import MASK_FORMATS, add_formats, missing_formats, require_formats
-from tasks.segmentation.results._gallery import write_gallery
+from tasks.segmentation.results._gallery import refresh_gallery, write_gallery
 from tasks.segmentation.results._records import record_of, write_records
 from tasks.segmentation.results._result_folder import (
     CORRECTIONS_FILE,
@@ -34,8 +41,10 @@ __all__ = [
     "name_request",
     "read_summary",
     "record_of",
+    "refresh_gallery",
     "request_of",
     "require_formats",
+    "review_status",
     "write_clip",
     "write_corrected",
     "write_gallery",

@@ -18,7 +18,7 @@ class ClipCard:
 
     doubt: why the masks may be wrong, and what to try. signs: what else speaks against them, and how much, 0..1.
     adapted: how the model was adapted to the clip, if it was. seconds: that it took. written: when its result was, in
-    seconds since 1970.
+    seconds since 1970. review: "corrected" or "approved" once the clip was saved in ``gwm review``.
     """
 
     name: str
@@ -34,6 +34,7 @@ class ClipCard:
     adapted: str | None = None
     seconds: float = 0.0
     written: float = 0.0
+    review: str | None = None
 
 
 def card_of(summary: ClipSummary, written: float) -> ClipCard:

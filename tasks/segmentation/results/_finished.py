@@ -77,6 +77,13 @@ def _read(result: Location) -> tuple[str, ClipSummary] | None:
         return None
 
 
+def review_status(result: Location) -> str | None:
+    """Return "corrected" or "approved" for a result that was saved in ``gwm review``, otherwise None."""
+    with suppress(StorageError, ValueError, KeyError, TypeError):
+        return "corrected" if json.loads((result / RESULT_FILE).read_bytes())["review"]["corrections"] else "approved"
+    return None
+
+
 def read_card(result: Location, written: float) -> ClipCard | None:
     """Return what the page over all clips shows of a result, and see to its picture, which earlier releases lack.
 
@@ -87,7 +94,7 @@ def read_card(result: Location, written: float) -> ClipCard | None:
             _, summary = found
             if not (result / POSTER_FILE).exists():
                 (result / POSTER_FILE).write_bytes(jpeg_of(summary.poster))
-            return replace(card_of(summary, written), name=result.name)
+            return replace(card_of(summary, written), name=result.name, review=review_status(result))
     try:
         record = json.loads((result / RESULT_FILE).read_bytes())
         return ClipCard(
@@ -96,6 +103,7 @@ def read_card(result: Location, written: float) -> ClipCard | None:
             num_frames=int(record["num_frames"]),
             num_empty_frames=int(record["num_empty_frames"]),
             written=written,
+            review=review_status(result),
         )
     except (StorageError, ValueError, KeyError, TypeError):
         return None

@@ -27,6 +27,7 @@ from tasks.storage import Location
 from tasks.visualisation.pages import render_into
 
 _FIRST_LINE = '<script type="application/json" id="clips">['
+_REJECTIONS = '<script type="application/json" id="rejections">'
 _Card = TypeAdapter(ClipCard)
 _READ_AT_ONCE = 8
 
@@ -68,6 +69,14 @@ def write_gallery(
     except OSError as error:
         raise StorageError(f"can not write {page.uri}: {error}") from error
     return page.uri
+
+
+def refresh_gallery(results: ResultFolder) -> None:
+    """Update an existing overview page after a result has changed, keeping its list of rejected inputs."""
+    page = results.place / PAGE_FILE
+    if page.exists():
+        listed = page.read_bytes().decode(errors="replace").partition(_REJECTIONS)[2].partition("</script>")[0]
+        write_gallery(results, (), [Rejection(**each) for each in json.loads(listed or "[]")])
 
 
 def _lines(records: Iterable[Mapping[str, Any]]) -> Iterator[Markup]:

@@ -27,6 +27,7 @@ from tasks.segmentation.results import (
     name_request,
     read_summary,
     record_of,
+    review_status,
     write_clip,
     write_records,
     write_summary,
@@ -88,7 +89,8 @@ class ClipRun:
         try:
             with self.results.taken(task.names, item.uri) as name:
                 summary = self.segment(replace(item, clip=name), SegmentProgress(name, task.number, task.count))
-                return card_of(summary, self.results.written(name) or 0.0)
+                card = card_of(summary, self.results.written(name) or 0.0)
+                return replace(card, review=review_status(self.results.place / name))
         except FootageError as error:
             return Rejection(source=item.uri, reason=error.reason, detail=error.detail)
 

@@ -50,6 +50,7 @@ function draw(item) {
   picture.src = `${folder}/poster.jpg`;
   title.textContent = item.name;
   line.textContent = describe(item);
+  if (item.review) add(text, "span", item.review, "badge good");
   if (item.num_empty_frames === item.num_frames && !item.doubt) add(text, "span", "nothing found", "badge plain");
   for (const sign of Object.keys(item.signs ?? {})) add(text, "span", sign, "badge warn");
   if (item.doubt) add(text, "div", item.doubt, "small doubt");

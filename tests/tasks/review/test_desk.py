@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import json
 import time
 from collections.abc import Callable
 from pathlib import Path
@@ -103,3 +104,21 @@ def test_a_copy_for_the_browser_says_why_it_failed(out: Path, tmp_path: Path) ->
         assert job
         wait(lambda: job.is_done)
         assert "b9.mp4" in job.problem
+
+
+def test_the_overview_page_marks_saved_clips_and_keeps_its_rejections(tmp_path: Path) -> None:
+    (tmp_path / "broken.mp4").write_bytes(b"no video")
+    videos = [*(write_video(tmp_path / f"{name}.mp4", 2) for name in "abc"), tmp_path / "broken.mp4"]
+    out = segmented(videos, tmp_path / "out")
+
+    def listed(what: str) -> list[dict[str, str]]:
+        return json.loads((out / "index.html").read_text().partition(f'id="{what}">')[2].partition("</script>")[0])
+
+    rejections, corrected = listed("rejections"), OpenClip(out / "a")
+    corrected.correct({"do": "name", "object": 1, "name": "square"})
+    corrected.clip.save()
+    OpenClip(out / "b").clip.save()
+    assert [card.get("review") for card in listed("clips")] == ["corrected", "approved", None]
+    assert listed("rejections") == rejections != []
+    segmented(videos, out)  # reuses the results
+    assert [card.get("review") for card in listed("clips")] == ["corrected", "approved", None]
