@@ -117,6 +117,8 @@ def fit(
     *,
     num_steps: int,
     learning_rate: float,
+    warmup_steps: int = 1,
+    max_grad_norm: float | None = None,
     on_step: Callable[[int, Tensor], None] = lambda step, loss: None,
 ) -> None:
     """Minimise a loss with AdamW (weight decay 0.01) and a cosine learning rate schedule.
@@ -125,15 +127,21 @@ def fit(
         parameters: the tensors to optimise. The loss must depend on all of them.
         loss_at_step: samples a batch for the given step and returns its loss.
         num_steps: number of updates.
-        learning_rate: rate of the first update.
+        learning_rate: peak learning rate.
+        warmup_steps: the rate rises linearly over this many updates; 1 starts at the peak.
+        max_grad_norm: clip the gradient to this norm.
         on_step: called after each update with the step and its loss.
     """
+    parameters = list(parameters)
     optimiser = LightAdamW(parameters)
     for step in range(num_steps):
         with torch.enable_grad():
             loss = loss_at_step(step)
             loss.backward()
-        optimiser.step(learning_rate * (1 + math.cos(math.pi * step / num_steps)) / 2)
+        if max_grad_norm is not None:
+            nn.utils.clip_grad_norm_(parameters, max_grad_norm)
+        warmup = min(1, (step + 1) / warmup_steps)
+        optimiser.step(warmup * learning_rate * (1 + math.cos(math.pi * step / num_steps)) / 2)
         on_step(step, loss.detach())
 
 
