@@ -1,14 +1,14 @@
-# The flows as deployments on one process work pool. `gwm up` starts the servers and deploys; by hand:
-#   export GWM_FOOTAGE=/data/footage GWM_DATASET=/data/dataset     what the schedules look at
-#   export GWM_MASKS=/data/masks                                   where they put masks
-#   export GWM_EXPERIMENT=gwm_unet                                 the preset that retraining trains
+# The flows as deployments on one process work pool. `gwm up` starts the servers and deploys them. To do it by hand:
+#   export GWM_FOOTAGE=/data/footage GWM_DATASET=/data/dataset     the watched folder, and the dataset it goes into
+#   export GWM_MASKS=/data/masks                                   where scheduled runs write masks
+#   export GWM_EXPERIMENT=gwm_unet                                 the preset for training and retraining
 #   prefect work-pool create local-process --type process
 #   prefect work-queue create ingest --pool local-process --limit 1         one run at a time
 #   prefect work-queue create retrain --pool local-process --limit 1
 #   prefect work-queue create segment --pool local-process --limit 1
 #   prefect automation create --from-file infra/silent_runs.yaml
 #   prefect --no-prompt deploy --all
-#   prefect deployment run train-gwm/train-gwm --param experiment=debug --param dataset=URI
+#   prefect deployment run train-gwm/train-gwm --watch
 #
 # There is no pull step here on purpose: Prefect then records the folder it was deployed from, as an absolute path,
 # so the file works from any clone. On a cluster give each deployment a git_clone step or an image instead.
@@ -22,10 +22,12 @@ definitions:
       env:
         PREFECT_LOGGING_LEVEL: INFO
         PREFECT_LOGGING_HANDLERS_CONSOLE_LEVEL: INFO
-        # A flow that ends while the server is away waits for it: each attempt twice as long as the one before, 68
-        # minutes in all.
+        # Our warnings go to the flow run's log too.
+        PREFECT_LOGGING_EXTRA_LOGGERS: model,tasks,pipelines
+        PREFECT_LOGGING_TO_API_WHEN_MISSING_FLOW: ignore
+        # A flow that ends while the server is unreachable retries with exponential backoff, for 68 minutes in all.
         PREFECT_CLIENT_MAX_RETRIES: "11"
-  # Where the schedules look, from the environment of whoever deploys; `gwm up` sets all three where they are unset.
+  # The variables are read at deployment; `gwm up` gives the unset ones their defaults.
   footage: &footage
     sources: ["{{ $GWM_FOOTAGE }}"]
     dataset: "{{ $GWM_DATASET }}"
@@ -36,18 +38,18 @@ deployments:
     entrypoint: pipelines/ingest.py:ingest_footage
     parameters:
       <<: *footage
-      recipe: {keep_recipe: true} # what was made with RAFT is not made anew with the default
+      recipe: {keep_recipe: true} # a dataset computed with RAFT is not recomputed with the default estimator
       policy:
         prune: false # true removes videos whose source is gone
-        retry: [] # reasons of gwm rejected that are tried again, or all
+        retry: [] # rejection reasons (see gwm rejected) to retry, or all
         max_attempts: 3
-        max_rejected: null # percentage; null is 50 of runs that tried ten or more
+        max_rejected: null # percentage; null means 50, for runs with at least ten videos
     schedules:
       - cron: "15 */6 * * *"
         timezone: UTC
         slug: six-hourly
-    # One run at a time, by the queue's limit. A concurrency_limit here would end runs when the server was away, or the
-    # laptop slept, for five minutes.
+    # The queue's limit allows one run at a time. A concurrency_limit would kill runs after five minutes in which the
+    # server is unreachable or the laptop sleeps.
     work_pool: {name: local-process, work_queue_name: ingest, job_variables: *variables}
 
   - name: verify-dataset
@@ -62,29 +64,38 @@ deployments:
       dataset: "{{ $GWM_DATASET }}"
     work_pool: *pool
 
+  # `--param register_as=null` trains without registering.
   - name: train-gwm
     entrypoint: pipelines/train.py:train_gwm
     parameters:
-      experiment: debug
+      dataset: "{{ $GWM_DATASET }}"
+      experiment: "{{ $GWM_EXPERIMENT }}"
+      register_as: gwm
     work_pool: *pool
 
   - name: train-amd
     entrypoint: pipelines/train.py:train_gwm
     parameters:
+      dataset: "{{ $GWM_DATASET }}"
       experiment: amd_davis16
+      register_as: amd
     work_pool: *pool
 
-  # Two stages; each continues where it was cut short, and is not repeated when it is done. For RCF's last stage add
+  # Two stages; each resumes after an interruption and is skipped once finished. For RCF's last stage add
   # refinement.constraint=cut and refinement.crf_first=true.
   - name: train-imas
     entrypoint: pipelines/train.py:train_gwm
     parameters:
+      dataset: "{{ $GWM_DATASET }}"
       experiment: imas_davis16
       overrides: [refinement.enabled=true]
+      register_as: imas
     work_pool: *pool
 
   - name: refine-model
     entrypoint: pipelines/train.py:refine_model
+    parameters:
+      dataset: "{{ $GWM_DATASET }}"
     work_pool: *pool
 
   - name: evaluate-model
@@ -101,14 +112,16 @@ deployments:
 
   - name: tune-model
     entrypoint: pipelines/tune.py:tune_model
+    parameters:
+      dataset: "{{ $GWM_DATASET }}"
     work_pool: *pool
 
   - name: segment-footage
     entrypoint: pipelines/segment.py:segment_footage
     work_pool: *pool
 
-  # Masks of whatever came since the last time. `prefect deployment schedule resume` switches it on; `model:
-  # models:/birds@champion` takes a model of your own, and a new champion makes all masks anew.
+  # Mask files for footage that arrived since the last run; `prefect deployment schedule resume` enables it. With
+  # `model: models:/birds@champion` it uses your model, and recomputes all masks when the champion changes.
   - name: segment-new-footage
     entrypoint: pipelines/segment.py:segment_footage
     parameters:
@@ -122,20 +135,20 @@ deployments:
         active: false
     work_pool: {name: local-process, work_queue_name: segment, job_variables: *variables} # one at a time, as above
 
-  # Masks of all clips of the dataset that have none, in its table of masks. `model: models:/birds@champion` takes a
-  # model of your own, and a promotion then makes all masks anew.
+  # Fills the dataset's masks table for clips that have no masks. With `model: models:/birds@champion` it uses your
+  # model, and recomputes all masks after a promotion.
   - name: segment-dataset
     entrypoint: pipelines/segment_dataset.py:segment_stored
     parameters:
       dataset: "{{ $GWM_DATASET }}"
       model: null
-      redo: true # false leaves masks of an earlier champion or release; then one dataset has masks of several
+      redo: true # false keeps the masks of an earlier champion or release, so that a dataset mixes versions
       allow_empty: true
     triggers:
       - type: event
         enabled: true
         match: {prefect.resource.id: "dataset.*"}
-        expect: [dataset.grown] # by an ingest
+        expect: [dataset.grown] # emitted by an ingest
         posture: Reactive
         threshold: 1
         within: 0
@@ -149,12 +162,12 @@ deployments:
         within: 0
         parameters: {}
     schedules:
-      - cron: "45 5 * * *" # the safety net, as below
+      - cron: "45 5 * * *" # fallback for lost events
         timezone: UTC
         slug: nightly
     work_pool: {name: local-process, work_queue_name: segment, job_variables: *variables} # one at a time, as above
 
-  - name: adapt-gwm # segment-footage with adapt_steps, for those who call it by its former name
+  - name: adapt-gwm # legacy name of segment-footage with adapt_steps
     entrypoint: pipelines/adapt.py:adapt_footage
     work_pool: *pool
 
@@ -173,13 +186,13 @@ deployments:
         threshold: 1
         within: 0
         parameters:
-          # A template gives a string; the list travels as JSON.
+          # A template yields a string, so the list is passed as JSON.
           sources:
             __prefect_kind: json
             value:
               __prefect_kind: jinja
               template: "{{ event.payload.sources | tojson }}"
-      # An ingest found that footage has changed: whatever is new is worth a training then.
+      # An ingest detected drift: retrain however little footage is new.
       - type: event
         enabled: true
         match: {prefect.resource.id: "footage.*"}
@@ -189,7 +202,7 @@ deployments:
         within: 0
         parameters: {min_new_percent: 0}
     schedules:
-      - cron: "30 2 * * *" # the safety net: events can be lost, a nightly look can not
+      - cron: "30 2 * * *" # fallback for lost events
         timezone: UTC
         slug: nightly
     work_pool: {name: local-process, work_queue_name: retrain, job_variables: *variables} # one at a time, as above

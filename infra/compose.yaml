@@ -40,6 +40,8 @@ services:
       PREFECT_HOME: /data/prefect
       # in memory, the default, locks are lost with the server and never freed
       PREFECT_SERVER_CONCURRENCY_LEASE_STORAGE: prefect.server.concurrency.lease_storage.filesystem
+      PREFECT_SERVER_LOGS_STREAM_OUT_ENABLED: "true" # with the next, lets `--watch` show a run's log
+      PREFECT_SERVER_LOGS_STREAM_PUBLISHING_ENABLED: "true"
     ports: ["127.0.0.1:4200:4200"]
     healthcheck:
       test: [CMD, wget, --quiet, --output-document=-, "http://127.0.0.1:4200/api/health"]

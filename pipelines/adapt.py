@@ -1,4 +1,4 @@
-"""Flow ``adapt-gwm``, the former name of ``segment-footage`` with ``adapt_steps``; old deployments call it."""
+"""Legacy flow ``adapt-gwm``, kept for existing deployments: ``segment-footage`` with ``adapt_steps``."""
 
 from __future__ import annotations
 
@@ -13,7 +13,7 @@ from pipelines.segment import name_model, publish_clips, segment_clips
 
 
 @flow(name="adapt-gwm")
-@idle(rate="the rate is that at which the training ended")
+@idle(rate="adaptation uses the final learning rate of the model's training")
 def adapt_footage(
     inputs: list[str],
     model: str,
@@ -24,7 +24,7 @@ def adapt_footage(
     learning_rate: float | None = None,
     crf: str | None = None,
 ) -> dict[str, Any]:
-    """Train a model a few steps on each clip, without labels, and segment the clip with it."""
+    """Fine-tune a model on each clip for a few steps, without labels, and segment the clip with it."""
     reference = name_model(model)
     folder = find_model(reference)
     options = choose_options(folder, quick=False, adapt_steps=steps, formats=None, crf=crf)

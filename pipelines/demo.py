@@ -1,6 +1,6 @@
-"""All steps on a fresh machine: render footage, ingest it, train, evaluate, segment. Run by ``make demo``.
+"""``make demo``: render footage, ingest it, train, evaluate and segment, on a fresh machine.
 
-Everything is written to one folder. Finished steps are skipped, so a second run continues where the first one stopped.
+Everything is written to one folder. Finished steps are skipped, so a second run resumes the first.
 """
 
 from __future__ import annotations
@@ -20,15 +20,15 @@ from tasks.settings import Settings
 
 PRESET = "demo"
 MODEL = "demo"
-ELSEWHERE = ("GWM_MLFLOW_TRACKING_URI", "GWM_RUNS_URI", "PREFECT_API_URL", "PREFECT_HOME")
+CLEARED_VARIABLES = ("GWM_MLFLOW_TRACKING_URI", "GWM_RUNS_URI", "PREFECT_API_URL", "PREFECT_HOME")
 """Variables that would send the demo's records to other servers and folders."""
 Result = TypeVar("Result")
 
 
 def run_demo(folder: Path) -> None:
-    """Run every step into ``folder`` and print where to look."""
-    settings = at_home_in(folder)
-    # Prefect reads its environment when it is imported, so the flows come after it.
+    """Run every step in ``folder`` and print where the results are."""
+    settings = isolate_in(folder)
+    # Prefect reads its environment on import, so the flows are imported only now.
     from pipelines.evaluate import evaluate_model
     from pipelines.ingest import ingest_footage
     from pipelines.segment import segment_footage
@@ -39,7 +39,7 @@ def run_demo(folder: Path) -> None:
     started = time.monotonic()
     clips = _step("1/6 render footage", lambda: _render(footage))
     instant = str(folder / "instant")
-    _step("2/6 segment a clip without a model", lambda: segment_footage([str(clips[-1])], out=instant, quick=True))
+    _step("2/6 segment with the default pipeline", lambda: segment_footage([str(clips[-1])], out=instant, quick=True))
     with ray_session(settings):  # one local Ray for all steps; each would start its own otherwise
         dataset = str(folder / "dataset")
         _step("3/6 ingest", lambda: ingest_footage([str(footage / "footage")], dataset))
@@ -52,13 +52,13 @@ def run_demo(folder: Path) -> None:
             ),
         )
     _step("6/6 segment", lambda: segment_footage([str(clips[0])], model, str(masks)))
-    _tell_where_to_look(folder, clips[0].stem, scores, settings, time.monotonic() - started)
+    _print_results(folder, clips[0].stem, scores, settings, time.monotonic() - started)
 
 
-def at_home_in(folder: Path) -> Settings:
+def isolate_in(folder: Path) -> Settings:
     """Keep MLflow, Prefect and checkpoints of the demo inside its folder, whatever the environment says."""
     folder.mkdir(parents=True, exist_ok=True)
-    for name in ELSEWHERE:
+    for name in CLEARED_VARIABLES:
         os.environ.pop(name, None)
     os.environ["GWM_HOME"] = str(folder / "home")
     os.environ["GWM_FEATURES"] = "none"  # downloads nothing
@@ -81,7 +81,7 @@ def _step(name: str, work: Callable[[], Result]) -> Result:
     return result
 
 
-def _tell_where_to_look(folder: Path, clip: str, scores: dict[str, Any], settings: Settings, seconds: float) -> None:
+def _print_results(folder: Path, clip: str, scores: dict[str, Any], settings: Settings, seconds: float) -> None:
     command = [str(Path(sys.executable).with_name("mlflow")), *mlflow_command(settings)[3:]]
     _say(
         f"\nlabel-free J {scores['headline']:.3f} on the rendered clips, {seconds / 60:.1f} minutes in all\n\n"

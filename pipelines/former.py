@@ -1,6 +1,6 @@
-"""Parameters of flows that earlier releases had and that deployments, schedules and scripts still give.
+"""Legacy flow parameters that existing deployments, schedules and scripts still pass.
 
-They stand last in a flow's signature, so Prefect's form and ``prefect deployment run`` know them.
+They are appended to the flow's signature, so that Prefect's form and ``prefect deployment run`` accept them.
 """
 
 from __future__ import annotations
@@ -19,7 +19,7 @@ Flow = TypeVar("Flow", bound=Callable[..., Any])
 
 
 def fields_by_name(**groups: type) -> Callable[[Flow], Flow]:
-    """Let a flow take each field of its dataclass parameters ``groups`` by itself too; it then replaces that field."""
+    """Also accept each field of the dataclass parameters ``groups`` as a parameter, which overrides that field."""
     kinds = {name: kind for group in groups.values() for name, kind in get_type_hints(group).items()}
 
     def move(values: dict[str, Any], former: Mapping[str, Any]) -> None:
@@ -32,7 +32,7 @@ def fields_by_name(**groups: type) -> Callable[[Flow], Flow]:
 
 
 def idle(**reasons: str) -> Callable[[Flow], Flow]:
-    """Let a flow take parameters that do nothing any more, and say why."""
+    """Accept obsolete parameters; passing one logs the reason why it has no effect."""
 
     def move(_: dict[str, Any], former: Mapping[str, Any]) -> None:
         for name in former:
@@ -42,7 +42,7 @@ def idle(**reasons: str) -> Callable[[Flow], Flow]:
 
 
 def _accepting(kinds: Mapping[str, Any], move: Callable[[dict[str, Any], Mapping[str, Any]], None]) -> Any:
-    """Add optional parameters to a function. move: carries the values that were given over to its own parameters."""
+    """Add optional parameters to a function; ``move`` maps their values onto the function's own arguments."""
 
     def decorate(function: Callable[..., Any]) -> Callable[..., Any]:
         own = inspect.signature(function, eval_str=True)

@@ -14,7 +14,7 @@ from prefect.events import emit_event
 from prefect.utilities.annotations import quote
 
 from pipelines.former import fields_by_name
-from pipelines.runtime import Progress, load_settings, only_writer, publish_table, read_unseen, retried
+from pipelines.runtime import Progress, load_settings, log_step, only_writer, publish_table, read_unseen, retried
 from tasks.dataset import Recipe
 from tasks.errors import ErrorBudgetError, GwmError, InputError
 from tasks.ingest import IngestPlan, IngestSummary, VideoOutcome, make_recipe, over_budget, prepare_ingest, run_ingest
@@ -39,20 +39,28 @@ def ingest_footage(
 ) -> dict[str, Any]:
     """Ingest the new footage in ``sources`` into ``dataset``.
 
-    Returns counts, the dataset's version, the outcomes of up to MAX_ROWS videos, and how new footage differs from what
-    the champion was trained on. Raises ErrorBudgetError, after everything is recorded, if more was rejected than the
-    policy allows.
+    A deployment's run also covers the sources of earlier runs that failed, crashed or were cancelled.
 
-    allow_empty: no footage is not an error; for schedules that watch a folder.
+    Args:
+        sources: Videos, folders, globs or URIs.
+        dataset: Path or URI of the dataset.
+        recipe: How frames are decoded and optical flow is computed.
+        policy: What to prune and retry, and how many rejections to tolerate.
+        allow_empty: Do not fail if there is no footage; for schedules that watch a folder.
 
-    A deployment's run also looks at the sources of earlier ones that failed, crashed or were cancelled.
+    Returns:
+        Counts, the dataset version, the outcomes of up to ``MAX_ROWS`` videos, and the drift of the new footage from
+        the champion's training data.
+
+    Raises:
+        ErrorBudgetError: More videos were rejected than the policy allows. Everything is recorded first.
     """
     sources = add_unseen(sources, dataset)
     with only_writer(dataset):
         plan = plan_videos(sources, dataset, choose_recipe(recipe, dataset), policy, allow_empty)
-        summary = describe_ingest(ingest_videos(_unsearched(plan), dataset, recipe.weights))
+        summary = describe_ingest(ingest_videos(_quoted(plan), dataset, recipe.weights))
     publish_ingest(summary, dataset)
-    summary["drift"] = watch_footage(dataset, summary["num_ingested"])
+    summary["drift"] = detect_drift(dataset, summary["num_ingested"])
     over = over_budget(summary["num_ingested"], summary["num_rejected"], policy.max_rejected)
     if over:
         raise ErrorBudgetError(over, summary)
@@ -61,16 +69,16 @@ def ingest_footage(
 
 @task(**retried(2, 10))
 def add_unseen(sources: list[str], dataset: str) -> list[str]:
-    """Add what an event named to a run that did not get to look at it."""
+    """Add the sources of earlier runs that did not complete, such as those that an event named."""
     unseen = [source for source in read_unseen(dataset) if source not in sources]
     if unseen:
-        get_run_logger().info("also looking at what runs that ended badly were told of: %s", ", ".join(unseen))
+        get_run_logger().info("adding the sources of runs that did not complete: %s", ", ".join(unseen))
     return [*sources, *unseen]
 
 
 @task(**retried(2, 10))
 def choose_recipe(request: RecipeRequest, dataset: str) -> Recipe:
-    """Make the recipe. Fetches the estimator's weights, so that missing ones stop the flow at once."""
+    """Resolve the recipe. This fetches the estimator's weights, so that missing weights fail the flow early."""
     return make_recipe(request, dataset)
 
 
@@ -91,7 +99,7 @@ def plan_videos(
 
 @task(**retried(5, 60))
 def ingest_videos(plan: IngestPlan, dataset: str, weights: str | None) -> IngestSummary:
-    """Carry out the plan in Ray actors; a retry does only the videos that are not published yet."""
+    """Run the plan in Ray actors; a retry processes only the videos that are not published yet."""
     rates, total = IngestRates(), len(plan.to_ingest)
     with Progress("ingest", key="ingest") as progress:
         return run_ingest(
@@ -105,22 +113,23 @@ def ingest_videos(plan: IngestPlan, dataset: str, weights: str | None) -> Ingest
 
 @task
 def publish_ingest(summary: dict[str, Any], dataset: str) -> None:
-    """Add two tables to the flow run: the number of videos per outcome, and the outcome of each video.
-
-    The event ``dataset.grown`` tells of new footage.
-    """
-    publish_table(summary["reasons"], key="ingest-reasons", description="Videos by outcome")
+    """Log the outcome, attach it to the flow run as two tables, and emit ``dataset.grown`` if footage was added."""
+    counts = [f"{kind} {summary[f'num_{kind}']}" for kind in ("ingested", "rejected", "skipped")]
+    counts += [f"{kind} {summary[f'num_{kind}']}" for kind in ("renamed", "removed") if summary[f"num_{kind}"]]
+    version = "is empty" if summary["version"] is None else f"is at version {summary['version']}"
     publish_table(summary["videos"], key="ingest-videos", description="Outcome of each video")
+    publish_table(summary["reasons"], key="ingest-reasons", description="Videos by outcome")
+    log_step(f"{', '.join(counts)}; {dataset} {version}")
     if summary["num_ingested"]:
         payload = {"dataset": dataset, "version": summary["version"], "num_ingested": summary["num_ingested"]}
         emit_event("dataset.grown", resource={"prefect.resource.id": f"dataset.{dataset}"}, payload=payload)
 
 
 @task
-def watch_footage(dataset: str, num_added: int) -> dict[str, Any] | None:
-    """Compare new footage with what the champion was trained on; the event ``footage.drifted`` recommends retraining.
+def detect_drift(dataset: str, num_added: int) -> dict[str, Any] | None:
+    """Compare new footage with the champion's training data, and emit ``footage.drifted`` if it differs.
 
-    None when nothing was added, or there is too little to compare.
+    Returns None if nothing was added, or there is too little footage to compare.
     """
     report = compare_footage(dataset, num_added) if num_added else None
     if report is None:
@@ -143,9 +152,9 @@ def watch_footage(dataset: str, num_added: int) -> dict[str, Any] | None:
 
 
 def compare_footage(dataset: str, num_added: int = 0) -> DriftReport | None:
-    """Compare what the champion has not seen with what it was trained on (``tasks.inspection.drift``).
+    """Test the footage that is new to the champion for drift (``tasks.inspection.drift``).
 
-    The footage is there already, so an error is only logged.
+    An error is only logged, because the ingest itself has succeeded.
     """
     from tasks.inspection.drift import footage_drift  # loads scipy.stats, which takes a second
 
@@ -204,6 +213,6 @@ class IngestRates:
         )
 
 
-def _unsearched(value: Value) -> Value:
-    """Keep Prefect from searching thousands of videos for futures."""
+def _quoted(value: Value) -> Value:
+    """Stop Prefect from traversing thousands of videos in search of futures."""
     return cast(Value, quote(value))

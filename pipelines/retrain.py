@@ -1,7 +1,8 @@
-"""Flow ``retrain-on-new-footage``: ingest new footage, train on from the champion, and keep the better model.
+"""Flow ``retrain-on-new-footage``: ingest new footage, fine-tune the champion, and promote the result if it is better.
 
-Whether enough is new is read from the dataset and from the decisions in MLflow, not from this run's ingest. So if a run
-was killed after its ingest, the next one trains on that footage, and no challenger is decided on twice.
+The amount of new footage is computed from the dataset and the promotion decisions in MLflow, not from this run's
+ingest. If a run is killed after its ingest, the next one therefore trains on that footage, and no challenger is judged
+twice.
 """
 
 from __future__ import annotations
@@ -18,7 +19,7 @@ from prefect.runtime import flow_run
 
 from pipelines.evaluate import BenchmarkName, find_model, require_benchmark, score_sequences
 from pipelines.ingest import compare_footage, ingest_footage
-from pipelines.runtime import EXPERIMENTS, Progress, fitting_preset, load_settings, publish_facts, retried
+from pipelines.runtime import EXPERIMENTS, Progress, fitting_preset, load_settings, log_step, publish_facts, retried
 from pipelines.runtime.parameters import Preset
 from pipelines.train import run_training
 from tasks.compute import own_device
@@ -38,7 +39,7 @@ from tasks.promotion import (
     read_decisions,
 )
 from tasks.storage import location
-from tasks.tracking import CHAMPION, find_alias, read_experiment, resolve_model
+from tasks.tracking import CHAMPION, find_alias, read_experiment, resolve_model, same_architecture
 from tasks.training import (
     default_training_id,
     discard_idle_trainings,
@@ -46,11 +47,10 @@ from tasks.training import (
     percent_to_hold_out,
 )
 
-GIVEN_UP_AFTER = timedelta(days=1)
+ABANDONED_AFTER = timedelta(days=1)
 
 MIN_NEW_PERCENT = 25.0
-"""New frames that are worth a training. With 5 % the gate kept out four of nine challengers of a month: they gained too
-little for it to see, 0.6 to 2.2 J."""
+"""Percentage of new frames that triggers retraining. Less data gains too little for the promotion gate to detect."""
 
 
 @flow(name="retrain-on-new-footage")
@@ -70,36 +70,48 @@ def retrain_on_new_footage(
 ) -> dict[str, Any]:
     """Train a challenger if the dataset has enough new footage, and make it the champion if it is better.
 
-    Both are compared on footage that is never trained on, without a label; a benchmark with labels decides where one is
-    given. Returns what was done and why.
+    Both models are compared without labels on held-out footage, or on a labelled benchmark if one is given.
 
-    experiment: preset; None takes what fits the machine.
-    anew: train from the start, not on from the champion; in both cases on all footage, old and new.
-    min_new_percent: new frames that are worth a training, as a share of the dataset. force: train in any case.
-    weights: path or URI of the optical flow estimator's weights, if they are your own.
+    Args:
+        sources: Videos, folders, globs or URIs to ingest first.
+        dataset: Path or URI of the dataset.
+        model: Name in MLflow's model registry.
+        experiment: The preset; by default the one that fits the machine.
+        overrides: Changes to the preset, such as ``optimisation.num_steps=500``.
+        anew: Train from scratch instead of fine-tuning the champion. Either way, old and new footage is used.
+        min_new_percent: Skip retraining while fewer of the dataset's frames are new, unless they have drifted.
+        benchmark: A labelled benchmark that decides the promotion.
+        root: Folder of the benchmark.
+        force: Train even if there is not enough new footage.
+        allow_empty: Do not fail if there is no footage; for schedules that watch a folder.
+        weights: Path or URI of custom weights for the optical flow estimator.
+
+    Returns:
+        The outcome and its reason.
     """
     experiment = check_request(experiment, overrides, benchmark, root)
-    ingested = ingest_footage.fn(  # a flow run of its own would wait for Prefect's server when it ends
+    ingested = ingest_footage.fn(  # not a subflow, which would block at its end while the Prefect server is down
         sources, dataset, RecipeRequest(weights=weights, keep_recipe=True), allow_empty=allow_empty
     )
     version, champion = ingested["version"], find_champion(model)
-    is_worth_it, cause = weigh_footage(model, dataset, version, min_new_percent)
-    if version is None or not (is_worth_it or force):
-        return tell({"outcome": "nothing new", "reason": cause, "dataset_version": version, "champion": champion})
-    initial = None if anew or champion is None else find_start(champion, experiment, overrides or [])
+    is_due, cause = should_retrain(model, dataset, version, min_new_percent)
+    if version is None or not (is_due or force):
+        return publish({"outcome": "nothing new", "reason": cause, "dataset_version": version, "champion": champion})
+    initial = None if anew or champion is None else choose_initial_model(champion, experiment, overrides or [])
+    log_step(f"{cause}; training {experiment} from {initial or 'scratch'}")
     trained = train_challenger(model, experiment, overrides or [], dataset, version, initial, force)
-    champion = find_champion(model)  # again: a person may have chosen another one while the training ran
+    champion = find_champion(model)  # a user may have promoted another version during the training
     evidence = compare(trained["registered"], champion, dataset, version, benchmark, root)
-    decision = conclude(model, trained["registered"], champion, dataset, version, evidence)
+    decision = decide_promotion(model, trained["registered"], champion, dataset, version, evidence)
     clean_up(model, trained["model"])
-    return tell({**decision, "cause": cause if is_worth_it else "asked for"})
+    return publish({**decision, "cause": cause if is_due else "asked for"})
 
 
 @task(**retried(2, 10))
 def check_request(experiment: str | None, overrides: list[str] | None, benchmark: str | None, root: str | None) -> str:
-    """Return the preset to train.
+    """Validate the overrides and the benchmark before hours of training, and return the preset to train.
 
-    Raises ConfigError or DatasetError now: a misspelt key or a missing benchmark would stop the flow after hours.
+    Raises ConfigError or DatasetError.
     """
     experiment = experiment or fitting_preset(load_settings())
     load_experiment(experiment, EXPERIMENTS, overrides or [])
@@ -109,24 +121,24 @@ def check_request(experiment: str | None, overrides: list[str] | None, benchmark
 
 @task(**retried(2, 10))
 def find_champion(model: str) -> str | None:
-    """Return ``models:/NAME/VERSION`` of the model in use, which an alias would not pin; None for the first one."""
+    """Return the champion as ``models:/NAME/VERSION``, which unlike the alias can not move; None if there is none."""
     found = find_alias(load_settings(), name=model, alias=CHAMPION)
     return found.reference if found else None
 
 
 @task(**retried(2, 10))
-def find_start(champion: str, experiment: str, overrides: list[str]) -> str | None:
-    """Return the champion to train on from; None where the preset is of another method, which has to begin anew."""
+def choose_initial_model(champion: str, experiment: str, overrides: list[str]) -> str | None:
+    """Return the champion to fine-tune; None if the preset has another architecture and must start from scratch."""
     trained = read_experiment(location(resolve_model(champion, load_settings())))
-    return champion if trained.method.name == load_experiment(experiment, EXPERIMENTS, overrides).method.name else None
+    return champion if same_architecture(trained, load_experiment(experiment, EXPERIMENTS, overrides)) else None
 
 
 @task(**retried(2, 10))
-def weigh_footage(model: str, dataset: str, version: int | None, min_new_percent: float) -> tuple[bool, str]:
-    """Return whether the footage is worth a training, and why.
+def should_retrain(model: str, dataset: str, version: int | None, min_new_percent: float) -> tuple[bool, str]:
+    """Return whether the new footage justifies retraining, and why.
 
-    Little of it is when it differs from what the champion knows. That is looked at here, whoever ingested the footage
-    and whether or not its event arrived.
+    Less than ``min_new_percent`` suffices if it has drifted from the champion's training data. Drift is tested here
+    again, because another run may have ingested the footage, and its event may have been lost.
     """
     if version is None:
         return False, "there is no footage yet"
@@ -138,29 +150,28 @@ def weigh_footage(model: str, dataset: str, version: int | None, min_new_percent
     report = compare_footage(dataset)
     if report is not None and report.has_drifted:
         return True, f"footage has changed: {report.sentence}"
-    enough = f"{min_new_percent:g} % are worth a training (--min-new, min_new_percent)"
-    return False, f"{new:.1f} % of the frames are new, {enough}: nothing is trained"
+    return False, f"{new:.1f} % of the frames are new; retraining needs {min_new_percent:g} % (--min-new, min_new_percent)"
 
 
 @task(**retried(2, 10))
 def hold_out_videos(dataset: str, version: int) -> str:
-    """Return the setting by which some videos are never trained on, so that models can be compared on them."""
+    """Return the override that holds some videos out of training, so that models can be compared on them."""
     return f"data.held_out_percent={percent_to_hold_out(open_dataset(dataset, version))}"
 
 
 def train_challenger(
     model: str, experiment: str, overrides: list[str], dataset: str, version: int, initial: str | None, force: bool
 ) -> dict[str, Any]:
-    """Train on all footage but the videos held out. force: do so anew, though the same training was done before."""
+    """Train on all but the held-out videos. With ``force``, train again even if the same training has finished."""
     settings = [*overrides, hold_out_videos(dataset, version)]
     config = load_experiment(experiment, EXPERIMENTS, settings)
     training = flow_run.id if force else default_training_id(config, dataset, version, initial)
-    name = f"{name_retrainings(model)}{training}"
+    name = f"{training_id_prefix(model)}{training}"
     return run_training(experiment, settings, dataset, version, initial, model, name, must_register=True)
 
 
-def name_retrainings(model: str) -> str:
-    """Return what the training ids of this model's retrainings begin with; names have letters that ids may not."""
+def training_id_prefix(model: str) -> str:
+    """Return the prefix of this model's retraining ids: a hash, as model names allow characters that ids do not."""
     return f"retrain-{hashlib.sha256(model.encode()).hexdigest()[:12]}-"
 
 
@@ -172,7 +183,7 @@ def compare(
     benchmark: str | None,
     root: str | None,
 ) -> Evidence:
-    """Let both models segment the same footage, and the benchmark's if there is one."""
+    """Measure both models on the same held-out footage, and on the benchmark if there is one."""
     references = [challenger, *([champion] if champion else [])]
     folders = [find_model.with_options(**retried(2, 10))(reference) for reference in references]
     evidence = measure_models(folders, dataset, version)
@@ -188,7 +199,7 @@ def compare(
 
 @task(**retried(10))
 def measure_models(folders: list[str], dataset: str, version: int) -> Evidence:
-    """Measure what the models make of the footage that neither was trained on."""
+    """Measure the masks of the models on the held-out footage."""
     with Progress("compare models", key="compare") as progress:
         return gather_evidence(
             folders,
@@ -201,10 +212,10 @@ def measure_models(folders: list[str], dataset: str, version: int) -> Evidence:
 
 
 @task(**retried(2, 10))
-def conclude(
+def decide_promotion(
     model: str, challenger: str, champion: str | None, dataset: str, version: int, evidence: Evidence
 ) -> dict[str, Any]:
-    """Decide, move the aliases, record it, and tell whoever listens."""
+    """Apply the promotion gate, record the decision, move the aliases, and emit an event."""
     rule = GateRule()
     decision = decide(evidence, rule)
     record = carry_out(
@@ -241,18 +252,18 @@ def conclude(
 
 @task(**retried(2, 10))
 def clean_up(model: str, trained_model: str) -> None:
-    """Delete the checkpoints of what was decided on or given up, and versions refused long ago: they fill any disk.
+    """Free disk space: delete the checkpoints of judged and abandoned trainings, and old rejected versions.
 
-    Given up is a retraining that was cut short and that the next run did not continue, since it found more footage.
+    A retraining is abandoned if it was interrupted and the next run started a new one because more footage had arrived.
     """
     settings = load_settings()
     discard_training(trained_model)
-    discard_idle_trainings(settings.runs_root, name_retrainings(model), GIVEN_UP_AFTER)
+    discard_idle_trainings(settings.runs_root, training_id_prefix(model), ABANDONED_AFTER)
     forget_refused(model, settings)
 
 
 @task
-def tell(result: dict[str, Any]) -> dict[str, Any]:
-    """Attach the result to the flow run as a table."""
+def publish(result: dict[str, Any]) -> dict[str, Any]:
+    """Log the result and attach it to the flow run as a table."""
     publish_facts(result, key="retraining", description=f"Retraining: {result['outcome']}")
     return result

@@ -1,4 +1,4 @@
-"""Flow ``segment-footage``: footage becomes masks, overlays and a page."""
+"""Flow ``segment-footage``: write masks, overlays and an overview page for footage."""
 
 from __future__ import annotations
 
@@ -16,7 +16,7 @@ from tasks.object_options import ObjectOptions
 from tasks.segmentation import MASK_FORMATS, SegmentJob
 from tasks.weights.optical_flow import ESTIMATORS
 
-_MOST_ROWS = 1000  # of a table in Prefect, whose database keeps one for every run
+_MAX_ROWS = 1000  # of the table artifact, which Prefect's database keeps for every run
 
 
 @flow(name="segment-footage")
@@ -36,17 +36,26 @@ def segment_footage(
     objects: list[Natural] | None = None,
     allow_empty: bool = False,
 ) -> dict[str, Any]:
-    """Segment videos, folders of frames, globs and images into the folder ``out``, a path or a URI.
+    """Segment videos, folders of frames, globs and images.
 
-    model: reference; None finds whole things that move. quick: looks less closely. resting: marks what could move, too.
-    adapt_steps: trains a given model as many steps on each clip first, without labels (GWM, Table 4: 20).
-    formats: of the masks; PNG is always written.
-    estimator, weights: optical flow for the choice of the foreground; None chooses it by appearance, auto takes DIS.
-    crf: refines masks by a dense CRF: gwm or rcf; without a model they are always refined.
-    min_size, min_seconds: leave out objects that cover less of the frame (0 to 1), or are seen for less.
-    objects: by number, that cutout, green and rgba show; None takes all.
-    allow_empty: no footage is not an error; for schedules that watch a folder.
-    Returns a row for each clip and each rejected input, and the page to look at.
+    Args:
+        inputs: Paths, globs or URIs of the footage.
+        model: Reference of a trained model; by default the default pipeline, which finds moving objects.
+        out: Path or URI of the output folder.
+        quick: Faster, with coarser masks.
+        adapt_steps: Fine-tune the model on each clip for this many steps first, without labels (GWM, Table 4: 20).
+        formats: Further output formats; PNG masks are always written.
+        estimator: Optical flow estimator; ``auto`` is DIS. With None, the foreground is chosen by appearance.
+        weights: Path or URI of the estimator's weights.
+        crf: Dense CRF preset that refines a trained model's masks. The default pipeline always refines its masks.
+        resting: Also segment stationary objects.
+        min_size: Drop objects that cover a smaller fraction of the frame.
+        min_seconds: Drop objects that are visible for a shorter time.
+        objects: Ids of the objects that the formats cutout, green and rgba show; by default all.
+        allow_empty: Do not fail if there is no footage; for schedules that watch a folder.
+
+    Returns:
+        A row for each clip and each rejected input, and the URI of the overview page.
     """
     if allow_empty and not has_footage(inputs):
         return {"clips": [], "page": None, "num_rejected": 0, "ignored_files": {}, "hint": None}
@@ -71,7 +80,7 @@ def segment_footage(
 
 @task(retries=2, retry_delay_seconds=[2, 10], **NOT_FOR_BAD_INPUT)
 def has_footage(inputs: list[str]) -> bool:
-    """Tell whether any clip is there."""
+    """Return whether the inputs contain any clip."""
     try:
         return bool(discover(inputs).items)
     except InputError as error:
@@ -81,21 +90,22 @@ def has_footage(inputs: list[str]) -> bool:
 
 @task(retries=2, retry_delay_seconds=[2, 10], **NOT_FOR_BAD_INPUT)
 def name_model(model: str) -> str:
-    """Replace an alias such as ``@champion`` by the version that has it now, which provenance can name for good."""
+    """Resolve an alias such as ``@champion`` to its current version, so that provenance names a fixed model."""
     return name_version(model)
 
 
 @task(retries=1, retry_delay_seconds=10, persist_result=False, **NOT_FOR_BAD_INPUT)
 def segment_clips(inputs: list[str], job: SegmentJob) -> dict[str, Any]:
-    """Segment clip by clip."""
+    """Segment all clips."""
     return write_masks(inputs, job, Progress("segment", key="segment"))
 
 
 @task(persist_result=False)  # Prefect would hash and store all rows
 def publish_clips(result: dict[str, Any]) -> None:
-    """Attach a table of clips to the flow run; of very many, first those that were rejected or are doubtful."""
-    rows, description = result["clips"], f"Segmented; the page is {result['page']}"
-    if len(rows) > _MOST_ROWS:
+    """Log the clips and attach them to the flow run; a truncated table lists rejected and flagged clips first."""
+    rows, num_rejected = result["clips"], result["num_rejected"]
+    description = f"segmented {len(rows) - num_rejected}, rejected {num_rejected}; overview: {result['page']}"
+    if len(rows) > _MAX_ROWS:
         description += f", with all {len(rows)} clips"
-        rows = sorted(rows, key=lambda row: row["status"] == "done")[:_MOST_ROWS]
+        rows = sorted(rows, key=lambda row: row["status"] == "done")[:_MAX_ROWS]
     publish_table(rows, key="clips", description=description)

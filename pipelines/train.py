@@ -1,6 +1,6 @@
-"""Flows ``train-gwm`` and ``refine-model``: train a preset, or refine a model, on a version of a dataset.
+"""Flows ``train-gwm`` and ``refine-model``: train a preset, or refine a model, on a dataset version.
 
-``train-gwm`` trains every method; the deployments ``train-amd`` and ``train-imas`` give it other presets.
+``train-gwm`` trains every method; the deployments ``train-amd`` and ``train-imas`` call it with other presets.
 """
 
 from __future__ import annotations
@@ -12,7 +12,7 @@ from typing import Any
 from prefect import flow, get_run_logger, task
 
 from pipelines.evaluate import BenchmarkName, evaluate_model, require_benchmark
-from pipelines.runtime import EXPERIMENTS, Progress, load_settings, publish_facts, retried
+from pipelines.runtime import EXPERIMENTS, Progress, fitting_preset, load_settings, log_step, publish_facts, retried
 from pipelines.runtime.parameters import Natural, Preset
 from pipelines.segment import name_model
 from tasks.compute import own_device
@@ -23,13 +23,13 @@ from tasks.tracking import resolve_model
 from tasks.training import TrainingProgress, TrainingResult, as_begun, pin_dataset, refine, train
 
 MODEL_NAME = re.compile(r"\w[\w .\-]*")
-"""MLflow refuses slashes and colons, which its references (``models:/NAME/3``) are made of; quotes break its search."""
+"""Names that MLflow accepts: slashes and colons are part of its references, and quotes break its search queries."""
 
 
 @flow(name="train-gwm")
 def train_gwm(
     dataset: str,
-    experiment: Preset = "debug",
+    experiment: Preset | None = None,
     version: Natural | None = None,
     overrides: list[str] | None = None,
     register_as: str | None = None,
@@ -40,24 +40,34 @@ def train_gwm(
     benchmark: BenchmarkName | None = None,
     root: str | None = None,
 ) -> dict[str, Any]:
-    """Train a preset on a version of a dataset, and register the model when a name is given.
+    """Train a preset on a dataset version, and register the model in MLflow if a name is given.
 
-    dataset: URI. version: the newest when None. overrides: such as ``optimisation.num_steps=500``.
-    training_id: continues the training with this id; by default the same parameters continue the same training.
-    initial_model: reference of the model whose weights to start from; from scratch when None.
-    joint, joint_versions: further datasets to train on together with the first, and their versions, the newest when
-    None. Where they were ingested over unlike gaps, override data.gaps_from=recipe.
-    benchmark, root: score the finished model there, such as on ``reviewed`` clips; training sees none of the labels.
-    Returns ids, references and the last values of the curves, and ``scores`` as ``evaluate_model`` does.
+    Args:
+        dataset: Path or URI of the dataset.
+        experiment: The preset; by default the one that fits the machine.
+        version: Dataset version; by default the latest.
+        overrides: Changes to the preset, such as ``optimisation.num_steps=500``.
+        register_as: Name in MLflow's model registry. The first model of a name becomes its champion.
+        training_id: Resume this training. By default, the same parameters resume the same training.
+        initial_model: Reference of a model to fine-tune; by default training starts from scratch.
+        joint: Further datasets to train on. If their frame gaps differ, override ``data.gaps_from=recipe``.
+        joint_versions: Their versions; by default the latest.
+        benchmark: Score the finished model on this benchmark, such as ``reviewed``. Training never sees its labels.
+        root: Folder of the benchmark.
+
+    Returns:
+        Ids, model references, the final metrics and, with a benchmark, the ``scores`` of ``evaluate_model``.
     """
     require_benchmark(benchmark, root)
+    experiment = experiment or fitting_preset(load_settings())
     pinned = pin_version(dataset, version)
     others = [(uri, pin_version(uri, wanted)) for uri, wanted in paired(joint or [], joint_versions)]
     result = run_training(experiment, overrides or [], dataset, pinned, initial_model, register_as, training_id, others)
-    result["decision"] = crown_the_first(result["registered"], dataset, pinned)
+    result["decision"] = promote_first_model(result["registered"], dataset, pinned)
     publish_training(result)
     if benchmark and root:
         result["scores"] = evaluate_model(result["registered"] or result["model"], benchmark, root)
+        log_step(f"scored {result['scores']['headline']:.3f} on {benchmark}")  # a subflow has a log of its own
     return result
 
 
@@ -69,26 +79,35 @@ def refine_model(
     overrides: list[str] | None = None,
     register_as: str | None = None,
 ) -> dict[str, Any]:
-    """Let the edges of the images in a dataset correct the masks of a trained model; register the result.
+    """Refine a trained model so that its masks follow image edges, and register the result if a name is given.
 
-    model: its reference. overrides: such as ``refinement.weight=3``; the rest is as in the model's training.
-    Returns what ``train_gwm`` does.
+    Args:
+        model: Reference of the model.
+        dataset: Path or URI of the dataset.
+        version: Dataset version; by default the latest.
+        overrides: Changes to the settings of the model's training, such as ``refinement.weight=3``.
+        register_as: Name in MLflow's model registry.
+
+    Returns:
+        The same as ``train_gwm``.
     """
     pinned = pin_version(dataset, version)
     result = run_refinement(name_model(model), overrides or [], dataset, pinned, register_as)
-    result["decision"] = crown_the_first(result["registered"], dataset, pinned)
+    result["decision"] = promote_first_model(result["registered"], dataset, pinned)
     publish_training(result)
     return result
 
 
 @task
 def pin_version(dataset: str, version: int | None) -> int:
-    """Return the version to train on, so that a retry trains on the same one."""
-    return pin_dataset(dataset, version).version
+    """Resolve the dataset version once, so that retries train on the same data."""
+    pin = pin_dataset(dataset, version)
+    log_step(f"using {pin}")
+    return pin.version
 
 
 def paired(datasets: list[str], versions: list[int] | None) -> list[tuple[str, int | None]]:
-    """Pair datasets with their versions, all or none of which are given; raises ConfigError else."""
+    """Pair datasets with their versions; raises ConfigError unless all or none are given."""
     if versions is not None and len(versions) != len(datasets):
         raise ConfigError(
             f"{len(versions)} versions for {len(datasets)} datasets: expected one for each, in the same order, or none"
@@ -109,9 +128,10 @@ def run_training(
     joint: list[tuple[str, int]] | None = None,
     must_register: bool = False,
 ) -> dict[str, Any]:
-    """Train from the last checkpoint, or from the start, to the end; a retry continues.
+    """Train to the end, resuming from the last checkpoint if there is one.
 
-    must_register: raise StorageError when MLflow did not answer, so that a retry registers the model.
+    Args:
+        must_register: Raise StorageError if MLflow was unreachable, so that a retry registers the model.
     """
     config = load_experiment(experiment, EXPERIMENTS, overrides)
     if training_id is not None:
@@ -131,14 +151,14 @@ def run_training(
         )
     if result.unsent and must_register:
         raise StorageError(result.unsent)
-    return _as_table(result)
+    return _summarise(result)
 
 
 @task(**retried(5, 60))
 def run_refinement(
     model: str, overrides: list[str], dataset: str, version: int, register_as: str | None
 ) -> dict[str, Any]:
-    """Refine from the last checkpoint, or from the start, to the end; a retry continues."""
+    """Refine to the end, resuming from the last checkpoint if there is one."""
     require_model_name(register_as)
     with Progress(f"refine {model}", key="refine") as progress:
         result = refine(
@@ -150,19 +170,24 @@ def run_refinement(
             register_as=register_as,
             on_progress=lambda now: progress(now.step, now.num_steps, _note(now)),
         )
-    return _as_table(result)
+    return _summarise(result)
 
 
-def _as_table(result: TrainingResult) -> dict[str, Any]:
+def _summarise(result: TrainingResult) -> dict[str, Any]:
+    """Log the outcome of a training, and return it as plain values."""
+    registered = f"models:/{result.registered_as}/{result.registered_version}" if result.registered_as else None
     if result.unsent:
         get_run_logger().warning(result.unsent)
+    if result.already_finished:
+        log_step(f"training {result.training_id} had already finished with the same data and settings")
+    log_step(f"registered {registered}" if registered else f"saved the model at {result.model_uri}, unregistered")
     return {
         **({"unsent": result.unsent} if result.unsent else {}),
         "training_id": result.training_id,
         "mlflow_run": result.run_id,
         "model": result.model_uri,
         "logged_model": result.logged_model,
-        "registered": _reference(result.registered_as, result.registered_version),
+        "registered": registered,
         "dataset_version": result.dataset_version,
         "joint_datasets": "; ".join(result.joint_datasets),
         "steps": result.num_steps,
@@ -179,10 +204,11 @@ def require_model_name(name: str | None) -> None:
 
 
 @task(**retried(2, 10))
-def crown_the_first(registered: str | None, dataset: str, version: int) -> str | None:
-    """Make the first model of a name its champion, which retraining starts from, unless it has collapsed.
+def promote_first_model(registered: str | None, dataset: str, version: int) -> str | None:
+    """Make the first version of a registered model its champion, unless its masks have collapsed.
 
-    Returns what was decided and why; None for models that have no name, or a champion to beat.
+    Returns:
+        The decision and its reason; None if the model is not registered or its name already has a champion.
     """
     if registered is None:
         return None
@@ -194,8 +220,8 @@ def crown_the_first(registered: str | None, dataset: str, version: int) -> str |
     decision = crown_first(
         registered,
         settings,
-        measure=None if dataset.startswith("scenes:") else measure,  # rendered scenes are not kept
-        dataset_uri=pin_dataset(dataset, version).uri,  # as retraining looks for it
+        measure=None if dataset.startswith("scenes:") else measure,  # synthetic scenes are not stored
+        dataset_uri=pin_dataset(dataset, version).uri,  # the normalised URI, which retraining searches by
         dataset_version=version,
     )
     return f"{'promoted' if decision.promoted else 'not promoted'}: {decision.reason}" if decision else None
@@ -203,7 +229,7 @@ def crown_the_first(registered: str | None, dataset: str, version: int) -> str |
 
 @task
 def publish_training(result: dict[str, Any]) -> None:
-    """Attach the result to the flow run as a table."""
+    """Log the result and attach it to the flow run as a table."""
     facts = {key: value for key, value in result.items() if key != "metrics"}
     facts |= {key: f"{value:.6g}" for key, value in result["metrics"].items()}
     publish_facts(facts, key="training", description=f"Training {result['training_id']}")
@@ -211,7 +237,3 @@ def publish_training(result: dict[str, Any]) -> None:
 
 def _note(now: TrainingProgress) -> str:
     return f"loss {now.loss:.4f}, {now.steps_per_second:.2f} steps/s, {now.eta_seconds / 60:.1f} min left"
-
-
-def _reference(name: str | None, version: int | None) -> str | None:
-    return f"models:/{name}/{version}" if name else None

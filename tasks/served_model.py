@@ -1,4 +1,4 @@
-"""The loader that registered models name. The name is stored in each of them, so this module stays."""
+"""The entry point for serving. Logged models name this module, so it must not be moved or renamed."""
 
 from tasks.tracking.served_model import _load_pyfunc
 

@@ -14,7 +14,7 @@ from pipelines.runtime._environment import (
 )
 from pipelines.runtime._lock import only_writer
 from pipelines.runtime._preset import fitting_preset
-from pipelines.runtime._progress import ConsoleProgress, Progress, publish_facts, publish_table
+from pipelines.runtime._progress import ConsoleProgress, Progress, log_step, publish_facts, publish_table
 from pipelines.runtime._retries import NOT_FOR_BAD_INPUT, retried
 from pipelines.runtime._unseen import read_unseen
 
@@ -27,6 +27,7 @@ __all__ = [
     "environment_defaults",
     "fitting_preset",
     "load_settings",
+    "log_step",
     "only_writer",
     "prepare_environment",
     "project_version",

@@ -1,4 +1,4 @@
-"""Which preset fits the machine."""
+"""The default training preset for this machine's hardware."""
 
 from __future__ import annotations
 
@@ -9,9 +9,10 @@ from tasks.settings import Settings
 
 
 def fitting_preset(settings: Settings) -> str:
-    """Return what retraining trains where nobody says: the paper's U-Net with a GPU, else what a CPU learns in minutes.
+    """Return the preset to train when the user names none.
 
-    The features for that are downloaded; where they can not be had, a CPU trains a small U-Net for most of an hour.
+    With a GPU or a cluster this is the paper's U-Net. On a CPU it is ``things``, which trains in minutes and needs the
+    DINOv2 weights (downloaded here); without them it is a small U-Net, which takes most of an hour.
     """
     from tasks.compute import own_device  # torch takes seconds to import
     from tasks.weights import THINGS_FEATURES, fetch_weights

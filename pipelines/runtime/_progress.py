@@ -1,4 +1,4 @@
-"""Progress of flows on the console and in Prefect, and tables of results."""
+"""Progress and results of flows: on the console, as Prefect artifacts, and in the flow run's log."""
 
 from __future__ import annotations
 
@@ -6,21 +6,33 @@ import contextvars
 import sys
 import time
 from collections.abc import Mapping, Sequence
+from contextlib import suppress
 from functools import partial
 from types import TracebackType
 from typing import Any
 from uuid import UUID
 
-from pipelines.runtime._reports import deny_crash, report, wait_for
+from pipelines.runtime._reports import report, revive_if_crashed, wait_for
 
 LINE_SECONDS = 10.0  # between two lines in a log or a pipe
 ARTIFACT_SECONDS = 5.0  # between two requests to the Prefect server
+LOG_SECONDS = 30.0  # between two progress lines in a flow run's log, which Prefect's database keeps
+LOGGED_ROWS = 10  # of a table; the artifact has all rows
+
+
+def log_step(message: str) -> None:
+    """Write a line to the log of the current flow run, which ``--watch`` and Prefect's UI show; no-op outside one."""
+    from prefect import get_run_logger
+    from prefect.exceptions import MissingContextError
+
+    with suppress(MissingContextError):
+        get_run_logger().info(message)
 
 
 class ConsoleProgress:
     """A context manager to call with (done, total, note), from any thread.
 
-    Draws a bar on a terminal, and writes a line now and then to a log or a pipe.
+    Draws a bar on a terminal, and writes a line every ``LINE_SECONDS`` to a file or a pipe.
     """
 
     def __init__(self, description: str) -> None:
@@ -57,22 +69,32 @@ class ConsoleProgress:
         elif self._latest[1]:
             self._write_line()
 
-    def _write_line(self) -> None:
+    def _line(self) -> str:
         done, total, note = self._latest
         amount = f"{done} %" if total == 100 else f"{done}/{total}"
-        sys.stderr.write(f"{self._description}: {amount} {note}".rstrip() + "\n")
+        return f"{self._description}: {amount} {note}".rstrip()
+
+    def _write_line(self) -> None:
+        sys.stderr.write(f"{self._line()}\n")
         sys.stderr.flush()
         self._last_line = time.monotonic()
 
 
 class Progress(ConsoleProgress):
-    """Progress of a Prefect task, also as an artifact named ``key`` (lower-case letters, digits and dashes)."""
+    """Progress of a Prefect task: on the console, in the run's log, and as a progress artifact.
+
+    Args:
+        description: Name of the step.
+        key: Name of the artifact, of lower-case letters, digits and dashes.
+    """
 
     def __init__(self, description: str, *, key: str) -> None:
         super().__init__(description)
         self._key = key
         self._artifact: UUID | None = None
-        self._context = contextvars.copy_context()  # names the flow run; a thread of training would not have it
+        self._context = contextvars.copy_context()  # identifies the flow run to callers in other threads
+        self._last_log = time.monotonic()
+        log_step(f"{description}: started")
         self._send(0.0)
 
     def __call__(self, done: int, total: int, note: str = "") -> None:
@@ -86,6 +108,7 @@ class Progress(ConsoleProgress):
     ) -> None:
         super().__exit__(kind, error, trace)
         if kind is None:
+            log_step(self._line() if self._latest[1] else f"{self._description}: done")
             wait_for(self._sending)
             self._send(100.0)
             wait_for(self._sending)
@@ -99,8 +122,11 @@ class Progress(ConsoleProgress):
 
         description = f"{self._description}: {self._latest[2]}".removesuffix(": ")
         if self._artifact is not None:
-            deny_crash()
+            revive_if_crashed()
             update_progress_artifact(self._artifact, progress=percent, description=description)
+            if percent < 100 and time.monotonic() - self._last_log >= LOG_SECONDS:  # only while the server answers
+                self._last_log = time.monotonic()
+                log_step(self._line())
             return
         artifact = create_progress_artifact(percent, key=self._key, description=description)
         assert isinstance(artifact, UUID)  # not a coroutine: this code is synchronous
@@ -108,15 +134,26 @@ class Progress(ConsoleProgress):
 
 
 def publish_facts(facts: Mapping[str, Any], *, key: str, description: str) -> None:
-    """Attach a table of one thing to the flow run, a row for each fact."""
-    publish_table(
-        [{"what": name, "value": str(value)} for name, value in facts.items()], key=key, description=description
-    )
+    """Log named values, and attach them to the flow run as a table with one row for each."""
+    log_step(f"{description}\n{_as_line(facts)}")
+    _attach([{"what": name, "value": str(value)} for name, value in facts.items()], key, description)
 
 
 def publish_table(rows: Sequence[Mapping[str, Any]], *, key: str, description: str) -> None:
-    """Attach a table to the flow run."""
+    """Attach a table to the flow run, and log its description and first rows."""
+    lines = [description, *map(_as_line, rows[:LOGGED_ROWS])]
+    if len(rows) > LOGGED_ROWS:
+        lines.append(f"and {len(rows) - LOGGED_ROWS} more in the artifact {key}")
+    log_step("\n".join(lines))
+    _attach([dict(row) for row in rows], key, description)
+
+
+def _as_line(values: Mapping[str, Any]) -> str:
+    shown = {name: f"{value:.4g}" if isinstance(value, float) else value for name, value in values.items()}
+    return ", ".join(f"{name}: {value}" for name, value in shown.items() if value not in (None, "", {}, []))
+
+
+def _attach(table: list[dict[str, Any]], key: str, description: str) -> None:
     from prefect.artifacts import create_table_artifact
 
-    table = [dict(row) for row in rows]
     wait_for(report(partial(create_table_artifact, table, key=key, description=description)))

@@ -1,4 +1,4 @@
-"""Reports to Prefect's server, such as progress and tables: no work waits for them, and none fails by them."""
+"""Best-effort requests to the Prefect server, such as artifacts: they run in a thread and never fail a flow."""
 
 from __future__ import annotations
 
@@ -10,29 +10,30 @@ from concurrent.futures import Future, wait
 from uuid import UUID
 
 WAIT_SECONDS = 5.0
-"""How long a flow waits for a report to arrive, where it waits at all."""
+"""The longest that ``wait_for`` blocks."""
 
 logger = logging.getLogger(__name__)
-_is_away = threading.Event()
+_is_unreachable = threading.Event()
 
 
 def report(send: Callable[[], object]) -> Future[None]:
-    """Send a report in a thread, which ends when it has arrived, or could not; that is logged once."""
+    """Call ``send`` in a background thread, without retries. Consecutive failures are logged once."""
     done: Future[None] = Future()
-    context = contextvars.copy_context()  # names the server and the flow run
+    context = contextvars.copy_context()  # identifies the server and the flow run
     threading.Thread(target=lambda: done.set_result(context.run(_try, send)), name="report", daemon=True).start()
     return done
 
 
 def wait_for(sending: Future[None]) -> None:
-    """Wait until the report has arrived, but not for long."""
+    """Wait for a request to finish, at most ``WAIT_SECONDS``."""
     wait([sending], WAIT_SECONDS)
 
 
-def deny_crash() -> None:
-    """Tell Prefect that this flow run goes on, where it was taken for crashed.
+def revive_if_crashed() -> None:
+    """Return the current flow run to Running if Prefect has marked it as crashed.
 
-    After an outage, or after a laptop slept, infra/silent_runs.yaml finds that no heartbeat has come for long.
+    The automation in infra/silent_runs.yaml does that when heartbeats are missing, which also happens during a server
+    outage or while a laptop sleeps.
     """
     from prefect.client.orchestration import get_client
     from prefect.runtime import flow_run
@@ -43,7 +44,8 @@ def deny_crash() -> None:
     with get_client(sync_client=True) as client:
         state = client.read_flow_run(UUID(flow_run.id)).state
         if state is not None and state.is_crashed():
-            client.set_flow_run_state(UUID(flow_run.id), Running(message="it was silent, but went on"), force=True)
+            running = Running(message="still running after missed heartbeats")
+            client.set_flow_run_state(UUID(flow_run.id), running, force=True)
 
 
 def _try(send: Callable[[], object]) -> None:
@@ -52,8 +54,8 @@ def _try(send: Callable[[], object]) -> None:
     try:
         with temporary_settings({PREFECT_CLIENT_MAX_RETRIES: 0}):
             send()
-        _is_away.clear()
-    except Exception as error:  # whatever it is, it is no reason to end the work
-        if not _is_away.is_set():
-            logger.warning("the work goes on without reports to Prefect, whose server does not take them: %r", error)
-        _is_away.set()
+        _is_unreachable.clear()
+    except Exception as error:  # no failure to report progress justifies ending the flow
+        if not _is_unreachable.is_set():
+            logger.warning("continuing without progress reports, since the Prefect server is unreachable: %r", error)
+        _is_unreachable.set()

@@ -1,8 +1,7 @@
-"""Types of flow parameters that Prefect checks before a flow starts: its form offers the values that are allowed, and
-``prefect deployment run`` refuses all others.
+"""Flow parameter types that Prefect validates before a run starts.
 
-They are checked by schema alone: whoever calls a flow from Python, as the command line does, gets its own errors, which
-say more.
+Prefect's form offers the allowed values, and ``prefect deployment run`` rejects others. The constraints are in the JSON
+schema only, so a caller from Python, such as the command line, gets the flow's own, more detailed errors.
 """
 
 from __future__ import annotations
@@ -17,20 +16,20 @@ from tasks.experiment import available_presets
 
 
 def one_of(names: Iterable[str]) -> WithJsonSchema:
-    """Allow these values alone: ``Annotated[str, one_of(...)]``."""
+    """Restrict a string parameter to these values: ``Annotated[str, one_of(...)]``."""
     return WithJsonSchema({"type": "string", "enum": list(names)})
 
 
 Preset = Annotated[str, one_of(available_presets(EXPERIMENTS))]
-"""Name of an experiment."""
+"""Name of a preset in ``pipelines/experiments``."""
 
 CrfName = Annotated[str, one_of(("gwm", "rcf"))]
 """Settings of the dense CRF (model/dense_crf)."""
 
 Natural = Annotated[int, WithJsonSchema({"type": "integer", "minimum": 0})]
-"""A version or a number of things."""
+"""A non-negative integer, such as a version or a count."""
 
 Share = Annotated[float, WithJsonSchema({"type": "number", "minimum": 0, "maximum": 1})]
-"""Part of a whole."""
+"""A fraction, from 0 to 1."""
 
 Seconds = Annotated[float, WithJsonSchema({"type": "number", "minimum": 0})]

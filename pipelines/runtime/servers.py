@@ -115,6 +115,8 @@ def start_prefect(settings: Settings, port: int) -> Server:
     api = f"http://{_LOOPBACK}:{port}/api"
     command = module("prefect", "server", "start", "--host", _LOOPBACK, "--port", str(port))
     env = {"PREFECT_API_URL": api, "PREFECT_LOGGING_HANDLERS_CONSOLE_LEVEL": "WARNING"}  # commands are silent
+    # `prefect deployment run --watch` shows a run's log only if the server streams logs, which is off by default.
+    env |= {"PREFECT_SERVER_LOGS_STREAM_OUT_ENABLED": "true", "PREFECT_SERVER_LOGS_STREAM_PUBLISHING_ENABLED": "true"}
     return start("prefect", command, url=api, env=env, settings=settings, port=port)
 
 
@@ -142,7 +144,11 @@ def watched_places(settings: Settings) -> dict[str, str]:
     }
     if "GWM_FOOTAGE" not in os.environ:
         Path(defaults["GWM_FOOTAGE"]).mkdir(exist_ok=True)
-    return {name: os.environ.get(name, default) for name, default in defaults.items()}
+    values = {name: os.environ.get(name) or default for name, default in defaults.items()}
+    return {  # flow runs start in another folder, so paths must be absolute
+        name: value if name == "GWM_EXPERIMENT" or "://" in value else str(Path(value).expanduser().absolute())
+        for name, value in values.items()
+    }
 
 
 def mlflow_command(settings: Settings, port: int = MLFLOW_PORT) -> list[str]:

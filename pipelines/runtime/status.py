@@ -1,4 +1,4 @@
-"""What ``gwm status`` shows: servers, flow runs, champions and datasets. It starts nothing."""
+"""The data behind ``gwm status``: servers, deployments, flow runs, champions and datasets. It starts nothing."""
 
 from __future__ import annotations
 
@@ -26,10 +26,10 @@ from tasks.dataset.rejections import read_rejected
 from tasks.errors import GwmError
 from tasks.promotion import read_decisions
 from tasks.settings import Settings
-from tasks.tracking import CHAMPION, RegisteredModel, list_models, open_run
+from tasks.tracking import CHAMPION, RegisteredModel, list_models, open_run, warn_if_unsafe
 
 MAX_RUNS = 8
-"""Flow runs of each kind, so that all fits on one screen."""
+"""Flow runs shown for each state, so that the output fits on one screen."""
 
 FAILED_DAYS = 7
 RAY_DASHBOARD_PORT = 8265  # Ray's default
@@ -39,42 +39,59 @@ Row = dict[str, Any]
 
 @dataclass(frozen=True, kw_only=True)
 class Status:
-    """Four tables: rows of plain values by heading."""
+    """The tables of ``gwm status``; each row maps column names to plain values."""
 
     servers: tuple[Row, ...]
+    deployments: tuple[Row, ...]
     runs: tuple[Row, ...]
     champions: tuple[Row, ...]
     datasets: tuple[Row, ...]
 
 
 def read_status(settings: Settings, datasets: Sequence[str] = ()) -> Status:
-    """Ask Prefect, MLflow and the datasets. A place that does not answer is a row that says so.
+    """Query Prefect, MLflow and the datasets. An unreachable source yields a row that says so.
 
-    datasets: URIs; by default those that schedules write to and champions were trained on.
+    Args:
+        datasets: URIs to describe; by default those that the deployments use and the champions were trained on.
     """
-    prefect, runs = _flow_runs()
+    prefect, deployments, runs = _read_prefect()
     mlflow, champions = _champions(settings)
-    watched = os.environ.get("GWM_DATASET") or str(settings.home_path / "dataset")
-    used = [watched, *(row["trained on"] for row in champions if row["trained on"])]
+    deployed = [row["value"] for row in deployments if row["what"] == "dataset"]
+    default = os.environ.get("GWM_DATASET") or str(settings.home_path / "dataset")
+    used = [*(deployed or [default]), *(row["trained on"] for row in champions if row["trained on"])]
     return Status(
         servers=(prefect, mlflow, _ray(settings)),
+        deployments=deployments,
         runs=runs,
         champions=champions,
         datasets=tuple(_dataset(uri) for uri in dict.fromkeys(datasets or used)),
     )
 
 
-def _flow_runs() -> tuple[Row, tuple[Row, ...]]:
-    """Return the row of Prefect's server, and those of its flow runs."""
+def describe_deployments(client: SyncPrefectClient) -> tuple[Row, ...]:
+    """Return the folders, datasets and presets that the deployments on a server use, with the deployments' names."""
+    kinds = {"sources": "footage", "inputs": "footage", "dataset": "dataset", "out": "masks", "experiment": "preset"}
+    users: dict[tuple[str, str], list[str]] = {}
+    deployments = client.read_deployments(sort=DeploymentSort.NAME_ASC)
+    for parameter, kind in kinds.items():
+        for deployment in deployments:
+            given = deployment.parameters.get(parameter) or []
+            for value in given if isinstance(given, list) else [given]:
+                users.setdefault((kind, str(value)), []).append(deployment.name)
+    return tuple({"what": kind, "value": value, "used by": ", ".join(names)} for (kind, value), names in users.items())
+
+
+def _read_prefect() -> tuple[Row, tuple[Row, ...], tuple[Row, ...]]:
+    """Return the row of the Prefect server, and the rows of its deployments and flow runs."""
     server = {"server": "Prefect", "state": "not running: gwm up starts it", "page": None}
     if PREFECT_API_URL.value() is None:
-        return server, ()
+        return server, (), ()
     with get_client(sync_client=True) as client:
         if client.api_healthcheck() is not None:
-            return {**server, "state": f"no answer from {PREFECT_API_URL.value()}"}, ()
+            return {**server, "state": f"no answer from {PREFECT_API_URL.value()}"}, (), ()
         flows = {flow.id: flow.name for flow in client.read_flows()}
         runs = [_run_row(run, flows[run.flow_id]) for run in (*_running(client), *_failed(client), *_next(client))]
-    return {**server, "state": "running", "page": PREFECT_UI_URL.value()}, tuple(runs)
+        return {**server, "state": "running", "page": PREFECT_UI_URL.value()}, describe_deployments(client), tuple(runs)
 
 
 def _running(client: SyncPrefectClient) -> list[FlowRun]:
@@ -114,7 +131,7 @@ def _run_row(run: FlowRun, flow: str) -> Row:
 def _champions(settings: Settings) -> tuple[Row, tuple[Row, ...]]:
     """Return the row of MLflow, and one for each model that has a champion."""
     page = settings.mlflow_tracking_uri or running_url("mlflow", settings)
-    server = {"server": "MLflow", "state": "running" if page else "embedded; gwm up shows its pages", "page": page}
+    server = {"server": "MLflow", "state": "running" if page else "embedded; gwm up starts its UI", "page": page}
     try:
         champions = [model for model in list_models(settings) if CHAMPION in model.aliases]
         return server, tuple(_champion_row(model, settings) for model in champions)
@@ -123,6 +140,7 @@ def _champions(settings: Settings) -> tuple[Row, tuple[Row, ...]]:
 
 
 def _champion_row(model: RegisteredModel, settings: Settings) -> Row:
+    warn_if_unsafe(model.reference, model.artifact_uri, settings)
     tags = open_run(settings, model.run_id).tags() if model.run_id else {}
     promotions = [record for record in read_decisions(model.name, settings) if record.promoted]  # newest first
     last = next((record for record in promotions if record.challenger == model.reference), None)

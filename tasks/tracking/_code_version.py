@@ -1,4 +1,4 @@
-"""Which code computed a result: the release, and the git commit where it runs from a checkout."""
+"""The version of the running code: the release, and the git commit when it runs from a checkout."""
 
 from __future__ import annotations
 

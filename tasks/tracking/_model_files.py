@@ -1,9 +1,9 @@
-"""A model as two files: its weights, and a description from which it is rebuilt and checked.
+"""A model as two files: its weights, and a description from which the network is rebuilt.
 
 ::
 
     model.safetensors    the method's parameters and buffers
-    model.json           resolved experiment, provenance, SHA-256 of the weights; written last, so it publishes them
+    model.json           resolved experiment, provenance, SHA-256 of the weights; written last, as the commit marker
 
 No code and no pickle is stored: the network is rebuilt from the experiment, whose keys are checked.
 """
@@ -16,6 +16,7 @@ from collections.abc import Mapping
 from dataclasses import asdict, dataclass, field
 from datetime import UTC, datetime
 from functools import lru_cache
+from pathlib import Path
 from typing import Any, cast
 
 import torch
@@ -33,7 +34,7 @@ from tasks.errors import ModelNotFoundError, WeightsError
 from tasks.experiment import ExperimentConfig
 from tasks.former import FORMER_PROVENANCE, without_keys
 from tasks.release import refuse_newer
-from tasks.storage import Location
+from tasks.storage import Location, location
 from tasks.weights import MOTION_MODEL, THINGS_MODEL, model_location
 from tasks.weights.features import fetch_backbone
 
@@ -55,17 +56,17 @@ class Provenance(BaseModel):
     dataset_version: int | None = None
     joint_datasets: tuple[DatasetPin, ...] = ()
     """Datasets that were trained on together with that one."""
-    initial_model: str | None = None
+    """Further datasets of a joint training."""
     mlflow_run_id: str | None = None
     code_version: str | None = None
     checkpoint: str | None = None
-    """How an earlier release chose the checkpoint, if it did; None: it is the last one."""
+    """Legacy: how an earlier release selected the checkpoint. None means the last checkpoint."""
     created: str | None = None
     """Time of saving, ISO 8601 in UTC; filled in when left out."""
 
     @model_validator(mode="before")
     @classmethod
-    def _former_keys_are_left_out(cls, record: Any) -> Any:
+    def _drop_legacy_keys(cls, record: Any) -> Any:
         return without_keys(record, FORMER_PROVENANCE) if isinstance(record, Mapping) else record
 
 
@@ -73,7 +74,9 @@ class Provenance(BaseModel):
 class LoadedModel:
     """A model ready to segment: on its device, in evaluation mode.
 
-    weights_sha256: of ``model.safetensors``; identifies the model in reports. roles: of its segments, if known.
+    Attributes:
+        weights_sha256: Hash of ``model.safetensors``, which identifies the model in reports.
+        roles: Which segments are foreground, if known.
     """
 
     method: Method
@@ -101,9 +104,9 @@ def save_model(
     provenance: Provenance,
     roles: SegmentRoles | None = None,
 ) -> str:
-    """Write a model into ``folder``; the description last. Return the SHA-256 of the weights.
+    """Write a model into ``folder``, and return the SHA-256 of its weights.
 
-    Raises WeightsError when a weight is not finite: such a model can not be used, and must not replace one that can.
+    Raises WeightsError if a weight is not finite, so that a diverged model never replaces a usable one.
     """
     files = pack_model(method, experiment=experiment, provenance=provenance, roles=roles)
     for name, content in files.items():
@@ -128,8 +131,23 @@ def pack_model(
     return {WEIGHTS_FILE: weights, DESCRIPTION_FILE: json.dumps(description, indent=2).encode()}
 
 
+def copy_model(source: Location, target: Path) -> None:
+    """Copy a model's two files, byte for byte, into a local folder."""
+    for name in (WEIGHTS_FILE, DESCRIPTION_FILE):
+        (location(target) / name).write_bytes((source / name).read_bytes())
+
+
+def same_architecture(first: ExperimentConfig, second: ExperimentConfig) -> bool:
+    """Return whether the weights of one experiment's model can initialise the other's."""
+
+    def shapes(experiment: ExperimentConfig) -> dict[str, torch.Size]:
+        return {name: tensor.shape for name, tensor in build_method(experiment.method).state_dict().items()}
+
+    return first.method.name == second.method.name and shapes(first) == shapes(second)
+
+
 def publish_copy(source: Location, target: Location, roles: SegmentRoles | None) -> None:
-    """Copy the model in ``source`` to ``target`` and add the roles of its segments, if known; the description last."""
+    """Copy the model in ``source`` to ``target``, adding the roles of its segments if they are known."""
     description = read_description(source)
     if roles is not None:
         description[_ROLES] = asdict(roles)
@@ -138,15 +156,15 @@ def publish_copy(source: Location, target: Location, roles: SegmentRoles | None)
 
 
 def load_motion_model(device: str | torch.device = "cpu") -> LoadedModel:
-    """Return the motion network that comes with the package, which finds what moves in optical flow."""
+    """Return the bundled motion segmentation network, whose input is optical flow."""
     return load_model(None, device=device)
 
 
 @lru_cache(maxsize=2)
 def load_things_model(device: str = "cpu") -> Things:
-    """Return what comes with the package to find things that could move, ready to use; do not train it.
+    """Return the bundled objectness prior. The instance is shared, so do not train it.
 
-    Raises WeightsError, which says what to do, when the features that it looks through can not be had.
+    Raises WeightsError if the DINOv2 weights are unavailable.
     """
     return cast(Things, load_model(str(THINGS_MODEL), device=device).method)
 

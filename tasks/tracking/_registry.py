@@ -1,47 +1,45 @@
-"""MLflow's model registry: put models in, give them aliases, and find a model by any of its names.
+"""MLflow's model registry: register models, set their aliases, and resolve model references.
 
-A reference to a model is one of::
+A model reference is one of::
 
     models:/gwm@champion     the version that has an alias
     models:/gwm/3            a version
     runs:/0123abcd           the model of an MLflow run
     a path or URI            a folder with model.json, or the folder of a training run
-
-In MLflow a model is a pyfunc folder that holds our two files and names ``tasks.served_model`` as its loader.
 """
 
 from __future__ import annotations
 
 import hashlib
+import logging
 import re
 import shutil
 import tempfile
-import warnings
 from collections.abc import Callable, Iterator
+from contextlib import suppress
 from dataclasses import dataclass
-from functools import partial
+from functools import cache, partial
 from pathlib import Path
 from typing import Any
 
 from tasks.errors import ModelNotFoundError, StorageError
-from tasks.release import VERSION
 from tasks.settings import Settings
-from tasks.storage import Location, location
-from tasks.tracking._model_files import DESCRIPTION_FILE, WEIGHTS_FILE, is_model
-from tasks.tracking._runs import TrackedRun, mlflow_client, mlflow_errors, open_run
+from tasks.storage import location
+from tasks.tracking._model_files import DESCRIPTION_FILE, copy_model, is_model
+from tasks.tracking._pyfunc import ARTIFACT_NAME, log_model
+from tasks.tracking._runs import mlflow_client, mlflow_errors, open_run
 from tasks.weights import model_location
+
+logger = logging.getLogger(__name__)
 
 CHAMPION = "champion"
 """Alias of the version in use. Retraining starts from it and replaces it if the result is better."""
 
 PREVIOUS = "previous"
-"""Alias of the version that was in use before it, to which ``gwm rollback`` returns."""
-
-ARTIFACT_NAME = "model"
-"""Artifact path of the pyfunc folder in a run: ``runs:/<id>/model``."""
+"""Alias of the preceding champion, which ``gwm rollback`` restores."""
 
 MODELS_KEPT = 16
-"""Fetched models that stay in the home folder, so that a new one every night does not fill the disk."""
+"""Size of the cache of downloaded models in the home folder; nightly retraining would otherwise fill the disk."""
 
 _RUN_REFERENCE = re.compile(r"^runs:/(?P<run>[0-9a-zA-Z]+)(/.*)?$")
 
@@ -58,55 +56,74 @@ class RegisteredModel:
 
     @property
     def reference(self) -> str:
-        """The version's name for users."""
+        """The model reference of this version."""
         return f"models:/{self.name}/{self.version}"
 
 
-def log_model(run: TrackedRun, package: Location) -> str:
-    """Store the model of folder ``package`` with its run, without pickle; return ``runs:/<id>/model``.
-
-    Doing it again replaces the files by the same ones.
-    """
-    with warnings.catch_warnings():
-        warnings.filterwarnings("ignore", message=".*Any type hint is inferred as AnyType", category=UserWarning)
-        import mlflow.pyfunc  # local: see mlflow_client in _runs.py
-
-    with tempfile.TemporaryDirectory(prefix="gwm-model-") as folder:
-        files, pyfunc = Path(folder) / "package", Path(folder) / "pyfunc"
-        _copy(package, files)
-        with mlflow_errors("package the model"):
-            mlflow.pyfunc.save_model(
-                str(pyfunc),
-                loader_module="tasks.served_model",
-                data_path=str(files),
-                pip_requirements=[f"gwm=={VERSION}"],
-            )
-        run.log_folder(pyfunc, ARTIFACT_NAME)
-    return f"runs:/{run.run_id}/{ARTIFACT_NAME}"
-
-
 def register_model(settings: Settings, *, name: str, run_id: str) -> RegisteredModel:
-    """Make the model that ``log_model`` stored a version of ``name``; a run's model becomes one version only."""
+    """Register the model that ``log_model`` stored in a run as a version of ``name``; idempotent."""
     versions = list_models(settings, name=name)
     for version in versions:
         if version.run_id == run_id:
             return version
     client = mlflow_client(settings)
     with mlflow_errors(f"register {name}"):
+        source = f"{client.get_run(run_id).info.artifact_uri}/{ARTIFACT_NAME}"
+        _repair(run_id, source, settings)  # an earlier release may have logged it
         if not versions and not client.search_registered_models(f"name='{name}'"):
             client.create_registered_model(name)
-        root = client.get_run(run_id).info.artifact_uri
-        return _registered(client.create_model_version(name, f"{root}/{ARTIFACT_NAME}", run_id))
+        return _registered(client.create_model_version(name, source, run_id))
+
+
+def repair_models(settings: Settings) -> list[RegisteredModel]:
+    """Repackage, in place, the versions that require ``gwm`` from PyPI, and return them. Their weights do not change."""
+    unsafe = [model for model in list_models(settings) if _requires_pypi_gwm(model.artifact_uri, settings)]
+    return [model for model in unsafe if model.run_id and _repair(model.run_id, model.artifact_uri, settings)]
+
+
+def _repair(run_id: str, uri: str, settings: Settings) -> bool:
+    """Log a run's model again if it requires ``gwm``; return whether the model at ``uri`` is safe now."""
+    if not _requires_pypi_gwm(uri, settings):
+        return True
+    log_model(open_run(settings, run_id), location(_download(uri, f"runs:/{run_id}", settings)))
+    return not _requires_pypi_gwm(uri, settings)
+
+
+def _requires_pypi_gwm(uri: str, settings: Settings) -> bool:
+    """Return whether a logged model lists ``gwm`` in its requirements, as those of releases up to 0.2.0 do."""
+    import mlflow.artifacts  # local: see mlflow_client in _runs.py
+
+    with suppress(StorageError), mlflow_errors(f"read {uri}"), tempfile.TemporaryDirectory() as folder:
+        file = mlflow.artifacts.download_artifacts(
+            f"{uri}/requirements.txt", dst_path=folder, tracking_uri=settings.tracking_uri
+        )
+        return re.search(r"^gwm(==|$)", Path(file).read_text(), re.MULTILINE) is not None
+    return False
+
+
+def warn_if_unsafe(reference: str, uri: str, settings: Settings) -> None:
+    """Warn, once per process and model, if serving the model at ``uri`` would install ``gwm`` from PyPI."""
+    if _requires_pypi_gwm(uri, settings):
+        _warn_once(reference, uri)
+
+
+@cache
+def _warn_once(reference: str, uri: str) -> None:
+    logger.warning(
+        "%s was logged by an earlier release and lists `gwm` in its requirements. On PyPI that is an unrelated "
+        "package, which `mlflow models serve` would install: run `gwm repair-models` first",
+        reference,
+    )
 
 
 def set_alias(settings: Settings, *, name: str, alias: str, version: int) -> None:
-    """Move ``alias`` to a version: ``models:/name@alias`` is that version from now on."""
+    """Point ``models:/name@alias`` at a version."""
     with mlflow_errors(f"set alias {alias} of {name}"):
         mlflow_client(settings).set_registered_model_alias(name, alias, str(version))
 
 
 def delete_version(settings: Settings, version: RegisteredModel) -> None:
-    """Delete a version with its files and pictures; its run stays, with parameters and curves."""
+    """Delete a version with its files and pictures; its run keeps parameters and metrics."""
     if version.run_id:
         open_run(settings, version.run_id).delete_files(ARTIFACT_NAME, "pictures")
     with mlflow_errors(f"delete {version.reference}"):
@@ -133,7 +150,7 @@ def list_models(settings: Settings, *, name: str | None = None) -> tuple[Registe
 def find_version(reference: str, settings: Settings) -> RegisteredModel:
     """Return the version that ``models:/name@alias`` or ``models:/name/3`` names.
 
-    Raises ModelNotFoundError that lists what exists.
+    Raises ModelNotFoundError, which lists the existing models.
     """
     name = re.split("[/@]", reference.removeprefix("models:/"))[0]
     for model in list_models(settings, name=name) if name and "'" not in name else ():
@@ -143,19 +160,20 @@ def find_version(reference: str, settings: Settings) -> RegisteredModel:
 
 
 def versions_of_run(settings: Settings, run_id: str) -> tuple[RegisteredModel, ...]:
-    """Return the registered versions of the model that a run trained; none where it was not registered."""
+    """Return the registered versions of the model that a run trained."""
     return tuple(model for model in list_models(settings) if model.run_id == run_id)
 
 
 def absolute_reference(reference: str) -> str:
-    """Return the same reference without a relative path, which a process elsewhere would look for in its own folder."""
+    """Make a relative path in a reference absolute, for processes that have another working directory."""
     return reference if reference.startswith(("models:/", "runs:/")) else location(reference).uri
 
 
 def resolve_model(reference: str, settings: Settings) -> Path:
-    """Return a local folder with the model's two files; remote ones are fetched into the home folder once.
+    """Return a local folder with the model's two files; remote models are cached in the home folder.
 
-    Raises ModelNotFoundError that lists what exists.
+    Other machines may not see that folder: send them ``read_model_files(folder)``.
+    Raises ModelNotFoundError, which lists the existing models.
     """
     if reference.startswith("models:/"):
         return _fetch_from_mlflow(find_version(reference, settings).artifact_uri, reference, settings)
@@ -172,7 +190,7 @@ def resolve_model(reference: str, settings: Settings) -> Path:
             return folder.local_path
         if is_model(folder):
             key = (folder / DESCRIPTION_FILE).read_bytes()
-            return _fetched_once(key, settings, partial(_copy, folder))
+            return _cached(key, settings, partial(copy_model, folder))
     raise ModelNotFoundError(
         f"no model at {place.uri}: expected a folder with {DESCRIPTION_FILE}, the folder of a finished training run, "
         f"or one of {_existing(settings)}"
@@ -180,6 +198,12 @@ def resolve_model(reference: str, settings: Settings) -> Path:
 
 
 def _fetch_from_mlflow(uri: str, reference: str, settings: Settings) -> Path:
+    folder = _download(uri, reference, settings)
+    warn_if_unsafe(reference, uri, settings)
+    return folder
+
+
+def _download(uri: str, reference: str, settings: Settings) -> Path:
     def download(target: Path) -> None:
         import mlflow.artifacts  # local: see mlflow_client in _runs.py
 
@@ -189,7 +213,7 @@ def _fetch_from_mlflow(uri: str, reference: str, settings: Settings) -> Path:
             )
 
     try:
-        fetched = _fetched_once(f"{settings.tracking_uri} {uri}".encode(), settings, download)
+        fetched = _cached(f"{settings.tracking_uri} {uri}".encode(), settings, download)
     except StorageError as error:
         raise ModelNotFoundError(
             f"no model at {reference!r}: {error}; expected a run that trained to its end, or {_existing(settings)}"
@@ -200,11 +224,11 @@ def _fetch_from_mlflow(uri: str, reference: str, settings: Settings) -> Path:
     return found.parent
 
 
-def _fetched_once(key: bytes, settings: Settings, fetch: Callable[[Path], None]) -> Path:
-    """Return the folder that ``fetch`` fills, in the home folder under the hash of ``key``; it appears complete."""
+def _cached(key: bytes, settings: Settings, fetch: Callable[[Path], None]) -> Path:
+    """Return the cache folder for ``key``. On a miss, ``fetch`` fills a temporary one that is renamed atomically."""
     target = settings.home_path / "models" / hashlib.sha256(key).hexdigest()[:16]
     if target.exists():
-        target.touch()  # the least recently used are forgotten
+        target.touch()  # eviction is least recently used first
     else:
         target.parent.mkdir(exist_ok=True)
         with tempfile.TemporaryDirectory(prefix=".fetch-", dir=target.parent) as folder:
@@ -223,7 +247,7 @@ def _fetched_once(key: bytes, settings: Settings, fetch: Callable[[Path], None])
 
 
 def _every(search: Callable[..., Any], condition: str | None) -> Iterator[Any]:
-    """Yield what a search of MLflow finds, page after page."""
+    """Yield all pages of an MLflow search."""
     page = search(condition)
     yield from page
     while page.token:
@@ -236,11 +260,6 @@ def _existing(settings: Settings) -> str:
     names = [f"models:/{model.name}@{alias}" for model in models for alias in model.aliases]
     names += [model.reference for model in models]
     return ", ".join(names) or "a registered model, of which there is none yet: train one with --register NAME"
-
-
-def _copy(package: Location, target: Path) -> None:
-    for name in (WEIGHTS_FILE, DESCRIPTION_FILE):  # the description last, as it publishes the model
-        (location(target) / name).write_bytes((package / name).read_bytes())
 
 
 def _registered(version: Any, aliases: Any = ()) -> RegisteredModel:

@@ -1,14 +1,15 @@
-"""MLflow runs: one per training, with every point of a curve in it exactly once.
+"""MLflow runs: one per training, with every metric point logged exactly once.
 
-A training may be killed and continued any number of times. Its run is found again by the tag ``gwm.training_id``.
-Points of curves are queued, stored with the next checkpoint, and only then sent. Points that may not have arrived are
-sent again with the same timestamps, which MLflow ignores; points after the last checkpoint are computed again.
+A training may be killed and resumed any number of times; its run is found again by the tag ``gwm.training_id``.
+Metric points are queued, stored with the next checkpoint, and only then sent. Points that may not have arrived are sent
+again with the same timestamps, which MLflow deduplicates; points after the last checkpoint are recomputed.
 
-Every request first looks whether the server is there: MLflow's own client would try for four minutes.
+Every request first checks that the server is reachable, because MLflow's own client would retry for four minutes.
 """
 
 from __future__ import annotations
 
+import hashlib
 import json
 import logging
 import os
@@ -23,10 +24,12 @@ from pathlib import Path
 from typing import Any, Literal
 from urllib.parse import urlsplit
 
+from tasks.dataset import DatasetPin
 from tasks.errors import ConfigError, StorageError
 from tasks.settings import Settings
 
 TRAINING_ID_TAG = "gwm.training_id"
+_KIND_TAG, _TRAINING_KIND = "mlflow.experimentKind", "custom_model_development"  # selects the view in MLflow's UI
 _BATCH_LIMIT = 1000  # metrics in a request (MLflow REST API, log-batch)
 _PARAMS_LIMIT = 100  # params in a request (the same page)
 _CONNECT_SECONDS = 5.0
@@ -37,7 +40,7 @@ RunStatus = Literal["RUNNING", "FINISHED", "FAILED", "KILLED"]
 
 @dataclass(frozen=True, kw_only=True)
 class MetricPoint:
-    """One point of a curve; ``timestamp_ms`` is part of its identity in MLflow."""
+    """One value of a metric; ``timestamp_ms`` is part of its identity in MLflow."""
 
     key: str
     value: float
@@ -53,7 +56,7 @@ class TrackedRun:
         self.run_id = run_id
 
     def send(self, points: Sequence[MetricPoint]) -> None:
-        """Send points of curves; sending one again changes nothing. Raises StorageError."""
+        """Log metric points; sending a point again changes nothing. Raises StorageError."""
         from mlflow.entities import Metric  # local: see mlflow_client
 
         rows = [Metric(point.key, point.value, point.timestamp_ms, point.step) for point in points]
@@ -61,8 +64,23 @@ class TrackedRun:
             for start in range(0, len(rows), _BATCH_LIMIT):
                 self._client.log_batch(self.run_id, metrics=rows[start : start + _BATCH_LIMIT])
 
+    def log_datasets(self, datasets: Sequence[DatasetPin]) -> None:
+        """Record dataset versions as the run's training inputs; idempotent."""
+        from mlflow.entities import Dataset, DatasetInput, InputTag  # local: see mlflow_client
+
+        inputs = []
+        for pin in datasets:
+            kind, source = "delta_table", {"path": f"{pin.uri}/frames", "delta_table_version": pin.version}
+            if pin.uri.startswith("scenes:"):  # rendered during training, not stored
+                kind, source = "code", {"tags": {"scenes": pin.uri}}
+            digest = f"v{pin.version}-{hashlib.sha256(pin.uri.encode()).hexdigest()[:8]}"
+            dataset = Dataset(pin.uri.rpartition("/")[2], digest, kind, json.dumps(source))
+            inputs.append(DatasetInput(dataset, [InputTag("mlflow.data.context", "training")]))
+        with self._request("log datasets"):
+            self._client.log_inputs(self.run_id, inputs)
+
     def log_file(self, name: str, content: bytes) -> None:
-        """Store a file as artifact ``name``, a path with a folder, replacing an earlier one."""
+        """Store a file as artifact ``name``, which includes a folder; replaces an earlier one."""
         with self._request(f"store {name}"), tempfile.TemporaryDirectory(prefix="gwm-artifact-") as folder:
             file = Path(folder) / Path(name).name
             file.write_bytes(content)
@@ -79,7 +97,7 @@ class TrackedRun:
             self._client.log_artifacts(self.run_id, str(folder), name)
 
     def delete_files(self, *names: str) -> None:
-        """Delete the artifacts with these names, or below them, where there are any; parameters and curves stay."""
+        """Delete the artifact files or folders with these names, if they exist."""
         from mlflow.store.artifact.artifact_repository_registry import (
             get_artifact_repository,
         )  # local: see mlflow_client
@@ -93,7 +111,7 @@ class TrackedRun:
                 files.delete_artifacts(name)
 
     def read_json(self, name: str) -> Any | None:
-        """Return what ``log_json`` stored as ``name``; None where nothing did."""
+        """Return what ``log_json`` stored as ``name``; None if there is no such artifact."""
         with self._request(f"read {name}"), tempfile.TemporaryDirectory(prefix="gwm-artifact-") as folder:
             if name not in [artifact.path for artifact in self._client.list_artifacts(self.run_id)]:
                 return None
@@ -126,7 +144,7 @@ class TrackedRun:
 
     @contextmanager
     def _request(self, action: str) -> Iterator[None]:
-        """Raise StorageError soon where nobody answers, and for MLflow's errors."""
+        """Fail fast if the server is unreachable, and convert MLflow's errors to StorageError."""
         require_reachable(self._client.tracking_uri)
         with mlflow_errors(action):
             yield
@@ -134,12 +152,12 @@ class TrackedRun:
 
 @dataclass(kw_only=True)
 class PendingPoints:
-    """Points of curves that may not have arrived at MLflow yet."""
+    """Metric points that MLflow has not acknowledged yet."""
 
     points: list[MetricPoint] = field(default_factory=list)
 
     def add(self, step: int, values: Mapping[str, float]) -> None:
-        """Queue one point per value, with the time of now."""
+        """Queue one point per value, with the current time."""
         now_ms = time.time_ns() // 1_000_000
         self.points += [
             MetricPoint(key=key, value=value, step=step, timestamp_ms=now_ms) for key, value in values.items()
@@ -150,7 +168,7 @@ class PendingPoints:
         return [point for point in self.points if point.step <= last_step]
 
     def drop(self, sent: Sequence[MetricPoint]) -> None:
-        """Forget points that have arrived."""
+        """Remove points that MLflow has acknowledged."""
         arrived = set(sent)
         self.points = [point for point in self.points if point not in arrived]
 
@@ -170,7 +188,7 @@ def open_run(settings: Settings, run_id: str) -> TrackedRun:
 
 
 def find_run(settings: Settings, run_id: str) -> TrackedRun | None:
-    """Return a handle on a run; None where MLflow does not know it, as with a model that was trained elsewhere.
+    """Return a handle on a run; None if this MLflow does not have it, such as for a model trained elsewhere.
 
     Raises StorageError when MLflow can not be reached.
     """
@@ -195,7 +213,7 @@ def find_or_create_run(
     params: Mapping[str, object],
     identified_by: str = TRAINING_ID_TAG,
 ) -> TrackedRun:
-    """Return the one run whose tag ``identified_by`` is ``identity``, started anew or again, with tags and parameters.
+    """Return the run whose tag ``identified_by`` is ``identity``, created or reopened, with these tags and parameters.
 
     Raises StorageError when MLflow can not be reached.
     """
@@ -207,7 +225,7 @@ def find_or_create_run(
         run = found[0] if found else client.create_run(experiment_id, run_name=identity)
     tracked = TrackedRun(client, run.info.run_id)
     tracked.set_tags({identified_by: identity, **tags})
-    if run.info.status != "RUNNING":  # a status set late could follow the one that ends the run
+    if run.info.status != "RUNNING":  # a redundant update could arrive after the one that ends the run
         tracked.set_status("RUNNING")
     _log_params(client, tracked.run_id, params)
     return tracked
@@ -216,7 +234,7 @@ def find_or_create_run(
 def find_runs(settings: Settings, tag: str, value: str, status: RunStatus) -> list[TrackedRun]:
     """Return the runs of the settings' experiment with this status whose ``tag`` has a value, newest first.
 
-    ``%`` in the value stands for any text.
+    ``%`` in the value is a wildcard.
     """
     client = mlflow_client(settings)
     with mlflow_errors("find runs"):
@@ -253,7 +271,7 @@ def mlflow_client(settings: Settings) -> Any:
 
 
 def require_reachable(tracking_uri: str) -> None:
-    """Raise StorageError for a dead server or a missing folder, on which MLflow's client would spend minutes."""
+    """Raise StorageError for an unreachable server or a missing folder, which MLflow would retry for minutes."""
     parts = urlsplit(tracking_uri)
     if parts.scheme in ("http", "https") and parts.hostname:
         port = parts.port or (443 if parts.scheme == "https" else 80)
@@ -284,7 +302,8 @@ def _experiment_id(client: Any, settings: Settings) -> str:
     experiment = client.get_experiment_by_name(settings.mlflow_experiment)
     if experiment is None:
         try:
-            return str(client.create_experiment(settings.mlflow_experiment, settings.artifact_root))
+            tags = {_KIND_TAG: _TRAINING_KIND}
+            return str(client.create_experiment(settings.mlflow_experiment, settings.artifact_root, tags))
         except MlflowException as error:  # another process was faster
             if error.error_code != "RESOURCE_ALREADY_EXISTS":
                 raise
@@ -294,6 +313,9 @@ def _experiment_id(client: Any, settings: Settings) -> str:
             f"MLflow experiment {settings.mlflow_experiment!r} is deleted: restore it with `mlflow experiments "
             f"restore -x {experiment.experiment_id}`, or set GWM_MLFLOW_EXPERIMENT to another name"
         )
+    if "inferred" in experiment.tags.get(_KIND_TAG, "inferred"):  # unset or guessed by the UI, not chosen by a user
+        with suppress(MlflowException):  # a user may be allowed to add runs, but not to edit the experiment
+            client.set_experiment_tag(experiment.experiment_id, _KIND_TAG, _TRAINING_KIND)
     return str(experiment.experiment_id)
 
 

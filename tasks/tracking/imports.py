@@ -1,4 +1,4 @@
-"""Import released checkpoints of other projects, and our own models from other machines.
+"""Import checkpoints that other projects released, and our own models from other machines.
 
 ============================  ====================================================================================
 a file with                   becomes
@@ -9,7 +9,7 @@ a backbone                    weights under a name: DINO ViT, Swin (MoBY too) or
 a folder of one of our models the same model in this MLflow
 ============================  ====================================================================================
 
-Kind and sizes are recognised from names and shapes; nothing in a file is executed.
+The kind of checkpoint and its sizes are inferred from tensor names and shapes; nothing in a file is executed.
 """
 
 from __future__ import annotations
@@ -34,7 +34,8 @@ from tasks.settings import Settings
 from tasks.storage import Location, location, partial_of
 from tasks.tracking._code_version import code_version
 from tasks.tracking._model_files import LoadedModel, Provenance, load_model, pack_weights, save_model
-from tasks.tracking._registry import log_model, register_model, resolve_model
+from tasks.tracking._pyfunc import log_model
+from tasks.tracking._registry import register_model, resolve_model
 from tasks.tracking._runs import find_or_create_run, flatten
 from tasks.weights import IMPORTED_NAME, NAMED_WEIGHTS, LocalWeights, fetch_weights, imported_path
 from tasks.weights.backbones import Backbone, load_backbone
@@ -44,9 +45,12 @@ from tasks.weights.backbones import Backbone, load_backbone
 class ImportRequest:
     """A checkpoint to import.
 
-    source: a file, a folder with one of our models, or any reference of tasks/weights; sha256: of its bytes.
-    register_as: name of the model in MLflow, or of the backbone among the weights. out: folder for the result beside
-    MLflow, or in place of the weights' cache. backbone: reference of the weights that a GWM head was trained on.
+    Attributes:
+        source: A file, a folder with one of our models, or any reference that ``tasks.weights`` accepts.
+        sha256: Expected hash of the source.
+        register_as: Name of the model in MLflow, or of the backbone among the named weights.
+        out: Folder that gets a copy of a model, or that a backbone is written to instead of the weights cache.
+        backbone: Reference of the weights that a GWM head was trained on.
     """
 
     source: str
@@ -59,7 +63,7 @@ class ImportRequest:
 
 @dataclass(frozen=True, kw_only=True)
 class ImportedCheckpoint:
-    """The result: ``reference`` is what ``--model`` or ``backbone_weights`` takes, ``sha256`` of its weights."""
+    """An imported checkpoint: ``reference`` is the value for ``--model`` or ``backbone_weights``."""
 
     kind: str
     reference: str
@@ -69,10 +73,11 @@ class ImportedCheckpoint:
 
 
 def import_checkpoint(request: ImportRequest, settings: Settings) -> ImportedCheckpoint:
-    """Recognise a checkpoint and make it a model in MLflow or named weights.
+    """Identify a checkpoint, and store it as a model in MLflow or as named weights.
 
-    Raises WeightsError for one that can not be read, is of an unknown kind, or does not fit its network to the last
-    name; ModelNotFoundError for a folder without a model.
+    Raises:
+        WeightsError: The file is unreadable, of an unknown kind, or does not match its network exactly.
+        ModelNotFoundError: The folder holds no model.
     """
     if request.source.startswith(("models:/", "runs:/")) or location(request.source).is_folder():
         return _import_model(request, settings)
@@ -95,7 +100,7 @@ def _import_released(
 ) -> ImportedCheckpoint:
     origin, weights = f"{request.source} (SHA-256 {file.sha256})", released.weights
     if released.outside is None:
-        _without_backbone(request, "a whole model")
+        _reject_backbone_option(request, "a whole model")
     chosen = [f"{released.backbone_key}={request.backbone}"] if request.backbone else []
     try:
         experiment = resolve_experiment(released.settings, chosen)
@@ -119,7 +124,7 @@ def _import_released(
 
 
 def _import_model(request: ImportRequest, settings: Settings) -> ImportedCheckpoint:
-    _without_backbone(request, "a model of ours")
+    _reject_backbone_option(request, "a model of ours")
     loaded = load_model(str(resolve_model(request.source, settings)))  # refuses what does not fit or was altered
     if request.sha256 is not None and request.sha256.strip().lower() != loaded.weights_sha256:
         raise WeightsError(
@@ -137,9 +142,10 @@ def _log(
     settings: Settings,
     trained: LoadedModel | None = None,
 ) -> ImportedCheckpoint:
-    """Store a model in MLflow under a run of its own, the same one when it is imported again; register it.
+    """Log a model to its own MLflow run and register it. Importing it again reuses that run.
 
-    trained: the model as it was, if it is one of ours.
+    Args:
+        trained: The original if it is one of our models, whose provenance and segment roles are kept.
     """
     import_id = f"import-{experiment.fingerprint()}-{hashlib.sha256(pack_weights(method)).hexdigest()[:12]}"
     tags = {"gwm.imported_from": origin, "gwm.experiment": experiment.name, "gwm.code_version": code_version()}
@@ -168,7 +174,7 @@ def _log(
 def _import_backbone(
     request: ImportRequest, file: LocalWeights, state: Mapping[str, Tensor], settings: Settings
 ) -> ImportedCheckpoint:
-    _without_backbone(request, "a backbone")
+    _reject_backbone_option(request, "a backbone")
     found = convert_backbone(state, request.source)
     found.require_whole(request.source)
     name = request.register_as or re.sub(r"[^A-Za-z0-9._-]+", "-", file.path.name.partition(".")[0]).strip("-._")
@@ -191,7 +197,7 @@ def _place_of_backbone(name: str, request: ImportRequest, settings: Settings) ->
 
 
 def _write_weights(state: Mapping[str, Tensor], path: Path, name: str, source: str) -> str:
-    """Write weights in one step and return their SHA-256; never in place of others of the same name."""
+    """Write weights atomically and return their SHA-256; different weights of the same name are never replaced."""
     try:
         path.parent.mkdir(parents=True, exist_ok=True)
         with partial_of(path) as partial:
@@ -212,6 +218,6 @@ def _folder(place: str | Path) -> Location:
     return folder
 
 
-def _without_backbone(request: ImportRequest, what: str) -> None:
+def _reject_backbone_option(request: ImportRequest, what: str) -> None:
     if request.backbone is not None or request.backbone_sha256 is not None:
         raise InputError(f"--backbone is for a GWM head, {request.source} is {what}: leave it out")

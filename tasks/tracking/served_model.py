@@ -1,7 +1,4 @@
-"""The loader module of our models in MLflow, so that no pickle is stored or read.
-
-``mlflow.pyfunc.load_model("models:/gwm@champion").predict(images)`` calls it.
-"""
+"""The pyfunc implementation behind ``mlflow.pyfunc.load_model`` and ``mlflow models serve``; it reads no pickle."""
 
 from __future__ import annotations
 

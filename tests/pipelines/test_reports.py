@@ -18,7 +18,7 @@ from prefect.states import Cancelled, Completed, Crashed, Failed, State
 
 from pipelines.ingest import add_unseen, ingest_footage
 from pipelines.runtime import Progress, only_writer, publish_table, read_unseen, retried
-from pipelines.runtime._reports import deny_crash, report, wait_for
+from pipelines.runtime._reports import revive_if_crashed, report, wait_for
 from pipelines.runtime._unseen import unseen_sources
 from tasks.errors import ConfigError, StorageError
 
@@ -37,7 +37,7 @@ def test_work_goes_on_without_a_server_which_is_logged_once(caplog: pytest.LogCa
         for number in range(3):
             progress(number, 3)
     publish_table([{"a": 1}], key="table", description="a table")
-    assert caplog.text.count("the work goes on without reports to Prefect") == 1
+    assert caplog.text.count("continuing without progress reports") == 1
     arrived: list[str] = []
     wait_for(report(lambda: arrived.append("a report")))
     assert arrived == ["a report"]
@@ -52,13 +52,13 @@ def test_a_dataset_is_written_without_a_server_and_errors_of_the_work_are_its_ow
 
 
 @pytest.mark.usefixtures("prefect_server")
-def test_a_flow_that_was_taken_for_crashed_says_that_it_lives() -> None:
+def test_a_flow_run_marked_as_crashed_returns_to_running() -> None:
     @flow
     def silent() -> str | None:
         run_id = UUID(flow_run.id)
         with get_client(sync_client=True) as client:
             client.set_flow_run_state(run_id, Crashed(), force=True)
-            wait_for(report(deny_crash))
+            wait_for(report(revive_if_crashed))
             return client.read_flow_run(run_id).state_name
 
     assert silent() == "Running"

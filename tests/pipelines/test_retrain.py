@@ -12,7 +12,7 @@ from prefect.blocks.notifications import CustomWebhookNotificationBlock
 from prefect.testing.cli import invoke_and_assert
 
 from pipelines import retrain
-from pipelines.retrain import check_request, name_retrainings, retrain_on_new_footage
+from pipelines.retrain import check_request, training_id_prefix, retrain_on_new_footage
 from pipelines.runtime import load_settings
 from pipelines.train import train_gwm
 from tasks.dataset import open_dataset, publish
@@ -26,7 +26,7 @@ from tests.architecture import ROOT
 from tests.tasks.support.local_server import LocalServer, local_server
 from tests.tasks.support.training_data import GAPS, write_clip, write_dataset
 
-TOO_LITTLE = "14.3 % of the frames are new, 25 % are worth a training (--min-new, min_new_percent)"
+TOO_LITTLE = "14.3 % of the frames are new; retraining needs 25 % (--min-new, min_new_percent)"
 
 
 def test_new_footage_is_ingested_as_the_dataset_was_made(tmp_path: Path) -> None:
@@ -62,7 +62,7 @@ def test_little_footage_is_worth_a_training_when_it_differs(tmp_path: Path, monk
     monkeypatch.setattr(retrain, "read_decisions", lambda model, settings: [decided])
     report = SimpleNamespace(has_drifted=True, sentence="frames are darker")
     monkeypatch.setattr(retrain, "compare_footage", lambda dataset: report)
-    weigh = retrain.weigh_footage.fn
+    weigh = retrain.should_retrain.fn
     assert weigh("cats", dataset, None, 25.0) == (False, "there is no footage yet")
     assert weigh("cats", dataset, decided.dataset_version, 25.0) == (False, "0.0 % of the frames are new")
     publish(dataset, write_clip(tmp_path / "dataset", 6, 4, GAPS))
@@ -70,12 +70,12 @@ def test_little_footage_is_worth_a_training_when_it_differs(tmp_path: Path, monk
     assert weigh("cats", dataset, version, 10.0) == (True, "14.3 % of the frames are new")
     assert weigh("cats", dataset, version, 25.0) == (True, "footage has changed: frames are darker")
     report.has_drifted = False
-    assert weigh("cats", dataset, version, 25.0) == (False, f"{TOO_LITTLE}: nothing is trained")
+    assert weigh("cats", dataset, version, 25.0) == (False, TOO_LITTLE)
 
 
 def test_retrainings_of_any_model_have_ids_of_their_own() -> None:
     names = ["cats", "cats-b", "Vögel im Garten", "x" * 200]
-    prefixes = [name_retrainings(name) for name in names]
+    prefixes = [training_id_prefix(name) for name in names]
     assert all(_TRAINING_ID.match(f"{prefix}gwm_unet_davis16-v12-0123456789ab") for prefix in prefixes)
     assert sum(one.startswith(other) for one in prefixes for other in prefixes) == len(names)
 
@@ -100,7 +100,7 @@ def test_retraining_waits_for_footage_trains_decides_and_tells(
     assert (waiting["outcome"], waiting["champion"]) == ("nothing new", first)
     publish(dataset, write_clip(tmp_path / "dataset", 6, 4, GAPS))
     waiting = retrain_on_new_footage([str(tmp_path / "nowhere")], dataset, "cats", **given)
-    assert waiting["reason"] == f"{TOO_LITTLE}: nothing is trained"
+    assert waiting["reason"] == TOO_LITTLE
 
     publish(dataset, write_clip(tmp_path / "dataset", 7, 4, GAPS))
     with local_server() as listener:

@@ -140,9 +140,9 @@ def test_parts_of_a_hundred_are_told_in_percent(capsys: pytest.CaptureFixture[st
 def test_the_demo_keeps_its_records_in_its_folder(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     for name, value in dict(os.environ).items():  # so that all of it is restored afterwards
         monkeypatch.setenv(name, value)
-    for name in demo.ELSEWHERE:
+    for name in demo.CLEARED_VARIABLES:
         monkeypatch.setenv(name, "http://elsewhere:1")
-    settings = demo.at_home_in(tmp_path)
+    settings = demo.isolate_in(tmp_path)
     assert settings.tracking_uri == f"sqlite:///{tmp_path / 'home' / 'mlflow.db'}"
     assert settings.runs_root == str(tmp_path / "home" / "runs")
     assert os.environ["PREFECT_HOME"] == str(tmp_path / "home" / "prefect")
