@@ -124,6 +124,7 @@ for _group, _commands in _COMMANDS.items():
     for _command, _example in _commands:
         app.command(epilog=f"Example: {_example}", rich_help_panel=_group)(former.with_idle_options(_command))
 app.command(epilog="Example: gwm adapt holiday.mp4 --model models:/gwm@champion", hidden=True)(former.adapt)
+app.command(epilog="Example: gwm repair-models", hidden=True)(machine.repair_models)
 
 
 def main() -> None:

@@ -150,7 +150,10 @@ def should_retrain(model: str, dataset: str, version: int | None, min_new_percen
     report = compare_footage(dataset)
     if report is not None and report.has_drifted:
         return True, f"footage has changed: {report.sentence}"
-    return False, f"{new:.1f} % of the frames are new; retraining needs {min_new_percent:g} % (--min-new, min_new_percent)"
+    return (
+        False,
+        f"{new:.1f} % of the frames are new; retraining needs {min_new_percent:g} % (--min-new, min_new_percent)",
+    )
 
 
 @task(**retried(2, 10))

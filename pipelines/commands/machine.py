@@ -1,4 +1,4 @@
-"""``gwm up``, ``gwm down``, ``gwm status`` and ``gwm doctor``."""
+"""``gwm up``, ``gwm down``, ``gwm status``, ``gwm repair-models`` and ``gwm doctor``."""
 
 from __future__ import annotations
 
@@ -13,20 +13,34 @@ def up(
     prefect_port: Annotated[int, typer.Option(min=1, max=65535, help="Port of Prefect's server.")] = 4200,
     mlflow_port: Annotated[int, typer.Option(min=1, max=65535, help="Port of MLflow's server.")] = 5000,
 ) -> None:
-    """Start Prefect's server and worker and MLflow's server on loopback, and deploy the flows."""
+    """Start Prefect's server and worker and MLflow's server on loopback, and deploy the flows.
+
+    The deployments ingest GWM_FOOTAGE into GWM_DATASET and train the preset GWM_EXPERIMENT. By default these are
+    folders under GWM_HOME, and the preset that fits this machine.
+    """
     from pipelines.runtime import PROJECT_ROOT, load_settings, servers
 
+    settings = load_settings()
     api, mlflow = servers.up(
-        load_settings(), project_root=PROJECT_ROOT, prefect_port=prefect_port, mlflow_port=mlflow_port, tell=typer.echo
+        settings, project_root=PROJECT_ROOT, prefect_port=prefect_port, mlflow_port=mlflow_port, tell=typer.echo
     )
-    typer.echo(f"Prefect: {api.removesuffix('/api')}")
-    typer.echo(f"MLflow:  {mlflow}")
-    typer.echo(f"to run a deployment: export PREFECT_API_URL={api}")
-    typer.echo("  prefect deployment run train-gwm/train-gwm --param experiment=debug --param dataset=URI --watch")
+    places = servers.watched_places(settings)
+    typer.echo(
+        f"Prefect: {api.removesuffix('/api')}\n"
+        f"MLflow:  {mlflow}\n"
+        f"footage: {places['GWM_FOOTAGE']} (GWM_FOOTAGE; ingested every six hours)\n"
+        f"dataset: {places['GWM_DATASET']} (GWM_DATASET)\n"
+        f"masks:   {places['GWM_MASKS']} (GWM_MASKS; once the schedule of segment-new-footage is resumed)\n"
+        f"preset:  {places['GWM_EXPERIMENT']} (GWM_EXPERIMENT)\n\n"
+        "To ingest the footage now and train on it:\n"
+        f"  export PREFECT_API_URL={api} MLFLOW_TRACKING_URI={mlflow}\n"
+        "  prefect deployment run ingest-footage/ingest-footage --watch\n"
+        "  prefect deployment run train-gwm/train-gwm --watch"
+    )
 
 
 def down() -> None:
-    """Stop exactly what `gwm up` started."""
+    """Stop the servers that `gwm up` started."""
     from pipelines.runtime import load_settings, servers
 
     stopped = servers.down(load_settings())
@@ -35,11 +49,11 @@ def down() -> None:
 
 def status(
     datasets: Annotated[
-        list[str] | None, typer.Argument(help="By default those that schedules and champions use.", show_default=False)
+        list[str] | None, typer.Argument(help="By default those of the deployments and champions.", show_default=False)
     ] = None,
-    as_json: Annotated[bool, typer.Option("--json", help="Print all as JSON.")] = False,
+    as_json: Annotated[bool, typer.Option("--json", help="Print everything as JSON.")] = False,
 ) -> None:
-    """Show what is scheduled, running and failed, who is champion and why, and how fresh the datasets are."""
+    """Show servers, deployments, recent and scheduled flow runs, champion models and datasets."""
     from pipelines.runtime import load_settings
     from pipelines.runtime.status import read_status
 
@@ -48,9 +62,23 @@ def status(
         print_json(found)
         return
     print_table(found.servers, title="servers")
+    if found.deployments:
+        print_table(found.deployments, title="deployments")
     print_table(found.runs, title="flow runs (UTC)")
     print_table(found.champions, title="champions")
     print_table(found.datasets, title="datasets (UTC)")
+
+
+def repair_models() -> None:
+    """Repackage the registered models of earlier releases, so that MLflow can serve them safely.
+
+    Their requirements name `gwm`, which on PyPI is an unrelated package. Weights, versions and aliases do not change.
+    """
+    from pipelines.runtime import load_settings
+    from tasks import tracking
+
+    repaired = [model.reference for model in tracking.repair_models(load_settings())]
+    typer.echo(f"repaired {', '.join(repaired)}" if repaired else "no registered model needs a repair")
 
 
 def doctor(

@@ -201,8 +201,9 @@ def _run_link(provenance: Provenance, settings: Settings) -> Link:
         versions = versions_of_run(settings, run)
     except (StorageError, ModelNotFoundError) as error:
         return Link(kind="run", name=run, facts=facts, problem=f"MLflow does not answer: {error}")
-    names = ", ".join(version.reference for version in versions) or "not registered in this MLflow"
-    return Link(kind="run", name=run, facts={**facts, "registered as": names})
+    names = ", ".join(version.reference for version in versions)
+    registry = {"registered as": names} if names else {"registered": "no, not in this MLflow"}
+    return Link(kind="run", name=run, facts=facts | registry)
 
 
 def _dataset_links(provenance: Provenance) -> tuple[list[Link], tuple[TrainedClip, ...]]:

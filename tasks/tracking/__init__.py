@@ -1,4 +1,4 @@
-"""MLflow: runs, registered models and their aliases; and a model as two files that need nothing else.
+"""MLflow runs, registered models and their aliases, and the two-file format in which a model is stored.
 
 ``imports`` and ``served_model`` are imported by name, since they load timm and torch.
 """
@@ -19,11 +19,12 @@ from tasks.tracking._model_files import (
     read_description,
     read_experiment,
     read_model_files,
+    same_architecture,
     save_model,
     unpack_weights,
 )
+from tasks.tracking._pyfunc import ARTIFACT_NAME, log_model
 from tasks.tracking._registry import (
-    ARTIFACT_NAME,
     CHAMPION,
     PREVIOUS,
     RegisteredModel,
@@ -32,11 +33,12 @@ from tasks.tracking._registry import (
     find_alias,
     find_version,
     list_models,
-    log_model,
     register_model,
+    repair_models,
     resolve_model,
     set_alias,
     versions_of_run,
+    warn_if_unsafe,
 )
 from tasks.tracking._runs import (
     MetricPoint,
@@ -87,9 +89,12 @@ __all__ = [
     "read_experiment",
     "read_model_files",
     "register_model",
+    "repair_models",
     "resolve_model",
+    "same_architecture",
     "save_model",
     "set_alias",
     "unpack_weights",
     "versions_of_run",
+    "warn_if_unsafe",
 ]

@@ -104,6 +104,7 @@ def open_record(job: TrainingJob) -> TrackedRun:
     description = job.recorded.model_dump(mode="json")
     run = find_or_create_run(job.settings, job.training_id, tags=_tags(job), params=flatten(description))
     run.log_json("experiment.json", description)
+    run.log_datasets(job.datasets)
     return run
 
 

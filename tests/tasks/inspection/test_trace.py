@@ -123,7 +123,7 @@ def test_a_model_leads_to_its_run_if_mlflow_knows_it(settings: Settings, tmp_pat
     with pytest.raises(ModelNotFoundError, match="none yet"):
         trace("models:/none@champion", settings)
     model = saved_model(tmp_path / "model", run_id="0" * 32)
-    assert links(trace(model, settings))["run"].facts["registered as"] == "not registered in this MLflow"
+    assert links(trace(model, settings))["run"].facts["registered"] == "no, not in this MLflow"
     nowhere = settings.model_copy(update={"mlflow_tracking_uri": "http://127.0.0.1:9"})
     assert "no MLflow server at 127.0.0.1:9" in (links(trace(model, nowhere))["run"].problem or "")
 

@@ -1,0 +1,89 @@
+"""Package a model as an MLflow pyfunc folder that can be served without this project installed.
+
+::
+
+    MLmodel, requirements.txt, input_example.json    signature, third-party requirements, an example request
+    data/package/                                    model.json and model.safetensors
+    code/                                            gwm_model_loader.py and an archive of our source
+
+The requirements never name ``gwm``: on PyPI that is an unrelated project, and MLflow installs them by default.
+"""
+
+from __future__ import annotations
+
+import io
+import tempfile
+import warnings
+import zipfile
+from functools import cache
+from importlib import metadata
+from pathlib import Path
+
+import numpy as np
+
+from tasks.storage import Location
+from tasks.tracking import gwm_model_loader
+from tasks.tracking._model_files import copy_model
+from tasks.tracking._runs import TrackedRun, mlflow_errors
+
+ARTIFACT_NAME = "model"
+"""Artifact path of the pyfunc folder in a run: ``runs:/<id>/model``."""
+
+REQUIREMENTS = (
+    *("torch", "torchvision", "timm", "numpy", "jaxtyping", "opencv-python-headless", "numba", "scikit-learn", "scipy"),
+    *("pyarrow", "deltalake", "fsspec", "av", "pillow", "pydantic", "pydantic-settings", "pyyaml", "jinja2"),
+    *("safetensors", "huggingface-hub", "scenedetect-headless", "imagehash", "psutil", "mlflow"),
+)
+"""What the archived source imports to serve a model: the project's dependencies except orchestration, S3 and CLI."""
+
+_MAX_SOURCE_BYTES = 1 << 20  # leaves out the bundled motion and click networks, which serving does not use
+
+
+def log_model(run: TrackedRun, package: Location) -> str:
+    """Log the model in folder ``package`` to a run, replacing an earlier copy; return ``runs:/<id>/model``."""
+    with warnings.catch_warnings():
+        warnings.filterwarnings("ignore", message=".*Any type hint is inferred as AnyType", category=UserWarning)
+        import mlflow.pyfunc  # local: see mlflow_client in _runs.py
+    from mlflow.models import ModelSignature
+    from mlflow.types import Schema, TensorSpec
+
+    masks = TensorSpec(np.dtype(bool), (-1, -1, -1), "masks")
+    probabilities = TensorSpec(np.dtype(np.float32), (-1, -1, -1, -1), "probabilities")
+    example = np.zeros((1, 16, 24, 3), np.uint8)
+    example[:, 4:12, 8:16] = 255
+    with tempfile.TemporaryDirectory(prefix="gwm-model-") as name:
+        folder = Path(name)
+        copy_model(package, folder / "package")
+        (folder / gwm_model_loader.SOURCE_ARCHIVE).write_bytes(_source_archive())
+        with mlflow_errors("package the model"):
+            mlflow.pyfunc.save_model(
+                str(folder / "pyfunc"),
+                loader_module="gwm_model_loader",
+                data_path=str(folder / "package"),
+                code_paths=[gwm_model_loader.__file__, str(folder / gwm_model_loader.SOURCE_ARCHIVE)],
+                pip_requirements=[_pinned(requirement) for requirement in REQUIREMENTS],
+                signature=ModelSignature(  # makes MLflow convert JSON numbers to uint8
+                    Schema([TensorSpec(np.dtype(np.uint8), (-1, -1, -1, 3))]), Schema([masks, probabilities])
+                ),
+                input_example=example,
+            )
+        run.log_folder(folder / "pyfunc", ARTIFACT_NAME)
+    return f"runs:/{run.run_id}/{ARTIFACT_NAME}"
+
+
+def _pinned(name: str) -> str:
+    """Pin a requirement to the installed version, without a local label such as ``+cpu``, which PyPI lacks."""
+    try:
+        return f"{name}=={metadata.version(name).partition('+')[0]}"
+    except metadata.PackageNotFoundError:  # installed under another name, such as opencv-python
+        return name
+
+
+@cache
+def _source_archive() -> bytes:
+    root, content = Path(__file__).resolve().parents[2], io.BytesIO()
+    with zipfile.ZipFile(content, "w", zipfile.ZIP_DEFLATED, strict_timestamps=False) as archive:
+        for file in sorted(file for package in ("model", "tasks") for file in (root / package).rglob("*")):
+            if "__pycache__" not in file.parts and file.is_file() and file.stat().st_size <= _MAX_SOURCE_BYTES:
+                archive.write(file, file.relative_to(root))
+    return content.getvalue()
