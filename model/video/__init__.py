@@ -1,0 +1,44 @@
+"""Video object segmentation at inference time: one predictor, composed of stages.
+
+``presets.py`` lists the stages of every pipeline, and ``stages/`` has one file per stage. The package needs neither
+Ray, Prefect nor MLflow::
+
+    predictor = VideoPredictor(presets.DEFAULT, networks)
+    for prediction in predictor.predict(frames):
+        prediction.mask, prediction.ids
+"""
+
+from model.video import presets
+from model.video._chunk import Chunk, ChunkResult, Cue, FrameBatch, Networks, OnBatch, Stage
+from model.video._config import PredictorConfig
+from model.video._flow import FlowConfig
+from model.video._identities import ChunkTracks, TrackFilter
+from model.video._masks import Image, resize_mask
+from model.video._predictor import FRAME_RATE, FramePrediction, MissingFramesError, VideoPredictor
+from model.video._spool import ProbabilitySpool
+from model.video.stages.refinement import CrfRefinement
+from model.video.stages.tracking import InstanceEmbedding
+
+__all__ = [
+    "FRAME_RATE",
+    "Chunk",
+    "ChunkResult",
+    "ChunkTracks",
+    "CrfRefinement",
+    "Cue",
+    "FlowConfig",
+    "FrameBatch",
+    "FramePrediction",
+    "Image",
+    "InstanceEmbedding",
+    "MissingFramesError",
+    "Networks",
+    "OnBatch",
+    "PredictorConfig",
+    "ProbabilitySpool",
+    "Stage",
+    "TrackFilter",
+    "VideoPredictor",
+    "presets",
+    "resize_mask",
+]

@@ -1,0 +1,78 @@
+"""Regions of interest (ROIs) around what moves: left, top, right and bottom, as fractions of the frame.
+
+A vision transformer has a fixed budget of patches. Cropping to the ROI spends it on the object.
+"""
+
+from __future__ import annotations
+
+from dataclasses import dataclass
+
+import cv2
+import torch
+from jaxtyping import Float
+from torch import Tensor
+
+WHOLE_FRAME = torch.tensor([0.0, 0.0, 1.0, 1.0])
+
+
+@dataclass(frozen=True, kw_only=True)
+class RoiSelection:
+    """Finds one temporally smooth box per frame around the motion masks."""
+
+    outlier_fraction: float = 0.015
+    """Fraction of the mask that is ignored on each side, so that distant specks do not widen the box."""
+    min_area_fraction: float = 0.0005
+    """A frame with a smaller mask takes the box of the nearest frame that has enough."""
+    enlargement: float = 1.5
+    """Factor on the box's sides, which adds context."""
+    min_side_fraction: float = 0.3
+    """Minimum side of the box, as a fraction of the frame's side."""
+    smoothing_frames: int = 6
+    """Frames before and after over which the box is smoothed."""
+
+    def select(self, motion: Float[Tensor, "t h w"]) -> Float[Tensor, "t 4"]:
+        """Return the ROI of each frame; the whole frame if nothing moves in the clip."""
+        confident = motion * (motion > 0.5)
+        moving = (confident.mean((1, 2)) > self.min_area_fraction).nonzero()[:, 0]
+        if not len(moving):
+            return WHOLE_FRAME.repeat(len(motion), 1)
+        (left, right), (top, bottom) = (self._extent(confident[moving].sum(axis)) for axis in (1, 2))
+        nearest = (torch.arange(len(motion))[:, None] - moving).abs().argmin(1)
+        boxes, smooth = torch.stack([left, top, right, bottom], 1)[nearest], []
+        for frame in range(len(boxes)):
+            near = boxes[max(0, frame - self.smoothing_frames) : frame + self.smoothing_frames + 1]
+            low, high = near[:, :2].quantile(0.2, 0), near[:, 2:].quantile(0.8, 0)
+            centre, half = (low + high) / 2, ((high - low) * self.enlargement).clamp_min(self.min_side_fraction) / 2
+            smooth.append(torch.cat([centre - half, centre + half]).clamp(0, 1))
+        return torch.stack(smooth)
+
+    def _extent(self, profile: Float[Tensor, "n s"]) -> tuple[Float[Tensor, " n"], Float[Tensor, " n"]]:
+        """Return where the mass of each projection begins and ends, as fractions of its length."""
+        mass = profile.cumsum(1) / profile.sum(1, keepdim=True)
+        begins, ends = (mass < self.outlier_fraction).sum(1), (mass < 1 - self.outlier_fraction).sum(1) + 1
+        return begins / profile.shape[1], ends / profile.shape[1]
+
+
+def roi_slices(size: tuple[int, ...], roi: Float[Tensor, " 4"]) -> tuple[slice, slice]:
+    """Return the rows and columns of a ROI in a frame of ``size``; at least one of each."""
+    left, top, right, bottom = roi.tolist()
+    rows = slice(int(top * size[0]), max(int(top * size[0]) + 1, round(bottom * size[0])))
+    return rows, slice(int(left * size[1]), max(int(left * size[1]) + 1, round(right * size[1])))
+
+
+def crop_mask(mask: Float[Tensor, "H W"], roi: Float[Tensor, " 4"], size: tuple[int, ...]) -> Float[Tensor, "h w"]:
+    """Return the ROI of a soft mask, area-averaged to ``size`` (rows, columns)."""
+    crop = mask[roi_slices(mask.shape, roi)].contiguous().numpy()
+    return torch.from_numpy(cv2.resize(crop, size[::-1], interpolation=cv2.INTER_AREA))
+
+
+def paste_masks(
+    crops: Float[Tensor, "n h w"], rois: Float[Tensor, "n 4"], size: tuple[int, ...]
+) -> Float[Tensor, "n H W"]:
+    """Resize the masks of ROIs into whole frames of ``size`` (rows, columns), which are 0 elsewhere."""
+    frames = torch.zeros(len(crops), *size)
+    for frame, crop, roi in zip(frames, crops.cpu(), rois, strict=True):
+        rows, columns = roi_slices(size, roi)
+        inner = (columns.stop - columns.start, rows.stop - rows.start)
+        frame[rows, columns] = torch.from_numpy(cv2.resize(crop.numpy(), inner, interpolation=cv2.INTER_LINEAR))
+    return frames

@@ -1,0 +1,182 @@
+"""Per-clip self-training without pretrained features: a U-Net learns the motion masks from the frames' colours."""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from dataclasses import dataclass, field
+from typing import ClassVar
+
+import cv2
+import numpy as np
+import torch
+from jaxtyping import Float, UInt8
+from torch import Tensor, nn
+from torch.nn import functional as F
+
+from model.errors import InputError
+from model.fitting import fit, mask_loss, seeded
+from model.images import IMAGENET_MEAN, IMAGENET_STD, similar_size
+from model.networks.unet import BlockUNet
+from model.precision import computes_bfloat16
+from model.threads import mapped
+from model.video._chunk import Chunk, Stage
+from model.video._flow import FrameBatch
+from model.video._masks import Image, downscale, mask_area, motion_reliability, otsu_threshold, recentre, resize_mask
+from model.video.stages.refinement import CrfRefinement
+
+_INPUTS, _TRAINING_FRAMES = "colour inputs", "colour training frames"
+_SIZE_MULTIPLE = 32  # the U-Net downsamples five times
+_PREDICTION_BATCH_SIZE = 16
+
+
+class ColourNetwork(nn.Module):
+    """A U-Net from an RGB image in 0..255 to a foreground probability."""
+
+    mean: Tensor
+    std: Tensor
+
+    def __init__(self, base_channels: int) -> None:
+        super().__init__()
+        self.network = BlockUNet(base_channels=base_channels, in_channels=3)
+        self.register_buffer("mean", torch.tensor(IMAGENET_MEAN).view(3, 1, 1))
+        self.register_buffer("std", torch.tensor(IMAGENET_STD).view(3, 1, 1))
+
+    def forward(self, images: Float[Tensor, "b 3 h w"]) -> Float[Tensor, "b h w"]:
+        """Return the foreground probability of each pixel."""
+        logits, _ = self.network((images - self.mean) / self.std)
+        return logits[:, 0].float().sigmoid()
+
+    @torch.no_grad()
+    def predict(self, images: UInt8[Tensor, "n 3 h w"]) -> Float[Tensor, "n h w"]:
+        """Return the probabilities on the CPU, averaged over each image and its horizontal flip."""
+        batches = (batch.to(self.mean.device).float() for batch in images.split(_PREDICTION_BATCH_SIZE))
+        return torch.cat([((self(batch) + self(batch.flip(-1)).flip(-1)) / 2).cpu() for batch in batches])
+
+
+@dataclass(frozen=True, kw_only=True)
+class ColourSelfTraining(Stage):
+    """Replaces the foreground with the mean of the motion masks and of a U-Net that is trained on them from scratch.
+
+    The errors of motion masks vary from frame to frame while the object's appearance does not, so a network that sees
+    only colours learns the object and not the errors. The second of two rounds trains on the refined result of the
+    first. The mean is cut at Otsu's threshold, because the network is often less sure of the object than of the rest.
+    """
+
+    relative_cost: ClassVar[float] = 5.0
+
+    input_size: tuple[int, int] = (128, 224)
+    """Rows and columns at which the network sees a 16:9 frame. Other shapes get as many pixels."""
+    num_frames: int = 32
+    """Between this and twice this many evenly spaced frames get pseudo-labels, if the chunk has as many."""
+    refinement: CrfRefinement = field(default_factory=lambda: CrfRefinement(max_side_px=427))
+    """Refines the pseudo-labels."""
+    first_steps: int = 150
+    """Updates in the first round."""
+    first_scale: float = 0.75
+    """Factor on the input size in the first round, which halves its time."""
+    second_steps: int = 75
+    """Updates in the second round; 0 skips it."""
+    batch_size: int = 4
+    """Frames per update."""
+    learning_rate: float = 2e-3
+    """Initial rate of each round's cosine schedule."""
+    base_channels: int = 16
+    """Width of the U-Net."""
+    contrast_jitter: float = 0.2
+    """Range of the random gain of each colour channel."""
+    brightness_jitter: float = 20.0
+    """Range of the random offset of each colour channel, in levels of 255."""
+    max_growth: float = 5.0
+    """A result with more than this multiple of the motion masks' area shows the background, and is discarded."""
+    seed: int = 0
+    """Seeds the initial weights, the sampling and the augmentation."""
+
+    def __post_init__(self) -> None:
+        if min(self.num_frames, self.first_steps, self.batch_size, self.base_channels) < 1 or self.second_steps < 0:
+            raise InputError(f"{self}: expected counts of at least 1, and second_steps of at least 0")
+
+    def observe(self, chunk: Chunk, batch: FrameBatch) -> None:
+        """Keep every frame at the network's size, and evenly spaced ones at the size of the CRF."""
+        kept = chunk.kept[_TRAINING_FRAMES]
+        for index, image in batch.every(1):
+            size = similar_size(image.shape[0], image.shape[1], self.input_size)
+            chunk.kept[_INPUTS][index] = np.asarray(cv2.resize(image, size[::-1], interpolation=cv2.INTER_AREA))
+            stride = min(kept.keys() - {0}, default=1)
+            if index % stride == 0:
+                kept[index] = downscale(image, self.refinement.max_side_px)
+            if len(kept) > 2 * self.num_frames:
+                for dropped in list(kept)[1::2]:
+                    del kept[dropped]
+
+    def run(self, chunk: Chunk) -> None:
+        """Train the network and combine its masks with the motion masks."""
+        images = torch.stack([torch.from_numpy(image).permute(2, 0, 1) for image in chunk.kept.pop(_INPUTS).values()])
+        motion = torch.stack([resize_mask(mask, images.shape[-2:]) for mask in chunk.foregrounds()])
+        if not motion.any():
+            return
+        chosen, frames = list(chunk.kept[_TRAINING_FRAMES]), list(chunk.kept[_TRAINING_FRAMES].values())
+        reliability, device = motion_reliability(mask_area(motion)), chunk.networks.device
+        with seeded(self.seed):
+            network = ColourNetwork(self.base_channels).to(memory_format=torch.channels_last).to(device)
+        inputs, seeds, weights = images[chosen].to(device), motion[chosen], reliability[chosen]
+        total = self.first_steps + self.second_steps
+
+        def progress(done: int) -> Callable[[int, Tensor], None]:
+            return lambda step, _: chunk.on_progress((done + step + 1) / total)
+
+        labels = ((seeds + self._refine(frames, seeds)) / 2).to(device)
+        self.train(network, *_downscale(inputs, labels, self.first_scale), weights, self.first_steps, progress(0))
+        if self.second_steps:
+            labels = self._refine(frames, _mix(seeds, network.predict(inputs), weights)).to(device)
+            self.train(network, inputs, labels, torch.ones(len(inputs)), self.second_steps, progress(self.first_steps))
+        mixed = _mix(motion, network.predict(images), reliability)
+        result = recentre(mixed, otsu_threshold(mixed))
+        chunk.set_foreground(result if (result > 0.5).sum() <= self.max_growth * (motion > 0.5).sum() else motion)
+
+    def train(
+        self,
+        network: ColourNetwork,
+        images: UInt8[Tensor, "n 3 h w"],
+        labels: Float[Tensor, "n h w"],
+        weights: Float[Tensor, " n"],
+        num_steps: int,
+        on_step: Callable[[int, Tensor], None] = lambda step, loss: None,
+    ) -> None:
+        """Train the network with colour jitter and flips. Frames are sampled in proportion to ``weights``."""
+        device, generator = images.device, torch.Generator().manual_seed(self.seed)
+
+        def loss_at_step(_: int) -> Tensor:
+            batch = torch.multinomial(weights, self.batch_size, replacement=True, generator=generator)
+            contrast, brightness = torch.rand(2, self.batch_size, 3, 1, 1, generator=generator).sub(0.5).to(device)
+            image = images[batch].float() * (1 + self.contrast_jitter * contrast) + self.brightness_jitter * brightness
+            label = labels[batch]
+            if torch.rand((), generator=generator) < 0.5:
+                image, label = image.flip(-1), label.flip(-1)
+            with torch.autocast(device.type, dtype=torch.bfloat16, enabled=computes_bfloat16(device)):
+                predicted = network(image)
+            return mask_loss(predicted.float(), label)
+
+        parameters = network.train().parameters()
+        fit(parameters, loss_at_step, num_steps=num_steps, learning_rate=self.learning_rate, on_step=on_step)
+        network.eval()
+
+    def _refine(self, frames: list[Image], masks: Float[Tensor, "n h w"]) -> Float[Tensor, "n h w"]:
+        def refine(pair: tuple[Image, Tensor]) -> Tensor:
+            frame, mask = pair
+            return resize_mask(self.refinement.refine(frame, resize_mask(mask, frame.shape[:2])), mask.shape)
+
+        return torch.stack(list(mapped(refine, zip(frames, masks, strict=True), torch.get_num_threads())))
+
+
+def _downscale(images: Tensor, labels: Tensor, scale: float) -> tuple[Tensor, Tensor]:
+    size = tuple(_SIZE_MULTIPLE * max(1, round(scale * side / _SIZE_MULTIPLE)) for side in images.shape[-2:])
+    small = F.interpolate(images.float(), size=size, mode="area").byte()
+    return small, F.interpolate(labels[:, None], size=size, mode="area")[:, 0]
+
+
+def _mix(
+    motion: Float[Tensor, "t h w"], predicted: Float[Tensor, "t h w"], reliability: Float[Tensor, " t"]
+) -> Float[Tensor, "t h w"]:
+    """Average the motion masks and the network's masks. Where an object pauses, only the network counts."""
+    weight = reliability[:, None, None] / 2
+    return weight * motion + (1 - weight) * predicted

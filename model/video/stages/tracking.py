@@ -1,0 +1,144 @@
+"""Instance tracking: splits the foreground into objects whose ids persist through pauses and short occlusions."""
+
+from __future__ import annotations
+
+from dataclasses import dataclass, field
+
+import torch
+from jaxtyping import Bool, Float, Int, UInt8
+from torch import Tensor, nn
+from torch.nn import functional as F
+
+from model.clustering import k_means
+from model.video._chunk import Chunk, Keyframes, Stage
+from model.video._flow import ChunkFlow
+from model.video._identities import ChunkTracks
+from model.video._roi import crop_mask, paste_masks
+from model.video.stages._association import ComponentTracker
+
+
+class InstanceEmbedding(nn.Module):
+    """A linear projection of patch features that is similar within an object and differs between unlike objects."""
+
+    def __init__(self, channels: int = 384, out_channels: int = 64) -> None:
+        super().__init__()
+        self.layer = nn.Linear(channels, out_channels)
+
+    def forward(self, features: Float[Tensor, "n c rows columns"]) -> Float[Tensor, "n d rows columns"]:
+        """Return unit vectors."""
+        normalised = F.layer_norm(features.float().movedim(1, -1), (features.shape[1],))
+        return F.normalize(self.layer(normalised), dim=-1).movedim(-1, 1)
+
+
+@dataclass(frozen=True, kw_only=True)
+class InstanceTracking(Stage):
+    """Clusters the foreground by appearance, then tracks the connected components of each cluster with optical flow.
+
+    Appearance separates a dog from the person that it touches. Position and motion separate two similar dogs. Without
+    keyframe features there is one cluster.
+    """
+
+    max_objects: int = 20
+    """Maximum number of objects per chunk, as in the DAVIS 2017 protocol."""
+    min_patch_coverage: float = 0.7
+    """Only patches with this foreground fraction are clustered; others also show the background."""
+    num_fragments: int = 40
+    """k-means over-segments the patches into this many fragments, which average linkage then merges."""
+    k_means_iterations: int = 12
+    """Maximum number of Lloyd iterations."""
+    merge_similarity: float = 0.3
+    """Fragments are merged while their mean cosine similarity is at least this."""
+    min_cluster_fraction: float = 0.03
+    """Clusters with a smaller fraction of the foreground are dropped."""
+    reidentification_similarity: float = 0.5
+    """Cosine similarity above which an object may be one of an earlier chunk."""
+    stride: int = 3
+    """Without keyframes, components are associated in every n-th frame."""
+    tracker: ComponentTracker = field(default_factory=ComponentTracker)
+    """Tracks the components of one cluster."""
+
+    def run(self, chunk: Chunk) -> None:
+        """Set ``chunk.tracks``. Tracking runs at the resolution of the stored optical flow."""
+        size = chunk.flow.size
+        soft = torch.stack([F.interpolate(mask[None, None], size, mode="area")[0, 0] for mask in chunk.foregrounds()])
+        foreground, keyframes, network = soft > 0.5, chunk.keyframes, chunk.networks.instance_embedding
+        indices = list(range(0, len(soft), self.stride))
+        clusters, centres = torch.zeros(len(indices), *size, dtype=torch.long), torch.ones(1, 1)
+        if isinstance(network, InstanceEmbedding):
+            centres = F.normalize(torch.ones(1, network.layer.out_features))
+            fits = keyframes is not None and keyframes.features.shape[1] == network.layer.in_features
+            if keyframes is not None and fits and foreground[keyframes.indices].any():
+                indices = keyframes.indices
+                clusters, centres = self._cluster_pixels(soft[indices], keyframes, network)
+        ids, cluster_of = self.track(foreground, clusters, indices, chunk.flow)
+        chunk.tracks = ChunkTracks(
+            ids=F.interpolate(ids[:, None], chunk.segments.frame_shape[1:], mode="nearest")[:, 0].numpy(),
+            confidence={number: float(soft[ids == number].mean()) for number in ids.unique().tolist() if number},
+            embeddings={number: centres[cluster] for number, cluster in cluster_of.items()},
+            min_similarity=self.reidentification_similarity,
+        )
+
+    def track(
+        self, foreground: Bool[Tensor, "t h w"], clusters: Int[Tensor, "n h w"], indices: list[int], flow: ChunkFlow
+    ) -> tuple[UInt8[Tensor, "t h w"], dict[int, int]]:
+        """Return the id of each foreground pixel, and the cluster of each id, given the clusters in some frames."""
+        key_ids, cluster_of = torch.zeros_like(clusters), dict[int, int]()
+        for cluster in range(int(clusters.max()) + 1):
+            mask, known = (clusters == cluster) & foreground[indices], len(cluster_of)
+            if mask.any() and known < self.max_objects:
+                local = self.tracker.track(mask, indices, flow, self.max_objects - known)
+                key_ids += torch.where(local > 0, local + known, 0)
+                cluster_of |= dict.fromkeys(range(known + 1, known + int(local.max()) + 1), cluster)
+        ids = torch.zeros(foreground.shape, dtype=torch.uint8)
+        distance = (torch.arange(len(ids))[:, None] - torch.tensor(indices)).abs()
+        for frame, nearest in enumerate(distance.argsort(1)[:, :2].tolist()):
+            for key in nearest[:1] if frame == indices[nearest[0]] else nearest:  # the second fills occluded parts
+                warped = flow.propagate_ids(key_ids[key], indices[key], frame) * foreground[frame]
+                ids[frame] = torch.where(ids[frame] == 0, warped, ids[frame])
+        return ids, cluster_of
+
+    def cluster_centres(
+        self, embeddings: Float[Tensor, "n d rows columns"], coverage: Float[Tensor, "n rows columns"]
+    ) -> Float[Tensor, "m d"]:
+        """Return the unit centre of each appearance cluster, largest first, given each patch's foreground fraction."""
+        coverage = coverage.clamp_min(1e-6)  # if no patch is covered, all count
+        inside = coverage > self.min_patch_coverage * min(1.0, float(coverage.max()))
+        vectors, weights = embeddings.movedim(1, -1)[inside], coverage[inside]
+        count = min(self.num_fragments, len(vectors))
+        start = _farthest_point_labels(vectors, count)
+        fragment = k_means(vectors, count, initial_labels=start, max_iterations=self.k_means_iterations)
+        sums = torch.zeros(count, vectors.shape[1]).index_add_(0, fragment, vectors * weights[:, None])
+        sizes = torch.zeros(count).index_add_(0, fragment, weights)
+        sums, sizes = sums[sizes > 0], sizes[sizes > 0]
+        while len(sizes) > 1:
+            means = sums / sizes[:, None]
+            similarity = (means @ means.T).fill_diagonal_(-1)
+            first, second = divmod(int(similarity.argmax()), len(sizes))
+            if similarity[first, second] < self.merge_similarity:
+                break
+            sums[first] += sums[second]
+            sizes[first] += sizes[second]
+            rest = torch.arange(len(sizes)) != second
+            sums, sizes = sums[rest], sizes[rest]
+        order = sizes.argsort(descending=True)[: self.max_objects]
+        return F.normalize(sums[order[sizes[order] >= self.min_cluster_fraction * sizes.sum()]], dim=1)
+
+    @torch.no_grad()
+    def _cluster_pixels(
+        self, soft: Float[Tensor, "n h w"], keyframes: Keyframes, network: InstanceEmbedding
+    ) -> tuple[Int[Tensor, "n h w"], Float[Tensor, "m d"]]:
+        """Return the cluster of each pixel of the keyframes, and the cluster centres."""
+        embeddings, rois = network(keyframes.features.cpu()), keyframes.rois
+        coverage = [crop_mask(mask, roi, embeddings.shape[-2:]) for mask, roi in zip(soft, rois, strict=True)]
+        centres = self.cluster_centres(embeddings, torch.stack(coverage))
+        scores = torch.einsum("ndrk,md->mnrk", embeddings, centres) + 2  # positive, unlike the 0 outside the ROI
+        return torch.stack([paste_masks(score, rois, soft.shape[1:]) for score in scores]).argmax(0), centres
+
+
+def _farthest_point_labels(vectors: Float[Tensor, "p d"], count: int) -> Int[Tensor, " p"]:
+    """Assign unit vectors to seeds from farthest point sampling, which gives small, distinct objects a seed too."""
+    seeds, nearest = [], vectors @ vectors.mean(0)
+    for _ in range(count):
+        seeds.append(vectors[nearest.argmin()])
+        nearest = torch.maximum(nearest, vectors @ seeds[-1])
+    return (vectors @ torch.stack(seeds).T).argmax(1)
