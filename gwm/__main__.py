@@ -1,4 +1,4 @@
-"""The ``gwm`` command: the command line, once Python is known to find the project's packages."""
+"""The ``gwm`` command: checks that Python imports this project's packages, then runs the command line."""
 
 from __future__ import annotations
 
@@ -11,9 +11,12 @@ def main() -> None:
     """Run the command line; the entry point of the ``gwm`` script."""
     try:
         require_own_packages()
-        from pipelines.cli import main as run
+        from pipelines.interrupt import interruptible
 
-        run()
+        with interruptible():
+            from pipelines.cli import main as run
+
+            run()
     except PackageClashError as error:
         sys.exit(f"error: {error}")
     except ImportError as error:

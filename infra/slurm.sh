@@ -33,12 +33,20 @@ export PREFECT_HOME
 trap 'rm -rf "$RAY_AUTH_TOKEN_PATH" "$PREFECT_HOME"' EXIT
 (umask 077 && head -c 32 /dev/urandom | base64 > "$RAY_AUTH_TOKEN_PATH")
 
-ray start --head --port="${GWM_RAY_ADDRESS#*:}" --disable-usage-stats
+# By itself Ray would count the CPUs and memory of the whole node, not those of the allocation.
+node=(--disable-usage-stats --num-cpus="$SLURM_CPUS_PER_TASK")
+megabytes=${SLURM_MEM_PER_NODE:-$((${SLURM_MEM_PER_CPU:-0} * SLURM_CPUS_PER_TASK + ${SLURM_MEM_PER_GPU:-0} * ${SLURM_GPUS_ON_NODE:-0}))}
+if ((megabytes > 0)); then
+  store=${GWM_RAY_OBJECT_STORE_MB:-256}
+  node+=(--memory=$(((megabytes - store) << 20)) --object-store-memory=$((store << 20)))
+fi
+
+ray start --head --port="${GWM_RAY_ADDRESS#*:}" "${node[@]}"
 others=$((SLURM_JOB_NUM_NODES - 1))
 if ((others > 0)); then
   # Not every Slurm since 22.05 hands the CPUs that the job asked for on to srun.
   srun --nodes="$others" --ntasks="$others" --exclude="$head" --cpus-per-task="$SLURM_CPUS_PER_TASK" \
-    ray start --address="$GWM_RAY_ADDRESS" --disable-usage-stats --block &
+    ray start --address="$GWM_RAY_ADDRESS" "${node[@]}" --block &
 fi
 
 [[ ${1:-} == [a-z]* ]] || set -- train "$@"

@@ -13,6 +13,7 @@ from collections.abc import Callable
 from pathlib import Path
 from typing import Any, TypeVar
 
+from pipelines.interrupt import interruptible
 from pipelines.runtime import ConsoleProgress, load_settings, prepare_environment
 from pipelines.runtime.servers import MLFLOW_PORT, mlflow_command
 from tasks.footage.rendering import render_footage
@@ -101,4 +102,5 @@ def _say(text: str) -> None:
 
 
 if __name__ == "__main__":
-    run_demo(Path(sys.argv[1] if len(sys.argv) > 1 else ".demo").resolve())
+    with interruptible():
+        run_demo(Path(sys.argv[1] if len(sys.argv) > 1 else ".demo").resolve())

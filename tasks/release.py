@@ -1,35 +1,88 @@
-"""The number of this release, and how records say which one wrote them.
+"""The version of this code, and the format stamps of stored records.
 
-A record that a later program reads has a ``format``, a number that grows when this release could not read it any more,
-and the ``release`` that wrote it. Records without them are of format 1.
+Every stored record has a ``format`` number, which is raised when older code could no longer read the record, and the
+``release`` (the ``VERSION``) that wrote it. A record without these fields has format 1.
 """
 
 from __future__ import annotations
 
+import hashlib
+import os
+import subprocess
 from collections.abc import Mapping
+from contextlib import suppress
+from pathlib import Path
 from typing import Any
 
 from tasks.errors import NewerReleaseError
 
-VERSION = "0.2.0"
-"""The one place that says so: the package, ``gwm --version`` and all records take it from here."""
+RELEASE = "0.2.0"
+"""The latest release. Use it, not ``VERSION``, to decide whether a stored result is outdated."""
+
+VERSION_VARIABLE = "GWM_BUILD_VERSION"
+"""Environment variable that gives the version to a copy of the sources without git, such as that of a Ray worker."""
+
+
+def find_version(root: Path) -> str:
+    """Return the PEP 440 version of the project whose packages are in the folder ``root``.
+
+    ============================================  ================================
+    the commit with the tag ``v0.2.0``            ``0.2.0``
+    any other commit, here the 813th              ``0.3.0.dev813+g4379383ab``
+    a shallow clone, which cannot count commits   ``0.3.0.dev0+g4379383ab``
+    sources without git, by a hash of the code    ``0.3.0.dev0+src51c0e7d2a``
+    an installed wheel                            the version it was built with
+    ============================================  ================================
+    """
+    for metadata in (*root.glob("gwm-*.dist-info/METADATA"), *root.glob("PKG-INFO")):
+        return metadata.read_text(encoding="utf-8").partition("\nVersion: ")[2].split(maxsplit=1)[0]
+    major, minor, _ = RELEASE.split(".")
+    upcoming = f"{major}.{int(minor) + 1}.0"
+    if commits := _git_log(root):
+        commit, _, references = commits[0].partition(" ")
+        if f"tag: v{RELEASE}" in references.split(", "):
+            return RELEASE
+        count = 0 if "grafted" in commits[-1] else len(commits)
+        return f"{upcoming}.dev{count}+g{commit[:9]}"
+    digest = hashlib.sha256()
+    for package in ("gwm", "model", "pipelines", "tasks"):
+        for file in sorted((root / package).rglob("*.py")):
+            digest.update(file.read_bytes())
+    return f"{upcoming}.dev0+src{digest.hexdigest()[:9]}"
+
+
+def _git_log(root: Path) -> list[str]:
+    """Return a line with the hash and references of each commit, newest first; nothing if git cannot tell."""
+    command = ["git", "-C", str(root), "log", "--no-show-signature", "--decorate=short", "--format=%H %D"]
+    if (root / ".git").exists():  # otherwise git would describe some other repository further up
+        with suppress(OSError, subprocess.SubprocessError):
+            return subprocess.run(command, capture_output=True, text=True, timeout=30, check=True).stdout.splitlines()
+    return []
+
+
+VERSION = os.environ.get(VERSION_VARIABLE) or find_version(Path(__file__).resolve().parents[1])
+"""The exact version of this code, for the package metadata, ``gwm --version`` and stored records."""
 
 
 def stamped(content: Mapping[str, Any], number: int = 1) -> dict[str, Any]:
-    """Return a record with its format and this release."""
+    """Return ``content`` with the format ``number`` and this version added."""
     return {"format": number, "release": VERSION, **content}
 
 
 def unstamped(record: Mapping[str, Any], what: str, *, known: int = 1) -> dict[str, Any]:
-    """Return what ``stamped`` got; raises NewerReleaseError when ``record`` is of a later format than ``known``."""
+    """Return the content of a stamped record; raises NewerReleaseError if its format is newer than ``known``."""
     refuse_newer(record.get("format", 1), known, what, record.get("release"))
     return {key: value for key, value in record.items() if key not in ("format", "release")}
 
 
 def refuse_newer(found: object, known: int, what: str, release: object = None) -> None:
-    """Raise NewerReleaseError when the format ``found`` is later than this release knows.
+    """Raise NewerReleaseError if a record has a newer format than this code can read.
 
-    release: that wrote it, where that is recorded; what follows after a space, such as a commit, is left out.
+    Args:
+        found: The record's format number.
+        known: The newest format that this code reads.
+        what: The record's name, for the message.
+        release: The version that wrote the record, if known. Text after a space, such as a commit, is dropped.
     """
     if isinstance(found, int) and found > known:
         writer = f"gwm {str(release).partition(' ')[0]}" if release else "a newer release of gwm"

@@ -113,6 +113,7 @@ class Settings(BaseSettings):
         return (self.weights_dir or self.home_path / "weights").expanduser()
 
 
+_LOOPBACK_HOSTS = ("localhost", "127.0.0.1", "::1")
 _DEFAULT_REGION = "us-east-1"  # what servers other than Amazon's expect
 _SHARED = ("AWS_ENDPOINT_URL", "AWS_ENDPOINT_URL_S3", "AWS_REGION", "AWS_DEFAULT_REGION")
 
@@ -170,6 +171,23 @@ def job_environment(environment: Mapping[str, str] | None = None) -> dict[str, s
 
 
 def prepare_process() -> None:
-    """Set the unset variables of ``job_environment`` in this process, before it makes a client or starts Ray."""
+    """Prepare this process's environment for S3 and proxies. Call it before creating a client or starting Ray."""
     for name, value in job_environment().items():
         os.environ.setdefault(name, value)
+    bypass_proxy_for_loopback()
+
+
+def bypass_proxy_for_loopback() -> None:
+    """If a proxy is set, add the loopback addresses to ``no_proxy``; remote hosts are still reached through it.
+
+    Both spellings of the variable are set, because HTTP clients disagree on which one they read.
+    """
+    # Without a proxy variable nothing is set: on macOS even no_proxy alone turns off the system's proxy settings.
+    for name, proxy in list(os.environ.items()):
+        if name.lower() not in ("http_proxy", "https_proxy", "all_proxy", "ws_proxy") or not proxy:
+            continue
+        if proxy.startswith("socks://"):  # GNOME's spelling, with which httpx cannot create any client
+            os.environ[name] = proxy.replace("socks://", "socks5://", 1)
+        for variable, other in (("no_proxy", "NO_PROXY"), ("NO_PROXY", "no_proxy")):
+            hosts = (os.environ.get(variable) or os.environ.get(other, "")).replace(",", " ").split()
+            os.environ[variable] = "*" if "*" in hosts else ",".join(dict.fromkeys([*hosts, *_LOOPBACK_HOSTS]))

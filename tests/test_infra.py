@@ -22,8 +22,8 @@ from jsonschema.validators import validator_for
 from referencing import Registry
 from referencing.jsonschema import DRAFT202012
 
-from pipelines.runtime import project_version
 from tasks.footage.rendering import render_footage
+from tasks.release import RELEASE
 from tests.architecture import ROOT
 from tests.containers import Containers, Started, can_isolate
 from tests.tasks.support.training_data import write_dataset
@@ -35,7 +35,7 @@ COMPOSE, COMPOSE_GPU, KUBERAY, SSH = (
 )
 TOKEN = "a token of the tests"
 HEAD_SERVICE = f"{KUBERAY['metadata']['name']}-head-svc"
-IMAGE = f"gwm:{project_version()}"
+IMAGE = f"gwm:{RELEASE}"
 HERE = {
     # Stands for the Python of the image, and for what `make setup` does on a machine.
     "PATH": f"{ROOT}/.venv/bin:{os.environ['PATH']}",
@@ -269,6 +269,24 @@ if [[ $1 == show ]]; then printf 'first\\nsecond\\n'; else echo "$@" > /scontrol
 
 def test_slurm_script_has_no_complaints() -> None:
     subprocess.run([Path(sys.executable).with_name("shellcheck"), INFRA / "slurm.sh"], check=True)
+
+
+@pytest.mark.parametrize("memory", [{"SLURM_MEM_PER_NODE": "4096"}, {"SLURM_MEM_PER_CPU": "512"}])
+def test_slurm_script_gives_ray_the_allocation_on_every_node(tmp_path: Path, memory: dict[str, str]) -> None:
+    programs = {
+        "ray": 'echo "$@" >> ray.log',
+        "srun": 'while [[ $1 == --* ]]; do shift; done; "$@"',
+        "scontrol": "echo first",
+        "gwm": "until (($(wc -l < ray.log) == 2)); do sleep 0.05; done",
+    }
+    for name, script in programs.items():
+        (tmp_path / name).write_text(f"#!/bin/bash\n{script}\n")
+        (tmp_path / name).chmod(0o755)
+    job = {"SLURM_JOB_ID": "7", "SLURM_JOB_NUM_NODES": "2", "SLURM_JOB_NODELIST": "all", "SLURM_CPUS_PER_TASK": "8"}
+    job |= {"SLURM_SUBMIT_DIR": str(tmp_path), "PATH": f"{tmp_path}:{os.environ['PATH']}", **memory}
+    subprocess.run(["bash", INFRA / "slurm.sh", "status"], env=job, check=True, timeout=60)
+    allocation = f"--num-cpus=8 --memory={3840 * 2**20} --object-store-memory={256 * 2**20}"
+    assert (tmp_path / "ray.log").read_text().count(allocation) == 2
 
 
 def slurm_job(tmp_path: Path) -> Containers:

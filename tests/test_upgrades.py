@@ -24,7 +24,7 @@ from tasks.evaluation.comparison import read_scores
 from tasks.experiment import load_experiment
 from tasks.inspection import trace
 from tasks.promotion import read_decisions
-from tasks.release import VERSION
+from tasks.release import RELEASE, VERSION
 from tasks.settings import Settings
 from tasks.tracking import find_alias, load_model, resolve_model
 from tasks.training import TrainingResult, as_begun, train
@@ -67,7 +67,7 @@ def train_again(settings: Settings, *options: str, training_id: str | None = Non
 
 def test_there_is_a_sample_of_each() -> None:
     """Of this release, too: ``docs/development.md`` says how to make it."""
-    assert {FIRST, SECOND, VERSION} <= set(NAMES)
+    assert {FIRST, SECOND, RELEASE} <= set(NAMES)
 
 
 def test_clips_are_listed_entry_by_entry(then: Path) -> None:

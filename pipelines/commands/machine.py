@@ -82,8 +82,10 @@ def repair_models() -> None:
 
 
 def doctor(
-    place: Annotated[list[str] | None, typer.Option(help="Further URI that must be writable.")] = None,
-    offline: Annotated[bool, typer.Option("--offline", help="Look for no weights on the network.")] = False,
+    place: Annotated[list[str] | None, typer.Option(help="Additional folder or URI that must be writable.")] = None,
+    offline: Annotated[
+        bool, typer.Option("--offline", help="Do not check whether missing weights can be downloaded.")
+    ] = False,
 ) -> None:
     """Check packages, accelerators, weights, storage and ports. Exit status 1 if something is broken."""
     from pipelines.runtime import load_settings

@@ -9,15 +9,17 @@ from __future__ import annotations
 import logging
 import os
 import sys
+import warnings
 from pathlib import Path
 
 from pydantic import ValidationError
 from pydantic_core import ErrorDetails
 
+from pipelines.runtime._temporary_server import guard_temporary_server
 from pipelines.runtime.servers import running_url
 from tasks.errors import ConfigError, InputError
 from tasks.release import VERSION
-from tasks.settings import Settings, job_environment
+from tasks.settings import Settings, bypass_proxy_for_loopback, job_environment
 
 PROJECT_ROOT = Path(__file__).resolve().parents[2]
 """The checkout, which holds prefect.yaml; deployments run here."""
@@ -63,8 +65,6 @@ def environment_defaults(settings: Settings, *, debug: bool = False) -> dict[str
         "DO_NOT_TRACK": "1",
         "GIT_PYTHON_REFRESH": "quiet",  # MLflow warns on a machine without git
         "MLFLOW_DISABLE_TELEMETRY": "true",
-        # A flow that ends while the server is away waits for it, 68 minutes in all.
-        "PREFECT_CLIENT_MAX_RETRIES": "11",
         "PREFECT_HOME": str(home / "prefect"),
         "PREFECT_SERVER_ANALYTICS_ENABLED": "false",
         # In memory, Prefect's default, leases are lost with the server, and what they lock is then locked for ever.
@@ -81,6 +81,9 @@ def environment_defaults(settings: Settings, *, debug: bool = False) -> dict[str
         variables["PREFECT_LOGGING_HANDLERS_CONSOLE_LEVEL"] = "CRITICAL"
     if api_url := running_url("prefect", settings):
         variables["PREFECT_API_URL"] = api_url
+    if api_url or os.environ.get("PREFECT_API_URL"):
+        # Wait up to 68 minutes for a server that is restarting. Prefect's temporary server would never come back.
+        variables["PREFECT_CLIENT_MAX_RETRIES"] = "11"
     return variables
 
 
@@ -88,6 +91,11 @@ def prepare_environment(settings: Settings, *, debug: bool = False) -> None:
     """Set the defaults of unset variables. Call it before the first import of Prefect, Ray or MLflow."""
     for name, value in environment_defaults(settings, debug=debug).items():
         os.environ.setdefault(name, value)
+    bypass_proxy_for_loopback()
+    guard_temporary_server()
+    if settings.device == "cpu":  # torch's optimisers and autograd look for GPUs even when all tensors are on the CPU
+        os.environ["CUDA_VISIBLE_DEVICES"] = ""
+        warnings.filterwarnings("ignore", "CUDA initialization")
 
 
 class _Terminal(logging.Handler):

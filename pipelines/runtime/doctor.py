@@ -5,42 +5,34 @@ No check raises. ``fail`` means that something does not work; ``warn`` names a w
 
 from __future__ import annotations
 
+import os
 import platform
 import shutil
 import sys
-import urllib.request
 from collections.abc import Iterator
-from concurrent.futures import ThreadPoolExecutor
 from dataclasses import dataclass
-from http.client import HTTPException
 from importlib import metadata
 from pathlib import Path
 from typing import Literal
 
-import psutil
 import torch
+from huggingface_hub import get_hf_file_metadata, is_offline_mode
 from packaging.requirements import Requirement
 from packaging.specifiers import SpecifierSet
 
 from model.errors import GwmError
 from pipelines.runtime import servers
-from tasks.compute import gpu_fault, num_cpus
+from pipelines.runtime._temporary_server import require_readable_database
+from tasks.compute import gpu_fault, num_cpus, total_memory
 from tasks.decoding import confinement
 from tasks.settings import Settings
 from tasks.storage import location, prove_writable, require_one_first_writer
-from tasks.weights import NAMED_WEIGHTS, cached_file, web_address
+from tasks.weights import CLICK_WEIGHTS, NAMED_WEIGHTS, THINGS_FEATURES, cached_file, fetch_weights, web_address
 
 Status = Literal["ok", "warn", "fail"]
 NETWORK_SECONDS = 3.0
 MIN_MEMORY_GB = 8  # the demo takes as much
 MIN_DISK_GB = 5
-WEIGHTS_WANTED = {
-    "raft-large-c-t-v1": "--estimator dis",
-    "raft-small-c-t-v1": "--estimator dis",
-    "dino-vit-s8": "--features decoder",
-    "dino-vit-b8-timm": "--experiment gwm_unet",
-}
-"""Weights that options need, and an option that works without them; ``gwm weights`` lists all."""
 
 
 @dataclass(frozen=True)
@@ -57,10 +49,12 @@ def examine(settings: Settings, *, places: tuple[str, ...] = (), offline: bool =
     """Run every check. places: further URIs that must be writable. offline: do not use the network."""
     return [
         *_python(),
+        *_accelerators(settings),
         *_machine(settings),
         _decoding(),
         *_weights(settings, offline),
         *_storage(settings, places),
+        _prefect_database(),
         _port(settings, "prefect", servers.PREFECT_PORT),
         _port(settings, "mlflow", servers.MLFLOW_PORT),
     ]
@@ -92,14 +86,23 @@ def _package(requirement: Requirement) -> Finding:
     return Finding("packages", requirement.name, "fail", detail)
 
 
+def _accelerators(settings: Settings) -> Iterator[Finding]:
+    if settings.device == "cpu":
+        yield Finding("accelerators", "cuda", "ok", "not used (GWM_DEVICE=cpu)")
+    elif fault := gpu_fault():
+        if settings.device == "cuda" and not settings.ray_address:
+            yield Finding("accelerators", "cuda", "fail", f"GWM_DEVICE=cuda, but {fault}; use auto or cpu")
+        else:
+            yield Finding("accelerators", "cuda", "warn", f"{fault}; networks run on the CPU")
+    else:
+        for index in range(torch.cuda.device_count()):
+            device = torch.cuda.get_device_properties(index)
+            detail = f"{device.name}, {device.total_memory / 2**30:.0f} GB, CUDA {torch.version.cuda}"
+            yield Finding("accelerators", f"cuda:{index}", "ok", detail)
+
+
 def _machine(settings: Settings) -> Iterator[Finding]:
-    for index in range(torch.cuda.device_count()):
-        device = torch.cuda.get_device_properties(index)
-        detail = f"{device.name}, {device.total_memory / 2**30:.0f} GB, CUDA {torch.version.cuda}"
-        yield Finding("accelerators", f"cuda:{index}", "ok", detail)
-    if fault := gpu_fault():
-        yield Finding("accelerators", "cuda", "warn", f"{fault}; networks run on the CPU")
-    memory_gb, disk_gb = psutil.virtual_memory().total / 2**30, shutil.disk_usage(settings.home_path).free / 2**30
+    memory_gb, disk_gb = total_memory() / 2**30, shutil.disk_usage(settings.home_path).free / 2**30
     yield Finding("machine", "cpus", "ok", str(num_cpus()))
     detail = f"{memory_gb:.1f} GB (the demo takes up to {MIN_MEMORY_GB})"
     yield Finding("machine", "memory", "ok" if memory_gb >= MIN_MEMORY_GB else "warn", detail)
@@ -122,32 +125,45 @@ def _decoding() -> Finding:
 
 
 def _weights(settings: Settings, offline: bool) -> list[Finding]:
-    with ThreadPoolExecutor() as pool:  # at once, since each may wait for its timeout
-        return list(
-            pool.map(
-                lambda name: _weights_file(
-                    name,
-                    cached_file(name, settings.weights_path),
-                    web_address(NAMED_WEIGHTS[name].url),
-                    offline,
-                    WEIGHTS_WANTED[name],
-                ),
-                WEIGHTS_WANTED,
-            )
-        )
+    """Check the weights that the default commands download; ``gwm weights`` lists the optional ones."""
+    wanted = {}
+    if settings.features != "none":
+        wanted[THINGS_FEATURES] = "gwm segment uses motion alone, which gives coarser masks"
+        if settings.clicks == "sam2":
+            wanted[CLICK_WEIGHTS] = "gwm review needs GWM_CLICKS=label-free"
+    unused = [name for name in (THINGS_FEATURES, CLICK_WEIGHTS) if name not in wanted]
+    return [
+        *(_weights_file(name, settings.weights_path, offline, otherwise) for name, otherwise in wanted.items()),
+        *(Finding("weights", name, "ok", "not needed with these GWM_FEATURES and GWM_CLICKS") for name in unused),
+    ]
 
 
-def _weights_file(name: str, file: Path, url: str, offline: bool, instead: str) -> Finding:
+def _weights_file(name: str, cache: Path, offline: bool, otherwise: str) -> Finding:
+    """Verify the hash of cached weights. Only missing ones are looked up on the network."""
+    file, url = cached_file(name, cache), web_address(NAMED_WEIGHTS[name].url)
     if file.is_file():
-        return Finding("weights", name, "ok", f"cached at {file}")
-    why = "not looked for (--offline)"
-    if not offline:
         try:
-            with urllib.request.urlopen(urllib.request.Request(url, method="HEAD"), timeout=NETWORK_SECONDS):
-                return Finding("weights", name, "ok", f"can be downloaded from {url}")
-        except (OSError, HTTPException) as error:  # URLError and timeouts are OSErrors
-            why = f"not reachable ({getattr(error, 'reason', error)})"
-    return Finding("weights", name, "warn", f"{why}; put the file at {file} or use {instead}")
+            fetch_weights(name, cache=cache)
+        except GwmError as error:
+            return Finding("weights", name, "fail", str(error))
+        return Finding("weights", name, "ok", f"cached at {file}")
+    problem = "not cached"
+    if not offline and not is_offline_mode():
+        try:
+            get_hf_file_metadata(url, timeout=NETWORK_SECONDS)
+        except Exception as error:  # the hub's client raises errors of its own and of its HTTP library
+            problem = f"not cached, and {url} is not reachable ({type(error).__name__})"
+        else:
+            return Finding("weights", name, "ok", f"will be downloaded on first use from {url}")
+    return Finding("weights", name, "warn", f"{problem}; put the file at {file}, or {otherwise}")
+
+
+def _prefect_database() -> Finding:
+    try:
+        require_readable_database(os.environ)
+    except GwmError as error:
+        return Finding("databases", "prefect", "fail", str(error))
+    return Finding("databases", "prefect", "ok", "no local database that the installed Prefect cannot open")
 
 
 def _storage(settings: Settings, places: tuple[str, ...]) -> Iterator[Finding]:

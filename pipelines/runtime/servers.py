@@ -23,6 +23,7 @@ from pathlib import Path
 import psutil
 
 from pipelines.runtime._preset import fitting_preset
+from pipelines.runtime._temporary_server import require_readable_database
 from tasks.errors import ServiceError
 from tasks.release import stamped, unstamped
 from tasks.settings import Settings
@@ -112,6 +113,8 @@ def _made_queue(queues: str, name: str) -> bytes | None:
 
 def start_prefect(settings: Settings, port: int) -> Server:
     """Start Prefect's server, or return the one that is running; it is not ready yet. Raises as ``start`` does."""
+    if not running_url("prefect", settings):
+        require_readable_database(os.environ)
     api = f"http://{_LOOPBACK}:{port}/api"
     command = module("prefect", "server", "start", "--host", _LOOPBACK, "--port", str(port))
     env = {"PREFECT_API_URL": api, "PREFECT_LOGGING_HANDLERS_CONSOLE_LEVEL": "WARNING"}  # commands are silent

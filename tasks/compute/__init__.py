@@ -5,10 +5,12 @@
 
 from model.memory import return_free_memory, share_free_memory
 from model.threads import mapped, prefetched
-from tasks.compute._devices import gpu_fault, num_cpus, own_device, usable
+from tasks.compute._allocation import available_memory, num_cpus, total_memory
+from tasks.compute._devices import gpu_fault, own_device, usable
 from tasks.compute._threads import use_threads
 
 __all__ = [
+    "available_memory",
     "gpu_fault",
     "mapped",
     "num_cpus",
@@ -16,6 +18,7 @@ __all__ = [
     "prefetched",
     "return_free_memory",
     "share_free_memory",
+    "total_memory",
     "usable",
     "use_threads",
 ]

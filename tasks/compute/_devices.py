@@ -1,20 +1,25 @@
-"""The device and the CPUs of this process."""
+"""Selection of the torch device, with a fallback to the CPU when the GPU is unusable."""
 
 from __future__ import annotations
 
 import logging
-import os
+import warnings
+from functools import cache
 
 from tasks.errors import ConfigError
 from tasks.settings import Settings
 
 _logger = logging.getLogger(__name__)
+_NO_GPU = "torch sees no GPU here"
 
 
 def own_device(settings: Settings) -> str:
-    """Return ``cuda`` where torch computes on a GPU and the settings do not forbid it, else ``cpu``.
+    """Return ``cuda`` if this process has a working GPU and the settings allow it, else ``cpu``.
 
-    Raises ConfigError when the settings demand a GPU that is not there, or that torch can not use.
+    With ``GWM_DEVICE=cpu`` CUDA is not queried at all.
+
+    Raises:
+        ConfigError: ``GWM_DEVICE=cuda`` is set, but there is no GPU that torch can use.
     """
     if settings.device == "cuda" and (fault := gpu_fault()):
         raise ConfigError(f"GWM_DEVICE=cuda, but {fault}; use auto or cpu")
@@ -22,34 +27,33 @@ def own_device(settings: Settings) -> str:
 
 
 def usable(device: str) -> str:
-    """Return ``device``, or ``cpu`` in place of a GPU that torch does not compute on; a warning says why."""
+    """Return ``device``, or ``cpu`` if it is a GPU that torch cannot use; the reason is logged once."""
     if device == "cpu" or not (fault := gpu_fault()):
         return device
     if fault != _NO_GPU:
-        _logger.warning("%s; networks run on the CPU", fault)
+        _warn_once(fault)
     return "cpu"
 
 
-_NO_GPU = "torch sees no GPU here"
+@cache
+def _warn_once(fault: str) -> None:
+    _logger.warning("%s; networks run on the CPU", fault)
 
 
 def gpu_fault() -> str | None:
-    """Return why torch does not compute on a GPU here; None if it does.
+    """Return the reason why torch cannot compute on a GPU here, or None if it can.
 
-    Ray and ``nvidia-smi`` also count GPUs that are too old or too new for the installed torch, which a kernel shows.
+    Ray, ``nvidia-smi`` and ``torch.cuda.device_count`` also count GPUs whose driver or architecture does not match the
+    installed torch. Only running a kernel shows that a GPU works.
     """
-    import torch  # takes seconds
+    import torch  # slow import
 
-    if not torch.cuda.is_available():
-        return _NO_GPU
-    try:
-        torch.ones(2, device="cuda").sum().item()
-    except RuntimeError as error:
-        reason = (str(error).splitlines() or [type(error).__name__])[0]
-        return f"torch {torch.__version__} can not use the GPU ({reason})"
+    with warnings.catch_warnings(action="ignore"):  # torch would print the same reason as a long warning
+        if not torch.cuda.is_available() and not torch.cuda.device_count():
+            return _NO_GPU
+        try:
+            torch.ones(2, device="cuda").sum().item()
+        except (RuntimeError, AssertionError, torch.cuda.DeferredCudaCallError) as error:
+            reason = (str(error).splitlines() or [type(error).__name__])[0].partition(". ")[0]
+            return f"torch {torch.__version__} cannot use the GPU ({reason})"
     return None
-
-
-def num_cpus() -> int:
-    """Return how many CPUs this process may use; on macOS, how many the machine has."""
-    return len(os.sched_getaffinity(0)) if hasattr(os, "sched_getaffinity") else os.cpu_count() or 1

@@ -18,9 +18,11 @@ from typing import Any
 import psutil
 import ray
 
+from tasks.compute._allocation import available_memory, num_cpus
 from tasks.compute._devices import own_device
 from tasks.compute.shares import HERE, Needs, Node, PoolResources, share_out
 from tasks.errors import ServiceError
+from tasks.release import VERSION, VERSION_VARIABLE
 from tasks.settings import Settings, job_environment, prepare_process
 
 PROJECT_ROOT = Path(__file__).resolve().parents[2]
@@ -44,7 +46,7 @@ def ray_session(settings: Settings) -> Iterator[None]:
         return
     try:
         if settings.ray_address:
-            _connect(settings.ray_address)
+            _connect(settings)
         else:
             start_patiently(partial(_start_local, settings))
     except Exception as error:  # Ray raises Exception itself where a busy machine starts it too slowly
@@ -103,11 +105,12 @@ def usable_nodes(nodes: Iterable[Mapping[str, Any]], here: str, computes_on_gpu:
     ]
 
 
-def _connect(address: str) -> None:
+def _connect(settings: Settings) -> None:
     # A job of the cluster has variables of its own, which Ray refuses to be given again, even with the same value.
     os.environ.setdefault("RAY_OVERRIDE_JOB_RUNTIME_ENV", "1")
     packages = [str(PROJECT_ROOT / name) for name in _SHIPPED_PACKAGES]
-    ray.init(address=address, runtime_env={"py_modules": packages, "env_vars": job_environment()}, **_quiet())
+    variables = {**job_environment(), **_worker_environment(settings)}
+    ray.init(address=settings.ray_address, runtime_env={"py_modules": packages, "env_vars": variables}, **_quiet())
 
 
 def start_patiently(start: Callable[[], None]) -> None:
@@ -143,14 +146,23 @@ def _start_local(settings: Settings) -> None:
     os.environ.setdefault("RAY_USAGE_STATS_ENABLED", "0")
     os.environ.setdefault("RAY_ACCEL_ENV_VAR_OVERRIDE_ON_ZERO", "0")  # the coming default; unset it warns
     prepare_process()  # all of Ray's processes inherit it
+    variables = {"PYTHONPATH": _python_path(), **_worker_environment(settings)}
+    object_store = settings.ray_object_store_mb * _MEBIBYTE
     ray.init(
         address="local",  # without it Ray connects to any cluster that somebody started on this machine
-        num_cpus=settings.ray_cpus,
+        num_cpus=settings.ray_cpus or num_cpus(),
+        num_gpus=0 if settings.device == "cpu" else None,
+        _memory=max(available_memory() - object_store, object_store),
         include_dashboard=False,
-        object_store_memory=settings.ray_object_store_mb * _MEBIBYTE,
-        runtime_env={"env_vars": {"PYTHONPATH": _python_path()}, "worker_process_setup_hook": WORKER_START},
+        object_store_memory=object_store,
+        runtime_env={"env_vars": variables, "worker_process_setup_hook": WORKER_START},
         **_quiet(),
     )
+
+
+def _worker_environment(settings: Settings) -> dict[str, str]:
+    """Return the variables that give workers the driver's version, and hide the GPUs if ``GWM_DEVICE=cpu``."""
+    return {VERSION_VARIABLE: VERSION, **({"CUDA_VISIBLE_DEVICES": ""} if settings.device == "cpu" else {})}
 
 
 def _quiet() -> dict[str, Any]:

@@ -22,7 +22,7 @@ from tasks.dataset import DatasetPin, StoredClip, list_clips
 from tasks.dataset.frames import FrameReader
 from tasks.dataset.masks import ClipMasks, MaskMethod, mask_folder, publish_masks, whole_masks, write_masks
 from tasks.errors import DatasetError, GwmError, WeightsError
-from tasks.release import VERSION
+from tasks.release import RELEASE
 from tasks.segmentation.masks import build_refiner
 from tasks.segmentation.runs import SegmentOptions, StoredClipSegmenter, are_worth_it, build_segmenter, needs_of_clip
 from tasks.segmentation.things import ThingsOptions
@@ -63,7 +63,7 @@ def name_method(options: SegmentOptions, folder: str | None) -> MaskMethod:
     knows_things = isinstance(options.fit, ThingsOptions)
     quick = " --quick" if options.crf_max_side and not options.fine else ""
     resting = " --resting" if isinstance(options.fit, ThingsOptions) and options.fit.resting else ""
-    name, version = "things" if knows_things else "motion", VERSION
+    name, version = "things" if knows_things else "motion", RELEASE
     if folder is not None:
         name = options.model_reference or folder
         version = str(read_description(location(folder))["weights_sha256"])[:_SHOWN_DIGITS]

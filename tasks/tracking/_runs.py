@@ -26,7 +26,7 @@ from urllib.parse import urlsplit
 
 from tasks.dataset import DatasetPin
 from tasks.errors import ConfigError, StorageError
-from tasks.settings import Settings
+from tasks.settings import Settings, bypass_proxy_for_loopback
 
 TRAINING_ID_TAG = "gwm.training_id"
 _KIND_TAG, _TRAINING_KIND = "mlflow.experimentKind", "custom_model_development"  # selects the view in MLflow's UI
@@ -263,6 +263,7 @@ def mlflow_client(settings: Settings) -> Any:
     MLflow is imported in functions because that takes a second, and ``gwm --help`` does not need it.
     """
     silence_mlflow()
+    bypass_proxy_for_loopback()
     require_reachable(settings.tracking_uri)
     import mlflow
 

@@ -146,6 +146,10 @@ def _own_interrupt_handler() -> Iterator[None]:
     handler = signal.getsignal(signal.SIGINT)
     try:
         yield
+    except SystemExit as stop:
+        if stop.code == 0:  # Ray Train's handler exits as if the training had succeeded
+            raise KeyboardInterrupt from None
+        raise
     finally:
         signal.signal(signal.SIGINT, handler)
 

@@ -13,6 +13,7 @@ Downloads are kept in one folder (``Settings.weights_path``). A file put there b
 from __future__ import annotations
 
 import re
+from contextlib import suppress
 from dataclasses import dataclass
 from pathlib import Path, PurePosixPath
 from urllib.parse import unquote, urlsplit
@@ -27,6 +28,7 @@ IMPORTED_NAME = re.compile(r"[A-Za-z0-9][A-Za-z0-9._-]*")
 """Names that imported weights may have."""
 
 _SHA256 = re.compile(r"[0-9a-f]{64}")
+_HUB_URL = re.compile(r"hf://([^/@]+/[^/@]+)(?:@([^/]+))?/(.+)")
 
 
 @dataclass(frozen=True, kw_only=True)
@@ -69,13 +71,33 @@ def fetch_weights(
     else:
         path = _find_file(reference, networks, cache)
         return LocalWeights(path=path, sha256=_check(path, wanted, None))
+    path = _existing_copy(path, url, wanted or published)
     digest = _check(path, wanted, published) if _is_file(path) else _download(url, path, wanted, published, on_bytes)
     return LocalWeights(path=path, sha256=digest, network=None if entry is None else entry.network)
 
 
 def cached_file(name: str, cache: Path | None = None) -> Path:
-    """Return where the file of named weights lies, or belongs when it is put there by hand."""
-    return (cache or Settings().weights_path) / NAMED_WEIGHTS[name].file_name
+    """Return the path of the named weights on this machine or, if they are missing, the path to put them at."""
+    entry = NAMED_WEIGHTS[name]
+    return _existing_copy((cache or Settings().weights_path) / entry.file_name, entry.url, entry.sha256)
+
+
+def _existing_copy(path: Path, url: str, sha256: str | None) -> Path:
+    """Return the Hugging Face cache's copy of ``url`` if there is one and ``path`` is missing, else ``path``."""
+    on_hub = _HUB_URL.fullmatch(url)
+    if on_hub is None or _is_file(path):
+        return path
+    from huggingface_hub import try_to_load_from_cache  # slow import
+
+    repository, revision, file = on_hub.groups()
+    with suppress(OSError, ValueError):  # an unreadable cache, or an invalid name, which the download reports
+        if revision and isinstance(pinned := try_to_load_from_cache(repository, file, revision=revision), str):
+            return Path(pinned)
+        # `hf download` fetches the main branch, where a later commit usually has the same weights.
+        latest = try_to_load_from_cache(repository, file)
+        if sha256 and isinstance(latest, str) and sha256_of(Path(latest)).startswith(sha256):
+            return Path(latest)
+    return path
 
 
 def imported_path(name: str, cache: Path) -> Path:
@@ -95,7 +117,7 @@ def weights_table(cache: Path) -> list[dict[str, str]]:
             "name": name,
             "what": what,
             "labels": labels,
-            "cached": "yes" if _is_file(cache / file) else "no",
+            "cached": "yes" if name not in NAMED_WEIGHTS or _is_file(cached_file(name, cache)) else "no",
             "licence": licence,
             "file": file,
         }

@@ -14,7 +14,8 @@ from pipelines.cli import app
 from pipelines.runtime import doctor
 from tasks.settings import Settings
 from tasks.storage import Location, location
-from tasks.weights.optical_flow import DEFAULT_WEIGHTS
+from tasks.weights import THINGS_FEATURES, cached_file
+from tests.tasks.compute.test_devices import break_cuda_driver
 
 
 @pytest.fixture
@@ -29,10 +30,10 @@ def broken(settings: Settings, *places: str) -> list[doctor.Finding]:
 def test_nothing_is_broken_where_the_tests_run(settings: Settings) -> None:
     findings = doctor.examine(settings, offline=True)
     assert [found for found in findings if found.status == "fail"] == []
-    areas = {"python", "packages", "accelerators", "machine", "video", "weights", "storage", "ports"}
+    areas = {"python", "packages", "accelerators", "machine", "video", "weights", "storage", "databases", "ports"}
     assert {found.area for found in findings} == areas
     wanted = {found.name for found in findings if found.area == "weights"}
-    assert wanted >= {"dino-vit-b8-timm", *DEFAULT_WEIGHTS.values()}
+    assert wanted == {"dinov2-vit-s14", "sam2.1-hiera-tiny"}
 
 
 def test_an_object_store_is_written_to_and_its_commits_are_tried(
@@ -82,14 +83,36 @@ def test_packages_are_compared_with_the_requirements(requirement: str, status: s
     assert detail in finding.detail
 
 
-def test_cached_weights_need_no_network(tmp_path: Path) -> None:
-    file, url = tmp_path / "weights.pth", "http://127.0.0.1:1/weights.pth"
-    offline = doctor._weights_file("raft", file, url, True, "--estimator dis")
-    assert offline.status == "warn"
-    assert offline.detail == f"not looked for (--offline); put the file at {file} or use --estimator dis"
-    assert "not reachable" in doctor._weights_file("raft", file, url, False, "--estimator dis").detail
-    file.touch()
-    assert doctor._weights_file("raft", file, url, True, "--estimator dis").status == "ok"
+def test_only_missing_weights_are_looked_up_on_the_network(settings: Settings, monkeypatch: pytest.MonkeyPatch) -> None:
+    def check(*, offline: bool = False, **changes: str) -> list[str]:
+        return [found.status for found in doctor._weights(settings.model_copy(update=changes), offline)]
+
+    def unreachable(url: str, timeout: float) -> None:
+        asked.append(url)
+        raise ConnectionError
+
+    asked: list[str] = []
+    settings = settings.model_copy(update={"features": "auto", "weights_dir": None})
+    monkeypatch.setattr(doctor, "get_hf_file_metadata", unreachable)
+    monkeypatch.setattr("huggingface_hub.constants.HF_HUB_CACHE", str(settings.home_path / "hub"))
+    assert check(features="none") == ["ok", "ok"]
+    assert check(offline=True) == ["warn", "warn"]
+    file = cached_file(THINGS_FEATURES, settings.weights_path)
+    file.parent.mkdir()
+    file.write_bytes(b"truncated")
+    assert check(clicks="label-free") == ["fail", "ok"]
+    assert not asked
+    assert check() == ["fail", "warn"]
+    assert ["sam2.1-hiera-tiny" in url for url in asked] == [True]
+
+
+def test_an_old_driver_is_a_warning(settings: Settings, monkeypatch: pytest.MonkeyPatch) -> None:
+    break_cuda_driver(monkeypatch)
+    (finding,) = doctor._accelerators(settings)
+    assert (finding.status, "too old" in finding.detail) == ("warn", True)
+    assert [found.status for found in doctor._accelerators(Settings(device="cuda"))] == ["fail"]
+    monkeypatch.setattr("torch.cuda.device_count", lambda: pytest.fail("CUDA was queried"))
+    assert [found.status for found in doctor._accelerators(Settings(device="cpu"))] == ["ok"]
 
 
 def test_a_taken_port_is_a_warning(settings: Settings) -> None:

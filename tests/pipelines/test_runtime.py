@@ -115,6 +115,7 @@ def test_the_package_has_the_version_that_the_command_prints() -> None:
 
 def test_a_demanded_gpu_must_exist(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr("torch.cuda.is_available", lambda: False)
+    monkeypatch.setattr("torch.cuda.device_count", lambda: 0)
     assert own_device(Settings(device="auto")) == "cpu"
     with pytest.raises(ConfigError, match="torch sees no GPU"):
         own_device(Settings(device="cuda"))

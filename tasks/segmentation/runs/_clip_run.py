@@ -12,6 +12,7 @@ from model.optical_flow import OpticalFlowEstimator
 from tasks.compute import prefetched
 from tasks.errors import FootageError, Rejection
 from tasks.footage import FootageItem, Frame, iterate_frames, probe
+from tasks.release import RELEASE
 from tasks.segmentation.masks import ClipSegments, MaskRefiner, build_refiner
 from tasks.segmentation.motion import ClipSegmenter
 from tasks.segmentation.objects import ObjectNumbers
@@ -99,8 +100,9 @@ class ClipRun:
         reference, crf, estimator = self.options.model_reference, self.options.crf, self.segmenter.estimator
         origin = provenance_of(item, self.model, reference, adapted_steps=None, crf=crf)
         flow = estimator and (estimator.name, estimator.weights_sha256)
+        of_release = origin.model_copy(update={"project_version": RELEASE})  # a new commit alone recomputes nothing
         request = name_request(
-            origin, replace(self.options, formats=(), chosen=()), flow, self.adapter and self.adapter.options
+            of_release, replace(self.options, formats=(), chosen=()), flow, self.adapter and self.adapter.options
         )
         finished = read_summary(self.results.place / item.clip, request)
         if finished is None:

@@ -10,9 +10,7 @@ from collections.abc import Callable, Sequence
 from dataclasses import dataclass, replace
 from typing import TYPE_CHECKING, Generic, TypeVar
 
-import psutil
-
-from tasks.compute import num_cpus, own_device, usable, use_threads
+from tasks.compute import available_memory, num_cpus, own_device, usable, use_threads
 from tasks.compute.shares import Needs, PoolResources, share_out
 from tasks.errors import Rejection
 from tasks.footage import FootageItem
@@ -65,7 +63,7 @@ def room_for(num_items: int, needs: Needs, settings: Settings) -> int:
     """Return how many processes can work on so many items at once; a cluster is taken to grow."""
     if settings.ray_address:
         return 0 if settings.ingest_actors == 0 else num_items
-    here = {"CPU": settings.ray_cpus or num_cpus(), "memory": psutil.virtual_memory().available}
+    here = {"CPU": settings.ray_cpus or num_cpus(), "memory": available_memory()}
     on_cpu = replace(needs, gpu=0)  # a GPU allows no more of them
     return share_out(on_cpu, [here], num_items, settings).num_actors
 

@@ -26,9 +26,29 @@ def test_a_gpu_that_torch_can_not_use_is_left_alone(
     with caplog.at_level(logging.WARNING):
         assert own_device(Settings(device="auto")) == usable("cuda") == "cpu"
     assert "no kernel image is available for execution on the device); networks run on the CPU" in caplog.text
-    with pytest.raises(ConfigError, match=r"GWM_DEVICE=cuda, but torch .* can not use the GPU"):
+    with pytest.raises(ConfigError, match=r"GWM_DEVICE=cuda, but torch .* cannot use the GPU"):
         own_device(Settings(device="cuda"))
     assert own_device(Settings(device="cpu")) == "cpu"
+
+
+def break_cuda_driver(monkeypatch: pytest.MonkeyPatch) -> None:
+    """Imitate a driver that is older than torch's CUDA: NVML counts a GPU, and initialising CUDA fails."""
+
+    def fail() -> None:
+        raise RuntimeError("The NVIDIA driver on your system is too old (found version 11040). Please update it.")
+
+    monkeypatch.setattr("torch.cuda.is_available", lambda: False)
+    monkeypatch.setattr("torch.cuda.device_count", lambda: 1)
+    monkeypatch.setattr("torch.cuda._lazy_init", fail)
+
+
+def test_an_old_driver_is_explained_in_one_line(
+    monkeypatch: pytest.MonkeyPatch, caplog: pytest.LogCaptureFixture
+) -> None:
+    break_cuda_driver(monkeypatch)
+    assert own_device(Settings(device="auto")) == own_device(Settings(device="auto")) == "cpu"
+    (line,) = caplog.messages
+    assert line.endswith("too old (found version 11040)); networks run on the CPU")
 
 
 def test_a_gpu_that_computes_is_taken(monkeypatch: pytest.MonkeyPatch) -> None:

@@ -83,7 +83,7 @@ def test_another_model_and_another_release_make_masks_anew(
     assert segment_dataset(uri, quick, HERE).num_made == 2
     assert segment_dataset(uri, own, HERE, folder=model).num_made == 2
     assert segment_dataset(uri, own, HERE, folder=model).num_made == 0
-    monkeypatch.setattr(segmenting, "VERSION", "9.0")
+    monkeypatch.setattr(segmenting, "RELEASE", "9.0")
     assert segment_dataset(uri, quick, HERE, redo=False).num_made == 0
     assert segment_dataset(uri, quick, HERE).num_made == 2
     assert {masks.method.name for masks in read_masks(uri)} == {"motion --quick", model}

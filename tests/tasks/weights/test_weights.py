@@ -56,6 +56,24 @@ def register(monkeypatch: pytest.MonkeyPatch) -> Register:
     return add
 
 
+@pytest.mark.parametrize("cached_revision", ["a" * 40, "b" * 40], ids=["pinned", "main"])
+def test_the_hugging_face_cache_is_used_offline_and_its_hash_is_checked(
+    register: Register, content: bytes, tmp_path: Path, monkeypatch: pytest.MonkeyPatch, cached_revision: str
+) -> None:
+    monkeypatch.setattr("huggingface_hub.constants.HF_HUB_CACHE", str(tmp_path / "hub"))
+    monkeypatch.setattr("huggingface_hub.constants.HF_HUB_OFFLINE", True)
+    register(f"hf://someone/tiny@{'a' * 40}/model.safetensors", digest_of(content))
+    repository = tmp_path / "hub/models--someone--tiny"
+    file = repository / "snapshots" / cached_revision / "model.safetensors"
+    for path, data in ((file, content), (repository / "refs/main", b"b" * 40)):
+        path.parent.mkdir(parents=True)
+        path.write_bytes(data)
+    assert fetch_weights("tiny", cache=tmp_path / "ours").path == cached_file("tiny", tmp_path / "ours") == file
+    file.write_bytes(content[:-1])
+    with pytest.raises(WeightsError, match="SHA-256"):
+        fetch_weights("tiny", cache=tmp_path / "ours")
+
+
 def test_addresses_and_hashes_are_those_that_torchvision_and_timm_publish() -> None:
     members = {
         **{f"raft-large-{member.name}": member for member in Raft_Large_Weights},

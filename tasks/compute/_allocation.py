@@ -1,0 +1,73 @@
+"""The CPUs and memory that this process may use, which can be a small part of the machine.
+
+CPU affinity (``taskset``), cgroup limits (containers, systemd, Slurm) and Slurm's environment variables all count.
+Ray's own detection ignores affinity and reads only the root cgroup, so a Slurm job would claim the whole node.
+"""
+
+from __future__ import annotations
+
+import os
+from collections.abc import Iterator
+from pathlib import Path
+
+import psutil
+
+_CGROUP_MEMBERSHIP = Path("/proc/self/cgroup")
+_CGROUP_ROOT = Path("/sys/fs/cgroup")
+_MEBIBYTE = 1 << 20
+
+
+def num_cpus() -> int:
+    """Return the number of CPUs that this process may keep busy; a fractional quota is rounded down, to 1 at least."""
+    limits = [len(os.sched_getaffinity(0)) if hasattr(os, "sched_getaffinity") else os.cpu_count() or 1]
+    limits += _slurm("CPUS_ON_NODE")
+    for group in _cgroups("cpu"):
+        quota = _words(group / "cpu.max") or _words(group / "cpu.cfs_quota_us") + _words(group / "cpu.cfs_period_us")
+        if len(quota) == 2 and quota[0].isdigit():  # "max" and "-1" mean no limit
+            limits.append(int(quota[0]) // int(quota[1]))
+    return max(1, min(limits))
+
+
+def total_memory() -> int:
+    """Return the bytes of memory in this process's allocation."""
+    return min([psutil.virtual_memory().total, *(limit for limit, _ in _memory_limits())])
+
+
+def available_memory() -> int:
+    """Return the bytes of the allocation that are still free; the page cache counts as free."""
+    return max(0, min([psutil.virtual_memory().available, *(limit - used for limit, used in _memory_limits())]))
+
+
+def _memory_limits() -> Iterator[tuple[int, int]]:
+    """Yield each memory limit that applies, with the bytes in use under it (0 if unknown)."""
+    per_cpu = [megabytes * cpus for megabytes in _slurm("MEM_PER_CPU") for cpus in _slurm("CPUS_ON_NODE")]
+    for megabytes in _slurm("MEM_PER_NODE") + per_cpu:
+        yield megabytes * _MEBIBYTE, 0
+    for group in _cgroups("memory"):
+        limit = _words(group / "memory.max") or _words(group / "memory.limit_in_bytes")
+        if limit and limit[0].isdigit():
+            words = _words(group / "memory.stat")
+            usage = dict(zip(words[::2], words[1::2], strict=False))
+            yield int(limit[0]), int(usage.get("anon") or usage.get("total_rss") or 0)
+
+
+def _slurm(name: str) -> list[int]:
+    """Return the value of a Slurm variable as a list, which is empty if it is unset or 0 (no limit)."""
+    value = os.environ.get(f"SLURM_{name}", "")
+    return [int(value)] if value.isdigit() and int(value) else []
+
+
+def _cgroups(controller: str) -> Iterator[Path]:
+    """Yield the folders of this process's cgroup (v1 or v2) and of its ancestors, whose limits apply too."""
+    for line in _words(_CGROUP_MEMBERSHIP, separator="\n"):
+        controllers, _, path = line.partition(":")[2].partition(":")
+        if path and (not controllers or controller in controllers.split(",")):
+            group = Path(path.lstrip("/"))
+            yield from (_CGROUP_ROOT / controllers / folder for folder in (group, *group.parents))
+
+
+def _words(file: Path, separator: str | None = None) -> list[str]:
+    try:
+        return file.read_text().split(separator)
+    except OSError:
+        return []
