@@ -76,7 +76,7 @@ def register_model(settings: Settings, *, name: str, run_id: str) -> RegisteredM
 
 
 def repair_models(settings: Settings) -> list[RegisteredModel]:
-    """Repackage, in place, the versions that require ``gwm`` from PyPI, and return them. Their weights do not change."""
+    """Repackage, in place, the versions that require ``gwm`` from PyPI, and return them; weights do not change."""
     unsafe = [model for model in list_models(settings) if _requires_pypi_gwm(model.artifact_uri, settings)]
     return [model for model in unsafe if model.run_id and _repair(model.run_id, model.artifact_uri, settings)]
 

@@ -1,0 +1,157 @@
+"""Registered models as an MLflow user sees them: requirements, serving, and the run's inputs."""
+
+from __future__ import annotations
+
+import json
+import os
+import re
+import shutil
+import subprocess
+import sys
+import sysconfig
+import time
+import tomllib
+import venv
+from pathlib import Path
+
+import mlflow.data
+import mlflow.pyfunc
+import numpy as np
+import psutil
+import pytest
+from deltalake import DeltaTable
+from mlflow.utils.proto_json_utils import parse_tf_serving_input
+from packaging.requirements import Requirement
+
+from pipelines.runtime.servers import answer
+from tasks.dataset import DatasetPin
+from tasks.settings import Settings
+from tasks.storage import location
+from tasks.tracking import (
+    RegisteredModel,
+    find_or_create_run,
+    load_model,
+    log_model,
+    register_model,
+    repair_models,
+    resolve_model,
+)
+from tasks.tracking._pyfunc import REQUIREMENTS
+from tasks.tracking._runs import mlflow_client
+from tasks.tracking.served_model import ServedModel
+from tests.architecture import ROOT
+from tests.pipelines.test_servers import free_port
+from tests.tasks.support.tiny_models import saved_model
+from tests.tasks.support.training_data import frame_of, write_dataset
+
+NOT_FOR_SERVING = {
+    *("ray", "s3fs", "aiobotocore", "boto3"),
+    *("prefect", "fastapi", "uvicorn", "sqlalchemy", "typer", "rich", "packaging"),
+}
+IMAGES = np.stack([frame_of(clip, 3) for clip in range(2)])
+
+
+@pytest.fixture(scope="module")
+def version(settings: Settings) -> RegisteredModel:
+    run = find_or_create_run(settings, "served", tags={}, params={})
+    log_model(run, location(saved_model(settings.home_path / "trained")))
+    return register_model(settings, name="served", run_id=run.run_id)
+
+
+def folder_of(version: RegisteredModel) -> Path:
+    return location(version.artifact_uri).local_path
+
+
+def test_requirements_are_our_dependencies_and_never_gwm(version: RegisteredModel) -> None:
+    for name in ("requirements.txt", "conda.yaml", "python_env.yaml"):
+        assert "gwm" not in (folder_of(version) / name).read_text()
+    listed = [Requirement(line) for line in (folder_of(version) / "requirements.txt").read_text().splitlines()]
+    assert all(str(each.specifier).startswith("==") and "+" not in str(each) for each in listed)
+    declared = tomllib.loads((ROOT / "pyproject.toml").read_text())["project"]["dependencies"]
+    assert set(REQUIREMENTS) == {Requirement(line).name for line in declared} - NOT_FOR_SERVING
+
+
+def test_the_input_example_is_a_valid_request(version: RegisteredModel) -> None:
+    served = mlflow.pyfunc.load_model(version.artifact_uri)
+    request = json.loads((folder_of(version) / "serving_input_example.json").read_text())
+    images = parse_tf_serving_input(request, served.metadata.get_input_schema())
+    assert served.predict(images)["masks"].shape == (1, 16, 24)
+
+
+def log_as_earlier_release(settings: Settings, name: str, folder: Path) -> str:
+    run = find_or_create_run(settings, name, tags={}, params={})
+    files = saved_model(folder / "package")
+    mlflow.pyfunc.save_model(folder / name, "tasks.served_model", files, pip_requirements=["gwm==0.2.0"])
+    run.log_folder(folder / name, "model")
+    return run.run_id
+
+
+def test_models_of_earlier_releases_warn_and_can_be_repaired(tmp_path: Path, caplog: pytest.LogCaptureFixture) -> None:
+    settings = Settings()
+    client, run = mlflow_client(settings), log_as_earlier_release(settings, "old", tmp_path)
+    client.create_registered_model("old")
+    uri = client.create_model_version("old", f"{client.get_run(run).info.artifact_uri}/model", run).source
+    before = mlflow.pyfunc.load_model(uri).predict(IMAGES)
+    for _ in range(2):
+        resolve_model("models:/old/1", settings)
+    assert caplog.text.count("run `gwm repair-models`") == 1
+    (repaired,) = repair_models(settings)
+    assert repair_models(settings) == []
+    assert not [file for file in folder_of(repaired).glob("*.*") if "gwm==" in file.read_text()]
+    np.testing.assert_equal(mlflow.pyfunc.load_model(uri).predict(IMAGES), before)
+    new = register_model(settings, name="new", run_id=log_as_earlier_release(settings, "unregistered", tmp_path))
+    assert "gwm" not in (folder_of(new) / "requirements.txt").read_text()
+
+
+def test_a_run_names_its_dataset_version_in_a_training_experiment(tmp_path: Path) -> None:
+    settings, dataset = Settings(), write_dataset(tmp_path / "birds", num_frames=(4,))
+    client = mlflow_client(settings)
+    experiment = client.create_experiment("gwm", settings.artifact_root)  # as an earlier release did
+    run = find_or_create_run(settings, "training", tags={}, params={})
+    for _ in range(2):
+        run.log_datasets([DatasetPin(uri=dataset, version=0)])
+    (used,) = client.get_run(run.run_id).inputs.dataset_inputs
+    source = mlflow.data.get_source(used)
+    assert used.dataset.name == "birds"
+    assert DeltaTable(source.path, version=source.delta_table_version).to_pyarrow_dataset().count_rows() == 4
+    assert client.get_experiment(experiment).tags["mlflow.experimentKind"] == "custom_model_development"
+
+
+def environment_without_gwm(folder: Path) -> dict[str, str]:
+    """Create a virtual environment that has our third-party packages, except Ray and Prefect."""
+    venv.create(folder, symlinks=True)
+    packages = Path(sysconfig.get_path("purelib", vars={"base": str(folder)}))
+    for entry in Path(sysconfig.get_path("purelib")).iterdir():
+        if not re.match(r"(_?(editable_impl_)?gwm|ray|prefect|model|tasks|pipelines)\b", entry.name):
+            (packages / entry.name).symlink_to(entry)
+    for tool in ("mlflow", "uvicorn"):
+        (folder / "bin" / tool).write_text(f'#!/bin/sh\nexec {folder}/bin/python -m {tool} "$@"\n')
+        (folder / "bin" / tool).chmod(0o755)
+    variables = {name: value for name, value in os.environ.items() if name != "PYTHONPATH"}
+    return {**variables, "PATH": f"{folder}/bin{os.pathsep}{os.defpath}"}
+
+
+@pytest.mark.slow
+@pytest.mark.timeout(900)
+def test_mlflow_serves_the_documented_request_without_our_package(
+    settings: Settings, version: RegisteredModel, tmp_path: Path
+) -> None:
+    environment = {**environment_without_gwm(tmp_path / "env"), "MLFLOW_TRACKING_URI": settings.tracking_uri}
+    python = shutil.which("python", path=environment["PATH"])
+    assert subprocess.run([str(python), "-c", "import tasks"], cwd=tmp_path, env=environment, check=False).returncode
+    port = free_port()
+    command = f"mlflow models serve -m {version.reference} --env-manager local --port {port}".split()
+    expected = ServedModel(load_model(str(settings.home_path / "trained"))).predict(IMAGES)
+    with psutil.Popen(command, cwd=tmp_path, env=environment, stdout=sys.stderr) as server:
+        try:
+            while answer(f"http://127.0.0.1:{port}/ping") is None:
+                assert server.poll() is None
+                time.sleep(0.5)
+            for key in ("inputs", "instances"):
+                reply = answer(f"http://127.0.0.1:{port}/invocations", json.dumps({key: IMAGES.tolist()}).encode())
+                predictions = json.loads(reply or b"{}")["predictions"]
+                np.testing.assert_array_equal(predictions["masks"], expected["masks"])
+                np.testing.assert_allclose(predictions["probabilities"], expected["probabilities"], atol=1e-5)
+        finally:
+            for process in (*server.children(recursive=True), server):
+                process.kill()
