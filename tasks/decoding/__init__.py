@@ -1,13 +1,16 @@
-"""Decodes untrusted videos and images in a confined process that has no network, no files and no credentials.
+"""Decodes untrusted videos and images in a sandboxed process without network, file access or credentials.
 
-The caller reads the file and sends its bytes; the process returns frames, or a reason for rejection.
+The caller reads the file and sends its bytes; the process returns frames and audio samples, or a rejection.
 """
 
-from tasks.decoding._channel import VideoInfo
+from tasks.decoding._channel import AUDIO_LAYOUTS, MAX_AUDIO_TRACKS, AudioChunk, VideoInfo
 from tasks.decoding._resampling import resample
 from tasks.decoding._session import DecodeSession, confinement
 
 __all__ = [
+    "AUDIO_LAYOUTS",
+    "MAX_AUDIO_TRACKS",
+    "AudioChunk",
     "DecodeSession",
     "VideoInfo",
     "confinement",

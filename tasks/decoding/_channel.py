@@ -1,7 +1,7 @@
-"""The connection between the caller and the process that decodes: short JSON messages, and pixels in shared memory.
+"""The connection between the caller and the decoder process: short JSON messages, and arrays in shared memory.
 
-The caller does not trust the other process. So nothing is pickled and the length of messages is limited. The caller
-also creates and seals the shared memory, so that the other process can not shrink it during a read.
+The caller does not trust the decoder, so nothing is pickled and messages have a size limit. The caller also creates
+and seals the shared memory, so the decoder cannot shrink it during a read.
 """
 
 from __future__ import annotations
@@ -18,11 +18,20 @@ import tempfile
 import time
 from collections.abc import Mapping
 from dataclasses import dataclass
-from typing import Any
+from typing import Any, NamedTuple
+
+import numpy as np
+from numpy.typing import NDArray
 
 _HEADER = struct.Struct(">I")
 MAX_MESSAGE_BYTES = 1 << 16
 """Messages contain sizes, times, names and errors; a path has at most 4096 bytes (PATH_MAX)."""
+
+MAX_AUDIO_TRACKS = 8
+AUDIO_RATES = (44_100, 48_000)
+"""Sample rates that are kept. Audio of any other rate is resampled to the last one."""
+AUDIO_LAYOUTS = {1: "mono", 2: "stereo", 3: "3.0", 4: "4.0", 5: "5.0", 6: "5.1", 8: "7.1"}
+"""The channel layouts of AAC, by channel count. Audio with any other count is mixed down to stereo."""
 
 
 class ChannelError(Exception):
@@ -48,8 +57,8 @@ class Channel:
     def receive(self, timeout: float | None = None) -> tuple[dict[str, Any], int | None]:
         """Return the next message, and the file descriptor that came with it; the caller closes that.
 
-        Raises TimeoutError when it is not complete after ``timeout`` seconds, ChannelError when the other process
-        ended.
+        Raises TimeoutError if the message is incomplete after ``timeout`` seconds, and ChannelError if the other
+        process has ended.
         """
         deadline = None if timeout is None else time.monotonic() + timeout
         fds: list[int] = []
@@ -75,10 +84,10 @@ class Channel:
         self.socket.close()
 
     def _read(self, num_bytes: int, deadline: float | None, fds: list[int] | None = None) -> bytes:
-        """Read exactly ``num_bytes``. fds: receives the file descriptors that come with them."""
+        """Read exactly ``num_bytes``, and append any file descriptors that arrive with them to ``fds``."""
         data = bytearray()
         while len(data) < num_bytes:
-            if deadline is not None:  # without a timeout, sockets wait for ever
+            if deadline is not None:
                 if (left := deadline - time.monotonic()) <= 0:
                     raise TimeoutError
                 self.socket.settimeout(left)
@@ -107,7 +116,7 @@ class SharedBlock:
 
     @classmethod
     def create(cls, num_bytes: int) -> SharedBlock:
-        """Make new memory, filled with zeros: sealed on Linux, elsewhere a deleted file."""
+        """Allocate zero-filled memory: a sealed memfd on Linux, an unlinked temporary file elsewhere."""
         if hasattr(os, "memfd_create"):
             fd = os.memfd_create("gwm-frames", os.MFD_CLOEXEC | os.MFD_ALLOW_SEALING)
             os.ftruncate(fd, num_bytes)
@@ -127,9 +136,13 @@ class SharedBlock:
 
 @dataclass(frozen=True, kw_only=True)
 class VideoInfo:
-    """Size of the upright frame in pixels, and frame rate and length from the header; None if it has none.
+    """Properties of a video. Values that its header lacks are None.
 
-    pixel_aspect: width of a pixel, as it is to be shown, by its height.
+    Attributes:
+        width: Of the frame after rotation, in pixels; likewise ``height``.
+        pixel_aspect: Sample aspect ratio: the displayed width of a pixel divided by its height.
+        num_audio_tracks: Audio tracks that can be decoded.
+        timecode: SMPTE timecode of the first frame, such as ``15:12:35:21``; drop-frame ends in ``;21``.
     """
 
     width: int
@@ -138,3 +151,13 @@ class VideoInfo:
     frame_rate: float | None
     duration_seconds: float | None
     pixel_aspect: float = 1.0
+    num_audio_tracks: int = 0
+    timecode: str | None = None
+
+
+class AudioChunk(NamedTuple):
+    """PCM samples, int32 [N, channels]. ``position`` counts samples from the first video frame; it may be negative."""
+
+    sample_rate: int
+    position: int
+    samples: NDArray[np.int32]

@@ -1,16 +1,16 @@
-"""The process that decodes one clip. It gets the bytes from its caller and returns frames.
+"""The sandboxed process that decodes one clip. It gets the bytes from its caller and returns frames.
 
-``_server.py`` forks it. It receives a job and limits, confines itself, and works until the caller closes the
-connection:
+``_server.py`` forks it. It receives a job and limits, sandboxes itself, and works until the caller disconnects:
 
 ===============  ============================================================================
-``probe``        return the header of a video
-``video``        return frame after frame, as many in advance as fit into the shared memory
-``images``       return one image or mask per request, or a fact about one
+``probe``        return the properties of a video
+``video``        stream its frames, as far ahead as the shared memory allows
+``audio``        stream the PCM samples of one of its audio tracks
+``images``       return one image, mask, value range or page count per request
 ``confinement``  return whether system calls are filtered, for ``gwm doctor``
 ===============  ============================================================================
 
-Malicious footage can make it reject the clip, hang or crash; the caller notices all three.
+Malicious footage can make it reject the clip, hang or crash; the caller detects all three.
 """
 
 from __future__ import annotations
@@ -53,13 +53,14 @@ from tasks.decoding.images import (
 from tasks.errors import FootageError
 from tasks.limits import DecodeLimits
 
-_READ_AHEAD_BYTES = 1 << 18  # of the file with each request to the caller
-_ALIVE_SECONDS = 1.0
-"""Interval of progress messages while frames are decoded and left out; far below the limit on stalling."""
+_READ_AHEAD_BYTES = 1 << 18  # read from the file per request to the caller
+_AUDIO_CHUNK_SAMPLES = 4096  # per message at most, so that the shared memory is allocated only once
+_HEARTBEAT_SECONDS = 1.0
+"""Interval of heartbeats while frames are decoded but dropped; far below the stall limit."""
 
 
 def warm_up() -> None:
-    """Use all decoders once, since some load modules at first use and a confined process can not open files."""
+    """Run every decoder once: some import modules on first use, and the sandboxed process cannot open files."""
     cv2.setNumThreads(1)
     for module in pkgutil.walk_packages(av.__path__, "av."):
         if not module.name.endswith("__main__"):
@@ -80,7 +81,7 @@ def warm_up() -> None:
 
 
 def serve(end: socket.socket) -> NoReturn:
-    """Do one job for the caller at the other end of ``end``, then end this process."""
+    """Run one job for the caller connected to ``end``, then exit the process."""
     channel = Channel(end)
     try:
         job, window = channel.receive()
@@ -115,11 +116,11 @@ def _is_short_of_memory(error: Exception) -> bool:
 
 
 class _Link:
-    """The connection to the caller: requests bytes of the file, and puts pictures into slots of the shared memory."""
+    """The connection to the caller: requests file bytes, and returns arrays through a ring of shared-memory slots."""
 
     def __init__(self, channel: Channel, window: SharedBlock) -> None:
         self.channel, self.window = channel, window
-        self._room: SharedBlock | None = None
+        self._ring: SharedBlock | None = None
         self._slot_bytes = 0
         self._num_slots = 0
         self._free = 0
@@ -134,25 +135,26 @@ class _Link:
         return memoryview(self.window.memory)[: int(self._wait_for("got")["got"])]
 
     def send_picture(self, picture: NDArray[Any], message: dict[str, Any]) -> None:
-        """Copy a picture into the next free slot, waiting for one, and send ``message`` with it."""
-        self._make_room(picture.nbytes)
+        """Copy an array into the next free slot, waiting for one if needed, and send ``message`` with it."""
+        self.reserve(picture.nbytes)
         while not self._free:
             self._take(self.channel.receive()[0])
-        assert self._room is not None, "_make_room sets it"
+        assert self._ring is not None, "reserve sets it"
         start = self._next_slot * self._slot_bytes
-        target = np.frombuffer(self._room.memory, np.uint8, picture.nbytes, start)
+        target = np.frombuffer(self._ring.memory, np.uint8, picture.nbytes, start)
         np.copyto(target.reshape(picture.shape), picture.view(np.uint8))
         message = {**message, "shape": picture.shape, "slot": self._next_slot}
         self._next_slot, self._free = (self._next_slot + 1) % self._num_slots, self._free - 1
         self.channel.send(message)
 
-    def _make_room(self, num_bytes: int) -> None:
+    def reserve(self, num_bytes: int) -> None:
+        """Ask the caller for slots of ``num_bytes``, unless the current ones are large enough."""
         if num_bytes <= self._slot_bytes:
             return
-        self.channel.send({"room": num_bytes})
+        self.channel.send({"reserve": num_bytes})
         answer = self._wait_for("slots")
         self._slot_bytes, self._num_slots = int(answer["slot_bytes"]), int(answer["slots"])
-        self._room = SharedBlock(answer["fd"], self._slot_bytes * self._num_slots)
+        self._ring = SharedBlock(answer["fd"], self._slot_bytes * self._num_slots)
         self._free, self._next_slot = self._num_slots, 0
 
     def _wait_for(self, key: str) -> dict[str, Any]:
@@ -166,8 +168,8 @@ class _Link:
         self._free += int(message["free"])
 
 
-class _AskedFile(io.RawIOBase):
-    """A file that the caller reads on request."""
+class _RemoteFile(io.RawIOBase):
+    """A read-only file whose bytes come from the caller on request."""
 
     def __init__(self, link: _Link, num_bytes: int) -> None:
         self._link, self._num_bytes, self._position = link, num_bytes, 0
@@ -197,7 +199,7 @@ class _AskedFile(io.RawIOBase):
 
 def _opened(job: dict[str, Any], link: _Link) -> BinaryIO:
     num_bytes = int(job["num_bytes"])
-    file = io.BufferedReader(_AskedFile(link, num_bytes), _READ_AHEAD_BYTES)
+    file = io.BufferedReader(_RemoteFile(link, num_bytes), _READ_AHEAD_BYTES)
     # demuxers seek often, and each seek beyond the buffer is a request to the caller
     return io.BytesIO(file.read()) if num_bytes <= link.window.num_bytes else cast(BinaryIO, file)
 
@@ -216,26 +218,37 @@ def _probe(job: dict[str, Any], limits: DecodeLimits, link: _Link) -> None:
 
 def _video(job: dict[str, Any], limits: DecodeLimits, link: _Link) -> None:
     with _reader(job, limits, link) as video:
-        for seconds, image, is_damaged in video.frames(job["fps"], on_decoded=_signs_of_life(link.channel)):
+        for seconds, image, is_damaged in video.frames(job["fps"], on_decoded=_heartbeat(link.channel)):
             shrunk = resize_image(image, scaled_size(image.shape[0], image.shape[1], job["max_side"]))
             link.send_picture(shrunk, {"seconds": seconds, "is_damaged": is_damaged})
     link.channel.send({"end": True})
 
 
-def _signs_of_life(channel: Channel) -> Callable[[int, float], None]:
-    told = time.monotonic()
+def _audio(job: dict[str, Any], limits: DecodeLimits, link: _Link) -> None:
+    with VideoReader(_opened(job, link), job["name"], limits) as video:
+        for rate, position, samples in video.audio(job["track"]):
+            link.reserve(_AUDIO_CHUNK_SAMPLES * samples[0].nbytes)
+            for start in range(0, len(samples), _AUDIO_CHUNK_SAMPLES):
+                chunk = samples[start : start + _AUDIO_CHUNK_SAMPLES].view(np.uint8)
+                link.send_picture(chunk, {"rate": rate, "position": position + start})
+    link.channel.send({"end": True})
 
-    def tell(num_frames: int, seconds: float) -> None:
-        nonlocal told
-        if time.monotonic() - told > _ALIVE_SECONDS:
+
+def _heartbeat(channel: Channel) -> Callable[[int, float], None]:
+    last_sent = time.monotonic()
+
+    def send(num_frames: int, seconds: float) -> None:
+        nonlocal last_sent
+        if time.monotonic() - last_sent > _HEARTBEAT_SECONDS:
             channel.send({"alive": num_frames, "at": seconds})
-            told = time.monotonic()
+            last_sent = time.monotonic()
 
-    return tell
+    return send
 
 
 def _images(job: dict[str, Any], limits: DecodeLimits, link: _Link) -> None:
-    for request in _requests(link):
+    while True:
+        request = link._wait_for("want")
         _ANSWERS[request["want"]](request, limits, link)
 
 
@@ -272,21 +285,17 @@ _ANSWERS: dict[str, Callable[[dict[str, Any], DecodeLimits, _Link], None]] = {
     "levels": _levels,
     "count": _count,
 }
-"""What may be wanted of an image file."""
+"""Handlers of the requests about an image file."""
 
 
-def _requests(link: _Link) -> Iterator[dict[str, Any]]:
-    while True:
-        yield link._wait_for("want")
-
-
-def _tell_confinement(job: dict[str, Any], limits: DecodeLimits, link: _Link) -> None:
+def _report_confinement(job: dict[str, Any], limits: DecodeLimits, link: _Link) -> None:
     link.channel.send({"filtered": job["filtered"]})
 
 
 _JOBS: dict[str, Callable[[dict[str, Any], DecodeLimits, _Link], None]] = {
     "probe": _probe,
     "video": _video,
+    "audio": _audio,
     "images": _images,
-    "confinement": _tell_confinement,
+    "confinement": _report_confinement,
 }

@@ -1,4 +1,4 @@
-"""Decodes the packets of a video stream, and goes on after damaged ones, as players do."""
+"""Decodes the packets of a video stream and continues after damaged ones, as players do."""
 
 from __future__ import annotations
 
@@ -11,18 +11,18 @@ from tasks.errors import FootageError
 
 
 class DecodedFrame(NamedTuple):
-    """A frame of PyAV and its time; is_damaged: parts of it were lost, and the decoder filled them in."""
+    """A PyAV frame and its time. ``is_damaged`` means that the decoder concealed lost data in it."""
 
     seconds: float
     frame: Any
     is_damaged: bool
 
 
-def decoded_frames(container: Any, stream: Any, name: str) -> Iterator[tuple[Any, bool]]:
+def decoded_frames(container: Any, stream: Any, decoder: Any, name: str) -> Iterator[tuple[Any, bool]]:
     """Yield every frame that can be decoded, and whether it is damaged.
 
-    Raises FootageError("corrupt", ...) at the end when there was none, or more were damaged than not. What only the
-    container calls damaged does not suffice for that: some cameras number their packets wrongly.
+    Raises FootageError("corrupt", ...) at the end if there was no frame or most frames were damaged. Packets that only
+    the container flags as corrupt are not enough for that, because some cameras number their packets wrongly.
     """
     num_whole = num_damaged = 0
     decoder_agrees = False
@@ -34,11 +34,11 @@ def decoded_frames(container: Any, stream: Any, name: str) -> Iterator[tuple[Any
         elif packet.is_corrupt:
             suspects.add(packet.pts)
         try:
-            frames = stream.decode(packet)
+            frames = decoder.decode(packet)
         except MemoryError:
             raise
         except av.FFmpegError:
-            num_damaged += num_whole > 0  # before, a recording that begins between two key frames
+            num_damaged += num_whole > 0  # errors before the first frame: the recording starts between keyframes
             decoder_agrees = True
             continue
         for frame in frames:
@@ -55,7 +55,7 @@ def decoded_frames(container: Any, stream: Any, name: str) -> Iterator[tuple[Any
 
 
 def with_damaged_end(frames: Iterator[tuple[Any, bool]]) -> Iterator[tuple[Any, bool]]:
-    """Mark the last frame of a file that was cut off."""
+    """Mark the last frame of a truncated file as damaged."""
     held = None
     for each in frames:
         if held is not None:
@@ -66,7 +66,7 @@ def with_damaged_end(frames: Iterator[tuple[Any, bool]]) -> Iterator[tuple[Any, 
 
 
 def _packets(container: Any, stream: Any) -> Iterator[Any]:
-    """Yield all packets; where the file can not be read on, None instead of the rest."""
+    """Yield all packets, and a final None if the rest of the file is unreadable."""
     try:
         yield from container.demux(stream)
     except MemoryError:

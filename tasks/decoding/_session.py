@@ -1,6 +1,6 @@
-"""The caller's side of decoding: reads the file for the child process, receives frames, and enforces the limits.
+"""The caller's side of decoding: serves file bytes to the child process, receives frames and enforces the limits.
 
-An exploited child could ignore limits. So the caller checks time, file size, and the number and size of frames.
+An exploited child could ignore its limits, so the caller itself checks time, file size, and frame count and size.
 """
 
 from __future__ import annotations
@@ -15,14 +15,14 @@ from typing import Any, BinaryIO
 import numpy as np
 from numpy.typing import NDArray
 
-from tasks.decoding._channel import ChannelError, SharedBlock
+from tasks.decoding._channel import AUDIO_LAYOUTS, AUDIO_RATES, AudioChunk, ChannelError, SharedBlock
 from tasks.decoding._server_handle import start_child
 from tasks.errors import REJECTION_REASONS, FootageError, RejectionReason
 from tasks.limits import DecodeLimits
 
-_WINDOW_BYTES = 1 << 20  # of the file with each request
+_WINDOW_BYTES = 1 << 20  # read from the file per request, at most
 _AHEAD_BYTES = 32 << 20
-"""Memory for pictures that a child makes in advance: room for 2 to 8 of them."""
+"""Shared memory for the frames that a child decodes ahead, divided into 2 to 8 slots."""
 _MIN_SLOTS, _MAX_SLOTS = 2, 8
 _BYTES_PER_PIXEL = 3
 
@@ -36,7 +36,7 @@ class Confinement:
 
 
 def confinement() -> Confinement:
-    """Start a child to find out. Raises FootageError or ServiceError where decoding does not work at all."""
+    """Start a child and report its sandbox. Raises FootageError or ServiceError if decoding does not work at all."""
     with DecodeSession({"do": "confinement", "name": "no footage"}, DecodeLimits()) as session:
         answer = session.answer()
         return Confinement(
@@ -46,22 +46,22 @@ def confinement() -> Confinement:
 
 
 class DecodeSession:
-    """A child process that does one job of ``_child.py``. As a context manager it ends the child."""
+    """A child process that runs one job of ``_child.py``. Leaving the ``with`` block kills the child."""
 
     def __init__(self, job: dict[str, Any], limits: DecodeLimits, source: BinaryIO | None = None) -> None:
         """Start a job on the file ``source``, which stays open. Raises FootageError, ServiceError."""
         self._limits, self._name = limits, str(job["name"])
         self._source, self._num_bytes = source, 0
-        self._waited = self._silent = 0.0
-        self._rooms: SharedBlock | None = None
+        self._waited = self._stalled = 0.0
+        self._ring: SharedBlock | None = None
         self._slot_bytes = 0
         if source is not None:
             self._num_bytes = self._length_of(source)
             limits.check_bytes(self._num_bytes, self._name)
         self.server, self._pid, self._channel = start_child()
         self._window = SharedBlock.create(_WINDOW_BYTES)
-        told = {**job, "limits": asdict(limits), "window_bytes": _WINDOW_BYTES, "num_bytes": self._num_bytes}
-        self._tell(told, self._window.fd)
+        message = {**job, "limits": asdict(limits), "window_bytes": _WINDOW_BYTES, "num_bytes": self._num_bytes}
+        self._send(message, self._window.fd)
 
     def __enter__(self) -> DecodeSession:
         return self
@@ -73,13 +73,13 @@ class DecodeSession:
         self._pid = 0
         self._channel.close()
         self._window.close()
-        if self._rooms is not None:
-            self._rooms.close()
+        if self._ring is not None:
+            self._ring.close()
 
     def ask(self, request: dict[str, Any], source: BinaryIO, num_bytes: int) -> dict[str, Any]:
         """Send a request about another file, and wait for its answer."""
         self._source, self._num_bytes = source, num_bytes
-        self._tell({**request, "num_bytes": num_bytes})
+        self._send({**request, "num_bytes": num_bytes})
         return self.answer()
 
     def answer(self) -> dict[str, Any]:
@@ -89,8 +89,8 @@ class DecodeSession:
             try:
                 if "read" in message:
                     self._read(int(message["read"]), int(message["bytes"]))
-                elif "room" in message:
-                    self._make_room(int(message["room"]))
+                elif "reserve" in message:
+                    self._reserve(int(message["reserve"]))
                 elif "alive" in message:
                     self._limits.check_length(int(message["alive"]), float(message["at"]), self._name)
                 elif "rejected" in message:
@@ -100,99 +100,109 @@ class DecodeSession:
                 else:
                     return message
             except (KeyError, TypeError, ValueError) as error:
-                raise self.nonsense(error) from error
+                raise self.protocol_error(error) from error
 
     def picture(self, message: dict[str, Any]) -> NDArray[np.uint8]:
-        """Return a copy of the picture of ``message``, uint8 [H, W] or [H, W, 3], and free its slot."""
+        """Return a copy of the array that ``message`` refers to, uint8 [H, W] or [H, W, 3], and free its slot."""
         try:
             shape, slot = tuple(int(side) for side in message["shape"]), int(message["slot"])
             num_bytes = int(np.prod(shape))
             is_picture = len(shape) in (2, 3) and min(shape) > 0 and shape[2:] in ((), (_BYTES_PER_PIXEL,))
-            if self._rooms is None or not is_picture or num_bytes > self._slot_bytes:
+            if self._ring is None or not is_picture or num_bytes > self._slot_bytes:
                 raise ValueError(f"a picture of shape {shape}")
-            pixels = np.frombuffer(self._rooms.memory, np.uint8, num_bytes, slot * self._slot_bytes)
+            pixels = np.frombuffer(self._ring.memory, np.uint8, num_bytes, slot * self._slot_bytes)
             picture = pixels.reshape(shape).copy()
         except (KeyError, TypeError, ValueError) as error:
-            raise self.nonsense(error) from error
-        self._tell({"free": 1})
+            raise self.protocol_error(error) from error
+        self._send({"free": 1})
         return picture
 
-    def nonsense(self, error: Exception) -> FootageError:
-        """Return the rejection of footage whose decoder sends invalid messages: it is broken, or was exploited."""
-        return FootageError("crashed", f"the process that decoded {self._name} sent nonsense: {error}")
+    def audio_chunk(self, message: dict[str, Any]) -> AudioChunk:
+        """Return a copy of the audio samples that ``message`` refers to, and free their slot."""
+        try:
+            chunk = AudioChunk(int(message["rate"]), int(message["position"]), self.picture(message).view(np.int32))
+            if chunk.sample_rate not in AUDIO_RATES or chunk.samples.shape[1] not in AUDIO_LAYOUTS:
+                raise ValueError(f"audio of shape {chunk.samples.shape} at {chunk.sample_rate} Hz")
+        except (KeyError, TypeError, ValueError) as error:
+            raise self.protocol_error(error) from error
+        return chunk
+
+    def protocol_error(self, error: Exception) -> FootageError:
+        """Return the rejection for an invalid message from the decoder, which has a bug or was exploited."""
+        return FootageError("crashed", f"the process that decoded {self._name} sent an invalid message: {error}")
 
     def _length_of(self, source: BinaryIO) -> int:
         try:
             return source.seek(0, os.SEEK_END)
-        except Exception as error:  # each file system raises kinds of its own: botocore's, aiohttp's
+        except Exception as error:  # each file system has its own exception types: botocore's, aiohttp's
             raise self._unreadable(error) from error
 
     def _unreadable(self, error: Exception) -> FootageError:
-        from tasks.storage import may_pass  # the process that decodes imports this module, and must stay small
+        from tasks.storage import may_pass  # imported late: the decoder process imports this module and must stay small
 
         reason: RejectionReason = "unavailable" if may_pass(error) else "not_found"
         return FootageError(reason, f"{self._name} could not be read to its end: {error}")
 
     def _receive(self) -> dict[str, Any]:
-        patience = min(self._limits.stall_seconds - self._silent, self._limits.wall_seconds - self._waited)
+        remaining = min(self._limits.stall_seconds - self._stalled, self._limits.wall_seconds - self._waited)
         started = time.monotonic()
         try:
-            message, fd = self._channel.receive(max(0.0, patience))
+            message, fd = self._channel.receive(max(0.0, remaining))
         except TimeoutError as error:
-            raise self._out_of_patience() from error
+            raise self._timeout_error() from error
         except ChannelError as error:
-            raise self._death(str(error)) from error
+            raise self._exit_error(str(error)) from error
         waited = time.monotonic() - started
         self._waited += waited
-        self._silent = self._silent + waited if "read" in message else 0.0
+        self._stalled = self._stalled + waited if "read" in message else 0.0
         if fd is not None:
             os.close(fd)
         return message
 
-    def _out_of_patience(self) -> FootageError:
+    def _timeout_error(self) -> FootageError:
         limits = self._limits
-        if limits.stall_seconds - self._silent < limits.wall_seconds - self._waited:
+        if limits.stall_seconds - self._stalled < limits.wall_seconds - self._waited:
             return FootageError("timeout", f"no frame of {self._name} in time; {limits.expected('stall_seconds', 's')}")
         return FootageError("timeout", f"{self._name} took too long in all; {limits.expected('wall_seconds', 's')}")
 
-    def _death(self, said: str) -> FootageError:
+    def _exit_error(self, cause: str) -> FootageError:
         pid, self._pid = self._pid, 0
         status = self.server.end_and_wait(pid)
         if status == -signal.SIGXCPU:
             return FootageError("timeout", f"{self._name}: {self._limits.expected('cpu_seconds', 's of CPU time')}")
-        if status in (None, -signal.SIGKILL):  # its own limits end it otherwise; None: so was its server
-            detail = f"somebody killed the process that decoded {self._name}, such as a system without free memory"
+        if status in (None, -signal.SIGKILL):  # its own limits send other signals; None: the server died as well
+            detail = f"the process that decoded {self._name} was killed from outside, possibly for lack of memory"
             return FootageError("unavailable", detail)
-        how = f"was killed by {signal.Signals(-status).name}" if status < 0 else said
+        how = f"was killed by {signal.Signals(-status).name}" if status < 0 else cause
         return FootageError("crashed", f"the process that decoded {self._name} {how}")
 
     def _read(self, offset: int, num_bytes: int) -> None:
-        """Copy bytes of the file into the window. Bytes that were added since the start are not read."""
+        """Copy file bytes into the shared window. Bytes appended since the job started are ignored."""
         if self._source is None or not 0 <= offset <= self._num_bytes or not 0 <= num_bytes <= _WINDOW_BYTES:
             raise ValueError(f"asked for {num_bytes} bytes from {offset}")
         expected = min(num_bytes, self._num_bytes - offset)
         try:
             self._source.seek(offset)
             data = self._source.read(expected)
-            if len(data) < expected:  # else the decoder would take the file for a damaged one
+            if len(data) < expected:  # the decoder would mistake a short read for a damaged file
                 raise EOFError(f"got {len(data)} of {expected} bytes from {offset}")
         except Exception as error:  # see _length_of
             raise self._unreadable(error) from error
         self._window.memory[: len(data)] = data
-        self._tell({"got": len(data)})
+        self._send({"got": len(data)})
 
-    def _make_room(self, num_bytes: int) -> None:
-        """Give the child new shared memory for pictures of ``num_bytes``."""
-        if not 0 < num_bytes <= self._limits.max_frame_pixels * _BYTES_PER_PIXEL:
-            raise ValueError(f"wanted room for a picture of {num_bytes} bytes")
-        if self._rooms is not None:
-            self._rooms.close()
+    def _reserve(self, num_bytes: int) -> None:
+        """Give the child a new ring of shared-memory slots of ``num_bytes`` each."""
+        if not 0 < num_bytes <= max(_WINDOW_BYTES, self._limits.max_frame_pixels * _BYTES_PER_PIXEL):
+            raise ValueError(f"asked for slots of {num_bytes} bytes")
+        if self._ring is not None:
+            self._ring.close()
         num_slots = min(_MAX_SLOTS, max(_MIN_SLOTS, _AHEAD_BYTES // num_bytes))
         self._slot_bytes = num_bytes
-        self._rooms = SharedBlock.create(num_bytes * num_slots)
-        self._tell({"slots": num_slots, "slot_bytes": num_bytes}, self._rooms.fd)
+        self._ring = SharedBlock.create(num_bytes * num_slots)
+        self._send({"slots": num_slots, "slot_bytes": num_bytes}, self._ring.fd)
 
-    def _tell(self, message: dict[str, Any], fd: int | None = None) -> None:
+    def _send(self, message: dict[str, Any], fd: int | None = None) -> None:
         with suppress(ChannelError):  # _receive reports the end of the child
             self._channel.send(message, fd)
 
@@ -204,8 +214,8 @@ def _rejection(message: dict[str, Any]) -> FootageError:
 
 
 def _lack_of_memory(name: str, limits: DecodeLimits) -> FootageError:
-    """Blame the footage where the machine had memory left, else the machine."""
-    import psutil  # the process that decodes imports this module, and must stay small
+    """Return a permanent rejection if the machine still had free memory, and a transient one otherwise."""
+    import psutil  # imported late: the decoder process imports this module and must stay small
 
     memory = psutil.virtual_memory()
     free, wanted = memory.available >> 20, min(limits.memory_mb, memory.total // 2 >> 20)

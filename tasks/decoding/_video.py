@@ -1,7 +1,7 @@
-"""Reads video files by PyAV: upright frames in presentation order, with their times.
+"""Reads video files with PyAV as a player shows them: upright frames of one size, in presentation order.
 
-Runs in the process of ``_child.py``. ffmpeg reads from a file object and may use no protocol, so a file can not make it
-open another one. Only the few frames that the decoder needs are in memory.
+Runs in the sandboxed process (``_child.py``). FFmpeg reads from a file object with all protocols disabled, so a file
+cannot make it open another one. Only the few frames that the decoder needs are in memory.
 """
 
 from __future__ import annotations
@@ -12,30 +12,35 @@ from contextlib import ExitStack, contextmanager
 from typing import Any, BinaryIO
 
 import av
+import cv2
 import numpy as np
 from av.sidedata.sidedata import Type as SideDataType
 from numpy.typing import NDArray
 
+from tasks.decoding._audio import audio_streams, decode_audio
 from tasks.decoding._channel import VideoInfo
 from tasks.decoding._containers import HEAD_BYTES, is_cut_off, sniff_container
 from tasks.decoding._decoded import DecodedFrame, decoded_frames, with_damaged_end
 from tasks.decoding._interlaced import deinterlaced
 from tasks.decoding._resampling import resample
 from tasks.decoding.colours import RgbConverter
-from tasks.decoding.images import Levels, common_levels, grey_to_rgb, levels_of_values
+from tasks.decoding.images import Levels, common_levels, grey_to_rgb, levels_of_values, over_checkerboard
 from tasks.errors import FootageError
 from tasks.limits import DecodeLimits
 
 _FALLBACK_FRAME_RATE = 25.0  # for streams without timestamps and without a frame rate
-_MEASURED = ("gray14", "gray16", "grayf32")
-"""Pixel formats of thermal and other cameras that measure: their values use a part of the range."""
+_HIGH_DEPTH_GREY = ("gray14", "gray16", "grayf32")
+"""Pixel formats of thermal and scientific cameras, whose values cover only a part of the range."""
+_ALPHA_DECODERS = {"vp8": "libvpx", "vp9": "libvpx-vp9"}
+"""WebM stores alpha as side data, which FFmpeg's default decoders ignore."""
+_ASPECT_TOLERANCE = 0.02  # 854x480 and 640x360 are both 16:9
 
 
 class VideoReader:
-    """A video that is open inside a ``with`` block.
+    """A video that is open inside a ``with`` block. ``name`` is used in messages.
 
-    name: for messages. Entering the block and every method raise FootageError: "not_video", "no_video_stream",
-    "too_large", "mixed_sizes" or "corrupt". Damage may show only after frames were yielded.
+    Entering the block and every method may raise FootageError: "not_video", "no_video_stream", "too_large" or
+    "corrupt". Damage may be detected only after some frames were yielded.
     """
 
     def __init__(self, file: BinaryIO, name: str, limits: DecodeLimits) -> None:
@@ -47,7 +52,9 @@ class VideoReader:
         return self
 
     def _open(self) -> None:
-        with _explained(self._name):
+        """Open the file, or rewind it."""
+        self._resources.close()
+        with _as_footage_error(self._name):
             self._file.seek(0)
             demuxer = sniff_container(self._file.read(HEAD_BYTES))
             self._is_cut_off = is_cut_off(self._file, demuxer)
@@ -57,6 +64,7 @@ class VideoReader:
             )
             self._container = self._resources.enter_context(opened)
             self._stream = self._video_stream()
+            self._decoder = self._video_decoder()
 
     def __exit__(self, *exception: object) -> None:
         self._resources.close()
@@ -64,51 +72,67 @@ class VideoReader:
     def frames(
         self, fps: float | None, *, on_decoded: Callable[[int, float], None] | None = None
     ) -> Iterator[tuple[float, NDArray[np.uint8], bool]]:
-        """Yield (seconds since the first frame, RGB uint8 [H, W, 3], whether it is damaged).
+        """Yield (seconds since the first frame, RGB uint8 [H, W, 3], whether the frame is damaged).
 
-        fps: as in ``resample``. on_decoded: called with the number of decoded frames and the time of the last one, also
-        for frames left out.
+        Args:
+            fps: Target frame rate for ``resample``; None keeps all frames.
+            on_decoded: Called with the count and time of every decoded frame, including dropped ones.
         """
-        with _explained(self._name):
-            levels = self._levels(on_decoded)
+        with _as_footage_error(self._name):
+            levels, uses_alpha = self._levels(on_decoded), self._uses_alpha(on_decoded)
             frames = ((each.seconds, each) for each in deinterlaced(self._timed(on_decoded)))
-            converter = _Converter(self._stream.codec_context, levels)
-            size = None
+            converter = _Converter(self._stream.codec_context, levels, uses_alpha=uses_alpha)
             for seconds, each in frames if fps is None else resample(frames, fps):
                 self._limits.check_frame_size(each.frame.width, each.frame.height, self._name)
-                image = converter.to_upright_rgb(each.frame)
-                if size is not None and image.shape != size:
-                    detail = f"{self._name} changes from {_size(size)} to {_size(image.shape)} at {seconds:.2f} s"
-                    raise FootageError("mixed_sizes", detail)
-                size = image.shape
-                yield seconds, image, each.is_damaged
+                yield seconds, converter.to_upright_rgb(each.frame), each.is_damaged
+
+    def audio(self, track: int) -> Iterator[tuple[int, int, NDArray[np.int32]]]:
+        """Yield the chunks of an audio track, as ``decode_audio`` does."""
+        with _as_footage_error(self._name):
+            start = float((next(self._timed(None)).frame.pts or 0) * self._stream.time_base)
+            self._open()
+            yield from decode_audio(self._container, audio_streams(self._container)[track], start)
 
     def _levels(self, on_decoded: Callable[[int, float], None] | None) -> Levels | None:
-        """Return the range of all pictures of a camera that measures, as of a folder of them; None for other videos."""
-        if not str(self._stream.codec_context.pix_fmt).startswith(_MEASURED):
+        """Return the value range over all frames of high-bit-depth greyscale video; None for other videos."""
+        if not str(self._stream.codec_context.pix_fmt).startswith(_HIGH_DEPTH_GREY):
             return None
         levels: Levels | None = None
         for each in self._timed(on_decoded):
             levels = common_levels(levels, levels_of_values(each.frame.to_ndarray()))
-        self._resources.close()
         self._open()
         return levels
 
+    def _uses_alpha(self, on_decoded: Callable[[int, float], None] | None) -> bool:
+        """Return whether the video has an alpha channel that is not zero throughout.
+
+        Screen recorders write 32-bit pixels with an unused, zero fourth byte. That is not transparency.
+        """
+        declared = self._stream.codec_context
+        if self._decoder is declared and not (declared.format and _has_alpha(declared.format)):
+            return False
+        is_used = any(_alpha(each.frame).any() for each in self._timed(on_decoded))
+        self._open()
+        return is_used
+
     def header_with_first_frame(self) -> VideoInfo:
-        """Return the header. The first frame is decoded, since it has the rotation."""
+        """Return the video's properties. Decodes the first frame, which carries the rotation."""
         stream = self._stream
-        with _explained(self._name):
+        with _as_footage_error(self._name):
             first = next(self._timed(None))
             converter = _Converter(stream.codec_context)
             height, width, _ = converter.to_upright_rgb(first.frame).shape
         aspect = float(stream.sample_aspect_ratio or 1)
+        tagged = (stream, self._container, *self._container.streams)
         return VideoInfo(
             width=width,
             height=height,
             num_frames=stream.frames or None,
             frame_rate=float(stream.average_rate) if stream.average_rate else None,
             duration_seconds=self._declared_seconds(),
-            pixel_aspect=1 / aspect if converter.lies_on_its_side else aspect,
+            pixel_aspect=1 / aspect if converter.is_transposed else aspect,
+            num_audio_tracks=len(audio_streams(self._container)),
+            timecode=next((timecode[:16] for each in tagged if (timecode := _tag(each, "timecode"))), None),
         )
 
     def _video_stream(self) -> Any:
@@ -132,9 +156,15 @@ class VideoReader:
         if stream.codec_context is None:
             raise FootageError("no_video_stream", f"{self._name} has a codec that ffmpeg does not know")
         self._limits.check_frame_size(stream.codec_context.width, stream.codec_context.height, self._name)
-        stream.codec_context.thread_count = self._limits.threads
-        stream.codec_context.options = {"max_pixels": str(self._limits.max_frame_pixels)}  # the size may change later
         return stream
+
+    def _video_decoder(self) -> Any:
+        decoder = self._stream.codec_context
+        if _tag(self._stream, "alpha_mode") == "1" and decoder.name in _ALPHA_DECODERS:
+            decoder = av.CodecContext.create(_ALPHA_DECODERS[decoder.name], "r")
+        decoder.thread_count = self._limits.threads
+        decoder.options = {"max_pixels": str(self._limits.max_frame_pixels)}  # the size may change in mid-stream
+        return decoder
 
     def _declared_seconds(self) -> float | None:
         stream = self._stream
@@ -143,13 +173,13 @@ class VideoReader:
         return self._container.duration / av.time_base if self._container.duration else None
 
     def _timed(self, on_decoded: Callable[[int, float], None] | None) -> Iterator[DecodedFrame]:
-        """Yield frames with their times, which never go back; missing ones follow from the frame rate."""
+        """Yield frames with non-decreasing times. Missing timestamps are derived from the frame rate."""
         stream = self._stream
         rate = float(stream.average_rate) if stream.average_rate else _FALLBACK_FRAME_RATE
         self._limits.check_length(stream.frames, self._declared_seconds() or 0.0, self._name)
         start: float | None = None
         previous = -1.0 / rate
-        decoded = decoded_frames(self._container, stream, self._name)
+        decoded = decoded_frames(self._container, stream, self._decoder, self._name)
         decoded = with_damaged_end(decoded) if self._is_cut_off else decoded
         for number, (frame, is_damaged) in enumerate(decoded, start=1):
             if frame.pts is None:
@@ -186,46 +216,79 @@ def _swaps_sides(matrix: tuple[int, ...]) -> bool:
 
 
 class _Converter:
-    """Converts decoded frames of one video to upright RGB by the display matrix of the first frame.
+    """Converts the decoded frames of one video to RGB, with the size and rotation of the first frame.
 
-    levels: of the values of a camera that measures.
+    Args:
+        codec: The stream's codec context.
+        levels: Black and white point of high-bit-depth greyscale video.
+        uses_alpha: Whether to composite frames over a checkerboard.
     """
 
-    def __init__(self, codec: Any, levels: Levels | None = None) -> None:
-        self._codec, self._levels = codec, levels
+    def __init__(self, codec: Any, levels: Levels | None = None, *, uses_alpha: bool = False) -> None:
+        self._codec, self._levels, self._uses_alpha = codec, levels, uses_alpha
         self._to_rgb = RgbConverter()
-        self._is_first = True
+        self._pixel_aspects: dict[tuple[int, int], float] = {}  # by (width, height), in order of appearance
         self._matrix: tuple[int, ...] | None = None
 
     @property
-    def lies_on_its_side(self) -> bool:
-        """Whether rows of the first frame became columns."""
+    def is_transposed(self) -> bool:
+        """Whether the display matrix swaps rows and columns."""
         return self._matrix is not None and _swaps_sides(self._matrix)
 
     def to_upright_rgb(self, frame: Any) -> NDArray[np.uint8]:
-        """Return a decoded frame as uint8 [H, W, 3], a view whose rows need not be contiguous."""
-        if self._is_first:
-            # Only once: a frame and its side data refer to each other, and would stay in memory until a collection.
+        """Return a decoded frame as uint8 [H, W, 3], possibly a non-contiguous view."""
+        if not self._pixel_aspects:
+            # Read once: a frame and its side data form a reference cycle that lives until garbage collection.
             matrix = frame.side_data.get(SideDataType.DISPLAYMATRIX)
             self._matrix = None if matrix is None else struct.unpack("=9i", bytes(matrix))
-            self._is_first = False
+        size = frame.width, frame.height
+        # The codec runs a few frames ahead, so its aspect ratio is only reliable on the first frame of a size.
+        pixel_aspect = self._pixel_aspects.setdefault(size, float(self._codec.sample_aspect_ratio or 1))
         if self._levels is None:
             image = self._to_rgb.convert(frame, self._codec.color_trc, self._codec.color_primaries)
         else:
             image = grey_to_rgb(frame.to_ndarray(), self._levels)
+        if self._uses_alpha:
+            image = over_checkerboard(image, _alpha(frame))
+        first_size, first_aspect = next(iter(self._pixel_aspects.items()))
+        if size != first_size:
+            image = _letterboxed(image, first_size, pixel_aspect / first_aspect)
         return image if self._matrix is None else apply_display_matrix(image, self._matrix)
 
 
+def _letterboxed(image: NDArray[np.uint8], size: tuple[int, int], pixel_aspect: float) -> NDArray[np.uint8]:
+    """Scale an image to fit (width, height) without distortion, centred between black bars if its shape differs."""
+    width, height = size
+    wider = (image.shape[1] * pixel_aspect / image.shape[0]) / (width / height)
+    wider = 1.0 if abs(wider - 1) < _ASPECT_TOLERANCE else wider
+    columns, rows = max(1, round(width * min(wider, 1))), max(1, round(height / max(wider, 1)))
+    interpolation = cv2.INTER_AREA if rows < image.shape[0] else cv2.INTER_CUBIC
+    canvas = np.zeros((height, width, 3), np.uint8)
+    top, left = (height - rows) // 2, (width - columns) // 2
+    canvas[top : top + rows, left : left + columns] = cv2.resize(image, (columns, rows), interpolation=interpolation)
+    return canvas
+
+
+def _has_alpha(pixel_format: Any) -> bool:
+    return bool(pixel_format.has_palette or any(component.is_alpha for component in pixel_format.components))
+
+
+def _alpha(frame: Any) -> NDArray[np.uint8]:
+    """Return the alpha channel [H, W]; a frame without one is opaque."""
+    return np.asarray(frame.to_ndarray(format="rgba")[..., 3], np.uint8)
+
+
+def _tag(holder: Any, name: str) -> str | None:
+    """Return a metadata tag of a stream or container. Matroska stores tag names in upper case."""
+    return next((str(value) for key, value in holder.metadata.items() if key.lower() == name), None)
+
+
 @contextmanager
-def _explained(name: str) -> Iterator[None]:
+def _as_footage_error(name: str) -> Iterator[None]:
     try:
         yield
     except MemoryError:
         raise
-    except (av.FFmpegError, OSError, OverflowError, ValueError) as error:  # sizes of 64 bits overflow seek
-        said = getattr(error, "strerror", None) or error
-        raise FootageError("corrupt", f"{name} can not be decoded: {said}") from error
-
-
-def _size(shape: tuple[int, ...]) -> str:
-    return f"{shape[1]}x{shape[0]}"
+    except (av.FFmpegError, OSError, OverflowError, ValueError) as error:  # 64-bit sizes overflow seek
+        cause = getattr(error, "strerror", None) or error
+        raise FootageError("corrupt", f"{name} can not be decoded: {cause}") from error

@@ -1,7 +1,7 @@
-"""Colours of video: which matrix, range and curve its numbers mean, and their conversion to the RGB that players show.
+"""Converts video frames to the sRGB that players show, honouring colour matrix, range, transfer and primaries.
 
-A video says how its numbers are meant; where it does not, players go by its size, and so does this module. HDR (PQ and
-HLG, ITU-R BT.2100) and wide gamuts become sRGB: white of 203 nits is white (BT.2408), brighter light is cut off.
+For untagged video the matrix is guessed from the resolution, as players do. HDR (PQ and HLG, ITU-R BT.2100) and wide
+gamuts are mapped to sRGB: the reference white of 203 nits (BT.2408) becomes white, and brighter values are clipped.
 """
 
 from __future__ import annotations
@@ -14,60 +14,59 @@ import numpy as np
 from av.video.reformatter import Colorspace, VideoReformatter
 from numpy.typing import NDArray
 
-# ITU-T H.273, as ffmpeg numbers them
+# Code points of ITU-T H.273, which FFmpeg uses
 _RGB, _UNSPECIFIED, _RESERVED, _BT2020, _CONSTANT_LUMINANCE = 0, 2, 3, 9, 10
 _PQ, _HLG = 16, 18
 _TO_BT709 = {
     9: ((1.6605, -0.5876, -0.0728), (-0.1246, 1.1329, -0.0083), (-0.0182, -0.1006, 1.1187)),  # BT.2020
     12: ((1.2249, -0.2249, 0.0000), (-0.0421, 1.0421, 0.0000), (-0.0196, -0.0786, 1.0983)),  # Display P3
 }
-"""Light of red, green and blue of wide primaries in that of BT.709's, from their chromaticities."""
+"""Matrices from linear RGB in wide-gamut primaries to linear BT.709, derived from the chromaticities."""
 
 _WHITE_NITS, _HLG_NITS, _PQ_NITS = 203.0, 1000.0, 10_000.0
 _HLG_GAMMA = 1.2  # BT.2100, table 5, of a display of 1000 nits
 _HLG_WEIGHTS = (0.2627, 0.6780, 0.0593)  # of red, green and blue in the luminance of BT.2020
 _NUM_CODES = 1024  # of 10 bits
-_ROWS_AT_ONCE = 32  # of HDR frames: their light, 12 bytes a pixel, stays in the cache
+_ROWS_AT_ONCE = 32  # HDR frames are converted in strips, so that the float32 intermediate stays in the CPU cache
 
 
 def assumed_colours(width: int, height: int) -> Colorspace:
-    """Return the matrix that players take for a video that does not tell its own: BT.709 for HD, else BT.601."""
+    """Return the matrix that players assume for untagged video: BT.709 for HD, otherwise BT.601."""
     return Colorspace.ITU709 if width >= 1280 or height > 576 else Colorspace.ITU601
 
 
 class RgbConverter:
-    """Converts decoded frames of one video to RGB.
-
-    transfer, primaries: of the video, as H.273 numbers them.
-    """
+    """Converts the decoded frames of one video to RGB."""
 
     def __init__(self) -> None:
-        self._reformatter = VideoReformatter()  # shared by all frames, since a new one builds tables
+        self._reformatter = VideoReformatter()  # reused, since a new one rebuilds its lookup tables
+        self._assumed: Colorspace | None = None  # kept when the resolution changes, so that colours do not jump
 
     def convert(self, frame: Any, transfer: int, primaries: int) -> NDArray[np.uint8]:
-        """Return a frame as uint8 [H, W, 3], a view whose rows need not be contiguous."""
-        _name_matrix(frame)
+        """Return a frame as uint8 [H, W, 3], possibly a non-contiguous view. The arguments are H.273 code points."""
+        self._assumed = self._assumed or assumed_colours(frame.width, frame.height)
+        _set_matrix(frame, self._assumed)
         if transfer not in (_PQ, _HLG) and primaries not in _TO_BT709:
             plane = self._reformatter.reformat(frame, format="rgb24").planes[0]
-            # not to_ndarray, which copies: the picture is copied into shared memory anyway
+            # to_ndarray would copy, and the frame is copied into shared memory anyway
             rows = np.frombuffer(memoryview(plane), np.uint8).reshape(frame.height, plane.line_size)
             return cast(NDArray[np.uint8], rows[:, : 3 * frame.width].reshape(frame.height, frame.width, 3))
         codes = self._reformatter.reformat(frame, format="gbrp10le").to_ndarray()
         return _srgb_of(cast(NDArray[np.uint16], codes), transfer, primaries)
 
 
-def _name_matrix(frame: Any) -> None:
-    """Tell ffmpeg which matrix a frame was made with, where it would take another one than players."""
+def _set_matrix(frame: Any, assumed: Colorspace) -> None:
+    """Set the colour matrix of a frame where FFmpeg would use a different one than players do."""
     if frame.format.is_rgb or frame.format.has_palette:
         return
     if frame.colorspace in (_RGB, _UNSPECIFIED, _RESERVED):
-        frame.colorspace = assumed_colours(frame.width, frame.height)
-    elif frame.colorspace == _CONSTANT_LUMINANCE:  # differs in strong colours only
+        frame.colorspace = assumed
+    elif frame.colorspace == _CONSTANT_LUMINANCE:  # differs only in saturated colours
         frame.colorspace = _BT2020
 
 
 def _srgb_of(codes: NDArray[np.uint16], transfer: int, primaries: int) -> NDArray[np.uint8]:
-    """Convert RGB codes of 10 bits [H, W, 3] to sRGB."""
+    """Convert 10-bit RGB code values [H, W, 3] to sRGB."""
     light_of, code_of = _light(transfer), _srgb_codes()
     full = len(code_of) - 1
     gamut = full * np.array(_TO_BT709.get(primaries, np.eye(3)), np.float32)
@@ -76,7 +75,7 @@ def _srgb_of(codes: NDArray[np.uint16], transfer: int, primaries: int) -> NDArra
         rows = slice(start, start + _ROWS_AT_ONCE)
         scene = light_of.take(codes[rows], mode="clip")
         light = cv2.transform(scene, gamut)
-        if transfer == _HLG:  # a display makes bright parts brighter
+        if transfer == _HLG:  # the system gamma (OOTF) of the display
             luminance = cv2.transform(scene, np.array([_HLG_WEIGHTS], np.float32))
             light *= (_HLG_NITS / _WHITE_NITS) * cv2.pow(luminance, _HLG_GAMMA - 1)[..., None]
         code_of.take(np.clip(light, 0, full).astype(np.uint16), out=shown[rows], mode="clip")
@@ -85,7 +84,7 @@ def _srgb_of(codes: NDArray[np.uint16], transfer: int, primaries: int) -> NDArra
 
 @lru_cache
 def _light(transfer: int) -> NDArray[np.float32]:
-    """Return the light of every code; 1 is the white of SDR, but for HLG the brightest light of the scene."""
+    """Return the linear light of every code value. 1 is SDR white, or the scene's peak for HLG."""
     code = np.linspace(0, 1, _NUM_CODES)
     if transfer == _PQ:  # BT.2100, table 4
         root = code ** (1 / 78.84375)
@@ -99,7 +98,7 @@ def _light(transfer: int) -> NDArray[np.float32]:
 
 @lru_cache
 def _srgb_codes() -> NDArray[np.uint8]:
-    """Return the sRGB code of evenly spaced light (IEC 61966-2-1)."""
+    """Return a lookup table from linear light to sRGB (IEC 61966-2-1)."""
     light = np.linspace(0, 1, 1 << 16)
     code = np.where(light <= 0.0031308, 12.92 * light, 1.055 * light ** (1 / 2.4) - 0.055)
     return np.round(255 * code).astype(np.uint8)

@@ -30,19 +30,21 @@ _EXIF_ORIENTATION = 0x0112  # Exif 2.32, tag Orientation; 1 is upright
 _DAVIS_THRESHOLD = 128
 _WHITE = 255  # foreground of masks of one object, and "void" in maps of several
 _MAX_LABEL = 64  # of an object beside "void"; brighter greys are the soft edges of a mask
-_FAULTY_PERCENT = 0.1  # of pixels at either end of the range: dead ones, and reflections
+_OUTLIER_PERCENT = 0.1  # of the pixels at either end of the value range: dead pixels and reflections
+_CHECKER_GREYS, _CHECKERS_PER_SIDE = (112, 144), 32
 
 Levels = tuple[float, float]
-"""The values that are shown black and white."""
+"""Black point and white point: the values that are mapped to 0 and 255."""
 
 
 @dataclass(frozen=True, kw_only=True, eq=False)
 class DecodedImage:
     """A decoded image file.
 
-    image: uint8 [H, W, 3], RGB, upright.
-    is_plain_jpeg: whether the file itself is an upright 8-bit RGB JPEG, which can be stored as it is.
-    num_pictures: in the file, of which this is the first.
+    Attributes:
+        image: uint8 [H, W, 3], RGB, upright.
+        is_plain_jpeg: Whether the file is an upright 8-bit RGB JPEG, which can be stored without re-encoding.
+        num_pictures: Number of images in the file. ``image`` is the first.
     """
 
     image: NDArray[np.uint8]
@@ -51,10 +53,10 @@ class DecodedImage:
 
 
 def decode_image(data: bytes, name: str, limits: DecodeLimits = _LIMITS, levels: Levels | None = None) -> DecodedImage:
-    """Decode an image file. EXIF orientation is applied, transparency dropped, and every colour mode becomes RGB.
+    """Decode an image file to RGB as a viewer shows it: EXIF orientation applied, transparency over a checkerboard.
 
-    levels: of pictures that ``levels_of`` concerns; None takes their own. Raises FootageError: "corrupt" when the bytes
-    can not be decoded, "too_large" beyond the limit on pixels.
+    ``levels`` is the value range of high-bit-depth greyscale images; None uses the image's own.
+    Raises FootageError: "corrupt" if the bytes cannot be decoded, "too_large" above the pixel limit.
     """
     picture = load_picture(data, name, limits)
     orientation = picture.getexif().get(_EXIF_ORIENTATION, 1)
@@ -65,20 +67,20 @@ def decode_image(data: bytes, name: str, limits: DecodeLimits = _LIMITS, levels:
 
 
 def count_pictures(file: BinaryIO | Image.Image) -> int:
-    """Return how many pictures a file holds, as ``pictures_in``, without decoding them."""
+    """Return how many images ``pictures_in`` would yield, without decoding them."""
     try:
         picture = file if isinstance(file, Image.Image) else Image.open(file, formats=FORMATS)
-        if picture.format != "TIFF":  # a JPEG of a phone has its depth or the other eye's view beside it
+        if picture.format != "TIFF":  # extra images in a phone's JPEG are a depth map or a stereo view
             return 1 if picture.format in ("JPEG", "MPO") else int(getattr(picture, "n_frames", 1))
         return sum(1 for _ in pictures_in(picture))
     except MemoryError:
         raise
-    except Exception:  # Pillow raises many kinds for a damaged page, and the first picture may be whole
+    except Exception:  # Pillow raises many types for a damaged page, and the first page may still be intact
         return 1
 
 
 def pictures_in(file: Image.Image) -> Iterator[Image.Image]:
-    """Yield the pictures of a file that are as large as its first one; others are previews."""
+    """Yield the images of a file that have the size of the first one; the others are previews."""
     size = None
     for picture in ImageSequence.Iterator(file):
         size = size or picture.size
@@ -87,7 +89,7 @@ def pictures_in(file: Image.Image) -> Iterator[Image.Image]:
 
 
 def levels_of(picture: Image.Image) -> Levels | None:
-    """Return the range of a grey picture of more than 8 bits, without its few extremes; None for all others.
+    """Return the robust value range of a greyscale image of more than 8 bits; None for other images.
 
     Thermal cameras, microscopes and depth sensors use a small part of what 16 bits or floating point can hold.
     """
@@ -95,16 +97,16 @@ def levels_of(picture: Image.Image) -> Levels | None:
 
 
 def levels_of_values(values: NDArray[Any]) -> Levels:
-    """Return the range of the values of a picture, without its few extremes."""
+    """Return the range of the finite values, ignoring outliers."""
     values = values[np.isfinite(values)]
     if not values.size:
         return 0.0, 0.0
-    low, high = np.percentile(values, (_FAULTY_PERCENT, 100 - _FAULTY_PERCENT))
+    low, high = np.percentile(values, (_OUTLIER_PERCENT, 100 - _OUTLIER_PERCENT))
     return float(low), float(high)
 
 
 def common_levels(first: Levels | None, second: Levels | None) -> Levels | None:
-    """Return the levels that show two pictures of one clip alike."""
+    """Return the union of two value ranges, so that the frames of a clip are scaled alike."""
     if first is None or second is None:
         return first or second
     return min(first[0], second[0]), max(first[1], second[1])
@@ -113,16 +115,32 @@ def common_levels(first: Levels | None, second: Levels | None) -> Levels | None:
 def to_rgb(picture: Image.Image, levels: Levels | None = None) -> NDArray[np.uint8]:
     """Return the pixels as uint8 [H, W, 3]; ``levels`` as in ``decode_image``."""
     own = levels_of(picture) if levels is None else levels
-    if own is None or not _is_deep(picture):
-        return np.ascontiguousarray(np.asarray(picture.convert("RGB")))
-    return grey_to_rgb(np.asarray(picture, np.float32), own)
+    if own is not None and _is_deep(picture):
+        return grey_to_rgb(np.asarray(picture, np.float32), own)
+    if picture.has_transparency_data:
+        rgba = np.asarray(picture.convert("RGBA"))
+        return over_checkerboard(rgba[..., :3], rgba[..., 3])
+    return np.ascontiguousarray(np.asarray(picture.convert("RGB")))
+
+
+def over_checkerboard(image: NDArray[np.uint8], alpha: NDArray[np.uint8]) -> NDArray[np.uint8]:
+    """Composite RGB [H, W, 3] with straight alpha [H, W] over a grey checkerboard.
+
+    Any solid background would hide a figure of the same colour. The static texture also anchors optical flow.
+    """
+    if alpha.min() == _WHITE:
+        return np.ascontiguousarray(image)
+    side = max(2, max(alpha.shape) // _CHECKERS_PER_SIDE)
+    rows, columns = ((np.arange(length) // side % 2).astype(np.uint8) for length in alpha.shape)
+    board = np.array(_CHECKER_GREYS, np.uint8)[rows[:, None] ^ columns]
+    return np.asarray(Image.composite(Image.fromarray(image), Image.fromarray(board).convert("RGB"), Image.fromarray(alpha)))
 
 
 def grey_to_rgb(values: NDArray[Any], levels: Levels) -> NDArray[np.uint8]:
     """Return values [H, W] as uint8 [H, W, 3], from black to white over ``levels``."""
     low, high = levels
-    share = (values.astype(np.float32) - low) / ((high - low) or 1.0)
-    grey = np.round(255 * np.clip(np.nan_to_num(share), 0, 1)).astype(np.uint8)
+    fraction = (values.astype(np.float32) - low) / ((high - low) or 1.0)
+    grey = np.round(255 * np.clip(np.nan_to_num(fraction), 0, 1)).astype(np.uint8)
     return np.repeat(grey[..., None], 3, axis=-1)
 
 
@@ -181,7 +199,7 @@ def resize_annotation(mask: NDArray[np.bool_], size: tuple[int, int]) -> NDArray
 def load_picture(
     data: bytes, name: str, limits: DecodeLimits = _LIMITS, *, formats: Sequence[str] = FORMATS
 ) -> Image.Image:
-    """Decode an image file to Pillow's image. formats: Pillow's names of the allowed ones.
+    """Decode an image file to a Pillow image. ``formats`` lists the allowed formats by Pillow's names.
 
     Raises FootageError: "corrupt" when the bytes can not be decoded, "too_large" beyond the limit on pixels.
     """
@@ -194,7 +212,7 @@ def load_picture(
 
 @contextmanager
 def explained(name: str) -> Iterator[None]:
-    """Turn Pillow's errors for damaged and for enormous files into FootageError."""
+    """Translate Pillow's errors for damaged or oversized files to FootageError."""
     try:
         yield
     except (Image.DecompressionBombError, Image.DecompressionBombWarning) as error:

@@ -5,7 +5,7 @@
 
 from tasks.footage._discovery import OWN_RESULTS, FootageItem, FootageKind, discover, source_uri
 from tasks.footage._files import base_name, child_uri, extension, list_folder, natural_key, open_footage
-from tasks.footage._frames import DecodeOptions, Frame, iterate_frames, probe
+from tasks.footage._frames import DecodeOptions, Frame, iterate_audio, iterate_frames, probe
 from tasks.footage._identity import check_source, read_content, require_unchanged, stamp_of, video_id
 from tasks.footage._names import possible_names
 from tasks.footage._shots import split_into_shots
@@ -21,6 +21,7 @@ __all__ = [
     "child_uri",
     "discover",
     "extension",
+    "iterate_audio",
     "iterate_frames",
     "list_folder",
     "natural_key",

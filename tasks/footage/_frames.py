@@ -1,20 +1,20 @@
-"""Read the frames of video files, folders of frames and single images.
+"""Reads the frames of video files, frame folders and single images, and the audio of videos.
 
-Only a few frames are in memory at a time. Footage is not trusted: each clip is decoded in a process of its own that has
-limits and no access to anything else (``tasks/decoding``). This module lists folders, reads files, and pairs masks with
-frames.
+Only a few frames are in memory at a time. Footage is untrusted, so each clip is decoded in its own sandboxed process
+(``tasks/decoding``). This module lists folders, reads files, and pairs annotations with frames.
 
-A folder of frames has no timestamps: its frames count as ``FOLDER_FRAME_RATE`` per second, the rate at which DAVIS was
-recorded (Perazzi et al., CVPR 2016, section 3). Masks belong to the frame of the same name; a frame may have none.
+A frame folder has no timestamps and is given ``FOLDER_FRAME_RATE``, the rate of DAVIS (Perazzi et al., CVPR 2016,
+section 3). An annotation belongs to the frame of the same name; a frame may have none.
 """
 
 from __future__ import annotations
 
 import io
+import logging
 import math
 import os
 import tempfile
-from collections.abc import Iterator, Sequence
+from collections.abc import Generator, Iterator, Sequence
 from contextlib import contextmanager
 from dataclasses import dataclass, replace
 from pathlib import PurePosixPath
@@ -23,9 +23,9 @@ from typing import Any, BinaryIO
 import numpy as np
 from numpy.typing import NDArray
 
-from tasks.decoding import DecodeSession, VideoInfo, resample
+from tasks.decoding import AudioChunk, DecodeSession, VideoInfo, resample
 from tasks.decoding.images import Levels, common_levels
-from tasks.errors import FootageError, InputError
+from tasks.errors import UNREAD_REASONS, FootageError, InputError
 from tasks.footage._discovery import FootageItem
 from tasks.footage._files import base_name, list_images, open_footage, unreadable
 from tasks.limits import DecodeLimits
@@ -33,14 +33,16 @@ from tasks.settings import Settings
 
 FOLDER_FRAME_RATE = 24.0
 _CHUNK_BYTES = 1 << 20
+_logger = logging.getLogger(__name__)
 
 
 @dataclass(frozen=True, kw_only=True)
 class DecodeOptions:
-    """How frames are chosen and scaled.
+    """How frames are sampled and scaled.
 
-    fps: frames per second to keep, chosen by timestamp; None keeps all.
-    max_side: frames whose longer side has more pixels are shrunk to it; None keeps the size. Nothing is enlarged.
+    Attributes:
+        fps: Frames per second to keep, selected by timestamp; None keeps all.
+        max_side: Frames with a longer side are downscaled to it; None keeps the size. Frames are never enlarged.
     """
 
     fps: float | None = None
@@ -53,7 +55,7 @@ class DecodeOptions:
             raise InputError(f"DecodeOptions(max_side={self.max_side}): expected at least 16 pixels, or none")
 
     def at_most(self, side: int | None) -> DecodeOptions:
-        """Return the same options for frames whose longer side has no more than ``side`` pixels either."""
+        """Return these options with ``max_side`` limited to ``side``."""
         sides = [each for each in (self.max_side, side) if each is not None]
         return replace(self, max_side=min(sides, default=None))
 
@@ -62,13 +64,14 @@ class DecodeOptions:
 class Frame:
     """One frame of a clip.
 
-    index: 0, 1, 2, ... over the frames that are kept.
-    time_seconds: presentation time since the clip's first frame.
-    image: uint8 [H, W, 3], RGB, upright.
-    jpeg: the bytes of the source file if it is a JPEG that shows exactly ``image``; else None.
-    annotation: bool [H, W], true for foreground; None when the frame has none.
-    source_name: name of the file that the frame came from.
-    is_damaged: parts of it were lost in the recording, and the decoder filled them in.
+    Attributes:
+        index: Position among the frames that are kept, from 0.
+        time_seconds: Presentation time since the clip's first frame.
+        image: uint8 [H, W, 3], RGB, upright.
+        jpeg: The bytes of the source file if it is a JPEG that decodes to exactly ``image``; otherwise None.
+        annotation: bool [H, W], true for foreground; None if the frame has none.
+        source_name: Name of the file that the frame came from.
+        is_damaged: Whether the decoder had to conceal lost data.
     """
 
     index: int
@@ -86,27 +89,41 @@ _ALL = DecodeOptions()
 def iterate_frames(
     item: FootageItem, options: DecodeOptions = _ALL, limits: DecodeLimits | None = None
 ) -> Iterator[Frame]:
-    """Yield the frames of a clip in order.
+    """Yield the frames of a clip in order. Closing the iterator ends the decoder process.
 
-    Raises FootageError, possibly after some frames: a clip is sound only if the iterator reached its end. Closing the
-    iterator ends the process that decodes.
-
-    limits: of that process; None takes them from the settings.
+    ``limits`` defaults to those of the settings. Raises FootageError, possibly after some frames: a clip is known to
+    be valid only once the iterator is exhausted.
     """
     limits = Settings().decode if limits is None else limits
     yield from _video_frames(item, options, limits) if item.kind == "video" else _image_frames(item, options, limits)
+
+
+def iterate_audio(item: FootageItem, track: int, limits: DecodeLimits | None = None) -> Generator[AudioChunk, None, None]:
+    """Yield the samples of one of the ``VideoInfo.num_audio_tracks`` of a video.
+
+    Broken audio ends the track with a warning, because the frames are still usable. Raises FootageError if the file
+    can no longer be read.
+    """
+    limits = Settings().decode if limits is None else limits
+    try:
+        with _video_session(item, limits, do="audio", track=track) as session:
+            num_samples = 0
+            while "end" not in (message := session.answer()):
+                chunk = session.audio_chunk(message)
+                num_samples += len(chunk.samples)
+                limits.check_length(0, num_samples / chunk.sample_rate, base_name(item.uri))
+                yield chunk
+    except FootageError as error:
+        if error.reason in UNREAD_REASONS:
+            raise
+        _logger.warning("%s: audio track %d is incomplete in the output videos: %s", item.clip, track + 1, error.detail)
 
 
 def probe(item: FootageItem, limits: DecodeLimits | None = None) -> VideoInfo:
     """Return size, length and frame rate of a clip without decoding all of it. Raises FootageError."""
     limits = Settings().decode if limits is None else limits
     if item.kind == "video":
-        name = base_name(item.uri)
-        job = {"do": "probe", "name": name}
-        with (
-            _seekable(open_footage(item.uri, item.within), limits, name) as file,
-            DecodeSession(job, limits, file) as session,
-        ):
+        with _video_session(item, limits, do="probe") as session:
             return _header(session)
     uris = _image_uris(item)
     with _image_session(item, limits) as session:
@@ -124,16 +141,22 @@ def _header(session: DecodeSession) -> VideoInfo:
     try:
         return VideoInfo(**session.answer()["header"])
     except (KeyError, TypeError) as error:
-        raise session.nonsense(error) from error
+        raise session.protocol_error(error) from error
+
+
+@contextmanager
+def _video_session(item: FootageItem, limits: DecodeLimits, **job: object) -> Iterator[DecodeSession]:
+    name = base_name(item.uri)
+    with (
+        _seekable(open_footage(item.uri, item.within), limits, name) as file,
+        DecodeSession({**job, "name": name}, limits, file) as session,
+    ):
+        yield session
 
 
 def _video_frames(item: FootageItem, options: DecodeOptions, limits: DecodeLimits) -> Iterator[Frame]:
     name = base_name(item.uri)
-    job = {"do": "video", "name": name, "fps": options.fps, "max_side": options.max_side}
-    with (
-        _seekable(open_footage(item.uri, item.within), limits, name) as file,
-        DecodeSession(job, limits, file) as session,
-    ):
+    with _video_session(item, limits, do="video", fps=options.fps, max_side=options.max_side) as session:
         index = 0
         while "end" not in (message := session.answer()):
             seconds = _seconds(session, message)
@@ -152,7 +175,7 @@ def _seconds(session: DecodeSession, message: dict[str, Any]) -> float:
     try:
         return float(message["seconds"])
     except (KeyError, TypeError, ValueError) as error:
-        raise session.nonsense(error) from error
+        raise session.protocol_error(error) from error
 
 
 def _image_frames(item: FootageItem, options: DecodeOptions, limits: DecodeLimits) -> Iterator[Frame]:
@@ -186,7 +209,7 @@ def _image_frames(item: FootageItem, options: DecodeOptions, limits: DecodeLimit
 
 @dataclass(frozen=True, kw_only=True, eq=False)
 class _DecodedFile:
-    """size: (height, width) before shrinking. jpeg: as in ``Frame``."""
+    """A decoded image file. ``size`` is (height, width) before downscaling; ``jpeg`` is as in ``Frame``."""
 
     image: NDArray[np.uint8]
     size: tuple[int, int]
@@ -200,7 +223,7 @@ class _ImageDecoder:
         self._session, self._limits, self._within = session, limits, within
 
     def common_levels(self, uris: Sequence[str]) -> Levels | None:
-        """Return the range of all pictures of a clip, so that each is scaled alike; None where they have 8 bits."""
+        """Return the value range over all frames, so that they are scaled alike; None for 8-bit images."""
         levels: Levels | None = None
         for uri in uris:
             message, _ = self._ask(uri, {"want": "levels"})
@@ -209,14 +232,14 @@ class _ImageDecoder:
             try:
                 low, high = map(float, own)
             except (TypeError, ValueError) as error:
-                raise self._session.nonsense(error) from error
+                raise self._session.protocol_error(error) from error
             levels = common_levels(levels, (low, high))
         return levels
 
     def image(
         self, uri: str, max_side: int | None, levels: Levels | None = None, *, is_alone: bool = False
     ) -> _DecodedFile:
-        """Decode a picture; of several in one file the first, which is refused for a file alone in its folder."""
+        """Decode the first image of a file. With ``is_alone`` (only file of its folder), several are an error."""
         request = {"want": "picture", "max_side": max_side, "levels": levels, "is_alone": is_alone}
         message, data = self._ask(uri, request)
         image, size = self._picture(message, num_axes=3)
@@ -236,15 +259,15 @@ class _ImageDecoder:
         return self._session.ask({**request, "name": base_name(uri)}, io.BytesIO(data), len(data)), data
 
     def _picture(self, message: dict[str, Any], *, num_axes: int) -> tuple[NDArray[np.uint8], tuple[int, int]]:
-        """Return the picture of an answer, and its size before shrinking."""
+        """Return the array of a reply, and its size before downscaling."""
         picture = self._session.picture(message)
         try:
             height, width = message["size"]
             size = (int(height), int(width))
         except (KeyError, TypeError, ValueError) as error:
-            raise self._session.nonsense(error) from error
+            raise self._session.protocol_error(error) from error
         if picture.ndim != num_axes:
-            raise self._session.nonsense(ValueError(f"a picture of shape {picture.shape}"))
+            raise self._session.protocol_error(ValueError(f"a picture of shape {picture.shape}"))
         return picture, size
 
     def _read(self, uri: str) -> bytes:
@@ -281,7 +304,7 @@ def _image_session(item: FootageItem, limits: DecodeLimits) -> DecodeSession:
 
 @contextmanager
 def _seekable(stream: BinaryIO, limits: DecodeLimits, name: str) -> Iterator[BinaryIO]:
-    """Give the stream itself, or a copy in a temporary file if the server only sends files from front to back."""
+    """Yield the stream itself, or a temporary copy if its server does not support range requests."""
     with stream:
         if _can_seek(stream):
             yield stream
@@ -293,7 +316,7 @@ def _seekable(stream: BinaryIO, limits: DecodeLimits, name: str) -> Iterator[Bin
 
 
 def _can_seek(stream: BinaryIO) -> bool:
-    """Try it: fsspec's streams from web servers claim that they can seek, and then raise ValueError."""
+    """Test by seeking: fsspec's HTTP streams claim to be seekable and then raise ValueError."""
     try:
         stream.seek(0, os.SEEK_END)
         stream.seek(0)

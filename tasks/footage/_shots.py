@@ -1,104 +1,182 @@
-"""Split a video at its cuts while its frames are read.
+"""Streaming shot boundary detection.
 
-Optical flow between two shots is noise, so every shot becomes a clip of its own and no frame pair crosses a cut.
-PySceneDetect's adaptive detector compares the change between two frames with the changes around it, and so
-distinguishes a cut from fast motion. It gets frames of ``THUMBNAIL_SIDE`` pixels: at that size a cut changes as much as
-at full size, and motion much less. It decides ``WINDOW`` frames after a cut, so as many frames are held back.
+Optical flow across a cut is meaningless, so every shot is processed on its own. Cuts are found on thumbnails:
 
-A frame without a pixel brighter than ``BLACK_LEVEL`` is black. A run of black frames is a shot of its own, so a fade
-through black separates the shots around it. A flash counts as two cuts. Slow dissolves, and cuts within ``WINDOW``
-frames of either end of the video, are not found.
+1. **Candidates.** The mean HSV difference to the previous frame is well above that of the neighbouring frames, as in
+   PySceneDetect's adaptive detector.
+2. **Verification.** A candidate is discarded if both frames show the same scene: their structure correlates after
+   histogram matching and motion compensation (exposure jumps, flashes, dropped frames), or the footage moves fast and
+   their colour histograms agree. It is also discarded if the whole frame turns brighter or darker and the scene returns
+   within ``MAX_FLASH_FRAMES``.
+
+Blank (uniform) frames have nothing to compare. A short run of them stays in the current shot, and the frames on either
+side are compared instead. A longer run is a shot of its own if it is black or begins abruptly, so a fade through black
+separates two shots. Slow dissolves, and jump cuts that keep the background, are not detected.
 """
 
 from __future__ import annotations
 
 from collections import deque
-from collections.abc import Iterable, Iterator
-from itertools import groupby
+from collections.abc import Iterable, Iterator, Sequence
+from dataclasses import dataclass
+from itertools import accumulate, groupby, islice, takewhile
 from operator import itemgetter
 
 import cv2
 import numpy as np
 from numpy.typing import NDArray
-from scenedetect.common import FrameTimecode
-from scenedetect.detectors import AdaptiveDetector
 
 from tasks.footage._frames import Frame
 
-THUMBNAIL_SIDE = 24
-"""Longer side of the frames that the detector gets, in pixels.
+MAX_FLASH_FRAMES = 8
+"""Longest flash. Also the number of frames that are read ahead at a candidate; other frames are yielded at once."""
 
-Of 24, 48, 96 and 256 the best on cuts made from the ten DAVIS sequences at 1, 2 and 4 times their speed: no false cut,
-and 100, 100 and 97 % of the cuts found.
-"""
+_THUMBNAIL_SIZE = (64, 48)  # width, height
+_COARSE_SIZE = (24, 14)  # for the HSV difference: at this size a cut changes as much as at full size, motion much less
+_MIN_CHANGE = 10.0  # mean absolute HSV difference of a candidate, of 255
+_MIN_RATIO = 2.0  # of a candidate's change to the median change of its neighbours
+_FAST_MOTION_FRACTION = 0.4  # motion is fast if a neighbouring change reaches this fraction of the candidate's
+_MIN_CORRELATION = 0.45  # of two frames of one scene; unrelated frames reach about 0.2 after motion compensation
+_MIN_COLOUR_OVERLAP = 0.65  # 1 - Hellinger distance between the RGB histograms of two frames of one scene
+_MIN_GREY_OVERLAP = 0.85  # the same for greyscale footage, whose histograms differ less between scenes
+_FLASH_FRACTION = 0.9  # of the pixels, which a flash changes in the same direction
+_EDGE_FLASH_FRAMES = 2  # at the start or end of a video, where the scene cannot be seen on both sides of a flash
+_BLANK_RANGE = 12  # of 255: the largest contrast of a blank frame, and the brightest value of a black one
 
-WINDOW = 2
-"""A change is compared with those of this many frames before and after it: PySceneDetect's default."""
+_Image = NDArray[np.uint8]
 
-ADAPTIVE_RATIO = 2.0
-"""A cut changes this many times as much as the frames around it. PySceneDetect's 3 missed a third of the cuts."""
 
-MIN_CHANGE = 10.0
-"""Smallest change that can be a cut: mean over hue, saturation and brightness, each up to 255."""
+@dataclass(frozen=True, eq=False)
+class _Thumbnail:
+    """A frame, its RGB thumbnail, and its mean HSV difference to the previous frame."""
 
-BLACK_LEVEL = 12
-"""Up to 255, as in PySceneDetect's ThresholdDetector, but for the brightest pixel: a dark scene with a lamp is not
-black."""
+    frame: Frame
+    image: _Image
+    change: float
 
-_FRAME_RATE = 25.0  # any value: PySceneDetect's frame numbers need one
+    @property
+    def is_blank(self) -> bool:
+        return max(int(np.ptp(self.image[..., channel])) for channel in range(3)) <= _BLANK_RANGE
 
 
 def split_into_shots(frames: Iterable[Frame]) -> Iterator[Iterator[Frame]]:
-    """Yield one iterator over frames per shot; read each to its end before taking the next."""
-    for _, numbered in groupby(_numbered(frames), key=itemgetter(0)):
-        yield (frame for _, frame in numbered)
+    """Yield one iterator of frames per shot. Exhaust each before taking the next."""
+    numbered = accumulate(_CutDetector(frames), lambda before, now: (before[0] + now[0], now[1]))
+    for _, shot in groupby(numbered, key=itemgetter(0)):
+        yield (frame for _, frame in shot)
 
 
-def _numbered(frames: Iterable[Frame]) -> Iterator[tuple[int, Frame]]:
-    """Yield (number of the shot, frame), ``WINDOW`` frames late."""
-    detector = _Detector()
-    waiting: deque[Frame] = deque()
-    firsts: set[int] = set()
-    shot = num_out = 0
+class _CutDetector:
+    """Iterates over (1 if the frame starts a new shot else 0, frame)."""
+
+    def __init__(self, frames: Iterable[Frame]) -> None:
+        self._source = _thumbnails(frames)
+        self._queue: deque[_Thumbnail] = deque()  # frames that were read ahead
+        self._past_changes: deque[float] = deque(maxlen=MAX_FLASH_FRAMES)
+        self._reference: _Image | None = None  # the last frame of this shot that is not blank
+        self._follows_blank = False
+        self._in_blank_shot = False
+        self._flash_frames_left = 0
+
+    def __iter__(self) -> Iterator[tuple[int, Frame]]:
+        while self._ahead(1):
+            current = self._queue.popleft()
+            yield int(self._starts_shot(current)), current.frame
+            self._past_changes.append(current.change)
+
+    def _ahead(self, count: int = MAX_FLASH_FRAMES) -> Sequence[_Thumbnail]:
+        self._queue.extend(islice(self._source, max(0, count - len(self._queue))))
+        return self._queue
+
+    def _starts_shot(self, current: _Thumbnail) -> bool:
+        in_flash = self._flash_frames_left > 0
+        self._flash_frames_left -= in_flash
+        if current.is_blank:
+            return self._starts_blank_shot(current)
+        is_cut = self._in_blank_shot or (not in_flash and self._is_cut(current))
+        self._follows_blank = self._in_blank_shot = False
+        self._reference = current.image
+        return is_cut
+
+    def _starts_blank_shot(self, current: _Thumbnail) -> bool:
+        is_black = int(current.image.max()) <= _BLANK_RANGE
+        self._follows_blank = True
+        if self._in_blank_shot or not (is_black or current.change >= _MIN_CHANGE):
+            return False
+        self._in_blank_shot = len(list(takewhile(lambda each: each.is_blank, self._ahead()))) == MAX_FLASH_FRAMES
+        return self._in_blank_shot
+
+    def _is_cut(self, current: _Thumbnail) -> bool:
+        before = self._reference
+        if before is None or (not self._follows_blank and current.change < _MIN_CHANGE):
+            return False
+        ahead = self._ahead()
+        neighbours = [*self._past_changes, *(each.change for each in ahead)]
+        if not self._follows_blank and current.change < _MIN_RATIO * np.median(neighbours):
+            return False
+        is_fast = max(neighbours) >= _FAST_MOTION_FRACTION * current.change
+        if _same_scene(before, current.image, is_fast=is_fast):
+            return False
+        if not _is_flash(before, current.image):
+            return True
+        for distance, later in enumerate(ahead, start=1):
+            if not later.is_blank and _same_scene(before, later.image, is_fast=True):
+                self._flash_frames_left = distance
+                return False
+        return min(len(self._past_changes), len(ahead) + 1) > _EDGE_FLASH_FRAMES
+
+
+def _thumbnails(frames: Iterable[Frame]) -> Iterator[_Thumbnail]:
+    previous = None
     for frame in frames:
-        firsts.update(detector.see(frame.image))
-        waiting.append(frame)
-        if len(waiting) > WINDOW:
-            shot += num_out in firsts
-            firsts.discard(num_out)
-            yield shot, waiting.popleft()
-            num_out += 1
-    for index, frame in enumerate(waiting, start=num_out):
-        shot += index in firsts
-        yield shot, frame
+        image = np.asarray(cv2.resize(frame.image, _THUMBNAIL_SIZE, interpolation=cv2.INTER_AREA), np.uint8)
+        hsv = cv2.cvtColor(cv2.resize(image, _COARSE_SIZE, interpolation=cv2.INTER_AREA), cv2.COLOR_RGB2HSV)
+        yield _Thumbnail(frame, image, 0.0 if previous is None else float(cv2.absdiff(hsv, previous).mean()))
+        previous = hsv
 
 
-class _Detector:
-    """Finds the first frames of shots, at most ``WINDOW`` frames late."""
-
-    def __init__(self) -> None:
-        # the detector ignores shots of fewer than min_scene_len frames; every shot counts here
-        self._cuts = AdaptiveDetector(
-            adaptive_threshold=ADAPTIVE_RATIO, min_scene_len=1, window_width=WINDOW, min_content_val=MIN_CHANGE
-        )
-        self._num_seen = 0
-        self._was_black = False
-
-    def see(self, image: NDArray[np.uint8]) -> list[int]:
-        """Take the next frame; return the indices of newly found first frames."""
-        thumbnail = _thumbnail(image)
-        bgr = np.ascontiguousarray(thumbnail[..., ::-1])
-        firsts = [cut.frame_num for cut in self._cuts.process_frame(FrameTimecode(self._num_seen, _FRAME_RATE), bgr)]
-        is_black = int(thumbnail.max()) <= BLACK_LEVEL
-        if is_black != self._was_black and self._num_seen > 0:
-            firsts.append(self._num_seen)
-        self._was_black = is_black
-        self._num_seen += 1
-        return firsts
+def _is_flash(before: _Image, after: _Image) -> bool:
+    """Return whether nearly all pixels that changed became brighter, or nearly all darker."""
+    difference = after.mean(-1) - before.mean(-1)
+    brighter, darker = (difference > 1).sum(), (difference < -1).sum()
+    return bool(max(brighter, darker) >= _FLASH_FRACTION * (brighter + darker))
 
 
-def _thumbnail(image: NDArray[np.uint8]) -> NDArray[np.uint8]:
-    height, width = image.shape[:2]
-    scale = THUMBNAIL_SIDE / max(height, width)
-    size = max(1, round(width * scale)), max(1, round(height * scale))
-    return np.asarray(cv2.resize(image, size, interpolation=cv2.INTER_AREA), dtype=np.uint8)
+def _same_scene(first: _Image, second: _Image, *, is_fast: bool) -> bool:
+    first, second = _without_bars(first, second)
+    if _aligned_correlation(first, second) >= _MIN_CORRELATION:
+        return True
+    is_grey = max(np.ptp(image, axis=-1).mean() for image in (first, second)) < 2
+    one, other = (cv2.calcHist([image], [0, 1, 2], None, [12] * 3, [0, 256] * 3) for image in (first, second))
+    overlap = 1 - cv2.compareHist(one, other, cv2.HISTCMP_BHATTACHARYYA)
+    return is_fast and overlap >= (_MIN_GREY_OVERLAP if is_grey else _MIN_COLOUR_OVERLAP)
+
+
+def _without_bars(first: _Image, second: _Image) -> tuple[_Image, _Image]:
+    """Crop letterbox and pillarbox bars, whose edges would make any two frames correlate."""
+    x, y, width, height = cv2.boundingRect((np.maximum(first, second).max(-1) > _BLANK_RANGE).astype(np.uint8))
+    if min(width, height) < 8:
+        return first, second
+    inside = np.s_[y + 1 : y + height - 1, x + 1 : x + width - 1]
+    one, other = (np.asarray(cv2.resize(image[inside], _THUMBNAIL_SIZE), np.uint8) for image in (first, second))
+    return one, other
+
+
+def _aligned_correlation(first: _Image, second: _Image) -> float:
+    """Return the correlation of the local contrast of two frames, after matching exposure and warping by DIS flow."""
+    greys = (np.asarray(cv2.cvtColor(image, cv2.COLOR_RGB2GRAY), np.uint8) for image in (first, second))
+    source, target = sorted(greys, key=lambda grey: int(((grey < 8) | (grey > 247)).sum()))
+    # Histogram matching onto the frame with more clipped pixels removes the same detail from the other one.
+    counts = np.bincount(source.ravel(), minlength=256)
+    source = np.sort(target, axis=None).take(np.cumsum(counts) - (counts + 1) // 2, mode="clip")[source]
+    estimator = cv2.DISOpticalFlow.create(cv2.DISOPTICAL_FLOW_PRESET_FAST)
+    estimator.setFinestScale(0)
+    grid = np.indices(source.shape, np.float32)[::-1].transpose(1, 2, 0)
+    flow = estimator.calc(source, target, np.zeros(grid.shape, np.float32))
+    one, other = _local_contrast(source), cv2.remap(_local_contrast(target), grid + flow, None, cv2.INTER_LINEAR)
+    return float((one * other).sum() / np.sqrt((one**2).sum() * (other**2).sum() + 1e-3))
+
+
+def _local_contrast(grey: _Image) -> NDArray[np.float32]:
+    detail = grey - cv2.GaussianBlur(grey.astype(np.float32), (0, 0), 2.5)
+    return np.asarray(detail / np.sqrt(cv2.GaussianBlur(detail**2, (0, 0), 3) + 4), np.float32)  # 4: sensor noise

@@ -1,7 +1,9 @@
-"""Writes videos, holding one frame at a time: H.264 for everybody, ProRes 4444 where pixels are transparent."""
+"""Writes videos frame by frame: H.264 with AAC audio for any player, or ProRes 4444 with alpha and PCM for editors."""
 
 from __future__ import annotations
 
+import re
+from collections.abc import Iterator, Sequence
 from fractions import Fraction
 from pathlib import Path
 from types import TracebackType
@@ -10,29 +12,32 @@ from typing import Literal
 import av
 import numpy as np
 from av.video.reformatter import ColorRange, Colorspace, VideoReformatter
+from numpy.typing import NDArray
 
+from tasks.decoding import AUDIO_LAYOUTS, AudioChunk
 from tasks.decoding.colours import assumed_colours
 from tasks.errors import InputError
 from tasks.visualisation.pictures import Picture
 
-_TIME_BASE = Fraction(1, 120_000)  # whole ticks at 24, 25, 30, 50 and 60 frames a second, and at 1000/1001 of them
+_TIME_BASE = Fraction(1, 120_000)  # whole ticks at 24, 25, 30, 50 and 60 frames per second, and at 1000/1001 of them
 _NTSC = Fraction(1000, 1001)
-_ROUNDED_BY = 0.0002  # of a rate such as 23.98, which is 24000/1001
-_CLOCK_ERROR_SECONDS = 0.0011  # between two times in milliseconds
-_LARGEST_TERM = 65535  # of a pixel's aspect in H.264
+_ROUNDED_BY = 0.0002  # relative error of a rounded rate such as 23.98, which stands for 24000/1001
+_CLOCK_ERROR_SECONDS = 0.0011  # of the difference between two millisecond timestamps
+_AAC_BITS_PER_CHANNEL = 96_000  # per second
+_LARGEST_TERM = 65535  # of a sample aspect ratio in H.264
 
 _BT709, _BT601 = 1, 6
-"""Matrix, primaries and transfer of HD and SD, which have the same numbers in H.273."""
+"""H.273 code points of HD and SD. Each has the same number for matrix, primaries and transfer."""
 
 
 Codec = Literal["h264", "prores"]
 
 
 class VideoWriter:
-    """Writes uint8 frames of one size: RGB as H.264 in yuv420p, which every browser and player shows, RGBA as ProRes.
+    """Writes uint8 frames of one size: RGB as H.264 in yuv420p, which every browser plays, or RGBA as ProRes.
 
-    Sizes must be even for 4:2:0 colour, so the last row or column of an odd size is repeated. Use it as a context
-    manager. The file is complete only after ``close``: write to a temporary name and rename.
+    4:2:0 chroma needs even sizes, so the last row or column of an odd size is repeated. Use it as a context manager.
+    The file is complete only after ``close``, so write to a temporary name and rename it.
     """
 
     def __init__(
@@ -44,12 +49,20 @@ class VideoWriter:
         codec: Codec = "h264",
         pixel_aspect: float = 1.0,
         keyframe_every: int = 250,
+        audio: Sequence[Iterator[AudioChunk]] = (),
+        timecode: str | None = None,
     ) -> None:
         """Open the file.
 
-        crf: x264's quality, 18 is visually lossless, each 6 more halve the size. pixel_aspect: width of a pixel by its
-        height, when it is shown. keyframe_every: frames of H.264 at most, from where players decode
-        to show an earlier frame.
+        Args:
+            path: The output file.
+            fps: Nominal frame rate.
+            crf: x264 quality. 18 is visually lossless, and every 6 more halve the size.
+            codec: ``h264`` in MP4, or ``prores`` in MOV.
+            pixel_aspect: Sample aspect ratio.
+            keyframe_every: Longest H.264 keyframe interval. Shorter ones make seeking faster.
+            audio: One iterator per audio track, consumed in step with the frames.
+            timecode: SMPTE timecode of the first frame, counted at ``fps``.
         """
         if not 0 < fps <= 1000:
             raise InputError(f"VideoWriter(fps={fps}): expected frames a second between 0 and 1000")
@@ -63,30 +76,36 @@ class VideoWriter:
         self._stream: av.VideoStream | None = None
         self._size: tuple[int, int] | None = None
         self._last_tick = -1
+        self._audio, self._timecode = audio, timecode
+        self._tracks: list[_AudioTrack] = []
         self.num_frames = 0
 
     def write(self, picture: Picture, time_seconds: float | None = None) -> None:
-        """Append a frame, shown from ``time_seconds`` on; None: one frame interval after the one before."""
+        """Append a frame at ``time_seconds``; by default one frame interval after the previous one."""
         if self._size not in (None, picture.shape[:2]):
             raise InputError(f"frame {self.num_frames} is {picture.shape[:2]}, expected {self._size}")
         self._size = picture.shape[:2]
         even = np.pad(picture, ((0, picture.shape[0] % 2), (0, picture.shape[1] % 2), (0, 0)), mode="edge")
         stream = self._stream or self._open(even.shape[1], even.shape[0])
         frame = self._converted(np.ascontiguousarray(even), stream)
-        # Players refuse frames that go back or stand still in time.
+        # Players require strictly increasing timestamps.
         self._last_tick = max(self._last_tick + 1, round(self._time_of(time_seconds) / _TIME_BASE))
         frame.pts, frame.time_base = self._last_tick, _TIME_BASE
         self._container.mux(stream.encode(frame))
+        for track in self._tracks:
+            track.write_until(float(self._last_tick * _TIME_BASE))
         self.num_frames += 1
 
     def close(self) -> None:
-        """Write what the encoder still holds and finish the file."""
-        if self._stream is not None:
-            self._container.mux(self._stream.encode(None))
-        self._container.close()
+        """Flush the encoders and finish the file."""
+        with self._container:
+            if self._stream is not None:
+                self._container.mux(self._stream.encode(None))
+            for track in self._tracks:
+                track.finish()
 
     def _time_of(self, seconds: float | None) -> Fraction:
-        """Return the time of the next frame; exactly that of a steady rate if it differs by the rounding of a clock."""
+        """Return the time of the next frame, snapped to the nominal rate if it differs only by timestamp rounding."""
         if seconds is None:
             return self.num_frames / self._rate
         steady = round(Fraction(seconds) * self._rate) / self._rate
@@ -94,7 +113,7 @@ class VideoWriter:
         return steady if abs(steady - Fraction(seconds)) <= error else Fraction(seconds)
 
     def _converted(self, picture: Picture, stream: av.VideoStream) -> av.VideoFrame:
-        """Return the picture in the colours that the stream's tags tell."""
+        """Convert a frame to the pixel format and colour matrix of the stream."""
         frame = av.VideoFrame.from_ndarray(picture, format="rgb24" if self._codec == "h264" else "rgba")
         matrix = assumed_colours(stream.width, stream.height)
         frame = self._reformatter.reformat(
@@ -109,7 +128,7 @@ class VideoWriter:
         context = stream.codec_context
         stream.time_base = context.time_base = _TIME_BASE
         context.sample_aspect_ratio = self._pixel_aspect
-        # The tags are those that players assume where there are none, for the sake of players that read none.
+        # Tag what players assume for untagged video, so that players that ignore tags show the same colours.
         standard = _BT709 if assumed_colours(width, height) == Colorspace.ITU709 else _BT601
         context.colorspace = context.color_primaries = context.color_trc = standard
         context.color_range = ColorRange.MPEG
@@ -120,6 +139,11 @@ class VideoWriter:
         else:
             stream.pix_fmt = "yuva444p10le"
             stream.options = {"profile": "4444"}
+        if self._timecode:
+            stream.metadata["timecode"] = self._timecode  # the muxer makes a timecode track of it
+        for chunks in self._audio:
+            if first := next(chunks, None):
+                self._tracks.append(_AudioTrack(self._container, first, chunks, lossless=self._codec == "prores"))
         self._stream = stream
         return stream
 
@@ -135,9 +159,61 @@ class VideoWriter:
             self._container.close()
 
 
+class _AudioTrack:
+    """Encodes one audio track from time 0: gaps become silence, and samples before the write position are dropped."""
+
+    def __init__(
+        self, container: av.container.OutputContainer, first: AudioChunk, rest: Iterator[AudioChunk], *, lossless: bool
+    ) -> None:
+        self._container, self._rest = container, rest
+        self._next: AudioChunk | None = first
+        self._rate, self._channels = first.sample_rate, first.samples.shape[1]
+        self._layout = AUDIO_LAYOUTS[self._channels]
+        self._stream = container.add_stream("pcm_s24le" if lossless else "aac", rate=self._rate, layout=self._layout)
+        if not lossless:
+            self._stream.bit_rate = _AAC_BITS_PER_CHANNEL * self._channels
+        self._position = 0
+
+    def write_until(self, seconds: float) -> None:
+        """Encode audio up to about ``seconds``, so that it is interleaved with the frames."""
+        while self._next is not None and self._position < seconds * self._rate:
+            self._advance(self._next)
+
+    def finish(self) -> None:
+        """Encode the audio that outlasts the frames, up to the first long gap, which may be a corrupt timestamp."""
+        while self._next is not None and self._next.position - self._position <= self._rate:
+            self._advance(self._next)
+        self._container.mux(self._stream.encode(None))
+
+    def _advance(self, chunk: AudioChunk) -> None:
+        gap = chunk.position - self._position
+        if gap > 0:
+            self._encode(np.zeros((min(gap, self._rate), self._channels), np.int32))
+            return
+        if -gap < len(chunk.samples):
+            self._encode(chunk.samples[-gap:])
+        self._next = next(self._rest, None)
+
+    def _encode(self, samples: NDArray[np.int32]) -> None:
+        frame = av.AudioFrame.from_ndarray(samples.reshape(1, -1), format="s32", layout=self._layout)
+        frame.sample_rate, frame.time_base, frame.pts = self._rate, Fraction(1, self._rate), self._position
+        self._container.mux(self._stream.encode(frame))
+        self._position += frame.samples
+
+
+def convert_timecode(timecode: str | None, source_fps: float, fps: float) -> str | None:
+    """Return a SMPTE timecode counted at ``fps`` instead of ``source_fps``; None if it is malformed."""
+    match = re.fullmatch(r"(\d\d:\d\d:\d\d)([:;.])(\d{2,3})", str(timecode), re.ASCII)
+    if match is None or min(round(source_fps), round(fps)) < 1:
+        return None
+    clock, separator, frame = match.groups()
+    separator = separator if round(fps) % 30 == 0 else ":"  # drop-frame exists only at multiples of 29.97
+    return f"{clock}{separator}{int(frame) * round(fps) // round(source_fps):02d}"
+
+
 def exact_rate(fps: float) -> Fraction:
     """Return the frame rate that a rounded number stands for: 23.976 is 24000/1001."""
     ntsc = round(Fraction(fps) / _NTSC) * _NTSC
     if abs(ntsc / Fraction(fps) - 1) < _ROUNDED_BY:
         return ntsc
-    return max(Fraction(fps).limit_denominator(1001), Fraction(1, 1001))  # a time lapse may have less
+    return max(Fraction(fps).limit_denominator(1001), Fraction(1, 1001))  # a time lapse may be slower still
