@@ -29,12 +29,12 @@ from numpy.typing import NDArray
 
 from tasks.compute import prefetched
 from tasks.errors import InputError
-from tasks.footage import DecodeOptions, FootageItem, Frame, base_name, iterate_frames, probe
+from tasks.footage import DecodeOptions, FootageItem, Frame, base_name, iterate_frames
 from tasks.segmentation.objects import OBJECT_FOLDER, FoundObject, read_ids
 from tasks.segmentation.pieces import FRAMES_AHEAD
-from tasks.segmentation.results._write import ClipSummary, frame_rate
+from tasks.segmentation.results._write import ClipSummary, open_video
 from tasks.visualisation.pictures import ids_in
-from tasks.visualisation.video import VideoWriter
+from tasks.visualisation.video import Codec, VideoWriter
 
 PICTURED_FORMATS = ("cutout", "green", "rgba")
 """Those that show some of the objects, or all; the others name every one."""
@@ -42,6 +42,7 @@ PICTURED_FORMATS = ("cutout", "green", "rgba")
 MASK_FORMATS = ("png", "coco", "ytvis", *PICTURED_FORMATS)
 
 _CATEGORY = {"id": 1, "name": "foreground", "supercategory": "object"}
+_VIDEOS: dict[str, tuple[str, Codec]] = {"green": ("green.mp4", "h264"), "cutout": ("cutout.mov", "prores")}
 _GREEN = (0, 177, 64)  # chroma key green
 
 
@@ -84,7 +85,8 @@ def add_formats(
             elif name == "rgba":
                 writers.append(_PictureWriter(folder / name, chosen))
             else:
-                video = _open_video(folder, name, item, decode)
+                file_name, codec = _VIDEOS[name]
+                video = open_video(folder / file_name, item, decode, codec, keep_timecode=True)
                 writers.append(_KeyedWriter(stack.enter_context(video), name, chosen))
         frames = stack.enter_context(prefetched(iterate_frames(item, decode), FRAMES_AHEAD))
         for done, frame in enumerate(frames, 1):
@@ -100,14 +102,6 @@ def add_formats(
 
 class _Writer(Protocol):
     def write(self, frame: Frame, ids: NDArray[np.uint8]) -> None: ...
-
-
-def _open_video(folder: Path, name: str, item: FootageItem, decode: DecodeOptions) -> VideoWriter:
-    header = probe(item)
-    fps, aspect = frame_rate(header, decode), header.pixel_aspect
-    if name == "green":
-        return VideoWriter(folder / "green.mp4", fps=fps, pixel_aspect=aspect)
-    return VideoWriter(folder / "cutout.mov", fps=fps, codec="prores", pixel_aspect=aspect)
 
 
 def _shown(ids: NDArray[np.uint8], chosen: Collection[int]) -> NDArray[np.bool_]:
@@ -160,7 +154,9 @@ class _JsonWriter:
     def finish(self, objects: Sequence[FoundObject]) -> None:
         """Write the document."""
         document = self._coco(objects) if self._name == "coco" else self._ytvis(objects)
-        self._path.write_text(json.dumps({**document, "categories": [_CATEGORY]}, separators=(",", ":")))
+        info = {"description": f"Objects that gwm segmented in {self._item.clip}", "version": "1.0"}
+        document = {"info": info, "licenses": [], **document, "categories": [_CATEGORY]}
+        self._path.write_text(json.dumps(document, separators=(",", ":")))
 
     def _coco(self, objects: Sequence[FoundObject]) -> dict[str, Any]:
         size = {"height": self._size[0], "width": self._size[1]}
@@ -174,6 +170,7 @@ class _JsonWriter:
                 "category_id": 1,
                 "iscrowd": 0,
                 "track_id": number,
+                "attributes": {"track_id": number},  # where Datumaro, and therefore CVAT, looks for it
                 **known[number],
                 **mask,
             }

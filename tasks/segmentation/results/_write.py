@@ -10,7 +10,7 @@ from __future__ import annotations
 import io
 import zlib
 from collections.abc import Callable, Iterable, Iterator, Mapping
-from contextlib import ExitStack
+from contextlib import ExitStack, closing, contextmanager
 from dataclasses import dataclass, field, replace
 from pathlib import Path
 
@@ -21,8 +21,8 @@ from PIL.PngImagePlugin import PngInfo
 
 from model.foreground import Grouping
 from tasks.compute import prefetched
-from tasks.decoding import VideoInfo
-from tasks.footage import DecodeOptions, FootageItem, FootageKind, probe
+from tasks.decoding import MAX_AUDIO_TRACKS, VideoInfo
+from tasks.footage import DecodeOptions, FootageItem, FootageKind, iterate_audio, probe
 from tasks.segmentation.masks import MaskRefiner, SegmentedFrame, divided_masks
 from tasks.segmentation.measures import FrameMeasures
 from tasks.segmentation.objects import OBJECT_FOLDER, FoundObject, ObjectTally
@@ -32,7 +32,7 @@ from tasks.segmentation.results._object_cards import ObjectCard, ObjectCards
 from tasks.training.adaptation import AdaptationRecord
 from tasks.visualisation.pages import curve, jpeg_data_uri, render
 from tasks.visualisation.pictures import OBJECT_PALETTE, Picture, objects_overlay, resized, segments_picture
-from tasks.visualisation.video import VideoWriter
+from tasks.visualisation.video import Codec, VideoWriter, convert_timecode
 
 MASK_FOLDER = "masks"
 _FRAME_RATES = (24.0, 1000.0)  # where the footage does not tell its own; the highest that VideoWriter takes
@@ -159,10 +159,7 @@ def write_drawn(
     rows, masks = _PageRows(), _MaskFiles(folder, provenance)
     size = (0, 0)
     with ExitStack() as stack:
-        header = probe(item)
-        fps, aspect = frame_rate(header, decode), header.pixel_aspect
-        writer = VideoWriter(folder / "overlay.mp4", fps=fps, pixel_aspect=aspect) if item.kind != "image" else None
-        video = stack.enter_context(writer) if writer else None
+        video = None if item.kind == "image" else stack.enter_context(open_video(folder / "overlay.mp4", item, decode))
         measures = stack.enter_context(FrameMeasures(folder))
         for each, mask, ids, picture in stack.enter_context(prefetched(frames, FRAMES_AHEAD)):
             frame, size = each.frame, mask.shape
@@ -275,6 +272,22 @@ def _page_row(each: SegmentedFrame, picture: Picture) -> PageRow:
     tiles = {"frame": small, "segments": soft, "foreground": picture}
     uris = {name: jpeg_data_uri(tile, height=_PICTURE_HEIGHT) for name, tile in tiles.items()}
     return PageRow(frame=frame.index, seconds=frame.time_seconds, tiles=uris)
+
+
+@contextmanager
+def open_video(
+    path: Path, item: FootageItem, decode: DecodeOptions, codec: Codec = "h264", *, keep_timecode: bool = False
+) -> Iterator[VideoWriter]:
+    """Open an output video with the frame rate, pixel aspect ratio and audio of the footage."""
+    header = probe(item)
+    fps = frame_rate(header, decode)
+    timecode = convert_timecode(header.timecode, header.frame_rate or fps, fps) if keep_timecode else None
+    with ExitStack() as stack:
+        tracks = range(min(header.num_audio_tracks, MAX_AUDIO_TRACKS))
+        audio = [stack.enter_context(closing(iterate_audio(item, track))) for track in tracks]
+        yield stack.enter_context(
+            VideoWriter(path, fps=fps, codec=codec, pixel_aspect=header.pixel_aspect, audio=audio, timecode=timecode)
+        )
 
 
 def frame_rate(header: VideoInfo, decode: DecodeOptions) -> float:

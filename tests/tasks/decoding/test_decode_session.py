@@ -113,7 +113,7 @@ def long_video(tmp_path: Path) -> Path:
     ("number", "reason", "said"),
     [
         (signal.SIGSEGV, "crashed", "killed by SIGSEGV"),
-        (signal.SIGKILL, "unavailable", "somebody killed the process"),  # as a system without free memory does
+        (signal.SIGKILL, "unavailable", "was killed from outside"),  # as a system without free memory does
         (signal.SIGXCPU, "timeout", "GWM_DECODE_CPU_SECONDS"),
         (signal.SIGSTOP, "timeout", "GWM_DECODE_STALL_SECONDS"),
     ],
@@ -207,7 +207,7 @@ def test_invalid_messages_are_rejected(message: bytes, said: str) -> None:
     [
         b'{"read": -1, "bytes": 10}',
         b'{"read": 0, "bytes": 99999999}',
-        b'{"room": 99999999999}',
+        b'{"reserve": 99999999999}',
         b'{"rejected": "because", "detail": ""}',
         b'{"alive": "many", "at": 0}',
     ],
@@ -216,17 +216,17 @@ def test_messages_without_sense_are_a_crash(message: bytes) -> None:
     with DecodeSession({"do": "probe", "name": "clip"}, DecodeLimits(), io.BytesIO(b"1234")) as session:
         session._channel.close()
         session._channel = channel_with(message)
-        with pytest.raises(FootageError, match=r"crashed: .* sent nonsense"):
+        with pytest.raises(FootageError, match=r"crashed: .* sent an invalid message"):
             session.answer()
 
 
 @pytest.mark.parametrize("shape", [[2, 2], [2, 2, 4], [-1, -1, 3], [10**6, 10**6, 3], [0, 0, 3], "wide"])
 def test_pictures_without_sense_are_a_crash(shape: object) -> None:
     with DecodeSession({"do": "images", "name": "clip"}, DecodeLimits()) as session:
-        with pytest.raises(FootageError, match=r"crashed: .* sent nonsense"):
+        with pytest.raises(FootageError, match=r"crashed: .* sent an invalid message"):
             session.picture({"shape": shape, "slot": 0})
-        session._make_room(12)
-        with pytest.raises(FootageError, match=r"crashed: .* sent nonsense"):
+        session._reserve(12)
+        with pytest.raises(FootageError, match=r"crashed: .* sent an invalid message"):
             session.picture({"shape": shape, "slot": 0 if shape != [2, 2] else 10**9})
 
 
