@@ -25,10 +25,10 @@ def shared_or_skip(path: Path) -> Path:
     pytest.skip(message)
 
 
-def davis_sequences(reduction: int) -> dict[str, list[NDArray[np.uint8]]]:
+def davis_sequences(reduction: int, root: Path = DAVIS) -> dict[str, list[NDArray[np.uint8]]]:
     """Return the RGB frames of the ten real sequences at a half or a quarter of their size."""
     flag = {2: cv2.IMREAD_REDUCED_COLOR_2, 4: cv2.IMREAD_REDUCED_COLOR_4}[reduction]
     return {
         folder.name: [cv2.imread(str(path), flag)[..., ::-1] for path in sorted(folder.iterdir())]
-        for folder in sorted(shared_or_skip(DAVIS / "JPEGImages" / "480p").iterdir())
+        for folder in sorted(shared_or_skip(root / "JPEGImages" / "480p").iterdir())
     }

@@ -42,7 +42,7 @@ def describe_rejected(uri: str, reasons: Sequence[str] = ()) -> list[dict[str, A
 
 
 def _is_tried_again(rejection: RecordedRejection) -> bool:
-    return is_tried_again(rejection.reason, rejection.attempts, IngestPolicy().max_attempts)
+    return rejection.is_obsolete or is_tried_again(rejection.reason, rejection.attempts, IngestPolicy().max_attempts)
 
 
 def count_reasons(rows: Sequence[dict[str, Any]]) -> str:

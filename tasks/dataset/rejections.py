@@ -42,6 +42,11 @@ class RecordedRejection(Rejection):
     first_seen: datetime
     last_seen: datetime
 
+    @property
+    def is_obsolete(self) -> bool:
+        """Whether an earlier release rejected a video for a change of resolution, which is now scaled."""
+        return self.reason == "mixed_sizes" and " changes from " in self.detail and self.detail.endswith(" s")
+
 
 def read_rejected(uri: str) -> tuple[RecordedRejection, ...]:
     """Return all rejections of a dataset, newest first."""

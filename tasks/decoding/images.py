@@ -133,7 +133,9 @@ def over_checkerboard(image: NDArray[np.uint8], alpha: NDArray[np.uint8]) -> NDA
     side = max(2, max(alpha.shape) // _CHECKERS_PER_SIDE)
     rows, columns = ((np.arange(length) // side % 2).astype(np.uint8) for length in alpha.shape)
     board = np.array(_CHECKER_GREYS, np.uint8)[rows[:, None] ^ columns]
-    return np.asarray(Image.composite(Image.fromarray(image), Image.fromarray(board).convert("RGB"), Image.fromarray(alpha)))
+    return np.asarray(
+        Image.composite(Image.fromarray(image), Image.fromarray(board).convert("RGB"), Image.fromarray(alpha))
+    )
 
 
 def grey_to_rgb(values: NDArray[Any], levels: Levels) -> NDArray[np.uint8]:

@@ -98,7 +98,9 @@ def iterate_frames(
     yield from _video_frames(item, options, limits) if item.kind == "video" else _image_frames(item, options, limits)
 
 
-def iterate_audio(item: FootageItem, track: int, limits: DecodeLimits | None = None) -> Generator[AudioChunk, None, None]:
+def iterate_audio(
+    item: FootageItem, track: int, limits: DecodeLimits | None = None
+) -> Generator[AudioChunk, None, None]:
     """Yield the samples of one of the ``VideoInfo.num_audio_tracks`` of a video.
 
     Broken audio ends the track with a warning, because the frames are still usable. Raises FootageError if the file

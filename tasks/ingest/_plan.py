@@ -218,7 +218,7 @@ class _Planner:
 def tries_again(rejection: RecordedRejection, policy: IngestPolicy) -> bool:
     """Return whether footage with this rejection is tried again."""
     by_itself = is_tried_again(rejection.reason, rejection.attempts, policy.max_attempts)
-    return by_itself or rejection.reason in policy.retry
+    return by_itself or rejection.is_obsolete or rejection.reason in policy.retry
 
 
 def _ingest(

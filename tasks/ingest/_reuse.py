@@ -20,6 +20,9 @@ from collections.abc import Iterator, Sequence
 from contextlib import contextmanager
 from pathlib import Path
 
+import cv2
+import numpy as np
+
 from tasks.dataset import Recipe, StoredClip, StoredVideo, flow_column, recipe_difference
 from tasks.dataset.rows import StoredRow, read_shard_rows
 from tasks.dataset.writer import FrameRow
@@ -30,6 +33,8 @@ from tasks.storage import Location, hash_file, location, may_pass
 
 KEEPS_FLOW = frozenset({"gaps", "jpeg_quality"})
 """Fields of a recipe that do not change the optical flow of a frame pair."""
+
+_MAX_GREY_DIFFERENCE = 12  # of 255, between thumbnails of a frame and of its stored JPEG
 
 
 class StaleRowsError(Exception):
@@ -71,13 +76,18 @@ class StoredFlows:
 
     def __init__(self, frames: Location, clip: StoredClip, gaps: Sequence[int]) -> None:
         self.gaps = tuple(gaps)
-        self._rows = _stored_rows(frames, clip, ("time_seconds", "width", "height"), self.gaps)
+        self._rows = _stored_rows(frames, clip, ("time_seconds", "width", "height", "jpeg"), self.gaps)
 
     def of(self, frame: Frame) -> dict[int, bytes | None]:
         """Return the encoded optical flow of the next frame. Raises StaleRowsError if the stored frame is another."""
         row, (height, width) = next(self._rows, None), frame.image.shape[:2]
         if row is None or (row["time_seconds"], row["width"], row["height"]) != (frame.time_seconds, width, height):
             raise StaleRowsError(f"the footage has another frame {frame.index} than when it was stored")
+        # Earlier releases ignored transparency, so they stored the optical flow of other pixels.
+        stored = cv2.imdecode(np.frombuffer(row["jpeg"], np.uint8), cv2.IMREAD_REDUCED_COLOR_8)
+        now = cv2.resize(frame.image, stored.shape[1::-1], interpolation=cv2.INTER_AREA)
+        if np.abs(stored.mean(-1) - now.mean(-1)).mean() > _MAX_GREY_DIFFERENCE:
+            raise StaleRowsError(f"frame {frame.index} decodes to other pixels than when it was stored")
         return {gap: row[flow_column(gap)] for gap in self.gaps}
 
     def require_end(self) -> None:

@@ -10,7 +10,7 @@ from __future__ import annotations
 import time
 from collections.abc import Iterator
 from dataclasses import dataclass, field
-from itertools import zip_longest
+from itertools import dropwhile, islice, zip_longest
 
 import cv2
 import numpy as np
@@ -23,8 +23,8 @@ from tasks.dataset.flow_codec import STEPS_PER_PIXEL, decode_flow
 from tasks.dataset.rows import StoredRow, read_rows
 from tasks.dataset.writer import FrameRow
 from tasks.errors import DatasetError, FootageError
-from tasks.footage import DecodeOptions, FootageItem, check_source, iterate_frames, split_into_shots
-from tasks.ingest import IngestJob, estimator_of, frame_rows, splits_shots
+from tasks.footage import DecodeOptions, FootageItem, Frame, check_source, iterate_frames
+from tasks.ingest import IngestJob, estimator_of, frame_rows
 from tasks.inspection._shards import Problem, ProblemKind
 from tasks.limits import DecodeLimits
 from tasks.storage import location
@@ -116,20 +116,17 @@ class RebuildWorker:
         """Yield pairs of rows, stored and made again; None where one side has no such row."""
         video, recipe = wanted.video, wanted.video.recipe
         frames = iterate_frames(item, DecodeOptions(fps=recipe.fps, max_side=recipe.max_side), self._job.limits)
-        stored = {clip.shot: clip for clip in video.clips}
         columns = (*_COLUMNS, *(flow_column(gap) for gap in recipe.gaps))
-        folder = location(self._job.dataset_uri) / FRAMES_TABLE
-        shots = split_into_shots(frames) if splits_shots(recipe.shots, item.kind) else (frames,)
-        for shot, pictures in enumerate(shots):
-            clip = stored.pop(shot, None)
-            if clip is None and shot in wanted.left_out:
-                for _ in pictures:
-                    pass
-                continue
-            old_rows = read_rows(folder, clip, columns) if clip else iter(())
-            yield from zip_longest(old_rows, frame_rows(self._estimator(recipe), pictures, recipe))
-        for clip in stored.values():
-            yield from ((row, None) for row in read_rows(folder, clip, columns))
+        folder, estimator = location(self._job.dataset_uri) / FRAMES_TABLE, self._estimator(recipe)
+        # Split at the stored shot boundaries: the release that ingested the video may have detected other cuts.
+        for clip in video.clips:
+            if clip.shot - 1 in wanted.left_out:
+                (first,) = read_rows(folder, clip, ["time_seconds"], frames=[0])
+                frames = _from_time(frames, first["time_seconds"])
+            rebuilt = frame_rows(estimator, islice(frames, clip.num_frames), recipe)
+            yield from zip_longest(read_rows(folder, clip, columns), rebuilt)
+        if video.clips[-1].shot + 1 not in wanted.left_out:
+            yield from ((None, row) for row in frame_rows(estimator, frames, recipe))
 
     def _estimator(self, recipe: Recipe) -> OpticalFlowEstimator | None:
         key, job = f"{recipe.flow_estimator} {recipe.flow_weights_sha256}", self._job
@@ -138,6 +135,10 @@ class RebuildWorker:
                 IngestJob(dataset_uri=job.dataset_uri, recipe=recipe, weights=job.weights, device=job.device)
             )
         return self._estimators[key]
+
+
+def _from_time(frames: Iterator[Frame], seconds: float) -> Iterator[Frame]:
+    return dropwhile(lambda frame: frame.time_seconds < seconds - _SAME_TIME_SECONDS, frames)
 
 
 def _one_problem(video: StoredVideo, kind: ProblemKind, detail: str) -> VideoCheck:

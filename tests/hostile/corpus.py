@@ -121,7 +121,7 @@ def _broken_videos(root: Path, canary: Path, port: int) -> list[Case]:
         *(Case(source=path, ends="corrupt") for path in paths),
         *(Case(source=path, ends="no_video_stream") for path in (sound, cover, nested, unknown)),
         Case(source=write_video(folder / "one_frame.mp4", different_frames(2, 1)), ends="too_short"),
-        Case(source=changing_size(folder / "size_changes.mkv"), ends="mixed_sizes"),
+        Case(source=changing_size(folder / "size_changes.mkv"), ends=8),
     ]
 
 

@@ -13,9 +13,9 @@ from tasks.dataset import SCHEMA_VERSION, Recipe, open_dataset, publish
 from tasks.dataset.frames import FrameReader
 from tasks.errors import DatasetError
 from tasks.footage._frames import Frame
-from tasks.footage._shots import WINDOW, split_into_shots
+from tasks.footage._shots import MAX_FLASH_FRAMES, split_into_shots
 from tasks.ingest import IngestJob, IngestWorker, prepare_ingest, splits_shots
-from tests.shared import davis_sequences
+from tests.shared import SHARED, davis_sequences
 from tests.tasks.support.small_footage import HEIGHT, WIDTH, pictures
 from tests.video_files import write_video
 
@@ -40,7 +40,7 @@ def cuts_of(images: Pictures) -> set[int]:
 
 @pytest.fixture(scope="module")
 def sequences() -> dict[str, list[NDArray[np.uint8]]]:
-    return davis_sequences(4)
+    return davis_sequences(4) | davis_sequences(4, SHARED / "data" / "davis16_more")
 
 
 @pytest.mark.shared
@@ -51,7 +51,7 @@ def test_real_cuts_are_found_and_fast_motion_is_not_a_cut(
     random = np.random.default_rng(speed)
     made: set[int] = set()
     images: list[NDArray[np.uint8]] = []
-    names = [name for _ in range(6) for name in random.permutation(sorted(sequences))]
+    names = [name for _ in range(3) for name in random.permutation(sorted(sequences))]
     for before, name in zip([None, *names], names, strict=False):
         if name == before:
             continue
@@ -72,7 +72,7 @@ def test_no_real_sequence_is_split(sequences: dict[str, list[NDArray[np.uint8]]]
     assert [name for name, images in sequences.items() if cuts_of(images[::speed])] == []
 
 
-def test_no_frame_waits_longer_than_the_window() -> None:
+def test_no_frame_waits_longer_than_a_flash() -> None:
     seen: list[int] = []
 
     def watched() -> Iterator[Frame]:
@@ -82,22 +82,40 @@ def test_no_frame_waits_longer_than_the_window() -> None:
 
     for shot in split_into_shots(watched()):
         for frame in shot:
-            assert len(seen) <= frame.index + 1 + WINDOW
+            assert len(seen) <= frame.index + 1 + MAX_FLASH_FRAMES
 
 
 def test_a_fade_through_black_parts_two_scenes() -> None:
     first, second = pictures(12, 1).astype(float), pictures(12, 2).astype(float)
     fade = np.linspace(1, 0, 12)[:, None, None, None]
-    images = np.concatenate([pictures(12, 1), first * fade, np.zeros((6, HEIGHT, WIDTH, 3)), second * fade[::-1]])
+    images = np.concatenate([pictures(12, 1), first * fade, np.zeros((10, HEIGHT, WIDTH, 3)), second * fade[::-1]])
     lengths = shot_lengths(list(images.astype(np.uint8)))
     assert len(lengths) == 3
-    assert 6 <= lengths[1] <= 10  # the black and what is nearly black
+    assert 10 <= lengths[1] <= 14  # the black and what is nearly black
 
 
-def test_a_flash_is_a_shot_of_its_own() -> None:
-    images = list(pictures(20, 1))
-    images[10] = np.full_like(images[10], 250)
-    assert shot_lengths(images) == [10, 1, 9]
+@pytest.mark.shared
+@pytest.mark.parametrize(("gain", "offset"), [(1.8, 0), (0.15, 0), (1, 150), (0, 255), (0, 0)])
+@pytest.mark.parametrize("lit", [np.s_[8:9], np.s_[6:11], np.s_[:1], np.s_[:3], np.s_[-1:], np.s_[-3:], np.s_[10:]])
+def test_flashes_and_exposure_jumps_are_no_cuts(
+    sequences: dict[str, list[NDArray[np.uint8]]], gain: float, offset: float, lit: slice
+) -> None:
+    for name in ("blackswan", "dog", "parkour"):
+        images = np.stack(sequences[name][:18])
+        images[lit] = np.clip(images[lit] * np.float32(gain) + offset, 0, 255)
+        assert shot_lengths(list(images)) == [18], name
+
+
+@pytest.mark.shared
+def test_repeated_frames_of_a_low_frame_rate_are_no_cuts(sequences: dict[str, list[NDArray[np.uint8]]]) -> None:
+    assert cuts_of([image for image in sequences["drift-straight"][::3] for _ in range(3)]) == set()
+
+
+@pytest.mark.shared
+def test_a_cut_is_found_behind_a_flash_and_between_black_bars(sequences: dict[str, list[NDArray[np.uint8]]]) -> None:
+    first, second = sequences["cows"][:10], sequences["libby"][:10]
+    assert shot_lengths([*first, np.full_like(first[0], 255), *second]) == [11, 10]
+    assert shot_lengths([np.pad(image, ((0, 0), (150, 150), (0, 0))) for image in (*first, *second)]) == [10, 10]
 
 
 @pytest.mark.parametrize("images", [[], list(pictures(1, 1)), list(pictures(2, 1))])

@@ -1,0 +1,114 @@
+"""Output videos keep the audio of the footage in sync, and its timecode. FFmpeg reads them back."""
+
+from __future__ import annotations
+
+from fractions import Fraction
+from pathlib import Path
+
+import av
+import numpy as np
+import pytest
+
+from tasks.footage import DecodeOptions, discover, iterate_frames
+from tasks.segmentation.results._write import open_video
+from tasks.visualisation.video import convert_timecode
+
+FPS, NUM_FRAMES, BEEP_SECONDS = 25, 25, 0.6
+
+
+def write_footage(
+    path: Path,
+    codec: str = "aac",
+    rate: int = 48_000,
+    layouts: tuple[str, ...] = ("stereo",),
+    starts: tuple[float, float] = (0, 0),
+    has_gap: bool = False,
+) -> Path:
+    """One second of video with a beep BEEP_SECONDS after its first frame. starts: of video and audio, in seconds."""
+    with av.open(str(path), "w") as container:
+        video = container.add_stream("libx264", rate=FPS, width=64, height=48)
+        video.metadata["timecode"] = "15:12:35:21"
+        tracks = [container.add_stream(codec, rate=rate, layout=layout) for layout in layouts]
+        for number in range(NUM_FRAMES):
+            frame = av.VideoFrame.from_ndarray(np.full((48, 64, 3), 5 * number, np.uint8))
+            frame.pts = round(starts[0] * FPS) + number
+            container.mux(video.encode(frame))
+        container.mux(video.encode())
+        for track in tracks:
+            for start in range(round(starts[1] * rate), round((starts[0] + 1) * rate), rate // 10):
+                times = (start + np.arange(rate // 10)) / rate - starts[0]
+                if has_gap and 0.15 < times[0] < 0.35:
+                    continue
+                wave = (0.5 * np.sin(2 * np.pi * 1000 * times) * (times >= BEEP_SECONDS)).astype(np.float32)
+                sound = av.AudioFrame.from_ndarray(np.tile(wave, (track.channels, 1)), "fltp", track.layout.name)
+                sound.sample_rate, sound.time_base, sound.pts = rate, Fraction(1, rate), start
+                container.mux(track.encode(sound))
+            container.mux(track.encode())
+    return path
+
+
+def rewrite(source: Path, target: Path, fps: float | None = None) -> Path:
+    (item,), decode = discover([str(source)]).items, DecodeOptions(fps=fps)
+    is_prores = target.suffix == ".mov"
+    with open_video(target, item, decode, "prores" if is_prores else "h264", keep_timecode=True) as writer:
+        for frame in iterate_frames(item, decode):
+            writer.write(
+                np.dstack([frame.image, frame.image[..., 0]]) if is_prores else frame.image, frame.time_seconds
+            )
+    return target
+
+
+def beep_seconds(path: Path, track: int = 0) -> float:
+    """Return when the beep starts, counted from the first video frame."""
+    with av.open(str(path)) as container:
+        first = next(container.decode(video=0)).time
+    with av.open(str(path)) as container:
+        resampler = av.AudioResampler("fltp")
+        for frame in container.decode(audio=track):
+            (loud,) = np.nonzero(np.abs(resampler.resample(frame)[0].to_ndarray()[0]) > 0.2)
+            if loud.size:
+                return float(frame.time + loud[0] / frame.sample_rate - first)
+    raise AssertionError(f"no beep in {path}")
+
+
+@pytest.mark.parametrize("target", ["out.mp4", "out.mov"])
+@pytest.mark.parametrize(
+    ("name", "codec", "rate", "starts", "has_gap"),
+    [
+        ("plain.mp4", "aac", 44_100, (0, 0), False),
+        ("telephone.mov", "pcm_mulaw", 8000, (0, 0), False),
+        ("late_audio.mkv", "libopus", 48_000, (0, 0.3), False),
+        ("late_video.ts", "ac3", 48_000, (10.4, 10), False),
+        ("dropout.mkv", "pcm_s16le", 96_000, (0, 0), True),
+    ],
+)
+def test_audio_stays_in_sync(
+    tmp_path: Path, target: str, name: str, codec: str, rate: int, starts: tuple[float, float], has_gap: bool
+) -> None:
+    source = write_footage(tmp_path / name, codec, rate, starts=starts, has_gap=has_gap)
+    written = rewrite(source, tmp_path / target)
+    assert beep_seconds(written) == pytest.approx(BEEP_SECONDS, abs=0.005)
+    with av.open(str(written)) as container:
+        assert container.duration / av.time_base == pytest.approx(1, abs=0.05)
+
+
+@pytest.mark.parametrize("target", ["out.mp4", "out.mov"])
+def test_all_tracks_and_the_timecode_are_kept(tmp_path: Path, target: str) -> None:
+    written = rewrite(write_footage(tmp_path / "a.mov", layouts=("5.1", "mono")), tmp_path / target)
+    with av.open(str(written)) as container:
+        assert [track.channels for track in container.streams.audio] == [6, 1]
+        assert container.streams.video[0].metadata["timecode"] == "15:12:35:21"
+    assert beep_seconds(written, track=1) == pytest.approx(BEEP_SECONDS, abs=0.005)
+
+
+def test_another_frame_rate_keeps_the_audio_and_recounts_the_timecode(tmp_path: Path) -> None:
+    written = rewrite(write_footage(tmp_path / "a.mp4"), tmp_path / "out.mp4", fps=5)
+    assert beep_seconds(written) == pytest.approx(BEEP_SECONDS, abs=0.005)
+    with av.open(str(written)) as container:
+        assert container.streams.video[0].metadata["timecode"] == "15:12:35:04"
+
+
+def test_drop_frame_is_kept_where_it_exists() -> None:
+    assert convert_timecode("01:00:00;15", 29.97, 29.97) == "01:00:00;15"
+    assert convert_timecode("01:00:00;15", 29.97, 10) == "01:00:00:05"
+    assert convert_timecode("soon", 25, 25) is None
