@@ -3,7 +3,7 @@
 Optical flow across a cut is meaningless, so every shot is processed on its own. Cuts are found on thumbnails:
 
 1. **Candidates.** The mean HSV difference to the previous frame is well above that of the neighbouring frames, as in
-   PySceneDetect's adaptive detector.
+   PySceneDetect's adaptive detector, or the colour histogram changes completely.
 2. **Verification.** A candidate is discarded if both frames show the same scene: their structure correlates after
    histogram matching and motion compensation (exposure jumps, flashes, dropped frames), or the footage moves fast and
    their colour histograms agree. It is also discarded if the whole frame turns brighter or darker and the scene returns
@@ -36,8 +36,9 @@ _COARSE_SIZE = (24, 14)  # for the HSV difference: at this size a cut changes as
 _MIN_CHANGE = 10.0  # mean absolute HSV difference of a candidate, of 255
 _MIN_RATIO = 2.0  # of a candidate's change to the median change of its neighbours
 _FAST_MOTION_FRACTION = 0.4  # motion is fast if a neighbouring change reaches this fraction of the candidate's
-_MIN_CORRELATION = 0.45  # of two frames of one scene; unrelated frames reach about 0.2 after motion compensation
-_MIN_COLOUR_OVERLAP = 0.65  # 1 - Hellinger distance between the RGB histograms of two frames of one scene
+_MIN_CORRELATION = 0.48  # of two frames of one scene; unrelated frames reach about 0.2 after motion compensation
+_NEW_COLOURS_OVERLAP = 0.45  # a frame with less histogram overlap is a candidate however fast its neighbours change
+_MIN_COLOUR_OVERLAP = 0.62  # histogram overlap of two frames of one fast-moving scene
 _MIN_GREY_OVERLAP = 0.85  # the same for greyscale footage, whose histograms differ less between scenes
 _FLASH_FRACTION = 0.9  # of the pixels, which a flash changes in the same direction
 _EDGE_FLASH_FRAMES = 2  # at the start or end of a video, where the scene cannot be seen on both sides of a flash
@@ -112,7 +113,8 @@ class _CutDetector:
             return False
         ahead = self._ahead()
         neighbours = [*self._past_changes, *(each.change for each in ahead)]
-        if not self._follows_blank and current.change < _MIN_RATIO * np.median(neighbours):
+        stands_out = current.change >= _MIN_RATIO * np.median(neighbours)
+        if not (self._follows_blank or stands_out or _colour_overlap(before, current.image) < _NEW_COLOURS_OVERLAP):
             return False
         is_fast = max(neighbours) >= _FAST_MOTION_FRACTION * current.change
         if _same_scene(before, current.image, is_fast=is_fast):
@@ -144,18 +146,22 @@ def _is_flash(before: _Image, after: _Image) -> bool:
 
 def _same_scene(first: _Image, second: _Image, *, is_fast: bool) -> bool:
     first, second = _without_bars(first, second)
-    if _aligned_correlation(first, second) >= _MIN_CORRELATION:
-        return True
     is_grey = max(np.ptp(image, axis=-1).mean() for image in (first, second)) < 2
+    if is_fast and _colour_overlap(first, second) >= (_MIN_GREY_OVERLAP if is_grey else _MIN_COLOUR_OVERLAP):
+        return True
+    return _aligned_correlation(first, second) >= _MIN_CORRELATION
+
+
+def _colour_overlap(first: _Image, second: _Image) -> float:
+    """Return 1 minus the Hellinger distance between the RGB histograms of two frames."""
     one, other = (cv2.calcHist([image], [0, 1, 2], None, [12] * 3, [0, 256] * 3) for image in (first, second))
-    overlap = 1 - cv2.compareHist(one, other, cv2.HISTCMP_BHATTACHARYYA)
-    return is_fast and overlap >= (_MIN_GREY_OVERLAP if is_grey else _MIN_COLOUR_OVERLAP)
+    return 1 - cv2.compareHist(one, other, cv2.HISTCMP_BHATTACHARYYA)
 
 
 def _without_bars(first: _Image, second: _Image) -> tuple[_Image, _Image]:
     """Crop letterbox and pillarbox bars, whose edges would make any two frames correlate."""
     x, y, width, height = cv2.boundingRect((np.maximum(first, second).max(-1) > _BLANK_RANGE).astype(np.uint8))
-    if min(width, height) < 8:
+    if min(width, height) < 8 or (width, height) == _THUMBNAIL_SIZE:
         return first, second
     inside = np.s_[y + 1 : y + height - 1, x + 1 : x + width - 1]
     one, other = (np.asarray(cv2.resize(image[inside], _THUMBNAIL_SIZE), np.uint8) for image in (first, second))

@@ -102,10 +102,10 @@ def test_all_tracks_and_the_timecode_are_kept(tmp_path: Path, target: str) -> No
 
 
 def test_another_frame_rate_keeps_the_audio_and_recounts_the_timecode(tmp_path: Path) -> None:
-    written = rewrite(write_footage(tmp_path / "a.mp4"), tmp_path / "out.mp4", fps=5)
+    written = rewrite(write_footage(tmp_path / "a.mp4"), tmp_path / "out.mp4", fps=15)
     assert beep_seconds(written) == pytest.approx(BEEP_SECONDS, abs=0.005)
     with av.open(str(written)) as container:
-        assert container.streams.video[0].metadata["timecode"] == "15:12:35:04"
+        assert container.streams.video[0].metadata["timecode"] == "15:12:35:12"
 
 
 def test_drop_frame_is_kept_where_it_exists() -> None:
