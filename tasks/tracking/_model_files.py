@@ -55,8 +55,8 @@ class Provenance(BaseModel):
     dataset_uri: str | None = None
     dataset_version: int | None = None
     joint_datasets: tuple[DatasetPin, ...] = ()
-    """Datasets that were trained on together with that one."""
     """Further datasets of a joint training."""
+    initial_model: str | None = None
     mlflow_run_id: str | None = None
     code_version: str | None = None
     checkpoint: str | None = None
