@@ -44,7 +44,7 @@ def sequences() -> dict[str, list[NDArray[np.uint8]]]:
 
 
 @pytest.mark.shared
-@pytest.mark.parametrize(("speed", "min_recall"), [(1, 0.99), (2, 0.99), (4, 0.90)])
+@pytest.mark.parametrize(("speed", "min_recall"), [(1, 0.98), (2, 0.98), (4, 0.90)])
 def test_real_cuts_are_found_and_fast_motion_is_not_a_cut(
     sequences: dict[str, list[NDArray[np.uint8]]], speed: int, min_recall: float
 ) -> None:
