@@ -295,7 +295,10 @@ class ClipReview:
             regions = {frame: region for frame, region in self._effects[each.id].regions.items() if frame in kept}
             self._effects[each.id] = Effect(regions=regions, seen=found[each.id])
             location(self._effect_file(each)).write_bytes(self._effects[each.id].pack())
-        self._corrections = renumbered(self._corrections, known, self._used)
+        self._corrections = tuple(
+            each.model_copy(update={"merges": each.adds}) if isinstance(each, Outline) else each
+            for each in renumbered(self._corrections, known, self._used)
+        )
         self._write()
 
     def _write(self) -> None:

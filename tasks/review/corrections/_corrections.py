@@ -45,7 +45,7 @@ class Click(_Correction):
 class Outline(_Correction):
     """Somebody pointed at what ``object`` lacked, or had too much, and it was outlined anew.
 
-    Its effect holds whole masks, which take the place of those that the object had.
+    Its effect holds whole masks. With ``merges`` they are added to the object's masks, otherwise they replace them.
     """
 
     do: Literal["outline"] = "outline"
@@ -54,6 +54,7 @@ class Outline(_Correction):
     y: Pixel
     object: ObjectId
     adds: bool
+    merges: bool = False
 
 
 class Stroke(_Correction):
@@ -108,7 +109,7 @@ class Confirm(_Correction):
 Painted = Click | Outline | Stroke
 Correction = Annotated[Click | Outline | Stroke | Name | Join | Part | Delete | Confirm, Field(discriminator="do")]
 
-_WITH_OUTLINES = 2  # the format of a file that has any
+_NEWEST_FORMAT = 3
 _Corrections = TypeAdapter(tuple[Correction, ...])
 _One: TypeAdapter[Correction] = TypeAdapter(Correction)
 
@@ -128,9 +129,10 @@ def parse_correction(given: Mapping[str, object]) -> Correction:
 
 def corrections_json(corrections: Sequence[Correction], segmentation: str) -> bytes:
     """Return the content of the file. segmentation: names what was corrected."""
-    listed = _Corrections.dump_python(tuple(corrections), mode="json")
+    # A file uses the oldest format that can hold it, so that older releases open it where they can.
+    number = max((3 if each.merges else 2 for each in corrections if isinstance(each, Outline)), default=1)
+    listed = (each.model_dump(mode="json", exclude={"merges"} if number < 3 else None) for each in corrections)
     lines = ",\n".join(json.dumps(each, ensure_ascii=False) for each in listed)
-    number = _WITH_OUTLINES if any(isinstance(each, Outline) for each in corrections) else 1
     head = json.dumps(stamped({"segmentation": segmentation}, number))
     return f'{head[:-1]}, "corrections": [\n{lines}\n]}}\n'.encode()
 
@@ -138,7 +140,7 @@ def corrections_json(corrections: Sequence[Correction], segmentation: str) -> by
 def read_corrections(data: bytes, name: str) -> tuple[tuple[Correction, ...], str]:
     """Return what ``corrections_json`` got; raises InputError that names the file, or NewerReleaseError."""
     try:
-        record = unstamped(json.loads(data), name, known=_WITH_OUTLINES)
+        record = unstamped(json.loads(data), name, known=_NEWEST_FORMAT)
         return _Corrections.validate_python(record["corrections"]), str(record["segmentation"])
     except ValidationError as error:
         detail = _first_fault(error)
@@ -188,7 +190,8 @@ def _paint(ids: Ids, by_hand: Mask, done: Painted, region: Region, *, is_own_fra
     if isinstance(done, Outline):
         if is_own_frame and by_hand[done.y, done.x]:  # a click takes back what was drawn there
             by_hand &= ~part_at(by_hand, (done.x, done.y))
-        ids[(ids == done.object) & ~by_hand] = 0
+        if not done.merges:
+            ids[(ids == done.object) & ~by_hand] = 0
     if is_own_frame and not isinstance(done, Outline):
         by_hand[window] |= inside
     else:
@@ -213,7 +216,7 @@ def to_spread(corrections: Sequence[Correction]) -> list[Painted]:
     """Return what is looked for in other frames: of clicks in a row that outline the same in one frame, the last."""
 
     def outlined(each: Correction) -> object:
-        return (each.frame, each.object) if isinstance(each, Outline) else each.id
+        return (each.frame, each.object, each.merges) if isinstance(each, Outline) else each.id
 
     return [last for _, (*_, last) in groupby(corrections, outlined) if isinstance(last, Painted)]
 

@@ -29,7 +29,6 @@ from tasks.review.pixels import (
     depth,
     part_at,
     parts,
-    thick,
 )
 from tasks.visualisation.pictures import Picture
 
@@ -37,7 +36,6 @@ _KEY_FRAMES, _LONGEST_STEP = 10, 10  # of a short shot; frames between two of a 
 _PATIENCE = 8  # key frames in a row without the object, after which it is looked for only where it has a mask
 _FOUND, _OUTLINED = 0.1, 0.2  # votes of a mask of before: as it was found, and after an earlier click
 _TRUST = 1.0  # logit of a mask that an earlier click outlined: it stays where the network is in doubt
-_LIMB = 0.03  # of the side of a square as large as the object: what is thinner is its edge
 _THIN = 0.05  # of the side of its window, which no pixel of a rope or a stick lies inside
 _CUT = 12  # levels of 255, by which the frames at the border of two pieces differ on average where a shot ends
 
@@ -82,7 +80,7 @@ def shot_around(frame: int, num_frames: int, borders: Collection[int], picture: 
 class Follower:
     """Follows one object.
 
-    picture, before: of a frame; the object's mask until the click. adds: whether that showed what is missing.
+    picture, before: of a frame; the object's mask until the click.
     clicks: earlier ones by frame, and whether each is of the object. known: their key frames. confirmed: frames whose
     masks are right.
     """
@@ -90,7 +88,6 @@ class Follower:
     network: Sam2
     picture: Callable[[int], Picture]
     before: Callable[[int], Mask]
-    adds: bool
     clicks: Mapping[int, Mapping[Pixel, bool]] = field(default_factory=dict)
     known: Collection[int] = ()
     confirmed: Collection[int] = ()
@@ -120,8 +117,6 @@ class Follower:
                 if frame in self.confirmed:
                     found = before
                 elif found is not None:
-                    if self.adds and is_outlined(frame, self.known):
-                        found |= self._lost(frame, picture, before, found)
                     found = _as_clicked(found, before, self.clicks.get(frame, {}))
                 if found is not None and found.any():
                     recent, seen, missed = [] if frame == frames[-1] else [view.remember(found)], found, 0
@@ -133,12 +128,6 @@ class Follower:
         if is_outlined(frame, self.known):
             return before & ~_other_things(before, expected)
         return parts(before, expected, lambda size, common: common > 0)
-
-    def _lost(self, frame: int, picture: Picture, before: Mask, found: Mask) -> Mask:
-        """Return limbs that earlier clicks have found, and this one has not: whoever adds one takes no other away."""
-        nearest = min(self.known, key=lambda at: abs(at - frame))
-        sure = before & carried(self.before(nearest), self.picture(nearest), picture)
-        return thick(sure & ~found, _LIMB * area(before) ** 0.5)
 
     def _find(
         self, frame: int, picture: Picture, expected: Mask, before: Mask, sought: Sought

@@ -24,13 +24,13 @@ def follow_outline(
     """
     earlier, (height, width, _) = clip.before(done), picture(done.frame).shape
     outlines = [*outlines_of(done.object, earlier), done]
+    claims = [each for each in outlines if each.frame == done.frame or not done.merges]
     is_free = np.zeros(256, np.uint8)
-    is_free[[0, done.object, *(clip.ids(each.frame, each)[each.y, each.x] for each in outlines)]] = 1
+    is_free[[0, done.object, *(clip.ids(each.frame, each)[each.y, each.x] for each in claims)]] = 1
     follower = Follower(
         network=network,
         picture=picture,
         before=lambda frame: _resized(clip.ids(frame, done) == done.object, (height, width)),
-        adds=all(each.adds for each in outlines if each.frame == done.frame),
         clicks={
             frame: {(x * width // clip.size[1], y * height // clip.size[0]): is_in for (x, y), is_in in clicks.items()}
             for frame, clicks in clicks_on(done.object, earlier).items()

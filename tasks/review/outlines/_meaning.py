@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass
+from functools import cache
 
 import numpy as np
 
@@ -64,27 +65,37 @@ class Pointing:
         mask = mask & ((ids == 0) | (ids == number) | (ids == self.here))
         if not mask.any():
             return (self._click(number), spot(self.point, ids.shape)) if adds else (self._click(0), ids == number)
-        return Outline(id=new_id(), frame=self.frame, x=x, y=y, object=number, adds=adds), mask
+        return Outline(id=new_id(), frame=self.frame, x=x, y=y, object=number, adds=adds, merges=adds), mask
 
     def _grown(self, outliner: Outliner) -> tuple[int, Mask]:
         """Return the object that something is missing of, and roughly its mask."""
         near, distance = nearest_object(self.ids, self.point)
         own, may_be_near = self.ids == near, not self.here and self.target in (None, near)
-        if may_be_near and distance < _AT_EDGE:
+
+        @cache
+        def may_join(number: int) -> bool:
+            at_edge = distance < _AT_EDGE
+            return self.target is not None or not outliner.is_separate(self.ids == number, self.point, at_edge=at_edge)
+
+        if may_be_near and distance < _AT_EDGE and may_join(near):
             return near, own
         things = outliner.things_at(self.point)
         free = [each & (self.ids == self.here) for each in things]
         if self.here:  # it is taken from another object, of which something is to stay
             free = [each for each in free if area(each) < _MOST * area(self.ids == self.here)] or free
         thing = part_at(free[0], self.point) if free else np.zeros_like(own)
-        if may_be_near and distance < _IN_REACH and area(thing) < _LIMB * area(own):
+        if may_be_near and distance < _IN_REACH and area(thing) < _LIMB * area(own) and may_join(near):
             return near, own | thing
-        number = self._owner(thing)
+        number = self._owner(thing, may_join)
         return number, (self.ids == number) | thing
 
-    def _owner(self, region: Mask) -> int:
-        known = (self.interrupted(region) or touched(region, self.ids)) if self.target is None else self.target
-        return known or self.new_object()
+    def _owner(self, region: Mask, may_join: Callable[[int], bool] = lambda number: True) -> int:
+        if self.target is not None:
+            return self.target or self.new_object()
+        if known := self.interrupted(region):
+            return known
+        neighbour = touched(region, self.ids)
+        return neighbour if neighbour and may_join(neighbour) else self.new_object()
 
     def _click(self, number: int) -> Click:
         return Click(id=new_id(), frame=self.frame, x=self.point[0], y=self.point[1], object=number)

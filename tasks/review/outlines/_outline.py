@@ -14,7 +14,7 @@ import numpy as np
 
 from model.sam2 import Sam2
 from tasks.review.outlines._view import View
-from tasks.review.pixels import Mask, Pixel, Window, area, close_around, depth, iou, part_at, parts, spot
+from tasks.review.pixels import Mask, Pixel, Window, area, close_around, depth, iou, part_at, parts, spot, touched
 from tasks.visualisation.pictures import Picture
 
 _VIEWS = 4  # that are kept, 3 MB each
@@ -23,6 +23,7 @@ _MIDDLE, _WHOLE = 0.6, 0.7  # of a part's greatest depth, from which a click is 
 _UNASKED = 0.25  # of an object: so much does not change in one piece where nobody clicked
 _AIMED = 0.4  # of a change's greatest depth: whoever clicks nearer to its edge has meant something smaller
 _ROUGH, _EXACT = 1.5, 6.0  # logits of a mask: the surer it is, the more the network repeats it, errors included
+_SHARED, _CONTACT, _PLAUSIBLE, _CONFIDENT = 0.2, 0.02, 0.5, 0.94
 _PINS, _PIN_STEPS = 4, 400  # points that hold an object; places along the longer side of the frame to choose from
 
 
@@ -60,6 +61,17 @@ class Outliner:
                 held = dict.fromkeys([*pins(largest, point), point], True)  # one point alone leaves holes
                 return [view.outlined(largest, held, trust=_ROUGH, may_grow=True) | spot(point, self._size), *others]
         return []
+
+    def is_separate(self, mask: Mask, point: Pixel, *, at_edge: bool) -> bool:
+        """Return whether a click outside a mask points at another object rather than at a missing part of it."""
+        view = self._view(mask | spot(point, self._size))
+        candidates = view.candidates(point)
+        if not candidates or any(area(each & mask) > _SHARED * area(each) for each, _ in candidates):
+            return False
+        largest, quality = max(candidates, key=lambda each: area(each[0]))
+        if at_edge or touched(largest, mask.view(np.uint8), _CONTACT):
+            return quality > _CONFIDENT and not view.window.cuts(largest)
+        return candidates[0][1] > _PLAUSIBLE
 
     def whole_part(self, mask: Mask, point: Pixel) -> Mask | None:
         """Return a connected part of an object where a click into it means all of that part."""

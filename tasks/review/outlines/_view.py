@@ -75,10 +75,14 @@ class View:
 
     def things_at(self, point: Pixel) -> list[Mask]:
         """Return the things that a click by itself may mean, the likeliest first."""
+        return [mask for mask, _ in self.candidates(point)]
+
+    def candidates(self, point: Pixel) -> list[tuple[Mask, float]]:
+        """Return the stable masks that contain a point prompt with their predicted IoU, best first."""
         found = self.network.outline(self.features, [Point(*self.window.shares(point), "inside")])
-        ranked = found.logits[1:][found.quality[1:].argsort(descending=True)]
-        masks = (self._mask(logits) for logits in ranked if _clearness(logits) > _CLEAR)
-        return [mask for mask in masks if mask[point[::-1]]]
+        ranked = sorted(zip(found.logits[1:], found.quality[1:].tolist(), strict=True), key=lambda each: -each[1])
+        masks = ((self._mask(logits), quality) for logits, quality in ranked if _clearness(logits) > _CLEAR)
+        return [(mask, quality) for mask, quality in masks if mask[point[::-1]]]
 
     def outlined(self, rough: Mask, clicks: Mapping[Pixel, bool], *, trust: float, may_grow: bool) -> Mask:
         """Return what a rough mask means. clicks: whether each is of the thing. trust: logit of the rough mask."""

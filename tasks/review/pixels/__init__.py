@@ -16,7 +16,6 @@ from tasks.review.pixels._shapes import (
     part_at,
     parts,
     spot,
-    thick,
     touched,
 )
 from tasks.review.pixels._windows import SIZE, Window, around, close_around
@@ -46,7 +45,6 @@ __all__ = [
     "parts",
     "sized",
     "spot",
-    "thick",
     "touched",
     "view_step",
 ]

@@ -66,23 +66,14 @@ def parts(mask: Mask, other: Mask, wanted: Callable[[_Counts, _Counts], Bool[np.
     return chosen
 
 
-def thick(mask: Mask, pixels: float) -> Mask:
-    """Return a mask without what is thinner than so many pixels."""
-    box, kept, side = _box(mask), np.zeros_like(mask), 2 * round(pixels / 2) + 1
-    kept[box] = cv2.morphologyEx(
-        mask[box].view(np.uint8), cv2.MORPH_OPEN, np.ones((side, side), np.uint8), borderValue=0
-    )
-    return kept
-
-
-def touched(region: Mask, ids: Ids) -> int | None:
+def touched(region: Mask, ids: Ids, min_contact: float = _TOUCHING) -> int | None:
     """Return the object that has most of a region and its outline; None where that is hardly any."""
     if not region.any():
         return None
     around = cv2.dilate(region.view(np.uint8), np.ones((5, 5), np.uint8)).astype(bool) & (~region | (ids > 0))
     counts = np.bincount(ids[around], minlength=256)
     number = int(counts[1:].argmax()) + 1
-    return number if counts[number] > _TOUCHING * area(around) else None
+    return number if counts[number] > min_contact * area(around) else None
 
 
 def nearest_object(ids: Ids, point: Pixel) -> tuple[int, float]:

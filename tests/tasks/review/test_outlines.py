@@ -32,8 +32,16 @@ from tests.tasks.support.moving_square import overlap
 from tests.tasks.support.two_squares import pictures, segmented
 
 
-def outline(frame, x=0, number=1):
-    return Outline(id=new_id(), frame=frame, x=x, y=0, object=number, adds=True)
+def outline(frame, x=0, number=1, *, merges=False):
+    return Outline(id=new_id(), frame=frame, x=x, y=0, object=number, adds=True, merges=merges)
+
+
+def write_ids(folder, frames):
+    """Replace the predicted id maps of a result."""
+    for frame, ids in enumerate(frames):
+        picture = Image.fromarray(ids.astype(np.uint8))
+        picture.putpalette(list(range(256)) * 3)
+        picture.save(folder / f"objects/{frame:05d}.png")
 
 
 def after(found, *steps):
@@ -52,15 +60,23 @@ def test_an_outline_replaces_a_mask_but_not_what_a_person_has_set():
     assert after("111022", erased, (outline(0, x=2), ".xxx..")) == "011122"
 
 
+def test_a_merging_click_removes_nothing():
+    for frame in (0, 3):
+        assert after("110022", (outline(frame, merges=True), ".xxx..")) == "111122"
+
+
 def test_of_clicks_in_a_row_the_last_is_followed():
     clicks = [outline(1), outline(1), outline(1, number=2), outline(4, number=2)]
     assert to_spread(clicks) == clicks[1:]
+    clicks = [outline(1), outline(1, merges=True)]  # merging cannot propagate what the first click removed
+    assert to_spread(clicks) == clicks
 
 
 def test_a_file_has_the_newer_format_only_where_it_needs_it():
-    for done, number in ((Confirm(id=new_id(), frame=0), 1), (outline(2), 2)):
+    for done, number in ((Confirm(id=new_id(), frame=0), 1), (outline(2), 2), (outline(2, merges=True), 3)):
         data = corrections_json([done], "masks")
         assert json.loads(data)["format"] == number
+        assert (b"merges" in data) == (number == 3)
         assert read_corrections(data, "file") == ((done,), "masks")
 
 
@@ -128,10 +144,7 @@ class TestBear:
         self.folder = segmented([tmp_path / "bear"], tmp_path / "out") / "bear"
 
     def opened(self, found):
-        for frame, ids in enumerate(found):
-            picture = Image.fromarray(ids.astype(np.uint8))
-            picture.putpalette(list(range(256)) * 3)
-            picture.save(self.folder / f"objects/{frame:05d}.png")
+        write_ids(self.folder, found)
         return OpenClip(self.folder)
 
     def clicked(self, opened, region, target=None):
@@ -178,6 +191,34 @@ class TestBear:
     def test_missing_legs_become_part_of_the_object(self):
         found = self.truth.copy()
         found[:, 330:] = False
+        found[2:, 150:160, 120:200] = True  # a part that SAM 2 would not include, far from the click
         ids = self.clicked(self.opened(found), self.truth[3] & ~found[3])
+        assert (ids[found] == 1).all()
         assert set(np.unique(ids)) == {0, 1}
         assert overlap(ids[:, 330:] > 0, self.truth[:, 330:]) > 0.7
+
+
+@pytest.mark.slow
+@pytest.mark.shared
+def test_a_ball_near_two_kittens_becomes_an_object_and_a_tail_joins_them(tmp_path, sam2_weights, monkeypatch):
+    monkeypatch.setattr("tasks.review.outlines._follow._KEY_FRAMES", 1)
+    video = cv2.VideoCapture(str(shared_or_skip(SHARED / "data/footage/two_kittens_box_over_ball.mp4")))
+    frames = [video.read()[1] for _ in range(2)]
+    (tmp_path / "kittens").mkdir()
+    folder, kittens = tmp_path / "out/kittens", np.zeros(frames[0].shape[:2], np.uint8)
+    left = [(114, 185), (112, 130), (160, 90), (175, 52), (222, 44), (228, 100), (205, 140), (220, 185)]
+    right = [(282, 85), (300, 38), (360, 85), (420, 120), (440, 150), (330, 165), (300, 130)]
+    cv2.fillPoly(kittens, [np.array(left), np.array(right)], 1)
+    for index, frame in enumerate(frames):
+        cv2.imwrite(str(tmp_path / f"kittens/{index}.png"), frame)
+    segmented([tmp_path / "kittens"], folder.parent)
+    write_ids(folder, [kittens] * 2)
+
+    opened, image = OpenClip(folder), frames[0][..., ::-1].copy()
+    ball, tail = (314, 239), (85, 184)
+    assert [opened.click(0, point, None, image).object for point in (ball, tail)] == [2, 1]
+    wait(lambda: not opened.search.is_busy)
+    opened.search.stop()
+    for ids in map(opened.clip.ids, range(2)):
+        assert (ids[kittens == 1] == 1).all()
+        assert (ids[ball[::-1]], ids[tail[::-1]]) == (2, 1)
