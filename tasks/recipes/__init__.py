@@ -1,1 +1,1 @@
-"""Recipes that train the checkpoints in ``tasks/weights/bundled``."""
+"""Training code of the checkpoints in ``tasks/weights/bundled``; ``python -m pipelines.recipes`` runs it."""

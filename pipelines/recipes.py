@@ -1,0 +1,97 @@
+"""Retrain a bundled checkpoint: ``python -m pipelines.recipes NAME --out DIR [--footage DIR] [--short]``.
+
+``tasks/weights/bundled/README.md`` describes the checkpoints. Datasets and pseudo-labels are kept in ``work`` below
+``--out``, and training runs in ``GWM_HOME``, so a repeated command reuses them.
+"""
+
+from __future__ import annotations
+
+import argparse
+import hashlib
+import json
+import subprocess
+import sys
+from dataclasses import asdict
+from pathlib import Path
+from typing import Any
+
+from model.errors import GwmError
+from pipelines.runtime import EXPERIMENTS, load_settings, prepare_environment
+from tasks.errors import InputError
+from tasks.experiment import load_experiment
+from tasks.recipes.click_network import train_click_network
+from tasks.recipes.data import verify_clips
+from tasks.recipes.motion_model import SHORT_STAGES, STAGES, train_motion_model
+from tasks.recipes.object_features import train_object_features
+from tasks.storage import location, prove_writable
+from tasks.tracking import code_version, load_things_model, publish_copy
+from tasks.training import TrainingResult, train
+from tasks.weights import CLICK_NETWORK, MOTION_MODEL, OBJECT_FEATURES, THINGS_MODEL
+
+_BUNDLED = {path.stem: path for path in (MOTION_MODEL, THINGS_MODEL, OBJECT_FEATURES, CLICK_NETWORK)}
+_MANIFEST = THINGS_MODEL / "CREDITS.csv"
+_SHORT_CLIPS, _SHORT_STEPS, _SHORT_COMPOSITES = 4, 40, 20
+
+
+def run_recipe(name: str, out: Path, footage: Path | None, manifest: Path, *, short: bool) -> dict[str, Any]:
+    """Train the checkpoint ``name`` into the folder ``out`` and return its metrics."""
+    target, settings = out / _BUNDLED[name].name, load_settings()
+    recipe: dict[str, Any] = {"recipe": name, "short": short, "code_version": code_version()}
+    prove_writable(location(str(out)))
+    if name == MOTION_MODEL.name:
+        stages, preset = SHORT_STAGES if short else STAGES, load_experiment("motion", EXPERIMENTS)
+        results = train_motion_model(preset, stages, location(str(target)), settings)
+        return _record(target, {**recipe, "stages": [asdict(stage) for stage in stages]}, results)
+    if footage is None:
+        raise InputError(f"{name} is trained on footage: give the folder of the clips in {manifest} with --footage")
+    recipe["clips"] = clips = verify_clips(manifest, footage, _SHORT_CLIPS if short else None)
+    things = load_things_model()  # fails early if DINOv2 is not available
+    recipe["features_sha256"] = things.config.features_sha256
+    work = out / "work" / hashlib.sha256(json.dumps(clips).encode()).hexdigest()[:12]
+    files = [str(footage.absolute() / file) for file in clips]
+    if name == THINGS_MODEL.name:
+        _gwm("ingest", *files, "--dataset", str(work / "dataset"))
+        fewer = [f"optimisation.num_steps={_SHORT_STEPS}", "method.num_frames=24"] if short else []
+        result = train(load_experiment("things", EXPERIMENTS, fewer), str(work / "dataset"), None, settings)
+        publish_copy(location(result.model_uri), location(str(target)), None)
+        return _record(target, recipe, [result])
+    _gwm("segment", *files, "--quick", "--out", str(work / "masks"))
+    steps = {"num_steps": _SHORT_STEPS} if short else {}
+    if name == CLICK_NETWORK.stem:
+        return train_click_network(work / "masks", things, target, recipe, **steps)
+    composites = {"num_composites": _SHORT_COMPOSITES} if short else {}
+    return train_object_features(work / "masks", things, target, recipe, **steps, **composites)
+
+
+def _gwm(*arguments: str) -> None:
+    """Run a ``gwm`` command; if it fails, it has printed the reason, so exit with its status."""
+    if status := subprocess.run([sys.executable, "-m", "pipelines.cli", *arguments], check=False).returncode:
+        raise SystemExit(status)
+
+
+def _record(model: Path, recipe: dict[str, Any], results: list[TrainingResult]) -> dict[str, Any]:
+    """Write ``recipe.json`` into a model folder and return the metrics of the last training run."""
+    record = {**recipe, "runs": [asdict(result) for result in results]}
+    (model / "recipe.json").write_text(json.dumps(record, indent=2), encoding="utf-8")
+    return results[-1].metrics
+
+
+def main(arguments: list[str] | None = None) -> None:
+    """Train one of the bundled checkpoints again, from data verified by SHA-256."""
+    parser = argparse.ArgumentParser(prog="python -m pipelines.recipes", description=main.__doc__)
+    parser.add_argument("name", choices=_BUNDLED)
+    parser.add_argument("--out", type=Path, required=True, help="local folder for the checkpoint")
+    parser.add_argument("--footage", type=Path, help="local folder of the clips; motion_model needs none")
+    parser.add_argument("--manifest", type=Path, default=_MANIFEST, help="CSV of your own clips: file, sha256")
+    parser.add_argument("--short", action="store_true", help="smoke test on little data; the result is not usable")
+    options = parser.parse_args(arguments)
+    try:
+        prepare_environment(load_settings())
+        metrics = run_recipe(options.name, options.out, options.footage, options.manifest, short=options.short)
+    except GwmError as error:
+        parser.exit(1, f"error: {error}\n")
+    sys.stdout.write(f"wrote {options.out / _BUNDLED[options.name].name}: {json.dumps(metrics)}\n")
+
+
+if __name__ == "__main__":
+    main()

@@ -1,0 +1,58 @@
+"""Training data of the recipes: clips verified against a manifest, and frames with pseudo-labels."""
+
+from __future__ import annotations
+
+import csv
+from collections.abc import Iterator
+from pathlib import Path
+
+import numpy as np
+from jaxtyping import UInt8
+
+from model.weights import sha256_of
+from tasks.errors import InputError
+from tasks.footage import iterate_frames
+from tasks.segmentation import footage_of
+from tasks.segmentation.objects import read_clip_ids
+
+LabelledFrame = tuple[UInt8[np.ndarray, "H W 3"], UInt8[np.ndarray, "H W"]]
+"""An RGB frame and its object ids; 0 is the background."""
+
+
+def verify_clips(manifest: Path, footage: Path, limit: int | None = None) -> dict[str, str]:
+    """Return file name -> SHA-256 for the first ``limit`` clips of a manifest, after checking them in ``footage``.
+
+    Raises:
+        InputError: if the manifest lists no clips, or a clip is missing or has another hash.
+    """
+    try:
+        with manifest.open(newline="", encoding="utf-8-sig") as file:
+            clips = {row["file"]: row["sha256"] for row in list(csv.DictReader(file, restval=""))[:limit]}
+    except (OSError, KeyError, ValueError, csv.Error) as error:
+        raise InputError(f"{manifest}: expected a CSV file with the columns file and sha256 ({error!r})") from error
+    if not clips:
+        raise InputError(f"{manifest} lists no clips: expected one row per clip, with its file and sha256")
+    faults = []
+    for name, expected in clips.items():
+        if not (footage / name).is_file():
+            faults.append(f"{name} is missing")
+        elif (found := sha256_of(footage / name)) != expected:
+            faults.append(f"{name} has SHA-256 {found}, expected {expected}")
+    if faults:
+        raise InputError(
+            f"{footage} differs from {manifest} in {len(faults)} of {len(clips)} clips: {'; '.join(faults[:3])}. "
+            "Give the folder of these clips with --footage, or list your own clips with --manifest"
+        )
+    return clips
+
+
+def pseudo_labelled_clips(results: Path, num_frames: int) -> Iterator[list[LabelledFrame]]:
+    """Yield up to ``num_frames`` evenly spaced frames of each clip that ``gwm segment`` wrote into ``results``.
+
+    Frames without an object are skipped.
+    """
+    for folder in sorted(path.parent for path in results.glob("*/result.json")):
+        ids = list(read_clip_ids(folder))
+        wanted = {round(index) for index in np.linspace(1, len(ids) - 2, num_frames)}
+        frames = zip(iterate_frames(footage_of(folder)), ids, strict=True)
+        yield [(frame.image, labels) for frame, labels in frames if frame.index in wanted and labels.any()]

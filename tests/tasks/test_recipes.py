@@ -1,0 +1,122 @@
+"""Short runs of the recipes of the bundled checkpoints: data is verified, the loss falls, and the output loads."""
+
+from __future__ import annotations
+
+import hashlib
+import json
+from pathlib import Path
+
+import cv2
+import numpy as np
+import pytest
+import torch
+
+from model.methods.things import Things, ThingsConfig
+from model.objects import ObjectFeatures
+from model.weights import load_state_dict, saved_source
+from pipelines.recipes import main
+from pipelines.runtime import EXPERIMENTS
+from tasks.errors import InputError
+from tasks.experiment import load_experiment
+from tasks.recipes.click_network import train_click_network
+from tasks.recipes.data import verify_clips
+from tasks.recipes.motion_model import Stage, train_motion_model
+from tasks.recipes.object_features import composite, train_object_features
+from tasks.review.nearby import build_network
+from tasks.settings import Settings
+from tasks.storage import location
+from tasks.tracking import load_model
+from tasks.weights import CLICK_NETWORK, OBJECT_FEATURES, THINGS_MODEL
+from tasks.weights.features import fetch_backbone
+from tests.shared import SHARED, shared_or_skip
+from tests.tasks.support.checkpoints import save_small_vit
+
+COLOURS = {"red": (230, 20, 20), "green": (20, 230, 20), "blue": (20, 20, 230)}
+
+
+def disc(colour: str, column: int) -> tuple[np.ndarray, np.ndarray]:
+    ids = cv2.circle(np.zeros((96, 160), np.uint8), (column, 48), 20, 1, -1)
+    return np.where(ids[..., None], COLOURS[colour], 128).astype(np.uint8), ids
+
+
+@pytest.fixture
+def results(tmp_path: Path) -> Path:
+    """Results as ``gwm segment`` writes them, of three clips with one coloured disc each."""
+    for colour in COLOURS:
+        frames, masks = tmp_path / colour, tmp_path / "results" / colour / "masks"
+        frames.mkdir()
+        masks.mkdir(parents=True)
+        (masks.parent / "result.json").write_text(json.dumps({"source": str(frames)}))
+        for index in range(4):
+            image, ids = disc(colour, 60 + 8 * index)
+            cv2.imwrite(str(frames / f"{index:05d}.png"), image[..., ::-1])
+            cv2.imwrite(str(masks / f"{index:05d}.png"), 255 * ids)
+    return tmp_path / "results"
+
+
+@pytest.fixture
+def things(tmp_path: Path) -> Things:
+    method = Things(ThingsConfig(features=save_small_vit(tmp_path / "vit.safetensors"), channels=64, num_cells=144))
+    method.attach_backbone(fetch_backbone)
+    return method.eval()
+
+
+@pytest.mark.shared
+def test_the_credits_name_every_training_clip_by_file_and_hash() -> None:
+    assert len(verify_clips(THINGS_MODEL / "CREDITS.csv", shared_or_skip(SHARED / "data" / "footage"))) == 101
+
+
+def test_missing_and_altered_clips_stop_a_recipe_before_any_work(
+    tmp_path: Path, capsys: pytest.CaptureFixture[str]
+) -> None:
+    digest, manifest = hashlib.sha256(b"clip").hexdigest(), tmp_path / "clips.csv"
+    manifest.write_text(f"file,sha256\ngood.mp4,{digest}\naltered.mp4,{digest}\nabsent.mp4,{digest}\n")
+    (tmp_path / "good.mp4").write_bytes(b"clip")
+    (tmp_path / "altered.mp4").write_bytes(b"other")
+    with pytest.raises(SystemExit, match="1"):
+        main(["things_model", "--out", str(tmp_path / "out"), "--footage", str(tmp_path), "--manifest", str(manifest)])
+    message = capsys.readouterr().err
+    assert "in 2 of 3 clips: altered.mp4 has SHA-256" in message
+    assert "absent.mp4 is missing" in message
+    assert not (tmp_path / "out" / "work").exists()
+    with pytest.raises(InputError, match="expected a CSV file with the columns file and sha256"):
+        verify_clips(tmp_path / "absent.csv", tmp_path)
+
+
+def test_the_ids_of_a_composite_lie_on_the_pixels_of_their_objects() -> None:
+    for seed in range(5):
+        image, ids = composite(disc("red", 60), disc("blue", 120), np.random.default_rng(seed))
+        assert np.median(image[ids == 1], 0) == pytest.approx(COLOURS["red"], abs=3)
+        assert np.median(image[ids == 2], 0) == pytest.approx(COLOURS["blue"], abs=3)
+
+
+def test_object_features_learn_to_separate_objects(results: Path, things: Things, tmp_path: Path) -> None:
+    out = tmp_path / OBJECT_FEATURES.name
+    metrics = train_object_features(results, things, out, {"recipe": "test"}, num_composites=15, num_steps=40)
+    assert metrics["last_loss"] < 0.7 * metrics["first_loss"]
+    assert metrics["held_out_auc"] > 0.9
+    ObjectFeatures(64).load_state_dict(load_state_dict(out))
+    assert json.loads(saved_source(out)) == {
+        "recipe": "test",
+        "num_composites": 15,
+        "num_steps": 40,
+        "metrics": metrics,
+    }
+
+
+def test_the_click_network_learns(results: Path, things: Things, tmp_path: Path) -> None:
+    out = tmp_path / CLICK_NETWORK.name
+    metrics = train_click_network(results, things, out, {}, num_steps=16)
+    assert metrics["last_loss"] < metrics["first_loss"]
+    build_network().load_state_dict(load_state_dict(out))
+    assert load_state_dict(out).keys() == load_state_dict(CLICK_NETWORK).keys()
+
+
+def test_the_motion_model_is_the_mean_of_its_last_two_stages(tmp_path: Path) -> None:
+    preset = load_experiment("motion", EXPERIMENTS, ["method.base_channels=4", "optimisation.global_batch_size=2"])
+    runs = train_motion_model(preset, [Stage(1, 2, 1e-2, 0)] * 2, location(str(tmp_path)), Settings(train_threads=1))
+    before, after, mean = (load_model(uri) for uri in (runs[0].model_uri, runs[1].model_uri, str(tmp_path)))
+    assert after.provenance.initial_model == runs[0].model_uri
+    assert len({model.weights_sha256 for model in (before, after, mean)}) == 3
+    for first, second, found in zip(*(model.method.parameters() for model in (before, after, mean)), strict=True):
+        torch.testing.assert_close(found, (first + second) / 2)
