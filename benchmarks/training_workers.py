@@ -29,7 +29,7 @@ from tasks.tracking._runs import mlflow_client
 from tasks.training import train
 from tasks.training._job import TrainingJob
 from tasks.training._loader import TrainingLoader
-from tasks.training._loop import WorkerPlace, run_training
+from tasks.training._loop import WorkerContext, run_training
 
 PRESETS = Path(__file__).parents[1] / "pipelines" / "experiments"
 NUM_STEPS, WARM_UP = 40, 10
@@ -56,7 +56,7 @@ def run_bare(rank: int, num_workers: int, job: TrainingJob, meeting: str) -> Non
     """Run one worker of a process group without Ray."""
     dist.init_process_group("gloo", init_method=meeting, rank=rank, world_size=num_workers)
     cpu = torch.device("cpu")
-    run_training(job, WorkerPlace(device=cpu, rank=rank, world_size=num_workers, local_world_size=num_workers))
+    run_training(job, WorkerContext(device=cpu, rank=rank, world_size=num_workers, local_world_size=num_workers))
     dist.barrier()
 
 

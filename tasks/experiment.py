@@ -1,8 +1,8 @@
-"""What is computed: one frozen, typed tree per experiment. Where it runs is in ``tasks/settings.py``.
+"""The experiment config: a frozen, typed tree of what a training run computes. Where it runs is in ``Settings``.
 
 A preset is a YAML file in ``pipelines/experiments`` that holds only what differs from the defaults here; overrides
-(``--set optimisation.num_steps=500``) come last. The resolved tree is stored in every checkpoint and MLflow run, so a
-run can be rebuilt from its record. A misspelt key is an error at any depth.
+(``--set optimisation.num_steps=500``) are applied last. The resolved config is stored in every checkpoint and MLflow
+run, so a run can be reproduced from its record. A misspelt key is an error at any depth.
 """
 
 from __future__ import annotations
@@ -41,27 +41,27 @@ class DataConfig(_Frozen):
     """Which samples training draws from a dataset."""
 
     gaps: tuple[int, ...] = Field(
-        default=(1, -1, 2, -2), description="Frame gaps to learn from (GWM: four for DAVIS, {-6,-3,3,6} for FBMS)."
+        default=(1, -1, 2, -2), description="Frame gaps to train on (GWM: four for DAVIS, {-6,-3,3,6} for FBMS)."
     )
     gap_sampling: Literal["uniform", "released"] = Field(
         default="uniform",
-        description="uniform as the paper says; released: +1, +2, -1 at 50, 33, 17 % as the authors' code draws.",
+        description="uniform: as in the paper. released: +1, +2, -1 at 50, 33, 17 %, as in the authors' code.",
     )
     gaps_from: Literal["experiment", "recipe"] = Field(
         default="experiment",
-        description="recipe: each clip over the gaps it was ingested with, whatever `gaps` says, for training on "
-        "several datasets together (GWM: DAVIS2016 and SegTrackv2 over 1 and 2, FBMS59 over 3 and 6).",
+        description="recipe: ignore `gaps` and sample each clip at the gaps it was ingested with, for joint training "
+        "on several datasets (GWM: gaps 1 and 2 for DAVIS2016 and SegTrackv2, 3 and 6 for FBMS59).",
     )
     horizontal_flip: bool = Field(default=False, description="Mirror half of the samples, flow included.")
     held_out_percent: int = Field(
-        default=0, ge=0, lt=100, description="Share of the videos, chosen by content, that is never trained on."
+        default=0, ge=0, lt=100, description="Percentage of the videos held out from training, chosen by content hash."
     )
     min_frames: int = Field(default=0, ge=0, description="Shorter clips are not trained on.")
     min_motion: float = Field(
         default=0.0,
         ge=0,
-        description="Clips with less mean motion, in frame diagonals per frame, are not trained on; 1e-4 leaves out "
-        "stills. Not by default: a small object before a camera that stands still moves little too.",
+        description="Clips with less mean motion, in frame diagonals per frame, are not trained on; 1e-4 excludes "
+        "still clips. Off by default, because a small object before a static camera also has little mean motion.",
     )
     cache_mb: int = Field(default=1024, ge=0, description="Prepared samples kept in memory by each worker, in MB.")
 
@@ -76,7 +76,7 @@ class OptimisationConfig(_Frozen):
     """AdamW with linear warm-up and polynomial decay (GWM, section 4.1 and its released configuration)."""
 
     num_steps: int = Field(default=15_000, ge=1)
-    global_batch_size: int = Field(default=8, ge=1, description="Samples of a step over all workers.")
+    global_batch_size: int = Field(default=8, ge=1, description="Samples per step, summed over all workers.")
     learning_rate: float = Field(default=1.5e-4, gt=0)
     backbone_rate_factor: float = Field(
         default=1.0, gt=0, description="Multiplies the backbone's learning rate. Released code: 1, ResNet-50 0.1."
@@ -88,33 +88,33 @@ class OptimisationConfig(_Frozen):
     decay_horizon_steps: int | None = Field(
         default=None,
         ge=1,
-        description="Step at which the rate is zero; unset: num_steps. Released code: 160 000.",
+        description="Step at which the learning rate reaches zero; num_steps if unset. Released code: 160 000.",
     )
     gradient_clip_norm: float = Field(default=0.01, gt=0)
     precision: Literal["f32", "bf16", "auto"] = Field(
         default="f32",
-        description="bf16 runs the network under autocast; auto does so on devices that compute in bfloat16.",
+        description="bf16 runs the network under autocast; auto does so on devices with native bfloat16.",
     )
     motion_mask_weight: float = Field(
         default=0.0,
         ge=0,
-        description="Of a second loss, against what the motion network that comes with the package sees in the "
-        "optical flow. 0: as published. 1: as good in a fraction of the steps.",
+        description="Weight of an auxiliary loss on pseudo-labels from the bundled motion network. "
+        "0: as published. 1: reaches the same accuracy in a fraction of the steps.",
     )
     seed: int = Field(default=42, ge=0)
 
 
 class RecordingConfig(_Frozen):
-    """How often a training run tells what it does."""
+    """How often a training run writes checkpoints, metrics and images."""
 
     checkpoint_every_steps: int = Field(default=500, ge=1)
     num_checkpoints_kept: int = Field(default=2, ge=1)
     log_every_steps: int = Field(default=20, ge=1)
-    pictures_every_steps: int = Field(default=500, ge=1, description="Overlay images to MLflow.")
+    pictures_every_steps: int = Field(default=500, ge=1, description="Interval of the overlay images logged to MLflow.")
 
 
 def _method_config(given: MethodConfig | Mapping[str, Any]) -> MethodConfig:
-    """Check the settings of a method by the class that ``name`` stands for."""
+    """Validate a method's settings with the config class that its ``name`` selects."""
     if isinstance(given, MethodConfig):
         return given
     default = next(iter(METHODS))
@@ -138,11 +138,11 @@ class ExperimentConfig(_Frozen):
 
     @model_validator(mode="before")
     @classmethod
-    def _former_settings_do_nothing(cls, tree: Any) -> Any:
+    def _drop_legacy_settings(cls, tree: Any) -> Any:
         return without_settings(tree) if isinstance(tree, Mapping) else tree
 
     def stages(self) -> tuple[ExperimentConfig, ...]:
-        """Return what is trained one after the other: without refinement, then with what it asks for."""
+        """Return the config of each training stage in order: first without refinement, then the refinement stages."""
         first = self.model_copy(update={"refinement": RefinementConfig()})
         if not self.refinement.enabled:
             return (first,)
@@ -159,7 +159,7 @@ class ExperimentConfig(_Frozen):
         return first, self.model_copy(update={"refinement": by_crf}), self
 
     def second_stage(self) -> ExperimentConfig:
-        """Return the experiment with fewer steps at a lower rate, as its refinement says, and without a warm-up."""
+        """Return the config for a refinement stage: fewer steps, a lower learning rate and no warm-up."""
         first, refinement = self.optimisation, self.refinement
         changes = {
             "num_steps": max(1, round(refinement.step_share * first.num_steps)),
@@ -171,7 +171,7 @@ class ExperimentConfig(_Frozen):
         return self.model_copy(update={"optimisation": first.model_copy(update=changes)})
 
     def fingerprint(self) -> str:
-        """Twelve hex digits that change when anything that is computed changes."""
+        """Return twelve hex digits that change whenever any setting changes."""
         canonical = json.dumps(self.model_dump(mode="json"), sort_keys=True)
         return hashlib.sha256(canonical.encode()).hexdigest()[:12]
 
@@ -208,7 +208,7 @@ def _read_preset(path: Path) -> dict[str, Any]:
         raise ConfigError(f"{path}, line {line}: {error.problem}{hint}") from error
     except yaml.YAMLError as error:
         raise ConfigError(f"{path} is not YAML: {' '.join(str(error).split())}") from error
-    if tree is None:  # as after a failed copy: it would train for days by the defaults
+    if tree is None:  # probably a failed copy; training with the defaults would take days
         raise ConfigError(f"{path} is empty: write settings into it, or 'method: {{}}' for the defaults")
     if not isinstance(tree, dict) or not all(isinstance(key, str) for key in tree):
         raise ConfigError(f"{path}: expected groups of settings, such as 'optimisation:' with 'num_steps: 500' below")
@@ -255,7 +255,7 @@ def _explain(error: ValidationError, tree: Mapping[str, Any]) -> str:
     lines = []
     for item in error.errors():
         where = ".".join(str(part) for part in item["loc"]) or "experiment"
-        if item["type"] in ("extra_forbidden", "unexpected_keyword_argument"):  # of a model, of a dataclass
+        if item["type"] in ("extra_forbidden", "unexpected_keyword_argument"):  # pydantic model, dataclass
             lines.append(f"{where}: no such key; expected one of {_keys_beside(item['loc'], tree)}")
             continue
         got = "" if item["type"] == "missing" else f" (got {item['input']!r})"

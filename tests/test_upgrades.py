@@ -80,7 +80,9 @@ def test_a_training_that_was_cut_short_goes_on_by_the_same_command(then: Path, s
     result = train_again(settings, *HALF)
     assert (result.training_id, result.resumed_from_step, result.num_steps) == (begun, 2, 60)
     assert train_again(settings, *HALF, training_id=begun).already_finished
-    with pytest.raises(ConfigError, match=r"was begun otherwise: experiment\.optimisation\.seed was 42, now 43"):
+    with pytest.raises(
+        ConfigError, match=r"was started with other settings: experiment\.optimisation\.seed was 42, now 43"
+    ):
         train_again(settings, *HALF, "--set", "optimisation.seed=43", training_id=begun)
 
 

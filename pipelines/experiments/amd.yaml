@@ -1,9 +1,9 @@
-# AMD as published: the paper's section 4 and the released configuration. It learns from pairs of neighbouring frames;
-# the dataset's optical flow is not read.
+# AMD as published (section 4 of the paper and the released configuration). It trains on pairs of neighbouring frames
+# and does not read the dataset's optical flow.
 # Command:  gwm train --experiment amd --dataset URI   (the paper trains on YouTube-VOS 2019)
 # Hardware: eight GPUs in the paper
 # Time:     not measured
-# Expected: paper: J 57.8 on DAVIS2016, 57.0 on SegTrackv2, 47.5 on FBMS59 when adapted to each video (gwm evaluate
+# Expected: paper: J 57.8 on DAVIS2016, 57.0 on SegTrackv2, 47.5 on FBMS59 with test-time adaptation (gwm evaluate
 #           --adapt-steps 100); 45.7, 28.7 and 42.9 without; number of segments chosen with labels; not reproduced here yet
 method:
   name: amd

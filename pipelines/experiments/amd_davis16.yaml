@@ -1,10 +1,10 @@
-# AMD on DAVIS2016 footage, small enough for two CPU cores: a quarter of the width, whole frames at 64x112.
-# Command:  gwm train --experiment amd_davis16 --dataset URI, which needs no optical flow: gwm ingest --estimator none
+# AMD on DAVIS2016 footage, sized for two CPU cores: a quarter of the network's width, uncropped frames at 64x112.
+# Command:  gwm train --experiment amd_davis16 --dataset URI   (needs no optical flow: gwm ingest --estimator none)
 # Hardware: 1 CPU core
 # Time:     21 minutes
-# Expected: not known since its motion network starts otherwise; label-free J 11.7 on ten sequences of DAVIS2016 before, where
-#           a rectangle in the centre has 24.4 (docs/results.md). The paper trains 400 000 steps from nothing but images; with
-#           --set optimisation.motion_mask_weight=1 it also learns what moves.
+# Expected: not measured with the current initialisation of its motion branch. An earlier one had label-free J 11.7 on ten
+#           sequences of DAVIS2016, below the 24.4 of a centred rectangle; the paper trains for 400 000 steps on images
+#           alone. --set optimisation.motion_mask_weight=1 adds pseudo-labels from the bundled motion network.
 method:
   name: amd
   image_size: [64, 112]

@@ -1,4 +1,4 @@
-# The whole path in seconds: for integration tests and for trying a new cluster. Learns nothing worth having.
+# Smoke test of training, for integration tests and for trying a new cluster. The resulting model is not usable.
 # Command:  gwm train --experiment debug --dataset URI
 # Hardware: any; 1 CPU core
 # Time:     seconds

@@ -1,5 +1,4 @@
-# The MaskFormer's whole path in seconds: a ViT of 64 channels with random weights, which is trained. Learns nothing
-# worth having.
+# Smoke test of the MaskFormer, with a trainable 64-channel ViT from random weights. The resulting model is not usable.
 # Command:  gwm train --experiment debug_maskformer --dataset URI
 # Hardware: any; 1 CPU core
 # Time:     seconds

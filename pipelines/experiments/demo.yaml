@@ -1,4 +1,4 @@
-# The rendered footage of `make demo`: the whole path on a laptop, at half the paper's resolution.
+# The preset of `make demo`: trains on the rendered clips on a laptop, at half the paper's resolution.
 # Command:  make demo
 # Hardware: 2 CPU cores
 # Time:     1.3 minutes, of 2.8 for the whole demo
@@ -17,7 +17,7 @@ optimisation:
   precision: auto
   motion_mask_weight: 1.0
 data:
-  gaps: [1] # each frame has one mask to learn
+  gaps: [1] # one pseudo-label per frame
 recording:
   checkpoint_every_steps: 125
   pictures_every_steps: 125

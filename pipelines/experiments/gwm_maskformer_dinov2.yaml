@@ -1,4 +1,4 @@
-# GWM's main model on the keys of a frozen DINOv2 ViT-S/14 in place of DINO's; the paper has no such row.
+# GWM's main model with the attention keys of a frozen DINOv2 ViT-S/14 instead of DINO's. It is not in the paper.
 # ViT-B/14: --set method.maskformer.backbone=dinov2-vit-b14 --set method.maskformer.backbone_weights=dinov2-vit-b14
 # Command:  gwm train --experiment gwm_maskformer_dinov2 --dataset URI   (ingest with --estimator raft-large first)
 # Hardware: one GPU

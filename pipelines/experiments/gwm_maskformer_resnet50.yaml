@@ -1,11 +1,11 @@
 # GWM with ResNet-50 pretrained on ImageNet's classes: paper Table 1, row "MaskFormer, ResNet-50, CLS".
-# The released configuration of ResNet-50 does not run (K=2, another decoder and rate); this is the paper's K=4 and
-# section 4.1 with the released head and the released factor of the backbone's rate.
+# The released ResNet-50 configuration does not run (K=2, another decoder and learning rate). This preset uses the
+# paper's K=4 and section 4.1, with the released head and the released learning rate factor of the backbone.
 # Command:  gwm train --experiment gwm_maskformer_resnet50 --dataset URI   (ingest with --estimator raft-large first)
 # Hardware: one GPU; the paper does not state its own
 # Time:     not measured
 # Expected: paper: J 77.5 on DAVIS2016, 75.8 on SegTrackv2, 72.9 on FBMS59, checkpoint and foreground chosen with
-#           labels, and the backbone trained with them; not reproduced here yet
+#           labels, backbone pretrained with labels; not reproduced here yet
 method:
   network: maskformer
   maskformer:

@@ -1,6 +1,6 @@
 # GWM with Swin-T pretrained without labels: paper Table 1, row "MaskFormer, Swin-T, MoBY".
-# The released configuration of Swin does not run (K=2, another decoder and rate); this is the paper's K=4 and
-# section 4.1 with the released head.
+# The released Swin configuration does not run (K=2, another decoder and learning rate). This preset uses the paper's
+# K=4 and section 4.1, with the released head.
 # Command:  gwm train --experiment gwm_maskformer_swin_moby --dataset URI   (ingest with --estimator raft-large first)
 # Hardware: one GPU; the paper does not state its own
 # Time:     not measured

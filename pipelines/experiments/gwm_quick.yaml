@@ -1,4 +1,4 @@
-# GWM that also learns the masks of the motion network: the one to begin with on footage of your own.
+# GWM with additional pseudo-labels from the bundled motion network. Start with this preset on your own footage.
 # Command:  gwm train --experiment gwm_quick --dataset ./dataset
 # Hardware: 2 CPU cores
 # Time:     10 minutes

@@ -1,4 +1,4 @@
-# GWM by its own loss, without the masks of the motion network, then refined by the edges of the images.
+# GWM with its own loss only (no pseudo-labels from the motion network), then self-training on CRF-refined masks.
 # Command:  gwm train --experiment gwm_refined --dataset ./dataset
 # Hardware: 2 CPU cores
 # Time:     50 minutes on slow cores, 8 of them for the refinement

@@ -1,6 +1,6 @@
 # GWM with a small U-Net on DAVIS2016 footage, sized for an hour on two CPU cores: a quarter of the paper's width
-# (base_channels 64), flow compared at the network's own resolution instead of 480x854, every clip counting alike, and
-# the mixture objective for the last fifth only.
+# (base_channels 64), optical flow compared at the network's resolution instead of 480x854, every clip weighted equally,
+# and the mixture objective for the last fifth of the steps only.
 # Command:  gwm train --experiment gwm_unet_davis16 --dataset URI
 # Hardware: 2 CPU cores
 # Time:     43 minutes of two cores (86.5 core-minutes, measured)

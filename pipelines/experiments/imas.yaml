@@ -1,7 +1,7 @@
 # IMAS / RCF, first stage, on DAVIS2016: RCF's released configuration.
 # Command:  gwm train --experiment imas --dataset URI   (ingest with --estimator raft-large --gaps 1,-1 first)
-# Weights:  DenseCL's: add --set method.backbone_weights=densecl-resnet50, which is downloaded, or import the authors' own
-#           file before: gwm import-checkpoint densecl_r50_imagenet_200ep.pth
+# Weights:  DenseCL. Add --set method.backbone_weights=densecl-resnet50 to download them, or import the authors' file
+#           first: gwm import-checkpoint densecl_r50_imagenet_200ep.pth
 # Hardware: two GPUs in the released code
 # Time:     not measured
 # Expected: papers: J 76.1 (IMAS) and 78.9 (RCF) on DAVIS2016, average over all frames; not reproduced here yet

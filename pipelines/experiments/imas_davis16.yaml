@@ -1,5 +1,5 @@
-# IMAS on DAVIS2016 footage, small enough for two CPU cores: a quarter of the width, whole frames at 64x112, from random
-# weights.
+# IMAS on DAVIS2016 footage, sized for two CPU cores: a quarter of the network's width, uncropped frames at 64x112,
+# trained from random weights.
 # Command:  gwm train --experiment imas_davis16 --dataset URI
 # Hardware: 1 CPU core
 # Time:     15 minutes

@@ -1,13 +1,13 @@
-# Knows what could move, in single images: a head on DINOv2, from the masks of what moves in your own footage.
-# Command:  gwm train --experiment things --dataset ./dataset    (88 MB are downloaded once; gwm weights)
+# The objectness prior: a small head on frozen DINOv2 features, trained on motion pseudo-labels of your own footage.
+# Command:  gwm train --experiment things --dataset ./dataset    (downloads DINOv2 once, 88 MB; see gwm weights)
 # Hardware: 2 CPU cores
 # Time:     2 minutes of one core: 0.46 s for each of 240 frames, and 0.06 s a step
-# Expected: label-free J 78.3 on ten sequences of DAVIS2016, learned on these; 81.4 of the model in the package, which this
-#           command made of the 101 clips in tasks/weights/bundled/things_model/CREDITS.csv
+# Expected: label-free J 78.3 on ten sequences of DAVIS2016, trained on them; 81.4 for the bundled head, which is this
+#           preset trained on 101 other clips (tasks/weights/bundled/README.md)
 method:
   name: things
 data:
-  gaps: [1] # each frame has one mask to learn, and is looked at once
+  gaps: [1] # one pseudo-label per frame, so its features are computed once
 optimisation:
   num_steps: 250
   global_batch_size: 12
@@ -15,7 +15,7 @@ optimisation:
   weight_decay: 0.1
   gradient_clip_norm: 5.0
   warmup_steps: 0
-  motion_mask_weight: 1.0 # the only thing it learns
+  motion_mask_weight: 1.0 # this method has no other loss
 recording:
   checkpoint_every_steps: 125
   pictures_every_steps: 250

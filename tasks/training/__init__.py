@@ -1,6 +1,6 @@
-"""A dataset becomes a model: sampling, loading, the training loop, checkpoints, and what survives a kill.
+"""Train a model on a dataset: sampling, data loading, the training loop, and checkpoints to resume from.
 
-``adaptation`` trains a finished model a little further on a single clip.
+``adaptation`` fine-tunes a trained model on a single clip at test time.
 """
 
 from tasks.training._roles import ClipProbe, foreground_of, probe_clips

@@ -5,11 +5,11 @@
     <run>/checkpoints/step-000500/
         model.safetensors, model.json    a usable model in itself (tasks/tracking)
         optimiser.pt                     AdamW's moments, read back with weights_only
-        teacher.safetensors              only while a model is refined: what its targets come from
+        teacher.safetensors              refinement stages only: the teacher that produces the pseudo-labels
         checkpoint.json                  step, hashes of the above, the run's state; written LAST
 
-A folder without ``checkpoint.json`` is ignored, so a half-written checkpoint is never read. Deleting starts with that
-file.
+A folder without ``checkpoint.json`` is ignored, so a half-written checkpoint is never read. For the same reason, that
+file is deleted first.
 """
 
 from __future__ import annotations
@@ -44,8 +44,10 @@ _STEP_FOLDER = re.compile(r"^step-(\d{6,})$")
 class Checkpoint:
     """A complete checkpoint.
 
-    step: number of finished updates.
-    state: of the training loop, as plain JSON values. sha256: of the files, by name.
+    Attributes:
+        step: number of finished updates.
+        state: of the training loop, as plain JSON values.
+        sha256: file name -> hash.
     """
 
     folder: Location
@@ -71,7 +73,7 @@ def pack_checkpoint(
 ) -> dict[str, bytes]:
     """Return the files of the checkpoint after ``step`` updates by name, in the order in which they are written.
 
-    They are copies, so training can go on. Raises WeightsError when a weight is not finite.
+    The bytes are a copy, so training can continue while they are written. Raises WeightsError for non-finite weights.
     """
     files = pack_model(method, experiment=experiment, provenance=provenance)
     buffer = io.BytesIO()
@@ -89,7 +91,7 @@ def write_checkpoint(checkpoints: Location, step: int, files: Mapping[str, bytes
     """Write what ``pack_checkpoint`` returned, then delete all but the newest ``num_kept`` checkpoints."""
     for name, content in files.items():
         (step_folder(checkpoints, step) / name).write_bytes(content)
-    with suppress(StorageError):  # the checkpoint is there, and the next one deletes what this one leaves
+    with suppress(StorageError):  # the new checkpoint is complete; the next call retries the cleanup
         for old in list_checkpoint_steps(checkpoints)[:-num_kept]:
             delete_checkpoint(checkpoints, old)
 
@@ -108,7 +110,7 @@ def latest_checkpoint(checkpoints: Location) -> Checkpoint | None:
 
 
 def read_checkpoint(checkpoints: Location, step: int) -> Checkpoint:
-    """Read what ``checkpoint.json`` of one step says."""
+    """Read the manifest ``checkpoint.json`` of one step."""
     folder = step_folder(checkpoints, step)
     manifest = unstamped(json.loads((folder / MANIFEST_FILE).read_bytes()), (folder / MANIFEST_FILE).uri)
     return Checkpoint(folder=folder, step=manifest["step"], state=manifest["state"], sha256=manifest["sha256"])
@@ -117,9 +119,9 @@ def read_checkpoint(checkpoints: Location, step: int) -> Checkpoint:
 def restore_checkpoint(
     checkpoint: Checkpoint, *, method: Method, optimiser: torch.optim.Optimizer, teacher: Method | None = None
 ) -> None:
-    """Put weights and optimiser back, bit for bit.
+    """Restore the weights and the optimiser exactly.
 
-    Raises StorageError when a file is not the one that was written, WeightsError when it does not fit the method.
+    Raises StorageError if a file does not match its hash, and WeightsError if the weights do not fit the method.
     """
     for network, name in ((method, WEIGHTS_FILE), (teacher, TEACHER_FILE)):
         if network is not None:
@@ -133,7 +135,7 @@ def restore_checkpoint(
 
 
 def delete_checkpoint(checkpoints: Location, step: int) -> None:
-    """Withdraw the checkpoint, then remove its files."""
+    """Delete the manifest first, which invalidates the checkpoint, and then the other files."""
     folder = step_folder(checkpoints, step)
     (folder / MANIFEST_FILE).delete()
     folder.delete()

@@ -1,7 +1,7 @@
-"""Training samples of one clip that is in no dataset: frames as they are decoded, optical flow as it is needed.
+"""Training samples from a single clip outside any dataset, with optical flow computed on demand.
 
-Which pairs are taken is decided before the first frame is read, as training would draw them from a dataset of this clip
-alone. So only their frames are encoded, only their flow is computed, and memory does not grow with the clip.
+The frame pairs are drawn before decoding starts, as training would draw them from a dataset of this clip alone. So only
+their optical flow is computed, and memory does not grow with the length of the clip.
 """
 
 from __future__ import annotations
@@ -24,7 +24,7 @@ from tasks.visualisation.pictures import Picture
 
 
 def choose_pairs(num_frames: int, config: ExperimentConfig, max_pairs: int) -> tuple[SampleKey, ...]:
-    """Draw up to ``max_pairs`` different frame pairs of a clip, by the gaps and odds that training uses.
+    """Draw up to ``max_pairs`` distinct frame pairs of a clip, with the gap probabilities used in training.
 
     Raises DatasetError for a clip that is too short for every gap.
     """
@@ -47,10 +47,14 @@ def clip_samples(
     max_side: int,
     is_usable: Callable[[FramePair], bool],
 ) -> list[dict[str, Tensor]]:
-    """Return the prepared samples of ``pairs``, as far as the clip goes and they are usable.
+    """Return the prepared samples of those ``pairs`` that lie within the clip and pass ``is_usable``.
 
-    estimator: needed where the method reads optical flow. max_side: frames are reduced to this longer side first.
-    Raises InputError for frames that the estimator can not work on.
+    Args:
+        estimator: required if the method reads optical flow.
+        max_side: frames are first downscaled to this longer side.
+
+    Raises:
+        InputError: if the frames are too small for the estimator.
     """
     read = _frame_pairs(frames, pairs, estimator, max_side, method.reads)
     made = (mirrored(pair) if key.flip else pair for key, pair in read)
@@ -64,7 +68,7 @@ def _frame_pairs(
     max_side: int,
     parts: Sequence[PairPart],
 ) -> Iterator[tuple[SampleKey, FramePair]]:
-    """Yield each pair when its later frame has come, holding only frames that a pair still waits for."""
+    """Yield each pair as soon as both frames are decoded, keeping only frames that a pending pair needs."""
     flow_parts = [part for part in parts if part in ("flow", "flow_back")]
     waiting = list(pairs)
     images: dict[int, Tensor] = {}
@@ -96,5 +100,5 @@ def _ends(key: SampleKey) -> tuple[int, int]:
 
 def _tensor(frame: Picture, max_side: int) -> Tensor:
     reduced = resize_image(frame, scaled_size(frame.shape[0], frame.shape[1], max_side))
-    # decoded pictures may be read-only views, which torch warns of
+    # decoded frames may be read-only views, which torch warns about
     return torch.from_numpy(np.require(reduced, requirements=["C", "W"])).permute(2, 0, 1).contiguous()

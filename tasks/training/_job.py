@@ -1,4 +1,4 @@
-"""What the workers of a training are told."""
+"""The description of a training job that every worker receives."""
 
 from __future__ import annotations
 
@@ -14,11 +14,14 @@ from tasks.training._run_folder import RunFolder
 
 @dataclass(frozen=True, kw_only=True)
 class TrainingJob:
-    """Everything that a worker is told.
+    """Everything that a worker needs to train.
 
-    attempt: names this start of the training; only the newest may write. run_uri: folder of the run.
-    experiment: of this stage. recorded: the experiment as it was asked for, which models are stored with.
-    mlflow_run_id: None where MLflow did not answer when the training began.
+    Attributes:
+        attempt: id of this start of the run; only the latest attempt may write.
+        run_uri: the run's folder.
+        experiment: the config of this stage.
+        recorded: the config as requested, which is stored with the models.
+        mlflow_run_id: None if MLflow was unreachable when the attempt started.
     """
 
     training_id: str
@@ -37,7 +40,7 @@ class TrainingJob:
         return RunFolder(root=Location(uri=self.run_uri))
 
     def provenance(self, step: int, seconds: float) -> Provenance:
-        """Return what a model of this job says about its origin."""
+        """Return the provenance of a model that this job saves after ``step`` updates."""
         first, *joint = self.datasets
         return Provenance(
             training_id=self.training_id,

@@ -1,8 +1,7 @@
-"""From sample keys to stacked batches, ahead of the training loop.
+"""The data loader: prefetches and stacks the batches that ``_sampling.py`` selects.
 
-``_sampling.py`` decides which samples make a batch. A few threads read what the method needs of them, mirror them, have
-them prepared, keep them in memory as far as allowed, and stack them. The work is in OpenCV, zstd, numba and torch,
-which all release Python's lock.
+A few threads read the frame pairs, mirror them, run the method's ``prepare``, cache the samples up to a memory limit,
+and stack them. Threads are enough because the work is in OpenCV, zstd, numba and torch, which all release the GIL.
 """
 
 from __future__ import annotations
@@ -26,7 +25,7 @@ Sample = dict[str, Tensor]
 
 
 class SampleMaker(Protocol):
-    """A method, or what stands in for it in training: turns frame pairs into samples."""
+    """A method, or its training wrapper, which turns frame pairs into samples."""
 
     @property
     def reads(self) -> Sequence[PairPart]:
@@ -39,11 +38,11 @@ class SampleMaker(Protocol):
 
 
 class PairReader(Protocol):
-    """What training reads frame pairs from."""
+    """A source of frame pairs: datasets or rendered scenes."""
 
     @property
     def clips(self) -> tuple[ClipIndex, ...]:
-        """The clips in the order of their numbers."""
+        """The clips, in the order of their indices."""
         ...
 
     def require_gaps(self, gaps: tuple[int, ...]) -> None:
@@ -56,9 +55,9 @@ class PairReader(Protocol):
 
 
 class SampleCache:
-    """Prepared samples up to a number of bytes.
+    """An in-memory cache of prepared samples, limited in bytes.
 
-    What is in stays in: with every sample equally likely at every step, no order of eviction would hit more often.
+    Nothing is evicted: every sample is equally likely at every step, so no eviction policy would raise the hit rate.
     """
 
     def __init__(self, max_bytes: int) -> None:
@@ -68,7 +67,7 @@ class SampleCache:
         self.num_bytes = 0
 
     def get(self, key: SampleKey) -> Sample | None:
-        """Return the sample, None when it is not kept."""
+        """Return the sample, or None if it is not cached."""
         return self._samples.get(key)
 
     def offer(self, key: SampleKey, sample: Sample) -> None:
@@ -81,7 +80,7 @@ class SampleCache:
 
 
 class TrainingLoader:
-    """Stacked batches of one worker, from any step on, always the same ones."""
+    """Yields the batches of one worker. The batch of a step is deterministic, so iteration can start at any step."""
 
     def __init__(
         self,
@@ -94,7 +93,7 @@ class TrainingLoader:
         num_threads: int = 2,
         pin_memory: bool = False,
     ) -> None:
-        """``pin_memory``: leave batches where a GPU can fetch them while it computes."""
+        """``pin_memory`` puts batches in page-locked memory, so that copying them to a GPU overlaps with computing."""
         batch_size = config.optimisation.global_batch_size
         if batch_size < world_size:
             raise ConfigError(
@@ -139,9 +138,9 @@ class TrainingLoader:
         return {name: value.pin_memory() for name, value in stacked.items()} if self._pin_memory else stacked
 
     def iterate(self, start_step: int, stop_step: int) -> Generator[tuple[int, Sample], None, None]:
-        """Yield (step, batch) from ``start_step`` to before ``stop_step``, preparing the next ones meanwhile.
+        """Yield (step, batch) for ``range(start_step, stop_step)``, prefetching the following batches.
 
-        Close it where the steps end early: its threads read on until then.
+        Close the generator when leaving the loop early; its threads keep reading until then.
         """
         with ThreadPoolExecutor(self._num_threads, thread_name_prefix="loader") as pool:
             ahead: deque[tuple[int, Future[Sample]]] = deque()
@@ -166,7 +165,7 @@ class TrainingLoader:
 
 
 def mirrored(pair: FramePair) -> FramePair:
-    """Mirror left and right: pixels change places, and what moved right now moves left."""
+    """Flip a frame pair horizontally, which also negates the x component of its optical flow."""
     sign = torch.tensor([-1.0, 1.0])[:, None, None]
     return FramePair(
         gap=pair.gap,

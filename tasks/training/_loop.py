@@ -1,12 +1,12 @@
-"""The training loop of one worker, alone or among others; Ray is not needed here.
+"""The training loop of one worker, alone or under DistributedDataParallel. It does not need Ray.
 
-A checkpoint holds weights, optimiser, step and the sums of a started logging window. All else (learning rate, samples,
-random numbers) is a pure function of the step, so a training that was interrupted has the same losses as one that was
-not: bit for bit on one CPU worker with the same number of threads, and to rounding on a GPU, where some kernels add up
-in no fixed order.
+A checkpoint holds the weights, the optimiser, the step and the sums of the current logging window. Everything else
+(learning rate, samples, random numbers) is a pure function of the step, so a resumed run has the same losses as an
+uninterrupted one: bit for bit on one CPU worker with the same number of threads, and up to rounding on a GPU, where
+some kernels are non-deterministic.
 
-BatchNorm: several workers on CUDA take its statistics over the global batch (SyncBatchNorm). That has no CPU kernel, so
-on CPU each worker normalises its own share and rank 0's running statistics are kept.
+With several CUDA workers, BatchNorm becomes SyncBatchNorm and uses the statistics of the global batch. SyncBatchNorm
+has no CPU kernel, so each CPU worker normalises its local batch, and the running statistics of rank 0 are kept.
 """
 
 from __future__ import annotations
@@ -36,8 +36,8 @@ from tasks.training._checkpoint import (
     read_checkpoint,
     restore_checkpoint,
 )
+from tasks.training._checkpoint_writer import CheckpointWriter
 from tasks.training._job import TrainingJob
-from tasks.training._keeper import Keeper
 from tasks.training._loader import PairReader, Sample, TrainingLoader
 from tasks.training._recorder import Recorder
 from tasks.training._roles import foreground_finder
@@ -48,8 +48,8 @@ from tasks.weights.features import MergingFeatures, build_features, fetch_backbo
 
 
 @dataclass(frozen=True, kw_only=True)
-class WorkerPlace:
-    """Which worker this is, and what it runs on."""
+class WorkerContext:
+    """The device and the rank of one worker."""
 
     device: torch.device
     rank: int = 0
@@ -60,15 +60,15 @@ class WorkerPlace:
 ProgressCallback = Callable[[TrainingProgress], None]
 
 
-def run_training(job: TrainingJob, place: WorkerPlace, on_progress: ProgressCallback | None = None) -> None:
-    """Train from the newest checkpoint, or from the beginning, to the last step; rank 0 leaves a checkpoint of it."""
+def run_training(job: TrainingJob, worker: WorkerContext, on_progress: ProgressCallback | None = None) -> None:
+    """Train from the latest checkpoint, or from the start, to the last step. Rank 0 writes the checkpoints."""
     config = job.experiment.optimisation
-    torch.set_num_threads(job.settings.train_threads or max(1, num_cpus() // place.local_world_size))
+    torch.set_num_threads(job.settings.train_threads or max(1, num_cpus() // worker.local_world_size))
     cv2.setNumThreads(1)  # the loader has threads of its own
-    checkpoint = _agreed_checkpoint(job, place)
-    method = _build(job, place, begins=checkpoint is None)
+    checkpoint = _agreed_checkpoint(job, worker)
+    method = _build(job, worker, begins=checkpoint is None)
     optimiser = build_optimiser(method, config)
-    refinement = _refinement(method, job.experiment.refinement, place)
+    refinement = _refinement(method, job.experiment.refinement, worker)
     teacher = refinement.teacher if refinement else None
     if checkpoint is not None:
         restore_checkpoint(checkpoint, method=method, optimiser=optimiser, teacher=teacher)
@@ -81,46 +81,46 @@ def run_training(job: TrainingJob, place: WorkerPlace, on_progress: ProgressCall
         reader,
         trained,
         job.experiment,
-        rank=place.rank,
-        world_size=place.world_size,
-        num_threads=_loader_threads(place),
-        pin_memory=place.device.type == "cuda",
+        rank=worker.rank,
+        world_size=worker.world_size,
+        num_threads=_loader_threads(worker),
+        pin_memory=worker.device.type == "cuda",
     )
     recorder = Recorder(
         experiment=job.experiment,
         start_step=start,
         state=checkpoint.state if checkpoint else {"seconds": _seconds_before(job)},
-        job=job if place.rank == 0 else None,
+        job=job if worker.rank == 0 else None,
         on_progress=on_progress,
     )
-    recorder.deliver(start)  # curves that the last attempt stored but may not have sent
+    recorder.deliver(start)  # metrics that the previous attempt stored but may not have sent
     skips = SkipCounter(**(checkpoint.state["skips"] if checkpoint else {}))
-    keeper = Keeper(
+    writer = CheckpointWriter(
         job=job, method=method, teacher=teacher, optimiser=optimiser, recorder=recorder, skips=skips, reader=reader
     )
-    network = _distributed(refinement or trained, place)
+    network = _distributed(refinement or trained, worker)
     with closing(loader.iterate(start, config.num_steps)) as batches:
-        for step, batch in _with_foregrounds(batches, loader, reader, job, place) if refinement else batches:
-            outcome = train_step(network, batch, optimiser, config, step=step, rank=place.rank, device=place.device)
+        for step, batch in _with_foregrounds(batches, loader, reader, job, worker) if refinement else batches:
+            outcome = train_step(network, batch, optimiser, config, step=step, rank=worker.rank, device=worker.device)
             skips.count(outcome, step)
             recorder.add(outcome, skips)
-            if place.rank == 0:
-                keeper.keep(step + 1)
+            if worker.rank == 0:
+                writer.after_step(step + 1)
 
 
-def _refinement(method: Method, config: RefinementConfig, place: WorkerPlace) -> Refinement | None:
-    """Return what trains in place of the method in the second stage."""
+def _refinement(method: Method, config: RefinementConfig, worker: WorkerContext) -> Refinement | None:
+    """Return the self-training wrapper of the method in a refinement stage, otherwise None."""
     if not config.enabled:
         return None
     wanted = MergingFeatures(name=config.features, weights=config.feature_weights, sha256=config.feature_sha256)
-    return Refinement(method, config, build_features(wanted, device=str(place.device)))
+    return Refinement(method, config, build_features(wanted, device=str(worker.device)))
 
 
 def _guided(method: Method, weight: float) -> Method | MotionGuided:
-    """Return what trains in place of the method where it also learns from masks of what moves."""
+    """Wrap the method so that it also trains on motion pseudo-labels, if ``weight`` is above 0."""
     if not weight and not method.learns_alone:
         raise ConfigError(
-            f"optimisation.motion_mask_weight=0: {type(method).__name__} learns nothing but masks of what moves; "
+            f"optimisation.motion_mask_weight=0: {type(method).__name__} has no loss besides the motion pseudo-labels; "
             "expected a weight above 0, such as 1"
         )
     return MotionGuided(method, load_motion_model().method, weight) if weight else method
@@ -131,10 +131,10 @@ def _with_foregrounds(
     loader: TrainingLoader,
     reader: PairReader,
     job: TrainingJob,
-    place: WorkerPlace,
+    worker: WorkerContext,
 ) -> Iterator[tuple[int, Sample]]:
-    """Add to each sample which segments are the foreground of its clip, as the model of the first stage has it."""
-    device = str(place.device)
+    """Add to each sample the foreground segments of its clip, as chosen by the model of the first stage."""
+    device = str(worker.device)
     first_stage = load_model(str(resolve_model(str(job.initial_model), job.settings)), device=device)
     find = foreground_finder(first_stage, reader, device=device)
     for step, batch in batches:
@@ -142,28 +142,28 @@ def _with_foregrounds(
 
 
 def _seconds_before(job: TrainingJob) -> float:
-    """Return how long the first stage took, where this is the second."""
+    """Return the training time of the preceding stage if this is a refinement stage, otherwise 0."""
     if job.initial_model is None or not job.recorded.refinement.enabled:
         return 0.0
     first = read_description(location(str(resolve_model(job.initial_model, job.settings))))
     return first["provenance"].get("training_seconds") or 0.0
 
 
-def _build(job: TrainingJob, place: WorkerPlace, *, begins: bool) -> Method:
-    """Build the method; where training begins, its weights depend only on the seed and on what it starts from."""
+def _build(job: TrainingJob, worker: WorkerContext, *, begins: bool) -> Method:
+    """Build the method. In a new run, its weights depend only on the seed and on the initial weights."""
     torch.manual_seed(job.experiment.optimisation.seed)
     method = build_method(job.experiment.method)
     fetch = partial(fetch_backbone, cache=job.settings.weights_path)
     method.attach_backbone(fetch)
     if begins:
         _load_starting_weights(method, job, fetch)
-    if place.world_size > 1 and place.device.type == "cuda":
+    if worker.world_size > 1 and worker.device.type == "cuda":
         method = nn.SyncBatchNorm.convert_sync_batchnorm(method)
-    return method.to(memory_format=torch.channels_last).to(place.device).train()
+    return method.to(memory_format=torch.channels_last).to(worker.device).train()
 
 
 def _load_starting_weights(method: Method, job: TrainingJob, fetch: FetchBackbone) -> None:
-    """Load the weights of the initial model, or else the published ones that the method wants."""
+    """Load the weights of the initial model, or else the pretrained backbone that the method names."""
     if job.initial_model is None:
         method.load_pretrained(fetch)
     else:
@@ -171,25 +171,25 @@ def _load_starting_weights(method: Method, job: TrainingJob, fetch: FetchBackbon
         fit_state_dict(method, loaded.method.state_dict(), source=job.initial_model)
 
 
-def _distributed(network: nn.Module, place: WorkerPlace) -> nn.Module:
-    if place.world_size == 1:
+def _distributed(network: nn.Module, worker: WorkerContext) -> nn.Module:
+    if worker.world_size == 1:
         return network
-    devices = [place.device] if place.device.type == "cuda" else None
+    devices = [worker.device] if worker.device.type == "cuda" else None
     return nn.parallel.DistributedDataParallel(network, device_ids=devices)
 
 
-def _agreed_checkpoint(job: TrainingJob, place: WorkerPlace) -> Checkpoint | None:
-    """Return the newest checkpoint that rank 0 sees, so that no two workers start at different steps."""
-    newest = latest_checkpoint(job.run.checkpoints) if place.rank == 0 else None
-    if place.world_size == 1:
+def _agreed_checkpoint(job: TrainingJob, worker: WorkerContext) -> Checkpoint | None:
+    """Return the latest checkpoint that rank 0 sees, so that all workers start at the same step."""
+    newest = latest_checkpoint(job.run.checkpoints) if worker.rank == 0 else None
+    if worker.world_size == 1:
         return newest
-    step = torch.tensor([newest.step if newest else -1], device=place.device)
+    step = torch.tensor([newest.step if newest else -1], device=worker.device)
     dist.broadcast(step, src=0)
     return read_checkpoint(job.run.checkpoints, int(step)) if int(step) >= 0 else None
 
 
-def _loader_threads(place: WorkerPlace) -> int:
-    """Two threads hide reading behind a CPU's steps; a GPU's are short, so it gets up to eight."""
-    if place.device.type == "cpu":
+def _loader_threads(worker: WorkerContext) -> int:
+    """Return the number of loader threads: two keep up with a CPU, and a GPU's short steps need up to eight."""
+    if worker.device.type == "cpu":
         return 2
-    return max(2, min(8, num_cpus() // place.local_world_size))
+    return max(2, min(8, num_cpus() // worker.local_world_size))

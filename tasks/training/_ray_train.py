@@ -1,7 +1,7 @@
 """Training on Ray Train workers: one on a laptop, many on a cluster.
 
 Ray Train starts the workers, joins them in a process group (gloo on CPU, NCCL on GPUs) and replaces those that die.
-Checkpoints are our own (``_checkpoint.py``): each worker continues from the newest one when it starts.
+Checkpoints are this project's (``_checkpoint.py``), not Ray's: each worker resumes from the latest one when it starts.
 """
 
 from __future__ import annotations
@@ -22,20 +22,20 @@ from tasks.compute.cluster import running_nodes
 from tasks.errors import ConfigError, GwmError, StorageError, TrainingError
 from tasks.settings import Settings
 from tasks.training._job import TrainingJob
-from tasks.training._loop import ProgressCallback, WorkerPlace, run_training
+from tasks.training._loop import ProgressCallback, WorkerContext, run_training
 from tasks.training._run_folder import ProgressWatcher, RunFolder, TrainingProgress
 
 MAX_WORKER_FAILURES = 5
 """Restarts of the workers before training gives up; preemptions of machines are not counted (Ray Train's rule)."""
 
-_KEPT_MEMORY = {
-    "MALLOC_MMAP_THRESHOLD_": str(32 << 20),  # the most that glibc takes
+_MALLOC_ENVIRONMENT = {
+    "MALLOC_MMAP_THRESHOLD_": str(32 << 20),  # glibc's maximum
     "MALLOC_TRIM_THRESHOLD_": str(4 << 30),
     "MALLOC_TOP_PAD_": str(64 << 20),
     "GLIBC_TUNABLES": "glibc.malloc.hugetlb=1",
 }
-"""Lets large arrays take the memory of those before them, in large pages. glibc would return it to the kernel, which
-fills each page with zeros for the next array: a step of ``gwm_unet_davis16`` on two CPU cores took a fifth longer."""
+"""Makes glibc reuse freed memory and use huge pages. By default it returns large arrays to the kernel, which then has
+to zero every page again for the next array; that slows CPU training noticeably."""
 
 _PROGRESS_EVERY_SECONDS = 1.0
 
@@ -43,25 +43,25 @@ _PROGRESS_EVERY_SECONDS = 1.0
 def train_worker(config: dict[str, Any]) -> None:
     """Run the training loop in a Ray Train worker; ``config["job"]`` is a TrainingJob.
 
-    A GwmError would come again after a restart. So the worker records it in the run's folder for the driver, and a
-    single worker then ends. One of several raises it too, so that Ray Train stops the others, which wait for it; after
-    the restart all of them find the record and end.
+    A GwmError would recur after a restart, so the worker records it in the run's folder for the driver. A single worker
+    then returns. One of several workers also raises it, so that Ray Train stops the others, which are waiting for it;
+    after the restart they all find the record and return.
     """
     job: TrainingJob = config["job"]
     if job.run.failure_of(job.attempt) is not None:
         return
     context = ray.train.get_context()
-    place = WorkerPlace(
+    worker = WorkerContext(
         device=ray.train.torch.get_device(),
         rank=context.get_world_rank(),
         world_size=context.get_world_size(),
         local_world_size=context.get_local_world_size(),
     )
     try:
-        run_training(job, place, ProgressWriter(job.run) if place.rank == 0 else None)
+        run_training(job, worker, ProgressWriter(job.run) if worker.rank == 0 else None)
     except GwmError as error:
         job.run.record_failure(job.attempt, error)
-        if place.world_size > 1:
+        if worker.world_size > 1:
             raise
 
 
@@ -84,8 +84,11 @@ class ProgressWriter:
 def train_on_ray(job: TrainingJob, on_progress: ProgressCallback | None) -> None:
     """Train on the workers that the settings ask for; Ray must be running.
 
-    Returns when they have ended, also after an error that they recorded in the run's folder. Raises TrainingError when
-    they died too often, ConfigError when Ray has too few CPUs or GPUs for them.
+    Returns when the workers have ended, also after an error that they recorded in the run's folder.
+
+    Raises:
+        TrainingError: if the workers died too often.
+        ConfigError: if Ray has too few CPUs or GPUs for them.
     """
     nodes = running_nodes(job.settings)
     cluster = {name: sum(node.get(name, 0) for node in nodes) for name in ("CPU", "GPU")}
@@ -95,12 +98,12 @@ def train_on_ray(job: TrainingJob, on_progress: ProgressCallback | None) -> None
         train_loop_config={"job": job},
         scaling_config=scaling,
         run_config=RunConfig(
-            # A new name each time: Ray would else continue from its own state, not from our checkpoint.
+            # A new name for each attempt; otherwise Ray would resume from its own state instead of our checkpoint.
             name=job.attempt,
             storage_filesystem=job.run.root.filesystem,
             storage_path=(job.run.root / "ray_train").path,
             failure_config=FailureConfig(max_failures=MAX_WORKER_FAILURES),
-            worker_runtime_env={"env_vars": _KEPT_MEMORY},
+            worker_runtime_env={"env_vars": _MALLOC_ENVIRONMENT},
         ),
     )
     try:
@@ -116,10 +119,10 @@ def train_on_ray(job: TrainingJob, on_progress: ProgressCallback | None) -> None
 
 
 def worker_scaling(settings: Settings, cluster: dict[str, float]) -> ScalingConfig:
-    """Decide what the workers reserve: a GPU each where there are GPUs, else a CPU each.
+    """Return the workers' resource request: one GPU each if there are GPUs, otherwise one CPU each.
 
-    On a cluster nodes come and go: training goes on with as many workers as there is room for, one at least. On a
-    machine, ConfigError is raised when Ray can not hold them, instead of waiting for ever.
+    On a cluster, where nodes come and go, training is elastic and uses as many workers as fit, at least one. On a
+    single machine, too few resources raise ConfigError, because Ray would wait for them for ever.
     """
     gpus, cpus = int(cluster.get("GPU", 0)), int(cluster.get("CPU", 0))
     use_gpu = settings.device == "cuda" or (settings.device == "auto" and gpus > 0)
@@ -139,7 +142,7 @@ def worker_scaling(settings: Settings, cluster: dict[str, float]) -> ScalingConf
 
 @contextmanager
 def _own_interrupt_handler() -> Iterator[None]:
-    """Put back the handler of Ctrl-C that Ray Train replaces for good."""
+    """Restore the SIGINT handler, which Ray Train replaces permanently."""
     if threading.current_thread() is not threading.main_thread():
         yield
         return

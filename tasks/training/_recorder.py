@@ -1,4 +1,4 @@
-"""Reports of a running training: curves, progress and pictures."""
+"""Metrics, progress reports and preview images of a running training."""
 
 from __future__ import annotations
 
@@ -15,7 +15,7 @@ from tasks.experiment import ExperimentConfig
 from tasks.tracking import PendingPoints
 from tasks.training._job import TrainingJob
 from tasks.training._loader import PairReader
-from tasks.training._records import Courier
+from tasks.training._mlflow import MlflowUploader
 from tasks.training._roles import spread
 from tasks.training._run_folder import TrainingProgress
 from tasks.training._step import SkipCounter, StepOutcome
@@ -25,9 +25,11 @@ _NUM_PICTURED, _PICTURE_HEIGHT = 4, 128
 
 
 class Recorder:
-    """Averages the numbers of ``log_every_steps`` steps and reports them; silent on all workers but rank 0.
+    """Averages the metrics over windows of ``log_every_steps`` steps. Only rank 0 reports them.
 
-    job: None on other workers. state: what ``to_json`` returned for the checkpoint, if any.
+    Args:
+        job: None on all workers but rank 0.
+        state: what ``to_json`` returned for the checkpoint that is resumed, if any.
     """
 
     def __init__(
@@ -48,17 +50,17 @@ class Recorder:
         self._count: int = state.get("window_count", 0)
         self._latest: dict[str, float] = dict(state.get("latest", {}))
         self._pending = PendingPoints.from_json(state.get("outbox", []))
-        self._courier = Courier(job, self._pending) if job else None
+        self._uploader = MlflowUploader(job, self._pending) if job else None
         self._started = time.monotonic()
         self._seconds_before: float = state.get("seconds", 0.0)
 
     @property
     def seconds(self) -> float:
-        """Seconds of training that led to this step, those of earlier attempts included."""
+        """Training time up to this step, including earlier attempts."""
         return self._seconds_before + time.monotonic() - self._started
 
     def add(self, outcome: StepOutcome, skips: SkipCounter) -> None:
-        """Add a step; at the end of a window queue its means as points of the curves and report progress."""
+        """Add a step. At the end of a window, queue its means for MLflow and report progress."""
         if not outcome.skipped:
             self._count += 1
             parts = {f"train/{name}": value for name, value in outcome.parts.items()}
@@ -71,18 +73,18 @@ class Recorder:
 
     @property
     def run_id(self) -> str | None:
-        """The MLflow run, None while MLflow has not answered yet."""
-        return self._courier.run_id if self._courier else None
+        """The MLflow run, or None until MLflow has been reached."""
+        return self._uploader.run_id if self._uploader else None
 
     def deliver(self, last_step: int) -> None:
-        """Begin to send the points up to the step of a stored checkpoint, so that no point is computed twice."""
-        if self._courier is not None:
-            self._courier.deliver(last_step)
+        """Start sending the metrics up to a stored checkpoint. Later ones would be logged twice after a restart."""
+        if self._uploader is not None:
+            self._uploader.deliver(last_step)
 
     def settle(self, seconds: float = 0.0) -> None:
-        """Wait so long for what is on its way."""
-        if self._courier is not None:
-            self._courier.settle(seconds)
+        """Wait up to ``seconds`` for the upload in progress."""
+        if self._uploader is not None:
+            self._uploader.settle(seconds)
 
     def to_json(self) -> dict[str, Any]:
         """Return the state for the checkpoint, as plain values."""
@@ -100,7 +102,7 @@ class Recorder:
             self._latest = {key: value / self._count for key, value in self._sums.items()}
         self._sums, self._count = {}, 0
         self._latest["train/skipped_steps"] = float(skips.total)
-        if self._courier is None:
+        if self._uploader is None:
             return
         pace = (done - self._start_step) / max(time.monotonic() - self._started, 1e-9)
         also = {"train/learning_rate": outcome.learning_rate, "train/steps_per_second": pace}
@@ -119,9 +121,9 @@ class Recorder:
 
 
 def training_picture(method: Method, reader: PairReader) -> Picture | None:
-    """Draw frame, optical flow and soft segments of the same few training frames every time.
+    """Draw the frame, optical flow and soft segments of a few fixed training frames.
 
-    Returns None where no clip is long enough for its optical flow. What has none is drawn without.
+    Clips without optical flow are drawn without it. Returns None if no clip is longer than its smallest frame gap.
     """
     gaps = [min(clip.gaps, key=abs, default=0) for clip in reader.clips]
     clips = [index for index, clip in enumerate(reader.clips) if clip.num_frames > abs(gaps[index])]

@@ -1,4 +1,4 @@
-"""Finds which of a model's segments are the foreground, in its training footage; no label is read."""
+"""Estimate from the training footage, without labels, which of a model's segments are foreground."""
 
 from __future__ import annotations
 
@@ -34,19 +34,23 @@ from tasks.training._loader import PairReader
 from tasks.training._selection import training_clips
 
 MAX_CLIPS = 64
-"""Clips looked at, spread evenly over the footage: shares of segments are then known to about 6 % (one deviation)."""
+"""Clips sampled, evenly spaced. With 64, a segment's foreground frequency has a standard error of about 6 %."""
 
 FRAMES_PER_CLIP = 6
-"""Frames looked at, spread evenly over a clip."""
+"""Frames sampled per clip, evenly spaced."""
 
 
 @dataclass(frozen=True, kw_only=True, eq=False)
 class ClipProbe:
-    """A few frames of a clip as a model sees them.
+    """A few frames of a clip, with a model's segmentation of them.
 
-    clip, frames: their numbers in the reader. images: RGB in 0..255 [t, 3, H, W]. later_images: the next frames, for
-    methods that reconstruct frames. flow: [t, 2, H, W]; None where the clip has none. saliency: how far each pixel
-    [t, h, w] departs from the motion of the whole image. evidence: for the choice of the clip's foreground.
+    Attributes:
+        clip, frames: their indices in the reader.
+        images: RGB in 0..255 [t, 3, H, W].
+        later_images: the following frames, for methods that reconstruct frames.
+        flow: [t, 2, H, W]; None if the clip has none.
+        saliency: [t, h, w], the deviation of each pixel's flow from the global motion.
+        evidence: statistics for choosing the clip's foreground segments.
     """
 
     clip: int
@@ -62,10 +66,10 @@ class ClipProbe:
 def find_roles(
     method: Segmenter, datasets: Sequence[DatasetPin], data: DataConfig | None = None, *, device: str = "cpu"
 ) -> SegmentRoles:
-    """Find what the segments are for in some of the clips that are trained on.
+    """Estimate the role of each segment from a sample of the training clips.
 
-    Motion chooses the foreground of each clip, and the segments that it takes are counted; in single images, appearance
-    decides. The one segment that is the object in all footage follows from the statistics of AMD's paper.
+    The foreground of each clip is chosen by motion (by appearance for single images), and how often each segment is
+    chosen is counted. The single object segment for all footage is chosen by the statistics of AMD's paper.
     """
     reader = FrameReader(
         *(training_clips(open_dataset(pin.uri, pin.version), data or DataConfig()) for pin in datasets)
@@ -86,15 +90,15 @@ def find_roles(
 def probe_clips(
     method: Segmenter, reader: FrameReader, *, num_clips: int = MAX_CLIPS, device: str = "cpu"
 ) -> Iterator[ClipProbe]:
-    """Look at clips that are spread over the footage: at those with stored optical flow, or at all if none has any."""
+    """Probe evenly spaced clips among those with stored optical flow, or among all if none has any."""
     clips = [number for number, clip in enumerate(reader.clips) if _shortest_gap(clip)] or range(len(reader.clips))
     return (_probe(method, reader, clips[place], device) for place in spread(len(clips), num_clips))
 
 
 def foreground_finder(model: LoadedModel, reader: PairReader, *, device: str = "cpu") -> Callable[[int], Tensor]:
-    """Return a function that tells which segments of ``model`` are the foreground of a clip: [k], 1 or 0 for each.
+    """Return a function from a clip's index to the foreground indicator [k] of the model's segments.
 
-    It looks at a clip when it is first asked for it. The answer depends on the model and the clip alone.
+    Each clip is probed on first use and cached. The result depends only on the model and the clip.
     """
 
     @cache
@@ -106,7 +110,7 @@ def foreground_finder(model: LoadedModel, reader: PairReader, *, device: str = "
 
 
 def foreground_of(model: LoadedModel, probe: ClipProbe) -> tuple[int, ...]:
-    """Return the segments that the model takes as the foreground of a clip, as it does for whoever segments it."""
+    """Return the model's foreground segments in a clip, chosen as in inference."""
     if model.method.foreground:
         return model.method.foreground
     evidence = copy(probe.evidence)
@@ -115,7 +119,7 @@ def foreground_of(model: LoadedModel, probe: ClipProbe) -> tuple[int, ...]:
 
 
 def spread(count: int, wanted: int) -> list[int]:
-    """Return up to ``wanted`` of the numbers 0 to ``count`` - 1, evenly spread."""
+    """Return up to ``wanted`` evenly spaced indices of ``range(count)``."""
     return sorted(set(np.linspace(0, count - 1, min(count, wanted)).round().astype(int).tolist())) if count else []
 
 
@@ -137,7 +141,7 @@ def _flow_of(pairs: Sequence[FramePair], device: str) -> Tensor | None:
 
 @torch.no_grad()
 def _probe(method: Segmenter, reader: PairReader, number: int, device: str) -> ClipProbe:
-    """Look at a few frames of a clip with their optical flow; where none is stored, it is computed."""
+    """Segment a few frames of a clip, computing their optical flow if none is stored."""
     clip = reader.clips[number]
     gap = _shortest_gap(clip)
     step = gap or min(1, clip.num_frames - 1)

@@ -1,16 +1,16 @@
-"""The folder of a training run: all that survives a killed process, and how the driver and its workers talk.
+"""The folder of a training run. It holds all state needed to resume, and carries messages between driver and workers.
 
 ::
 
     <runs>/<training id>/
-        training.json        what is trained; a training id keeps its meaning, also for later releases
-        owner.json           the attempt that may write; an earlier one stops when it finds another here
-        progress.json        how far training is
-        failure.json         why an attempt ended
+        training.json        the config and the data; fixed for a training id, also across releases
+        owner.json           the attempt that may write; an earlier attempt stops when it finds another id here
+        progress.json        the latest progress report
+        failure.json         the error that ended an attempt
         checkpoints/         see _checkpoint.py
-        unsent/              pictures that MLflow does not have yet
+        unsent/              preview images not yet uploaded to MLflow
         model/               the finished model
-        result.json          the result, written last: once it is there, nothing is left to do
+        result.json          the result; written last, so it marks the run as complete
 """
 
 from __future__ import annotations
@@ -34,17 +34,14 @@ from tasks.storage import Location, location
 from tasks.training._training import Training, known_fields
 
 SECOND_STAGE = "-refined-"
-"""Follows the first stage's id in those of the others, before a digest of the settings."""
+"""Separator in a refinement stage's id, between the first stage's id and a digest of the settings."""
 
-_MADE_UP_ID = re.compile(r"(.*-)[0-9a-f]{12}")
+_GENERATED_ID = re.compile(r"(.*-)[0-9a-f]{12}")
 
 
 @dataclass(frozen=True, kw_only=True)
 class TrainingProgress:
-    """How far a training is.
-
-    eta_seconds: until the last step, at the pace of this attempt. worker_pid: process of rank 0.
-    """
+    """A progress report. ``eta_seconds`` assumes the speed of this attempt; ``worker_pid`` is that of rank 0."""
 
     step: int
     num_steps: int
@@ -56,7 +53,7 @@ class TrainingProgress:
 
 @dataclass(frozen=True, kw_only=True)
 class RunFolder:
-    """Names and small files of one run."""
+    """Paths and JSON records of one run."""
 
     root: Location
 
@@ -88,13 +85,13 @@ class RunFolder:
         return content
 
     def write(self, name: str, content: dict[str, Any]) -> None:
-        """Write ``<name>.json`` in one step."""
+        """Write ``<name>.json`` atomically."""
         (self.root / f"{name}.json").write_bytes(json.dumps(stamped(content), indent=2).encode())
 
     def agree(self, training: Training) -> Training:
-        """Record what is trained here, and return it; what was begun already goes on by its own record.
+        """Record ``training`` for a new run, and return the record; a started run keeps its own.
 
-        Raises ConfigError when something else was begun under the same id.
+        Raises ConfigError if the run was started with other settings.
         """
         begun = self.begun()
         if begun is None:
@@ -102,20 +99,20 @@ class RunFolder:
             return training
         if changed := begun.differences(training):
             raise ConfigError(
-                f"training {self.root.name!r} was begun otherwise: {'; '.join(changed[:5])}. "
+                f"training {self.root.name!r} was started with other settings: {'; '.join(changed[:5])}. "
                 "Give another training id, or the same settings to continue it"
             )
         return begun
 
     def begun(self) -> Training | None:
-        """Return what is trained here, None before the first attempt."""
+        """Return the run's recorded config and data, or None before the first attempt."""
         record = self.read("training")
         try:
             return Training.of_record(record) if record else None
         except ValidationError as error:
             raise ConfigError(
-                f"training {self.root.name!r} was begun by another release, with settings that gwm {VERSION} does not "
-                f"know: {error}"
+                f"training {self.root.name!r} was started by another release, with settings that gwm {VERSION} does "
+                f"not know: {error}"
             ) from error
 
     def claim(self, attempt: str) -> None:
@@ -131,7 +128,7 @@ class RunFolder:
             )
 
     def record_failure(self, attempt: str, error: GwmError) -> None:
-        """Tell the driver why this attempt ends."""
+        """Record the error that ends this attempt, for the driver to raise."""
         self.write("failure", {"attempt": attempt, "error": type(error).__name__, "message": str(error)})
 
     def failure_of(self, attempt: str) -> GwmError | None:
@@ -155,16 +152,16 @@ class RunFolder:
 def find_run_folder(runs_root: str, name: str, training: Training) -> RunFolder:
     """Return the folder of a training by its id.
 
-    Where nobody chose that id, it ends with a digest of all settings, and another release has more or less of them. So
-    what was begun is found by its record.
+    A generated id ends with a digest of all settings, which changes when a release adds or removes a setting. So a run
+    that another release started is found by comparing its record instead.
     """
-    run, made_up = RunFolder(root=location(runs_root) / name), _MADE_UP_ID.fullmatch(name)
-    if made_up is None or run.begun() is not None:
+    run, generated = RunFolder(root=location(runs_root) / name), _GENERATED_ID.fullmatch(name)
+    if generated is None or run.begun() is not None:
         return run
     for folder in location(runs_root).list_folders():
-        other = _MADE_UP_ID.fullmatch(folder.name)
-        if other is not None and other[1] == made_up[1]:
-            with suppress(GwmError):  # a damaged record is of no other training than its own
+        other = _GENERATED_ID.fullmatch(folder.name)
+        if other is not None and other[1] == generated[1]:
+            with suppress(GwmError):  # a damaged record must not block other runs
                 begun = RunFolder(root=folder).begun()
                 if begun is not None and not begun.differences(training):
                     return RunFolder(root=folder)
@@ -172,20 +169,20 @@ def find_run_folder(runs_root: str, name: str, training: Training) -> RunFolder:
 
 
 def as_begun(training_id: str, preset: ExperimentConfig, overrides: Sequence[str], runs_root: str) -> ExperimentConfig:
-    """Return what the training of this id computes: a preset that has changed since it was begun does not change it.
+    """Return the config that the run with this id was started with, plus ``overrides``.
 
-    overrides: what the user asks for now. Returns the preset where nothing was begun, or something else.
+    This lets a run resume after its preset has changed. Returns ``preset`` if no run of that preset has this id.
     """
     first_id = training_id.partition(SECOND_STAGE)[0]
     begun = RunFolder(root=location(runs_root) / first_id).begun()
     if begun is None or begun.experiment.name != preset.name:
         return preset
-    refinement = preset.model_dump(mode="json")["refinement"]  # a stage of its own
+    refinement = preset.model_dump(mode="json")["refinement"]  # not part of the first stage's record
     return resolve_experiment({**begun.experiment.model_dump(mode="json"), "refinement": refinement}, overrides)
 
 
 class ProgressWatcher:
-    """While its block lasts, a thread passes on the progress that the workers write."""
+    """Context manager whose thread polls the workers' progress reports and passes new ones to ``on_progress``."""
 
     def __init__(
         self, run: RunFolder, on_progress: Callable[[TrainingProgress], None] | None, *, every_seconds: float = 1.0
@@ -207,15 +204,15 @@ class ProgressWatcher:
         self._stop.set()
         if self._thread.is_alive():
             self._thread.join()
-            self._look()
+            self._poll()
 
     def _watch(self) -> None:
         while not self._stop.wait(self._every_seconds):
-            self._look()
+            self._poll()
 
-    def _look(self) -> None:
+    def _poll(self) -> None:
         progress = None
-        with suppress(StorageError):  # the next look may succeed
+        with suppress(StorageError):  # the next poll may succeed
             progress = self._run.read_progress()
         if progress is not None and progress != self._seen and self._on_progress is not None:
             self._seen = progress
@@ -223,7 +220,7 @@ class ProgressWatcher:
 
 
 def discard_training(model_uri: str) -> None:
-    """Delete the folders of a training, one for each stage, by the URI of its model; MLflow has the model."""
+    """Delete the folders of all stages of a run, given the URI of its model. MLflow keeps its copy of the model."""
     folder = location(model_uri).parent
     first = folder.name.partition(SECOND_STAGE)[0]
     for stage in folder.parent.list_folders():
@@ -232,7 +229,7 @@ def discard_training(model_uri: str) -> None:
 
 
 def discard_idle_trainings(runs_root: str, prefix: str, idle: timedelta) -> None:
-    """Delete the folders of trainings whose ids begin so, if nobody has written to them for so long."""
+    """Delete the folders of runs whose id starts with ``prefix`` and that have not been written to for ``idle``."""
     for folder in location(runs_root).list_folders():
         written = [file.modified() for file in folder.list()] if folder.name.startswith(prefix) else []
         if written and datetime.now(UTC) - max(written) > idle:

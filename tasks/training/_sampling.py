@@ -8,8 +8,8 @@ A clip is drawn uniformly (not in proportion to its length), then a gap, then a 
 drawn first, in proportion to its frames. (The released code counts only frames that have optical flow over the first
 two gaps, up to 3 % fewer on SegTrackv2.)
 
-A method whose samples cost much to prepare learns from a limited number of frames, evenly spread over the clips and in
-each: its samples then stay in memory.
+A method whose samples are expensive to prepare trains on a limited number of frames, evenly spaced over and within the
+clips, so that all its samples fit in the cache.
 
 Draws use raw Philox words: NumPy promises that a bit generator's stream never changes, which it does not promise for
 ``Generator.integers``.
@@ -31,7 +31,7 @@ from tasks.errors import DatasetError
 GapSampling = Literal["uniform", "released"]
 
 _DRAWS_PER_SAMPLE = 4
-"""Draws for each distinct sample that is wanted, since draws repeat; small clips are then nearly exhausted."""
+"""Draws per requested distinct sample. Draws repeat, and this many nearly exhaust a short clip."""
 
 
 @dataclass(frozen=True, kw_only=True)
@@ -46,7 +46,7 @@ class SampleKey:
 
 @dataclass(frozen=True, kw_only=True)
 class DrawnClip:
-    """A clip that can be drawn; odds: ((gap, cumulative probability), ...). step: every how many frames."""
+    """A clip to sample from. ``step`` is the frame stride, and ``odds`` holds (gap, cumulative probability) pairs."""
 
     clip: int
     num_frames: int
@@ -54,17 +54,14 @@ class DrawnClip:
     odds: tuple[tuple[int, float], ...] = ()
 
     def frames(self, gap: int) -> range:
-        """Return which frames can be drawn that have another ``gap`` later in the clip."""
+        """Return the frames that can be sampled with this gap, those whose partner lies within the clip."""
         paired = range(max(0, -gap), self.num_frames - max(gap, 0))
         return paired[(self.step - 1) // 2 :: self.step] or paired[-1:]
 
 
 @dataclass(frozen=True, kw_only=True)
 class SamplingPlan:
-    """Clips that can be drawn, by set, and for each the gaps that fit in it with their cumulative probabilities.
-
-    sets: (cumulative probability of the set, its clips).
-    """
+    """The sampling distribution. ``sets`` has one entry per dataset: (cumulative probability, its clips)."""
 
     seed: int
     flip: bool
@@ -80,10 +77,14 @@ def plan_sampling(
     flip: bool = False,
     most_frames: int | None = None,
 ) -> SamplingPlan:
-    """Leave out clips that are too short for every gap, and fix the odds of the gaps that remain.
+    """Build the sampling distribution, leaving out clips that are too short for every gap.
 
-    gaps: of all clips; None takes each clip's own. most_frames: different ones that may be drawn over one gap; all when
-    None. Raises DatasetError when no clip is left.
+    Args:
+        gaps: for all clips; None uses each clip's own.
+        most_frames: maximum number of distinct frames per gap; None allows all.
+
+    Raises:
+        DatasetError: if no clip is left.
     """
     by_set: dict[int, list[DrawnClip]] = {}
     for index, clip in enumerate(clips):
@@ -113,7 +114,7 @@ def plan_sampling(
 
 
 def _thinned(clips: Sequence[DrawnClip], most_frames: int) -> tuple[DrawnClip, ...]:
-    """Leave so many frames, evenly spread over the clips and in each."""
+    """Subsample to ``most_frames`` frames, evenly spaced over and within the clips."""
     kept = clips[:: math.ceil(len(clips) / most_frames)]
     of_each = most_frames // len(kept)
     return tuple(replace(clip, step=math.ceil(clip.num_frames / of_each)) for clip in kept)
@@ -137,7 +138,7 @@ def gap_weights(gaps: Sequence[int], gap_sampling: GapSampling) -> dict[int, flo
 def sample_for(plan: SamplingPlan, *, step: int, slot: int) -> SampleKey:
     """Return the sample in ``slot`` of the global batch of ``step``; both count from 0."""
     words = np.random.Philox(np.random.SeedSequence((plan.seed, step, slot))).random_raw(5)
-    # uniform in [0, 1); the set comes last, so that one set alone draws what it drew before there could be several
+    # Uniform in [0, 1). The dataset's draw must stay last, or runs of earlier releases would resume on other samples.
     at_clip, at_gap, at_frame, at_flip, at_set = ((words >> np.uint64(11)) * 2.0**-53).tolist()
     clips = next((clips for cumulative, clips in plan.sets if at_set < cumulative), plan.sets[-1][1])
     clip = clips[int(at_clip * len(clips))]
@@ -148,7 +149,7 @@ def sample_for(plan: SamplingPlan, *, step: int, slot: int) -> SampleKey:
 
 
 def distinct_samples(plan: SamplingPlan, num_wanted: int) -> tuple[SampleKey, ...]:
-    """Return up to ``num_wanted`` different samples, the first that are drawn; fewer where there are not so many."""
+    """Return the first ``num_wanted`` distinct samples that are drawn, or fewer if there are not that many."""
     drawn = (sample_for(plan, step=0, slot=slot) for slot in range(_DRAWS_PER_SAMPLE * num_wanted))
     return tuple(dict.fromkeys(drawn))[:num_wanted]
 
@@ -161,7 +162,7 @@ def batch_for(
 
 
 def random_seed_for(seed: int, step: int, rank: int) -> int:
-    """Return the seed of torch's generators at one step of one worker, for networks that draw numbers (dropout)."""
+    """Return the seed of torch's generators for one step of one worker, which makes dropout reproducible."""
     return int(np.random.SeedSequence((seed, step, rank)).generate_state(1, np.uint64)[0] >> np.uint64(1))
 
 

@@ -1,7 +1,7 @@
-"""Which clips of a dataset are trained on, and which videos are kept aside to compare two models without a label.
+"""Split a dataset into training clips and held-out videos, on which two models are compared without labels.
 
-Whether a video is kept aside depends on its bytes alone, so it stays aside in every version of every dataset: neither a
-model nor those that are trained on from it have ever seen it.
+The split depends only on a video's content hash, so a video is held out in every version of every dataset. Neither a
+model nor any model fine-tuned from it has seen that video.
 """
 
 from __future__ import annotations
@@ -13,40 +13,40 @@ from tasks.dataset.clips import mean_motion
 from tasks.errors import DatasetError
 from tasks.experiment import DataConfig
 
-_LEAST_PERCENT, _MOST_PERCENT = 10, 33
+_MIN_PERCENT, _MAX_PERCENT = 10, 33
 _ENOUGH_VIDEOS = 32
-"""With 32 the gate promotes a model that is 5 J better in 98 to 100 % of draws, with 16 in 63 to 87 %."""
+"""With 32 held-out videos the promotion gate almost always detects a gain of 5 J; with 16 it often misses one."""
 
 
 def percent_to_hold_out(snapshot: DatasetSnapshot) -> int:
-    """Return how many percent of the videos to keep aside: 10, and up to 33 where that would be less than 32 videos.
+    """Return the percentage of videos to hold out: 10, or up to 33 if that is needed to reach 32 videos.
 
-    Videos that are added never raise it. So what is aside now was aside before, and no earlier model has seen it.
+    Adding videos never raises the percentage, so a video that is held out now was held out for every earlier model.
     """
-    places = sorted(_place(video.video_id) for video in snapshot.videos)
-    needed = places[_ENOUGH_VIDEOS - 1] + 1 if len(places) >= _ENOUGH_VIDEOS else _MOST_PERCENT
-    return min(max(_LEAST_PERCENT, needed), _MOST_PERCENT)
+    buckets = sorted(_hash_bucket(video.video_id) for video in snapshot.videos)
+    needed = buckets[_ENOUGH_VIDEOS - 1] + 1 if len(buckets) >= _ENOUGH_VIDEOS else _MAX_PERCENT
+    return min(max(_MIN_PERCENT, needed), _MAX_PERCENT)
 
 
 def is_held_out(video_id: str, percent: int) -> bool:
-    """Tell whether a video belongs to the ``percent`` of all videos that are kept aside; more percent keep more."""
-    return _place(video_id) < percent
+    """Return whether a video is held out at ``percent``. A higher percentage holds out a superset."""
+    return _hash_bucket(video_id) < percent
 
 
-def _place(video_id: str) -> int:
+def _hash_bucket(video_id: str) -> int:
     """Return a number from 0 to 99 that depends on the content alone."""
     return int(video_id[:8], 16) % 100
 
 
 def held_out(snapshot: DatasetSnapshot, percent: int) -> DatasetSnapshot:
-    """Return the videos that are kept aside, on which models are compared."""
+    """Return the held-out videos of a dataset."""
     return replace(snapshot, videos=tuple(video for video in snapshot.videos if is_held_out(video.video_id, percent)))
 
 
 def training_clips(snapshot: DatasetSnapshot, config: DataConfig) -> DatasetSnapshot:
-    """Leave out the videos that are kept aside, and clips that are too short or move too little.
+    """Return the dataset without its held-out videos and without clips that are too short or have too little motion.
 
-    Clips whose motion is not known, those of schema version 1, stay. Raises DatasetError when nothing is left.
+    Clips of schema version 1, whose motion is unknown, are kept. Raises DatasetError if nothing is left.
     """
     videos = [video for video in snapshot.videos if not is_held_out(video.video_id, config.held_out_percent)]
     if snapshot.videos and not videos:

@@ -1,7 +1,7 @@
-"""Where frame pairs come from: versions of datasets, or scenes that are rendered while training runs.
+"""Sources of frame pairs: dataset versions, or synthetic scenes that are rendered during training.
 
-``scenes:2500`` in place of a dataset's URI stands for 2500 rendered scenes. Their masks are known exactly, which no
-dataset holds, so a method that reads masks learns from them without a label that anybody drew.
+``scenes:2500`` in place of a dataset's URI means the scenes of the seeds 0 to 2499. Unlike a dataset, they come with
+exact masks, so a method that needs masks can train on them without human labels.
 """
 
 from __future__ import annotations
@@ -30,13 +30,13 @@ from tasks.training._selection import training_clips
 
 _SCENES = re.compile(r"scenes:(\d+)")
 _RENDERER_VERSION = 3
-"""Raised when the same seeds give other scenes, so that a training is not continued on them."""
+"""Increment when the same seeds give different scenes, so that no run is resumed on other data."""
 
 _NUM_FRAMES, _GAPS = 3, (1, -1, 2, -2)
 _PAIRS = [(time, gap) for time in range(_NUM_FRAMES) for gap in _GAPS if 0 <= time + gap < _NUM_FRAMES]
 _FRAME_SIZE = (256, 448)  # rows and columns; optical flow is kept at half of it, which the motion network sees
-_ENOUGH_SCENES = "scenes:3000"  # for the motion network (pipelines/experiments/motion.yaml)
-_ENLARGED = 2  # times, for optical flow only, which ClipSegmenter also computes on frames of this size
+_DEFAULT_SCENES = "scenes:3000"  # for the motion network (pipelines/experiments/motion.yaml)
+_ENLARGED = 2  # upscaling before optical flow, to the frame size at which inference computes it
 
 
 def pin_dataset(uri: str, version: int | None = None) -> DatasetPin:
@@ -49,9 +49,9 @@ def pin_dataset(uri: str, version: int | None = None) -> DatasetPin:
 
 
 def scenes_for(experiment: ExperimentConfig) -> str:
-    """Return the rendered scenes for an experiment that needs no footage; raises ConfigError for others."""
+    """Return the default rendered scenes for a method that trains on masks; raises ConfigError for other methods."""
     if "mask" in build_method(experiment.method).reads:
-        return _ENOUGH_SCENES
+        return _DEFAULT_SCENES
     raise ConfigError(f"{experiment.name} learns from footage: name a dataset that gwm ingest wrote, by --dataset")
 
 
@@ -66,10 +66,10 @@ def open_pairs(pins: Sequence[DatasetPin], config: DataConfig) -> PairReader:
 
 
 class SceneReader:
-    """Frame pairs of rendered scenes, each rendered when it is first read and then kept, 1 MB a scene.
+    """Frame pairs of synthetic scenes. Each scene is rendered on first use and cached, at 1 MB per scene.
 
-    What is kept has its place from the start, which takes no memory until it is filled. Small pieces that outlive the
-    large pictures they were made of would keep the heap from shrinking: 9 MB a scene.
+    The cache is preallocated, and takes no physical memory until it is filled. Allocating small arrays between the
+    large temporary frames would fragment the heap and cost several times as much.
     """
 
     def __init__(self, num_scenes: int) -> None:
@@ -102,7 +102,7 @@ class SceneReader:
         scene = _scene(clip)
         size = (_ENLARGED * _FRAME_SIZE[1], _ENLARGED * _FRAME_SIZE[0])
         frames = [scene.frame(time) for time in range(_NUM_FRAMES)]
-        if clip % 2:  # one half looks like ordinary videos
+        if clip % 2:  # half of the scenes get the noise and compression of real video
             frames = recorded(frames, clip)
         enlarged = [_tensor(cv2.resize(frame, size)) for frame in frames]
         shrink = 2 * _ENLARGED

@@ -1,4 +1,4 @@
-"""One update of the weights by AdamW: parameter groups, learning rate, and steps whose numbers are not finite."""
+"""One AdamW update: parameter groups, the learning rate schedule, and skipping of non-finite steps."""
 
 from __future__ import annotations
 
@@ -19,15 +19,16 @@ from tasks.experiment import OptimisationConfig
 from tasks.training._sampling import random_seed_for
 
 MAX_SKIPS_IN_A_ROW = 25
-"""Single overflows happen, above all in bf16; after this many in a row training ends."""
+"""Isolated overflows are normal, especially in bf16. Training fails after this many consecutive ones."""
 
 
 @dataclass(frozen=True, kw_only=True)
 class StepOutcome:
-    """Numbers of one step, averaged over the global batch.
+    """Metrics of one step, averaged over the global batch.
 
-    gradient_norm: 2-norm over all parameters before clipping.
-    skipped: loss or gradient was not finite, and the step changed neither weights nor optimiser nor buffers.
+    Attributes:
+        gradient_norm: 2-norm over all parameters before clipping.
+        skipped: the loss or gradient was not finite, so weights, optimiser and buffers are unchanged.
     """
 
     step: int
@@ -67,10 +68,11 @@ def train_step(
     rank: int,
     device: torch.device,
 ) -> StepOutcome:
-    """Do update number ``step`` (from 0) on this worker's share of the batch.
+    """Run update number ``step`` (from 0) on this worker's part of the global batch.
 
-    network: the method, its refinement, or the distributed wrapper of either. All workers see the averaged loss and
-    gradient, so they skip the same steps. A sample counts the same on a worker with fewer of them.
+    ``network`` is the method, a wrapper that adds a loss, or the DistributedDataParallel of either. All workers see the
+    averaged loss and gradient, so they skip the same steps. Every sample has the same weight, also when the batch does
+    not divide evenly among the workers.
     """
     method = cast(Method, network.module if isinstance(network, nn.parallel.DistributedDataParallel) else network)
     rate = learning_rate_at(step, config)
@@ -107,7 +109,7 @@ def train_step(
 
 
 def _averaged(values: Tensor) -> list[float]:
-    """Average over workers, all values at once."""
+    """Average the values over all workers with a single all-reduce."""
     if _num_workers() > 1:
         dist.all_reduce(values)
         values /= _num_workers()
@@ -128,7 +130,7 @@ _UNDECAYED_MODULES: tuple[type[nn.Module], ...] = (
     nn.Embedding,
 )
 
-# Embeddings that are plain parameters, of Swin and of a ViT.
+# Embeddings that Swin and ViT store as plain parameters.
 _UNDECAYED_NAMES = ("relative_position_bias_table", "pos_embed", "cls_token")
 
 
@@ -151,8 +153,8 @@ def parameter_groups(
 ) -> list[dict[str, object]]:
     """Split the trainable parameters into groups with and without weight decay, in the module's own order.
 
-    Without decay: scales and biases of norm layers, and embeddings. rate_factors: see ``Method.rate_factors``; each
-    other factor than 1 adds two groups, whose ``rate_factor`` multiplies the learning rate.
+    Norm layers and embeddings get no decay. Each factor other than 1 in ``rate_factors`` (see ``Method.rate_factors``)
+    adds two more groups, whose ``rate_factor`` multiplies the learning rate.
     """
     by_prefix = rate_factors or {}
     undecayed = {
@@ -182,6 +184,6 @@ def build_optimiser(method: Method, config: OptimisationConfig) -> torch.optim.A
 
 
 def set_learning_rate(optimiser: torch.optim.Optimizer, rate: float) -> None:
-    """Set the learning rate of all parameter groups, times their factor; groups of old checkpoints have none."""
+    """Set each parameter group's learning rate to ``rate`` times its factor, which legacy checkpoints lack."""
     for group in optimiser.param_groups:
         group["lr"] = rate * group.get("rate_factor", 1.0)

@@ -1,7 +1,7 @@
-"""Train a model on datasets: begin or continue its run, train, and hand the model over.
+"""The driver of a training run: start or resume it, train, publish the model, and log it to MLflow.
 
-Every stage looks for what an earlier attempt left. So the same call with the same arguments continues a training that
-was killed, and returns the result of a finished one.
+Every step first checks what an earlier attempt has completed. So repeating a call resumes an interrupted run, and
+returns the result of a finished one.
 """
 
 from __future__ import annotations
@@ -36,9 +36,9 @@ from tasks.tracking import (
 )
 from tasks.training._checkpoint import Checkpoint, latest_checkpoint
 from tasks.training._job import TrainingJob
-from tasks.training._loop import ProgressCallback, WorkerPlace, run_training
+from tasks.training._loop import ProgressCallback, WorkerContext, run_training
+from tasks.training._mlflow import open_mlflow_run, report_with_retries, send_pictures, with_mlflow_run
 from tasks.training._preemption import checkpoint_before_sigterm
-from tasks.training._records import begin_record, open_record, patiently, send_pictures
 from tasks.training._roles import find_roles
 from tasks.training._run_folder import SECOND_STAGE, RunFolder, TrainingProgress, find_run_folder
 from tasks.training._sources import pin_dataset
@@ -50,14 +50,18 @@ _TRAINING_ID = re.compile(r"^[A-Za-z0-9][A-Za-z0-9_.\-]{0,127}$")
 
 @dataclass(frozen=True, kw_only=True)
 class TrainingResult:
-    """What a finished training left behind.
+    """The result of a finished training run.
 
-    run_id: MLflow's run. model_uri: folder of the model, which is also a model reference.
-    logged_model: the model in MLflow, ``runs:/<id>/model``. metrics: last values of the curves, by name.
-    unsent: where MLflow did not answer, so that run_id and logged_model may be None, what to do about it.
-    joint_datasets: what was trained on together with the dataset.
-    registered_as, registered_version: in MLflow's model registry; None when it was not asked for.
-    resumed_from_step: 0 when nothing was there before. already_finished: an earlier call had done it all.
+    Attributes:
+        run_id: the MLflow run.
+        model_uri: the model's folder, which is also a model reference.
+        logged_model: the model in MLflow, ``runs:/<id>/model``.
+        metrics: the last logged value of each metric.
+        joint_datasets: further datasets that were trained on.
+        registered_as, registered_version: in MLflow's model registry; None if registration was not requested.
+        resumed_from_step: 0 for a new run.
+        already_finished: an earlier call had completed the run.
+        unsent: a message for the user if MLflow was unreachable; ``run_id`` and ``logged_model`` may then be None.
     """
 
     training_id: str
@@ -88,28 +92,33 @@ def train(
     register_as: str | None = None,
     on_progress: ProgressCallback | None = None,
 ) -> TrainingResult:
-    """Train ``experiment`` on a version of a dataset (the newest for None), continuing whatever was begun.
+    """Train ``experiment`` on a version of a dataset (the latest for None), resuming a run that was started before.
 
-    An experiment with refinement has two or three stages, each a training with a run of its own. The first is the
-    training of the same experiment without refinement, and is not repeated when that was done before. The last is
-    returned.
+    An experiment with refinement has two or three stages, each with a run of its own, and the last one's result is
+    returned. The first stage is the same experiment without refinement, and is reused if it was trained before.
 
-    joint: further datasets and versions to train on together with the first (``_sampling.py``).
-    training_id: names the run; by default it follows from the experiment, the datasets' versions and the initial
-        model. initial_model: reference of a model whose weights to start from.
-    register_as: name in MLflow's registry. on_progress: called about once a second.
+    Args:
+        joint: further datasets and versions to train on together with the first (see ``_sampling.py``).
+        training_id: names the run; by default it is derived from the experiment, the data and the initial model.
+        initial_model: reference of a model to fine-tune.
+        register_as: name in MLflow's registry.
+        on_progress: called about once a second.
 
-    Raises DatasetError, ConfigError, StorageError or ModelNotFoundError before anything is trained; TrainingError when
-    training diverges or its workers die too often.
+    Raises:
+        DatasetError, ConfigError, StorageError, ModelNotFoundError: for bad input, before training starts.
+        TrainingError: if training diverges or its workers die too often.
     """
-    pins, (first_stage, *refinements) = _pinned([(dataset_uri, version), *joint]), _whole(experiment, settings).stages()
+    pins, (first_stage, *refinements) = (
+        _pinned([(dataset_uri, version), *joint]),
+        _with_weight_hashes(experiment, settings).stages(),
+    )
     if not refinements:
         return _train_stage(first_stage, pins, settings, training_id, initial_model, register_as, on_progress)
     steps = experiment.optimisation.num_steps, len(refinements) * experiment.second_stage().optimisation.num_steps
     first_id = training_id and training_id.partition(SECOND_STAGE)[0]
-    progress = _counting(on_progress, 0, sum(steps))
+    progress = _overall_progress(on_progress, 0, sum(steps))
     first = _train_stage(first_stage, pins, settings, first_id, initial_model, None, progress)
-    progress = _counting(on_progress, steps[0], sum(steps))
+    progress = _overall_progress(on_progress, steps[0], sum(steps))
     return _refine_in_stages(refinements, pins, settings, first.training_id, first.model_uri, register_as, progress)
 
 
@@ -123,9 +132,9 @@ def refine(
     register_as: str | None = None,
     on_progress: ProgressCallback | None = None,
 ) -> TrainingResult:
-    """Refine a trained model, by the settings of its training with ``overrides``. Continues as ``train`` does.
+    """Run the refinement stages on a trained model, with its own config plus ``overrides``. Resumes like ``train``.
 
-    model: reference that always means the same model, so no alias.
+    ``model`` must always refer to the same model, so it can not be an alias.
     """
     trained = read_experiment(location(resolve_model(model, settings)))
     experiment = resolve_experiment(trained.model_dump(mode="json"), ["refinement.enabled=true", *overrides])
@@ -144,11 +153,11 @@ def _refine_in_stages(
 ) -> TrainingResult:
     """Train each stage from the model of the one before it, and return the last result.
 
-    first_id: of the training without refinement, which names these; None names them by what decides their outcome.
+    The stages' ids are derived from ``first_id``, the id of the run without refinement; for None, from their settings.
     """
     steps = stages[0].second_stage().optimisation.num_steps
     for number, stage in enumerate(stages, 1):
-        progress = _counting(on_progress, (number - 1) * steps, len(stages) * steps)
+        progress = _overall_progress(on_progress, (number - 1) * steps, len(stages) * steps)
         name = first_id and f"{first_id}{SECOND_STAGE}{stage.fingerprint()}"
         register = register_as if number == len(stages) else None
         result = _train_stage(stage, pins, settings, name, model, register, progress)
@@ -177,7 +186,7 @@ def _train_stage(
     if finished is not None:
         result = known_fields(TrainingResult, {**finished, "already_finished": True})
         return _registered(result, run, settings, register_as)
-    job = begin_record(
+    job = with_mlflow_run(
         TrainingJob(
             training_id=name,
             attempt=uuid.uuid4().hex,
@@ -192,18 +201,18 @@ def _train_stage(
     )
     with _failure_recorded(job):
         result = _train(job, on_progress)
-    told = patiently(run, lambda: _registered(_hand_over(job, result), run, settings, register_as))
-    return replace(result, unsent=told) if isinstance(told, str) else told
+    reported = report_with_retries(run, lambda: _registered(_log_result(job, result), run, settings, register_as))
+    return replace(result, unsent=reported) if isinstance(reported, str) else reported
 
 
-def _whole(experiment: ExperimentConfig, settings: Settings) -> ExperimentConfig:
-    """Return the experiment with the hashes of the weights that its model will need; this fetches them."""
+def _with_weight_hashes(experiment: ExperimentConfig, settings: Settings) -> ExperimentConfig:
+    """Fetch the pretrained weights that the method needs, and return the experiment with their hashes filled in."""
     method = experiment.method.pinned(lambda name: fetch_weights(name, cache=settings.weights_path).sha256)
     return experiment.model_copy(update={"method": method})
 
 
-def _counting(on_progress: ProgressCallback | None, done: int, num_steps: int) -> ProgressCallback | None:
-    """Let progress count the steps of both stages: ``done`` before this one, ``num_steps`` in all."""
+def _overall_progress(on_progress: ProgressCallback | None, done: int, num_steps: int) -> ProgressCallback | None:
+    """Wrap ``on_progress`` to count over all stages: ``done`` steps precede this stage, of ``num_steps`` in total."""
     if on_progress is None:
         return None
 
@@ -221,7 +230,7 @@ def default_training_id(
     initial_model: str | None = None,
     joint: Sequence[DatasetPin] = (),
 ) -> str:
-    """Return the experiment's name, the dataset's version, and a digest of all that decides the outcome."""
+    """Return an id made of the experiment's name, the dataset's version and a digest of config and data."""
     others = "".join(f" {pin}" for pin in joint)
     what = f"{experiment.fingerprint()} {dataset_uri} {dataset_version} {initial_model}{others}"
     return f"{experiment.name}-v{dataset_version}-{hashlib.sha256(what.encode()).hexdigest()[:12]}"
@@ -260,17 +269,17 @@ def _train(job: TrainingJob, on_progress: ProgressCallback | None) -> TrainingRe
     )
 
 
-def _hand_over(job: TrainingJob, result: TrainingResult) -> TrainingResult:
-    """Give MLflow all that it does not have yet. Nothing is left to do then, and the run's folder says so."""
-    record = open_record(job)
+def _log_result(job: TrainingJob, result: TrainingResult) -> TrainingResult:
+    """Upload what MLflow does not have yet, then write ``result.json``, which marks the run as complete."""
+    record = open_mlflow_run(job)
     send_pictures(job.run, record)
     record.send(PendingPoints.from_json(_last_checkpoint(job).state["outbox"]).points)
     logged_model = log_model(record, job.run.model)
     record.set_tags({"gwm.weights_sha256": read_description(job.run.model)["weights_sha256"]})
     record.set_status("FINISHED")
-    told = replace(result, run_id=record.run_id, logged_model=logged_model)
-    job.run.write("result", vars(told))
-    return told
+    logged = replace(result, run_id=record.run_id, logged_model=logged_model)
+    job.run.write("result", vars(logged))
+    return logged
 
 
 def _launch(job: TrainingJob, on_progress: ProgressCallback | None) -> None:
@@ -278,7 +287,7 @@ def _launch(job: TrainingJob, on_progress: ProgressCallback | None) -> None:
     before_sigterm = checkpoint_before_sigterm(job.run, job.attempt, job.settings.train_stop_seconds)
     if job.settings.train_workers == 0:
         with before_sigterm:
-            run_training(job, WorkerPlace(device=torch.device(own_device(job.settings))), on_progress)
+            run_training(job, WorkerContext(device=torch.device(own_device(job.settings))), on_progress)
         return
     from tasks.compute.cluster import ray_session  # Ray takes seconds to import, and is not needed to use a model
     from tasks.training._ray_train import train_on_ray
@@ -306,7 +315,7 @@ def _publish_model(job: TrainingJob, last: Checkpoint) -> None:
     if not is_model(job.run.model):
         device = own_device(job.settings)
         method = load_model(last.folder, device=device).method
-        # A method that knows its foreground needs no counts of what motion chose.
+        # A method with a fixed foreground segment needs no roles.
         roles = None if method.foreground else find_roles(method, job.datasets, job.experiment.data, device=device)
         publish_copy(last.folder, job.run.model, roles)
 
@@ -324,12 +333,12 @@ def _registered(result: TrainingResult, run: RunFolder, settings: Settings, regi
 
 @contextmanager
 def _failure_recorded(job: TrainingJob) -> Iterator[None]:
-    """Tell MLflow why the block ends by an error; a killed training stays RUNNING until it is continued."""
+    """Record an exception of the block in MLflow. A run whose process is killed stays RUNNING until it is resumed."""
     try:
         yield
     except BaseException as error:
         with suppress(StorageError):  # the error that ended the training matters more
-            record = open_record(job)
+            record = open_mlflow_run(job)
             record.set_tags({"gwm.error": f"{type(error).__name__}: {error}"[:500]})
             record.set_status("FAILED" if isinstance(error, Exception) else "KILLED")
         raise

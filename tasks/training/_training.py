@@ -1,4 +1,4 @@
-"""What a training is: all that decides its outcome, as ``training.json`` has it and as later releases read it."""
+"""The identity of a training run, as stored in ``training.json``: everything that determines its outcome."""
 
 from __future__ import annotations
 
@@ -13,12 +13,12 @@ from tasks.tracking import flatten
 
 Record = TypeVar("Record")
 
-_LEFT_TO_THE_MACHINE = "auto"
+_AUTO = "auto"
 
 
 @dataclass(frozen=True, kw_only=True)
 class Training:
-    """An experiment on versions of datasets. initial_model: reference of the model whose weights it starts from."""
+    """An experiment, pinned dataset versions, and the reference of the model to fine-tune, if any."""
 
     experiment: ExperimentConfig
     datasets: tuple[DatasetPin, ...]
@@ -37,7 +37,7 @@ class Training:
 
     @classmethod
     def of_record(cls, record: Mapping[str, Any]) -> Training:
-        """Read a record of this release or an earlier one: settings that it does not have are at their defaults."""
+        """Read a record of this release or an earlier one; missing settings get their defaults."""
         pins = [(record["dataset_uri"], record["dataset_version"])]
         pins += [(pin["uri"], pin["version"]) for pin in record.get("joint_datasets", ())]
         return cls(
@@ -47,12 +47,12 @@ class Training:
         )
 
     def differences(self, other: Training) -> list[str]:
-        """Say what differs. A setting that one of both leaves to the machine does not."""
+        """Describe each setting that differs. ``auto`` on either side matches any value."""
         before, now = flatten(self.record()), flatten(other.record())
         return [
             f"{key} was {before.get(key)!r}, now {now.get(key)!r}"
             for key in sorted({*before, *now})
-            if before.get(key) != now.get(key) and _LEFT_TO_THE_MACHINE not in (before.get(key), now.get(key))
+            if before.get(key) != now.get(key) and _AUTO not in (before.get(key), now.get(key))
         ]
 
 
@@ -62,6 +62,6 @@ def _absolute(uri: str) -> str:
 
 
 def known_fields(kind: type[Record], record: Mapping[str, Any]) -> Record:
-    """Make a dataclass of a record; what only another release wrote into it is left out."""
+    """Build a dataclass from a record, ignoring fields that only another release knows."""
     names = {field.name for field in fields(kind)}  # type: ignore[arg-type]  # it is a dataclass
     return kind(**{name: value for name, value in record.items() if name in names})

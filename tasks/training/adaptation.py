@@ -1,13 +1,11 @@
-"""Test-time adaptation: train a finished model a few steps further on the one clip that is about to be segmented.
+"""Test-time adaptation: fine-tune a trained model for a few steps on the clip that is about to be segmented.
 
-GWM, section 4.3 and Table 4: 20 steps of the training loss for each test video, by the training's own settings, and no
-label. The authors released no code; where the paper is silent, training continues as if it had not ended, except that
+GWM, section 4.3 and Table 4: 20 steps of the training loss per test video, with the training's settings and no labels.
+The authors released no code. Where the paper is silent, training simply continues, with two exceptions:
 
-- the learning rate is that of the last step, or a tenth of the full rate where it decayed below that. At the full rate
-  the loss of gwm_unet_davis16 rises on both clips of DAVIS2016 that were tried, by 27 and 35 %; at a tenth it falls on
-  all four that were tried, by 4 to 15 %;
-- batch normalisation keeps the statistics of the training. Those of a single clip cost that model 21 J on ``dog``
-  before a weight has changed. GWM's MaskFormer has no such layers.
+- The learning rate is that of the last step, but at least a tenth of the peak rate. At the peak rate the loss rises.
+- Batch normalisation keeps its training statistics, because those of a single clip degrade the masks badly before any
+  weight has changed. GWM's MaskFormer has no such layers.
 """
 
 from __future__ import annotations
@@ -31,25 +29,27 @@ from tasks.training._clip_samples import choose_pairs, clip_samples
 from tasks.training._step import build_optimiser, learning_rate_at, train_step
 
 NO_MOTION_PX = 0.1
-"""Motion below this is noise of the optical flow estimator; px of the reduced frame."""
+"""Optical flow below this is estimator noise; in pixels of the downscaled frame."""
 
 FLAT_LEVELS = 2
-"""A frame shows nothing if its brightest and darkest values, of 0..255, are no farther apart."""
+"""A frame is blank if its brightest and darkest values (0..255) differ by no more than this."""
 
-LEAST_RATE_SHARE = 0.1
-"""Of the full learning rate: see above."""
+MIN_RATE_FRACTION = 0.1
+"""Lower bound of the default learning rate, as a fraction of the training's peak rate."""
 
-_MOVING_SHARE = 0.01  # of the pixels, so that a single wild vector is no motion
-_LOSS_BATCHES = 2  # that the loss before and after is the mean of
+_MIN_MOVING_FRACTION = 0.01  # of the pixels, so that a single outlier vector does not count as motion
+_LOSS_BATCHES = 2  # batches over which the loss before and after adaptation is averaged
 
 
 @dataclass(frozen=True, kw_only=True)
 class AdaptationOptions:
     """How a model is adapted to a clip.
 
-    num_steps: updates (paper: 20). learning_rate: None takes the one described above. max_pairs: frame pairs that are
-    held in memory, 1 to 4 MB each. max_side: frames are reduced to this longer side before optical flow; 854 is that of
-    DAVIS at 480p, which training sees.
+    Attributes:
+        num_steps: number of updates (paper: 20).
+        learning_rate: None uses ``adaptation_rate``.
+        max_pairs: frame pairs held in memory, 1 to 4 MB each.
+        max_side: frames are downscaled to this longer side before optical flow; 854 is DAVIS at 480p, as in training.
     """
 
     num_steps: int = 20
@@ -59,7 +59,7 @@ class AdaptationOptions:
 
     @property
     def sentence(self) -> str:
-        """What was done to a model, for its name beside scores."""
+        """A description to show beside the model's name in reports."""
         rate = f" at rate {self.learning_rate:.1e}" if self.learning_rate else ""
         return f"adapted to each sequence in {self.num_steps} steps{rate}"
 
@@ -77,7 +77,9 @@ class AdaptationOptions:
 class AdaptationRecord:
     """What the adaptation to one clip did.
 
-    loss_before, loss_after: training loss on the same pairs. skipped: why the model was not adapted; None if it was.
+    Attributes:
+        loss_before, loss_after: the training loss on the same frame pairs.
+        skipped: why the model was not adapted; None if it was.
     """
 
     num_steps: int
@@ -89,7 +91,7 @@ class AdaptationRecord:
 
     @property
     def sentence(self) -> str:
-        """The record in words."""
+        """The record as one line for the user."""
         if self.skipped is not None:
             return f"not adapted: {self.skipped}"
         return (
@@ -122,7 +124,7 @@ class ClipAdapter:
         self._device = device
 
     def adapt(self, item: FootageItem, decode: DecodeOptions | None = None) -> tuple[Method, AdaptationRecord]:
-        """Return the model for a clip and what was done; the model as it is, with the reason, where nothing can be.
+        """Return the model adapted to a clip, and a record. If the clip is unusable, the model is returned unchanged.
 
         Raises FootageError for footage that can not be read.
         """
@@ -152,7 +154,7 @@ class ClipAdapter:
         num_frames = probe(item).num_frames if decode.fps is None else None
         if num_frames is None:
             num_frames = sum(1 for _ in iterate_frames(item, decode))
-        usable = _Usable()
+        usable = _PairFilter()
         try:
             samples = clip_samples(
                 (frame.image for frame in iterate_frames(item, decode)),
@@ -199,8 +201,8 @@ def adapt_method(
 
 
 def adaptation_rate(config: OptimisationConfig) -> float:
-    """Return the learning rate at which a training ended, or a tenth of its full rate where it ended below that."""
-    return max(learning_rate_at(config.num_steps - 1, config), LEAST_RATE_SHARE * config.learning_rate)
+    """Return the training's final learning rate, but at least a tenth of its peak rate."""
+    return max(learning_rate_at(config.num_steps - 1, config), MIN_RATE_FRACTION * config.learning_rate)
 
 
 @torch.no_grad()
@@ -218,8 +220,8 @@ def mean_loss(
     return total / len(chosen)
 
 
-class _Usable:
-    """Tells whether something can be learnt from a pair, and remembers what the others lacked."""
+class _PairFilter:
+    """Rejects blank and static frame pairs, and counts them to explain why a clip has no samples."""
 
     def __init__(self) -> None:
         self.num_flat = 0
@@ -228,8 +230,8 @@ class _Usable:
     def __call__(self, pair: FramePair) -> bool:
         flat = int(pair.image.max()) - int(pair.image.min()) <= FLAT_LEVELS
         length_px = pair.flow.nan_to_num(0.0).square().sum(0).sqrt()
-        # without optical flow nobody knows
-        moves = length_px.numel() == 0 or bool((length_px > NO_MOTION_PX).float().mean() > _MOVING_SHARE)
+        # without optical flow, assume that there is motion
+        moves = length_px.numel() == 0 or bool((length_px > NO_MOTION_PX).float().mean() > _MIN_MOVING_FRACTION)
         self.num_flat += flat
         self.num_still += not flat and not moves
         return not flat and moves
@@ -238,8 +240,8 @@ class _Usable:
         if self.num_flat + self.num_still == 0:
             return "the clip ended before its first frame pair"
         if self.num_flat:
-            return f"{self.num_flat} frames looked at are of one flat colour, {self.num_still} do not move"
-        return f"nothing moves in {self.num_still} frame pairs looked at"
+            return f"of the sampled frames, {self.num_flat} are of one flat colour and {self.num_still} do not move"
+        return f"nothing moves in the {self.num_still} sampled frame pairs"
 
 
 def _stacked(samples: Sequence[Mapping[str, Tensor]]) -> dict[str, Tensor]:

@@ -1,4 +1,4 @@
-"""Pretrained weights by name, and the networks built from them: optical flow estimators, backbones, features."""
+"""Bundled checkpoints, named pretrained weights, and networks built from them: optical flow, backbones, features."""
 
 from tasks.weights._catalogue import CLICK_WEIGHTS, NAMED_WEIGHTS, THINGS_FEATURES, web_address
 from tasks.weights._fetch import (

@@ -1,7 +1,7 @@
-"""The weights that this project knows by name.
+"""Catalogue of the pretrained weights that commands and presets accept by name.
 
-A SHA-256 stands here where somebody publishes it: torchvision and timm in their files' names (the first eight digits),
-Git LFS on model hubs, or several independent records of one file.
+An entry has a SHA-256 only if one is published: in the file name by torchvision and timm (the first eight digits), by
+Git LFS on model hubs, or by several independent records of the same file.
 """
 
 from __future__ import annotations
@@ -14,10 +14,14 @@ from urllib.parse import urlsplit
 
 @dataclass(frozen=True)
 class NamedWeights:
-    """One file of weights.
+    """One downloadable weights file.
 
-    network: which it fits. labels: what it was trained with beside images. sha256: all 64 hex digits or the first 8.
-    saved_as: name in the cache, where the source's own is not unique.
+    Attributes:
+        network: the architecture that the weights fit.
+        what: description for ``gwm weights``.
+        labels: the supervision used to train them, or ``none``.
+        sha256: all 64 hex digits, or the first 8.
+        saved_as: file name in the cache, if the name in the URL is not unique.
     """
 
     network: str
@@ -35,7 +39,7 @@ class NamedWeights:
 
 
 def web_address(url: str) -> str:
-    """Return where a browser finds a file; for those of the Hugging Face hub fsspec has addresses of its own."""
+    """Return the URL to open in a browser: fsspec's ``hf://`` URIs are converted, other URLs stay as they are."""
     on_hub = re.fullmatch(r"hf://([^@]+)@([^/]+)/(.+)", url)
     if on_hub is None:
         return url
@@ -55,16 +59,16 @@ _ARFLOW = "https://github.com/lliuz/ARFlow/raw/master/checkpoints"
 _TIMM = "https://github.com/rwightman/pytorch-image-models/releases/download"
 _SWIN = "https://github.com/SwinTransformer/storage/releases/download"
 
-# Digits: torchvision.models.optical_flow, Raft_Large_Weights and Raft_Small_Weights, whose names these are.
+# Names and hash prefixes are those of Raft_Large_Weights and Raft_Small_Weights in torchvision.models.optical_flow.
 _RAFT = {
-    "large-c-t-v1": ("22a6c225", "the authors' raft-things ported, on FlyingChairs and FlyingThings"),
-    "large-c-t-v2": ("1bb1363a", "torchvision's own training on FlyingChairs and FlyingThings"),
-    "large-c-t-skht-v1": ("0b8c9e55", "the authors' raft-sintel ported, further on Things, KITTI, HD1K and Sintel"),
-    "large-c-t-skht-v2": ("ff5fadd5", "torchvision's own training, further on Things, KITTI, HD1K and Sintel"),
-    "large-c-t-skht-k-v1": ("4a6a5039", "the authors' raft-kitti ported"),
-    "large-c-t-skht-k-v2": ("b5c70766", "torchvision's own training, last on KITTI"),
-    "small-c-t-v1": ("ad48884c", "the authors' raft-small ported, on FlyingChairs and FlyingThings"),
-    "small-c-t-v2": ("01064c6d", "torchvision's own training on FlyingChairs and FlyingThings"),
+    "large-c-t-v1": ("22a6c225", "port of the authors' raft-things, trained on FlyingChairs and FlyingThings"),
+    "large-c-t-v2": ("1bb1363a", "trained by torchvision on FlyingChairs and FlyingThings"),
+    "large-c-t-skht-v1": ("0b8c9e55", "port of the authors' raft-sintel, fine-tuned on Things, KITTI, HD1K and Sintel"),
+    "large-c-t-skht-v2": ("ff5fadd5", "trained by torchvision, fine-tuned on Things, KITTI, HD1K and Sintel"),
+    "large-c-t-skht-k-v1": ("4a6a5039", "port of the authors' raft-kitti"),
+    "large-c-t-skht-k-v2": ("b5c70766", "trained by torchvision, fine-tuned last on KITTI"),
+    "small-c-t-v1": ("ad48884c", "port of the authors' raft-small, trained on FlyingChairs and FlyingThings"),
+    "small-c-t-v2": ("01064c6d", "trained by torchvision on FlyingChairs and FlyingThings"),
 }
 
 
@@ -89,19 +93,19 @@ def _from_hub(network: str, what: str, repository: str, revision: str, sha256: s
 
 
 THINGS_FEATURES = "dinov2-vit-s14"
-"""By what whole things are known: the head in the package was trained on them."""
+"""Backbone of the objectness prior; the bundled head was trained on its features."""
 
 CLICK_WEIGHTS = "sam2.1-hiera-tiny"
-"""By what ``gwm review`` outlines what somebody clicks on."""
+"""The promptable model that turns clicks into masks in ``gwm review``."""
 
 NAMED_WEIGHTS: dict[str, NamedWeights] = {
     **{f"raft-{name}": _raft(name, digits, what) for name, (digits, what) in _RAFT.items()},
     # The authors ship this file in an archive; several projects recorded the same hash from the archive and this copy.
     "raft-things": NamedWeights(
         "raft-large",
-        "RAFT large, the authors' checkpoint on FlyingChairs and FlyingThings; GWM's flows",
+        "RAFT large, the authors' checkpoint trained on FlyingChairs and FlyingThings; used by GWM",
         _SYNTHETIC,
-        "code BSD-3-Clause; of the weights unknown: see https://github.com/princeton-vl/RAFT/issues/110",
+        "code BSD-3-Clause; weights unknown, see https://github.com/princeton-vl/RAFT/issues/110",
         "https://github.com/sczhou/ProPainter/releases/download/v0.1.0/raft-things.pth",
         "fcfa4125d6418f4de95d84aec20a3c5f4e205101715a79f193243c186ac9a7e1",
     ),
@@ -123,21 +127,21 @@ NAMED_WEIGHTS: dict[str, NamedWeights] = {
     ),
     "dinov2-vit-s14": _from_hub(
         "dinov2-vit-s14",
-        "DINOv2 ViT-S/14, its authors' file: knows things by their look",
+        "DINOv2 ViT-S/14, the authors' file: features of the default pipeline",
         "facebook/dinov2-small",
         "ed25f3a31f01632728cabb09d1542f84ab7b0056",
         "ae1e99fcefd534ed978cdeb8326f08030c96e28b7a81ffcbc98a857c84d14be1",
     ),
     "dinov2-vit-b14": _from_hub(
         "dinov2-vit-b14",
-        "DINOv2 ViT-B/14, its authors' file: four times the size",
+        "DINOv2 ViT-B/14, the authors' file: four times the size of ViT-S/14",
         "facebook/dinov2-base",
         "f9e44c814b77203eaa57a6bdbbd535f21ede1415",
         "d73036b56966966d07975d696bde331762f37297e2f095de8cea0040c3aa0841",
     ),
     CLICK_WEIGHTS: NamedWeights(
         CLICK_WEIGHTS,
-        "SAM 2.1 tiny, its authors' file: for clicks in gwm review alone",
+        "SAM 2.1 tiny, the authors' file: used only for clicks in gwm review",
         "masks",
         "Apache-2.0 (facebookresearch/sam2)",
         "hf://facebook/sam2.1-hiera-tiny@de431c4043854a71d8101e17995dfe596bf101a5/model.safetensors",
@@ -167,7 +171,7 @@ NAMED_WEIGHTS: dict[str, NamedWeights] = {
         f"{_TORCHVISION}/resnet50-0676ba61.pth",
         "0676ba61b6795bbe1773cffd859882e5e297624d384b6993f7c9e683e722fb8a",
     ),
-    # The authors' file is no longer where they say. This one has the digits of its hash in its name.
+    # The authors' download link is dead. This file has a prefix of its hash in its name.
     "densecl-resnet50": NamedWeights(
         "resnet50",
         "ResNet-50 by DenseCL, 200 epochs of self-supervision, trained by MMSelfSup; for IMAS and RCF",
@@ -217,8 +221,8 @@ NAMED_WEIGHTS: dict[str, NamedWeights] = {
             "pwc", what, _SYNTHETIC, _PWC_LICENCE, f"https://github.com/NVlabs/PWC-Net/raw/master/PyTorch/{file}"
         )
         for dataset, what, file in (
-            ("chairs", "PWC-Net, the authors' checkpoint before Sintel", "pwc_net_chairs.pth.tar"),
-            ("sintel", "PWC-Net, the authors' checkpoint trained on to Sintel", "pwc_net.pth.tar"),
+            ("chairs", "PWC-Net, the authors' checkpoint before fine-tuning on Sintel", "pwc_net_chairs.pth.tar"),
+            ("sintel", "PWC-Net, the authors' checkpoint fine-tuned on Sintel", "pwc_net.pth.tar"),
         )
     },
 }

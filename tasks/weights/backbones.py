@@ -1,4 +1,4 @@
-"""Pretrained backbones from a reference, under the names that the networks here load."""
+"""Load a pretrained backbone and convert its parameter names to those that the networks in ``model/`` use."""
 
 from __future__ import annotations
 
@@ -16,10 +16,7 @@ from tasks.weights._fetch import fetch_weights
 
 @dataclass(frozen=True, kw_only=True, eq=False)
 class Backbone:
-    """Weights of a backbone, whole and under timm's names, without a classifier.
-
-    sha256: of the file that they were read from.
-    """
+    """A complete state dict under timm's parameter names, without a classifier, and the SHA-256 of its source file."""
 
     source: str
     sha256: str
@@ -34,10 +31,15 @@ def load_backbone(
     cache: Path | None = None,
     on_bytes: OnBytes | None = None,
 ) -> Backbone:
-    """Fetch, read and rename the backbone that ``reference`` names (see ``_fetch.py``).
+    """Fetch, read and convert a backbone.
 
-    networks: names of the networks that are allowed; any when empty. Raises WeightsError if the weights can not be
-    found, are of another network, or are incomplete. on_bytes: called with the progress of a download.
+    Args:
+        reference: a name, a path or a URI (see ``_fetch.py``).
+        networks: the allowed architectures; empty allows any.
+        on_bytes: receives the download progress.
+
+    Raises:
+        WeightsError: if the weights are missing, incomplete or of another architecture.
     """
     local = fetch_weights(reference, sha256, networks=networks, cache=cache, on_bytes=on_bytes)
     found = convert_backbone(load_state_dict(local.path), source=reference)

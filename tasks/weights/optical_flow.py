@@ -13,8 +13,8 @@ from tasks.weights._catalogue import NAMED_WEIGHTS, names_for
 from tasks.weights._fetch import fetch_weights
 
 DEFAULT_WEIGHTS = {"raft-large": "raft-large-c-t-v1", "raft-small": "raft-small-c-t-v1"}
-"""The authors' checkpoints of FlyingChairs and FlyingThings as torchvision ported them. GWM computed its flows with the
-original of the first, ``raft-things``."""
+"""torchvision's ports of the authors' checkpoints, trained on FlyingChairs and FlyingThings. GWM computed its optical
+flow with the original of the first one, ``raft-things``."""
 
 ESTIMATORS: dict[EstimatorName, tuple[str, dict[str, Any]]] = {
     "dis": ("dis", {"preset": "medium"}),
@@ -23,23 +23,23 @@ ESTIMATORS: dict[EstimatorName, tuple[str, dict[str, Any]]] = {
     "dis-ultrafast": ("dis", {"preset": "ultrafast"}),
     "raft-large": ("raft-large", {}),
     "raft-small": ("raft-small", {}),
-    # 20 updates, as in MG's released script, which GWM's flows come from
+    # 20 updates, as in the released script of Motion Grouping, which GWM's optical flow comes from
     "raft-large-20": ("raft-large", {"num_updates": 20}),
     "raft-small-20": ("raft-small", {"num_updates": 20}),
-    # about twice as fast on CPUs with AMX or AVX512-BF16; other flow, so recipes must tell them apart
+    # About twice as fast on CPUs with AMX or AVX512-BF16. The flow differs, so these have names of their own.
     "raft-large-bf16": ("raft-large", {"bf16": True}),
     "raft-small-bf16": ("raft-small", {"bf16": True}),
     "raft-large-20-bf16": ("raft-large", {"num_updates": 20, "bf16": True}),
     "pwc": ("pwc", {}),
-    # rows and columns that the network sees: the first for KITTI's weights, the second for Sintel's (ARFlow's README)
+    # Input height and width: the first size is for the KITTI weights, the second for Sintel's (ARFlow's README).
     "arflow": ("arflow", {"size": (384, 640)}),
     "arflow-448x1024": ("arflow", {"size": (448, 1024)}),
 }
-"""Network and options by the name that recipes and the command line know; ``estimator.name`` is the same."""
+"""Estimator name -> network and options. Ingest recipes, the command line and ``estimator.name`` use the same names."""
 
 
 def uses_device(name: str) -> bool:
-    """Return whether an estimator computes on the device that it is built for; DIS always does on the CPU."""
+    """Return whether an estimator runs on the device it is given; DIS always runs on the CPU."""
     return name not in {known for known, (network, _) in ESTIMATORS.items() if network == "dis"}
 
 
@@ -51,11 +51,16 @@ def build_estimator(
     *,
     cache_dir: Path | None = None,
 ) -> OpticalFlowEstimator:
-    """Build an estimator by name; its weights are fetched when they are not here.
+    """Build an estimator by name, downloading its weights if they are not cached.
 
-    weights: what ``fetch_weights`` takes, or torchvision's own name such as C_T_V1; None takes ``DEFAULT_WEIGHTS``.
-    sha256: of the weights; required with a URI. cache_dir: folder of downloads; None takes the settings'.
-    Raises InputError for an unknown name, and WeightsError for weights that are missing, altered or do not fit.
+    Args:
+        weights: a reference for ``fetch_weights``, or a torchvision name such as C_T_V1; None uses ``DEFAULT_WEIGHTS``.
+        sha256: of the weights; required with a URI.
+        cache_dir: the download cache; None uses the one in the settings.
+
+    Raises:
+        InputError: for an unknown name.
+        WeightsError: if the weights are missing, altered or do not fit the network.
     """
     if name not in ESTIMATORS:
         raise InputError(f"no optical flow estimator {name!r}: expected one of {', '.join(ESTIMATORS)}")
@@ -67,7 +72,7 @@ def build_estimator(
     reference = weights or DEFAULT_WEIGHTS.get(network)
     if reference is None:
         raise WeightsError(
-            f"optical flow {network!r} needs weights, and none of the published ones is the obvious choice: give a "
+            f"optical flow {network!r} needs weights and has no default: give a "
             f"file, a URI with its SHA-256, or one of {', '.join(names_for((network,)))}"
         )
     torchvision_name = f"{network}-{reference.lower().replace('_', '-')}"

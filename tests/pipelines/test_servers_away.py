@@ -14,7 +14,7 @@ import pytest
 from pipelines.runtime import environment_defaults, load_settings, servers
 from tasks.dataset import open_dataset
 from tasks.tracking._runs import mlflow_client
-from tasks.training import TrainingProgress, _records, train
+from tasks.training import TrainingProgress, _mlflow, train
 from tests.architecture import ROOT
 from tests.pipelines.test_servers import free_port
 from tests.tasks.support.small_footage import write_clip
@@ -84,7 +84,7 @@ def test_an_ingest_goes_on_without_prefect_and_ends_well_when_it_is_back(
 def test_a_training_goes_on_without_mlflow_which_has_all_of_it_in_the_end(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(_records, "PATIENCE_SECONDS", servers.START_SECONDS)  # for a busy machine
+    monkeypatch.setattr(_mlflow, "RETRY_FOR_SECONDS", servers.START_SECONDS)  # for a busy machine
     dataset, experiment = write_dataset(tmp_path / "dataset"), tiny_experiment()  # 12 steps, a checkpoint every fourth
     settings, port = local_settings(tmp_path / "home"), free_port()
     unbroken = train(experiment, dataset, None, settings, training_id="unbroken")

@@ -1,6 +1,6 @@
-"""Synthetic footage: textured objects move over grounds with depth; masks and optical flow are exact.
+"""Synthetic footage with exact masks and optical flow: textured objects that move over layered backgrounds.
 
-``render_footage`` writes the demo's clips; ``random_scene`` makes any number of others.
+``render_footage`` writes the demo's clips, and ``random_scene`` generates training scenes from a seed.
 """
 
 from tasks.footage.rendering.footage import RenderedClip, render_footage

@@ -1,4 +1,4 @@
-"""The demo's clips: a fish, a beetle, a van, a parrot, a creature without bones and a kite, each on its own ground."""
+"""The demo's six scenes: a fish, a beetle, a van, a parrot, a soft blob and a kite, each on its own background."""
 
 from __future__ import annotations
 
@@ -150,7 +150,7 @@ def _kite(painter: Painter) -> Thing:
     return Thing(parts=(kite,), bend=Bend(sweep=(15, -62, 168, 0.045)))
 
 
-# Angular speed times radius is 3 to 4 units a frame on average: well above the error of DIS. A van stands on its road.
+# The mean speed (angular speed times radius) is 3 to 4 units per frame, well above the error of DIS optical flow.
 _OBJECTS: dict[str, tuple[Callable[[Painter], Thing], Path]] = {
     "koi": (_koi, Path(radii=(62, 50), speed=0.06, gait=6)),
     "beetle": (_beetle, Path(radii=(52, 46), speed=0.065, gait=9)),
@@ -163,7 +163,7 @@ _OBJECTS: dict[str, tuple[Callable[[Painter], Thing], Path]] = {
 CLIPS = tuple(_OBJECTS)
 """Names of the demo's clips, in the order in which they are rendered."""
 
-_FRAMES_PER_SECOND = {"beetle": 20, "macaw": 20, "jelly": 15}  # others 24: footage differs
+_FRAMES_PER_SECOND = {"beetle": 20, "macaw": 20, "jelly": 15}  # the others have 24; real footage mixes rates too
 
 
 def _ground(
@@ -211,7 +211,7 @@ _GROUNDS = {
 
 
 def demo_scene(name: str, *, seed: int, num_frames: int, size: tuple[int, int]) -> Scene:
-    """Build the scene of one of ``CLIPS``; the seed decides the textures, the way of the object and of the camera."""
+    """Build the scene of one of ``CLIPS``. The seed determines the textures and the paths of object and camera."""
     rng = np.random.default_rng((seed, *name.encode()))
     draw, path = _OBJECTS[name]
     path = replace(path, speed=path.speed * rng.choice([-1, 1]), start=rng.uniform(0, 2 * np.pi))

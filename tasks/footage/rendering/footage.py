@@ -1,4 +1,4 @@
-"""Write the demo's footage: H.264 videos, and their true masks and optical flow beside them.
+"""Write the demo's footage as H.264 videos, with ground-truth masks and optical flow.
 
 ::
 
@@ -25,17 +25,17 @@ from tasks.errors import InputError
 from tasks.footage.rendering.clips import CLIPS, demo_scene
 from tasks.footage.rendering.scene import Scene
 
-_VERSION = 2  # raise it when frames, masks or flow change: clips of another version are rendered again
-_CRF = 18  # x264's own guide calls 17-18 visually lossless; DIS sees no difference from the raw frames
-_SMALLEST_SIDE = 64  # below, silhouettes are a few pixels wide and DIS has no pyramid left
+_VERSION = 2  # increment when frames, masks or flow change: clips of another version are rendered again
+_CRF = 18  # x264's guide calls 17-18 visually lossless; DIS sees no difference from the raw frames
+_SMALLEST_SIDE = 64  # in smaller frames, silhouettes are a few pixels wide and DIS can not build its pyramid
 
 Progress = Callable[[int, int, str], None]
-"""Called with the number of frames done, the number of all frames, and the name of the current clip."""
+"""Receives the number of frames done, the total number of frames, and the name of the current clip."""
 
 
 @dataclass(frozen=True, kw_only=True)
 class RenderedClip:
-    """A finished clip. reused: an earlier call had rendered it with the same parameters."""
+    """A finished clip. ``reused`` is true if an earlier call had rendered it with the same parameters."""
 
     name: str
     video: Path
@@ -87,7 +87,7 @@ def render_footage(
 
 
 def _render(scene: Scene, video: Path, truth: Path, record: str, on_frame: Callable[[int], None]) -> None:
-    """Render into a temporary folder. A clip counts as missing until its truth is in place, which is moved last."""
+    """Render into a temporary folder, then publish. The ground truth is moved last and marks the clip as complete."""
     work = truth.with_name(f".{truth.name}.tmp")
     shutil.rmtree(work, ignore_errors=True)
     for folder in (work / "masks", work / "flow", video.parent):
@@ -111,7 +111,7 @@ def _encode(scene: Scene, path: Path, on_frame: Callable[[int], None]) -> None:
     with av.open(str(path), "w", options={"movflags": "+faststart"}) as container:
         stream = container.add_stream("libx264", rate=scene.frames_per_second)
         stream.height, stream.width = scene.size
-        stream.pix_fmt = "yuv420p"  # every player shows it
+        stream.pix_fmt = "yuv420p"  # supported by every player
         stream.options = {"crf": str(_CRF)}
         stream.codec_context.thread_count = 1  # the same bytes whatever the number of cores
         for time in range(scene.num_frames):

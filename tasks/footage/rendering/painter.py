@@ -1,4 +1,4 @@
-"""Paints the parts of a scene: figures cut out of materials, and grounds as large as the clip shows of them."""
+"""Paint the textures of a scene: objects from outlines and materials, and background layers that cover the view."""
 
 from __future__ import annotations
 
@@ -11,13 +11,13 @@ import numpy.typing as npt
 from tasks.footage.rendering.scene import UNITS_PER_HEIGHT, Bend, Camera, Part, Scene, Thing, apply
 from tasks.footage.rendering.textures import Array, Canvas, Material, bulge, coverage, fractal, paint, step
 
-_TEXELS_PER_PIXEL = 1.5  # at 1 the textures look soft, above 2 they cost time and alias
+_TEXELS_PER_PIXEL = 1.5  # at 1 the textures look blurred; above 2 they are slow and alias
 _DRAFT_TEXELS_PER_PIXEL = 1.0
 
 
 @dataclass(frozen=True, kw_only=True, eq=False)
 class Piece:
-    """Outlines [n, 2] in units, filled with a material. thickness: of a body that bulges; 0 if it is flat."""
+    """Outlines [n, 2] in scene units, filled with a material. A ``thickness`` above 0 shades it as a rounded body."""
 
     outlines: Sequence[npt.ArrayLike]
     material: Material
@@ -28,9 +28,11 @@ class Piece:
 class Ground:
     """A layer of the background.
 
-    depth: as in ``Thing``. islands: share of the view that it covers, in patches of ``scale`` units; 1 for all.
-    horizon: the layer begins this far below the middle of the frame, at an edge that is uneven by ``scale``.
-    waves, ripple: ``bend`` and ``ripple`` of the ``Thing``.
+    Attributes:
+        depth: as in ``Thing``.
+        islands: fraction of the view that the layer covers, in patches of ``scale`` units; 1 covers all of it.
+        horizon: the layer starts this far below the centre of the frame, at an edge whose roughness is ``scale``.
+        waves, ripple: become ``bend`` and ``ripple`` of the ``Thing``.
     """
 
     material: Material
@@ -51,7 +53,7 @@ class Painter:
         self._density = texels_per_pixel * size[0] / UNITS_PER_HEIGHT
 
     def draw(self, *pieces: Piece, **turning: float | tuple[float, float]) -> Part:
-        """Lay pieces over each other, the nose towards +x; ``turning`` is passed on to ``Part``."""
+        """Composite pieces in order into one part that faces +x. ``turning`` holds the joint arguments of ``Part``."""
         points = np.concatenate([np.asarray(outline) for piece in pieces for outline in piece.outlines])
         half_width, half_height = np.abs(points).max(0) + 2
         canvas = Canvas(half_width=float(half_width), half_height=float(half_height), density=self._density)
@@ -66,7 +68,7 @@ class Painter:
         return Part(pixels=_premultiplied(colour, alpha), canvas=canvas, **turning)  # type: ignore[arg-type]
 
     def spread(self, ground: Ground, half_size: tuple[float, float]) -> Thing:
-        """Cover a view of this half width and half height with a ground."""
+        """Paint a background layer that covers a view of this half width and half height."""
         reach = 1.5 * max(abs(ground.waves.sway[0]), abs(ground.waves.sweep[0]))
         canvas = Canvas(half_width=half_size[0] + reach, half_height=half_size[1] + reach, density=self._density)
         colour = paint(ground.material, canvas, self.rng)
@@ -96,7 +98,7 @@ def build_scene(
 ) -> Scene:
     """Paint a scene of ``size`` (height, width); the same arguments give the same scene.
 
-    The farthest ground fills the view. Nearer things hide farther ones.
+    The farthest background layer fills the view, and nearer layers occlude farther ones.
     """
     painter = Painter(size, np.random.default_rng(seed), draft=draft)
     scene = Scene(
@@ -114,7 +116,7 @@ def build_scene(
 
 
 def _view(scene: Scene, depth: tuple[float, float, float]) -> tuple[float, float]:
-    """Return half width and half height, in units, of the part of a plane that a clip shows."""
+    """Return the half width and half height, in units, of the area of a plane that is visible during the clip."""
     height, width = scene.size
     corners = np.array([-2.0, width + 2, -2, width + 2]), np.array([-2.0, -2, height + 2, height + 2])
     plane = Thing(parts=(), depth=depth)

@@ -1,4 +1,4 @@
-"""Random scenes, for training on motion whose true masks and optical flow are known."""
+"""Random scenes with exact masks and optical flow, on which the motion network is trained."""
 
 from __future__ import annotations
 
@@ -13,11 +13,10 @@ from tasks.footage.rendering.textures import PATTERNS, Array, Material, smooth_o
 
 _WATER = 0.25
 _SMOOTH = 0.5
-"""Shares of scenes with restless water and of materials that are smooth. With both, masks of the motion network have
-J 60.1 on ten DAVIS sequences, without them 57.6."""
+"""Fractions of scenes with rippling water and of low-contrast materials. Both help the motion network on real video."""
 
-_HERD = 0.15  # share of scenes in which many things move alike
-_PERIOD = 60.0  # frames of the camera's sway; a short clip sees a nearly constant speed
+_HERD = 0.15  # fraction of the single-object scenes in which the object is repeated as a herd
+_PERIOD = 60.0  # of the camera's sway, in frames; within a short clip its speed is nearly constant
 
 
 def random_scene(
@@ -28,7 +27,7 @@ def random_scene(
     num_objects: int | None = None,
     draft: bool = False,
 ) -> Scene:
-    """Return a scene of a moving camera, ground with depth, things that stand still in front of it, and moving objects.
+    """Return a scene with a moving camera, a background with depth, static scenery in front of it, and moving objects.
 
     ::
 
@@ -42,7 +41,7 @@ def random_scene(
         size: height and width of a frame.
         num_frames: length of the clip.
         num_objects: 0 for a scene in which only the camera moves; None draws 0 to 3, or a herd.
-        draft: coarser textures and pictures, three times as fast; for optical flow, not to look at.
+        draft: render three times as fast at lower quality, which is enough for optical flow.
     """
     rng = np.random.default_rng(seed)
     herd = False
@@ -67,8 +66,8 @@ def random_scene(
 
 
 def _grounds(rng: np.random.Generator, far: float) -> list[Ground]:
-    """Draw the ground, what stands still in front of it, and sometimes water."""
-    slope = rng.uniform((-0.25, -0.25), (0.25, 0.9)) / 108 * far  # most ground leads away towards the upper edge
+    """Draw the background, static scenery in front of it, and sometimes water."""
+    slope = rng.uniform((-0.25, -0.25), (0.25, 0.9)) / 108 * far  # the ground mostly recedes towards the top
     grounds = [Ground(material=_material(rng), depth=(far, slope[0], slope[1]))]
     for _ in range(rng.integers(4)):
         near = Ground(
@@ -84,9 +83,9 @@ def _grounds(rng: np.random.Generator, far: float) -> list[Ground]:
 
 
 def _water(rng: np.random.Generator, far: float) -> Ground:
-    """Cover the lower part of the frame, or some of it, with a surface that never rests."""
+    """Cover the lower part of the frame with a rippling surface."""
     height, length = 10 ** rng.uniform(-0.3, 0.7), rng.uniform(8, 60)
-    wave = (height, -2000.0, 2000.0, 2 * np.pi / length)  # begins so far away that it is as high everywhere
+    wave = (height, -2000.0, 2000.0, 2 * np.pi / length)  # starts far away, so its amplitude is uniform in the frame
     depth = (far + rng.uniform(0.0, 0.6), 0.0, 0.0)
     return Ground(
         material=_material(rng),
@@ -111,9 +110,9 @@ def _material(rng: np.random.Generator) -> Material:
 
 
 def _camera(rng: np.random.Generator, middle: float) -> Camera:
-    """Travel in any direction at 0.3 to 16 units a frame, turn and come nearer; each sway passes 0 in mid-clip.
+    """Draw a camera that pans at 0.3 to 16 units per frame, rolls and zooms. Each sway crosses 0 in mid-clip.
 
-    One camera of five stands on a tripod.
+    One camera in five is static.
     """
     speed, direction = 10 ** rng.uniform(-0.5, 1.2), rng.uniform(0, 2 * np.pi)
     speeds = np.array([speed * np.cos(direction), speed * np.sin(direction), *rng.normal(0, 0.006, 2)])
@@ -122,7 +121,7 @@ def _camera(rng: np.random.Generator, middle: float) -> Camera:
 
 
 def _draw_object(painter: Painter, *, middle: float, width: float, far: float) -> Thing:
-    """Draw a body of any shape with up to four limbs, which crosses some place of the frame in mid-clip."""
+    """Draw a random body with up to four limbs, which passes a random point of the frame in mid-clip."""
     rng = painter.rng
     length = 10 ** rng.uniform(1.1, 2.05)
     skin = _material(rng)
@@ -151,9 +150,9 @@ def _draw_object(painter: Painter, *, middle: float, width: float, far: float) -
 
 
 def _with_herd(rng: np.random.Generator, scene: Scene) -> Scene:
-    """Repeat the scene's only object elsewhere in the frame, up to seven times, moving much as it does.
+    """Add two to seven copies of the scene's only object, at other positions and with similar motion.
 
-    An object that is half as wide as the frame is high stays alone: a herd of it would hide the ground.
+    An object wider than half the frame's height is not copied, because the herd would hide the background.
     """
     leader = next(thing for thing in scene.things if thing.path is not None)
     path = leader.path

@@ -1,6 +1,7 @@
-"""What a video keeps of rendered frames: ordinary footage is small, noisy and compressed, and rendered frames are not.
+"""Degrade rendered frames like real video: downscaling, sensor noise and H.264 compression.
 
-Its optical flow trembles where a frame is dark or plain. A network that never saw that takes slow motion for noise.
+Optical flow of real video is noisy in dark or textureless regions. A network trained only on clean frames can not tell
+slow motion from that noise.
 """
 
 from __future__ import annotations
@@ -15,22 +16,24 @@ from numpy.typing import NDArray
 
 from tasks.errors import InputError
 
-_SMALLEST = 144  # columns
-_NOISE = (-0.5, 0.9)  # of the sensor: powers of ten, in levels of 255
+_MIN_WIDTH = 144
+_NOISE = (-0.5, 0.9)  # range of log10 of the noise's standard deviation, in grey levels
 _QUALITY = (18, 34)
-"""Range of x264's constant rate factor: from no visible loss to blocks that anybody sees."""
+"""Range of x264's constant rate factor, from visually lossless to obvious blocking."""
 
 
 def recorded(frames: Sequence[NDArray[np.uint8]], seed: int) -> list[NDArray[np.uint8]]:
-    """Return frames [h, w, 3] as a camera with a noisy sensor and an H.264 file of any quality would leave them.
+    """Return frames [h, w, 3] with random noise and compression, possibly at a lower resolution.
 
-    They may be smaller than before. The same seed gives the same frames.
+    The same seed gives the same frames.
     """
     if not frames:
         raise InputError("recorded() got no frames")
     rng = np.random.default_rng(seed)
     height, width = frames[0].shape[:2]
-    columns = 2 * round(width ** rng.uniform(np.log(_SMALLEST) / np.log(width), 1) / 2) if width > _SMALLEST else width
+    columns = (
+        2 * round(width ** rng.uniform(np.log(_MIN_WIDTH) / np.log(width), 1) / 2) if width > _MIN_WIDTH else width
+    )
     size = (columns, 2 * round(height * columns / width / 2))
     sigma = 10 ** rng.uniform(*_NOISE)
     noisy = []
@@ -44,7 +47,7 @@ def _compressed(frames: Sequence[NDArray[np.uint8]], quality: float) -> list[NDA
     encoder = av.VideoCodecContext.create("libx264", "w")
     encoder.height, encoder.width = frames[0].shape[:2]
     encoder.pix_fmt, encoder.time_base, encoder.thread_count = "yuv420p", Fraction(1, 25), 1
-    # With its tree of macroblocks x264 encodes the same frames in one way or another: it reads memory nobody wrote.
+    # The macroblock tree is off because it reads uninitialised memory, which makes x264's output non-deterministic.
     encoder.options = {"crf": f"{quality:.1f}", "preset": "veryfast", "mbtree": "0"}
     packets = []
     for time, frame in enumerate(frames):

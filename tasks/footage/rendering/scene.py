@@ -1,10 +1,10 @@
-"""A scene in closed form: its pictures, masks of the objects that move in it, and exact optical flow.
+"""An analytic scene that yields frames, masks of its moving objects, and exact optical flow.
 
-Everything is a flat ``Thing`` seen by one moving camera: it lies at a depth, may travel along a path and may bend.
-Every map from a thing's material to the frame can be inverted, so exact optical flow is pixel -> material at one time
--> pixel at another.
+A scene is a stack of planar layers (``Thing``) seen by one moving camera. Each layer has a depth, and may travel along
+a path and deform. The map from a layer's texture to the frame is invertible, so optical flow is exact: a pixel is
+mapped to its texture coordinates at one time, and those to a pixel at another time.
 
-Time runs in frames and is continuous, since motion blur needs the moments between frames.
+Time is measured in frames and is continuous, because motion blur samples between frames.
 """
 
 from __future__ import annotations
@@ -21,10 +21,10 @@ import numpy.typing as npt
 from tasks.footage.rendering.textures import Array, Canvas
 
 UNITS_PER_HEIGHT = 216.0
-"""A frame is 216 units high at every size in pixels."""
+"""Lengths are in scene units: a frame is 216 units high at every resolution."""
 
 SHUTTER = 0.3
-"""Frames. A shutter of 110 degrees: crisper than film's 180, so that flow estimators see texture while it moves."""
+"""Exposure time in frames. 110 degrees is sharper than film's 180, so that optical flow sees moving texture."""
 
 # Offset in x, y and time of the six samples of a pixel. Their means are zero and time correlates with neither axis, so
 # that antialiasing and motion blur shift nothing.
@@ -47,7 +47,7 @@ Matrix = Array
 
 @dataclass(frozen=True, kw_only=True)
 class Pose:
-    """Place of a thing. angle: radians, clockwise on the screen. gait: phase of its limbs and bends, radians."""
+    """Position of a layer. ``angle`` is clockwise on the screen and ``gait`` is the phase of its limbs, in radians."""
 
     x: float = 0.0
     y: float = 0.0
@@ -57,10 +57,14 @@ class Pose:
 
 @dataclass(frozen=True, kw_only=True)
 class Path:
-    """Travel along an ellipse, speeding up and nearly stopping every 30 frames.
+    """Travel along an ellipse, accelerating and nearly stopping every 30 frames.
 
-    centre, radii: units. speed: radians per frame on average. start: radians. gait: radians of the limbs per radian of
-    the ellipse. steered: the thing points where it goes; otherwise it leans by up to ``lean`` radians.
+    Attributes:
+        centre, radii: of the ellipse, in units.
+        speed: mean angular speed, in radians per frame.
+        start: initial angle on the ellipse, in radians.
+        gait: radians of limb phase per radian of the ellipse.
+        steered: the object faces its direction of travel; otherwise it tilts by up to ``lean`` radians.
     """
 
     centre: tuple[float, float] = (0.0, 0.0)
@@ -88,9 +92,10 @@ class Path:
 class Camera:
     """A camera that sways and may follow a path.
 
-    sways: of x, y, z and roll, each (amplitude, period in frames, phase in periods). x and y are in units, z in
-        distances to a thing at parallax 1, roll in radians.
-    follow: share of the path's travel that the camera repeats.
+    Attributes:
+        sways: oscillations of x, y, z and roll, each (amplitude, period in frames, phase in periods). x and y are in
+            units, z in multiples of the distance to a layer at parallax 1, and roll in radians.
+        follow: fraction of the motion along ``path`` that the camera follows.
     """
 
     sways: tuple[tuple[float, float, float], ...]
@@ -103,18 +108,22 @@ class Camera:
             amplitude * float(np.sin(2 * np.pi * (time / period + phase))) for amplitude, period, phase in self.sways
         )
         if self.path is not None:
-            followed = self.path.pose(time - 3)  # late, as a hand is
+            followed = self.path.pose(time - 3)  # lags like a hand-held camera
             x, y = x + self.follow * followed.x, y + self.follow * followed.y
         return x, y, z, roll
 
 
 @dataclass(frozen=True, kw_only=True)
 class Bend:
-    """How a body deforms with its gait. Every step can be inverted.
+    """An invertible deformation of a body, driven by its gait.
 
-    stretch: amplitudes along x and y, as shares. sway: shifts y by a wave along x. sweep: shifts x by a wave along y.
-    A wave is (amplitude, start, length, radians per unit): it grows with the square of the distance from ``start`` and
-    has its amplitude at ``length`` from there.
+    A wave is (amplitude, start, length, radians per unit). It grows with the square of the distance from ``start`` and
+    reaches its amplitude at ``length`` from there.
+
+    Attributes:
+        stretch: relative amplitudes along x and y.
+        sway: a wave along x that shifts y.
+        sweep: a wave along y that shifts x.
     """
 
     stretch: tuple[float, float] = (0.0, 0.0)
@@ -122,13 +131,13 @@ class Bend:
     sweep: tuple[float, float, float, float] = (0.0, 0.0, 1.0, 0.0)
 
     def bend(self, points: Points, gait: float) -> Points:
-        """Move points of the resting body to the bent one."""
+        """Map points from the rest pose to the deformed body."""
         x, y = (values * (1 + share * math.sin(gait)) for values, share in zip(points, self.stretch, strict=True))
         y = y + _wave(x, self.sway, gait)
         return x + _wave(y, self.sweep, gait), y
 
     def unbend(self, points: Points, gait: float) -> Points:
-        """Move points of the bent body to the resting one."""
+        """Map points from the deformed body to the rest pose."""
         x, y = points
         x = x - _wave(y, self.sweep, gait)
         y = y - _wave(x, self.sway, gait)
@@ -142,10 +151,14 @@ def _wave(along: Array, wave: tuple[float, float, float, float], gait: float) ->
 
 @dataclass(frozen=True, kw_only=True, eq=False)
 class Part:
-    """A painted piece of a thing, which may turn about a joint.
+    """A textured part of a layer, which may rotate about a joint.
 
-    pixels: [h, w, 4], colour times alpha, and alpha, 0..1. canvas: where its texels lie. joint: units. swing: radians
-    to each side, at ``phase`` of the gait. roll: radians per unit that the thing travels to the right.
+    Attributes:
+        pixels: premultiplied RGBA [h, w, 4] in 0..1.
+        canvas: position and density of the texels.
+        joint: centre of rotation, in units.
+        swing: amplitude of the rotation in radians, offset by ``phase`` from the gait.
+        roll: rotation in radians per unit travelled to the right, as of a wheel.
     """
 
     pixels: Array
@@ -156,12 +169,12 @@ class Part:
     roll: float = 0.0
 
     def placed(self, pose: Pose) -> Matrix:
-        """Return the matrix that turns the part on the resting body."""
+        """Return the matrix that rotates the part on the undeformed body."""
         angle = self.swing * float(np.sin(pose.gait + self.phase)) + self.roll * pose.x
         return moved(*self.joint, angle) @ moved(-self.joint[0], -self.joint[1])
 
     def sample(self, points: Points) -> Array:
-        """Return colour times alpha, and alpha, at points in units; 0 outside."""
+        """Return premultiplied RGBA at points in units; 0 outside the part."""
         return self._remapped(self.pixels, points)
 
     def covers(self, points: Points) -> Array:
@@ -182,13 +195,15 @@ class Part:
 
 @dataclass(frozen=True, kw_only=True, eq=False)
 class Thing:
-    """A flat thing: ground, something that stands on it, or an object that moves.
+    """A planar layer: background, static scenery in front of it, or a moving object.
 
-    parts: from the lowest to the topmost.
-    depth: (parallax, its change per unit of x, of y). The parallax is the inverse of the distance: 1 for a thing that
-        shows all of the camera's travel, less for what is farther. A ground that leads away changes it along y.
-    path: None for a thing that stands still. shadow: distance at which its shadow falls on things behind it, units.
-    ripple: radians by which the bends of a thing without a path move on in a frame: water never rests.
+    Attributes:
+        parts: from bottom to top.
+        depth: (parallax, its gradient along x, along y). Parallax is inverse distance: a layer at 1 shifts by the
+            camera's full translation, a farther one by less. A receding ground plane has a gradient along y.
+        path: None for a static layer.
+        shadow: offset of its shadow on the layers behind it, in units.
+        ripple: radians per frame by which the deformation of a static layer advances, as on water.
     """
 
     parts: tuple[Part, ...]
@@ -207,8 +222,9 @@ class Thing:
 class Scene:
     """A clip before rendering.
 
-    things: from the farthest, which fills the view, to the nearest. draft: pictures get one sample a pixel instead of
-    six, without motion blur; enough to estimate optical flow on.
+    Attributes:
+        things: the layers, from the farthest, which fills the view, to the nearest.
+        draft: render one sample per pixel instead of six, without motion blur; enough for estimating optical flow.
     """
 
     size: tuple[int, int]
@@ -221,18 +237,18 @@ class Scene:
 
     @property
     def objects(self) -> tuple[Thing, ...]:
-        """The things that move by themselves, in the order of ``masks``."""
+        """The layers that move independently of the camera, in the order of ``masks``."""
         return tuple(thing for thing in self.things if thing.path is not None)
 
     def frame(self, time: int) -> npt.NDArray[np.uint8]:
-        """Return a picture, RGB [h, w, 3]."""
+        """Return one frame, RGB [h, w, 3]."""
         shadows = [self._shadow(thing, time) for thing in self.things]
         moments = ((0.0, 0.0, 0.0),) if self.draft else _SAMPLES
         samples = [self._sample((dx, dy), time + SHUTTER * moment, shadows) for dx, dy, moment in moments]
         picture = np.mean(samples, 0)[..., :3]
         y, x = np.meshgrid(*(np.linspace(-1, 1, side, dtype=np.float32) for side in self.size), indexing="ij")
         grain = np.random.default_rng((self.seed, time)).standard_normal(self.size, dtype=np.float32)
-        picture *= (1 - 0.09 * (x**2 + y**2))[..., None]  # a lens is darker towards the corners
+        picture *= (1 - 0.09 * (x**2 + y**2))[..., None]  # vignetting
         picture += 0.016 * cv2.GaussianBlur(grain, (0, 0), 0.6)[..., None]
         return np.rint(np.clip(picture, 0, 1) * 255).astype(np.uint8)
 
@@ -247,7 +263,7 @@ class Scene:
         """Return the exact optical flow to the frame ``gap`` later.
 
         Returns:
-            Flow [2, h, w] in pixels, along columns first; and [h, w] whether the point can be seen in the other frame.
+            Flow [2, h, w] in pixels, x first, and a mask [h, w] of the points that are visible in the other frame.
         """
         pixels = self._pixels()
         visible = self._visible(pixels, time)
@@ -269,7 +285,7 @@ class Scene:
     def _materials(
         self, pixels: Points, time: float, things: Sequence[Thing] | None = None
     ) -> Iterator[tuple[Thing, Part, Points]]:
-        """Follow pixels back to the material of every part, from the farthest to the nearest."""
+        """Map pixels to the texture coordinates of every part, from the farthest to the nearest."""
         for thing in self.things if things is None else things:
             pose = thing.pose(time)
             body = apply(np.linalg.inv(self.projection(thing, time)), pixels)
@@ -280,7 +296,7 @@ class Scene:
                 yield thing, part, apply(np.linalg.inv(part.placed(pose)), body) if turns else body
 
     def projection(self, thing: Thing, time: float) -> Matrix:
-        """Return the matrix from a thing's units to pixels, by the homography of a plane under a moving camera."""
+        """Return the homography from a layer's units to pixels under the moving camera."""
         x, y, z, roll = self.camera.at(time)
         parallax, per_x, per_y = thing.depth
         seen = np.eye(3) - np.outer((x, y, z), (per_x, per_y, parallax))
@@ -290,7 +306,7 @@ class Scene:
         return centre @ scale @ moved(0, 0, -roll) @ seen @ moved(pose.x, pose.y, pose.angle)
 
     def _visible(self, pixels: Points, time: float) -> npt.NDArray[np.int16]:
-        """Return the number of the nearest part that covers at least half of each point."""
+        """Return the index of the nearest part that covers at least half of each point."""
         visible = np.zeros(pixels[0].shape, np.int16)
         for number, (_, part, material) in enumerate(self._materials(pixels, time)):
             if number:
@@ -298,7 +314,7 @@ class Scene:
         return visible
 
     def _sample(self, offset: tuple[float, float], time: float, shadows: list[Array | None]) -> Array:
-        """Render one moment through one point of every pixel, [h, w, 4]."""
+        """Render one sample per pixel, at a subpixel offset and a point in time, [h, w, 4]."""
         picture = np.zeros((*self.size, 4), np.float32)
         x, y = self._pixels(offset)
         for thing, shadow in zip(self.things, shadows, strict=True):
@@ -315,7 +331,7 @@ class Scene:
         return picture
 
     def _window(self, thing: Thing, time: float) -> tuple[slice, slice]:
-        """Return the rows and columns that an object can touch; all of them for a thing that stands still."""
+        """Return the rows and columns that a moving object can cover; the whole frame for a static layer."""
         if thing.path is None:
             return slice(None), slice(None)
         reach = 1.3 * max(math.hypot(part.canvas.half_width, part.canvas.half_height) for part in thing.parts)
@@ -327,7 +343,7 @@ class Scene:
         return rows, columns
 
     def _shadow(self, thing: Thing, time: float) -> Array | None:
-        """Return the factor by which a thing's soft shadow darkens the colours behind it, [h, w, 4]."""
+        """Return the factor by which a layer's soft shadow darkens the colours behind it, [h, w, 4]."""
         if thing.shadow == 0:
             return None
         covered = np.zeros(self.size, np.float32)
@@ -344,13 +360,13 @@ class Scene:
 
 
 def moved(x: float, y: float, angle: float = 0.0) -> Matrix:
-    """Return the matrix that turns the plane about the origin and then moves the origin to (x, y)."""
+    """Return the matrix that rotates about the origin and then translates by (x, y)."""
     c, s = np.cos(angle), np.sin(angle)
     return np.array([[c, -s, x], [s, c, y], [0, 0, 1]])
 
 
 def apply(matrix: Matrix, points: Points) -> Points:
-    """Move points by a matrix."""
+    """Transform points by a homography."""
     x, y = points
     m = matrix.astype(np.float32)
     moved_x, moved_y = (m[i, 0] * x + m[i, 1] * y + m[i, 2] for i in (0, 1))

@@ -1,7 +1,7 @@
-"""Textures and shapes, drawn from noise and outlines.
+"""Procedural textures and shapes, made from filtered noise and outlines.
 
-A ``Material`` is a pattern, a palette and a size; ``paint`` fills a canvas with it. Lengths are in units: a frame is
-216 units high at every size in pixels, so that a scene looks the same at each.
+A ``Material`` is a pattern, a palette and a size; ``paint`` fills a canvas with it. Lengths are in scene units: a frame
+is 216 units high at every resolution, so that a scene looks the same at each.
 """
 
 from __future__ import annotations
@@ -18,14 +18,14 @@ Array = npt.NDArray[np.floating[Any]]
 """Images and coordinates, float32."""
 
 LIGHT = (-0.55, -0.65, 1.0)
-"""Direction of the light in every scene: from the upper left, out of the picture."""
+"""Direction of the light in every scene: from the upper left, on the viewer's side."""
 
 _SUBPIXEL_BITS = 4  # OpenCV draws polygons at 1/16 of a texel
 
 
 @dataclass(frozen=True, kw_only=True)
 class Canvas:
-    """A rectangle of texels around the origin, in units; density: texels per unit."""
+    """A rectangle of texels centred on the origin. Sizes are in units, and ``density`` is in texels per unit."""
 
     half_width: float
     half_height: float
@@ -42,7 +42,7 @@ class Canvas:
         return x - self.half_width, y - self.half_height
 
     def texels(self, points: npt.ArrayLike) -> npt.NDArray[np.int32]:
-        """Turn points in units [..., 2] into what OpenCV draws polygons with."""
+        """Convert points in units [..., 2] to OpenCV's fixed-point polygon coordinates."""
         corner = np.array([self.half_width, self.half_height])
         texels = (np.asarray(points, float) + corner) * self.density - 0.5
         return np.rint(texels * (1 << _SUBPIXEL_BITS)).astype(np.int32)
@@ -88,13 +88,13 @@ def soften(image: Array, canvas: Canvas, radius: float) -> Array:
 
 
 def step(low: float, high: float, values: Array) -> Array:
-    """Rise smoothly from 0 at ``low`` to 1 at ``high``."""
+    """Return the smoothstep from 0 at ``low`` to 1 at ``high``."""
     t = np.clip((values - np.float32(low)) / np.float32(high - low), 0, 1)
     return t * t * (3 - 2 * t)
 
 
 def relief(height: Array, canvas: Canvas) -> Array:
-    """Light a height map, in units; flat ground gives 1."""
+    """Return the diffuse shading of a height map in units; a flat surface gives 1."""
     blurred = cv2.GaussianBlur(height.astype(np.float32) * np.float32(canvas.density), (0, 0), 0.8)
     slope_x, slope_y = (cv2.Sobel(blurred, cv2.CV_32F, *axis, ksize=3) / 8 for axis in ((1, 0), (0, 1)))
     lit = LIGHT[2] - slope_x * LIGHT[0] - slope_y * LIGHT[1]
@@ -107,7 +107,7 @@ def relief(height: Array, canvas: Canvas) -> Array:
 def smooth_outline(points: npt.ArrayLike, *, mirrored: bool = False) -> Array:
     """Return a smooth closed curve through points [n, 2] (Catmull-Rom).
 
-    mirrored: the points run along one side, y >= 0, and the curve comes back along the other.
+    With ``mirrored``, the points describe the side y >= 0, and the other side is their reflection.
     """
     p = np.asarray(points, np.float64)
     if mirrored:
@@ -135,7 +135,7 @@ def coverage(canvas: Canvas, outlines: Sequence[npt.ArrayLike]) -> Array:
 
 
 def bulge(mask: Array, canvas: Canvas, half_thickness: float) -> Array:
-    """Light a silhouette as a body that bulges towards the viewer."""
+    """Return the shading that makes a silhouette look like a rounded body."""
     inside = cv2.distanceTransform((mask > 0.5).astype(np.uint8), cv2.DIST_L2, 5) / np.float32(canvas.density)
     return relief(soften(half_thickness * _dome(inside / half_thickness), canvas, half_thickness / 6), canvas)
 
@@ -144,7 +144,7 @@ def _dome(t: Array) -> Array:
     return np.sqrt(1 - (1 - np.clip(t, 0, 1)) ** 2)
 
 
-# Patterns. Each returns [h, w] a tone, which chooses a colour of the palette, and a shade, which darkens it.
+# Patterns. Each returns two [h, w] maps: a tone, which indexes the palette, and a shade, which scales the brightness.
 
 Pattern = Callable[[Canvas, np.random.Generator, float], tuple[Array, Array]]
 
@@ -173,7 +173,7 @@ def _cells(canvas: Canvas, rng: np.random.Generator, size: float, *, lumps: floa
 
 
 def _dabs(canvas: Canvas, rng: np.random.Generator, size: float, *, shape: Array, turn: float) -> tuple[Array, Array]:
-    """One small shape many times, each over its shadow: leaves in all directions, or blades of grass."""
+    """Scatter one small shape many times, each with a shadow: leaves or blades of grass."""
     count = int(4 * canvas.half_width * canvas.half_height / (0.42 * size * np.abs(shape).max()) ** 2)
     places = rng.uniform(-1, 1, (count, 1, 2)) * (canvas.half_width, canvas.half_height)
     angles = rng.uniform(-turn, turn, count)
@@ -211,7 +211,7 @@ def _billows(canvas: Canvas, rng: np.random.Generator, size: float) -> tuple[Arr
 
 
 def _patches(canvas: Canvas, rng: np.random.Generator, size: float) -> tuple[Array, Array]:
-    """Coats of animals: areas of one colour each with sharp borders."""
+    """Animal coats: uniformly coloured patches with sharp borders."""
     tone = 4 * warp(fractal(canvas, rng, size, 2.6), canvas, rng, size / 2, 4)
     return (np.floor(tone) + step(0.42, 0.58, tone % 1)) / 4, 0.85 + 0.3 * fractal(canvas, rng, 3, 1.1)
 
@@ -258,7 +258,7 @@ PATTERNS: dict[str, Pattern] = {
 class Material:
     """A pattern with its colours, such as ``"#a2532e #d6cfae"``, and the size of its repeating element in units.
 
-    contrast: 1 for all of the texture, less for what is smooth, in haze or in the dark.
+    A ``contrast`` below 1 flattens the texture, as on smooth surfaces, in haze or in the dark.
     """
 
     pattern: str

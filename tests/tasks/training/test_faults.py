@@ -20,7 +20,7 @@ from tasks.errors import StorageError
 from tasks.settings import Settings
 from tasks.storage import _location
 from tasks.tracking._runs import mlflow_client
-from tasks.training import TrainingProgress, TrainingResult, _preemption, _records, train
+from tasks.training import TrainingProgress, TrainingResult, _mlflow, _preemption, train
 from tasks.training._checkpoint import list_checkpoint_steps
 from tests.tasks.support.training_data import tiny_experiment
 from tests.tasks.training.test_train import curves, run_of, weights
@@ -64,7 +64,7 @@ class Waiting(ThreadPoolExecutor):
 def test_sigterm_leaves_a_checkpoint_of_the_last_step(
     unbroken: TrainingResult, dataset: str, settings: Settings, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(_preemption, "LOOK_EVERY_SECONDS", 0.0)
+    monkeypatch.setattr(_preemption, "POLL_SECONDS", 0.0)
     monkeypatch.setattr(_preemption, "ThreadPoolExecutor", Waiting)  # so that the step does not depend on chance
     patient = settings.model_copy(update={"train_stop_seconds": 600.0})  # for a busy machine
     run = run_of(settings, "preempted")
@@ -148,7 +148,7 @@ def test_mlflow_gets_all_curves_when_it_is_back(
 
     for name in ("log_batch", "log_artifact", "log_artifacts", "set_tag", "set_terminated", "get_run"):
         monkeypatch.setattr(MlflowClient, name, or_refuse(getattr(MlflowClient, name)))
-    monkeypatch.setattr(_records, "PATIENCE_SECONDS", 0.1)
+    monkeypatch.setattr(_mlflow, "RETRY_FOR_SECONDS", 0.1)
 
     def leave_at_the_end(progress: TrainingProgress) -> None:
         nonlocal is_away
@@ -171,7 +171,7 @@ def test_mlflow_gets_all_curves_when_it_is_back(
 def test_a_training_that_mlflow_never_hears_of_ends_well_and_tells_it_later(
     unbroken: TrainingResult, dataset: str, settings: Settings, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(_records, "PATIENCE_SECONDS", 0.1)
+    monkeypatch.setattr(_mlflow, "RETRY_FOR_SECONDS", 0.1)
     with socket.create_server(("127.0.0.1", 0)) as free:
         nowhere = f"http://127.0.0.1:{free.getsockname()[1]}"
     alone = settings.model_copy(update={"mlflow_tracking_uri": nowhere})

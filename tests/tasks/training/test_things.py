@@ -59,5 +59,5 @@ def test_what_moved_is_known_where_it_rests(tmp_path: Path, settings: Settings) 
 
 def test_without_masks_it_has_nothing_to_learn(tmp_path: Path, settings: Settings) -> None:
     vit = save_small_vit(tmp_path / "vit.safetensors")
-    with pytest.raises(ConfigError, match=r"motion_mask_weight=0: Things learns nothing but masks of what moves"):
+    with pytest.raises(ConfigError, match=r"motion_mask_weight=0: Things has no loss besides the motion pseudo"):
         train(experiment(vit), write_dataset(tmp_path / "dataset"), None, settings)

@@ -201,7 +201,8 @@ def test_other_settings_under_the_same_id_are_refused(
     unbroken: TrainingResult, dataset: str, settings: Settings
 ) -> None:
     with pytest.raises(
-        ConfigError, match=r"'unbroken' was begun otherwise: experiment\.optimisation\.num_steps was 12, now 13"
+        ConfigError,
+        match=r"'unbroken' was started with other settings: experiment\.optimisation\.num_steps was 12, now 13",
     ):
         train(tiny_experiment(num_steps=13), dataset, None, settings, training_id="unbroken")
 

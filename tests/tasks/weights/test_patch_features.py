@@ -10,9 +10,14 @@ from timm.models.vision_transformer import VisionTransformer
 
 from model.errors import WeightsError
 from model.images import IMAGENET_MEAN, IMAGENET_STD
+from model.networks.patch_features import PatchFeatures
 from model.weights import load_state_dict, save_state_dict
-from tasks.weights.features import build_patch_features
+from tasks.weights.features import fetch_backbone
 from tests.tasks.support.checkpoints import save_small_vit, small_swin
+
+
+def build_patch_features(reference: str) -> PatchFeatures:
+    return PatchFeatures.from_state(fetch_backbone(reference, None, ()), reference)
 
 
 def test_features_are_the_tokens_of_the_file_that_is_named(tmp_path: Path) -> None:

@@ -1,7 +1,7 @@
-"""What MLflow is told of a training, which waits for no answer.
+"""Log a training run to MLflow without ever blocking the training.
 
-Until MLflow has it, all of it lies in the run's folder: curves in the checkpoints, pictures in ``unsent``, the model.
-So a training ends well when MLflow never answers, and the same command, which finds it finished, sends the rest.
+Everything stays in the run's folder until MLflow has it: metrics in the checkpoints, images in ``unsent``, and the
+model. So a run finishes even if MLflow is unreachable, and repeating the command uploads the rest.
 """
 
 from __future__ import annotations
@@ -34,71 +34,71 @@ from tasks.visualisation.pictures import Picture
 
 logger = logging.getLogger(__name__)
 
-GOES_ON = "training goes on without MLflow, which gets curves and pictures later: %s"
+_UNREACHABLE = "training continues without MLflow; metrics and images will be sent later: %s"
 
-PATIENCE_SECONDS = 60.0
-"""How long a training that has ended waits for MLflow."""
+RETRY_FOR_SECONDS = 60.0
+"""How long a finished run keeps retrying MLflow."""
 
 _RETRY_SECONDS = 5.0
 
 Result = TypeVar("Result")
 
 
-class Courier:
-    """Sends curves and pictures of a running training in a thread. What does not arrive goes with the next delivery."""
+class MlflowUploader:
+    """Uploads metrics and images in a background thread. Whatever fails is retried with the next upload."""
 
     def __init__(self, job: TrainingJob, pending: PendingPoints) -> None:
         self._job = job
         self._pending = pending
         self._run: TrackedRun | None = None
-        self._is_away = job.mlflow_run_id is None  # and whoever started the training has said so
+        self._unreachable = job.mlflow_run_id is None  # in that case the driver has logged the warning already
         self._thread = ThreadPoolExecutor(1, thread_name_prefix="mlflow")
         self._sending: Future[Sequence[MetricPoint]] | None = None
 
     @property
     def run_id(self) -> str | None:
-        """MLflow's run, None while MLflow has not answered yet."""
+        """The MLflow run, or None until MLflow has been reached."""
         return self._run.run_id if self._run else self._job.mlflow_run_id
 
     def deliver(self, last_step: int) -> None:
-        """Begin to send what there is up to a step, unless the delivery before this one is still on its way."""
+        """Start uploading everything up to ``last_step``, unless the previous upload is still in progress."""
         self.settle()
         if self._sending is None:
             self._sending = self._thread.submit(self._send, self._pending.up_to(last_step))
 
     def settle(self, seconds: float = 0.0) -> None:
-        """Forget the points that have arrived; wait so long for those on their way."""
+        """Wait up to ``seconds`` for the upload in progress, and drop the metrics that it has delivered."""
         with suppress(TimeoutError):
             if self._sending is not None:
                 self._pending.drop(self._sending.result(seconds))
                 self._sending = None
 
     def _send(self, points: Sequence[MetricPoint]) -> Sequence[MetricPoint]:
-        """Return the points that have arrived: all or none."""
+        """Upload and return the delivered points: all of them, or none after a failure."""
         try:
-            self._run = self._run or open_record(self._job)
+            self._run = self._run or open_mlflow_run(self._job)
             send_pictures(self._job.run, self._run)
             self._run.send(points)
-        except Exception as error:  # whatever it is, it is no reason to end a training
-            if not self._is_away:
-                logger.warning(GOES_ON, error)
-            self._is_away = True
+        except Exception as error:  # no logging failure may end the training
+            if not self._unreachable:
+                logger.warning(_UNREACHABLE, error)
+            self._unreachable = True
             return ()
-        self._is_away = False
+        self._unreachable = False
         return points
 
 
-def begin_record(job: TrainingJob) -> TrainingJob:
-    """Return the job with its MLflow run, or without one where MLflow does not answer."""
+def with_mlflow_run(job: TrainingJob) -> TrainingJob:
+    """Return the job with the id of its MLflow run, or unchanged if MLflow is unreachable."""
     try:
-        return replace(job, mlflow_run_id=open_record(job).run_id)
+        return replace(job, mlflow_run_id=open_mlflow_run(job).run_id)
     except StorageError as error:
-        logger.warning(GOES_ON, error)
+        logger.warning(_UNREACHABLE, error)
         return job
 
 
-def open_record(job: TrainingJob) -> TrackedRun:
-    """Return the MLflow run of a training; where MLflow was away until now, it begins here. Raises StorageError."""
+def open_mlflow_run(job: TrainingJob) -> TrackedRun:
+    """Return the job's MLflow run, creating it if needed. Raises StorageError if MLflow is unreachable."""
     if job.mlflow_run_id is not None:
         return open_run(job.settings, job.mlflow_run_id)
     description = job.recorded.model_dump(mode="json")
@@ -108,36 +108,36 @@ def open_record(job: TrainingJob) -> TrackedRun:
     return run
 
 
-def keep_picture(run: RunFolder, name: str, picture: Picture) -> None:
-    """Put a picture where the next delivery finds it; if that fails, training goes on without it."""
+def store_picture(run: RunFolder, name: str, picture: Picture) -> None:
+    """Store an image for the next upload; a failure only logs a warning."""
     png = BytesIO()
     Image.fromarray(picture).save(png, "PNG")
     try:
         (_unsent(run) / name).write_bytes(png.getvalue())
     except StorageError as error:
-        logger.warning("no picture %s: %s", name, error)
+        logger.warning("could not store the preview image %s: %s", name, error)
 
 
 def send_pictures(run: RunFolder, record: TrackedRun) -> None:
-    """Move the pictures that wait to MLflow, the oldest first."""
+    """Move the stored images to MLflow, the oldest first."""
     for file in _unsent(run).list():
         record.log_file(f"pictures/{file.name}", file.read_bytes())
         file.delete()
 
 
-def patiently(run: RunFolder, tell: Callable[[], Result]) -> Result | str:
-    """Tell MLflow how a training has ended. Where it does not answer for a minute, return a message that says so."""
-    deadline = time.monotonic() + PATIENCE_SECONDS
+def report_with_retries(run: RunFolder, report: Callable[[], Result]) -> Result | str:
+    """Return ``report()``, retrying for ``RETRY_FOR_SECONDS``; if MLflow stays unreachable, a message for the user."""
+    deadline = time.monotonic() + RETRY_FOR_SECONDS
     while True:
         try:
-            return tell()
+            return report()
         except (StorageError, ConfigError) as error:
             if time.monotonic() >= deadline:
                 return (
-                    f"the training is finished, but MLflow does not know all of it yet: {error}. Its model, curves and "
-                    f"pictures are kept in {run.root.uri}; run the same command again to send them"
+                    f"the training is finished, but its upload to MLflow is incomplete: {error}. The model, metrics "
+                    f"and images are kept in {run.root.uri}; run the same command again to send them"
                 )
-        time.sleep(min(_RETRY_SECONDS, PATIENCE_SECONDS))
+        time.sleep(min(_RETRY_SECONDS, RETRY_FOR_SECONDS))
 
 
 def _unsent(run: RunFolder) -> Location:

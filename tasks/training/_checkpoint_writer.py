@@ -1,4 +1,4 @@
-"""What rank 0 leaves behind while it trains: checkpoints, pictures, and curves in MLflow."""
+"""Rank 0's output during training: checkpoints, preview images, and metrics for MLflow."""
 
 from __future__ import annotations
 
@@ -13,24 +13,24 @@ from tasks.errors import StorageError, TrainingError
 from tasks.training._checkpoint import pack_checkpoint, write_checkpoint
 from tasks.training._job import TrainingJob
 from tasks.training._loader import PairReader
-from tasks.training._preemption import StopNote
+from tasks.training._mlflow import store_picture
+from tasks.training._preemption import StopRequest
 from tasks.training._recorder import Recorder, training_picture
-from tasks.training._records import keep_picture
 from tasks.training._step import SkipCounter
 
 logger = logging.getLogger(__name__)
 
 LAST_DELIVERY_SECONDS = 60.0
-"""How long the last step waits for a delivery on its way, which may just be making the run in MLflow. It fails sooner
-where MLflow is away. What does not arrive is sent by whoever started the training, who would make a second run."""
+"""How long the last step waits for an upload in progress, which may be creating the MLflow run: without the wait, the
+driver could create a second one. The upload fails sooner if MLflow is unreachable; the driver sends what is left."""
 
 
 @dataclass(kw_only=True)
-class Keeper:
-    """Stores what a step is to leave behind.
+class CheckpointWriter:
+    """Writes checkpoints and preview images in a background thread while training continues.
 
-    Training goes on while a checkpoint is written and while MLflow is told. A checkpoint that can not be written, since
-    the disk is full or its store away, is left out; the next one has to succeed, so that never more than two are lost.
+    A checkpoint that can not be written (disk full, store unreachable) is skipped. The next one must succeed, so at
+    most two checkpoint intervals of work are lost.
     """
 
     job: TrainingJob
@@ -40,24 +40,24 @@ class Keeper:
     recorder: Recorder
     skips: SkipCounter
     reader: PairReader
-    _left_out: bool = field(default=False, init=False)
+    _last_failed: bool = field(default=False, init=False)
     _writing: tuple[int, Future[None]] | None = field(default=None, init=False)
 
     def __post_init__(self) -> None:
-        self._note = StopNote(self.job.run, self.job.attempt)
+        self._stop = StopRequest(self.job.run, self.job.attempt)
         self._writer = ThreadPoolExecutor(1, thread_name_prefix="checkpoint")
 
-    def keep(self, done: int) -> None:
-        """After ``done`` updates: store pictures and a checkpoint when it is time, then send the curves up to it.
+    def after_step(self, done: int) -> None:
+        """Store the image and the checkpoint that are due after ``done`` updates, then send the metrics up to them.
 
-        Raises TrainingError after the checkpoint when the training was told to stop.
+        Raises TrainingError, after writing a checkpoint, if a stop was requested.
         """
         recording, last = self.job.experiment.recording, done == self.job.experiment.optimisation.num_steps
-        stop = self._note.is_there()
+        stop = self._stop.is_set()
         if done % recording.pictures_every_steps == 0 or last:
             picture = training_picture(self.method, self.reader)
             if picture is not None:
-                self._writer.submit(keep_picture, self.job.run, f"step-{done:06d}.png", picture)
+                self._writer.submit(store_picture, self.job.run, f"step-{done:06d}.png", picture)
         if done % recording.checkpoint_every_steps == 0 or last or stop:
             self._finish_writing()
             self._writing = done, self._writer.submit(self._write, done, self._pack(done))
@@ -67,22 +67,22 @@ class Keeper:
         elif self._writing and self._writing[1].done():
             self._finish_writing()
         if stop:
-            raise TrainingError(f"told to stop after {done} steps; run the same command to continue")
+            raise TrainingError(f"stopped on request after {done} steps; run the same command to continue")
 
     def _finish_writing(self, *, required: bool = False) -> None:
-        """Wait for the checkpoint that is being written, if any. One of two may fail, but none that is required."""
+        """Wait for the checkpoint being written. A failure is raised if ``required`` or if the last one failed too."""
         if self._writing is None:
             return
         (step, writing), self._writing = self._writing, None
         try:
             writing.result()
         except StorageError as error:
-            if self._left_out or required:
+            if self._last_failed or required:
                 raise
-            logger.warning("training goes on without a checkpoint after %d steps: %s", step, error)
-            self._left_out = True
+            logger.warning("training continues without the checkpoint after %d steps: %s", step, error)
+            self._last_failed = True
         else:
-            self._left_out = False
+            self._last_failed = False
             self.recorder.deliver(step)
 
     def _pack(self, done: int) -> dict[str, bytes]:
