@@ -114,7 +114,9 @@ def test_the_click_network_learns(results: Path, things: Things, tmp_path: Path)
 
 def test_the_motion_model_is_the_mean_of_its_last_two_stages(tmp_path: Path) -> None:
     preset = load_experiment("motion", EXPERIMENTS, ["method.base_channels=4", "optimisation.global_batch_size=2"])
-    runs = train_motion_model(preset, [Stage(1, 2, 1e-2, 0)] * 2, location(str(tmp_path)), Settings(train_threads=1))
+    runs = train_motion_model(
+        preset, [Stage(1, 2, 1e-2, 0)] * 2, location(str(tmp_path)), Settings(train_workers=0, train_threads=1)
+    )
     before, after, mean = (load_model(uri) for uri in (runs[0].model_uri, runs[1].model_uri, str(tmp_path)))
     assert after.provenance.initial_model == runs[0].model_uri
     assert len({model.weights_sha256 for model in (before, after, mean)}) == 3
