@@ -1,9 +1,9 @@
-"""What the process that drives a segmentation needs for a hundred thousand clips on a cluster of 64 nodes.
+"""Driver memory, time and log size for segmenting very many clips on a simulated cluster of 64 nodes.
 
-The nodes are there in name, and all of their 1024 processes are two real ones of Ray. Their worker segments nothing and
-writes some bytes for each clip. The clips are empty files in one folder, or in a dataset. Finding them, names, the
-queue, progress, results, transactions, the page and the printed rows are real. ``--nodes 0`` calls the worker in this
-process, without Ray. The command is then repeated. Memory is the peak above that of 200 clips. It needs Linux.
+Two real Ray actors stand in for the cluster's 1024, and write a few bytes per clip instead of segmenting it. The clips
+are empty files in one folder, or entries of a dataset. Discovery, naming, scheduling, progress, commits, the overview
+page and the printed rows are real. ``--nodes 0`` calls the worker in this process, without Ray. The command is run
+twice; the second run finds everything done. Memory is the peak above that of a run with 200 clips. Linux only.
 """
 
 from __future__ import annotations
@@ -17,8 +17,8 @@ import os
 import tempfile
 import time
 from collections.abc import Callable, Iterator
-from concurrent.futures import ProcessPoolExecutor, ThreadPoolExecutor, wait
-from contextlib import contextmanager, nullcontext, redirect_stdout, suppress
+from concurrent.futures import ProcessPoolExecutor
+from contextlib import contextmanager, nullcontext, redirect_stdout
 from dataclasses import dataclass
 from functools import partial
 from pathlib import Path
@@ -33,7 +33,7 @@ from pipelines.commands.output import segment
 from tasks.compute import pool
 from tasks.compute.cluster import ray_session
 from tasks.dataset import StoredClip, WrittenShard, publish
-from tasks.dataset.masks import ClipMasks
+from tasks.dataset.masks import WrittenMasks
 from tasks.segmentation import ClipCard, ClipWorkers, SegmentOptions, dataset, needs_of_clip
 from tasks.segmentation.results._result_folder import PAGE_FILE, RESULT_FILE
 from tasks.segmentation.runs._workers import ClipTask
@@ -42,7 +42,7 @@ from tasks.storage import location
 
 NODE = {"CPU": 16.0, "memory": 64e9}
 NUM_FRAMES, WARM_UP_CLIPS = 250, 200
-CLIPS_A_COMMIT = 400  # what 1024 processes finish in half a minute, if a frame takes 0.3 s
+CLIPS_PER_COMMIT = 400  # what 1024 workers finish in half a minute at 0.3 s per frame
 
 
 @dataclass(frozen=True)
@@ -76,13 +76,13 @@ class FakeMaskWorker:
     def __init__(self, job: dataset.MaskJob, shares: object) -> None:
         self._job = job
 
-    def run(self, clip: StoredClip) -> ClipMasks:
+    def run(self, clip: StoredClip) -> WrittenMasks:
         Path(self._job.dataset.uri, "masks", clip.shards[0].path).touch()
-        return ClipMasks(clip=clip.key, method=self._job.method, shards=clip.shards)
+        return WrittenMasks(clip=clip.key, method=self._job.method, shards=clip.shards, width=854, height=480)
 
 
-class CrewInName(pool._Crew):
-    """Two processes that go by the names of many. Those that the nodes have no room for wait for ever."""
+class SimulatedCrew(pool._Crew):
+    """Two actors that pose as many. Actors beyond the capacity of the nodes never start."""
 
     def __init__(self, worker_class: Any, arguments: tuple[Any, ...], share: Any, max_attempts: int) -> None:
         super().__init__(worker_class, arguments, share, max_attempts)
@@ -109,38 +109,28 @@ def write_dataset(folder: Path, num_clips: int) -> None:
         name = f"camera_{number:07d}"
         digits = hashlib.sha512(name.encode()).hexdigest()
         path = f"{digits[:16]}-0000-000000-{digits[-24:]}.parquet"
-        return alike(path=path, video_id=digits[:64], clip=name, source=f"s3://footage/{name}.mp4")
+        return alike(path=path, video_id=digits[:64], clip=name, source=f"s3://footage/{name}.mp4", time_range=(0, 9))
 
     for first in range(25):
         publish(str(folder), [shard(number) for number in range(first, num_clips, 25)])
 
 
-def temporary_bytes(pid: int) -> int:
-    """Return the size of the files on a disk that a process has open, and that have no name."""
-    total = 0
-    for handle in Path(f"/proc/{pid}/fd").iterdir():
-        with suppress(OSError):  # closed by now
-            if (file := handle.stat()).st_nlink == 0 and not handle.readlink().is_relative_to("/dev/shm"):
-                total += file.st_size
-    return total
-
-
 @contextmanager
-def cluster_in_name(num_nodes: int) -> Iterator[None]:
-    """Let pools find so many nodes."""
+def simulated_cluster(num_nodes: int) -> Iterator[None]:
+    """Make worker pools see ``num_nodes`` nodes."""
     with (
         patch("tasks.compute.cluster.running_nodes", lambda settings: [NODE] * num_nodes),
-        patch("tasks.compute.pool._Crew", CrewInName),
+        patch("tasks.compute.pool._Crew", SimulatedCrew),
         patch("ray.kill", lambda actor: None),
     ):
         yield
 
 
 def segment_footage(folder: Path, num_nodes: int, pattern: str = "") -> tuple[int, int]:
-    """Run ``gwm segment``; return how many clips it tells of, and the bytes of its page."""
+    """Run ``gwm segment``; return the number of clips that it reports, and the size of its overview page."""
     out, printed = folder / "out", folder / "printed"
     workers = ClipWorkers(
-        start=FakeSegmenting(str(out)).start, needs=needs_of_clip("dis"), settings=Settings(ray_address="in name")
+        start=FakeSegmenting(str(out)).start, needs=needs_of_clip("dis"), settings=Settings(ray_address="simulated")
     )
     with (
         patch("pipelines.masks.workers_for", lambda job, settings: workers),
@@ -155,10 +145,10 @@ def segment_footage(folder: Path, num_nodes: int, pattern: str = "") -> tuple[in
 
 def segment_dataset(folder: Path, num_nodes: int) -> tuple[int, int]:
     """Do the work of ``gwm segment-dataset``; return how many clips have masks, and the bytes of their log."""
-    settings = Settings(ray_address="in name") if num_nodes else Settings(ingest_actors=0)
+    settings = Settings(ray_address="simulated") if num_nodes else Settings(ingest_actors=0)
 
     def tell(clip: StoredClip, done: int, total: int) -> None:
-        dataset.PUBLISH_SECONDS = float("inf") if done % CLIPS_A_COMMIT else 0.0
+        dataset.PUBLISH_SECONDS = float("inf") if done % CLIPS_PER_COMMIT else 0.0
 
     with patch.object(dataset, "MaskWorker", FakeMaskWorker), patch.object(dataset, "PUBLISH_SECONDS", 0.0):
         found = dataset.segment_dataset(str(folder), SegmentOptions(), settings, on_clip=tell)
@@ -166,13 +156,9 @@ def segment_dataset(folder: Path, num_nodes: int) -> tuple[int, int]:
 
 
 def measure(run: Callable[[], tuple[int, int]], num_clips: int) -> dict[str, float]:
-    """Check that a run tells of each clip, and return its costs."""
-    started, cpu_started, most_bytes = time.monotonic(), time.process_time(), 0
-    with ThreadPoolExecutor(1) as thread:
-        running = thread.submit(run)
-        while wait([running], timeout=0.2).not_done:
-            most_bytes = max(most_bytes, temporary_bytes(os.getpid()))
-    num_done, num_bytes = running.result()
+    """Check that a run reports every clip, and return its costs."""
+    started, cpu_started = time.monotonic(), time.process_time()
+    num_done, num_bytes = run()
     if num_done != num_clips:
         raise AssertionError(f"{num_done} results of {num_clips} clips")
     return {
@@ -180,12 +166,11 @@ def measure(run: Callable[[], tuple[int, int]], num_clips: int) -> dict[str, flo
         "seconds": time.monotonic() - started,
         "driver_cpu_ms_a_clip": 1e3 * (time.process_time() - cpu_started) / num_clips,
         "page_or_log_megabytes": num_bytes / 1e6,
-        "temporary_megabytes": most_bytes / 1e6,
     }
 
 
 def main(arguments: list[str] | None = None) -> None:
-    """Print the costs for as many clips and nodes."""
+    """Print the costs for the given number of clips and nodes."""
     parser = argparse.ArgumentParser(prog="python -m benchmarks many_clips", description=main.__doc__)
     parser.add_argument("--clips", type=int, default=10_000)
     parser.add_argument("--nodes", type=int, default=64, help="0 measures the driver alone")
@@ -196,7 +181,7 @@ def main(arguments: list[str] | None = None) -> None:
     write = write_dataset if options.dataset else write_footage
     run = segment_dataset if options.dataset else partial(segment_footage, pattern=options.pattern)
     ray_if_any = ray_session(Settings(ray_cpus=2)) if options.nodes else nullcontext()
-    with tempfile.TemporaryDirectory() as folder, ray_if_any, cluster_in_name(options.nodes):
+    with tempfile.TemporaryDirectory() as folder, ray_if_any, simulated_cluster(options.nodes):
         few, many = Path(folder) / "few", Path(folder) / "many"
         with ProcessPoolExecutor(1, multiprocessing.get_context("spawn")) as other:  # whose memory does not count
             list(other.map(write, (few, many), (WARM_UP_CLIPS, options.clips)))

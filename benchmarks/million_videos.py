@@ -68,6 +68,7 @@ class FakeWorker:
             source=video.source,
             width=854,
             height=480,
+            time_range=(0.0, FRAMES_PER_VIDEO / 25),
         )
         return WorkDone(shards=(shard,), clips=(_facts(shard),), rejection=None, seconds=0.0)
 

@@ -15,7 +15,7 @@ import pytest
 
 import gwm
 from pipelines.runtime import EXPERIMENTS
-from tasks.dataset import SCHEMA_VERSION, list_clips, list_versions, open_dataset, present_videos
+from tasks.dataset import SCHEMA_VERSION, list_versions, open_dataset, present_videos
 from tasks.dataset.masks import MaskMethod, publish_masks, write_masks
 from tasks.dataset.rejections import read_rejected
 from tasks.errors import ConfigError, NewerReleaseError
@@ -68,11 +68,6 @@ def train_again(settings: Settings, *options: str, training_id: str | None = Non
 def test_there_is_a_sample_of_each() -> None:
     """Of this release, too: ``docs/development.md`` says how to make it."""
     assert {FIRST, SECOND, RELEASE} <= set(NAMES)
-
-
-def test_clips_are_listed_entry_by_entry(then: Path) -> None:
-    snapshot = open_dataset("dataset")
-    assert list_clips("dataset") == (snapshot.pin, snapshot.clips)
 
 
 def test_a_training_that_was_cut_short_goes_on_by_the_same_command(then: Path, settings: Settings) -> None:

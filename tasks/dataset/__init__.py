@@ -1,27 +1,26 @@
-"""The versioned table of frames.
+"""Versioned datasets of frames, optical flow and masks, stored as Delta tables.
 
 ::
 
     open_dataset("./dataset")       a DatasetSnapshot: the videos, clips and shards of one version
-    list_clips                      the clips of the newest version, with few of them in memory
     list_versions, present_videos   the history; the videos of the newest version
-    publish, remove_videos          make the next version
-    vacuum                          remove files that killed ingests left behind
+    publish, remove_videos          commit the next version
+    vacuum                          delete files that killed ingests left behind
 
 The rest is imported by module:
 
 ==============  ==================================================================
-``frames``      reads single frames and their optical flow at random, for training
-``rows``        reads the rows of a clip in order
+``frames``      random access to single frames and their optical flow, for training
+``rows``        sequential access to the rows of a clip
 ``writer``      writes the rows of a video
-``clips``       motion and near-duplicates of clips
-``masks``       objects that were found in the frames
-``rejections``  rejected footage, and why
-``flow_codec``  optical flow as bytes
+``clips``       per-clip statistics: motion and near-duplicates
+``masks``       segmentation masks of the frames
+``rejections``  rejected footage, and the reasons
+``flow_codec``  quantises and compresses optical flow
 ==============  ==================================================================
 """
 
-from tasks.dataset._catalog import dataset_exists, list_clips, list_versions, open_dataset, present_videos
+from tasks.dataset._catalog import dataset_exists, list_versions, open_dataset, present_videos
 from tasks.dataset._publish import publish, remove_videos
 from tasks.dataset._recipe import Recipe, recipe_difference
 from tasks.dataset._schema import SCHEMA_VERSION, flow_column
@@ -50,7 +49,6 @@ __all__ = [
     "WrittenShard",
     "dataset_exists",
     "flow_column",
-    "list_clips",
     "list_versions",
     "open_dataset",
     "present_videos",

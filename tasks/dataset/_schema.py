@@ -1,12 +1,12 @@
-"""The columns of a dataset. A row is a frame, and each frame gap has its own column of optical flow.
+"""The columns of the frames table. A row is a frame, and each frame gap has its own column of optical flow.
 
 ``video_id`` is the SHA-256 of the footage. ``jpeg`` is the frame, ``annotation`` its mask as PNG or null. Optical flow
 to the frame ``gap`` later is encoded by ``flow_codec.py``, and null if that frame is outside the clip.
 
-A clip is one shot of a video, and its frames count from 0. Schema version 1 had no column ``shot``: its videos are one
-shot, number 0.
+A clip is one shot of a video, and its frames count from 0. Schema version 1 had no column ``shot``: each of its videos
+is a single shot, number 0.
 
-The recipe is a column although it is the same in all rows of a video: the Delta log keeps the minimum of each column
+The recipe is a column although it is the same in all rows of a video: the Delta log stores the minimum of each column
 per file, so the recipe of every video is known without opening a file.
 """
 
@@ -19,7 +19,10 @@ import pyarrow as pa
 from tasks.errors import ConfigError, DatasetError
 
 SCHEMA_VERSION = 2
-"""Part of every recipe. Raise it when the meaning of a stored column changes: then ingest makes all rows anew."""
+"""Part of every recipe. Increase it when the meaning of a stored column changes; ingest then rebuilds all rows."""
+
+MASKS_FORMAT = 1
+"""Format version of the rows in the masks table (``masks.py``)."""
 
 STEPS_PER_PIXEL = 64
 """Resolution of stored optical flow."""
@@ -38,7 +41,7 @@ FRAME_COLUMNS: tuple[tuple[str, pa.DataType], ...] = (
     ("jpeg", pa.binary()),
     ("annotation", pa.binary()),
 )
-"""Columns of every dataset, before those of its gaps."""
+"""Columns of every dataset; the optical flow columns follow them."""
 
 LATER_COLUMNS = frozenset({"shot"})
 """Columns that schema version 1 did not have."""
@@ -52,9 +55,9 @@ def flow_column(gap: int) -> str:
 
 
 def frame_schema(gaps: Sequence[int], *, recipe_json: str | None = None) -> pa.Schema:
-    """Return the schema of the rows; with ``recipe_json`` its metadata has the recipe and the resolution of the flow.
+    """Return the schema of the frames table. With ``recipe_json``, its metadata holds the recipe and flow resolution.
 
-    Raises ConfigError when a gap is 0 or repeated.
+    Raises ConfigError if a gap is 0 or repeated.
     """
     if len(set(gaps)) != len(gaps):
         raise ConfigError(f"gaps={tuple(gaps)}: expected each frame gap once, such as (1, -1, 2, -2)")
@@ -73,7 +76,7 @@ def _metadata(recipe_json: str | None) -> dict[str, str] | None:
 
 
 def require_frame_columns(columns: Iterable[str], place: str) -> None:
-    """Raise DatasetError unless ``columns`` has those of a dataset, of any schema version."""
+    """Raise DatasetError unless ``columns`` includes those of a frames table, in any schema version."""
     have = set(columns) | LATER_COLUMNS
     missing = [name for name, _ in FRAME_COLUMNS if name not in have]
     if missing:

@@ -2,24 +2,21 @@
 
 from __future__ import annotations
 
-import re
-from collections.abc import Iterable, Iterator, Mapping, Sequence
+from collections import Counter, defaultdict
+from collections.abc import Mapping
 from dataclasses import dataclass, field, replace
 from datetime import datetime
 from functools import cache, cached_property
 from itertools import groupby
-from operator import attrgetter, itemgetter
 from typing import Any
 
 import pyarrow as pa
 from pydantic import ValidationError
 
 from tasks.dataset._recipe import Recipe
-from tasks.dataset._schema import SCHEMA_VERSION
-from tasks.dataset._tables import FRAMES_TABLE, MASKS_TABLE, table_uri, writer_of
+from tasks.dataset._tables import FRAMES_TABLE, MASKS_TABLE
 from tasks.errors import DatasetError
-from tasks.release import refuse_newer
-from tasks.storage import Location, location, repeated
+from tasks.storage import Location, location
 
 ClipKey = tuple[str, str, int]
 """Identity of a clip: video_id, recipe_hash, shot."""
@@ -27,9 +24,9 @@ ClipKey = tuple[str, str, int]
 
 @dataclass(frozen=True, kw_only=True)
 class StoredShard:
-    """A Parquet file of the frames table. Row i is frame ``first_frame + i`` of shot number ``shot``.
+    """A Parquet file of the frames or masks table. Row i is frame ``first_frame + i`` of shot number ``shot``.
 
-    path: relative to the frames table.
+    ``path`` is relative to the table's folder.
     """
 
     path: str
@@ -41,7 +38,7 @@ class StoredShard:
 
 @dataclass(frozen=True, kw_only=True)
 class WrittenShard(StoredShard):
-    """A shard that is not published yet, and its video."""
+    """A shard that is not published yet, with its video's columns. ``time_range`` bounds its ``time_seconds``."""
 
     video_id: str
     recipe: Recipe
@@ -49,6 +46,7 @@ class WrittenShard(StoredShard):
     source: str
     width: int
     height: int
+    time_range: tuple[float, float]
 
 
 @dataclass(frozen=True, kw_only=True)
@@ -87,8 +85,10 @@ class StoredClip:
 class StoredVideo:
     """One video of a dataset version, the unit of ingest: all its shots are published and removed together.
 
-    shards: ordered by shot, then by frame. num_shots: of the whole video, also when some shots were left out.
-    published_ms: when its rows were last written, in milliseconds of Unix time.
+    Attributes:
+        shards: ordered by shot, then by frame.
+        num_shots: shots in the whole video, including those that were skipped as near-duplicates.
+        published_ms: when its rows were last written, in milliseconds of Unix time.
     """
 
     video_id: str
@@ -104,7 +104,7 @@ class StoredVideo:
 
     @cached_property
     def clips(self) -> tuple[StoredClip, ...]:
-        """The shots in order. A single shot has the name of the video; of several, each has its number appended."""
+        """The shots in order. A single shot is named like the video; several get their shot number appended."""
         return tuple(
             StoredClip(
                 video_id=self.video_id,
@@ -133,7 +133,7 @@ class StoredVideo:
 
 @dataclass(frozen=True, kw_only=True)
 class DatasetPin:
-    """Names one version of a dataset, so that a training can be repeated on the same data."""
+    """Identifies one version of a dataset, so that a training run can be repeated on the same data."""
 
     uri: str
     version: int
@@ -146,8 +146,9 @@ class DatasetPin:
 class DatasetSnapshot:
     """The content of one version of a dataset. Videos are sorted by clip name.
 
-    created: when the first version of the dataset was made (UTC). masks: clips with the shards of their masks in place
-    of those of their frames, where ``masks.with_masks`` looked for some.
+    Attributes:
+        created: when the first version of the dataset was committed (UTC).
+        masks: filled by ``masks.with_masks``: for each segmented clip, a copy whose ``shards`` are its mask shards.
     """
 
     uri: str
@@ -158,7 +159,7 @@ class DatasetSnapshot:
 
     @property
     def pin(self) -> DatasetPin:
-        """Name of the dataset and version."""
+        """The URI and version of this snapshot."""
         return DatasetPin(uri=self.uri, version=self.version)
 
     @property
@@ -168,13 +169,18 @@ class DatasetSnapshot:
 
     @property
     def mask_folder(self) -> Location:
-        """Folder of the shards of ``masks``."""
+        """Folder of the mask shards."""
         return location(self.uri) / MASKS_TABLE
 
     @cached_property
     def clips(self) -> tuple[StoredClip, ...]:
-        """The shots of all videos, in the same order. Where two have the same name, the start of the id is appended."""
-        return tuple(clips_of_videos(self.videos))
+        """The shots of all videos, in order. Clips with the same name get the start of their video id appended."""
+        clips = [clip for video in self.videos for clip in video.clips]
+        counts = Counter(clip.clip.casefold() for clip in clips)
+        return tuple(
+            replace(clip, clip=f"{clip.clip}-{clip.video_id[:8]}") if counts[clip.clip.casefold()] > 1 else clip
+            for clip in clips
+        )
 
     @cached_property
     def gaps(self) -> tuple[int, ...]:
@@ -197,7 +203,7 @@ class DatasetSnapshot:
 
 @dataclass(frozen=True, kw_only=True)
 class DatasetVersion:
-    """A line of a dataset's history. The time is in UTC."""
+    """One entry of a dataset's history. The time is in UTC."""
 
     version: int
     time: datetime
@@ -208,38 +214,26 @@ class DatasetVersion:
 
 
 def videos_of_entries(entries: pa.Table, place: str) -> tuple[StoredVideo, ...]:
-    """Group the log entries of shards (``shard_entries`` in ``_catalog.py``) into videos, sorted by clip name, then id.
+    """Group log entries (``read_entries``) into videos, sorted by clip name, then id.
 
-    Raises DatasetError for an unknown recipe, or when frames of a shot are missing.
+    Raises DatasetError for an unknown recipe.
     """
-    videos = group_videos(sorted(entries.to_pylist(), key=video_of_entry), place)
-    return tuple(sorted(videos, key=order_of_video))
-
-
-video_of_entry = itemgetter("min.video_id", "min.recipe_hash")
-order_of_video = attrgetter("clip", "video_id")
-
-
-def group_videos(entries: Iterable[Mapping[str, Any]], place: str) -> Iterator[StoredVideo]:
-    """Yield the videos of entries that are sorted by ``video_of_entry``. Raises as ``videos_of_entries`` does."""
+    groups = defaultdict(list)
+    for entry in entry_rows(entries):
+        groups[entry["min.video_id"], entry["min.recipe_hash"]].append(entry)
     recipe_of = cache(lambda text: _recipe(text, place))
-    for key, group in groupby(entries, video_of_entry):
-        rows = list(group)
-        yield _video(key, rows, recipe_of(rows[0]["min.recipe"]), place)
+    videos = (_video(key, rows, recipe_of(rows[0]["min.recipe"])) for key, rows in groups.items())
+    return tuple(sorted(videos, key=lambda video: (video.clip, video.video_id)))
 
 
-def clips_of_videos(videos: Sequence[StoredVideo]) -> Iterator[StoredClip]:
-    """Yield the shots of videos, by the names of ``DatasetSnapshot.clips``."""
-    shared = repeated(clip.clip.casefold() for video in videos for clip in video.clips)
-    for video in videos:
-        for clip in video.clips:
-            yield replace(clip, clip=f"{clip.clip}-{clip.video_id[:8]}") if clip.clip.casefold() in shared else clip
+def entry_rows(entries: pa.Table) -> list[dict[str, Any]]:
+    """Convert log entries to dictionaries, without the maxima and null counts, which would double the memory."""
+    unused = [name for name in entries.column_names if name.startswith(("max.", "null_count."))]
+    return list(entries.drop_columns(unused).to_pylist())
 
 
-def _video(key: tuple[str, str], rows: list[Mapping[str, Any]], recipe: Recipe, place: str) -> StoredVideo:
-    rows = sorted(rows, key=lambda row: (_shot_of(row), int(row["min.frame_index"])))
-    shards = tuple(map(shard_of_entry, rows))
-    _require_whole_shots(shards, f"{place}: {rows[0]['min.clip']}")
+def _video(key: tuple[str, str], rows: list[dict[str, Any]], recipe: Recipe) -> StoredVideo:
+    shards = tuple(sorted(map(shard_of_entry, rows), key=lambda shard: (shard.shot, shard.first_frame)))
     return StoredVideo(
         video_id=key[0],
         recipe_hash=key[1],
@@ -255,37 +249,17 @@ def _video(key: tuple[str, str], rows: list[Mapping[str, Any]], recipe: Recipe, 
 
 
 def shard_of_entry(entry: Mapping[str, Any]) -> StoredShard:
-    """Return the shard that an entry of a log tells of."""
+    """Return the shard that a log entry describes."""
     return StoredShard(
         path=entry["path"],
         num_bytes=entry["size_bytes"],
         num_rows=entry["num_records"],
         first_frame=entry["min.frame_index"],
-        shot=_shot_of(entry),
+        shot=entry.get("min.shot") or 0,  # schema version 1 had no shots
     )
 
 
-def _shot_of(row: Mapping[str, Any]) -> int:
-    return int(row.get("min.shot") or 0)  # schema version 1 did not know shots
-
-
-def _require_whole_shots(shards: Iterable[StoredShard], what: str) -> None:
-    for shot, parts in groupby(shards, key=lambda shard: shard.shot):
-        expected = 0
-        for shard in parts:
-            if shard.first_frame != expected:
-                raise DatasetError(
-                    f"{what}, shot {shot}, lacks frames from {expected} to {shard.first_frame}; "
-                    "ingest it again into a new dataset"
-                )
-            expected += shard.num_rows
-
-
 def _recipe(text: str, place: str) -> Recipe:
-    version = re.search(r'"schema_version": ?(\d+)', text)  # a newer recipe may have fields that are not known here
-    if version and int(version[1]) > SCHEMA_VERSION:
-        writer = writer_of(table_uri(place, FRAMES_TABLE))
-        refuse_newer(int(version[1]), SCHEMA_VERSION, f"dataset {place}", writer)
     try:
         return Recipe.model_validate_json(text)
     except ValidationError as error:

@@ -1,12 +1,13 @@
-"""Removes files that killed runs left behind, and masks that others replaced. All versions of a dataset stay complete.
+"""Deletes files that killed runs left behind, and replaced masks. Every version of the frames table stays complete.
 
-An unpublished file may also belong to a running ingest, which publishes it later. Only old files are removed.
+An unpublished file may also belong to a running ingest that will publish it later, so only old files are deleted.
 """
 
 from __future__ import annotations
 
 from datetime import UTC, datetime, timedelta
 
+from tasks.dataset._entries import read_entries
 from tasks.dataset._tables import (
     CLIPS_TABLE,
     FRAMES_TABLE,
@@ -21,14 +22,17 @@ from tasks.errors import DatasetError, InputError
 from tasks.storage import location
 
 DEFAULT_GRACE_HOURS = 24
-"""Longer than the time between writing and publishing a shard."""
+"""Must exceed the time between writing a shard and publishing it."""
 
 
 def vacuum(uri: str, *, older_than_hours: float = DEFAULT_GRACE_HOURS, dry_run: bool = False) -> dict[str, int]:
-    """Remove, or with ``dry_run`` only list, unpublished files; return the size in bytes by path in the dataset.
+    """Delete unused files, or with ``dry_run`` only list them. Returns their sizes in bytes by path in the dataset.
 
-    Raises DatasetError where there is no dataset, InputError for a negative age, StorageError when the place can not
-    be read or written.
+    Raises:
+        DatasetError: there is no dataset, or another program rewrote its frames or masks. Nothing is deleted then,
+            since the original files are needed to restore the table.
+        InputError: the age is negative.
+        StorageError: the storage can not be read or written.
     """
     if older_than_hours < 0:
         raise InputError(f"older_than_hours={older_than_hours}: expected 0 or more")
@@ -37,14 +41,11 @@ def vacuum(uri: str, *, older_than_hours: float = DEFAULT_GRACE_HOURS, dry_run: 
     if not tables:
         raise DatasetError(f"no dataset at {uri}: give the folder that gwm ingest wrote")
     sizes, latest = {}, datetime.now(UTC) - timedelta(hours=older_than_hours)
-    for name in tables:
-        for file in _unused_files(table_uri(uri, name), int(older_than_hours), keeps_versions=name == FRAMES_TABLE):
-            place = location(uri) / name / file
-            if not place.exists():  # the log goes on telling of what an earlier vacuum has removed
-                continue
-            if place.modified() > latest:  # deltalake counts whole hours
-                continue
-            sizes[f"{name}/{file}"] = place.size()
+    for path in [f"{name}/{file}" for name in tables for file in _unused_files(uri, name, int(older_than_hours))]:
+        place = location(uri) / path
+        # The log still lists files that an earlier vacuum deleted, and deltalake compares whole hours only.
+        if place.exists() and place.modified() <= latest:
+            sizes[path] = place.size()
             if not dry_run:
                 place.delete()
     if not dry_run:
@@ -52,10 +53,12 @@ def vacuum(uri: str, *, older_than_hours: float = DEFAULT_GRACE_HOURS, dry_run: 
     return sizes
 
 
-def _unused_files(uri: str, hours: int, *, keeps_versions: bool) -> list[str]:
-    """Return files that the newest version of a table does not use; with ``keeps_versions``, that no version uses."""
-    table = open_table(uri)
+def _unused_files(uri: str, name: str, hours: int) -> list[str]:
+    """Return the files that the newest version of a table does not use; for frames, those that no version uses."""
+    table = open_table(table_uri(uri, name))
+    if name in (FRAMES_TABLE, MASKS_TABLE):
+        read_entries(table, table_uri(uri, name))
     files = set(table.vacuum(hours, dry_run=True, enforce_retention_duration=False, full=True))
-    if keeps_versions:  # without ``full``, deltalake lists files that older versions use
+    if name == FRAMES_TABLE:  # without ``full``, deltalake lists the files that only older versions use
         files -= set(table.vacuum(0, dry_run=True, enforce_retention_duration=False))
     return sorted(files)

@@ -1,7 +1,7 @@
-"""Reads single frames of a dataset at random, and only their images or the optical flow over one gap.
+"""Random access to single frames of a dataset, reading only the image or the optical flow over one gap.
 
-A row is a row group of its own, so a frame and its flow are two reads. Footers are parsed once per shard. Each thread
-has its own open files, since threads must not share Parquet readers.
+Each row is its own row group, so a frame and its flow take two reads. Footers are parsed once per shard. Each thread
+keeps its own open files, since Parquet readers are not thread-safe.
 """
 
 from __future__ import annotations
@@ -23,6 +23,7 @@ import pyarrow.parquet as pq
 import torch
 from numpy.typing import NDArray
 from torch import Tensor
+from torch.utils.data._utils.collate import default_collate, default_collate_fn_map
 
 from model.types import FramePair, PairPart
 from tasks.dataset._schema import flow_column
@@ -38,14 +39,14 @@ _OPEN_FILES_PER_THREAD = 32
 
 @dataclass(frozen=True, kw_only=True)
 class _Footer:
-    """The parsed footer of a shard. row_ends: number of rows up to the end of each row group."""
+    """The parsed footer of a shard. ``row_ends`` is the cumulative number of rows after each row group."""
 
     metadata: pq.FileMetaData
     row_ends: tuple[int, ...]
 
 
 class FrameReader:
-    """Random access to the frames of datasets, one version of each; may be used from several threads."""
+    """Random access to the frames of one or more dataset snapshots. Thread-safe."""
 
     def __init__(self, *snapshots: DatasetSnapshot) -> None:
         # Sorted by id, so that clips have the same numbers on every machine.
@@ -60,18 +61,18 @@ class FrameReader:
 
     @classmethod
     def of_clip(cls, dataset: DatasetPin, clip: StoredClip) -> FrameReader:
-        """Return a reader of one clip, without opening its dataset."""
+        """Return a reader for one clip, without opening its dataset."""
         video = StoredVideo(**{name: value for name, value in vars(clip).items() if name != "shot"})
         unknown = datetime.fromtimestamp(0, UTC)
         return cls(DatasetSnapshot(uri=dataset.uri, version=dataset.version, videos=(video,), created=unknown))
 
     def __reduce__(self) -> tuple[type[FrameReader], tuple[DatasetSnapshot, ...]]:
-        """Travel to the processes of a ``DataLoader`` without open files."""
+        """Pickle without the open files, for the worker processes of a ``DataLoader``."""
         return type(self), self._snapshots
 
     @cached_property
     def clips(self) -> tuple[ClipIndex, ...]:
-        """The clips in the order of their numbers."""
+        """The clips; a clip's position here is the number that the other methods take."""
         return tuple(
             ClipIndex(num_frames=clip.num_frames, gaps=clip.recipe.gaps, dataset=number)
             for number, clip in self._stored
@@ -120,18 +121,18 @@ class FrameReader:
         return self._decoded(clip, frame, row["jpeg"])
 
     def read_seconds(self, clip: int, frame: int) -> float:
-        """Return the time of a frame since the first one of its video."""
+        """Return the time of a frame in seconds since the first frame of its video."""
         return float(self._read_row(clip, frame, ("time_seconds",))["time_seconds"])
 
     def read_annotation(self, clip: int, frame: int) -> Tensor | None:
-        """Return the mask that came with the footage, bool [H, W]; None if none did. Training never asks for it."""
+        """Return the ground-truth mask of a frame, bool [H, W], or None if there is none. Training never reads it."""
         png = self._read_row(clip, frame, ("annotation",))["annotation"]
         if png is None:
             return None
         return (self._decoded(clip, frame, png) > 0).any(0)
 
     def read_objects(self, clip: int, frame: int) -> Tensor | None:
-        """Return the objects that were found, uint8 [H, W], 0 for background; None where nobody looked for any."""
+        """Return the predicted label map, uint8 [H, W] with 0 for background, or None if the clip has no masks."""
         number, stored = self._stored[clip]
         snapshot = self._snapshots[number]
         if (masks := snapshot.masks.get(stored.key)) is None:
@@ -177,7 +178,7 @@ class FrameReader:
             table = file.read_row_group(group, columns=list(columns), use_threads=False)
         except (pa.ArrowException, OSError, StorageError) as error:
             self._files.pop(shard.uri, None)
-            raise why_unreadable(shard, error) from None  # it has judged the cause
+            raise why_unreadable(shard, error) from None  # may_pass must not classify it by the original error
         at = row - (ends[group - 1] if group else 0)
         return {name: table.column(name)[at].as_py() for name in columns}
 
@@ -212,15 +213,42 @@ def _to_tensor(bgr: NDArray[np.uint8]) -> Tensor:
 
 @dataclass(frozen=True, kw_only=True)
 class ClipIndex:
-    """The facts of a clip that sampling uses. dataset: number of its snapshot."""
+    """What sampling needs to know about a clip. ``dataset`` is the index of its snapshot."""
 
     num_frames: int
     gaps: tuple[int, ...] = ()
     dataset: int = 0
 
 
+class FrameSample(dict[str, Any]):
+    """An item of ``FrameDataset``. It is a type of its own so that torch's default collation pads its batches."""
+
+
+def _collate_padded(samples: Sequence[FrameSample], **_: Any) -> Any:
+    """Stack samples after padding them at the bottom and right to the largest height and width in the batch.
+
+    Images and masks are padded with 0. Optical flow is padded with NaN, and is all NaN for a gap that a clip lacks.
+    """
+    height, width = (max(sample["image"].shape[axis] for sample in samples) for axis in (-2, -1))
+    gaps = dict.fromkeys(gap for sample in samples for gap in sample.get("flow", ()))
+
+    def pad(tensor: Tensor, value: float = 0) -> Tensor:
+        return torch.nn.functional.pad(tensor, (0, width - tensor.shape[-1], 0, height - tensor.shape[-2]), value=value)
+
+    def padded(sample: FrameSample) -> dict[str, Any]:
+        result = sample | {name: pad(sample[name]) for name in ("image", "mask", "objects") if name in sample}
+        if "flow" in sample:
+            result["flow"] = {gap: pad(sample["flow"].get(gap, torch.empty(2, 0, 0)), torch.nan) for gap in gaps}
+        return result
+
+    return default_collate([padded(sample) for sample in samples])
+
+
+default_collate_fn_map[FrameSample] = _collate_padded  # torch's documented hook; a user's own collate_fn bypasses it
+
+
 class FrameDataset(torch.utils.data.Dataset[dict[str, Any]]):
-    """All frames of a dataset by their number, for torch's ``DataLoader`` and for plain loops."""
+    """All frames of a dataset as a map-style torch dataset, for a ``DataLoader`` or a plain loop."""
 
     def __init__(self, reader: FrameReader) -> None:
         self._reader = reader
@@ -230,12 +258,16 @@ class FrameDataset(torch.utils.data.Dataset[dict[str, Any]]):
         return self._ends[-1] if self._ends else 0
 
     def __getitem__(self, index: int) -> dict[str, Any]:
-        """Return a frame; frames of one size and recipe can be stacked into a batch.
+        """Return a frame as a dictionary. A ``DataLoader`` pads frames of different sizes to the largest in the batch.
 
-        clip: its name. frame: number within the clip. image: uint8 RGB [3, H, W]. flow: by gap, float32 [2, H, W] in
-        pixels, NaN where the gap leads out of the clip. mask: the one that came with the footage, bool [H, W].
-        has_mask: whether one did; else ``mask`` is empty. objects: that ``gwm segment-dataset`` found, uint8 [H, W], 0
-        for background, else the number that an object keeps throughout the clip. has_objects: whether it looked.
+        Keys:
+            clip, frame: the clip's name, and the index of the frame within it.
+            size: int64 [2], height and width of the frame before any padding.
+            image: uint8 RGB [3, H, W].
+            flow: optical flow by gap, float32 [2, H, W] in pixels; NaN if the gap leads out of the clip.
+            mask, has_mask: the ground-truth mask, bool [H, W], and whether there is one. If not, it is all false.
+            objects, has_objects: the label map from ``gwm segment-dataset``, uint8 [H, W] with 0 for background and
+                otherwise an object id that is stable throughout the clip, and whether the clip was segmented.
         """
         if not -len(self) <= index < len(self):
             raise IndexError(f"frame {index} of {len(self)}")
@@ -246,18 +278,19 @@ class FrameDataset(torch.utils.data.Dataset[dict[str, Any]]):
         image, mask = self._reader.read_image(clip, frame), self._reader.read_annotation(clip, frame)
         objects = self._reader.read_objects(clip, frame)
         size = image.shape[1:]
-        return {
-            "clip": self._reader.clip_name(clip),
-            "frame": frame,
-            "image": image,
-            "flow": {
+        return FrameSample(
+            clip=self._reader.clip_name(clip),
+            frame=frame,
+            size=torch.tensor(size),
+            image=image,
+            flow={
                 gap: self._reader.read_flow(clip, frame, gap)
                 if 0 <= frame + gap < info.num_frames
                 else torch.full((2, *size), torch.nan)
                 for gap in info.gaps
             },
-            "mask": torch.zeros(size, dtype=torch.bool) if mask is None else mask,
-            "has_mask": mask is not None,
-            "objects": torch.zeros(size, dtype=torch.uint8) if objects is None else objects,
-            "has_objects": objects is not None,
-        }
+            mask=torch.zeros(size, dtype=torch.bool) if mask is None else mask,
+            has_mask=mask is not None,
+            objects=torch.zeros(size, dtype=torch.uint8) if objects is None else objects,
+            has_objects=objects is not None,
+        )

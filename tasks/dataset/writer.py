@@ -1,8 +1,7 @@
-"""Writes the frames of a video to Parquet shards, with one frame in memory.
+"""Writes the frames of a video to Parquet shards, holding one frame in memory at a time.
 
-Each row is a row group of its own, so that readers can fetch single frames. The name of a shard contains the SHA-256 of
-its bytes: the content of a name never changes. A killed run leaves unpublished files at most, which the next run writes
-again, byte for byte.
+Each row is its own row group, so that readers can fetch single frames. Shards are content-addressed: the name contains
+the SHA-256 of the bytes. A killed run leaves at most unpublished files, which the next run rewrites byte for byte.
 """
 
 from __future__ import annotations
@@ -29,7 +28,7 @@ from tasks.errors import FootageError, StorageError
 from tasks.storage import TEMPORARY_SUFFIX, Location, hash_file, location
 
 MAX_SHARD_BYTES = 512 << 20
-"""Longer videos are split into shards of about this size: larger shards do not read faster, and upload less evenly."""
+"""Longer clips are split into shards of about this size: larger shards read no faster, and upload less evenly."""
 
 MIN_FRAMES = 2
 """A shorter clip has no motion to learn from."""
@@ -50,7 +49,7 @@ class VideoLabel:
 
 @dataclass(frozen=True, kw_only=True)
 class FrameRow:
-    """One frame as it is stored. flows: encoded optical flow by gap; None where the gap leads out of the clip."""
+    """One stored frame. ``flows`` is the encoded optical flow by gap, None if the gap leads out of the clip."""
 
     time_seconds: float
     width: int
@@ -70,9 +69,9 @@ def write_video(
 ) -> tuple[WrittenShard, ...]:
     """Write the rows of a clip, in frame order, to shards for ``publish``.
 
-    outbox: uploads the shards; the caller flushes it. Without one, all shards are uploaded on return, and a clip
-    shorter than MIN_FRAMES raises FootageError("too_short", ...). Raises StorageError when the dataset can not be
-    written, and all errors of ``rows``.
+    With an ``outbox``, the caller must flush it to upload the shards. Without one, all shards are uploaded on return,
+    and a clip shorter than MIN_FRAMES raises FootageError("too_short", ...). Raises StorageError if the dataset can not
+    be written, and passes on errors from ``rows``.
     """
     if outbox is None:
         with Outbox() as outbox:
@@ -101,19 +100,19 @@ def write_video(
 
 
 def require_length(num_frames: int) -> None:
-    """Raise FootageError("too_short", ...) for less than MIN_FRAMES."""
+    """Raise FootageError("too_short", ...) for fewer than MIN_FRAMES frames."""
     if num_frames < MIN_FRAMES:
         raise FootageError("too_short", f"{num_frames} frames; expected at least {MIN_FRAMES}")
 
 
 def require_written(uri: str, added: Sequence[WrittenShard]) -> None:
-    """Raise StorageError unless every shard is still complete where it was written."""
+    """Raise StorageError unless every shard still exists with its full size."""
     frames = location(uri) / FRAMES_TABLE
     places = [(frames / shard.path).path for shard in added]
     try:
         infos = frames.filesystem.get_file_info(places)
     except OSError as error:
-        raise StorageError(f"can not look at the shards in {frames.uri}: {error}; nothing was published") from error
+        raise StorageError(f"can not check the shards in {frames.uri}: {error}; nothing was published") from error
     for shard, info in zip(added, infos, strict=True):
         size = info.size if info.is_file else None
         if size != shard.num_bytes:
@@ -134,19 +133,19 @@ def remove_abandoned(dataset_uri: str, *, older_than_seconds: float = _ABANDONED
 
 
 def _temporary_folder(frames: Location) -> Path:
-    """Return the folder for unfinished shards: beside the others if the dataset is on a disk, else a local one."""
+    """Return the folder for unfinished shards: the table's own for a local dataset, otherwise a temporary one."""
     return frames.local_path if frames.is_local else Path(tempfile.gettempdir()) / f"gwm-shards-{os.getuid()}"
 
 
 class _ShardWriter:
-    """An unfinished shard."""
+    """Writes one shard to a temporary file."""
 
     def __init__(self, folder: Location, label: VideoLabel, first_frame: int) -> None:
         self._folder, self._label, self._first_frame = folder, label, first_frame
         self._schema = frame_schema(label.recipe.gaps, recipe_json=label.recipe.model_dump_json())
         self._constant = vars(label) | {"recipe_hash": label.recipe.hash(), "recipe": label.recipe.model_dump_json()}
         self._size = (0, 0)
-        self._num_rows = 0
+        self._times: list[float] = []
         temporary = _temporary_folder(folder)
         self._file = temporary / f".{uuid.uuid4().hex}.parquet{TEMPORARY_SUFFIX}"
         with self._explained():
@@ -157,7 +156,7 @@ class _ShardWriter:
                 self._schema,
                 compression="NONE",  # JPEG, PNG and encoded flow are compressed
                 use_dictionary=False,
-                write_statistics=False,  # they would repeat whole images; the Delta log has the useful ones
+                write_statistics=False,  # they would duplicate whole images; the Delta log has the useful ones
             )
 
     @property
@@ -166,19 +165,19 @@ class _ShardWriter:
         return self._stream.tell()
 
     def add(self, row: FrameRow) -> None:
-        values = vars(row) | self._constant | {"frame_index": self._first_frame + self._num_rows}
+        values = vars(row) | self._constant | {"frame_index": self._first_frame + len(self._times)}
         values |= {flow_column(gap): row.flows[gap] for gap in self._label.recipe.gaps}
         with self._explained():
             self._parquet.write_table(pa.Table.from_pylist([values], schema=self._schema), row_group_size=1)
         self._size = row.width, row.height
-        self._num_rows += 1
+        self._times.append(row.time_seconds)
 
     def finish(self, outbox: Outbox) -> WrittenShard:
-        """Complete the file, and put it into the outbox under the name that follows from its bytes."""
+        """Close the file and put it into the outbox under its content-addressed name."""
         with self._explained():
             self._parquet.close()
             self._stream.flush()
-            os.fsync(self._stream.fileno())  # a power cut must not leave the name without the bytes
+            os.fsync(self._stream.fileno())  # after a power cut, the final name must not point to missing data
             self._stream.close()
             with self._file.open("rb") as stream:
                 sha256, num_bytes = hash_file(stream), stream.tell()
@@ -187,7 +186,8 @@ class _ShardWriter:
         return WrittenShard(
             path=name,
             num_bytes=num_bytes,
-            num_rows=self._num_rows,
+            num_rows=len(self._times),
+            time_range=(min(self._times), max(self._times)),
             first_frame=self._first_frame,
             width=self._size[0],
             height=self._size[1],
@@ -207,5 +207,5 @@ class _ShardWriter:
             yield
         except OSError as error:
             raise StorageError(
-                f"can not write a shard to {self._folder.uri}: {error}; is there room, and permission?"
+                f"can not write a shard to {self._folder.uri}: {error}; check free space and permissions"
             ) from error

@@ -1,9 +1,8 @@
-"""Finds the objects in the clips of a dataset, and keeps them in its table of masks.
+"""Segments the clips of a dataset and stores the results in its masks table.
 
-Clips are segmented by the frames that the dataset stores: these are always there, whatever became of the footage, and
-the masks fit them pixel by pixel. Each process writes the masks of a clip by itself, and a transaction makes what is
-finished visible every half minute. So a run that is killed costs little more than the clips it was at work on.
-No process holds the list of all clips in its memory.
+The input is the stored frames, not the original footage: they are always available, and the masks then match them pixel
+for pixel. Each worker writes the mask files of its clips, and the driver commits the finished ones every 30 seconds, so
+a killed run loses little more than the clips in progress.
 """
 
 from __future__ import annotations
@@ -12,37 +11,48 @@ import time
 from collections.abc import Callable, Iterable, Sequence
 from dataclasses import dataclass, field, replace
 from functools import partial
-from itertools import chain
 
 from tasks.compute import own_device, usable, use_threads
 from tasks.compute.cluster import ray_session, resources
 from tasks.compute.pool import PoolResult, run_pool
 from tasks.compute.shares import HERE, PoolResources
-from tasks.dataset import DatasetPin, StoredClip, list_clips
+from tasks.dataset import DatasetPin, StoredClip, open_dataset
 from tasks.dataset.frames import FrameReader
-from tasks.dataset.masks import ClipMasks, MaskMethod, mask_folder, publish_masks, whole_masks, write_masks
+from tasks.dataset.masks import (
+    ClipMasks,
+    MaskMethod,
+    WrittenMasks,
+    mask_folder,
+    publish_masks,
+    whole_masks,
+    write_masks,
+)
 from tasks.errors import DatasetError, GwmError, WeightsError
 from tasks.release import RELEASE
 from tasks.segmentation.masks import build_refiner
 from tasks.segmentation.runs import SegmentOptions, StoredClipSegmenter, are_worth_it, build_segmenter, needs_of_clip
 from tasks.segmentation.things import ThingsOptions
 from tasks.settings import Settings
-from tasks.storage import SpooledSet, location, may_pass, patiently, prove_writable, spooled
+from tasks.storage import location, may_pass, patiently, prove_writable
 from tasks.tracking import ModelFiles, load_model, read_description, read_model_files
 from tasks.weights.optical_flow import build_estimator
 
 PUBLISH_SECONDS = 30.0
-_SHOWN_DIGITS = 12  # of a hash
+_HASH_DIGITS = 12
 
 OnClip = Callable[[StoredClip, int, int], None]
-"""Called for every clip that is done, with the number of those that are, and of all."""
+"""Progress callback: the clip that just ended, the number of clips done, and the total."""
 
 
 @dataclass(frozen=True, kw_only=True)
 class SegmentedDataset:
-    """What became of the clips of a dataset version.
+    """The outcome of segmenting a dataset version.
 
-    num_made: clips that got masks. num_there: clips that had them. failed: why others could not be segmented, by name.
+    Attributes:
+        num_made: clips segmented by this run.
+        num_frames: frames in those clips.
+        num_there: clips that already had masks.
+        failed: the error message of each clip that could not be segmented, by clip name.
     """
 
     uri: str
@@ -55,38 +65,34 @@ class SegmentedDataset:
 
 
 def name_method(options: SegmentOptions, folder: str | None) -> MaskMethod:
-    """Return the name under which masks of these options are kept: that of the model, with the options beside it.
+    """Return the method name and version under which the masks of these options are stored.
 
-    folder: of the model; None for none. Its version is that in the registry, else the start of its weights' SHA-256.
-    Without a model it is that of this release, ``things``, or ``motion`` where the features that know things are off.
+    The name is the model's, followed by the flags that change the result. Its version is the registry version, or else
+    a prefix of the SHA-256 of its weights. For the default pipeline (``folder`` is None) the name is ``things``, or
+    ``motion`` if the objectness prior is off, and the version is the release.
     """
-    knows_things = isinstance(options.fit, ThingsOptions)
+    uses_objectness = isinstance(options.fit, ThingsOptions)
     quick = " --quick" if options.crf_max_side and not options.fine else ""
     resting = " --resting" if isinstance(options.fit, ThingsOptions) and options.fit.resting else ""
-    name, version = "things" if knows_things else "motion", RELEASE
+    name, version = "things" if uses_objectness else "motion", RELEASE
     if folder is not None:
         name = options.model_reference or folder
-        version = str(read_description(location(folder))["weights_sha256"])[:_SHOWN_DIGITS]
+        version = str(read_description(location(folder))["weights_sha256"])[:_HASH_DIGITS]
         if name.startswith("models:/"):
             name, _, version = name.rpartition("/")
     return MaskMethod(name=f"{name}{quick}{resting}", version=version)
 
 
 def plan_masks(
-    clips: Sequence[StoredClip], present: Iterable[ClipMasks], method: MaskMethod, *, redo: bool = True
-) -> Sequence[StoredClip]:
-    """Return the clips to segment, those without any masks first.
+    clips: Iterable[StoredClip], present: Sequence[ClipMasks], method: MaskMethod, *, redo: bool = True
+) -> list[StoredClip]:
+    """Return the clips to segment, starting with those that have no masks at all.
 
-    redo: also those whose masks are by another version of the method.
+    With ``redo``, masks by another version of the same method count as outdated.
     """
-    with_any, done = SpooledSet(), SpooledSet()
-    for masks in present:
-        with_any.add(str(masks.clip))
-        if masks.method == method or (not redo and masks.method.name == method.name):
-            done.add(str(masks.clip))
-    new = (clip for clip in clips if str(clip.key) not in with_any)
-    again = (clip for clip in clips if str(clip.key) in with_any and str(clip.key) not in done)
-    return spooled(chain(new, again))
+    with_any = {masks.clip for masks in present}
+    done = {masks.clip for masks in present if (masks.method == method if redo else masks.method.name == method.name)}
+    return sorted((clip for clip in clips if clip.key not in done), key=lambda clip: clip.key in with_any)
 
 
 def segment_dataset(
@@ -98,18 +104,22 @@ def segment_dataset(
     redo: bool = True,
     on_clip: OnClip = lambda clip, done, total: None,
 ) -> SegmentedDataset:
-    """Find the objects in all clips of a dataset that have no masks by today's method.
+    """Segment all clips of a dataset that have no masks by this method. Finished clips are kept if it fails.
 
-    folder: of the model; None takes those that came along. redo: see ``plan_masks``.
-    Raises DatasetError where there is no dataset, or when no clip could be segmented, WeightsError where features are
-    wanted and can not be had, and StorageError when the dataset can not be read or written. What is finished stays.
+    ``folder`` is that of a trained model, or None for the default pipeline. For ``redo``, see ``plan_masks``.
+
+    Raises:
+        DatasetError: there is no dataset, or no clip could be segmented.
+        WeightsError: the default pipeline needs DINOv2, and its weights are unavailable.
+        StorageError: the dataset can not be read or written.
     """
     if folder is None and settings.features == "auto" and not isinstance(options.fit, ThingsOptions):
         raise WeightsError(
-            "the features by which things are known can not be had now, and the masks of a dataset shall not be "
-            "coarser for it: run this again when they can, or set GWM_FEATURES=none to do without them"
+            "the DINOv2 weights for the objectness prior are unavailable, and masks made without it would be coarser: "
+            "run this again when they can be downloaded, or set GWM_FEATURES=none to use motion alone"
         )
-    (dataset, clips), method = patiently(lambda: list_clips(uri)), name_method(options, folder)
+    snapshot = patiently(lambda: open_dataset(uri))
+    dataset, clips, method = snapshot.pin, snapshot.clips, name_method(options, folder)
     job = MaskJob(dataset=dataset, method=method, options=options, model=read_model_files(folder))
     work = _Work(clips=clips, job=job, settings=settings, redo=redo, on_clip=on_clip)
     patiently(work.do_rest)
@@ -130,7 +140,7 @@ def segment_dataset(
 
 @dataclass(frozen=True, kw_only=True)
 class MaskJob:
-    """What a process needs to know before its first clip."""
+    """The configuration that every worker receives."""
 
     dataset: DatasetPin
     method: MaskMethod
@@ -139,10 +149,10 @@ class MaskJob:
 
 
 class MaskWorker:
-    """One of the processes."""
+    """Segments clips, in a Ray actor or in the driver process."""
 
     def __init__(self, job: MaskJob, shares: PoolResources) -> None:
-        if shares.num_actors:  # else this process has its own
+        if shares.num_actors:  # the driver process keeps its own thread count
             use_threads(shares.num_threads)
         options, device = job.options, usable(shares.device)
         model = load_model(job.model, device=device)
@@ -154,15 +164,15 @@ class MaskWorker:
             options=options,
         )
 
-    def run(self, clip: StoredClip) -> ClipMasks:
-        """Segment one clip and write its masks, which are not published yet."""
-        reader = FrameReader.of_clip(self._job.dataset, clip)  # one for all would keep the footer of every shard
+    def run(self, clip: StoredClip) -> WrittenMasks:
+        """Segment one clip and write its masks, without publishing them."""
+        reader = FrameReader.of_clip(self._job.dataset, clip)  # a shared reader would cache every shard's footer
         return write_masks(self._job.dataset.uri, clip, self._job.method, self._segmenter(reader=reader).segment(clip))
 
 
 @dataclass(kw_only=True)
 class _Work:
-    """Segments what has no masks yet, and counts what is done, over several attempts."""
+    """Segments the clips that still lack masks, and keeps the counts across retries."""
 
     clips: Sequence[StoredClip]
     job: MaskJob
@@ -172,40 +182,40 @@ class _Work:
     num_made: int = 0
     num_frames: int = 0
     failed: dict[str, str] = field(default_factory=dict)
-    _finished: list[ClipMasks] = field(default_factory=list)
+    _finished: list[WrittenMasks] = field(default_factory=list)
     _published_at: float = field(default_factory=time.monotonic)
 
     def do_rest(self) -> None:
-        """Segment all clips that are left. Raises an error that may pass when the others are done."""
+        """Segment all remaining clips. A transient error of one clip is raised after the others have finished."""
         self._publish()
         uri = self.job.dataset.uri
-        whole = whole_masks(uri)  # somebody may have removed a damaged file
-        left = plan_masks(self.clips, whole, self.job.method, redo=self.redo)
-        left = spooled(clip for clip in left if clip.clip not in self.failed) if self.failed else left
+        whole = whole_masks(uri, self.clips)  # the user may have deleted a damaged file
+        planned = plan_masks(self.clips, whole, self.job.method, redo=self.redo)
+        left = [clip for clip in planned if clip.clip not in self.failed]
         total = self.num_made + len(self.failed) + len(left)
-        passing: list[BaseException] = []
+        transient: list[BaseException] = []
 
         def take(result: PoolResult[StoredClip]) -> None:
             error = result.error
             if result.status == "done":
                 self._finish(result.value)
             elif result.status == "raised" and error is not None and may_pass(error):
-                passing[:] = passing or [error]
+                transient[:] = transient or [error]
                 return
             elif result.status == "died":
-                self.failed[result.item.clip] = f"its process died {result.attempts} times, as where memory runs out"
+                self.failed[result.item.clip] = f"its process died {result.attempts} times, possibly out of memory"
             else:
                 self.failed[result.item.clip] = str(error) if isinstance(error, GwmError) else repr(error)
             self.on_clip(result.item, self.num_made + len(self.failed), total)
 
         if left:
-            prove_writable(mask_folder(uri))  # not after an hour of work
+            prove_writable(mask_folder(uri))  # fail now, not after an hour of work
             self._segment(left, take)
         self._publish()
-        if passing:
-            raise passing[0]
+        if transient:
+            raise transient[0]
 
-    def _finish(self, masks: ClipMasks) -> None:
+    def _finish(self, masks: WrittenMasks) -> None:
         self._finished.append(masks)
         self.num_made += 1
         self.num_frames += masks.num_frames
@@ -217,7 +227,7 @@ class _Work:
         self._finished, self._published_at = [], time.monotonic()
 
     def _segment(self, clips: Sequence[StoredClip], take: Callable[[PoolResult[StoredClip]], None]) -> None:
-        """Segment clips in as many processes as are worth it."""
+        """Segment clips in Ray actors if there are enough of them to pay for the start-up, otherwise in process."""
         needs = needs_of_clip(self.job.options.estimator)
         if are_worth_it(len(clips), needs, self.settings):
             with ray_session(self.settings):

@@ -7,25 +7,20 @@ from tasks.storage._checks import prove_writable, require_one_first_writer
 from tasks.storage._downloads import OnBytes, download, partial_of, publish, require_weights_bytes
 from tasks.storage._filesystems import fsspec_view, storage_options
 from tasks.storage._hashing import hash_bytes, hash_file, read_digest
-from tasks.storage._listing import iterate_entries
 from tasks.storage._location import PART_BYTES, TEMPORARY_SUFFIX, Location, location
 from tasks.storage._passing import is_folder_away, may_pass
 from tasks.storage._patience import patiently
-from tasks.storage._spool import SpooledDict, SpooledSet, repeated, spooled
 
 __all__ = [
     "PART_BYTES",
     "TEMPORARY_SUFFIX",
     "Location",
     "OnBytes",
-    "SpooledDict",
-    "SpooledSet",
     "download",
     "fsspec_view",
     "hash_bytes",
     "hash_file",
     "is_folder_away",
-    "iterate_entries",
     "location",
     "may_pass",
     "partial_of",
@@ -33,9 +28,7 @@ __all__ = [
     "prove_writable",
     "publish",
     "read_digest",
-    "repeated",
     "require_one_first_writer",
     "require_weights_bytes",
-    "spooled",
     "storage_options",
 ]

@@ -22,7 +22,6 @@ import pyarrow.fs as pafs
 
 from tasks.errors import StorageError
 from tasks.storage._filesystems import arrow_view, fsspec_view, scheme_of
-from tasks.storage._listing import iterate_entries
 from tasks.storage._passing import error_code
 
 TEMPORARY_SUFFIX = ".partial"
@@ -123,12 +122,6 @@ class Location:
             filesystem, path = self.fsspec()
             return bytes(filesystem.cat_file(path))
 
-    def read_lines(self) -> Iterator[str]:
-        """Yield the lines of a text without their ends, with few in memory. Raises StorageError when that fails."""
-        filesystem, path = self.fsspec()
-        with _explained("read", self.uri), filesystem.open(path, "r", _BLOCK_BYTES, encoding="utf-8") as text:
-            yield from (line.rstrip("\n") for line in text)
-
     def open_input(self) -> pa.NativeFile:
         """Open the file for reading at any position, as Parquet needs it. The caller closes it."""
         with _explained("read", self.uri):
@@ -164,20 +157,6 @@ class Location:
     def list_folders(self) -> tuple[Location, ...]:
         """The folders directly in this folder, sorted by URI; empty when there is no such folder."""
         return self._children(pafs.FileType.Directory, recursive=False)
-
-    def folder_names(self) -> Iterator[str]:
-        """Yield the names of the folders directly in this folder, in any order, with few in memory."""
-        return self._names("directory")
-
-    def file_names(self) -> Iterator[str]:
-        """Yield those of its files likewise."""
-        return (name for name in self._names("file") if not _is_temporary(name))
-
-    def _names(self, kind: str) -> Iterator[str]:
-        with _explained("list", self.uri), contextlib.suppress(FileNotFoundError):
-            for entry in iterate_entries(self.uri):
-                if entry["type"] == kind:
-                    yield entry["name"].rstrip("/").rpartition("/")[2]
 
     def makedirs(self) -> None:
         """Make this folder and its parents; S3 has no folders, so nothing happens there."""

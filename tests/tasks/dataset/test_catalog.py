@@ -25,7 +25,7 @@ OTHER_RECIPE = RECIPE.model_copy(update={"gaps": (3, -3, 1)})
 def shard_of(video: str, *, first_frame: int = 0, num_rows: int = 5, recipe: Recipe = RECIPE) -> WrittenShard:
     """What a transaction states of a shard; it never opens the file."""
     return WrittenShard(
-        path=f"{video}-{recipe.hash()[:8]}-{first_frame}.parquet",
+        path=f"{video}-{first_frame:06d}-{recipe.hash()[:8] * 3}.parquet",
         num_bytes=100,
         num_rows=num_rows,
         first_frame=first_frame,
@@ -35,6 +35,7 @@ def shard_of(video: str, *, first_frame: int = 0, num_rows: int = 5, recipe: Rec
         source=f"/footage/{video} 'é\".mp4",
         width=854,
         height=480,
+        time_range=(0.0, 1.0),
     )
 
 
@@ -106,10 +107,13 @@ def test_a_renamed_video_replaces_itself_once(tmp_path: Path) -> None:
     dataset = str(tmp_path)
     publish(dataset, [shard_of("a"), shard_of("b")])
     before = video_of(dataset, "a")
-    renamed = replace(shard_of("a"), path="renamed.parquet", clip="new", source="/new.mp4")
+    renamed = replace(shard_of("a"), path=shard_of("renamed").path, clip="new", source="/new.mp4")
     version = publish(dataset, [renamed], replaced=[before])
     assert publish(dataset, [renamed], replaced=[before]) == version  # as a retry does
-    assert publish(dataset, [replace(renamed, path="late.parquet", source="/late.mp4")], replaced=[before]) == version
+    assert (
+        publish(dataset, [replace(renamed, path=shard_of("late").path, source="/late.mp4")], replaced=[before])
+        == version
+    )
     assert [video.source for video in present_videos(dataset)] == [shard_of("b").source, "/new.mp4"]
     assert (list_versions(dataset)[-1].num_videos, list_versions(dataset)[-1].num_frames) == (2, 10)
     publish(dataset, [shard_of("a")], replaced=[video_of(dataset, "a")])  # it gets its first name back
@@ -172,15 +176,15 @@ def test_a_place_without_a_dataset_is_an_error(tmp_path: Path, missing: str) -> 
 
 def test_a_table_of_another_program_is_an_error(tmp_path: Path) -> None:
     write_deltalake(str(tmp_path / "frames"), pa.table({"x": [1]}))
-    with pytest.raises(DatasetError, match="not a dataset"):
+    with pytest.raises(DatasetError, match="by another program"):
         open_dataset(str(tmp_path))
-    with pytest.raises(DatasetError, match="not written by ingest"):
+    with pytest.raises(DatasetError, match="by another program"):
         publish(str(tmp_path), [shard_of("a")])
 
 
 def test_missing_frames_are_an_error(tmp_path: Path) -> None:
     publish(str(tmp_path), [shard_of("a", first_frame=0), shard_of("a", first_frame=6)])
-    with pytest.raises(DatasetError, match="lacks frames from 5 to 6"):
+    with pytest.raises(DatasetError, match="expected only whole shards"):
         open_dataset(str(tmp_path))
 
 

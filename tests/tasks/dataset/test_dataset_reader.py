@@ -7,6 +7,7 @@ from contextlib import ExitStack
 from pathlib import Path
 from typing import Any
 
+import cv2
 import numpy as np
 import pyarrow as pa
 import pyarrow.parquet as pq
@@ -14,10 +15,12 @@ import pytest
 import torch
 
 import gwm
+from tasks.dataset import Recipe, publish
 from tasks.dataset._catalog import open_dataset
-from tasks.dataset.flow_codec import MAX_ERROR_PX
+from tasks.dataset.flow_codec import MAX_ERROR_PX, encode_flow
 from tasks.dataset.frames import FrameReader
 from tasks.dataset.rows import read_rows
+from tasks.dataset.writer import FrameRow, VideoLabel, write_video
 from tasks.errors import DatasetError, StorageAwayError
 from tasks.storage import Location
 from tests.shared import DAVIS, shared_or_skip
@@ -153,3 +156,27 @@ def test_a_broken_connection_damages_no_shard(uri: str, monkeypatch: pytest.Monk
     breaks.append(OSError("AWS Error NETWORK_CONNECTION during GetObject"))
     with pytest.raises(StorageAwayError, match="could not be read for a moment"):
         list(read_rows(snapshot.frames, snapshot.clips[0], ("jpeg",)))
+
+
+@pytest.mark.parametrize("num_workers", [0, 1])
+def test_a_data_loader_pads_portrait_and_landscape_frames(tmp_path: Path, num_workers: int) -> None:
+    def transposed(index: int) -> FrameRow:
+        jpeg = cv2.imencode(".jpg", np.full((WIDTH, HEIGHT, 3), 200, np.uint8))[1].tobytes()
+        flows = {-1: encode_flow(np.ones((2, WIDTH, HEIGHT), np.float32)) if index else None}
+        return FrameRow(time_seconds=index, width=HEIGHT, height=WIDTH, jpeg=jpeg, annotation=None, flows=flows)
+
+    uri = write_dataset(tmp_path, num_frames=(2,), gaps=(1,))
+    label = VideoLabel(video_id="f" * 64, recipe=Recipe(gaps=(-1,), schema_version=2), clip="portrait", source="p")
+    publish(uri, write_video(uri, label, map(transposed, range(2))))
+    frames = gwm.load_dataset(uri)
+    (batch,) = torch.utils.data.DataLoader(frames, batch_size=4, num_workers=num_workers)
+    assert batch["size"].tolist() == [[HEIGHT, WIDTH]] * 2 + [[WIDTH, HEIGHT]] * 2
+    assert batch["mask"].shape == batch["objects"].shape == (4, WIDTH, WIDTH)
+    for index, (height, width) in enumerate(batch["size"]):
+        assert torch.equal(batch["image"][index, :, :height, :width], frames[index]["image"])
+        assert batch["image"][index].sum() == frames[index]["image"].sum()
+    valid = {gap: flow.isfinite().sum((1, 2, 3)).tolist() for gap, flow in batch["flow"].items()}
+    assert valid == {1: [2 * HEIGHT * WIDTH, 0, 0, 0], -1: [0, 0, 0, 2 * HEIGHT * WIDTH]}
+    assert batch["flow"][-1][3, :, :, :HEIGHT].eq(1).all()
+    (unpadded,) = torch.utils.data.DataLoader(frames, batch_size=4, collate_fn=list)
+    assert unpadded[0]["image"].shape == (3, HEIGHT, WIDTH)

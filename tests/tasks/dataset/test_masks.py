@@ -67,7 +67,7 @@ def test_every_frame_has_its_objects(snapshot: DatasetSnapshot, monkeypatch: pyt
 
 def test_other_tools_join_the_two_tables(snapshot: DatasetSnapshot) -> None:
     segment(snapshot, THINGS, 0, 1)
-    tables = [DeltaTable(f"{snapshot.uri}/{name}").to_pyarrow_table() for name in ("frames", "masks")]
+    tables = [DeltaTable(f"{snapshot.uri}/{name}").to_pyarrow_dataset().to_table() for name in ("frames", "masks")]
     key = ["video_id", "recipe_hash", "shot", "frame_index"]
     joined = tables[0].select([*key, "clip"]).to_pandas().merge(tables[1].to_pandas(), on=key, validate="one_to_one")
     assert len(joined) == 23
@@ -83,7 +83,7 @@ def test_readers_get_the_latest_masks_or_those_they_name(snapshot: DatasetSnapsh
     assert numbers(snapshot.uri) == {"clip_0": 1, "clip_1": 2}
     assert numbers(snapshot.uri, "things") == {"clip_0": 1, "clip_1": 1}
     assert numbers(snapshot.uri, "models:/birds") == {"clip_0": 0, "clip_1": 2}
-    with pytest.raises(DatasetError, match=r"no masks by 'bird', but by models:/birds, things: name one"):
+    with pytest.raises(DatasetError, match=r"no masks by the method 'bird' \(available: models:/birds, things\)"):
         gwm.load_dataset(snapshot.uri, masks="bird")
 
 
@@ -118,7 +118,7 @@ def test_masks_that_are_not_published_or_not_whole_are_not_seen(snapshot: Datase
 
 def test_masks_of_a_newer_release_are_refused(snapshot: DatasetSnapshot, monkeypatch: pytest.MonkeyPatch) -> None:
     with monkeypatch.context() as newer:
-        newer.setattr(masks, "_FORMAT", 2)
+        newer.setattr(masks, "MASKS_FORMAT", 2)
         newer.setattr("tasks.dataset._tables.VERSION", "0.9.0")
         segment(snapshot, THINGS, 0)
     with pytest.raises(NewerReleaseError, match=r"masks was written by gwm 0\.9\.0 in format 2"):
@@ -126,7 +126,7 @@ def test_masks_of_a_newer_release_are_refused(snapshot: DatasetSnapshot, monkeyp
     with pytest.raises(NewerReleaseError):
         segment(snapshot, THINGS, 0)
     with pytest.raises(NewerReleaseError):
-        list(masks.whole_masks(snapshot.uri))
+        masks.whole_masks(snapshot.uri, snapshot.clips)
 
 
 def test_masks_stay_with_the_versions_that_have_their_clip(snapshot: DatasetSnapshot) -> None:
