@@ -1,281 +1,208 @@
-"""Masks of whatever moves in a video, and datasets of footage, for Python::
+"""Label-free video object segmentation from Python.
 
-    import gwm
+```python
+import gwm
 
-    clip = gwm.segment("holiday.mp4")
-    clip.masks[10]                  # bool [h, w]
-    clip.objects[0].masks[10]       # of one object alone
-    clip.save("holiday_masks")      # overlay, PNG masks and a page
+clip = gwm.segment("holiday.mp4")  # or an array [t, h, w, 3], or a list of arrays or PIL images
+clip.masks[10]                     # the foreground of frame 10, bool [h, w]
+clip.objects[0].masks[10]          # the first object alone
+clip.save("holiday_masks")         # overlay video, PNG masks and an HTML page
+```
 
-No model and no label is needed.
+It needs no training, prompts or labels. Errors caused by arguments or data derive from ``gwm.GwmError`` and can be
+pickled.
 """
 
 from __future__ import annotations
 
-import os
-import shutil
-import tempfile
-import weakref
-from collections.abc import Callable, Iterator, Sequence
+from collections.abc import Callable, Iterable, Sequence
 from dataclasses import replace
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
-import numpy as np
-from numpy.typing import NDArray
-
+from gwm._clip import Clip, ClipObject
+from gwm._masks import Masks
+from gwm._temporary import TemporaryFolder
 from gwm.clashes import require_own_packages
 
 if TYPE_CHECKING:
-    from tasks.dataset.frames import FrameDataset
-    from tasks.segmentation import SegmentOptions
-    from tasks.segmentation.objects import FoundObject
+    from numpy.typing import ArrayLike
+    from PIL.Image import Image
 
-__all__ = ["Clip", "ClipObject", "Masks", "load_dataset", "segment"]
+    from tasks.dataset.frames import FrameDataset
+    from tasks.errors import DatasetError, FootageError, GwmError, InputError
+
+__all__ = [
+    "Clip",
+    "ClipObject",
+    "DatasetError",
+    "FootageError",
+    "GwmError",
+    "InputError",
+    "Masks",
+    "load_dataset",
+    "segment",
+]
+
+
+def __getattr__(name: str) -> Any:
+    """Import the exceptions on first use, so that ``import gwm`` works even if ``tasks`` is shadowed."""
+    if name not in __all__:
+        raise AttributeError(f"module 'gwm' has no attribute {name!r}")
+    require_own_packages()
+    from tasks import errors
+
+    return getattr(errors, name)
 
 
 def segment(
-    source: str | Path,
+    source: str | Path | ArrayLike | Image | Iterable[ArrayLike | Image],
     *,
     out: str | Path | None = None,
-    model: str | None = None,
+    model: str | Path | None = None,
     quick: bool = False,
     resting: bool = False,
-    formats: Sequence[str] = (),
-    objects: Sequence[int] = (),
+    formats: str | Sequence[str] = (),
+    objects: int | Sequence[int] = (),
     min_size: float | None = None,
     min_seconds: float | None = None,
-    on_progress: Callable[[float], None] = lambda share: None,
+    fps: float | None = None,
+    on_progress: Callable[[float], None] | None = None,
 ) -> Clip:
-    """Find what moves in a video, a folder of frames or an image.
+    """Segment and track the moving objects of one clip, with the same result as the command ``gwm segment``.
+
+    A single image has no motion, so it gets the mask of the objectness prior. All arguments are validated before the
+    work starts; the frames of an iterator are validated as they are read.
+
+    Frames in memory must be RGB (reverse OpenCV's BGR with ``frame[..., ::-1]``) and all of one size. Their values are
+    integers from 0 to 255, or floats from 0 to 1, which are rounded to 8 bits. A frame has the shape ``[h, w, 3]``,
+    ``[3, h, w]``, ``[h, w]`` (grey) or ``[h, w, 4]`` (RGBA). The frames are copied to a losslessly compressed file next
+    to the result, so they need disk space, but an iterator never has to fit in memory.
 
     Args:
-        source: path or URI.
-        out: folder for the results; None keeps them in a temporary one for as long as the clip or its masks are used,
-            or until the program ends once you asked for ``clip.folder``.
-        model: a model of your own, ``models:/NAME@alias``, ``runs:/ID`` or a folder; None needs no model.
-        quick: look less closely, which is faster and coarser.
-        resting: mark all that could move, such as people and animals, also at rest.
-        formats: of the masks beside PNG: coco, ytvis, cutout, green, rgba.
-        objects: numbers of those that cutout, green and rgba show; all when empty.
-        min_size: leave out objects that cover less of the frame, 0 to 1; None takes 0.0002.
-        min_seconds: leave out objects that are seen for less; None takes 0.25.
-        on_progress: gets the share of the work that is done, 0..1.
+        source: The path or URI of a video, an image or a folder of frames; a NumPy array or torch tensor
+            ``[t, h, w, 3]`` or ``[t, 3, h, w]``; one image as an array, tensor or PIL image; or a sequence or
+            iterator of such images.
+        out: Local folder in which the clip gets a subfolder. A finished result with the same footage and options is
+            reused. None uses a temporary folder, which is removed once the clip and its masks are no longer referenced.
+        model: A trained model: ``models:/NAME@alias``, ``models:/NAME/3``, ``runs:/ID`` or a folder. None uses the
+            default pipeline.
+        quick: Use the faster preset, which gives coarser masks.
+        resting: Also segment stationary objects, such as people and animals that do not move.
+        formats: One or more formats to write in addition to the PNG masks: ``coco`` or ``ytvis`` (JSON), ``cutout``
+            (video with alpha), ``green`` (green-screen video) or ``rgba`` (PNG frames with alpha).
+        objects: Ids of the objects to show in ``cutout``, ``green`` and ``rgba``. By default these show all objects.
+        min_size: Drop objects that cover less than this fraction of the frame. None means 0.0002.
+        min_seconds: Drop objects that are visible for less than this many seconds. None means 0.25.
+        fps: Frame rate of frames in memory; None means 24. Not allowed with a path.
+        on_progress: Called repeatedly with the fraction of the work that is done, from 0 to 1.
+
+    Returns:
+        The segmented clip, with its masks, objects and files.
 
     Raises:
-        FootageError: when the source can not be decoded; its ``reason`` says why.
-        InputError: when nothing is there, or an argument is wrong.
-        ImportError: when a module of yours is called ``model`` or ``tasks``, like packages of this project.
+        InputError: If an argument is invalid, or the path holds no clip or more than one.
+        FootageError: If the footage cannot be decoded or exceeds a limit; its ``reason`` attribute says why.
+        ImportError: If a module of yours named ``model``, ``tasks`` or ``pipelines`` shadows a package of gwm.
     """
     require_own_packages()
+    from gwm import _arguments as check
+    from tasks.footage.arrays import MemoryFootage
     from tasks.object_options import ObjectOptions
-    from tasks.segmentation import with_model
+    from tasks.storage import location, prove_writable
+
+    options: dict[str, Any] = {
+        "quick": check.as_flag("quick", quick),
+        "resting": check.as_flag("resting", resting),
+        "objects": ObjectOptions(**check.as_numbers(min_size=min_size, min_seconds=min_seconds)),
+        "formats": check.as_formats(formats),
+        "chosen": check.as_object_ids(objects),
+    }
+    check.require(on_progress is None or callable(on_progress), "on_progress", on_progress, "a function or None")
+    is_default = model is None or (isinstance(model, str) and not model)
+    reference = None if is_default else check.as_path("model", model, "models:/NAME@alias, runs:/ID or a folder")
+    folder = None if out is None else location(check.as_path("out", out, "a local folder")).local_path
+    frames, path, uri = None, "", None
+    if check.is_path(source):
+        check.require(fps is None, "fps", fps, "None with a path, because only frames in memory need a frame rate")
+        path = check.as_path("source", source, "a path or URI")
+        uri = check.single_clip(path)
+    else:
+        frames = MemoryFootage(source, **check.as_numbers(fps=fps))
+    check.known_formats(options["formats"], options["chosen"])
+    temporary = None
+    if folder is None:
+        temporary = TemporaryFolder()
+        folder = temporary.path
+    prove_writable(location(folder))
+
+    run = _load_pipeline(reference, on_progress or (lambda fraction: None), **options)
+    if frames is not None:
+        path = str(frames.write(folder))
+    return Clip(source=path, folder=folder / run(path, folder), _temporary=temporary, _uri=uri)
+
+
+def _load_pipeline(
+    model: str | None, on_progress: Callable[[float], None], *, quick: bool, resting: bool, **output: Any
+) -> Callable[[str, Path], str]:
+    """Load the networks, and return a function that segments a source into a folder and returns the clip's name."""
+    from tasks.compute import own_device
+    from tasks.segmentation import SegmentJob, segment, with_model
     from tasks.settings import Settings
-    from tasks.storage import location
     from tasks.tracking import resolve_model
 
-    limits = {"min_size": min_size, "min_seconds": min_seconds}
-    temporary = _TemporaryFolder() if out is None else None
-    folder = temporary.path if temporary else location(str(out)).local_path
     model_folder = str(resolve_model(model, Settings())) if model else None
-    options = replace(
-        with_model(model_folder, quick=quick, resting=resting),
-        objects=ObjectOptions(**{name: value for name, value in limits.items() if value is not None}),
-        formats=tuple(formats),
-        chosen=tuple(objects),
-        model_reference=model,
-    )
-    name = _segment_into(folder, str(source), model_folder, options, on_progress)
-    return Clip(source=str(source), folder=folder / name, _temporary=temporary)
-
-
-def _segment_into(
-    folder: Path, source: str, model_folder: str | None, options: SegmentOptions, on_progress: Callable[[float], None]
-) -> str:
-    """Segment one source, and return the name of its result."""
-    from tasks.compute import own_device
-    from tasks.segmentation import SegmentJob, segment
-    from tasks.settings import Settings
-
+    options = replace(with_model(model_folder, quick=quick, resting=resting), model_reference=model, **output)
     device = own_device(Settings())
-    job = SegmentJob(folder=model_folder, out=folder, estimator=options.estimator, options=options)
-    model, flow = job.load(device)
-    result = segment(
-        [source],
-        model,
-        folder,
-        estimator=flow,
-        options=options,
-        device=device,
-        on_progress=lambda now: on_progress(now.share or 0.0),
-    )
-    return result.clips[0].name
+    loaded, flow = SegmentJob(folder=model_folder, out="", estimator=options.estimator, options=options).load(device)
+
+    def run(source: str, out: Path) -> str:
+        def report(now: Any) -> None:
+            on_progress(now.share or 0.0)
+
+        result = segment([source], loaded, out, estimator=flow, options=options, device=device, on_progress=report)
+        return result.clips[0].name
+
+    return run
 
 
-def load_dataset(uri: str, version: int | None = None, masks: str | None = None) -> FrameDataset:
-    """Open a dataset that ``gwm ingest`` wrote; the newest version for None.
+def load_dataset(uri: str | Path, version: int | None = None, masks: str | None = None) -> FrameDataset:
+    """Open a dataset written by ``gwm ingest`` as a sequence of frames, which also works with torch's ``DataLoader``.
 
-    It is a sequence of frames, each with its optical flow and its mask, and a dataset for torch's ``DataLoader``::
+    ```python
+    for frame in gwm.load_dataset("./dataset"):
+        frame["image"], frame["flow"][1], frame["mask"]
+    ```
 
-        for frame in gwm.load_dataset("./dataset"):
-            frame["image"], frame["flow"][1], frame["mask"]
+    Each frame is a dictionary:
 
-    Optical flow is NaN where a frame has no later one, and ``has_mask`` tells whether the footage came with masks.
+    - ``image`` is the frame, and ``flow`` holds its optical flow for each frame gap. The flow is NaN where the gap
+      leads beyond the clip.
+    - ``mask`` is the annotation that came with the footage; ``has_mask`` says whether there is one.
+    - ``objects`` holds the object ids predicted by ``gwm segment-dataset``, with 0 for the background;
+      ``has_objects`` says whether the frame has been segmented.
 
-    What ``gwm segment-dataset`` found is beside it: ``frame["objects"]`` is 0 for the background, else the number of an
-    object, and ``has_objects`` tells whether it has looked. ``masks`` names the method, such as ``models:/birds``; for
-    None each clip has its latest masks.
+    Args:
+        uri: Folder or URI of the dataset.
+        version: The version to open; None opens the latest.
+        masks: The method whose predictions fill ``objects``, as ``gwm show`` lists it, such as ``models:/birds``. None
+            takes the most recent predictions of each clip.
 
-    Raises DatasetError when there is no dataset, or when it has no masks by that method.
+    Returns:
+        A map-style dataset over all frames. It can be pickled.
+
+    Raises:
+        InputError: If an argument has the wrong type.
+        DatasetError: If the dataset or the version does not exist, or the dataset has no masks from that method.
     """
     require_own_packages()
+    from gwm import _arguments as check
+
+    place = check.as_path("uri", uri, "the folder or URI of a dataset")
+    check.require(version is None or check.is_integer(version), "version", version, "an integer or None")
+    check.require(isinstance(masks, str | None), "masks", masks, "the name of a method, as gwm show lists it, or None")
     from tasks.dataset import open_dataset
     from tasks.dataset.frames import FrameDataset, FrameReader
     from tasks.dataset.masks import with_masks
 
-    return FrameDataset(FrameReader(with_masks(open_dataset(uri, version), masks)))
-
-
-class _TemporaryFolder:
-    """A folder that is removed when nobody refers to this object any more, at the latest when the program ends."""
-
-    def __init__(self) -> None:
-        self.path = Path(tempfile.mkdtemp(prefix="gwm_"))
-        weakref.finalize(self, _remove, self.path, os.getpid())
-
-
-def _remove(folder: Path, process: int) -> None:
-    if os.getpid() == process:  # a forked process has its copy of every object, but not of the folder
-        shutil.rmtree(folder, ignore_errors=True)
-
-
-_ASKED_FOR: set[_TemporaryFolder] = set()
-"""Folders whose paths are in the hands of the caller, who may use them at any time."""
-
-
-class Masks:
-    """The masks of a clip, bool [t, h, w], read from their files when they are asked for.
-
-    ``masks[3]`` is one mask, ``masks[10:20]`` an array of ten, ``np.asarray(masks)`` all of them.
-    """
-
-    dtype = np.dtype(bool)
-
-    def __init__(self, folder: Path, _temporary: _TemporaryFolder | None = None, _id: int | None = None) -> None:
-        self._files = sorted(folder.glob("*.png"), key=lambda file: int(file.stem))
-        self._temporary = _temporary
-        self._id = _id
-
-    def __len__(self) -> int:
-        return len(self._files)
-
-    @property
-    def shape(self) -> tuple[int, int, int]:
-        """Frames, rows and columns."""
-        return (len(self), *self[0].shape)
-
-    def __getitem__(self, index: Any) -> NDArray[np.bool_]:
-        if isinstance(index, slice):
-            return np.stack([self._read(path) for path in self._files[index]])
-        return self._read(self._files[index])
-
-    def __iter__(self) -> Iterator[NDArray[np.bool_]]:
-        return (self[index] for index in range(len(self)))
-
-    def __array__(self, dtype: Any = None, copy: bool | None = None) -> NDArray[Any]:
-        return np.asarray(self[:], dtype)
-
-    def _read(self, path: Path) -> NDArray[np.bool_]:
-        from PIL import Image
-
-        with Image.open(path) as image:
-            levels = np.asarray(image)
-        return levels > 0 if self._id is None else levels == self._id
-
-
-class ClipObject:
-    """One object of a clip.
-
-    id: its number in the overlay, and its value in ``objects/NNNNN.png``. masks: one for each frame of the clip.
-    colour: red, green and blue in those pictures. share: of the frame, where it is seen. confidence: 0..1, how surely
-    it is one thing; None where nothing tells. name: that a person gave it in ``gwm review``, or None.
-    """
-
-    def __init__(self, found: FoundObject, masks: Masks) -> None:
-        self.id, self.colour, self.masks = found.id, found.colour, masks
-        self.share, self.confidence, self.name = found.mean_share, found.confidence, found.name
-        self._span = range(found.first_frame, found.last_frame + 1)
-
-    def __repr__(self) -> str:
-        return f"ClipObject(id={self.id}, frames {self._span[0]} to {self._span[-1]})"
-
-    @property
-    def frames(self) -> list[int]:
-        """Numbers of the frames that show it."""
-        return [frame for frame in self._span if self.masks[frame].any()]
-
-    def box(self, frame: int) -> tuple[int, int, int, int] | None:
-        """Return left, top, width and height of the rectangle around it; None where it is not seen."""
-        rows, columns = np.nonzero(self.masks[frame])
-        if not len(rows):
-            return None
-        left, top = int(columns.min()), int(rows.min())
-        return left, top, int(columns.max()) + 1 - left, int(rows.max()) + 1 - top
-
-
-class Clip:
-    """A segmented video. It shows itself in a notebook.
-
-    source: the footage. folder: holds ``overlay.mp4``, ``masks/`` and ``index.html``.
-    """
-
-    def __init__(self, *, source: str, folder: Path, _temporary: _TemporaryFolder | None = None) -> None:
-        self.source = source
-        self._folder = folder
-        self._temporary = _temporary
-
-    def __repr__(self) -> str:
-        return f"Clip(source={self.source!r}, folder={str(self._folder)!r})"
-
-    @property
-    def folder(self) -> Path:
-        """Where the files are."""
-        if self._temporary:
-            _ASKED_FOR.add(self._temporary)
-        return self._folder
-
-    @property
-    def masks(self) -> Masks:
-        """A mask for each frame; true where something moves by itself."""
-        return Masks(self._folder / "masks", self._temporary)
-
-    @property
-    def objects(self) -> list[ClipObject]:
-        """Each object by itself, in the order of their numbers."""
-        from tasks.segmentation.objects import read_objects
-
-        place, found = self._folder / "objects", read_objects(self._folder)
-        if not place.exists():  # an earlier release knew one object, which has all masks
-            return [ClipObject(each, self.masks) for each in found]
-        return [ClipObject(each, Masks(place, self._temporary, each.id)) for each in found]
-
-    @property
-    def frames(self) -> Iterator[NDArray[np.uint8]]:
-        """The frames in order, RGB [h, w, 3], decoded one at a time."""
-        from tasks.footage import discover, iterate_frames
-
-        return (frame.image for frame in iterate_frames(discover([self.source]).items[0]))
-
-    def save(self, folder: str | Path) -> Path:
-        """Copy overlay, masks and page into ``folder`` and return it; raises FileExistsError when it exists."""
-        return Path(shutil.copytree(self._folder, folder))
-
-    def _repr_html_(self) -> str:
-        import base64
-
-        video = self._folder / "overlay.mp4"
-        kind, path = ("video/mp4", video) if video.exists() else ("image/png", self._folder / "overlay.png")
-        data = f"data:{kind};base64,{base64.b64encode(path.read_bytes()).decode()}"
-        if kind == "image/png":
-            return f'<img src="{data}" style="max-width: 100%">'
-        return f'<video src="{data}" style="max-width: 100%" controls loop muted autoplay></video>'
+    return FrameDataset(FrameReader(with_masks(open_dataset(place, None if version is None else int(version)), masks)))

@@ -1,0 +1,93 @@
+"""Validation of the arguments of the Python API. Every function raises InputError with the argument's name."""
+
+from __future__ import annotations
+
+import os
+import reprlib
+from collections.abc import Iterable
+from numbers import Integral, Real
+from typing import Any
+
+import numpy as np
+
+from tasks.errors import InputError
+from tasks.text import plural
+
+_MAX_NAMES = 5  # of clips in one error message
+
+
+def require(is_valid: bool, name: str, value: object, expected: str) -> None:
+    """Raise an error that shows an abbreviated ``value`` unless it is valid."""
+    if not is_valid:
+        raise InputError(f"{name}={reprlib.repr(value)}: expected {expected}")
+
+
+def is_path(value: object) -> bool:
+    """Return whether a value is a path or URI; ``as_uri`` identifies the path classes of cloud storage libraries."""
+    return isinstance(value, str | os.PathLike) or hasattr(value, "as_uri")
+
+
+def is_integer(value: object) -> bool:
+    """Return whether a value is an integer of Python or NumPy, and not a bool."""
+    return isinstance(value, Integral) and not isinstance(value, bool)
+
+
+def as_path(name: str, value: Any, expected: str) -> str:
+    """Return a path or URI as a string."""
+    require(is_path(value) and value != "", name, value, expected)
+    return str(value) if hasattr(value, "as_uri") else os.fsdecode(value)
+
+
+def as_flag(name: str, value: object) -> bool:
+    """Return a flag as a bool. Strings are refused, because ``"no"`` would be true."""
+    require(isinstance(value, Integral | np.bool_ | None), name, value, "True or False")
+    return bool(value)
+
+
+def as_numbers(**values: Any) -> dict[str, float]:
+    """Return the arguments that are not None as floats."""
+    for name, value in values.items():
+        require(isinstance(value, Real | None) and not isinstance(value, bool), name, value, "a number or None")
+    return {name: float(value) for name, value in values.items() if value is not None}
+
+
+def as_formats(formats: object) -> tuple[str, ...]:
+    """Return one format or several as a tuple."""
+    names = _as_tuple(formats)
+    require(all(isinstance(name, str) for name in names), "formats", formats, "a name such as 'coco', or a list")
+    return names
+
+
+def as_object_ids(objects: object) -> tuple[int, ...]:
+    """Return one object id or several as a tuple."""
+    ids = _as_tuple(objects)
+    require(all(is_integer(each) and each >= 1 for each in ids), "objects", objects, "object ids, which start at 1")
+    return tuple(map(int, ids))
+
+
+def _as_tuple(value: Any) -> tuple[Any, ...]:
+    if value is None or (isinstance(value, str) and not value):
+        return ()
+    value = value.tolist() if hasattr(value, "tolist") else value
+    return tuple(value) if isinstance(value, Iterable) and not isinstance(value, str | bytes) else (value,)
+
+
+def known_formats(formats: tuple[str, ...], object_ids: tuple[int, ...]) -> None:
+    """Check that the formats exist, and that one of them can show the chosen objects."""
+    from tasks.segmentation.results import require_formats  # imports torch, so the cheap checks come first
+
+    require_formats(formats, object_ids)
+
+
+def single_clip(source: str) -> str:
+    """Return the absolute URI of the one clip at ``source``."""
+    from tasks.footage import discover
+    from tasks.storage import patiently
+
+    found = patiently(lambda: discover([source]))
+    if (count := len(found.items)) > 1:
+        names = ", ".join(item.uri for item in found.items[:_MAX_NAMES])
+        more = f" and {count - _MAX_NAMES} more" if count > _MAX_NAMES else ""
+        advice = found.hint or "call gwm.segment once for each, or use the command `gwm segment`, which takes many"
+        raise InputError(f"{source} contains {plural(count, 'clip')} ({names}{more}), expected one: {advice}")
+    return found.items[0].uri
