@@ -107,15 +107,21 @@ class Masks:
 def _split_index(index: Any) -> tuple[list[Any], int]:
     """Return the parts of a valid NumPy index, and the position of the part that selects frames."""
     given = index if isinstance(index, tuple) else (index,)
-    parts = [
-        part if isinstance(part, slice | type(...) | None) or type(part) is int else np.asarray(part) for part in given
-    ]
+    parts = [_as_index_part(part) for part in given]
     num_axes = [_num_axes(part) for part in parts]
     covers_frames = (at for at, part in enumerate(parts) if num_axes[at] or (part is ... and sum(num_axes) < 3))
     position = next(covers_frames, len(parts))
     if position == len(parts) or parts[position] is ...:
         parts.insert(position, slice(None))
     return parts, position
+
+
+def _as_index_part(part: Any) -> Any:
+    """Return a basic index unchanged, and a list, tensor or array as an array of booleans or integers."""
+    if part is None or part is ... or type(part) in (int, slice):
+        return part
+    array = np.asarray(part)
+    return array if array.dtype == bool else array.astype(np.intp)
 
 
 def _num_axes(part: Any) -> int:
@@ -133,5 +139,5 @@ def _select_frames(part: Any, num_frames: int) -> tuple[range | list[int], Any]:
     if part.dtype == bool:
         frames = np.flatnonzero(part.any(axis=tuple(range(1, part.ndim))))
         return frames.tolist(), part[frames]
-    frames, rows = np.unique(part.astype(np.intp) % num_frames, return_inverse=True)
+    frames, rows = np.unique(part % num_frames, return_inverse=True)
     return frames.tolist(), rows.reshape(part.shape)

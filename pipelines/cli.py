@@ -1,15 +1,17 @@
-"""The ``gwm`` command. Most subcommands call the same flows that Prefect deploys.
+"""The ``gwm`` command line. Most subcommands call the same flows that Prefect deploys.
 
-An error of the project or of the operating system is printed as one message, with exit status 1; wrong usage is status
-2. Each command imports its libraries when it runs, so ``gwm --help`` answers in a fraction of a second.
+A ``GwmError`` or ``OSError`` is printed as one message with exit status 1; a usage error has status 2. Each command
+imports its libraries when it runs, so ``gwm --help`` answers in a fraction of a second.
 """
 
 from __future__ import annotations
 
+import inspect
+from collections.abc import Callable
 from typing import Annotated, Any
 
 import typer
-from typer.core import TyperGroup
+from typer.core import TyperCommand, TyperGroup
 
 from model.errors import GwmError
 from pipelines.commands import (
@@ -28,8 +30,26 @@ from pipelines.commands import (
 from tasks.errors import printable
 
 
-class _ExplainingGroup(TyperGroup):
-    """Prints errors as a message instead of a traceback."""
+class _Command(TyperCommand):
+    """A subcommand whose flags are listed without a value."""
+
+    def get_params(self, ctx: Any) -> Any:
+        return _hide_flag_types(super().get_params(ctx))
+
+
+def _hide_flag_types(parameters: list[Any]) -> list[Any]:
+    """Stop Typer from printing ``<bool>`` after flags, which suggests that they take a value."""
+    for parameter in parameters:
+        if getattr(parameter, "is_flag", False):
+            parameter.metavar = ""
+    return parameters
+
+
+class _Group(TyperGroup):
+    """The root command, which prints expected errors as a message instead of a traceback."""
+
+    def get_params(self, ctx: Any) -> Any:
+        return _hide_flag_types(super().get_params(ctx))
 
     def invoke(self, ctx: Any) -> Any:
         try:
@@ -38,7 +58,7 @@ class _ExplainingGroup(TyperGroup):
             if ctx.params.get("debug"):
                 raise
             message = "\n".join(printable(line) for line in str(error).split("\n"))
-            from rich.console import Console  # takes a tenth of a second, which --help can do without
+            from rich.console import Console  # imported late to keep start-up fast
 
             Console(stderr=True, soft_wrap=True).print(f"error: {message}", style="bold red", markup=False)
             raise typer.Exit(1) from error
@@ -46,7 +66,7 @@ class _ExplainingGroup(TyperGroup):
 
 app = typer.Typer(
     name="gwm",
-    cls=_ExplainingGroup,
+    cls=_Group,
     no_args_is_help=True,
     add_completion=False,
     pretty_exceptions_enable=False,
@@ -69,62 +89,73 @@ def _root(
         bool, typer.Option("--version", callback=_print_version, is_eager=True, help="Show the version.")
     ] = False,
 ) -> None:
-    """From footage to masks: label-free video object segmentation."""
+    """Label-free video object segmentation: masks and tracks for moving objects, and training on your own footage."""
     from pipelines.runtime import load_settings, prepare_environment, show_warnings
 
     prepare_environment(load_settings(), debug=debug)
-    if not debug:  # then Prefect's log has them
+    if not debug:  # with --debug, warnings appear in Prefect's log
         show_warnings()
 
 
 _COMMANDS = {
-    "Your video": (
+    "Segment videos": (
         (output.segment, "gwm segment holiday.mp4"),
         (review.review, "gwm review ./segmented"),
-        (inspection.trace, "gwm trace ./segmented/holiday/masks/00000.png"),
     ),
-    "Datasets": (
+    "Train on your footage": (
         (data.ingest, "gwm ingest ~/videos s3://bucket/raw --dataset ./dataset --max-side 854"),
-        (data.plan, "gwm plan ~/videos s3://bucket/raw --dataset ./dataset --max-side 854"),
+        (models.train, "gwm train --experiment things --dataset ./dataset --register gwm"),
+        (models.evaluate, "gwm evaluate --model models:/gwm@champion --benchmark davis16 --root ./DAVIS"),
+        (models.retrain, "gwm retrain ~/videos --dataset ./dataset --model gwm"),
         (data.segment_dataset, "gwm segment-dataset ./dataset --model models:/gwm@champion"),
-        (data.datasets, "gwm datasets ./dataset"),
+    ),
+    "Servers and setup": (
+        (machine.up, "gwm up && export PREFECT_API_URL=http://127.0.0.1:4200/api"),
+        (machine.down, "gwm down"),
+        (machine.status, "gwm status"),
+        (machine.doctor, "gwm doctor --place s3://bucket/dataset"),
+        (weights.weights, "gwm weights dinov2-vit-s14"),
+    ),
+    "Manage datasets": (
         (inspection.show, "gwm show ./dataset --version 3"),
         (inspection.preview, "gwm preview ./dataset --out ./preview"),
+        (data.datasets, "gwm datasets ./dataset"),
+        (data.plan, "gwm plan ~/videos s3://bucket/raw --dataset ./dataset --max-side 854"),
         (data.rejected, "gwm rejected ./dataset --reason corrupt"),
         (inspection.verify, "gwm verify ./dataset --sample 1%"),
         (inspection.export_dataset, "gwm export-dataset ./dataset --format webdataset --out s3://bucket/tars"),
         (data.vacuum, "gwm vacuum ./dataset --dry-run"),
         (output.render, "gwm render ./footage"),
     ),
-    "Models": (
-        (models.train, "gwm train --experiment gwm_unet_davis16 --dataset ./dataset"),
-        (models.refine, "gwm refine --model models:/gwm@champion --dataset ./dataset --register gwm"),
-        (models.evaluate, "gwm evaluate --model models:/gwm@champion --benchmark davis16 --root ./DAVIS"),
-        (ablate.compare, "gwm compare --methods gwm,amd,imas --dataset ./dataset --root ./DAVIS --minutes 20"),
-        (tune.tune, "gwm tune --param num_segments,object_channel --experiment imas_davis16 --dataset ./dataset"),
-        (tune.fine_tune, "gwm fine-tune --model models:/amd/1 --root ./VOCdevkit/VOC2012"),
-        (models.retrain, "gwm retrain ~/videos --dataset ./dataset --model gwm"),
+    "Manage models": (
         (decisions.decisions, "gwm decisions gwm"),
         (decisions.promote, "gwm promote models:/gwm/3 --reason 'better at night'"),
         (decisions.rollback, "gwm rollback gwm --reason 'empty masks since Monday'"),
+        (inspection.trace, "gwm trace ./segmented/holiday/masks/00000.png"),
+    ),
+    "Reproduce the papers (GWM, AMD, IMAS, RCF)": (
+        (ablate.compare, "gwm compare --methods gwm,amd,imas --dataset ./dataset --root ./DAVIS --minutes 20"),
         (ablate.ablate, "gwm ablate segments --dataset ./dataset --root ./DAVIS --set optimisation.num_steps=1500"),
-        (weights.weights, "gwm weights dino-vit-s8-timm"),
+        (tune.tune, "gwm tune --param num_segments,object_channel --experiment imas_davis16 --dataset ./dataset"),
+        (models.refine, "gwm refine --model models:/gwm@champion --dataset ./dataset --register gwm"),
+        (tune.fine_tune, "gwm fine-tune --model models:/amd/1 --root ./VOCdevkit/VOC2012"),
         (weights.import_checkpoint, "gwm import-checkpoint checkpoint_best.pth --register gwm"),
     ),
-    "Servers": (
-        (machine.up, "gwm up && export PREFECT_API_URL=http://127.0.0.1:4200/api"),
-        (machine.down, "gwm down"),
-        (machine.status, "gwm status"),
-        (machine.doctor, "gwm doctor --place s3://bucket/dataset"),
-    ),
 }
-"""The subcommands by the group that ``gwm --help`` shows them in, each with the example under its help."""
+"""The subcommands and their examples, in the groups and the order of ``gwm --help``: daily commands come first."""
+
+
+def _register(command: Callable[..., None], example: str, **options: Any) -> None:
+    paragraphs = (inspect.getdoc(command) or "").split("\n\n")
+    text = "\n\n".join(" ".join(paragraph.split()) for paragraph in paragraphs)  # Typer would keep the line breaks
+    app.command(cls=_Command, help=text, epilog=f"Example: {example}", **options)(former.with_ignored_options(command))
+
 
 for _group, _commands in _COMMANDS.items():
     for _command, _example in _commands:
-        app.command(epilog=f"Example: {_example}", rich_help_panel=_group)(former.with_idle_options(_command))
-app.command(epilog="Example: gwm adapt holiday.mp4 --model models:/gwm@champion", hidden=True)(former.adapt)
-app.command(epilog="Example: gwm repair-models", hidden=True)(machine.repair_models)
+        _register(_command, _example, rich_help_panel=_group)
+_register(former.adapt, "gwm adapt holiday.mp4 --model models:/gwm@champion", hidden=True)
+_register(machine.repair_models, "gwm repair-models", hidden=True)
 
 
 def main() -> None:

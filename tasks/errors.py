@@ -1,23 +1,24 @@
-"""The project's errors.
+"""The project's exceptions.
 
 ::
 
-    GwmError                  root (model/errors.py)
-    ├── InputError            a value from the caller is invalid (also a ValueError)
-    ├── WeightsError          weights are missing, altered or do not fit
-    ├── ConfigError           an experiment or a setting is misspelt, out of range or contradicts another
-    ├── StorageError          a place can not be read or written
-    │   └── StorageAwayError  but it may answer again soon
-    ├── DatasetError          a dataset does not exist, has no such version, or was made with another recipe
-    ├── ErrorBudgetError      an ingest rejected too much footage
-    ├── FootageError          one piece of footage can not be used
-    ├── ModelNotFoundError    a model reference leads nowhere
-    ├── TrainingError         training diverged, or its workers died too often
-    ├── AblationError         rows of an ablation table failed
-    └── ServiceError          a local server did not start, or its port is taken
+    GwmError                   root (model/errors.py)
+    ├── InputError             a value from the caller is invalid (also a ValueError)
+    │   └── NewerReleaseError  data was written in a format that this release cannot read
+    ├── WeightsError           weights are missing, altered or incompatible with the network
+    ├── ConfigError            an experiment or a setting is misspelt, out of range or contradicts another
+    ├── StorageError           a location cannot be read or written
+    │   └── StorageAwayError   the failure is transient
+    ├── DatasetError           a dataset does not exist, has no such version, or was made with another recipe
+    ├── ErrorBudgetError       an ingest rejected too much footage
+    ├── FootageError           one video, image or folder of frames is unusable
+    ├── ModelNotFoundError     a model reference cannot be resolved
+    ├── TrainingError          training diverged, or its workers died too often
+    ├── AblationError          rows of an ablation table failed
+    └── ServiceError           a local server did not start, or its port is in use
 
-Every message says what was got, what was expected, and what to do. All errors can be pickled, since Ray sends them
-between processes: their arguments are those of their constructor.
+Every message says what was received, what was expected, and what to do. Ray and process pools pickle exceptions, so
+the ``args`` of each one must equal the arguments of its constructor.
 """
 
 from __future__ import annotations
@@ -29,56 +30,59 @@ from typing import Any, Literal, get_args
 from model.errors import GwmError as GwmError
 from model.errors import InputError as InputError
 from model.errors import WeightsError as WeightsError
+from tasks.text import plural
 
 RejectionReason = Literal[
-    "not_found",  # nothing is there, or nothing that may be read
-    "unavailable",  # for now: its disk, server or folder is away, or this machine has no room or memory left
-    "forbidden",  # a link out of its folder, a pipe, a device: it is not opened
-    "not_video",  # no allowed format
-    "no_video_stream",  # audio only, attachments, cover art
-    "too_short",  # fewer than two frames after resampling: no motion to learn from
-    "corrupt",  # decoding failed part of the way
+    "not_found",  # the source does not exist or is not readable
+    "unavailable",  # transient: its disk or server is unreachable, or this machine is out of disk space or memory
+    "forbidden",  # a link out of its folder, a pipe or a device; these are never opened
+    "not_video",  # not in an allowed format
+    "no_video_stream",  # only audio, attachments or cover art
+    "too_short",  # fewer than two frames after resampling, so there is no motion to learn from
+    "corrupt",  # decoding failed partway
     "mixed_sizes",  # a folder whose frames differ in size
-    "annotation_mismatch",  # a mask that does not fit its frame
-    "too_large",  # beyond the limits on pixels, frames or bytes
-    "too_small",  # for the optical flow estimator
-    "changed",  # while it was ingested
-    "near_duplicate",  # it looks like footage in the dataset, and the user asked to skip such
+    "annotation_mismatch",  # a mask does not match its frame
+    "too_large",  # exceeds a limit on pixels, frames or bytes
+    "too_small",  # below the minimum size of the optical flow estimator
+    "changed",  # the file was modified during the ingest
+    "near_duplicate",  # of footage in the dataset, with --near-duplicates skip
     "timeout",
-    "crashed",  # the process that decoded it died
-    "internal",  # an error of this project
+    "crashed",  # the decoder process died
+    "internal",  # a bug in this project
 ]
-"""Why footage was rejected. Reports and retries select by these reasons, so the list is closed."""
+"""Why footage was rejected. The list is closed, because reports and retries filter by these values."""
 
 REJECTION_REASONS: tuple[RejectionReason, ...] = get_args(RejectionReason)
 
 UNREAD_REASONS: frozenset[RejectionReason] = frozenset({"not_found", "unavailable"})
-"""Rejections that say nothing about the footage itself: they hold only until it can be read."""
+"""Rejections that say nothing about the content of the footage; they apply only until it can be read."""
 
 MACHINE_REASONS: frozenset[RejectionReason] = frozenset({"changed", "crashed", "timeout", "internal"})
-"""Rejections that may be the fault of the machine or of this program, but also of the footage."""
+"""Rejections whose cause may be the machine, this program or the footage; they are retried a limited number of times."""
 
 
 def is_tried_again(reason: RejectionReason, attempts: int, max_attempts: int) -> bool:
-    """Return whether an ingest tries footage again by itself after so many attempts; all other rejections are final."""
+    """Return whether the next ingest automatically retries footage with this rejection and number of attempts."""
     return reason in UNREAD_REASONS or (reason in MACHINE_REASONS and attempts < max_attempts)
 
 
 def parse_reasons(names: Iterable[str]) -> frozenset[RejectionReason]:
-    """Reasons by name; ``all`` stands for every one. Raises InputError for a name that is not in the closed list."""
+    """Parse rejection reasons, where ``all`` means every reason. Raises InputError for an unknown name."""
     names = list(names)
     known = {str(reason): reason for reason in REJECTION_REASONS}
     unknown = [name for name in names if name != "all" and name not in known]
     if unknown:
-        raise InputError(f"no reason {', '.join(map(repr, unknown))} for a rejection: expected all, {', '.join(known)}")
+        raise InputError(f"unknown rejection reason {', '.join(map(repr, unknown))}: expected all, {', '.join(known)}")
     return frozenset(REJECTION_REASONS if "all" in names else (known[name] for name in names))
 
 
 @dataclass(frozen=True, kw_only=True)
 class Rejection:
-    """One piece of footage that can not be used, and why.
+    """A source that cannot be used, and why.
 
-    stage: the step that rejected it: discover, hash or ingest. video_id: None when it could not be read.
+    Attributes:
+        stage: The step that rejected it: discover, hash or ingest.
+        video_id: The hash of its content; None if it could not be read.
     """
 
     source: str
@@ -90,12 +94,9 @@ class Rejection:
 
 
 def describe_away(rejections: Iterable[Rejection]) -> str | None:
-    """Say how much footage can not be read for now, with the first cause; None where there is none."""
-    away = (rejection for rejection in rejections if rejection.reason == "unavailable")
-    if (first := next(away, None)) is None:
-        return None
-    number = f"{num_others + 1} pieces" if (num_others := sum(1 for _ in away)) else "a piece"
-    return f"{number} of footage can not be read for now ({first.detail})"
+    """Describe the sources that are temporarily unavailable, with the first cause; None if there are none."""
+    details = [rejection.detail for rejection in rejections if rejection.reason == "unavailable"]
+    return f"{plural(len(details), 'source')} temporarily unavailable ({details[0]})" if details else None
 
 
 class ConfigError(GwmError, ValueError):
@@ -103,15 +104,15 @@ class ConfigError(GwmError, ValueError):
 
 
 class NewerReleaseError(InputError):
-    """A newer release wrote this in a format that the present one can not read."""
+    """The data was written by a newer release, in a format that this release cannot read."""
 
 
 class StorageError(GwmError):
-    """A place can not be read or written."""
+    """A location cannot be read or written."""
 
 
 class StorageAwayError(StorageError):
-    """A place can not be read or written for now: the same call may succeed later."""
+    """A transient storage failure: the same call may succeed later."""
 
 
 class DatasetError(GwmError):
@@ -119,7 +120,7 @@ class DatasetError(GwmError):
 
 
 class ModelNotFoundError(GwmError):
-    """A model reference leads nowhere."""
+    """A model reference cannot be resolved."""
 
 
 class TrainingError(GwmError):
@@ -127,11 +128,11 @@ class TrainingError(GwmError):
 
 
 class ServiceError(GwmError):
-    """A local server did not start, or its port is taken."""
+    """A local server did not start, or its port is in use."""
 
 
 class ErrorBudgetError(GwmError):
-    """An ingest rejected more footage than allowed. All results are recorded, and are in ``summary``."""
+    """An ingest rejected more footage than allowed. Its results are still committed, and listed in ``summary``."""
 
     def __init__(self, message: str, summary: Mapping[str, Any]) -> None:
         super().__init__(message, summary)
@@ -142,7 +143,7 @@ class ErrorBudgetError(GwmError):
 
 
 class AblationError(GwmError):
-    """Rows of an ablation table failed. ``table`` has the reasons, and the scores of the others."""
+    """Rows of an ablation table failed. ``table`` holds their reasons and the scores of the other rows."""
 
     def __init__(self, message: str, table: Sequence[Mapping[str, Any]]) -> None:
         super().__init__(message, table)
@@ -153,10 +154,13 @@ class AblationError(GwmError):
 
 
 class FootageError(GwmError):
-    """One piece of footage can not be used.
+    """One video, image or folder of frames is unusable, for example an audio file with the extension ``.mp4``.
 
-    Example: an audio file with the extension ``.mp4`` among a thousand videos. It becomes a row of the table of
-    rejections, and the others are ingested.
+    Commands that process many sources record it as a rejection and continue with the others.
+
+    Attributes:
+        reason: The category, such as ``corrupt``, ``not_video`` or ``too_large``.
+        detail: A description of the problem.
     """
 
     def __init__(self, reason: RejectionReason, detail: str) -> None:
@@ -169,5 +173,5 @@ class FootageError(GwmError):
 
 
 def printable(text: str) -> str:
-    """Escape control characters and undecodable bytes, which terminals and tables can not show."""
+    """Escape control characters and undecodable bytes, which terminals and tables cannot display."""
     return "".join(c if c.isprintable() else c.encode("unicode_escape").decode() for c in text)

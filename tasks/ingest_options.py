@@ -1,8 +1,8 @@
-"""Settings of an ingest that users choose: how to make rows, and how to treat rejected, missing and similar footage.
+"""User settings of an ingest: how rows are computed, and how rejected, missing and duplicate footage is handled.
 
-The command line, the flow's parameters and Prefect's form are made of these two classes, so each default is written
-once. They are plain dataclasses, since ``gwm --help`` needs them and pydantic takes most of a second to import. The
-metadata of a field are arguments of pydantic's ``Field``, by which it checks values from the command line and Prefect.
+The command line options and the Prefect parameters are generated from these two classes, so each default is defined
+once. They are plain dataclasses because ``gwm --help`` needs them and pydantic is slow to import. A field's metadata
+holds the arguments of pydantic's ``Field``, which validates the values from the command line and from Prefect.
 """
 
 from __future__ import annotations
@@ -19,7 +19,7 @@ EstimatorName = Literal[
     "raft-large-bf16", "raft-small-bf16", "raft-large-20-bf16",
     "pwc", "arflow", "arflow-448x1024", "none",
 ]  # fmt: skip
-"""Optical flow estimators, which ``tasks/weights/optical_flow.py`` builds; ``none`` stores frames without it."""
+"""The optical flow estimators that ``tasks/weights/optical_flow.py`` builds; ``none`` stores frames without flow."""
 
 
 def _option(default: Any, description: str, **limits: Any) -> Any:
@@ -28,51 +28,54 @@ def _option(default: Any, description: str, **limits: Any) -> Any:
 
 @dataclass(frozen=True, kw_only=True)
 class RecipeRequest:
-    """How new rows are made."""
+    """How new footage is decoded and its optical flow is computed."""
 
     __pydantic_config__ = {"extra": "forbid"}  # noqa: RUF012 - read by pydantic, not a field
 
-    fps: float | None = _option(None, "Frames per second kept; unset keeps every frame.", gt=0, allow_inf_nan=False)
+    fps: float | None = _option(None, "Resample to this frame rate; default: every frame.", gt=0, allow_inf_nan=False)
     max_side: int | None = _option(
-        None, "Longer side in pixels; larger frames are shrunk, unset keeps the size.", ge=16
+        None, "Downscale frames whose longer side exceeds this many pixels; default: keep the size.", ge=16
     )
-    jpeg_quality: int = _option(95, "Of frames that are not JPEG files already.", ge=1, le=100)
-    estimator: EstimatorName = _option(  # noqa: RUF009 - it makes a field
-        "dis", "Optical flow estimator; dis needs no weights, none stores frames alone, which is enough for AMD."
+    jpeg_quality: int = _option(95, "JPEG quality of stored frames; JPEG sources are stored as they are.", ge=1, le=100)
+    estimator: EstimatorName = _option(  # noqa: RUF009 - it returns a field
+        "dis", "Optical flow estimator. dis needs no weights; none stores only frames, which is enough for AMD."
     )
-    weights: str | None = _option(None, "Weights of the estimator: a name of gwm weights, a file or a URI.")
-    sha256: str | None = _option(None, "SHA-256 that the weights must have.")
-    gaps: str = _option("davis", "Frame gaps: davis, fbms, or a list such as 1,-1,2,-2.")
-    shots: ShotDetection = _option(  # noqa: RUF009 - it makes a field
-        "auto", "Split footage at its cuts; auto splits videos, but not folders of frames."
+    weights: str | None = _option(None, "Weights of the estimator: a name listed by gwm weights, a file or a URI.")
+    sha256: str | None = _option(None, "Expected SHA-256 of the weights.")
+    gaps: str = _option("davis", "Frame gaps of the optical flow: davis, fbms, or a list such as 1,-1,2,-2.")
+    shots: ShotDetection = _option(  # noqa: RUF009 - it returns a field
+        "auto", "Split footage into shots at its cuts; auto splits videos, but not folders of frames."
     )
     keep_recipe: bool = _option(
-        False, "Use the recipe of most videos in the dataset instead of these options; --weights still counts."
+        False, "Use the dataset's most common recipe instead of these options; --weights still applies."
     )
 
 
 @dataclass(frozen=True, kw_only=True)
 class IngestPolicy:
-    """How to treat footage that was rejected, is missing or looks like other footage."""
+    """How rejected, missing and near-duplicate footage is handled."""
 
     __pydantic_config__ = {"extra": "forbid"}  # noqa: RUF012 - read by pydantic, not a field
 
-    prune: bool = _option(False, "Remove videos whose source, in the places named, is gone.")
+    prune: bool = _option(False, "Remove videos from the dataset whose file under the given sources no longer exists.")
     retry: tuple[str, ...] = _option(
-        (), "Try footage again that was rejected for this reason, however often; all for every reason; repeatable."
+        (), "Retry footage rejected for this reason (or all), regardless of earlier attempts; repeatable."
     )
     max_attempts: int = _option(
-        3, "How often to try footage that crashed, timed out or met an internal error, one attempt per run.", ge=1
+        3, "Maximum attempts, one per run, for footage that crashed, timed out or hit an internal error.", ge=1
     )
     max_rejected: float | None = _option(
-        None, "Fail in the end when more than this percentage was rejected; unset: 50 of 10 or more.", ge=0, le=100
+        None,
+        "Fail at the end if more than this percentage of the videos was rejected; default: 50, from 10 videos on.",
+        ge=0,
+        le=100,
     )
     near_duplicates: Literal["report", "skip"] = _option(
-        "report", "Clips that look like others that were ever ingested: report them, or leave them out."
+        "report", "Whether to report or to skip clips that are near-duplicates of any clip ingested before."
     )
-    batch_videos: int = _option(  # a commit to 100 000 videos takes 2 s of CPU
-        1000, "Videos published at once; all that are ready are published every 5 minutes.", ge=1
+    batch_videos: int = _option(  # batched because each commit to a large table takes seconds
+        1000, "Videos per commit; finished videos are also committed every 5 minutes.", ge=1
     )
 
     def __post_init__(self) -> None:
-        object.__setattr__(self, "retry", tuple(sorted(parse_reasons(self.retry))))  # all becomes every reason
+        object.__setattr__(self, "retry", tuple(sorted(parse_reasons(self.retry))))  # expands "all"

@@ -1,4 +1,4 @@
-"""Which objects of a clip count: the command line, Prefect's form and ``import gwm`` take the defaults from here."""
+"""Thresholds for objects, whose defaults the command line, the Prefect parameters and ``import gwm`` share."""
 
 from __future__ import annotations
 
@@ -9,10 +9,14 @@ from tasks.errors import InputError
 
 @dataclass(frozen=True, kw_only=True)
 class ObjectOptions:
-    """Leaves out what is too small or too brief to be an object.
+    """Thresholds below which an object is dropped as too small or too short-lived.
 
-    min_size: share of the frame, on average where it is seen. min_seconds: for which it has to be seen.
-    Raises InputError for values that nothing can have.
+    Attributes:
+        min_size: Minimum fraction of the frame, averaged over the frames in which the object is visible.
+        min_seconds: Minimum time for which the object is visible.
+
+    Raises:
+        InputError: If a value is out of range.
     """
 
     min_size: float = 0.0002
@@ -20,6 +24,6 @@ class ObjectOptions:
 
     def __post_init__(self) -> None:
         if not 0 <= self.min_size <= 1:
-            raise InputError(f"min_size={self.min_size}: expected a share of the frame from 0 to 1, such as 0.01")
+            raise InputError(f"min_size={self.min_size}: expected a fraction of the frame from 0 to 1, such as 0.01")
         if not self.min_seconds >= 0:
             raise InputError(f"min_seconds={self.min_seconds}: expected seconds, 0 or more")

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import json
 
-from tasks.errors import InputError
+from model.errors import InputError
 
 
 def plural(count: int, noun: str, plural_form: str | None = None) -> str:

@@ -1,4 +1,4 @@
-"""``gwm ablate`` and ``gwm compare``: tables whose rows are trained and scored."""
+"""``gwm ablate`` and ``gwm compare``: train and score one model for each row of a table."""
 
 from __future__ import annotations
 
@@ -8,7 +8,8 @@ from typing import Annotated, Any
 
 import typer
 
-from pipelines.commands.models import Overrides, Sequences, split
+from pipelines.commands.data import JsonFile
+from pipelines.commands.models import FeatureSha256, FeatureWeights, MergeFeatures, Overrides, Sequences, split
 from pipelines.commands.tables import print_table
 
 
@@ -22,30 +23,28 @@ def ablate(
         ),
     ],
     root: Annotated[str, typer.Option(help="Folder of the benchmark.", show_default=False)],
-    dataset: Annotated[
-        str | None, typer.Option(help="Dataset that rows are trained on; dino-clustering needs none.")
-    ] = None,
-    benchmark: Annotated[str, typer.Option(help="What rows are scored on.")] = "davis16",
-    base: Annotated[str, typer.Option(help="Preset that the rows vary.")] = "gwm_unet_davis16",
+    dataset: Annotated[str | None, typer.Option(help="Dataset to train on; not needed for dino-clustering.")] = None,
+    benchmark: Annotated[str, typer.Option(help="Benchmark to score on.")] = "davis16",
+    base: Annotated[str, typer.Option(help="Baseline preset that each row modifies.")] = "gwm_unet_davis16",
     override: Overrides = None,
-    rows: Annotated[str | None, typer.Option(help="Only these rows, separated by commas.")] = None,
+    rows: Annotated[str | None, typer.Option(help="Run only these rows, separated by commas.")] = None,
     sequences: Sequences = None,
     dataset_for: Annotated[
         list[str] | None,
-        typer.Option(help="ESTIMATOR=URI, for rows of flow-sources: the same footage with another flow; repeatable."),
+        typer.Option(
+            help="For flow-sources: ESTIMATOR=URI, the same footage ingested with that estimator; repeatable."
+        ),
     ] = None,
-    features: Annotated[str, typer.Option(help="Merge segments by decoder, colour, motion or dino.")] = "decoder",
-    feature_weights: Annotated[str | None, typer.Option(help="DINO ViT: dino-vit-s8, a file or a URI.")] = None,
-    feature_sha256: Annotated[str | None, typer.Option(help="SHA-256 of the checkpoint; required for a URI.")] = None,
-    out: Annotated[
-        str | None, typer.Option(help="Folder for the table; unset: ablations under the home folder.")
-    ] = None,
-    json_file: Annotated[str | None, typer.Option("--json", help="Write the table to this file as well.")] = None,
+    features: MergeFeatures = "decoder",
+    feature_weights: FeatureWeights = None,
+    feature_sha256: FeatureSha256 = None,
+    out: Annotated[str | None, typer.Option(help="Output folder; default: ablations in GWM_HOME.")] = None,
+    json_file: JsonFile = None,
 ) -> None:
-    """Train and score the rows of a table of the GWM paper, one after another, and print ours beside the paper's.
+    """Reproduce an ablation table of a paper and print the scores next to the published ones.
 
-    The same command continues where it was stopped. A row that fails is shown with its reason and does not stop the
-    others; the exit status is then 1.
+    The rows are trained and scored one after another, and the same command resumes an interrupted run. A failed row is
+    shown with its reason and does not stop the others; the exit status is then 1.
     """
     from pipelines.ablate import ablate_gwm
 
@@ -74,24 +73,22 @@ def compare(
     methods: Annotated[
         str,
         typer.Option(
-            help="Separated by commas: gwm, amd or imas, each by its preset for two CPU cores; other presets; or "
-            "references of finished models, which are not trained."
+            help="Separated by commas: gwm, amd or imas (their presets for two CPU cores), names of other presets, "
+            "or references to trained models, which are only scored."
         ),
     ] = "gwm,amd,imas",
-    dataset: Annotated[str | None, typer.Option(help="Dataset that methods are trained on.")] = None,
-    steps: Annotated[int | None, typer.Option(min=1, help="Train each method for so many steps.")] = None,
-    minutes: Annotated[float | None, typer.Option(min=0.1, help="Train each method for about so long instead.")] = None,
-    benchmark: Annotated[str, typer.Option(help="What they are scored on.")] = "davis16",
+    dataset: Annotated[str | None, typer.Option(help="Dataset to train on.")] = None,
+    steps: Annotated[int | None, typer.Option(min=1, help="Training budget of each method in steps.")] = None,
+    minutes: Annotated[float | None, typer.Option(min=0.1, help="Approximate budget in minutes, instead.")] = None,
+    benchmark: Annotated[str, typer.Option(help="Benchmark to score on.")] = "davis16",
     override: Overrides = None,
     sequences: Sequences = None,
-    out: Annotated[
-        str | None, typer.Option(help="Folder for the page and the scores; unset: comparisons under the home folder.")
-    ] = None,
-    json_file: Annotated[str | None, typer.Option("--json", help="Write the table to this file as well.")] = None,
+    out: Annotated[str | None, typer.Option(help="Output folder; default: comparisons in GWM_HOME.")] = None,
+    json_file: JsonFile = None,
 ) -> None:
-    """Train methods on one dataset with one budget, score them on one benchmark, and write one page.
+    """Train several methods with the same data and budget, and compare their scores in one report.
 
-    The same command goes on where it was stopped, and reads what was scored before.
+    The same command resumes an interrupted run and reuses finished scores.
     """
     from pipelines.compare import compare_methods
 
@@ -127,7 +124,7 @@ def print_result(run: Callable[[], dict[str, Any]], *, title: str) -> None:
 
 
 def pairs(items: list[str]) -> dict[str, str]:
-    """Turn ``NAME=URI`` items into a dictionary; anything else is misuse."""
+    """Parse ``NAME=URI`` items into a dictionary; any other form is a usage error."""
     split_items = [item.partition("=") for item in items]
     for item, (name, _, uri) in zip(items, split_items, strict=True):
         if not name or not uri:

@@ -1,4 +1,4 @@
-"""What masks of much footage take, for ``gwm segment --plan`` and ``gwm plan --segment``; and any cost in words."""
+"""The cost estimate of ``gwm segment --plan`` and ``gwm plan --segment``, and the formatting of cost estimates."""
 
 from __future__ import annotations
 
@@ -13,10 +13,11 @@ from tasks.footage import discover
 from tasks.ingest import Cost, read_headers
 from tasks.segmentation import SegmentJob, clip_tasks, estimate_masks
 from tasks.storage import patiently
+from tasks.text import plural
 
 
 def plan_masks(inputs: list[str], job: SegmentJob) -> dict[str, Any]:
-    """Print what ``gwm segment`` of the inputs takes, and return it as plain values for JSON. Nothing is written."""
+    """Print the estimated cost of segmenting the inputs, and return it as JSON-ready values. Nothing is written."""
     found = patiently(lambda: discover(inputs))
     clips = clip_tasks(found.items)
     with ConsoleProgress("read headers") as progress:
@@ -48,23 +49,23 @@ def plan_masks(inputs: list[str], job: SegmentJob) -> dict[str, Any]:
 
 
 def cost_lines(cost: Cost) -> list[str]:
-    """Return lines with the expected cost, its spread, and the size of the sample."""
+    """Format the expected cost, its range, and the size of the sample that it was measured on."""
     seconds, percent = cost.worker_seconds, 100.0 * cost.num_samples / cost.num_videos
     lines = [
-        f"sample:  {cost.num_samples} of {cost.num_videos} videos ({percent:.1f} %), "
-        f"{cost.num_sampled_frames} frames processed",
+        f"sample:  {cost.num_samples} of {plural(cost.num_videos, 'video')} ({percent:.1f} %), "
+        f"{plural(cost.num_sampled_frames, 'frame')} processed",
         f"compute: {duration_text(seconds.expected)} of one worker ({duration_text(seconds.low)} to "
         f"{duration_text(seconds.high)}); {duration_text(seconds.expected / cost.num_workers)} on {cost.num_workers}",
         f"stored:  {readable_bytes(cost.stored_bytes.expected)} ({readable_bytes(cost.stored_bytes.low)} to "
         f"{readable_bytes(cost.stored_bytes.high)})",
     ]
     if cost.num_unknown:
-        lines.append(f"without  {cost.num_unknown} videos of unknown length")
+        lines.append(f"not included: {plural(cost.num_unknown, 'video')} of unknown length")
     return [*lines, *(f"sample rejected: {problem}" for problem in cost.problems)]
 
 
 def duration_text(seconds: float) -> str:
-    """Write seconds in a suitable unit.
+    """Format a duration in a suitable unit.
 
     >>> duration_text(42.4), duration_text(5400)
     ('42.4 s', '1.5 h')

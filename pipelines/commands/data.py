@@ -10,18 +10,30 @@ import typer
 from pipelines.commands.options import with_options
 from pipelines.commands.tables import print_ignored_files, print_table
 from tasks.ingest_options import IngestPolicy, RecipeRequest
+from tasks.text import plural
 
 Sources = Annotated[
     list[str],
     typer.Argument(help="Videos, folders of videos or frames, DAVIS roots, globs or fsspec URIs.", show_default=False),
 ]
 DatasetUri = Annotated[
-    str, typer.Option("--dataset", help="Where the dataset lies: a folder or s3://bucket/key.", show_default=False)
+    str, typer.Option("--dataset", help="The dataset: a folder or s3://bucket/key.", show_default=False)
 ]
 DatasetArgument = Annotated[
     str, typer.Argument(metavar="DATASET", help="The dataset: a folder or s3://bucket/key.", show_default=False)
 ]
-JsonFile = Annotated[str | None, typer.Option("--json", help="Write the result to this file as well.")]
+JsonFile = Annotated[str | None, typer.Option("--json", help="Also write the result to this JSON file.")]
+Quick = Annotated[bool, typer.Option("--quick", help="Use the faster preset, which gives coarser masks.")]
+Resting = Annotated[
+    bool, typer.Option("--resting", help="Also segment stationary objects, such as people and animals standing still.")
+]
+OptionalModel = Annotated[
+    str | None,
+    typer.Option(
+        help="A trained model: models:/NAME@alias, models:/NAME/3, runs:/ID or a folder. "
+        "Without it, the default pipeline is used."
+    ),
+]
 
 
 @with_options(recipe=RecipeRequest, policy=IngestPolicy)
@@ -32,14 +44,14 @@ def plan(
     dataset: DatasetUri | None = None,
     masks: Annotated[
         bool,
-        typer.Option("--segment", help="Plan `gwm segment`, not an ingest. Its options go with `gwm segment --plan`."),
+        typer.Option("--segment", help="Plan `gwm segment` instead. For other options, use `gwm segment --plan`."),
     ] = False,
     cost: Annotated[bool, typer.Option(help="Estimate the cost by processing a sample of about 1 %.")] = True,
     json_file: JsonFile = None,
 ) -> None:
-    """Show what `gwm ingest` with the same options would do to each video, why, and what that would cost.
+    """Dry run of `gwm ingest`: show what it would do with each video, why, and at what cost.
 
-    Nothing is written. The footage is read once, since videos are identified by their bytes.
+    Nothing is written. The footage is read once, because videos are identified by a hash of their content.
     """
     from pipelines.commands.cost import plan_masks
     from pipelines.commands.plan import plan_footage
@@ -51,10 +63,10 @@ def plan(
         _write_json(json_file, plan_masks(sources, name_job(None, "segmented", options)))
         return
     if dataset is None:
-        raise typer.BadParameter("name a dataset with --dataset, or add --segment to plan masks")
+        raise typer.BadParameter("pass --dataset to plan an ingest, or --segment to plan segmentation")
     planned = plan_footage(sources, dataset, recipe, policy, cost=cost)
     print_table(planned["videos"], title="footage")
-    print_table(planned["totals"], title="in total")
+    print_table(planned["totals"], title="totals")
     print_ignored_files(planned["ignored_files"])
     for line in planned["cost_lines"]:
         typer.echo(line)
@@ -63,10 +75,10 @@ def plan(
 
 @with_options(recipe=RecipeRequest, policy=IngestPolicy)
 def ingest(sources: Sources, dataset: DatasetUri, recipe: RecipeRequest, policy: IngestPolicy) -> None:
-    """Decode new footage, compute its optical flow, and publish both as a new version of the dataset.
+    """Add footage to a dataset: decode it, compute optical flow, and commit both as a new version.
 
-    Videos that the dataset already has are skipped, so the command can be repeated; `gwm plan` shows beforehand what it
-    will do. Footage that can not be read is recorded as a rejection (`gwm rejected`) and does not stop the others.
+    Videos that are already in the dataset are skipped, so the command is safe to repeat; `gwm plan` is its dry run.
+    Unreadable footage is recorded as a rejection (see `gwm rejected`) and does not stop the other videos.
     """
     from pipelines.ingest import ingest_footage
     from tasks.errors import ErrorBudgetError
@@ -82,39 +94,34 @@ def ingest(sources: Sources, dataset: DatasetUri, recipe: RecipeRequest, policy:
 def _print_summary(summary: Any, dataset: str) -> None:
     print_table(summary["videos"], title="footage")
     print_ignored_files(summary["ignored_files"])
-    rare = {"renamed": "num_renamed", "removed": "num_removed", "clips like others": "num_near_duplicates"}
+    rare = {"renamed": "num_renamed", "removed": "num_removed", "near-duplicate clips": "num_near_duplicates"}
     changes = [f"{name} {summary[key]}" for name, key in rare.items() if summary[key]]
     counts = [f"{name} {summary[f'num_{name}']}" for name in ("ingested", "skipped", "rejected")]
     typer.echo(f"{', '.join(counts + changes)}: {dataset} is at version {summary['version']}")
     if summary.get("drift") and summary["drift"]["has_drifted"]:
-        typer.echo(f"footage has changed: {summary['drift']['sentence']}; see {summary['drift']['page']}")
+        typer.echo(f"data drift: {summary['drift']['sentence']}; see {summary['drift']['page']}")
 
 
 def segment_dataset(
-    dataset: DatasetArgument,
-    model: Annotated[
-        str | None,
-        typer.Option(help="A model of your own: models:/NAME@alias, models:/NAME/3, runs:/ID, or a folder."),
-    ] = None,
-    quick: Annotated[bool, typer.Option("--quick", help="Look less closely: faster and coarser.")] = False,
-    resting: Annotated[
-        bool, typer.Option("--resting", help="Mark all that could move, such as people and animals, also at rest.")
-    ] = False,
+    dataset: DatasetArgument, model: OptionalModel = None, quick: Quick = False, resting: Resting = False
 ) -> None:
-    """Find what moves in all clips of a dataset, and keep the masks beside the frames.
+    """Segment every clip of a dataset and store the masks in the dataset.
 
-    Clips that have masks by today's model or release are skipped, so the command can be repeated.
+    Clips that already have masks from the same model version or release are skipped, so the command is safe to repeat.
     """
     from pipelines.segment_dataset import segment_stored
 
     found = segment_stored(dataset, model=model, quick=quick, resting=resting)
     print_table([{"clip": clip, "reason": reason} for clip, reason in found["failed"].items()], title="not segmented")
-    counts = f"{found['num_made']} clips got masks by {found['method']}, {found['num_there']} had them"
-    typer.echo(f"{counts}; gwm preview {dataset} --out ./preview shows them")
+    counts = f"segmented {plural(found['num_made'], 'clip')} with {found['method']}, {found['num_there']} already done"
+    typer.echo(f"{counts}; to see the masks: gwm preview {dataset} --out ./preview")
 
 
 def datasets(uri: DatasetArgument) -> None:
-    """List the versions of a dataset; `gwm train --version N` trains on an old one."""
+    """List the versions of a dataset.
+
+    To train on an earlier version, use `gwm train --version N`.
+    """
     from tasks.dataset import list_versions
     from tasks.inspection.describe import version_rows
 
@@ -123,12 +130,13 @@ def datasets(uri: DatasetArgument) -> None:
 
 def rejected(
     uri: DatasetArgument,
-    reason: Annotated[list[str] | None, typer.Option(help="Only rejections for this reason; repeatable.")] = None,
+    reason: Annotated[list[str] | None, typer.Option(help="List only this rejection reason; repeatable.")] = None,
     json_file: JsonFile = None,
 ) -> None:
-    """List rejected footage with stage, reason, number of attempts, and times of the first and last one.
+    """List the footage that ingests rejected, and why.
 
-    `gwm ingest SOURCES --dataset URI --retry REASON` tries it again.
+    Each row has the stage, the reason, the number of attempts, and the times of the first and the last attempt. To
+    retry, run `gwm ingest SOURCES --dataset URI --retry REASON`.
     """
     from pipelines.commands.rejected import count_reasons, describe_rejected
 
@@ -149,11 +157,14 @@ def vacuum(
     uri: DatasetArgument,
     older_than: Annotated[
         float,
-        typer.Option(min=0, help="Only files older than this many hours. Use more than the longest ingest takes."),
+        typer.Option(min=0, help="Remove only files older than this many hours; must exceed your longest ingest."),
     ] = 24,
-    dry_run: Annotated[bool, typer.Option("--dry-run", help="Only list the files.")] = False,
+    dry_run: Annotated[bool, typer.Option("--dry-run", help="List the files without removing them.")] = False,
 ) -> None:
-    """Remove files that killed ingests left behind. Every version of the dataset stays complete."""
+    """Remove orphaned files left by interrupted runs.
+
+    Every version of the dataset stays complete.
+    """
     from tasks.dataset import vacuum as remove_unused
 
     sizes = remove_unused(uri, older_than_hours=older_than, dry_run=dry_run)
@@ -161,6 +172,6 @@ def vacuum(
         typer.echo(path)
     verb = "would remove" if dry_run else "removed"
     typer.echo(
-        f"{verb} {len(sizes)} files ({sum(sizes.values()) / 1e6:.1f} MB) that no version of the dataset uses and that "
-        f"are older than {older_than:g} hours"
+        f"{verb} {plural(len(sizes), 'file')} ({sum(sizes.values()) / 1e6:.1f} MB) older than {older_than:g} h and "
+        "not used by any version of the dataset"
     )

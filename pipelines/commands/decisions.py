@@ -1,4 +1,4 @@
-"""``gwm promote``, ``gwm rollback`` and ``gwm decisions``: which model is in use, and why."""
+"""``gwm promote``, ``gwm rollback`` and ``gwm decisions``: change the champion model, and show its history."""
 
 from __future__ import annotations
 
@@ -11,7 +11,7 @@ from pipelines.commands.tables import print_json, print_table
 if TYPE_CHECKING:
     from tasks.promotion import DecisionRecord
 
-Reason = Annotated[str, typer.Option(help="Why, for whoever reads the decisions later.", show_default=False)]
+Reason = Annotated[str, typer.Option(help="The reason, which is recorded for `gwm decisions`.", show_default=False)]
 Name = Annotated[str, typer.Argument(help="Name of the registered model.", show_default=False)]
 
 
@@ -19,31 +19,34 @@ def promote(
     model: Annotated[str, typer.Argument(help="models:/NAME/3 or models:/NAME@alias.", show_default=False)],
     reason: Reason,
 ) -> None:
-    """Make a version the champion, whatever the gate said. The champion until now becomes models:/NAME@previous."""
+    """Make a model version the champion, overriding the promotion gate.
+
+    The replaced champion gets the alias models:/NAME@previous.
+    """
     from pipelines.runtime import load_settings
     from tasks.promotion import promote as promote_model
 
-    _tell(promote_model(model, reason, load_settings()))
+    _print_champion(promote_model(model, reason, load_settings()))
 
 
 def rollback(name: Name, reason: Reason = "rolled back") -> None:
-    """Return to the champion before this one; the two change places."""
+    """Restore the previous champion by swapping the aliases champion and previous."""
     from pipelines.runtime import load_settings
     from tasks.promotion import roll_back
 
-    _tell(roll_back(name, reason, load_settings()))
+    _print_champion(roll_back(name, reason, load_settings()))
 
 
 def decisions(
     name: Name,
     replay: Annotated[
-        bool, typer.Option("--replay", help="Decide again from the recorded numbers, and show whether it is the same.")
+        bool, typer.Option("--replay", help="Recompute each decision from its recorded metrics and compare.")
     ] = False,
     as_json: Annotated[
-        bool, typer.Option("--json", help="Print the whole records, with the numbers of each clip.")
+        bool, typer.Option("--json", help="Print the complete records as JSON, with per-clip metrics.")
     ] = False,
 ) -> None:
-    """Show what was decided on a model, newest first: when, what and why."""
+    """List the promotion decisions for a registered model, newest first, with their reasons."""
     from pipelines.runtime import load_settings
     from tasks.errors import InputError
     from tasks.promotion import read_decisions
@@ -71,6 +74,6 @@ def decisions(
     print_table(rows, title=f"decisions on {name}")
 
 
-def _tell(record: DecisionRecord) -> None:
+def _print_champion(record: DecisionRecord) -> None:
     before = f", in place of {record.champion}" if record.champion else ""
     typer.echo(f"models:/{record.model}@champion is {record.challenger} now{before}")

@@ -1,4 +1,4 @@
-"""Commands and options of earlier releases. They work as they did, or do nothing and say so; ``--help`` hides them."""
+"""Deprecated commands and options. They still work, or are ignored with a notice; ``--help`` hides them."""
 
 from __future__ import annotations
 
@@ -16,19 +16,19 @@ from tasks.former import tell, tell_idle
 if TYPE_CHECKING:
     from tasks.inspection.describe import DatasetDescription
 
-_LAST_CHECKPOINT = "the last checkpoint is the model"
-_FINAL_RATE = "the rate is that at which the training ended"
+_LAST_CHECKPOINT = "the model is always the last checkpoint"
+_FINAL_RATE = "adaptation uses the final learning rate of the training run"
 
-IDLE_OPTIONS: dict[str, dict[str, tuple[Any, str]]] = {
+_IGNORED_OPTIONS: dict[str, dict[str, tuple[Any, str]]] = {
     "train": {"--checkpoint": (str | None, _LAST_CHECKPOINT)},
     "evaluate": {"--candidates": (bool, _LAST_CHECKPOINT), "--adapt-rate": (str | None, _FINAL_RATE)},
 }
-"""By command: options that do nothing any more, their types, and what is done instead."""
+"""For each command, the options that no longer have an effect, with their type and the current behaviour."""
 
 
-def with_idle_options(command: Callable[..., None]) -> Callable[..., None]:
-    """Let a command take the options that it had in earlier releases."""
-    options = IDLE_OPTIONS.get(command.__name__, {})
+def with_ignored_options(command: Callable[..., None]) -> Callable[..., None]:
+    """Make a command accept its deprecated options."""
+    options = _IGNORED_OPTIONS.get(command.__name__, {})
     if not options:
         return command
     own = inspect.signature(command, eval_str=True)
@@ -56,7 +56,7 @@ def with_idle_options(command: Callable[..., None]) -> Callable[..., None]:
 
 
 def description_with_former_keys(found: DatasetDescription) -> dict[str, Any]:
-    """Return what ``gwm show --json`` prints: the keys of the first release, for programs, beside those of today."""
+    """Return the output of ``gwm show --json``: the current keys, and the legacy keys that scripts may rely on."""
     from tasks.dataset import open_dataset
 
     snapshot = open_dataset(found.uri, found.version.version)
@@ -86,7 +86,7 @@ def description_with_former_keys(found: DatasetDescription) -> dict[str, Any]:
 
 
 def renamed(row: Mapping[str, Any], **former: str) -> dict[str, Any]:
-    """Return a row that has some values under their former names too."""
+    """Return a copy of a row in which some values also appear under their legacy keys."""
     return {**row, **{name: row[key] for key, name in former.items()}}
 
 
@@ -101,12 +101,12 @@ def adapt(
     rate: str | None = None,
     crf: str | None = None,
 ) -> None:
-    """Segment with a model that is trained a few steps on each clip first: `gwm segment --adapt` now."""
+    """Deprecated: use `gwm segment --adapt`. Fine-tunes a model on each clip before segmenting it."""
     from pipelines.masks import choose_options, name_job, name_version, write_masks
     from pipelines.runtime import ConsoleProgress, load_settings
     from tasks.tracking import resolve_model
 
-    tell(f"gwm adapt is called gwm segment --adapt {steps} now")
+    tell(f"gwm adapt is deprecated: use gwm segment --adapt {steps}")
     if rate is not None:
         tell_idle("--rate", _FINAL_RATE)
     reference = name_version(model)

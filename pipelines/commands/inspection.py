@@ -9,20 +9,21 @@ import typer
 from pipelines.commands.data import DatasetArgument
 from pipelines.commands.former import description_with_former_keys
 from pipelines.commands.tables import print_json, print_table, readable_bytes
+from tasks.text import plural
 
-Version = Annotated[int | None, typer.Option(min=0, help="Version of the dataset; the newest by default.")]
-AsJson = Annotated[bool, typer.Option("--json", help="Print everything as JSON, for programs.")]
+Version = Annotated[int | None, typer.Option(min=0, help="Dataset version; the latest by default.")]
+AsJson = Annotated[bool, typer.Option("--json", help="Print the complete result as JSON.")]
 
-_INDENT = 9  # columns: the longest kind of link and two spaces
+_INDENT = 9  # width of the first column of a trace: the longest link kind and two spaces
 
 
 def show(
     dataset: DatasetArgument,
     version: Version = None,
-    clips: Annotated[int, typer.Option(min=0, help="Clips listed; JSON always lists all.")] = 50,
+    clips: Annotated[int, typer.Option(min=0, help="Maximum number of clips to list; --json lists all.")] = 50,
     as_json: AsJson = False,
 ) -> None:
-    """Describe a version of a dataset: totals, recipes, clips, bytes per column, rejections and history."""
+    """Describe a dataset: totals, recipes, clips, storage per column, rejections and history."""
     from tasks.inspection.describe import describe_dataset
 
     found = describe_dataset(dataset, version)
@@ -31,18 +32,19 @@ def show(
         return
     shown = found.version
     typer.echo(
-        f"{found.uri} version {shown.version} (the newest is {found.newest_version}), "
-        f"made {shown.time.isoformat(timespec='seconds')} by {shown.operation}\n"
-        f"{shown.num_clips} clips of {shown.num_videos} videos, {shown.num_frames} frames, "
-        f"{readable_bytes(found.num_bytes)} in {found.num_shards} shards\n"
-        f"optical flow over gaps {', '.join(map(str, found.gaps)) or 'none that all clips have'}"
+        f"{found.uri} version {shown.version} (latest: {found.newest_version}), "
+        f"written {shown.time.isoformat(timespec='seconds')} by {shown.operation}\n"
+        f"{plural(shown.num_clips, 'clip')} of {plural(shown.num_videos, 'video')}, "
+        f"{plural(shown.num_frames, 'frame')}, {readable_bytes(found.num_bytes)} in "
+        f"{plural(found.num_shards, 'shard')}\n"
+        f"optical flow over gaps {', '.join(map(str, found.gaps)) or '(none common to all clips)'}"
     )
-    measured = f"bytes by column, measured on {found.num_measured_shards} of {found.num_shards} shards"
+    measured = f"bytes per column, measured on {found.num_measured_shards} of {plural(found.num_shards, 'shard')}"
     print_table(found.recipes, title="recipes")
     rows = [{**row, "video": row["video"][:12]} for row in found.clips[:clips]]
     print_table(rows, title=f"clips ({min(clips, len(found.clips))} of {len(found.clips)})")
     print_table(found.columns, title=measured)
-    print_table(found.masks, title="masks that gwm segment-dataset found")
+    print_table(found.masks, title="masks from gwm segment-dataset")
     print_table(found.rejected, title="rejected")
     print_table(found.history[-5:], title=f"history up to version {shown.version}; gwm datasets lists all")
 
@@ -52,17 +54,18 @@ def trace(
         str,
         typer.Argument(
             metavar="MASK|MODEL|FRAME",
-            help="A PNG or folder of gwm segment; a model reference; DATASET/CLIP/INDEX.",
+            help="A mask PNG or result folder of gwm segment, a model reference, or DATASET/CLIP/INDEX.",
             show_default=False,
         ),
     ],
-    version: Annotated[int | None, typer.Option(min=0, help="Dataset version that a frame is looked up in.")] = None,
-    clips: Annotated[int, typer.Option(min=0, help="Training clips listed; JSON always lists all.")] = 20,
+    version: Annotated[int | None, typer.Option(min=0, help="Dataset version in which to look up a frame.")] = None,
+    clips: Annotated[int, typer.Option(min=0, help="Maximum number of training clips to list; --json lists all.")] = 20,
     as_json: AsJson = False,
 ) -> None:
-    """Follow a mask, a model or a stored frame back to its footage: model, run, dataset version, shards and hashes.
+    """Show the lineage of a mask, a model or a stored frame.
 
-    A step that was not recorded, or whose file is gone, is shown as missing.
+    The lineage leads from the model through its run, dataset version and shards to the hashes of the footage. A step
+    that was not recorded, or whose file no longer exists, is shown as missing.
     """
     from pipelines.runtime import load_settings
     from tasks.inspection import trace as follow
@@ -93,17 +96,18 @@ def trace(
 def verify(
     dataset: DatasetArgument,
     version: Version = None,
-    sample: Annotated[str, typer.Option(help="Videos made again: a share such as 1%, or a number.")] = "1%",
-    seed: Annotated[int, typer.Option(help="Another seed samples other videos.")] = 0,
+    sample: Annotated[str, typer.Option(help="Videos to recompute: a percentage such as 1%, or a count.")] = "1%",
+    seed: Annotated[int, typer.Option(help="Random seed of the sample.")] = 0,
     weights: Annotated[
-        str | None, typer.Option(help="Weights of the flow estimator, if the dataset was made with your own.")
+        str | None, typer.Option(help="Optical flow weights, if the dataset was ingested with custom ones.")
     ] = None,
     as_json: AsJson = False,
 ) -> None:
-    """Check every shard against the log, and ingest a sample of videos again to compare them with the stored rows.
+    """Check the integrity of a dataset.
 
-    Shards must exist, match the hash in their names and have the right number of rows. Images, masks and optical flow
-    of the sample are compared. Exit status 1 if something differs, or if the footage of the whole sample is gone.
+    Every shard in the Delta log must exist, match the hash in its name and have the recorded number of rows. A sample
+    of videos is also ingested again, and its images, masks and optical flow are compared with the stored rows. The exit
+    status is 1 if anything differs, or if none of the sampled source videos still exists.
     """
     from pipelines.verify import problem_rows, verdict, verify_stored
 
@@ -119,11 +123,11 @@ def verify(
 
 def preview(
     dataset: DatasetArgument,
-    out: Annotated[str, typer.Option(help="Folder to write into, or a file.html.", show_default=False)],
+    out: Annotated[str, typer.Option(help="Output folder, or the path of an .html file.", show_default=False)],
     version: Version = None,
-    clips: Annotated[int, typer.Option(min=1, help="Clips shown, evenly spread over all by name.")] = 24,
+    clips: Annotated[int, typer.Option(min=1, help="Number of clips to show, sampled evenly in name order.")] = 24,
 ) -> None:
-    """Write a page with frames, optical flow and masks of some clips, as they are stored."""
+    """Write an HTML page with stored frames, optical flow and masks of a sample of clips."""
     from pipelines.runtime import ConsoleProgress
     from tasks.dataset import open_dataset
     from tasks.inspection.preview import write_preview
@@ -141,16 +145,16 @@ def export_dataset(
     out: Annotated[str, typer.Option(help="Empty folder or s3://bucket/key to write to.", show_default=False)],
     version: Version = None,
     gaps: Annotated[
-        str | None, typer.Option(help="Optical flow to write: davis, fbms, a list such as 1,-1, or none; unset all.")
+        str | None, typer.Option(help="Flow gaps to export: davis, fbms, a list such as 1,-1, or none; default: all.")
     ] = None,
     masks: Annotated[
-        str | None, typer.Option(help="Masks by this method, as gwm show lists them; unset the latest of each clip.")
+        str | None, typer.Option(help="Export the masks of this method (see gwm show); default: each clip's latest.")
     ] = None,
-    tar_mb: Annotated[int, typer.Option(min=1, help="Approximate size of a tar file of webdataset.")] = 1000,
+    tar_mb: Annotated[int, typer.Option(min=1, help="Approximate size of each WebDataset tar file in MB.")] = 1000,
 ) -> None:
-    """Export a dataset version for other tools: WebDataset tars, or the folders of DAVIS with .flo files.
+    """Export a dataset as WebDataset tar files, or as DAVIS-style folders with .flo files.
 
-    If it is interrupted, the same command continues. `gwm ingest` reads what --format frames writes.
+    If the export is interrupted, the same command resumes it. `gwm ingest` can read the output of --format frames.
     """
     from pipelines.export_dataset import export_stored
 
@@ -158,6 +162,6 @@ def export_dataset(
         dataset, output, out, version=version, gaps=gaps, max_tar_bytes=tar_mb * 1_000_000, masks=masks
     )
     typer.echo(
-        f"{summary['num_frames']} frames of {summary['dataset']} in {summary['num_parts']} parts at {summary['uri']}, "
-        f"{summary['num_written']} of them written now"
+        f"{plural(summary['num_frames'], 'frame')} of {summary['dataset']} in {plural(summary['num_parts'], 'part')} "
+        f"at {summary['uri']}, {summary['num_written']} of them written now"
     )

@@ -6,7 +6,7 @@ from typing import Annotated
 
 import typer
 
-from pipelines.commands.data import DatasetUri, Sources
+from pipelines.commands.data import DatasetUri, OptionalModel, Sources
 from pipelines.commands.tables import print_facts, print_table
 
 ModelReference = Annotated[
@@ -15,9 +15,12 @@ ModelReference = Annotated[
 ]
 Overrides = Annotated[
     list[str] | None,
-    typer.Option("--set", help="Override of the preset, such as optimisation.num_steps=500; may be repeated."),
+    typer.Option("--set", help="Override a setting of the preset, such as optimisation.num_steps=500; repeatable."),
 ]
-Sequences = Annotated[str | None, typer.Option(help="Only these sequences, or images, separated by commas.")]
+Sequences = Annotated[str | None, typer.Option(help="Score only these sequences or images, separated by commas.")]
+MergeFeatures = Annotated[str, typer.Option(help="Features for merging segments: decoder, colour, motion or dino.")]
+FeatureWeights = Annotated[str | None, typer.Option(help="DINO ViT weights: dino-vit-s8, a file or a URI.")]
+FeatureSha256 = Annotated[str | None, typer.Option(help="SHA-256 of the feature weights; required for a URI.")]
 
 
 def train(
@@ -25,27 +28,28 @@ def train(
     dataset: Annotated[
         list[str] | None,
         typer.Option(
-            help="Folder or s3://bucket/key; several are trained on together. The motion network needs none.",
+            help="Folder or s3://bucket/key; repeat it to train on several. Not needed for the preset motion.",
             show_default=False,
         ),
     ] = None,
     version: Annotated[
-        list[int] | None, typer.Option(min=0, help="Dataset version, one for each dataset; unset takes the latest.")
+        list[int] | None, typer.Option(min=0, help="Dataset version, one for each --dataset; default: the latest.")
     ] = None,
     override: Overrides = None,
     register: Annotated[str | None, typer.Option(help="Register the model in MLflow under this name.")] = None,
     initial_model: Annotated[
-        str | None, typer.Option(help="Start from the weights of this model, not from scratch.")
+        str | None, typer.Option(help="Initialise the weights from this model instead of training from scratch.")
     ] = None,
     resume: Annotated[
-        str | None, typer.Option(help="Training id of a run that was cut short; it goes on from its checkpoint.")
+        str | None, typer.Option(help="Training id of an interrupted run to resume from its last checkpoint.")
     ] = None,
-    benchmark: Annotated[str | None, typer.Option(help="Score the model on it at the end, such as reviewed.")] = None,
+    benchmark: Annotated[str | None, typer.Option(help="Benchmark to score the final model on, e.g. reviewed.")] = None,
     root: Annotated[str | None, typer.Option(help="Folder of the benchmark.")] = None,
 ) -> None:
-    """Train a model on one or several datasets. If it is interrupted, the same command continues.
+    """Train a model on one or more datasets, without labels.
 
-    For datasets with different frame gaps, such as FBMS59 and DAVIS2016, add --set data.gaps_from=recipe.
+    If training is interrupted, the same command resumes it. For datasets with different frame gaps, such as FBMS59 and
+    DAVIS2016, add --set data.gaps_from=recipe.
     """
     from pipelines.runtime import EXPERIMENTS
     from pipelines.train import paired, train_gwm
@@ -76,13 +80,14 @@ def train(
 def refine(
     model: ModelReference,
     dataset: DatasetUri,
-    version: Annotated[int | None, typer.Option(min=0, help="Dataset version; unset takes the latest.")] = None,
+    version: Annotated[int | None, typer.Option(min=0, help="Dataset version; the latest by default.")] = None,
     override: Overrides = None,
     register: Annotated[str | None, typer.Option(help="Register the model in MLflow under this name.")] = None,
 ) -> None:
-    """Let the edges of the images correct the masks of a trained model: a tenth of its training's steps.
+    """Fine-tune a model on its own CRF-refined masks, so that they follow image edges.
 
-    Training does the same at its end with --set refinement.enabled=true.
+    This takes a tenth of the steps of the original training. `gwm train --set refinement.enabled=true` runs the same
+    stage at the end of training.
     """
     from pipelines.train import refine_model
 
@@ -94,35 +99,34 @@ def evaluate(
     benchmark: Annotated[
         str,
         typer.Option(
-            help="davis16, segtrackv2, fbms59, rendered, reviewed; cub, duts, ecssd, dut-omron; davis17, ytvis: each "
-            "object.",
+            help="Foreground in videos: davis16, segtrackv2, fbms59, rendered, reviewed. Foreground in images: cub, "
+            "duts, ecssd, dut-omron. Individual objects in videos: davis17, ytvis.",
             show_default=False,
         ),
     ],
     root: Annotated[str, typer.Option(help="Folder of the benchmark.", show_default=False)],
-    model: Annotated[
-        str | None,
-        typer.Option(help="models:/NAME@alias, models:/NAME/3, runs:/ID, or a folder; unset: gwm segment itself."),
-    ] = None,
+    model: OptionalModel = None,
     sequences: Sequences = None,
     json_file: Annotated[str | None, typer.Option("--json", help="Write the scores to this file.")] = None,
     report: Annotated[str | None, typer.Option(help="Write an HTML report into this folder.")] = None,
-    features: Annotated[str, typer.Option(help="Merge segments by decoder, colour, motion or dino.")] = "decoder",
-    feature_weights: Annotated[str | None, typer.Option(help="DINO ViT: dino-vit-s8, a file or a URI.")] = None,
-    feature_sha256: Annotated[str | None, typer.Option(help="SHA-256 of the checkpoint; required for a URI.")] = None,
+    features: MergeFeatures = "decoder",
+    feature_weights: FeatureWeights = None,
+    feature_sha256: FeatureSha256 = None,
     network_size: Annotated[
-        str, typer.Option(help="Size at which still images are looked at: auto, native, model or ROWSxCOLUMNS.")
+        str, typer.Option(help="Network input size for still images: auto, native, model or ROWSxCOLUMNS.")
     ] = "auto",
     adapt_steps: Annotated[
-        int, typer.Option(min=0, help="Score also after so many steps of adaptation to each sequence (GWM: 20).")
+        int, typer.Option(min=0, help="Also score after this many steps of test-time adaptation (GWM uses 20).")
     ] = 0,
-    crf: Annotated[
-        str | None, typer.Option(help="Refine masks by a dense CRF before they are scored: gwm or rcf.")
-    ] = None,
+    crf: Annotated[str | None, typer.Option(help="Refine masks with a dense CRF before scoring: gwm or rcf.")] = None,
     quick: Annotated[bool, typer.Option("--quick", help="Score gwm segment --quick.")] = False,
     resting: Annotated[bool, typer.Option("--resting", help="Score gwm segment --resting.")] = False,
 ) -> None:
-    """Score a model on annotated sequences. The foreground is chosen without labels, and by ground truth beside it."""
+    """Score the default pipeline or a trained model on an annotated benchmark.
+
+    For the headline score, the foreground is selected without labels. The score with ground-truth selection, which the
+    papers report, is printed next to it.
+    """
     from pipelines.evaluate import evaluate_model
 
     result = evaluate_model(
@@ -149,25 +153,30 @@ def retrain(
     sources: Sources,
     dataset: DatasetUri,
     model: Annotated[str, typer.Option(help="Name of the registered model.", show_default=False)],
-    experiment: Annotated[str | None, typer.Option(help="Preset to train with; unset: what fits the machine.")] = None,
+    experiment: Annotated[str | None, typer.Option(help="Training preset; default: chosen for this machine.")] = None,
     override: Overrides = None,
-    anew: Annotated[bool, typer.Option("--anew", help="Train from the start, not on from the champion.")] = False,
-    min_new: Annotated[float, typer.Option(min=0, max=100, help="Percentage of new frames worth a training.")] = 25.0,
-    benchmark: Annotated[str | None, typer.Option(help="Decide by J on this benchmark, not without labels.")] = None,
+    anew: Annotated[bool, typer.Option("--anew", help="Train from scratch instead of from the champion.")] = False,
+    min_new: Annotated[
+        float, typer.Option(min=0, max=100, help="Skip training until this percentage of the frames is new.")
+    ] = 25.0,
+    benchmark: Annotated[
+        str | None, typer.Option(help="Decide on promotion by J on this benchmark instead of a label-free metric.")
+    ] = None,
     root: Annotated[str | None, typer.Option(help="Folder of the benchmark.")] = None,
-    force: Annotated[bool, typer.Option("--force", help="Train although nothing is new.")] = False,
+    force: Annotated[bool, typer.Option("--force", help="Train even if there is no new footage.")] = False,
     weights: Annotated[
-        str | None, typer.Option(help="Weights of the dataset's flow estimator, if it was made with your own.")
+        str | None, typer.Option(help="Optical flow weights, if the dataset was ingested with custom ones.")
     ] = None,
 ) -> None:
-    """Ingest new footage, train on from the champion, and promote the result if it is better (docs/retraining.md).
+    """Ingest new footage, fine-tune the champion model, and promote the result if it is better.
 
-    New footage is ingested by the recipe of the dataset: estimator, gaps, frame rate and size.
+    New footage is ingested with the dataset's existing recipe: flow estimator, frame gaps, frame rate and size. See
+    docs/retraining.md.
     """
     from pipelines.retrain import retrain_on_new_footage
 
     if (benchmark is None) != (root is None):
-        raise typer.BadParameter("--benchmark and --root go together")
+        raise typer.BadParameter("--benchmark and --root must be given together")
     result = retrain_on_new_footage(
         sources=sources,
         dataset=dataset,

@@ -1,4 +1,4 @@
-"""Make command line options from the fields of a dataclass, so that defaults and help texts are written once."""
+"""Generate command line options from dataclass fields, so that defaults and help texts are defined once."""
 
 from __future__ import annotations
 
@@ -12,9 +12,10 @@ import typer
 
 
 def with_options(**groups: type) -> Callable[[Callable[..., None]], Callable[..., None]]:
-    """Give a command an option for each field of the dataclasses ``groups``; it gets one instance of each by keyword.
+    """Add an option to a command for each field of the dataclasses in ``groups``.
 
-    The metadata of a field have its ``description``, and limits for pydantic.
+    The command receives one instance of each dataclass under its keyword. A field's metadata holds its ``description``
+    and its pydantic constraints.
     """
 
     def decorate(command: Callable[..., None]) -> Callable[..., None]:
@@ -41,8 +42,8 @@ def with_options(**groups: type) -> Callable[[Callable[..., None]], Callable[...
 
 
 def _checked(group: type, values: Mapping[str, Any]) -> Any:
-    """Build a group of options. Exits with the usage of the option whose value is wrong."""
-    from pydantic import TypeAdapter, ValidationError  # takes most of a second, which --help can do without
+    """Validate the values and build the dataclass; an invalid value is a usage error that names its option."""
+    from pydantic import TypeAdapter, ValidationError  # imported late to keep --help fast
 
     try:
         return TypeAdapter(group).validate_python(values)
@@ -54,8 +55,8 @@ def _checked(group: type, values: Mapping[str, Any]) -> Any:
 
 def _option(field: Field[Any], kind: Any) -> inspect.Parameter:
     default: Any = field.default
-    if get_origin(kind) is tuple:  # typer would take a fixed number of values
+    if get_origin(kind) is tuple:  # for a tuple, Typer would expect a fixed number of values
         kind, default = list[get_args(kind)[0]], list(default)  # type: ignore[misc]
-    names = [f"--{field.name.replace('_', '-')}"] if kind is bool else []  # without --no-...
+    names = [f"--{field.name.replace('_', '-')}"] if kind is bool else []  # no --no-... counterpart
     annotation = Annotated[kind, typer.Option(*names, help=field.metadata["description"])]
     return inspect.Parameter(field.name, inspect.Parameter.KEYWORD_ONLY, default=default, annotation=annotation)

@@ -2,17 +2,20 @@
 
 from __future__ import annotations
 
+import shlex
 import sys
 from collections.abc import Mapping, Sequence
 from typing import Annotated, Any, Literal
 
 import typer
 
+from pipelines.commands.data import OptionalModel, Quick, Resting
 from pipelines.commands.review import show
 from pipelines.commands.tables import print_ignored_files, print_table
 from tasks.object_options import ObjectOptions
+from tasks.text import plural
 
-_FEW = 40  # lines of a terminal
+_MAX_ROWS = 40  # about one screen of a terminal
 
 Inputs = Annotated[
     list[str], typer.Argument(help="Videos, folders of frames, single images, globs or URIs.", show_default=False)
@@ -21,50 +24,44 @@ Inputs = Annotated[
 
 def segment(
     inputs: Inputs,
-    out: Annotated[str, typer.Option(help="Folder to write into.")] = "segmented",
-    quick: Annotated[bool, typer.Option("--quick", help="Look less closely: faster and coarser.")] = False,
-    resting: Annotated[
-        bool, typer.Option("--resting", help="Mark all that could move, such as people and animals, also at rest.")
-    ] = False,
+    out: Annotated[str, typer.Option(help="Output folder.")] = "segmented",
+    quick: Quick = False,
+    resting: Resting = False,
     formats: Annotated[
         list[str] | None,
         typer.Option(
             "--format",
-            help="Also write coco or ytvis (JSON), cutout (video with alpha), green (on green) or rgba (pictures with "
-            "alpha); may be repeated. PNG masks are always written.",
+            help="Also write coco or ytvis (JSON), cutout (video with alpha), green (green-screen video) or rgba (PNG "
+            "frames with alpha); repeatable. PNG masks are always written.",
         ),
     ] = None,
     objects: Annotated[
         list[int] | None,
-        typer.Option("--object", min=1, help="Number of an object that these pictures show; may be repeated."),
+        typer.Option("--object", min=1, help="Show only this object id in cutout, green and rgba; repeatable."),
     ] = None,
     min_size: Annotated[
-        float, typer.Option(min=0, max=1, help="Leave out objects that cover less of the frame, 0 to 1.")
+        float, typer.Option(min=0, max=1, help="Drop objects that cover less than this fraction of the frame.")
     ] = ObjectOptions.min_size,
     min_seconds: Annotated[
-        float, typer.Option(min=0, help="Leave out objects that are seen for less.")
+        float, typer.Option(min=0, help="Drop objects that are visible for less than this many seconds.")
     ] = ObjectOptions.min_seconds,
-    model: Annotated[
-        str | None,
-        typer.Option(help="A model of your own: models:/NAME@alias, models:/NAME/3, runs:/ID, or a folder."),
-    ] = None,
+    model: OptionalModel = None,
     adapt: Annotated[
-        int, typer.Option(min=0, help="With --model: train it as many steps on each clip first (GWM, Table 4: 20).")
+        int, typer.Option(min=0, help="With --model: steps of test-time adaptation per clip (GWM, Table 4, uses 20).")
     ] = 0,
     crf: Annotated[
-        Literal["gwm", "rcf"] | None, typer.Option(help="With --model: refine masks by a dense CRF.")
+        Literal["gwm", "rcf"] | None, typer.Option(help="With --model: refine masks with this paper's dense CRF.")
     ] = None,
-    look: Annotated[
-        bool, typer.Option("--review", help="Then open them in the browser, to correct them by a few clicks.")
-    ] = False,
+    look: Annotated[bool, typer.Option("--review", help="Afterwards, open the results in `gwm review`.")] = False,
     plan: Annotated[
-        bool, typer.Option("--plan", help="Only tell how long it takes and how much is written, by a small sample.")
+        bool, typer.Option("--plan", help="Only estimate the run time and the output size, from a small sample.")
     ] = False,
 ) -> None:
-    """Find what moves in any video: an overlay to look at, and masks for every frame. Needs no model and no labels.
+    """Segment and track the moving objects in videos. Needs no training, prompts or labels.
 
-    Every object has a number that it keeps. Where nothing moves masks are empty, unless --resting is given. A single
-    image gets a mask of what could move. The same command with another --format only adds that.
+    Writes an overlay video, a mask for every frame and an HTML page. Each object keeps its id throughout the clip.
+    Where nothing moves the masks are empty, unless you pass --resting. A single image gets the mask of the objectness
+    prior. Running the command again with another --format only adds that format.
     """
     from pipelines.masks import choose_options, name_job, name_version, write_masks
     from pipelines.runtime import ConsoleProgress, load_settings
@@ -91,26 +88,27 @@ def segment(
         return
     result = write_masks(inputs, job, ConsoleProgress("segment"))
     rows = notable(result["clips"]) if sys.stdout.isatty() else result["clips"]
-    print_table(rows, title=f"segmented; look at {result['page']}, and correct it by gwm review {out}")
-    if len(rows) < len(result["clips"]):
-        typer.echo(f"and {len(result['clips']) - len(rows)} more without anything to say of them: {result['page']}")
+    print_table(rows, title="segmented")
+    if num_hidden := len(result["clips"]) - len(rows):
+        typer.echo(f"and {plural(num_hidden, 'more clip')} without warnings")
     print_ignored_files(result["ignored_files"])
-    if result["hint"]:  # again, below a table that may be long
+    typer.echo(f"results: {result['page']}; to correct them: gwm review {shlex.quote(out)}")
+    if result["hint"]:  # repeated here, because a long table may have pushed it off the screen
         typer.echo(result["hint"])
     if look:
         show(out, [row["clip"] for row in result["clips"]])
 
 
 def notable(rows: Sequence[Mapping[str, Any]]) -> Sequence[Mapping[str, Any]]:
-    """Return the rows to read on a terminal: all of a few clips, else those that were rejected or are doubtful."""
-    return rows if len(rows) <= _FEW else [row for row in rows if row["status"] != "done"]
+    """Return the rows to show on a terminal: all if they fit, otherwise those with a rejection or a warning."""
+    return rows if len(rows) <= _MAX_ROWS else [row for row in rows if row["status"] != "done"]
 
 
 def render(
-    out: Annotated[str, typer.Argument(help="Folder of this machine to write into.", show_default=False)],
-    seed: Annotated[int, typer.Option(min=0, help="Another seed renders other footage.")] = 0,
+    out: Annotated[str, typer.Argument(help="Local output folder.", show_default=False)],
+    seed: Annotated[int, typer.Option(min=0, help="Random seed of the scenes.")] = 0,
 ) -> None:
-    """Render the demo's footage: H.264 videos with exact masks and exact optical flow beside them."""
+    """Render synthetic demo videos (H.264) with ground-truth masks and optical flow."""
     from pipelines.runtime import ConsoleProgress
     from tasks.footage.rendering import render_footage
     from tasks.storage import location, prove_writable

@@ -16,9 +16,10 @@ from tasks.ingest_options import IngestPolicy, RecipeRequest
 def plan_footage(
     sources: list[str], dataset: str, request: RecipeRequest, policy: IngestPolicy, *, cost: bool
 ) -> dict[str, Any]:
-    """Plan as the flow does, and read the headers of the videos that would be ingested. Nothing is written.
+    """Plan an ingest as the flow does, and read the headers of the videos to ingest. Nothing is written.
 
-    Returns lines, totals and the cost as plain values for JSON. cost: process a sample; without it the cost is None.
+    Returns the rows, the totals and the cost estimate as JSON-ready values. The estimate requires processing a sample;
+    with ``cost=False`` that is skipped and the estimate is None.
     """
     recipe = make_recipe(request, dataset)
     with ConsoleProgress("read footage") as progress:

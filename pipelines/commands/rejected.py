@@ -13,12 +13,17 @@ from tasks.ingest_options import IngestPolicy
 
 
 def describe_rejected(uri: str, reasons: Sequence[str] = ()) -> list[dict[str, Any]]:
-    """Return a row per rejection of a dataset, newest first.
+    """Return one row for each rejection of a dataset, newest first.
 
-    ``next_ingest`` says whether the next one, with the usual options, tries the footage again or leaves it out.
+    The column ``next_ingest`` says whether an ingest with default options will retry the footage or skip it.
 
-    reasons: only rejections for these; all if empty. Raises InputError for an unknown reason, DatasetError if there is
-    no dataset.
+    Args:
+        uri: The dataset.
+        reasons: Return only rejections with these reasons; all if empty.
+
+    Raises:
+        InputError: For an unknown reason.
+        DatasetError: If the dataset does not exist.
     """
     wanted = parse_reasons(reasons or ("all",))
     recorded = read_rejected(uri)
@@ -30,7 +35,7 @@ def describe_rejected(uri: str, reasons: Sequence[str] = ()) -> list[dict[str, A
             "source": rejection.source,
             "stage": rejection.stage,
             "reason": rejection.reason,
-            "next_ingest": "tries again" if _is_tried_again(rejection) else "leaves it out",
+            "next_ingest": "tries again" if _will_retry(rejection) else "leaves it out",
             "attempts": rejection.attempts,
             "first_seen": rejection.first_seen.isoformat(timespec="seconds"),
             "last_seen": rejection.last_seen.isoformat(timespec="seconds"),
@@ -41,7 +46,7 @@ def describe_rejected(uri: str, reasons: Sequence[str] = ()) -> list[dict[str, A
     ]
 
 
-def _is_tried_again(rejection: RecordedRejection) -> bool:
+def _will_retry(rejection: RecordedRejection) -> bool:
     return rejection.is_obsolete or is_tried_again(rejection.reason, rejection.attempts, IngestPolicy().max_attempts)
 
 

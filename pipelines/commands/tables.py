@@ -1,4 +1,4 @@
-"""Rows of plain values as a table on a terminal and as tab-separated lines in a pipe; anything as JSON."""
+"""Output of the commands: tables on a terminal, tab-separated lines in a pipe, and JSON."""
 
 from __future__ import annotations
 
@@ -7,17 +7,16 @@ import json
 import sys
 from collections.abc import Mapping, Sequence
 from datetime import datetime
-from itertools import chain, islice
+from itertools import chain
 from typing import Any
 
 from tasks.errors import printable
 
 _UNITS = ("bytes", "kB", "MB", "GB", "TB", "PB")
-_MOST_ROWS = 1000  # of one table on a terminal, which is laid out in memory; more go on in the next
 
 
 def print_table(rows: Sequence[Mapping[str, Any]], *, title: str) -> None:
-    """Print rows that have the same keys; nothing when there are none. A column ``bytes`` gets units."""
+    """Print rows that share their keys, or nothing if there are none. A column named ``bytes`` gets units."""
     if not rows:
         return
     columns = list(rows[0])
@@ -25,30 +24,29 @@ def print_table(rows: Sequence[Mapping[str, Any]], *, title: str) -> None:
     if not sys.stdout.isatty():
         sys.stdout.writelines("\t".join(cells) + "\n" for cells in chain([columns], texts))
         return
-    from rich.console import Console  # takes a tenth of a second, which --help can do without
+    from rich.console import Console  # imported late to keep start-up fast
     from rich.table import Table
     from rich.text import Text
 
-    while part := list(islice(texts, _MOST_ROWS)):
-        table = Table(*columns, title=title, title_justify="left")
-        for cells in part:
-            table.add_row(*map(Text, cells))  # Text: a name may look like markup
-        Console().print(table)
+    table = Table(*columns, title=title, title_justify="left")
+    for cells in texts:
+        table.add_row(*map(Text, cells))  # Text stops rich from reading a file name as markup
+    Console().print(table)
 
 
 def print_facts(facts: Mapping[str, Any], *, title: str) -> None:
-    """Print what is known of one thing, a row for each fact."""
+    """Print a mapping as a table of keys and values."""
     print_table([{"what": name, "value": value} for name, value in facts.items()], title=title)
 
 
 def print_ignored_files(counts: Mapping[str, int]) -> None:
-    """List what was left out of the footage by extension, so that a user notices footage among it."""
-    from tasks.footage import OWN_RESULTS  # takes a second, which --help can do without
+    """List the ignored files by extension, so that the user notices if footage is among them."""
+    from tasks.footage import OWN_RESULTS  # imported late to keep --help fast
 
     extensions = {name: count for name, count in counts.items() if name != OWN_RESULTS}
     if extensions:
         listed = ", ".join(f"{count} {name}" for name, count in extensions.items())
-        print(f"ignored files, since their extensions are not those of footage: {listed}")  # noqa: T201
+        print(f"ignored files that have no video or image extension: {listed}")  # noqa: T201
     if own := counts.get(OWN_RESULTS):
         print(f"left out: {OWN_RESULTS} ({own})")  # noqa: T201
 
@@ -59,7 +57,9 @@ def print_json(value: Any) -> None:
 
 
 def readable_bytes(number: float) -> str:
-    """Return a number of bytes with three digits, in units of 1000."""
+    """Format a number of bytes with three significant digits, in decimal units."""
+    if number == 1:
+        return "1 byte"
     unit = 0
     while number >= 999.5 and unit < len(_UNITS) - 1:
         number, unit = number / 1000, unit + 1

@@ -1,4 +1,4 @@
-"""``gwm tune``, which chooses settings without labels, and ``gwm fine-tune``, which trains with them to score."""
+"""``gwm tune`` (label-free hyperparameter selection) and ``gwm fine-tune`` (supervised transfer evaluation)."""
 
 from __future__ import annotations
 
@@ -6,33 +6,36 @@ from typing import Annotated
 
 import typer
 
-from pipelines.commands.models import ModelReference, Overrides, split
+from pipelines.commands.models import FeatureSha256, FeatureWeights, ModelReference, Overrides, split
 from pipelines.commands.tables import print_table
+from tasks.text import plural
 
 
 def tune(
     param: Annotated[
         str,
         typer.Option(
-            help="Separated by commas: num_segments, object_channel, foreground_rule, merging.", show_default=False
+            help="Hyperparameters, separated by commas: num_segments, object_channel, foreground_rule, merging.",
+            show_default=False,
         ),
     ],
-    dataset: Annotated[str, typer.Option(help="Footage to look at, and to train on.", show_default=False)],
-    model: Annotated[str | None, typer.Option(help="Finished model to tune.")] = None,
-    experiment: Annotated[str | None, typer.Option(help="Preset to train instead.")] = None,
-    segments: Annotated[str, typer.Option(help="Numbers of segments to try.")] = "3,4,5",
+    dataset: Annotated[str, typer.Option(help="Dataset to measure and train on.", show_default=False)],
+    model: Annotated[str | None, typer.Option(help="Trained model to tune.")] = None,
+    experiment: Annotated[str | None, typer.Option(help="Preset to train, instead of --model.")] = None,
+    segments: Annotated[str, typer.Option(help="Values of num_segments to try, separated by commas.")] = "3,4,5",
     override: Overrides = None,
-    features: Annotated[
-        str, typer.Option(help="What looks alike is told by colour, decoder, motion or dino.")
-    ] = "colour",
-    feature_weights: Annotated[str | None, typer.Option(help="DINO ViT: dino-vit-s8, a file or a URI.")] = None,
-    feature_sha256: Annotated[str | None, typer.Option(help="SHA-256 of the checkpoint; required for a URI.")] = None,
-    out: Annotated[str | None, typer.Option(help="Folder for the tuned model; unset: under the home folder.")] = None,
+    features: Annotated[str, typer.Option(help="Appearance features: colour, decoder, motion or dino.")] = "colour",
+    feature_weights: FeatureWeights = None,
+    feature_sha256: FeatureSha256 = None,
+    out: Annotated[str | None, typer.Option(help="Folder for the tuned model; default: in GWM_HOME.")] = None,
 ) -> None:
-    """Choose settings by how well motion and appearance agree, without labels, and write a model that has them.
+    """Select hyperparameters without labels, by motion-appearance alignment, and save the tuned model.
 
-    Where the dataset has annotations, J stands beside each option to show how far to trust the choice.
+    If the dataset has annotations, J is printed next to each candidate, which shows how reliable the selection is.
     """
+    counts = split(segments) or []
+    if not all(count.isdecimal() for count in counts):
+        raise typer.BadParameter(f"{segments!r}: expected integers such as 3,4,5", param_hint="--segments")
     from pipelines.tune import tune_model
 
     result = tune_model(
@@ -40,7 +43,7 @@ def tune(
         dataset=dataset,
         model=model,
         experiment=experiment,
-        segments=[int(count) for count in split(segments) or []],
+        segments=[int(count) for count in counts],
         overrides=override or [],
         features=features,
         feature_weights=feature_weights,
@@ -55,15 +58,15 @@ def tune(
 
 def fine_tune(
     model: ModelReference,
-    root: Annotated[str, typer.Option(help="Folder VOC2012 of PASCAL VOC.", show_default=False)],
+    root: Annotated[str, typer.Option(help="The VOC2012 folder of PASCAL VOC.", show_default=False)],
     out: Annotated[str, typer.Option(help="Folder for checkpoints.")] = "fine-tuned",
-    steps: Annotated[int, typer.Option(min=1, help="AMD's paper: 40000.")] = 40_000,
-    batch: Annotated[int, typer.Option(min=1, help="AMD's paper: 16.")] = 16,
+    steps: Annotated[int, typer.Option(min=1, help="Training steps; the default is the AMD paper's.")] = 40_000,
+    batch: Annotated[int, typer.Option(min=1, help="Batch size; the default is the AMD paper's.")] = 16,
 ) -> None:
     """Fine-tune a model's segmentation network on PASCAL VOC2012 and print its mIoU (AMD, Table 2).
 
-    This is the only command that trains with labels. It yields a score; the model itself stays as it is. The same
-    command goes on where it was stopped.
+    This is the only command that trains with labels. It produces a score and leaves the original model unchanged. The
+    same command resumes an interrupted run.
     """
     from pipelines.runtime import ConsoleProgress, load_settings
     from tasks.compute import own_device
@@ -75,4 +78,5 @@ def fine_tune(
     with ConsoleProgress("fine-tune with labels") as progress:
         scores = fine_tune_on_voc(folder, root, out, options, device=own_device(settings), on_progress=progress)
     rows = [{"class": number, "IoU": iou} for number, iou in enumerate(scores.by_class)]
-    print_table([*rows, {"class": "mean", "IoU": scores.mean}], title=f"VOC2012, {scores.num_images} images")
+    title = f"VOC2012, {plural(scores.num_images, 'image')}"
+    print_table([*rows, {"class": "mean", "IoU": scores.mean}], title=title)

@@ -10,12 +10,13 @@ from pipelines.commands.tables import print_facts, print_table
 
 
 def weights(
-    name: Annotated[str | None, typer.Argument(help="Fetch this one; unset lists all that have a name.")] = None,
-    sha256: Annotated[str | None, typer.Option(help="SHA-256 that the file must have; required for a URI.")] = None,
+    name: Annotated[str | None, typer.Argument(help="Weights to download; omit it to list all names.")] = None,
+    sha256: Annotated[str | None, typer.Option(help="Expected SHA-256 of the file; required for a URI.")] = None,
 ) -> None:
-    """List the weights that have names, with their licences and files; or download one of them.
+    """List the available pretrained weights with their licences, or download one file.
 
-    Without a network, copy the file into the folder in the last line, under the name in the list.
+    On a machine without network access, copy the file into the folder printed in the last line, under the listed file
+    name.
     """
     from pipelines.runtime import load_settings
     from tasks.weights import fetch_weights, weights_table
@@ -40,24 +41,24 @@ def weights(
 
 
 def import_checkpoint(
-    file: Annotated[
-        str, typer.Argument(help="A checkpoint, a folder with a model of ours, or a URI.", show_default=False)
-    ],
+    file: Annotated[str, typer.Argument(help="A checkpoint file, a gwm model folder, or a URI.", show_default=False)],
     register: Annotated[
-        str | None, typer.Option(help="Register the model in MLflow, or name the backbone's weights, so.")
+        str | None, typer.Option(help="Name under which to register the model in MLflow, or to store the backbone.")
     ] = None,
-    out: Annotated[str | None, typer.Option(help="Folder for the result, beside MLflow.")] = None,
+    out: Annotated[str | None, typer.Option(help="Also write the result to this folder.")] = None,
     backbone: Annotated[
         str | None,
-        typer.Option(help="Weights that a released GWM head was trained on; unset takes DINO's by name."),
+        typer.Option(
+            help="Backbone weights that a released GWM head was trained with; default: the named DINO weights."
+        ),
     ] = None,
     backbone_sha256: Annotated[str | None, typer.Option(help="SHA-256 of the backbone; required for a URI.")] = None,
     sha256: Annotated[str | None, typer.Option(help="SHA-256 of the checkpoint; required for a URI.")] = None,
 ) -> None:
-    """Import a released GWM checkpoint, DINO, MoBY Swin, Swin, ResNet-50, or a model of ours; no code in it is run.
+    """Import a released GWM checkpoint, a backbone (DINO, MoBY Swin, Swin, ResNet-50) or a gwm model.
 
-    A GWM head with its backbone becomes a model in MLflow. A backbone becomes weights under a name, which
-    method.maskformer.backbone_weights, --feature-weights and --backbone take.
+    No code in the checkpoint is executed. A GWM head and its backbone become a model in MLflow. A backbone becomes
+    named weights for method.maskformer.backbone_weights, --feature-weights and --backbone.
     """
     from pipelines.runtime import load_settings
     from pipelines.train import require_model_name

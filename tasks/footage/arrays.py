@@ -59,7 +59,7 @@ class MemoryFootage:
         """Write the frames into ``folder`` under a name derived from their content, and return the file."""
         is_image = len(self._first) == 1
         with tempfile.TemporaryDirectory(prefix=".frames_", dir=folder) as scratch:
-            file = Path(scratch) / ("image.png" if is_image else "frames.mov")
+            file = Path(scratch) / ("image.png" if is_image else "frames.avi")
             if is_image:
                 Image.fromarray(self._first[0]).save(file, compress_level=1)
             else:
@@ -69,6 +69,7 @@ class MemoryFootage:
             return file.replace(folder / file.with_stem(f"{file.stem}_{digest[:12]}").name)
 
     def _encode(self, file: Path) -> None:
+        """Encode as Ut Video, which is lossless in RGB and RGBA at any size, and three times as fast as PNG."""
         height, width, channels = self._first[0].shape
         with av.open(str(file), "w") as container:
             stream = container.add_stream("utvideo", rate=Fraction(self._fps).limit_denominator(1001))
