@@ -4,6 +4,8 @@ from __future__ import annotations
 
 import json
 import re
+import time
+import urllib.request
 from collections.abc import Callable
 from itertools import pairwise
 from pathlib import Path
@@ -12,8 +14,10 @@ from typing import Any
 import mlflow
 import numpy as np
 import pytest
+from PIL import Image
 
 import gwm
+from pipelines.review import review_page
 from pipelines.runtime import EXPERIMENTS
 from tasks.dataset import SCHEMA_VERSION, list_versions, open_dataset, present_videos
 from tasks.dataset.masks import MaskMethod, publish_masks, write_masks
@@ -23,6 +27,7 @@ from tasks.evaluation import describe_model
 from tasks.evaluation.comparison import read_scores
 from tasks.experiment import load_experiment
 from tasks.inspection import trace
+from tasks.inspection.describe import describe_dataset
 from tasks.promotion import read_decisions
 from tasks.release import RELEASE, VERSION
 from tasks.settings import Settings
@@ -31,7 +36,7 @@ from tasks.training import TrainingResult, as_begun, train
 from tests.releases import NAMES, unpack
 from tests.resources.make_release import HALF, TRAIN
 
-FIRST, SECOND = "fa3348c", "9380715"
+FIRST, SECOND, THIRD = "fa3348c", "9380715", "4379383"
 
 
 @pytest.fixture(params=NAMES)
@@ -67,7 +72,7 @@ def train_again(settings: Settings, *options: str, training_id: str | None = Non
 
 def test_there_is_a_sample_of_each() -> None:
     """Of this release, too: ``docs/development.md`` says how to make it."""
-    assert {FIRST, SECOND, RELEASE} <= set(NAMES)
+    assert {FIRST, SECOND, THIRD, RELEASE} <= set(NAMES)
 
 
 def test_a_training_that_was_cut_short_goes_on_by_the_same_command(then: Path, settings: Settings) -> None:
@@ -146,6 +151,58 @@ def test_a_dataset_gets_masks_beside_its_frames(then: Path) -> None:
     found = [frame["clip"] for frame in gwm.load_dataset("dataset") if frame["objects"].all()]
     assert found == [clip.clip] * clip.num_frames
     assert frames == {path: path.read_bytes() for path in Path("dataset/frames").rglob("*") if path.is_file()}
+
+
+@pytest.mark.parametrize("release", [THIRD], indirect=True)
+def test_masks_in_a_dataset_read_as_they_did(then: Path) -> None:
+    recorded = np.load("dataset_masks.npz")
+    methods = recorded["methods"].tolist()
+    assert [row["masks by"] for row in describe_dataset("dataset").masks] == methods
+    for method, expected in (*zip(methods, recorded["objects"], strict=True), (None, recorded["objects"][0])):
+        frames = list(gwm.load_dataset("dataset", masks=method))
+        assert all(frame["has_objects"] for frame in frames)
+        np.testing.assert_array_equal([frame["objects"].numpy() for frame in frames], expected)
+
+
+@pytest.mark.parametrize("release", [THIRD], indirect=True)
+def test_a_things_model_predicts_as_it_did_and_segments(then: Path, settings: Settings) -> None:
+    recorded = np.load("things_answers.npz")
+    mlflow.set_tracking_uri(settings.tracking_uri)
+    found = mlflow.pyfunc.load_model("models:/things/1").predict(recorded["images"])
+    np.testing.assert_allclose(found["probabilities"], recorded["probabilities"], atol=1e-5)
+    clip = gwm.segment("footage/c", model="models:/things/1", quick=True, out="again")
+    assert clip.masks.shape == (5, 40, 64)
+    assert trace(str(clip.folder), settings).links[1].name == "models:/things/1"
+
+
+@pytest.mark.parametrize("release", [THIRD], indirect=True)
+def test_a_corrected_result_opens_and_can_be_corrected_further(then: Path) -> None:
+    def read(kind: str) -> np.ndarray:
+        return np.stack([np.asarray(Image.open(file)) for file in sorted(then.glob(f"corrected/c/{kind}/*.png"))])
+
+    def objects() -> dict[int, tuple[str | None, list[int]]]:
+        return {each.id: (each.name, each.frames) for each in gwm.Clip(source="", folder="corrected/c").objects}
+
+    saved, predicted = read("objects"), read("found")
+    assert objects() == {1: ("square", [0, 1, 2, 3, 4]), 2: (None, [1, 2, 3, 4])}
+    with review_page(then / "corrected") as page:
+
+        def request(route: str, body: object = None) -> Any:
+            headers = {"Origin": page.address.rsplit("/", 2)[0], "Content-Type": "application/json"}
+            data = None if body is None else json.dumps(body).encode()
+            with urllib.request.urlopen(urllib.request.Request(f"{page.address}clips/0/{route}", data, headers)) as got:
+                return json.load(got)
+
+        state = request("state")
+        assert (state["saved"], state["touched"], state["confirmed"]) == (True, [2], [0])
+        request("corrections", {"do": "name", "object": 2, "name": "dot"})
+        request("save", {})
+        while not (job := request("state")["saving"])["is_done"]:
+            time.sleep(0.05)
+    assert not job["problem"]
+    assert objects() == {1: ("square", [0, 1, 2, 3, 4]), 2: ("dot", [1, 2, 3, 4])}
+    np.testing.assert_array_equal(read("objects"), saved)  # recomputed from the stored stroke
+    np.testing.assert_array_equal(read("found"), predicted)
 
 
 def test_scores_are_read(then: Path) -> None:

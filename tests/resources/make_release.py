@@ -1,15 +1,18 @@
-"""Stores a small sample of everything that a release writes, made by its own commands, in ``releases``.
+"""Write a small sample of everything that a release stores, made by the release's own commands, into ``releases``.
 
-    git worktree add ../then 9380715 && cd ../then
-    PYTHONPATH=$PWD python ../gwm/tests/resources/make_release.py ../gwm/tests/resources/releases/9380715.tar.xz
+    git worktree add ../then 4379383 && cd ../then
+    PYTHONPATH=$PWD python ../gwm/tests/resources/make_release.py ../gwm/tests/resources/releases/4379383.tar.xz
 
-``tests/releases.py`` unpacks it. MLflow's database is stored as SQL, since its paths change with the place. Left out is
-what no later program reads, or what is there twice: pictures, overlays, and the files of trainings that are finished.
+``tests/releases.py`` unpacks it. MLflow's database is stored as SQL, because it contains absolute paths. Files that no
+later release reads, or that are duplicates, are left out: previews, overlays and the checkpoints of finished runs.
+Releases without ``gwm review`` have no dataset masks, ``things`` model or corrected result in their samples.
 """
 
 from __future__ import annotations
 
+import json
 import os
+import shutil
 import signal
 import sqlite3
 import subprocess
@@ -17,7 +20,9 @@ import sys
 import tarfile
 import tempfile
 import time
+import urllib.request
 from pathlib import Path
+from typing import Any
 
 import cv2
 import numpy as np
@@ -29,6 +34,16 @@ TRAIN = (
     *("--set", "data.gaps=[1,-1]", "--set", "recording.num_checkpoints_kept=1"),
 )
 HALF = ("--set", "optimisation.num_steps=60", "--set", "recording.pictures_every_steps=1000")
+THINGS = (
+    *("train", "--experiment", "things", "--dataset", "dataset", "--register", "things"),
+    *("--set", "method.features=vit.safetensors", "--set", "method.channels=64", "--set", "method.num_cells=40"),
+    *("--set", "optimisation.num_steps=40", "--set", "optimisation.global_batch_size=4"),
+)
+CORRECTIONS = (
+    {"do": "stroke", "frame": 2, "points": [(54, 6)], "radius": 4, "object": "new"},
+    {"do": "name", "object": 1, "name": "square"},
+    {"do": "confirm", "frame": 0},
+)
 LEFT_OUT = {
     *("davis", "broken", "pictures", "candidates", "candidates.json", "evaluation", "services", "prefect", "models"),
     *("overlay.mp4", "index.html", "preview.jpg", ".summary.json", "mlflow.db"),
@@ -73,14 +88,65 @@ def kill_half_way() -> None:
     print("killed after", found[0].parent.name, flush=True)
 
 
-def keep_answers(model: str) -> None:
-    """Keep what the registered model makes of two images, as MLflow serves it."""
+def run_python(code: str, *arguments: str) -> None:
+    subprocess.run([sys.executable, "-c", code, *arguments], cwd=PLACE, check=True)
+
+
+def keep_answers(model: str, file: str) -> None:
+    """Record the predictions of a registered model for two images, as MLflow serves them."""
     code = (
         "import sys, mlflow, numpy as np; mlflow.set_tracking_uri('sqlite:///home/mlflow.db');"
         "images = np.random.default_rng(0).integers(0, 256, (2, 32, 56, 3), np.uint8);"
-        "found = mlflow.pyfunc.load_model(sys.argv[1]).predict(images); np.savez('answers.npz', images=images, **found)"
+        "found = mlflow.pyfunc.load_model(sys.argv[1]).predict(images); np.savez(sys.argv[2], images=images, **found)"
     )
-    subprocess.run([sys.executable, "-c", code, model], cwd=PLACE, check=True)
+    run_python(code, model, file)
+
+
+def train_things() -> None:
+    """Register a ``things`` model on a tiny random ViT, whose weights are rounded so that they compress well."""
+    run_python(
+        "import torch, safetensors.torch as files; from timm.models import VisionTransformer; torch.manual_seed(0);"
+        "vit = VisionTransformer(img_size=32, patch_size=8, embed_dim=64, depth=1, num_heads=1, num_classes=0);"
+        "files.save_file({name: (16 * w).round() / 16 for name, w in vit.state_dict().items()}, 'vit.safetensors')"
+    )
+    run(*THINGS)
+    keep_answers("models:/things/1", "things_answers.npz")
+
+
+def segment_dataset() -> None:
+    """Store masks by two methods in the dataset, and record them as this release reads them back."""
+    run("segment-dataset", "dataset", "--quick")
+    run("segment-dataset", "dataset", "--model", "models:/things/1", "--quick", "--resting")
+    methods = [row["masks by"] for row in json.loads(run("show", "dataset", "--json"))["masks"]]
+    run_python(
+        "import sys, gwm, numpy as np; np.savez('dataset_masks.npz', methods=sys.argv[1:], "
+        "objects=[[frame['objects'].numpy() for frame in gwm.load_dataset('dataset', masks=m)] for m in sys.argv[1:]])",
+        *methods,
+    )
+
+
+def correct_a_result() -> None:
+    """Segment a clip whose footage stays in the sample, and correct it through the routes of the review page."""
+    shutil.copytree(PLACE / "davis/JPEGImages/480p/a", PLACE / "footage/c")
+    run("segment", "footage/c", "--quick", "--format", "coco", "--out", "corrected")
+    command, unbuffered = gwm("review", "corrected", "--no-browser"), os.environ | {"PYTHONUNBUFFERED": "1"}
+    with subprocess.Popen(command, cwd=PLACE, stdout=subprocess.PIPE, text=True, env=unbuffered) as server:
+        try:
+            page = next(word for line in server.stdout or () for word in line.split() if word.startswith("http://"))
+
+            def request(route: str, body: object = None) -> Any:
+                headers = {"Origin": page.rsplit("/", 2)[0], "Content-Type": "application/json"}
+                data = None if body is None else json.dumps(body).encode()
+                with urllib.request.urlopen(urllib.request.Request(page + route, data, headers)) as response:
+                    return json.load(response)
+
+            for correction in CORRECTIONS:
+                request("clips/0/corrections", correction)
+            request("clips/0/save", {})
+            while not (PLACE / "corrected/c/found").exists():
+                time.sleep(0.5)
+        finally:
+            server.terminate()
 
 
 def pack(archive: Path) -> None:
@@ -94,7 +160,8 @@ def pack(archive: Path) -> None:
         of_finished = path.name in ("checkpoints", "model") and path.parent in finished
         entry.uid = entry.gid = 0
         entry.uname = entry.gname = ""
-        return None if of_finished or LEFT_OUT.intersection(path.parts) else entry
+        left_out = LEFT_OUT.intersection(path.parts) and "corrected" not in path.parts
+        return None if of_finished or left_out else entry
 
     archive.parent.mkdir(exist_ok=True)
     with tarfile.open(archive, "w:xz") as packed:
@@ -104,7 +171,7 @@ def pack(archive: Path) -> None:
 def main(archive: Path) -> None:
     PLACE.mkdir()
     os.environ |= {"GWM_HOME": str(PLACE / "home"), "GWM_TRAIN_WORKERS": "0", "GWM_INGEST_ACTORS": "0"}
-    os.environ |= {"GWM_DEVICE": "cpu", "GWM_RAY_CPUS": "1"}
+    os.environ |= {"GWM_DEVICE": "cpu", "GWM_RAY_CPUS": "1", "GWM_FEATURES": "none"}
     write_footage()
     run("ingest", "davis", "broken", "--dataset", "dataset", "--gaps", "1,-1")
     kill_half_way()
@@ -125,9 +192,13 @@ def main(archive: Path) -> None:
             *TRAIN[5:],
         )
     )
-    keep_answers("models:/birds/1")
+    keep_answers("models:/birds/1", "answers.npz")
     run("segment", "davis/JPEGImages/480p/a", "--model", "models:/birds/1", "--out", "masks")
     run("evaluate", "--model", "models:/birds/1", "--benchmark", "davis16", "--root", "davis", "--json", "scores.json")
+    if "review" in run("--help"):
+        train_things()
+        segment_dataset()
+        correct_a_result()
     pack(archive)
 
 

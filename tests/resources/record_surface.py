@@ -7,6 +7,7 @@ Run it when something was added. To add what another release offered, run this f
 
 from __future__ import annotations
 
+import dis
 import importlib
 import inspect
 import re
@@ -110,13 +111,44 @@ def package() -> Iterator[str]:
             yield f"gwm.{name}"
             if inspect.isclass(found):
                 yield from (f"gwm.{name}.{part}" for part in (*vars(found), *found.__annotations__) if part[0] != "_")
+                yield from _members(name, found)
             elif callable(found):
                 yield from (f"gwm.{name}({parameter}=...)" for parameter in inspect.signature(found).parameters)
 
 
+def _members(name: str, kind: type) -> Iterator[str]:
+    """The attributes that a class's constructor sets, and the parameters of the constructor and of public methods."""
+    for member, method in vars(kind).items():
+        if inspect.isfunction(method) and (member == "__init__" or member[0] != "_"):
+            called = f"gwm.{name}.{member}".removesuffix(".__init__")
+            parameters = list(inspect.signature(method).parameters)[1:]
+            yield from (f"{called}({parameter}=...)" for parameter in parameters if parameter[0] != "_")
+            stored = (step.argval for step in dis.get_instructions(method) if step.opname == "STORE_ATTR")
+            yield from (f"gwm.{name}.{attribute}" for attribute in stored if attribute[0] != "_")
+
+
+def review_routes() -> Iterator[str]:
+    """The HTTP routes of ``gwm review`` with their query parameters."""
+    with suppress(ModuleNotFoundError):
+        app = importlib.import_module("pipelines.review._app").build_app(None, "")
+        for path, methods in app.openapi()["paths"].items():
+            for method, operation in methods.items():
+                called = f"gwm review: {method.upper()} {path}"
+                yield called
+                yield from (f"{called}?{p['name']}" for p in operation.get("parameters", ()) if p["in"] == "query")
+
+
+def output_formats() -> Iterator[str]:
+    with suppress(ImportError):
+        from tasks.segmentation import MASK_FORMATS
+
+        yield from (f"gwm segment --format {name}" for name in MASK_FORMATS)
+
+
 def surface() -> set[str]:
     """Return all of it."""
-    return {line for part in (commands, deployments, variables, experiments, names, package) for line in part()}
+    parts = (commands, deployments, variables, experiments, names, package, review_routes, output_formats)
+    return {line for part in parts for line in part()}
 
 
 def _either(*modules: str) -> Any:
