@@ -58,7 +58,7 @@ UNREAD_REASONS: frozenset[RejectionReason] = frozenset({"not_found", "unavailabl
 """Rejections that say nothing about the content of the footage; they apply only until it can be read."""
 
 MACHINE_REASONS: frozenset[RejectionReason] = frozenset({"changed", "crashed", "timeout", "internal"})
-"""Rejections whose cause may be the machine, this program or the footage; they are retried a limited number of times."""
+"""Rejections that the machine, this program or the footage may have caused; they get a limited number of retries."""
 
 
 def is_tried_again(reason: RejectionReason, attempts: int, max_attempts: int) -> bool:

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import json
+import re
 import subprocess
 import sys
 from pathlib import Path
@@ -16,6 +17,7 @@ from pipelines.commands.models import split
 from tasks.dataset.rejections import record_rejected
 from tasks.errors import Rejection
 from tests.architecture import ROOT
+from tests.tasks.support.training_data import write_dataset
 
 COMMANDS = sorted(get_command(app).commands)  # type: ignore[attr-defined]  # of a click group
 
@@ -35,6 +37,28 @@ def test_every_command_explains_itself_with_an_example(command: str) -> None:
     result = CliRunner().invoke(app, [command, "--help"])
     assert result.exit_code == 0
     assert f"Example: gwm {command}" in result.output
+    assert "<bool>" not in result.output
+
+
+def test_help_lists_daily_commands_first_and_the_papers_last() -> None:
+    text = CliRunner().invoke(app, ["--help"]).output
+    listed = [name for name in re.findall(r"^\W ([a-z][a-z-]+)  ", text, re.MULTILINE) if name in COMMANDS]
+    assert listed[:4] == ["segment", "review", "ingest", "train"]
+    daily, papers = text.split("Reproduce the papers")
+    assert all(f" {name}  " in papers and f" {name}  " not in daily for name in ("ablate", "compare", "fine-tune"))
+    assert "<bool>" not in text
+
+
+def test_piped_output_of_segment_names_the_page(monkeypatch: pytest.MonkeyPatch) -> None:
+    result = {"clips": [{"clip": "fox"}], "page": "my out/index.html", "ignored_files": {}, "hint": None}
+    monkeypatch.setattr("pipelines.masks.write_masks", lambda *_, **__: result)
+    printed = CliRunner().invoke(app, ["segment", "fox.mp4", "--out", "my out"]).stdout.splitlines()
+    assert printed == ["clip", "fox", "results: my out/index.html; to correct them: gwm review 'my out'"]
+
+
+def test_counts_of_one_are_singular(tmp_path: Path) -> None:
+    dataset = write_dataset(tmp_path / "dataset", num_frames=(3,))
+    assert "\n1 clip of 1 video, " in CliRunner().invoke(app, ["show", dataset]).stdout
 
 
 def test_help_imports_nothing_that_takes_seconds() -> None:
@@ -63,6 +87,7 @@ def test_the_installed_script_prints_its_version_and_needs_a_command() -> None:
         ["evaluate", "--model", "m"],
         ["segment", "video.mp4", "--crf", "ugly"],
         ["retrain", "video.mp4", "--dataset", "x", "--model", "m", "--benchmark", "davis16"],
+        ["tune", "--param", "num_segments", "--dataset", "x", "--segments", "3,four"],
         ["up", "--prefect-port", "70000"],
     ],
 )
@@ -83,7 +108,7 @@ def test_misuse_is_status_2(arguments: list[str]) -> None:
         (
             ["rejected", "{tmp}/none", "--reason", "ugly"],
             {},
-            "no reason 'ugly' for a rejection: expected all, not_found",
+            "unknown rejection reason 'ugly': expected all, not_found",
         ),
         (["down"], {"GWM_RAY_CPUS": "0"}, "GWM_RAY_CPUS='0': Input should be greater than or equal to 1"),
         (["down"], {"GWM_DEVICE": "tpu"}, "GWM_DEVICE='tpu'"),

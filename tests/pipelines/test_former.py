@@ -81,7 +81,7 @@ def test_gwm_adapt_is_gwm_segment_adapt(rendered: Path, tmp_path: Path) -> None:
         env={"GWM_HOME": str(then / "home")},
     )
     assert told.exit_code == 0, told.output
-    assert "gwm adapt is called gwm segment --adapt 1 now" in told.stderr
+    assert "gwm adapt is deprecated: use gwm segment --adapt 1" in told.stderr
     assert "--rate has no effect any more" in told.stderr
     assert "adapted in 1 steps" in told.stdout
     assert len(list((tmp_path / "out" / clip.stem / "masks").glob("*.png"))) == 6
@@ -105,7 +105,7 @@ def test_half_hours_of_vacuum(tmp_path: Path) -> None:
         os.utime(dataset / "frames" / f"{name}.parquet", (time.time() - 60 * minutes,) * 2)
     told = CliRunner().invoke(app, ["vacuum", str(dataset), "--older-than", "0.5"])
     assert told.exit_code == 0, told.output
-    assert told.stdout.startswith("frames/old.parquet\nremoved 1 files")
+    assert told.stdout.startswith("frames/old.parquet\nremoved 1 file ")
     assert told.stdout.endswith("older than 0.5 hours\n")
 
 

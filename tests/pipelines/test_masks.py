@@ -5,6 +5,7 @@ from __future__ import annotations
 from typing import Any
 
 import pytest
+from PIL import Image
 
 import gwm
 from pipelines.commands.output import notable, segment
@@ -37,8 +38,8 @@ def test_a_model_that_learned_things_is_looked_through_as_closely_as_wanted() ->
 
 def test_python_refuses_them_too() -> None:
     with pytest.raises(InputError, match="quick with a model that learned no things"):
-        gwm.segment("holiday.mp4", model=str(MOTION_MODEL), quick=True)
-    with pytest.raises(InputError, match="min_size=2: expected a share"):
+        gwm.segment(Image.new("RGB", (64, 40)), model=str(MOTION_MODEL), quick=True)
+    with pytest.raises(InputError, match=r"min_size=2\.0: expected a fraction"):
         gwm.segment("holiday.mp4", min_size=2)
 
 

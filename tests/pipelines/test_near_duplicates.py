@@ -29,12 +29,12 @@ def test_copies_that_are_left_out_are_reported_and_not_missing(tmp_path: Path) -
     (footage / "raw.264").write_bytes(b"")
     told = gwm(*ingest, "1,-1")
     assert "ingested 1, skipped 0, rejected 0: " in told
-    assert "ignored files, since their extensions are not those of footage: 1 .264" in told
+    assert "ignored files that have no video or image extension: 1 .264" in told
 
     write_video(footage / "copy.mp4", half([*first, *second]), codec_options={"crf": "28"})
     write_video(footage / "partly.mp4", [*half(third), *half(second)])
     told = gwm(*ingest, "1,-1")
-    assert "ingested 1, skipped 1, rejected 1, clips like others 1: " in told
+    assert "ingested 1, skipped 1, rejected 1, near-duplicate clips 1: " in told
     assert f"near_duplicate: 2 shots, 2 like {footage / 'original.mp4'}, 2 left out" in told
     assert f"new: 2 shots, 1 like {footage / 'original.mp4'}, 1 left out" in told
     assert gwm("rejected", dataset).splitlines()[-1] == "1 rejected: 1 near_duplicate"

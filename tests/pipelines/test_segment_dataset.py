@@ -30,5 +30,5 @@ def test_each_ingest_tells_of_its_footage_which_then_gets_masks(
     ingest_footage([str(footage)], dataset)
     capsys.readouterr()
     segment_dataset(dataset, quick=True)
-    assert "1 clips got masks by motion --quick 0.2.0, 1 had them; gwm preview" in capsys.readouterr().out
+    assert "segmented 1 clip with motion --quick 0.2.0, 1 already done; to see" in capsys.readouterr().out
     assert [frame["has_objects"] for frame in gwm.load_dataset(dataset)] == [True] * 7

@@ -67,5 +67,5 @@ def test_many_transactions_leave_few_files(tmp_path: Path) -> None:
 def test_reasons_are_of_the_closed_list() -> None:
     assert parse_reasons(["corrupt", "timeout", "corrupt"]) == {"corrupt", "timeout"}
     assert parse_reasons(["all"]) == set(REJECTION_REASONS)
-    with pytest.raises(InputError, match=r"no reason 'ugly', 'Corrupt' for a rejection: expected all, not_found, "):
+    with pytest.raises(InputError, match=r"unknown rejection reason 'ugly', 'Corrupt': expected all, not_found, "):
         parse_reasons(["ugly", "corrupt", "Corrupt"])
