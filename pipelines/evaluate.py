@@ -25,7 +25,7 @@ from tasks.evaluation import (
     log_evaluation,
     with_nulls,
 )
-from tasks.evaluation.benchmarks import BENCHMARKS, Benchmark, open_benchmark
+from tasks.evaluation.benchmarks import BENCHMARKS, Benchmark, check_annotations, open_benchmark
 from tasks.evaluation.objects import OBJECT_BENCHMARKS
 from tasks.segmentation import with_model
 from tasks.settings import Settings
@@ -95,7 +95,7 @@ def require_benchmark(benchmark: str | None, root: str | None) -> None:
     if (benchmark is None) != (root is None):
         raise ConfigError(f"benchmark={benchmark!r}, root={root!r}: give both to score on a benchmark, or neither")
     if benchmark is not None and root is not None:
-        open_benchmark(benchmark, root)
+        check_annotations(open_benchmark(benchmark, root))
 
 
 def require_scorable(model: str | None, benchmark: str, adapt_steps: int) -> None:
@@ -172,6 +172,7 @@ def score_sequences(
     return {
         "headline": evaluation.report.headline.value,
         "coverage": opened.coverage,
+        "notes": list(evaluation.report.benchmark.notes),
         "by_name": _headline_by_name(evaluation.report),
         "sequences": _sequence_rows(evaluation.report),
         "averages": _average_rows(evaluation.report),

@@ -75,6 +75,7 @@ def score_objects(
     return {
         "headline": found.headline,
         "coverage": found.coverage,
+        "notes": list(found.summary.notes),
         "sequences": with_nulls(found.summary.rows),
         "averages": with_nulls([found.summary.averages]),
         "json": json_file,

@@ -22,7 +22,7 @@ import os
 import pkgutil
 import socket
 import time
-from collections.abc import Callable, Iterator
+from collections.abc import Callable
 from dataclasses import asdict
 from typing import Any, BinaryIO, NoReturn, cast
 
@@ -38,11 +38,11 @@ from tasks.decoding._containers import HEAD_BYTES
 from tasks.decoding._interlaced import deinterlacer
 from tasks.decoding._stacks import StackReader, is_stack
 from tasks.decoding._video import VideoReader
+from tasks.decoding.annotations import decode_annotation
 from tasks.decoding.images import (
     FORMATS,
     STACK_FORMATS,
     count_pictures,
-    decode_annotation,
     decode_image,
     levels_of,
     load_picture,

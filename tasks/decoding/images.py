@@ -11,7 +11,7 @@ from collections.abc import Iterator, Sequence
 from contextlib import contextmanager
 from dataclasses import dataclass
 from importlib.util import find_spec
-from typing import Any, BinaryIO, cast
+from typing import Any, BinaryIO
 
 import cv2
 import numpy as np
@@ -27,9 +27,6 @@ FORMATS = ("JPEG", "PNG", "WEBP", "BMP", "TIFF")
 STACK_FORMATS = ("PNG", "WEBP", "TIFF", "GIF", *(("AVIF",) if _HAS_AVIF else ()))
 """Of single pictures, and of files that may hold several."""
 _EXIF_ORIENTATION = 0x0112  # Exif 2.32, tag Orientation; 1 is upright
-_DAVIS_THRESHOLD = 128
-_WHITE = 255  # foreground of masks of one object, and "void" in maps of several
-_MAX_LABEL = 64  # of an object beside "void"; brighter greys are the soft edges of a mask
 _OUTLIER_PERCENT = 0.1  # of the pixels at either end of the value range: dead pixels and reflections
 _CHECKER_GREYS, _CHECKERS_PER_SIDE = (112, 144), 32
 
@@ -148,29 +145,6 @@ def grey_to_rgb(values: NDArray[Any], levels: Levels) -> NDArray[np.uint8]:
 
 def _is_deep(picture: Image.Image) -> bool:
     return picture.mode in ("I", "F") or picture.mode.startswith("I;16")
-
-
-def decode_annotation(data: bytes, name: str, limits: DecodeLimits = _LIMITS) -> NDArray[np.bool_]:
-    """Decode a mask file to bool [H, W], true for foreground. Raises FootageError "corrupt" or "too_large".
-
-    ======================================  ===================================================
-    the file has                            foreground
-    ======================================  ===================================================
-    black and white, and greys at edges     above 128, as in the code of DAVIS2016's authors
-    labels 1, 2, ... and 255 for "void"     the labels: "void" is what nobody could tell
-    labels 1, 2, ... alone                  the labels
-    ======================================  ===================================================
-    """
-    picture = load_picture(data, name, limits)
-    values: NDArray[Any] = np.asarray(picture)
-    if values.ndim == 3:  # grey stored as colour, with or without transparency
-        values = values[..., :3].max(axis=-1) if values.shape[-1] > 2 else values[..., 0]
-    if picture.mode not in ("P", "L", "RGB", "RGBA", "LA") or values.max(initial=0) != _WHITE:
-        return cast(NDArray[np.bool_], values != 0)
-    highest_label = values.max(initial=0, where=values != _WHITE)
-    if highest_label > 0 and (highest_label <= _MAX_LABEL or picture.mode == "P"):
-        return cast(NDArray[np.bool_], (values != 0) & (values != _WHITE))
-    return values > _DAVIS_THRESHOLD
 
 
 def scaled_size(height: int, width: int, max_side: int | None) -> tuple[int, int]:

@@ -7,7 +7,6 @@ the headline, everything that saw an annotation is marked so.
 from __future__ import annotations
 
 import json
-import math
 import tempfile
 import time
 from collections.abc import Callable
@@ -18,20 +17,19 @@ from pathlib import Path
 
 from model.methods.base import Segmenter
 from model.methods.dino_clustering import KeyClustering
-from model.metrics.video import PROTOCOLS
 from tasks.compute import usable, use_threads
 from tasks.compute.cluster import ray_session, resources
 from tasks.compute.pool import PoolResult, run_pool
 from tasks.compute.shares import HERE
-from tasks.errors import FootageError, GwmError
+from tasks.errors import GwmError
 from tasks.evaluation._finished import FinishedSequences
 from tasks.evaluation._job import EvaluationJob
 from tasks.evaluation._page import render_report
 from tasks.evaluation._report import IMPORTED, LAST_STEP, EvaluatedModel, EvaluationReport
-from tasks.evaluation._scores import LABEL_FREE, SequenceScores
+from tasks.evaluation._scores import LABEL_FREE
 from tasks.evaluation._sequence import PictureRow, SequenceResult, evaluate_sequence
 from tasks.evaluation._stills import StillSegmenter, choose_network_size
-from tasks.evaluation.benchmarks import Benchmark, BenchmarkSequence
+from tasks.evaluation.benchmarks import Benchmark, BenchmarkSequence, check_annotations
 from tasks.segmentation import (
     ClipOptions,
     ClipSegmenter,
@@ -156,6 +154,7 @@ def evaluate(
     average over fewer sequences than asked for would not be the number it claims to be.
     """
     started, family = time.monotonic(), benchmark.family
+    benchmark = replace(benchmark, notes=benchmark.notes + check_annotations(benchmark))
     model = _describe_baseline(job) if job.baseline else describe_model(job.model_uri, reference)
     sees_full_size = job.baseline is None and read_experiment(location(job.model_uri)).method.sees_full_size
     job = replace(job, network_size=choose_network_size(job.network_size, sees_full_size=sees_full_size))
@@ -203,8 +202,6 @@ def _score_all(
             )
         found[name] = result.value
         j = result.value.scores.mean("J", protocol, LABEL_FREE)
-        if math.isnan(j):
-            raise _too_short(result.value.scores, protocol)
         finished.keep(result.value)
         if benchmark.family.of_images:
             _drop_middling_pictures(found)
@@ -231,14 +228,6 @@ def _drop_middling_pictures(found: dict[str, SequenceResult]) -> None:
         drawn.sort(key=lambda result: (result.scores.values("J", LABEL_FREE), result.scores.name))
         middling = drawn[_IMAGES_DRAWN - _BEST_DRAWN]
         found[middling.scores.name] = replace(middling, rows=())
-
-
-def _too_short(scores: SequenceScores, protocol: str) -> FootageError:
-    return FootageError(
-        "too_short",
-        f"sequence {scores.name} has {scores.num_frames} frames, {len(scores.frames)} of them annotated, of which "
-        f"the headline's average ({PROTOCOLS[protocol].description}) counts none; name the others to score them",
-    )
 
 
 def describe_model(model_uri: str, reference: str | None = None) -> EvaluatedModel:

@@ -14,10 +14,17 @@ from tasks.footage import FootageItem
 
 @dataclass(frozen=True, kw_only=True)
 class ObjectSummary:
-    """rows: a table of sequences or objects. averages: by measure, 0..1; the first is the headline."""
+    """Scores of an object benchmark.
+
+    Attributes:
+        rows: One row per annotated object.
+        averages: By measure, from 0 to 1; the first is the headline.
+        notes: How the annotations depart from the benchmark's conventions, and how they were scored.
+    """
 
     rows: list[dict[str, Any]]
     averages: dict[str, float]
+    notes: tuple[str, ...] = ()
 
 
 class ObjectBenchmark(Protocol):

@@ -37,7 +37,6 @@ from model.foreground.merging import merge_segments
 from model.metrics.image import f_beta_above, score_image, thresholds
 from model.metrics.video import boundary_accuracy, region_similarity
 from model.types import Segmentation
-from tasks.errors import FootageError
 from tasks.evaluation._flow_pictures import flow_pictures
 from tasks.evaluation._scores import (
     GROUND_TRUTH_PER_FRAME,
@@ -95,7 +94,7 @@ def evaluate_sequence(
     """Score one sequence or still image under every foreground choice, at the size of its annotations.
 
     refiner: refines the masks of all choices before they are scored; choices are made from masks as they are.
-    Raises FootageError when it has no annotations, or an annotation does not fit its frame.
+    The annotations must have passed ``check_annotations``.
     """
     merged: list[tuple[int, int]] = []
 
@@ -103,11 +102,9 @@ def evaluate_sequence(
         merged.extend(_merged_groupings(segmentation))
 
     started = time.monotonic()
-    with segmenter.segment_clip(_fitting_frames(sequence), on_batch=merge) as segments:
+    with segmenter.segment_clip(sequence.frames(), on_batch=merge) as segments:
         seconds = time.monotonic() - started
         frames = [index for index, files in enumerate(sequence.annotations[: segments.num_frames]) if files is not None]
-        if not frames:
-            raise FootageError("annotation_mismatch", f"sequence {sequence.name} has no annotated frame to score")
         table = []
         for soft, annotation, _ in _annotated(sequence, segments):
             masks = grouping_masks(soft[None])[0]
@@ -197,20 +194,6 @@ def _merged_groupings(segmentation: Segmentation) -> Iterator[tuple[int, int]]:
         groups = (tuple(index for index, label in enumerate(labels) if label is side) for side in (True, False))
         first, second = (groupings.index(group) for group in groups)
         yield first, second
-
-
-def _fitting_frames(sequence: BenchmarkSequence) -> Iterator[Picture]:
-    """Yield the frames, making sure that the first annotation has their size."""
-    first = next((index for index, files in enumerate(sequence.annotations) if files is not None), None)
-    for index, frame in enumerate(sequence.frames()):
-        annotation = sequence.annotation(index) if index == first else None
-        if annotation is not None and annotation.shape != frame.shape[:2]:
-            raise FootageError(
-                "annotation_mismatch",
-                f"sequence {sequence.name}: annotation of {annotation.shape} (rows, columns) for a frame of "
-                f"{frame.shape[:2]}; expected equal sizes, such as both at 480p",
-            )
-        yield frame
 
 
 def _annotated(

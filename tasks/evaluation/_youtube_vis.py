@@ -1,7 +1,7 @@
-"""YouTube-VIS without its categories: how many of the annotated tracks are found, and how many more are made up.
+"""Class-agnostic YouTube-VIS: average precision (AP) of predicted tracks.
 
-A track that was found is right when it overlaps an annotated one by more than a threshold, as one mask through time.
-Average precision over ten thresholds, as COCO has it for images.
+A predicted track is a true positive if its spatio-temporal IoU with an unmatched annotated track reaches a threshold.
+AP is averaged over ten thresholds, as in COCO.
 """
 
 from __future__ import annotations
@@ -15,57 +15,91 @@ from typing import Any
 import numpy as np
 from jaxtyping import Bool, Float, UInt8
 
-from tasks.errors import DatasetError, FootageError
+from tasks.decoding.annotations import decode_coco_mask
+from tasks.errors import DatasetError
 from tasks.evaluation._object_benchmark import ObjectSummary, choose_sequences
-from tasks.footage import FootageItem
+from tasks.evaluation.benchmarks._check import frame_size, require_size
+from tasks.evaluation.benchmarks._files import require_folder, shortened
+from tasks.footage import FootageItem, base_name, list_folder
 from tasks.segmentation.objects import read_clip_ids, read_objects
 from tasks.storage import location
+from tasks.text import plural
 
 THRESHOLDS = tuple(np.linspace(0.5, 0.95, 10).round(2).tolist())
 _RECALLS = np.linspace(0, 1, 101)
 
 
+@dataclass(frozen=True, kw_only=True)
+class _Video:
+    """An annotated video.
+
+    Attributes:
+        size: Rows and columns.
+        positions: Index of each annotated frame in the video's folder, which may hold more frames.
+        tracks: COCO segmentation of each track in each annotated frame.
+    """
+
+    footage: FootageItem
+    size: tuple[int, int]
+    positions: list[int]
+    tracks: list[list[Any]]
+
+    def masks(self, time: int) -> Bool[np.ndarray, "m h w"]:
+        """Decode the masks of all tracks in one annotated frame."""
+        masks = [
+            decode_coco_mask(track[time], self.size, f"video {self.footage.clip}, track {number}, frame {time}")
+            for number, track in enumerate(self.tracks, 1)
+        ]
+        return np.array(masks, bool).reshape(len(masks), *self.size)
+
+
 class YouTubeVis:
-    """Videos in the layout of YouTube-VIS: ``JPEGImages/<video>/*.jpg`` and ``instances.json``, or a JSON beside."""
+    """Videos in the layout of YouTube-VIS: ``JPEGImages/<video>/*.jpg`` with ``instances.json`` or ``<root>.json``."""
 
     def __init__(self, root: str, names: Sequence[str] | None) -> None:
-        """Find them; raises DatasetError when there is no JSON, ConfigError for unknown names."""
+        """Find the videos and validate all their annotations.
+
+        Raises:
+            ConfigError: A name is unknown.
+            DatasetError: The JSON is missing or malformed, or frames are missing.
+            FootageError: A mask is malformed or of the wrong size.
+        """
         places = [location(address) for address in (f"{root}/instances.json", f"{root}.json")]
         file = next((place for place in places if place.exists()), None)
         if file is None:
             raise DatasetError(f"no annotations at {' or '.join(place.uri for place in places)}")
-        document = json.loads(file.read_bytes())
-        videos = {video["file_names"][0].rpartition("/")[0]: video for video in document["videos"]}
-        chosen = choose_sequences("ytvis", root, videos, names)
-        self.footage = {
-            name: FootageItem(uri=location(f"{root}/JPEGImages/{name}").uri, clip=name, kind="frames")
-            for name in chosen
+        try:
+            document = json.loads(file.read_bytes())
+            videos = {video["file_names"][0].rpartition("/")[0]: video for video in document["videos"]}
+            tracks: dict[Any, list[Any]] = {video["id"]: [] for video in document["videos"]}
+            for track in document.get("annotations") or ():
+                tracks.get(track["video_id"], []).append(list(track["segmentations"]))
+            sizes = {name: (int(video["height"]), int(video["width"])) for name, video in videos.items()}
+        except (ValueError, LookupError, TypeError, AttributeError) as error:
+            raise DatasetError(
+                f"{file.uri} is not in the YouTube-VIS format ({type(error).__name__}: {error}); expected videos with "
+                "id, height, width and file_names, and annotations with video_id and segmentations"
+            ) from error
+        if not videos:
+            raise DatasetError(f"{file.uri} lists no videos")
+        self._videos = {
+            name: _open_video(root, name, videos[name]["file_names"], sizes[name], tracks[videos[name]["id"]])
+            for name in choose_sequences("ytvis", root, videos, names)
         }
-        self.coverage = f"{len(chosen)} of {len(videos)} videos"
-        self._videos = videos
-        self._tracks: dict[str, list[Any]] = {name: [] for name in chosen}
-        by_id = {videos[name]["id"]: name for name in chosen}
-        for track in document["annotations"] or ():
-            if track["video_id"] in by_id:
-                self._tracks[by_id[track["video_id"]]].append(track["segmentations"])
+        self.footage = {name: video.footage for name, video in self._videos.items()}
+        self.coverage = f"{len(self._videos)} of {plural(len(videos), 'video')}"
 
     def compare(self, name: str, result: Path) -> TrackOverlaps:
         """Compare the tracks that ``segment`` found in a video with the annotated ones."""
-        video, tracks = self._videos[name], self._tracks[name]
-        empty = np.zeros((video["height"], video["width"]), bool)
-        annotated = (
-            np.stack([empty, *(_decoded(track[time], empty) for track in tracks)])[1:]
-            for time in range(video["length"])
-        )
-        found = read_objects(result)
+        video = self._videos[name]
         return compare_tracks(
-            read_clip_ids(result),
-            annotated,
-            {each.id: 0.0 if each.confidence is None else each.confidence for each in found},
+            (ids for position, ids in enumerate(read_clip_ids(result)) if position in video.positions),
+            map(video.masks, np.argsort(video.positions).tolist()),
+            {each.id: each.confidence or 0.0 for each in read_objects(result)},
         )
 
     def summarise(self, compared: Mapping[str, TrackOverlaps]) -> ObjectSummary:
-        """Average precision over all videos, and how well the best track fits each annotated one."""
+        """Return AP over all videos, and the IoU of the best prediction for each annotated track."""
         precision = {threshold: average_precision(list(compared.values()), threshold) for threshold in THRESHOLDS}
         rows = [
             {"sequence": name, "object": number, "best IoU": float(best)}
@@ -73,12 +107,36 @@ class YouTubeVis:
             for number, best in enumerate(each.overlaps.max(0, initial=0), 1)
         ]
         averages = {"AP": float(np.mean(list(precision.values()))), "AP50": precision[0.5], "AP75": precision[0.75]}
-        return ObjectSummary(rows=rows, averages=averages)
+        bare = shortened([name for name, video in self._videos.items() if not video.tracks])
+        effect = "every prediction there is a false positive" if rows else "AP is undefined without any"
+        return ObjectSummary(
+            rows=rows, averages=averages, notes=(f"{bare}: no annotated tracks; {effect}",) if bare else ()
+        )
+
+
+def _open_video(root: str, name: str, files: Sequence[str], size: tuple[int, int], tracks: list[list[Any]]) -> _Video:
+    """Pair the frames that the JSON lists with those in the folder, and decode every mask once to validate it."""
+    folder = location(require_folder(f"{root}/JPEGImages/{name}", "JPEGImages/<video>/*.jpg")).uri
+    positions = {f"{name}/{base_name(uri)}".lstrip("/"): index for index, uri in enumerate(list_folder(folder).images)}
+    if missing := [file for file in files if file not in positions]:
+        raise DatasetError(f"{shortened(missing)}: annotated, but not in {root}/JPEGImages; copy the missing frames")
+    for number, track in enumerate(tracks, 1):
+        if len(track) != len(files):
+            raise DatasetError(
+                f"video {name}, track {number} has {plural(len(track), 'segmentation')} for "
+                f"{plural(len(files), 'frame')}; expected one for each frame, null where the object is absent"
+            )
+    footage = FootageItem(uri=folder, clip=name, kind="frames")
+    require_size(f"the annotation of video {name}", size, frame_size(footage))
+    video = _Video(footage=footage, size=size, positions=[positions[file] for file in files], tracks=tracks)
+    for time in range(len(files)):
+        video.masks(time)
+    return video
 
 
 @dataclass(frozen=True, kw_only=True, eq=False)
 class TrackOverlaps:
-    """How sure each track of a video is, and how much it overlaps each annotated one, 0..1."""
+    """Confidence of each predicted track of a video, and its IoU with each annotated track."""
 
     confidence: Float[np.ndarray, " n"]
     overlaps: Float[np.ndarray, "n m"]
@@ -89,16 +147,13 @@ def compare_tracks(
     annotated: Iterable[Bool[np.ndarray, "m h w"]],
     confidence: Mapping[int, float],
 ) -> TrackOverlaps:
-    """Compare tracks frame by frame. confidence: by id. Raises FootageError when frames or sizes differ."""
+    """Accumulate the IoU of all pairs of tracks frame by frame; ``confidence`` maps predicted ids to scores."""
     ids = np.array(list(confidence), np.uint8)[:, None]
     common: Any = 0
     either: Any = 0
-    for number, (frame, truth) in enumerate(zip(found, annotated, strict=True)):
-        if frame.shape != truth.shape[1:]:
-            raise FootageError(
-                "annotation_mismatch", f"frame {number} is {frame.shape}, its annotation {truth.shape[1:]}: not equal"
-            )
-        masks, objects = (frame.ravel() == ids).astype(np.float32), truth.reshape(len(truth), -1).astype(np.float32)
+    for frame, truth in zip(found, annotated, strict=True):
+        masks = (frame.ravel() == ids).astype(np.float32)
+        objects = truth.reshape(len(truth), frame.size).astype(np.float32)
         shared = masks @ objects.T
         common = common + shared
         either = either + masks.sum(1)[:, None] + objects.sum(1) - shared
@@ -111,27 +166,17 @@ def average_precision(videos: Sequence[TrackOverlaps], threshold: float) -> floa
     if not num_annotated:
         return float("nan")
     order = np.argsort(-np.concatenate([video.confidence for video in videos]), kind="stable")
-    hits = np.cumsum(np.concatenate([_right(video, threshold) for video in videos])[order])
+    hits = np.cumsum(np.concatenate([_true_positives(video, threshold) for video in videos])[order])
     precision, recall = hits / np.arange(1, len(hits) + 1), hits / num_annotated
     best_from_here = np.maximum.accumulate(precision[::-1])[::-1]
     return float(np.append(best_from_here, 0.0)[np.searchsorted(recall, _RECALLS)].mean())
 
 
-def _right(video: TrackOverlaps, threshold: float) -> Bool[np.ndarray, " n"]:
-    """Tell which tracks are right: the surest chooses first, and takes the annotated one that it overlaps most."""
+def _true_positives(video: TrackOverlaps, threshold: float) -> Bool[np.ndarray, " n"]:
+    """Match greedily: in order of confidence, each prediction takes the unmatched annotation of highest IoU."""
     right, free = np.zeros(len(video.confidence), bool), video.overlaps.copy()
     for number in np.argsort(-video.confidence, kind="stable") if free.shape[1] else ():
         if free[number].max() >= threshold:
             right[number] = True
             free[:, free[number].argmax()] = -1
     return right
-
-
-def _decoded(segmentation: Mapping[str, Any] | None, empty: Bool[np.ndarray, "h w"]) -> Bool[np.ndarray, "h w"]:
-    """Return a mask from the lengths of its runs down the columns, background first."""
-    if segmentation is None:
-        return empty
-    counts = segmentation["counts"]
-    if isinstance(counts, str):
-        raise DatasetError("masks are compressed strings: expected lists of run lengths, as YouTube-VIS has them")
-    return np.repeat(np.arange(len(counts)) % 2 == 1, counts).reshape(empty.shape, order="F")

@@ -52,6 +52,7 @@ class ObjectReport:
             "created": datetime.now(UTC).isoformat(timespec="seconds"),
             "averages": self.summary.averages,
             "objects": self.summary.rows,
+            "notes": list(self.summary.notes),
         }
         return with_nulls(stamped(record))
 

@@ -25,8 +25,10 @@ from torch import Tensor, nn
 from torch.nn import functional as F
 
 from tasks.compute import prefetched
-from tasks.decoding.images import decode_image, load_picture
+from tasks.decoding.annotations import WHITE, decode_labels
+from tasks.decoding.images import decode_image
 from tasks.errors import DatasetError, FootageError, InputError
+from tasks.evaluation.benchmarks._check import require_size
 from tasks.former import tell
 from tasks.storage import Location, location
 from tasks.text import decode_text
@@ -80,6 +82,9 @@ def fine_tune_on_voc(
     """
     settings = settings or FineTuning()
     train, val = VocSplit(root, "train"), VocSplit(root, "val")
+    for split in (train, val):  # a bad annotation must not surface after hours of training
+        for name in split.names:
+            split.read(name)
     network = classifier_of(model_uri, settings.seed).to(device).train()
     optimiser = torch.optim.SGD(
         network.parameters(), settings.learning_rate, settings.momentum, weight_decay=settings.weight_decay
@@ -131,13 +136,14 @@ class VocSplit:
     def read(self, name: str) -> tuple[NDArray[np.uint8], NDArray[np.uint8]]:
         """Return an image [H, W, 3] and the class of each pixel [H, W]."""
         pixels = decode_image((self._root / "JPEGImages" / f"{name}.jpg").read_bytes(), name).image
-        classes = np.asarray(load_picture((self._root / "SegmentationClass" / f"{name}.png").read_bytes(), name))
-        if classes.shape != pixels.shape[:2]:
+        file = self._root / "SegmentationClass" / f"{name}.png"
+        labels = decode_labels(file.read_bytes(), file.uri)
+        require_size(file.uri, labels.shape, pixels.shape[:2])
+        if labels.max() >= NUM_CLASSES:
             raise FootageError(
-                "annotation_mismatch",
-                f"{name}: classes of {classes.shape}, image of {pixels.shape[:2]}; expected a palette PNG of its size",
+                "annotation_mismatch", f"{file.uri} has a label beyond {NUM_CLASSES - 1}; expected the classes of VOC"
             )
-        return pixels, classes
+        return pixels, np.where(labels == WHITE, NOT_ANNOTATED, labels).astype(np.uint8)
 
 
 def classifier_of(model_uri: str, seed: int) -> nn.Module:

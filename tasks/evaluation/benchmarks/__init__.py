@@ -9,6 +9,7 @@ from __future__ import annotations
 from collections.abc import Iterable, Mapping, Sequence
 
 from tasks.errors import ConfigError, DatasetError
+from tasks.evaluation.benchmarks._check import check_annotations
 from tasks.evaluation.benchmarks._fbms59 import FBMS59
 from tasks.evaluation.benchmarks._files import missing_numbers, shortened
 from tasks.evaluation.benchmarks._reviewed import REVIEWED
@@ -102,4 +103,12 @@ def _complaint(name: str, sequence: BenchmarkSequence, published: Iterable[int])
     )
 
 
-__all__ = ["BENCHMARKS", "Benchmark", "BenchmarkFamily", "BenchmarkSequence", "MaskFiles", "open_benchmark"]
+__all__ = [
+    "BENCHMARKS",
+    "Benchmark",
+    "BenchmarkFamily",
+    "BenchmarkSequence",
+    "MaskFiles",
+    "check_annotations",
+    "open_benchmark",
+]

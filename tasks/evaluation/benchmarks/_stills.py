@@ -7,25 +7,11 @@ from __future__ import annotations
 
 from functools import partial
 
-import numpy as np
-from numpy.typing import NDArray
-
-from tasks.decoding.images import load_picture
-from tasks.errors import DatasetError, FootageError
+from tasks.decoding.annotations import decode_annotation
+from tasks.errors import DatasetError
 from tasks.evaluation.benchmarks._files import is_folder, require_folder, shortened, stem
 from tasks.evaluation.benchmarks._types import BenchmarkFamily, BenchmarkSequence, MaskFiles
 from tasks.footage import FootageItem, base_name, list_folder
-
-
-def decode_mask(data: bytes, name: str) -> NDArray[np.bool_]:
-    """Decode a mask [H, W] that is foreground where its first channel is above half; raises FootageError."""
-    values = np.asarray(load_picture(data, name).convert("RGB"))[..., 0]
-    if values.max(initial=0) == 1:
-        raise FootageError(
-            "annotation_mismatch", f"{name} holds 0 and 1; expected grey of 0 to 255, white for foreground"
-        )
-    mask: NDArray[np.bool_] = values > 255 / 2
-    return mask
 
 
 def _read(root: str, *, parent: str, images: str, masks: str, central_square: bool) -> dict[str, BenchmarkSequence]:
@@ -44,7 +30,7 @@ def _read(root: str, *, parent: str, images: str, masks: str, central_square: bo
         name: BenchmarkSequence(
             name=name,
             footage=FootageItem(uri=image, clip=name, kind="image"),
-            annotations=(MaskFiles(addresses=(mask,), decode=decode_mask),),
+            annotations=(MaskFiles(addresses=(mask,), decode=partial(decode_annotation, soft=True)),),
             central_square=central_square,
         )
         for (name, image), mask in zip(pictures.items(), annotations.values(), strict=True)

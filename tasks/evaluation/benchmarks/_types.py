@@ -5,16 +5,17 @@ Addresses only, so that all of it travels between processes; one frame or mask i
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterator, Mapping
+from collections.abc import Callable, Generator, Mapping
 from dataclasses import dataclass, field
 from typing import Any
 
 import numpy as np
 from numpy.typing import NDArray
 
-from tasks.decoding.images import decode_annotation, decode_image
+from tasks.decoding.annotations import decode_annotation
+from tasks.decoding.images import decode_image
 from tasks.errors import FootageError
-from tasks.footage import FootageItem, base_name, iterate_frames, open_footage
+from tasks.footage import FootageItem, iterate_frames, open_footage
 from tasks.visualisation.pictures import Picture
 
 MaskDecoder = Callable[[bytes, str], NDArray[np.bool_]]
@@ -38,7 +39,7 @@ class MaskFiles:
         masks = []
         for address in self.addresses:
             with open_footage(address) as file:
-                masks.append(self.decode(file.read(), base_name(address)))
+                masks.append(self.decode(file.read(), address))
             if masks[-1].shape != masks[0].shape:
                 raise FootageError(
                     "annotation_mismatch",
@@ -62,7 +63,7 @@ class BenchmarkSequence:
     annotations: tuple[MaskFiles | None, ...]
     central_square: bool = False
 
-    def frames(self) -> Iterator[Picture]:
+    def frames(self) -> Generator[Picture, None, None]:
         """Yield the frames in order, uint8 RGB [H, W, 3]."""
         if self.footage.kind == "image":  # decoded here, like masks: a process for each image would take longer
             with open_footage(self.footage.uri) as file:

@@ -9,10 +9,10 @@ import numpy as np
 import pytest
 
 from tasks.errors import ConfigError, DatasetError, FootageError
-from tasks.evaluation.benchmarks import BENCHMARKS, open_benchmark
+from tasks.evaluation.benchmarks import BENCHMARKS, MaskFiles, check_annotations, open_benchmark
 from tasks.evaluation.benchmarks._types import crop_central_square
 from tasks.visualisation.video import VideoWriter
-from tests.shared import DAVIS, shared_or_skip
+from tests.shared import DAVIS, SHARED, shared_or_skip
 from tests.tasks.support.moving_square import square_clip, write_davis
 from tests.tasks.support.small_images import FOLDERS, grey_image, write_image, write_images
 
@@ -80,6 +80,32 @@ def test_rendered_layout_pairs_masks_with_frames_in_order(tmp_path: Path) -> Non
     assert (fox.name, len(decoded)) == ("fox", 4)
     assert np.abs(decoded[2].astype(int) - frames[2]).mean() < 10
     assert np.array_equal(fox.annotation(2), masks[2])
+    assert check_annotations(open_benchmark("rendered", str(tmp_path))) == ()
+    (tmp_path / "truth/fox/masks/00001.png").unlink()  # every later mask would go to the wrong frame
+    with pytest.raises(FootageError, match="fox has 4 frames and 3 masks"):
+        check_annotations(open_benchmark("rendered", str(tmp_path)))
+
+
+def test_every_annotation_is_checked_against_its_frame(tmp_path: Path) -> None:
+    frames, masks = square_clip(5)
+    clips = {"late": [*masks[:4], masks[4][:-2]], "bare": [None] * 5, "early": [masks[0], *[None] * 4]}
+    clips |= {"empty": [mask & False for mask in masks], "inverted": [~mask for mask in masks]}
+    root = str(write_davis(tmp_path, {name: (frames, each) for name, each in clips.items()}))
+    for name, message in (("late", "00004.png is 96x70, its frame 96x72"), ("bare", "no annotated"), ("early", "none")):
+        with pytest.raises(FootageError, match=message):
+            check_annotations(open_benchmark("davis16", root, [name]))
+    empty, inverted = check_annotations(open_benchmark("davis16", root, ["empty", "inverted"]))
+    assert empty == "empty: all annotations are empty"
+    assert inverted.startswith("inverted: the foreground covers the image border")
+
+
+def test_one_real_mask_in_several_encodings() -> None:
+    root = shared_or_skip(SHARED / "cases/05_annotations")
+    found = {each.name: each.annotation(0) for each in open_benchmark("davis16", str(root)).sequences}
+    found |= {path.stem: MaskFiles(addresses=(str(path),)).read() for path in (root / "more").iterdir()}
+    assert len(found) == 5
+    truth = cv2.imread(str(root / "Annotations/480p/plain/00000.png"), cv2.IMREAD_GRAYSCALE) == 255
+    assert [name for name, mask in found.items() if not np.array_equal(mask, truth)] == []
 
 
 def test_unknown_names_list_what_there_is(tmp_path: Path) -> None:
@@ -218,15 +244,15 @@ def test_images_without_a_mask_are_refused(tmp_path: Path) -> None:
         open_benchmark("ecssd", str(tmp_path))
 
 
-def test_masks_of_images_are_cut_at_half_of_their_first_channel(tmp_path: Path) -> None:
+def test_masks_of_images_are_cut_at_half(tmp_path: Path) -> None:
+    """CUB averages five annotators, so flat regions of grey are degrees of foreground."""
     masks = write_images(tmp_path, "ecssd", ["a"])
     (image,) = open_benchmark("ecssd", str(tmp_path)).sequences
-    values = np.array([[(0, 0, 127), (0, 0, 128), (255, 255, 0)]], np.uint8)  # OpenCV writes blue first
-    write_image(masks / "a.png", values)
-    assert image.annotation(0).tolist() == [[False, True, False]]
-    write_image(masks / "a.png", grey_image(1))
-    with pytest.raises(FootageError, match="holds 0 and 1"):
-        image.annotation(0)
+    levels = np.array([[0, 51, 127, 128, 204, 255]], np.uint8)
+    write_image(masks / "a.png", np.kron(levels, np.ones((30, 30), np.uint8)))
+    assert image.annotation(0)[0, ::30].tolist() == [False, False, False, True, True, True]
+    write_image(masks / "a.png", np.array([[0, 1]], np.uint8))
+    assert image.annotation(0).tolist() == [[False, True]]
     (masks / "a.png").write_bytes((masks / "a.png").read_bytes()[:40])
     with pytest.raises(FootageError, match="corrupt"):
         image.annotation(0)

@@ -17,7 +17,8 @@ from pycocotools import mask as coco_mask
 from pycocotools.coco import COCO
 from pycocotools.cocoeval import COCOeval
 
-from tasks.errors import ConfigError, DatasetError, InputError
+from tasks.decoding.annotations import WHITE
+from tasks.errors import ConfigError, DatasetError, FootageError, InputError
 from tasks.evaluation._davis17 import Davis17, score_objects
 from tasks.evaluation._youtube_vis import THRESHOLDS, YouTubeVis, average_precision, compare_tracks
 from tasks.evaluation.objects import ObjectReport, evaluate_objects
@@ -28,6 +29,7 @@ from tests.tasks.support.moving_square import SIDE, ColourMethod, loaded, square
 from tests.tasks.support.two_halves import TwoHalves
 
 NUM_FRAMES = 5
+LABELS = np.where(ANNOTATED == 255, WHITE, ANNOTATED.astype(np.int32))
 
 
 @pytest.mark.parametrize(
@@ -60,7 +62,7 @@ NUM_FRAMES = 5
 )
 def test_davis_scores_are_those_of_its_tool(found: NDArray[np.uint8], expected: list[tuple[float, ...]]) -> None:
     """Recorded with these very masks from a transcription of the unsupervised task of davis2017-evaluation."""
-    scores = score_objects(found, ANNOTATED)
+    scores = score_objects(found, LABELS)
     got = [(*vars(score.J).values(), *vars(score.F).values()) for score in scores]
     np.testing.assert_allclose(got, expected, atol=1e-9)
 
@@ -68,10 +70,10 @@ def test_davis_scores_are_those_of_its_tool(found: NDArray[np.uint8], expected: 
 def test_davis_takes_twenty_proposals_of_the_right_size() -> None:
     many = FOUND.copy()
     many[0, 0, 0] = 21
-    with pytest.raises(InputError, match="number 21: expected 20 at most"):
-        score_objects(many, ANNOTATED)
+    with pytest.raises(InputError, match="id 21: expected 20 at most"):
+        score_objects(many, LABELS)
     with pytest.raises(InputError, match="expected equal frames"):
-        score_objects(FOUND[1:], ANNOTATED)
+        score_objects(FOUND[1:], LABELS)
 
 
 def random_tracks(rng: np.random.Generator, count: int) -> NDArray[np.uint8]:
@@ -208,11 +210,55 @@ def test_davis17_scores_what_segment_finds(davis: Path, tmp_path: Path, monkeypa
 
 def test_youtube_vis_scores_what_segment_finds(videos: Path, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     found = report_on("ytvis", videos, tmp_path / "work", monkeypatch)
-    assert found.coverage == "1 of 1 videos"
+    assert found.coverage == "1 of 1 video"
     assert [row["best IoU"] for row in found.summary.rows] == [1.0, pytest.approx(0.8)]
     # the surest is wrong above an IoU of 0.8: then one of two tracks is right, and half of the objects are found
     assert found.summary.averages["AP50"] == 1.0
     assert found.headline == pytest.approx((7 * 1.0 + 3 * 0.5 * 51 / 101) / 10)
+
+
+def test_davis17_scores_the_objects_that_occur(davis: Path, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    """The only object of the first frame has the id 5, and 7 enters in the second frame."""
+    for index, mask in enumerate(square_clip(NUM_FRAMES)[1]):
+        ids = np.array([0, 5, 7 if index else 0], np.uint8)[halves(mask)]
+        Image.fromarray(ids).save(davis / f"Annotations_unsupervised/480p/dog/{index:05d}.png")
+    found = report_on("davis17", davis, tmp_path / "work", monkeypatch)
+    assert [(row["object"], row["J"]) for row in found.summary.rows] == [(5, 1.0), (7, pytest.approx(0.8))]
+    absent, late = found.document()["notes"]
+    assert absent.endswith(": 1, 2, 3, 4")
+    assert late.endswith(": 7")
+    assert late in found.to_html()
+
+
+def test_youtube_vis_video_without_tracks(videos: Path, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    """A second copy of the video has no annotations: of four predictions, the two there are false positives."""
+    document = json.loads((videos / "instances.json").read_text())
+    write_frames(videos / "JPEGImages/00", square_clip(NUM_FRAMES)[0])
+    names = [f"00/{index:05d}.png" for index in range(NUM_FRAMES)]
+    document["videos"].insert(0, {**document["videos"][0], "id": 8, "file_names": names})
+    (videos / "instances.json").write_text(json.dumps(document))
+    found = report_on("ytvis", videos, tmp_path / "work", monkeypatch)
+    assert found.summary.averages["AP50"] == pytest.approx(0.5)
+    assert found.summary.notes == ("00: no annotated tracks; every prediction there is a false positive",)
+    assert "no annotated objects" in found.to_html()
+
+
+def test_bad_annotations_are_refused_when_the_benchmark_is_opened(davis: Path, videos: Path) -> None:
+    Image.fromarray(np.ones((5, 6), np.uint8)).save(davis / "Annotations_unsupervised/480p/dog/00004.png")
+    with pytest.raises(FootageError, match=r"00004.png is 6x5, its frame 96x72"):
+        Davis17(str(davis), None)
+    document = json.loads((videos / "instances.json").read_text())
+    (video,), track = document["videos"], document["annotations"][0]
+    for change, message in (
+        ({"videos": [{**video, "width": 50}]}, "video 0a1b is 50x72, its frame 96x72"),
+        ({"videos": [{**video, "file_names": ["0a1b/9.png"]}]}, "0a1b/9.png: annotated, but not in"),
+        ({"annotations": [{**track, "segmentations": [None]}]}, "1 segmentation for 5 frames"),
+        ({"annotations": [{**track, "segmentations": [*[None] * 4, {"counts": [3]}]}]}, "frame 4 is not a valid mask"),
+        ({"videos": [{"id": 1}]}, "not in the YouTube-VIS format .*file_names"),
+    ):
+        (videos / "instances.json").write_text(json.dumps(document | change))
+        with pytest.raises((DatasetError, FootageError), match=message):
+            YouTubeVis(str(videos), None)
 
 
 def test_missing_parts_are_named(davis: Path, videos: Path) -> None:
@@ -224,7 +270,7 @@ def test_missing_parts_are_named(davis: Path, videos: Path) -> None:
     whole = Image.fromarray(np.full((72, 96), 255, np.uint8))
     for path in (davis / "Annotations_unsupervised/480p/bear").iterdir():
         whole.save(path)
-    with pytest.raises(DatasetError, match="bear: no object in the first mask"):
+    with pytest.raises(DatasetError, match="bear: no object in any mask"):
         Davis17(str(davis), ["bear"])
     (videos / "instances.json").unlink()
     with pytest.raises(DatasetError, match="no annotations at"):

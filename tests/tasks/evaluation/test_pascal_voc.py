@@ -91,5 +91,5 @@ def test_another_layout_or_network_is_told(tmp_path: Path) -> None:
     with pytest.raises(InputError, match="expected a dilated ResNet"):
         fine_tune_on_voc(saved_model(tmp_path / "model"), str(root), str(tmp_path / "out"))
     Image.new("P", (3, 3)).save(root / "SegmentationClass" / "a.png")
-    with pytest.raises(FootageError, match=r"classes of \(3, 3\)"):
+    with pytest.raises(FootageError, match="is 3x3, its frame 80x64"):
         VocSplit(str(root), "train").read("a")

@@ -21,7 +21,7 @@ from model.methods.gwm import GwmConfig
 from model.metrics.image import score_image
 from model.optical_flow.dis import DisEstimator
 from model.types import Segmentation
-from tasks.errors import FootageError, InputError
+from tasks.errors import InputError
 from tasks.evaluation._scores import (
     BORDER_RULE,
     GROUND_TRUTH_PER_FRAME,
@@ -138,14 +138,6 @@ def test_only_annotated_frames_are_scored(tmp_path: Path) -> None:
     scores = evaluate_sequence(ClipSegmenter(ColourMethod(), None), sequence_of(tmp_path, sparse, 8)).scores
     assert scores.frames == (1, 3, 5, 7)
     assert len(scores.values("J", LABEL_FREE)) == 4
-
-
-@pytest.mark.parametrize(("first", "message"), [(0, "equal sizes"), (2, "equal sizes"), (4, "no annotated frame")])
-def test_annotations_that_do_not_fit_are_told(tmp_path: Path, first: int, message: str) -> None:
-    _, masks = square_clip(4)
-    sequence = sequence_of(tmp_path, [*([None] * first), *(mask[:-2] for mask in masks[first:])], 4)
-    with pytest.raises(FootageError, match=message):
-        evaluate_sequence(ClipSegmenter(ColourMethod(), None), sequence)
 
 
 def test_choices_on_a_table_made_by_hand() -> None:

@@ -57,7 +57,7 @@ EXPECTED: dict[str, dict[str, str]] = {
     },
     "one-frame": {
         "ingest": "refused: too_short, 1 frames; expected at least 2",
-        "evaluate": "FootageError: too_short: sequence clip has 1 frames",
+        "evaluate": "FootageError: too_short: sequence clip has 1 frame,",
         "segment": "1 frames, chosen by appearance",
         "adapt": "not adapted: 1 frame make no pair at the gaps of the training",
     },
@@ -70,7 +70,7 @@ EXPECTED: dict[str, dict[str, str]] = {
     },
     "mixed-sizes": {
         "ingest": "refused: mixed_sizes, 00003.png is 96x60, frames before it are 96x72; expected equal sizes",
-        "evaluate": f"FootageError: {MIXED}",
+        "evaluate": "FootageError: annotation_mismatch: .*00003.png is 96x60, its frame 96x72",
         "segment": f"FootageError: {MIXED}",
         "adapt": f"FootageError: {MIXED}",
     },
