@@ -25,12 +25,18 @@ def render_report(report: EvaluationReport, pictures: Mapping[str, Sequence[Pict
     """
     published, ordered = published_scores(report.benchmark.name), report.worst_first()
     shown = [sequence for sequence in ordered if sequence.name in pictures or not report.of_images]
+    same = [
+        name
+        for name in report.choices
+        if name != LABEL_FREE and all(each.choices[name] == each.choices[LABEL_FREE] for each in report.sequences)
+    ]
     return render(
         "report.html",
         title=f"{report.benchmark.name}: {report.model.experiment}",
         report=report,
         headline=report.headline,
-        choices=[FOREGROUND_CHOICES[name] for name in report.choices],
+        choices=[FOREGROUND_CHOICES[name] for name in report.choices if name not in same],
+        same_choices=[FOREGROUND_CHOICES[name] for name in same],
         protocols={name: PROTOCOLS[name].description for name in report.protocols},
         averages={(score.measure, score.protocol, score.foreground): score for score in report.scores()},
         published=[(entry, _on_the_same_sequences(report, entry)) for entry in published],

@@ -9,7 +9,6 @@ import time
 from collections.abc import Callable, Sequence
 from concurrent.futures import ThreadPoolExecutor
 from dataclasses import dataclass
-from functools import partial
 from pathlib import Path
 
 from model.errors import GwmError
@@ -130,8 +129,11 @@ class Desk:
         """Return the file of a copy that every browser plays, which is there once ``filming`` of the clip is done."""
         opened, path = self.clip(number), Path(self._films.name) / f"{number}.mp4"
         if opened.filming is None or opened.filming.problem:
-            item = footage_of(opened.clip.folder)
-            opened.filming = self._submit(partial(write_film, item, path), opened.clip.num_frames, is_needed=False)
+            opened.filming = self._submit(
+                lambda on_frame: write_film(footage_of(opened.clip.folder), path, on_frame),
+                opened.clip.num_frames,
+                is_needed=False,
+            )
         return path
 
     def _submit(self, work: Callable[[Callable[[int], None]], None], num_frames: int, *, is_needed: bool = True) -> Job:

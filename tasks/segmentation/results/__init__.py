@@ -1,7 +1,7 @@
 """What ``segment`` writes of each clip, its formats, and the page over all of them; a later run reads it again."""
 
 from tasks.segmentation.results._cards import ClipCard, card_of
-from tasks.segmentation.results._corrected import CorrectedClip, footage_of, write_corrected
+from tasks.segmentation.results._corrected import CorrectedClip, write_corrected
 from tasks.segmentation.results._finished import (
     cuts_of,
     name_request,
@@ -13,6 +13,7 @@ from tasks.segmentation.results._finished import (
 from tasks.segmentation.results._formats import MASK_FORMATS, add_formats, missing_formats, require_formats
 from tasks.segmentation.results._gallery import refresh_gallery, write_gallery
 from tasks.segmentation.results._records import record_of, write_records
+from tasks.segmentation.results._relink import footage_of
 from tasks.segmentation.results._result_folder import (
     CORRECTIONS_FILE,
     CORRECTIONS_FOLDER,

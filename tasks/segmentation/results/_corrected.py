@@ -14,12 +14,13 @@ from numpy.typing import NDArray
 
 from model.foreground import Grouping
 from tasks.errors import FootageError
-from tasks.footage import DecodeOptions, FootageItem, discover, iterate_frames
+from tasks.footage import DecodeOptions, FootageItem, iterate_frames
 from tasks.segmentation.masks import SegmentedFrame
 from tasks.segmentation.provenance import PROVENANCE_FILE, parse_provenance
 from tasks.segmentation.results._finished import read_any_summary
 from tasks.segmentation.results._formats import add_formats
 from tasks.segmentation.results._records import objects_of, write_records
+from tasks.segmentation.results._relink import footage_of
 from tasks.segmentation.results._result_folder import RESULT_FILE
 from tasks.segmentation.results._write import ClipSummary, DrawnFrame, write_drawn
 from tasks.visualisation.pictures import objects_overlay
@@ -41,14 +42,6 @@ class CorrectedClip:
     ids: Callable[[int], NDArray[np.uint8]]
     names: Mapping[int, str]
     record: Mapping[str, Any]
-
-
-def footage_of(result: Path) -> FootageItem:
-    """Return the footage that a result was made from; reading it tells whether it is still there."""
-    if summary := read_any_summary(result)[1]:
-        return FootageItem(uri=summary.source, clip=result.name, kind=summary.kind)
-    source = str(json.loads((result / RESULT_FILE).read_bytes())["source"])  # earlier releases wrote no summary
-    return replace(discover([source]).items[0], clip=result.name)
 
 
 def write_corrected(

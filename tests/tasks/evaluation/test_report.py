@@ -27,6 +27,7 @@ from tasks.evaluation._sequence import PictureRow
 from tasks.evaluation.benchmarks import BENCHMARKS, Benchmark
 from tasks.visualisation.pages import curve, data_uri, percent, render
 from tasks.visualisation.pictures import jpeg_bytes
+from tests.browser import chromium
 
 MODEL = EvaluatedModel(
     reference="models:/<b>me</b>@champion", weights_sha256="ab" * 32, experiment="tiny", num_segments=4
@@ -112,9 +113,25 @@ def test_page_is_one_file_without_scripts() -> None:
 def test_the_headline_comes_before_all_that_needed_labels(found: EvaluationReport) -> None:
     page = render_report(found, {})
     body = page[page.index("<body>") :]
-    assert body.index("without labels") < body.index("62.5") < body.index("with labels")
-    assert body.count("with labels") >= 3
+    assert body.index("without labels") < body.index("62.5") < body.index("<details>") < body.index("with labels")
     assert all(FOREGROUND_CHOICES[name].title in body.lower() for name in found.choices)
+
+
+def test_a_laptop_screen_shows_the_headline_once_and_cuts_nothing_off() -> None:
+    dog = sequence("dog", 0.625)
+    oracle = sequence("dog", 0.875).choices[LABEL_FREE]
+    found = report(replace(dog, choices={**dog.choices, ORACLE_PER_FRAME: oracle}), sequence("libby", 0.225))
+    found = replace(found, job=EvaluationJob(model_uri="", crf="gwm"))
+    with chromium() as browser:
+        page = browser.new_page(viewport={"width": 1366, "height": 768})
+        page.set_content(render_report(found, {"dog": [picture_row(2, *"abcdefg")]}))
+        shown = page.inner_text("body")
+        assert (shown.count("42.5"), "87.5" in shown, "beside this page" in shown) == (1, False, False)
+        for summary in page.locator("summary").all():
+            summary.click()
+        assert "87.5" in page.inner_text("body")
+        cut = "[...document.querySelectorAll('html, .scroll, .strips')].filter(e => e.scrollWidth > e.clientWidth)"
+        assert page.evaluate(f"{cut}.length") == 0
 
 
 def test_worst_sequence_and_worst_frame_come_first() -> None:

@@ -7,7 +7,7 @@ from pathlib import Path
 import numpy as np
 import pytest
 
-from tasks.errors import DatasetError
+from tasks.errors import DatasetError, FootageError
 from tasks.evaluation.benchmarks import open_benchmark
 from tasks.review import Desk
 from tests.tasks.support.two_squares import pictures, segmented, write_video
@@ -29,3 +29,24 @@ def test_clips_that_a_person_saved_are_a_benchmark(tmp_path: Path) -> None:
     assert mask is not None
     assert mask[5, 5:60].all()
     assert np.array_equal(mask[20:], red[1][20:])
+
+
+@pytest.mark.parametrize("place", ["videos/owl.mp4", "day 1/raw/owl.mp4", "renamed.mp4"])
+def test_results_that_moved_with_their_videos_are_found_by_content(tmp_path: Path, place: str) -> None:
+    old, new = tmp_path / "old", tmp_path / "new"
+    (old / "videos").mkdir(parents=True)
+    with Desk(segmented([write_video(old / "videos/owl.mp4", 4)], old / "out")) as desk:
+        desk.save(0)
+    old.rename(new)
+    (new / place).parent.mkdir(parents=True, exist_ok=True)
+    (new / "videos/owl.mp4").rename(new / place)
+    write_video(new / "owl.mp4", 3)  # other footage under the same name
+    (owl,) = open_benchmark("reviewed", str(new / "out")).sequences
+    assert owl.footage.uri == str(new / place)
+    with Desk(new / "out") as desk:
+        assert desk.clip(0).correct({"do": "stroke", "frame": 1, "points": [[5, 5], [60, 5]], "radius": 4})
+        saving = desk.save(0)
+    assert (saving.is_done, saving.problem) == (True, "")
+    (new / place).unlink()
+    with pytest.raises(FootageError, match=f"copy or link it to {new}/owl.mp4"):
+        open_benchmark("reviewed", str(new / "out"))

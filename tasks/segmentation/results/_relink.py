@@ -1,0 +1,90 @@
+"""Finds the footage of a result, also after both were copied or moved elsewhere.
+
+A result records the absolute path and the SHA-256 of its footage. If the footage has moved, it is searched near the
+result, and a candidate is accepted only if its hash matches.
+"""
+
+from __future__ import annotations
+
+import json
+import os
+from collections.abc import Iterator
+from contextlib import suppress
+from dataclasses import replace
+from functools import lru_cache
+from itertools import chain, islice
+from pathlib import Path
+
+from tasks.errors import FootageError, InputError
+from tasks.footage import FootageItem, discover, stamp_of, video_id
+from tasks.segmentation.provenance import PROVENANCE_FILE, parse_provenance
+from tasks.segmentation.results._finished import read_any_summary
+from tasks.segmentation.results._result_folder import RESULT_FILE
+
+_MAX_ENTRIES = 20_000  # listed in a search: the results may lie in a home directory
+_MAX_RENAMED = 50  # files of another name that are hashed
+
+
+def footage_of(result: Path) -> FootageItem:
+    """Return the footage that the result folder of one clip was made from.
+
+    Raises:
+        FootageError: "not_found" if it is neither at its recorded path nor near the result.
+    """
+    summary = read_any_summary(result)[1]  # early releases wrote none
+    source = summary.source if summary else str(json.loads((result / RESULT_FILE).read_bytes())["source"])
+    if "://" not in source and (moved := _find_moved(Path(source), result.resolve())):
+        return replace(moved, clip=result.name)
+    if "://" not in source and not os.path.exists(source):
+        raise FootageError(
+            "not_found",
+            f"the footage of {result.name} is no longer at {source}, and no file near the results has the same "
+            f"content; copy or link it to {result.resolve().parent.parent / Path(source).name}",
+        )
+    if summary:
+        return FootageItem(uri=source, clip=result.name, kind=summary.kind)
+    return replace(discover([source]).items[0], clip=result.name)
+
+
+def _find_moved(source: Path, result: Path) -> FootageItem | None:
+    """Return the footage if it is not at ``source`` any more, or if another file has taken its place there."""
+    tails = [Path(*source.parts[start:]) for start in range(1, len(source.parts))]
+    relative = [path for folder in result.parents for tail in tails if os.path.exists(path := folder / tail)]
+    relative = [path for path in relative if path not in (source, result)]
+    is_there, file = os.path.exists(source), result / PROVENANCE_FILE
+    if (is_there and not relative) or not file.exists():
+        return None  # the usual case needs no hashing
+    expected = parse_provenance(file.read_bytes(), str(file)).source_sha256
+    for path in [source, *relative] if is_there else chain(relative, _search(source, result.parent.parent)):
+        with suppress(InputError, FootageError):
+            found = discover([str(path)]).items[0]
+            for item in (found, replace(found, annotation_uri=None)):  # a folder's hash covers its annotations
+                if _hash(item, stamp_of(item)) == expected:
+                    return item
+    return None
+
+
+def _search(source: Path, top: Path) -> Iterator[Path]:
+    """Yield what has the name of ``source`` below ``top``, then some other files with its extension."""
+    entries = list(islice(_breadth_first(top), _MAX_ENTRIES))
+    yield from (path for path in entries if path.name == source.name)
+    if source.suffix:
+        yield from islice((path for path in entries if path.suffix == source.suffix), _MAX_RENAMED)
+
+
+def _breadth_first(top: Path) -> Iterator[Path]:
+    """Yield the entries below a folder, nearest first, without entering results, links and hidden folders."""
+    folders = [top]
+    for folder in folders:
+        with suppress(OSError):
+            for path in sorted(folder.glob("[!.]*")):
+                if not os.path.exists(path / RESULT_FILE):
+                    yield path
+                    if path.is_dir() and not path.is_symlink():
+                        folders.append(path)
+
+
+@lru_cache(maxsize=1024)
+def _hash(item: FootageItem, stamp: str | None) -> str:
+    """Return the SHA-256 of footage; ``stamp`` invalidates the cache when a file changes."""
+    return video_id(item)
