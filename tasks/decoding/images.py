@@ -125,7 +125,7 @@ def over_checkerboard(image: NDArray[np.uint8], alpha: NDArray[np.uint8]) -> NDA
 
     Any solid background would hide a figure of the same colour. The static texture also anchors optical flow.
     """
-    if alpha.min() == _WHITE:
+    if alpha.min() == 255:
         return np.ascontiguousarray(image)
     side = max(2, max(alpha.shape) // _CHECKERS_PER_SIDE)
     rows, columns = ((np.arange(length) // side % 2).astype(np.uint8) for length in alpha.shape)

@@ -64,13 +64,14 @@ def require_size(name: str, size: tuple[int, ...], expected: tuple[int, ...]) ->
 def _check_frames(sequence: BenchmarkSequence, protocol: str) -> None:
     """Require that annotations pair up with frames, and that the headline's protocol counts at least one."""
     count, footage = len(sequence.annotations), sequence.footage
+    num_frames = 1 if footage.kind == "image" else probe(footage).num_frames
     numbers = [index for index, files in enumerate(sequence.annotations) if files is not None]
     if not numbers:
         raise FootageError(
             "annotation_mismatch",
             f"sequence {sequence.name} has no annotated frame to score; expected masks named like its frames",
         )
-    if footage.kind != "image" and probe(footage).num_frames != count:  # a video's header may be inexact
+    if num_frames != count:  # a video's header may be inexact
         decoded = sum(1 for _ in iterate_frames(footage, DecodeOptions(max_side=16)))
         if decoded != count:
             raise FootageError(

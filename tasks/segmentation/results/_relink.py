@@ -23,6 +23,7 @@ from tasks.segmentation.results._result_folder import RESULT_FILE
 
 _MAX_ENTRIES = 20_000  # listed in a search: the results may lie in a home directory
 _MAX_RENAMED = 50  # files of another name that are hashed
+_exists = os.path.exists  # unlike Path.exists, false in a folder that may not be read
 
 
 def footage_of(result: Path) -> FootageItem:
@@ -35,7 +36,7 @@ def footage_of(result: Path) -> FootageItem:
     source = summary.source if summary else str(json.loads((result / RESULT_FILE).read_bytes())["source"])
     if "://" not in source and (moved := _find_moved(Path(source), result.resolve())):
         return replace(moved, clip=result.name)
-    if "://" not in source and not os.path.exists(source):
+    if "://" not in source and not _exists(source):
         raise FootageError(
             "not_found",
             f"the footage of {result.name} is no longer at {source}, and no file near the results has the same "
@@ -49,9 +50,9 @@ def footage_of(result: Path) -> FootageItem:
 def _find_moved(source: Path, result: Path) -> FootageItem | None:
     """Return the footage if it is not at ``source`` any more, or if another file has taken its place there."""
     tails = [Path(*source.parts[start:]) for start in range(1, len(source.parts))]
-    relative = [path for folder in result.parents for tail in tails if os.path.exists(path := folder / tail)]
+    relative = [path for folder in result.parents for tail in tails if _exists(path := folder / tail)]
     relative = [path for path in relative if path not in (source, result)]
-    is_there, file = os.path.exists(source), result / PROVENANCE_FILE
+    is_there, file = _exists(source), result / PROVENANCE_FILE
     if (is_there and not relative) or not file.exists():
         return None  # the usual case needs no hashing
     expected = parse_provenance(file.read_bytes(), str(file)).source_sha256
@@ -78,7 +79,7 @@ def _breadth_first(top: Path) -> Iterator[Path]:
     for folder in folders:
         with suppress(OSError):
             for path in sorted(folder.glob("[!.]*")):
-                if not os.path.exists(path / RESULT_FILE):
+                if not _exists(path / RESULT_FILE):
                     yield path
                     if path.is_dir() and not path.is_symlink():
                         folders.append(path)

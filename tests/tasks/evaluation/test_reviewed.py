@@ -48,5 +48,5 @@ def test_results_that_moved_with_their_videos_are_found_by_content(tmp_path: Pat
         saving = desk.save(0)
     assert (saving.is_done, saving.problem) == (True, "")
     (new / place).unlink()
-    with pytest.raises(FootageError, match=f"copy or link it to {new}/owl.mp4"):
+    with pytest.raises(FootageError, match=f"copy or link it to {new}/{Path(place).name}"):
         open_benchmark("reviewed", str(new / "out"))

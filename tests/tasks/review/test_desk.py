@@ -97,7 +97,8 @@ def test_a_part_that_an_object_has_lost_goes_back_to_it(out: Path) -> None:
 
 
 def test_a_copy_for_the_browser_says_why_it_failed(out: Path, tmp_path: Path) -> None:
-    (tmp_path / "b9.mp4").unlink()
+    for video in tmp_path.glob("*.mp4"):  # they have the same content, so any would stand in for b9.mp4
+        video.unlink()
     with Desk(out) as desk:
         desk.film(0)
         job = desk.clip(0).filming
