@@ -25,10 +25,17 @@ def export_stored(
     max_tar_bytes: int = DEFAULT_TAR_BYTES,
     masks: str | None = None,
 ) -> dict[str, Any]:
-    """Export a dataset version into ``out``; if it is interrupted, another run continues.
+    """Export a dataset version. If the export is interrupted, another run resumes it.
 
-    output: webdataset or frames. version: the newest when None. gaps: whose optical flow is written: a preset, a list
-    such as 1,-1, or none; all that every clip has when None. masks: by what method; the latest of each clip when None.
+    Args:
+        dataset: Path or URI of the dataset.
+        output: The format: webdataset or frames.
+        out: Folder or URI to write to.
+        version: Dataset version; by default the newest.
+        gaps: Frame gaps whose optical flow is exported: a preset, a list such as 1,-1, or none. By default, all gaps
+            that every clip has.
+        max_tar_bytes: Size limit of one WebDataset tar file.
+        masks: Name of the method whose masks are exported; by default each clip's latest masks.
     """
     summary = write_export(dataset, version, output, out, gaps, max_tar_bytes, masks)
     publish_export(summary)
@@ -63,5 +70,5 @@ def write_export(
 
 @task
 def publish_export(summary: dict[str, Any]) -> None:
-    """Attach a table of what was written to the flow run."""
+    """Attach a summary table to the flow run."""
     publish_table([summary], key="export", description=f"Exported {summary['dataset']} to {summary['uri']}")

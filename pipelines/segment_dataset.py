@@ -1,4 +1,4 @@
-"""Flow ``segment-dataset``: find the objects in the clips of a dataset that have no masks yet."""
+"""Flow ``segment-dataset``: segment the clips of a dataset that have no masks yet."""
 
 from __future__ import annotations
 
@@ -26,12 +26,18 @@ def segment_stored(
     redo: bool = True,
     allow_empty: bool = False,
 ) -> dict[str, Any]:
-    """Find the objects in all clips of a dataset that have no masks by today's method.
+    """Segment all clips of a dataset that have no masks by the chosen method, and store the masks in the dataset.
 
-    model: reference; None finds whole things that move. quick: looks less closely. resting: marks what could move, too.
-    redo: makes masks anew that an earlier version of the model, or an earlier release, has made.
-    allow_empty: no dataset is not an error; for schedules that begin before the first ingest.
-    Returns how many clips got masks, how many had them, and why others have none.
+    Args:
+        dataset: Path or URI of the dataset.
+        model: Reference of a trained model; by default the default pipeline runs.
+        quick: Trade accuracy for speed.
+        resting: Also segment stationary objects that could move, such as people and animals.
+        redo: Replace masks made by another version of the model, or by an earlier release.
+        allow_empty: Succeed if there is no dataset yet, for schedules that start before the first ingest.
+
+    Returns:
+        The number of clips that were segmented and that already had masks, and the error of each failed clip.
     """
     if allow_empty and not has_dataset(dataset):
         return {"num_made": 0, "num_there": 0, "failed": {}}
@@ -47,7 +53,7 @@ def segment_stored(
 
 @task(**retried(2, 10))
 def has_dataset(dataset: str) -> bool:
-    """Tell whether anything was ingested yet."""
+    """Return whether anything was ingested yet."""
     exists = dataset_exists(dataset)
     if not exists:
         get_run_logger().warning("nothing to segment: there is no dataset at %s yet", dataset)
@@ -56,21 +62,22 @@ def has_dataset(dataset: str) -> bool:
 
 @task(**retried(10))
 def segment_clips(dataset: str, folder: str | None, options: SegmentOptions, redo: bool) -> dict[str, Any]:
-    """Segment what has no masks; a retry does only the rest. folder: of the model; None takes those that came along."""
+    """Segment the clips without masks, with the model in ``folder`` if any. A retry does only the remainder."""
     began, num_frames = time.monotonic(), 0
     with Progress("segment", key="segment") as progress:
 
-        def tell(clip: StoredClip, done: int, total: int) -> None:
+        def report(clip: StoredClip, done: int, total: int) -> None:
             nonlocal num_frames
             seconds, num_frames = time.monotonic() - began, num_frames + clip.num_frames
             left = timedelta(seconds=round(seconds / done * (total - done)))
             progress(done, total, f"clips, {num_frames / seconds:.1f} frames/s, {left} left, {clip.clip}")
 
-        found = segment_dataset(dataset, options, load_settings(), folder=folder, redo=redo, on_clip=tell)
+        found = segment_dataset(dataset, options, load_settings(), folder=folder, redo=redo, on_clip=report)
     return {**vars(found), "method": str(found.method)}
 
 
 @task
 def publish_masks(result: dict[str, Any]) -> None:
-    """Attach a table of what was done to the flow run."""
-    publish_facts(result, key="masks", description=f"Masks of {result['uri']} by {result['method']}")
+    """Attach a summary table to the flow run."""
+    counts = f"segmented {result['num_made']}, skipped {result['num_there']}, failed {len(result['failed'])}"
+    publish_facts(result, key="masks", description=f"Masks of {result['uri']} by {result['method']}: {counts}")

@@ -1,4 +1,4 @@
-"""Flow ``verify-dataset``: compare every shard with the log, and a sample of videos with their footage."""
+"""Flow ``verify-dataset``: check every shard against the Delta log, and a sample of videos against their footage."""
 
 from __future__ import annotations
 
@@ -11,6 +11,7 @@ from pipelines.runtime.parameters import Natural
 from tasks.dataset import open_dataset
 from tasks.errors import DatasetError
 from tasks.inspection.verify import VerifyReport, verify_dataset
+from tasks.text import plural
 
 PROBLEMS_IN_ERROR = 20  # the table of the flow run lists all
 
@@ -24,10 +25,15 @@ def verify_stored(
     weights: str | None = None,
     fail: bool = True,
 ) -> VerifyReport:
-    """Check a dataset version.
+    """Check the integrity of a dataset version.
 
-    version: the newest when None. sample: share or number of videos, such as 1% or 20. weights: of the flow estimator,
-    if they are your own. fail: let the flow run fail when something differs.
+    Args:
+        dataset: Path or URI of the dataset.
+        version: Dataset version; by default the newest.
+        sample: Percentage or number of videos to rebuild from their footage and compare, such as 1% or 20.
+        seed: Selects the sample.
+        weights: Weights of the optical flow estimator, if the dataset was ingested with your own.
+        fail: Fail the flow run if anything differs.
     """
     report = check(dataset, version, sample, seed, weights)
     publish_problems(report)
@@ -68,13 +74,13 @@ def problem_rows(report: VerifyReport) -> list[dict[str, Any]]:
 
 def verdict(report: VerifyReport) -> str:
     """Return a sentence that says how much was checked and how much differs."""
-    found = f"{len(report.problems)} problems" if report.problems else "nothing differs"
+    found = plural(len(report.problems), "problem") if report.problems else "nothing differs"
     if not report.is_sound and not report.problems:
         found = "the footage of all sampled videos is gone"
-    compared = f"{report.num_compared} of {report.num_sampled} sampled videos made again"
+    compared = f"{report.num_compared} of {plural(report.num_sampled, 'sampled video')} rebuilt"
     if report.num_frames:
         compared += (
-            f" ({report.num_frames} frames, {report.num_equal} pictures bit for bit, optical flow to within "
+            f" ({report.num_frames} frames, {report.num_equal} images identical, optical flow to within "
             f"{report.max_flow_px:.4f} px)"
         )
-    return f"{report.uri} version {report.version}: {found}; {report.num_shards} shards read, {compared}"
+    return f"{report.uri} version {report.version}: {found}; {plural(report.num_shards, 'shard')} read, {compared}"

@@ -1,8 +1,8 @@
-"""Moves finished shards from their temporary files into the dataset: by a rename on a disk, by an upload elsewhere.
+"""Moves finished shards from their temporary files into the dataset: by rename on a disk, otherwise by upload.
 
-A thread moves a shard while the next one is written. The last shard of a video waits for ``flush``, since the video may
-still turn out to be unusable: most videos have one shard, and then nothing was uploaded in vain. Shards that were
-uploaded are not visible, and ``gwm vacuum`` removes them.
+A background thread moves one shard while the next is written. The last shard of a video waits for ``flush``, since the
+video may still be rejected; most videos have a single shard, so nothing is then uploaded in vain. Uploaded shards are
+invisible until they are published, and ``gwm vacuum`` deletes those that never are.
 """
 
 from __future__ import annotations
@@ -18,21 +18,21 @@ from tasks.storage import PART_BYTES, Location, hash_file, patiently
 
 @dataclass(frozen=True, kw_only=True)
 class FinishedShard:
-    """A complete shard in a temporary file. sha256: of its bytes. target: its place in the dataset."""
+    """A complete shard in a temporary ``file``, with the hash of its bytes and its ``target`` in the dataset."""
 
     file: Path
     sha256: str
     target: Location
 
     def deliver(self) -> None:
-        """Move the file to its place. Raises StorageError when that fails."""
+        """Move the file to its target. Raises StorageError on failure."""
         try:
             if self.target.is_local:
                 self.file.replace(self.target.local_path)
             else:
-                patiently(lambda: _upload(self))  # the shard may hold an hour of work
+                patiently(lambda: _upload(self))  # retried, since the shard may hold an hour of work
         except OSError as error:
-            raise StorageError(f"can not write {self.target.uri}: {error}; is there room, and permission?") from error
+            raise StorageError(f"can not write {self.target.uri}: {error}; check free space and permissions") from error
         finally:
             self.discard()
 
@@ -42,18 +42,18 @@ class FinishedShard:
 
 
 class Outbox:
-    """Delivers finished shards, one at a time. At its end as a context manager it discards shards that still wait.
+    """Delivers finished shards one at a time. On leaving the context, undelivered shards are discarded.
 
-    At most three shards are on this machine's disk: one is uploaded, one waits, and one is being written.
+    At most three shards are on the local disk: one being uploaded, one waiting, and one being written.
     """
 
     def __init__(self) -> None:
         self._newest: FinishedShard | None = None
-        self._under_way: Future[None] | None = None
+        self._pending: Future[None] | None = None
         self._thread = ThreadPoolExecutor(1, "deliver-shard")
 
     def put(self, shard: FinishedShard) -> None:
-        """Add a shard, and begin to deliver the one before it. Raises the error of an earlier delivery."""
+        """Add a shard and start delivering the previous one. Raises the error of an earlier delivery."""
         before, self._newest = self._newest, shard
         if before is not None:
             self._begin(before)
@@ -79,18 +79,18 @@ class Outbox:
         except BaseException:
             shard.discard()
             raise
-        self._under_way = self._thread.submit(shard.deliver)
+        self._pending = self._thread.submit(shard.deliver)
 
     def _wait(self) -> None:
-        under_way, self._under_way = self._under_way, None
-        if under_way is not None:
-            under_way.result()
+        pending, self._pending = self._pending, None
+        if pending is not None:
+            pending.result()
 
 
 def _upload(shard: FinishedShard) -> None:
-    """Upload a shard, and check that the object has the same bytes.
+    """Upload a shard and verify the stored object.
 
-    An existing object of this name is replaced: its bytes are the same, and ``gwm vacuum`` must see that it is in use.
+    An existing object of this name has the same bytes, but is overwritten so that ``gwm vacuum`` sees it as recent.
     """
     target = shard.target
     target.upload(shard.file)
@@ -103,7 +103,7 @@ def _upload(shard: FinishedShard) -> None:
     if not has_arrived:
         raise StorageError(
             f"{target.uri} has {info.get('size')} bytes with ETag {info.get('ETag')}, other than the "
-            f"{shard.file.stat().st_size} bytes that were uploaded; check the store, and run again to upload them anew"
+            f"{shard.file.stat().st_size} bytes that were uploaded; check the store, and run again to repeat the upload"
         )
 
 

@@ -1,12 +1,12 @@
-"""The perceptual fingerprint of a clip; copies that were encoded again, scaled or trimmed have a similar one.
+"""Perceptual video hashing: re-encoded, rescaled or trimmed copies of a clip have similar fingerprints.
 
-A clip is cut into ``NUM_PARTS`` parts of equal length. The frames of each part are averaged, and each average is
-hashed by pHash (64 bits: the signs of the low frequencies of a 32x32 picture). Averaging over time follows Esmaeili,
+A clip is split into ``NUM_PARTS`` parts of equal length. The frames of each part are averaged, and each average is
+hashed with pHash (64 bits from the low DCT frequencies of a 32x32 image). Temporal averaging follows Esmaeili,
 Fatourechi and Ward, "A robust and fast video copy detection system using content-based fingerprinting" (IEEE TIFS
 2011): the average hardly depends on which frames a copy kept.
 
-Two fingerprints are compared by the number of bits that differ, out of ``NUM_BITS``. On ten real sequences copies
-differed in at most 20 bits, different sequences in at least 100, and the two halves of one sequence in at least 58.
+Fingerprints are compared by Hamming distance. ``MAX_DISTANCE`` lies between that of copies (up to about 20 bits) and
+that of different parts of one sequence (about 60 and more) or of different sequences (100 and more).
 """
 
 from __future__ import annotations
@@ -22,36 +22,36 @@ NUM_BITS = 64 * NUM_PARTS
 NUM_BYTES = NUM_BITS // 8
 
 MAX_DISTANCE = 31
-"""Bits in which the fingerprints of near-duplicates differ at most."""
+"""Largest Hamming distance between the fingerprints of near-duplicates."""
 
 SIDE = 32
-"""Rows and columns of the pictures that are averaged, which is the size that pHash works on."""
+"""Side of the thumbnails that are averaged, which is the size that pHash works on."""
 
 MIN_CONTRAST = 2.0
-"""Standard deviation, in grey levels, that each average needs: without contrast all clips look alike."""
+"""Minimum standard deviation of each average, in grey levels: without contrast, all clips hash alike."""
 
-_MAX_BINS = 16 * NUM_PARTS  # the borders of parts are exact to half a bin
+_MAX_BINS = 16 * NUM_PARTS  # the boundaries of the parts are accurate to half a bin
 
-Picture = NDArray[np.float32]
+Thumbnail = NDArray[np.float32]
 
 
 class FingerprintBuilder:
-    """Takes the frames of a clip one by one; memory is bounded by ``_MAX_BINS`` small pictures."""
+    """Accumulates the frames of a clip of unknown length in at most ``_MAX_BINS`` sums of thumbnails."""
 
     def __init__(self) -> None:
-        self._bins: list[tuple[Picture, int]] = []
-        self._span = 1  # frames of a full bin
+        self._bins: list[tuple[Thumbnail, int]] = []
+        self._span = 1  # frames in a full bin
 
     def add(self, grey: NDArray[np.uint8]) -> None:
-        """Take the next frame, uint8 [H, W], of any size."""
-        picture = np.asarray(cv2.resize(grey, (SIDE, SIDE), interpolation=cv2.INTER_AREA), dtype=np.float32)
+        """Add the next frame, uint8 [H, W], of any size."""
+        thumbnail = np.asarray(cv2.resize(grey, (SIDE, SIDE), interpolation=cv2.INTER_AREA), dtype=np.float32)
         if self._bins and self._bins[-1][1] < self._span:
-            self._bins[-1] = _sum(self._bins[-1], (picture, 1))
+            self._bins[-1] = _sum(self._bins[-1], (thumbnail, 1))
         else:
             if len(self._bins) == _MAX_BINS:
                 self._bins = [_sum(*self._bins[at : at + 2]) for at in range(0, _MAX_BINS, 2)]
                 self._span *= 2
-            self._bins.append((picture, 1))
+            self._bins.append((thumbnail, 1))
 
     def finish(self) -> bytes | None:
         """Return the fingerprint, NUM_BYTES long; None without frames, or if a part has too little contrast."""
@@ -64,22 +64,22 @@ class FingerprintBuilder:
 
 
 def near_duplicates(stored: NDArray[np.uint64], wanted: bytes) -> list[tuple[int, int]]:
-    """Return (number, distance) of the fingerprints within MAX_DISTANCE of ``wanted``, nearest first.
+    """Return (index, distance) of the stored fingerprints within MAX_DISTANCE of ``wanted``, nearest first.
 
-    stored: one fingerprint a column, [4, N]. A million take some 10 ms, so there is no index.
+    ``stored`` has one fingerprint per column, [4, N]. A linear scan of a million takes about 10 ms, so it has no index.
     """
     distances = np.bitwise_count(stored ^ np.frombuffer(wanted, np.uint64)[:, None]).sum(axis=0, dtype=np.uint16)
     near = np.flatnonzero(distances <= MAX_DISTANCE)
     return sorted(zip(near.tolist(), distances[near].tolist(), strict=True), key=lambda found: found[1])
 
 
-def _phash(picture: Picture) -> NDArray[np.bool_]:
-    image = Image.fromarray(np.rint(picture).clip(0, 255).astype(np.uint8))
+def _phash(thumbnail: Thumbnail) -> NDArray[np.bool_]:
+    image = Image.fromarray(np.rint(thumbnail).clip(0, 255).astype(np.uint8))
     return np.asarray(imagehash.phash(image, hash_size=8, highfreq_factor=SIDE // 8).hash, dtype=np.bool_)
 
 
-def _averages(bins: list[tuple[Picture, int]]) -> list[Picture]:
-    """Return one average per part. A bin belongs to the part that its middle is in; an empty part takes the nearest."""
+def _averages(bins: list[tuple[Thumbnail, int]]) -> list[Thumbnail]:
+    """Return one average per part. A bin belongs to the part of its midpoint; an empty part uses the nearest bin."""
     counts = np.array([count for _, count in bins])
     middles = (np.cumsum(counts) - counts / 2) / counts.sum()
     parts = np.minimum((middles * NUM_PARTS).astype(int), NUM_PARTS - 1)
@@ -93,5 +93,5 @@ def _averages(bins: list[tuple[Picture, int]]) -> list[Picture]:
     return averages
 
 
-def _sum(first: tuple[Picture, int], second: tuple[Picture, int]) -> tuple[Picture, int]:
+def _sum(first: tuple[Thumbnail, int], second: tuple[Thumbnail, int]) -> tuple[Thumbnail, int]:
     return first[0] + second[0], first[1] + second[1]

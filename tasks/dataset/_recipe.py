@@ -1,4 +1,4 @@
-"""The recipe of an ingest: all settings that change the stored rows of a video. Every row contains it."""
+"""The recipe of an ingest: all settings that affect the stored rows of a video. It is stored in every row."""
 
 from __future__ import annotations
 
@@ -12,12 +12,16 @@ from tasks.ingest_options import ShotDetection
 
 
 class Recipe(BaseModel):
-    """The same footage and the same recipe give the same rows.
+    """Ingest settings. The same footage and the same recipe give the same rows.
 
-    fps: frames per second that are kept; None keeps all. max_side: larger frames are shrunk to this longer side.
-    jpeg_quality: of frames that are not JPEG files already. gaps: frame gaps with optical flow; empty where
-    flow_estimator is ``none``. flow_weights_sha256: of the estimator's weights, if it has any.
-    shots: see ``RecipeRequest``. schema_version: of the columns, and of the code that fills them.
+    Attributes:
+        fps: frames per second to keep; None keeps all frames.
+        max_side: larger frames are downscaled to this longer side, in pixels.
+        jpeg_quality: for frames that are not JPEG files already.
+        gaps: frame gaps over which optical flow is stored; empty if ``flow_estimator`` is ``none``.
+        flow_weights_sha256: hash of the estimator's weights, if it has any.
+        shots: how videos are split at cuts; see ``RecipeRequest``.
+        schema_version: version of the columns and of the code that fills them.
     """
 
     model_config = ConfigDict(frozen=True, extra="forbid")
@@ -40,7 +44,7 @@ class Recipe(BaseModel):
         return tuple(sorted(gaps, key=lambda gap: (abs(gap), gap < 0)))
 
     @model_validator(mode="after")
-    def _gaps_where_flow_is(self) -> Recipe:
+    def _gaps_match_estimator(self) -> Recipe:
         if bool(self.gaps) == (self.flow_estimator == "none"):
             raise ValueError(f"gaps={self.gaps} with flow_estimator={self.flow_estimator}: expected gaps, unless none")
         return self

@@ -1,8 +1,8 @@
-"""Facts about whole clips, in the table ``<dataset>/clips``: how much moves in a clip, and which clips look alike.
+"""Per-clip statistics in the table ``<dataset>/clips``: the amount of motion, and near-duplicates.
 
-Rows are written before the frames are published, so every clip that can be trained on has one. A row does not mean that
-the clip is still in the dataset: the table of frames decides that. Clips of schema version 1 have no row. ``clip`` and
-``source`` are the names under which the clip was first ingested; after a rename, ``frames`` has the new ones.
+A clip's row is written before its frames are published, so every clip that can be trained on has one. A row does not
+imply that the clip is still in the dataset: the frames table decides that. Clips of schema version 1 have no row.
+``clip`` and ``source`` are the names at first ingest; after a rename, only ``frames`` has the new ones.
 """
 
 from __future__ import annotations
@@ -54,8 +54,7 @@ _SAME_CLIP = "old.video_id = new.video_id and old.recipe_hash = new.recipe_hash 
 STATIC_MOTION = 1e-4
 """Mean motion below which a clip counts as static: a tenth of a pixel per frame at 480x854.
 
-Still pictures that were encoded as videos of common quality, some with sensor noise, measured 6e-6 to 1.0e-4, the
-calmest of ten real sequences 1.8e-3.
+Still images encoded as video, even with sensor noise, stay at or below it. Calm real footage is over ten times higher.
 """
 
 _EVERY = 4  # the mean of optical flow is taken over every fourth row and column
@@ -65,12 +64,15 @@ _EVERY = 4  # the mean of optical flow is taken over every fourth row and column
 class ClipFacts:
     """Measurements of one clip.
 
-    first_frame: index of the clip's first frame in the video. seconds: from the first to the last frame.
-    mean_motion: displacement per frame as a share of the frame's diagonal, averaged over all pixels and frames; None
-        without optical flow.
-    too_short: no frame has optical flow over every gap. is_static: less motion than STATIC_MOTION.
-    fingerprint: see ``_fingerprint.py``; None for a clip without contrast.
-    num_damaged: frames of which the recording had lost parts, which the decoder filled in.
+    Attributes:
+        first_frame: index of the clip's first frame in the video.
+        seconds: time from the first to the last frame.
+        mean_motion: displacement per frame as a fraction of the frame's diagonal, averaged over all pixels and frames;
+            None without optical flow.
+        too_short: no frame has optical flow over every gap.
+        is_static: ``mean_motion`` is below STATIC_MOTION.
+        fingerprint: perceptual hash (``_fingerprint.py``); None for a clip without contrast.
+        num_damaged: frames with missing data that the decoder concealed.
     """
 
     video_id: str
@@ -94,9 +96,9 @@ def frames_of_all_gaps(gaps: Sequence[int]) -> int:
 
 
 class ClipObserver:
-    """Measures a clip while its rows are made, without keeping frames.
+    """Measures a clip while its rows are produced, without keeping frames.
 
-    num_clamped: components of optical flow that were too long to be stored.
+    ``num_clamped`` counts the optical flow components that exceeded the storable range.
     """
 
     def __init__(self, label: VideoLabel, first_frame: int = 0) -> None:
@@ -114,7 +116,7 @@ class ClipObserver:
     def see(
         self, row: FrameRow, image: NDArray[np.uint8], flow: NDArray[np.float32] | None, *, is_damaged: bool = False
     ) -> None:
-        """Add the next row. image: RGB [H, W, 3]. flow: optical flow [2, H, W] over ``gap``."""
+        """Add the next row, with its RGB ``image`` [H, W, 3] and its optical ``flow`` [2, H, W] over ``gap``."""
         if flow is not None:
             lengths = np.hypot(*flow[:, ::_EVERY, ::_EVERY])
             self._motion += float(lengths.mean(dtype=np.float64)) / abs(self.gap) / hypot(row.width, row.height)
@@ -148,7 +150,7 @@ class ClipObserver:
 
 @dataclass(frozen=True, kw_only=True)
 class Likeness:
-    """The clip that another one is a near-duplicate of. distance: number of bits in which their fingerprints differ."""
+    """The clip that another one is a near-duplicate of, and the Hamming distance between their fingerprints."""
 
     video_id: str
     shot: int
@@ -158,7 +160,7 @@ class Likeness:
 
 @dataclass(frozen=True, kw_only=True)
 class JudgedClip:
-    """A clip after the search for near-duplicates. like: the nearest one. kept: whether its frames are published."""
+    """A clip after the near-duplicate search: its nearest match (``like``), and whether its frames are published."""
 
     facts: ClipFacts
     like: Likeness | None = None
@@ -186,7 +188,7 @@ def record_clips(uri: str, clips: Sequence[JudgedClip]) -> None:
 
 
 class ClipHistory:
-    """Finds near-duplicates among all clips in the table and those that were judged since this was made."""
+    """Finds near-duplicates among the clips in the table and those passed to ``judge`` since construction."""
 
     def __init__(self, uri: str) -> None:
         clips = read_clips(uri, ["fingerprint", "video_id", "shot", "source", "kept"])
@@ -198,10 +200,14 @@ class ClipHistory:
         self._judged: set[str] = set()  # videos with a clip that is kept
 
     def judge(self, facts: ClipFacts, *, replaced: Collection[str] = (), skip: bool = False) -> JudgedClip:
-        """Find the clip that this one is a near-duplicate of, and remember this one for the next calls.
+        """Find the clip that this one is a near-duplicate of, and remember this one for later calls.
 
-        skip: leave the clip out if the dataset has a similar one, or is about to get it. replaced: ids of videos that
-        this one replaces. Shots of one video are not duplicates of each other, nor is earlier content of the source.
+        Other shots of the same video, and earlier content of the same source, do not count as duplicates.
+
+        Args:
+            facts: the new clip.
+            replaced: ids of the videos that it replaces.
+            skip: drop the clip if the dataset has a near-duplicate, or is about to get one.
         """
         like, is_there = self._nearest(facts, replaced)
         judged = JudgedClip(facts=facts, like=like, kept=not (skip and is_there))
@@ -213,7 +219,7 @@ class ClipHistory:
         return judged
 
     def _nearest(self, facts: ClipFacts, replaced: Collection[str]) -> tuple[Likeness | None, bool]:
-        """Return the nearest clip of another video and whether the dataset has it; clips that it has come first."""
+        """Return the nearest clip of another video and whether it is in the dataset, preferring clips that are."""
         nearest = None
         found = [] if facts.fingerprint is None else near_duplicates(self._fingerprints, facts.fingerprint)
         for number, distance in found:
@@ -253,7 +259,7 @@ def mean_motion(uri: str) -> dict[ClipKey, float | None]:
 
 
 def num_damaged(uri: str) -> dict[ClipKey, int | None]:
-    """Return ``ClipFacts.num_damaged`` of all clips that were ever ingested; None where nobody counted."""
+    """Return ``ClipFacts.num_damaged`` of all clips that were ever ingested; None if ingested before 0.2.0."""
     return _column(uri, "num_damaged")
 
 

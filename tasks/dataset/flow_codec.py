@@ -1,4 +1,4 @@
-"""Encodes optical flow: a thirtieth of its size for DIS, a thirteenth for other estimators, with errors up to 1/128 px.
+"""Compresses optical flow to about 1/30 of its size for DIS and 1/13 otherwise, with an error of at most 1/128 px.
 
 1. Fixed point: ``round(flow * 64)`` as int16, up to +-511.98 px. Larger components are clamped and counted.
 2. 2-D delta: each value minus ``left + above - above left``, wrapping in 16 bits.
@@ -6,11 +6,11 @@
 4. Byte planes: all low bytes, then all high bytes, which are nearly all zero.
 5. zstd, level 1.
 
-DIS computes flow on a grid of half or a quarter of the frame's size and enlarges it bilinearly. Such a flow is stored
-as that grid, after a check that enlarging it again gives every pixel within the same error.
+DIS computes flow on a grid of half or a quarter of the frame's size and upsamples it bilinearly. Such a flow is stored
+as that coarse grid, after checking that upsampling it again reproduces every pixel within the same error.
 
 The header holds magic, version, steps per pixel, height, width, number of clamped components and, in version 2, the
-stride of the grid. Version 1 is stored pixel by pixel.
+stride of the grid. Version 1 stores every pixel.
 """
 
 from __future__ import annotations
@@ -86,7 +86,7 @@ def decode_flow(data: bytes | memoryview) -> Flow:
             f"stored optical flow holds {plain.size} bytes, expected {num_bytes}; ingest the video again"
         )
     stored = _decode_pixels(np.frombuffer(plain, np.uint8).reshape(2, 2, rows, columns), steps_per_pixel)
-    return stored if stride == 1 else _enlarge(stored, height, width)
+    return stored if stride == 1 else _upsample(stored, height, width)
 
 
 def num_clamped_components(data: bytes | memoryview) -> int:
@@ -106,31 +106,32 @@ def _read_header(data: bytes | memoryview) -> tuple[int, int, int, int, int]:
     return (version, *rest)
 
 
-# The grid that DIS enlarged.
+# Recovering the coarse grid that DIS upsampled.
 
 
-@np.errstate(over="ignore", invalid="ignore")  # vectors of 1e38 px were not enlarged from a grid, as the end shows
+@np.errstate(over="ignore", invalid="ignore")  # huge vectors overflow here, and then fail the final check
 def _encode_grid(flow: Flow) -> tuple[int, Planes, int] | None:
-    """Return stride, planes and 0 clamped components if the flow was enlarged from a grid, else None."""
+    """Return the stride, the planes and 0 clamped components if the flow was upsampled from a grid, else None."""
     height, width = flow.shape[1:]
     for stride in _GRID_STRIDES:
         rows, columns = height // stride, width // stride
         if min(rows, columns) < 2:
             continue
-        middle = flow[:, height // 2, None]  # look at one row first, which is cheap
-        if not _is_close(_enlarge(_shorten(middle, columns), 1, width), middle):
+        middle = flow[:, height // 2, None]  # test a single row first, which is cheap
+        if not _is_close(_upsample(_recover_nodes(middle, columns), 1, width), middle):
             continue
-        grid = _shorten(_shorten(flow.swapaxes(1, 2), rows).swapaxes(1, 2), columns)
+        grid = _recover_nodes(_recover_nodes(flow.swapaxes(1, 2), rows).swapaxes(1, 2), columns)
         planes, num_clamped = _encode_pixels(np.ascontiguousarray(grid))
-        if num_clamped == 0 and _is_close(_enlarge(_decode_pixels(planes, STEPS_PER_PIXEL), height, width), flow):
+        if num_clamped == 0 and _is_close(_upsample(_decode_pixels(planes, STEPS_PER_PIXEL), height, width), flow):
             return stride, planes, 0
     return None
 
 
-def _shorten(lines: Flow, num_nodes: int) -> Flow:
-    """Undo the enlarging of the last axis: find the nodes between which the values change linearly.
+def _recover_nodes(lines: Flow, num_nodes: int) -> Flow:
+    """Invert linear upsampling along the last axis, and return the values at the grid nodes.
 
-    Pixel x of n lies at (x + 0.5) m / n - 0.5 of m nodes. The two pixels to the right of a node give its value.
+    Pixel x of n lies at position (x + 0.5) m / n - 0.5 among m nodes. Each node is extrapolated from the two pixels to
+    its right.
     """
     num_pixels = lines.shape[-1]
     step = num_nodes / num_pixels
@@ -138,11 +139,11 @@ def _shorten(lines: Flow, num_nodes: int) -> Flow:
     node = np.arange(num_nodes)
     first = np.searchsorted(place, node)
     left, right = lines[..., first], lines[..., np.minimum(first + 1, num_pixels - 1)]
-    shortened: Flow = left - ((place[first] - node) / step).astype(np.float32) * (right - left)
-    return shortened
+    nodes: Flow = left - ((place[first] - node) / step).astype(np.float32) * (right - left)
+    return nodes
 
 
-def _enlarge(grid: Flow, height: int, width: int) -> Flow:
+def _upsample(grid: Flow, height: int, width: int) -> Flow:
     flow = np.empty((len(grid), height, width), np.float32)
     for small, large in zip(grid, flow, strict=True):
         cv2.resize(small, (width, height), dst=large, interpolation=cv2.INTER_LINEAR)
@@ -172,7 +173,7 @@ def _decode_pixels(planes: Planes, steps_per_pixel: int) -> Flow:
 def _split(flow: Flow, steps_per_pixel: np.float32, planes: Planes) -> int:
     """Fill planes and return how many components were clamped.
 
-    With three loops per row the compiler uses vector instructions: no loop needs its own result of the last column.
+    Three loops per row let the compiler vectorise: no iteration depends on the previous one.
     """
     num_columns = flow.shape[2]
     above = np.empty(num_columns, np.int16)
@@ -201,7 +202,7 @@ def _split(flow: Flow, steps_per_pixel: np.float32, planes: Planes) -> int:
 
 @compiled
 def _join(planes: Planes, pixels_per_step: np.float32, flow: Flow) -> None:
-    """Fill flow. Only the second of three loops must go column by column, which is twice as fast as one loop."""
+    """Fill flow. Splitting off the one sequential loop (the prefix sum) lets the other two vectorise."""
     num_columns = planes.shape[3]
     above = np.empty(num_columns, np.int16)
     slopes = np.empty(num_columns, np.int16)

@@ -1,4 +1,4 @@
-"""Rejected footage, in the table ``<dataset>/rejected``: the reason, and how often it was tried.
+"""The table ``<dataset>/rejected``: footage that could not be ingested, with the reason and the number of attempts.
 
 There is one row per source and content. ``tasks/errors.py`` lists all reasons.
 """
@@ -75,7 +75,7 @@ def record_rejected(uri: str, rejections: Sequence[Rejection]) -> None:
 def forget_rejected(uri: str, sources: Sequence[str], *, unread_only: bool = False) -> None:
     """Remove the rejections of sources that were ingested after all.
 
-    unread_only: keep rejections of footage whose bytes were read.
+    With ``unread_only``, only rejections of footage that could not be read at all are removed.
     """
     table = table_uri(uri, REJECTED_TABLE)
     if sources and table_exists(table):

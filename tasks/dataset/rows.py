@@ -1,7 +1,7 @@
-"""Reads the rows of a clip in order, one at a time, to show, check or export a dataset.
+"""Sequential access to the rows of a clip, one at a time, to preview, verify or export a dataset.
 
-A damaged shard raises a DatasetError that names the shard, a store that is away a StorageAwayError. Training reads
-single frames instead (``frames.py``).
+A damaged shard raises a DatasetError that names it, and unreachable storage a StorageAwayError. Training uses random
+access instead (``frames.py``).
 """
 
 from __future__ import annotations
@@ -24,7 +24,7 @@ StoredRow = dict[str, Any]
 
 @dataclass(frozen=True, kw_only=True)
 class ShardFooter:
-    """The size of a shard. column_bytes: stored bytes by column."""
+    """The number of rows in a shard, and the stored bytes of each column."""
 
     num_rows: int
     column_bytes: dict[str, int]
@@ -39,8 +39,8 @@ def read_rows(
 ) -> Iterator[StoredRow]:
     """Yield ``columns`` of a clip's rows in frame order, for all frames or only for ``frames``.
 
-    folder: ``DatasetSnapshot.frames``. A column that the shard lacks is None, such as optical flow over a gap that is
-    not in the recipe. Raises the errors of ``why_unreadable``.
+    ``folder`` is ``DatasetSnapshot.frames`` or ``.mask_folder``. A column that the shard lacks is None, such as optical
+    flow over a gap that is not in its recipe. Raises the errors of ``why_unreadable``.
     """
     wanted = None if frames is None else frozenset(frames)
     for shard in clip.shards:
@@ -81,9 +81,9 @@ def read_shard_rows(
 
 
 def why_unreadable(shard: Location, error: Exception) -> DatasetError | StorageAwayError:
-    """Return what an error of reading a shard means, which only the whole file tells.
+    """Return the exception to raise for a failed read: DatasetError if it is permanent, otherwise StorageAwayError.
 
-    pyarrow raises the same errors for a broken connection as for damaged bytes.
+    pyarrow raises the same errors for a broken connection as for damaged bytes, so this reads the whole file again.
     """
     first_line = (str(error).splitlines() or [type(error).__name__])[0]
     is_mask = shard.parent.name == MASKS_TABLE
@@ -95,14 +95,12 @@ def why_unreadable(shard: Location, error: Exception) -> DatasetError | StorageA
         if may_pass(failure):
             return StorageAwayError(str(failure))
         maker = "gwm segment-dataset" if is_mask else "ingest"
-        return DatasetError(
-            f"shard {shard.uri} can not be read, since it was removed ({failure}); {maker} makes it again"
-        )
+        return DatasetError(f"shard {shard.uri} can not be read, since it was removed ({failure}); {maker} rebuilds it")
     except (pa.ArrowException, OSError) as damage:
         what = f"shard {shard.uri} can not be read, since it is damaged ({damage})"
-        maker = "gwm segment-dataset makes it again once you have removed it" if is_mask else "ingest makes it again"
-        return DatasetError(f"{what}; gwm verify tells what else is, and {maker}")
-    return StorageAwayError(f"shard {shard.uri} could not be read for a moment ({first_line})")
+        maker = "delete the file and run gwm segment-dataset" if is_mask else "run gwm ingest"
+        return DatasetError(f"{what}; {maker} to rebuild it, and gwm verify to find other damage")
+    return StorageAwayError(f"shard {shard.uri} is temporarily unreadable ({first_line})")
 
 
 @contextmanager
@@ -110,4 +108,4 @@ def _explained(shard: Location) -> Iterator[None]:
     try:
         yield
     except (pa.ArrowException, OSError, StorageError) as error:
-        raise why_unreadable(shard, error) from None  # it has judged the cause
+        raise why_unreadable(shard, error) from None  # may_pass must not classify it by the original error

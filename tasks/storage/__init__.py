@@ -1,6 +1,6 @@
-"""Files by URI: on this disk, on S3, or wherever else fsspec reaches.
+"""File access by URI: on the local disk, on S3, or through any other fsspec driver.
 
-Files are written whole or not at all, and errors name the place and what to do about it.
+Writes are atomic, and errors name the location and what to do about it.
 """
 
 from tasks.storage._checks import prove_writable, require_one_first_writer

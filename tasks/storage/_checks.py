@@ -1,4 +1,4 @@
-"""Check a storage place before hours of work depend on it."""
+"""Checks of a storage location, run before hours of work depend on it."""
 
 from __future__ import annotations
 
@@ -10,30 +10,30 @@ from tasks.errors import StorageError
 from tasks.storage._location import Location
 
 _WRITERS = 8
-_ROUNDS = 5  # a plain Swift 2.38.3 failed in each of ten
+_ROUNDS = 5  # a race may be missed by chance, although plain Swift 2.38.3 loses it reliably
 
 
 def prove_writable(place: Location) -> None:
-    """Write, read and remove a small file. Raises StorageError that says which step failed and what to check."""
+    """Write, read and delete a probe file. Raises StorageError that says which step failed and what to check."""
     probe = place / f".gwm_probe_{uuid.uuid4().hex}"
     try:
         place.makedirs()
         probe.write_bytes(b"probe")
         if probe.read_bytes() != b"probe":
-            raise StorageError("reading returned other bytes than were written")
+            raise StorageError("the bytes that were read differ from those that were written")
         probe.delete()
     except StorageError as error:
-        hint = "is it a folder that you may write to, on a disk with free space?"
+        hint = "check that it is a folder that you may write to, on a disk with free space"
         if not place.is_local:
-            hint = "do the bucket, AWS_ENDPOINT_URL, AWS_REGION and the credentials in the environment fit?"
+            hint = "check the bucket, AWS_ENDPOINT_URL, AWS_REGION and the credentials in the environment"
         raise StorageError(f"{place.uri} is not writable: {error}; {hint}") from error
 
 
 def require_one_first_writer(place: Location) -> None:
-    """Let several writers create the same file at once; raise StorageError unless exactly one succeeds each time.
+    """Check that conditional writes are atomic: race writers for one file, and raise StorageError unless one wins.
 
-    Every commit to a dataset creates a file that must not exist yet. Amazon, Ceph and local disks keep this promise.
-    Swift checks it when a write begins, not when it ends: several writers succeed, and all commits but one are lost.
+    Every Delta commit creates a file that must not exist yet. Amazon S3, Ceph and local disks enforce this. Swift
+    checks the condition only when a write begins, so several writers succeed, and all commits but one are lost.
     """
     for _ in range(_ROUNDS):
         file, start = place / f".gwm_race_{uuid.uuid4().hex}", threading.Barrier(_WRITERS)

@@ -1,11 +1,11 @@
-"""Access to a URI for each library: a pyarrow file system, an fsspec one, and deltalake's options.
+"""Configures each storage library for a URI: a pyarrow file system, an fsspec one, and deltalake's options.
 
-S3 means Amazon's and every server with the same interface (Ceph, MinIO, Swift). ``AWS_ENDPOINT_URL`` and
-``AWS_REGION`` say where it is (``tasks/settings.py``). Each library finds the credentials in the environment by itself:
-this code never reads them, so no URI, log, table, pickle or error can contain them.
+S3 means Amazon S3 and every compatible server (Ceph, MinIO, Swift), selected by ``AWS_ENDPOINT_URL`` and
+``AWS_REGION`` (``tasks/settings.py``). Each library finds the credentials in the environment by itself. This code never
+reads them, so they can not leak into a URI, log, table, pickle or error message.
 
-Before a process first uses a bucket, it asks the bucket one question and waits 10 seconds at most: a wrong setting is
-reported at once, by name. Later requests are retried for about half a minute, since servers restart.
+Before a process first uses a bucket, it sends one probe request with a timeout of 10 seconds, so that a wrong setting
+is reported at once and by name. Later requests are retried for about half a minute, to survive a server restart.
 """
 
 from __future__ import annotations
@@ -23,11 +23,11 @@ from tasks.settings import S3Setting, prepare_process, s3_setting
 from tasks.storage._passing import error_code, may_pass
 
 _CONNECT_SECONDS = 5.0
-_ANSWER_SECONDS = 60.0
-_FIRST_ANSWER_SECONDS = 10.0
+_READ_SECONDS = 60.0
+_PROBE_SECONDS = 10.0
 _ATTEMPTS = 6  # pyarrow and botocore double the pause after each attempt: half a minute in all
 _CREDENTIALS = "AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY"
-_MEANING = {
+_ADVICE_BY_CODE = {
     "NoSuchBucket": "there is no such bucket; create it, or correct the URI",
     "InvalidBucketName": "that is not a valid bucket name; correct the URI",
     "InvalidAccessKeyId": f"the server does not know the access key; check {_CREDENTIALS}",
@@ -54,8 +54,8 @@ def arrow_view(uri: str) -> tuple[pafs.FileSystem, str]:
     if scheme == "file":
         return pafs.LocalFileSystem(), uri
     if scheme == "s3":
-        _require_answer(uri)
-        return _arrow_s3(s3_setting(), _ATTEMPTS, _ANSWER_SECONDS), uri.partition("://")[2]
+        _require_bucket(uri)
+        return _arrow_s3(s3_setting(), _ATTEMPTS, _READ_SECONDS), uri.partition("://")[2]
     filesystem, path = fsspec_view(uri)
     return pafs.PyFileSystem(pafs.FSSpecHandler(filesystem)), path
 
@@ -63,22 +63,22 @@ def arrow_view(uri: str) -> tuple[pafs.FileSystem, str]:
 def fsspec_view(uri: str | Path) -> tuple[fsspec.AbstractFileSystem, str]:
     """The fsspec file system of ``uri`` and the path in it.
 
-    Raises StorageError when the scheme is unknown, its driver is not installed, or the bucket does not answer.
+    Raises StorageError when the scheme is unknown, its driver is not installed, or the bucket is unreachable.
     """
     text, arguments = str(uri), {}
     if scheme_of(text) == "s3":
-        _require_answer(text)
+        _require_bucket(text)
         setting = s3_setting()
         arguments = {
             "client_kwargs": {"endpoint_url": setting.endpoint, "region_name": setting.region},
-            "config_kwargs": _botocore_config(_ATTEMPTS, _ANSWER_SECONDS),
+            "config_kwargs": _botocore_config(_ATTEMPTS, _READ_SECONDS),
             "use_listings_cache": False,  # a long-lived process must see what others wrote
         }
     try:
         filesystem, path = fsspec.url_to_fs(text, **arguments)
     except (ValueError, ImportError) as error:
         known = "a path, file://, s3://, gs://, https:// or another scheme of fsspec"
-        raise StorageError(f"{text}: no driver for this place ({error}); expected {known}") from error
+        raise StorageError(f"{text}: no driver for this URI ({error}); expected {known}") from error
     return filesystem, str(path)
 
 
@@ -86,7 +86,7 @@ def storage_options(uri: str | Path) -> dict[str, str]:
     """Options that deltalake needs to reach ``uri``; empty for local paths, never credentials."""
     if scheme_of(str(uri)) != "s3":
         return {}
-    _require_answer(str(uri))
+    _require_bucket(str(uri))
     setting = s3_setting()
     options = {"aws_conditional_put": "etag"}  # concurrent commits are safe without a lock table
     if setting.endpoint:
@@ -97,62 +97,62 @@ def storage_options(uri: str | Path) -> dict[str, str]:
     return options
 
 
-def _require_answer(uri: str) -> None:
-    """Raise StorageError that says what is wrong unless the bucket answers."""
+def _require_bucket(uri: str) -> None:
+    """Raise a StorageError that says what is wrong unless the bucket is reachable."""
     prepare_process()  # the libraries read the environment when they make a client
-    _ask(s3_setting(), uri.partition("://")[2].partition("/")[0])
+    _probe_bucket(s3_setting(), uri.partition("://")[2].partition("/")[0])
 
 
-@lru_cache(maxsize=64)  # an error is not remembered: the next call asks again
-def _ask(setting: S3Setting, bucket: str) -> None:
+@lru_cache(maxsize=64)  # exceptions are not cached, so a failed probe is repeated
+def _probe_bucket(setting: S3Setting, bucket: str) -> None:
     if not bucket:
         raise StorageError("s3:// without a bucket: expected a URI such as s3://bucket/folder")
     try:
-        if _arrow_s3(setting, 1, _FIRST_ANSWER_SECONDS).get_file_info(bucket).type == pafs.FileType.Directory:
+        if _arrow_s3(setting, 1, _PROBE_SECONDS).get_file_info(bucket).type == pafs.FileType.Directory:
             return
     except OSError:
-        pass  # a HEAD request is refused without a reason; the next question gets one
-    if error := _refusal(setting, bucket):
+        pass  # a failed HEAD request has no error code, but a listing does
+    if error := _listing_error(setting, bucket):
         kind = StorageAwayError if may_pass(error) else StorageError
-        raise kind(f"can not use s3://{bucket} at {setting.place}: {_explained(error)}") from error
+        raise kind(f"can not use s3://{bucket} at {setting.place}: {_advice(error)}") from error
 
 
-def _refusal(setting: S3Setting, bucket: str) -> Exception | None:
-    """List one name of the bucket and return the error; None where only listing is forbidden."""
-    from boto3.session import Session  # takes a third of a second, which only a wrong setting costs
+def _listing_error(setting: S3Setting, bucket: str) -> Exception | None:
+    """List one key of the bucket and return the error; None if it succeeds, or if only listing is forbidden."""
+    from boto3.session import Session  # a slow import that is needed only after a failure
     from botocore.config import Config
     from botocore.exceptions import BotoCoreError, ClientError
 
     try:
-        config = Config(**_botocore_config(1, _FIRST_ANSWER_SECONDS))
+        config = Config(**_botocore_config(1, _PROBE_SECONDS))
         client = Session().client("s3", endpoint_url=setting.endpoint, region_name=setting.region, config=config)
         client.list_objects_v2(Bucket=bucket, MaxKeys=1)
     except (BotoCoreError, ClientError, ValueError) as error:
-        # the key may be allowed one folder only: the work itself will tell
+        # the credentials may be limited to one prefix, which the real request will show
         return None if error_code(error) == "AccessDenied" else error
     return None
 
 
-def _explained(error: Exception) -> str:
+def _advice(error: Exception) -> str:
     """Say what is wrong, and what to do about it."""
     if type(error).__name__ == "NoCredentialsError":
         return f"no credentials; set {_CREDENTIALS} in the environment"
     code = error_code(error)
     if code is None:
         return f"no answer ({type(error).__name__}); is the server running, and AWS_ENDPOINT_URL its address?"
-    return _MEANING.get(code, f"the server refuses ({code}); check AWS_ENDPOINT_URL, AWS_REGION, {_CREDENTIALS}")
+    return _ADVICE_BY_CODE.get(code, f"the server refuses ({code}); check AWS_ENDPOINT_URL, AWS_REGION, {_CREDENTIALS}")
 
 
-def _botocore_config(attempts: int, answer_seconds: float) -> dict[str, Any]:
+def _botocore_config(attempts: int, read_seconds: float) -> dict[str, Any]:
     return {
         "connect_timeout": _CONNECT_SECONDS,
-        "read_timeout": answer_seconds,
+        "read_timeout": read_seconds,
         "retries": {"total_max_attempts": attempts, "mode": "standard"},
     }
 
 
 @lru_cache(maxsize=8)
-def _arrow_s3(setting: S3Setting, attempts: int, answer_seconds: float) -> pafs.S3FileSystem:
+def _arrow_s3(setting: S3Setting, attempts: int, read_seconds: float) -> pafs.S3FileSystem:
     parts = urlsplit(setting.endpoint or "https:")
     return pafs.S3FileSystem(
         endpoint_override=parts.netloc + parts.path or None,
@@ -160,6 +160,6 @@ def _arrow_s3(setting: S3Setting, attempts: int, answer_seconds: float) -> pafs.
         region=setting.region,
         allow_delayed_open=True,  # a small file is one request, not a multipart upload
         connect_timeout=_CONNECT_SECONDS,
-        request_timeout=answer_seconds,
+        request_timeout=read_seconds,
         retry_strategy=pafs.AwsStandardS3RetryStrategy(max_attempts=attempts),
     )

@@ -1,4 +1,4 @@
-"""A place by its URI: a path, ``file://...``, ``s3://bucket/key`` or anything else that fsspec has a driver for."""
+"""``Location``: a file or folder addressed by a path, ``file://...``, ``s3://bucket/key`` or any other fsspec URI."""
 
 from __future__ import annotations
 
@@ -25,7 +25,7 @@ from tasks.storage._filesystems import arrow_view, fsspec_view, scheme_of
 from tasks.storage._passing import error_code
 
 TEMPORARY_SUFFIX = ".partial"
-"""A local file that is being written is hidden (leading dot) and ends in this; ``Location.list`` leaves it out."""
+"""Suffix of a local file that is still being written. Such files are hidden, and ``Location.list`` omits them."""
 
 PART_BYTES = 16 << 20
 """Size of one part of an upload to S3; two are in memory at a time."""
@@ -37,13 +37,13 @@ _Mode = Literal["overwrite", "create"]
 
 @dataclass(frozen=True, kw_only=True)
 class Location:
-    """A file or folder. Build it with ``location``. It holds only the URI, so it can be pickled."""
+    """A file or folder; create it with ``location``. It holds only the URI, so it can be pickled."""
 
     uri: str
 
     @property
     def is_local(self) -> bool:
-        """Whether this is a path of this machine."""
+        """Whether this is a path on the local file system."""
         return scheme_of(self.uri) == "file"
 
     @property
@@ -57,12 +57,12 @@ class Location:
         return arrow_view(self.uri)[1]
 
     def fsspec(self) -> tuple[fsspec.AbstractFileSystem, str]:
-        """The fsspec file system of this place and the path in it."""
+        """Return the fsspec file system of this location and the path within it."""
         return fsspec_view(self.uri)
 
     @property
     def local_path(self) -> Path:
-        """The path on this machine. Raises StorageError for a remote place."""
+        """The local path. Raises StorageError for a remote location."""
         if not self.is_local:
             raise StorageError(f"{self.uri} is not on this machine; expected a local path")
         return Path(self.uri)
@@ -74,7 +74,7 @@ class Location:
 
     @property
     def parent(self) -> Location:
-        """The folder that contains this place. Raises StorageError for a bucket and for the root."""
+        """The folder that contains this location. Raises StorageError for a bucket and for the root."""
         head, separator, name = self.uri.rpartition("/")
         if not separator or not name or head.endswith(":/"):
             raise StorageError(f"{self.uri} has no parent folder; expected a longer path")
@@ -87,98 +87,97 @@ class Location:
         return Location(uri=f"{self.uri.rstrip('/')}/{relative}")
 
     def exists(self) -> bool:
-        """Whether a file or folder is there."""
+        """Return whether a file or folder exists here."""
         return self._info().type != pafs.FileType.NotFound
 
     def is_folder(self) -> bool:
-        """Whether a folder is there; on an object store, whether any key begins with this one and a slash."""
+        """Return whether this is a folder; on an object store, whether any key has this prefix and a slash."""
         return self._info().type == pafs.FileType.Directory
 
     def size(self) -> int:
-        """Size of the file in bytes. Raises StorageError when there is none."""
+        """Return the size of the file in bytes. Raises StorageError if there is no file."""
         info = self._info()
         if not info.is_file:
-            raise StorageError(f"can not tell the size of {self.uri}: no file there")
+            raise StorageError(f"can not get the size of {self.uri}: there is no such file")
         return int(info.size)
 
     def modified(self) -> datetime:
-        """When the file was written last. Raises StorageError when there is none."""
-        with _explained("look at", self.uri):
+        """Return the modification time of the file. Raises StorageError if there is no file."""
+        with _as_storage_error("access", self.uri):
             if self.is_local:
                 return datetime.fromtimestamp(self.local_path.stat().st_mtime, UTC)
-            filesystem, path = self.fsspec()  # pyarrow does not know it for every driver
+            filesystem, path = self.fsspec()  # pyarrow does not report it for every driver
             written: datetime = filesystem.modified(path)
             return written
 
     def read_bytes(self) -> bytes:
-        """Read the whole file. Raises StorageError when that fails.
+        """Read the whole file. Raises StorageError on failure.
 
-        On S3 this is one request. pyarrow would ask for the size first: if the file is replaced in between, it returns
-        a part of the new one, or random memory after it (pyarrow 25.0).
+        On S3 this is a single request through s3fs. pyarrow would request the size first, and if the file is replaced
+        in between, it returns a truncated file or uninitialised memory after it (pyarrow 25.0).
         """
-        with _explained("read", self.uri):
+        with _as_storage_error("read", self.uri):
             if self.is_local:
                 return self.local_path.read_bytes()
             filesystem, path = self.fsspec()
             return bytes(filesystem.cat_file(path))
 
     def open_input(self) -> pa.NativeFile:
-        """Open the file for reading at any position, as Parquet needs it. The caller closes it."""
-        with _explained("read", self.uri):
+        """Open the file for random access, as Parquet readers need. The caller closes it."""
+        with _as_storage_error("read", self.uri):
             return self.filesystem.open_input_file(self.path)
 
     def write_bytes(self, data: bytes) -> None:
-        """Write a file; readers see the old one or the whole new one."""
+        """Write a file atomically: readers see the old content or the complete new one."""
         self._write(data, "overwrite")
 
     def write_new(self, data: bytes) -> bool:
-        """Write a file unless one exists; return whether it was written. Of several writers exactly one gets True.
+        """Create a file unless it exists, and return whether it was written. Of concurrent writers exactly one wins.
 
-        After a StorageError the file may exist: look before you try again.
+        After a StorageError the file may exist nevertheless, so check before retrying.
         """
         return self._write(data, "create")
 
     def upload(self, file: Path) -> None:
-        """Copy a file of this machine here; readers see the old one or the whole new one."""
+        """Copy a local file here atomically."""
         self._write(file, "overwrite")
 
     def upload_new(self, file: Path) -> bool:
-        """Copy a file of this machine here unless one exists; return whether it was copied.
+        """Copy a local file here unless the target exists, and return whether it was copied.
 
-        Give different contents different names: some servers (Ceph 16) ignore the condition for uploads of several
-        parts.
+        Use different names for different contents: some servers (Ceph 16) ignore the condition for multipart uploads.
         """
         return self._write(file, "create")
 
     def list(self, *, recursive: bool = False) -> tuple[Location, ...]:
-        """The files in this folder, sorted by URI; empty when there is no such folder."""
+        """Return the files in this folder, sorted by URI; empty if the folder does not exist."""
         return self._children(pafs.FileType.File, recursive=recursive)
 
     def list_folders(self) -> tuple[Location, ...]:
-        """The folders directly in this folder, sorted by URI; empty when there is no such folder."""
+        """Return the direct subfolders, sorted by URI; empty if the folder does not exist."""
         return self._children(pafs.FileType.Directory, recursive=False)
 
     def makedirs(self) -> None:
-        """Make this folder and its parents; S3 has no folders, so nothing happens there."""
+        """Create this folder and its parents. Does nothing on S3, which has no folders."""
         if scheme_of(self.uri) != "s3":
-            with _explained("make the folder", self.uri):
+            with _as_storage_error("make the folder", self.uri):
                 self.filesystem.create_dir(self.path, recursive=True)
 
     def delete(self) -> None:
         """Remove the file, or the folder with everything in it, if it exists."""
         kind = self._info().type
         if kind != pafs.FileType.NotFound:
-            with _explained("remove", self.uri):
+            with _as_storage_error("remove", self.uri):
                 remove = self.filesystem.delete_dir if kind == pafs.FileType.Directory else self.filesystem.delete_file
                 remove(self.path)
 
     def _info(self) -> pafs.FileInfo:
-        with _explained("look at", self.uri):
+        with _as_storage_error("access", self.uri):
             return self.filesystem.get_file_info(self.path)
 
     def _children(self, kind: pafs.FileType, *, recursive: bool) -> tuple[Location, ...]:
         root = self.path
-        with _explained("list", self.uri):
+        with _as_storage_error("list", self.uri):
             infos = self.filesystem.get_file_info(pafs.FileSelector(root, recursive=recursive, allow_not_found=True))
         found = [info.path.lstrip("/").removeprefix(root.strip("/")).strip("/") for info in infos if info.type == kind]
         return tuple(
@@ -188,9 +187,9 @@ class Location:
         )
 
     def _write(self, content: bytes | Path, mode: _Mode) -> bool:
-        """Write a whole file or nothing; return False when ``create`` finds one."""
+        """Write atomically. Returns False if ``mode`` is ``create`` and the file exists."""
         if self.is_local:
-            with _explained("write", self.uri):
+            with _as_storage_error("write", self.uri):
                 return write_local(self.local_path, content, mode)
         filesystem, path = self.fsspec()
         if isinstance(content, bytes):
@@ -201,25 +200,25 @@ class Location:
     def _send(self, write: Callable[[], object]) -> bool:
         for _ in range(_MAX_CONFLICTS):
             try:
-                with _explained("write", self.uri):
+                with _as_storage_error("write", self.uri):
                     write()
                     return True
             except StorageError as error:
                 if isinstance(error.__cause__, FileExistsError) or error_code(error) == "PreconditionFailed":
                     return False
-                if error_code(error) != "ConditionalRequestConflict":  # Amazon: two writers at once, so ask again
+                if error_code(error) != "ConditionalRequestConflict":  # Amazon S3: a concurrent write, so retry
                     raise
-        raise StorageError(f"can not write {self.uri}: others wrote it at the same moment {_MAX_CONFLICTS} times")
+        raise StorageError(f"can not write {self.uri}: it conflicted with other writers {_MAX_CONFLICTS} times")
 
 
 def location(uri: str | Path) -> Location:
-    """Make a Location from a path or URI; a local path becomes absolute.
+    """Create a Location from a path or URI. A local path is made absolute.
 
-    Raises StorageError when the URI is empty, holds a password or has an unknown scheme.
+    Raises StorageError if the URI is empty, contains a password or has an unknown scheme.
     """
     text = str(uri)
     if not text.strip():
-        raise StorageError("the place is empty: expected a path or a URI such as s3://bucket/folder")
+        raise StorageError("the location is empty: expected a path or a URI such as s3://bucket/folder")
     if scheme_of(text) == "file":
         path = url2pathname(urlsplit(text).path) if text.startswith("file:") else text
         try:
@@ -230,15 +229,15 @@ def location(uri: str | Path) -> Location:
     if urlsplit(text).password is not None:
         raise StorageError(f"a {scheme_of(text)}:// URI holds a password: put credentials into the environment instead")
     place = Location(uri=text.rstrip("/"))
-    if scheme_of(text) != "s3":  # a bucket is asked when it is first used
-        place.fsspec()  # an unknown scheme is an error here, not at first use
+    if scheme_of(text) != "s3":  # a bucket is checked at first use
+        place.fsspec()  # raises for an unknown scheme now, not at first use
     return place
 
 
 def write_local(target: Path, content: bytes | Path, mode: _Mode = "overwrite") -> bool:
-    """Write a file of this machine, or copy one, in one step; return False when ``create`` finds one.
+    """Write or copy to a local file atomically. Returns False if ``mode`` is ``create`` and the file exists.
 
-    A killed writer leaves a hidden file at most.
+    A killed writer leaves at most a hidden temporary file.
     """
     target.parent.mkdir(parents=True, exist_ok=True)
     temporary = target.with_name(f".{target.name}.{uuid.uuid4().hex}{TEMPORARY_SUFFIX}")
@@ -268,8 +267,8 @@ def _is_temporary(name: str) -> bool:
 
 
 @contextlib.contextmanager
-def _explained(action: str, uri: str) -> Iterator[None]:
-    """Turn the errors of the libraries into StorageError that says what could not be done, and where."""
+def _as_storage_error(action: str, uri: str) -> Iterator[None]:
+    """Convert errors of the storage libraries into a StorageError that names the action and the URI."""
     try:
         yield
     except _library_errors() as error:
@@ -278,6 +277,6 @@ def _explained(action: str, uri: str) -> Iterator[None]:
 
 
 def _library_errors() -> tuple[type[Exception], ...]:
-    """Return what the libraries raise. Those of S3 have errors of their own for a server that does not answer."""
+    """Return the exception types to convert. botocore's connection errors are not OSErrors."""
     errors = sys.modules.get("botocore.exceptions")
     return (OSError, pa.ArrowException, *([errors.BotoCoreError] if errors else []))

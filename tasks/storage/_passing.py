@@ -1,12 +1,12 @@
-"""Which errors of reading and writing may pass: a server that restarts, a disk that is full, a token that has expired.
+"""Classifies storage errors as transient (a restarting server, a full disk, an expired token) or permanent.
 
-Every library says it in its own way, so this is decided here for all of them:
+Each library reports errors differently:
 
-- s3fs turns the code of an answer into an ``OSError``, and an expired token into a ``PermissionError`` or, where the
-  answer has no body, into ``EINVAL``. The code is in its cause (``s3fs/errors.py``).
-- botocore and aiohttp raise errors of their own, which are no ``OSError``, when nobody answers.
-- gcsfs, aiohttp and Azure's client keep the status of the answer as a number: ``code``, ``status``, ``status_code``.
-- pyarrow and deltalake raise an ``OSError`` without a number for all that goes wrong with a server.
+- s3fs converts an S3 error code into an ``OSError``, and an expired token into a ``PermissionError`` or, if the
+  response has no body, into ``EINVAL``. The original code is in the exception's cause (``s3fs/errors.py``).
+- botocore and aiohttp raise their own exception types, which are not ``OSError``, if the server does not respond.
+- gcsfs, aiohttp and Azure's client keep the HTTP status in an attribute: ``code``, ``status`` or ``status_code``.
+- pyarrow and deltalake raise an ``OSError`` without an errno for every server problem.
 """
 
 from __future__ import annotations
@@ -18,9 +18,9 @@ from pathlib import Path
 from tasks.errors import FootageError, StorageAwayError
 
 _CLIENTS = frozenset({"botocore", "aiobotocore", "aiohttp", "azure", "gcsfs", "google", "http", "requests", "urllib3"})
-"""Packages whose errors are about a server."""
+"""Packages whose exceptions indicate a problem with a server."""
 
-_LASTING_CODES = frozenset(
+_PERMANENT_CODES = frozenset(
     {
         *("NoSuchKey", "NoSuchVersion", "NoSuchBucket", "404"),
         *("MethodNotAllowed", "405", "NotImplemented", "501", "InvalidObjectState"),
@@ -28,59 +28,59 @@ _LASTING_CODES = frozenset(
         *("InvalidAccessKeyId", "SignatureDoesNotMatch"),
     }
 )
-"""Answers of S3 that stay the same until somebody changes something. 400 and 403 without a body may be a token."""
+"""Permanent S3 error codes. A 400 or 403 without a body is not among them, since it may be an expired token."""
 
-_LASTING_NAMES = frozenset({"NoCredentialsError", "PartialCredentialsError", "ParamValidationError"})
-"""Errors of botocore that come before it asks anybody."""
+_PERMANENT_NAMES = frozenset({"NoCredentialsError", "PartialCredentialsError", "ParamValidationError"})
+"""Errors that botocore raises before it sends a request."""
 
-_PASSING_STATUS = frozenset({401, 403, 408, 409, 425, 429})
-"""Of the answers that blame the request (RFC 9110, 15.5), those about time, load and tokens."""
+_TRANSIENT_STATUS = frozenset({401, 403, 408, 409, 425, 429})
+"""HTTP client errors (RFC 9110, 15.5) that are caused by timing, load or tokens."""
 
-_LASTING_NUMBERS = frozenset(
+_PERMANENT_ERRNOS = frozenset(
     {
         *(errno.ENOENT, errno.EEXIST, errno.ENOTDIR, errno.EISDIR, errno.ELOOP, errno.ENAMETOOLONG, errno.EINVAL),
         *(errno.EACCES, errno.EPERM, errno.EROFS, errno.ENOSYS, errno.ENOTSUP),
     }
 )
-"""Answers of the kernel that stay the same until somebody changes something."""
+"""System call errors that a retry does not fix."""
 
 
 def may_pass(error: BaseException) -> bool:
-    """Return whether the same call may succeed later, though nobody changes the file or a setting."""
+    """Return whether an error is transient: a retry may succeed without any change to the file or the settings."""
     if isinstance(error, FootageError):
         return error.reason == "unavailable"
     if isinstance(error, EOFError | MemoryError | StorageAwayError):
         return True
     if (code := error_code(error)) is not None:
-        return code not in _LASTING_CODES
+        return code not in _PERMANENT_CODES
     if isinstance(error, FileNotFoundError | NotADirectoryError | IsADirectoryError):
         return False
     if 400 <= (status := _status(error)) < 500:
-        return status in _PASSING_STATUS
+        return status in _TRANSIENT_STATUS
     if isinstance(error, OSError):
-        return error.errno not in _LASTING_NUMBERS
+        return error.errno not in _PERMANENT_ERRNOS
     if type(error).__module__.partition(".")[0] in _CLIENTS:
-        return type(error).__name__ not in _LASTING_NAMES
+        return type(error).__name__ not in _PERMANENT_NAMES
     return error.__cause__ is not None and may_pass(error.__cause__)
 
 
 def error_code(error: BaseException | None) -> str | None:
-    """Return the code of the S3 answer that caused an error, such as ``PreconditionFailed``; None if there is none."""
+    """Return the S3 error code behind an exception, such as ``PreconditionFailed``, or None."""
     while error is not None:
-        answer = getattr(error, "response", None)  # of botocore's ClientError
-        if isinstance(answer, dict):
-            return str(answer.get("Error", {}).get("Code", "unknown"))
+        response = getattr(error, "response", None)  # of botocore's ClientError
+        if isinstance(response, dict):
+            return str(response.get("Error", {}).get("Code", "unknown"))
         error = error.__cause__
     return None
 
 
 def _status(error: BaseException) -> int:
-    """Return the status of the HTTP answer that an error is about; 0 if there is none."""
-    told = (getattr(error, name, None) for name in ("status", "status_code", "code"))
-    return next((int(status) for status in told if isinstance(status, int)), 0)
+    """Return the HTTP status that an exception carries, or 0."""
+    candidates = (getattr(error, name, None) for name in ("status", "status_code", "code"))
+    return next((int(status) for status in candidates if isinstance(status, int)), 0)
 
 
 def is_folder_away(error: BaseException) -> bool:
-    """Return whether a file of this machine is missing with its folder: its disk is unplugged, or somebody renames."""
-    path = error.filename if isinstance(error, FileNotFoundError) else None  # only the kernel's errors have one
+    """Return whether a local file is missing along with its folder, as when a disk is unmounted or during a rename."""
+    path = error.filename if isinstance(error, FileNotFoundError) else None  # only system call errors have one
     return path is not None and not Path(os.fsdecode(path)).parent.exists()

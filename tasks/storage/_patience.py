@@ -1,4 +1,4 @@
-"""Try again what a passing error ended, a few times, with growing pauses."""
+"""Retries a call after transient storage errors, with increasing pauses."""
 
 from __future__ import annotations
 
@@ -12,15 +12,18 @@ from tasks.storage._passing import may_pass
 Result = TypeVar("Result")
 
 PAUSES_SECONDS: tuple[float, ...] = (5.0, 30.0, 120.0)
-"""A server that restarts, or a disk that is plugged in again, is back within minutes."""
+"""A restarting server or a reconnected disk is usually back within these few minutes."""
 
 _logger = logging.getLogger(__name__)
 
 
 def patiently(call: Callable[[], Result], *, lacks: Callable[[Result], str | None] = lambda result: None) -> Result:
-    """Return ``call()``, and call it again when an error that may pass ends it. A line says why, and when.
+    """Return ``call()``, retrying it after transient errors. Each retry is logged with its cause and pause.
 
-    lacks: says what a result lacks for now; the last attempt may lack it.
+    Args:
+        call: must be safe to repeat.
+        lacks: describes what is still missing from a result, which causes a retry, or returns None. The result of
+            the last attempt is returned even if it is incomplete.
     """
     for pause in PAUSES_SECONDS:
         try:

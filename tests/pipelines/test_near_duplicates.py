@@ -42,7 +42,7 @@ def test_copies_that_are_left_out_are_reported_and_not_missing(tmp_path: Path) -
     def require_sound() -> None:
         assert [clip.num_frames for clip in open_dataset(dataset).clips] == [8, 7, 8]
         verified = gwm("verify", dataset, "--sample", "100%")
-        assert "nothing differs; 3 shards read, 2 of 2 sampled videos made again (23 frames, " in verified
+        assert "nothing differs; 3 shards read, 2 of 2 sampled videos rebuilt (23 frames, " in verified
 
     require_sound()
     gwm(*ingest, "1")  # copies what is stored and decodes nothing, so the shot that was left out is not seen again

@@ -154,7 +154,7 @@ def test_a_broken_connection_damages_no_shard(uri: str, monkeypatch: pytest.Monk
     assert torch.equal(FrameReader(snapshot).read_image(0, 1), whole)
     assert breaks == []
     breaks.append(OSError("AWS Error NETWORK_CONNECTION during GetObject"))
-    with pytest.raises(StorageAwayError, match="could not be read for a moment"):
+    with pytest.raises(StorageAwayError, match="is temporarily unreadable"):
         list(read_rows(snapshot.frames, snapshot.clips[0], ("jpeg",)))
 
 

@@ -80,7 +80,7 @@ def test_a_wrong_setting_is_named(
     monkeypatch.setenv("AWS_EC2_METADATA_DISABLED", "true")  # it would be asked for credentials
     for name, value in changes.items():
         monkeypatch.delenv(name) if value is None else monkeypatch.setenv(name, value)
-    filesystems._ask.cache_clear()
+    filesystems._probe_bucket.cache_clear()
     filesystems._arrow_s3.cache_clear()  # a client keeps the credentials it was made with
     try:
         for use in USES:
