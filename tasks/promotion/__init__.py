@@ -1,14 +1,14 @@
-"""Whether a newly trained model replaces the one in use: measured without labels, decided, carried out, recorded.
+"""The promotion gate: whether a newly trained model (the challenger) replaces the one in use (the champion).
 
 ::
 
-    gather_evidence    what challenger and champion make of the same footage
-    glance             whether the first model of a name makes anything of it
+    gather_evidence    measure both models on the same footage, without labels
+    glance             check the first model of a name for collapsed masks
     decide             Evidence, GateRule -> Decision: a pure function
-    carry_out          DecisionRecord -> aliases and a record in MLflow, once
-    read_decisions     what was decided, and why
-    promote, roll_back a person decides
-    forget_refused     old versions that were not promoted do not fill the disk
+    carry_out          record a decision in MLflow and move the aliases, exactly once
+    read_decisions     the history of decisions, with reasons
+    promote, roll_back manual decisions
+    forget_refused     delete old rejected versions
 """
 
 from tasks.promotion._decide import BenchmarkScores, Decision, Evidence, GateRule, MaskMeasures, MeasuredClip, decide

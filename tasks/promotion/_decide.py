@@ -1,9 +1,8 @@
-"""Decide from numbers alone whether a newly trained model replaces the champion. No label is needed.
+"""The promotion rule: a paired bootstrap test over clips, which needs no labels.
 
-Both models segmented the same frames of the same clips, and their masks were held against what moves there. The
-challenger must be better by a paired bootstrap over the clips: they are drawn again and again with replacement, and its
-mean agreement must be higher in a stated share of the draws. Paired, since clips differ far more than two models do on
-one of them.
+Both models segment the same frames, and each clip is scored by the IoU of the masks with motion segmentation. Clips are
+resampled with replacement, and the challenger's mean must be higher in a given fraction of the samples. The test is
+paired because scores vary far more between clips than between two models on one clip.
 """
 
 from __future__ import annotations
@@ -14,15 +13,17 @@ from dataclasses import dataclass, field
 from statistics import fmean
 
 LEAST_CLIPS = 5
-"""All of five clips are better by chance alone once in 32 times, of four once in 16: less than five prove nothing."""
+"""A challenger wins all of five clips by chance with probability 1/32, all of four with 1/16: too likely to count."""
 
 
 @dataclass(frozen=True, kw_only=True)
 class MaskMeasures:
-    """What one model made of one clip: means over a few of its frames, each in 0..1.
+    """One model's measures on one clip: means over a few frames, each from 0 to 1.
 
-    agreement: IoU of its foreground with what moves, as the motion network sees it in the optical flow.
-    empty, full: share of frames whose mask has next to no pixel, or nearly all.
+    Attributes:
+        agreement: IoU of the model's foreground with the masks of the motion segmentation network.
+        empty: Fraction of frames whose mask is almost empty.
+        full: Fraction of frames whose mask covers almost everything.
     """
 
     agreement: float
@@ -32,10 +33,13 @@ class MaskMeasures:
 
 @dataclass(frozen=True, kw_only=True)
 class MeasuredClip:
-    """What the models made of one clip.
+    """The measures of all models on one clip.
 
-    champion: None where there is none yet. rectangle: a blind guess, the centre of each frame.
-    likeness: IoU of both models' foregrounds; decides nothing, and tells how much a promotion will change.
+    Attributes:
+        rectangle: A trivial baseline, a rectangle in the centre of each frame.
+        champion: None if there is no champion yet.
+        likeness: IoU between the two models' foregrounds. It shows how much a promotion changes, and is not used in
+            the decision.
     """
 
     clip: str
@@ -56,12 +60,16 @@ class BenchmarkScores:
 
 @dataclass(frozen=True, kw_only=True)
 class Evidence:
-    """All that a decision is made from.
+    """All inputs of a decision.
 
-    has_champion: False for the first model of a name. clips: those that tell anything, where something moves.
-    held_out: whether the clips were kept aside. Small datasets have too few of them, so all clips are looked at; these
-    tell whether a model has collapsed, but not which one is better, since the challenger was trained on them.
-    degenerate: share of the challenger's masks that are empty or full in any footage; None unless ``clips`` is empty.
+    Attributes:
+        has_champion: False for the first model of a name.
+        clips: The clips that contain motion.
+        held_out: Whether the clips were held out of training. A small dataset has too few, so all its clips are used;
+            these reveal a collapsed model, but can not rank two models, since the challenger was trained on them.
+        benchmark: Scores on labelled data, which take precedence over ``clips`` for ranking.
+        degenerate: Fraction of the challenger's masks that are empty or full on any footage; set only if ``clips`` is
+            empty.
     """
 
     has_champion: bool
@@ -73,12 +81,14 @@ class Evidence:
 
 @dataclass(frozen=True, kw_only=True)
 class GateRule:
-    """The constants of a decision; they are recorded with it, so that a later release decides old records alike.
+    """The thresholds of a decision. They are recorded with it, so that a later release can replay it.
 
-    confidence: the share of bootstrap samples in which the challenger must be better. With 0.7 the better of two models
-        was promoted in 97 to 100 % of pairs, with 0.9 in 91 to 100 %, and the worse one never.
-    most_degenerate: largest share of empty and full masks where something moves. most_degenerate_anywhere: the same in
-    any footage, where some empty masks may be right.
+    Attributes:
+        confidence: Fraction of bootstrap samples in which the challenger must be better. Higher values mostly reject
+            more models that are in fact better.
+        most_degenerate: Maximum fraction of empty or full masks on clips with motion.
+        most_degenerate_anywhere: The same on arbitrary footage, where some empty masks may be correct.
+        num_draws: Number of bootstrap samples.
     """
 
     confidence: float = 0.7
@@ -89,17 +99,17 @@ class GateRule:
 
 @dataclass(frozen=True, kw_only=True)
 class Decision:
-    """Whether to promote, and a sentence that says why, with the numbers."""
+    """Whether to promote, and the reason as a sentence with the numbers."""
 
     promote: bool
     reason: str
 
 
 def decide(evidence: Evidence, rule: GateRule) -> Decision:
-    """Decide whether the challenger becomes the champion. A tie, or too little to go by, keeps the champion."""
+    """Decide whether the challenger becomes the champion. A tie or too little data keeps the champion."""
     collapse = find_collapse(evidence, rule)
     if collapse is not None:
-        advice = "if its masks are right all the same, make it the champion by `gwm promote`"
+        advice = "if its masks are in fact correct, promote it with `gwm promote`"
         return Decision(promote=False, reason=f"the challenger has collapsed: {collapse}; {advice}")
     if not evidence.has_champion:
         return Decision(promote=True, reason="there is no champion yet")
@@ -110,29 +120,29 @@ def decide(evidence: Evidence, rule: GateRule) -> Decision:
         return _compared(both, rule, f"J on {labelled.name}", "sequences")
     clips = [(clip.challenger, clip.champion) for clip in evidence.clips if clip.champion is not None]
     both = [(challenger.agreement, champion.agreement) for challenger, champion in clips]
-    return _compared(both if evidence.held_out else [], rule, "agreement with what moves", "held-out clips")
+    return _compared(both if evidence.held_out else [], rule, "IoU with motion masks", "held-out clips")
 
 
 def _compared(both: Sequence[tuple[float, float]], rule: GateRule, what: str, where: str) -> Decision:
-    """Compare the challenger's number with the champion's, clip by clip."""
+    """Run the paired bootstrap test on (challenger, champion) scores."""
     if len(both) < LEAST_CLIPS:
         return Decision(
             promote=False,
-            reason=f"{len(both)} {where} can not tell which model is better, {LEAST_CLIPS} can: ingest more footage in "
-            "which something moves, name a benchmark, or decide by `gwm promote`",
+            reason=f"{len(both)} {where} are too few to compare the models, {LEAST_CLIPS} are needed: ingest more "
+            "footage with moving objects, name a benchmark, or decide with `gwm promote`",
         )
     challenger, champion = (fmean(side) for side in zip(*both, strict=True))
     confidence = confidence_in([first - second for first, second in both], rule.num_draws)
-    verdict = "better than" if confidence >= rule.confidence else "not surely better than"
+    verdict = "better than" if confidence >= rule.confidence else "not significantly better than"
     return Decision(
         promote=confidence >= rule.confidence,
         reason=f"{what} {challenger:.3f} is {verdict} the champion's {champion:.3f} on {len(both)} {where}: "
-        f"{confidence:.0%} of bootstrap samples say so, {rule.confidence:.0%} are needed",
+        f"it leads in {confidence:.0%} of bootstrap samples, {rule.confidence:.0%} are needed",
     )
 
 
 def find_collapse(evidence: Evidence, rule: GateRule) -> str | None:
-    """Say in which way the challenger segments nothing; None where it does segment something, or nothing is known."""
+    """Describe how the challenger's masks have collapsed; None if they have not, or there is no evidence."""
     clips, anywhere = evidence.clips, evidence.degenerate
     if not clips:
         collapsed = anywhere is not None and anywhere > rule.most_degenerate_anywhere
@@ -140,16 +150,15 @@ def find_collapse(evidence: Evidence, rule: GateRule) -> str | None:
     degenerate = fmean(clip.challenger.empty + clip.challenger.full for clip in clips)
     if degenerate > rule.most_degenerate:
         return f"{degenerate:.0%} of its masks are empty or full"
-    own, blind = fmean(clip.challenger.agreement for clip in clips), fmean(clip.rectangle.agreement for clip in clips)
-    if own <= blind:
-        return (
-            f"its agreement with what moves is {own:.3f}, no better than that of a rectangle in the centre, {blind:.3f}"
-        )
+    own = fmean(clip.challenger.agreement for clip in clips)
+    baseline = fmean(clip.rectangle.agreement for clip in clips)
+    if own <= baseline:
+        return f"its IoU with motion masks is {own:.3f}, no better than a centred rectangle with {baseline:.3f}"
     return None
 
 
 def confidence_in(differences: Sequence[float], num_draws: int) -> float:
-    """Return in which share of bootstrap samples the mean difference is above 0.
+    """Return the fraction of bootstrap samples whose mean difference is positive.
 
     ``random.Random(seed).random()`` gives the same numbers in every version of Python, so decisions can be repeated.
     """

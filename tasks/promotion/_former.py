@@ -1,4 +1,4 @@
-"""Decisions of the first release, which wrote them as a tag of the challenger's training."""
+"""Legacy decisions: the first release stored them as a tag on the challenger's training run."""
 
 from __future__ import annotations
 
@@ -12,7 +12,7 @@ _DECISION_TAG = "gwm.promotion"
 
 
 def former_decisions(name: str, settings: Settings) -> list[DecisionRecord]:
-    """Return what the first release decided on a model, newest first."""
+    """Return the legacy decisions on a model, newest first."""
     found = [_record(run) for run in find_runs(settings, _DECISION_TAG, "%", "FINISHED")]
     return [record for record in found if record.model == name]
 
@@ -20,7 +20,7 @@ def former_decisions(name: str, settings: Settings) -> list[DecisionRecord]:
 def _record(run: TrackedRun) -> DecisionRecord:
     tags = run.tags()
     outcome, _, reason = tags[_DECISION_TAG].partition(": ")
-    champion = tags.get("gwm.initial_model")  # it trained on from the champion, if there was one
+    champion = tags.get("gwm.initial_model")  # that release always fine-tuned the champion, if there was one
     return DecisionRecord(
         key=run.run_id,
         kind="gate" if champion else "first model",

@@ -1,8 +1,8 @@
-"""Decisions on which model is in use: carried out once, and kept in MLflow for whoever asks why.
+"""Promotion decisions: applied exactly once, and recorded in MLflow as an audit trail.
 
-Each decision is a run of an experiment of its own, named after that of the trainings. The run holds the record as
-``decision.json``, and tags to search by. It is finished when the aliases have moved. A process that is killed before
-that leaves a run that the next call with the same record finishes.
+Each decision is a run in the experiment ``<training experiment>-decisions``, with the record in ``decision.json`` and
+tags to search by. The run is marked as finished after the aliases have moved. If the process is killed earlier, the
+next call with the same record completes it.
 """
 
 from __future__ import annotations
@@ -35,15 +35,15 @@ KEY_TAG = "gwm.decision"
 MODEL_TAG = "gwm.model"
 
 REFUSED_KEPT = 10
-"""Versions that the gate refused last; somebody may look at their masks and promote one."""
+"""Number of recently rejected versions that are kept, so that a user can inspect and promote one."""
 
 
 def carry_out(record: DecisionRecord, settings: Settings) -> DecisionRecord:
-    """Write a decision, then move the aliases that it moves; what an earlier attempt did is not done again.
+    """Record a decision, then move the aliases; idempotent.
 
-    Returns the record that counts: the one that was written first under the same key.
+    Returns the record that was first written under the same key.
     """
-    place = _place(settings)
+    place = _ledger_settings(settings)
     for run in find_runs(place, KEY_TAG, record.key, "FINISHED"):
         return _read(run)
     run = find_or_create_run(place, record.key, tags={}, params={}, identified_by=KEY_TAG)
@@ -66,7 +66,7 @@ def read_decisions(name: str, settings: Settings) -> list[DecisionRecord]:
 
 
 def _decisions(name: str, settings: Settings) -> list[DecisionRecord]:
-    return [_read(run) for run in find_runs(_place(settings), MODEL_TAG, name, "FINISHED")]
+    return [_read(run) for run in find_runs(_ledger_settings(settings), MODEL_TAG, name, "FINISHED")]
 
 
 def _read(run: TrackedRun) -> DecisionRecord:
@@ -74,21 +74,20 @@ def _read(run: TrackedRun) -> DecisionRecord:
 
 
 def promote(reference: str, reason: str, settings: Settings) -> DecisionRecord:
-    """Make a registered version the champion because a person says so. Raises InputError when it is that already."""
+    """Make a registered version the champion manually. Raises InputError if it is the champion already."""
     chosen = find_version(reference, settings)
     champion = find_alias(settings, name=chosen.name, alias=CHAMPION)
     if champion == chosen:
         raise InputError(f"{chosen.reference} is the champion already: name another version")
-    return carry_out(_by_hand("by hand", chosen, champion, reason), settings)
+    return carry_out(_manual_record("by hand", chosen, champion, reason), settings)
 
 
 def roll_back(name: str, reason: str, settings: Settings) -> DecisionRecord:
-    """Return to the version that was the champion before. The two change places, so doing it twice changes nothing.
+    """Swap the champion and the previous champion, so that a second rollback undoes the first.
 
-    Finishes a rollback that was killed half way, when only one alias had moved. Raises InputError when there is no
-    earlier champion.
+    Completes an interrupted rollback that moved only one alias. Raises InputError if there is no previous champion.
     """
-    for run in find_runs(_place(settings), MODEL_TAG, name, "RUNNING"):
+    for run in find_runs(_ledger_settings(settings), MODEL_TAG, name, "RUNNING"):
         begun = _read(run)
         if begun.kind == "rollback":
             return carry_out(begun, settings)
@@ -97,11 +96,11 @@ def roll_back(name: str, reason: str, settings: Settings) -> DecisionRecord:
         raise InputError(
             f"{name!r} had no champion before this one: see `gwm decisions {name}`, or name a version by `gwm promote`"
         )
-    return carry_out(_by_hand("rollback", previous, champion, reason), settings)
+    return carry_out(_manual_record("rollback", previous, champion, reason), settings)
 
 
 def forget_refused(name: str, settings: Settings) -> None:
-    """Delete the versions that the gate refused, but for the newest; all decisions stay, and what ever was champion."""
+    """Delete rejected versions except the newest ``REFUSED_KEPT``. Decisions and former champions are kept."""
     records = _decisions(name, settings)
     promoted = {record.challenger for record in records if record.promoted}
     refused = [record.challenger for record in records if record.kind == "gate" and record.challenger not in promoted]
@@ -119,11 +118,15 @@ def crown_first(
     dataset_uri: str | None = None,
     dataset_version: int | None = None,
 ) -> DecisionRecord | None:
-    """Make a registered version the champion if its name has none yet; later ones have to beat it.
+    """Make a registered version the champion if its name has none yet.
 
-    measure: returns what it makes of footage, so that one that has collapsed stays out; None crowns it unseen.
-    dataset_uri, dataset_version: what it was trained on, if that was here.
-    Returns the decision, None where there is a champion.
+    Args:
+        measure: Measures the model's masks, so that a collapsed model is rejected. None skips that check.
+        dataset_uri: The training dataset, if the model was trained here.
+        dataset_version: Its version.
+
+    Returns:
+        The decision; None if there is a champion already.
     """
     model = find_version(reference, settings)
     if find_alias(settings, name=model.name, alias=CHAMPION) is not None:
@@ -148,7 +151,7 @@ def crown_first(
     )
 
 
-def _by_hand(kind: Kind, chosen: RegisteredModel, champion: RegisteredModel | None, reason: str) -> DecisionRecord:
+def _manual_record(kind: Kind, chosen: RegisteredModel, champion: RegisteredModel | None, reason: str) -> DecisionRecord:
     return DecisionRecord(
         key=uuid.uuid4().hex,
         kind=kind,
@@ -160,7 +163,7 @@ def _by_hand(kind: Kind, chosen: RegisteredModel, champion: RegisteredModel | No
     )
 
 
-def _place(settings: Settings) -> Settings:
+def _ledger_settings(settings: Settings) -> Settings:
     return settings.model_copy(update={"mlflow_experiment": f"{settings.mlflow_experiment}-decisions"})
 
 

@@ -1,4 +1,4 @@
-"""What was decided on a model, when, and by which numbers: enough to decide it again."""
+"""The stored record of a promotion decision, with everything needed to replay it."""
 
 from __future__ import annotations
 
@@ -10,16 +10,19 @@ from pydantic import BaseModel, ConfigDict, Field
 from tasks.promotion._decide import Decision, Evidence, GateRule, decide
 
 Kind = Literal["first model", "gate", "by hand", "rollback"]
-"""Who decided: the first model of a name is its champion unless it has collapsed, then the gate or a person."""
+"""What made the decision: the rule for a name's first model, the promotion gate, or a user."""
 
 
 class DecisionRecord(BaseModel):
-    """One decision on which model is in use, as it is kept in MLflow.
+    """One promotion decision, as stored in MLflow.
 
-    key: names the decision; it is carried out once. challenger, champion: ``models:/NAME/VERSION``; there is no
-    champion before the first model. promoted: whether the challenger became the champion.
-    dataset, dataset_version: what the challenger was trained on, where the gate decided.
-    evidence, rule: all that the gate looked at; None where a person decided.
+    Attributes:
+        key: Idempotency key; a decision is applied once.
+        challenger: ``models:/NAME/VERSION`` of the candidate.
+        champion: The champion before the decision; None for the first model.
+        promoted: Whether the challenger became the champion.
+        dataset: The challenger's training dataset, at ``dataset_version``; None for manual decisions.
+        evidence: The gate's inputs, judged by ``rule``; None for manual decisions.
     """
 
     model_config = ConfigDict(frozen=True, extra="forbid")
@@ -39,5 +42,5 @@ class DecisionRecord(BaseModel):
     rule: GateRule | None = None
 
     def replayed(self) -> Decision | None:
-        """Decide again from the same numbers by the same rule; None where a person decided."""
+        """Apply the recorded rule to the recorded evidence again; None for manual decisions."""
         return None if self.evidence is None or self.rule is None else decide(self.evidence, self.rule)

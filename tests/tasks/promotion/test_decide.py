@@ -41,15 +41,15 @@ def compared(challenger: Sequence[float], champion: Sequence[float]) -> Evidence
             "100% of its masks are empty or full; if its masks",
         ),
         (Evidence(has_champion=False, clips=clips([0.2])), True, "no champion yet"),
-        (Evidence(has_champion=False, clips=clips([0.05, 0.1])), False, "no better than that of a rectangle"),
-        (compared([0.6] * 5, [0.5] * 5), True, "0.600 is better than the champion's 0.500 on 5 held-out clips: 100%"),
-        (compared([0.5] * 5, [0.6] * 5), False, "not surely better"),
+        (Evidence(has_champion=False, clips=clips([0.05, 0.1])), False, "no better than a centred rectangle"),
+        (compared([0.6] * 5, [0.5] * 5), True, "0.600 is better than the champion's 0.500 on 5 held-out clips: it leads in 100%"),
+        (compared([0.5] * 5, [0.6] * 5), False, "not significantly better"),
         (compared([0.5] * 9, [0.5] * 9), False, "0% of bootstrap samples"),  # a tie keeps the champion
-        (compared([0.9] * 4, [0.2] * 4), False, "4 held-out clips can not tell"),
-        (replace(compared([0.6] * 5, [0.5] * 5), held_out=False), False, "0 held-out clips can not tell"),
+        (compared([0.9] * 4, [0.2] * 4), False, "4 held-out clips are too few"),
+        (replace(compared([0.6] * 5, [0.5] * 5), held_out=False), False, "0 held-out clips are too few"),
         (compared([], []), False, "0 held-out clips"),
         # One clip that is much better does not outweigh many that are a little worse.
-        (compared([0.9, *[0.45] * 7], [0.2, *[0.5] * 7]), False, "not surely better"),
+        (compared([0.9, *[0.45] * 7], [0.2, *[0.5] * 7]), False, "not significantly better"),
     ],
 )
 def test_only_what_is_surely_better_is_promoted(evidence: Evidence, promote: bool, reason: str) -> None:
