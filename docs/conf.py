@@ -25,6 +25,7 @@ docs/datasets
 docs/models
 docs/retraining
 docs/clusters
+docs/serving
 docs/object-storage
 docs/transcript-s3
 infra/README

@@ -151,7 +151,9 @@ def crown_first(
     )
 
 
-def _manual_record(kind: Kind, chosen: RegisteredModel, champion: RegisteredModel | None, reason: str) -> DecisionRecord:
+def _manual_record(
+    kind: Kind, chosen: RegisteredModel, champion: RegisteredModel | None, reason: str
+) -> DecisionRecord:
     return DecisionRecord(
         key=uuid.uuid4().hex,
         kind=kind,

@@ -79,6 +79,21 @@ def test_the_next_run_of_a_deployment_looks_at_what_a_cancelled_one_was_told_of(
     assert read_unseen("another") == []
 
 
+@pytest.mark.usefixtures("prefect_server")
+def test_steps_and_tables_reach_the_log_of_the_flow_run(caplog: pytest.LogCaptureFixture) -> None:
+    @flow
+    def counts() -> None:
+        with Progress("count", key="count") as progress:
+            progress(12, 12, "sheep")
+        publish_table([{"sheep": n, "kg": 100 / 3, "name": None} for n in range(12)], key="flock", description="Flock")
+
+    counts()
+    logged = [record.getMessage() for record in caplog.records if record.name == "prefect.flow_runs"]
+    assert {"count: started", "count: 12/12 sheep"} <= set(logged)
+    (table,) = [message.splitlines() for message in logged if message.startswith("Flock")]
+    assert (table[1], table[-1]) == ("sheep: 0, kg: 33.33", "and 2 more in the artifact flock")
+
+
 def at(hour: int) -> datetime:
     return datetime(2026, 1, 1, hour, tzinfo=UTC)
 

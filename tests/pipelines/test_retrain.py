@@ -24,6 +24,7 @@ from tasks.tracking import find_alias, find_version, open_run
 from tasks.training._train import _TRAINING_ID
 from tests.architecture import ROOT
 from tests.tasks.support.local_server import LocalServer, local_server
+from tests.tasks.support.tiny_models import saved_model
 from tests.tasks.support.training_data import GAPS, write_clip, write_dataset
 
 TOO_LITTLE = "14.3 % of the frames are new; retraining needs 25 % (--min-new, min_new_percent)"
@@ -71,6 +72,13 @@ def test_little_footage_is_worth_a_training_when_it_differs(tmp_path: Path, monk
     assert weigh("cats", dataset, version, 25.0) == (True, "footage has changed: frames are darker")
     report.has_drifted = False
     assert weigh("cats", dataset, version, 25.0) == (False, TOO_LITTLE)
+
+
+def test_a_champion_of_another_architecture_is_not_fine_tuned(tmp_path: Path) -> None:
+    champion = saved_model(tmp_path / "champion")  # a U-Net with two base channels
+    choose = retrain.choose_initial_model.fn
+    assert choose(champion, "gwm_unet", ["method.base_channels=2"]) == champion
+    assert choose(champion, "gwm_unet", ["method.base_channels=4"]) is None
 
 
 def test_retrainings_of_any_model_have_ids_of_their_own() -> None:

@@ -161,7 +161,10 @@ def test_a_deployment_runs_on_the_worker_and_its_model_is_in_mlflow(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     settings = load_settings()
-    dataset = write_dataset(tmp_path / "dataset", num_frames=(6, 6))
+    write_dataset(tmp_path / "dataset", num_frames=(6, 6))
+    monkeypatch.chdir(tmp_path)
+    monkeypatch.setenv("GWM_DATASET", "dataset")
+    monkeypatch.setenv("GWM_EXPERIMENT", "debug")
     for name, value in environment_defaults(settings).items():
         monkeypatch.setenv(name, value)  # with a PREFECT_HOME of its own
     try:
@@ -171,15 +174,14 @@ def test_a_deployment_runs_on_the_worker_and_its_model_is_in_mlflow(
             assert servers.up(settings, project_root=PROJECT_ROOT) == addresses  # finds them all running
         api, mlflow = addresses
         assert insist(f"{api}/automations/filter", b"{}").count(b'"name":"crash-silent-runs"') == 1
-        parameters = {"experiment": "debug", "register_as": "served", "dataset": dataset}
-        arguments = [f"--param={name}={json.dumps(value)}" for name, value in parameters.items()]
-        command = servers.module("prefect", "deployment", "run", "train-gwm/train-gwm", "--watch", *arguments)
+        command = servers.module("prefect", "deployment", "run", "train-gwm/train-gwm", "--watch")
         finished = subprocess.run(
             command, env={**os.environ, "PREFECT_API_URL": api}, capture_output=True, text=True, check=False
         )
         assert finished.returncode == 0, finished.stdout + finished.stderr
-        assert resolve_model("models:/served/1", settings).is_dir()
-        answer = insist(f"{mlflow}/api/2.0/mlflow/model-versions/get?name=served&version=1")
+        assert "registered models:/gwm/1" in " ".join(finished.stdout.split())
+        assert resolve_model("models:/gwm/1", settings).is_dir()
+        answer = insist(f"{mlflow}/api/2.0/mlflow/model-versions/get?name=gwm&version=1")
         assert json.loads(answer)["model_version"]["status"] == "READY"
         processes = [process for server in servers.records(settings).values() if (process := server.process())]
         family = [member for process in processes for member in (process, *process.children(recursive=True))]

@@ -25,7 +25,7 @@ def fails() -> None:
 
 
 @flow(name="status-of-schedules")
-def waits() -> None:
+def waits(dataset: str) -> None:
     pass
 
 
@@ -38,7 +38,9 @@ def test_it_shows_runs_champions_and_datasets(tmp_path: Path) -> None:
     decided = promote("models:/owls/1", "better", settings)
     with pytest.raises(ValueError, match="no room"):
         fails()
-    deployment = waits.to_deployment("nightly", cron="30 2 * * *").apply()
+    deployment = waits.to_deployment(
+        "nightly", cron="30 2 * * *", parameters={"dataset": f"{tmp_path}/deployed"}
+    ).apply()
     with get_client(sync_client=True) as client:  # as the server does every minute; SQLAlchemy 2.1 broke it
         client._client.post(f"/deployments/{deployment}/schedule").raise_for_status()
 
@@ -52,8 +54,11 @@ def test_it_shows_runs_champions_and_datasets(tmp_path: Path) -> None:
     (champion,) = status.champions
     assert (champion["champion"], champion["why"]) == ("models:/owls/1", "better")
     assert champion["since"] == decided.time.strftime("%Y-%m-%d %H:%M")
-    watched, trained_on = status.datasets
-    assert "no dataset at" in watched["problem"]
+    assert {"what": "dataset", "value": f"{tmp_path}/deployed", "used by": "nightly"} in status.deployments
+    datasets = {row["dataset"]: row for row in status.datasets}
+    assert "no dataset at" in datasets[f"{tmp_path}/deployed"]["problem"]
+    assert str(settings.home_path / "dataset") not in datasets  # the default, which no deployment uses
+    trained_on = datasets[dataset]
     assert (trained_on["dataset"], trained_on["version"], trained_on["videos"]) == (dataset, 0, 2)
 
 
