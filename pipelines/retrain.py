@@ -98,7 +98,6 @@ def retrain_on_new_footage(
     if version is None or not (is_due or force):
         return publish({"outcome": "nothing new", "reason": cause, "dataset_version": version, "champion": champion})
     initial = None if anew or champion is None else choose_initial_model(champion, experiment, overrides or [])
-    log_step(f"{cause}; training {experiment} from {initial or 'scratch'}")
     trained = train_challenger(model, experiment, overrides or [], dataset, version, initial, force)
     champion = find_champion(model)  # a user may have promoted another version during the training
     evidence = compare(trained["registered"], champion, dataset, version, benchmark, root)
@@ -166,6 +165,7 @@ def train_challenger(
     model: str, experiment: str, overrides: list[str], dataset: str, version: int, initial: str | None, force: bool
 ) -> dict[str, Any]:
     """Train on all but the held-out videos. With ``force``, train again even if the same training has finished."""
+    log_step(f"training a challenger from {initial or 'scratch'}")
     settings = [*overrides, hold_out_videos(dataset, version)]
     config = load_experiment(experiment, EXPERIMENTS, settings)
     training = flow_run.id if force else default_training_id(config, dataset, version, initial)

@@ -15,8 +15,7 @@ from uuid import UUID
 from pipelines.runtime._reports import report, revive_if_crashed, wait_for
 
 LINE_SECONDS = 10.0  # between two lines in a log or a pipe
-ARTIFACT_SECONDS = 5.0  # between two requests to the Prefect server
-LOG_SECONDS = 30.0  # between two progress lines in a flow run's log, which Prefect's database keeps
+REPORT_SECONDS = 30.0  # between two progress reports to Prefect; `--watch` prints an event and a log line for each
 LOGGED_ROWS = 10  # of a table; the artifact has all rows
 
 
@@ -93,14 +92,13 @@ class Progress(ConsoleProgress):
         self._key = key
         self._artifact: UUID | None = None
         self._context = contextvars.copy_context()  # identifies the flow run to callers in other threads
-        self._last_log = time.monotonic()
         log_step(f"{description}: started")
         self._send(0.0)
 
     def __call__(self, done: int, total: int, note: str = "") -> None:
         """Report that ``done`` of ``total`` units are finished."""
         super().__call__(done, total, note)
-        if time.monotonic() - self._last_artifact >= ARTIFACT_SECONDS and self._sending.done():
+        if time.monotonic() - self._last_artifact >= REPORT_SECONDS and self._sending.done():
             self._send(100.0 * done / max(total, 1))
 
     def __exit__(
@@ -124,8 +122,7 @@ class Progress(ConsoleProgress):
         if self._artifact is not None:
             revive_if_crashed()
             update_progress_artifact(self._artifact, progress=percent, description=description)
-            if percent < 100 and time.monotonic() - self._last_log >= LOG_SECONDS:  # only while the server answers
-                self._last_log = time.monotonic()
+            if percent < 100:  # logged here, so that no lines queue up while the server is unreachable
                 log_step(self._line())
             return
         artifact = create_progress_artifact(percent, key=self._key, description=description)

@@ -32,7 +32,16 @@ ARTIFACT_NAME = "model"
 REQUIREMENTS = (
     *("torch", "torchvision", "timm", "numpy", "jaxtyping", "opencv-python-headless", "numba", "scikit-learn", "scipy"),
     *("pyarrow", "deltalake", "fsspec", "av", "pillow", "pydantic", "pydantic-settings", "pyyaml", "jinja2"),
-    *("safetensors", "huggingface-hub", "scenedetect-headless", "imagehash", "psutil", "mlflow"),
+    *(
+        "safetensors",
+        "huggingface-hub",
+        "scenedetect-headless",
+        "imagehash",
+        "pycocotools",
+        "psutil",
+        "socksio",
+        "mlflow",
+    ),
 )
 """What the archived source imports to serve a model: the project's dependencies except orchestration, S3 and CLI."""
 

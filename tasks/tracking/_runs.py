@@ -33,7 +33,7 @@ _KIND_TAG, _TRAINING_KIND = "mlflow.experimentKind", "custom_model_development" 
 _BATCH_LIMIT = 1000  # metrics in a request (MLflow REST API, log-batch)
 _PARAMS_LIMIT = 100  # params in a request (the same page)
 _CONNECT_SECONDS = 5.0
-_NOISY_LOGGERS = ("alembic", "mlflow.store.db.utils", "mlflow.store.model_registry", "mlflow.tracking", "mlflow.models")
+_NOISY_LOGGERS = ("alembic", "mlflow.store", "mlflow.tracking", "mlflow.models", "mlflow.pyfunc")
 
 RunStatus = Literal["RUNNING", "FINISHED", "FAILED", "KILLED"]
 

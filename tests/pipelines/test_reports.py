@@ -18,7 +18,7 @@ from prefect.states import Cancelled, Completed, Crashed, Failed, State
 
 from pipelines.ingest import add_unseen, ingest_footage
 from pipelines.runtime import Progress, only_writer, publish_table, read_unseen, retried
-from pipelines.runtime._reports import revive_if_crashed, report, wait_for
+from pipelines.runtime._reports import report, revive_if_crashed, wait_for
 from pipelines.runtime._unseen import unseen_sources
 from tasks.errors import ConfigError, StorageError
 

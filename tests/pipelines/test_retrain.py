@@ -12,7 +12,7 @@ from prefect.blocks.notifications import CustomWebhookNotificationBlock
 from prefect.testing.cli import invoke_and_assert
 
 from pipelines import retrain
-from pipelines.retrain import check_request, training_id_prefix, retrain_on_new_footage
+from pipelines.retrain import check_request, retrain_on_new_footage, training_id_prefix
 from pipelines.runtime import load_settings
 from pipelines.train import train_gwm
 from tasks.dataset import open_dataset, publish

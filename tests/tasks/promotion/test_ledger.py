@@ -111,7 +111,7 @@ def test_a_first_model_that_has_collapsed_is_not_the_champion(settings: Settings
     assert aliases(settings) == {CHAMPION: 2}
     crowned, refused = read_decisions("birds", settings)
     assert (crowned.promoted, refused.promoted) == (True, False)
-    assert "make it the champion by `gwm promote`" in refused.reason
+    assert "promote it with `gwm promote`" in refused.reason
     assert refused.replayed() == Decision(promote=False, reason=refused.reason)
 
 
