@@ -8,14 +8,14 @@ BIN := $(VENV)/bin
 STAMP := $(VENV)/.installed
 DEMO_DIR ?= .demo
 PYTEST := $(BIN)/python -m pytest --dist=loadscope --no-loadscope-reorder
-# cpu: torch without CUDA, 1 GB instead of 7. This was not tried, since torch's own index was out of reach.
+# cpu: torch without CUDA, 1 GB instead of 7. Untested: it needs PyTorch's own package index.
 TORCH_BACKEND ?=
 
 # The first interpreter that runs and fits pyproject.toml.
 PYTHON ?= $(shell for name in python3.11 python3.12 python3.13 python3.14 python3; do \
 	if $$name -c 'import sys; sys.exit(not (3, 11) <= sys.version_info[:2] < (3, 15))' 2>/dev/null; \
 	then command -v $$name; break; fi; done)
-# A uv on the PATH that runs; otherwise one that pip puts into the environment.
+# A working uv on the PATH, or else one that pip installs into the environment.
 UV ?= $(shell uv --version >/dev/null 2>&1 && command -v uv || echo $(BIN)/uv)
 
 # Dozens of processes import torch, Ray and MLflow; without bytecode each would compile them anew.
@@ -24,7 +24,7 @@ export PYTHONDONTWRITEBYTECODE :=
 help: ## Show the targets
 	@grep -E '^[a-z-]+:.*##' Makefile | sed -E 's/:.*## /\t/' | expand -t 10
 
-setup: $(STAMP) ## Make .venv from requirements.lock
+setup: $(STAMP) ## Create .venv from requirements.lock
 
 $(STAMP): requirements.lock pyproject.toml
 	@test -x $(BIN)/python || test -n "$(PYTHON)" || { echo "no Python 3.11 to 3.14 found: install one or set PYTHON=/path/to/it" >&2; exit 1; }
@@ -61,14 +61,14 @@ check: $(STAMP) docs ## Format, lint, strict types, architecture, links
 	$(BIN)/mypy
 	$(BIN)/python -m pytest -q tests/test_architecture.py
 
-format: $(STAMP) ## Rewrite the sources as check wants them
+format: $(STAMP) ## Fix formatting and lint errors
 	$(BIN)/ruff check --fix .
 	$(BIN)/ruff format .
 
-docs: $(STAMP) ## Build the site of README and the guides in build/docs, and check its links
+docs: $(STAMP) ## Build the documentation site in build/docs, and check its links
 	$(BIN)/sphinx-build --quiet --fail-on-warning --keep-going -c docs . build/docs
 
-bench: $(STAMP) ## Measure, with ratios against straightforward implementations
+bench: $(STAMP) ## Run the benchmarks, each against a straightforward baseline
 	$(BIN)/python -m benchmarks
 
 lock: ## Resolve pyproject.toml into requirements.lock

@@ -81,14 +81,14 @@ class FakeMaskWorker:
         return WrittenMasks(clip=clip.key, method=self._job.method, shards=clip.shards, width=854, height=480)
 
 
-class SimulatedCrew(pool._Crew):
+class SimulatedActors(pool._ActorGroup):
     """Two actors that pose as many. Actors beyond the capacity of the nodes never start."""
 
     def __init__(self, worker_class: Any, arguments: tuple[Any, ...], share: Any, max_attempts: int) -> None:
         super().__init__(worker_class, arguments, share, max_attempts)
         options = {"num_cpus": 0, "max_concurrency": 8, "enable_task_events": False}
-        self._real = [ray.remote(pool._Actor).options(**options).remote(worker_class, arguments) for _ in range(2)]
-        no_room = ray.remote(pool._Actor).options(**options, resources={"room": 1}).remote(worker_class, arguments)
+        self._real = [ray.remote(pool._Actor).options(**options).remote() for _ in range(2)]
+        no_room = ray.remote(pool._Actor).options(**options, resources={"room": 1}).remote()
         with_room = itertools.islice(itertools.cycle(self._real), share.num_actors)
         turns = itertools.chain(with_room, itertools.repeat(no_room))
         self._new = lambda: SimpleNamespace(start=(each := next(turns)).start, run=each.run)
@@ -120,7 +120,7 @@ def simulated_cluster(num_nodes: int) -> Iterator[None]:
     """Make worker pools see ``num_nodes`` nodes."""
     with (
         patch("tasks.compute.cluster.running_nodes", lambda settings: [NODE] * num_nodes),
-        patch("tasks.compute.pool._Crew", SimulatedCrew),
+        patch("tasks.compute.pool._ActorGroup", SimulatedActors),
         patch("ray.kill", lambda actor: None),
     ):
         yield

@@ -1,5 +1,5 @@
-# One image for every process of a cluster: Ray head and workers, the Prefect worker, MLflow's server. The Ray version and
-# the Python minor version must be the same everywhere, and here they are by construction.
+# One image for every process of a cluster: Ray head and workers, the Prefect worker, MLflow's server. This guarantees
+# the same Ray version and Python minor version everywhere, which Ray requires.
 #   docker build -f infra/Dockerfile -t gwm:0.2.0 .
 FROM python:3.11.14-slim-bookworm
 
@@ -11,7 +11,7 @@ RUN apt-get update \
 WORKDIR /opt/gwm
 ENV UV_SYSTEM_PYTHON=1 UV_COMPILE_BYTECODE=1 UV_NO_CACHE=1
 
-# The lock alone first: the layer of 6 GB changes only when the lock does.
+# Install the lock file first, so that this 6 GB layer is rebuilt only when dependencies change.
 COPY requirements.lock ./
 RUN uv pip install -r requirements.lock
 

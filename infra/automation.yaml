@@ -1,4 +1,4 @@
-# Tells people when a model was promoted or kept (docs/retraining.md).
+# Sends a notification when retraining promotes a new model or keeps the champion (docs/retraining.md).
 #   1. Make a notification block in Prefect, in the UI under Blocks, or in Python:
 #        from prefect.blocks.notifications import SlackWebhook
 #        print(SlackWebhook(url="https://hooks.slack.com/services/...").save("team"))

@@ -1,11 +1,11 @@
-# Beside compose.yaml on a machine with NVIDIA GPUs and their container toolkit: a container sees no GPU that is not
-# reserved for it, and where there is none, Docker refuses the reservation.
+# Add this to compose.yaml on a machine with NVIDIA GPUs and the NVIDIA Container Toolkit. A container sees only the GPUs
+# reserved for it, and this is a separate file because Docker rejects a reservation on a machine without GPUs.
 #   docker compose -f infra/compose.yaml -f infra/compose.gpu.yaml up --build
 x-gpus: &gpus
   resources: {reservations: {devices: [{driver: nvidia, count: all, capabilities: [gpu]}]}}
 
 services:
-  ray-worker: # one only: each would count all GPUs as its own
+  ray-worker: # do not scale this service: each replica would claim all GPUs
     deploy: *gpus
 
   worker:

@@ -1,11 +1,11 @@
 # The whole platform on one machine with Docker: Prefect server and worker, MLflow, a Ray head and Ray workers.
 #   openssl rand -hex 32 > ~/.gwm_ray_token
 #   GWM_RAY_TOKEN_FILE=~/.gwm_ray_token docker compose -f infra/compose.yaml up --build
-# With GPUs add infra/compose.gpu.yaml. Pages are published on loopback only: neither Prefect nor MLflow asks for a
-# password. Work on all Ray workers begins in the container `worker`:
+# With GPUs add infra/compose.gpu.yaml. Ports are published on loopback only, because neither Prefect nor MLflow asks
+# for a password. Start commands that use all Ray workers in the container `worker`:
 #   docker compose -f infra/compose.yaml exec worker gwm segment /data/footage --out /data/masks
-# Footage and datasets lie in the volume `data`, seen at /data by every container; with S3, set AWS_ENDPOINT_URL
-# and its friends instead.
+# Footage and datasets are in the volume `data`, which every container mounts at /data. To use S3 instead, set
+# AWS_ENDPOINT_URL and the other AWS_* variables.
 name: gwm
 
 x-gwm: &gwm
@@ -21,11 +21,11 @@ x-gwm: &gwm
     GWM_DATASET: ${GWM_DATASET:-/data/dataset}
     GWM_FOOTAGE: ${GWM_FOOTAGE:-/data/footage}
     GWM_MASKS: ${GWM_MASKS:-/data/masks}
-    GWM_EXPERIMENT: ${GWM_EXPERIMENT:-gwm_unet_davis16} # what a CPU learns in an hour
+    GWM_EXPERIMENT: ${GWM_EXPERIMENT:-gwm_unet_davis16} # trains in about an hour on a CPU
     PREFECT_API_URL: http://prefect:4200/api
     RAY_AUTH_MODE: token
     RAY_AUTH_TOKEN_PATH: /run/secrets/ray_token
-    # passed on where they are set, else left unset: an empty endpoint is an error to S3 clients
+    # Passed through only if set: S3 clients reject an empty endpoint.
     AWS_ENDPOINT_URL:
     AWS_REGION:
     AWS_ACCESS_KEY_ID:
@@ -38,7 +38,7 @@ services:
     environment:
       <<: *environment
       PREFECT_HOME: /data/prefect
-      # in memory, the default, locks are lost with the server and never freed
+      # By default leases are kept in memory, so after a restart their locks would never be released.
       PREFECT_SERVER_CONCURRENCY_LEASE_STORAGE: prefect.server.concurrency.lease_storage.filesystem
       PREFECT_SERVER_LOGS_STREAM_OUT_ENABLED: "true" # with the next, lets `--watch` show a run's log
       PREFECT_SERVER_LOGS_STREAM_PUBLISHING_ENABLED: "true"
@@ -67,13 +67,13 @@ services:
     command: ray start --head --port 6379 --num-cpus 0 --dashboard-host 0.0.0.0 --disable-usage-stats --block
     shm_size: 2gb
     ports: ["127.0.0.1:8265:8265"]
-    healthcheck: # others can not join before the head has joined itself
+    healthcheck: # workers can join only after the head's own node is up
       test: [CMD, wget, --quiet, --output-document=-, "http://127.0.0.1:52365/api/local_raylet_healthz"]
       interval: 5s
       timeout: 5s
       retries: 24
 
-  ray-worker: # more of them: docker compose up --scale ray-worker=4
+  ray-worker: # to add workers: docker compose up --scale ray-worker=4
     <<: *gwm
     command: ray start --address ray-head:6379 --disable-usage-stats --block
     shm_size: 2gb
@@ -82,8 +82,8 @@ services:
 
   worker:
     <<: *gwm
-    # Joins Ray without lending it a CPU or GPU: a Ray driver needs a node beside it. Deploys on start, so that a new
-    # image brings its own flows; the folder recorded is the image's.
+    # Joins Ray with no CPUs or GPUs, because a Ray driver must run on a node of its cluster. Deploys the flows at every
+    # start, so that the deployments match the image's code and paths.
     command: >
       sh -c "ray start --address ray-head:6379 --num-cpus 0 --num-gpus 0 --disable-usage-stats
       && prefect work-pool create local-process --type process --overwrite
@@ -94,7 +94,7 @@ services:
       || prefect automation create --from-file infra/silent_runs.yaml)
       && prefect --no-prompt deploy --all
       && prefect worker start --pool local-process"
-    environment: {<<: *environment, PREFECT_CLIENT_MAX_RETRIES: "8"} # it lives through an hour without Prefect's server
+    environment: {<<: *environment, PREFECT_CLIENT_MAX_RETRIES: "8"} # survives an hour's outage of the server
     shm_size: 2gb
     depends_on:
       prefect: {condition: service_healthy}

@@ -1,10 +1,10 @@
 # A Ray cluster on Kubernetes with the KubeRay operator (1.5.1 or newer, for token authentication).
 #   kubectl apply -f infra/kuberay.yaml
-# Put the image where the cluster can pull it and name it below. The operator makes the token's Secret (gwm-ray) and sets
-# RAY_AUTH_MODE and RAY_AUTH_TOKEN in the pods; give the Prefect worker's pod, with the same image, the same token and
-# GWM_RAY_ADDRESS=gwm-ray-head-svc:6379, and let it join before it works, since a Ray driver needs a node of its
-# cluster beside it: ray start --address gwm-ray-head-svc:6379 --num-cpus 0
-# The head has one, so work on all nodes also begins there:
+# Push the image to a registry that the cluster can pull from, and enter its name below. The operator creates the token's
+# Secret (gwm-ray) and sets RAY_AUTH_MODE and RAY_AUTH_TOKEN in the pods. Give the Prefect worker's pod the same image,
+# the same token and GWM_RAY_ADDRESS=gwm-ray-head-svc:6379. A Ray driver must run on a node of its cluster, so that pod
+# has to join first: ray start --address gwm-ray-head-svc:6379 --num-cpus 0
+# Commands that use the whole cluster can also be started on the head:
 #   kubectl exec svc/gwm-ray-head-svc -- gwm segment s3://bucket/raw --out s3://bucket/masks
 #   kubectl exec svc/gwm-ray-head-svc -- gwm ingest s3://bucket/raw --dataset s3://bucket/dataset
 apiVersion: ray.io/v1
@@ -19,7 +19,7 @@ spec:
   headGroupSpec:
     rayStartParams:
       dashboard-host: "0.0.0.0" # inside the pod network; reach it with kubectl port-forward
-      num-cpus: "0" # nothing but Ray's own work on the head
+      num-cpus: "0" # keeps tasks and actors off the head
     template:
       spec:
         containers:
@@ -35,8 +35,8 @@ spec:
               limits: {cpu: "2", memory: 8Gi}
   workerGroupSpecs:
     - groupName: gpu
-      replicas: 1 # the autoscaler brings up more for ingest and training, and takes them down again
-      minReplicas: 1 # one stays, since commands look at it to learn whether there are GPUs
+      replicas: 1 # the autoscaler adds more for ingest and training, and removes them afterwards
+      minReplicas: 1 # commands detect GPUs from the running nodes, so one must stay
       maxReplicas: 16
       rayStartParams: {}
       template:
@@ -51,7 +51,7 @@ spec:
                 limits: {cpu: "8", memory: 48Gi, nvidia.com/gpu: 1}
           tolerations:
             - {key: nvidia.com/gpu, operator: Exists, effect: NoSchedule}
-    - groupName: cpu # for what gains nothing by a GPU, such as an ingest with DIS optical flow
+    - groupName: cpu # for work that does not use a GPU, such as an ingest with DIS optical flow
       replicas: 0
       minReplicas: 0
       maxReplicas: 64

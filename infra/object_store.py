@@ -26,10 +26,10 @@ from weakref import WeakValueDictionary
 HOST = "127.0.0.1"
 KINDS = ("account", "container", "object", "proxy")
 ACCESS_KEY = "gwm:gwm"
-"""The S3 access key; Swift wants its user names there, as account:user."""
+"""The S3 access key, which for Swift is a user name of the form account:user."""
 
-# On a busy machine answers are late, and Swift avoids a late server for a minute.
-_PATIENCE = "conn_timeout = 20\nnode_timeout = 60\ncontainer_update_timeout = 60\n"
+# Long timeouts: on a busy machine responses are slow, and Swift avoids a server for a minute after a timeout.
+_TIMEOUTS = "conn_timeout = 20\nnode_timeout = 60\ncontainer_update_timeout = 60\n"
 
 _STORAGE = """
 [DEFAULT]
@@ -131,9 +131,9 @@ def _configure(folder: Path, kind: str, port: int, secret: str) -> None:
     file.touch(mode=0o600)
     if kind == "proxy":
         filters = "".join(f"[filter:{name}]\nuse = egg:swift#{name}\n" for name in _FILTERS)
-        file.write_text(_PROXY.format(folder=folder, secret=secret) + _PATIENCE + filters)
+        file.write_text(_PROXY.format(folder=folder, secret=secret) + _TIMEOUTS + filters)
         return
-    file.write_text(_STORAGE.format(folder=folder, kind=kind) + _PATIENCE)
+    file.write_text(_STORAGE.format(folder=folder, kind=kind) + _TIMEOUTS)
     (folder / "devices" / "disk").mkdir(parents=True, exist_ok=True)
     from swift.common.ring import RingBuilder
 
@@ -167,8 +167,8 @@ class _Cache:
 class _OneAtATime:
     """Handles conditional writes of the same file one after another.
 
-    Swift checks If-None-Match when a write begins, so several concurrent writers succeed where S3 lets only the first.
-    In one process a lock prevents that. A Swift cluster has no such lock: commit to it from one process at a time.
+    Swift checks If-None-Match only when a write begins, so several concurrent writers can succeed, whereas S3 accepts
+    only the first. A lock fixes that here. A real Swift cluster has none: commit to it from one process at a time.
     """
 
     def __init__(self, app: Callable[..., Iterable[bytes]]) -> None:
@@ -183,7 +183,7 @@ class _OneAtATime:
         name = environment["PATH_INFO"]
         lock = self._locks.get(name) or self._locks.setdefault(name, Semaphore())
         with lock:
-            return list(self._app(environment, start))  # the write is finished when the answer is
+            return list(self._app(environment, start))  # the write is complete only once the response is consumed
 
 
 def _run(conf_file: Path, kind: str, listener: Any) -> None:

@@ -1,4 +1,4 @@
-# A Ray cluster on machines you already have, reached by ssh; started from any of them:
+# A Ray cluster on your own machines, reached by ssh. Start and stop it from any of them:
 #   ray up infra/ray_cluster.yaml     ray down infra/ray_cluster.yaml
 # Fill in the addresses. Each machine needs the project at ~/gwm with `make setup` done, and the same Ray token in
 # ~/.ray/auth_token (openssl rand -hex 32). Commands then run on any of them with RAY_AUTH_MODE=token and

@@ -1,8 +1,8 @@
-# Marks flow runs as crashed whose process was killed, or whose machine went away: they no longer send a heartbeat, and
-# would stay "running" for ever. `gwm up` creates this automation; on another server:
+# Marks a flow run as crashed when its heartbeat stops, because its process was killed or its machine is gone. Otherwise
+# it would stay "Running" forever. `gwm up` creates this automation; on another server:
 #   prefect automation create --from-file infra/silent_runs.yaml
 name: crash-silent-runs
-description: A flow run that sends no heartbeat for three of Prefect's 180 seconds has ended without telling.
+description: Marks a flow run as crashed after it has missed three heartbeats of 180 seconds.
 trigger:
   type: event
   posture: Proactive

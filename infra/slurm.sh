@@ -1,14 +1,14 @@
 #!/bin/bash
-# Trains on the nodes of a Slurm job, a Ray head on the first of them; takes the options of `gwm train`, or any command:
+# Runs gwm on a Ray cluster made of the nodes of a Slurm job. Takes the options of `gwm train`, or any other command:
 #   sbatch --nodes=4 infra/slurm.sh --experiment gwm_unet --dataset /shared/dataset
 #   sbatch --nodes=4 infra/slurm.sh segment /shared/videos --out /shared/masks
 #   sbatch --nodes=4 infra/slurm.sh ingest /shared/videos --dataset /shared/dataset
-# Call it in a checkout with `make setup` done. All nodes must see the checkout, the footage, the dataset and GWM_HOME (by
-# default .gwm in the checkout), where checkpoints are written. Two minutes before its time is up the job writes one, queues
-# itself again and goes on from there, or with the videos that are left. So it does when it is preempted, if the cluster has
-# PreemptParameters=send_user_signal; else it goes on from the last regular checkpoint. For several jobs at a time start an
-# MLflow server and name it in GWM_MLFLOW_TRACKING_URI: without one they share an SQLite file in GWM_HOME, which needs a
-# file system with sound locks.
+# Submit it from a checkout after `make setup`. All nodes must see the checkout, the footage, the dataset and GWM_HOME (by
+# default .gwm in the checkout), where checkpoints are written. Ray gets the CPUs and memory allocated to the job.
+# Two minutes before its time limit the job writes a checkpoint and requeues itself; it then resumes from there, or with the
+# remaining videos. It does the same on preemption if the cluster has PreemptParameters=send_user_signal, and otherwise
+# resumes from the last regular checkpoint. For concurrent jobs, set GWM_MLFLOW_TRACKING_URI to an MLflow server: without
+# one they share an SQLite file in GWM_HOME, which needs a file system with reliable locks.
 #SBATCH --job-name=gwm
 #SBATCH --nodes=2
 #SBATCH --ntasks-per-node=1
@@ -28,7 +28,7 @@ head=$(scontrol show hostnames "$SLURM_JOB_NODELIST" | sed -n 1p)
 export GWM_RAY_ADDRESS="$head:$((20000 + SLURM_JOB_ID % 10000))" # jobs may share a node
 export RAY_AUTH_MODE=token RAY_AUTH_TOKEN_PATH="$GWM_HOME/ray_token_$SLURM_JOB_ID"
 mkdir -p "$GWM_HOME"
-PREFECT_HOME=$(mktemp -d) # of this node: Prefect's SQLite does not work on a shared file system
+PREFECT_HOME=$(mktemp -d) # node-local, because Prefect's SQLite does not work on a shared file system
 export PREFECT_HOME
 trap 'rm -rf "$RAY_AUTH_TOKEN_PATH" "$PREFECT_HOME"' EXIT
 (umask 077 && head -c 32 /dev/urandom | base64 > "$RAY_AUTH_TOKEN_PATH")
@@ -44,7 +44,7 @@ fi
 ray start --head --port="${GWM_RAY_ADDRESS#*:}" "${node[@]}"
 others=$((SLURM_JOB_NUM_NODES - 1))
 if ((others > 0)); then
-  # Not every Slurm since 22.05 hands the CPUs that the job asked for on to srun.
+  # Some Slurm versions since 22.05 do not pass the job's --cpus-per-task on to srun.
   srun --nodes="$others" --ntasks="$others" --exclude="$head" --cpus-per-task="$SLURM_CPUS_PER_TASK" \
     ray start --address="$GWM_RAY_ADDRESS" "${node[@]}" --block &
 fi

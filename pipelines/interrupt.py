@@ -17,12 +17,10 @@ import threading
 import time
 from collections.abc import Iterator
 from contextlib import contextmanager, suppress
-from typing import TYPE_CHECKING
 
-if TYPE_CHECKING:
-    import psutil
+import psutil
 
-CLEANUP_SECONDS = 6.0
+CLEANUP_SECONDS = 5.0
 """Time for an orderly shutdown after Ctrl-C."""
 
 _EXIT_STATUS = 128 + signal.SIGINT
@@ -39,37 +37,50 @@ def interruptible() -> Iterator[None]:
     reader, writer = os.pipe()
     os.set_blocking(writer, False)
     signal.set_wakeup_fd(writer, warn_on_full_buffer=False)  # gets each signal's number, whichever handler is installed
-    interrupted = threading.Event()
-    watchdog = threading.Thread(target=_watch, args=(reader, interrupted), name="interrupt-watchdog", daemon=True)
+    watchdog = _Watchdog(reader)
     watchdog.start()
 
     @atexit.register  # registered first, so it runs after the exit handlers of Ray and Prefect
     def stop_watchdog() -> None:
         if watchdog.is_alive():  # not in a forked child, which shares the pipe
+            with suppress(OSError, ValueError):  # a closed stream; the watchdog's exit would skip the flush
+                sys.stdout.flush()
             os.write(writer, bytes([_EXITING]))
             watchdog.join()
 
     try:
         yield
+    except SystemExit as stop:
+        if not stop.code:  # Ctrl-C is the regular way to end `gwm review`
+            watchdog.exit_status = 0
+        raise
     except (KeyboardInterrupt, Exception) as error:  # libraries turn KeyboardInterrupt into errors of their own
-        if isinstance(error, KeyboardInterrupt) or interrupted.is_set():
+        if isinstance(error, KeyboardInterrupt) or watchdog.is_interrupted:
             sys.exit(_EXIT_STATUS)
         raise
 
 
-def _watch(pipe: int, interrupted: threading.Event) -> None:
-    if _wait_for(pipe, {signal.SIGINT, _EXITING}) == _EXITING:
-        return
-    interrupted.set()
-    deadline = time.monotonic() + CLEANUP_SECONDS
-    if sys.platform == "linux":  # adopt orphans, such as the workers of a Ray node that has stopped
-        ctypes.CDLL(None).prctl(_PR_SET_CHILD_SUBREAPER, 1, 0, 0, 0)
-    timed_out = _wait_for(pipe, {_EXITING}, deadline) is None
-    try:
-        _kill_children()
-    finally:
-        if timed_out:
-            os._exit(_EXIT_STATUS)
+class _Watchdog(threading.Thread):
+    """After SIGINT, ends the process and its children once the exit handlers have run or the time is up."""
+
+    def __init__(self, pipe: int) -> None:
+        super().__init__(name="interrupt-watchdog", daemon=True)
+        self._pipe = pipe
+        self.is_interrupted = False
+        self.exit_status = _EXIT_STATUS
+
+    def run(self) -> None:
+        if _wait_for(self._pipe, {signal.SIGINT, _EXITING}) == _EXITING:
+            return
+        self.is_interrupted = True
+        deadline = time.monotonic() + CLEANUP_SECONDS
+        try:
+            if sys.platform == "linux":  # adopt orphans, such as the workers of a Ray node that has stopped
+                ctypes.CDLL(None).prctl(_PR_SET_CHILD_SUBREAPER, 1, 0, 0, 0)
+            _wait_for(self._pipe, {_EXITING}, deadline)
+            _kill_children()
+        finally:
+            os._exit(self.exit_status)  # also skips the interpreter's teardown, which takes seconds with torch loaded
 
 
 def _wait_for(pipe: int, numbers: set[int], deadline: float | None = None) -> int | None:
@@ -81,8 +92,6 @@ def _wait_for(pipe: int, numbers: set[int], deadline: float | None = None) -> in
 
 
 def _kill_children() -> None:
-    import psutil
-
     for _ in range(3):  # a process may start another one just before it is killed
         children = [child for child in psutil.Process().children(recursive=True) if _is_helper(child)]
         if not children:
@@ -95,8 +104,6 @@ def _kill_children() -> None:
 
 def _is_helper(process: psutil.Process) -> bool:
     """Return whether a child process works for this command; the web browser that ``gwm review`` opens does not."""
-    import psutil
-
     try:
         return os.getsid(process.pid) == os.getsid(0) or process.cmdline()[:1] == [sys.executable]
     except (OSError, psutil.Error):  # it has ended

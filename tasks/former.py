@@ -1,7 +1,7 @@
-"""What earlier releases knew and this one does without: it is left out of what they wrote, and accepted from users.
+"""Backward compatibility: removed settings are dropped from stored records, and accepted from users with a notice.
 
-Everything in ``tasks`` that only keeps old files and calls working stands here; ``pipelines/former.py`` has the former
-parameters of flows, ``pipelines/commands/former.py`` former commands and options.
+This module has the legacy support of ``tasks``. Legacy flow parameters are in ``pipelines/former.py``, and legacy
+commands and options in ``pipelines/commands/former.py``.
 """
 
 from __future__ import annotations
@@ -18,25 +18,25 @@ FORMER_SETTINGS = {
     "recording.checkpoint_choice": "the last checkpoint is the model",
     "recording.num_candidates": "the last checkpoint is the model",
 }
-"""Settings of an experiment that have no effect any more, and what is done instead."""
+"""Experiment settings that no longer have an effect, each with the explanation for its notice."""
 
 FORMER_PROVENANCE = ("candidates",)
-"""Keys of a model's origin: the checkpoints that it was chosen among."""
+"""Legacy keys of a model's provenance. ``candidates`` listed the checkpoints that the model was selected from."""
 
 
 @cache
 def tell(line: str) -> None:
-    """Print a line about something former on stderr, once in a process."""
+    """Print a deprecation notice on stderr, once per process."""
     print(line, file=sys.stderr)  # noqa: T201
 
 
 def tell_idle(name: str, instead: str) -> None:
-    """Say that something is accepted and does nothing."""
+    """Print the notice that an option or setting is accepted but ignored."""
     tell(f"{name} has no effect any more and can be left out: {instead}")
 
 
 def without_settings(tree: Mapping[str, Any]) -> dict[str, Any]:
-    """Return the tree of an experiment without former settings."""
+    """Return a copy of an experiment's nested settings without the legacy ones."""
     kept = dict(tree)
     for name in former_settings(tree):
         group, _, key = name.partition(".")
@@ -45,13 +45,13 @@ def without_settings(tree: Mapping[str, Any]) -> dict[str, Any]:
 
 
 def former_settings(tree: Mapping[str, Any]) -> list[str]:
-    """Return the former settings that the tree of an experiment has."""
+    """Return the dotted names of the legacy settings in an experiment's nested settings."""
     split = {name: name.partition(".") for name in FORMER_SETTINGS}
     return [name for name, (group, _, key) in split.items() if key in _mapping(tree.get(group))]
 
 
 def without_keys(record: Mapping[str, Any], keys: tuple[str, ...]) -> dict[str, Any]:
-    """Return a record without some keys."""
+    """Return a copy of ``record`` without ``keys``."""
     return {key: value for key, value in record.items() if key not in keys}
 
 

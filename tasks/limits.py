@@ -14,17 +14,18 @@ _HOUR = 3600.0
 class DecodeLimits:
     """Limits on decoding. ``GWM_DECODE_<FIELD>`` in the environment overrides one. All numbers must be above 0.
 
-    max_bytes: of a video file. 64 GiB are six hours at 25 Mbit/s, twice the bit rate of cameras at 1080p.
-    max_image_bytes: of an image or mask. 256 MiB hold an uncompressed picture of the largest allowed size.
-    max_frame_pixels: 8192 x 8192, twice 8K. One such frame takes 200 MB as RGB.
-    max_frames: 6 hours at 60 frames per second. Frames that ``fps`` leaves out count too.
-    max_duration_seconds: 6 hours, the length at which recorders split files.
-    cpu_seconds: CPU time for a clip. The longest allowed clip must decode in real time.
-    wall_seconds: time for a clip, without the caller's own work between frames.
-    stall_seconds: time for one frame. A frame of 8K takes half a second on one core.
-    memory_mb: memory for decoding. H.264 may need 17 earlier pictures: 3.0 GB at 8K with 10 bits and two RGB copies.
-    threads: threads of a decoder. Each needs memory of its own, and an actor has one CPU.
-    follow_links: whether links may lead out of the folder that the user named.
+    Attributes:
+        max_bytes: Size of a video file. 64 GiB is six hours at 25 Mbit/s, twice the bit rate of 1080p cameras.
+        max_image_bytes: Size of an image or mask file. 256 MiB holds the largest allowed frame uncompressed.
+        max_frame_pixels: Pixels per frame. 8192 x 8192 is twice 8K, and takes 200 MB as RGB.
+        max_frames: Frames per clip, including those that ``fps`` skips; 6 hours at 60 frames per second.
+        max_duration_seconds: Duration of a clip; 6 hours, the length at which recorders split files.
+        cpu_seconds: CPU time per clip. The longest allowed clip must decode in real time.
+        wall_seconds: Wall-clock time per clip, not counting the caller's own work between frames.
+        stall_seconds: Wall-clock time per frame. An 8K frame takes half a second on one core.
+        memory_mb: Decoder memory. H.264 may keep 17 reference frames: 3.0 GB at 10-bit 8K, with two RGB copies.
+        threads: Decoder threads. Each needs its own memory, and an actor has one CPU.
+        follow_links: Whether symbolic links may point outside the input folder.
     """
 
     __pydantic_config__ = {"extra": "forbid"}  # noqa: RUF012 - read by pydantic, not a field

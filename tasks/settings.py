@@ -1,10 +1,10 @@
-"""Where things run: the machine, the cluster, the stores. ``tasks/experiment.py`` says what is computed.
+"""Deployment settings: which machine, cluster and storage to use. ``tasks/experiment.py`` configures what is computed.
 
 Each field of ``Settings`` is an environment variable with the prefix ``GWM_``. To move from a laptop to a cluster, set
 ``GWM_RAY_ADDRESS``, ``GWM_MLFLOW_TRACKING_URI`` and ``GWM_RUNS_URI``.
 
-S3 is set by the variables that every AWS client reads. Ray's workers get the endpoint and the region from the driver,
-but never credentials: these must be in the environment of every machine.
+S3 is configured by the standard ``AWS_*`` variables. Ray workers get the endpoint and the region from the driver, but
+never credentials: those must be in the environment of every machine.
 """
 
 from __future__ import annotations
@@ -30,22 +30,24 @@ class Settings(BaseSettings):
         env_prefix="GWM_", frozen=True, extra="forbid", env_nested_delimiter="_", env_nested_max_split=1
     )
 
-    home: Path = Field(default=Path("~/.gwm"), description="Folder for everything that has no place of its own.")
+    home: Path = Field(default=Path("~/.gwm"), description="Default folder for databases, checkpoints and caches.")
     ray_address: str | None = Field(
         default=None, description="Address of a Ray cluster; by default each command starts a local Ray."
     )
-    ray_cpus: int | None = Field(default=None, ge=1, description="CPUs of the local Ray; by default all.")
+    ray_cpus: int | None = Field(
+        default=None, ge=1, description="CPUs of the local Ray; by default all that this process may use."
+    )
     ray_object_store_mb: int = Field(default=256, ge=80, description="Object store of the local Ray, in MB.")
     device: Literal["auto", "cpu", "cuda"] = Field(
-        default="auto", description="Where networks run; auto takes a GPU if there is one."
+        default="auto", description="Torch device; auto uses a GPU if one works, and cpu never initialises CUDA."
     )
     mlflow_tracking_uri: str | None = Field(
         default=None, description="MLflow's tracking URI; by default SQLite in the home folder."
     )
-    mlflow_experiment: str = Field(default="gwm", description="MLflow experiment that runs are filed under.")
+    mlflow_experiment: str = Field(default="gwm", description="MLflow experiment that runs are logged to.")
     mlflow_artifacts_uri: str | None = Field(
         default=None,
-        description="Where the embedded MLflow keeps models and pictures; by default the home folder.",
+        description="Where the embedded MLflow stores models and images; by default the home folder.",
     )
     runs_uri: str | None = Field(
         default=None,
@@ -55,29 +57,29 @@ class Settings(BaseSettings):
         default=1, ge=0, description="Ray Train workers; 0 trains in the calling process, for tests and debugging."
     )
     train_threads: int | None = Field(
-        default=None, ge=1, description="CPU threads of a training worker; by default its share of the machine."
+        default=None, ge=1, description="CPU threads per training worker; by default the CPUs divided by the workers."
     )
     train_stop_seconds: float = Field(
-        default=6.0, gt=0, description="Time that a training has for a last checkpoint after a SIGTERM."
+        default=6.0, gt=0, description="Seconds that training may take to write a final checkpoint after SIGTERM."
     )
     ingest_actors: int | None = Field(
         default=None,
         ge=0,
-        description="Ray actors that ingest, segment or score; by default as many as CPUs, memory and GPUs have room "
-        "for; 0 works in the calling process, for tests and debugging.",
+        description="Ray actors that ingest, segment or evaluate; by default as many as the CPUs, memory and GPUs "
+        "allow. 0 does the work in the calling process, for tests and debugging.",
     )
     decode: DecodeLimits = Field(
-        default=DecodeLimits(), description="Limits on footage, each a variable GWM_DECODE_<FIELD>."
+        default=DecodeLimits(), description="Limits on input footage; each is a variable GWM_DECODE_<FIELD>."
     )
     features: Literal["auto", "none"] = Field(
         default="auto",
-        description="Self-supervised features by which `gwm segment` knows whole things; their weights are downloaded "
-        "once. none: without them and without a download, masks are those of what moves.",
+        description="Self-supervised features for the objectness prior of `gwm segment`. auto: DINOv2, downloaded on "
+        "first use. none: no download, and masks come from motion alone.",
     )
     clicks: Literal["sam2", "label-free"] = Field(
         default="sam2",
-        description="What reads a click in `gwm review`. sam2: learned from masks that people drew, and is downloaded "
-        "once. label-free: networks that never saw a label, and mend far less; also with `GWM_FEATURES=none`.",
+        description="Model that turns clicks into masks in `gwm review`. sam2: SAM 2, trained on human-drawn masks and "
+        "downloaded on first use. label-free: much less accurate, but uses no labels; implied by `GWM_FEATURES=none`.",
     )
     weights_dir: Path | None = Field(
         default=None, description="Cache of downloaded weights; by default in the home folder."
@@ -97,7 +99,7 @@ class Settings(BaseSettings):
 
     @property
     def artifact_root(self) -> str | None:
-        """Where the embedded MLflow keeps artifacts; None with an MLflow server, which decides itself."""
+        """Where the embedded MLflow stores artifacts; None with an MLflow server, which chooses the location."""
         if self.mlflow_tracking_uri:
             return None
         return self.mlflow_artifacts_uri or (self.home_path / "mlflow_artifacts").as_uri()
@@ -120,21 +122,22 @@ _SHARED = ("AWS_ENDPOINT_URL", "AWS_ENDPOINT_URL_S3", "AWS_REGION", "AWS_DEFAULT
 
 @dataclass(frozen=True, kw_only=True)
 class S3Setting:
-    """Where S3 is. endpoint: None for Amazon's. region: None lets the libraries find it."""
+    """The S3 server. An ``endpoint`` of None means Amazon S3; a ``region`` of None is left to the client library."""
 
     endpoint: str | None
     region: str | None
 
     @property
     def place(self) -> str:
-        """The server, for messages."""
+        """The server's name for messages."""
         return self.endpoint or "Amazon S3"
 
 
 def s3_setting(environment: Mapping[str, str] | None = None) -> S3Setting:
-    """Read the setting from ``environment``, by default that of this process.
+    """Read the S3 endpoint and region from ``environment``, by default that of this process.
 
-    Raises StorageError when the endpoint is not an http(s) address, or contains a password.
+    Raises:
+        StorageError: The endpoint is not an http(s) address, or contains credentials.
     """
     found = os.environ if environment is None else environment
     endpoint = found.get("AWS_ENDPOINT_URL_S3") or found.get("AWS_ENDPOINT_URL") or None
@@ -153,10 +156,10 @@ def s3_setting(environment: Mapping[str, str] | None = None) -> S3Setting:
 
 
 def job_environment(environment: Mapping[str, str] | None = None) -> dict[str, str]:
-    """Return the variables that all processes of a job need, on every machine; never credentials.
+    """Return the S3 variables that every process of a job needs, on every machine. Credentials are never included.
 
-    AWS clients have sent checksums since 2025, which servers such as Ceph reject (411 or 501). They are switched off
-    where an endpoint is set; Amazon accepts them.
+    Since 2025 AWS clients send checksums by default, which servers such as Ceph reject with status 411 or 501. They are
+    therefore turned off when a custom endpoint is set.
     """
     found = os.environ if environment is None else environment
     setting = s3_setting(found)

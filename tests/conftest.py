@@ -104,6 +104,15 @@ def _quick_mlflow(tmp_path_factory: pytest.TempPathFactory) -> None:
     database._upgrade_db = build_or_copy
 
 
+@pytest.fixture(scope="session", autouse=True)
+def _no_cloud_probes() -> Iterator[None]:
+    """Keep the Ray nodes that tests start in this process from querying cloud metadata addresses."""
+    from tasks.compute.cluster import without_usage_stats_process
+
+    with without_usage_stats_process():
+        yield
+
+
 @pytest.fixture(scope="session")
 def ray_cluster() -> Iterator[None]:
     """One local Ray without a dashboard for all tests that need one."""

@@ -1,4 +1,4 @@
-"""The project as a package: its wheel in a folder of its own before the installed libraries, used from elsewhere."""
+"""The project as a package: its wheel is built, installed, and used from outside the checkout."""
 
 from __future__ import annotations
 
@@ -20,22 +20,29 @@ from pipelines.runtime import servers
 from tasks.compute.cluster import WORKER_START
 from tasks.decoding._server_handle import _bare_environment
 from tasks.footage.rendering import random_scene
+from tasks.release import VERSION
 from tasks.visualisation.video import VideoWriter
 from tests.pipelines.test_servers import free_port
 
 ROOT = Path(__file__).parents[1]
 NUM_FRAMES = 10
+UV = shutil.which("uv") or str(Path(sys.executable).with_name("uv"))
 
 
 @pytest.fixture(scope="module")
-def package(tmp_path_factory: pytest.TempPathFactory) -> Path:
-    """The folder that the wheel was installed into."""
-    wheels, folder = tmp_path_factory.mktemp("wheel"), tmp_path_factory.mktemp("package")
+def wheel(tmp_path_factory: pytest.TempPathFactory) -> Path:
+    wheels = tmp_path_factory.mktemp("wheel")
     build = [sys.executable, "-m", "hatchling", "build", "--target", "wheel", "--directory", str(wheels)]
     subprocess.run(build, cwd=ROOT, check=True, capture_output=True)
-    uv = shutil.which("uv") or str(Path(sys.executable).with_name("uv"))
-    install = [uv, "pip", "install", "--quiet", "--no-deps", "--python", sys.executable, "--target", str(folder)]
-    subprocess.run([*install, *map(str, wheels.iterdir())], check=True)
+    return next(wheels.iterdir())
+
+
+@pytest.fixture(scope="module")
+def package(wheel: Path, tmp_path_factory: pytest.TempPathFactory) -> Path:
+    """A folder with the installed wheel alone; its dependencies are those of the test environment."""
+    folder = tmp_path_factory.mktemp("package")
+    install = [UV, "pip", "install", "--quiet", "--no-deps", "--python", sys.executable, "--target", str(folder)]
+    subprocess.run([*install, str(wheel)], check=True)
     return folder
 
 
@@ -59,7 +66,7 @@ def run(command: list[str], package: Path, folder: Path, **variables: str) -> su
 
 
 def assert_found(masks: Path) -> None:
-    """Whether the masks are those of the object that moves."""
+    """Assert that the masks cover the moving object with an IoU above 0.5."""
     found = np.asarray(gwm.Masks(masks))
     true = np.stack([scene().masks(time).any(0) for time in range(NUM_FRAMES)])
     assert (found & true).sum() > 0.5 * (found | true).sum()
@@ -72,7 +79,7 @@ def test_the_package_segments_a_video_where_there_is_no_clone(package: Path, vid
 
 
 @pytest.mark.parametrize("name", ["model.py", "tasks/__init__.py"])
-def test_a_module_of_the_users_with_the_name_of_a_package_is_named(package: Path, tmp_path: Path, name: str) -> None:
+def test_a_user_module_that_shadows_one_of_our_packages_is_reported(package: Path, tmp_path: Path, name: str) -> None:
     mine = tmp_path / name
     mine.parent.mkdir(exist_ok=True)
     mine.touch()
@@ -103,7 +110,7 @@ def test_another_package_that_overwrote_files_is_named(tmp_path: Path, monkeypat
 def test_processes_that_start_in_a_folder_with_other_packages_find_ours(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """Ray's workers put the folder that the command was started in before all others, once their hook has run."""
+    """After the setup hook, Ray's workers put the command's working directory first on sys.path."""
     (tmp_path / "model.py").touch()
     (tmp_path / "tasks").mkdir()
     (tmp_path / "tasks/__init__.py").touch()
@@ -118,6 +125,38 @@ import model.errors, tasks.errors
     monkeypatch.chdir(tmp_path)
     monkeypatch.syspath_prepend(tmp_path)
     assert str(tmp_path) not in _bare_environment()["PYTHONPATH"].split(os.pathsep)
+
+
+@pytest.mark.slow
+@pytest.mark.timeout(1800)
+def test_the_wheel_works_with_the_newest_dependencies(wheel: Path, video: Path, tmp_path: Path) -> None:
+    """Install without the lock file, as users do. Only packages newer than uv's cache are downloaded."""
+    venv = tmp_path / "venv"
+    ours = ("PYTHON", "VIRTUAL_ENV", "PREFECT_", "GWM_")
+    environment = {name: value for name, value in os.environ.items() if not name.startswith(ours)}
+    environment |= {"GWM_HOME": str(tmp_path / "home"), "GWM_FEATURES": "none"}
+
+    def call(*command: str | Path) -> str:
+        finished = subprocess.run(command, cwd=tmp_path, env=environment, capture_output=True, text=True, check=False)
+        assert finished.returncode == 0, finished.stdout + finished.stderr
+        return finished.stdout
+
+    try:
+        call(UV, "venv", "--python", sys.executable, venv)
+        call(UV, "pip", "install", "--python", venv, wheel)
+        command = venv / "bin/gwm"
+        assert call(command, "--version") == f"gwm {VERSION}\n"
+        call(command, "ingest", video, "--dataset=dataset")
+        assert "fox" in call(command, "show", "dataset")
+        call(command, "train", "--experiment=debug", "--dataset=dataset", "--register=foxes")
+        call(command, "segment", video, "--model=models:/foxes/1", "--out=trained")
+        assert len(gwm.Masks(tmp_path / "trained/fox/masks")) == NUM_FRAMES
+        call(command, "segment", video, "--quick")
+        assert_found(tmp_path / "segmented/fox/masks")
+        (dataset,) = json.loads(call(command, "status", "dataset", "--json"))["datasets"]
+        assert (dataset["videos"], dataset["frames"]) == (1, NUM_FRAMES)
+    finally:
+        shutil.rmtree(venv, ignore_errors=True)  # several GB where uv cannot link to its cache
 
 
 @pytest.mark.slow

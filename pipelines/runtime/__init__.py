@@ -1,4 +1,4 @@
-"""Shared by flows and commands: settings and environment, progress, retries, the lock of a dataset, and servers.
+"""Runtime support for flows and commands: settings, environment, progress, retries, the dataset lock, and servers.
 
 Importing it loads neither Prefect nor rich, so that a command can set their environment first.
 """

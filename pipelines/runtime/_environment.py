@@ -1,7 +1,7 @@
 """Settings, and the environment variables that Prefect, Ray and MLflow read when they are imported.
 
-The command line calls ``prepare_environment`` before it imports them; flow runs of a worker inherit the variables from
-``gwm up``. A variable that is already set is never changed.
+The command line calls ``prepare_environment`` before it imports these libraries. Flow runs of a Prefect worker inherit
+the variables from ``gwm up``.
 """
 
 from __future__ import annotations
@@ -22,14 +22,14 @@ from tasks.release import VERSION
 from tasks.settings import Settings, bypass_proxy_for_loopback, job_environment
 
 PROJECT_ROOT = Path(__file__).resolve().parents[2]
-"""The checkout, which holds prefect.yaml; deployments run here."""
+"""The checkout, or site-packages for an installed wheel. Deployments run in this folder."""
 
 EXPERIMENTS = Path(__file__).resolve().parents[1] / "experiments"
 """Folder of the presets."""
 
 
 def project_version() -> str:
-    """Return the number of this release."""
+    """Return the version that ``gwm --version`` prints."""
     return VERSION
 
 
@@ -44,13 +44,13 @@ def load_settings() -> Settings:
         settings.home_path  # noqa: B018 - creates the folder
     except OSError as error:
         raise ConfigError(
-            f"GWM_HOME={settings.home}: can not make the folder ({error.strerror}); set it to one that you may write to"
+            f"GWM_HOME={settings.home}: cannot create the folder ({error.strerror}); set it to a writable one"
         ) from error
     return settings
 
 
 def _problem(item: ErrorDetails) -> str:
-    """Name the variable, such as GWM_DECODE_THREADS for the field ``threads`` of ``decode``."""
+    """Describe a validation error by its variable: GWM_DECODE_THREADS for the field ``decode.threads``."""
     if isinstance(cause := item.get("ctx", {}).get("error"), InputError):
         return str(cause)  # it names the variable
     variable = f"GWM_{'_'.join(map(str, item['loc']))}".upper()
@@ -59,7 +59,7 @@ def _problem(item: ErrorDetails) -> str:
 
 
 def environment_defaults(settings: Settings, *, debug: bool = False) -> dict[str, str]:
-    """Return the default variables: no telemetry, no logs on the terminal, all files under home."""
+    """Return default environment variables: no telemetry, no library logs on the terminal, all files in GWM_HOME."""
     home = settings.home_path
     variables = {
         "DO_NOT_TRACK": "1",
@@ -67,9 +67,9 @@ def environment_defaults(settings: Settings, *, debug: bool = False) -> dict[str
         "MLFLOW_DISABLE_TELEMETRY": "true",
         "PREFECT_HOME": str(home / "prefect"),
         "PREFECT_SERVER_ANALYTICS_ENABLED": "false",
-        # In memory, Prefect's default, leases are lost with the server, and what they lock is then locked for ever.
+        # By default Prefect keeps leases in memory, so after a restart of the server their locks are never released.
         "PREFECT_SERVER_CONCURRENCY_LEASE_STORAGE": "prefect.server.concurrency.lease_storage.filesystem",
-        # Prefect makes its database in 10 s on a free machine; the default of 20 is too short for a busy one.
+        # Creating the database takes 10 s on an idle machine; the default of 20 s is too short for a busy one.
         "PREFECT_SERVER_EPHEMERAL_STARTUP_TIMEOUT_SECONDS": "240",
         "PREFECT_SERVER_UI_SHOW_PROMOTIONAL_CONTENT": "false",
         "RAY_TRAIN_ENABLE_STATE_TRACKING": "0",
@@ -88,7 +88,10 @@ def environment_defaults(settings: Settings, *, debug: bool = False) -> dict[str
 
 
 def prepare_environment(settings: Settings, *, debug: bool = False) -> None:
-    """Set the defaults of unset variables. Call it before the first import of Prefect, Ray or MLflow."""
+    """Apply ``environment_defaults`` to unset variables. Call it before importing Prefect, Ray, MLflow or torch.
+
+    It also exempts loopback from any proxy, and hides all GPUs if ``GWM_DEVICE=cpu``.
+    """
     for name, value in environment_defaults(settings, debug=debug).items():
         os.environ.setdefault(name, value)
     bypass_proxy_for_loopback()
@@ -99,14 +102,14 @@ def prepare_environment(settings: Settings, *, debug: bool = False) -> None:
 
 
 class _Terminal(logging.Handler):
-    """Writes messages as they are, also while a bar of progress is drawn, which replaces ``sys.stderr``."""
+    """Writes plain messages to the current ``sys.stderr``, which a progress bar replaces while it is shown."""
 
     def emit(self, record: logging.LogRecord) -> None:
         sys.stderr.write(f"{record.getMessage()}\n")
 
 
 def show_warnings() -> None:
-    """Show the warnings of this project on the terminal, which Prefect's console hides with its own."""
+    """Print this project's warnings, which would otherwise be hidden along with Prefect's console log."""
     for name in ("model", "tasks", "pipelines"):
         logger = logging.getLogger(name)
         if not any(isinstance(handler, _Terminal) for handler in logger.handlers):

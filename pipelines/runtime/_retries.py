@@ -1,4 +1,4 @@
-"""Which errors of a Prefect task are worth another attempt: those of storage, network and processes, not bad input."""
+"""Retry policy of Prefect tasks: failures of storage, network and processes are retried, bad input is not."""
 
 from __future__ import annotations
 
@@ -10,17 +10,17 @@ from tasks.storage import may_pass
 
 logger = logging.getLogger(__name__)
 
-_FINAL = (DatasetError, FootageError, ModelNotFoundError, TrainingError, WeightsError, TypeError, ValueError)
-"""ValueError includes ConfigError and InputError."""
+_PERMANENT = (DatasetError, FootageError, ModelNotFoundError, TrainingError, WeightsError, TypeError, ValueError)
+"""Errors that a retry cannot fix. ValueError includes ConfigError and InputError."""
 
-_LATER = (300, 600, 600, 600, 600, 600, 600)
-"""Seconds between further attempts, 65 minutes in all: as long as a store or a server may be away."""
+_OUTAGE_DELAYS = (300, 600, 600, 600, 600, 600, 600)
+"""Seconds between the additional retries of a deployment's run, which outlast an outage of 65 minutes."""
 
 
 def worth_repeating(task: object, task_run: object, state: Any) -> bool:
-    """Tell Prefect whether to retry after this state; also where something that may pass is behind a final error."""
+    """Return whether Prefect should retry: true unless the error is permanent and has no transient cause."""
     error = state.result(raise_on_failure=False)
-    return not isinstance(error, _FINAL) or may_pass(error)
+    return not isinstance(error, _PERMANENT) or may_pass(error)
 
 
 class _RetryOptions(TypedDict):
@@ -33,21 +33,21 @@ class _AllRetryOptions(_RetryOptions):
 
 
 NOT_FOR_BAD_INPUT: _RetryOptions = {"retry_condition_fn": worth_repeating}
-"""Options of a ``@task`` with retries."""
+"""Options for a ``@task`` with retries that exclude permanent errors from them."""
 
 
 def retried(*delays: float) -> _AllRetryOptions:
-    """Return the options of a ``@task`` that is tried again after so many seconds each.
+    """Return the options for a ``@task`` that is retried after each of ``delays`` seconds.
 
-    A person at a terminal is told so, and sees the error after the last attempt. A deployment's run, for which nobody
-    waits, waits for a store or a server that is away for an hour.
+    An interactive command prints a warning before each retry, and the error after the last one. A deployment's run is
+    unattended, so it keeps retrying storage and network errors for about another hour.
     """
 
-    def is_worth_it(task: object, task_run: Any, state: Any) -> bool:
+    def should_retry(task: object, task_run: Any, state: Any) -> bool:
         if not worth_repeating(task, task_run, state):
             return False
         error = state.result(raise_on_failure=False)
-        if _is_unattended():  # Prefect's log tells
+        if _is_unattended():  # Prefect logs the retry itself
             return task_run.run_count <= len(delays) or isinstance(error, StorageError | OSError)
         if task_run.run_count > len(delays):
             return False
@@ -55,9 +55,9 @@ def retried(*delays: float) -> _AllRetryOptions:
         return True
 
     return {
-        "retries": len(delays) + len(_LATER),
-        "retry_delay_seconds": [*delays, *_LATER],
-        "retry_condition_fn": is_worth_it,
+        "retries": len(delays) + len(_OUTAGE_DELAYS),
+        "retry_delay_seconds": [*delays, *_OUTAGE_DELAYS],
+        "retry_condition_fn": should_retry,
     }
 
 

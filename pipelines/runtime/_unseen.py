@@ -1,7 +1,7 @@
-"""Footage that a deployment was told of, such as by an event, and that no run got to look at.
+"""Recovers the footage sources of deployment runs that failed, crashed or were cancelled.
 
-Prefect keeps the parameters of every run, so the next one can read what those were told that failed, crashed or were
-cancelled.
+An event names new footage only once. Prefect stores the parameters of every run, so the next run can pick up the
+sources that its unsuccessful predecessors were given.
 """
 
 from __future__ import annotations
@@ -12,13 +12,13 @@ from typing import TYPE_CHECKING
 if TYPE_CHECKING:
     from prefect.client.schemas.objects import FlowRun
 
-MAX_RUNS = 200  # Prefect's most
+MAX_RUNS = 200  # Prefect's limit per request
 
 
 def unseen_sources(runs: Sequence[FlowRun], dataset: str) -> list[str]:
-    """Return what the runs that ended badly were to look at, for this dataset.
+    """Return the sources of the unsuccessful ``runs`` for this dataset.
 
-    A run that ended well looked at all that was left before it began, so older ones count no more.
+    A completed run has processed everything that was pending when it started, so earlier failures are ignored.
     """
     ended = [(run, run.state) for run in runs if run.state is not None and run.parameters.get("dataset") == dataset]
     began = [run.start_time for run, state in ended if state.is_completed() and run.start_time is not None]
@@ -27,7 +27,7 @@ def unseen_sources(runs: Sequence[FlowRun], dataset: str) -> list[str]:
 
 
 def read_unseen(dataset: str) -> list[str]:
-    """Ask Prefect for the unseen sources of the deployment that runs; there are none without one."""
+    """Return ``unseen_sources`` for the current deployment; an empty list outside a deployment."""
     from prefect.client.orchestration import get_client
     from prefect.client.schemas.filters import (
         DeploymentFilter,

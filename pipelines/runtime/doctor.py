@@ -1,6 +1,6 @@
 """``gwm doctor``: check that this machine has everything that the commands need.
 
-No check raises. ``fail`` means that something does not work; ``warn`` names a way to do without it.
+No check raises. ``fail`` means that something is broken; ``warn`` means that gwm works with a limitation.
 """
 
 from __future__ import annotations
@@ -31,7 +31,7 @@ from tasks.weights import CLICK_WEIGHTS, NAMED_WEIGHTS, THINGS_FEATURES, cached_
 
 Status = Literal["ok", "warn", "fail"]
 NETWORK_SECONDS = 3.0
-MIN_MEMORY_GB = 8  # the demo takes as much
+MIN_MEMORY_GB = 8  # peak of the demo
 MIN_DISK_GB = 5
 
 
@@ -46,7 +46,7 @@ class Finding:
 
 
 def examine(settings: Settings, *, places: tuple[str, ...] = (), offline: bool = False) -> list[Finding]:
-    """Run every check. places: further URIs that must be writable. offline: do not use the network."""
+    """Run every check. ``places`` are additional URIs that must be writable; ``offline`` skips weight lookups."""
     return [
         *_python(),
         *_accelerators(settings),
@@ -111,7 +111,7 @@ def _machine(settings: Settings) -> Iterator[Finding]:
 
 
 def _decoding() -> Finding:
-    """Decode a video in a confined process, as ingest does, and report which restrictions work on this machine."""
+    """Decode a video in the sandbox, as ingest does, and report which of its restrictions work on this machine."""
     try:
         found = confinement()
     except GwmError as error:
@@ -120,7 +120,9 @@ def _decoding() -> Finding:
     missing = ", ".join(name for name, is_so in works.items() if not is_so)
     if not missing:
         return Finding("video", "decoding process", "ok", ", ".join(["confined", *works]))
-    detail = f"limits on time and memory work, but not: {missing}; ingest only footage that you trust"
+    detail = (
+        f"time and memory limits work, but these restrictions do not: {missing}; ingest only footage that you trust"
+    )
     return Finding("video", "decoding process", "warn", detail)
 
 
@@ -167,7 +169,7 @@ def _prefect_database() -> Finding:
 
 
 def _storage(settings: Settings, places: tuple[str, ...]) -> Iterator[Finding]:
-    """Write to every configured place, and let several writers race in those that may hold a dataset."""
+    """Write to every configured location, and test conditional writes in those that may hold a dataset."""
     named = [("home", str(settings.home_path)), ("runs", settings.runs_root), *(("given", place) for place in places)]
     if settings.mlflow_artifacts_uri is not None:
         named.append(("artifacts", settings.mlflow_artifacts_uri))
@@ -178,7 +180,7 @@ def _storage(settings: Settings, places: tuple[str, ...]) -> Iterator[Finding]:
             yield Finding("storage", name, "ok", f"{uri} is writable")
             if name == "given" and not place.is_local:
                 require_one_first_writer(place)
-                yield Finding("storage", "commits", "ok", f"of several writers in {uri} one is first")
+                yield Finding("storage", "commits", "ok", f"{uri} lets only one of several concurrent writers commit")
         except GwmError as error:
             yield Finding("storage", name, "fail", str(error))
 

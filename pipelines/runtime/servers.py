@@ -1,7 +1,7 @@
 """``gwm up`` and ``gwm down``: Prefect's server and worker and MLflow's server, all on loopback.
 
 Each server has a record with its process id and start time in ``GWM_HOME/services``, and a log beside it. ``gwm down``
-ends exactly these processes and their children, never a stranger that was given an old process id.
+stops exactly these processes and their children, never an unrelated process that has reused a process id.
 """
 
 from __future__ import annotations
@@ -31,12 +31,12 @@ from tasks.settings import Settings
 PREFECT_PORT = 4200  # Prefect's default
 MLFLOW_PORT = 5000  # MLflow's default
 WORK_POOL = "local-process"
-ONE_AT_A_TIME = ("ingest", "retrain", "segment")  # queues of the pool, for prefect.yaml
+ONE_AT_A_TIME = ("ingest", "retrain", "segment")  # work queues with a concurrency limit of 1, used in prefect.yaml
 SILENT_RUNS = "crash-silent-runs"  # the automation of silent_runs.yaml
-START_SECONDS = 240.0  # Prefect makes its database in 8 s on a free machine, in minutes on a busy one
-WORKER_RETRIES = "8"  # Prefect's worker gives up, and ends its flow runs, after 12 requests: 100 minutes, not 20
-_REQUESTS = 30  # a second apart
-TERMINATE_SECONDS = 10.0  # a Prefect worker waits for its flow runs, and is killed then
+START_SECONDS = 240.0  # creating Prefect's database takes 8 s on an idle machine, and minutes on a busy one
+WORKER_RETRIES = "8"  # the worker stops its flow runs after 12 failed requests; this makes that 100 minutes, not 20
+_REQUESTS = 30  # tries, one second apart
+TERMINATE_SECONDS = 10.0  # between SIGTERM and SIGKILL; a Prefect worker would wait for its flow runs
 _LOOPBACK = "127.0.0.1"
 _DEPLOYMENTS, _AUTOMATION = (  # links in a clone, files in a package
     str(Path(__file__).with_name(name)) for name in ("prefect.yaml", "silent_runs.yaml")
@@ -45,7 +45,7 @@ _DEPLOYMENTS, _AUTOMATION = (  # links in a clone, files in a package
 
 @dataclass(frozen=True, kw_only=True)
 class Server:
-    """A started server. created: start time of its process, which a later process with the same id does not have."""
+    """A started server. ``created``, the start time of its process, tells it from a later process with the same id."""
 
     name: str
     pid: int
@@ -71,8 +71,15 @@ def up(
 ) -> tuple[str, str]:
     """Start the servers that are not running, deploy the flows, and return the URLs of Prefect's API and of MLflow.
 
-    project_root: the folder that holds ``pipelines``, from which flow runs load the flows.
-    Raises ServiceError when a port is taken or a server does not start; those that did start keep running.
+    Args:
+        settings: Where the servers keep their files.
+        project_root: The folder that contains ``pipelines``; flow runs load their code from it.
+        prefect_port: Loopback port of Prefect's server.
+        mlflow_port: Loopback port of MLflow's server.
+        tell: Receives progress messages.
+
+    Raises:
+        ServiceError: A port is taken or a server does not start. Servers that did start keep running.
     """
     started = [start_prefect(settings, prefect_port)]
     if settings.tracking_uri.startswith("sqlite:"):  # otherwise there is a server already
@@ -88,7 +95,9 @@ def up(
     _prefect("work-pool", "create", WORK_POOL, "--type", "process", "--overwrite", env=env, folder=project_root)
     make_queues(api)
     _prefect("--no-prompt", "deploy", "--all", "--prefect-file", _DEPLOYMENTS, env=env, folder=project_root)
-    if SILENT_RUNS.encode() not in _insist(lambda: answer(f"{api}/automations/filter", b"{}"), "list of automations"):
+    if SILENT_RUNS.encode() not in _retry_request(
+        lambda: answer(f"{api}/automations/filter", b"{}"), "list of automations"
+    ):
         _prefect("automation", "create", "--from-file", _AUTOMATION, env=env, folder=project_root)
     command = module("prefect", "worker", "start", "--pool", WORK_POOL, "--name", "gwm-local")
     worker = start(
@@ -101,18 +110,18 @@ def up(
 
 
 def make_queues(api: str) -> None:
-    """Make the queues of the work pool whose runs wait for one another; those that exist stay as they are."""
+    """Create the work queues that run one flow at a time; existing queues are left unchanged."""
     for name in ONE_AT_A_TIME:
-        _insist(partial(_made_queue, f"{api}/work_pools/{WORK_POOL}/queues", name), f"work queue {name}")
+        _retry_request(partial(_create_queue, f"{api}/work_pools/{WORK_POOL}/queues", name), f"work queue {name}")
 
 
-def _made_queue(queues: str, name: str) -> bytes | None:
+def _create_queue(queues: str, name: str) -> bytes | None:
     answer(queues, json.dumps({"name": name, "concurrency_limit": 1}).encode())
     return answer(f"{queues}/{name}")
 
 
 def start_prefect(settings: Settings, port: int) -> Server:
-    """Start Prefect's server, or return the one that is running; it is not ready yet. Raises as ``start`` does."""
+    """Start Prefect's server unless it is running, without waiting for it to be ready. Raises ServiceError."""
     if not running_url("prefect", settings):
         require_readable_database(os.environ)
     api = f"http://{_LOOPBACK}:{port}/api"
@@ -124,7 +133,7 @@ def start_prefect(settings: Settings, port: int) -> Server:
 
 
 def wait_until_healthy(server: Server, settings: Settings) -> None:
-    """Wait for a started server that has a page for its health. Raises ServiceError as ``wait_until`` does."""
+    """Wait until a started server answers at ``/health``. Raises ServiceError like ``wait_until``."""
     wait_until(lambda: answer(f"{server.url}/health") is not None, server, settings)
 
 
@@ -135,9 +144,9 @@ def down(settings: Settings) -> list[str]:
 
 
 def watched_places(settings: Settings) -> dict[str, str]:
-    """Return the variables of prefect.yaml: where schedules look for footage, what they write, and their preset.
+    """Return the variables that prefect.yaml uses: the footage, dataset and mask locations, and the training preset.
 
-    The default places are folders under home, and the default preset is the one that fits the machine.
+    The locations default to folders in GWM_HOME, and the preset to the one that suits this machine.
     """
     defaults = {
         "GWM_FOOTAGE": str(settings.home_path / "footage"),
@@ -155,7 +164,7 @@ def watched_places(settings: Settings) -> dict[str, str]:
 
 
 def mlflow_command(settings: Settings, port: int = MLFLOW_PORT) -> list[str]:
-    """Return the command that serves the pages of the embedded MLflow on loopback."""
+    """Return the command that serves the embedded MLflow store and its UI on loopback."""
     return module(
         *("mlflow", "server", "--host", _LOOPBACK, "--port", str(port), "--workers", "1"),
         *("--backend-store-uri", settings.tracking_uri),
@@ -201,7 +210,7 @@ def start(
     if port is not None and not port_is_free(port):
         raise ServiceError(f"port {port} for {name} is taken: free it or choose another with --{name}-port")
     folder = folder_of(settings)
-    # Not subprocess.Popen, which warns when its process outlives it, as this one must.
+    # The server outlives this process, which subprocess.Popen would warn about.
     pid = os.posix_spawn(
         command[0],
         command,
@@ -221,7 +230,7 @@ def start(
 
 
 def stop(server: Server, settings: Settings) -> bool:
-    """End a server and its children, by force if they take too long; return whether it was running."""
+    """Stop a server and its children, with SIGKILL if they take too long; return whether it was running."""
     process = server.process()
     if process is not None:
         alive = [process, *process.children(recursive=True)]
@@ -235,7 +244,7 @@ def stop(server: Server, settings: Settings) -> bool:
 
 
 def wait_until(ready: Callable[[], bool], server: Server, settings: Settings) -> None:
-    """Wait for a started server. Raises ServiceError with the end of its log when it ends or takes too long."""
+    """Poll until ``ready()``. Raises ServiceError with the end of the log if the server exits or times out."""
     deadline = time.monotonic() + START_SECONDS
     while not ready():
         has_ended = server.process() is None
@@ -248,7 +257,7 @@ def wait_until(ready: Callable[[], bool], server: Server, settings: Settings) ->
 
 
 def answer(url: str, body: bytes | None = None) -> bytes | None:
-    """Return what a loopback address answers with status 200, or None. Proxies are not used."""
+    """GET a loopback URL, or POST ``body`` to it, without a proxy. Return the response if its status is 200."""
     opener = urllib.request.build_opener(urllib.request.ProxyHandler({}))
     request = urllib.request.Request(url, data=body, headers={"Content-Type": "application/json"})
     try:
@@ -258,17 +267,17 @@ def answer(url: str, body: bytes | None = None) -> bytes | None:
         return None
 
 
-def _insist(ask: Callable[[], bytes | None], what: str) -> bytes:
-    """Ask Prefect again and again, since it refuses while its database is busy. Raises ServiceError in the end."""
+def _retry_request(ask: Callable[[], bytes | None], what: str) -> bytes:
+    """Repeat a request until it succeeds, since Prefect fails while its database is busy. Raises ServiceError."""
     for _ in range(_REQUESTS):
         if (found := ask()) is not None:
             return found
         time.sleep(1)
-    raise ServiceError(f"Prefect gives no {what}: look into the log of its server, then try again")
+    raise ServiceError(f"Prefect did not return the {what}: see services/prefect.log in GWM_HOME, then try again")
 
 
 def port_is_free(port: int) -> bool:
-    """Tell whether a server could listen on this loopback port."""
+    """Return whether a server could listen on this loopback port."""
     with socket.socket() as probe:
         probe.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
         try:

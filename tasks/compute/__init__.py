@@ -1,6 +1,6 @@
-"""Devices, threads, and Ray with its pool of actors.
+"""Compute resources: devices, CPUs and memory, threads, and Ray actor pools.
 
-``cluster`` and ``pool`` are imported by name, since they load Ray.
+Import ``cluster`` and ``pool`` as submodules; they are not re-exported because importing Ray is slow.
 """
 
 from model.memory import return_free_memory, share_free_memory

@@ -1,10 +1,10 @@
-"""What Ray runs at the start of every worker process."""
+"""The setup hook that Ray runs at the start of every worker process."""
 
 
 def load_packages() -> None:
-    """Load the project's packages while Python finds them first.
+    """Import this project's packages while they are still first on ``sys.path``.
 
-    Ray then puts the folder that the command was started in before them, and a ``tasks`` of the user's may lie there.
+    Afterwards Ray puts the driver's working directory first, and that may contain a user's own ``tasks`` or ``model``.
     """
     import model  # noqa: F401
     import tasks  # noqa: F401

@@ -1,8 +1,8 @@
 """Starts a local Ray for a command, or connects to a shared cluster.
 
-A local Ray listens on all network interfaces, whatever address it is given, and whoever reaches it can run code. Ray
-protects local clusters by default with a token in ``~/.ray/auth_token`` (``RAY_AUTH_MODE=token``), and this module does
-not change that.
+A local Ray listens on all network interfaces, whatever address it is given, and anyone who can connect can run code.
+By default Ray protects local clusters with a token in ``~/.ray/auth_token`` (``RAY_AUTH_MODE=token``); this module
+leaves that protection on.
 """
 
 from __future__ import annotations
@@ -17,6 +17,7 @@ from typing import Any
 
 import psutil
 import ray
+from ray._private.node import Node as RayNode
 
 from tasks.compute._allocation import available_memory, num_cpus
 from tasks.compute._devices import own_device
@@ -29,17 +30,20 @@ PROJECT_ROOT = Path(__file__).resolve().parents[2]
 _SHIPPED_PACKAGES = ("model", "tasks")
 WORKER_START = "tasks.compute._worker_start.load_packages"
 _MEBIBYTE = 1 << 20
-_TOO_SLOW = "timed out during startup"  # of what Ray says then
+_STARTUP_TIMEOUT = "timed out during startup"  # part of Ray's error message
 
 logger = logging.getLogger(__name__)
 
 
 @contextmanager
 def ray_session(settings: Settings) -> Iterator[None]:
-    """Provide Ray inside the block.
+    """Connect to Ray for the duration of the block.
 
-    If this process is connected to Ray already, that connection is used and stays open. Otherwise this connects to
-    ``settings.ray_address``, or starts a local Ray that ends with the block. Raises ServiceError when that fails.
+    An existing connection is reused and stays open. Otherwise this connects to ``settings.ray_address``, or starts a
+    local Ray that stops with the block.
+
+    Raises:
+        ServiceError: Ray did not start, or the cluster is unreachable.
     """
     if ray.is_initialized():
         yield
@@ -48,13 +52,13 @@ def ray_session(settings: Settings) -> Iterator[None]:
         if settings.ray_address:
             _connect(settings)
         else:
-            start_patiently(partial(_start_local, settings))
-    except Exception as error:  # Ray raises Exception itself where a busy machine starts it too slowly
+            _start_with_retries(partial(_start_local, settings))
+    except Exception as error:  # Ray raises a plain Exception when its start times out
         where = f"connect to Ray at {settings.ray_address}" if settings.ray_address else "start a local Ray"
         reason = str(error).strip().splitlines()[:1] or [type(error).__name__]
         raise ServiceError(
-            f"can not {where}: {reason[0]}; check GWM_RAY_ADDRESS, RAY_AUTH_MODE, the room "
-            "in /tmp and /dev/shm, and whether the machine is too busy"
+            f"cannot {where}: {reason[0]}; check GWM_RAY_ADDRESS, RAY_AUTH_MODE, the free space "
+            "in /tmp and /dev/shm, and whether the machine is overloaded"
         ) from error
     try:
         yield
@@ -64,9 +68,10 @@ def ray_session(settings: Settings) -> Iterator[None]:
 
 @contextmanager
 def ray_if_it_starts(settings: Settings) -> Iterator[bool]:
-    """Provide Ray as ``ray_session`` does; give False where none starts on this machine, whose process can do the work.
+    """Like ``ray_session``, but yield False if a local Ray fails to start, so that the caller can do the work itself.
 
-    Raises ServiceError for a cluster that does not answer.
+    Raises:
+        ServiceError: A configured cluster is unreachable.
     """
     with ExitStack() as stack:
         try:
@@ -75,30 +80,31 @@ def ray_if_it_starts(settings: Settings) -> Iterator[bool]:
         except ServiceError as error:
             if settings.ray_address:
                 raise
-            logger.warning("one process does all of the work: %s", error)
+            logger.warning("continuing in a single process: %s", error)
             has_started = False
         yield has_started
 
 
 def resources(needs: Needs, num_items: int, settings: Settings) -> PoolResources:
-    """Share out the running Ray among actors that work on ``num_items`` items; raises ConfigError as ``share_out``."""
+    """Size a pool of actors for ``num_items`` items on the running Ray. See ``share_out``."""
     if settings.ingest_actors == 0:
         return HERE
-    looks_for_gpus = settings if needs.gpu else settings.model_copy(update={"device": "cpu"})
-    return share_out(needs, running_nodes(looks_for_gpus), num_items, settings)
+    node_settings = settings if needs.gpu else settings.model_copy(update={"device": "cpu"})  # skips the GPU probe
+    return share_out(needs, running_nodes(node_settings), num_items, settings)
 
 
 def running_nodes(settings: Settings) -> list[Node]:
-    """Return what each node of the running Ray has; of this one only the GPUs that torch computes on.
+    """Return the resources of each live Ray node. This node's GPUs count only if torch can use them.
 
-    Raises ConfigError as ``own_device``, but never for want of a GPU on this node.
+    Raises:
+        ConfigError: ``GWM_DEVICE=cuda`` is set and this node has a GPU that torch cannot use.
     """
     here = ray.get_runtime_context().get_node_id()
     return usable_nodes(ray.nodes(), here, lambda: own_device(settings) == "cuda")
 
 
 def usable_nodes(nodes: Iterable[Mapping[str, Any]], here: str, computes_on_gpu: Callable[[], bool]) -> list[Node]:
-    """Decide for ``running_nodes``. nodes: as Ray reports them. here: the id of this one."""
+    """Return the resources of the live ``nodes`` (from ``ray.nodes()``), without unusable GPUs of the node ``here``."""
     found = [(node["NodeID"], node["Resources"]) for node in nodes if node["Alive"]]
     return [
         {**has, "GPU": 0} if name == here and has.get("GPU") and not computes_on_gpu() else has for name, has in found
@@ -106,34 +112,34 @@ def usable_nodes(nodes: Iterable[Mapping[str, Any]], here: str, computes_on_gpu:
 
 
 def _connect(settings: Settings) -> None:
-    # A job of the cluster has variables of its own, which Ray refuses to be given again, even with the same value.
+    # A submitted Ray job has its own variables, and Ray rejects setting them again, even to the same value.
     os.environ.setdefault("RAY_OVERRIDE_JOB_RUNTIME_ENV", "1")
     packages = [str(PROJECT_ROOT / name) for name in _SHIPPED_PACKAGES]
     variables = {**job_environment(), **_worker_environment(settings)}
     ray.init(address=settings.ray_address, runtime_env={"py_modules": packages, "env_vars": variables}, **_quiet())
 
 
-def start_patiently(start: Callable[[], None]) -> None:
-    """Start a local Ray, three times at most: it gives up after 30 seconds, which pass on a busy machine."""
+def _start_with_retries(start: Callable[[], None]) -> None:
+    """Try up to three times to start a local Ray; its fixed 30 s timeout is too short for a busy machine."""
     for tries_left in (2, 1, 0):
         before = {process.pid for process in _own_ray_processes()}
         try:
             start()
-        except Exception as error:  # no class of its own
-            for process in _own_ray_processes():  # Ray forgets them, and they would make the machine busier
+        except Exception as error:  # Ray has no exception class for the timeout
+            for process in _own_ray_processes():  # Ray leaves them running, which would add to the load
                 if process.pid not in before:
                     with suppress(psutil.NoSuchProcess):
                         process.kill()
-            if tries_left == 0 or _TOO_SLOW not in str(error):
+            if tries_left == 0 or _STARTUP_TIMEOUT not in str(error):
                 raise
-            logger.warning("this machine is so busy that Ray did not start within 30 seconds: trying again")
+            logger.warning("Ray did not start within 30 seconds, probably because the machine is busy; retrying")
             ray.shutdown()
         else:
             return
 
 
 def _own_ray_processes() -> list[psutil.Process]:
-    """Return the servers of Ray that this process has started, and what they have."""
+    """Return the descendants of this process that belong to Ray."""
     found = []
     for process in psutil.Process().children(recursive=True):
         with suppress(psutil.Error):  # it has ended
@@ -144,20 +150,36 @@ def _own_ray_processes() -> list[psutil.Process]:
 
 def _start_local(settings: Settings) -> None:
     os.environ.setdefault("RAY_USAGE_STATS_ENABLED", "0")
-    os.environ.setdefault("RAY_ACCEL_ENV_VAR_OVERRIDE_ON_ZERO", "0")  # the coming default; unset it warns
+    os.environ.setdefault("RAY_ACCEL_ENV_VAR_OVERRIDE_ON_ZERO", "0")  # Ray's future default; it warns if this is unset
     prepare_process()  # all of Ray's processes inherit it
     variables = {"PYTHONPATH": _python_path(), **_worker_environment(settings)}
     object_store = settings.ray_object_store_mb * _MEBIBYTE
-    ray.init(
-        address="local",  # without it Ray connects to any cluster that somebody started on this machine
-        num_cpus=settings.ray_cpus or num_cpus(),
-        num_gpus=0 if settings.device == "cpu" else None,
-        _memory=max(available_memory() - object_store, object_store),
-        include_dashboard=False,
-        object_store_memory=object_store,
-        runtime_env={"env_vars": variables, "worker_process_setup_hook": WORKER_START},
-        **_quiet(),
-    )
+    with without_usage_stats_process():
+        ray.init(
+            address="local",  # without it Ray connects to any cluster that somebody started on this machine
+            num_cpus=settings.ray_cpus or num_cpus(),
+            num_gpus=0 if settings.device == "cpu" else None,
+            _memory=max(available_memory() - object_store, object_store),
+            include_dashboard=False,
+            object_store_memory=object_store,
+            runtime_env={"env_vars": variables, "worker_process_setup_hook": WORKER_START},
+            **_quiet(),
+        )
+
+
+@contextmanager
+def without_usage_stats_process() -> Iterator[None]:
+    """Keep a ``ray.init`` inside the block from starting Ray's API server.
+
+    Without the dashboard, that process runs only the usage statistics module, which queries the metadata addresses of
+    three cloud providers even when statistics are disabled. Ray 2.60 has no option to turn it off.
+    """
+    start = RayNode.start_api_server
+    RayNode.start_api_server = lambda *_, **__: None
+    try:
+        yield
+    finally:
+        RayNode.start_api_server = start
 
 
 def _worker_environment(settings: Settings) -> dict[str, str]:
@@ -170,5 +192,5 @@ def _quiet() -> dict[str, Any]:
 
 
 def _python_path() -> str:
-    """Return the path with the project first, in case another package is called ``tasks`` too."""
+    """Return the workers' PYTHONPATH, with this project first in case another package is also called ``tasks``."""
     return os.pathsep.join([str(PROJECT_ROOT), *filter(None, [os.environ.get("PYTHONPATH")])])

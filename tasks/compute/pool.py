@@ -1,9 +1,8 @@
-"""A pool of Ray actors that works through many items and returns exactly one result for each.
+"""A pool of Ray actors that processes many items and returns exactly one result for each.
 
-An exception becomes a result, and so does the death of a process, as by a segmentation fault or the kernel's
-out-of-memory killer: Ray starts the process again and repeats the item, up to ``max_attempts`` times. An actor ends as
-soon as no item is left for it, even before it has started, which frees its GPU. All actors end with the pool, also
-after Ctrl-C or a cancelled flow.
+An exception becomes a result. So does a crash, such as a segmentation fault or an out-of-memory kill, after Ray has
+restarted the actor and tried the item ``max_attempts`` times. An actor is stopped as soon as no item is left for it,
+even if it is still starting, which frees its GPU. All actors stop with the pool, also on Ctrl-C or a cancelled flow.
 """
 
 from __future__ import annotations
@@ -28,10 +27,10 @@ Item = TypeVar("Item")
 
 
 class Worker(Protocol):
-    """The work of a pool. It is built once in each process, and called once for each item."""
+    """The object that does a pool's work. It is constructed once per process, and called once per item."""
 
     def run(self, item: Any, /) -> Any:
-        """Work on one item. Item and result are sent between processes, so keep both small."""
+        """Process one item. The item and the result are sent between processes, so keep both small."""
         ...
 
 
@@ -39,8 +38,8 @@ class Worker(Protocol):
 class PoolResult(Generic[Item]):
     """The result of one item.
 
-    status: ``done`` with a ``value``, ``raised`` with an ``error``, or ``died`` after its process ended ``attempts``
-    times.
+    ``status`` is ``done`` (see ``value``), ``raised`` (see ``error``), or ``died`` if the process crashed in each of
+    ``attempts`` tries.
     """
 
     item: Item
@@ -59,52 +58,57 @@ def run_pool(
     max_attempts: int = 2,
     on_result: Callable[[PoolResult[Item]], None],
 ) -> None:
-    """Build ``worker_class(*arguments)`` in ``resources.num_actors`` processes, and call ``run`` once per item.
+    """Construct ``worker_class(*arguments)`` in each actor, and call its ``run`` once per item.
 
-    ``on_result`` is called in this process, once per item, in the order in which items end; if it raises, the pool
-    ends. An exception of the constructor is raised here, since every item would fail. Raises ServiceError when
-    processes die before their first item. Of ``items`` only one for each process is taken in advance.
+    Args:
+        worker_class: Constructs the worker. Its exceptions are raised here, since every item would fail.
+        arguments: Arguments of ``worker_class``. They may be large, such as a model's weights.
+        items: Consumed lazily, at most one item per actor ahead.
+        resources: The pool's size. With ``num_actors=0`` this process does the work, without crash isolation.
+        max_attempts: Tries per item if its process crashes.
+        on_result: Called in this process once per item, in order of completion. If it raises, the pool stops.
 
-    With ``num_actors=0`` this process does the work, for debuggers. A crash then ends everything.
+    Raises:
+        ServiceError: An actor died before its first item.
     """
     if resources.num_actors == 0:
         _run_here(worker_class, arguments, items, on_result)
         return
     later = iter(items)
     waiting = deque(islice(later, resources.num_actors + resources.num_waiting))
-    crew = _Crew(worker_class, arguments, resources, max_attempts)
+    actors = _ActorGroup(worker_class, arguments, resources, max_attempts)
     busy: dict[ray.ObjectRef, tuple[ActorHandle, Item]] = {}
     try:
-        crew.ask_for(len(waiting))
-        while crew.starting or busy:
-            for done in _ended([*busy, *crew.starting]):
+        actors.add(len(waiting))
+        while actors.starting or busy:
+            for done in _wait_for_any([*busy, *actors.starting]):
                 result = None
-                if done in crew.starting:
-                    actor = crew.starting.pop(done)
+                if done in actors.starting:
+                    actor = actors.starting.pop(done)
                     _require_start(done)
                 elif done in busy:
                     actor, item = busy.pop(done)
                     result = _result(done, item, max_attempts)
                 else:
-                    continue  # it began when there was nothing left to do
+                    continue  # an actor that finished starting after it had been cancelled
                 if waiting:
                     item = waiting.popleft()
                     waiting.extend(islice(later, 1))
-                    busy[actor.run.remote(item)] = actor, item
+                    busy[actor.run.remote(actors.job, item)] = actor, item
                 else:
                     ray.kill(actor)
                 if waiting:
-                    crew.ask_for(min(resources.num_waiting, len(waiting)) - len(crew.starting))
+                    actors.add(min(resources.num_waiting, len(waiting)) - len(actors.starting))
                 else:
-                    crew.dismiss_starting()
+                    actors.stop_starting()
                 if result is not None:
                     on_result(result)
     finally:
-        crew.dismiss()
+        actors.stop()
 
 
-def _ended(calls: list[ray.ObjectRef]) -> list[ray.ObjectRef]:
-    """Wait until a call ends, and return all that have: to look through those of a thousand processes takes a while."""
+def _wait_for_any(calls: list[ray.ObjectRef]) -> list[ray.ObjectRef]:
+    """Wait for a call to finish, and return all finished calls; one ``ray.wait`` per call is slow in a large pool."""
     first, _ = ray.wait(calls, num_returns=1)
     return ray.wait(calls, num_returns=len(calls), timeout=0)[0] or first
 
@@ -112,20 +116,20 @@ def _ended(calls: list[ray.ObjectRef]) -> list[ray.ObjectRef]:
 def run_in_order(
     worker_class: Callable[..., Worker], arguments: tuple[Any, ...], *, resources: PoolResources, max_attempts: int = 2
 ) -> Generator[PoolResult[int]]:
-    """Yield the results of ``run(0)``, ``run(1)`` and so on in this order, until one has no value.
+    """Yield the results of ``run(0)``, ``run(1)``, ... in order, until one returns None.
 
-    For work that ends nobody knows when. Each process gets rising numbers. Two results for each process may wait to be
-    taken. Close the generator to end the processes before.
+    This is for work whose length is not known in advance. Each actor receives increasing indices, and at most two
+    results per actor are buffered. Close the generator to stop the actors early.
     """
-    crew, free = _Crew(worker_class, arguments, resources, max_attempts), deque[ActorHandle]()
+    actors, free = _ActorGroup(worker_class, arguments, resources, max_attempts), deque[ActorHandle]()
     busy: dict[ray.ObjectRef, ActorHandle] = {}
     asked: deque[tuple[int, ray.ObjectRef]] = deque()
     number = 0
     try:
-        crew.ask_for(resources.num_actors)
+        actors.add(resources.num_actors)
         while True:
             while free and len(asked) < 2 * resources.num_actors:
-                asked.append((number, free[0].run.remote(number)))
+                asked.append((number, free[0].run.remote(actors.job, number)))
                 busy[asked[-1][1]] = free.popleft()
                 number += 1
             if asked and asked[0][1] not in busy:
@@ -135,24 +139,25 @@ def run_in_order(
                     return
                 yield result
                 continue
-            (done,), _ = ray.wait([*busy, *crew.starting], num_returns=1)
-            if done in crew.starting:
-                free.append(crew.starting.pop(done))
+            (done,), _ = ray.wait([*busy, *actors.starting], num_returns=1)
+            if done in actors.starting:
+                free.append(actors.starting.pop(done))
                 _require_start(done)
             else:
                 free.append(busy.pop(done))
     finally:
-        crew.dismiss()
+        actors.stop()
 
 
-class _Crew:
-    """The actors of a pool. starting: those that wait for room or build their worker, by the end of that."""
+class _ActorGroup:
+    """The actors of a pool. ``starting`` maps each unfinished ``start`` call to its pending or initialising actor."""
 
     def __init__(
         self, worker_class: Callable[..., Worker], arguments: tuple[Any, ...], share: PoolResources, max_attempts: int
     ) -> None:
-        # Stored once and referenced for as long as the pool lives: Ray can restart an actor only while they exist.
-        stored = ray.put(arguments)
+        # Passed with every call, because Ray warns about stored constructor arguments of a restartable actor. The list
+        # keeps Ray from fetching the object for each call.
+        self.job = [ray.put((worker_class, arguments))]
         self._new = lambda: (
             ray.remote(_Actor)
             .options(
@@ -164,25 +169,25 @@ class _Crew:
                 max_task_retries=max_attempts - 1,
                 enable_task_events=False,  # Ray's head would keep 3 kB for each item
             )
-            .remote(worker_class, stored)
+            .remote()
         )
         self._actors: list[ActorHandle] = []
         self.starting: dict[ray.ObjectRef, ActorHandle] = {}
 
-    def ask_for(self, number: int) -> None:
-        """Ask Ray for more actors; none for a number below 1."""
+    def add(self, number: int) -> None:
+        """Create ``number`` more actors, or none if it is below 1."""
         for _ in range(number):
             self._actors.append(self._new())
-            self.starting[self._actors[-1].start.remote()] = self._actors[-1]
+            self.starting[self._actors[-1].start.remote(self.job)] = self._actors[-1]
 
-    def dismiss_starting(self) -> None:
-        """End those that have not begun, for lack of items; one after another they would else start for nothing."""
+    def stop_starting(self) -> None:
+        """Stop the actors that have not started yet; otherwise each would load its model with no item left to do."""
         for actor in self.starting.values():
             ray.kill(actor)
         self.starting.clear()
 
-    def dismiss(self) -> None:
-        """End all, also one whose start failed: it would keep its CPUs as long as the error is kept."""
+    def stop(self) -> None:
+        """Stop all actors. One whose start failed would otherwise hold its CPUs as long as its error is referenced."""
         for actor in self._actors:
             with suppress(RayError):
                 ray.kill(actor)
@@ -190,7 +195,7 @@ class _Crew:
 
 @contextmanager
 def pool_session(settings: Settings) -> Iterator[None]:
-    """Provide Ray for a pool inside the block; with ``ingest_actors=0`` do nothing."""
+    """Like ``ray_session``, but do nothing if ``ingest_actors=0`` keeps the work in this process."""
     if settings.ingest_actors == 0:
         yield
         return
@@ -199,18 +204,18 @@ def pool_session(settings: Settings) -> Iterator[None]:
 
 
 class _Actor:
-    """Runs in its own process. The worker is built by a call of its own, so that its exceptions keep their type."""
+    """Hosts a worker in a Ray actor. ``start`` constructs it, since Ray hides the type of an error in ``__init__``."""
 
-    def __init__(self, worker_class: Callable[..., Worker], arguments: tuple[Any, ...]) -> None:
-        self._build: Callable[[], Worker] = lambda: worker_class(*arguments)
-        self._worker: Worker | None = None
+    _worker: Worker | None = None
 
-    def start(self) -> None:
-        self._worker = self._worker or self._build()
+    def start(self, job: list[ray.ObjectRef]) -> None:
+        if self._worker is None:
+            worker_class, arguments = ray.get(job[0])
+            self._worker = worker_class(*arguments)
 
-    def run(self, item: object) -> object:
-        self.start()  # builds the worker again if Ray has restarted the process
-        assert self._worker is not None, "start builds it"
+    def run(self, job: list[ray.ObjectRef], item: object) -> object:
+        self.start(job)  # constructs the worker again if Ray has restarted the process
+        assert self._worker is not None
         return self._worker.run(item)
 
 
@@ -222,7 +227,7 @@ def _require_start(reference: ray.ObjectRef) -> None:
     except RayError as error:
         reason = (str(error).strip().splitlines() or [type(error).__name__])[0]
         raise ServiceError(
-            f"processes died before their first item ({reason}); look for missing memory, and for Ray's logs in "
+            f"processes died before their first item ({reason}); check for a lack of memory, and see Ray's logs in "
             "/tmp/ray/session_latest/logs"
         ) from error
 

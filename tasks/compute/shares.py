@@ -1,6 +1,6 @@
-"""How many processes do some work at once, and what each of them reserves.
+"""Sizing of actor pools: how many actors run at once, and which resources each one reserves.
 
-The work says what a process needs, Ray says what its nodes have. Nothing here loads Ray.
+These are pure functions of a job's needs and the nodes' resources. The module does not import Ray.
 """
 
 from __future__ import annotations
@@ -13,22 +13,24 @@ from tasks.errors import ConfigError
 from tasks.settings import Settings
 
 MOST_WAITING = 100
-"""Actors that wait for room on a cluster at any time, for its autoscaler to see. Each takes Ray's callers 17 ms."""
+"""Most actors kept pending on a cluster to make its autoscaler add nodes. Creating each costs the driver 17 ms."""
 
 MOST_CPUS = 4
-"""CPUs of one process on a cluster. Others use it too, and a process that wants a whole node may wait for hours."""
+"""Most CPUs that one actor reserves on a shared cluster, where a request for a whole node could wait for hours."""
 
 _RAY_UNITS = 10_000  # Ray counts CPUs and GPUs in ten-thousandths (kResourceUnitScaling)
 
 Node = Mapping[str, float]
-"""What a node of Ray has, by Ray's names: CPU, GPU, and memory in bytes."""
+"""A node's resources under Ray's names: ``CPU``, ``GPU``, and ``memory`` in bytes."""
 
 
 @dataclass(frozen=True, kw_only=True)
 class Needs:
-    """What a process needs for some work, besides a CPU.
+    """The resources that one worker process needs in addition to a CPU.
 
-    memory: bytes. gpu: the share of a GPU that its networks keep busy; 0 if it has none, so that a GPU gains nothing.
+    Attributes:
+        memory: Peak memory in bytes.
+        gpu: Fraction of a GPU that the process keeps busy; 0 if the work does not benefit from a GPU.
     """
 
     memory: float
@@ -37,10 +39,10 @@ class Needs:
 
 @dataclass(frozen=True, kw_only=True)
 class PoolResources:
-    """Number of actors in a pool, and the CPUs, GPUs and bytes of memory that each reserves.
+    """The size of an actor pool, and the CPUs, GPUs and bytes of memory that each actor reserves.
 
-    With no actors, the calling process does the work. num_waiting: further actors, as many of which as
-    possible always wait in Ray's queue for room.
+    With ``num_actors=0`` the calling process does the work. Up to ``num_waiting`` additional actors are kept pending in
+    Ray's queue, and join the pool when the cluster has capacity for them.
     """
 
     num_actors: int
@@ -61,49 +63,51 @@ class PoolResources:
 
 
 HERE = PoolResources(num_actors=0, num_cpus=0, num_gpus=0)
-"""The calling process does the work."""
+"""An empty pool: the calling process does the work."""
 
 
 def share_out(needs: Needs, nodes: Sequence[Node], num_items: int, settings: Settings) -> PoolResources:
-    """Decide how many actors work on ``num_items`` items at once, and share all CPUs of their nodes among them.
+    """Choose the number of actors for ``num_items`` items, and divide the nodes' CPUs among them.
 
-    Work that gains by a GPU goes to the nodes that have one. On a cluster more actors wait than there is room for, so
-    that it may grow. ``settings.ingest_actors`` overrides their number.
-    Raises ConfigError when the settings ask for CUDA, the work could use it, and no node has a GPU.
+    Work that benefits from a GPU runs on the nodes that have one. On a cluster, additional actors are left pending so
+    that the autoscaler can add nodes. ``settings.ingest_actors`` overrides the number of actors.
+
+    Raises:
+        ConfigError: The settings require CUDA and the work could use it, but no node has a GPU.
     """
     if settings.ingest_actors == 0:
         return HERE
-    lending = [node for node in nodes if node.get("CPU", 0) >= 1]
-    with_gpu = [node for node in lending if node.get("GPU", 0) >= 1]
+    workers = [node for node in nodes if node.get("CPU", 0) >= 1]
+    with_gpu = [node for node in workers if node.get("GPU", 0) >= 1]
     if needs.gpu and settings.device == "cuda" and not with_gpu:
         raise ConfigError("GWM_DEVICE=cuda, but Ray sees no GPU; use auto or cpu, or start Ray with GPUs")
     gpu = needs.gpu if with_gpu and settings.device != "cpu" else 0.0
-    lending = (with_gpu if gpu else lending) or [{"CPU": 1}]  # a cluster may start its first node when work waits
-    rooms = [_room(node, needs.memory, gpu) for node in lending]
-    number = max(1, min(num_items, settings.ingest_actors or sum(rooms)))
-    held = [math.ceil(number * room / sum(rooms)) for room in rooms]  # by each node, where all are equally full
-    shares = list(zip(lending, held, strict=True))
+    workers = (with_gpu if gpu else workers) or [{"CPU": 1}]  # a cluster may scale up from no worker nodes
+    capacities = [_capacity(node, needs.memory, gpu) for node in workers]
+    number = max(1, min(num_items, settings.ingest_actors or sum(capacities)))
+    per_node = [math.ceil(number * capacity / sum(capacities)) for capacity in capacities]  # if equally loaded
+    shares = list(zip(workers, per_node, strict=True))
     is_cluster = settings.ray_address is not None
     return PoolResources(
         num_actors=number,
         num_cpus=min(MOST_CPUS if is_cluster else math.inf, *(_share(node["CPU"], count) for node, count in shares)),
-        # several actors may share a GPU, none has parts of two
+        # Several actors may share a GPU, but no actor spans two.
         num_gpus=min(_share(1, math.ceil(count / node["GPU"])) for node, count in shares) if gpu else 0,
         memory=int(min(needs.memory, *(node.get("memory", math.inf) / count for node, count in shares))),
         num_waiting=min(num_items - number, MOST_WAITING) if is_cluster and not settings.ingest_actors else 0,
     )
 
 
-def _room(node: Node, memory: float, gpu: float) -> int:
-    """Return how many processes a node has room for; one at least, which then has to do with less memory."""
-    rooms = [node["CPU"], node.get("memory", math.inf) / memory, node["GPU"] / gpu if gpu else math.inf]
-    return max(1, int(min(rooms)))
+def _capacity(node: Node, memory: float, gpu: float) -> int:
+    """Return how many actors fit on a node; at least one, even if it gets less memory than it needs."""
+    limits = [node["CPU"], node.get("memory", math.inf) / memory, node["GPU"] / gpu if gpu else math.inf]
+    return max(1, int(min(limits)))
 
 
 def _share(available: float, number: int) -> float:
-    """Return how much each of ``number`` actors may reserve so that all run at once: whole ones, or a part of one.
+    """Return each actor's part of a resource such that all ``number`` fit: a whole number, or a fraction below 1.
 
-    Parts are rounded down, as Ray rounds to the nearest ten-thousandth: three times 2/3 would be more than 2, and the
-    third actor would wait for ever.
+    Fractions are rounded down because Ray rounds to the nearest ten-thousandth: three times 2/3 would exceed 2, and the
+    third actor would never start.
     """
     return available // number or available * _RAY_UNITS // number / _RAY_UNITS

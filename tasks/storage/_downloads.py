@@ -1,4 +1,4 @@
-"""Downloads of weights: a file arrives whole and is the right one, or nothing is left behind."""
+"""Atomic downloads of weights: a file appears only once it is complete and verified."""
 
 from __future__ import annotations
 
@@ -15,26 +15,33 @@ from tasks.storage._filesystems import fsspec_view
 from tasks.storage._location import write_local
 
 OnBytes = Callable[[int, int | None], None]
-"""Called with the number of bytes received and, if the source tells it, the total."""
+"""Progress callback, called with the number of bytes received and the total size if it is known."""
 
-_SILENCE_SECONDS = 30.0  # give up after so long without a single byte
-_PIECE_BYTES = 1 << 20
+_TIMEOUT_SECONDS = 30.0  # without receiving any byte
+_CHUNK_BYTES = 1 << 20
 
 
 def download(uri: str, path: Path, check: Callable[[Path], str], *, hint: str, on_bytes: OnBytes | None = None) -> str:
-    """Copy ``uri`` (http, or any scheme of fsspec) to ``path`` if the copy passes ``check``; return what that returns.
+    """Download a file to ``path``, and return the result of ``check``.
 
-    hint: what the user can do instead; it ends every error. Raises WeightsError when the source can not be read to its
-    end, the copy can not be written, or ``check`` raises it.
+    Args:
+        uri: An http(s) URL, or any URI that fsspec can open.
+        path: The destination. Nothing is left there after a failure.
+        check: Verifies the complete temporary file before it is renamed; raises WeightsError to reject it.
+        hint: What the user can do instead; it is appended to every error.
+        on_bytes: Progress callback.
+
+    Raises:
+        WeightsError: The source cannot be read completely, the file cannot be written, or ``check`` rejects it.
     """
     with partial_of(path) as partial:
         try:
             path.parent.mkdir(parents=True, exist_ok=True)
             with _opened(uri) as (source, size), partial.open("wb") as target:
                 done = 0
-                while piece := source.read(_PIECE_BYTES):
-                    target.write(piece)
-                    done += len(piece)
+                while chunk := source.read(_CHUNK_BYTES):
+                    target.write(chunk)
+                    done += len(chunk)
                     if on_bytes is not None:
                         on_bytes(done, size)
             if size is not None and done != size:
@@ -44,14 +51,14 @@ def download(uri: str, path: Path, check: Callable[[Path], str], *, hint: str, o
             return found
         except WeightsError as error:
             reason = str(error).replace(str(partial), "the download")  # the partial file is gone when this is read
-            raise WeightsError(f"{uri} is not what it should be: {reason}. {hint}") from error
-        except Exception as error:  # each driver of fsspec has errors of its own
+            raise WeightsError(f"{uri} failed verification: {reason}. {hint}") from error
+        except Exception as error:  # each fsspec backend has its own exception classes
             reason = str(error).partition("\n")[0]
             raise WeightsError(f"can not download {uri} ({type(error).__name__}: {reason}). {hint}") from error
 
 
 def publish(path: Path, content: bytes) -> None:
-    """Write a small file in one step; raises WeightsError when it can not be written."""
+    """Write a small file atomically; raises WeightsError if that fails."""
     try:
         write_local(path, content)
     except OSError as error:
@@ -59,10 +66,10 @@ def publish(path: Path, content: bytes) -> None:
 
 
 def require_weights_bytes(file: Path) -> None:
-    """Raise WeightsError unless a file begins like one of torch or safetensors; an error page of a server does not."""
+    """Raise WeightsError unless a file has a torch or safetensors header, which rules out a server's error page."""
     with file.open("rb") as stream:
         start = stream.read(9)
-    # A zip archive; a pickle; eight bytes of length and then JSON.
+    # torch's zip format, its legacy pickle format, or safetensors (an 8-byte length followed by JSON).
     if not (start.startswith((b"PK\x03\x04", b"\x80")) or start[8:] == b"{"):
         raise WeightsError(f"{file} begins with {start!r}, expected a file of torch or safetensors")
 
@@ -83,7 +90,7 @@ def _opened(uri: str) -> Iterator[tuple[IO[bytes], int | None]]:
     """Open a source; yield it with its size, or None where that is unknown."""
     if uri.startswith(("http://", "https://")):
         try:
-            answer = urllib.request.urlopen(uri, timeout=_SILENCE_SECONDS)
+            answer = urllib.request.urlopen(uri, timeout=_TIMEOUT_SECONDS)
         except urllib.error.HTTPError as error:
             error.close()  # it holds the connection
             raise

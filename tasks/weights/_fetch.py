@@ -2,12 +2,12 @@
 
 ::
 
-    dino-vit-b8             a name of _catalogue.py, or one that gwm import-checkpoint gave
+    dino-vit-b8             a name from _catalogue.py, or one created by gwm import-checkpoint
     weights/raft.pth        a local file, also as file://
     s3://bucket/raft.pth    a URI, with the SHA-256 that its bytes must have
 
-Downloads are kept in one folder (``Settings.weights_path``). A file put there by hand under the name that
-``gwm weights`` shows is used like a download.
+Downloads are cached in ``Settings.weights_path``. A file placed there by hand, under the name that ``gwm weights``
+shows, counts as downloaded. Weights from the Hugging Face hub are also read from the Hugging Face cache (``HF_HOME``).
 """
 
 from __future__ import annotations
@@ -25,7 +25,7 @@ from tasks.storage import OnBytes, download, require_weights_bytes
 from tasks.weights._catalogue import NAMED_WEIGHTS, names_for, web_address
 
 IMPORTED_NAME = re.compile(r"[A-Za-z0-9][A-Za-z0-9._-]*")
-"""Names that imported weights may have."""
+"""Valid names for imported weights."""
 
 _SHA256 = re.compile(r"[0-9a-f]{64}")
 _HUB_URL = re.compile(r"hf://([^/@]+/[^/@]+)(?:@([^/]+))?/(.+)")
@@ -33,7 +33,7 @@ _HUB_URL = re.compile(r"hf://([^/@]+/[^/@]+)(?:@([^/]+))?/(.+)")
 
 @dataclass(frozen=True, kw_only=True)
 class LocalWeights:
-    """A checked file of weights on this machine. network: which it fits, where its name tells."""
+    """A verified weights file on this machine. ``network`` is its architecture, known only for catalogue entries."""
 
     path: Path
     sha256: str
@@ -48,11 +48,17 @@ def fetch_weights(
     cache: Path | None = None,
     on_bytes: OnBytes | None = None,
 ) -> LocalWeights:
-    """Return the weights that ``reference`` names, and download them when they are not here.
+    """Return the weights that ``reference`` names, downloading them if they are not cached.
 
-    sha256: of the file; required for a URI. networks: which the weights may be for; any when empty. cache: folder of
-    downloads; None takes the settings'. on_bytes: called with the progress of a download.
-    Raises WeightsError for an unknown reference, weights of another network, a wrong hash and a failed download.
+    Args:
+        reference: A name, a local file or a URI.
+        sha256: The file's expected hash; required for a URI.
+        networks: The acceptable architectures; any if empty.
+        cache: The download folder; by default ``Settings.weights_path``.
+        on_bytes: Progress callback for a download.
+
+    Raises:
+        WeightsError: The reference is unknown or for another architecture, the hash is wrong, or the download failed.
     """
     cache = cache or Settings().weights_path
     wanted = _require_hash(sha256)
@@ -66,7 +72,7 @@ def fetch_weights(
         path, url, published = cache / entry.file_name, entry.url, entry.sha256
     elif "://" in reference and not reference.startswith("file:"):
         if wanted is None:
-            raise WeightsError(f"weights at {reference} need their SHA-256, so that nobody can swap them unnoticed")
+            raise WeightsError(f"weights at {reference} need their SHA-256, so that a changed file is detected")
         path, url, published = cache / f"{wanted[:16]}-{PurePosixPath(urlsplit(reference).path).name}", reference, None
     else:
         path = _find_file(reference, networks, cache)
@@ -101,7 +107,7 @@ def _existing_copy(path: Path, url: str, sha256: str | None) -> Path:
 
 
 def imported_path(name: str, cache: Path) -> Path:
-    """Return where weights imported as ``name`` lie."""
+    """Return the path of the weights imported as ``name``."""
     return cache / "imported" / f"{name}.safetensors"
 
 
@@ -135,8 +141,8 @@ def _find_file(reference: str, networks: tuple[str, ...], cache: Path) -> Path:
     if not _is_file(path):
         purpose = f" for {' or '.join(networks)}" if networks else ""
         raise WeightsError(
-            f"no weights {reference!r}{purpose}: expected a file, a URI with its SHA-256, a name that gwm "
-            f"import-checkpoint gave, or one of {', '.join(names_for(networks))}; gwm weights describes them"
+            f"no weights {reference!r}{purpose}: expected a file, a URI with its SHA-256, a name from gwm "
+            f"import-checkpoint, or one of {', '.join(names_for(networks))}; gwm weights describes them"
         )
     return path
 
@@ -148,7 +154,7 @@ def _download(url: str, path: Path, wanted: str | None, published: str | None, o
 
     known = wanted or published
     hash_known = f"its SHA-256 must begin with {known}" if known else "its SHA-256 is not published"
-    hint = f"Fetch {web_address(url)} where there is a network and put it at {path}; {hash_known}"
+    hint = f"Download {web_address(url)} on a machine with network access and put it at {path}; {hash_known}"
     return download(url, path, check, hint=hint, on_bytes=on_bytes)
 
 
@@ -158,8 +164,8 @@ def _check(file: Path, wanted: str | None, published: str | None) -> str:
     for origin, digits in (("asked for", wanted), ("published", published)):
         if digits is not None and not digest.startswith(digits):
             raise WeightsError(
-                f"{file} has SHA-256 {digest}, expected {digits} ({origin}): the file was altered or is another one; "
-                "fetch it again, or give the hash of the file you mean"
+                f"{file} has SHA-256 {digest}, expected {digits} ({origin}): the file is corrupt or a different one; "
+                "download it again, or give the hash of the file you mean"
             )
     return digest
 

@@ -231,7 +231,7 @@ def test_code_in_a_checkpoint_is_not_run(settings: Settings, tmp_path: Path, whe
 
 def test_unreadable_and_unknown_files_are_errors(settings: Settings, tmp_path: Path) -> None:
     torch.save(dino_state(), tmp_path / "dino.pth")
-    refused(settings, tmp_path / "dino.pth", "the file was altered or is another one", sha256="0" * 64)
+    refused(settings, tmp_path / "dino.pth", "the file is corrupt or a different one", sha256="0" * 64)
     whole = (tmp_path / "dino.pth").read_bytes()
     (tmp_path / "cut.pth").write_bytes(whole[: len(whole) // 2])
     refused(settings, tmp_path / "cut.pth", "can not be read as weights")

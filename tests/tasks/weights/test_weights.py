@@ -130,7 +130,7 @@ def test_a_broken_or_wrong_download_leaves_nothing(
 ) -> None:
     server.files |= {"w.safetensors": content, "page.pth": b"<!DOCTYPE html><title>Please log in</title>"}
     register(server.url("w.safetensors"), "0" * 8)
-    with pytest.raises(WeightsError, match=r"is not what it should be: .*expected 00000000 \(published\).*put it"):
+    with pytest.raises(WeightsError, match=r"failed verification: .*expected 00000000 \(published\).*put it"):
         fetch_weights("tiny", cache=tmp_path / "cache")
     server.broken_off.add("w.safetensors")
     register(server.url("w.safetensors"))
@@ -151,7 +151,7 @@ def test_a_file_put_there_by_hand_is_used_without_a_network(
     cached_file("tiny").write_bytes(content)
     assert fetch_weights("tiny").sha256 == digest_of(content)
     cached_file("tiny").write_bytes(content[:-1])
-    with pytest.raises(WeightsError, match=r"\(published\): the file was altered"):
+    with pytest.raises(WeightsError, match=r"\(published\): the file is corrupt"):
         fetch_weights("tiny")
 
 
@@ -163,7 +163,7 @@ def test_files_and_imported_weights_are_used_where_they_are(
     monkeypatch.setenv("HOME", str(tmp_path))
     for given in (str(path), path.as_uri(), f"~/{path.name}"):
         assert fetch_weights(given, digest_of(content)).path == path
-    with pytest.raises(WeightsError, match=r"\(asked for\): the file was altered"):
+    with pytest.raises(WeightsError, match=r"\(asked for\): the file is corrupt"):
         fetch_weights(str(path), "0" * 64)
     imported_path("mine", tmp_path).parent.mkdir()
     imported_path("mine", tmp_path).write_bytes(content)
@@ -187,7 +187,7 @@ def test_a_uri_is_fetched_once_and_only_with_its_hash(
             target.write(content)
     with pytest.raises(WeightsError, match="need their SHA-256"):
         fetch_weights(uri, cache=tmp_path / "cache")
-    with pytest.raises(WeightsError, match=r"is not what it should be: .*altered or is another one"):
+    with pytest.raises(WeightsError, match=r"failed verification: .*corrupt or a different one"):
         fetch_weights(uri, "0" * 64, cache=tmp_path / "cache")
     assert list((tmp_path / "cache").iterdir()) == []
     fetched = fetch_weights(uri, digest_of(content).upper(), cache=tmp_path / "cache")
