@@ -1,20 +1,20 @@
-"""Restrictions of the process that decodes, which apply before it reads any footage.
+"""The sandbox of the decoder process. It is set up before any footage is read.
 
 =====================  ==============================================  =====================================
 restriction            works on                                        prevents
 =====================  ==============================================  =====================================
 rlimits                everywhere (memory: not on macOS)               runaway time and memory, core dumps,
-                                                                       writing files, opening many
-no credentials         everywhere                                      environment of the caller is not copied
-network namespace      Linux, as root or with user namespaces          connections, also to loopback
-system call filter     Linux on x86-64 and arm64                       opening files, sockets, starting programs
-killed first           Linux                                           the kernel ending the caller instead when
-                                                                       the machine runs out of memory
+                                                                       writing files, opening many files
+empty environment      everywhere                                      access to the caller's credentials
+network namespace      Linux, as root or with user namespaces          connections, including to loopback
+seccomp filter         Linux on x86-64 and arm64                       opening files, sockets, starting programs
+highest OOM score      Linux                                           the kernel killing the caller instead
+                                                                       when the machine runs out of memory
 =====================  ==============================================  =====================================
 
-The filter (seccomp) is an allow-list: the process may compute, start threads and use its open files. All other system
+The seccomp filter is an allow-list: the process may compute, start threads and use its open files. All other system
 calls (open, socket, connect, execve, fork, ptrace, kill, setrlimit, ...) fail with EPERM, so an exploited decoder
-reaches neither files nor network.
+reaches neither files nor the network.
 """
 
 from __future__ import annotations
@@ -40,7 +40,7 @@ _KILLED_FIRST = "1000"  # the highest value of proc(5), oom_score_adj
 
 
 def leave_network() -> bool:
-    """Move this process and its future children into an empty network namespace. It must have one thread."""
+    """Move this single-threaded process and its future children into an empty network namespace."""
     if sys.platform != "linux":
         return False
     unshare = ctypes.CDLL(None).unshare
@@ -48,22 +48,22 @@ def leave_network() -> bool:
 
 
 def harden_server() -> None:
-    """Set limits of the server, which its children inherit."""
+    """Set the fork server's limits, which its children inherit."""
     _limit(resource.RLIMIT_CORE, 0)
     with suppress(OSError):
         Path("/proc/self/oom_score_adj").write_text(_KILLED_FIRST)
 
 
 def die_with_parent() -> None:
-    """Make this process end with its parent, also when that is killed (Linux)."""
+    """Have the kernel kill this process when its parent exits or is killed (Linux only)."""
     if sys.platform == "linux":
         ctypes.CDLL(None).prctl(_PR_SET_PDEATHSIG, signal.SIGKILL, 0, 0, 0)
 
 
 def confine(limits: DecodeLimits) -> bool:
-    """Confine this process irreversibly; return whether system calls are filtered."""
+    """Sandbox this process irreversibly; return whether the seccomp filter is active."""
     cpu_seconds = max(1, round(limits.cpu_seconds))
-    _limit(resource.RLIMIT_CPU, cpu_seconds, cpu_seconds + 1)  # SIGXCPU tells the reason; SIGKILL follows after 1 s
+    _limit(resource.RLIMIT_CPU, cpu_seconds, cpu_seconds + 1)  # SIGXCPU identifies the cause; SIGKILL follows after 1 s
     _limit(resource.RLIMIT_AS, _address_space() + limits.memory_mb * _MEBIBYTE)
     _limit(resource.RLIMIT_FSIZE, 0)
     _limit(resource.RLIMIT_NOFILE, _MAX_OPEN_FILES)
@@ -144,7 +144,7 @@ _ALLOWED: dict[str, tuple[int | None, int | None]] = {  # arch/x86/entry/syscall
     "uname": (63, 160),
 }
 _CLONE = (56, 220)
-_CLONE3 = 435  # a filter can not read its flags: it fails with ENOSYS, and the C library uses clone instead
+_CLONE3 = 435  # a filter cannot read its flags, so it fails with ENOSYS and the C library falls back to clone
 
 
 def install() -> bool:
@@ -162,7 +162,7 @@ def install() -> bool:
 
 
 def _program(column: int, audit_arch: int) -> list[bytes]:
-    """Return the filter as instructions of the kernel's BPF machine. A jump counts from the next instruction."""
+    """Return the filter as classic BPF instructions. Jump offsets count from the next instruction."""
     numbers = [pair[column] for pair in _ALLOWED.values()]
     allowed = [number for number in numbers if number is not None]
     forbid = [_instruction(_RETURN, _FAIL | errno.EPERM)]

@@ -1,8 +1,8 @@
-"""Finds the format of a video file, and whether its end is missing, before ffmpeg opens it.
+"""Identifies the container format of a video file and detects truncation, before FFmpeg opens it.
 
-ffmpeg guesses formats: a text playlist named ``.mp4`` makes it open the addresses in the text (CVE-2016-1898). So the
-first bytes decide which demuxer it may use. ffmpeg also reads a truncated file as a shorter video. The size in the
-container's header reveals that; MPEG-TS, MPEG-PS and FLV have none.
+FFmpeg's own probing is unsafe: a text playlist named ``.mp4`` makes it open the URLs in the text (CVE-2016-1898). So
+the magic bytes select the only demuxer it may use. FFmpeg also reads a truncated file as a shorter video; the size
+declared in the container header reveals that. MPEG-TS, MPEG-PS and FLV declare none.
 """
 
 from __future__ import annotations
@@ -14,21 +14,21 @@ from typing import BinaryIO
 from tasks.errors import FootageError
 
 HEAD_BYTES = 1200
-"""Enough for three whole packets of a transport stream, even where recorders begin inside one or lose another."""
+"""Enough for three consecutive MPEG-TS packets, even if the recording starts in mid-packet or drops one."""
 
 _MP4_FIRST_BOXES = frozenset({b"ftyp", b"moov", b"mdat", b"free", b"skip", b"wide", b"pnot"})
 _MP4_NEEDED_BOXES = frozenset({b"ftyp", b"moov", b"mdat", b"moof"})
 _MP4_INDICES = frozenset({b"moov", b"moof"})
 _MAX_PARTS = 64
-"""Number of parts to read. A fragmented mp4 has thousands, and ffmpeg notices itself when its end is missing."""
+"""Top-level boxes or chunks to inspect. A fragmented MP4 has thousands, and FFmpeg detects its truncation itself."""
 
 _EBML_ID, _SEGMENT_ID = bytes.fromhex("1a45dfa3"), bytes.fromhex("18538067")
-_AVI_UNKNOWN_SIZES = (0, 0xFFFFFFFF)  # of recorders that were interrupted before they wrote the size
+_AVI_UNKNOWN_SIZES = (0, 0xFFFFFFFF)  # left by recorders that were interrupted before writing the size
 _ASF_ID, _ASF_PROPERTIES_ID = (
     bytes.fromhex("3026b2758e66cf11a6d900aa0062ce6c"),
     bytes.fromhex("a1dcab8c47a9cf118ee400c00c205365"),
 )
-_ASF_HEADER_BYTES = 1 << 13  # contain the properties
+_ASF_HEADER_BYTES = 1 << 13  # enough to include the File Properties object
 _BY_MAGIC = {
     _EBML_ID: "matroska",
     b"FLV\x01": "flv",
@@ -38,11 +38,11 @@ _BY_MAGIC = {
     bytes.fromhex("060e2b34"): "mxf",
     bytes.fromhex("1f0700"): "dv",
 }
-_TRANSPORT_PACKETS = (188, 192)  # bytes, of broadcasts and of cameras (.mts, .m2ts)
+_TRANSPORT_PACKETS = (188, 192)  # packet sizes in bytes: broadcast, and cameras (.mts, .m2ts)
 
 
 def sniff_container(head: bytes) -> str:
-    """Return ffmpeg's name of the format of a file that begins with ``head``.
+    """Return the name of FFmpeg's demuxer for a file that begins with ``head``.
 
     Raises FootageError("not_video", ...) for an unknown or unsupported format.
     """
@@ -62,7 +62,7 @@ def sniff_container(head: bytes) -> str:
 
 
 def _has_packets(head: bytes, size: int) -> bool:
-    """Return whether three packets of a transport stream follow each other in ``head``, each with some content."""
+    """Return whether ``head`` contains three consecutive non-empty MPEG-TS packets of ``size`` bytes."""
     for first in range(len(head) - 2 * size - 3):
         packets = [head[at : at + 4] for at in range(first, first + 3 * size, size)]
         if all(packet[0] == 0x47 and packet[3] & 0x30 for packet in packets):
@@ -71,22 +71,21 @@ def _has_packets(head: bytes, size: int) -> bool:
 
 
 def is_cut_off(stream: BinaryIO, container: str) -> bool:
-    """Return whether ``stream`` is shorter than its header says. Changes the position.
+    """Return whether ``stream`` is shorter than its header declares. Moves the stream position.
 
-    Raises FootageError("corrupt", ...) when less than half of it is there, or no index, without which nothing can be
-    read.
+    Raises FootageError("corrupt", ...) if more than half of the file is missing, or the index that MP4 needs.
     """
     num_bytes = stream.seek(0, 2)
-    promised = _PROMISED_BYTES[container](stream) if container in _PROMISED_BYTES else 0
-    if 2 * num_bytes < promised:
-        raise FootageError("corrupt", f"the file was cut off: it has {num_bytes} of at least {promised} bytes")
+    declared = _DECLARED_BYTES[container](stream) if container in _DECLARED_BYTES else 0
+    if 2 * num_bytes < declared:
+        raise FootageError("corrupt", f"the file was cut off: it has {num_bytes} of at least {declared} bytes")
     if container == "mov" and not _has_index(stream):
         raise FootageError(
             "corrupt",
-            "the recording was never finished: its index (moov) is missing, as after a loss of power or a copy that "
-            "stopped. Copy it again, or try untrunc, which repairs it by a sound recording of the same camera",
+            "the recording was never finished: its index (moov) is missing, as after a power loss or an interrupted "
+            "copy. Copy it again, or repair it with untrunc and an intact recording from the same camera",
         )
-    return promised > num_bytes
+    return declared > num_bytes
 
 
 def _mp4_boxes(stream: BinaryIO) -> Iterator[tuple[bytes, int]]:
@@ -107,17 +106,17 @@ def _mp4_boxes(stream: BinaryIO) -> Iterator[tuple[bytes, int]]:
 
 
 def _has_index(stream: BinaryIO) -> bool:
-    """Return whether an mp4 tells where its frames are, as far as its first boxes show."""
+    """Return whether an MP4 has a sample index. With more boxes than are inspected, assume that it has."""
     boxes = list(_mp4_boxes(stream))
     return len(boxes) == _MAX_PARTS or any(kind in _MP4_INDICES for kind, _ in boxes)
 
 
-def _promised_by_mp4(stream: BinaryIO) -> int:
+def _declared_by_mp4(stream: BinaryIO) -> int:
     """End of the last needed box."""
     return max((end for kind, end in _mp4_boxes(stream) if kind in _MP4_NEEDED_BOXES), default=0)
 
 
-def _promised_by_avi(stream: BinaryIO) -> int:
+def _declared_by_avi(stream: BinaryIO) -> int:
     """End of the last RIFF chunk; files beyond 1 GiB have several (OpenDML)."""
     start = end = 0
     for _ in range(_MAX_PARTS):
@@ -132,7 +131,7 @@ def _promised_by_avi(stream: BinaryIO) -> int:
     return end
 
 
-def _promised_by_matroska(stream: BinaryIO) -> int:
+def _declared_by_matroska(stream: BinaryIO) -> int:
     """End of the segment (RFC 8794): identifier, size in a variable number of bytes, all ones when unknown."""
     header_size, start = _ebml_size(stream, len(_EBML_ID))
     segment = start + (header_size or 0)
@@ -153,7 +152,7 @@ def _ebml_size(stream: BinaryIO, position: int) -> tuple[int | None, int]:
     return None if size == mask else size, position + num_bytes
 
 
-def _promised_by_asf(stream: BinaryIO) -> int:
+def _declared_by_asf(stream: BinaryIO) -> int:
     """File size of the File Properties object (ASF specification, 3.2): identifier, its own size, an id, the size."""
     header = _read_at(stream, 0, _ASF_HEADER_BYTES)
     start = header.find(_ASF_PROPERTIES_ID)
@@ -165,9 +164,9 @@ def _read_at(stream: BinaryIO, position: int, num_bytes: int) -> bytes:
     return stream.read(num_bytes)
 
 
-_PROMISED_BYTES: dict[str, Callable[[BinaryIO], int]] = {
-    "mov": _promised_by_mp4,
-    "avi": _promised_by_avi,
-    "matroska": _promised_by_matroska,
-    "asf": _promised_by_asf,
+_DECLARED_BYTES: dict[str, Callable[[BinaryIO], int]] = {
+    "mov": _declared_by_mp4,
+    "avi": _declared_by_avi,
+    "matroska": _declared_by_matroska,
+    "asf": _declared_by_asf,
 }

@@ -1,4 +1,4 @@
-"""Makes whole frames of interlaced ones, whose odd and even rows were recorded one after the other."""
+"""Deinterlaces video with FFmpeg's bwdif filter."""
 
 from __future__ import annotations
 
@@ -13,22 +13,22 @@ from tasks.decoding._decoded import DecodedFrame
 
 
 def deinterlaced(frames: Iterable[DecodedFrame]) -> Iterator[DecodedFrame]:
-    """Yield as many frames as come, each at its time; only those that say that they are interlaced are changed.
+    """Yield one frame per input frame, with its time. Only frames flagged as interlaced are changed.
 
-    They come one frame late, since bwdif looks at the frames around each.
+    The output lags by one frame, because bwdif needs the next one.
     """
-    graph, layout, unfit = None, None, None
+    graph, layout, unsupported = None, None, None
     waiting: deque[DecodedFrame] = deque()
     for each in frames:
         now = each.frame.width, each.frame.height, each.frame.format.name
         if graph is not None and now != layout:
             yield from _pulled(graph, waiting, is_end=True)
             graph = None
-        if graph is None and each.frame.interlaced_frame and now != unfit:
+        if graph is None and each.frame.interlaced_frame and now != unsupported:
             try:
                 graph, layout = deinterlacer(each.frame), now
-            except av.FFmpegError:  # of a matrix that no standard has: shown as they are
-                unfit = now
+            except av.FFmpegError:  # a non-standard colour matrix: pass such frames through unchanged
+                unsupported = now
         if graph is None:
             yield each
             continue
@@ -40,22 +40,22 @@ def deinterlaced(frames: Iterable[DecodedFrame]) -> Iterator[DecodedFrame]:
 
 
 def deinterlacer(frame: Any) -> Graph:
-    """Return a filter for frames like this one."""
+    """Return a filter graph for frames of this size and format."""
     graph = Graph()
-    graph.threads = 1  # each would reserve memory, which is limited
+    graph.threads = 1  # every thread reserves address space, which is limited
     source = graph.add(
         "buffer",
         f"video_size={frame.width}x{frame.height}:pix_fmt={frame.format.name}:time_base=1/1000"
         f":colorspace={frame.colorspace}:range={frame.color_range}",
     )
-    # one frame for each that comes, and progressive ones as they are
+    # one output frame per input frame; progressive frames pass through
     bwdif = graph.add("bwdif", "mode=send_frame:parity=auto:deint=interlaced")
     graph.link_nodes(source, bwdif, graph.add("buffersink")).configure()
     return graph
 
 
 def _pulled(graph: Graph, waiting: deque[DecodedFrame], *, is_end: bool = False) -> Iterator[DecodedFrame]:
-    """Yield what the filter has ready, with the times of the frames that it was made of."""
+    """Yield the frames that the filter has ready, with the times of their input frames."""
     if is_end:
         graph.vpush(None)
     while waiting:

@@ -1,4 +1,4 @@
-"""Chooses frames at a steady rate from a stream with any timestamps."""
+"""Resamples a stream with arbitrary timestamps to a constant frame rate."""
 
 from __future__ import annotations
 
@@ -14,9 +14,9 @@ _SAME_TIME_SECONDS = 1e-6  # far below any frame period, far above the rounding 
 def resample(frames: Iterable[tuple[float, T]], fps: float) -> Iterator[tuple[float, T]]:
     """Yield the frame nearest to each of the times t0, t0 + 1/fps, t0 + 2/fps, ... up to the last frame.
 
-    frames: (seconds, frame), sorted by time. Of two equally near frames the earlier is taken. Each frame is yielded at
-    most once, with its own time: a repeated frame would look like an object that stopped. Keeps one frame in memory. A
-    gap of years, as damaged timestamps make it, takes no longer than any other.
+    ``frames`` are (seconds, frame), sorted by time. Ties go to the earlier frame. Each frame is yielded at most once,
+    with its own time, because a repeated frame would look like an object that stopped. Holds one frame in memory, and
+    skips any gap in constant time, even one of years from a corrupt timestamp.
     """
     start: float | None = None
     tick = 0

@@ -1,7 +1,7 @@
-"""Forks a new process for each clip, so that one clip can not influence the decoding of another.
+"""A fork server: each clip is decoded in a fresh process, so one clip cannot affect the decoding of another.
 
-``python -m tasks.decoding._server FD`` imports all decoders once. It forks one child in advance, so that a clip does
-not wait for it. It never reads footage, has none of the caller's credentials, and ends with its caller.
+``python -m tasks.decoding._server FD`` imports all decoders once and keeps one spare child forked, so that a clip does
+not wait. The server never reads footage, has none of the caller's credentials, and exits with its caller.
 """
 
 from __future__ import annotations
@@ -31,14 +31,14 @@ def main() -> None:
     has_no_network = leave_network()
     warm_up()
     gc.collect()
-    gc.freeze()  # else the garbage collection of a child would copy shared memory
+    gc.freeze()  # otherwise garbage collection in a child would touch, and so copy, the shared pages
     signal.signal(signal.SIGINT, signal.SIG_IGN)  # Ctrl-C ends the caller, and the caller ends this process
     silence = os.open(os.devnull, os.O_RDWR)
-    os.dup2(silence, 2)  # hides messages of decoders; errors until here were shown
+    os.dup2(silence, 2)  # hides the decoders' messages; start-up errors have already been printed
     caller.send({"ready": os.getpid(), "no_network": has_no_network})
     with _Children() as children:
         while True:
-            if children.is_one_missing and not caller.has_message():
+            if children.needs_spare and not caller.has_message():
                 children.make_spare(caller)
             try:
                 _answer(caller, children)
@@ -59,28 +59,28 @@ def _answer(caller: Channel, children: _Children) -> None:
 
 
 class _Children:
-    """The forked processes: one that waits for a clip, those that decode, and those that were killed."""
+    """The forked processes: one spare, the active ones, and killed ones that have not been reaped yet."""
 
     def __init__(self) -> None:
         self._spare: _Spare | None = None
-        self._at_work: set[int] = set()
+        self._active: set[int] = set()
         self._ending: set[int] = set()
 
     def __enter__(self) -> _Children:
         return self
 
     def __exit__(self, *exception: object) -> None:
-        for pid in self._at_work | ({self._spare.pid} if self._spare else set()):
+        for pid in self._active | ({self._spare.pid} if self._spare else set()):
             os.kill(pid, signal.SIGKILL)
 
     @property
-    def is_one_missing(self) -> bool:
+    def needs_spare(self) -> bool:
         return self._spare is None
 
     def take(self, caller: Channel) -> _Spare:
         spare = self._spare or self.make_spare(caller)
         self._spare = None
-        self._at_work.add(spare.pid)
+        self._active.add(spare.pid)
         return spare
 
     def make_spare(self, caller: Channel) -> _Spare:
@@ -98,12 +98,12 @@ class _Children:
 
     def end(self, pid: int) -> None:
         """Kill a child, if it has not ended already."""
-        self._at_work.remove(pid)
+        self._active.remove(pid)
         os.kill(pid, signal.SIGKILL)
         self._ending.add(pid)
 
     def end_and_wait(self, pid: int) -> int:
-        """Kill a child and return its exit status, or minus the signal that ended it, perhaps before this call."""
+        """Kill a child, which may have exited already, and return its exit status or the negated signal number."""
         self.end(pid)
         self._ending.remove(pid)
         return os.waitstatus_to_exitcode(os.waitpid(pid, 0)[1])

@@ -1,4 +1,4 @@
-"""Starts ``_server.py`` for the first clip of a process, and again when it was killed."""
+"""Starts the fork server (``_server.py``) on first use, and restarts it if it was killed."""
 
 from __future__ import annotations
 
@@ -17,13 +17,13 @@ from tasks.errors import ServiceError
 
 _START_SECONDS = 120.0  # enough for all imports on a slow disk
 _MEMORY = {"MALLOC_MMAP_THRESHOLD_": str(32 << 20), "MALLOC_TRIM_THRESHOLD_": str(256 << 20)}
-"""Makes glibc reuse the memory of a picture for the next one, instead of returning it to the kernel."""
+"""Makes glibc reuse a frame's memory for the next frame instead of returning it to the kernel."""
 
 _KEPT_ENVIRONMENT = ("PATH", "LD_LIBRARY_PATH", "LANG", "LC_ALL", "TMPDIR")
 
 
 class Server:
-    """A running ``_server.py``. ready: its first message."""
+    """A running ``_server.py``. ``ready`` is its first message."""
 
     def __init__(self) -> None:
         self._lock = threading.Lock()
@@ -63,7 +63,7 @@ class Server:
             self._channel.send({"do": "end", "pid": pid})
 
     def end_and_wait(self, pid: int) -> int | None:
-        """Kill a child and return its exit status, or minus a signal; None when the server has ended too."""
+        """Kill a child and return its exit status or the negated signal number; None if the server has died too."""
         with self._lock, suppress(ChannelError, TimeoutError):
             self._channel.send({"do": "wait", "pid": pid})
             return cast(int, self._channel.receive(_START_SECONDS)[0]["status"])
@@ -114,7 +114,7 @@ def _bare_environment() -> dict[str, str]:
     one_thread = {"OPENBLAS_NUM_THREADS": "1", "OMP_NUM_THREADS": "1"}  # a process with threads can not be forked
     own, started_in = str(Path(__file__).resolve().parents[2]), str(Path.cwd())
     paths = [os.path.abspath(path) for path in sys.path]  # noqa: PTH100 - '' is the current folder
-    # Ray's workers look there first, and it may hold another package called tasks.
+    # Ray workers put the working directory first, and it may contain another package called tasks.
     return {
         **kept,
         **one_thread,

@@ -1,4 +1,4 @@
-"""Reads files that hold several pictures as clips: animated WebP, GIF, PNG and AVIF, and stacks in TIFF."""
+"""Reads multi-frame image files as clips: animated WebP, GIF, PNG and AVIF, and TIFF stacks."""
 
 from __future__ import annotations
 
@@ -24,25 +24,25 @@ from tasks.decoding.images import (
 from tasks.limits import DecodeLimits
 
 STACK_FRAME_RATE = 24.0
-"""Pictures a second where a file does not tell, as in folders of frames."""
+"""Frames per second of files without durations; the same as for frame folders."""
 
 _MAGIC = (b"GIF8", b"\x89PNG", b"II*\0", b"MM\0*", b"II+\0", b"MM\0+")
 
 
 def is_stack(head: bytes) -> bool:
-    """Return whether a file that begins with ``head`` may hold several pictures for Pillow."""
+    """Return whether a file that begins with ``head`` has an image format that can hold several frames."""
     is_webp = head.startswith(b"RIFF") and head[8:12] == b"WEBP"
     return is_webp or head[4:12] in (b"ftypavis", b"ftypavif") or head.startswith(_MAGIC)
 
 
 class StackReader:
-    """A file of pictures that is open inside a ``with`` block. Used like ``VideoReader``; raises the same errors."""
+    """A multi-frame image file that is open inside a ``with`` block. Has the interface of ``VideoReader``."""
 
     def __init__(self, file: BinaryIO, name: str, limits: DecodeLimits) -> None:
         self._name, self._limits = name, limits
         num_bytes = file.seek(0, io.SEEK_END)
         file.seek(0)
-        # Pillow reads a compressed TIFF whole for each of its pictures, unless it is in memory
+        # Pillow rereads a compressed TIFF for every page unless it is in memory
         self._file = io.BytesIO(file.read()) if num_bytes <= limits.max_image_bytes else file
 
     def __enter__(self) -> StackReader:
@@ -88,7 +88,7 @@ class StackReader:
             yield seconds, to_rgb(picture, levels)
 
     def _common_levels(self) -> Levels | None:
-        """Return the range of all pictures, where they have more than 8 bits."""
+        """Return the value range over all frames of high-bit-depth greyscale files; None for others."""
         levels = None
         for _, picture in self._timed():
             own = levels_of(picture)
@@ -98,10 +98,10 @@ class StackReader:
         return levels
 
     def _timed(self) -> Iterator[tuple[float, Image.Image]]:
-        """Yield every picture with its time."""
+        """Yield every frame with its time."""
         seconds = 0.0
         for picture in pictures_in(self._picture):
-            if getattr(picture, "default_image", False) and picture.tell() == 0:  # of a PNG: not in its film
+            if getattr(picture, "default_image", False) and picture.tell() == 0:  # APNG's still fallback image
                 continue
             picture.load()
             yield seconds, picture

@@ -1,6 +1,6 @@
-"""Footage: find the clips in files and folders, identify them by their bytes, read their frames, split them into shots.
+"""Footage: discover clips in files and folders, hash them, read their frames and audio, and split them into shots.
 
-``rendering`` makes footage whose masks and optical flow are known exactly.
+``rendering`` generates synthetic footage with exact ground-truth masks and optical flow.
 """
 
 from tasks.footage._discovery import OWN_RESULTS, FootageItem, FootageKind, discover, source_uri

@@ -1,18 +1,18 @@
-"""Find the clips in files, folders, DAVIS roots, globs and URIs.
+"""Discovers the clips in files, folders, DAVIS roots, globs and URIs.
 
-The first rule that fits a source decides how it is read:
+The first rule that matches a source decides how it is read:
 
-- a file is a video or a single image, by its extension. A file with an unknown extension counts as a video, and
-  decoding shows whether it is one. So does an image file that holds several pictures;
-- a folder that contains ``JPEGImages`` is a DAVIS root. If it has several resolutions, ``480p`` is read, as benchmarks
-  do, else the first; name ``JPEGImages/<resolution>`` to read another;
-- a folder of videos is searched recursively. Images beside videos are thumbnails and are skipped;
-- a folder of images is one clip. Its frames are the files in natural order;
-- every match of a glob is read by these rules, but a matched file needs a known extension.
+- A file is a video or a single image, by its extension. A file with an unknown extension is tried as a video. An image
+  file with several frames is a video too.
+- A folder that contains ``JPEGImages`` is a DAVIS root. Of several resolutions ``480p`` is read, as in the benchmarks,
+  or else the first; pass ``JPEGImages/<resolution>`` to read another.
+- A folder of videos is searched recursively. Images next to videos are treated as thumbnails and skipped.
+- A folder of images is one clip, with the files in natural order as its frames.
+- Every match of a glob is read by these rules, but a matched file needs a known extension.
 
-Results of ``gwm segment`` that lie among the footage are left out, as are files that are not footage by their names.
+Outputs of ``gwm segment`` among the footage are skipped, as are files without a video or image extension.
 
-A folder of frames below ``JPEGImages`` has its annotations at the same place below ``Annotations``, if any.
+A frame folder below ``JPEGImages`` has its annotations, if any, at the same relative path below ``Annotations``.
 """
 
 from __future__ import annotations
@@ -52,9 +52,9 @@ DAVIS_FRAMES, DAVIS_ANNOTATIONS, DAVIS_RESOLUTION = "JPEGImages", "Annotations",
 
 OWN_RESULTS = "results of gwm segment"
 _RESULT_RECORD, _RESULT_MASKS, _RESULTS_PAGE = "result.json", "masks", "index.html"
-"""File and folder that every release writes into the result of a clip, and the page beside the results."""
+"""The file and folder that every release writes into a clip's result, and the overview page next to the results."""
 
-_RESULT_FRAMES = (_RESULT_MASKS, "objects", "found", "rgba")  # folders with a picture for each frame
+_RESULT_FRAMES = (_RESULT_MASKS, "objects", "found", "rgba")  # subfolders of a result with one image per frame
 
 _MAX_REASONS = 3  # in one error message
 _EXPECTED = (
@@ -67,10 +67,11 @@ _EXPECTED = (
 class FootageItem:
     """One clip to be decoded.
 
-    uri: absolute path or URI of a video file, an image file, or a folder of frames.
-    clip: a name that no other clip of the same discovery has, safe as a file name.
-    annotation_uri: folder of masks named like the frames, if there is one.
-    within: links inside the clip must stay in this folder; None allows any target.
+    Attributes:
+        uri: Absolute path or URI of a video file, an image file or a frame folder.
+        clip: A name that is unique within one discovery and safe as a file name.
+        annotation_uri: Folder of masks named like the frames, if there is one.
+        within: Symbolic links inside the clip must resolve to this folder; None allows any target.
     """
 
     uri: str
@@ -82,11 +83,14 @@ class FootageItem:
 
 @dataclass(frozen=True, kw_only=True)
 class Discovery:
-    """Clips in the order of the sources, in natural order inside each, and the rejected sources.
+    """The result of ``discover``.
 
-    ignored_files: number of files that are not footage by their names, per extension, most frequent first; and of
-    results of ``gwm segment``, under OWN_RESULTS.
-    hint: what to name instead, where the clips seem to be the frames of one video.
+    Attributes:
+        items: Clips in the order of the sources, and in natural order within each source.
+        rejections: Sources that cannot be used.
+        ignored_files: Number of skipped files per extension, most frequent first. Skipped outputs of ``gwm segment``
+            are counted under ``OWN_RESULTS``.
+        hint: Advice for the user if the clips look like the frames of one video.
     """
 
     items: Sequence[FootageItem]
@@ -96,14 +100,18 @@ class Discovery:
 
 
 def discover(sources: Sequence[str], *, follow_links: bool | None = None) -> Discovery:
-    """Find the clips in ``sources``; each clip once, however often it is named.
+    """Find the clips in ``sources``. A clip that is named several times is returned once.
 
-    A source that does not exist becomes a rejection, and so does a folder inside a source that can not be listed, and
-    every device, pipe and socket. Raises InputError when no source has a clip, StorageAwayError when one may have some,
-    but can not be read for now.
+    Missing sources, subfolders that cannot be listed, devices, pipes and sockets become rejections.
 
-    follow_links: whether links in a folder may lead out of the source; None asks the settings of this process. A source
-    may itself be a link.
+    Args:
+        sources: Paths, globs or URIs.
+        follow_links: Whether symbolic links in a folder may point outside the source; None uses the settings. A source
+            may always be a link itself.
+
+    Raises:
+        InputError: No source contains a clip.
+        StorageAwayError: No clip was found, and a source is temporarily unreachable.
     """
     follow_links = Settings().decode.follow_links if follow_links is None else follow_links
     if not sources:
@@ -111,7 +119,7 @@ def discover(sources: Sequence[str], *, follow_links: bool | None = None) -> Dis
     search = _Search(follow_links)
     for source in sources:
         try:
-            search.look_at(str(source))
+            search.scan(str(source))
         except FootageError as error:
             search.reject(str(source), error)
     rejections, ignored_files = tuple(search.rejections), count_extensions(sorted(search.ignored_files))
@@ -125,7 +133,7 @@ def discover(sources: Sequence[str], *, follow_links: bool | None = None) -> Dis
         raise InputError(f"no footage found: {details}{more}. Expected {_EXPECTED}")
     names = clip_names(search.items)
     images = [(uri, item.within) for uri, item in search.items.items() if item.kind == "image"]
-    stacks = find_stacks(images)  # image files of several pictures are clips as videos are
+    stacks = find_stacks(images)  # multi-frame image files are treated as videos
     items = tuple(
         replace(item, clip=names[uri], kind="video" if uri in stacks else item.kind)
         for uri, item in search.items.items()
@@ -135,19 +143,19 @@ def discover(sources: Sequence[str], *, follow_links: bool | None = None) -> Dis
 
 
 def _hint(images: Sequence[tuple[str, str | None]]) -> str | None:
-    """Return the hint of ``Discovery``, and log it, since to segment each picture by itself may take long."""
+    """Return ``Discovery.hint``. It is also logged right away, because segmenting every image separately is slow."""
     if (folder := folder_of_frames(images)) is None:
         return None
     hint = (
-        f"these {len(images)} pictures look like frames of one video, but each is taken for itself: "
-        f"name their folder, {folder}, to have them as one clip"
+        f"these {len(images)} images look like frames of one video, but each is treated separately: "
+        f"name their folder, {folder}, to process them as one clip"
     )
     _logger.warning(hint)
     return hint
 
 
 def source_uri(source: str) -> str:
-    """Return the absolute spelling of a source, so that a clip named twice is one clip. Raises StorageError."""
+    """Return the canonical absolute URI of a source, so that duplicates are recognised. Raises StorageError."""
     uri = location(source).uri if "::" not in source else source
     return uri if is_web(uri) else child_uri(uri, fsspec_view(uri)[1])
 
@@ -169,12 +177,12 @@ class _Search:
         self.own_results: set[str] = set()
         self._seen_folders: dict[str, bool] = {}
 
-    def look_at(self, source: str) -> None:
+    def scan(self, source: str) -> None:
         """Add the clips of one source. Raises FootageError when it has none."""
         if source != storable(source):
             raise FootageError("forbidden", f"the name {source} is not valid UTF-8; rename it")
         try:
-            self._look_at_uri(source_uri(source), source)
+            self._scan_uri(source_uri(source), source)
         except FootageError:
             raise
         except Exception as error:
@@ -184,9 +192,9 @@ class _Search:
         """Record that a source, or a folder inside one, can not be used."""
         self.rejections.append(Rejection(source=storable(source), reason=error.reason, detail=error.detail))
 
-    def _look_at_uri(self, uri: str, source: str) -> None:
+    def _scan_uri(self, uri: str, source: str) -> None:
         filesystem, path = fsspec_view(uri)
-        filesystem.invalidate_cache()  # a long-lived process must see files that arrived since its last listing
+        filesystem.invalidate_cache()  # a long-lived process must see files that were added since its last listing
         self._within = None
         if is_web(uri):
             filesystem.info(path)  # FileNotFoundError when the server has no such page
@@ -203,11 +211,11 @@ class _Search:
                 self._add_file(uri)
         elif WILDCARDS & set(path):
             self._within = None if self._follow_links else _dataset_root(before_wildcards(uri))
-            self._look_at_matches(uri)
+            self._scan_matches(uri)
         else:
             raise FootageError("not_found", f"nothing at {uri}")
 
-    def _look_at_matches(self, pattern: str) -> None:
+    def _scan_matches(self, pattern: str) -> None:
         matches, num_others = list_matches(pattern), 0
         for uri, is_folder in matches:
             if is_folder:
@@ -221,7 +229,7 @@ class _Search:
             raise FootageError("not_found", f"no footage matches {pattern} ({num_others} other files do)")
 
     def _is_own(self, uri: str) -> bool:
-        """Tell whether a file is part of a result of ``gwm segment``; remember the result if so."""
+        """Return whether a file belongs to a result of ``gwm segment``, and record that result."""
         if is_web(uri) or "::" in uri:
             return False
         folder = uri.rpartition("/")[0] or "/"
@@ -254,7 +262,7 @@ class _Search:
         if DAVIS_FRAMES in by_name:
             return self._walk(self._davis_frames(by_name[DAVIS_FRAMES]), parents)
         is_clip = bool(listing.images) and not listing.videos
-        # a rejected file among frames makes their whole clip a rejection, as soon as the clip is hashed
+        # a rejected file among frames rejects the whole clip later, when the clip is hashed
         rejected = [
             entry for entry in listing.rejected if not (is_clip and extension(entry.source) in IMAGE_EXTENSIONS)
         ]
@@ -270,7 +278,7 @@ class _Search:
         return is_clip or bool(listing.videos or rejected or num_inside)
 
     def _walk_inside(self, uri: str, parents: frozenset[str]) -> bool:
-        """Walk one folder of several; if it can not be listed (``lost+found``), reject it and go on with the others."""
+        """Walk a subfolder. If it cannot be listed (``lost+found``), reject it and continue with the others."""
         try:
             return self._walk(uri, parents)
         except FootageError as error:
@@ -278,7 +286,7 @@ class _Search:
             return True
 
     def _davis_frames(self, uri: str) -> str:
-        """Return the folder of sequences in ``JPEGImages``: of one resolution, or itself where there are none."""
+        """Return the folder of sequences: one resolution in ``JPEGImages``, or that folder itself if it has none."""
         folders = list_folder(uri, self._within).folders
         resolutions = [folder for folder in folders if list_folder(folder, self._within).folders]
         preferred = [folder for folder in resolutions if base_name(folder) == DAVIS_RESOLUTION]
@@ -294,5 +302,5 @@ class _Search:
 
 
 def _dataset_root(uri: str) -> str:
-    """Return the folder in which links must stay: the DAVIS root of frames, since annotations lie beside them."""
+    """Return the folder that links must stay in. For DAVIS frames it is the root, which includes the annotations."""
     return f"{uri}/".partition(f"/{DAVIS_FRAMES}/")[0].rstrip("/") or "/"

@@ -1,6 +1,6 @@
-"""List and open files of footage through fsspec.
+"""Lists and opens footage files through fsspec.
 
-Every failure here is a ``FootageError``: it concerns one piece of footage and not the whole run.
+Every failure is raised as ``FootageError``, so it rejects one input and does not end the run.
 """
 
 from __future__ import annotations
@@ -29,20 +29,20 @@ VIDEO_EXTENSIONS = frozenset({
     ".mp4", ".mpe", ".mpeg", ".mpg", ".mts", ".mxf", ".ogg", ".ogm", ".ogv", ".qt", ".tod", ".trp", ".ts", ".vob",
     ".vro", ".webm", ".wmv", ".xvid",
 })  # fmt: skip
-"""What cameras, recorders and discs call the formats that ffmpeg reads. Proxies (.lrv) and thumbnails (.thm) of cameras
-are not among them."""
+"""Extensions that cameras, recorders and discs use for the supported containers. Camera proxies (.lrv) and thumbnails
+(.thm) are deliberately excluded."""
 
 IMAGE_EXTENSIONS = frozenset({".jpg", ".jpeg", ".png", ".bmp", ".tif", ".tiff", ".webp"})
 
 _FILESYSTEMS: WeakKeyDictionary[BinaryIO, Any] = WeakKeyDictionary()
-"""The file system of every open file: that of an archive would close the archive as soon as nobody refers to it."""
+"""Keeps the file system of every open file alive: an archive is closed when its file system is garbage-collected."""
 
 
 @dataclass(frozen=True, kw_only=True)
 class FolderListing:
     """The URIs of a folder's entries in natural order, without hidden ones.
 
-    rejected: folders, videos and images that must not be opened. others: all files that are not footage.
+    ``rejected`` lists folders, videos and images that must not be opened; ``others`` lists files that are not footage.
     """
 
     folders: Sequence[str]
@@ -86,21 +86,21 @@ def child_uri(uri: str, path: str) -> str:
 
 
 def unreadable(uri: str, error: Exception, action: str = "read") -> FootageError:
-    """Return the rejection for an error of a file system: "unavailable" if it may pass, else "not_found".
+    """Return the rejection for a file system error: "unavailable" if it is transient, otherwise "not_found".
 
-    Catch every ``Exception`` for it: the file systems raise errors of their own, such as botocore's and aiohttp's, and
-    a missing member of an archive is a KeyError.
+    Callers catch every ``Exception``, because file systems have their own types (botocore's, aiohttp's) and a missing
+    archive member is a KeyError.
     """
-    is_passing = may_pass(error) or is_folder_away(error)
-    return FootageError("unavailable" if is_passing else "not_found", f"can not {action} {uri}: {error}")
+    is_transient_error = may_pass(error) or is_folder_away(error)
+    return FootageError("unavailable" if is_transient_error else "not_found", f"can not {action} {uri}: {error}")
 
 
 def list_folder(uri: str, within: str | None = None) -> FolderListing:
     """List one folder.
 
-    Rejects links that lead out of ``within``, pipes, devices and sockets, since they could block a reader for ever, and
-    names that are not valid UTF-8. With ``within=None`` links may lead anywhere. Raises FootageError: ``unreadable``
-    when the folder can not be listed, "forbidden" when it lies outside ``within`` itself.
+    Rejects links that point outside ``within`` (None allows any target), names that are not valid UTF-8, and pipes,
+    devices and sockets, which could block a reader forever. Raises FootageError: as ``unreadable`` if the folder cannot
+    be listed, "forbidden" if it is itself outside ``within``.
     """
     entries = sorted(_entries(uri, within), key=lambda entry: natural_key(entry[0]))
     folders, videos, images, others = (
@@ -111,7 +111,7 @@ def list_folder(uri: str, within: str | None = None) -> FolderListing:
 
 
 def _entries(uri: str, within: str | None) -> Iterator[tuple[str, str | Rejection]]:
-    """Yield the URI of each entry of a folder that is not hidden, and what it is."""
+    """Yield the URI of each non-hidden entry of a folder, with its kind or its rejection."""
     try:
         filesystem, path = fsspec_view(uri)
         if _is_local(filesystem) and (why := _why_outside(os.path.realpath(path), uri, within)):
@@ -140,10 +140,10 @@ def _kind_of(uri: str, entry: Mapping[str, Any], filesystem: Any, within: str | 
 def list_matches(pattern: str) -> Sequence[tuple[str, bool]]:
     """Return the URIs that a glob matches, in natural order, and whether each is a folder.
 
-    They are those of fsspec's ``glob``, which would report a store that refuses the listing as empty.
+    The matches equal those of fsspec's ``glob``, but that reports a store that denies listing as empty.
     """
     filesystem, path = fsspec_view(pattern)
-    closed = [PermissionError] if _is_local(filesystem) else []  # ``lost+found``; a store that refuses has to say so
+    closed = [PermissionError] if _is_local(filesystem) else []  # skip ``lost+found``, but report a store's denial
     is_match, slash = re.compile(glob_translate(path)).match, "/" if path.endswith("/**") else ""
 
     def below(folder: str) -> Iterator[tuple[str, bool]]:
@@ -170,8 +170,8 @@ def before_wildcards(pattern: str) -> str:
 def list_images(uri: str, within: str | None = None) -> tuple[str, ...]:
     """Return the URIs of a folder's images in natural order.
 
-    Raises FootageError: "not_found" when it has none, "forbidden" when ``list_folder`` rejects one of them, since a
-    clip without one of its frames is another clip.
+    Raises FootageError: "not_found" if there are none, "forbidden" if ``list_folder`` rejects one of them, because
+    dropping a frame would silently change the clip.
     """
     listing = list_folder(uri, within)
     for entry in listing.rejected:
@@ -186,8 +186,8 @@ def list_images(uri: str, within: str | None = None) -> tuple[str, ...]:
 def open_footage(uri: str, within: str | None = None) -> BinaryIO:
     """Open a file for reading.
 
-    Raises FootageError: ``unreadable`` when it can not be opened, "forbidden" when it is not a regular file or lies
-    outside ``within``. Both are checked on the open file, so nobody can swap it in between.
+    Raises FootageError: as ``unreadable`` if it cannot be opened, "forbidden" if it is not a regular file or is outside
+    ``within``. Both are checked on the open descriptor, so the file cannot be swapped between check and use.
     """
     try:
         filesystem, path = fsspec_view(uri)

@@ -1,8 +1,8 @@
-"""The id of footage is the SHA-256 of its bytes. Its name, place and time do not matter.
+"""Footage is identified by the SHA-256 of its bytes, regardless of its name, location and modification time.
 
-To notice cheaply that a file changed after it was hashed, its *stamp* is compared: the ETag of an object store or web
-server; size, inode and times of a local file. If the stamp differs, or if there is none (members of archives, servers
-without ETags), the bytes are hashed again, so a file that was only touched is not rejected.
+A *stamp* detects cheaply that a file changed after hashing: the ETag on an object store or web server, or size, inode
+and times of a local file. If the stamp differs or is unavailable (archive members, servers without ETags), the bytes
+are hashed again, so a file that was merely touched is not rejected.
 """
 
 from __future__ import annotations
@@ -83,13 +83,13 @@ def _opened(files: Iterable[tuple[str, str]], within: str | None) -> Iterable[tu
             yield name, stream
 
 
-_CONTENT_MARKS = ("etag", "md5hash", "content-md5")  # of S3, Azure and web servers; of Google; of other web servers
+_CONTENT_MARKS = ("etag", "md5hash", "content-md5")  # S3, Azure and web servers; Google Cloud; other web servers
 
 
 def stamp_of(item: FootageItem, *, fresh: bool = False) -> str | None:
     """Return the stamp of a clip, over all files of a folder; None if some file has none.
 
-    fresh: ask the server again instead of using a cached listing.
+    ``fresh`` queries the server instead of using a cached listing.
     """
     try:
         stamps = [(name, _stamp(uri, fresh)) for name, uri in files_of(item)]
@@ -101,10 +101,10 @@ def stamp_of(item: FootageItem, *, fresh: bool = False) -> str | None:
 
 
 def require_unchanged(item: FootageItem, video_id: str, stamp: str | None) -> None:
-    """Raise FootageError if the bytes of a clip no longer have this id ("changed"), or if it can not be read.
+    """Raise FootageError if the clip no longer hashes to ``video_id`` ("changed") or cannot be read.
 
-    Call it after decoding, so that it covers everything that was decoded. stamp: from ``stamp_of`` before the clip was
-    hashed.
+    Call it after decoding, so that it covers everything that was decoded. ``stamp`` is the result of ``stamp_of`` from
+    before the clip was hashed.
     """
     if stamp is not None and stamp_of(item, fresh=True) == stamp:
         return
@@ -124,9 +124,9 @@ def _stamp(uri: str, fresh: bool) -> str | None:
         return f"{info.st_size} {info.st_ino} {info.st_mtime_ns} {info.st_ctime_ns}"
     if fresh:
         filesystem.invalidate_cache(path)
-    told = {name.lower(): value for name, value in filesystem.info(path).items()}
-    marks = [str(told[name]) for name in _CONTENT_MARKS if told.get(name)]
-    return f"{told.get('size')} {marks}" if marks else None
+    info_by_name = {name.lower(): value for name, value in filesystem.info(path).items()}
+    marks = [str(info_by_name[name]) for name in _CONTENT_MARKS if info_by_name.get(name)]
+    return f"{info_by_name.get('size')} {marks}" if marks else None
 
 
 SourceState = Literal["same", "changed", "gone"]
@@ -134,7 +134,7 @@ SourceState = Literal["same", "changed", "gone"]
 
 @dataclass(frozen=True, kw_only=True)
 class SourceCheck:
-    """The present state of a source. item: the footage to decode, if there is any."""
+    """The current state of a source. ``item`` is the footage to decode, if it still exists."""
 
     state: SourceState
     detail: str

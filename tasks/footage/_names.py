@@ -1,4 +1,4 @@
-"""Names of clips: safe as names of files, and different where the clips are."""
+"""Derives clip names that are unique and safe as file names."""
 
 from __future__ import annotations
 
@@ -16,10 +16,10 @@ MAX_CLIP_NAME_BYTES = 120
 
 
 def clip_names(uris: Iterable[str]) -> Mapping[str, str]:
-    """Give every URI a name of its own.
+    """Return a unique name for every URI.
 
-    This is its stem. Equal stems get the folder's name in front; if that is equal too, a hash of the URI behind. The
-    names do not depend on the order of the URIs. Names that differ only in case count as equal.
+    The name is the file's stem. Colliding stems are prefixed with their folder's name, and if they still collide, get
+    a hash of the URI instead. Collisions ignore case, and the names do not depend on the order of the URIs.
     """
     names = {uri: _safe(_stem(uri)) for uri in uris}
     for rename in (_name_with_folder, _hashed_name):
@@ -29,10 +29,10 @@ def clip_names(uris: Iterable[str]) -> Mapping[str, str]:
 
 
 def possible_names(uris: Iterable[str]) -> Callable[[str], tuple[str, ...]]:
-    """Return what gives names for each of the clips, the best first, where others may be taken already.
+    """Return a function that lists candidate names for a clip, best first, for use where some may be taken already.
 
-    These are its stem, the same with more and more folders in front, and one with a hash, which no other clip has.
-    Names that another of the clips might have come last.
+    The candidates are the stem, the stem prefixed with more and more parent folders, and a unique name with a hash.
+    Candidates that another of the clips could also use come last.
     """
     counts = Counter(name.casefold() for uri in uris for name in _longer_names(uri))
     return lambda uri: tuple(sorted(_longer_names(uri), key=lambda name: counts[name.casefold()] > 1))

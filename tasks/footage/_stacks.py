@@ -1,4 +1,4 @@
-"""Looks into images that are named one by one: a file may hold a whole clip, or be one frame of a clip."""
+"""Inspects individually named image files: one may contain a whole clip, or be a single frame of a clip."""
 
 from __future__ import annotations
 
@@ -17,8 +17,8 @@ from tasks.limits import DecodeLimits
 from tasks.settings import Settings
 
 _STACK_EXTENSIONS = frozenset({".webp", ".png", ".tif", ".tiff"})
-_LEAST_FRAMES = 3  # of files in a row that may be frames of one video
-_ALIKE = 16.0  # of 255: mean difference of neighbouring frames, which two photographs exceed
+_MIN_FRAMES = 3  # consecutively numbered files that may be frames of one video
+_MAX_FRAME_DIFFERENCE = 16.0  # mean absolute difference of adjacent frames, of 255; separate photographs differ more
 _SMALL_SIDE = 32
 
 File = tuple[str, str | None]
@@ -26,24 +26,26 @@ File = tuple[str, str | None]
 
 
 def find_stacks(files: Iterable[File]) -> set[str]:
-    """Return the URIs of image files that hold several pictures: animations and stacks."""
-    with _Looker() as looker:
-        return {uri for uri, within in files if extension(uri) in _STACK_EXTENSIONS and looker.count(uri, within) > 1}
+    """Return the URIs of multi-frame image files: animations and TIFF stacks."""
+    with _ImageInspector() as inspector:
+        return {
+            uri for uri, within in files if extension(uri) in _STACK_EXTENSIONS and inspector.count(uri, within) > 1
+        }
 
 
 def folder_of_frames(files: Sequence[File]) -> str | None:
     """Return the folder of image files that look like consecutive frames of one video, if they do.
 
-    Their names must differ by the next number only, and the first two pictures must look alike.
+    Their names must be numbered consecutively, and the first two images must be similar.
     """
     files = sorted(files, key=lambda file: natural_key(file[0]))
-    if len(files) < _LEAST_FRAMES or not all(_follows(a, b) for (a, _), (b, _) in pairwise(files)):
+    if len(files) < _MIN_FRAMES or not all(_follows(a, b) for (a, _), (b, _) in pairwise(files)):
         return None
-    with _Looker() as looker:
-        first, second = (looker.thumbnail(*file) for file in files[:2])
+    with _ImageInspector() as inspector:
+        first, second = (inspector.thumbnail(*file) for file in files[:2])
     if first is None or second is None or first.shape != second.shape:
         return None
-    return _folder(files[0][0]) if np.abs(first.astype(int) - second).mean() < _ALIKE else None
+    return _folder(files[0][0]) if np.abs(first.astype(int) - second).mean() < _MAX_FRAME_DIFFERENCE else None
 
 
 def _folder(uri: str) -> str:
@@ -59,14 +61,14 @@ def _follows(first: str, second: str) -> bool:
     return (head, tail) == (other_head, other_tail) and int(other_number) == int(number) + 1
 
 
-class _Looker:
-    """Asks a confined process about images; what can not be read is found out when it is used."""
+class _ImageInspector:
+    """Queries a sandboxed decoder about images. Errors are ignored here and reported when the file is decoded."""
 
     def __init__(self) -> None:
         self._limits: DecodeLimits = Settings().decode
         self._session: DecodeSession | None = None
 
-    def __enter__(self) -> _Looker:
+    def __enter__(self) -> _ImageInspector:
         return self
 
     def __exit__(self, *exception: object) -> None:
@@ -75,7 +77,7 @@ class _Looker:
         self._session = None
 
     def count(self, uri: str, within: str | None) -> int:
-        """Return how many pictures a file holds."""
+        """Return the number of frames in a file."""
         try:
             with open_footage(uri, within) as stream:
                 return int(self._ask({"want": "count"}, uri, stream)["count"])
@@ -84,7 +86,7 @@ class _Looker:
             return 1
 
     def thumbnail(self, uri: str, within: str | None) -> NDArray[np.uint8] | None:
-        """Return a small copy of a picture."""
+        """Return a thumbnail of an image; None if it cannot be decoded."""
         request = {"want": "picture", "max_side": _SMALL_SIDE, "levels": None}
         try:
             with open_footage(uri, within) as stream:
@@ -99,7 +101,7 @@ class _Looker:
         self._session = self._session or DecodeSession({"do": "images", "name": base_name(uri)}, self._limits)
         try:
             num_bytes = stream.seek(0, io.SEEK_END)
-        except (OSError, ValueError):  # from a web server that only sends files from front to back
+        except (OSError, ValueError):  # a web server without range requests
             stream = io.BytesIO(stream.read(self._limits.max_image_bytes))
             num_bytes = stream.seek(0, io.SEEK_END)
         return self._session.ask({**request, "name": base_name(uri)}, stream, num_bytes)

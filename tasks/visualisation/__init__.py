@@ -1,4 +1,4 @@
-"""Pictures for people: overlays, optical flow in colours, H.264 videos and HTML pages.
+"""Visualisation: mask overlays, colour-coded optical flow, videos and HTML pages.
 
-``video`` is imported by name, since it loads PyAV.
+Import the modules by name, so that PyAV is loaded only with ``video``.
 """

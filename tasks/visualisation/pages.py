@@ -1,7 +1,7 @@
-"""HTML pages from templates, with pictures as data URIs and curves as SVG.
+"""Renders HTML pages from Jinja templates, with images as data URIs and charts as SVG.
 
-A page is one file with its style and pictures inside; it runs no script and fetches nothing, so it opens from a mail or
-an artifact store as well as from a disk. The page over all clips of a folder alone needs the files beside it.
+A page is one self-contained file that runs no script and fetches nothing, so it also opens from an email or an artifact
+store. The only exception is the overview of an output folder, which has a script and needs the files next to it.
 """
 
 from __future__ import annotations
@@ -23,7 +23,7 @@ TEMPLATES = Path(__file__).parent / "templates"
 
 _CURVE_WIDTH, _CURVE_HEIGHT = 320, 56
 _DOTS_WIDTH, _NAME_WIDTH, _ROW_HEIGHT = 760, 90, 24
-_MOST_POINTS = 640  # two for each unit of width: more can not be seen, and a film has 200 000
+_MAX_POINTS = 640  # two per unit of width; more are not visible, and a feature film has 200 000 frames
 
 
 def render(template: str, **values: Any) -> str:
@@ -32,7 +32,7 @@ def render(template: str, **values: Any) -> str:
 
 
 def render_into(file: Path, template: str, **values: Any) -> None:
-    """Write what ``render`` returns, piece by piece: values may be iterators of any length."""
+    """Stream a rendered template into a file. Values may be iterators of any length."""
     _environment().get_template(template).stream(**values).dump(str(file), encoding="utf-8")
 
 
@@ -42,7 +42,7 @@ def data_uri(jpeg: bytes) -> str:
 
 
 def jpeg_of(uri: str) -> bytes:
-    """Return the bytes that ``data_uri`` was given."""
+    """Return the JPEG bytes of a data URI."""
     return base64.b64decode(uri.partition(",")[2])
 
 
@@ -52,23 +52,23 @@ def jpeg_data_uri(picture: Picture, *, height: int) -> str:
 
 
 def percent(value: float | None) -> str:
-    """Return a score of 0..1 as the field prints it: 62.5 for 0.625; a dash where there is no number."""
+    """Format a score in 0..1 as a percentage: 62.5 for 0.625, and a dash for None or NaN."""
     return "–" if value is None or math.isnan(value) else f"{100 * value:.1f}"
 
 
 def curve(values: Sequence[float], *, label: str, marks: Sequence[int] = ()) -> Markup:
-    """Draw values of 0..1 over their position as SVG, with dots at ``marks``."""
-    step = max(1, -(-len(values) // _MOST_POINTS))
+    """Plot values in 0..1 against their index as an SVG line, with dots at the indices ``marks``."""
+    step = max(1, -(-len(values) // _MAX_POINTS))
     shown = [
         (index, sum(values[index : index + step]) / len(values[index : index + step]))
         for index in range(0, len(values), step)
     ]
-    points = [(_across(index, len(values)), _down(value)) for index, value in shown]
+    points = [(_x_of(index, len(values)), _y_of(value)) for index, value in shown]
     line = " ".join(f"{x:.1f},{y:.1f}" for x, y in points)
     dots = "".join(
-        f'<circle cx="{_across(mark, len(values)):.1f}" cy="{_down(values[mark]):.1f}" r="3"/>' for mark in marks
+        f'<circle cx="{_x_of(mark, len(values)):.1f}" cy="{_y_of(values[mark]):.1f}" r="3"/>' for mark in marks
     )
-    grid = "".join(f'<line x1="0" x2="{_CURVE_WIDTH}" y1="{_down(y)}" y2="{_down(y)}"/>' for y in (0, 0.5, 1))
+    grid = "".join(f'<line x1="0" x2="{_CURVE_WIDTH}" y1="{_y_of(y)}" y2="{_y_of(y)}"/>' for y in (0, 0.5, 1))
     return Markup(
         f'<svg class="curve" viewBox="-4 -4 {_CURVE_WIDTH + 8} {_CURVE_HEIGHT + 8}" role="img" aria-label="{{}}">'
         f'<g class="grid">{grid}</g><polyline points="{line}"/>{dots}</svg>'
@@ -76,7 +76,7 @@ def curve(values: Sequence[float], *, label: str, marks: Sequence[int] = ()) -> 
 
 
 def dots(rows: Mapping[str, Sequence[float]], *, label: str) -> Markup:
-    """Draw the values of each named row as dots as SVG, all on one scale, with a bar at each median."""
+    """Draw an SVG strip plot: one row of dots per name on a shared scale, with a bar at each median."""
     values = [value for row in rows.values() for value in row]
     low, extent = min(values), max(values) - min(values) or 1.0
     drawn = Markup()
@@ -90,11 +90,11 @@ def dots(rows: Mapping[str, Sequence[float]], *, label: str) -> Markup:
     return Markup('<svg class="dots" {} role="img" aria-label="{}">{}</svg>').format(size, label, drawn)
 
 
-def _across(index: int, count: int) -> float:
+def _x_of(index: int, count: int) -> float:
     return _CURVE_WIDTH * index / max(1, count - 1)
 
 
-def _down(value: float) -> float:
+def _y_of(value: float) -> float:
     return _CURVE_HEIGHT * (1 - min(1.0, max(0.0, value)))
 
 

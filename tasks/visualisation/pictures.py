@@ -1,4 +1,4 @@
-"""Draw overlays, optical flow in colours, segments and contact sheets. Pixels are uint8 RGB.
+"""Draws mask overlays, colour-coded optical flow, soft segments and contact sheets, all as uint8 RGB.
 
 Training, reports and overlay videos share them, so a mask looks the same everywhere.
 """
@@ -18,20 +18,20 @@ Picture = NDArray[np.uint8]
 """RGB, shape [H, W, 3]."""
 
 FOREGROUND_COLOUR = (255, 72, 58)
-"""Coral red: no natural background is of this hue, and it keeps its contrast to green, blue and grey."""
+"""Coral red: rare in natural backgrounds, and distinct from green, blue and grey."""
 
-# Okabe and Ito's palette for readers who are colour blind (jfly.uni-koeln.de/color, 2008), most distinct pairs first.
+# Okabe and Ito's colour-blind-safe palette (jfly.uni-koeln.de/color, 2008), most distinct pairs first.
 _SEGMENT_COLOURS = np.array([
     (0, 114, 178), (230, 159, 0), (0, 158, 115), (204, 121, 167),
     (240, 228, 66), (86, 180, 233), (213, 94, 0), (0, 0, 0),
 ], np.float32)  # fmt: skip
 
 _OPACITY = 0.45  # of masks in overlays
-_LABEL_SHARE = 0.05  # height of an object's number, of the frame's shorter side
+_LABEL_HEIGHT = 0.05  # of an object's id label, as a fraction of the frame's shorter side
 
 
 def _object_palette() -> NDArray[np.uint8]:
-    """Spread the bits of each id over red, green and blue, as PASCAL VOC does and DAVIS after it."""
+    """Return the PASCAL VOC palette, which DAVIS also uses: the bits of each id spread over red, green and blue."""
     ids, colours = np.arange(256), np.zeros((256, 3), np.uint8)
     for bit in range(7, -1, -1):
         for channel in range(3):
@@ -45,7 +45,7 @@ OBJECT_PALETTE = _object_palette()
 
 
 def object_colour(number: int) -> tuple[int, int, int]:
-    """Return the colour of an object in overlays: that of the palette, lighter, so that it stands out from footage."""
+    """Return an object's overlay colour: its palette colour, lightened to stand out from the footage."""
     if number == 1:
         return FOREGROUND_COLOUR
     red, green, blue = np.rint(255 * (0.25 + 0.75 * np.sqrt(OBJECT_PALETTE[number] / 255))).astype(int).tolist()
@@ -53,14 +53,14 @@ def object_colour(number: int) -> tuple[int, int, int]:
 
 
 def ids_in(ids: NDArray[np.uint8]) -> list[int]:
-    """Return the ids of the objects in a picture of them, in order."""
+    """Return the sorted object ids that occur in a label map."""
     counts = cv2.calcHist([ids], [0], None, [256], [0, 256])  # np.unique takes twenty times as long
     present: list[int] = np.flatnonzero(counts[1:]).tolist()
     return [place + 1 for place in present]
 
 
 def objects_overlay(frame: Picture, ids: NDArray[np.uint8], *, numbered: bool) -> Picture:
-    """Draw each object of ``ids`` [H, W] in a colour of its own, with its number where that is asked for."""
+    """Draw each object of the label map ``ids`` [H, W] in its own colour, and with its id if ``numbered``."""
     picture, masks = frame.copy(), {number: ids == number for number in ids_in(ids)}
     for number, mask in masks.items():
         _mark(picture, mask.view(np.uint8), object_colour(number), _OPACITY)
@@ -70,10 +70,10 @@ def objects_overlay(frame: Picture, ids: NDArray[np.uint8], *, numbered: bool) -
 
 
 def _write_number(picture: Picture, mask: NDArray[np.uint8], number: int) -> None:
-    """Write a number where the mask is widest."""
-    height = max(8, round(_LABEL_SHARE * min(mask.shape)))
+    """Draw an id at the point of the mask that is farthest from its boundary."""
+    height = max(8, round(_LABEL_HEIGHT * min(mask.shape)))
     left, top, width, rows = cv2.boundingRect(mask)
-    inside = np.pad(mask[top : top + rows, left : left + width], 1)  # the border of the frame is one of the mask, too
+    inside = np.pad(mask[top : top + rows, left : left + width], 1)  # the frame border counts as a boundary
     column, row = cv2.minMaxLoc(cv2.distanceTransform(inside, cv2.DIST_L2, cv2.DIST_MASK_3))[3]
     font, thickness = cv2.FONT_HERSHEY_SIMPLEX, max(1, height // 10)
     scale = cv2.getFontScaleFromHeight(font, height, thickness)
@@ -104,7 +104,7 @@ def _mark(picture: Picture, mask: NDArray[np.uint8], colour: tuple[int, int, int
     if not width:
         return
     outline = max(1, round(min(mask.shape) / 240))
-    # Only the rectangle around the mask is drawn on: frames may be large, and most of them is background.
+    # Draw only inside the bounding box: frames may be large and are mostly background.
     around = np.s_[max(0, top - outline) : top + height + outline, max(0, left - outline) : left + width + outline]
     inside, before = np.ascontiguousarray(mask[around]), np.ascontiguousarray(picture[around])
     tinted = cv2.LUT(before, _tint(opacity, colour))
@@ -114,17 +114,17 @@ def _mark(picture: Picture, mask: NDArray[np.uint8], colour: tuple[int, int, int
 
 
 def _tint(opacity: float, colour: tuple[int, int, int]) -> NDArray[np.uint8]:
-    """Return what each level of red, green and blue becomes under a translucent mask, [1, 256, 3]."""
+    """Return a lookup table [1, 256, 3] that blends each channel with the mask colour."""
     levels = np.repeat(np.arange(256, dtype=np.uint8)[None, :, None], 3, axis=2)
     full = np.full_like(levels, colour)
     return np.asarray(cv2.addWeighted(levels, 1 - opacity, full, opacity, 0), np.uint8)
 
 
 def flow_picture(flow: NDArray[np.floating[Any]], *, max_px: float | None = None) -> Picture:
-    """Colour optical flow [2, H, W] in pixels: hue is direction, saturation is length.
+    """Colour-code optical flow [2, H, W] in pixels: hue is direction, saturation is magnitude.
 
     Motion to the right is red, down is yellow to green, left is cyan, up is violet; no or unknown motion is white.
-    max_px: the length from which colours are fully saturated; None takes the longest vector of this flow.
+    ``max_px`` is the magnitude of full saturation; None uses the largest magnitude of this flow.
     """
     if flow.ndim != 3 or flow.shape[0] != 2:
         raise InputError(f"flow_picture(flow={flow.shape}): expected [2, H, W], columns then rows, in pixels")
@@ -137,7 +137,7 @@ def flow_picture(flow: NDArray[np.floating[Any]], *, max_px: float | None = None
 
 
 def flow_wheel(side: int) -> Picture:
-    """Draw the legend of ``flow_picture`` on a white square: a point has the colour of motion towards it."""
+    """Draw the colour wheel that is the legend of ``flow_picture``, on a white square."""
     centred = (np.arange(side) + 0.5) / side * 2 - 1
     towards = np.stack(np.meshgrid(centred, centred))
     return flow_picture(np.where(np.hypot(*towards) > 1, 0, towards), max_px=1)
@@ -154,7 +154,7 @@ def segments_picture(
     if frame is not None:
         _require_picture("segments_picture(frame)", frame)
         enlarged = cv2.resize(blended, frame.shape[1::-1], interpolation=cv2.INTER_LINEAR)
-        # The frame's light and dark stay visible beneath the colours, so one can see what a segment covers.
+        # Keep the frame visible beneath the colours, to show what each segment covers.
         blended = enlarged * opacity + frame.astype(np.float32) * (1 - opacity)
     return np.asarray(np.clip(np.rint(blended), 0, 255), np.uint8)
 
@@ -165,7 +165,7 @@ def mask_picture(mask: NDArray[Any]) -> Picture:
 
 
 def resized(picture: Picture, *, height: int) -> Picture:
-    """Scale a picture to ``height`` pixels, keeping its shape; averages when it shrinks."""
+    """Scale an image to ``height`` pixels, keeping its aspect ratio. Downscaling uses area averaging."""
     _require_picture("resized(picture)", picture)
     width = max(1, round(picture.shape[1] * height / picture.shape[0]))
     method = cv2.INTER_AREA if height < picture.shape[0] else cv2.INTER_LINEAR
@@ -183,7 +183,7 @@ def jpeg_bytes(picture: Picture, *, quality: int = 82) -> bytes:
 
 
 def contact_sheet(rows: Sequence[Sequence[Picture]], *, height: int = 180, gap_px: int = 4) -> Picture:
-    """Set pictures side by side at one height, and rows beneath one another, with white between them."""
+    """Tile rows of images at one height, separated by white gaps."""
     if not rows or not all(rows):
         raise InputError(f"contact_sheet of {[len(row) for row in rows]} pictures: expected at least one in each row")
     strips = []

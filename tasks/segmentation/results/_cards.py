@@ -1,4 +1,4 @@
-"""What a run keeps of a clip, and what the page over all clips shows of it: some hundred bytes and a file."""
+"""The compact record of a clip that a run keeps in memory and the overview page shows."""
 
 from __future__ import annotations
 
@@ -9,16 +9,23 @@ from itertools import pairwise
 from tasks.segmentation.results._write import ClipSummary
 
 _JUMP = 0.5
-"""Of the larger one of two masks in a row, by which they differ in size: no usual motion changes so much at once."""
+"""Area change between consecutive masks, as a fraction of the larger one, that normal motion does not reach."""
 
 
 @dataclass(frozen=True, kw_only=True, slots=True)
 class ClipCard:
-    """One clip. name: of its folder. size: rows and columns; None in results of the first release, as the share is.
+    """One clip on the overview page.
 
-    doubt: why the masks may be wrong, and what to try. signs: what else speaks against them, and how much, 0..1.
-    adapted: how the model was adapted to the clip, if it was. seconds: that it took. written: when its result was, in
-    seconds since 1970. review: "corrected" or "approved" once the clip was saved in ``gwm review``.
+    Attributes:
+        name: Name of its result folder.
+        size: Height and width. None in results of the first release, as is ``mean_share``.
+        mean_share: Mean foreground fraction of a frame.
+        doubt: A warning that says why the masks may be wrong and what to try.
+        signs: Further warnings, each with the fraction of frames that it affects.
+        adapted: How the model was adapted to the clip, if it was.
+        seconds: Processing time.
+        written: When the result was written, as a Unix time.
+        review: "corrected" or "approved" once the clip was saved in ``gwm review``.
     """
 
     name: str
@@ -38,7 +45,7 @@ class ClipCard:
 
 
 def card_of(summary: ClipSummary, written: float) -> ClipCard:
-    """Return what remains of a clip."""
+    """Return the card of a clip."""
     return ClipCard(
         name=summary.name,
         source=summary.source,
@@ -49,15 +56,15 @@ def card_of(summary: ClipSummary, written: float) -> ClipCard:
         mean_share=round(summary.mean_share, 5),
         rule=summary.rule,
         doubt=summary.doubt,
-        signs=signs_of_doubt(summary),
+        signs=mask_warnings(summary),
         adapted=summary.adaptation.sentence if summary.adaptation else None,
         seconds=round(summary.seconds, 2),
         written=written,
     )
 
 
-def signs_of_doubt(summary: ClipSummary) -> dict[str, float]:
-    """Name what speaks against the masks of a clip, each with the share of the frames that it concerns."""
+def mask_warnings(summary: ClipSummary) -> dict[str, float]:
+    """Return warnings about a clip's masks, each with the fraction of frames that it affects."""
     cuts = {first for first, _ in summary.pieces}
     steps = [pair for frame, pair in enumerate(pairwise(summary.shares), 1) if frame not in cuts]
     counts = {

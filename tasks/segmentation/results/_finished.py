@@ -1,4 +1,4 @@
-"""Clips that earlier runs have finished: they are not made again, and the page over all clips shows them."""
+"""Summaries of finished clips. They let a later run skip those clips and still list them on the overview page."""
 
 from __future__ import annotations
 
@@ -24,21 +24,21 @@ _Summary = TypeAdapter(ClipSummary)
 
 
 def name_request(*parts: object) -> str:
-    """Return a short name of everything that the result depends on; equal parts have equal names."""
+    """Return a cache key: the hash of everything that a result depends on."""
     return hashlib.sha256(repr(parts).encode()).hexdigest()
 
 
 def write_summary(folder: Path, request: str, summary: ClipSummary) -> None:
-    """Keep what the page over all clips shows of this one: of its pictures the poster, which is a file as well."""
+    """Store a clip's summary with its cache key. Of its images only the poster is kept, also as a separate file."""
     record = {"request": request, "summary": _Summary.dump_python(summary.without_pictures(), mode="json")}
     (folder / _SUMMARY_FILE).write_text(json.dumps(stamped(record)), encoding="utf-8")
     (folder / POSTER_FILE).write_bytes(jpeg_of(summary.poster))
 
 
 def read_summary(result: Location, request: str) -> ClipSummary | None:
-    """Return the summary of a complete result of the same request; None when it has to be made.
+    """Return the summary of a complete result with this cache key; None if the clip has to be segmented.
 
-    Raises NewerReleaseError for a result of a later format, which is not made again.
+    Raises NewerReleaseError for a result in a newer format, which must not be overwritten.
     """
     if not (result / RESULT_FILE).exists() or (found := _read(result)) is None:
         return None
@@ -48,17 +48,17 @@ def read_summary(result: Location, request: str) -> ClipSummary | None:
 
 
 def read_any_summary(result: Path) -> tuple[str, ClipSummary | None]:
-    """Return the request and the summary of a result, whatever it was made for; earlier releases wrote none."""
+    """Return the cache key and summary of a result, whatever its options. Early releases wrote neither."""
     return _read(location(result)) or ("", None)
 
 
 def request_of(result: Path) -> str:
-    """Return what names the segmentation of a clip; empty where an earlier release did not."""
+    """Return the cache key of a result; empty for early releases."""
     return read_any_summary(result)[0]
 
 
 def cuts_of(result: Path) -> tuple[int, ...]:
-    """Return the first frames of all pieces of a clip but its first: shots, and minutes of long ones."""
+    """Return the first frame of every chunk but the first. Chunks are shots, or minutes of long shots."""
     summary = read_any_summary(result)[1]
     return tuple(first for first, _ in summary.pieces[1:]) if summary else ()
 
@@ -67,13 +67,13 @@ def _read(result: Location) -> tuple[str, ClipSummary] | None:
     file = result / _SUMMARY_FILE
     try:
         record = json.loads(file.read_bytes())
-        if isinstance(record, list):  # as 9380715 wrote it
+        if isinstance(record, list):  # legacy format
             record = dict(zip(("request", "summary"), record, strict=True))
         record = unstamped(record, file.uri)
         return str(record["request"]), _Summary.validate_json(json.dumps(record["summary"]))
     except NewerReleaseError:
         raise
-    except (StorageError, ValueError, KeyError, AttributeError):  # none, or damaged
+    except (StorageError, ValueError, KeyError, AttributeError):  # missing or damaged
         return None
 
 
@@ -85,11 +85,11 @@ def review_status(result: Location) -> str | None:
 
 
 def read_card(result: Location, written: float) -> ClipCard | None:
-    """Return what the page over all clips shows of a result, and see to its picture, which earlier releases lack.
+    """Return the card of a result written at Unix time ``written``, and add the poster file that early releases lack.
 
-    Return None for a folder that went away, or whose RESULT_FILE something else wrote. written: when it was.
+    Returns None if the folder has disappeared or another program wrote its ``RESULT_FILE``.
     """
-    with suppress(NewerReleaseError):  # the lines below tell enough
+    with suppress(NewerReleaseError):  # result.json, read below, is enough for a card
         if found := _read(result):
             _, summary = found
             if not (result / POSTER_FILE).exists():

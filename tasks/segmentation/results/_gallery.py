@@ -1,8 +1,7 @@
-"""The page over all clips of a folder: thousands of them, to be searched, filtered and sorted.
+"""The overview page of an output folder, which can search, filter and sort thousands of clips.
 
-It names pictures that lie beside the clips, so a browser loads those that are looked at. Its script is its own, and it
-opens from a disk. It holds what it shows as JSON, a line for each clip: so a later run reads only the results that were
-written since.
+It works from a local disk without external scripts, and lazily loads the poster image stored with each clip. Its data
+is embedded as JSON with one line per clip, which doubles as a cache: a later run reads only the results that changed.
 """
 
 from __future__ import annotations
@@ -35,10 +34,14 @@ _READ_AT_ONCE = 8
 def write_gallery(
     results: ResultFolder, made: Iterable[ClipCard], rejections: Sequence[Rejection], *, is_last: bool = True
 ) -> str:
-    """Write the page over all clips in the folder, and return its URI.
+    """Write the overview page and return its URI.
 
-    made: clips that are known already. is_last: looks for others in the folder. While a run works, results keep
-    appearing there, and to look through thousands of them would hold up the processes that wait for their next clip.
+    Args:
+        results: The output folder.
+        made: Clips that the caller has just written.
+        rejections: Inputs that the run rejected.
+        is_last: Also scan the folder for other results. Intermediate updates skip this, because scanning thousands of
+            results would stall the workers that wait for their next clip.
     """
     page = results.place / PAGE_FILE
     known = read_page(page)
@@ -80,16 +83,16 @@ def refresh_gallery(results: ResultFolder) -> None:
 
 
 def _lines(records: Iterable[Mapping[str, Any]]) -> Iterator[Markup]:
-    """Yield JSON that can stand in a page: no record can end the script that holds it."""
+    """Yield JSON with ``<`` escaped, so that no record can close the script element around it."""
     return (Markup(json.dumps(record).replace("<", "\\u003c")) for record in records)
 
 
 def read_page(page: Location) -> dict[str, ClipCard]:
-    """Return what the page of an earlier run shows, by name; nothing where there is none, or of an earlier release."""
+    """Return the clips listed on an existing page, by name; empty if the page is missing or has a legacy format."""
     known: dict[str, ClipCard] = {}
     with suppress(StorageError, ValidationError, ValueError):
         lines = iter(page.read_bytes().decode().split("\n"))
-        if _FIRST_LINE in lines:  # reads up to it
+        if _FIRST_LINE in lines:  # advances the iterator past that line
             for line in takewhile(lambda line: line != "]</script>", lines):
                 card = _Card.validate_json(line.rstrip(","))
                 known[card.name] = card

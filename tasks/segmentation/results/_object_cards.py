@@ -1,4 +1,4 @@
-"""What the page of a clip shows of each object: a picture, when it is seen, how large it is, and how sure that is."""
+"""The per-object cards of a clip's page: thumbnail, time range, size and confidence."""
 
 from __future__ import annotations
 
@@ -14,13 +14,13 @@ from tasks.visualisation.pages import jpeg_data_uri
 from tasks.visualisation.pictures import Picture, object_colour, resized
 
 _HEIGHT = 120
-_MARGIN = 0.15  # around the object, of its longer side
-_LARGER = 1.2  # times the area of before: then a new picture is worth its time
+_MARGIN = 0.15  # around the object, as a fraction of its longer side
+_MIN_GROWTH = 1.2  # the thumbnail is replaced only when the object's area has grown by this factor
 
 
 @dataclass(frozen=True, kw_only=True)
 class ObjectCard:
-    """One object on the page. colour: in the overlay. begin, end: seconds."""
+    """One object on the page. ``colour`` is its overlay colour; ``begin`` and ``end`` are in seconds."""
 
     found: FoundObject
     colour: tuple[int, int, int]
@@ -30,22 +30,22 @@ class ObjectCard:
 
 
 class ObjectCards:
-    """Keeps a small picture of each object where it is large, and the times at which it comes and goes."""
+    """Tracks when each object is visible, and keeps a thumbnail from a frame in which it is largest."""
 
     def __init__(self) -> None:
         self._times: dict[int, tuple[float, float]] = {}
         self._pictures: dict[int, tuple[float, Picture]] = {}
 
-    def offer(self, seconds: float, ids: NDArray[np.uint8], shares: NDArray[np.float64], picture: Picture) -> None:
-        """Look at one frame. shares: of the frame, by id. picture: the overlay."""
-        for number in (np.flatnonzero(shares[1:]) + 1).tolist():
+    def offer(self, seconds: float, ids: NDArray[np.uint8], areas: NDArray[np.float64], picture: Picture) -> None:
+        """Update with one frame. ``areas`` are fractions of the frame, indexed by id; ``picture`` is the overlay."""
+        for number in (np.flatnonzero(areas[1:]) + 1).tolist():
             begin, _ = self._times.get(number, (seconds, seconds))
             self._times[number] = (begin, seconds)
-            if shares[number] > _LARGER * self._pictures.get(number, (0.0, picture))[0]:
-                self._pictures[number] = (shares[number], _cut_out(picture, ids == number))
+            if areas[number] > _MIN_GROWTH * self._pictures.get(number, (0.0, picture))[0]:
+                self._pictures[number] = (areas[number], _cut_out(picture, ids == number))
 
     def cards(self, objects: Sequence[FoundObject]) -> tuple[ObjectCard, ...]:
-        """Return a card of each object."""
+        """Return one card per object."""
         return tuple(
             ObjectCard(
                 found=each,

@@ -1,4 +1,4 @@
-"""The page and the records of a clip, beside its masks."""
+"""Writes a clip's HTML page and JSON records."""
 
 from __future__ import annotations
 
@@ -19,10 +19,7 @@ from tasks.tracking import LoadedModel
 def write_records(
     folder: Path, summary: ClipSummary, record: Mapping[str, Any], origin: MaskProvenance, request: str
 ) -> None:
-    """Write all that a clip has beside its pictures and videos.
-
-    record: content of ``result.json``. request: by ``name_request``.
-    """
+    """Write a clip's page, ``result.json`` (``record``), provenance and summary (``request`` is its cache key)."""
     (folder / PAGE_FILE).write_text(summary.to_html(origin.model), encoding="utf-8")
     (folder / RESULT_FILE).write_text(json.dumps(record, indent=1), encoding="utf-8")
     (folder / PROVENANCE_FILE).write_text(origin.to_json(), encoding="utf-8")

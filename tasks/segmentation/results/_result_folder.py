@@ -1,11 +1,11 @@
-"""Where the results of ``segment`` go: a folder on this machine or on an object store.
+"""The output folder of ``segment``, on a local disk or an object store.
 
-The result of a clip appears complete and replaces an earlier one of the same footage. On a disk it is made beside its
-place and renamed. An object store can not rename: the result is made on this machine and copied, RESULT_FILE last, so a
-folder without that file is not a result. A folder that something else made is never touched.
+A clip's result is published only when it is complete, and replaces an earlier result of the same footage. On a disk it
+is built in a sibling folder and renamed. Object stores cannot rename, so it is built locally and uploaded with
+``RESULT_FILE`` last: a folder without that file is not a result. Folders of other programs are never touched.
 
-Several runs may share the folder. Each takes the names of its clips before it works (``taken``), so that footage of the
-same name from two cameras gets two results; the names stay the same when a command is repeated.
+Several runs may share the folder. Each claims a clip's name before working on it (``taken``), so equally named files
+from two cameras get separate results, and a repeated command gets the same names.
 """
 
 from __future__ import annotations
@@ -33,49 +33,49 @@ from tasks.storage import Location, may_pass, prove_writable
 from tasks.visualisation.pictures import Picture, jpeg_bytes
 
 RESULT_FILE, PAGE_FILE, POSTER_FILE = "result.json", "index.html", "poster.jpg"
-PREVIEW_FILE = ".preview.jpg"  # hidden, since a killed run leaves it: it must not become footage
+PREVIEW_FILE = ".preview.jpg"  # hidden, so that one left by a killed run is not discovered as footage
 UNFINISHED_FILE = "unfinished"
-"""Names the footage that a run is at work on, before there is a result. If that run is killed, the next one that wants
-the name for the same footage goes on."""
+"""Claims a name while a clip is in progress, and contains the footage's URI. If the run is killed, the next run on the
+same footage takes over the claim."""
 
 CORRECTIONS_FILE, CORRECTIONS_FOLDER = "corrections.json", "corrections"
-"""What a person corrected (tasks/review): it outlives the masks that were corrected."""
+"""Manual corrections (``tasks/review``). They are kept when the clip is segmented again."""
 
-_COPIES_AT_ONCE = 8
-_LOOKS_AT_ONCE = 32  # each is a short question to a store that is far away
-_LOOKS_IN_A_ROW = 16  # of one thread: to hand it a single one takes longer than a disk does to answer
-_MOST_PAGES = 5  # in a row: if results still appear then, another run is at work, which will write the page itself
+_COPY_THREADS = 8
+_STAT_THREADS = 32  # requests to a remote store are dominated by latency
+_STATS_PER_TASK = 16  # dispatching a single stat to a thread costs more than a local disk takes to answer
+_MAX_PAGE_REWRITES = 5  # if results keep appearing, another run is active and will write the page itself
 _DAY = 86400.0
 _SCRATCH = re.compile(r"\.(.+)\.[0-9a-f]{32}\.(partial|old)")
-_ANY_CLIP = "gwm_segment"  # names scratch folders among the temporary files of this machine
+_ANY_CLIP = "gwm_segment"  # name of scratch folders in the system's temporary directory
 
 
 class ResultFolder:
-    """The folder for the results of one call. Raises StorageError when it can not be written to."""
+    """The output folder of one run. Raises StorageError if it is not writable."""
 
     def __init__(self, place: Location) -> None:
         self.place = place
-        self._workplace = place.local_path if place.is_local else Path(tempfile.gettempdir())
+        self._scratch_root = place.local_path if place.is_local else Path(tempfile.gettempdir())
         prove_writable(place)
 
     @contextmanager
     def taken(self, names: Sequence[str], source: str) -> Iterator[str]:
-        """Take a name for the result of some footage: that of its earlier result, else the first that is free.
+        """Claim a result name for ``source``: that of its earlier result, otherwise the first free one of ``names``.
 
-        names: to choose from, the best first. Raises StorageError as ``require_free`` does, or when all are taken.
+        Raises StorageError if all names are taken, or as ``require_free`` does.
         """
         owned = (name for name in names if self._owner(name) == source)
-        name = next(owned, None) or next((name for name in names if self._take(name, source)), None)
+        name = next(owned, None) or next((name for name in names if self._claim(name, source)), None)
         if name is None:
             raise StorageError(
                 f"{self.place.uri} has results of other footage under all of {', '.join(names)}: "
                 "choose another folder for the results"
             )
         try:
-            self._clear(name)  # also where the result is whole, and needs no scratch folder
+            self._clear(name)  # here as well, because a finished result never opens a scratch folder
             yield name
         finally:
-            self._give_back(name)
+            self._release(name)
 
     def require_free(self, clip: str) -> None:
         """Raise StorageError when the clip's folder holds something other than an earlier result."""
@@ -90,18 +90,18 @@ class ResultFolder:
         )
 
     def clips(self) -> dict[str, float]:
-        """Return the name of each complete result in natural order, and when it was written."""
+        """Return the modification time of each complete result by name, in natural order."""
 
-        def look(part: Sequence[str]) -> list[tuple[str, float]]:
+        def stat_batch(part: Sequence[str]) -> list[tuple[str, float]]:
             return [(name, when) for name in part if (when := self.written(name)) is not None]
 
         folders = (folder.uri.rpartition("/")[2] for folder in self.place.list_folders())
         names = sorted((name for name in folders if not name.startswith(".")), key=natural_key)
-        parts = (names[start : start + _LOOKS_IN_A_ROW] for start in range(0, len(names), _LOOKS_IN_A_ROW))
-        return dict(chain.from_iterable(mapped(look, parts, _LOOKS_AT_ONCE)))
+        parts = (names[start : start + _STATS_PER_TASK] for start in range(0, len(names), _STATS_PER_TASK))
+        return dict(chain.from_iterable(mapped(stat_batch, parts, _STAT_THREADS)))
 
     def written(self, clip: str) -> float | None:
-        """Return when the result of a clip was written, in seconds since 1970; None when there is no complete one."""
+        """Return when a clip's result was written, as a Unix time; None if there is no complete result."""
         try:
             return (self.place / clip / RESULT_FILE).modified().timestamp()
         except StorageError as error:
@@ -111,13 +111,13 @@ class ResultFolder:
 
     @contextmanager
     def scratch(self, clip: str) -> Iterator[Path]:
-        """Yield an empty local folder to make a result in. Removes it afterwards, and first those of killed runs."""
+        """Yield an empty local folder to build a result in, and remove it afterwards. Removes stale ones first."""
         name = clip if self.place.is_local else _ANY_CLIP
         self._clear(name)
-        new = self._workplace / f".{name}.{uuid.uuid4().hex}.new"
+        new = self._scratch_root / f".{name}.{uuid.uuid4().hex}.new"
         new.mkdir(0o777 if self.place.is_local else 0o700)
         lock = os.open(new, os.O_RDONLY)
-        with suppress(OSError):  # where there are no locks, age tells what is left behind
+        with suppress(OSError):  # without locks, stale folders are recognised by their age
             fcntl.flock(lock, fcntl.LOCK_EX)
         folder = new.rename(new.with_suffix(".partial"))
         try:
@@ -128,22 +128,22 @@ class ResultFolder:
 
     @cached_property
     def _found_scratch(self) -> list[re.Match[str]]:
-        """Scratch folders of others. One look serves all clips: a process that takes over from a dead one is new."""
-        with os.scandir(self._workplace) as entries:
+        """Scratch folders of other runs. Scanned once, because a worker that replaces a dead one is a new process."""
+        with os.scandir(self._scratch_root) as entries:
             return [found for entry in entries if (found := _SCRATCH.fullmatch(entry.name))]
 
     def _clear(self, name: str) -> None:
-        """Remove what killed runs have left of a clip."""
+        """Remove the scratch folders that killed runs left for a clip."""
         for found in self._found_scratch:
-            if found[1] == name and not _is_in_use(self._workplace / found[0]):
-                shutil.rmtree(self._workplace / found[0], ignore_errors=True)
+            if found[1] == name and not _is_in_use(self._scratch_root / found[0]):
+                shutil.rmtree(self._scratch_root / found[0], ignore_errors=True)
 
     def fetch(self, clip: str, folder: Path) -> None:
         """Copy a complete result into a scratch folder, to add to it."""
         self._copy_to(folder, clip, (self.place / clip).list(recursive=True))
 
     def keep_corrections(self, clip: str, folder: Path) -> bool:
-        """Copy what a person corrected in the result of before into a scratch folder; return whether there was any."""
+        """Copy the manual corrections of the previous result into a scratch folder; return whether there were any."""
         result = self.place / clip
         file = result / CORRECTIONS_FILE
         is_corrected = file.exists()
@@ -159,11 +159,11 @@ class ResultFolder:
             target.parent.mkdir(parents=True, exist_ok=True)
             target.write_bytes(file.read_bytes())
 
-        with ThreadPoolExecutor(_COPIES_AT_ONCE) as pool:
+        with ThreadPoolExecutor(_COPY_THREADS) as pool:
             list(pool.map(copy, files))
 
     def publish(self, folder: Path, clip: str) -> None:
-        """Move a complete scratch folder to its place; raises StorageError."""
+        """Publish a complete scratch folder as the clip's result. Raises StorageError."""
         target = self.place / clip
         if target.is_local:
             _rename(folder, target.local_path)
@@ -171,33 +171,33 @@ class ResultFolder:
             _copy(folder, target)
 
     def write_preview(self, picture: Picture) -> str:
-        """Write a picture of masks in the making and return its URI."""
+        """Write a preview image of the masks in progress and return its URI."""
         preview = self.place / PREVIEW_FILE
         preview.write_bytes(jpeg_bytes(picture))
         return preview.uri
 
     def listings_for_page(self) -> Iterator[Sequence[tuple[str, float]]]:
-        """Remove the preview, and yield the items of ``clips`` for the page; again, if they have changed meanwhile.
+        """Remove the preview and yield the items of ``clips`` for the overview page, again whenever they have changed.
 
-        Of several runs that end at once, the last one has to see all.
+        This ensures that the last of several concurrent runs lists all results.
         """
         with suppress(StorageError):  # another run may have removed it
             (self.place / PREVIEW_FILE).delete()
         shown = None
-        for _ in range(_MOST_PAGES):
+        for _ in range(_MAX_PAGE_REWRITES):
             if shown == (found := list(self.clips().items())):
                 return
             yield found
             shown = found
 
     def _owner(self, name: str) -> str | None:
-        """Return the footage whose result has the name, or is going to; None when nobody holds it."""
+        """Return the URI of the footage whose result or claim holds the name; None if the name is free."""
         folder = self.place / name
-        if (record := _read_if_there(folder / RESULT_FILE)) is not None:
+        if (record := _read_if_exists(folder / RESULT_FILE)) is not None:
             return _source_of(record)
-        return (_read_if_there(folder / UNFINISHED_FILE) or b"").decode(errors="replace") or None
+        return (_read_if_exists(folder / UNFINISHED_FILE) or b"").decode(errors="replace") or None
 
-    def _take(self, name: str, source: str) -> bool:
+    def _claim(self, name: str, source: str) -> bool:
         self.require_free(name)
         if self._owner(name) is not None:
             return False
@@ -206,8 +206,8 @@ class ResultFolder:
             place.write_bytes(source.encode(errors="replace"))  # an earlier release left it empty
         return self._owner(name) == source
 
-    def _give_back(self, name: str) -> None:
-        """Leave no folder that holds nothing but the name of the footage; what is half copied keeps that name."""
+    def _release(self, name: str) -> None:
+        """Release a claim and remove its otherwise empty folder. A partly uploaded result keeps its claim."""
         folder = self.place / name
         if (folder / RESULT_FILE).exists():
             return
@@ -218,11 +218,11 @@ class ResultFolder:
                     folder.local_path.rmdir()
 
 
-def _read_if_there(file: Location) -> bytes | None:
+def _read_if_exists(file: Location) -> bytes | None:
     try:
         return file.read_bytes()
     except StorageError as error:
-        if may_pass(error):  # a store that is away has not said that there is none
+        if may_pass(error):  # an unreachable store does not mean that the file is missing
             raise
         return None
 
@@ -236,7 +236,7 @@ def _source_of(record: bytes) -> str:
 
 
 def _is_in_use(folder: Path) -> bool:
-    """Tell whether a run is still at work in a scratch folder: it holds a lock."""
+    """Return whether a run still holds the lock on a scratch folder."""
     try:
         handle = os.open(folder, os.O_RDONLY)
     except OSError:
@@ -274,7 +274,7 @@ def _copy(folder: Path, target: Location) -> None:
     (target / UNFINISHED_FILE).write_bytes(_source_of((folder / RESULT_FILE).read_bytes()).encode())
     (target / RESULT_FILE).delete()
     names = {path.relative_to(folder).as_posix() for path in folder.rglob("*") if path.is_file()}
-    with ThreadPoolExecutor(_COPIES_AT_ONCE) as pool:
+    with ThreadPoolExecutor(_COPY_THREADS) as pool:
         list(pool.map(lambda name: (target / name).upload(folder / name), names - {RESULT_FILE}))
     for place in target.list(recursive=True):
         if place.uri.removeprefix(f"{target.uri}/") not in names | {UNFINISHED_FILE}:

@@ -1,5 +1,5 @@
 "use strict";
-const AT_ONCE = 120; // cards that are drawn before the reader scrolls on
+const AT_ONCE = 120; // cards rendered per batch of the infinite scroll
 const byId = (id) => document.getElementById(id);
 const read = (id) => JSON.parse(byId(id).textContent);
 const choice = byId("choice"), gallery = byId("gallery"), end = byId("end");
@@ -13,7 +13,7 @@ const shown = {
   rejected: () => rejections,
 };
 const orders = {
-  name: () => 0, // as they come
+  name: () => 0, // already sorted by name
   doubt: (one, other) => (other.doubt_size ?? 0) - (one.doubt_size ?? 0),
   time: (one, other) => (other.written ?? 0) - (one.written ?? 0),
 };
@@ -62,12 +62,12 @@ const scrolling = new IntersectionObserver((seen) => seen[0].isIntersecting && d
 function drawMore() {
   gallery.append(...waiting.splice(0, AT_ONCE).map(draw));
   scrolling.disconnect();
-  if (waiting.length) scrolling.observe(end); // anew, since it tells of changes alone
+  if (waiting.length) scrolling.observe(end); // observe again, because the callback fires only on changes
 }
 
 function choose() {
   const { words, show, order } = Object.fromEntries(new FormData(choice));
-  history.replaceState(null, "", `#${new URLSearchParams(new FormData(choice))}`); // for the way back, and for links
+  history.replaceState(null, "", `#${new URLSearchParams(new FormData(choice))}`); // keeps the filter for the back button and links
   const wanted = words.toLowerCase().split(/\s+/);
   const matches = (item) => wanted.every((word) => `${item.name ?? ""} ${item.source}`.toLowerCase().includes(word));
   waiting = shown[show]().filter(matches).sort(orders[order]);

@@ -15,7 +15,7 @@ import pytest
 from tasks.errors import Rejection
 from tasks.footage import FootageItem
 from tasks.segmentation import ClipCard, SegmentProgress, clip_tasks
-from tasks.segmentation.results._cards import signs_of_doubt
+from tasks.segmentation.results._cards import mask_warnings
 from tasks.segmentation.results._finished import read_any_summary
 from tasks.segmentation.results._gallery import read_page, write_gallery
 from tasks.segmentation.results._result_folder import POSTER_FILE, RESULT_FILE, ResultFolder
@@ -109,7 +109,7 @@ def test_masks_that_jump_or_vanish_are_doubtful(tmp_path: Path) -> None:
     (choice,) = found.pieces
 
     def signs(*shares: float, **changes: object) -> dict[str, float]:
-        return signs_of_doubt(replace(found, shares=shares, num_frames=len(shares), **changes))
+        return mask_warnings(replace(found, shares=shares, num_frames=len(shares), **changes))
 
     assert signs(0.2, 0.21, 0.25, 0.2) == {}
     assert signs(0.0, 0.0, 0.0, 0.0) == {}
