@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import os
 from typing import Annotated
 
 import typer
@@ -21,10 +22,11 @@ def up(
     from pipelines.runtime import PROJECT_ROOT, load_settings, servers
 
     settings = load_settings()
+    places = servers.watched_places(settings)
+    os.environ["GWM_EXPERIMENT"] = places["GWM_EXPERIMENT"]  # chosen once, since that may try a download
     api, mlflow = servers.up(
         settings, project_root=PROJECT_ROOT, prefect_port=prefect_port, mlflow_port=mlflow_port, tell=typer.echo
     )
-    places = servers.watched_places(settings)
     typer.echo(
         f"Prefect: {api.removesuffix('/api')}\n"
         f"MLflow:  {mlflow}\n"

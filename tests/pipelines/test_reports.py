@@ -65,7 +65,7 @@ def test_a_flow_run_marked_as_crashed_returns_to_running() -> None:
 
 
 @pytest.mark.usefixtures("prefect_server")
-def test_the_next_run_of_a_deployment_looks_at_what_a_cancelled_one_was_told_of(
+def test_the_next_run_of_a_deployment_covers_the_sources_of_a_cancelled_one(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
     given = {"sources": ["usual"], "dataset": "d"}
@@ -103,7 +103,7 @@ def run(state: State[Any], begins: int, ends: int, *sources: str, dataset: str =
     return SimpleNamespace(state=state, start_time=at(begins), parameters={"dataset": dataset, "sources": [*sources]})
 
 
-def test_what_a_run_that_ended_badly_was_told_of_is_remembered_until_one_ends_well() -> None:
+def test_sources_of_failed_runs_are_kept_until_a_run_completes() -> None:
     told = [
         run(Failed(), 1, 2, "long ago"),
         run(Completed(), 3, 6, "usual"),
@@ -128,7 +128,7 @@ def test_what_a_run_that_ended_badly_was_told_of_is_remembered_until_one_ends_we
         (ConfigError("no such key"), [False] * 3, [False] * 3),
     ],
 )
-def test_only_a_run_for_which_nobody_waits_waits_long(
+def test_only_unattended_runs_retry_for_an_hour(
     error: Exception, attended: list[bool], unattended: list[bool], monkeypatch: pytest.MonkeyPatch
 ) -> None:
     options = retried(2, 10)

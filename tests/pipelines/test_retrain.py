@@ -56,7 +56,7 @@ def test_a_wrong_request_is_an_error_before_training(
         check_request.fn("debug", overrides, benchmark, root)
 
 
-def test_little_footage_is_worth_a_training_when_it_differs(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_little_new_footage_triggers_retraining_if_it_has_drifted(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     """Also when another run ingested it, and ended before it could train."""
     dataset = write_dataset(tmp_path / "dataset", num_frames=(4,) * 6)
     decided = SimpleNamespace(dataset=open_dataset(dataset).uri, dataset_version=open_dataset(dataset).version)
@@ -90,7 +90,7 @@ def test_retrainings_of_any_model_have_ids_of_their_own() -> None:
 
 @pytest.mark.slow
 @pytest.mark.usefixtures("prefect_server")
-def test_retraining_waits_for_footage_trains_decides_and_tells(
+def test_retraining_waits_for_footage_then_trains_decides_and_notifies(
     rendered: Path, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """On a dataset that grows; nothing is ingested, and the challenger learns for six steps."""
@@ -149,7 +149,7 @@ def notify(listener: LocalServer, folder: Path) -> None:
 
 
 @pytest.mark.usefixtures("prefect_server")
-def test_an_empty_place_is_nothing_new(tmp_path: Path) -> None:
+def test_an_empty_folder_is_nothing_new(tmp_path: Path) -> None:
     result = retrain_on_new_footage([str(tmp_path)], str(tmp_path / "dataset"), "dogs", allow_empty=True)
     reason = "there is no footage yet"
     assert result == {"outcome": "nothing new", "reason": reason, "dataset_version": None, "champion": None}

@@ -52,7 +52,7 @@ def compared(challenger: Sequence[float], champion: Sequence[float]) -> Evidence
         (compared([0.9, *[0.45] * 7], [0.2, *[0.5] * 7]), False, "not significantly better"),
     ],
 )
-def test_only_what_is_surely_better_is_promoted(evidence: Evidence, promote: bool, reason: str) -> None:
+def test_only_a_significantly_better_challenger_is_promoted(evidence: Evidence, promote: bool, reason: str) -> None:
     decision = decide(evidence, RULE)
     assert decision.promote is promote
     assert reason in decision.reason
@@ -94,7 +94,7 @@ def test_confidence_is_that_of_the_bootstrap() -> None:
     assert confidence_in([0.0] * 5, 100) == 0
 
 
-def test_a_decision_is_repeated_from_its_record() -> None:
+def test_a_decision_is_replayed_from_its_record() -> None:
     evidence = compared([0.6, 0.7, 0.2, 0.5, 0.8, 0.4], [0.5, 0.6, 0.3, 0.4, 0.7, 0.5])
     decision = decide(evidence, RULE)
     record = DecisionRecord(

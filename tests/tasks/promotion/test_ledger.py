@@ -85,7 +85,7 @@ def test_a_decision_is_carried_out_once(settings: Settings) -> None:
     assert len(read_decisions("birds", settings)) == 2
 
 
-def test_what_was_killed_half_way_is_finished(settings: Settings, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_an_interrupted_decision_is_completed(settings: Settings, monkeypatch: pytest.MonkeyPatch) -> None:
     carry_out(decided(2), settings)
     move = ledger.set_alias
 
@@ -130,7 +130,7 @@ def test_old_versions_that_were_refused_are_deleted(settings: Settings, monkeypa
     assert "models:/birds/2" in [record.challenger for record in read_decisions("birds", settings)]
 
 
-def test_without_an_earlier_champion_there_is_no_way_back(settings: Settings) -> None:
+def test_rollback_needs_a_previous_champion(settings: Settings) -> None:
     crown_first("models:/birds/1", settings)
     with pytest.raises(InputError, match=r"'birds' had no champion before this one: see `gwm decisions birds`"):
         roll_back("birds", "", settings)
