@@ -33,6 +33,7 @@ from tasks.evaluation import LABEL_FREE, EvaluationJob, evaluate
 from tasks.evaluation.benchmarks import open_benchmark
 from tasks.footage.rendering import Scene
 from tasks.footage.rendering.clips import CLIPS, demo_scene
+from tasks.prediction import choose_preset
 from tasks.promotion import REFUSED_KEPT, promote, read_decisions, roll_back
 from tasks.settings import Settings
 from tasks.tracking import CHAMPION, WEIGHTS_FILE, find_alias, list_models, resolve_model
@@ -205,7 +206,8 @@ def score_versions(folder: Path, settings: Settings, seed: int = 0) -> pd.DataFr
             cv2.imwrite(str(truth / f"{frame:05d}.png"), 255 * scene.masks(frame).any(0).astype(np.uint8))
     benchmark, scores = open_benchmark("rendered", str(folder / "hidden")), {}
     for model in list_models(settings, name=MODEL):
-        job = EvaluationJob(model_uri=str(resolve_model(model.reference, settings)), num_pictured=0)
+        folder = str(resolve_model(model.reference, settings))
+        job = EvaluationJob(model_uri=folder, preset=choose_preset(folder), num_pictured=0)
         report = evaluate(job, benchmark).report
         scores[model.reference] = {
             int(each.name): each.mean("J", report.headline_protocol, LABEL_FREE) for each in report.sequences

@@ -27,7 +27,7 @@ from tasks.evaluation import (
 )
 from tasks.evaluation.benchmarks import BENCHMARKS, Benchmark, check_annotations, open_benchmark
 from tasks.evaluation.objects import OBJECT_BENCHMARKS
-from tasks.segmentation import with_model
+from tasks.prediction import baseline_preset, choose_preset
 from tasks.settings import Settings
 from tasks.storage import location, prove_writable
 from tasks.tracking import MOTION_MODEL, resolve_model
@@ -105,8 +105,8 @@ def require_scorable(model: str | None, benchmark: str, adapt_steps: int) -> Non
             raise ConfigError(f"adapt_steps={adapt_steps}: objects are scored as gwm segment finds them; leave it 0")
         return
     of_images = benchmark in BENCHMARKS and BENCHMARKS[benchmark].of_images
-    if model is None and (adapt_steps or of_images):
-        raise ConfigError("without a model masks come from motion, for videos and as they are: name a model")
+    if model is None and adapt_steps:
+        raise ConfigError(f"adapt_steps={adapt_steps} without a model: name a model to adapt, or leave it 0")
     if adapt_steps and of_images:
         raise ConfigError(f"adapt_steps={adapt_steps}: still images have no motion to adapt to; leave it 0")
 
@@ -146,12 +146,13 @@ def score_sequences(
     opened = open_benchmark(benchmark, root, sequences)
     require_writable(json_file, report)
     job = EvaluationJob(
+        model_uri=folder or str(MOTION_MODEL),
+        preset=baseline_preset(crf) if baseline else choose_preset(folder, quick=quick, resting=resting, crf=crf),
         device=own_device(settings),
         merging=merging or MergingFeatures(),
         baseline=baseline,
         adaptation=adaptation,
         network_size=network_size,
-        **_masks_of(folder, crf, quick=quick, resting=resting),
     )
     name = reference if adaptation is None else f"{reference}, {adaptation.sentence}"
     parallel = scored_at_once(settings, opened)
@@ -190,15 +191,6 @@ def require_writable(json_file: str | None, report: str | None) -> None:
     for folder in (location(json_file).parent if json_file else None, location(report) if report else None):
         if folder is not None:
             prove_writable(folder)
-
-
-def _masks_of(folder: str | None, crf: str | None, *, quick: bool, resting: bool) -> dict[str, Any]:
-    """Return how masks are made: as ``gwm segment`` does."""
-    options = with_model(folder, quick=quick, resting=resting, crf=crf)
-    if folder and options.fit is None:
-        return {"model_uri": folder, "crf": crf}
-    how = {name: getattr(options, name) for name in ("fit", "fine", "crf", "crf_max_side")}
-    return {"model_uri": folder or str(MOTION_MODEL), "optical_flow": options.estimator, **how}
 
 
 def scored_at_once(settings: Settings, benchmark: Benchmark) -> int | None:

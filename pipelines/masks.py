@@ -48,7 +48,7 @@ def choose_options(
     return replace(
         options,
         formats=tuple(formats or ()),
-        objects=objects or ObjectOptions(),
+        objects=objects,
         chosen=tuple(chosen or ()),
         model_reference=reference,
     )
@@ -59,7 +59,7 @@ def _download_bar(shown: ExitStack) -> Callable[[int, int | None], None]:
 
     @cache
     def bar() -> ConsoleProgress:
-        return shown.enter_context(ConsoleProgress("download, once, by what things are known"))
+        return shown.enter_context(ConsoleProgress("Downloading DINOv2 ViT-S/14 (88 MB, first run only)"))
 
     return lambda done, total: bar()(done, total or done, f"{done / 1e6:.0f} MB")
 

@@ -31,6 +31,7 @@ ROOMS = (
     "tracking",
     "ingest",
     "training",
+    "prediction",
     "segmentation",
     "review",
     "evaluation",
@@ -41,10 +42,7 @@ ROOMS = (
 """The rooms of tasks/: each may import those before it."""
 
 INNER_ROOMS = {
-    "segmentation": (
-        *("objects", "provenance", "measures"),
-        *("masks", "pieces", "motion", "things", "results", "runs", "dataset"),
-    ),
+    "segmentation": ("objects", "provenance", "measures", "results", "runs", "dataset"),
     "review": ("pixels", "corrections", "nearby", "outlines", "desk", "learn_clicks"),
 }
 """The rooms and files in large rooms: each may import those before it."""

@@ -156,8 +156,8 @@ def test_a_right_import_passes(module: str, source: str) -> None:
         ("pipelines.train", "def f():\n    from tasks.training import _loop", "take it from tasks.training"),
         ("tasks.dataset._recipe", "from tasks.ingest import plan_ingest", "ingest comes after dataset"),
         ("tasks.training._loop", "from model.losses._folding import fold", "take it from model.losses"),
-        ("tasks.segmentation.things._a", "from tasks.segmentation.motion._clip import A", "segmentation.motion"),
-        ("tasks.segmentation.motion._a", "from tasks.segmentation.things import A", "things comes after motion"),
+        ("tasks.segmentation.runs._a", "from tasks.segmentation.results._write import A", "segmentation.results"),
+        ("tasks.segmentation.results._a", "from tasks.segmentation.runs import A", "runs comes after results"),
         ("tasks.segmentation", "from tasks.segmentation.runs._segment import segment", "tasks.segmentation.runs"),
         (
             "tasks.review.nearby._look",
@@ -178,8 +178,8 @@ def test_an_import_of_a_private_file_is_found(module: str, source: str, reason: 
         ("tasks.ingest._plan", "from tasks.dataset import Recipe\nfrom tasks.ingest._names import ClipNames"),
         ("tasks.training._loop", "from tasks.dataset.frames import FrameReader\nfrom tasks.errors import GwmError"),
         (
-            "tasks.segmentation.things._a",
-            "from tasks.segmentation.things._b import B\nimport tasks.segmentation.motion",
+            "tasks.segmentation.runs._a",
+            "from tasks.segmentation.runs._b import B\nimport tasks.segmentation.results",
         ),
     ],
 )

@@ -39,6 +39,11 @@ class MethodConfig:
         return False
 
     @property
+    def sees_flow(self) -> bool:
+        """Whether the network segments optical flow instead of images, into the scene and what moves in it."""
+        return False
+
+    @property
     def sees_full_size(self) -> bool:
         """Whether still images are scored best when the network sees them at their own size, not the training's."""
         return False
@@ -121,9 +126,6 @@ class Method(nn.Module, ABC):
 
     reads: ClassVar[tuple[PairPart, ...]] = ("image", "flow")
     """Parts of a frame pair that ``prepare`` needs; the others are not read from the dataset, and are empty."""
-
-    sees_flow: ClassVar[bool] = False
-    """Whether ``segment`` looks at optical flow, not only at images. Its segments: the scene, what moves."""
 
     foreground: ClassVar[tuple[int, ...]] = ()
     """Segments that are the foreground by the method's own definition; empty where they are chosen for each clip."""

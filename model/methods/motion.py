@@ -70,12 +70,16 @@ class MotionConfig(MethodConfig):
         if min(self.image_size) < _LEAST_SIDE:
             raise InputError(f"image_size={self.image_size}: expected {_LEAST_SIDE} rows and columns at least")
 
+    @property
+    def sees_flow(self) -> bool:
+        """True: the network's input is optical flow."""
+        return True
+
 
 class Motion(Method):
     """The motion network."""
 
     reads: ClassVar[tuple[PairPart, ...]] = ("flow", "mask")
-    sees_flow: ClassVar[bool] = True
     foreground: ClassVar[tuple[int, ...]] = (1,)
 
     def __init__(self, config: MotionConfig) -> None:

@@ -28,6 +28,11 @@ class PredictorConfig:
     max_side_px: int | None = None
     """The stages see frames downscaled to this longer side. With None, they see the full resolution."""
 
+    @property
+    def crf(self) -> str | None:
+        """Name of the dense CRF parameters of the refinement, if there is one."""
+        return self.refinement.preset if self.refinement else None
+
     def with_stage(self, stage: Stage) -> PredictorConfig:
         """Return a copy in which ``stage`` replaces the stage of its class, for example to change a threshold."""
         if not any(type(each) is type(stage) for each in self.stages):

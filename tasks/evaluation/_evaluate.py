@@ -15,8 +15,10 @@ from dataclasses import dataclass, field, replace
 from datetime import UTC, datetime
 from pathlib import Path
 
-from model.methods.base import Segmenter
+import torch
+
 from model.methods.dino_clustering import KeyClustering
+from model.video import Networks, VideoPredictor
 from tasks.compute import usable, use_threads
 from tasks.compute.cluster import ray_session, resources
 from tasks.compute.pool import PoolResult, run_pool
@@ -25,19 +27,14 @@ from tasks.errors import GwmError
 from tasks.evaluation._finished import FinishedSequences
 from tasks.evaluation._job import EvaluationJob
 from tasks.evaluation._page import render_report
+from tasks.evaluation._pictures import PictureRow
 from tasks.evaluation._report import IMPORTED, LAST_STEP, EvaluatedModel, EvaluationReport
 from tasks.evaluation._scores import LABEL_FREE
-from tasks.evaluation._sequence import PictureRow, SequenceResult, evaluate_sequence
-from tasks.evaluation._stills import StillSegmenter, choose_network_size
+from tasks.evaluation._sequence import SequenceResult, evaluate_sequence
+from tasks.evaluation._stills import at_network_size, choose_network_size
 from tasks.evaluation.benchmarks import Benchmark, BenchmarkSequence, check_annotations
-from tasks.segmentation import (
-    ClipOptions,
-    ClipSegmenter,
-    FittingSegmenter,
-    build_refiner,
-    choose_stride,
-    needs_of_clip,
-)
+from tasks.prediction import build_predictor
+from tasks.segmentation import needs_of_clip
 from tasks.settings import Settings
 from tasks.storage import location
 from tasks.tracking import (
@@ -100,37 +97,30 @@ class SequenceWorker:
     ) -> None:
         if num_threads is not None:
             use_threads(num_threads)
-        job = replace(job, device=usable(job.device))
-        method: Segmenter
-        roles, features, self._adapter = None, None, None
-        estimator = build_estimator(job.optical_flow, device=job.device) if job.optical_flow and not of_images else None
+        device, config, self._num_pictured = usable(job.device), job.preset, job.num_pictured
+        estimator = None if of_images else build_estimator(job.optical_flow, device=device)
+        self._features = None if job.baseline else build_features(job.merging, device=device)
+        self._adapter = None
+        if of_images:
+            config, self._features = at_network_size(job.network_size, config, self._features)
         if job.baseline is None:
-            model = load_model(files or job.model_uri, device=job.device)
-            method, roles, features = model.method, model.roles, build_features(job.merging, device=job.device)
-            if job.adaptation is not None:
-                self._adapter = ClipAdapter(model, estimator, job.adaptation, device=job.device)
-        else:  # it brings the features that it clusters
-            keys = build_features(replace(job.merging, name="dino"), device=job.device)
+            model = load_model(files or job.model_uri, device=device)
+            self._predictor = build_predictor(config, model, estimator, device)
+            if job.adaptation is not None and not of_images:
+                self._adapter = ClipAdapter(model, estimator, job.adaptation, device=device)
+        else:  # a baseline returns the features that it clusters
+            keys = build_features(replace(job.merging, name="dino"), device=device)
             method = KeyClustering(keys, algorithm=job.baseline.algorithm, num_segments=job.baseline.num_segments)
-        self._segmenter: ClipSegmenter | StillSegmenter = (
-            StillSegmenter(method, job.network_size, features=features, roles=roles, device=job.device)
-            if of_images
-            else ClipSegmenter(method, estimator, job.clip, features=features, roles=roles, device=job.device)
-        )
-        if job.fit is not None and isinstance(self._segmenter, ClipSegmenter):
-            self._segmenter = FittingSegmenter(self._segmenter, job.fit)
-        self._refiner = build_refiner(job.crf, max_side=job.crf_max_side)
-        self._num_pictured, self._fine = job.num_pictured, job.fine
+            networks = Networks(segmenter=method, flow_estimator=estimator, device=torch.device(device))
+            self._predictor = VideoPredictor(config, networks)
 
     def run(self, sequence: BenchmarkSequence) -> SequenceResult:
-        """Score one sequence, by a model of its own where the job asks for adaptation."""
-        segmenter, record = self._segmenter, None
-        if self._adapter is not None and isinstance(segmenter, ClipSegmenter):
+        """Score one sequence, after adapting the model to it if the job asks for that."""
+        predictor, record = self._predictor, None
+        if self._adapter is not None:
             method, record = self._adapter.adapt(sequence.footage)
-            segmenter = segmenter.with_method(method)
-        if isinstance(segmenter, ClipSegmenter):
-            segmenter = segmenter.of_one_clip(choose_stride(len(sequence.annotations), None, fine=self._fine))
-        result = evaluate_sequence(segmenter, sequence, num_pictured=self._num_pictured, refiner=self._refiner)
+            predictor = predictor.with_segmenter(method)
+        result = evaluate_sequence(predictor, sequence, features=self._features, num_pictured=self._num_pictured)
         return replace(result, adaptation=record)
 
 
@@ -153,13 +143,11 @@ def evaluate(
     Raises ModelNotFoundError, FootageError for a sequence that can not be scored, GwmError when a worker dies: an
     average over fewer sequences than asked for would not be the number it claims to be.
     """
-    started, family = time.monotonic(), benchmark.family
+    started = time.monotonic()
     benchmark = replace(benchmark, notes=benchmark.notes + check_annotations(benchmark))
     model = _describe_baseline(job) if job.baseline else describe_model(job.model_uri, reference)
     sees_full_size = job.baseline is None and read_experiment(location(job.model_uri)).method.sees_full_size
     job = replace(job, network_size=choose_network_size(job.network_size, sees_full_size=sees_full_size))
-    if job.clip is None and family.saliency_gaps is not None:
-        job = replace(job, clip=ClipOptions(gaps=family.saliency_gaps))
     settings = settings or Settings()
     finished = FinishedSequences(settings.home_path, job, model.weights_sha256, benchmark.name, benchmark.root)
     results = _score_all(job, benchmark, settings, parallel, finished, on_progress)

@@ -194,6 +194,7 @@ class EvaluationReport:
             "seconds_per_frame": round(self.seconds_per_frame, 4),
             "model": asdict(self.model),
             "optical_flow": None if self.of_images else self.job.optical_flow,
+            "preset": self.job.preset.name,
             "merged_by_features": self.job.merging.name,
             "network_size": self.headline.network_size,
             "crf": {"name": self.job.crf, **asdict(crf_preset(self.job.crf))} if self.job.crf else None,

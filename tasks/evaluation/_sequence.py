@@ -1,21 +1,20 @@
-"""Scores and pictures of one annotated sequence: what a worker does.
+"""Scores one annotated sequence or still image.
 
-::
+The label-free scores are those of the predictor's masks, exactly as ``gwm segment`` writes them. For comparison with
+the papers, other sets of segments ("groupings") are scored as the foreground too::
 
-    frames ------> soft segments of every frame, one label-free grouping for the clip
-    annotations -> J of *every* grouping of the segments in every frame: a table [frames, groupings]
-    table -------> which grouping each foreground choice takes in each frame (pure)
-    frames ------> masks of the groupings that were taken, refined by a dense CRF where that is asked for
-    annotations -> scores of these masks
+    pass 1  predictions + annotations -> label-free scores, and a table of J for every frame and grouping
+            table -> the grouping that each other foreground choice takes in each frame
+    pass 2  frames + annotations -> scores of those groupings, refined like the predictor's masks
 """
 
 from __future__ import annotations
 
 import time
-from collections.abc import Iterable, Iterator, Mapping, Sequence
-from concurrent.futures import ThreadPoolExecutor
+from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass, replace
-from itertools import chain, pairwise, repeat
+from functools import partial
+from itertools import groupby, repeat
 from typing import get_args
 
 import numpy as np
@@ -33,11 +32,14 @@ from model.foreground import (
     group_mask,
     grouping_masks,
 )
+from model.foreground.features import FeatureSource
 from model.foreground.merging import merge_segments
 from model.metrics.image import f_beta_above, score_image, thresholds
 from model.metrics.video import boundary_accuracy, region_similarity
 from model.types import Segmentation
-from tasks.evaluation._flow_pictures import flow_pictures
+from model.video import ChunkResult, FrameBatch, ProbabilitySpool, VideoPredictor
+from tasks.compute import mapped
+from tasks.evaluation._pictures import PictureRow, draw_frames
 from tasks.evaluation._scores import (
     GROUND_TRUTH_PER_FRAME,
     LABEL_FREE,
@@ -47,37 +49,15 @@ from tasks.evaluation._scores import (
     FrameScores,
     SequenceScores,
 )
-from tasks.evaluation._stills import StillSegmenter, StillSegments, choices_in_still
+from tasks.evaluation._stills import choices_in_still
 from tasks.evaluation.benchmarks import BenchmarkSequence
-from tasks.segmentation import ClipSegmenter, ClipSegments, MaskRefiner
+from tasks.prediction import footage_clip, predict_clip
 from tasks.training.adaptation import AdaptationRecord
-from tasks.visualisation.pictures import (
-    Picture,
-    jpeg_bytes,
-    mask_picture,
-    overlay,
-    resized,
-    segments_picture,
-)
-
-PICTURE_HEIGHT = 168
-
-
-@dataclass(frozen=True, kw_only=True)
-class PictureRow:
-    """Pictures of one frame, JPEG by title, with its label-free scores by measure."""
-
-    frame: int
-    measures: Mapping[str, float]
-    tiles: dict[str, bytes]
 
 
 @dataclass(frozen=True, kw_only=True)
 class SequenceResult:
-    """What a worker hands back for one sequence; rows are worst frame first.
-
-    adaptation: what was done to the model before; None where it was scored as it is.
-    """
+    """A worker's result for one sequence: scores, pictures (worst frame first) and the test-time adaptation, if any."""
 
     scores: SequenceScores
     rows: tuple[PictureRow, ...]
@@ -85,61 +65,123 @@ class SequenceResult:
 
 
 def evaluate_sequence(
-    segmenter: ClipSegmenter | StillSegmenter,
+    predictor: VideoPredictor,
     sequence: BenchmarkSequence,
     *,
+    features: FeatureSource | None = None,
     num_pictured: int = 4,
-    refiner: MaskRefiner | None = None,
 ) -> SequenceResult:
-    """Score one sequence or still image under every foreground choice, at the size of its annotations.
+    """Score a sequence, whose annotations have passed ``check_annotations``, under every foreground choice.
 
-    refiner: refines the masks of all choices before they are scored; choices are made from masks as they are.
-    The annotations must have passed ``check_annotations``.
+    Args:
+        predictor: makes the masks.
+        sequence: a video or a still image.
+        features: by which segments are merged into two groups for the papers' protocol; None takes the network's own.
+        num_pictured: number of frames to draw for the report, besides the middle one; 0 draws none.
     """
-    merged: list[tuple[int, int]] = []
-
-    def merge(_: int, segmentation: Segmentation) -> None:
-        merged.extend(_merged_groupings(segmentation))
-
     started = time.monotonic()
-    with segmenter.segment_clip(sequence.frames(), on_batch=merge) as segments:
-        seconds = time.monotonic() - started
-        frames = [index for index, files in enumerate(sequence.annotations[: segments.num_frames]) if files is not None]
-        table = []
-        for soft, annotation, _ in _annotated(sequence, segments):
-            masks = grouping_masks(soft[None])[0]
-            table.append(region_similarity(masks, annotation.expand(masks.shape)).numpy())
-        looked_at = [frame * len(merged) // segments.num_frames for frame in frames]  # or the one before it
-        groups = np.array(merged)[looked_at] if merged else None
-        label_free = all_groupings(segments.evidence.num_segments).index(segments.grouping.segments)
-        chosen = choose_groupings(np.stack(table), label_free, groups)
-        if segmenter.roles is not None and (known := segmenter.roles.object_segment) is not None:
-            chosen[ONE_SEGMENT] = np.full(len(frames), all_groupings(segments.evidence.num_segments).index((known,)))
-        if isinstance(segmenter, StillSegmenter):
-            chosen = choices_in_still(chosen, groups, soft)
-        scores = SequenceScores(
-            name=sequence.name,
-            num_frames=segments.num_frames,
-            size=(int(soft.shape[-2]), int(soft.shape[-1])),
-            frames=tuple(frames),
-            foreground=segments.grouping.segments,
-            rule=segments.grouping.rule,
-            choices=_score_choices(sequence, segments, chosen, refiner),
-            rules=score_rules(segments.evidence, np.stack(table), segmenter.roles),
-            seconds=seconds,
-        )
-        rows = _draw_worst(segmenter, sequence, segments, scores, num_pictured, refiner)
+    first = _FirstPass(predictor, sequence, features)
+    seconds, roles, table = time.monotonic() - started, predictor.networks.roles, np.stack(first.table)
+    groupings = all_groupings(first.segments.frame_shape[0])
+    label_free = np.array([groupings.index(chunk.grouping.segments) for chunk in first.chunks])
+    chosen = choose_groupings(table, label_free, first.merged_groups())
+    if roles is not None and roles.object_segment is not None:
+        chosen[ONE_SEGMENT] = np.full(len(table), groupings.index((roles.object_segment,)))
+    if first.is_still:
+        chosen = choices_in_still(chosen, first.merged_groups(), _upsample(first.segments[0], first.size))
+    scores = SequenceScores(
+        name=sequence.name,
+        num_frames=first.num_frames,
+        size=first.size,
+        frames=tuple(first.frames),
+        foreground=first.chunks[0].grouping.segments,
+        rule=first.chunks[0].grouping.rule,
+        choices=_score_choices(predictor, sequence, first, chosen),
+        rules=_score_rules_by_chunk(first.chunks, table, roles),
+        seconds=seconds,
+    )
+    rows = draw_frames(predictor, sequence, scores, first.segments, first.mask, num_pictured) if num_pictured else ()
     return SequenceResult(scores=scores, rows=rows)
 
 
-def choose_groupings(
-    table: NDArray[np.float64], label_free: int, merged: NDArray[np.int64] | None
-) -> dict[str, NDArray[np.int64]]:
-    """Return which grouping each foreground choice takes in each frame.
+class _FirstPass:
+    """Runs the predictor. ``frames``, ``chunks``, ``segments``, ``scores`` and ``table`` cover the annotated frames."""
 
-    table: J [t, g] of each grouping in each frame; NaN is not allowed.
-    label_free: the grouping that the clip's label-free rule chose.
-    merged: the two groups [t, 2] that spectral merging made in each frame; None when there are no features.
+    def __init__(self, predictor: VideoPredictor, sequence: BenchmarkSequence, features: FeatureSource | None) -> None:
+        self._features, self._device = features, predictor.networks.device
+        self.is_still, self.num_frames, self.size = sequence.footage.kind == "image", 0, (0, 0)
+        self.frames, self.chunks, self.segments = list[int](), list[ChunkResult](), ProbabilitySpool()
+        self.scores, self.table = list[FrameScores](), list[NDArray[np.float64]]()
+        self._masks, self._merged = list[NDArray[np.uint8]](), list[tuple[int, int]]()
+        segment_chunk = partial(predictor.segment_chunk, on_batch=self._merge)
+        if self.is_still:  # decoded in this process: a confined process per image would take longer than the network
+            images = list(sequence.frames())
+            predictions = predictor.render([segment_chunk(images)], images)
+        else:
+            pairs = predict_clip(predictor, footage_clip(sequence.footage), segment_chunk=segment_chunk)
+            predictions = (prediction for _, prediction in pairs)
+        for index, prediction in enumerate(predictions):
+            self.num_frames, self.size = index + 1, (prediction.mask.shape[0], prediction.mask.shape[1])
+            if (annotation := sequence.annotation(index)) is None:
+                continue
+            truth, foreground = torch.from_numpy(annotation), prediction.chunk.grouping.segments
+            masks = grouping_masks(_upsample(prediction.segments, self.size)[None])[0]
+            if predictor.config.refinement is None:  # differs only by the tracks that the predictor removed
+                masks[all_groupings(len(prediction.segments)).index(foreground)] = torch.from_numpy(prediction.mask)
+            self.table.append(region_similarity(masks, truth.expand(masks.shape)).numpy())
+            self.scores.append(self.score(foreground, prediction.soft_mask, truth))
+            self.frames.append(index)
+            self.chunks.append(prediction.chunk)
+            self.segments.extend([prediction.segments])
+            self._masks.append(np.packbits(prediction.mask, axis=1))
+
+    def mask(self, row: int) -> NDArray[np.bool_]:
+        """Return the predictor's mask of an annotated frame."""
+        return np.unpackbits(self._masks[row], axis=1, count=self.size[1]).astype(bool)
+
+    def merged_groups(self) -> NDArray[np.int64] | None:
+        """Return the two merged groups [t, 2] of each annotated frame, or of the segmented frame before it."""
+        rows = [frame * len(self._merged) // self.num_frames for frame in self.frames]
+        return np.array(self._merged)[rows] if self._merged else None
+
+    def score(self, group: tuple[int, ...], soft: Tensor, annotation: Tensor) -> FrameScores:
+        """Score a soft mask by the measures of videos or of still images."""
+        mask, curve = soft > 0.5, None
+        if self.is_still:
+            measures = score_image(soft, annotation)
+            curve = f_beta_above(soft, annotation, thresholds(soft.dtype, soft.device)).cpu().numpy()
+        else:
+            measures = {
+                "J": float(region_similarity(mask, annotation)),
+                "F": float(boundary_accuracy(mask, annotation)),
+            }
+        return FrameScores(segments=group, measures=measures, both_empty=not (mask | annotation).any(), f_curve=curve)
+
+    @torch.no_grad()
+    def _merge(self, batch: FrameBatch, segmentation: Segmentation) -> None:
+        """Merge the segments of each frame into two groups by spectral clustering; more than two need features."""
+        soft, features = segmentation.probabilities, segmentation.features
+        if self._features is not None and segmentation.num_segments > 2:
+            images = batch.image_tensor(self._device).float()
+            features = self._features(images, segmentation, batch.flow_tensor(self._device))
+        if features is None and segmentation.num_segments > 2:
+            return
+        groupings = all_groupings(segmentation.num_segments)
+        for labels in merge_segments(soft, soft if features is None else features).tolist():
+            groups = (tuple(index for index, label in enumerate(labels) if label is side) for side in (True, False))
+            first, second = (groupings.index(group) for group in groups)
+            self._merged.append((first, second))
+
+
+def choose_groupings(
+    table: NDArray[np.float64], label_free: NDArray[np.int64] | int, merged: NDArray[np.int64] | None
+) -> dict[str, NDArray[np.int64]]:
+    """Return the grouping that each foreground choice takes in each frame.
+
+    Args:
+        table: J [t, g] of each grouping in each frame, without NaN.
+        label_free: the predictor's grouping, for all frames or for each.
+        merged: the two groups [t, 2] from spectral merging; None without features.
     """
     num_frames = len(table)
     chosen = {LABEL_FREE: np.full(num_frames, label_free, dtype=np.int64)}
@@ -154,10 +196,9 @@ def choose_groupings(
 def score_rules(
     evidence: ClipEvidence, table: NDArray[np.float64], roles: SegmentRoles | None = None
 ) -> dict[str, tuple[float, ...]]:
-    """Return J of each frame under every label-free rule that the evidence suffices for, whichever decided.
+    """Return J of each frame under every label-free selection rule for which there is evidence.
 
-    Rules decide without annotations; comparing them needs annotations, so these numbers decide nothing.
-    table: J [t, g] of every grouping in every annotated frame. roles: what the segments are for, if known.
+    ``table`` holds J [t, g] of every grouping. These numbers only compare the rules; they decide nothing.
     """
     if not evidence.num_frames:
         return {}  # the method defines its foreground
@@ -166,134 +207,47 @@ def score_rules(
     return {
         rule: tuple(table[:, groupings.index(grouping.segments)].tolist())
         for rule, grouping in chosen.items()
-        if grouping.rule == rule  # else it fell back to another rule, which has its own line
+        if grouping.rule == rule  # otherwise it fell back to another rule, which has its own entry
     }
 
 
-def worst_frames(scores: Sequence[float], count: int) -> list[int]:
-    """Return positions of low scores, worst first, at least an eighth of the sequence apart; then the best one.
-
-    Neighbouring frames fail alike: the distance makes the pictures tell different things.
-    """
-    distance = max(1, len(scores) // 8)
-    picked: list[int] = []
-    for position in np.argsort(scores, kind="stable").tolist():
-        if len(picked) < count - 1 and all(abs(position - other) >= distance for other in picked):
-            picked.append(position)
-    best = int(np.argmax(scores))
-    return picked if best in picked else [*picked, best]
-
-
-def _merged_groupings(segmentation: Segmentation) -> Iterator[tuple[int, int]]:
-    """Yield the two merged groups of each frame as indices into ``all_groupings``; more than two need features."""
-    features = segmentation.features
-    if features is None and segmentation.num_segments > 2:
-        return
-    groupings, soft = all_groupings(segmentation.num_segments), segmentation.probabilities
-    for labels in merge_segments(soft, soft if features is None else features).tolist():
-        groups = (tuple(index for index, label in enumerate(labels) if label is side) for side in (True, False))
-        first, second = (groupings.index(group) for group in groups)
-        yield first, second
-
-
-def _annotated(
-    sequence: BenchmarkSequence,
-    segments: ClipSegments | StillSegments,
-    pictures: Iterable[Picture | None] = repeat(None),
-) -> Iterator[tuple[Tensor, Tensor, Picture | None]]:
-    """Yield soft segments [k, H, W], annotation [H, W] and picture of each annotated frame."""
-    for index, picture in zip(range(segments.num_frames), pictures, strict=False):
-        annotation = sequence.annotation(index)
-        if annotation is not None:
-            small = segments.probabilities(index)[None]
-            soft = F.interpolate(small, size=annotation.shape, mode="bilinear", align_corners=False)[0]
-            yield soft, torch.from_numpy(annotation).to(soft.device), picture
-
-
-def _soft_masks(
-    soft: Tensor, groups: Iterable[tuple[int, ...]], picture: Picture | None, refiner: MaskRefiner | None
-) -> list[Tensor]:
-    """Return how likely each pixel belongs to each group of segments, refined where there is a refiner."""
-    masks = [group_mask(soft, group) for group in groups]
-    if refiner is None or picture is None:
-        return masks
-    with ThreadPoolExecutor(refiner.num_threads) as pool:
-        return [refined.to(soft.device) for refined in pool.map(refiner.soft_mask, repeat(picture), masks)]
+def _score_rules_by_chunk(
+    chunks: Sequence[ChunkResult], table: NDArray[np.float64], roles: SegmentRoles | None
+) -> dict[str, tuple[float, ...]]:
+    rows_by_chunk = groupby(range(len(chunks)), chunks.__getitem__)
+    parts = [score_rules(chunk.evidence, table[list(rows)], roles) for chunk, rows in rows_by_chunk]
+    common = [rule for rule in parts[0] if all(rule in part for part in parts)]
+    return {rule: tuple(j for part in parts for j in part[rule]) for rule in common}
 
 
 def _score_choices(
-    sequence: BenchmarkSequence,
-    segments: ClipSegments | StillSegments,
-    chosen: Mapping[str, NDArray[np.int64]],
-    refiner: MaskRefiner | None,
+    predictor: VideoPredictor, sequence: BenchmarkSequence, first: _FirstPass, chosen: Mapping[str, NDArray[np.int64]]
 ) -> dict[str, tuple[FrameScores, ...]]:
-    """Score the masks of the groupings that were chosen, frame by frame."""
-    groupings = all_groupings(segments.evidence.num_segments)
-    score = _score_still if isinstance(segments, StillSegments) else _score_frame
-    scored: dict[str, list[FrameScores]] = {choice: [] for choice in chosen}
-    pictures = sequence.frames() if refiner else repeat(None)
-    for row, (soft, annotation, picture) in enumerate(_annotated(sequence, segments, pictures)):
-        wanted = {groupings[by_frame[row]] for by_frame in chosen.values()}
-        masks = _soft_masks(soft, wanted, picture, refiner)
-        found = {group: score(group, mask, annotation) for group, mask in zip(wanted, masks, strict=True)}
-        for choice, by_frame in chosen.items():
-            scored[choice].append(found[groupings[by_frame[row]]])
-    return {choice: tuple(frames) for choice, frames in scored.items()}
+    """Score the chosen groupings. Where a choice takes the predictor's grouping, it gets the predictor's score."""
+    groupings, refinement = all_groupings(first.segments.frame_shape[0]), predictor.config.refinement
+    scored = [{scores.segments: scores} for scores in first.scores]
+    missing = [{groupings[each[row]] for each in chosen.values()} - set(known) for row, known in enumerate(scored)]
+    rows = {frame: row for row, frame in enumerate(first.frames) if missing[row]}
+
+    def work() -> Iterator[tuple[int, tuple[int, ...], Tensor, NDArray[np.uint8] | None]]:
+        images = sequence.frames() if refinement and rows else repeat(None)
+        for frame, image in zip(range(max(rows, default=-1) + 1), images, strict=False):
+            if frame in rows:
+                soft = _upsample(first.segments[rows[frame]], first.size)
+                yield from ((frame, group, group_mask(soft, group), image) for group in missing[rows[frame]])
+
+    def score(item: tuple[int, tuple[int, ...], Tensor, NDArray[np.uint8] | None]) -> tuple[int, FrameScores]:
+        frame, group, soft, image = item
+        soft = soft if refinement is None or image is None else refinement.refine(image, soft)
+        return rows[frame], first.score(group, soft, torch.from_numpy(sequence.annotation(frame)))
+
+    for row, scores in mapped(score, work(), torch.get_num_threads()):
+        scored[row][scores.segments] = scores
+    return {
+        choice: tuple(known[groupings[grouping]] for known, grouping in zip(scored, by_frame, strict=True))
+        for choice, by_frame in chosen.items()
+    }
 
 
-def _score_frame(group: tuple[int, ...], soft: Tensor, annotation: Tensor) -> FrameScores:
-    mask = soft > 0.5
-    return FrameScores(
-        segments=group,
-        measures={
-            "J": float(region_similarity(mask, annotation)),
-            "F": float(boundary_accuracy(mask, annotation)),
-        },
-        both_empty=not bool((mask | annotation).any()),
-    )
-
-
-def _score_still(group: tuple[int, ...], soft: Tensor, annotation: Tensor) -> FrameScores:
-    return FrameScores(
-        segments=group,
-        measures=score_image(soft, annotation),
-        both_empty=not bool(((soft > 0.5) | annotation).any()),
-        f_curve=f_beta_above(soft, annotation, thresholds(soft.dtype, soft.device)).cpu().numpy(),
-    )
-
-
-def _draw_worst(
-    segmenter: ClipSegmenter | StillSegmenter,
-    sequence: BenchmarkSequence,
-    segments: ClipSegments | StillSegments,
-    scores: SequenceScores,
-    count: int,
-    refiner: MaskRefiner | None,
-) -> tuple[PictureRow, ...]:
-    """Draw the worst frames, the middle one and the best, holding a pair of frames at a time."""
-    if count == 0:
-        return ()
-    order = worst_frames(scores.values("J", LABEL_FREE), count)
-    if scores.middle not in order:
-        order.insert(-1, scores.middle)
-    wanted = {scores.frames[position]: position for position in order}
-    rows: dict[int, PictureRow] = {}
-    for index, (frame, following) in enumerate(pairwise(chain(sequence.frames(), [None]))):
-        annotation = sequence.annotation(index) if index in wanted else None
-        if frame is None or annotation is None:
-            continue
-        soft = F.interpolate(segments.probabilities(index)[None], size=frame.shape[:2], mode="bilinear")[0]
-        (mask,) = _soft_masks(soft, [scores.foreground], frame, refiner)
-        tiles = {"frame": frame}
-        if isinstance(segmenter, ClipSegmenter) and following is not None:
-            tiles |= flow_pictures(segmenter, frame, following)
-        tiles["segments"] = segments_picture(segments.probabilities(index).cpu().numpy(), frame=frame)
-        title = "label-free foreground" + (f", CRF {refiner.name}" if refiner else "")
-        tiles[title] = overlay(frame, (mask > 0.5).cpu().numpy())
-        tiles["annotation"] = mask_picture(annotation)
-        rows[wanted[index]] = PictureRow(
-            frame=index,
-            measures=scores.choices[LABEL_FREE][wanted[index]].measures,
-            tiles={title: jpeg_bytes(resized(tile, height=PICTURE_HEIGHT)) for title, tile in tiles.items()},
-        )
-    return tuple(rows[position] for position in order)
+def _upsample(segments: Tensor, size: tuple[int, int]) -> Tensor:
+    return F.interpolate(segments[None], size=size, mode="bilinear", align_corners=False)[0]

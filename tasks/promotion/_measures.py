@@ -1,14 +1,14 @@
-"""Measure what models make of footage, by what moves in it and without a label.
+"""Label-free measures of a model's masks, on which the promotion gate decides.
 
-Masks are held against those of the motion network, which comes with the package, after a dense CRF has moved their
-edges to those of the image. In 99.5 % of 934 pairs of models this prefers the one that labels prefer. Others do worse:
+A model's masks are those of its ``VideoPredictor``, as ``gwm segment`` writes them. They are compared with a reference:
+the masks of the bundled motion network, refined by a dense CRF. Two simpler measures mislead:
 
-* Without the CRF, or by the share of the optical flow that the foreground explains, masks that are a little too large
-  beat true ones, since optical flow is blurred at edges.
-* The stability of masks under the optical flow is highest for models that see nothing.
+* Without the CRF, or by the fraction of the optical flow that the foreground explains, slightly oversized masks beat
+  correct ones, because optical flow is blurred at object boundaries.
+* Temporal consistency under the optical flow is highest for a model that segments nothing.
 
-All models see the same few frames of the same clips, which are spread evenly over the hashes of their content. So the
-cost does not grow with the dataset.
+All models see the same short window of the same clips, which are spread evenly over their content hashes. So the cost
+does not grow with the dataset.
 """
 
 from __future__ import annotations
@@ -23,29 +23,38 @@ from torch import Tensor
 from torch.nn import functional as F
 
 from model.dense_crf import DenseCrf, crf_preset
-from model.foreground import group_mask
 from model.losses.soft_iou import soft_iou
+from model.video import VideoPredictor
 from tasks.dataset import open_dataset
 from tasks.dataset.frames import FrameReader
+from tasks.prediction import build_predictor, predict_clip, preset_of_method, stored_clip
 from tasks.promotion._decide import LEAST_CLIPS, Evidence, MaskMeasures, MeasuredClip
 from tasks.tracking import LoadedModel, load_model, load_motion_model
-from tasks.training import ClipProbe, foreground_of, held_out, probe_clips
+from tasks.training import ClipProbe, held_out, probe_clip, probe_clips
+from tasks.weights.optical_flow import build_estimator
 
-LEAST_SHARE, LARGEST_SHARE = 0.002, 0.8
-"""Of a frame: a mask with less or more of it counts as empty or full."""
+MIN_AREA, MAX_AREA = 0.002, 0.8
+"""A mask that covers a smaller or larger fraction of the frame counts as empty or full."""
+
+WINDOW_FRAMES = 16
+"""Consecutive frames of each clip that the models segment, around the probed frame with the most motion."""
 
 GLANCED_CLIPS = 8
-"""Clips that tell whether nearly all masks of a model are empty or full."""
+"""Number of clips on which a model is checked for empty and full masks."""
 
 RECTANGLE = 0.5
-"""Rows and columns of the frame that the rectangle in the centre covers."""
+"""Fraction of the rows and columns that the trivial baseline, a central rectangle, covers."""
 
 
 @dataclass(frozen=True, kw_only=True, eq=False)
 class SegmentedClip:
-    """A few frames of a clip in which something moves, as several models segmented them.
+    """The masks of several models on a few frames in which something moves.
 
-    clip, frames: their numbers in the reader. masks: foreground of each model. moves: what moves by itself.
+    Attributes:
+        clip: the clip's number in the reader.
+        frames: the frames' indices in the clip.
+        masks: the foreground of each model.
+        moves: the reference masks.
     """
 
     clip: int
@@ -63,14 +72,14 @@ def gather_evidence(
     device: str = "cpu",
     on_progress: Callable[[int, int], None] = lambda done, total: None,
 ) -> Evidence:
-    """Measure a challenger and, if there is one, the champion after it, on the videos that are kept aside.
+    """Measure the challenger, and the champion if ``folders`` has a second entry, on the held-out videos.
 
-    percent: how many of the videos that are. Where they have too few clips, all are looked at (``Evidence.held_out``).
+    ``percent`` of the videos are held out. If they have too few clips, all clips are used (``Evidence.held_out``).
     """
     snapshot = open_dataset(dataset_uri, version)
-    aside = held_out(snapshot, percent)
-    enough = len(aside.clips) >= LEAST_CLIPS
-    reader = FrameReader(aside if enough else snapshot)
+    unseen = held_out(snapshot, percent)
+    enough = len(unseen.clips) >= LEAST_CLIPS
+    reader = FrameReader(unseen if enough else snapshot)
     models = [load_model(folder, device=device) for folder in folders]
     clips = []
     for segmented in segment_clips(models, reader, device=device):
@@ -80,48 +89,73 @@ def gather_evidence(
         clips=tuple(clips),
         held_out=enough,
         has_champion=len(models) > 1,
-        degenerate=None if clips else share_degenerate(models[0], reader, device=device),
+        degenerate=None if clips else degenerate_fraction(models[0], reader, device=device),
     )
 
 
 def glance(folder: str, dataset_uri: str, version: int, *, device: str = "cpu") -> Evidence:
-    """Look only for empty and full masks, which takes seconds: all that the first model of a name is judged by."""
+    """Check only for empty and full masks, which is all that the first version of a model is judged by."""
     reader = FrameReader(open_dataset(dataset_uri, version))
-    degenerate = share_degenerate(load_model(folder, device=device), reader, device=device)
+    degenerate = degenerate_fraction(load_model(folder, device=device), reader, device=device)
     return Evidence(has_champion=False, clips=(), held_out=False, degenerate=degenerate)
 
 
-def share_degenerate(model: LoadedModel, reader: FrameReader, *, device: str = "cpu") -> float:
-    """Return the share of empty and full masks in a few clips, whether anything moves there or not."""
-    shares = []
-    for probe in probe_clips(model.method, reader, num_clips=GLANCED_CLIPS, device=device):
-        height, width = probe.segmentation.probabilities.shape[-2:]
-        masks = _foreground(model, probe, (height, width))
+def degenerate_fraction(model: LoadedModel, reader: FrameReader, *, device: str = "cpu") -> float:
+    """Return the fraction of empty and full masks in a few clips, whether or not anything moves in them."""
+    predictor, fractions = _predictor(model, device), []
+    for probe, window in _windows(reader, device, num_clips=GLANCED_CLIPS):
+        masks = _predicted_masks(predictor, reader, probe, window)
         measured = measure_masks(masks, masks)
-        shares.append(measured.empty + measured.full)
-    return fmean(shares)
+        fractions.append(measured.empty + measured.full)
+    return fmean(fractions)
 
 
 def segment_clips(
     models: Sequence[LoadedModel], reader: FrameReader, *, device: str = "cpu"
 ) -> Iterator[SegmentedClip]:
-    """Let all models segment the same frames; leave out those in which nothing moves, since they can not be judged."""
-    motion, crf = load_motion_model(device), DenseCrf(crf_preset("gwm"))
-    probes = [probe_clips(model.method, reader, device=device) for model in (motion, *models)]
-    for moving, *others in zip(*probes, strict=True):
-        soft = moving.segmentation.probabilities[:, 1]
-        size = (int(soft.shape[-2]), int(soft.shape[-1]))
-        pictures = F.interpolate(moving.images, size=size, mode="area").byte()
-        moves = torch.stack([crf.refine_mask(*each) for each in zip(pictures, soft, strict=True)]) > 0.5
-        telling = moves.float().mean((1, 2)) >= LEAST_SHARE
-        if not bool(telling.any()):
+    """Segment the same frames with all models. Frames without motion have no reference, and are left out."""
+    predictors, crf = [_predictor(model, device) for model in models], DenseCrf(crf_preset("gwm"))
+    for probe, window in _windows(reader, device):
+        soft = probe.segmentation.probabilities[:, 1]
+        images = F.interpolate(probe.images, size=soft.shape[-2:], mode="area").byte()
+        moves = torch.stack([crf.refine_mask(*each) for each in zip(images, soft, strict=True)]).cpu() > 0.5
+        has_motion = moves.float().mean((1, 2)) >= MIN_AREA
+        if bool(has_motion.any()):
+            yield SegmentedClip(
+                clip=probe.clip,
+                frames=tuple(frame for frame, keep in zip(probe.frames, has_motion.tolist(), strict=True) if keep),
+                masks=tuple(_predicted_masks(each, reader, probe, window)[has_motion] for each in predictors),
+                moves=moves[has_motion],
+            )
+
+
+def _predictor(model: LoadedModel, device: str) -> VideoPredictor:
+    config = preset_of_method(model.experiment.method)
+    return build_predictor(config, model, build_estimator(config.flow.estimator, device=device), device)
+
+
+def _windows(reader: FrameReader, device: str, **limit: int) -> Iterator[tuple[ClipProbe, range]]:
+    """Yield the motion network's output on a few frames of each clip's window, and the window."""
+    motion = load_motion_model(device).method
+    for probe in probe_clips(motion, reader, device=device, **limit):
+        num_frames = reader.clips[probe.clip].num_frames
+        if num_frames <= WINDOW_FRAMES:
+            yield probe, range(num_frames)
             continue
-        yield SegmentedClip(
-            clip=moving.clip,
-            frames=tuple(frame for frame, tells in zip(moving.frames, telling.tolist(), strict=True) if tells),
-            masks=tuple(_foreground(model, probe, size)[telling] for model, probe in zip(models, others, strict=True)),
-            moves=moves[telling],
-        )
+        busiest = probe.frames[int((probe.segmentation.probabilities[:, 1] > 0.5).sum((1, 2)).argmax())]
+        start = min(max(0, busiest - WINDOW_FRAMES // 2), num_frames - WINDOW_FRAMES)
+        window = range(start, start + WINDOW_FRAMES)
+        yield probe_clip(motion, reader, probe.clip, device, within=window), window
+
+
+def _predicted_masks(
+    predictor: VideoPredictor, reader: FrameReader, probe: ClipProbe, window: range
+) -> Bool[Tensor, "t h w"]:
+    """Segment the window, and return the masks of the probed frames at the size of the reference."""
+    predictions = predict_clip(predictor, stored_clip(reader, probe.clip, window))
+    masks = [torch.from_numpy(found.mask) for frame, found in predictions if window[frame.index] in probe.frames]
+    size = probe.segmentation.probabilities.shape[-2:]
+    return F.interpolate(torch.stack(masks)[:, None].float(), size, mode="bilinear", antialias=True)[:, 0] > 0.5
 
 
 def _measured(segmented: SegmentedClip, name: str) -> MeasuredClip:
@@ -137,12 +171,12 @@ def _measured(segmented: SegmentedClip, name: str) -> MeasuredClip:
 
 
 def measure_masks(masks: Bool[Tensor, "t h w"], moves: Bool[Tensor, "t h w"]) -> MaskMeasures:
-    """Measure the foreground of a few frames by what moves in them (``SegmentedClip``)."""
+    """Compare masks with the reference masks ``moves``."""
     areas = masks.float().mean((1, 2))
     return MaskMeasures(
         agreement=float(mask_iou(masks, moves).mean()),
-        empty=float((areas < LEAST_SHARE).float().mean()),
-        full=float((areas > LARGEST_SHARE).float().mean()),
+        empty=float((areas < MIN_AREA).float().mean()),
+        full=float((areas > MAX_AREA).float().mean()),
     )
 
 
@@ -151,14 +185,8 @@ def mask_iou(first: Bool[Tensor, "t h w"], second: Bool[Tensor, "t h w"]) -> Flo
     return soft_iou(first.float(), second.float())
 
 
-def _foreground(model: LoadedModel, probe: ClipProbe, size: tuple[int, int]) -> Bool[Tensor, "t h w"]:
-    """Return the foreground that the model would give to whoever segments this clip, at ``size``."""
-    soft = group_mask(probe.segmentation.probabilities, foreground_of(model, probe))
-    return F.interpolate(soft[:, None], size=size, mode="bilinear", align_corners=False)[:, 0] > 0.5
-
-
 def centre_rectangle(like: Bool[Tensor, "t h w"]) -> Bool[Tensor, "t h w"]:
-    """Return masks of the same shape that cover the middle of every frame, whatever it shows."""
+    """Return masks of the same shape that cover the centre of every frame, whatever it shows."""
     height, width = like.shape[-2:]
     rows, columns = round(height * (1 - RECTANGLE) / 2), round(width * (1 - RECTANGLE) / 2)
     masks = torch.zeros_like(like)

@@ -18,10 +18,10 @@ import cv2
 import numpy as np
 import torch
 from jaxtyping import Bool, Float, UInt8
-from sklearn.cluster import KMeans
 from torch import Tensor
 from torch.nn import functional as F
 
+from model.clustering import k_means
 from model.losses.soft_iou import soft_iou
 from model.methods import Things
 from tasks.errors import InputError
@@ -99,8 +99,9 @@ def _read_examples(results: Path, things: Things, random: np.random.Generator) -
 def _cluster(features: Float[Tensor, "c r k"], count: int, random: np.random.Generator) -> UInt8[np.ndarray, "h w"]:
     """Assign each pixel of the ROI to one of ``count`` k-means clusters of the patch features."""
     centred = F.normalize(features - features.mean((1, 2), keepdim=True), dim=0)
-    kmeans = KMeans(count, init="random", n_init=1, max_iter=5, random_state=random.integers(2**31))
-    centres = F.normalize(torch.from_numpy(kmeans.fit(centred.flatten(1).T.numpy()).cluster_centers_), dim=1)
+    patches = centred.flatten(1).T
+    labels = k_means(patches, count, num_starts=1, max_iterations=5, seed=int(random.integers(2**31)))
+    centres = F.normalize(torch.zeros(count, len(features)).index_add_(0, labels, patches), dim=1)
     similarity = F.interpolate(torch.einsum("crk,nc->nrk", centred, centres)[None], SIZE, mode="bilinear")
     return similarity[0].argmax(0).numpy().astype(np.uint8)
 

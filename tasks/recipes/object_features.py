@@ -20,7 +20,7 @@ from torch import Tensor
 from torch.nn import functional as F
 
 from model.methods import Things
-from model.objects import ObjectFeatures
+from model.video import InstanceEmbedding
 from tasks.errors import InputError
 from tasks.recipes._small_networks import save_network, train_network
 from tasks.recipes.data import LabelledFrame, pseudo_labelled_clips
@@ -61,7 +61,7 @@ def train_object_features(
         composites.append(_sample_patches([frame], things))
     split = max(1, round(_HELD_OUT_FRACTION * num_composites))
     held_out, examples = composites[:split], composites[split:] + [_sample_patches(clip, things) for clip in single]
-    network = ObjectFeatures(things.config.channels)
+    network = InstanceEmbedding(things.config.channels)
 
     def batch_loss() -> Tensor:
         cosine, same = _pairs(network, [examples[index] for index in random.integers(len(examples), size=_BATCH_SIZE)])
@@ -106,7 +106,7 @@ def _sample_patches(frames: Sequence[LabelledFrame], things: Things) -> Patches:
 
 
 def _pairs(
-    network: ObjectFeatures, examples: Sequence[Patches]
+    network: InstanceEmbedding, examples: Sequence[Patches]
 ) -> tuple[Float[Tensor, "b q q"], Bool[Tensor, "b q q"]]:
     """Pair each example's first half of the patches with its second: cosines, and whether both lie on one object."""
     features, labels = (torch.stack(part) for part in zip(*examples, strict=True))

@@ -9,9 +9,10 @@ from __future__ import annotations
 
 import time
 from collections.abc import Callable, Iterable, Sequence
+from contextlib import closing
 from dataclasses import dataclass, field, replace
-from functools import partial
 
+from model.video import presets
 from tasks.compute import own_device, usable, use_threads
 from tasks.compute.cluster import ray_session, resources
 from tasks.compute.pool import PoolResult, run_pool
@@ -28,10 +29,9 @@ from tasks.dataset.masks import (
     write_masks,
 )
 from tasks.errors import DatasetError, GwmError, WeightsError
+from tasks.prediction import build_predictor, predict_clip, stored_clip
 from tasks.release import RELEASE
-from tasks.segmentation.masks import build_refiner
-from tasks.segmentation.runs import SegmentOptions, StoredClipSegmenter, are_worth_it, build_segmenter, needs_of_clip
-from tasks.segmentation.things import ThingsOptions
+from tasks.segmentation.runs import SegmentOptions, are_worth_it, needs_of_clip
 from tasks.settings import Settings
 from tasks.storage import location, may_pass, patiently, prove_writable
 from tasks.tracking import ModelFiles, load_model, read_description, read_model_files
@@ -39,6 +39,15 @@ from tasks.weights.optical_flow import build_estimator
 
 PUBLISH_SECONDS = 30.0
 _HASH_DIGITS = 12
+_STORED_NAMES = {
+    "default": ("things", ""),
+    "default-resting": ("things", " --resting"),
+    "quick": ("things", " --quick"),
+    "quick-resting": ("things", " --quick --resting"),
+    "no-features": ("motion", ""),
+    "no-features-quick": ("motion", " --quick"),
+}
+"""The method names that datasets store, by preset: the name without a model, and the flags that follow any name."""
 
 OnClip = Callable[[StoredClip, int, int], None]
 """Progress callback: the clip that just ended, the number of clips done, and the total."""
@@ -71,16 +80,14 @@ def name_method(options: SegmentOptions, folder: str | None) -> MaskMethod:
     a prefix of the SHA-256 of its weights. For the default pipeline (``folder`` is None) the name is ``things``, or
     ``motion`` if the objectness prior is off, and the version is the release.
     """
-    uses_objectness = isinstance(options.fit, ThingsOptions)
-    quick = " --quick" if options.crf_max_side and not options.fine else ""
-    resting = " --resting" if isinstance(options.fit, ThingsOptions) and options.fit.resting else ""
-    name, version = "things" if uses_objectness else "motion", RELEASE
+    pipeline, flags = _STORED_NAMES.get(options.preset.name, (options.preset.name, ""))
+    name, version = pipeline, RELEASE
     if folder is not None:
         name = options.model_reference or folder
         version = str(read_description(location(folder))["weights_sha256"])[:_HASH_DIGITS]
         if name.startswith("models:/"):
             name, _, version = name.rpartition("/")
-    return MaskMethod(name=f"{name}{quick}{resting}", version=version)
+    return MaskMethod(name=f"{name}{flags}", version=version)
 
 
 def plan_masks(
@@ -113,7 +120,7 @@ def segment_dataset(
         WeightsError: the default pipeline needs DINOv2, and its weights are unavailable.
         StorageError: the dataset can not be read or written.
     """
-    if folder is None and settings.features == "auto" and not isinstance(options.fit, ThingsOptions):
+    if folder is None and settings.features == "auto" and options.preset.name.startswith(presets.NO_FEATURES.name):
         raise WeightsError(
             "the DINOv2 weights for the objectness prior are unavailable, and masks made without it would be coarser: "
             "run this again when they can be downloaded, or set GWM_FEATURES=none to use motion alone"
@@ -157,17 +164,15 @@ class MaskWorker:
         options, device = job.options, usable(shares.device)
         model = load_model(job.model, device=device)
         self._job = job
-        self._segmenter = partial(
-            StoredClipSegmenter,
-            segmenter=build_segmenter(model, build_estimator(options.estimator, device=device), options, device),
-            refiner=build_refiner(options.crf, max_side=options.crf_max_side),
-            options=options,
+        self._predictor = build_predictor(
+            options.config, model, build_estimator(options.estimator, device=device), device
         )
 
     def run(self, clip: StoredClip) -> WrittenMasks:
         """Segment one clip and write its masks, without publishing them."""
         reader = FrameReader.of_clip(self._job.dataset, clip)  # a shared reader would cache every shard's footer
-        return write_masks(self._job.dataset.uri, clip, self._job.method, self._segmenter(reader=reader).segment(clip))
+        with closing(predict_clip(self._predictor, stored_clip(reader, reader.number_of(clip.key)))) as frames:
+            return write_masks(self._job.dataset.uri, clip, self._job.method, (found.ids for _, found in frames))
 
 
 @dataclass(kw_only=True)

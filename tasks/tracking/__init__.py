@@ -1,6 +1,6 @@
 """MLflow runs, registered models and their aliases, and the two-file format in which a model is stored.
 
-``imports`` and ``served_model`` are imported by name, since they load timm and torch.
+``imports`` is imported by name, since it loads timm and torch.
 """
 
 from tasks.tracking._code_version import code_version

@@ -23,8 +23,9 @@ import numpy as np
 
 from tasks.storage import Location
 from tasks.tracking import gwm_model_loader
-from tasks.tracking._model_files import copy_model
+from tasks.tracking._model_files import copy_model, read_experiment
 from tasks.tracking._runs import TrackedRun, mlflow_errors
+from tasks.weights import MOTION_MODEL
 
 ARTIFACT_NAME = "model"
 """Artifact path of the pyfunc folder in a run: ``runs:/<id>/model``."""
@@ -45,7 +46,7 @@ REQUIREMENTS = (
 )
 """What the archived source imports to serve a model: the project's dependencies except orchestration, S3 and CLI."""
 
-_MAX_SOURCE_BYTES = 1 << 20  # leaves out the bundled motion and click networks, which serving does not use
+_MAX_SOURCE_BYTES = 1 << 20  # larger files are bundled networks, which only an objectness model needs for serving
 
 
 def log_model(run: TrackedRun, package: Location) -> str:
@@ -58,12 +59,13 @@ def log_model(run: TrackedRun, package: Location) -> str:
 
     masks = TensorSpec(np.dtype(bool), (-1, -1, -1), "masks")
     probabilities = TensorSpec(np.dtype(np.float32), (-1, -1, -1, -1), "probabilities")
+    needs_motion = read_experiment(package).method.knows_things
     example = np.zeros((1, 16, 24, 3), np.uint8)
     example[:, 4:12, 8:16] = 255
     with tempfile.TemporaryDirectory(prefix="gwm-model-") as name:
         folder = Path(name)
         copy_model(package, folder / "package")
-        (folder / gwm_model_loader.SOURCE_ARCHIVE).write_bytes(_source_archive())
+        (folder / gwm_model_loader.SOURCE_ARCHIVE).write_bytes(_source_archive(with_motion_network=needs_motion))
         with mlflow_errors("package the model"):
             mlflow.pyfunc.save_model(
                 str(folder / "pyfunc"),
@@ -89,10 +91,12 @@ def _pinned(name: str) -> str:
 
 
 @cache
-def _source_archive() -> bytes:
+def _source_archive(*, with_motion_network: bool) -> bytes:
     root, content = Path(__file__).resolve().parents[2], io.BytesIO()
     with zipfile.ZipFile(content, "w", zipfile.ZIP_DEFLATED, strict_timestamps=False) as archive:
         for file in sorted(file for package in ("model", "tasks") for file in (root / package).rglob("*")):
-            if "__pycache__" not in file.parts and file.is_file() and file.stat().st_size <= _MAX_SOURCE_BYTES:
+            if "__pycache__" in file.parts or not file.is_file():
+                continue
+            if file.stat().st_size <= _MAX_SOURCE_BYTES or (with_motion_network and file.parent.samefile(MOTION_MODEL)):
                 archive.write(file, file.relative_to(root))
     return content.getvalue()

@@ -3,7 +3,7 @@
 ``adaptation`` fine-tunes a trained model on a single clip at test time.
 """
 
-from tasks.training._roles import ClipProbe, foreground_of, probe_clips
+from tasks.training._roles import ClipProbe, foreground_of, probe_clip, probe_clips
 from tasks.training._run_folder import (
     RunFolder,
     TrainingProgress,
@@ -28,6 +28,7 @@ __all__ = [
     "held_out",
     "percent_to_hold_out",
     "pin_dataset",
+    "probe_clip",
     "probe_clips",
     "refine",
     "scenes_for",

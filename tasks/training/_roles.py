@@ -92,7 +92,7 @@ def probe_clips(
 ) -> Iterator[ClipProbe]:
     """Probe evenly spaced clips among those with stored optical flow, or among all if none has any."""
     clips = [number for number, clip in enumerate(reader.clips) if _shortest_gap(clip)] or range(len(reader.clips))
-    return (_probe(method, reader, clips[place], device) for place in spread(len(clips), num_clips))
+    return (probe_clip(method, reader, clips[place], device) for place in spread(len(clips), num_clips))
 
 
 def foreground_finder(model: LoadedModel, reader: PairReader, *, device: str = "cpu") -> Callable[[int], Tensor]:
@@ -103,7 +103,7 @@ def foreground_finder(model: LoadedModel, reader: PairReader, *, device: str = "
 
     @cache
     def find(clip: int) -> Tensor:
-        chosen = foreground_of(model, _probe(model.method, reader, clip, device))
+        chosen = foreground_of(model, probe_clip(model.method, reader, clip, device))
         return torch.tensor([float(segment in chosen) for segment in range(model.method.num_segments)])
 
     return find
@@ -140,15 +140,19 @@ def _flow_of(pairs: Sequence[FramePair], device: str) -> Tensor | None:
 
 
 @torch.no_grad()
-def _probe(method: Segmenter, reader: PairReader, number: int, device: str) -> ClipProbe:
-    """Segment a few frames of a clip, computing their optical flow if none is stored."""
+def probe_clip(
+    method: Segmenter, reader: PairReader, number: int, device: str, *, within: range | None = None
+) -> ClipProbe:
+    """Segment a few evenly spaced frames of a clip, or of its frames ``within``. Missing optical flow is computed."""
     clip = reader.clips[number]
     gap = _shortest_gap(clip)
     step = gap or min(1, clip.num_frames - 1)
     parts: list[PairPart] = ["image", "flow"] if gap else ["image"]
     if step and (not gap or isinstance(method, FrameReconstructor)):
         parts.append("later_image")
-    frames = [max(0, -step) + place for place in spread(clip.num_frames - abs(step), FRAMES_PER_CLIP)]
+    paired = range(max(0, -step), clip.num_frames - max(0, step))
+    candidates = [frame for frame in within or paired if frame in paired]
+    frames = [candidates[place] for place in spread(len(candidates), FRAMES_PER_CLIP)]
     pairs = [reader.read_pair(number, frame, step or 1, parts) for frame in frames]
     images = torch.stack([pair.image for pair in pairs]).to(device).float()
     flow = _flow_of(pairs, device) if step else None

@@ -10,7 +10,9 @@ import pytest
 import torch
 
 from model.errors import InputError
-from model.fitting import ClipNetwork, FitOptions, LightAdamW, centred, fit_clip, otsu_threshold
+from model.fitting import LightAdamW, seeded
+from model.video._masks import otsu_threshold, recentre
+from model.video.stages.colour_self_training import ColourNetwork, ColourSelfTraining
 
 
 def test_a_fitted_network_is_better_than_the_masks_it_learned_from() -> None:
@@ -23,10 +25,9 @@ def test_a_fitted_network_is_better_than_the_masks_it_learned_from() -> None:
         rows = slice(20, 32) if index % 2 else slice(32, 44)  # half of the object rests, now one, now the other
         given[index, rows, left : left + 24] = 1
         given[index, :12, 8 * index : 8 * index + 8] = 1  # something else seems to move
-    options = FitOptions(base_channels=8)
     torch.manual_seed(0)
-    network = ClipNetwork(options.base_channels)
-    fit_clip(network, images, given, options, num_steps=150)
+    network = ColourNetwork(8)
+    ColourSelfTraining().train(network, images, given, torch.ones(12), 150)
     with torch.no_grad():
         soft = network(images.float())
     found = soft > otsu_threshold(soft)
@@ -42,7 +43,7 @@ def test_light_adamw_makes_the_same_steps_as_the_optimiser_of_torch() -> None:
     torch.manual_seed(0)
     network = torch.nn.Linear(3, 2)
     peer = copy.deepcopy(network)
-    optimiser, expected = LightAdamW(network), torch.optim.AdamW(peer.parameters(), weight_decay=0.01)
+    optimiser, expected = LightAdamW(network.parameters()), torch.optim.AdamW(peer.parameters(), weight_decay=0.01)
     for rate in (0.1, 0.05, 0.02):
         x = torch.randn(5, 3)
         for trained in (network, peer):
@@ -57,9 +58,9 @@ def test_light_adamw_makes_the_same_steps_as_the_optimiser_of_torch() -> None:
 def test_a_fit_does_without_the_compiler_of_torch_which_takes_seconds_to_import() -> None:
     code = """
 import sys, torch
-from model.fitting import ClipNetwork, FitOptions, fit_clip
-images = torch.zeros(1, 3, 32, 32, dtype=torch.uint8)
-fit_clip(ClipNetwork(1), images, torch.zeros(1, 32, 32), FitOptions(), num_steps=1)
+from model.fitting import fit
+weight = torch.ones(1, requires_grad=True)
+fit([weight], lambda step: weight.sum(), num_steps=1, learning_rate=0.1)
 sys.exit("torch._dynamo" in sys.modules)
 """
     subprocess.run([sys.executable, "-c", code], check=True)
@@ -71,11 +72,20 @@ def test_the_threshold_lies_between_the_two_kinds_of_values() -> None:
     soft = torch.cat([dark, bright]).clamp(0, 1)
     threshold = otsu_threshold(soft)
     assert dark.max() - 0.05 < threshold < bright.min() + 0.05
-    stretched = centred(soft, threshold)
+    stretched = recentre(soft, threshold)
     assert torch.equal(stretched > 0.5, soft > threshold)
-    assert torch.equal(centred(torch.tensor([0.0, threshold, 1.0]), threshold), torch.tensor([0.0, 0.5, 1.0]))
+    assert torch.equal(recentre(torch.tensor([0.0, threshold, 1.0]), threshold), torch.tensor([0.0, 0.5, 1.0]))
 
 
 def test_options_that_can_not_work_are_refused() -> None:
     with pytest.raises(InputError, match="at least 1"):
-        FitOptions(first_steps=0)
+        ColourSelfTraining(first_steps=0)
+
+
+def test_seeding_is_repeatable_and_restores_the_generator() -> None:
+    before, draws = torch.get_rng_state(), []
+    for _ in range(2):
+        with seeded(3):
+            draws.append(torch.rand(4))
+    assert torch.equal(*draws)
+    assert torch.equal(torch.get_rng_state(), before)

@@ -8,10 +8,10 @@ import pytest
 from PIL import Image
 
 import gwm
+from model.video.stages.objectness import ObjectnessPrior
 from pipelines.commands.output import notable, segment
 from pipelines.masks import choose_options
 from tasks.errors import ConfigError, InputError
-from tasks.segmentation import ThingsOptions
 from tasks.tracking import MOTION_MODEL, THINGS_MODEL
 
 
@@ -20,7 +20,7 @@ from tasks.tracking import MOTION_MODEL, THINGS_MODEL
     [
         (None, {"adapt_steps": 20}, "adapt_steps=20 without a model"),
         (None, {"crf": "gwm"}, "crf=gwm without a model"),
-        (str(MOTION_MODEL), {"quick": True}, "quick with a model that learned no things"),
+        (str(MOTION_MODEL), {"quick": True}, "quick does not apply to a model of the method"),
     ],
 )
 def test_options_that_do_not_go_together(model: str | None, given: dict[str, Any], message: str) -> None:
@@ -32,12 +32,12 @@ def test_options_that_do_not_go_together(model: str | None, given: dict[str, Any
 
 def test_a_model_that_learned_things_is_looked_through_as_closely_as_wanted() -> None:
     options = choose_options(str(THINGS_MODEL), quick=True, adapt_steps=0, formats=None, crf="rcf", resting=True)
-    assert options.fit == ThingsOptions(stride=6, resting=True)
-    assert options.crf == "rcf"
+    assert ObjectnessPrior(keyframe_stride=6, include_stationary=True) in options.preset.stages
+    assert options.preset.crf == "rcf"
 
 
 def test_python_refuses_them_too() -> None:
-    with pytest.raises(InputError, match="quick with a model that learned no things"):
+    with pytest.raises(InputError, match="quick does not apply to a model of the method"):
         gwm.segment(Image.new("RGB", (64, 40)), model=str(MOTION_MODEL), quick=True)
     with pytest.raises(InputError, match=r"min_size=2\.0: expected a fraction"):
         gwm.segment("holiday.mp4", min_size=2)

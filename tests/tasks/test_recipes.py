@@ -12,7 +12,7 @@ import pytest
 import torch
 
 from model.methods.things import Things, ThingsConfig
-from model.objects import ObjectFeatures
+from model.video import InstanceEmbedding
 from model.weights import load_state_dict, saved_source
 from pipelines.recipes import main
 from pipelines.runtime import EXPERIMENTS
@@ -95,7 +95,7 @@ def test_object_features_learn_to_separate_objects(results: Path, things: Things
     metrics = train_object_features(results, things, out, {"recipe": "test"}, num_composites=15, num_steps=40)
     assert metrics["last_loss"] < 0.7 * metrics["first_loss"]
     assert metrics["held_out_auc"] > 0.9
-    ObjectFeatures(64).load_state_dict(load_state_dict(out))
+    InstanceEmbedding(64).load_state_dict(load_state_dict(out))
     assert json.loads(saved_source(out)) == {
         "recipe": "test",
         "num_composites": 15,

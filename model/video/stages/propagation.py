@@ -16,7 +16,7 @@ from model.video._masks import Cue, logit_mean
 
 @dataclass(frozen=True, kw_only=True)
 class Propagation(Stage):
-    """Adds the cue ``appearance``: the fusion of all keyframe cues, extended to every frame, with their total weight."""
+    """Adds the cue ``appearance``: the fused keyframe cues, extended to every frame, with their total weight."""
 
     def run(self, chunk: Chunk) -> None:
         """Propagate the keyframe cues, if there are any."""

@@ -16,7 +16,6 @@ import cv2
 import numpy as np
 from numpy.typing import NDArray
 
-from model.optical_flow import GAP_PRESETS
 from tasks.decoding.images import load_picture
 from tasks.errors import DatasetError, FootageError
 from tasks.evaluation.benchmarks._files import (
@@ -137,5 +136,4 @@ FBMS59 = BenchmarkFamily(
         )
     },
     headline_protocol="gwm-frames",
-    saliency_gaps=GAP_PRESETS["fbms"],
 )

@@ -94,14 +94,12 @@ class BenchmarkFamily:
     copies: number of annotated frames of each published sequence, by the name of the copy where several are in use.
     num_images: published number of still images; None for videos.
     headline_protocol: how the headline is averaged, a key of ``model.metrics.video.PROTOCOLS``.
-    saliency_gaps: frame gaps whose optical flow shows what moves; None takes the default of ``ClipOptions``.
     """
 
     read: Callable[[str], dict[str, BenchmarkSequence]]
     copies: Mapping[str, Mapping[str, int]] = field(default_factory=dict)
     num_images: int | None = None
     headline_protocol: str = "gwm"
-    saliency_gaps: tuple[int, ...] | None = None
 
     @property
     def of_images(self) -> bool:

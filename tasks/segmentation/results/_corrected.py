@@ -15,14 +15,13 @@ from numpy.typing import NDArray
 from model.foreground import Grouping
 from tasks.errors import FootageError
 from tasks.footage import DecodeOptions, FootageItem, iterate_frames
-from tasks.segmentation.masks import SegmentedFrame
 from tasks.segmentation.provenance import PROVENANCE_FILE, parse_provenance
 from tasks.segmentation.results._finished import read_any_summary
 from tasks.segmentation.results._formats import add_formats
 from tasks.segmentation.results._records import objects_of, write_records
 from tasks.segmentation.results._relink import footage_of
 from tasks.segmentation.results._result_folder import RESULT_FILE
-from tasks.segmentation.results._write import ClipSummary, DrawnFrame, write_drawn
+from tasks.segmentation.results._write import ClipSummary, DrawnFrame, SegmentedFrame, write_drawn
 from tasks.visualisation.pictures import objects_overlay
 
 _SMALLER = 4  # times: the segments on the page

@@ -30,8 +30,8 @@ from numpy.typing import NDArray
 from tasks.compute import prefetched
 from tasks.errors import InputError
 from tasks.footage import DecodeOptions, FootageItem, Frame, base_name, iterate_frames
+from tasks.prediction import FRAMES_AHEAD
 from tasks.segmentation.objects import OBJECT_FOLDER, FoundObject, read_ids
-from tasks.segmentation.pieces import FRAMES_AHEAD
 from tasks.segmentation.results._write import ClipSummary, open_video
 from tasks.visualisation.pictures import ids_in
 from tasks.visualisation.video import Codec, VideoWriter

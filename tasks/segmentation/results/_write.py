@@ -18,15 +18,16 @@ import numpy as np
 from numpy.typing import NDArray
 from PIL import Image
 from PIL.PngImagePlugin import PngInfo
+from torch import Tensor
 
 from model.foreground import Grouping
+from model.video import FramePrediction
 from tasks.compute import prefetched
 from tasks.decoding import MAX_AUDIO_TRACKS, VideoInfo
-from tasks.footage import DecodeOptions, FootageItem, FootageKind, iterate_audio, probe
-from tasks.segmentation.masks import MaskRefiner, SegmentedFrame, divided_masks
+from tasks.footage import DecodeOptions, FootageItem, FootageKind, Frame, iterate_audio, probe
+from tasks.prediction import FRAMES_AHEAD
 from tasks.segmentation.measures import FrameMeasures
 from tasks.segmentation.objects import OBJECT_FOLDER, FoundObject, ObjectTally
-from tasks.segmentation.pieces import FRAMES_AHEAD
 from tasks.segmentation.provenance import CHUNK, MaskModel, MaskProvenance
 from tasks.segmentation.results._object_cards import ObjectCard, ObjectCards
 from tasks.training.adaptation import AdaptationRecord
@@ -38,6 +39,21 @@ MASK_FOLDER = "masks"
 _FRAME_RATES = (24.0, 1000.0)  # where the footage does not tell its own; the highest that VideoWriter takes
 _NUM_PICTURED = 6  # rows of pictures on the page, at least, and less than twice as many
 _PICTURE_HEIGHT = 200
+
+
+@dataclass(frozen=True, kw_only=True, eq=False)
+class SegmentedFrame:
+    """A frame with the probabilities [k, h, w] of its segments, and the foreground among them.
+
+    ``first`` marks the first frame of a chunk. ``confidence`` is that of each object of the chunk.
+    """
+
+    frame: Frame
+    probabilities: Tensor
+    grouping: Grouping
+    first: bool
+    confidence: Mapping[int, float]
+
 
 DrawnFrame = tuple[SegmentedFrame, NDArray[np.bool_], NDArray[np.uint8], Picture]
 """A frame with its mask, the ids of the objects in it, and its overlay."""
@@ -126,11 +142,10 @@ class ClipSummary:
 
 def write_clip(
     item: FootageItem,
-    frames: Iterable[SegmentedFrame],
+    frames: Iterable[tuple[Frame, FramePrediction]],
     folder: Path,
     decode: DecodeOptions,
     *,
-    refiner: MaskRefiner | None = None,
     provenance: MaskProvenance | None = None,
     on_frame: Callable[[int], None] | None = None,
 ) -> ClipSummary:
@@ -138,8 +153,7 @@ def write_clip(
 
     provenance: written into every mask. on_frame: gets the number of frames written so far.
     """
-    summary = write_drawn(item, _draw(frames, refiner), folder, decode, provenance=provenance, on_frame=on_frame)
-    return replace(summary, crf=refiner.name if refiner else None)
+    return write_drawn(item, _draw(frames), folder, decode, provenance=provenance, on_frame=on_frame)
 
 
 def write_drawn(
@@ -237,10 +251,19 @@ def png_bytes(picture: NDArray[np.uint8], text: str | None = None, palette: NDAr
     return stream.getvalue()
 
 
-def _draw(frames: Iterable[SegmentedFrame], refiner: MaskRefiner | None) -> Iterator[DrawnFrame]:
-    """Yield every frame with its mask, the objects in it and its overlay."""
-    for each, mask, ids in divided_masks(frames, refiner):
-        yield each, mask, ids, objects_overlay(each.frame.image, ids, numbered=max(each.confidence, default=1) > 1)
+def _draw(frames: Iterable[tuple[Frame, FramePrediction]]) -> Iterator[DrawnFrame]:
+    """Add the overlay to every frame."""
+    chunk = None
+    for frame, found in frames:
+        each = SegmentedFrame(
+            frame=frame,
+            probabilities=found.segments,
+            grouping=found.chunk.grouping,
+            first=found.chunk is not chunk,
+            confidence=found.confidence,
+        )
+        chunk, numbered = found.chunk, max(found.confidence, default=1) > 1
+        yield each, found.mask, found.ids, objects_overlay(frame.image, found.ids, numbered=numbered)
 
 
 class _PageRows:

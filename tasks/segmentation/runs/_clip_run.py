@@ -1,22 +1,22 @@
-"""Segments one clip after another into their folders, with what all of them have in common."""
+"""Segments clips into their result folders, one after another."""
 
 from __future__ import annotations
 
 import time
 from collections.abc import Callable, Collection, Iterable, Iterator
-from contextlib import ExitStack
+from contextlib import ExitStack, closing
 from dataclasses import dataclass, replace
+from functools import partial
 from pathlib import Path
 
+from model.foreground import group_mask
 from model.optical_flow import OpticalFlowEstimator
-from tasks.compute import prefetched
+from model.types import Segmentation
+from model.video import ChunkResult, FrameBatch, Image, VideoPredictor, presets, resize_mask
 from tasks.errors import FootageError, Rejection
-from tasks.footage import FootageItem, Frame, iterate_frames, probe
+from tasks.footage import FootageItem
+from tasks.prediction import ClipPlan, build_predictor, footage_clip, plan_clip, predict_clip
 from tasks.release import RELEASE
-from tasks.segmentation.masks import ClipSegments, MaskRefiner, build_refiner
-from tasks.segmentation.motion import ClipSegmenter
-from tasks.segmentation.objects import ObjectNumbers
-from tasks.segmentation.pieces import FRAMES_AHEAD, THUMBNAIL_SIDE, Pictures, find_pictures, join_pieces, pieces_of
 from tasks.segmentation.provenance import MaskProvenance, provenance_of
 from tasks.segmentation.results import (
     ClipCard,
@@ -33,35 +33,37 @@ from tasks.segmentation.results import (
     write_records,
     write_summary,
 )
-from tasks.segmentation.runs._options import FRAME_RATE, SegmentOptions, choose_stride
-from tasks.segmentation.runs._progress import Counter, Preview, SegmentProgress
-from tasks.segmentation.runs._shared_pieces import LEAST_FRAMES, LongClip, PieceWorkers
+from tasks.segmentation.runs._options import SegmentOptions
+from tasks.segmentation.runs._parallel_chunks import MIN_FRAMES, ChunkWorkers, LongClip
+from tasks.segmentation.runs._progress import ProgressCounter, SegmentProgress
 from tasks.segmentation.runs._workers import ClipTask
-from tasks.segmentation.things import FittingSegmenter, ThingsOptions
 from tasks.storage import location
 from tasks.tracking import LoadedModel
 from tasks.training.adaptation import AdaptationOptions, AdaptationRecord, ClipAdapter
+from tasks.visualisation.pictures import overlay
 
-_STRONG_MOTION = 100.0
-"""Of 255, where two pictures differ most: so much changes at the edges of a thing of clear contrast."""
+_STRONG_CHANGE = 100.0  # of 255, between frames: typical at the edges of a moving object with clear contrast
 
-_DOUBT = "nothing found although much moves: if it is more than the camera, "
-
-_UNCORRECTED = "segmented anew without what was corrected before: open and save it in gwm review, which repeats that"
+_EMPTY = "no object was found although the image changes strongly: if more than the camera moves, "
+_ADVICE = {
+    presets.NO_FEATURES_QUICK.name: "run it again without --quick",
+    presets.DEFAULT.name: "run it again with --resting, which also segments stationary objects",
+    presets.QUICK.name: "run it again with --resting, which also segments stationary objects",
+}
+_UNCORRECTED = "segmented again without the earlier corrections: open and save it in gwm review to reapply them"
 
 
 @dataclass(frozen=True, kw_only=True)
 class ClipRun:
-    """What the clips of one call have in common. sharing: where the pieces of long clips are segmented at once."""
+    """What the clips of one ``segment`` call have in common. ``chunk_workers`` take the chunks of long clips."""
 
     model: LoadedModel
-    segmenter: ClipSegmenter
-    refiner: MaskRefiner | None
+    predictor: VideoPredictor
     adapter: ClipAdapter | None
     options: SegmentOptions
     results: ResultFolder
     on_progress: Callable[[SegmentProgress], None]
-    sharing: PieceWorkers | None = None
+    chunk_workers: ChunkWorkers | None = None
 
     @classmethod
     def build(
@@ -76,8 +78,7 @@ class ClipRun:
     ) -> ClipRun:
         return cls(
             model=model,
-            segmenter=build_segmenter(model, estimator, options, device),
-            refiner=build_refiner(options.crf, max_side=options.crf_max_side),
+            predictor=build_predictor(options.config, model, estimator, device),
             adapter=ClipAdapter(model, estimator, adaptation, device=device) if adaptation else None,
             options=options,
             results=ResultFolder(location(out)),
@@ -85,7 +86,7 @@ class ClipRun:
         )
 
     def segment_or_reject(self, task: ClipTask) -> ClipCard | Rejection:
-        """Segment a clip into a folder that has one of the names; return a rejection where it can not be used."""
+        """Segment a clip into the first of its folder names that is free; return a rejection for unusable footage."""
         item = task.item
         try:
             with self.results.taken(task.names, item.uri) as name:
@@ -96,18 +97,20 @@ class ClipRun:
             return Rejection(source=item.uri, reason=error.reason, detail=error.detail)
 
     def segment(self, item: FootageItem, progress: SegmentProgress) -> ClipSummary:
-        """Return what an earlier run with the same options made of the clip; else segment it."""
-        reference, crf, estimator = self.options.model_reference, self.options.crf, self.segmenter.estimator
-        origin = provenance_of(item, self.model, reference, adapted_steps=None, crf=crf)
-        flow = estimator and (estimator.name, estimator.weights_sha256)
-        of_release = origin.model_copy(update={"project_version": RELEASE})  # a new commit alone recomputes nothing
+        """Segment a clip, unless an earlier run has done so with the same options."""
+        options, estimator = self.options, self.predictor.networks.flow_estimator
+        origin = provenance_of(item, self.model, options.model_reference, adapted_steps=None, crf=options.preset.crf)
         request = name_request(
-            of_release, replace(self.options, formats=(), chosen=()), flow, self.adapter and self.adapter.options
+            origin.model_copy(update={"project_version": RELEASE}),  # a new commit alone recomputes nothing
+            options.config,
+            options.decode,
+            estimator and (estimator.name, estimator.weights_sha256),
+            self.adapter and self.adapter.options,
         )
         finished = read_summary(self.results.place / item.clip, request)
         if finished is None:
             finished = self._segment(item, progress, origin, request)
-        elif missing_formats(finished, self.options.formats, self.options.chosen):
+        elif missing_formats(finished, options.formats, options.chosen):
             with self.results.scratch(item.clip) as folder:
                 self.results.fetch(item.clip, folder)
                 finished = self._export(item, folder, finished, progress)
@@ -115,8 +118,8 @@ class ClipRun:
                 self.results.publish(folder, item.clip)
         else:
             self.on_progress(replace(progress, stage="writing", frames_done=finished.num_frames, share=1.0))
-        absent = set(self.options.chosen) - {each.id for each in finished.objects}
-        return replace(finished, doubt=_name_objects(finished, absent)) if absent else finished
+        absent = set(options.chosen) - {each.id for each in finished.objects}
+        return replace(finished, doubt=_absent_objects_warning(finished, absent)) if absent else finished
 
     def _export(self, item: FootageItem, folder: Path, summary: ClipSummary, progress: SegmentProgress) -> ClipSummary:
         """Write the formats that the clip does not have yet."""
@@ -134,102 +137,80 @@ class ClipRun:
     def _segment(
         self, item: FootageItem, progress: SegmentProgress, origin: MaskProvenance, request: str
     ) -> ClipSummary:
-        """Adapt the model if asked, segment one clip and publish its folder."""
-        started = time.monotonic()
-        decode, fit = self.options.decode, self.options.fit
-        segmenter, record = self._adapt(item)
+        """Adapt the model if requested, segment one clip and publish its folder."""
+        started, decode, config = time.monotonic(), self.options.decode, self.predictor.config
+        predictor, record = self._adapt(item)
         if record is not None and record.skipped is None:
             origin = origin.model_copy(update={"adapted_steps": record.num_steps})
         self.on_progress(progress)
-        header, pictures = probe(item), self._look_through(item)
-        count = round((header.num_frames or 0) * pictures.distinct)
-        rate = (decode.fps or header.frame_rate or FRAME_RATE) * pictures.distinct
-        segmenter = segmenter.of_one_clip(choose_stride(count, rate, fine=self.options.fine))
-        counter = Counter(progress, header.num_frames, pictures.distinct, fit is not None, self.on_progress)
-        numbers = ObjectNumbers(self.options.objects, rate)
-
+        clip = footage_clip(item, decode)
+        plan = plan_clip(predictor, clip)
+        has_fitting = any(stage.relative_cost for stage in config.stages)
+        distinct = plan.duplicates.distinct_fraction
+        counter = ProgressCounter(progress, clip.num_frames, distinct, has_fitting, self.on_progress)
         with ExitStack() as stack:
             folder = stack.enter_context(self.results.scratch(item.clip))
-            again = stack.enter_context(prefetched(iterate_frames(item, decode), FRAMES_AHEAD))
-            is_long = count >= LEAST_FRAMES and self.adapter is None
-            shared = self.sharing if is_long else None
-            pieces = self._segment_pieces(item, segmenter, pictures.copies, counter, stack, shared)
-            summary = write_clip(
-                item,
-                join_pieces(pieces, again, pictures.copies, numbers),
-                folder,
-                decode,
-                refiner=self.refiner,
-                provenance=origin,
-                on_frame=counter.written,
-            )
+            segment_chunk = partial(self._segment_chunk, predictor, counter)
+            chunks = self._parallel_chunks(item, plan, counter, stack)
+            frames = predict_clip(predictor, clip, plan, segment_chunk=segment_chunk, chunks=chunks)
+            stack.enter_context(closing(frames))
+            summary = write_clip(item, frames, folder, decode, provenance=origin, on_frame=counter.written)
             is_corrected = self.results.keep_corrections(item.clip, folder)
-            doubt = _UNCORRECTED if is_corrected else find_doubt(summary, pictures, self.options)
+            change = plan.duplicates.median_change
+            warning = _UNCORRECTED if is_corrected else empty_result_warning(summary, change, self.options)
             summary = self._export(item, folder, summary, progress)
-            summary = replace(summary, seconds=time.monotonic() - started, adaptation=record, doubt=doubt)
-            write_records(folder, summary, record_of(summary, self.model), origin, request)
+            seconds = time.monotonic() - started
+            summary = replace(summary, seconds=seconds, adaptation=record, doubt=warning, crf=config.crf)
+            write_records(folder, summary, {**record_of(summary, self.model), "preset": config.name}, origin, request)
             self.results.publish(folder, item.clip)
         return summary
 
-    def _segment_pieces(
-        self,
-        item: FootageItem,
-        segmenter: ClipSegmenter,
-        copies: frozenset[int],
-        counter: Counter,
-        stack: ExitStack,
-        shared: PieceWorkers | None,
-    ) -> Iterator[ClipSegments]:
-        """Return what is found in each piece, in order. stack: closes what this takes. shared: with these processes."""
-        if shared:
-            clip = LongClip(item=item, decode=self.options.decode, copies=copies, stride=segmenter.options.stride)
-            if found := stack.enter_context(shared.segmented(clip)):
-                return map(counter.take, found)
-        small = iterate_frames(item, self.options.decode.at_most(segmenter.largest_side))
-        frames = stack.enter_context(prefetched(small, FRAMES_AHEAD))
+    def _segment_chunk(
+        self, predictor: VideoPredictor, counter: ProgressCounter, frames: Iterable[Image], *, stride: int
+    ) -> ChunkResult:
+        """Segment a chunk in this process. Its first frame becomes the preview, if the foreground is known by then."""
 
-        def segment_piece(piece: Iterable[Frame]) -> ClipSegments:
-            counter.begin_piece()
-            preview = Preview(self.results, counter, segmenter.foreground)
-            images = preview.watch(frame.image for frame in piece)
-            return segmenter.segment_clip(images, on_batch=preview, on_frame=counter.segmented, on_fit=counter.fitted)
+        def preview(batch: FrameBatch, segmentation: Segmentation) -> None:
+            if batch.start == 0 and (foreground := predictor.networks.fixed_foreground):
+                image, soft = batch.images[0], group_mask(segmentation.probabilities[0].cpu(), foreground)
+                counter.preview = self.results.write_preview(
+                    overlay(image, (resize_mask(soft, image.shape[:2]) > 0.5).numpy())
+                )
 
-        return map(segment_piece, pieces_of(frames, copies))
+        return counter.finished(
+            predictor.segment_chunk(
+                frames, stride=stride, on_batch=preview, on_frames=counter.segmented, on_progress=counter.fitted
+            )
+        )
 
-    def _adapt(self, item: FootageItem) -> tuple[ClipSegmenter, AdaptationRecord | None]:
+    def _parallel_chunks(
+        self, item: FootageItem, plan: ClipPlan, counter: ProgressCounter, stack: ExitStack
+    ) -> Iterator[ChunkResult] | None:
+        """Return the chunks of a long clip from Ray workers, which ``stack`` stops; None to segment them here."""
+        if self.chunk_workers is None or self.adapter is not None or plan.num_frames < MIN_FRAMES:
+            return None
+        chunks = stack.enter_context(
+            self.chunk_workers.segment(LongClip(item=item, decode=self.options.decode, plan=plan))
+        )
+        return chunks and map(counter.finished, chunks)
+
+    def _adapt(self, item: FootageItem) -> tuple[VideoPredictor, AdaptationRecord | None]:
         if self.adapter is None:
-            return self.segmenter, None
+            return self.predictor, None
         method, record = self.adapter.adapt(item, self.options.decode)
-        return self.segmenter.with_method(method), record
-
-    def _look_through(self, item: FootageItem) -> Pictures:
-        small = self.options.decode.at_most(THUMBNAIL_SIDE)
-        with prefetched(iterate_frames(item, small), FRAMES_AHEAD) as frames:
-            return find_pictures(frame.image for frame in frames)
+        return self.predictor.with_segmenter(method), record
 
 
-def build_segmenter(
-    model: LoadedModel, estimator: OpticalFlowEstimator | None, options: SegmentOptions, device: str
-) -> ClipSegmenter:
-    """Return what segments the frames of clips."""
-    segmenter = ClipSegmenter(model.method, estimator, options.clip, roles=model.roles, device=device)
-    return FittingSegmenter(segmenter, options.fit) if options.fit and estimator else segmenter
+def _absent_objects_warning(summary: ClipSummary, absent: Collection[int]) -> str:
+    present = ", ".join(str(each.id) for each in summary.objects) or "none"
+    return f"no object {', '.join(map(str, sorted(absent)))} to show: this clip has {present}"
 
 
-def _name_objects(summary: ClipSummary, absent: Collection[int]) -> str:
-    there = ", ".join(str(each.id) for each in summary.objects) or "none"
-    return f"no object {', '.join(map(str, sorted(absent)))} to show: this clip has {there}"
-
-
-def find_doubt(summary: ClipSummary, pictures: Pictures, options: SegmentOptions) -> str | None:
-    """Say why the masks of a clip may be wrong, and what to try; None where nothing tells against them."""
+def empty_result_warning(summary: ClipSummary, frame_change: float, options: SegmentOptions) -> str | None:
+    """Return what to try if all masks are empty although the frames change by ``frame_change`` of 255; else None."""
     if summary.mean_share == 0 and summary.kind == "image" and options.model_reference is None:
         folder = summary.source.rpartition("/")[0]
-        return f"a single picture shows no motion: if it is a frame of a video, name the folder of its frames, {folder}"
-    if summary.mean_share > 0 or pictures.change < _STRONG_MOTION:
+        return f"a single image shows no motion: if it is a frame of a video, name the folder of its frames, {folder}"
+    if summary.mean_share > 0 or frame_change < _STRONG_CHANGE:
         return None
-    if options.fit is None and options.model_reference is None:
-        return f"{_DOUBT}run it again without --quick"
-    if isinstance(options.fit, ThingsOptions):
-        return f"{_DOUBT}run it again with --resting, which marks what could move"
-    return f"{_DOUBT}train a model on such footage and name it with --model"
+    return _EMPTY + _ADVICE.get(options.preset.name, "train a model on such footage and name it with --model")

@@ -24,15 +24,15 @@ from dataclasses import dataclass, field, replace
 from pathlib import Path
 
 from model.optical_flow import OpticalFlowEstimator
+from model.video import VideoPredictor
 from tasks.compute.shares import Needs
 from tasks.errors import ConfigError, FootageError, Rejection, StorageError, describe_away
 from tasks.footage import FootageItem, discover, possible_names
-from tasks.segmentation.motion import ClipSegmenter
 from tasks.segmentation.results import ClipCard, ResultFolder, require_formats, write_gallery
 from tasks.segmentation.runs._clip_run import ClipRun
 from tasks.segmentation.runs._options import SegmentOptions
+from tasks.segmentation.runs._parallel_chunks import MAX_WORKERS, MIN_WORKERS, ChunkWorkers, is_long
 from tasks.segmentation.runs._progress import SegmentProgress
-from tasks.segmentation.runs._shared_pieces import LEAST_PROCESSES, MOST_PROCESSES, PieceWorkers, is_long
 from tasks.segmentation.runs._workers import LEAST_CLIPS, ClipTask, ClipWorkers, needs_of_clip, room_for
 from tasks.settings import Settings
 from tasks.storage import location, patiently
@@ -84,8 +84,8 @@ def segment(
     require_formats(options.formats, options.chosen)
     found = patiently(lambda: discover(inputs))
     run = ClipRun.build(model, out, estimator, options, adaptation, device, on_progress)
-    if workers and room_for(MOST_PROCESSES, workers.needs, workers.settings) >= LEAST_PROCESSES:
-        run = replace(run, sharing=workers.pieces)
+    if workers and room_for(MAX_WORKERS, workers.needs, workers.settings) >= MIN_WORKERS:
+        run = replace(run, chunk_workers=workers.chunks)
     tasks, outcomes = clip_tasks(found.items), _Outcomes(run.results, found.rejections, on_progress)
 
     def segment_rest() -> Sequence[Rejection]:
@@ -214,9 +214,9 @@ class SegmentJob:
             )
         return self._run(device).segment_or_reject
 
-    def segmenter(self, device: str) -> ClipSegmenter:
-        """Return what segments frames."""
-        return self._run(device).segmenter
+    def predictor(self, device: str) -> VideoPredictor:
+        """Load the networks and return their predictor."""
+        return self._run(device).predictor
 
     def _run(self, device: str) -> ClipRun:
         model, flow = self.load(device)
@@ -226,5 +226,5 @@ class SegmentJob:
 def workers_for(job: SegmentJob, settings: Settings) -> ClipWorkers[ClipCard]:
     """Return where ``segment`` finds room for many clips at once."""
     job = job.for_workers()
-    pieces = PieceWorkers(build=job.segmenter, needs=job.needs, settings=settings)
-    return ClipWorkers(start=job.start, needs=job.needs, settings=settings, pieces=pieces)
+    chunks = ChunkWorkers(build=job.predictor, needs=job.needs, settings=settings)
+    return ClipWorkers(start=job.start, needs=job.needs, settings=settings, chunks=chunks)

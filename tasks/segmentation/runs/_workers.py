@@ -14,7 +14,7 @@ from tasks.compute import available_memory, num_cpus, own_device, usable, use_th
 from tasks.compute.shares import Needs, PoolResources, share_out
 from tasks.errors import Rejection
 from tasks.footage import FootageItem
-from tasks.segmentation.runs._shared_pieces import PieceWorkers
+from tasks.segmentation.runs._parallel_chunks import ChunkWorkers
 from tasks.settings import Settings
 from tasks.weights.optical_flow import uses_device
 
@@ -73,13 +73,13 @@ class ClipWorkers(Generic[Done]):
     """Where there is work on many clips at once.
 
     start: gets a device, once in every process, and returns what does the work on a clip. needs: of a process.
-    pieces: where a few long clips are shared out.
+    chunks: where a few long clips are shared out.
     """
 
     start: Callable[[str], Callable[[ClipTask], Done | Rejection]]
     needs: Needs
     settings: Settings
-    pieces: PieceWorkers | None = None
+    chunks: ChunkWorkers | None = None
 
     def are_worth_it(self, num_clips: int) -> bool:
         """Return whether several processes are done sooner than this one."""

@@ -29,7 +29,6 @@ from tasks.evaluation._scores import (
 )
 from tasks.evaluation._sequence import SequenceResult
 from tasks.evaluation.benchmarks import Benchmark, BenchmarkSequence, open_benchmark
-from tasks.segmentation import ClipOptions
 from tasks.settings import Settings
 from tasks.tracking import find_or_create_run
 from tasks.tracking._runs import mlflow_client
@@ -138,22 +137,10 @@ def test_frames_without_any_object_count_as_each_protocol_has_it(benchmark_of_tw
     assert "–" in alone.to_html()
 
 
-def test_benchmarks_set_headline_and_gaps(
-    benchmark_of_two: Benchmark, model_uri: str, monkeypatch: pytest.MonkeyPatch
-) -> None:
-    seen: list[ClipOptions | None] = []
-
-    class Spy(SequenceWorker):
-        def __init__(self, job: EvaluationJob, *others: object) -> None:
-            seen.append(job.clip)
-            super().__init__(job, *others)
-
-    monkeypatch.setattr("tasks.evaluation._evaluate.SequenceWorker", Spy)
-    family = replace(benchmark_of_two.family, saliency_gaps=(3, -3), headline_protocol="gwm-frames")
+def test_benchmarks_set_the_headline(benchmark_of_two: Benchmark, model_uri: str) -> None:
+    family = replace(benchmark_of_two.family, headline_protocol="gwm-frames")
     as_fbms, job = replace(benchmark_of_two, family=family), EvaluationJob(model_uri=model_uri, num_pictured=0)
     report = evaluate(job, as_fbms).report
-    evaluate(replace(job, clip=ClipOptions(gaps=(1,))), as_fbms)
-    assert seen == [ClipOptions(gaps=(3, -3)), ClipOptions(gaps=(1,))]
     assert report.headline.protocol == "gwm-frames"
     j = [value for sequence in report.sequences for value in sequence.values("J", LABEL_FREE, "gwm")[:-1]]
     assert report.headline.value == pytest.approx(np.mean(j))

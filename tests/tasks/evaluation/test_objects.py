@@ -26,7 +26,7 @@ from tasks.segmentation import SegmentOptions
 from tasks.segmentation.results._formats import run_lengths
 from tests.tasks.support.known_ids import ANNOTATED, FEW, FOUND
 from tests.tasks.support.moving_square import SIDE, ColourMethod, loaded, square_clip
-from tests.tasks.support.two_halves import TwoHalves
+from tests.tasks.support.two_halves import TWO_HALVES
 
 NUM_FRAMES = 5
 LABELS = np.where(ANNOTATED == 255, WHITE, ANNOTATED.astype(np.int32))
@@ -191,8 +191,7 @@ def videos(tmp_path: Path) -> Path:
 
 
 def report_on(benchmark: str, root: Path, work: Path, monkeypatch: pytest.MonkeyPatch) -> ObjectReport:
-    monkeypatch.setattr("tasks.segmentation.runs._clip_run.ClipSegmenter", TwoHalves)
-    model, options = loaded(ColourMethod()), SegmentOptions()
+    model, options = loaded(ColourMethod()), SegmentOptions(preset=TWO_HALVES)
     return evaluate_objects(
         benchmark, str(root), None, model, work, reference="halves", estimator=None, options=options
     )

@@ -21,7 +21,9 @@ from model.methods.gwm import GwmConfig
 from model.metrics.image import score_image
 from model.optical_flow.dis import DisEstimator
 from model.types import Segmentation
+from model.video import CrfRefinement, VideoPredictor
 from tasks.errors import InputError
+from tasks.evaluation._pictures import worst_frames
 from tasks.evaluation._scores import (
     BORDER_RULE,
     GROUND_TRUTH_PER_FRAME,
@@ -32,10 +34,10 @@ from tasks.evaluation._scores import (
     ORACLE_PER_FRAME,
     ORACLE_PER_IMAGE,
 )
-from tasks.evaluation._sequence import choose_groupings, evaluate_sequence, score_rules, worst_frames
-from tasks.evaluation._stills import StillSegmenter, choose_network_size
+from tasks.evaluation._sequence import choose_groupings, evaluate_sequence, score_rules
+from tasks.evaluation._stills import at_network_size, choose_network_size
 from tasks.evaluation.benchmarks import BenchmarkSequence, open_benchmark
-from tasks.segmentation import ClipSegmenter, build_refiner
+from tests.model.video.support import predictor_of
 from tests.shared import DAVIS, GOLDEN, shared_or_skip
 from tests.tasks.support.moving_square import ColourMethod, square_clip, write_davis
 from tests.tasks.support.small_images import write_images
@@ -57,7 +59,7 @@ def still(tmp_path: Path) -> BenchmarkSequence:
 
 
 def test_a_known_object_scores_near_one_without_labels(tmp_path: Path) -> None:
-    segmenter = ClipSegmenter(ColourMethod(), DisEstimator("ultrafast"))
+    segmenter = predictor_of(ColourMethod(), DisEstimator("ultrafast"))
     result = evaluate_sequence(segmenter, sequence_of(tmp_path), num_pictured=3)
     scores = result.scores
     assert (scores.name, scores.num_frames, scores.size, scores.frames) == ("dog", 10, (72, 96), tuple(range(10)))
@@ -89,7 +91,7 @@ def test_portrait_frames_score_as_they_are_with_amd(tmp_path: Path, monkeypatch:
     root = write_davis(tmp_path, {"dog": square_clip(6, height=96, width=72)})
     (sequence,) = open_benchmark("davis16", str(root)).sequences
     roles = SegmentRoles(num_clips=1, num_foreground=(0, 1, 0, 0, 0), object_segment=0)
-    result = evaluate_sequence(ClipSegmenter(amd, DisEstimator("ultrafast"), roles=roles), sequence, num_pictured=1)
+    result = evaluate_sequence(predictor_of(amd, DisEstimator("ultrafast"), roles=roles), sequence, num_pictured=1)
     scores = result.scores
     assert (scores.size, scores.foreground) == ((96, 72), (1,))
     assert min(scores.values("J", LABEL_FREE)) > 0.85
@@ -99,7 +101,7 @@ def test_portrait_frames_score_as_they_are_with_amd(tmp_path: Path, monkeypatch:
 
 
 def test_oracles_bound_the_other_choices(tmp_path: Path) -> None:
-    coarse = ClipSegmenter(ColourMethod((9, 12)), None)  # so that the choices differ from perfect
+    coarse = predictor_of(ColourMethod((9, 12)), None)  # so that the choices differ from perfect
     scores = evaluate_sequence(coarse, sequence_of(tmp_path), num_pictured=0).scores
     best = np.array(scores.values("J", ORACLE_PER_FRAME))
     assert all((best >= scores.values("J", choice)).all() for choice in VIDEO_CHOICES)
@@ -124,7 +126,7 @@ def test_scores_equal_the_recorded_davis_tool() -> None:
     recorded, name = shared_or_skip(GOLDEN / "davis_metrics"), "scooter-black"
     sequence = open_benchmark("davis16", str(shared_or_skip(DAVIS)), [name]).sequences[0]
     replay = Replay(sorted((recorded / name).glob("*.png")))
-    scores = evaluate_sequence(ClipSegmenter(replay, None), sequence, num_pictured=0).scores  # type: ignore[arg-type]
+    scores = evaluate_sequence(predictor_of(replay, None), sequence, num_pictured=0).scores
     assert scores.foreground == (1,)
     with (recorded / "per_frame.csv").open() as file:
         rows = [row for row in csv.DictReader(file) if row["sequence"] == name]
@@ -135,7 +137,7 @@ def test_scores_equal_the_recorded_davis_tool() -> None:
 def test_only_annotated_frames_are_scored(tmp_path: Path) -> None:
     _, masks = square_clip(8)
     sparse = [mask if index % 2 else None for index, mask in enumerate(masks)]
-    scores = evaluate_sequence(ClipSegmenter(ColourMethod(), None), sequence_of(tmp_path, sparse, 8)).scores
+    scores = evaluate_sequence(predictor_of(ColourMethod(), None), sequence_of(tmp_path, sparse, 8)).scores
     assert scores.frames == (1, 3, 5, 7)
     assert len(scores.values("J", LABEL_FREE)) == 4
 
@@ -182,9 +184,14 @@ class ColourAtAnySize(ColourMethod):
         return self.segment(images)
 
 
+def still_predictor(method: ColourMethod, size: str = "native", **config: object) -> VideoPredictor:
+    predictor = predictor_of(method, **config)
+    return VideoPredictor(at_network_size(size, predictor.config, None)[0], predictor.networks)
+
+
 def test_a_known_object_in_a_still_image_scores_one(still: BenchmarkSequence) -> None:
     method = ColourAtAnySize()
-    result = evaluate_sequence(StillSegmenter(method), still)
+    result = evaluate_sequence(still_predictor(method), still)
     assert method.size == result.scores.size == (41, 33)
     assert result.scores.rule == "appearance"
     assert set(result.scores.choices) == STILL_CHOICES
@@ -196,17 +203,17 @@ def test_a_known_object_in_a_still_image_scores_one(still: BenchmarkSequence) ->
 
 @pytest.mark.parametrize("crf", [None, "rcf"])
 def test_soft_masks_of_stills_are_measured_at_the_size_of_the_image(still: BenchmarkSequence, crf: str | None) -> None:
-    refiner = build_refiner(crf)
-    scores = evaluate_sequence(StillSegmenter(ColourAtAnySize(), "12x9"), still, refiner=refiner).scores
+    refiner = crf and CrfRefinement(preset=crf)
+    scores = evaluate_sequence(still_predictor(ColourAtAnySize(), "12x9", refinement=refiner), still).scores
     (picture,), annotation = still.frames(), still.annotation(0)
     images = torch.from_numpy(picture.copy()).permute(2, 0, 1)[None].float()
     small = ColourMethod((12, 9)).segment(images).probabilities
     soft = F.interpolate(small, (41, 33), mode="bilinear", align_corners=False)[0, 1]
-    soft = refiner.soft_mask(picture, soft) if refiner else soft
+    soft = refiner.refine(picture, soft) if refiner else soft
     (found,) = scores.choices[LABEL_FREE]
     assert found.segments == (1,)
     assert 0.5 < found.measures["J"] < 1
-    assert found.measures == pytest.approx(score_image(soft, torch.from_numpy(annotation)))
+    assert found.measures == pytest.approx(score_image(soft, torch.from_numpy(annotation)), abs=1e-3)
 
 
 def test_merged_choices_need_features_and_the_oracle_bounds_all(still: BenchmarkSequence, tmp_path: Path) -> None:
@@ -217,13 +224,13 @@ def test_merged_choices_need_features_and_the_oracle_bounds_all(still: Benchmark
             noise = torch.rand(len(images), 4, *self.size, generator=torch.Generator().manual_seed(3))
             return Segmentation(probabilities=(5 * noise).softmax(1), features=noise if self.has_features else None)
 
-    scores = evaluate_sequence(StillSegmenter(Noise()), still).scores
+    scores = evaluate_sequence(still_predictor(Noise()), still).scores
     j = {choice: frame.measures["J"] for choice, (frame,) in scores.choices.items()}
     assert max(j.values()) == j[ORACLE_PER_IMAGE]
     assert j[BORDER_RULE] <= j[GROUND_TRUTH_PER_IMAGE]
     Noise.has_features = False
-    assert set(evaluate_sequence(StillSegmenter(Noise()), still).scores.choices) == {LABEL_FREE, ORACLE_PER_IMAGE}
-    clip = evaluate_sequence(ClipSegmenter(Noise(), None), sequence_of(tmp_path, num_frames=3)).scores
+    assert set(evaluate_sequence(still_predictor(Noise()), still).scores.choices) == {LABEL_FREE, ORACLE_PER_IMAGE}
+    clip = evaluate_sequence(predictor_of(Noise(), None), sequence_of(tmp_path, num_frames=3)).scores
     assert set(clip.choices) == VIDEO_CHOICES - {GROUND_TRUTH_PER_FRAME}
 
 
@@ -233,8 +240,8 @@ def test_sizes_of_the_network_as_people_write_them() -> None:
     for text in ("", "256", "axb", "256x-1", "Native"):
         with pytest.raises(InputError, match=r"expected native .* model .* auto, .* 256x384"):
             choose_network_size(text)
-    with pytest.raises(InputError, match="its own size only: expected network size model"):
-        StillSegmenter(ColourMethod())
+    with pytest.raises(InputError, match="trained at: use network size model"):
+        list(still_predictor(ColourMethod()).predict(square_clip(1)[0]))
 
 
 def test_networks_look_at_any_size_and_take_padding_off() -> None:

@@ -28,11 +28,12 @@ from tasks.evaluation._scores import GROUND_TRUTH_PER_FRAME
 from tasks.evaluation.benchmarks import open_benchmark
 from tasks.footage._frames import iterate_frames
 from tasks.ingest import IngestJob, IngestWorker, frame_rows, make_recipe, prepare_ingest
-from tasks.segmentation import ClipSegmenter, segment
+from tasks.segmentation import segment
 from tasks.tracking import load_model
 from tasks.training._loader import TrainingLoader
 from tasks.training._step import build_optimiser, train_step
 from tasks.training.adaptation import AdaptationOptions
+from tests.model.video.support import predictor_of
 from tests.tasks.support.moving_square import square_clip, write_davis
 from tests.tasks.support.small_images import write_images
 from tests.tasks.support.tiny_models import saved_model
@@ -152,7 +153,7 @@ def score(kind: str, root: Path) -> str:
         j = [evaluate(job, benchmark).report.headline.value]
     else:
         worker = SequenceWorker(job)
-        worker._segmenter = ClipSegmenter(load_model(job.model_uri).method, estimator_for(kind))
+        worker._predictor = predictor_of(load_model(job.model_uri).method, estimator_for(kind))
         result = worker.run(benchmark.sequences[0])
         assert "optical flow" in result.rows[0].tiles  # pictured all the same
         j = [each for name in result.scores.choices for each in result.scores.values("J", name)]

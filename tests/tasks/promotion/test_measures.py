@@ -13,7 +13,7 @@ from model.types import Segmentation
 from tasks.dataset import open_dataset
 from tasks.dataset.frames import FrameReader
 from tasks.promotion import Evidence, GateRule, decide
-from tasks.promotion._measures import _measured, segment_clips, share_degenerate
+from tasks.promotion._measures import _measured, degenerate_fraction, segment_clips
 from tests.tasks.support.moving_square import loaded
 from tests.tasks.support.training_data import write_dataset
 
@@ -52,4 +52,4 @@ def test_the_model_that_finds_what_moves_is_better(tmp_path: Path) -> None:
     assert decide(compared(0, 1), GateRule()).promote
     assert not decide(compared(1, 0), GateRule()).promote
     assert "100% of its masks are empty" in decide(compared(2, 0), GateRule()).reason
-    assert [share_degenerate(model, FrameReader(snapshot)) for model in models] == [0, 0, 1]
+    assert [degenerate_fraction(model, FrameReader(snapshot)) for model in models] == [0, 0, 1]

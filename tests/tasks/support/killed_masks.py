@@ -8,13 +8,14 @@ from __future__ import annotations
 
 import json
 import sys
-from dataclasses import asdict
+from dataclasses import asdict, replace
 
-from tasks.segmentation import ClipOptions, SegmentJob, SegmentOptions, dataset, segment, workers_for
+from model.video import FlowConfig, presets
+from tasks.segmentation import SegmentJob, SegmentOptions, dataset, segment, workers_for
 from tasks.settings import Settings
 from tasks.storage import _patience
 
-QUICK = SegmentOptions(clip=ClipOptions(flow_side=64))
+QUICK = SegmentOptions(preset=replace(presets.TRAINED_METHOD, flow=FlowConfig(side_px=64)))
 
 
 def of_dataset(settings: Settings, model: str, uri: str) -> dict[str, object]:

@@ -1,27 +1,33 @@
-"""Two objects that are known: the halves of the moving square."""
+"""Two known objects: the halves of the moving square."""
 
 from __future__ import annotations
 
-from collections.abc import Iterable
-from dataclasses import replace
+from dataclasses import dataclass, replace
 
 import numpy as np
+import torch
 
-from tasks.segmentation import ClipSegmenter, ClipSegments
-from tasks.segmentation.objects import PieceObjects
-from tasks.visualisation.pictures import Picture
-from tests.tasks.support.moving_square import HEIGHT, SIDE, WIDTH
+from model.video import Chunk, ChunkTracks, Stage, presets
+from model.video.stages.image_segmentation import ImageSegmentation
+from tests.tasks.support.moving_square import SIDE
 
 
-class TwoHalves(ClipSegmenter):
-    """Calls the left half of the square 5 and the right half 4; one frame has a speck 6 that touches nothing."""
+@dataclass(frozen=True, kw_only=True)
+class TwoHalves(Stage):
+    """Tracks the left half of the square as 5 and the right half as 4. One frame has an isolated speck, 6."""
 
-    def segment_clip(self, frames: Iterable[Picture], **watchers: object) -> ClipSegments:  # type: ignore[override]
-        found = super().segment_clip(frames)
-        ids = np.stack([found.mask(index, (HEIGHT, WIDTH)) for index in range(found.num_frames)]).astype(np.uint8)
+    untracked_frames: tuple[int, ...] = ()
+
+    def run(self, chunk: Chunk) -> None:
+        ids = np.stack([mask.numpy() > 0.5 for mask in chunk.foregrounds()]).astype(np.uint8)
         for each in ids:
             columns = np.flatnonzero(each.any(0))
             each[:, : columns[SIDE // 2]] *= 5
             each[:, columns[SIDE // 2] :] *= 4
         ids[3, :2, :2] = 6
-        return replace(found, objects=PieceObjects(ids=ids, confidence={4: 0.75, 5: 0.5, 6: 0.1}))
+        ids[list(self.untracked_frames)] = 0
+        embeddings = dict(zip((4, 5, 6), torch.eye(3), strict=True))
+        chunk.tracks = ChunkTracks(ids=ids, confidence={4: 0.75, 5: 0.5, 6: 0.1}, embeddings=embeddings)
+
+
+TWO_HALVES = replace(presets.TRAINED_METHOD, stages=(ImageSegmentation(), TwoHalves()))

@@ -10,6 +10,7 @@ import torch
 
 from model.methods import build_method
 from tasks.errors import InputError, ModelNotFoundError
+from tasks.served_model import ServedModel
 from tasks.settings import Settings
 from tasks.storage import location
 from tasks.tracking._model_files import Provenance, load_model, save_model
@@ -23,7 +24,6 @@ from tasks.tracking._registry import (
     set_alias,
 )
 from tasks.tracking._runs import find_or_create_run, open_run
-from tasks.tracking.served_model import ServedModel
 from tests.tasks.support.tiny_models import saved_model
 from tests.tasks.support.training_data import frame_of, local_settings, tiny_experiment
 

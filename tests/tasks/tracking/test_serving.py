@@ -25,6 +25,7 @@ from packaging.requirements import Requirement
 
 from pipelines.runtime.servers import answer
 from tasks.dataset import DatasetPin
+from tasks.served_model import ServedModel
 from tasks.settings import Settings
 from tasks.storage import location
 from tasks.tracking import (
@@ -38,7 +39,6 @@ from tasks.tracking import (
 )
 from tasks.tracking._pyfunc import REQUIREMENTS
 from tasks.tracking._runs import mlflow_client
-from tasks.tracking.served_model import ServedModel
 from tests.architecture import ROOT
 from tests.pipelines.test_servers import free_port
 from tests.tasks.support.tiny_models import saved_model

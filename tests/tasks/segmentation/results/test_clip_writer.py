@@ -9,14 +9,14 @@ from pathlib import Path
 import numpy as np
 import pytest
 
+from model.video import ProbabilitySpool
 from tasks.errors import FootageError
-from tasks.footage import DecodeOptions, FootageItem, discover, iterate_frames
-from tasks.segmentation import ClipSegmenter, ClipSegments
-from tasks.segmentation.masks._clip_segments import SegmentedFrame
-from tasks.segmentation.pieces._pieces import segment_pieces
+from tasks.footage import DecodeOptions, FootageItem, discover
+from tasks.prediction import footage_clip, predict_clip
 from tasks.segmentation.results._write import MASK_FOLDER, write_clip
+from tests.model.video.support import predictor_of
 from tests.tasks.segmentation.runs.test_segment import write_frames
-from tests.tasks.support.moving_square import HEIGHT, WIDTH, ColourMethod, square_clip
+from tests.tasks.support.moving_square import square_clip
 
 NUM_FRAMES = 9
 
@@ -32,9 +32,8 @@ def item(tmp_path: Path) -> FootageItem:
     return discover([str(write_frames(tmp_path / "fox", NUM_FRAMES))]).items[0]
 
 
-def segmented(item: FootageItem) -> Iterator[SegmentedFrame]:
-    segment_piece = ClipSegmenter(ColourMethod(), None).segment_clip
-    return segment_pieces(iterate_frames(item), iterate_frames(item), segment_piece)
+def segmented(item: FootageItem):
+    return predict_clip(predictor_of(), footage_clip(item))
 
 
 @pytest.fixture(autouse=True)
@@ -45,8 +44,7 @@ def _no_thread_stays() -> Iterator[None]:
 
 def test_frames_are_written_in_order_and_counted(item: FootageItem, out: Path) -> None:
     counts: list[int] = []
-    with ClipSegmenter(ColourMethod(), None).segment_clip(square_clip(NUM_FRAMES)[0]) as segments:
-        expected = [segments.mask(index, (HEIGHT, WIDTH)).mean() for index in range(NUM_FRAMES)]
+    expected = [mask.mean() for mask in square_clip(NUM_FRAMES)[1]]
     summary = write_clip(item, segmented(item), out, DecodeOptions(), on_frame=counts.append)
     assert counts == list(range(1, NUM_FRAMES + 1))
     assert [row.frame for row in summary.rows] == sorted({row.frame for row in summary.rows})
@@ -73,9 +71,9 @@ def test_errors_of_reading_masks_writing_files_and_observers(
     with pytest.raises(FileNotFoundError, match="nowhere"):
         write_clip(item, segmented(item), out / "nowhere", DecodeOptions())
 
-    def broken(self: ClipSegments, frame: int) -> None:
+    def broken(self: ProbabilitySpool, frame: int) -> None:
         raise OSError(f"no room to read frame {frame}")
 
-    monkeypatch.setattr(ClipSegments, "probabilities", broken)
+    monkeypatch.setattr(ProbabilitySpool, "__getitem__", broken)
     with pytest.raises(OSError, match="no room to read frame 0"):
         write_clip(item, segmented(item), out, DecodeOptions())

@@ -21,14 +21,9 @@ from tasks.segmentation.objects import read_ids
 from tasks.storage import location
 from tests.tasks.segmentation.runs.test_segment import write_frames
 from tests.tasks.support.moving_square import ColourMethod, loaded
-from tests.tasks.support.two_halves import TwoHalves
+from tests.tasks.support.two_halves import TWO_HALVES
 
 NUM_FRAMES = 5
-
-
-@pytest.fixture(autouse=True)
-def _two_halves(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr("tasks.segmentation.runs._clip_run.ClipSegmenter", TwoHalves)
 
 
 def export(
@@ -42,7 +37,7 @@ def export(
     def watch(now: SegmentProgress) -> None:
         stages.add(now.stage)
 
-    options = SegmentOptions(formats=formats, chosen=chosen)
+    options = SegmentOptions(preset=TWO_HALVES, formats=formats, chosen=chosen)
     model = loaded(ColourMethod())
     return segment(
         [str(footage)], model, out or folder / "out", estimator=None, options=options, on_progress=watch

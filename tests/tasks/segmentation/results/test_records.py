@@ -7,11 +7,10 @@ from dataclasses import replace
 from pathlib import Path
 
 import gwm
-from tasks.segmentation import ThingsOptions
-from tasks.segmentation.pieces._copies import Pictures
+from model.video import presets
 from tasks.segmentation.results._finished import read_any_summary
 from tasks.segmentation.results._result_folder import RESULT_FILE
-from tasks.segmentation.runs._clip_run import find_doubt
+from tasks.segmentation.runs._clip_run import empty_result_warning
 from tasks.segmentation.runs._options import SegmentOptions
 from tests.tasks.segmentation.runs.test_segment import run, write_frames
 
@@ -37,13 +36,15 @@ def test_records_name_the_files_that_frames_were_read_from(tmp_path: Path) -> No
 def test_an_empty_mask_where_much_moves_is_doubted(tmp_path: Path) -> None:
     run([write_frames(tmp_path / "fox", 2)], tmp_path / "out", flow=False)
     _, found = read_any_summary(tmp_path / "out/fox")
-    moving, resting = (Pictures(distinct=1.0, copies=frozenset(), change=change) for change in (150, 10))
+    moving, resting = 150.0, 10.0
     empty = replace(found, shares=(0.0, 0.0))
-    assert find_doubt(found, moving, SegmentOptions()) is None
-    assert find_doubt(empty, resting, SegmentOptions()) is None
-    assert "without --quick" in str(find_doubt(empty, moving, SegmentOptions()))
-    assert "--resting" in str(find_doubt(empty, moving, SegmentOptions(fit=ThingsOptions())))
-    assert "name the folder of its frames, /a" in str(
-        find_doubt(replace(empty, kind="image", source="/a/0.png"), resting, SegmentOptions())
+    assert empty_result_warning(found, moving, SegmentOptions()) is None
+    assert empty_result_warning(empty, resting, SegmentOptions()) is None
+    assert "without --quick" in str(
+        empty_result_warning(empty, moving, SegmentOptions(preset=presets.NO_FEATURES_QUICK))
     )
-    assert "--model" in str(find_doubt(empty, moving, SegmentOptions(model_reference="models:/birds/1")))
+    assert "--resting" in str(empty_result_warning(empty, moving, SegmentOptions(preset=presets.DEFAULT)))
+    assert "name the folder of its frames, /a" in str(
+        empty_result_warning(replace(empty, kind="image", source="/a/0.png"), resting, SegmentOptions())
+    )
+    assert "--model" in str(empty_result_warning(empty, moving, SegmentOptions(model_reference="models:/birds/1")))

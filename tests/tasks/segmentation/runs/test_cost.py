@@ -3,11 +3,13 @@
 from __future__ import annotations
 
 import json
+from dataclasses import replace
 from pathlib import Path
 
 import pytest
 from typer.testing import CliRunner
 
+from model.video import CrfRefinement, presets
 from pipelines.cli import app
 from tasks.footage import discover, iterate_frames
 from tasks.ingest import read_headers
@@ -38,7 +40,7 @@ def test_a_plan_tells_what_segmenting_takes(tmp_path: Path, monkeypatch: pytest.
 
 def test_the_estimate_is_that_of_the_results(tmp_path: Path) -> None:
     clips = clip_tasks(discover([str(write_video(tmp_path / "fox.mp4", 8))]).items)
-    options = SegmentOptions(crf="gwm")
+    options = SegmentOptions(preset=replace(presets.TRAINED_METHOD, refinement=CrfRefinement()))
     job = SegmentJob(folder=None, out=tmp_path / "out", estimator="dis-light", options=options)
     cost = estimate_masks(clips, read_headers(clips, options.decode), job, Settings(ingest_actors=0))
     job.start("cpu")(clips[0])

@@ -16,17 +16,18 @@ from PIL import Image
 from pycocotools.coco import COCO
 
 import gwm
-from model.fitting import FitOptions
+from model.video import presets
+from model.video.stages.colour_self_training import ColourSelfTraining
 from tasks.errors import InputError
 from tasks.footage.rendering import Scene, random_scene
-from tasks.segmentation import SegmentResult, choose_stride, segment, without_model
+from tasks.segmentation import SegmentResult, segment, with_model
 from tasks.tracking import load_motion_model
 from tasks.visualisation.video import VideoWriter
 from tasks.weights.optical_flow import build_estimator
 
 SIZE, NUM_FRAMES = (144, 256), 10
 MOVING, TRAVELLING = 7, 2  # seeds of scenes
-SHORT_FIT = FitOptions(num_frames=5, first_steps=30, second_steps=10)
+SHORT_FIT = ColourSelfTraining(num_frames=5, first_steps=30, second_steps=10)
 
 
 def scene(seed: int, *, num_objects: int) -> Scene:
@@ -41,8 +42,8 @@ def write(path: Path, frames: Sequence[NDArray[np.uint8]]) -> Path:
 
 
 def run(videos: Sequence[Path], out: Path, *, formats: tuple[str, ...] = (), quick: bool = False) -> SegmentResult:
-    options = replace(without_model(quick=quick), formats=formats)
-    options = options if quick else replace(options, fit=SHORT_FIT)
+    options = replace(with_model(quick=quick), formats=formats)
+    options = options if quick else replace(options, preset=presets.NO_FEATURES.with_stage(SHORT_FIT))
     estimator = build_estimator(options.estimator)
     return segment(list(map(str, videos)), load_motion_model(), out, estimator=estimator, options=options)
 
@@ -75,16 +76,6 @@ def test_a_moving_object_is_found_where_every_frame_is_there_twice(tmp_path: Pat
     run([write(tmp_path / "twice.mp4", [known.frame(time) for time in times])], tmp_path / "out", quick=True)
     masks, truth = read_masks(tmp_path / "out/twice"), np.stack([known.masks(time).any(0) for time in times])
     assert (masks & truth).sum() / (masks | truth).sum() > 0.7
-
-
-@pytest.mark.parametrize(
-    ("num_frames", "frame_rate", "fine", "stride"),
-    [(70, 24, False, 2), (70, 10, False, 1), (70, 24, True, 1), (250, 25, True, 2), (None, None, False, 2)],
-)
-def test_short_and_slow_videos_are_looked_at_frame_by_frame(
-    num_frames: int | None, frame_rate: float | None, fine: bool, stride: int
-) -> None:
-    assert choose_stride(num_frames, frame_rate, fine=fine) == stride
 
 
 @pytest.mark.parametrize("quick", [True, False])

@@ -18,7 +18,7 @@ from tasks.segmentation import (
     SegmentResult,
     needs_of_clip,
     segment,
-    without_model,
+    with_model,
     workers_for,
 )
 from tasks.segmentation.runs._workers import ClipWorker, ClipWorkers
@@ -78,7 +78,7 @@ def test_many_processes_write_what_one_does(tmp_path: Path) -> None:
         known = scene(MOVING + seed, num_objects=1)
         write(footage / f"clip{seed}.mp4", [known.frame(time) for time in range(NUM_FRAMES)])
     (footage / "damaged.mp4").write_text("no video")
-    options, told = without_model(quick=True), list[SegmentProgress]()
+    options, told = with_model(quick=True), list[SegmentProgress]()
 
     def run(out: Path, settings: Settings | None) -> SegmentResult:
         job = SegmentJob(folder=None, out=out, estimator=options.estimator, options=options)

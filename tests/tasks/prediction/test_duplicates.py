@@ -1,4 +1,4 @@
-"""Videos that hold pictures several times: the copies are found by their rhythm, and a scene that rests is none."""
+"""Duplicate frames are recognised by their cadence, and a static scene has none."""
 
 from __future__ import annotations
 
@@ -10,7 +10,7 @@ import numpy as np
 import pytest
 from numpy.typing import NDArray
 
-from tasks.segmentation.pieces._copies import changes_between, find_copies, find_pictures
+from tasks.prediction._duplicates import find_duplicates, frame_changes, scan_for_duplicates
 from tasks.segmentation.results._result_folder import RESULT_FILE
 from tests.shared import SHARED, shared_or_skip
 from tests.tasks.segmentation.runs.test_without_model import read_masks, run
@@ -33,36 +33,36 @@ def changes(lengths: Sequence[int], *, motion: float = 120, noise: float = 6) ->
 )
 def test_every_picture_is_kept_once(lengths: list[int]) -> None:
     first = {0, *accumulate(lengths[:-1])}
-    assert find_copies(changes(lengths)) == frozenset(range(sum(lengths))) - first
+    assert find_duplicates(changes(lengths)) == frozenset(range(sum(lengths))) - first
 
 
 def test_a_scene_that_rests_keeps_as_many_frames_as_there_are_pictures() -> None:
-    assert not find_copies(changes([60]))  # nothing moves at all
-    assert not find_copies(changes([1] * 12 + [20] + [1] * 12))  # something pauses
-    assert find_copies(changes([3] * 8 + [30] + [3] * 8)) == frozenset(range(78)) - frozenset(range(0, 78, 3))
+    assert not find_duplicates(changes([60]))  # nothing moves at all
+    assert not find_duplicates(changes([1] * 12 + [20] + [1] * 12))  # something pauses
+    assert find_duplicates(changes([3] * 8 + [30] + [3] * 8)) == frozenset(range(78)) - frozenset(range(0, 78, 3))
     keyframes = changes([12] * 8, motion=10, noise=0.5)
-    assert not find_copies(keyframes)  # which look a little different from the frames before them
+    assert not find_duplicates(keyframes)  # which look a little different from the frames before them
 
 
 def test_changes_are_counted_where_they_are_strongest() -> None:
     frames = np.full((3, 60, 100, 3), 100, np.uint8)
     frames[2, 10:14, 20:24] = 180  # one pixel in 375
-    assert list(changes_between(frames)) == [0, 0, 80]
+    assert list(frame_changes(frames)) == [0, 0, 80]
 
 
-def test_a_long_video_is_read_only_until_it_is_clear_that_it_has_no_copies() -> None:
+def test_a_long_video_is_read_only_until_it_is_clear_that_it_has_no_duplicates() -> None:
     random = np.random.default_rng(0)
     noise = random.integers(0, 255, (7, 12, 16, 3), np.uint8)
     moving = (noise[number % 7] for number in range(1000))
-    assert not find_pictures(moving).copies
+    assert not scan_for_duplicates(moving).indices
     assert len(list(moving)) == 950
     copied = (noise[number // 3 % 7] for number in range(1000))
-    assert find_pictures(copied).distinct == pytest.approx(1 / 3, abs=0.001)
+    assert scan_for_duplicates(copied).distinct_fraction == pytest.approx(1 / 3, abs=0.001)
     rests_first = (noise[max(0, number - 150) // 2 % 7] for number in range(1000))
-    assert find_pictures(rests_first).distinct == pytest.approx(1 / 2, abs=0.01)
+    assert scan_for_duplicates(rests_first).distinct_fraction == pytest.approx(1 / 2, abs=0.01)
 
 
-def test_masks_do_not_depend_on_copies(tmp_path: Path) -> None:
+def test_masks_do_not_depend_on_duplicates(tmp_path: Path) -> None:
     names = ("01_every_frame_three_times", "01_same_without_copies")
     videos = [shared_or_skip(SHARED / f"cases/{name}.mp4") for name in names]
     run(videos, tmp_path, quick=True)

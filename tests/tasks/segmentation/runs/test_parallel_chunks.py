@@ -14,7 +14,7 @@ import pytest
 import gwm
 from tasks.compute.pool import PoolResult
 from tasks.compute.shares import PoolResources
-from tasks.segmentation import SegmentJob, SegmentProgress, SegmentResult, segment, without_model, workers_for
+from tasks.segmentation import SegmentJob, SegmentProgress, SegmentResult, segment, with_model, workers_for
 from tasks.segmentation.objects import read_clip_ids
 from tasks.settings import Settings
 from tests.tasks.segmentation.runs.test_without_model import MOVING, TRAVELLING, scene, write
@@ -23,7 +23,7 @@ SHARE = PoolResources(num_actors=2, num_cpus=1, num_gpus=0)
 
 
 def in_turn(workers: list[int]) -> Any:
-    """Stand in for Ray: two processes take the pieces in turn."""
+    """Stand in for Ray: two processes take the chunks in turn."""
 
     def run(worker_class: Any, arguments: tuple[Any, ...], *, resources: object) -> Iterator[PoolResult[int]]:
         crew = [worker_class(*arguments) for _ in range(2)]
@@ -43,7 +43,7 @@ def long_clip(path: Path) -> Path:
 
 
 def run(video: Path, out: Path, settings: Settings | None) -> tuple[SegmentResult, list[SegmentProgress]]:
-    options, told = without_model(quick=True), list[SegmentProgress]()
+    options, told = with_model(quick=True), list[SegmentProgress]()
     job = SegmentJob(folder=None, out=out, estimator=options.estimator, options=options)
     model, flow = job.load("cpu")
     workers = workers_for(job, settings) if settings else None
@@ -60,14 +60,14 @@ def require_equal(one: Path, many: Path) -> None:
 
 @pytest.fixture
 def _every_clip_is_long(monkeypatch: pytest.MonkeyPatch) -> None:
-    for file in ("_clip_run", "_shared_pieces"):
-        monkeypatch.setattr(f"tasks.segmentation.runs.{file}.LEAST_FRAMES", 1)
-    monkeypatch.setattr("tasks.segmentation.runs._segment.LEAST_PROCESSES", 1)
+    for file in ("_clip_run", "_parallel_chunks"):
+        monkeypatch.setattr(f"tasks.segmentation.runs.{file}.MIN_FRAMES", 1)
+    monkeypatch.setattr("tasks.segmentation.runs._segment.MIN_WORKERS", 1)
 
 
 @pytest.mark.usefixtures("_every_clip_is_long")
-def test_pieces_by_several_processes_are_those_of_one(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr("tasks.segmentation.pieces._pieces.MAX_FRAMES", 7)
+def test_chunks_by_several_processes_are_those_of_one(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr("tasks.prediction._clips.MAX_CHUNK_FRAMES", 7)
     video, workers = long_clip(tmp_path / "fox.mp4"), list[int]()
     run(video, tmp_path / "one", None)
     monkeypatch.setattr("tasks.compute.pool.run_in_order", in_turn(workers))
@@ -81,7 +81,7 @@ def test_pieces_by_several_processes_are_those_of_one(tmp_path: Path, monkeypatc
 
 @pytest.mark.slow
 @pytest.mark.usefixtures("_every_clip_is_long")
-def test_pieces_come_from_processes_of_ray(tmp_path: Path, ray_cluster: None) -> None:
+def test_chunks_come_from_processes_of_ray(tmp_path: Path, ray_cluster: None) -> None:
     video = long_clip(tmp_path / "fox.mp4")
     run(video, tmp_path / "one", None)
     found, _ = run(video, tmp_path / "many", Settings(ray_cpus=2))

@@ -7,20 +7,16 @@ import pytest
 import torch
 from numpy.typing import NDArray
 
-from model.optical_flow.dis import DisEstimator
-from tasks.segmentation import ClipOptions, ClipSegmenter
-from tasks.segmentation.motion._pauses import moving_share, pauses
-from tasks.tracking import load_motion_model
-from tests.tasks.segmentation.motion.test_slow_motion import SIZE, frame_and_mask
+from model.video._masks import motion_reliability
+from model.video.stages.pause_filling import PauseFilling
+from tests.model.video.support import motion_masks
+from tests.model.video.test_motion_verification import frame_and_mask
 
 
 def segmented(places: list[float]) -> tuple[NDArray[np.bool_], NDArray[np.bool_]]:
     """Return masks and truth of a disc whose centre is moved to the right by as many pixels in each frame."""
     clip = [frame_and_mask(time, place) for time, place in enumerate(places)]
-    segmenter = ClipSegmenter(load_motion_model().method, DisEstimator("light"), ClipOptions())
-    with segmenter.segment_clip([frame for frame, _ in clip]) as segments:
-        masks = np.stack([segments.mask(time, SIZE) for time in range(len(clip))])
-    return masks, np.stack([mask for _, mask in clip])
+    return motion_masks([frame for frame, _ in clip]), np.stack([mask for _, mask in clip])
 
 
 def test_an_object_that_stands_for_a_while_keeps_its_mask() -> None:
@@ -46,14 +42,16 @@ def test_an_object_that_leaves_takes_its_mask_along() -> None:
 def test_frames_with_much_less_than_others_are_pauses(least: float, found: list[int]) -> None:
     area = torch.ones(20)
     area[5:7] = least
-    assert pauses(area).nonzero().flatten().tolist() == found
+    assert PauseFilling().find_pauses(area).nonzero().flatten().tolist() == found
 
 
-def test_what_comes_nearer_does_not_pause() -> None:
-    assert not pauses(torch.linspace(-2, 0, 40).exp()).any()  # from a seventh of its size, within 40 frames
-    assert pauses(torch.cat([torch.zeros(9), torch.ones(31)])).sum() == 11
+def test_an_approaching_object_does_not_pause() -> None:
+    assert (
+        not PauseFilling().find_pauses(torch.linspace(-2, 0, 40).exp()).any()
+    )  # from a seventh of its size, within 40 frames
+    assert PauseFilling().find_pauses(torch.cat([torch.zeros(9), torch.ones(31)])).sum() == 11
 
 
-def test_frames_in_which_an_object_pauses_have_a_small_share() -> None:
+def test_frames_in_which_an_object_pauses_have_a_low_weight() -> None:
     area = torch.tensor([0.2, 0.2, 0.1, 0.025, 0.0, 0.0, 0.2, 0.2])
-    assert moving_share(area).tolist() == pytest.approx([1, 1, 1, 0.5, 0, 0, 1, 1], abs=1e-5)
+    assert motion_reliability(area).tolist() == pytest.approx([1, 1, 1, 0.5, 0, 0, 1, 1], abs=1e-5)

@@ -5,7 +5,9 @@ from __future__ import annotations
 import pytest
 import torch
 
-from model.objects import ObjectFeatures, _matched, find_kinds, find_objects, recognised, regions
+from model.video._flow import ChunkFlow
+from model.video.stages._association import ComponentTracker
+from model.video.stages.tracking import InstanceEmbedding, InstanceTracking
 
 SIZE = (32, 64)
 
@@ -27,24 +29,27 @@ def scene(*lefts: list[int | None], top: int = 10, side: int = 8) -> tuple[torch
     return truth, motion
 
 
-def exact(truth: torch.Tensor, motion: torch.Tensor):
-    """Return what carries ids along the true motion, of which a pixel knows only that of its own square."""
+class ExactFlow(ChunkFlow):
+    """Propagates ids with the true motion; each pixel knows only that of its own square."""
 
-    def carry(ids: torch.Tensor, frame: int, gap: int) -> torch.Tensor:
-        there, moved = frame + gap, torch.zeros_like(ids)
-        for number in truth[there].unique().tolist():
-            here = truth[there] == number
-            step = int(motion[min(frame, there)][truth[min(frame, there)] == number].float().mean().nan_to_num()) * gap
-            moved = torch.where(here, ids.roll(step, 1), moved)
-        return moved
+    def __init__(self, truth: torch.Tensor, motion: torch.Tensor) -> None:
+        self.truth, self.motion = truth, motion
 
-    return carry
+    def propagate_ids(self, ids: torch.Tensor, start: int, end: int) -> torch.Tensor:
+        gap = 1 if end > start else -1
+        for frame in range(start, end, gap):
+            earlier, moved = min(frame, frame + gap), torch.zeros_like(ids)
+            for number in self.truth[frame + gap].unique().tolist():
+                step = int(self.motion[earlier][self.truth[earlier] == number].float().mean().nan_to_num()) * gap
+                moved = torch.where(self.truth[frame + gap] == number, ids.roll(step, 1), moved)
+            ids = moved
+        return ids
 
 
 def objects_of(truth: torch.Tensor, motion: torch.Tensor, stride: int = 1) -> torch.Tensor:
     times = list(range(0, len(truth), stride))
-    kinds = torch.zeros(len(times), *SIZE, dtype=torch.long)
-    return find_objects(truth > 0, kinds, times, exact(truth, motion))[0].long()
+    clusters = torch.zeros(len(times), *SIZE, dtype=torch.long)
+    return InstanceTracking().track(truth > 0, clusters, times, ExactFlow(truth, motion))[0].long()
 
 
 def pairs(ids: torch.Tensor, truth: torch.Tensor) -> set[tuple[int, int]]:
@@ -81,7 +86,7 @@ def test_a_square_that_a_pole_cuts_in_two_for_a_moment_is_one_object() -> None:
     assert objects_of(truth, motion).amax() == 1
 
 
-def test_things_that_look_unlike_are_of_two_kinds_and_parts_that_look_alike_of_one() -> None:
+def test_different_appearances_make_two_clusters() -> None:
     generator = torch.Generator().manual_seed(0)
     looks = torch.nn.functional.normalize(torch.randn(2, 16, generator=generator), dim=1)
     looks[1] = torch.nn.functional.normalize(looks[1] - (looks[1] @ looks[0]) * looks[0], dim=0)  # at a right angle
@@ -89,39 +94,19 @@ def test_things_that_look_unlike_are_of_two_kinds_and_parts_that_look_alike_of_o
     noise = 0.1 * torch.randn(5, 16, 8, 12, generator=generator)
     features = torch.nn.functional.normalize(looks[which].movedim(-1, 1) + noise, dim=1)
     inside = torch.ones(5, 8, 12)
-    kinds = find_kinds(features, inside)
-    assert torch.allclose((kinds @ looks.T).abs(), torch.eye(2), atol=0.1)
+    clusters = InstanceTracking().cluster_centres(features, inside)
+    assert torch.allclose((clusters @ looks.T).abs(), torch.eye(2), atol=0.1)
     inside[:, :, 8:] = 0
-    assert len(find_kinds(features, inside)) == 1
-    assert find_kinds(features, torch.zeros(5, 8, 12)).isfinite().all()
-
-
-def test_objects_are_recognised_by_their_looks_and_alike_ones_by_their_place() -> None:
-    dog, car = torch.eye(3)[0], torch.eye(3)[1]
-    overlap = torch.tensor([[0.0, 0.9, 0.0], [0.8, 0.0, 0.0], [0.9, 0.9, 0.9]])
-    assert recognised(torch.stack([dog, dog, torch.eye(3)[2]]), torch.stack([dog, dog, car]), overlap) == [1, 0, None]
-    assert recognised(torch.zeros(0, 3), torch.stack([dog]), torch.zeros(0, 1)) == []
-
-
-def test_regions_are_those_of_scipy() -> None:
-    from scipy.ndimage import label
-
-    mask = torch.rand(4, 24, 40, generator=torch.Generator().manual_seed(0)) < 0.45
-    mask[1] = True
-    mask[2] = False
-    for own, one in zip(regions(mask), mask, strict=True):
-        theirs = torch.from_numpy(label(one.numpy(), [[1] * 3] * 3)[0])
-        num = int(theirs.max())
-        assert own.unique().tolist() == theirs.unique().tolist()
-        assert len({*zip(own.flatten().tolist(), theirs.flatten().tolist(), strict=True)}) == num + int(not one.all())
+    assert len(InstanceTracking().cluster_centres(features, inside)) == 1
+    assert InstanceTracking().cluster_centres(features, torch.zeros(5, 8, 12)).isfinite().all()
 
 
 def test_features_become_unit_vectors() -> None:
-    vectors = ObjectFeatures(8, 4)(torch.randn(2, 8, 3, 5))
+    vectors = InstanceEmbedding(8, 4)(torch.randn(2, 8, 3, 5))
     assert torch.allclose(vectors.norm(dim=1), torch.ones(2, 3, 5))
 
 
 def test_an_object_of_which_a_speck_is_left_keeps_its_id() -> None:
     carried, where = torch.zeros(2, 20, 20, dtype=torch.long)
     carried[:, :10], where[5:7, 5:7] = 1, 1
-    assert torch.equal(_matched(carried, where, least=1.0, count=1), where)
+    assert torch.equal(ComponentTracker().match(carried, where, min_area=1.0, count=1), where)

@@ -1,0 +1,131 @@
+"""Selects the preset for a model and the user's flags, and loads the networks that it needs."""
+
+from __future__ import annotations
+
+import logging
+from collections.abc import Callable
+from concurrent.futures import ThreadPoolExecutor
+from dataclasses import replace
+from functools import cache
+
+import torch
+
+from model.errors import InputError
+from model.methods import MethodConfig, Things
+from model.optical_flow import OpticalFlowEstimator
+from model.video import CrfRefinement, InstanceEmbedding, Networks, PredictorConfig, VideoPredictor, presets
+from model.video.stages.objectness import ObjectnessPrior
+from model.weights import load_state_dict
+from tasks.errors import ConfigError, WeightsError
+from tasks.settings import Settings
+from tasks.storage import OnBytes, location
+from tasks.tracking import LoadedModel, load_motion_model, load_things_model, read_experiment
+from tasks.weights import OBJECT_FEATURES, THINGS_FEATURES, fetch_weights
+
+logger = logging.getLogger(__name__)
+
+
+def choose_preset(
+    folder: str | None = None,
+    *,
+    quick: bool = False,
+    resting: bool = False,
+    crf: str | None = None,
+    on_bytes: OnBytes | None = None,
+) -> PredictorConfig:
+    """Return the preset for the model in ``folder``, or the default pipeline for None.
+
+    The default pipeline downloads DINOv2 on first use. If that fails, a warning is logged and a preset without features
+    is returned.
+
+    Args:
+        folder: a model's folder.
+        quick: trade accuracy for speed.
+        resting: also segment objects that never move.
+        crf: name of the dense CRF parameters that refine the masks of a model.
+        on_bytes: receives the progress of the download.
+
+    Raises:
+        InputError: if ``quick`` or ``resting`` does not apply to the model.
+        ConfigError, WeightsError: for ``resting`` without DINOv2.
+    """
+    if folder is not None:
+        return preset_of_method(read_experiment(location(folder)).method, quick=quick, resting=resting, crf=crf)
+    if Settings().features == "auto":
+        try:
+            fetch_weights(THINGS_FEATURES, on_bytes=on_bytes)
+            return _with_objectness(quick=quick, resting=resting)
+        except WeightsError as error:
+            if resting:
+                raise
+            logger.warning("continuing without DINOv2 features, so the masks will be coarser: %s", error)
+    elif resting:
+        raise ConfigError("GWM_FEATURES=none: stationary objects are found by DINOv2 features, so set it to auto")
+    return presets.NO_FEATURES_QUICK if quick else presets.NO_FEATURES
+
+
+def preset_of_method(
+    method: MethodConfig, *, quick: bool = False, resting: bool = False, crf: str | None = None
+) -> PredictorConfig:
+    """Return the preset for a trained method. An objectness head replaces the bundled one in the default pipeline."""
+    if method.knows_things:
+        preset = _with_objectness(quick=quick, resting=resting)
+    elif quick or resting:
+        raise InputError(
+            f"{'quick' if quick else 'resting'} does not apply to a model of the method {method.name}: expected a "
+            "model of the preset things, or no model; leave one of the two out"
+        )
+    else:
+        preset = presets.MOTION_MODEL if method.sees_flow else presets.TRAINED_METHOD
+    return _with_crf(preset, crf)
+
+
+def baseline_preset(crf: str | None = None) -> PredictorConfig:
+    """Return the preset for a segmenter that is no trained model, such as k-means on DINO features."""
+    return _with_crf(presets.TRAINED_METHOD, crf)
+
+
+def build_predictor(
+    config: PredictorConfig, model: LoadedModel, estimator: OpticalFlowEstimator | None, device: str = "cpu"
+) -> VideoPredictor:
+    """Return the predictor of a preset. The bundled networks fill the places that ``model`` does not take.
+
+    Args:
+        config: from ``choose_preset``.
+        model: the user's model, or the bundled motion network.
+        estimator: usually the one that ``config.flow.estimator`` names; None computes no optical flow.
+        device: where the networks run.
+    """
+    method = model.method
+    objectness: Callable[[], Things] | None = None
+    if any(isinstance(stage, ObjectnessPrior) for stage in config.stages):
+        if isinstance(head := method, Things):
+            method, objectness = load_motion_model(device).method, lambda: head
+        else:  # loading takes seconds, which overlap with the motion segmentation
+            objectness = ThreadPoolExecutor(1, "objectness").submit(load_things_model, device).result
+    networks = Networks(
+        segmenter=method,
+        flow_estimator=estimator,
+        objectness=objectness,
+        instance_embedding=_instance_embedding(),
+        roles=model.roles,
+        device=torch.device(device),
+    )
+    return VideoPredictor(config, networks)
+
+
+def _with_objectness(*, quick: bool, resting: bool) -> PredictorConfig:
+    preset = presets.QUICK if quick else presets.DEFAULT
+    return presets.with_stationary_objects(preset) if resting else preset
+
+
+def _with_crf(preset: PredictorConfig, crf: str | None) -> PredictorConfig:
+    return replace(preset, refinement=replace(preset.refinement or CrfRefinement(), preset=crf)) if crf else preset
+
+
+@cache
+def _instance_embedding() -> InstanceEmbedding:
+    state = load_state_dict(OBJECT_FEATURES)
+    network = InstanceEmbedding(*state["layer.weight"].shape[::-1])
+    network.load_state_dict(state)
+    return network.eval()

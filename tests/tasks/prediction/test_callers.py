@@ -1,0 +1,73 @@
+"""Every caller gets the same masks: segment, the Python API, segment-dataset, evaluate, the gate and serving."""
+
+from __future__ import annotations
+
+import json
+from pathlib import Path
+
+import cv2
+import numpy as np
+import pytest
+import torch
+
+import gwm
+from tasks.dataset import open_dataset
+from tasks.dataset.frames import FrameReader
+from tasks.evaluation import LABEL_FREE, EvaluationJob, evaluate
+from tasks.evaluation.benchmarks import open_benchmark
+from tasks.footage.rendering import random_scene
+from tasks.promotion._measures import segment_clips
+from tasks.segmentation import with_model
+from tasks.segmentation.dataset import segment_dataset
+from tasks.served_model import ServedModel
+from tasks.tracking import load_model
+from tasks.weights import MOTION_MODEL, THINGS_MODEL
+from tests.tasks.segmentation.test_dataset import HERE, ingest_here
+from tests.tasks.support.moving_square import write_davis
+from tests.tasks.support.tiny_models import saved_model
+
+
+@pytest.fixture(params=["quick", "motion", "gwm", pytest.param("things", marks=pytest.mark.slow)])
+def model(request, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> str | None:
+    if request.param == "things":
+        monkeypatch.setenv("GWM_WEIGHTS_DIR", str(request.config.cache.mkdir("weights")))
+    folders = {"quick": None, "motion": str(MOTION_MODEL), "things": str(THINGS_MODEL)}
+    return folders[request.param] if request.param in folders else saved_model(tmp_path / "model")
+
+
+def test_all_callers_get_the_masks_that_segment_writes(model: str | None, tmp_path: Path) -> None:
+    """The clip has a cut and duplicate frames. Its annotations are the written masks, so J must be exactly 1."""
+    scenes = [random_scene(seed, (72, 128), num_frames=5, num_objects=1) for seed in (7, 2)]
+    frames = [scene.frame(time) for scene in scenes for time in range(5) for _ in range(2)]
+    root = write_davis(tmp_path / "frames", {"fox": (frames, [None] * len(frames))})
+    footage, options = root / "JPEGImages/480p/fox", with_model(model, quick=model is None)
+    clip = gwm.segment(footage, model=model, quick=model is None)
+    masks, record = np.asarray(clip.masks), json.loads((clip.folder / "result.json").read_text())
+    assert 0 < masks.mean() < 1
+    assert (record["preset"], len(record["pieces"])) == (options.preset.name, 2)
+
+    benchmark = open_benchmark("davis16", str(write_davis(tmp_path / "davis", {"fox": (frames, list(masks))})))
+    job = EvaluationJob(model_uri=model or str(MOTION_MODEL), preset=options.preset, num_pictured=0)
+    (scores,) = evaluate(job, benchmark).report.sequences
+    assert scores.values("J", LABEL_FREE) == [1.0] * len(frames)
+
+    if model is not None:
+        cv2.imwrite(str(tmp_path / "still.png"), frames[0][..., ::-1])
+        served = ServedModel(load_model(model)).predict(frames[0][None])["masks"]
+        assert np.array_equal(served, np.asarray(gwm.segment(tmp_path / "still.png", model=model).masks))
+
+
+def test_dataset_and_gate_get_the_masks_of_the_stored_frames(model: str | None, tmp_path: Path) -> None:
+    scene = random_scene(7, (128, 224), num_frames=6, num_objects=1)
+    root = write_davis(tmp_path / "frames", {"fox": ([scene.frame(time) for time in range(6)], [None] * 6)})
+    uri = ingest_here(root / "JPEGImages/480p/fox", str(tmp_path / "dataset"))
+    segment_dataset(uri, with_model(model, quick=model is None), HERE, folder=model)
+    stored = list(gwm.load_dataset(uri))
+    images = [np.asarray(frame["image"]).transpose(1, 2, 0) for frame in stored]
+    root = write_davis(tmp_path / "stored", {"fox": (images, [None] * 6)})
+    masks = np.asarray(gwm.segment(root / "JPEGImages/480p/fox", model=model, quick=model is None).masks)
+    assert masks.any()
+    assert np.array_equal(np.stack([np.asarray(frame["objects"]) > 0 for frame in stored]), masks)
+    if model is not None:
+        (gated,) = segment_clips([load_model(model)], FrameReader(open_dataset(uri)))
+        assert torch.equal(gated.masks[0], torch.from_numpy(masks[list(gated.frames)]))
