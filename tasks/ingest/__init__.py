@@ -1,6 +1,6 @@
-"""Ingest footage into a dataset: find it, plan each video, write its rows, publish them, report.
+"""Ingest footage into a dataset: discover it, plan each video, write its rows, commit them, and report.
 
-A run that is killed leaves nothing half-written visible, and the next run does the rest.
+A killed run leaves no partial data visible, and the next run does the remaining work.
 """
 
 from tasks.ingest._cost import Cost, Footage, Sample, add_up, choose_samples, estimate_cost, read_headers

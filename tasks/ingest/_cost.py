@@ -1,8 +1,8 @@
 """Estimate the cost of an ingest by processing a small sample of it.
 
-The sample gives time and bytes per pixel, which are multiplied by the pixels of all videos. The range goes from the
-cheapest to the dearest sampled video: it is the spread of the sample, not a confidence interval. Videos whose stored
-optical flow can be copied have a sample of their own, since copying costs next to nothing.
+The sample gives the time and bytes per pixel, which are multiplied by the pixel count of all videos. The reported range
+runs from the cheapest to the most expensive sampled video; it is not a confidence interval. Videos whose stored optical
+flow can be reused are sampled separately, because copying costs almost nothing.
 """
 
 from __future__ import annotations
@@ -29,26 +29,26 @@ from tasks.ingest._worker import IngestJob, IngestWorker, ingest_pool
 from tasks.settings import Settings
 
 SAMPLE_PERCENT = 1.0
-FEWEST_SAMPLES, MOST_SAMPLES = 3, 8
-"""Three videos show a spread; eight keep the plan of a million within minutes."""
+MIN_SAMPLES, MAX_SAMPLES = 3, 8
+"""Three videos are enough to show a spread; a cap of eight keeps the plan for a million videos within minutes."""
 
 SAMPLE_FRAMES = 48
-"""Frames per sampled video: two seconds of film."""
+"""Frames processed per sampled video, about two seconds of footage."""
 
-_THREADS = 4  # opening a file is mostly waiting
-_NO_SAMPLE = (FootageError, InputError, StaleRowsError)  # errors that concern one video only
+_THREADS = 4  # reading headers is I/O-bound
+_PER_VIDEO_ERRORS = (FootageError, InputError, StaleRowsError)
 
 
 class Clip(Protocol):
-    """Footage that something is planned for."""
+    """A clip in a plan, either of an ingest or of a segmentation."""
 
     @property
     def item(self) -> FootageItem:
-        """Where it is."""
+        """The footage to decode."""
 
     @property
     def source(self) -> str:
-        """Its URI."""
+        """The URI of the footage."""
 
 
 AnyClip = TypeVar("AnyClip", bound=Clip)
@@ -56,10 +56,13 @@ AnyClip = TypeVar("AnyClip", bound=Clip)
 
 @dataclass(frozen=True, kw_only=True)
 class Footage:
-    """Expected frames of a video, judged by its header.
+    """The expected size of a video, according to its header.
 
-    num_frames: None if the header does not say. num_pixels: of one frame. seconds: length of the footage.
-    problem: why the video can not be opened; the rest is zero or None then.
+    Attributes:
+        num_frames: None if the header does not give it.
+        num_pixels: Pixels per frame.
+        seconds: Duration of the footage.
+        problem: Why the video cannot be opened; the other fields are then zero or None.
     """
 
     num_frames: int | None = None
@@ -69,15 +72,15 @@ class Footage:
 
     @property
     def work(self) -> int:
-        """Pixels of all frames: the cost of decoding, optical flow and storage is proportional to them."""
+        """The total pixel count, to which the cost of decoding, optical flow and storage is proportional."""
         return (self.num_frames or 0) * self.num_pixels
 
 
 @dataclass(frozen=True, kw_only=True)
 class Sample:
-    """Cost of the first frames of one video. num_pixels: of all of them.
+    """The measured cost of the first frames of one video; ``num_pixels`` is the total over these frames.
 
-    Of an ingest the very first does not count in anything but ``num_frames``, since it includes the start-up.
+    In an ingest the first frame includes the start-up time, so it is counted only in ``num_frames``.
     """
 
     num_frames: int
@@ -88,7 +91,7 @@ class Sample:
 
 @dataclass(frozen=True, kw_only=True)
 class Range:
-    """An expected value, and the values for the cheapest and the dearest sampled video."""
+    """An expected value, and its extrapolations from the cheapest and the most expensive sampled video."""
 
     low: float = 0.0
     expected: float = 0.0
@@ -100,11 +103,12 @@ class Range:
 
 @dataclass(frozen=True, kw_only=True)
 class Cost:
-    """Expected cost of work on many videos.
+    """The expected cost of processing many videos.
 
-    worker_seconds: as if one worker did everything; there will be ``num_workers``.
-    num_unknown: videos that are not counted, since their length is unknown or no sample of their kind succeeded.
-    problems: samples that could not be processed.
+    Attributes:
+        worker_seconds: Total time over all workers; ``num_workers`` of them will run in parallel.
+        num_unknown: Videos not included, because their length is unknown or no sample of their group succeeded.
+        problems: Errors of the samples that could not be processed.
     """
 
     worker_seconds: Range
@@ -120,9 +124,9 @@ class Cost:
 def read_headers(
     videos: Sequence[Clip], recipe: Recipe | DecodeOptions, on_progress: Callable[[int, int], None] | None = None
 ) -> Mapping[str, Footage]:
-    """Read the header of every video; return the results by source.
+    """Read the header of every video and return the results by source.
 
-    on_progress: called with the number of videos done, and of all videos.
+    ``on_progress`` is called with the number of videos read so far and their total.
     """
     footage: dict[str, Footage] = {}
     headers = mapped(lambda video: (video.source, _read(video, recipe)), videos, _THREADS)
@@ -154,7 +158,7 @@ def rows_of(info: VideoInfo, recipe: Recipe | DecodeOptions) -> Footage:
 
 
 class SampleWorker:
-    """Ingests the start of a video, in an actor."""
+    """An actor that ingests the first frames of a video to measure the cost."""
 
     def __init__(self, job: IngestJob) -> None:
         self._recipe = job.recipe
@@ -168,7 +172,7 @@ class SampleWorker:
         def counted(rows: Iterator[FrameRow]) -> Iterator[FrameRow]:
             nonlocal started
             for row in islice(rows, SAMPLE_FRAMES - len(sizes)):
-                yield row  # continues here once the row is written
+                yield row  # resumes once the row has been written
                 started = started or time.perf_counter()
                 sizes.append((row.width * row.height, _row_bytes(row)))
 
@@ -197,8 +201,8 @@ def estimate_cost(
 ) -> Cost | None:
     """Process a sample in the same workers as the ingest, and extrapolate to all videos.
 
-    Returns None if there is nothing to ingest, or if no sample could be processed. The time to start processes and to
-    upload shards is not included.
+    Returns None if there is nothing to ingest, or if no sample could be processed. The estimate excludes the time to
+    start processes and to upload shards.
     """
     kinds = by_kind(plan)
     chosen = [video for videos in kinds.values() for video in choose_samples(videos, footage)]
@@ -208,7 +212,7 @@ def estimate_cost(
     def take(result: PoolResult[PlannedVideo]) -> None:
         if result.status == "done":
             samples[result.item.source] = result.value
-        elif result.status == "died" or isinstance(result.error, _NO_SAMPLE):
+        elif result.status == "died" or isinstance(result.error, _PER_VIDEO_ERRORS):
             problems.append(f"{result.item.source}: {result.error}")
         elif result.error is not None:
             raise result.error
@@ -231,11 +235,11 @@ def by_kind(plan: IngestPlan) -> dict[object, list[PlannedVideo]]:
 
 
 def choose_samples(videos: Sequence[AnyClip], footage: Mapping[str, Footage]) -> tuple[AnyClip, ...]:
-    """Choose SAMPLE_PERCENT of the readable videos, FEWEST_SAMPLES to MOST_SAMPLES, evenly over their order."""
-    willing = [video for video in videos if footage[video.source].work]
-    wanted = max(FEWEST_SAMPLES, min(MOST_SAMPLES, math.ceil(len(willing) * SAMPLE_PERCENT / 100)))
-    number = min(wanted, len(willing))
-    return tuple(willing[(2 * index + 1) * len(willing) // (2 * number)] for index in range(number))
+    """Choose SAMPLE_PERCENT of the readable videos, evenly spaced, but between MIN_SAMPLES and MAX_SAMPLES."""
+    readable = [video for video in videos if footage[video.source].work]
+    wanted = max(MIN_SAMPLES, min(MAX_SAMPLES, math.ceil(len(readable) * SAMPLE_PERCENT / 100)))
+    number = min(wanted, len(readable))
+    return tuple(readable[(2 * index + 1) * len(readable) // (2 * number)] for index in range(number))
 
 
 def add_up(
@@ -247,9 +251,15 @@ def add_up(
     *,
     by_frames: bool = False,
 ) -> Cost:
-    """Add up the cost of all kinds of videos, each estimated by its own samples.
+    """Sum the cost over groups of videos, extrapolating each group from its own samples.
 
-    samples: by source. by_frames: a frame takes the same time whatever its size, but not the same room.
+    Args:
+        kinds: The groups of videos.
+        footage: The headers, by source.
+        samples: The measurements, by source.
+        num_workers: The number of parallel workers, for the report.
+        problems: Errors of failed samples, for the report.
+        by_frames: Extrapolate time per frame instead of per pixel. Storage is always extrapolated per pixel.
     """
     seconds = stored = Range()
     num_videos = num_unknown = 0
@@ -281,7 +291,7 @@ def add_up(
 
 
 def _extrapolate(work: int, taken: Sequence[tuple[float, int]]) -> Range:
-    """Return the cost of ``work`` pixels, or frames. taken: (cost, pixels or frames) of each sample."""
+    """Extrapolate to ``work`` pixels or frames from the pairs (cost, pixels or frames) of the samples."""
     rates = [amount / pixels for amount, pixels in taken]
     expected = sum(amount for amount, _ in taken) / sum(pixels for _, pixels in taken)
     return Range(low=work * min(rates), expected=work * expected, high=work * max(rates))

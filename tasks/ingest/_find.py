@@ -1,12 +1,12 @@
-"""Find footage, hash it, and find stored videos whose source is gone.
+"""Discover and hash footage, and detect stored videos whose source no longer exists.
 
-Removing rows because a disk was not mounted would be a disaster. So a stored video counts as gone only if
+An unmounted disk must never cause rows to be removed. So a stored video counts as missing only if
 
-- its source lies in a given folder or glob where this run found some footage (an empty mount point and a mistyped
-  bucket have none), and
-- the storage answered that the source does not exist. Without an answer the video stays.
+- its source lies under a given folder or glob in which this run found other footage (an empty mount point or a mistyped
+  bucket has none), and
+- the storage explicitly reports that the source does not exist. After any other error the video is kept.
 
-This also distinguishes a renamed video, whose old source is gone, from a copy, whose original still exists.
+The same check distinguishes a renamed video, whose old source is missing, from a copy, whose original still exists.
 """
 
 from __future__ import annotations
@@ -26,28 +26,28 @@ from tasks.ingest._plan import WantedVideo
 from tasks.storage import fsspec_view, patiently
 
 _HASHING_THREADS = 8
-"""Files that are read at once, with a MiB of memory each. Remote storage is faster that way; hashing frees the GIL."""
+"""Files hashed in parallel, each with 1 MiB of memory. This hides remote latency, and hashing releases the GIL."""
 
-_LOOKING_THREADS = 16  # each waits for the storage to answer
-_CHUNK_ITEMS = 256  # a future for each of a million videos would take a gigabyte
+_LOOKUP_THREADS = 16  # existence checks are I/O-bound
+_CHUNK_ITEMS = 256  # submitting a million futures at once would take a gigabyte
 
 HashProgress = Callable[[int, int], None]
-"""Called with the number of videos read, and of all videos."""
+"""Called with the number of videos hashed so far and their total."""
 
 
 @dataclass(frozen=True, kw_only=True)
 class Found:
-    """Footage with its ids, and rejections of footage that could not be read. ignored_files: as in ``IngestPlan``."""
+    """Hashed footage, the rejections of unreadable footage, and the ignored files as in ``IngestPlan``."""
 
     wanted: tuple[WantedVideo, ...]
     rejections: tuple[Rejection, ...]
     ignored_files: Mapping[str, int]
 
 
-def find_footage(sources: Sequence[str], on_progress: HashProgress | None = None, *, is_patient: bool = False) -> Found:
+def find_footage(sources: Sequence[str], on_progress: HashProgress | None = None, *, retry: bool = False) -> Found:
     """Find the footage in ``sources`` and hash it. Raises InputError when there is none.
 
-    is_patient: look again a few times, after all the rest, for what can not be read for now.
+    With ``retry``, temporarily unavailable sources are retried a few times after all others have been read.
     """
     identified: dict[str, WantedVideo] = {}
 
@@ -65,15 +65,15 @@ def find_footage(sources: Sequence[str], on_progress: HashProgress | None = None
         named = (replace(identified[item.uri], item=item) for item in found.items if item.uri in identified)
         return Found(wanted=tuple(named), rejections=tuple(rejections), ignored_files=found.ignored_files)
 
-    return patiently(look, lacks=lambda found: describe_away(found.rejections)) if is_patient else look()
+    return patiently(look, lacks=lambda found: describe_away(found.rejections)) if retry else look()
 
 
 def missing_sources(
     sources: Sequence[str], wanted: Sequence[WantedVideo], present: Iterable[StoredVideo]
 ) -> frozenset[str]:
-    """Return the sources of stored videos that are gone, by the rules above."""
+    """Return the sources of stored videos that no longer exist, by the rules in the module docstring."""
     candidates = sources_to_look_for(sources, wanted, present)
-    with ThreadPoolExecutor(_LOOKING_THREADS) as threads:
+    with ThreadPoolExecutor(_LOOKUP_THREADS) as threads:
         return frozenset(
             source for source, gone in zip(candidates, threads.map(_is_gone, candidates), strict=True) if gone
         )
@@ -84,7 +84,7 @@ def sources_to_look_for(
 ) -> tuple[str, ...]:
     """Choose the stored videos whose source must be checked.
 
-    These are videos whose bytes were found in another place, and videos below ``sources`` that were not found.
+    These are videos whose content was found at another location, and videos under ``sources`` that were not found.
     """
     found = {video.item.uri for video in wanted}
     wanted_ids = {video.video_id for video in wanted}
@@ -100,9 +100,10 @@ def _lies_under(root: str) -> Callable[[str], bool]:
     """Return a function that tests whether a URI lies in a folder, or in a match of a glob."""
     try:
         root = source_uri(str(root))
-    except (FootageError, StorageError):  # discovery has reported it
+    except (FootageError, StorageError):  # discovery has already reported it
         return lambda uri: False
-    matches = re.compile(glob_translate(root)).fullmatch if _is_gone(root) else None  # a folder may be called [2024]
+    # An existing root is taken literally, because a folder name such as [2024] looks like a glob.
+    matches = re.compile(glob_translate(root)).fullmatch if _is_gone(root) else None
 
     def test(uri: str) -> bool:
         if matches is None:
@@ -120,7 +121,7 @@ def _is_gone(source: str) -> bool:
         filesystem.info(path)
     except FileNotFoundError:
         return True
-    except Exception:  # no permission, no network, no such archive: each file system has errors of its own
+    except Exception:  # permissions, network, missing archive: every file system raises its own types
         return False
     return False
 
@@ -132,7 +133,7 @@ def _identified(items: Sequence[FootageItem]) -> Iterator[WantedVideo | Rejectio
 
 
 def _identify(item: FootageItem) -> WantedVideo | Rejection:
-    stamp = stamp_of(item)  # before hashing, so that a change while hashing is noticed later
+    stamp = stamp_of(item)  # taken before hashing, so that a modification during hashing is detected later
     try:
         content = read_content(item)
     except FootageError as error:

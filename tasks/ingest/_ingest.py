@@ -2,11 +2,11 @@
 
 ::
 
-    make_recipe      fix all settings that decide the content of rows      -> Recipe
-    prepare_ingest   find and hash footage, compare it with the dataset    -> IngestPlan
+    make_recipe      resolve all settings that affect the stored rows      -> Recipe
+    prepare_ingest   discover and hash footage, compare with the dataset   -> IngestPlan
     run_ingest       actors write shards, transactions make them visible   -> IngestSummary
 
-A run that is killed leaves nothing half-written visible, and the next plan contains the rest. Actors write shards
+A killed run leaves no partial data visible, and the next plan contains the remaining videos. Actors write shards
 directly to storage and return only their names and sizes.
 """
 
@@ -37,12 +37,10 @@ _REASONS_LISTED = 20
 
 
 def make_recipe(request: RecipeRequest | None = None, dataset_uri: str | None = None) -> Recipe:
-    """Make the recipe that a user asks for.
+    """Resolve a user's request into a recipe.
 
-    Builds the optical flow estimator once, so that missing or altered weights raise an error before any footage is
-    read.
-
-    dataset_uri: if the request says ``keep_recipe``, the recipe of this dataset is used.
+    The optical flow estimator is built once here, so that missing or altered weights fail before any footage is read.
+    If the request has ``keep_recipe``, the recipe of the dataset at ``dataset_uri`` is used.
     """
     request = request or RecipeRequest()
     used = recipe_in_use(dataset_uri) if request.keep_recipe and dataset_uri else None
@@ -60,7 +58,7 @@ def make_recipe(request: RecipeRequest | None = None, dataset_uri: str | None = 
     if not recipe.gaps:
         if request.weights or request.sha256:
             raise InputError(
-                f"weights {request.weights or request.sha256}: leave them out, as no optical flow is wanted"
+                f"weights {request.weights or request.sha256}: omit them, because this recipe computes no optical flow"
             )
         return recipe
     estimator = build_estimator(recipe.flow_estimator, request.weights, recipe.flow_weights_sha256)
@@ -68,7 +66,7 @@ def make_recipe(request: RecipeRequest | None = None, dataset_uri: str | None = 
 
 
 def recipe_in_use(dataset_uri: str) -> Recipe | None:
-    """Return the recipe of most videos in a dataset; None if it has no videos."""
+    """Return the most common recipe of a dataset, or None if it has no videos."""
     recipes = Counter(video.recipe for video in present_videos(dataset_uri)).most_common(1)
     return recipes[0][0] if recipes else None
 
@@ -84,14 +82,16 @@ def prepare_ingest(
 ) -> IngestPlan:
     """Hash the footage in ``sources``, compare it with the dataset and its rejections, and plan each video.
 
-    Raises InputError when there is no footage, StorageError when the dataset can not be written.
+    ``read_only`` skips the check that the dataset is writable, and the retries. ``on_progress`` is called during
+    hashing, which reads all the footage once.
 
-    read_only: do not check that the dataset can be written.
-    on_progress: called while the footage is hashed, which takes as long as reading all of it.
+    Raises:
+        InputError: If no footage is found.
+        StorageError: If the dataset is not writable.
     """
     if not read_only:
         prove_writable(location(dataset_uri))
-    found = find_footage(sources, on_progress, is_patient=not read_only)
+    found = find_footage(sources, on_progress, retry=not read_only)
     present, rejected = patiently(lambda: (present_videos(dataset_uri), read_rejected(dataset_uri)))
     plan = plan_ingest(
         found.wanted,
@@ -113,69 +113,75 @@ def run_ingest(
     weights: str | None = None,
     on_video: OnVideo | None = None,
 ) -> IngestSummary:
-    """Carry out a plan. A call may be repeated with the same plan: published and rejected videos are left alone.
+    """Execute a plan. The call is idempotent: videos that were already committed or rejected are not processed again.
 
-    Faulty footage becomes a rejection. Errors that concern every video are raised (StorageError, WeightsError,
-    ServiceError), and DatasetError, with the reasons, if the dataset has none of the footage in the end. What may pass
-    is tried again first, a few times, after all that can be done without it.
+    Faulty footage becomes a rejection. Videos that hit a transient failure are retried a few times, after all others.
 
-    weights: path or URI of the weights of the recipe's estimator.
-    on_video: called with the outcome of every video that was processed.
+    Args:
+        plan: The result of ``prepare_ingest``.
+        dataset_uri: The dataset to write to.
+        settings: Where the work runs.
+        weights: Path or URI of the weights of the recipe's flow estimator.
+        on_video: Called with the outcome of every processed video.
+
+    Raises:
+        StorageError, WeightsError, ServiceError: For failures that affect every video.
+        DatasetError: If none of the footage is in the dataset afterwards; the message lists the reasons.
     """
     publisher = Publisher(plan, dataset_uri, on_video)
-    patiently(publisher.leave_out_ended)
-    if publisher.left:
-        with ingest_pool(plan, len(publisher.left), dataset_uri, settings, weights) as (job, share):
-            _work_off(publisher, job, share)
-    version = patiently(lambda: _tidy(plan, dataset_uri))
+    patiently(publisher.skip_finished)
+    if publisher.pending:
+        with ingest_pool(plan, len(publisher.pending), dataset_uri, settings, weights) as (job, share):
+            _ingest_pending(publisher, job, share)
+    version = patiently(lambda: _finalize(plan, dataset_uri))
     videos = (*publisher.outcomes, *outcomes_of_plan(plan))
     summary = IngestSummary(version=version, videos=videos, ignored_files=plan.ignored_files)
     _require_any(summary.videos, dataset_uri)
     return summary
 
 
-def _work_off(publisher: Publisher, job: IngestJob, share: PoolResources) -> None:
-    """Let actors ingest and publish all videos. What something passing prevents is tried again after the others."""
+def _ingest_pending(publisher: Publisher, job: IngestJob, share: PoolResources) -> None:
+    """Ingest and commit all pending videos, retrying those that hit a transient failure after the others."""
 
-    def do_what_is_left() -> int:
-        num_before = len(publisher.left)
-        run_pool(IngestWorker, (job,), publisher.left, resources=share, on_result=publisher.take)
-        return num_before - len(publisher.left)
+    def process_pending() -> int:
+        num_before = len(publisher.pending)
+        run_pool(IngestWorker, (job,), publisher.pending, resources=share, on_result=publisher.take)
+        return num_before - len(publisher.pending)
 
-    def why_none(num_done: int) -> str | None:
-        return None if num_done else describe_away(publisher.put_off)
+    def describe_stall(num_done: int) -> str | None:
+        return None if num_done else describe_away(publisher.deferred)
 
-    while publisher.left:
-        if not patiently(do_what_is_left, lacks=why_none):
+    while publisher.pending:
+        if not patiently(process_pending, lacks=describe_stall):
             publisher.give_up()
     patiently(publisher.publish)
 
 
-def _tidy(plan: IngestPlan, dataset_uri: str) -> int | None:
-    """Bring the dataset up to date with what the plan knew already; return its newest version, None if it has none."""
+def _finalize(plan: IngestPlan, dataset_uri: str) -> int | None:
+    """Prune missing videos, update the rejections, and return the dataset's latest version (None if it has none)."""
     if plan.policy.prune and plan.gone:
         remove_videos(dataset_uri, plan.gone)
     record_rejected(dataset_uri, plan.rejections)
-    _forget_settled(plan, dataset_uri)
+    _clear_stale_rejections(plan, dataset_uri)
     return open_dataset(dataset_uri).version if dataset_exists(dataset_uri) else None
 
 
-def _forget_settled(plan: IngestPlan, dataset_uri: str) -> None:
-    """Remove rejections that no longer hold.
+def _clear_stale_rejections(plan: IngestPlan, dataset_uri: str) -> None:
+    """Remove rejections that no longer apply.
 
-    These are of videos that the dataset has, which runs leave that were killed right after publishing, and of places
-    that could not be read before this run.
+    These belong to videos that are in the dataset (left by a run that was killed right after its commit), or to
+    locations that were unreadable earlier and were read in this run.
     """
     rejected = read_rejected(dataset_uri)
     settled = {video.wanted.video_id for video in plan.to_skip if video.reason == "unchanged"}
     forget_rejected(dataset_uri, [rejection.source for rejection in rejected if rejection.video_id in settled])
     read, still_unread = sorted(video.source for video in plan.videos), {entry.source for entry in plan.rejections}
     unread = {rejection.source for rejection in rejected if rejection.video_id is None} - still_unread
-    forget_rejected(dataset_uri, [place for place in unread if _holds_any(place, read)], unread_only=True)
+    forget_rejected(dataset_uri, [place for place in unread if _contains_any(place, read)], unread_only=True)
 
 
-def _holds_any(place: str, sources: Sequence[str]) -> bool:
-    """Return whether a place is one of the sorted sources, or a folder with one of them."""
+def _contains_any(place: str, sources: Sequence[str]) -> bool:
+    """Return whether a location is one of the sorted sources, or a folder that contains one."""
     found = (sources[at : at + 1] for at in (bisect_left(sources, place), bisect_left(sources, f"{place}/")))
     return any(source == place or source.startswith(f"{place}/") for (source,) in filter(None, found))
 
@@ -183,6 +189,4 @@ def _holds_any(place: str, sources: Sequence[str]) -> bool:
 def _require_any(videos: Sequence[VideoOutcome], dataset_uri: str) -> None:
     if videos and not any(video.is_in_dataset for video in videos):
         listed = "; ".join(f"{video.source} ({video.explanation})" for video in videos[:_REASONS_LISTED])
-        raise DatasetError(
-            f"nothing was ingested into {dataset_uri}, all {len(videos)} pieces of footage were rejected: {listed}"
-        )
+        raise DatasetError(f"nothing was ingested into {dataset_uri}, because every source was rejected: {listed}")

@@ -1,4 +1,4 @@
-"""Metrics of an ingest for Prometheus. Every node of the Ray cluster serves them beside Ray's own.
+"""Prometheus metrics of an ingest. Every node of the Ray cluster exports them with Ray's own metrics.
 
 =================================  =========  ===================================================================
 name in Prometheus                 kind       meaning
@@ -23,7 +23,7 @@ from ray.util.metrics import Counter, Gauge, Histogram
 from tasks.ingest._outcome import VideoOutcome
 
 _SECONDS = [0.1, 0.3, 1.0, 3.0, 10.0, 30.0, 100.0, 300.0, 1000.0, 3000.0]
-"""Bounds of the histogram: from a few small frames to an hour of video on a CPU."""
+"""Histogram bucket bounds, which span a few small frames to an hour of video on a CPU."""
 
 
 def count_video(dataset: str, outcome: VideoOutcome, num_left: int) -> None:
@@ -43,7 +43,7 @@ def count_video(dataset: str, outcome: VideoOutcome, num_left: int) -> None:
 
 @lru_cache(maxsize=1)
 def _metrics() -> tuple[Counter, Counter, Counter, Histogram, Gauge]:
-    """Make the metrics once per process."""
+    """Create the metrics once per process."""
     keys = ("dataset",)
     return (
         Counter("gwm_ingest_videos", description="Videos finished.", tag_keys=("dataset", "status", "reason")),

@@ -1,4 +1,4 @@
-"""The result of an ingest for every video."""
+"""The outcome of an ingest, per video and in total."""
 
 from __future__ import annotations
 
@@ -15,9 +15,9 @@ Status = Literal["ingested", "skipped", "rejected", "renamed", "removed"]
 
 @dataclass(frozen=True, kw_only=True)
 class VideoOutcome:
-    """The result for one piece of footage.
+    """The outcome for one source.
 
-    reason: a ``Reason`` of the plan or a ``RejectionReason``. num_frames to num_near_duplicates: of the rows written.
+    ``reason`` is a ``Reason`` of the plan or a ``RejectionReason``. The counts describe the rows that were written.
     """
 
     source: str
@@ -43,8 +43,9 @@ OnVideo = Callable[[VideoOutcome], None]
 class IngestSummary:
     """The result of an ingest.
 
-    version: the newest of the dataset afterwards; None if there is no dataset.
-    ignored_files: number of files that are not footage by their names, per extension.
+    Attributes:
+        version: The latest version of the dataset afterwards; None if the dataset does not exist.
+        ignored_files: The number of files without a video or image extension, by extension.
     """
 
     version: int | None
@@ -57,14 +58,14 @@ class IngestSummary:
 
 
 def explain_rejection(rejection: Rejection, attempts: int, policy: IngestPolicy) -> str:
-    """Return why footage was rejected, and whether the next ingest tries it again. attempts: with this one."""
+    """Return why footage was rejected and whether the next ingest retries it; ``attempts`` includes this attempt."""
     is_final = not is_tried_again(rejection.reason, attempts, policy.max_attempts)
     outlook = "" if is_final else ", tried again by the next ingest"
     return f"{rejection.reason}{outlook}: {rejection.detail}"
 
 
 def outcomes_of_plan(plan: IngestPlan) -> list[VideoOutcome]:
-    """Return the results that need no work: skipped videos, videos whose source is gone, and unreadable sources."""
+    """Return the outcomes that need no work: skipped videos, videos whose source is missing, and unreadable sources."""
     skipped = [
         VideoOutcome(
             source=video.source,

@@ -1,6 +1,6 @@
 """Plan what an ingest does to each video, and why, before any frame is decoded.
 
-A video is identified by its bytes and the recipe:
+A stored video is identified by the hash of its bytes and by its recipe:
 
 ===============================================  ========  ==================================================
 the dataset has                                  action    reason
@@ -14,9 +14,9 @@ a rejection of these bytes                       skip      rejected before: reas
 nothing of the kind                              ingest    new
 ===============================================  ========  ==================================================
 
-Rejections because of the footage are final. Footage that could not be read is tried again, and what may be the
-machine's fault, such as a timeout, a few times (``tasks/errors.py``). A stored video whose source is gone stays, unless
-the policy says to remove it.
+A rejection caused by the content of the footage is final. Unreadable footage is always retried, and failures that the
+machine may have caused, such as a timeout, are retried a few times (``tasks/errors.py``). A stored video whose source
+is missing is kept, unless the policy says to prune it.
 """
 
 from __future__ import annotations
@@ -31,6 +31,7 @@ from tasks.dataset.rejections import RecordedRejection
 from tasks.errors import Rejection, is_tried_again
 from tasks.footage import FootageItem
 from tasks.ingest_options import IngestPolicy
+from tasks.text import plural
 
 Reason = Literal[
     "new",
@@ -51,7 +52,9 @@ GONE_AND_KEPT = "gone from source: kept; --prune removes it"
 class WantedVideo:
     """Footage that was found and hashed.
 
-    num_bytes: its size; 0 if unknown. stamp: from ``tasks.footage.stamp_of``, to notice later changes.
+    Attributes:
+        num_bytes: Its size; 0 if unknown.
+        stamp: The result of ``tasks.footage.stamp_of``, used to detect later modifications.
     """
 
     item: FootageItem
@@ -62,12 +65,12 @@ class WantedVideo:
 
 @dataclass(frozen=True, kw_only=True)
 class PlannedVideo:
-    """The plan for one piece of footage.
+    """The plan for one source.
 
-    explanation: the reason with its details, for people.
-    replaces: stored videos that disappear when this one appears. If one has the same bytes, its data is copied as far
-    as
-        the recipe allows.
+    Attributes:
+        explanation: The reason and its details, for display.
+        replaces: Stored videos that are removed in the commit that adds this one. If one of them has the same bytes,
+            its data is reused as far as the recipe allows.
     """
 
     wanted: WantedVideo
@@ -96,9 +99,11 @@ class PlannedVideo:
 class IngestPlan:
     """The plan for all footage.
 
-    rejections: footage that could not be read. gone: stored videos whose source no longer exists.
-    ignored_files: number of files that are not footage by their names, per extension.
-    made_at: time of the plan; later records of its videos come from an earlier attempt to carry it out.
+    Attributes:
+        rejections: Footage that could not be read.
+        gone: Stored videos whose source no longer exists.
+        ignored_files: The number of files without a video or image extension, by extension.
+        made_at: When the plan was made. Later records of its videos stem from a previous attempt to execute it.
     """
 
     recipe: Recipe
@@ -130,10 +135,16 @@ def plan_ingest(
     missing: Collection[str] = (),
     policy: IngestPolicy | None = None,
 ) -> IngestPlan:
-    """Decide what to do about every wanted video, in their order.
+    """Decide what to do with each wanted video, in order.
 
-    present: videos of the dataset. rejected: its earlier rejections, newest first. rejections: of this run.
-    missing: sources of stored videos that no longer exist.
+    Args:
+        wanted: The footage that was found and hashed.
+        present: The videos in the dataset.
+        rejected: The dataset's earlier rejections, newest first.
+        recipe: The recipe for new rows.
+        rejections: The sources that this run could not read.
+        missing: Sources of stored videos that no longer exist.
+        policy: How to handle rejected, missing and duplicate footage.
     """
     policy = policy or IngestPolicy()
     planner = _Planner(wanted, present, rejected, recipe, missing, policy)
@@ -148,7 +159,7 @@ def plan_ingest(
 
 
 class _Planner:
-    """Look-up tables for one plan."""
+    """Plans videos one at a time, using indices of the dataset and its rejections."""
 
     def __init__(
         self,
@@ -160,9 +171,9 @@ class _Planner:
         policy: IngestPolicy,
     ) -> None:
         self._recipe, self._policy = recipe, policy
-        self._here = {(video.item.uri, video.video_id) for video in wanted}
+        self._found = {(video.item.uri, video.video_id) for video in wanted}
         self._wanted_ids = {video.video_id for video in wanted}
-        self._left = {video.item.uri for video in wanted} | set(missing)
+        self._checked = {video.item.uri for video in wanted} | set(missing)
         self._by_id = {video.video_id: video for video in present}
         self._by_source = _grouped((video.source, video) for video in present)
         self._rejected = {
@@ -173,7 +184,7 @@ class _Planner:
         self._planned: dict[str, str] = {}
 
     def plan(self, wanted: WantedVideo) -> PlannedVideo:
-        """Decide about one video, given those before it."""
+        """Plan one video, taking the videos planned before it into account."""
         if first := self._planned.get(wanted.video_id):
             return _skip(wanted, "duplicate", f"same bytes as {first}")
         stored = self._by_id.get(wanted.video_id)
@@ -183,9 +194,9 @@ class _Planner:
         return planned
 
     def _plan_stored(self, wanted: WantedVideo, stored: StoredVideo) -> PlannedVideo:
-        """Plan a video whose bytes the dataset has."""
+        """Plan a video whose bytes are already in the dataset."""
         is_moved, is_same = stored.source != wanted.item.uri, stored.recipe == self._recipe
-        is_copy = (stored.source, wanted.video_id) in self._here or (is_same and stored.source not in self._left)
+        is_copy = (stored.source, wanted.video_id) in self._found or (is_same and stored.source not in self._checked)
         if is_moved and is_copy:
             return _skip(wanted, "copy", f"copy: the dataset has the same bytes from {stored.source}")
         if is_same and is_moved:
@@ -196,11 +207,11 @@ class _Planner:
         return self._unless_rejected(_ingest(wanted, "recipe_changed", f"recipe changed: {changed}", [stored]))
 
     def _plan_unknown(self, wanted: WantedVideo) -> PlannedVideo:
-        """Plan a video whose bytes the dataset does not have."""
+        """Plan a video whose bytes are not in the dataset."""
         held = self._by_source.get(wanted.item.uri)
         if held is None:
             return self._unless_rejected(_ingest(wanted, "new", "new"))
-        # a video whose bytes now have another wanted source stays; the others are replaced
+        # A stored video whose bytes were found at another source is kept; the others are replaced.
         replaces = [video for video in held if video.video_id not in self._wanted_ids]
         return self._unless_rejected(_ingest(wanted, "bytes_changed", "bytes changed", replaces))
 
@@ -208,7 +219,7 @@ class _Planner:
         rejection = self._rejected.get(planned.wanted.video_id)
         if rejection is None:
             return planned
-        attempts = f"{rejection.attempts} attempt{'s' if rejection.attempts != 1 else ''}"
+        attempts = plural(rejection.attempts, "attempt")
         if not tries_again(rejection, self._policy):
             return _skip(planned.wanted, "rejected_before", f"rejected before: {rejection.reason}, {attempts}")
         explanation = f"tried again after {rejection.reason}, {attempts}"
@@ -216,9 +227,9 @@ class _Planner:
 
 
 def tries_again(rejection: RecordedRejection, policy: IngestPolicy) -> bool:
-    """Return whether footage with this rejection is tried again."""
-    by_itself = is_tried_again(rejection.reason, rejection.attempts, policy.max_attempts)
-    return by_itself or rejection.is_obsolete or rejection.reason in policy.retry
+    """Return whether footage with this rejection is retried, automatically or on request."""
+    is_automatic = is_tried_again(rejection.reason, rejection.attempts, policy.max_attempts)
+    return is_automatic or rejection.is_obsolete or rejection.reason in policy.retry
 
 
 def _ingest(

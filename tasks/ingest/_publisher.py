@@ -1,4 +1,4 @@
-"""Publish the shards that actors wrote: one transaction per batch of videos, and at least one every few minutes."""
+"""Commit the shards that actors wrote: one transaction per batch of videos, and at least one every few minutes."""
 
 from __future__ import annotations
 
@@ -20,18 +20,19 @@ from tasks.ingest._outcome import OnVideo, Status, VideoOutcome, explain_rejecti
 from tasks.ingest._plan import IngestPlan, PlannedVideo
 from tasks.ingest._worker import WorkDone, rejection_of
 from tasks.storage import may_pass, patiently
+from tasks.text import plural
 
 PUBLISH_SECONDS = 300.0
-"""A kill loses at most this much work."""
+"""The longest time between commits, and so the most work that a kill can lose."""
 
 
 class Publisher:
-    """Publishes the shards of finished videos, and collects their ``outcomes``."""
+    """Commits the shards of finished videos in batches, and collects their ``outcomes``."""
 
     def __init__(self, plan: IngestPlan, dataset_uri: str, on_video: OnVideo | None = None) -> None:
         self._plan, self._dataset_uri, self._on_video = plan, dataset_uri, on_video
-        self._left = {video.wanted.video_id: video for video in plan.to_ingest}
-        self._put_off: dict[str, Rejection] = {}
+        self._pending = {video.wanted.video_id: video for video in plan.to_ingest}
+        self._deferred: dict[str, Rejection] = {}
         self._num_attempts: dict[str, int] = {}
         self._history: ClipHistory | None = None
         self.outcomes: list[VideoOutcome] = []
@@ -45,12 +46,12 @@ class Publisher:
         self._rejections: list[Rejection] = []
 
     @property
-    def left(self) -> list[PlannedVideo]:
+    def pending(self) -> list[PlannedVideo]:
         """The videos that still need work."""
-        return list(self._left.values())
+        return list(self._pending.values())
 
-    def leave_out_ended(self) -> None:
-        """End the videos that were published or rejected since the plan was made."""
+    def skip_finished(self) -> None:
+        """Finish the videos that a previous attempt committed or rejected after the plan was made."""
         videos = self._plan.to_ingest
         present = {
             stored.video_id: stored
@@ -68,38 +69,38 @@ class Publisher:
                 is_new = rejection.last_seen >= self._plan.made_at
                 self._num_attempts[video.wanted.video_id] = rejection.attempts - is_new
                 if is_new and rejection.reason not in UNREAD_REASONS:
-                    self._end_rejected(video, rejection)
+                    self._finish_rejected(video, rejection)
                     continue
             if stored is not None and stored not in video.replaces:
-                self._end(video, _success(video), "published by an earlier attempt", num_frames=stored.num_frames)
+                self._finish(video, _success(video), "published by an earlier attempt", num_frames=stored.num_frames)
 
     def take(self, result: PoolResult[PlannedVideo]) -> None:
-        """Take the result of one video. Publishes when the batch is full or PUBLISH_SECONDS have passed.
+        """Accept the result of one video, and commit if the batch is full or PUBLISH_SECONDS have passed.
 
-        A video that can not be read for now stays among those that are ``left``.
+        A video that is temporarily unavailable stays pending.
         """
         if result.status == "done":
             self._take_work(result.item, result.value)
         else:
-            self._reject(result.item, self._blame(result))
+            self._reject(result.item, self._classify_failure(result))
         self._num_in_batch += 1
         is_full = self._num_in_batch >= self._plan.policy.batch_videos
         if is_full or time.monotonic() - self._published_at > PUBLISH_SECONDS:
             patiently(self.publish)
 
     @property
-    def put_off(self) -> list[Rejection]:
-        """Why the videos that are left could not be read."""
-        return [self._put_off[video_id] for video_id in self._left]
+    def deferred(self) -> list[Rejection]:
+        """The transient failure of each pending video."""
+        return [self._deferred[video_id] for video_id in self._pending]
 
     def give_up(self) -> None:
-        """Reject the videos that are left since they could not be read."""
-        for video, rejection in zip(self.left, self.put_off, strict=True):
+        """Reject all pending videos with their transient failures, once the retries are exhausted."""
+        for video, rejection in zip(self.pending, self.deferred, strict=True):
             self._rejections.append(rejection)
-            self._end_rejected(video, rejection)
+            self._finish_rejected(video, rejection)
 
     def publish(self) -> None:
-        """Publish the shards of this batch and record its rejections. After an error it may be called again."""
+        """Commit the shards of this batch and record its rejections. It is safe to call again after an error."""
         record_clips(self._dataset_uri, self._clips)  # first, so that every visible clip has its row in the clips table
         if self._shards:
             require_written(self._dataset_uri, self._shards)
@@ -112,7 +113,7 @@ class Publisher:
         if work.rejection is not None:
             self._reject(video, work.rejection, work.seconds)
             return
-        clips = patiently(lambda: self._judge(video, work))
+        clips = patiently(lambda: self._check_duplicates(video, work))
         left_out = {clip.facts.shot for clip in clips if not clip.kept}
         shards = [shard for shard in work.shards if shard.shot not in left_out]
         if not shards:
@@ -121,7 +122,7 @@ class Publisher:
             return
         self._shards += shards
         self._replaced += video.replaces
-        self._end(
+        self._finish(
             video,
             _success(video),
             _explain(video, clips, work.num_clamped),
@@ -131,7 +132,7 @@ class Publisher:
             num_near_duplicates=sum(clip.like is not None for clip in clips),
         )
 
-    def _judge(self, video: PlannedVideo, work: WorkDone) -> list[JudgedClip]:
+    def _check_duplicates(self, video: PlannedVideo, work: WorkDone) -> list[JudgedClip]:
         """Compare the clips with all earlier clips of the dataset and of this run."""
         self._history = self._history or ClipHistory(self._dataset_uri)
         replaced = {stored.video_id for stored in video.replaces}
@@ -142,30 +143,30 @@ class Publisher:
 
     def _reject(self, video: PlannedVideo, rejection: Rejection, seconds: float = 0.0) -> None:
         if rejection.reason == "unavailable":
-            self._put_off[video.wanted.video_id] = rejection
+            self._deferred[video.wanted.video_id] = rejection
             return
         self._rejections.append(rejection)
-        self._end_rejected(video, rejection, seconds)
+        self._finish_rejected(video, rejection, seconds)
 
-    def _end_rejected(self, video: PlannedVideo, rejection: Rejection, seconds: float = 0.0) -> None:
+    def _finish_rejected(self, video: PlannedVideo, rejection: Rejection, seconds: float = 0.0) -> None:
         attempts = self._num_attempts.get(video.wanted.video_id, 0) + 1
         explanation = explain_rejection(rejection, attempts, self._plan.policy)
-        self._end(video, "rejected", explanation, reason=rejection.reason, seconds=seconds)
+        self._finish(video, "rejected", explanation, reason=rejection.reason, seconds=seconds)
 
-    def _blame(self, result: PoolResult[PlannedVideo]) -> Rejection:
-        """Return the rejection of a video whose actor failed. Raises errors that concern every video."""
+    def _classify_failure(self, result: PoolResult[PlannedVideo]) -> Rejection:
+        """Classify an actor's failure as a rejection of its video; errors that affect every video are re-raised."""
         error = result.error
         if isinstance(error, GwmError) and not isinstance(error, InputError | FootageError):
             raise error
         if error is not None and (may_pass(error) or isinstance(error, OutOfMemoryError)):
             cause = FootageError("unavailable", f"{type(error).__name__}: {error}")
         elif result.status == "died":
-            cause = FootageError("crashed", f"the process that read it died, {result.attempts} times")
+            cause = FootageError("crashed", f"the process that read it died, {plural(result.attempts, 'time')}")
         else:
             cause = FootageError("internal", f"{type(error).__name__}: {error}")
         return rejection_of(result.item, self._plan.recipe, cause)
 
-    def _end(
+    def _finish(
         self, video: PlannedVideo, status: Status, explanation: str, *, reason: str | None = None, **written: Any
     ) -> None:
         outcome = VideoOutcome(
@@ -177,8 +178,8 @@ class Publisher:
             **written,
         )
         self.outcomes.append(outcome)
-        self._left.pop(video.wanted.video_id, None)
-        count_video(self._dataset_uri, outcome, len(self._left))
+        self._pending.pop(video.wanted.video_id, None)
+        count_video(self._dataset_uri, outcome, len(self._pending))
         if self._on_video is not None:
             self._on_video(outcome)
 
@@ -190,7 +191,7 @@ def _success(video: PlannedVideo) -> Status:
 def _explain(video: PlannedVideo, clips: Sequence[JudgedClip], num_clamped: int) -> str:
     """Explain why the video was ingested, with remarks about its clips and its optical flow."""
     notes = filter(None, (video.explanation, describe_clips(clips)))
-    told = ("; " if ":" in video.explanation else ": ").join(notes)
+    text = ("; " if ":" in video.explanation else ": ").join(notes)
     if num_clamped:
-        told += f"; {num_clamped} components of its optical flow were cut to {MAX_FLOW_PX:.0f} px"
-    return told
+        text += f"; {plural(num_clamped, 'optical flow component')} clamped to {MAX_FLOW_PX:.0f} px"
+    return text

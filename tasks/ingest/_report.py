@@ -1,4 +1,4 @@
-"""Report a plan line by line with totals, and decide how many rejections make an ingest fail."""
+"""The rows and totals that ``gwm plan`` prints, and the error budget above which an ingest fails."""
 
 from __future__ import annotations
 
@@ -8,22 +8,25 @@ from dataclasses import dataclass
 from tasks.dataset import StoredVideo
 from tasks.ingest._cost import Footage
 from tasks.ingest._plan import GONE_AND_KEPT, IngestPlan, PlannedVideo
+from tasks.text import plural
 
 DEFAULT_PERCENT = 50.0
-"""If most footage is rejected, the cause is probably the wrong folder, a missing codec or a tight limit, and not the
-footage. In crawled collections a few percent of the videos can not be read."""
+"""The default error budget. Crawled collections have a few percent of unreadable videos; if most are rejected, the
+cause is more likely a wrong folder, a missing codec or a tight limit."""
 
-FEWEST_JUDGED = 10
-"""A run with fewer videos does not fail, unless the user set a percentage: one broken video would be all of it."""
+MIN_VIDEOS_FOR_BUDGET = 10
+"""The default budget does not apply to smaller runs, in which one broken video is a large percentage."""
 
 
 @dataclass(frozen=True, kw_only=True)
 class PlanLine:
-    """The plan for one piece of footage, for people.
+    """The plan for one source, for display.
 
-    what: such as "new" or "recipe changed". num_bytes: of the footage, or of the shards of a video that is gone.
-    num_frames: rows that are stored, or that will be according to the header; None if unknown.
-    seconds: length of the footage, if it will be ingested.
+    Attributes:
+        what: The kind of action, such as "new" or "recipe changed".
+        num_bytes: The size of the footage, or of the stored shards if the source is missing.
+        num_frames: The number of stored rows, or the number expected from the header; None if unknown.
+        seconds: The duration of the footage, if it will be ingested.
     """
 
     what: str
@@ -37,7 +40,7 @@ class PlanLine:
 
 @dataclass(frozen=True, kw_only=True)
 class PlanTotal:
-    """Sums over all lines of one kind. num_unknown: lines without a number of frames, which the sums leave out."""
+    """Sums over all lines of one kind; ``num_unknown`` counts the lines whose number of frames is unknown."""
 
     what: str
     num_videos: int
@@ -48,9 +51,9 @@ class PlanTotal:
 
 
 def plan_lines(plan: IngestPlan, footage: Mapping[str, Footage], stored: Sequence[StoredVideo]) -> tuple[PlanLine, ...]:
-    """Return the lines of a plan: footage in its order, then videos that are gone, then footage that can not be read.
+    """Return the lines of a plan: the footage in order, then missing videos, then unreadable sources.
 
-    footage: headers by source, from ``read_headers``. stored: videos of the dataset.
+    ``footage`` is the result of ``read_headers``, and ``stored`` lists the videos of the dataset.
     """
     frames = {video.video_id: video.num_frames for video in stored}
     lines = [_line(video, footage.get(video.source), frames) for video in plan.videos]
@@ -111,19 +114,19 @@ def _line(video: PlannedVideo, footage: Footage | None, stored_frames: Mapping[s
 
 
 def over_budget(num_ingested: int, num_rejected: int, max_percent: float | None = None) -> str | None:
-    """Return an error text if too much footage was rejected, else None. Skipped videos do not count.
+    """Return an error message if too much footage was rejected, else None. Skipped videos do not count.
 
-    max_percent: of the footage processed in this run. None: DEFAULT_PERCENT if there were at least FEWEST_JUDGED
-    videos.
+    ``max_percent`` refers to the videos processed in this run. None means DEFAULT_PERCENT, provided that there were at
+    least MIN_VIDEOS_FOR_BUDGET of them.
     """
     num_tried = num_ingested + num_rejected
-    if num_tried == 0 or (max_percent is None and num_tried < FEWEST_JUDGED):
+    if num_tried == 0 or (max_percent is None and num_tried < MIN_VIDEOS_FOR_BUDGET):
         return None
     allowed = DEFAULT_PERCENT if max_percent is None else max_percent
     percent = 100.0 * num_rejected / num_tried
     if percent <= allowed:
         return None
     return (
-        f"{num_rejected} of {num_tried} pieces of footage were rejected, {percent:.1f} %, more than the {allowed:g} % "
-        "allowed; the others are in the dataset, and gwm rejected lists the rejections with their reasons"
+        f"{num_rejected} of {plural(num_tried, 'source')} rejected, {percent:.1f} %, more than the {allowed:g} % "
+        "allowed; the others are in the dataset, and gwm rejected lists the reasons"
     )

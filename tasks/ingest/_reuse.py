@@ -1,16 +1,16 @@
-"""Copy stored data instead of computing it again. Optical flow takes most of the time of an ingest.
+"""Reuse stored data instead of recomputing it, because optical flow takes most of the time of an ingest.
 
 =================================  ====================================================================
 change                             work
 =================================  ====================================================================
-the footage's name or place        the rows are copied under the new name; nothing is decoded
+the footage's name or location     the rows are copied under the new name; nothing is decoded
 ``gaps``, ``jpeg_quality``         the footage is decoded again; stored optical flow is copied
 anything else in the recipe        everything is computed again
 =================================  ====================================================================
 
-This is safe since optical flow is estimated on decoded frames, not on stored JPEGs, and each gap on its own. The bytes
-of a stored shard are checked against its hash, and its frames against those that the footage decodes to now. If they
-differ, StaleRowsError is raised and everything is computed again.
+This is safe because optical flow is estimated on decoded frames rather than stored JPEGs, and independently for each
+gap. Each stored shard is checked against its hash, and its frames against freshly decoded ones. On any mismatch,
+StaleRowsError is raised and everything is recomputed.
 """
 
 from __future__ import annotations
@@ -38,7 +38,7 @@ _MAX_GREY_DIFFERENCE = 12  # of 255, between thumbnails of a frame and of its st
 
 
 class StaleRowsError(Exception):
-    """Stored rows can not be copied: they are damaged or gone, or the footage decodes to other frames now."""
+    """Stored rows cannot be reused: they are damaged or missing, or the footage now decodes to different frames."""
 
 
 def copied_gaps(stored: Recipe, wanted: Recipe) -> tuple[int, ...]:
@@ -51,8 +51,8 @@ def copied_gaps(stored: Recipe, wanted: Recipe) -> tuple[int, ...]:
 def find_stored(video: PlannedVideo, recipe: Recipe) -> StoredVideo | None:
     """Return the stored version of a planned video if data can be copied from it.
 
-    If some of its shots were left out as near-duplicates, it can only be copied under a new name: a new recipe needs
-    all shots, and the dataset does not know where the missing ones began.
+    If some of its shots were skipped as near-duplicates, it can be reused only for a rename: a new recipe needs all
+    shots, and the dataset does not record where the skipped ones began.
     """
     for stored in video.replaces:
         is_whole = len(stored.clips) == stored.num_shots
@@ -64,7 +64,7 @@ def find_stored(video: PlannedVideo, recipe: Recipe) -> StoredVideo | None:
 
 
 def copied_rows(frames: Location, clip: StoredClip) -> Iterator[FrameRow]:
-    """Yield the rows of a stored clip. frames: the folder of its shards. Raises StaleRowsError."""
+    """Yield the rows of a stored clip whose shards are in the folder ``frames``. Raises StaleRowsError."""
     gaps = clip.recipe.gaps
     for row in _stored_rows(frames, clip, ("time_seconds", "width", "height", "jpeg", "annotation"), gaps):
         flows = {gap: row.pop(flow_column(gap)) for gap in gaps}
@@ -72,17 +72,17 @@ def copied_rows(frames: Location, clip: StoredClip) -> Iterator[FrameRow]:
 
 
 class StoredFlows:
-    """Reads the optical flow of a stored clip over some gaps, frame by frame."""
+    """Reads the stored optical flow of a clip for the given gaps, frame by frame."""
 
     def __init__(self, frames: Location, clip: StoredClip, gaps: Sequence[int]) -> None:
         self.gaps = tuple(gaps)
         self._rows = _stored_rows(frames, clip, ("time_seconds", "width", "height", "jpeg"), self.gaps)
 
     def of(self, frame: Frame) -> dict[int, bytes | None]:
-        """Return the encoded optical flow of the next frame. Raises StaleRowsError if the stored frame is another."""
+        """Return the encoded optical flow of the next frame. Raises StaleRowsError if the stored frame differs."""
         row, (height, width) = next(self._rows, None), frame.image.shape[:2]
         if row is None or (row["time_seconds"], row["width"], row["height"]) != (frame.time_seconds, width, height):
-            raise StaleRowsError(f"the footage has another frame {frame.index} than when it was stored")
+            raise StaleRowsError(f"frame {frame.index} differs in time or size from the stored one")
         # Earlier releases ignored transparency, so they stored the optical flow of other pixels.
         stored = cv2.imdecode(np.frombuffer(row["jpeg"], np.uint8), cv2.IMREAD_REDUCED_COLOR_8)
         now = cv2.resize(frame.image, stored.shape[1::-1], interpolation=cv2.INTER_AREA)
@@ -91,7 +91,7 @@ class StoredFlows:
         return {gap: row[flow_column(gap)] for gap in self.gaps}
 
     def require_end(self) -> None:
-        """Raise StaleRowsError if stored frames are left."""
+        """Raise StaleRowsError if any stored frames remain unread."""
         if next(self._rows, None) is not None:
             raise StaleRowsError("the footage has fewer frames than when it was stored")
 
@@ -101,17 +101,17 @@ def _stored_rows(
 ) -> Iterator[StoredRow]:
     try:
         for shard in clip.shards:
-            with _on_this_machine(frames / shard.path) as file:
+            with _verified_local_copy(frames / shard.path) as file:
                 yield from read_shard_rows(file, [*columns, *map(flow_column, gaps)])
     except (DatasetError, StorageError, OSError) as error:
         if may_pass(error):
             raise StorageAwayError(str(error)) from error
-        raise StaleRowsError(f"stored rows of {clip.clip} can not be read: {error}") from error
+        raise StaleRowsError(f"the stored rows of {clip.clip} cannot be read: {error}") from error
 
 
 @contextmanager
-def _on_this_machine(shard: Location) -> Iterator[Location]:
-    """Give the shard's file, or a local copy of a remote one, after comparing its SHA-256 with its name."""
+def _verified_local_copy(shard: Location) -> Iterator[Location]:
+    """Yield the shard's file, or a local copy of a remote shard, after checking its SHA-256 against its name."""
     with tempfile.TemporaryDirectory(prefix="gwm-copy-") as folder:
         file = shard
         if not shard.is_local:

@@ -50,21 +50,22 @@ from tasks.weights.optical_flow import build_estimator, uses_device
 _logger = logging.getLogger(__name__)
 
 FLOWS_AHEAD = 2
-"""Optical flow is estimated this many frames ahead of encoding, so that both run at once."""
+"""Optical flow is estimated this many frames ahead of encoding, so that the two overlap."""
 
-_MEMORY = 1.3e9  # bytes, of an hour of 1080p (docs/results.md)
+_MEMORY = 1.3e9  # bytes per actor, enough for an hour of 1080p video
 
 Clip = tuple[VideoLabel, Iterator[FrameRow], ClipObserver | None]
-"""A shot, its rows, and their observer; None if the clip has its row in the clips table."""
+"""A shot's label, its rows, and the observer that collects its statistics (None if the clips table has them)."""
 
 
 @dataclass(frozen=True, kw_only=True)
 class IngestJob:
     """Settings for all videos of an ingest.
 
-    weights: path or URI of the estimator's weights; the recipe has their SHA-256.
-    num_threads: CPU threads of one actor.
-    limits: of the process that decodes footage.
+    Attributes:
+        weights: Path or URI of the estimator's weights; the recipe has their SHA-256.
+        num_threads: CPU threads per actor.
+        limits: Resource limits of the decoder process.
     """
 
     dataset_uri: str
@@ -79,7 +80,7 @@ class IngestJob:
 def ingest_pool(
     plan: IngestPlan, num_videos: int, dataset_uri: str, settings: Settings, weights: str | None
 ) -> Iterator[tuple[IngestJob, PoolResources]]:
-    """Make room for actors that work on so many videos of a plan; give what each has to know, and its share."""
+    """Open a pool sized for ``num_videos`` videos, and yield the actors' job settings and resource allocation."""
     with pool_session(settings):
         share = resources(needs_of([plan.recipe]), num_videos, settings)
         job = IngestJob(
@@ -95,9 +96,9 @@ def ingest_pool(
 
 @dataclass(frozen=True, kw_only=True)
 class WorkDone:
-    """The shards of one video and facts about its clips, or a rejection.
+    """The shards of one video and the statistics of its clips, or a rejection.
 
-    num_clamped: components of its optical flow that exceeded the range of the storage format.
+    ``num_clamped`` counts the optical flow components that exceeded the range of the storage format.
     """
 
     shards: tuple[WrittenShard, ...]
@@ -108,12 +109,12 @@ class WorkDone:
 
 
 def needs_of(recipes: Iterable[Recipe]) -> Needs:
-    """Return what a process needs to make the rows of these recipes: a whole GPU for a network of optical flow."""
+    """Return the resources that one actor needs for these recipes; a flow network takes a whole GPU."""
     return Needs(memory=_MEMORY, gpu=any(recipe.gaps and uses_device(recipe.flow_estimator) for recipe in recipes))
 
 
 class IngestWorker:
-    """Writes the shards of one video after another, in a process of its own."""
+    """An actor that writes the shards of one video at a time."""
 
     def __init__(self, job: IngestJob) -> None:
         use_threads(job.num_threads)
@@ -125,25 +126,26 @@ class IngestWorker:
     def run(self, video: PlannedVideo) -> WorkDone:
         """Write the shards of one video. Faulty footage becomes a rejection; other errors are raised.
 
-        Raises StorageAwayError when the dataset can not be written for now.
+        Raises StorageAwayError if the dataset is temporarily not writable.
         """
         started = time.monotonic()
         try:
             try:
                 work = self._write(video, find_stored(video, self._job.recipe))
             except StaleRowsError as error:
-                _logger.warning("%s: nothing is copied, everything is computed again: %s", video.clip, error)
+                _logger.warning("%s: recomputing instead of reusing the stored rows: %s", video.clip, error)
                 work = self._write(video, None)
         except FootageError as error:
-            work = WorkDone(shards=(), rejection=rejection_of(video, self._job.recipe, _cause(video, error)), seconds=0)
+            rejection = rejection_of(video, self._job.recipe, _root_cause(video, error))
+            work = WorkDone(shards=(), rejection=rejection, seconds=0)
         except StorageError as error:
             if not may_pass(error):
                 raise
-            raise StorageAwayError(str(error)) from error  # the type reaches the caller's process, the cause does not
+            raise StorageAwayError(str(error)) from error  # pickling keeps the type, but drops the cause
         return replace(work, seconds=time.monotonic() - started)
 
     def _write(self, video: PlannedVideo, stored: StoredVideo | None) -> WorkDone:
-        """Write every shot as a clip of its own. A shot may be short; the whole video must be long enough."""
+        """Write each shot as a separate clip. The minimum length applies to the whole video, not to a shot."""
         shards: list[WrittenShard] = []
         observers: list[ClipObserver] = []
         with Outbox() as outbox:
@@ -151,7 +153,7 @@ class IngestWorker:
                 shards += write_video(self._job.dataset_uri, label, rows, outbox=outbox)
                 observers += [observer] if observer else []
             require_length(sum(shard.num_rows for shard in shards))
-            if observers:  # else all rows were copied and the footage was not read
+            if observers:  # otherwise all rows were copied and the footage was not read
                 _require_unchanged(video)
             outbox.flush()
         return WorkDone(
@@ -163,20 +165,20 @@ class IngestWorker:
         )
 
     def clips(self, video: PlannedVideo, stored: StoredVideo | None = None) -> Iterator[Clip]:
-        """Yield each shot with its rows; read all rows of a shot before taking the next.
+        """Yield each shot with its rows, which the caller must consume before advancing to the next shot.
 
-        stored: copy data from there as far as possible; this may raise StaleRowsError at any time.
+        Data of ``stored`` is reused where possible; this may raise StaleRowsError at any time.
         """
         recipe = self._job.recipe
         if stored is not None and stored.recipe == recipe:
             for clip in stored.clips:
                 yield label_of(video, recipe, clip.shot), copied_rows(self._frames, clip), None
             return
-        there = {clip.shot: clip for clip in stored.clips} if stored else {}
+        stored_shots = {clip.shot: clip for clip in stored.clips} if stored else {}
         num_frames = 0
         for shot, frames in enumerate(self._shots(video)):
             observer = ClipObserver(label_of(video, recipe, shot), first_frame=num_frames)
-            before = there.get(shot)
+            before = stored_shots.get(shot)
             flows = StoredFlows(self._frames, before, copied_gaps(before.recipe, recipe)) if before else None
             yield observer.label, frame_rows(self._estimator, frames, recipe, stored=flows, observer=observer), observer
             num_frames += observer.num_frames
@@ -200,7 +202,7 @@ def frame_rows(
     Optical flow is estimated in a thread, ``FLOWS_AHEAD`` frames ahead of encoding. Memory holds as many frames as the
     longest gap.
 
-    stored: optical flow of the same frames, copied instead of estimated. observer: gets every frame.
+    The gaps that ``stored`` provides are copied instead of estimated. ``observer`` receives every frame.
     """
     waiting: deque[Frame] = deque()
     gaps = tuple(gap for gap in recipe.gaps if stored is None or gap not in stored.gaps)
@@ -208,7 +210,7 @@ def frame_rows(
     def images() -> Iterator[Tensor]:
         for frame in frames:
             waiting.append(frame)
-            # copies only if it must: torch does not accept negative strides or read-only arrays
+            # Copies only when necessary: torch accepts neither negative strides nor read-only arrays.
             yield torch.from_numpy(np.require(frame.image, requirements=["C", "W"])).permute(2, 0, 1)
 
     estimated = clip_flows(estimator, images(), gaps) if estimator and gaps else ({} for _ in images())
@@ -236,7 +238,7 @@ def _with_rejections(flows: Iterator[dict[int, Tensor | None]]) -> Iterator[dict
 
 
 def estimator_of(job: IngestJob) -> OpticalFlowEstimator | None:
-    """Build the estimator of a job, if it has one. Raises WeightsError if its weights are not those of the recipe."""
+    """Build the job's estimator, if any. Raises WeightsError if its weights differ from the recipe's."""
     recipe = job.recipe
     if not recipe.gaps:
         return None
@@ -275,10 +277,10 @@ def _require_unchanged(video: PlannedVideo) -> None:
     require_unchanged(video.wanted.item, video.wanted.video_id, video.wanted.stamp)
 
 
-def _cause(video: PlannedVideo, error: FootageError) -> FootageError:
-    """Return the true cause of an error: a video that is still being written looks damaged, but has only changed."""
+def _root_cause(video: PlannedVideo, error: FootageError) -> FootageError:
+    """Return the error to record: a file that is still being written looks corrupt, but should count as changed."""
     if stamp_of(video.wanted.item, fresh=True) in (None, video.wanted.stamp):
-        return error  # without a stamp, finding out would mean to read all of it again
+        return error  # unchanged, or no stamp, in which case checking would mean hashing the whole file again
     try:
         _require_unchanged(video)
     except FootageError as change:
@@ -302,7 +304,7 @@ def _row(frame: Frame, recipe: Recipe, flows: dict[int, bytes | None]) -> FrameR
 
 
 def _encode(extension: str, image: NDArray[np.uint8], options: list[int]) -> bytes:
-    is_fine, data = cv2.imencode(extension, image, options)
-    if not is_fine:
+    is_encoded, data = cv2.imencode(extension, image, options)
+    if not is_encoded:
         raise FootageError("internal", f"OpenCV could not encode a {image.shape} frame as {extension}")
     return bytes(data)

@@ -73,7 +73,7 @@ def test_too_many_rejections_fail_the_flow_once_all_is_recorded(tmp_path: Path, 
     clip = sorted((rendered / "footage").glob("*.mp4"))[0]
     shutil.copy(clip, footage / "good.mp4")
     (footage / "bad.mp4").write_text("no video")
-    with pytest.raises(ErrorBudgetError, match=r"1 of 2 pieces of footage were rejected, 50\.0 %") as caught:
+    with pytest.raises(ErrorBudgetError, match=r"1 of 2 sources rejected, 50\.0 %") as caught:
         ingest_footage([str(footage)], dataset, policy=IngestPolicy(max_rejected=49))
     assert (caught.value.summary["num_ingested"], caught.value.summary["num_rejected"]) == (1, 1)
     assert [video.clip for video in open_dataset(dataset).videos] == ["good"]

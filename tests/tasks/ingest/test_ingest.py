@@ -25,7 +25,7 @@ from tasks.ingest import (
 )
 from tasks.ingest._plan import GONE_AND_KEPT
 from tasks.ingest._publisher import Publisher
-from tasks.ingest._report import DEFAULT_PERCENT, FEWEST_JUDGED
+from tasks.ingest._report import DEFAULT_PERCENT, MIN_VIDEOS_FOR_BUDGET
 from tasks.ingest_options import IngestPolicy
 from tasks.settings import Settings
 from tests.tasks.support.small_footage import IN_THIS_PROCESS, RECIPE, WIDTH, ingest_here, shard_files, write_clip
@@ -139,10 +139,10 @@ def test_a_video_without_memory_is_left_for_later(tmp_path: Path) -> None:
     plan, dataset = _planned(tmp_path)
     publisher, (video,) = Publisher(plan, dataset), plan.to_ingest
     publisher.take(PoolResult(item=video, status="raised", error=MemoryError("20 GB")))
-    assert (publisher.left, publisher.outcomes) == ([video], [])
+    assert (publisher.pending, publisher.outcomes) == ([video], [])
     publisher.give_up()
     publisher.publish()
-    assert publisher.left == []
+    assert publisher.pending == []
     (rejection,) = read_rejected(dataset)
     assert (rejection.reason, rejection.detail) == ("unavailable", "MemoryError: 20 GB")
 
@@ -220,7 +220,7 @@ def test_an_empty_mount_point_removes_nothing(tmp_path: Path) -> None:
         (99, 1, 1.0, False),
         (98, 2, 1.0, True),
         (0, 1, 50.0, True),  # asked for, so judged whatever the number
-        (0, FEWEST_JUDGED - 1, None, False),
+        (0, MIN_VIDEOS_FOR_BUDGET - 1, None, False),
         (5, 5, None, False),
         (4, 6, None, True),
     ],
@@ -231,4 +231,4 @@ def test_a_run_is_over_its_budget_above_the_percentage(
     told = over_budget(ingested, rejected, percent)
     assert (told is not None) is over
     if told and percent is None:
-        assert told.startswith(f"6 of 10 pieces of footage were rejected, 60.0 %, more than the {DEFAULT_PERCENT:g} %")
+        assert told.startswith(f"6 of 10 sources rejected, 60.0 %, more than the {DEFAULT_PERCENT:g} %")

@@ -9,8 +9,8 @@ from tasks.decoding import VideoInfo
 from tasks.errors import FootageError, Rejection
 from tasks.ingest import estimate_cost, plan_lines, plan_totals, prepare_ingest, read_headers, run_ingest
 from tasks.ingest._cost import (
-    FEWEST_SAMPLES,
-    MOST_SAMPLES,
+    MAX_SAMPLES,
+    MIN_SAMPLES,
     SAMPLE_FRAMES,
     Footage,
     Range,
@@ -58,7 +58,7 @@ def test_a_header_promises_rows(
 
 
 @pytest.mark.parametrize(
-    ("number", "expected"), [(0, 0), (1, 1), (2, 2), (50, FEWEST_SAMPLES), (500, 5), (100_000, MOST_SAMPLES)]
+    ("number", "expected"), [(0, 0), (1, 1), (2, 2), (50, MIN_SAMPLES), (500, 5), (100_000, MAX_SAMPLES)]
 )
 def test_about_one_percent_is_sampled(number: int, expected: int) -> None:
     videos = _planned(*(str(index) for index in range(number)))

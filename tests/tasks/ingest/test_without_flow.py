@@ -62,5 +62,5 @@ def test_optical_flow_may_follow_later_and_weights_are_refused(dataset: str, tmp
     with_flow = make_recipe(RecipeRequest(gaps="1"))
     assert len(prepare_ingest([clip], dataset, with_flow).to_ingest) == 1
     assert make_recipe(replace(FRAMES_ALONE, keep_recipe=True), dataset).gaps == ()
-    with pytest.raises(InputError, match="weights raft-things: leave them out"):
+    with pytest.raises(InputError, match="weights raft-things: omit them"):
         make_recipe(replace(FRAMES_ALONE, weights="raft-things"))

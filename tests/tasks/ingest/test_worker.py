@@ -120,7 +120,7 @@ def test_optical_flow_that_was_cut_is_counted_in_the_report(tmp_path: Path, monk
     plan = prepare_ingest([str(write_clip(tmp_path / "clip", 3, 0))], dataset, RECIPE)
     (outcome,) = run_ingest(plan, dataset, IN_THIS_PROCESS).videos
     num_pairs = sum(max(0, 3 - abs(gap)) for gap in RECIPE.gaps)
-    assert outcome.explanation == f"new: 1 too short; {3 * num_pairs} components of its optical flow were cut to 512 px"
+    assert outcome.explanation == f"new: 1 too short; {3 * num_pairs} optical flow components clamped to 512 px"
 
 
 def test_an_estimator_that_fails_stores_nothing(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
