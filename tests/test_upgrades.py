@@ -172,7 +172,7 @@ def test_a_things_model_predicts_as_it_did_and_segments(then: Path, settings: Se
     np.testing.assert_allclose(found["probabilities"], recorded["probabilities"], atol=1e-5)
     clip = gwm.segment("footage/c", model="models:/things/1", quick=True, out="again")
     assert clip.masks.shape == (5, 40, 64)
-    assert trace(str(clip.folder), settings).links[1].name == "models:/things/1"
+    assert ("model", "models:/things/1") in [(link.kind, link.name) for link in trace(str(clip.folder), settings).links]
 
 
 @pytest.mark.parametrize("release", [THIRD], indirect=True)
