@@ -102,6 +102,7 @@ def segment(
 
     Raises:
         InputError: If an argument is invalid, or the path holds no clip or more than one.
+        GwmError: If ``out`` is not writable, or the model or the pretrained weights cannot be loaded.
         FootageError: If the footage cannot be decoded or exceeds a limit; its ``reason`` attribute says why.
         ImportError: If a module of yours named ``model``, ``tasks`` or ``pipelines`` shadows a package of gwm.
     """
@@ -149,8 +150,10 @@ def _load_pipeline(
     from tasks.compute import own_device
     from tasks.segmentation import SegmentJob, segment, with_model
     from tasks.settings import Settings
-    from tasks.tracking import resolve_model
+    from tasks.tracking import find_version, resolve_model
 
+    if model and model.startswith("models:/"):  # the provenance records the version, because an alias can move
+        model = find_version(model, Settings()).reference
     model_folder = str(resolve_model(model, Settings())) if model else None
     options = replace(with_model(model_folder, quick=quick, resting=resting), model_reference=model, **output)
     device = own_device(Settings())

@@ -26,6 +26,7 @@ from tests.tasks.segmentation.runs.test_segment import write_frames
 
 RANDOM = np.random.default_rng(0)
 VIDEO = RANDOM.integers(0, 256, (5, 21, 35, 3), np.uint8)  # odd sides, and noise that no lossy codec keeps
+TALL = RANDOM.integers(0, 256, (2, 240, 65, 3), np.uint8)
 GREY = VIDEO[..., :1].repeat(3, axis=3)
 MASKS = RANDOM.random((6, 7, 9)) > 0.5
 
@@ -71,6 +72,7 @@ def animated_png() -> Image.Image:
 SOURCES: dict[str, tuple[Callable[[], Any], np.ndarray]] = {
     "array": (lambda: VIDEO, VIDEO),
     "view": (lambda: VIDEO[::-1, ::-1, :, ::-1], VIDEO[::-1, ::-1, :, ::-1]),
+    "tall noise": (lambda: TALL, TALL),
     "floats": (lambda: VIDEO / 255, VIDEO),
     "int64": (lambda: VIDEO.astype(np.int64), VIDEO),
     "tensor": (lambda: (torch.from_numpy(VIDEO).permute(0, 3, 1, 2) / 255).requires_grad_(), VIDEO),

@@ -69,10 +69,11 @@ class MemoryFootage:
             return file.replace(folder / file.with_stem(f"{file.stem}_{digest[:12]}").name)
 
     def _encode(self, file: Path) -> None:
-        """Encode as Ut Video, which is lossless in RGB and RGBA at any size, and three times as fast as PNG."""
+        """Encode as FFVHuff, a fast lossless RGB and RGBA codec. FFmpeg's Ut Video encoder corrupts noisy frames."""
         height, width, channels = self._first[0].shape
         with av.open(str(file), "w") as container:
-            stream = container.add_stream("utvideo", rate=Fraction(self._fps).limit_denominator(1001))
+            rate = Fraction(self._fps).limit_denominator(1001)
+            stream = container.add_stream("ffvhuff", rate=rate, options={"context": "1"})  # Huffman tables per frame
             assert isinstance(stream, av.VideoStream)
             stream.width, stream.height, stream.pix_fmt = width, height, "gbrap" if channels == 4 else "gbrp"
             for pixels in chain(self._first, self._rest):
