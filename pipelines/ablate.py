@@ -1,9 +1,7 @@
-"""Flow ``ablate-gwm``: train and score the rows of a table of the paper, and show the paper's numbers beside ours.
+"""Flow ``ablate-gwm``: train and score the rows of a paper's ablation table, and compare with the published numbers.
 
-``compare.py`` runs its rows by the same steps.
-
-Rows run one after another, since each may fill the machine. A killed run continues where it was, even in the middle of
-a training, and rows that have scores are not run again.
+Rows run sequentially, since each may use the whole machine. An interrupted run resumes, even in the middle of a
+training, and rows that have scores are skipped. ``compare.py`` uses the same steps.
 """
 
 from __future__ import annotations
@@ -54,13 +52,26 @@ def ablate_gwm(
     out: str | None = None,
     json_file: str | None = None,
 ) -> dict[str, Any]:
-    """Train and score the rows of an ablation table; rows that were scored before are read.
+    """Train and score the rows of an ablation table, reusing rows that were scored before.
 
-    table: one of ``gwm ablate --help``. root: folder of the benchmark. experiment, overrides: what the rows vary.
-    rows: names, all when None. datasets: by optical flow estimator, for the rows that name one.
-    features: what segments are merged by for the paper's procedure; weights: of DINO, for that and for its clustering.
-    out: folder for the table and its rows' scores; under the home folder when None. json_file: a copy of the table.
-    Raises AblationError with the table when a row failed, after all others have run.
+    Args:
+        table: Name of the table; ``gwm ablate --help`` lists them.
+        root: Folder of the benchmark.
+        dataset: Training dataset.
+        benchmark: Benchmark to score on.
+        experiment: Base preset that the rows vary.
+        overrides: Overrides of the preset for all rows.
+        rows: Names of the rows to run; all by default.
+        sequences: Names of the sequences to score; all by default.
+        datasets: Datasets by optical flow estimator, for the rows that name one.
+        features: Features for merging segments in the paper's procedure.
+        feature_weights: DINO weights, for those features and for the clustering baselines.
+        feature_sha256: SHA-256 of those weights.
+        out: Folder for the table and the scores; by default below GWM_HOME.
+        json_file: Where to write a copy of the table.
+
+    Raises:
+        AblationError: A row failed. It is raised after all other rows have run, and holds the table.
     """
     request = AblationRequest(
         table=find_table(table),
@@ -78,7 +89,7 @@ def ablate_gwm(
 
 
 def run_table(request: AblationRequest, folder: Location, json_file: str | None) -> dict[str, Any]:
-    """Train and score the rows of a table one after another, and leave it in ``folder``."""
+    """Train and score the rows of a table sequentially, and write the table to ``folder``."""
     plan = plan_rows(request, folder, json_file)
     records = [run_row(plan, planned) for planned in plan.rows]
     return publish_ablation(plan, records, folder, json_file)
@@ -86,7 +97,7 @@ def run_table(request: AblationRequest, folder: Location, json_file: str | None)
 
 @task(retries=2, retry_delay_seconds=[2, 10], **NOT_FOR_BAD_INPUT)
 def plan_rows(request: AblationRequest, folder: Location, json_file: str | None) -> AblationPlan:
-    """Check the request first: a misspelt key or a missing benchmark would stop the flow only after hours."""
+    """Validate the request first, so that a misspelt key or a missing benchmark does not surface after hours."""
     prove_writable(folder)
     require_writable(json_file, None)
 
@@ -106,7 +117,7 @@ def run_row(plan: AblationPlan, planned: PlannedRow) -> dict[str, Any]:
             return row_record(plan, planned, "reused")
         train_and_score(plan.request, planned)
         return row_record(plan, planned, "done")
-    except Exception as error:  # the other rows are worth having
+    except Exception as error:  # one failed row must not stop the others
         get_run_logger().exception("row %s of %s failed", planned.row.name, plan.request.table.name)
         return row_record(plan, planned, "failed", f"{type(error).__name__}: {error}")
 
@@ -155,7 +166,7 @@ def publish_ablation(
     if failed := [record["name"] for record in records if record["status"] == "failed"]:
         raise AblationError(
             f"{len(failed)} of {len(rows)} rows failed: {', '.join(failed)}; the table with the reasons is {page.uri}. "
-            "Run the same command again when the reasons are gone: the other rows are not run again",
+            "Fix the causes and run the same command again; finished rows are reused",
             rows,
         )
     return {

@@ -1,6 +1,6 @@
-"""Flow ``compare-methods``: methods are trained on one dataset with one budget and scored on one benchmark.
+"""Flow ``compare-methods``: train methods on one dataset with the same budget, and score them on one benchmark.
 
-Every method is a row of a table, which ``ablate.py`` runs: what a row leaves is found again by the next run.
+Each method is a row of a table that ``ablate.py`` runs, so a later run reuses finished trainings and scores.
 """
 
 from __future__ import annotations
@@ -21,9 +21,9 @@ from tasks.experiment import available_presets
 from tasks.storage import location
 
 SMALL_PRESETS = {"gwm": "gwm_unet_davis16", "amd": "amd_davis16", "imas": "imas_davis16"}
-"""The preset that the name of a method alone stands for: the one for two CPU cores."""
+"""The preset that a bare method name stands for; each is sized for two CPU cores."""
 
-TRIAL_STEPS = 10  # of each method, to find out how many fit into a number of minutes
+TRIAL_STEPS = 10  # timed for each method, to convert a budget in minutes into steps
 
 
 @flow(name="compare-methods")
@@ -39,12 +39,22 @@ def compare_methods(
     out: str | None = None,
     json_file: str | None = None,
 ) -> dict[str, Any]:
-    """Train and score methods side by side; what was trained or scored before is read.
+    """Train and score several methods, reusing earlier trainings and scores.
 
-    methods: names of methods, of presets, or references of finished models. root: folder of the benchmark.
-    dataset: what is trained on. steps, minutes: budget of each training, one of the two. overrides: of all presets.
-    out: folder for the page and the scores; under the home folder when None. json_file: a copy of the table.
-    Raises AblationError with the table when a row failed, after all others have run.
+    Args:
+        methods: Method names, presets, or references of trained models.
+        root: Folder of the benchmark.
+        benchmark: Benchmark to score on.
+        dataset: Training dataset.
+        steps: Budget of each training in steps; give either this or minutes.
+        minutes: Budget of each training in minutes.
+        overrides: Overrides for all presets.
+        sequences: Names of the sequences to score; all by default.
+        out: Folder for the page and the scores; by default below GWM_HOME.
+        json_file: Where to write a copy of the table.
+
+    Raises:
+        AblationError: A row failed. It is raised after all other rows have run, and holds the table.
     """
     table = comparison_table(list(dict.fromkeys(methods)), dataset, steps, minutes, overrides or [])
     request = AblationRequest(
@@ -62,7 +72,7 @@ def compare_methods(
 def comparison_table(
     methods: list[str], dataset: str | None, steps: int | None, minutes: float | None, overrides: list[str]
 ) -> AblationTable:
-    """Return a row for each method; raises ConfigError where one will be trained and dataset or budget are missing."""
+    """Return a row for each method; raises ConfigError if one needs training and the dataset or budget is missing."""
     presets = {name: preset for name in methods if (preset := preset_of(name)) is not None}
     rows = []
     for name in methods:
@@ -84,7 +94,7 @@ def comparison_table(
 
 
 def short_name(method: str, methods: list[str]) -> str:
-    """Return the id of the training for ``.../<id>/model``, unless another one of ``methods`` goes by it."""
+    """Shorten ``.../<id>/model`` to the training id, unless that would be ambiguous among ``methods``."""
 
     def shortened(name: str) -> str:
         path = PurePosixPath(name)
@@ -101,12 +111,12 @@ def preset_of(name: str) -> str | None:
 
 
 def seconds_per_step(preset: str, overrides: list[str], dataset: str) -> float:
-    """Train a few steps to time them; the next call reads the result."""
+    """Time a short trial training, whose result later calls reuse."""
     trial = [*overrides, f"optimisation.num_steps={TRIAL_STEPS}"]
     trained = run_training(preset, trial, dataset, pin_version(dataset, None), None, None, None)
     return (describe_model(trained["model"]).training_seconds or 1.0) / TRIAL_STEPS
 
 
 def steps_within(minutes: float, seconds: float) -> int:
-    """Return how many steps of so many seconds fit into a number of minutes, at least one."""
+    """Return how many steps of ``seconds`` each fit into ``minutes``, at least one."""
     return max(1, int(60 * minutes / seconds))

@@ -1,4 +1,4 @@
-"""Flow ``tune-model``: settings are chosen without labels, and a model that has them is written."""
+"""Flow ``tune-model``: choose hyperparameters without labels, and save a model that uses them."""
 
 from __future__ import annotations
 
@@ -39,12 +39,19 @@ def tune_model(
     feature_sha256: str | None = None,
     out: str | None = None,
 ) -> dict[str, Any]:
-    """Choose settings by how well motion and appearance agree, and write a model that has them.
+    """Choose hyperparameters by motion-appearance alignment, and save a model that uses them.
 
-    parameters: names in ``tasks/evaluation/tuning.py``. dataset: footage to look at, and to train on.
-    model: reference of a finished one; or experiment: preset to train, once for each number of ``segments`` (3, 4 and 5
-    when None) where that is chosen too. features: tell what looks alike: colour, decoder, motion, or dino with weights.
-    out: folder for the model; under the home folder when None.
+    Args:
+        parameters: Names of the hyperparameters to tune; ``gwm tune --help`` lists them.
+        dataset: Footage to measure the alignment on, and to train on.
+        model: Reference of a trained model; give either this or experiment.
+        experiment: Preset to train.
+        segments: Numbers of segments to try, with one training each; 3, 4 and 5 by default.
+        overrides: Overrides of the preset.
+        features: Appearance features: colour, decoder, motion, or dino (which needs weights).
+        feature_weights: DINO weights.
+        feature_sha256: SHA-256 of those weights.
+        out: Folder for the model; by default below GWM_HOME.
     """
     require_known(parameters, model, experiment)
     version = pin_version(dataset, None)
@@ -78,14 +85,14 @@ def require_known(parameters: list[str], model: str | None, experiment: str | No
 
 @task(retries=1, retry_delay_seconds=10, **NOT_FOR_BAD_INPUT)
 def score_model(folder: str, dataset: str, version: int, by: MergingFeatures) -> list[TunedOption]:
-    """Return what can be chosen for a model, with its alignment."""
-    with Progress("look at clips", key="tune") as progress:
+    """Return the candidate values of a model's hyperparameters, each with its alignment."""
+    with Progress("measure alignment", key="tune") as progress:
         return score_options(folder, dataset, version, by, device=own_device(load_settings()), on_progress=progress)
 
 
 @task
 def publish_choice(options: list[TunedOption], parameters: list[str], folder: str, out: str | None) -> dict[str, Any]:
-    """Write the tuned model, and leave the options as a table with the flow run."""
+    """Save the tuned model, and attach the table of candidates to the flow run."""
     shown = [option for name in parameters for option in options if option.parameter == name]
     chosen = {name: best_option(options, name) for name in parameters}
     rows = [

@@ -1,8 +1,8 @@
-"""How well a soft mask of a still image fits its annotation: accuracy, J, F_beta, max F_beta and mean absolute error.
+"""Saliency metrics of a soft mask: accuracy, J, F_beta, max F_beta and mean absolute error (MAE).
 
-As GWM's released image evaluation has them: a pixel is foreground above a threshold, not at it; every measure is a mean
-over images; max F_beta is the best threshold for all images together, not for each. The mean absolute error is that of
-the soft mask, as the literature on salient objects has it; GWM does not report it.
+They follow GWM's released image evaluation: thresholds are strict, every measure is a mean over images, and max F_beta
+uses one threshold for the whole dataset. MAE is computed on the soft mask, as is usual in salient object detection;
+GWM does not report it.
 """
 
 from __future__ import annotations
@@ -54,7 +54,7 @@ def f_beta_above(
     """Return F_beta of the pixels above each of ``levels``, which ascend, in float64.
 
     Precision is 1 where nothing is predicted, recall is 1 where nothing is annotated, and F_beta is 0 where both are 0.
-    All levels cost one pass: a pixel's place among the levels says how many of them it exceeds.
+    One pass serves all levels: each pixel is binned by the number of levels that it exceeds.
     """
     exceeded = torch.bucketize(soft.flatten(), levels)  # levels that a pixel is above
     predicted = _above(exceeded, len(levels))

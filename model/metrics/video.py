@@ -17,18 +17,20 @@ from torch import Tensor
 from model.errors import InputError
 
 BOUNDARY_TOLERANCE = 0.008
-"""Share of the image diagonal by which boundaries may differ (DAVIS tool, ``bound_th``): 8 px at 480x854."""
+"""Tolerance of boundary matching as a fraction of the image diagonal (DAVIS tool, ``bound_th``): 8 px at 480x854."""
 
 RECALL_THRESHOLD = 0.5
-"""Recall is the share of frames above this score (Perazzi et al., CVPR 2016, section 4)."""
+"""Recall is the fraction of frames above this score (Perazzi et al., CVPR 2016, section 4)."""
 
 
 @dataclass(frozen=True, kw_only=True)
 class SequenceStatistics:
     """Statistics of one score over the frames of a sequence, as the DAVIS tool defines them.
 
-    mean: over all frames. recall: share of frames with a score above 0.5. decay: mean of the first quarter of
-    the frames minus mean of the last; positive when quality falls.
+    Attributes:
+        mean: Over all frames.
+        recall: Fraction of frames with a score above 0.5.
+        decay: Mean of the first quarter of the frames minus that of the last; positive if quality falls.
     """
 
     mean: float
@@ -38,12 +40,14 @@ class SequenceStatistics:
 
 @dataclass(frozen=True, kw_only=True)
 class AveragingProtocol:
-    """How the scores of frames become one number for a dataset.
+    """How per-frame scores are averaged over a dataset.
 
-    description: one line for reports.
-    dropped_at_start, dropped_at_end: frames of each sequence that do not count, annotated or not.
-    by_sequence: take the mean of the sequences' means; else that of all frames, in which long sequences weigh more.
-    empty_score: J of a frame where neither mask has a pixel; NaN leaves the frame out.
+    Attributes:
+        description: One line for reports.
+        dropped_at_start: Leading frames of each sequence that are left out, annotated or not.
+        dropped_at_end: Trailing frames that are left out.
+        by_sequence: Average the sequences' means. Otherwise all frames are averaged, so long sequences weigh more.
+        empty_score: J of a frame in which both masks are empty; NaN leaves the frame out.
     """
 
     description: str
@@ -102,11 +106,11 @@ def boundary_accuracy(
 
     A boundary pixel counts as found when the other boundary passes within a disk of ceil(bound * diagonal) px
     around it. F is 1 where neither mask has a boundary and 0 where only one has.
-    Raises InputError when the shapes differ or ``bound`` is not a share of the diagonal.
+    Raises InputError when the shapes differ or ``bound`` is not between 0 and 1.
     """
     _check_shapes(predicted, annotation)
     if not 0 < bound < 1:
-        raise InputError(f"bound={bound}: expected a share of the image diagonal in (0, 1), such as 0.008")
+        raise InputError(f"bound={bound}: expected a fraction of the image diagonal in (0, 1), such as 0.008")
     height, width = predicted.shape[-2:]
     radius = math.ceil(bound * float(np.linalg.norm((height, width))))
     masks = (mask.reshape(-1, height, width).cpu().numpy() for mask in (predicted, annotation))
@@ -117,8 +121,8 @@ def boundary_accuracy(
 def statistics(values: Sequence[float]) -> SequenceStatistics:
     """Return mean, recall and decay of the scores of one sequence; raise InputError when there are none.
 
-    Quarters share their border frames, as in the tool. It holds frame numbers in eight bits and so garbles
-    decay from 257 frames on (DAVIS has at most 104); ours goes on in the same manner.
+    Adjacent quarters share a frame, as in the DAVIS tool. The tool stores frame numbers as uint8, so its decay is wrong
+    from 257 frames on (DAVIS has at most 104); this function has no such limit.
     """
     scores = np.asarray(values, dtype=np.float64)
     if scores.ndim != 1 or len(scores) == 0:
@@ -137,7 +141,7 @@ def statistics(values: Sequence[float]) -> SequenceStatistics:
 class ScoredFrames:
     """Which frames of a sequence have a score.
 
-    numbers: ascending, from 0. num_frames: frames of the sequence, with those that have no annotation.
+    ``numbers`` are ascending and start at 0. ``num_frames`` includes the frames without an annotation.
     """
 
     numbers: Sequence[int]
@@ -145,9 +149,9 @@ class ScoredFrames:
 
 
 def counted_scores(scores: Sequence[float], protocol: str, frames: ScoredFrames | None = None) -> list[float]:
-    """Return the scores of one sequence that a protocol counts; none where it leaves no frame.
+    """Return those scores of one sequence that a protocol counts, which may be none.
 
-    frames: which frames the scores belong to; None: every frame has one. Raises InputError for an unknown protocol.
+    ``frames`` says which frames the scores belong to; None means all. Raises InputError for an unknown protocol.
     """
     if protocol not in PROTOCOLS:
         raise InputError(f"no averaging protocol {protocol!r}: expected one of {', '.join(PROTOCOLS)}")
@@ -161,12 +165,16 @@ def counted_scores(scores: Sequence[float], protocol: str, frames: ScoredFrames 
 def average(
     per_sequence: Mapping[str, Sequence[float]], protocol: str, frames: Mapping[str, ScoredFrames] | None = None
 ) -> float:
-    """Return one number for a dataset from the scores of the annotated frames of each sequence.
+    """Average per-frame scores over a dataset.
 
-    protocol: a key of ``PROTOCOLS``. J must have been scored with the protocol's ``empty_score``. frames: which
-    frames the scores belong to; None: every frame has one.
-    Returns NaN where the protocol counts no frame: of any sequence if it averages by sequence, else of all of them.
-    A mean over fewer sequences would be another number.
+    Args:
+        per_sequence: Scores of the annotated frames. J must have been computed with the protocol's ``empty_score``.
+        protocol: A key of ``PROTOCOLS``.
+        frames: Which frames the scores belong to; None means all.
+
+    Returns:
+        The mean, or NaN if the protocol counts no frame. A protocol that averages by sequence returns NaN as soon as
+        one sequence has none, because a mean over fewer sequences would not be comparable.
     """
     kept = [counted_scores(scores, protocol, frames[name] if frames else None) for name, scores in per_sequence.items()]
     groups = kept if PROTOCOLS[protocol].by_sequence else [[score for scores in kept for score in scores]]
@@ -204,9 +212,9 @@ def boundary_map(mask: Bool[np.ndarray, "H W"]) -> Bool[np.ndarray, "H W"]:
     return boundary
 
 
-# Boundaries are dilated as one long integer per image, a bit per pixel: shifting all pixels is then one operation on
-# 51 kB, and a frame of 480x854 takes 1.2 ms in all. Rows stand ``stride`` bits apart, ``radius`` more than they are
-# wide, so that what is shifted out of a row falls into the gap to the next.
+# A boundary image is packed into one Python integer, a bit per pixel, so that shifting the whole image is a single
+# operation (on 51 kB at 480x854). Rows are ``stride`` bits apart, ``radius`` more than their width, so bits that are
+# shifted out of a row land in the gap before the next one.
 
 
 def _pack(image: Bool[np.ndarray, "H W"], stride: int) -> int:

@@ -6,7 +6,7 @@
     yields      t=0 {1: 0->1, -2: None}
                 t=1 {1: 1->2, -2: None}
                 t=2 {1: 2->3, -2: 2->0}      each frame is encoded once, when it arrives,
-                t=3 {1: 3->4, -2: 3->1}      and forgotten when no pair can need it any more
+                t=3 {1: 3->4, -2: 3->1}      and dropped when no later pair needs it
                 t=4 {1: None, -2: 4->2}
 """
 
@@ -30,19 +30,19 @@ GAP_PRESETS: dict[str, tuple[int, ...]] = {
 
 @runtime_checkable
 class OpticalFlowEstimator(Protocol):
-    """Finds the place of each pixel of one frame in another.
+    """Estimates dense optical flow between two frames.
 
-    ``encode`` does the work on a single frame, once for all pairs that the frame is part of.
+    ``encode`` does the per-frame work once, so that all pairs with that frame can share it.
     """
 
     @property
     def name(self) -> str:
-        """Name in recipes; with ``weights_sha256`` it says which optical flow comes out."""
+        """Name in dataset recipes; together with ``weights_sha256`` it identifies the flow."""
         ...
 
     @property
     def weights_sha256(self) -> str | None:
-        """SHA-256 of the weights file, or None for an estimator that learned nothing."""
+        """SHA-256 of the weights file, or None for an estimator without weights."""
         ...
 
     def encode(self, frame: UInt8[Tensor, "3 H W"]) -> object:
@@ -64,13 +64,14 @@ class OpticalFlowEstimator(Protocol):
 def clip_flows(
     estimator: OpticalFlowEstimator, frames: Iterable[UInt8[Tensor, "3 H W"]], gaps: Sequence[int], stride: int = 1
 ) -> Iterator[dict[int, Float[Tensor, "2 H W"] | None]]:
-    """Yield, for each frame of a clip, its optical flow to the frame of each gap; None outside the clip.
+    """Yield, for each frame of a clip, the optical flow by frame gap; None where the gap leads outside the clip.
 
-    stride: estimate only that of every ``stride``-th frame, and yield nothing by gap for the others.
+    The output lags ``max(0, *gaps)`` frames behind ``frames``. At most ``max(0, *gaps) - min(0, *gaps) + 1`` encoded
+    frames are in memory, however long the clip is. With a ``stride``, only every ``stride``-th frame gets flow, and
+    the others yield an empty dict.
 
-    Runs ``max(0, *gaps)`` frames behind ``frames``. Holds at most ``max(0, *gaps) - min(0, *gaps) + 1`` encoded
-    frames, however long the clip is. Raises InputError for unusable gaps at once, and for a frame of another
-    size when it arrives.
+    Raises:
+        InputError: Immediately for invalid gaps, and during iteration for a frame of a different size.
     """
     _check_gaps(gaps)
     return _stream(estimator, frames, tuple(gaps), stride)

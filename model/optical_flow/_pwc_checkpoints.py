@@ -1,7 +1,7 @@
-"""Checkpoints of PWC-Net's and ARFlow's authors in our names.
+"""Converts the released checkpoints of PWC-Net and ARFlow to this project's parameter names.
 
-Each table maps a layer's name there to its name here; ``weight`` and ``bias`` are called the same everywhere. A name
-that no table holds stays as it is: loading then tells what does not belong, and our own files pass unchanged.
+Each table maps the original layer names to ours. A name that is in no table is kept, so our own checkpoints pass
+unchanged and loading reports any unexpected key.
 """
 
 from __future__ import annotations
@@ -65,7 +65,7 @@ def _sniklaus_layers() -> dict[str, str]:
         for i in range(len(DENSE_CHANNELS)):
             names[f"{decoder}.net{_NUMERALS[i]}.0"] = f"decoders.{index}.convolutions.{i}.0"
         names[f"{decoder}.netSix.0"] = f"decoders.{index}.head"
-        # there, what brings flow up to a level belongs to that level
+        # that port counts an upsampling layer to the level that it feeds
         names[f"{decoder}.netUpflow"] = f"flow_upsamplings.{index - 1}"
         names[f"{decoder}.netUpfeat"] = f"feature_upsamplings.{index - 1}"
     return names

@@ -1,7 +1,7 @@
-"""PWC-Net, and PWC-lite, the smaller version of ARFlow of which AMD trains a part.
+"""PWC-Net and PWC-lite, ARFlow's smaller version of it, part of which AMD trains.
 
-All estimate flow coarse to fine on a pyramid of features: warp the second frame's features by the flow so far,
-correlate them with the first frame's in a small neighbourhood, and let a network read the rest of the motion off.
+Both estimate flow coarse to fine on a feature pyramid. At each level they warp the second frame's features by the
+current flow, compute a local cost volume with the first frame's features, and predict the flow from it.
 """
 
 from __future__ import annotations
@@ -22,8 +22,8 @@ LEAK = 0.1  # negative slope everywhere (released code of PWC-Net, ARFlow and AM
 PYRAMID_STRIDE = 64  # of the coarsest of six levels
 NUM_FLOW_LEVELS = 5  # strides 64, 32, 16, 8 and 4; the finest level of the pyramid, stride 2, carries no flow
 OUTPUT_STRIDE = 4  # of the finest flow
-CORRELATED_STRETCH = 16  # pixels of a row; 8 and 32 are no faster, 64 is slower (two CPU cores)
-RADIUS = 4  # of the search for similar features (PWC-Net, section 4; ARFlow, AMD): 9 x 9 = 81 channels
+CORRELATED_STRETCH = 16  # pixels of a row in one matrix product; longer stretches are slower on a CPU
+RADIUS = 4  # search radius of the cost volume (PWC-Net, section 4; ARFlow, AMD): 9 x 9 = 81 channels
 CONTEXT_CHANNELS = (128, 128, 128, 96, 64, 32)
 CONTEXT_DILATIONS = (1, 2, 4, 8, 16, 1)  # PWC-Net, section 3, "Context network"
 
@@ -36,8 +36,8 @@ def local_correlation(
     Channel (dy + radius) * (2 * radius + 1) + dx + radius holds the displacement (dy, dx), as in the released code of
     PWC-Net and ARFlow.
 
-    Matrix products compare all pixels of a short stretch of a row with all pixels near it, one row after the other.
-    That computes more than is asked for, and is faster than a pass over memory for each displacement.
+    Each row is cut into short stretches, and a matrix product correlates a stretch with its whole neighbourhood. This
+    computes some unused products, but is faster than one pass over memory per displacement.
     """
     (channels, _, width), reach = first.shape[1:], 2 * radius + 1
     stretch = min(width, CORRELATED_STRETCH)
@@ -54,7 +54,7 @@ def local_correlation(
 
 
 def _overlapping(rows: Float[Tensor, "b c h w"], step: int, size: int) -> Float[Tensor, "b c h k size"]:
-    """Return ``rows.unfold(3, size, step)``, whose own gradient takes several times as long."""
+    """Return ``rows.unfold(3, size, step)`` by slicing, because the backward pass of ``unfold`` is much slower."""
     count = (rows.shape[3] - size) // step + 1
     rows = F.pad(rows, (0, -size % step))
     parts = [rows[..., start : start + count * step].unflatten(3, (count, step)) for start in range(0, size, step)]
@@ -64,7 +64,7 @@ def _overlapping(rows: Float[Tensor, "b c h w"], step: int, size: int) -> Float[
 class _NearProducts(torch.autograd.Function):
     """Products of the pixels of each stretch with those near them.
 
-    Its gradient adds up in place; autograd would make an array of the whole size for each row.
+    The backward pass accumulates in place; autograd would allocate a full-size tensor for each row offset.
     """
 
     @staticmethod
@@ -96,7 +96,7 @@ def _diagonals(products: Float[Tensor, "h b k n m"], count: int) -> Float[Tensor
 
 
 def convolution(in_channels: int, out_channels: int, *, size: int = 3, stride: int = 1, dilation: int = 1) -> nn.Module:
-    """Return a convolution that keeps the resolution (but for ``stride``), and a leaky ReLU."""
+    """Return a convolution with "same" padding, followed by a leaky ReLU."""
     padding = dilation * (size - 1) // 2
     return nn.Sequential(
         nn.Conv2d(in_channels, out_channels, size, stride=stride, padding=padding, dilation=dilation),
@@ -107,7 +107,7 @@ def convolution(in_channels: int, out_channels: int, *, size: int = 3, stride: i
 class FeaturePyramid(nn.Module):
     """Six levels, each half the resolution of the one before.
 
-    channels: of each level, finest first. num_convolutions: per level; the first of them has stride 2.
+    ``channels`` lists the levels' widths, finest first. The first of a level's ``num_convolutions`` has stride 2.
     """
 
     def __init__(self, channels: Sequence[int], num_convolutions: int) -> None:
@@ -138,7 +138,7 @@ class FeaturePyramid(nn.Module):
 
 
 def context_network(in_channels: int) -> nn.Sequential:
-    """Return dilated convolutions that correct a flow by what surrounds each pixel; two channels come out."""
+    """Return PWC-Net's context network: dilated convolutions that predict a residual flow."""
     channels = pairwise((in_channels, *CONTEXT_CHANNELS))
     layers = [convolution(a, b, dilation=d) for (a, b), d in zip(channels, CONTEXT_DILATIONS, strict=True)]
     return nn.Sequential(*layers, nn.Conv2d(CONTEXT_CHANNELS[-1], 2, 3, padding=1))
@@ -150,16 +150,16 @@ def enlarge_flow(flow: Float[Tensor, "b 2 h w"], factor: int) -> Float[Tensor, "
 
 
 def start_flow(coarsest: Float[Tensor, "b c h w"]) -> Float[Tensor, "b 2 h w"]:
-    """Return no motion, on the grid of the coarsest level."""
+    """Return zero flow at the resolution of the coarsest level."""
     return coarsest.new_zeros(len(coarsest), 2, *coarsest.shape[-2:])
 
 
-# PWC-lite. Names on the way from a pyramid level to a flow:
+# PWC-lite. The tensors between a pyramid level and its flow:
 #
 #   first, second   features of both frames                      192, 128, 96, 64, 32 channels
 #   correlation     81 similarities, second warped by the flow   81
 #   reduced         first through a 1x1 convolution              32    together with the flow: 115 channels
-#   motion          what the estimator makes of those            96    PwcLiteMatcher ends here
+#   motion          output of the flow estimator                 96    PwcLiteMatcher ends here
 #   flow            + head(motion)                                2    PwcLite; AMD's head pools over segments first
 #   flow            + context([last 32 of motion, flow])          2
 
@@ -207,9 +207,9 @@ class PwcLiteMatcher(nn.Module):
         second: Float[Tensor, "b c h w"],
         flow: Float[Tensor, "b 2 h w"],
     ) -> Float[Tensor, "b 96 h w"]:
-        """Return motion features at ``level``, 0 being the coarsest; ``flow`` is known so far, in pixels of the level.
+        """Return motion features at ``level`` (0 is the coarsest), given the current flow in that level's pixels.
 
-        The coarsest level starts without motion and is not warped.
+        The coarsest level starts from zero flow and is not warped.
         """
         warped = warp(second, flow) if level else second
         similarities = F.leaky_relu(local_correlation(first, warped), LEAK)
@@ -243,9 +243,9 @@ class PwcLite(nn.Module):
         return flows
 
 
-# PWC-Net, as NVlabs/PWC-Net has it in PyTorch. sniklaus/pytorch-pwc is the same network, and weights of both convert to
-# ours. They differ in two details: a warped feature counts there when 0.9999 of it comes from inside the frame, 0.999
-# here; and newer versions stretch each displacement by size / (size - 1), which the weights were not trained with.
+# PWC-Net, as in the PyTorch code of NVlabs/PWC-Net. sniklaus/pytorch-pwc is the same network, and weights of both are
+# converted. Two details differ: the validity threshold of warped features is 0.9999 or 0.999 (used here), and newer
+# versions scale each displacement by size / (size - 1), which the weights were not trained with.
 
 PYRAMID_CHANNELS = (16, 32, 64, 96, 128, 196)  # this and all below: released code
 DENSE_CHANNELS = (128, 128, 96, 64, 32)
@@ -255,7 +255,7 @@ MIN_INSIDE = 0.999
 
 
 class DenseDecoder(nn.Module):
-    """Five convolutions, each reading the input and all outputs before it, and a flow."""
+    """Five densely connected convolutions and a flow head."""
 
     def __init__(self, in_channels: int) -> None:
         super().__init__()
@@ -266,7 +266,7 @@ class DenseDecoder(nn.Module):
         self.head = nn.Conv2d(in_channels + sum(DENSE_CHANNELS), 2, 3, padding=1)
 
     def forward(self, x: Float[Tensor, "b c h w"]) -> tuple[Float[Tensor, "b 2 h w"], Float[Tensor, "b d h w"]]:
-        """Return the flow, and everything it was read from: newest features first, the input last."""
+        """Return the flow and the concatenated features: the newest first, the input last."""
         for layer in self.convolutions:
             x = torch.cat([layer(x), x], dim=1)
         return self.head(x), x
@@ -306,7 +306,7 @@ class PwcNet(nn.Module):
 
 
 def warp_inside(features: Float[Tensor, "b c h w"], flow: Float[Tensor, "b 2 h w"]) -> Float[Tensor, "b c h w"]:
-    """Warp, with 0 wherever the flow leads out of the frame, be it by a fraction of a pixel."""
+    """Warp, and zero every pixel whose flow leaves the frame even by a fraction of a pixel."""
     marked = torch.cat([features, torch.ones_like(features[:, :1])], dim=1)
     warped = warp(marked, flow, padding="zeros")
     return warped[:, :-1] * (warped[:, -1:] >= MIN_INSIDE)

@@ -31,7 +31,7 @@ _NORM_OF_BLOCK = re.compile(r"^(.*layer\d\.\d)\.norm(\d)\.")
 
 
 def is_princeton_checkpoint(state: Mapping[str, Tensor]) -> bool:
-    """Whether a state dict bears the names of princeton-vl/RAFT: ``fnet...``, often after ``module.``."""
+    """Return whether a state dict has the names of princeton-vl/RAFT: ``fnet...``, often after ``module.``."""
     return any(name.removeprefix("module.").startswith("fnet.") for name in state)
 
 
@@ -42,7 +42,7 @@ def convert_princeton_checkpoint(state: Mapping[str, Tensor]) -> dict[str, Tenso
 
 
 def _is_alias(name: str, state: Mapping[str, Tensor]) -> bool:
-    """Whether a norm is ``downsample.1`` again: the one numbered past its block's last convolution."""
+    """Return whether a norm layer duplicates ``downsample.1``: its number is past its block's last convolution."""
     match = _NORM_OF_BLOCK.match(name)
     return match is not None and f"{match[1]}.conv{match[2]}.weight" not in state
 

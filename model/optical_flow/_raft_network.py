@@ -1,19 +1,17 @@
-"""torchvision's RAFT with its work in another order: per frame, per pair and per update.
+"""torchvision's RAFT, reordered so that per-frame work is shared by all pairs.
 
 ::
 
-    features    of every image, and pooled three times
-    context     of every image that pairs start at, and what it adds to each recurrent unit
-    forward     of every pair: correlation pyramid -> updates -> upsampling, once
+    features    per frame: feature encoder, then three pooling steps
+    context     per source frame: context encoder, and its contribution to each ConvGRU
+    forward     per pair: correlation pyramid -> recurrent updates -> one upsampling
 
-The weights are torchvision's, the numbers too, up to rounding. Activations are channels_last, which is what the
-convolutions of both CPUs and GPUs are fastest with.
+Weights and results are torchvision's, up to rounding. Activations are channels_last, the fastest layout for
+convolutions on both CPUs and GPUs.
 
-How alike every pixel of one frame is to every pixel of another, at four scales, and reading around where they match.
-
-The peer pools a volume of all pairs three times. Pooling is linear, so the same numbers come from the products with
-pooled features: those belong to one frame, are computed once, and are much smaller than the volume. The volume itself
-(220 MB a pair at 480x854) goes to the same memory for every pair.
+torchvision builds the correlation pyramid by pooling the all-pairs volume three times. Pooling is linear, so
+correlating with pooled features gives the same values, and pooled features are per frame and far smaller. The volume
+(220 MB per pair at 480x854) is written to the same buffer for every pair.
 """
 
 from __future__ import annotations
@@ -34,22 +32,22 @@ from model.optical_flow._raft_updates import ContextTerms, UpdateOperator
 
 _STRIP_ROWS = 8  # 2, 4 and 8 are equally fast and precise
 
-FACTOR = 8  # between pixels and what both encoders give out
+FACTOR = 8  # output stride of both encoders
 
 
 @dataclass(frozen=True, kw_only=True, eq=False)
 class Context:
-    """What the first frame of a pair adds. hidden: where the recurrent units start. terms: their unchanging part."""
+    """Context of a source frame: the initial hidden state of the ConvGRUs, and the constant terms of their inputs."""
 
     hidden: Float[Tensor, "1 d h w"]
     terms: tuple[ContextTerms, ...]
 
 
 class RaftNetwork(nn.Module):
-    """RAFT for inference, made of a torchvision network that is used up."""
+    """RAFT for inference. It takes over the modules of a torchvision network and modifies them in place."""
 
     def __init__(self, network: RAFT, dtype: torch.dtype) -> None:
-        """dtype: of weights and activations; correlation and positions are float32 whatever it is."""
+        """Use ``dtype`` for weights and activations; correlation and coordinates are always float32."""
         super().__init__()
         width = network.update_block.hidden_state_size
         network.eval()
@@ -64,12 +62,12 @@ class RaftNetwork(nn.Module):
         self._pyramid = CorrelationPyramid(network.corr_block.radius)
 
     def features(self, image: Float[Tensor, "1 3 H W"]) -> tuple[Float[Tensor, "1 c _ _"], ...]:
-        """Return what is correlated, in float32 at all scales; the image is in -1..1, its sides multiples of FACTOR."""
+        """Return the float32 feature pyramid of an image in -1..1 whose sides are multiples of ``FACTOR``."""
         return pooled_features(self.feature_encoder(self._laid_out(image)))
 
     def context(self, image: Float[Tensor, "1 3 H W"]) -> Context:
-        """Return what any number of pairs need that start at this image."""
-        # One output of the context encoder starts the recurrent unit and feeds it (paper, section 3.3).
+        """Return the context for all pairs that start at this image."""
+        # The context encoder outputs both the initial hidden state and the context features (paper, section 3.3).
         both = self.context_encoder(self._laid_out(image))
         hidden, context = both.tensor_split([self.update.hidden_size], dim=1)
         return Context(hidden=hidden.tanh(), terms=self.update.context_terms(context.relu()))
@@ -83,7 +81,7 @@ class RaftNetwork(nn.Module):
     ) -> Float[Tensor, "n 2 H W"]:
         """Return displacements in pixels from each first image to its second, after ``num_updates`` updates.
 
-        first, second: ``features`` of the images. contexts: of the first images.
+        ``first`` and ``second`` are results of ``features``; ``contexts`` belong to the first images.
         """
         levels = zip(*second, strict=True)
         self._pyramid.build(_joined([features[0] for features in first]), [_joined(level) for level in levels])
@@ -105,27 +103,27 @@ class RaftNetwork(nn.Module):
 
 
 def upsample(flow: Float[Tensor, "n 2 h w"], weights: Float[Tensor, "n k h w"] | None) -> Float[Tensor, "n 2 H W"]:
-    """Bring a flow in units of FACTOR pixels to full resolution and to pixels.
+    """Upsample flow from the encoders' grid to full resolution, and scale it to pixels.
 
-    weights: for each of FACTOR^2 fine pixels nine logits, of the coarse pixels around it that it is an average of
-    (paper, section 3.3); None interpolates.
+    With ``weights`` this is RAFT's convex upsampling (paper, section 3.3): each of the FACTOR^2 fine pixels has nine
+    logits over the neighbouring coarse pixels. Without them it is bilinear.
     """
     num_pairs, _, height, width = flow.shape
     if weights is None:
         size = (FACTOR * height, FACTOR * width)
         return FACTOR * F.interpolate(flow, size=size, mode="bilinear", align_corners=True)
-    shares = weights.permute(0, 2, 3, 1).reshape(-1, 9, FACTOR**2).softmax(dim=1)  # (n h w, 9, fine)
+    softmax = weights.permute(0, 2, 3, 1).reshape(-1, 9, FACTOR**2).softmax(dim=1)  # (n h w, 9, fine)
     around = F.unfold(FACTOR * flow, kernel_size=3, padding=1)  # (n, 2 9, h w)
     around = around.mT.reshape(-1, 2, 9)
-    fine = torch.bmm(around, shares).view(num_pairs, height, width, 2, FACTOR, FACTOR)
+    fine = torch.bmm(around, softmax).view(num_pairs, height, width, 2, FACTOR, FACTOR)
     return fine.permute(0, 3, 1, 4, 2, 5).reshape(num_pairs, 2, FACTOR * height, FACTOR * width)
 
 
 class _InstanceNorm(nn.Module):
     """Instance normalisation of channels_last activations, which torch would copy to another layout and back.
 
-    Group normalisation knows the layout, but on a CPU it adds up all pixels one after the other in float32, which
-    costs 1e-4 of the features at 240x428. So strips of a few rows are normalised, and corrected to the whole.
+    Group normalisation supports the layout, but on a CPU it sums all pixels sequentially in float32, a relative error
+    of 1e-4 at 240x428. So strips of a few rows are normalised first, then corrected to the whole image's statistics.
     """
 
     def __init__(self, norm: nn.InstanceNorm2d) -> None:
@@ -184,9 +182,9 @@ class _Level:
 
 
 class CorrelationPyramid:
-    """Correlation of pairs of frames in float32, for one thread: ``build`` for some pairs, then any number of lookups.
+    """Float32 correlation pyramid of frame pairs: call ``build``, then ``lookup`` repeatedly. Not thread-safe.
 
-    radius: a lookup reads (2 radius + 1)^2 values a level, one pixel of that level apart.
+    A lookup samples (2 radius + 1)^2 values per level, spaced by one pixel of that level.
     """
 
     def __init__(self, radius: int) -> None:
@@ -197,7 +195,7 @@ class CorrelationPyramid:
 
     def build(self, first: Float[Tensor, "n c h w"], second: Sequence[Float[Tensor, "n c _ _"]]) -> None:
         """Correlate features of the first frames with ``pooled_features`` of the second ones."""
-        self._make_room(first, second)
+        self._allocate(first, second)
         pixels = first.flatten(2).mT * first.shape[1] ** -0.5  # (n, h w, c)
         for level, features in zip(self._levels, second, strict=True):
             torch.bmm(pixels, features.flatten(2), out=level.volume.view(*pixels.shape[:2], -1))
@@ -205,7 +203,7 @@ class CorrelationPyramid:
     def lookup(self, position: Float[Tensor, "n 2 h w"]) -> Float[Tensor, "n h w k"]:
         """Return correlations around ``position`` (column, row; in pixels of the features), level by level.
 
-        What is outside the second frame counts as 0.
+        Positions outside the second frame read as 0.
         """
         num_pairs, _, height, width = position.shape
         centres = position.permute(0, 2, 3, 1).reshape(-1, 1, 1, 2)  # (n h w, 1, 1, 2)
@@ -216,17 +214,17 @@ class CorrelationPyramid:
             read.append(values.view(num_pairs, height, width, -1))
         return torch.cat(read, dim=-1)
 
-    def _make_room(self, first: Tensor, second: Sequence[Tensor]) -> None:
-        """Keep the memory of the last call when it fits."""
+    def _allocate(self, first: Tensor, second: Sequence[Tensor]) -> None:
+        """Allocate the volumes, or reuse those of the last call if their shapes match."""
         num_pixels = first.shape[0] * first.shape[-2] * first.shape[-1]
         shapes = [(num_pixels, 1, *level.shape[-2:]) for level in second]
         if shapes == [tuple(level.volume.shape) for level in self._levels]:
             return
-        self._levels = []  # give the old memory back before asking for more
+        self._levels = []  # free the old volumes before allocating new ones
         self._levels = [self._new_level(number, shape, first.device) for number, shape in enumerate(shapes)]
 
     def _new_level(self, number: int, shape: tuple[int, ...], device: torch.device) -> _Level:
-        """Level ``number``, with what takes positions to grid_sample's coordinates: -1 to 1, first to last pixel."""
+        """Allocate a level, with the affine map from positions to grid_sample's coordinates (-1 to 1)."""
         to_unit = 2 / (torch.tensor([shape[3], shape[2]]) - 1)
         return _Level(
             volume=torch.empty(shape, device=device),

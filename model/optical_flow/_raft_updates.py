@@ -1,4 +1,4 @@
-"""RAFT's recurrent updates, arranged so that nothing is computed twice.
+"""RAFT's recurrent update operator, with the constant part of its convolutions precomputed.
 
 torchvision's block convolves (hidden state, context, motion) in every update, though the context never changes. A
 convolution is linear in its input channels, so the context's part is computed once per frame and added:
@@ -30,7 +30,7 @@ class ContextTerms(NamedTuple):
 
 
 class _RecurrentUnit(nn.Module):
-    """A convolutional gated recurrent unit, torchvision's weights sorted by what they read."""
+    """A ConvGRU whose weights are split by input: hidden state and motion in one part, context in the other."""
 
     def __init__(self, unit: ConvGRU, hidden_size: int, context_size: int) -> None:
         super().__init__()
@@ -53,7 +53,7 @@ class _RecurrentUnit(nn.Module):
     def forward(
         self, hidden: Float[Tensor, "n d h w"], inputs: Float[Tensor, "n e h w"], terms: ContextTerms
     ) -> Float[Tensor, "n d h w"]:
-        """Return the next hidden state. inputs: (anything, motion); the first part is overwritten."""
+        """Return the next hidden state. ``inputs`` is (scratch, motion); its scratch channels are overwritten."""
         place = inputs[:, : self._hidden_size]
         place.copy_(hidden)
         update, reset = self.gates(inputs).add_(terms.gates).sigmoid_().chunk(2, dim=1)
@@ -70,9 +70,9 @@ class UpdateOperator(nn.Module):
         recurrent = block.recurrent_block
         self.hidden_size = int(block.hidden_state_size)
         self.motion_encoder = block.motion_encoder
-        # a convolution of single pixels; torch runs it faster as what it is
+        # a 1x1 convolution, which torch runs faster as a linear layer
         self.read_correlation = _as_linear(block.motion_encoder.convcorr1[0])
-        # raft-small has one unit; the second is then a function that does nothing
+        # raft-small has one unit; its second is a pass-through function
         units = [unit for unit in (recurrent.convgru1, recurrent.convgru2) if isinstance(unit, ConvGRU)]
         self.units: Sequence[_RecurrentUnit] = nn.ModuleList(  # type: ignore[assignment]
             _RecurrentUnit(unit, self.hidden_size, context_size) for unit in units

@@ -14,15 +14,15 @@ from torch import Tensor
 
 from model.errors import InputError
 
-# OpenCV's own preset numbers. Measured per pair of 480x854 frames on two cores: 4, 7 and 28 ms.
+# OpenCV's presets, from fastest to most accurate.
 PRESETS = {
     "ultrafast": cv2.DISOPTICAL_FLOW_PRESET_ULTRAFAST,
     "fast": cv2.DISOPTICAL_FLOW_PRESET_FAST,
     "medium": cv2.DISOPTICAL_FLOW_PRESET_MEDIUM,
     "light": cv2.DISOPTICAL_FLOW_PRESET_MEDIUM,
 }
-"""``light`` is ours: the grid of medium, but fewer patches and no variational refinement, for a quarter of the time.
-Masks of the motion network have J 68.1 with it, 69.1 with medium, and 62.5 with fast, whose grid is coarser."""
+"""``light`` is this project's: the resolution of medium with fewer patches and no variational refinement. It takes a
+quarter of the time and loses little mask quality, unlike ``fast``, whose resolution is lower."""
 
 # 8-pixel patches on a pyramid whose finest level is a quarter: below 32 px OpenCV 5.0 refuses some shapes,
 # and kills the process with a segmentation fault on others (8x48, 16x100). Every shape from 32x32 up was
@@ -33,8 +33,7 @@ MIN_SIDE_PX = 32
 class DisEstimator:
     """Optical flow by Dense Inverse Search (Kroeger et al., ECCV 2016).
 
-    Deterministic: equal frames give equal bits, whatever the number of threads. May be called from several
-    threads.
+    The result is bit-identical for any number of threads, and the estimator is thread-safe.
     """
 
     weights_sha256: str | None = None
@@ -44,8 +43,8 @@ class DisEstimator:
             raise InputError(f"DisEstimator(preset={preset!r}): expected one of {', '.join(PRESETS)}")
         self.preset = preset
         self.name = "dis" if preset == "medium" else f"dis-{preset}"
-        # An OpenCV object keeps its pyramids between calls, so each thread has its own; and what it adapts to a small
-        # frame, the finest scale, it keeps for the larger ones after it, so each size of frames begins with a new one.
+        # An OpenCV object keeps its pyramids between calls, so each thread needs its own. It also keeps the finest
+        # scale that it chose for a small frame, so a new object is created whenever the frame size changes.
         self._of_thread = threading.local()
 
     def encode(self, frame: UInt8[Tensor, "3 H W"]) -> UInt8[np.ndarray, "H W"]:

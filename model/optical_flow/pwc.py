@@ -1,7 +1,7 @@
 """Optical flow of PWC-Net and of ARFlow, with the weights of their authors.
 
-A frame's pyramid is computed once, however many pairs the frame is part of. Both networks want sides that are multiples
-of 64: frames are resized to such a size, and flow comes back to the frame's own size and pixels.
+A frame's feature pyramid is computed once and shared by all its pairs. Both networks need sides that are multiples of
+64, so frames are resized, and the flow is resized and rescaled back to the frame's resolution.
 """
 
 from __future__ import annotations
@@ -38,7 +38,7 @@ class EncodedFrame:
 
 
 class _PyramidEstimator(ABC):
-    """The part that both estimators share: a network with ``encode``, and flow of one pair after the other."""
+    """Base class of both estimators: encodes frames, and estimates flow one pair at a time."""
 
     def __init__(self, name: str, network: PwcNet | PwcLite, weights_sha256: str | None, device: str | torch.device):
         self.name = name
@@ -59,7 +59,7 @@ class _PyramidEstimator(ABC):
 
     @abstractmethod
     def _resized(self, image: Float[Tensor, "1 3 H W"]) -> Float[Tensor, "1 3 h w"]:
-        """Bring an image in 0..1 to a size that the network takes."""
+        """Resize an image in 0..1 to an input size of the network."""
 
     @abstractmethod
     def _flow_of_pair(self, first: EncodedFrame, second: EncodedFrame) -> Float[Tensor, "1 2 H W"]:
@@ -79,7 +79,7 @@ class PwcNetEstimator(_PyramidEstimator):
     ) -> None:
         """Build the network from a state dict in the names of NVlabs/PWC-Net, sniklaus/pytorch-pwc or ours.
 
-        source: where the state came from, named in errors. Raises WeightsError for a state of another network.
+        ``source`` names the weights in error messages. Raises WeightsError if they belong to another network.
         """
         network = PwcNet()
         fit_state_dict(network, convert_pwc_checkpoint(state), source)
@@ -113,8 +113,8 @@ class ArflowEstimator(_PyramidEstimator):
     ) -> None:
         """Build the network from a state dict in the names of lliuz/ARFlow or ours.
 
-        size: rows and columns that the network sees. source: where the state came from, named in errors. Raises
-        InputError unless both sides are multiples of 64, and WeightsError for a state of another network.
+        ``size`` is the network's input size (rows, columns); ``source`` names the weights in error messages. Raises
+        InputError unless both sides are multiples of 64, and WeightsError for weights of another network.
         """
         if min(size) < PYRAMID_STRIDE or any(side % PYRAMID_STRIDE for side in size):
             raise InputError(
@@ -136,7 +136,7 @@ class ArflowEstimator(_PyramidEstimator):
         return cls(state, size=size, source=str(path), weights_sha256=sha256_of(path), device=device)
 
     def _resized(self, image: Float[Tensor, "1 3 H W"]) -> Float[Tensor, "1 3 h w"]:
-        """Resize whatever the proportions; shrink by averaging, as the authors' scikit-image does."""
+        """Resize without keeping the aspect ratio, with antialiasing as in the authors' scikit-image call."""
         return F.interpolate(image, self.size, mode="bilinear", align_corners=False, antialias=True)
 
     def _flow_of_pair(self, first: EncodedFrame, second: EncodedFrame) -> Float[Tensor, "1 2 H W"]:
@@ -155,7 +155,7 @@ def _checked_pair(first: object, second: object) -> tuple[EncodedFrame, EncodedF
 def _resized_to_frame(
     flow: Float[Tensor, "1 2 h w"], frame: EncodedFrame, *, align_corners: bool
 ) -> Float[Tensor, "1 2 H W"]:
-    """Bring a flow in pixels of the network's input, on any grid, to the frame's grid and pixels."""
+    """Resize flow to the frame's resolution, and rescale it from the network's input pixels to the frame's."""
     height, width = frame.size
     network_height, network_width = (PYRAMID_STRIDE * side for side in frame.levels[0].shape[-2:])
     resized = F.interpolate(flow, frame.size, mode="bilinear", align_corners=align_corners)

@@ -1,7 +1,7 @@
 """RAFT optical flow on torchvision's architecture, with torchvision's or the authors' weights.
 
-Both encoders run once per frame instead of once per pair; ``_raft_network.py`` says what else is done once. In
-float32 the result is torchvision's within 1e-4 px. ``bf16=True`` is another estimator, with another name.
+Both encoders run once per frame instead of once per pair; ``_raft_network.py`` lists what else is cached. In float32
+the flow equals torchvision's within 1e-4 px. ``bf16=True`` gives slightly different flow, so it has its own name.
 """
 
 from __future__ import annotations
@@ -31,15 +31,18 @@ DEFAULT_UPDATES = 12  # torchvision's and the authors' default in training; GWM 
 MIN_SIDE_PX = 121
 
 GPU_BATCH_BYTES = 2 << 30
-"""Correlation volumes that a GPU works on at once: nine pairs at 480x854, one at 1080p. Not tuned on any GPU."""
+"""Memory for the correlation volumes of one GPU batch: nine pairs at 480x854, one at 1080p. Not tuned on any GPU."""
 
 
 @dataclass(kw_only=True, eq=False)
 class EncodedFrame:
-    """A frame after ``encode``.
+    """The cached encodings of one frame.
 
-    features: for correlation. context: for pairs that start here, computed from ``image`` (padded, -1..1) for the
-    first of them. padding: (left, right, top, bottom) in pixels, added before encoding.
+    Attributes:
+        features: Feature pyramid for the correlation.
+        image: The padded frame in -1..1, kept until ``context`` has been computed from it.
+        padding: (left, right, top, bottom) in pixels, added before encoding.
+        context: Output of the context encoder, computed for the first pair that starts at this frame.
     """
 
     features: tuple[Float[Tensor, "1 c _ _"], ...]
@@ -51,8 +54,8 @@ class EncodedFrame:
 class RaftEstimator:
     """Optical flow by recurrent all-pairs field transforms (Teed and Deng, ECCV 2020).
 
-    Holds a network on ``device``. Calls of ``flow`` from several threads take turns, since the correlation pyramid is
-    built in memory that is kept from call to call; threads that shall work at once need an estimator each.
+    Concurrent calls of ``flow`` are serialised, because the correlation pyramid reuses one buffer. Threads that are to
+    run in parallel need an estimator each.
     """
 
     def __init__(
@@ -67,12 +70,22 @@ class RaftEstimator:
         batch_bytes: int | None = None,
         device: str | torch.device = "cpu",
     ) -> None:
-        """Build ``variant`` from a state dict in torchvision's or the authors' names.
+        """Build the network from a state dict.
 
-        source: where the state came from, named in errors. bf16: weights and activations in bfloat16, correlation and
-        positions in float32. batch_bytes: correlation volumes to work on at once; None takes GPU_BATCH_BYTES on a
-        GPU and goes pair by pair on a CPU, where a batch is slower. Raises InputError for an unknown variant and
-        WeightsError for a state of another network.
+        Args:
+            variant: ``raft-large`` or ``raft-small``.
+            state: Weights, with torchvision's or the authors' parameter names.
+            source: Origin of the weights, for error messages.
+            weights_sha256: Hash of the weights file, recorded in dataset recipes.
+            num_updates: Iterations of the recurrent update operator.
+            bf16: Use bfloat16 for weights and activations; correlation and coordinates stay in float32.
+            batch_bytes: Memory for the correlation volumes of a batch. The default is ``GPU_BATCH_BYTES`` on a GPU,
+                and one pair at a time on a CPU, where batches are slower.
+            device: Where the network runs.
+
+        Raises:
+            InputError: The variant is unknown.
+            WeightsError: The weights belong to another network.
         """
         if variant not in VARIANTS:
             raise InputError(f"RaftEstimator(variant={variant!r}): expected one of {', '.join(VARIANTS)}")
@@ -90,7 +103,7 @@ class RaftEstimator:
         self._network = RaftNetwork(trained, torch.bfloat16 if bf16 else torch.float32).to(self.device)
         on_cpu = self.device.type == "cpu"
         self._batch_bytes = batch_bytes if batch_bytes is not None else (0 if on_cpu else GPU_BATCH_BYTES)
-        self._turn = threading.Lock()
+        self._lock = threading.Lock()
 
     @classmethod
     def from_file(
@@ -119,7 +132,7 @@ class RaftEstimator:
         _check_size(frame.shape[-2], frame.shape[-1])
         padding = padding_to_multiple(frame.shape[-2], frame.shape[-1], FACTOR)
         pixels = self._uploaded(frame[None])
-        image = 2 * (pixels.float() / 255) - 1  # the order of the authors, to the last bit
+        image = 2 * (pixels.float() / 255) - 1  # the authors' order of operations, for identical rounding
         image = F.pad(image, padding, mode="replicate")
         with self._full_float32():
             return EncodedFrame(features=self._network.features(image), image=image, padding=padding)
@@ -130,7 +143,7 @@ class RaftEstimator:
         checked = [_checked_pair(first, second) for first, second in pairs]
         size = max(1, self._batch_bytes // volume_bytes(checked[0][0].features))
         batches = [checked[start : start + size] for start in range(0, len(checked), size)]
-        with self._turn, self._full_float32():
+        with self._lock, self._full_float32():
             return torch.cat([self._downloaded(self._flow_of_batch(batch)) for batch in batches])
 
     def _flow_of_batch(self, pairs: Sequence[tuple[EncodedFrame, EncodedFrame]]) -> Float[Tensor, "n 2 H W"]:
@@ -145,11 +158,11 @@ class RaftEstimator:
         return frame.context
 
     def _uploaded(self, frame: Real[Tensor, "1 3 H W"]) -> Real[Tensor, "1 3 H W"]:
-        """Move a frame to the device; from pinned memory a GPU fetches it while this thread goes on."""
+        """Move a frame to the device; the copy to a GPU is asynchronous, from pinned memory."""
         return frame.pin_memory().to(self.device, non_blocking=True) if self._on_gpu else frame.to(self.device)
 
     def _downloaded(self, flow: Float[Tensor, "n 2 H W"]) -> Float[Tensor, "n 2 H W"]:
-        """Move optical flow to the CPU; from a GPU through pinned memory, without a copy by the driver in between."""
+        """Move optical flow to the CPU; from a GPU into pinned memory, which avoids a staging copy."""
         if not self._on_gpu:
             return flow.cpu()
         received = torch.empty(flow.shape, pin_memory=True)
@@ -162,7 +175,7 @@ class RaftEstimator:
         return self.device.type == "cuda"
 
     def _full_float32(self) -> AbstractContextManager[None]:
-        """Keep a GPU's convolutions from rounding float32 to the 10 bits of TF32, which torch does by default."""
+        """Disable TF32, which by default rounds the inputs of GPU convolutions to a 10-bit mantissa."""
         return torch.backends.cudnn.flags(enabled=True, allow_tf32=False) if self._on_gpu else nullcontext()
 
 
@@ -188,7 +201,7 @@ def _check_size(height: int, width: int) -> None:
 
 
 def padding_to_multiple(height: int, width: int, multiple: int) -> tuple[int, int, int, int]:
-    """Return centred padding (left, right, top, bottom) to the next multiple, odd pixels right and below."""
+    """Return centred padding (left, right, top, bottom) to the next multiple; an odd pixel goes right or below."""
     rows, columns = -height % multiple, -width % multiple
     return columns // 2, columns - columns // 2, rows // 2, rows - rows // 2
 

@@ -1,4 +1,4 @@
-"""Backward warping by optical flow, and the occlusions that a flow in the other direction reveals."""
+"""Backward warping by optical flow, and occlusion detection from the flow in the opposite direction."""
 
 from __future__ import annotations
 
@@ -11,7 +11,7 @@ from torch import Tensor
 from torch.nn import functional as F
 
 MIN_COVERAGE = 0.2
-"""Share of a pixel that must be covered by the other frame for it to be visible (released ARFlow and AMD code)."""
+"""A pixel is visible if the other frame covers this fraction of it (released ARFlow and AMD code)."""
 
 Mask = TypeVar("Mask", Tensor, NDArray[Any])
 
@@ -23,8 +23,8 @@ def warp(
 ) -> Float[Tensor, "b c h w"]:
     """Sample ``image`` at pixel + flow, bilinearly: the content of the second frame on the grid of the first.
 
-    flow: pixels of this resolution, channel 0 along columns. padding: what lies outside the image; ``border`` repeats
-    its outermost pixels (ARFlow, AMD), ``zeros`` fades to 0 over one pixel (PWC-Net). Differentiable in both.
+    ``flow`` is in pixels of this resolution, with channel 0 along columns. Outside the image, ``border`` padding
+    replicates the edge (ARFlow, AMD) and ``zeros`` fades to 0 over one pixel (PWC-Net). Differentiable in both tensors.
     """
     height, width = image.shape[-2:]
     columns, rows = (pixel_grid(flow) + flow).unbind(1)
@@ -51,7 +51,7 @@ def warp_mask(mask: Mask, backward_flow: Tensor | NDArray[Any]) -> Mask:
 
 
 def pixel_grid(like: Float[Tensor, "b c h w"]) -> Float[Tensor, "2 h w"]:
-    """Return the column and the row number of each pixel, in the type and place of ``like``."""
+    """Return the column and row index of each pixel, with the dtype and device of ``like``."""
     height, width = like.shape[-2:]
     columns = torch.arange(width, dtype=like.dtype, device=like.device)
     rows = torch.arange(height, dtype=like.dtype, device=like.device)
@@ -59,17 +59,16 @@ def pixel_grid(like: Float[Tensor, "b c h w"]) -> Float[Tensor, "2 h w"]:
 
 
 def occluded(opposite_flow: Float[Tensor, "b 2 h w"], min_coverage: float = MIN_COVERAGE) -> Bool[Tensor, "b 1 h w"]:
-    """Tell which pixels of a frame the other frame does not show.
+    """Return which pixels of a frame are occluded in the other frame. Not differentiable.
 
-    opposite_flow: from the other frame to this one. Each of its pixels is spread bilinearly over the four pixels it
-    lands on; where less than ``min_coverage`` of a pixel arrives, nothing in the other frame corresponds to it
-    (Wang et al., CVPR 2018; released ARFlow and AMD code). No gradient.
+    ``opposite_flow`` leads from the other frame to this one and is splatted bilinearly. A pixel that receives less than
+    ``min_coverage`` has no correspondence (the range map of Wang et al., CVPR 2018; released ARFlow and AMD code).
     """
     return coverage(opposite_flow.detach()) < min_coverage
 
 
 def coverage(flow: Float[Tensor, "b 2 h w"]) -> Float[Tensor, "b 1 h w"]:
-    """Return how many pixels ``flow`` brings to each pixel: 1 everywhere without motion; what leaves is lost."""
+    """Splat ones along ``flow``: the result is 1 everywhere for zero flow, and pixels that leave the frame are lost."""
     batch, _, height, width = flow.shape
     position = pixel_grid(flow) + flow
     corner = position.floor()
@@ -78,10 +77,10 @@ def coverage(flow: Float[Tensor, "b 2 h w"]) -> Float[Tensor, "b 1 h w"]:
     for right in (0, 1):
         for below in (0, 1):
             column, row = corner[:, 0] + right, corner[:, 1] + below
-            share = (1 - right - towards_next[:, 0]).abs() * (1 - below - towards_next[:, 1]).abs()
+            weight = (1 - right - towards_next[:, 0]).abs() * (1 - below - towards_next[:, 1]).abs()
             inside = (column >= 0) & (column < width) & (row >= 0) & (row < height)
             index = row.clamp(0, height - 1) * width + column.clamp(0, width - 1)
-            counts.scatter_add_(1, index.long().flatten(1), (share * inside).flatten(1))
+            counts.scatter_add_(1, index.long().flatten(1), (weight * inside).flatten(1))
     return counts.unflatten(1, (1, height, width))
 
 

@@ -1,4 +1,4 @@
-"""Sequences that an evaluation scored before it was cut short, so that the next attempt goes on with the others."""
+"""Caches the results of scored sequences, so that an interrupted evaluation resumes with the remaining ones."""
 
 from __future__ import annotations
 
@@ -13,22 +13,22 @@ from tasks.evaluation._sequence import SequenceResult
 from tasks.storage import location
 
 KEPT_SECONDS = 24 * 3600.0
-"""A retry comes within minutes and a person within a day; later the files of a benchmark may be others."""
+"""Long enough for a retry or a manual restart; after that, the benchmark's files may have changed."""
 
 _CODE = Path(__file__).parents[2]
 
 
 class FinishedSequences:
-    """Results of sequences in a folder that is named by all that decides them, and is gone when all are scored."""
+    """Results of sequences, in a folder named by a hash of the code and of all inputs of the evaluation."""
 
-    def __init__(self, home: Path, *decides: object) -> None:
-        """Forget evaluations that nobody went on with. decides: values whose ``repr`` says all about them."""
+    def __init__(self, home: Path, *inputs: object) -> None:
+        """Delete expired caches. The ``repr`` of each of the ``inputs`` must identify it completely."""
         kept = home / "evaluations"
         for folder in kept.glob("*"):
             if time.time() - folder.stat().st_mtime > KEPT_SECONDS:
                 shutil.rmtree(folder, ignore_errors=True)
-        code = max(file.stat().st_mtime_ns for room in ("model", "tasks") for file in (_CODE / room).rglob("*.py"))
-        digest = hashlib.sha256(repr((code, *decides)).encode()).hexdigest()
+        code = max(file.stat().st_mtime_ns for layer in ("model", "tasks") for file in (_CODE / layer).rglob("*.py"))
+        digest = hashlib.sha256(repr((code, *inputs)).encode()).hexdigest()
         self._folder = kept / digest[:20]
 
     def read(self, name: str) -> SequenceResult | None:
@@ -40,7 +40,7 @@ class FinishedSequences:
         return None
 
     def keep(self, result: SequenceResult) -> None:
-        """Remember the result of a sequence."""
+        """Store the result of a sequence."""
         location(self._folder / result.scores.name).write_bytes(pickle.dumps(result))
 
     def forget(self) -> None:

@@ -1,4 +1,4 @@
-"""Numbers that papers print, read from ``published.yaml``."""
+"""Published results, read from ``published.yaml``."""
 
 from __future__ import annotations
 
@@ -13,11 +13,13 @@ import yaml
 
 @dataclass(frozen=True, kw_only=True)
 class PublishedScores:
-    """What a paper reports of one model on one benchmark, as shares of 1.
+    """A paper's results for one model on one benchmark, from 0 to 1.
 
-    foreground, checkpoint, protocol: how the numbers were chosen and averaged, in words.
-    label_free: whether foreground and checkpoint were both chosen without labels; None where that is not known here.
-    scores: averages by measure. sequences: J by sequence; empty where the paper has no such table.
+    Attributes:
+        foreground: How the paper chose the foreground, in words; likewise ``checkpoint`` and ``protocol``.
+        label_free: Whether foreground and checkpoint were both chosen without labels; None if unknown.
+        scores: Averages by metric.
+        sequences: J by sequence; empty if the paper has no such table.
     """
 
     model: str
@@ -33,11 +35,11 @@ class PublishedScores:
 
 @cache
 def published_scores(benchmark: str) -> tuple[PublishedScores, ...]:
-    """Return what is published on a benchmark; nothing for one that no paper reports."""
+    """Return the published results on a benchmark, if there are any."""
     document = yaml.safe_load(Path(__file__).with_name("published.yaml").read_text(encoding="utf-8"))
     return tuple(_from_percent(entry) for entry in document.get(benchmark, ()))
 
 
 def _from_percent(entry: dict[str, Any]) -> PublishedScores:
-    shares = {key: {name: value / 100 for name, value in entry.get(key, {}).items()} for key in ("scores", "sequences")}
-    return PublishedScores(**{**entry, **shares})
+    scaled = {key: {name: value / 100 for name, value in entry.get(key, {}).items()} for key in ("scores", "sequences")}
+    return PublishedScores(**{**entry, **scaled})

@@ -1,6 +1,6 @@
-"""The record of an evaluation, in which every number carries how it came about.
+"""The result of an evaluation.
 
-Foreground choice, checkpoint choice and averaging protocol are part of every score: in memory, in JSON, in MLflow.
+Every score records its foreground choice, checkpoint choice and averaging protocol: in memory, in JSON and in MLflow.
 """
 
 from __future__ import annotations
@@ -28,13 +28,14 @@ LAST_STEP, IMPORTED = "last step", "not known: imported"
 
 @dataclass(frozen=True, kw_only=True)
 class Score:
-    """One averaged number with all that it needs to be read.
+    """One averaged score, with the conditions under which it was measured.
 
-    value: NaN, null in JSON, where the protocol leaves no frame to average.
-    threshold: above which a pixel is foreground; None for the mean absolute error, which needs none.
-    coverage: how much of the published benchmark it is an average of.
-    crf: settings of the dense CRF that refined the masks; None where they are as the network's.
-    network_size: at which the network looked at still images.
+    Attributes:
+        value: NaN (null in JSON) if the protocol leaves no frame to average.
+        threshold: Probability above which a pixel is foreground; None for the mean absolute error.
+        coverage: How much of the published benchmark was scored.
+        crf: Preset of the dense CRF that refined the masks, if any.
+        network_size: Input size of the network, for still images.
     """
 
     benchmark: str
@@ -63,11 +64,13 @@ class Score:
 
 @dataclass(frozen=True, kw_only=True)
 class EvaluatedModel:
-    """Which model was scored: enough to find it again.
+    """Identifies the model that was scored.
 
-    checkpoint: which one of its training became the model. num_parameters: parts that only training needs included;
-    None, like the seconds of its training, for models of earlier releases. object_segment: the one that is the object
-    in all footage. segment_statistics: by which it was chosen, a number for each segment by name.
+    Attributes:
+        checkpoint: Which checkpoint of the training became the model.
+        num_parameters: Including modules used only in training. None for legacy models, like ``training_seconds``.
+        object_segment: The segment that is the foreground in all footage, if the model has one.
+        segment_statistics: The statistics from which that segment was chosen: by name, one value per segment.
     """
 
     reference: str
@@ -89,7 +92,7 @@ class EvaluatedModel:
 
 @dataclass(frozen=True, kw_only=True)
 class EvaluationReport:
-    """Everything that one evaluation found, in numbers, with what was asked for and what it was scored on."""
+    """The scores of one evaluation, with its job, benchmark and model."""
 
     job: EvaluationJob
     benchmark: Benchmark
@@ -115,18 +118,18 @@ class EvaluationReport:
 
     @property
     def measures(self) -> tuple[str, ...]:
-        """What is measured, in the order to show it."""
+        """Names of the metrics, in display order."""
         return ("accuracy", "J", "F_beta", "max_F_beta", "MAE") if self.of_images else ("J", "F")
 
     @property
     def choices(self) -> tuple[str, ...]:
-        """Foreground choices that every sequence was scored under, in the order to show them."""
+        """Foreground choices under which every sequence was scored, in display order."""
         return tuple(
             name for name in FOREGROUND_CHOICES if all(name in sequence.choices for sequence in self.sequences)
         )
 
     def title(self, choice: str) -> str:
-        """Return how a foreground choice is called beside its numbers: with the CRF, where one refined the masks."""
+        """Return the display name of a foreground choice, including the CRF preset if there is one."""
         return FOREGROUND_CHOICES[choice].title + (f", CRF {self.job.crf}" if self.job.crf else "")
 
     def score(self, measure: str, protocol: str, choice: str) -> Score:
@@ -153,12 +156,12 @@ class EvaluationReport:
 
     @property
     def seconds_per_frame(self) -> float:
-        """Seconds from reading a frame to its segments, optical flow for the choice of the foreground included."""
+        """Time per frame for decoding and segmentation, including the optical flow for the foreground choice."""
         return sum(item.seconds for item in self.sequences) / sum(item.num_frames for item in self.sequences)
 
     @property
     def headline(self) -> Score:
-        """The number to quote: J as the benchmark averages it, foreground chosen without labels."""
+        """The main result: label-free J under the benchmark's usual averaging protocol."""
         return self.score("J", self.headline_protocol, LABEL_FREE)
 
     def scores(self) -> Iterator[Score]:
@@ -175,7 +178,7 @@ class EvaluationReport:
         )
 
     def metrics(self) -> dict[str, float]:
-        """Return the averages by key, and J of each video, as MLflow takes them: numbers only."""
+        """Return the averages and J of each video as MLflow metrics, without NaN."""
         flat = {score.key: score.value for score in self.scores()}
         for sequence in () if self.of_images else self.sequences:
             flat[f"{self.headline.key}/{sequence.name}"] = sequence.mean("J", self.headline_protocol, LABEL_FREE)
@@ -236,7 +239,7 @@ class EvaluationReport:
         }
 
     def _image(self, image: SequenceScores) -> dict[str, Any]:
-        """Return one image in few words, since there are thousands."""
+        """Return a compact record of one image, since a benchmark has thousands."""
         return {
             "name": image.name,
             "size": image.size,
@@ -262,11 +265,11 @@ class EvaluationReport:
         return np.mean(np.array(curves), axis=0)
 
     def _best_f_beta(self, choice: str) -> tuple[float, float]:
-        """Return max F_beta and its threshold, one for all images: found with annotations, whatever the choice."""
+        """Return max F_beta and its dataset-wide threshold, which is always chosen with the annotations."""
         curve = self._f_curve(choice)
         return float(curve.max()), (int(curve.argmax()) + 1) / NUM_LEVELS
 
 
 def with_nulls(tree: Any) -> Any:
-    """Return a tree of plain values as JSON holds it: null in the place of NaN."""
+    """Return nested plain values with NaN replaced by None, as valid JSON requires."""
     return json.loads(json.dumps(tree), parse_constant=lambda _: None)

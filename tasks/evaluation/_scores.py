@@ -1,6 +1,7 @@
-"""Scores of one sequence or still image, under every way of choosing its foreground.
+"""Scores of one sequence or still image under each foreground choice.
 
-Only a choice without annotations may decide anything; the others are there to be compared with.
+A method predicts several segments, and a foreground choice selects which of them form the mask. Choices that use
+annotations are reported only for comparison with papers, and never decide anything.
 """
 
 from __future__ import annotations
@@ -25,7 +26,7 @@ ORACLE_PER_IMAGE = "oracle-per-image"
 
 @dataclass(frozen=True, kw_only=True)
 class ForegroundChoice:
-    """How segments became a foreground."""
+    """A rule that selects the foreground segments."""
 
     name: str
     title: str
@@ -33,19 +34,19 @@ class ForegroundChoice:
     description: str
 
 
-_MERGED = "segments merged to two groups by the features that this report names, then the group that"
+_MERGED = "the segments are merged into two groups by feature similarity, and the foreground is the group that"
 _CHOICES = {
-    LABEL_FREE: "one grouping of the segments for the whole clip, chosen without labels by motion and image border, "
-    "in still images by colour, centre and border",
-    ONE_SEGMENT: "the same segment in all footage, found in the training footage without labels: as the papers of AMD, "
-    "IMAS and RCF choose",
-    BORDER_RULE: f"{_MERGED} touches the image's border less: as the authors' code of GWM does, with DINO keys",
-    GROUND_TRUTH_PER_FRAME: f"{_MERGED} fits the frame's annotation better: as the authors' code of GWM does, with "
-    "DINO keys",
-    GROUND_TRUTH_PER_IMAGE: "the same two groups, of which the one that fits the annotation better is taken",
-    ORACLE_PER_CLIP: "the grouping of each clip with the highest mean J: the most that a choice per clip can reach",
-    ORACLE_PER_FRAME: "the best grouping of every frame: the most that these segments allow",
-    ORACLE_PER_IMAGE: "the best grouping of every image: the most that these segments allow",
+    LABEL_FREE: "one set of segments for the whole clip, chosen without labels from motion and the image border "
+    "(in still images: from colour, centre and border)",
+    ONE_SEGMENT: "the same segment in all footage, chosen without labels on the training footage, as in AMD, IMAS "
+    "and RCF",
+    BORDER_RULE: f"{_MERGED} touches the image border less, as in GWM's code (which merges by DINO keys)",
+    GROUND_TRUTH_PER_FRAME: f"{_MERGED} matches the frame's annotation better, as in GWM's code (which merges by DINO "
+    "keys)",
+    GROUND_TRUTH_PER_IMAGE: "of the same two groups, the one that matches the annotation better",
+    ORACLE_PER_CLIP: "the set of segments with the highest mean J in each clip: an upper bound for any choice per clip",
+    ORACLE_PER_FRAME: "the best set of segments in each frame: an upper bound for these segments",
+    ORACLE_PER_IMAGE: "the best set of segments in each image: an upper bound for these segments",
 }
 
 FOREGROUND_CHOICES: dict[str, ForegroundChoice] = {
@@ -57,16 +58,18 @@ FOREGROUND_CHOICES: dict[str, ForegroundChoice] = {
     )
     for name, description in _CHOICES.items()
 }
-"""In the order in which they are shown; a video or still image has those that apply to it."""
+"""In display order. Only some apply to videos, and only some to still images."""
 
 
 @dataclass(frozen=True, kw_only=True)
 class FrameScores:
     """One annotated frame under one foreground choice.
 
-    segments: taken as foreground. measures: J and F of a video's frame; accuracy, J, F_beta and MAE of a still image.
-    both_empty: whether neither annotation nor mask has a pixel; each averaging protocol has its own J for that.
-    f_curve: F_beta of a still image above each threshold k / 255.
+    Attributes:
+        segments: The segments selected as foreground.
+        measures: J and F for a video frame; accuracy, J, F_beta and MAE for a still image.
+        both_empty: Whether annotation and mask are both empty; each averaging protocol defines its own J for that.
+        f_curve: F_beta of a still image at each threshold k / 255.
     """
 
     segments: tuple[int, ...]
@@ -79,11 +82,14 @@ class FrameScores:
 class SequenceScores:
     """One sequence of a benchmark; a still image is a sequence of one frame.
 
-    size: rows and columns. frames: numbers of the annotated frames, which all scores refer to.
-    foreground, rule: the label-free choice for the clip, and the rule that made it.
-    choices: scores of each annotated frame by foreground choice.
-    rules: J of each annotated frame by label-free rule, had that rule decided; before any refinement of masks.
-    seconds: that it took to find the segments of all frames.
+    Attributes:
+        size: Rows and columns.
+        frames: Indices of the annotated frames, to which all scores refer.
+        foreground: The segments that the label-free choice selected.
+        rule: The rule that made this choice.
+        choices: Scores of each annotated frame, by foreground choice.
+        rules: J of each annotated frame under each alternative label-free rule, before mask refinement.
+        seconds: Time to segment all frames.
     """
 
     name: str
@@ -98,7 +104,7 @@ class SequenceScores:
 
     @property
     def middle(self) -> int:
-        """Place among the annotated frames of the one in the middle: it is drawn whatever its score."""
+        """Position of the middle annotated frame, which the report always shows."""
         return len(self.frames) // 2
 
     @property
@@ -107,7 +113,7 @@ class SequenceScores:
         return ScoredFrames(numbers=self.frames, num_frames=self.num_frames)
 
     def values(self, measure: str, choice: str, protocol: str = "davis") -> list[float]:
-        """Return the score of each annotated frame as a protocol has it."""
+        """Return the score of each annotated frame, with the protocol's J for empty frames."""
         empty = PROTOCOLS[protocol].empty_score
         frames = self.choices[choice]
         return [empty if measure == "J" and frame.both_empty else frame.measures[measure] for frame in frames]

@@ -1,8 +1,7 @@
-"""Tables whose rows are trained and scored: those of the papers, run again, and comparisons of methods.
+"""Plans ablation tables: the papers' tables, and comparisons of methods. ``comparison.py`` renders the results.
 
-``comparison.py`` says how the results are shown. Every row is known by what decides its numbers. A training has the id
-that ``gwm train`` would give it, so rows of two tables that ask for the same training share it; scores lie in a file
-named after training and evaluation, so a row that was scored once is read and not run.
+Work is cached by its inputs. A training has the id that ``gwm train`` would give it, so tables share identical
+trainings. Scores are stored in a file named after training and evaluation settings, so no row is scored twice.
 """
 
 from __future__ import annotations
@@ -21,7 +20,7 @@ from tasks.dataset import DatasetSnapshot, open_dataset, recipe_difference
 from tasks.errors import ConfigError
 from tasks.evaluation._evaluate import describe_model
 from tasks.evaluation._job import ClusteringBaseline
-from tasks.evaluation.benchmarks import open_benchmark
+from tasks.evaluation.benchmarks import check_annotations, open_benchmark
 from tasks.experiment import ExperimentConfig
 from tasks.storage import Location
 from tasks.training import default_training_id
@@ -38,12 +37,17 @@ _FLOW_FIELDS = {"flow_estimator", "flow_weights_sha256"}
 class AblationRow:
     """One row of a table.
 
-    experiment: preset of this row alone. sets: overrides of the preset. paper: J, and the oracle's where it is printed,
-    by benchmark, in percent. estimator: optical flow that the dataset must have been made with; None takes the dataset
-    as it is. unseen: whether what is scored must not be in the dataset. adapt_steps, adapt_rate: of adaptation to each
-    sequence; a rate of None is that of ``gwm segment --adapt``.
-    crf: dense CRF that refines the masks. model: folder of a finished model, baseline: what stands in for one; such
-    rows train nothing.
+    Attributes:
+        experiment: Preset of this row, if it differs from the request's.
+        sets: Overrides of the preset.
+        paper: Published J in percent by benchmark, followed by the oracle's J where the paper gives it.
+        estimator: Optical flow estimator that the dataset must have been ingested with; None accepts any.
+        unseen: Require that the scored sequences are not in the training dataset.
+        adapt_steps: Steps of test-time adaptation to each sequence.
+        adapt_rate: Its learning rate; None uses that of ``gwm segment --adapt``.
+        crf: Preset of the dense CRF that refines the masks.
+        model: Folder of a trained model to score, instead of training one.
+        baseline: A clustering baseline to score, instead of training a model.
     """
 
     name: str
@@ -68,8 +72,12 @@ class AblationRow:
 class AblationTable:
     """Rows in the order in which they are run and shown.
 
-    name: as ``gwm ablate`` takes it. sets: overrides that all rows share. source: where the paper prints its numbers.
-    procedure: how it came by them. note: what else a reader must know.
+    Attributes:
+        name: The argument of ``gwm ablate``.
+        sets: Overrides that all rows share.
+        source: Where in the paper the numbers are.
+        procedure: How the paper obtained them.
+        note: Any other caveat for the reader.
     """
 
     name: str
@@ -83,12 +91,15 @@ class AblationTable:
 
 @dataclass(frozen=True, kw_only=True)
 class AblationRequest:
-    """What a user asks for; plain values.
+    """The arguments of an ablation, as plain values.
 
-    experiment: preset of all rows that have none. dataset: what rows are trained on; None where no row trains.
-    datasets: by name of the optical flow estimator, for rows that name one. overrides: of the preset, for all rows.
-    rows: names, all for None. merging: what segments are merged by for the paper's procedure, and where the baselines'
-    keys come from.
+    Attributes:
+        experiment: Preset of the rows that name none.
+        dataset: Training dataset; None if no row trains.
+        datasets: Datasets by optical flow estimator, for rows that name one.
+        overrides: Overrides of the preset for all rows.
+        rows: Names of the rows to run; None runs all.
+        merging: Features for merging segments in the paper's procedure, and the source of the baselines' DINO keys.
     """
 
     table: AblationTable
@@ -105,10 +116,13 @@ class AblationRequest:
 
 @dataclass(frozen=True, kw_only=True)
 class PlannedRow:
-    """One row as work.
+    """A row with its inputs resolved.
 
-    experiment, overrides: preset and what it is changed by, the request's before the row's. dataset, version: what it
-    is trained on, if it is. scores: address of the JSON that its evaluation leaves. rejection: why it can not be run.
+    Attributes:
+        overrides: Those of the request, then those of the table and the row.
+        scores: URI of the JSON that its evaluation writes.
+        dataset: Training dataset, if the row trains; ``version`` pins it.
+        rejection: Why the row cannot run, if so.
     """
 
     row: AblationRow
@@ -121,13 +135,13 @@ class PlannedRow:
 
     @property
     def pictures(self) -> str:
-        """Address of the JSON with a picture of each sequence, written before the scores."""
+        """URI of the JSON with a picture of each sequence, written before the scores."""
         return self.scores.removesuffix(".json") + "-pictures.json"
 
 
 @dataclass(frozen=True, kw_only=True)
 class AblationPlan:
-    """A table as work, in the order in which it is done; sequences: names of those that are scored."""
+    """The rows of a table in execution order, and the names of the sequences to score."""
 
     request: AblationRequest
     sequences: tuple[str, ...]
@@ -157,23 +171,27 @@ def find_table(name: str) -> AblationTable:
 def plan_ablation(request: AblationRequest, resolve: Resolve, folder: Location) -> AblationPlan:
     """Plan the rows of a table; their scores go to ``folder``.
 
-    Raises ConfigError for an unknown row or key, an override of what the table varies, or a dataset that is
-    missing from the request; DatasetError when dataset or benchmark are not there. A row whose own dataset is missing
-    or can not be compared is planned with the rejection.
+    A row whose own dataset is missing or not comparable is planned with a ``rejection``.
+
+    Raises:
+        ConfigError: A row or key is unknown, an override sets what the table varies, or the request lacks a dataset.
+        DatasetError: The dataset or the benchmark does not exist.
+        FootageError: An annotation of the benchmark is invalid.
     """
     table, rows = request.table, _chosen_rows(request)
     benchmark = open_benchmark(request.benchmark, request.root, request.sequences)
+    check_annotations(benchmark)
     sequences = tuple(sequence.name for sequence in benchmark.sequences)
     if request.dataset is None and any(row.is_trained for row in rows):
         raise ConfigError(f"table {table.name} trains its rows: give the dataset with --dataset")
     reference = open_dataset(request.dataset) if request.dataset and any(row.is_trained for row in rows) else None
     merging = request.merging
-    decides = [request.benchmark, benchmark.root, sequences, [merging.name, merging.weights, merging.sha256]]
+    inputs = [request.benchmark, benchmark.root, sequences, [merging.name, merging.weights, merging.sha256]]
 
     def scores_file(model: str, row: AblationRow) -> str:
-        """Name a file after the training, or the baseline, and all that decides its scores."""
+        """Name the file after the training or baseline, and a hash of all evaluation settings."""
         rate = [row.adapt_rate] if row.adapt_rate else []
-        digest = hashlib.sha256(json.dumps([*decides, row.adapt_steps, row.crf, *rate]).encode()).hexdigest()
+        digest = hashlib.sha256(json.dumps([*inputs, row.adapt_steps, row.crf, *rate]).encode()).hexdigest()
         return (folder / f"{model}-{digest[:8]}.json").uri
 
     def planned(row: AblationRow) -> PlannedRow:
@@ -220,10 +238,10 @@ def _chosen_rows(request: AblationRequest) -> tuple[AblationRow, ...]:
 def why_unfit(
     row: AblationRow, given: DatasetSnapshot, reference: DatasetSnapshot, sequences: Sequence[str]
 ) -> str | None:
-    """Return why a row can not be trained on ``given``; None when it can.
+    """Return why a row cannot be trained on ``given``, or None if it can.
 
-    Rows are compared with each other: their datasets must hold the same videos by the same recipe but for the flow.
-    Rows about unseen sequences can not be trained on them.
+    For rows to be comparable, their datasets must hold the same videos with the same recipe, apart from the optical
+    flow. A row that tests generalisation must not be trained on the scored sequences.
     """
     estimators = {video.recipe.flow_estimator for video in given.videos}
     if row.estimator and estimators != {row.estimator}:
@@ -238,7 +256,7 @@ def why_unfit(
     if changed - _FLOW_FIELDS:
         return (
             f"{given.uri} and {reference.uri} differ in {', '.join(sorted(changed - _FLOW_FIELDS))}, expected a "
-            "difference in the optical flow only: ingest both by the same options"
+            "difference in the optical flow only: ingest both with the same options"
         )
     seen = sorted({video.clip for video in given.videos} & set(sequences)) if row.unseen else []
     if seen:

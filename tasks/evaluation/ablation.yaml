@@ -1,7 +1,6 @@
 # Tables of Guess What Moves (Choudhury et al., BMVC 2022), AMD (Liu et al., NeurIPS 2021), IMAS (Lian et al., 2022) and RCF
-# (CVPR 2023). A row says which overrides of a preset it sets, after those that its table sets for all rows, or what else it
-# needs. paper: J that
-# the paper prints, in percent, by benchmark; a second number is that of the best assignment of segments.
+# (CVPR 2023). A row's `sets` override the preset, after the `sets` of its table; AblationRow in ablation.py has all fields.
+# `paper` is the published J in percent by benchmark; a second number is J under the oracle assignment of segments.
 
 motion-models:
   title: Motion model within a segment, K=4

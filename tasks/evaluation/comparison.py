@@ -1,6 +1,6 @@
-"""Rows of a table that were trained and scored, side by side: as JSON, as text and as a page.
+"""Renders the results of an ablation table as JSON, text and HTML, beside the published numbers.
 
-``ablation.py`` says which rows there are. Numbers that papers print stand beside ours where there are some.
+``ablation.py`` plans the rows.
 """
 
 from __future__ import annotations
@@ -14,15 +14,16 @@ from tasks.evaluation._scores import FOREGROUND_CHOICES
 from tasks.evaluation.ablation import AblationPlan, PlannedRow
 from tasks.release import refuse_newer
 from tasks.storage import location
+from tasks.text import plural
 from tasks.visualisation.pages import render
 
 _FOREGROUND_PICTURE, _ANNOTATION_PICTURE = "label-free foreground", "annotation"
 
 
 def row_record(plan: AblationPlan, planned: PlannedRow, status: str, reason: str = "") -> dict[str, Any]:
-    """Return a row as the table's JSON has it, with the scores that its evaluation left.
+    """Return the JSON record of a row, with the scores that its evaluation wrote.
 
-    status: done now, reused from an earlier run, or failed for ``reason``, without scores.
+    ``status`` is "done", "reused" (from an earlier run) or "failed", in which case there is a ``reason`` and no score.
     """
     printed = planned.row.paper.get(plan.request.benchmark, ())
     record = {
@@ -52,7 +53,7 @@ def row_record(plan: AblationPlan, planned: PlannedRow, status: str, reason: str
         "protocol": report["headline"]["protocol"],
         "J": by_protocol[report["headline"]["protocol"]],
         "J_by_protocol": by_protocol,
-        "seconds_per_frame": report.get("seconds_per_frame"),  # none of the three in files of earlier releases
+        "seconds_per_frame": report.get("seconds_per_frame"),  # legacy files lack this and the next two
         "training_seconds": model.get("training_seconds"),
         "num_parameters": model.get("num_parameters"),
     }
@@ -66,7 +67,7 @@ def read_scores(file: str) -> dict[str, Any]:
 
 
 def table_document(plan: AblationPlan, records: Sequence[Mapping[str, Any]]) -> dict[str, Any]:
-    """Return the table as plain values, with everything that it takes to run a row again."""
+    """Return the table as plain values, with all settings needed to reproduce a row."""
     return {
         "format": 3,
         "table": plan.request.table.name,
@@ -81,21 +82,21 @@ def table_document(plan: AblationPlan, records: Sequence[Mapping[str, Any]]) -> 
 
 
 def _notes(plan: AblationPlan, done: Sequence[Mapping[str, Any]]) -> Iterator[str]:
-    """Yield what has to be known to read the table, a sentence each."""
+    """Yield the footnotes of the table, one sentence each."""
     table = plan.request.table
     for protocol in dict.fromkeys(record["protocol"] for record in done):
         yield f"J: {PROTOCOLS[protocol].description}"
     if any(record["paper"] for record in done):
-        yield f"ours is of {len(plan.sequences)} sequences of {plan.request.benchmark}, the paper's of all"
+        yield f"our J covers {plural(len(plan.sequences), 'sequence')} of {plan.request.benchmark}, the paper's all"
     free = [choice.title for choice in FOREGROUND_CHOICES.values() if not choice.uses_annotations]
-    yield f"of the foregrounds only these used no annotations: {', '.join(free)}"
+    yield f"foreground choices that use no annotations: {', '.join(free)}"
     yield f"segments merged by {plan.request.merging.name} features"
     checkpoints: dict[str, list[str]] = {}
     for record in done:
         checkpoints.setdefault(record["checkpoint"], []).append(record["name"])
     for checkpoint, names in checkpoints.items():
         yield f"checkpoint of {', '.join(names)}: {checkpoint}"
-    yield "seconds a frame: reading, optical flow for the choice of the foreground, and the network"
+    yield "seconds a frame: decoding, the network, and optical flow for the foreground choice"
     if table.note:
         yield table.note
     if table.source:
@@ -103,7 +104,7 @@ def _notes(plan: AblationPlan, done: Sequence[Mapping[str, Any]]) -> Iterator[st
 
 
 def table_rows(records: Sequence[Mapping[str, Any]]) -> list[dict[str, Any]]:
-    """Return the table as people read it; J in 0..1, None where there is no number; no column without any."""
+    """Return the rows for display: J from 0 to 1, None for a missing number, and no empty columns."""
     choices = [name for name in FOREGROUND_CHOICES if any(name in record["J"] for record in records)]
     rows = [
         {
@@ -123,9 +124,9 @@ def table_rows(records: Sequence[Mapping[str, Any]]) -> list[dict[str, Any]]:
 
 
 def table_page(document: Mapping[str, Any], pictures: Mapping[str, Mapping[str, Mapping[str, str]]]) -> str:
-    """Return the table as a page, with J by every average and the middle frame of each sequence side by side.
+    """Return the table as HTML, with J under every protocol and the middle frame of each sequence side by side.
 
-    pictures: what each row's evaluation drew, by name of the row, sequence and title.
+    ``pictures`` holds data URIs by row name, sequence and title.
     """
     done = [record for record in document["rows"] if record["J"]]
     drawn = [set(pictures.get(record["name"], ())) for record in done]

@@ -1,7 +1,7 @@
-"""How much a segmentation network learned without labels: fine-tune it on those of PASCAL VOC2012 (AMD, Table 2).
+"""Measures a self-supervised segmentation network by fine-tuning it on PASCAL VOC2012 (AMD, Table 2).
 
-The one place of the project where labels train anything. What comes out is a score: the fine-tuned network is no model
-of ours, and nothing else reads it.
+This is the only training on labels in the project. Its result is a score: the fine-tuned network is not saved as a
+model, and nothing else reads it.
 
 ::
 
@@ -40,7 +40,7 @@ CHECKPOINT_EVERY_STEPS = 500
 
 @dataclass(frozen=True, kw_only=True)
 class FineTuning:
-    """Settings: steps, batch, rate and its decay are the paper's; crop, scales, momentum and weight decay are usual."""
+    """Hyperparameters. Steps, batch size, learning rate and its decay are the paper's; the others are common values."""
 
     num_steps: int = 40_000
     batch_size: int = 16
@@ -62,7 +62,7 @@ class VocScores:
 
     @property
     def mean(self) -> float:
-        """mIoU, as the benchmark has it."""
+        """Mean IoU over the classes that occur."""
         return float(np.mean([value for value in self.by_class if value is not None]))
 
 
@@ -75,10 +75,14 @@ def fine_tune_on_voc(
     device: str = "cpu",
     on_progress: Callable[[int, int, str], None] = lambda done, total, note: None,
 ) -> VocScores:
-    """Train the model's segmentation network, with a new last layer, on ``train``; score it on ``val``.
+    """Fine-tune the model's segmentation network with a new last layer on ``train``, and score it on ``val``.
 
-    out: folder for checkpoints, one for each model and settings; the same call continues there. Raises InputError for a
-    model without such a network, DatasetError where the layout is another.
+    Checkpoints go to the folder ``out``, one per model and settings, and a repeated call resumes from them.
+
+    Raises:
+        InputError: The model has no dilated ResNet.
+        DatasetError: The folder does not have the layout of VOC2012.
+        FootageError: An annotation is invalid.
     """
     settings = settings or FineTuning()
     train, val = VocSplit(root, "train"), VocSplit(root, "val")
@@ -107,13 +111,13 @@ def fine_tune_on_voc(
 
 
 def checkpoint_of(out: Location, model_uri: str, names: Sequence[str], settings: FineTuning) -> Location:
-    """Return the checkpoint of this fine-tuning, named by all that decides its outcome."""
+    """Return the checkpoint of this fine-tuning, named by a hash of weights, training images and settings."""
     weights = read_description(location(model_uri))["weights_sha256"]
     digest = hashlib.sha256(repr((weights, names, settings)).encode()).hexdigest()
     checkpoint, nameless = out / f"voc2012-{digest[:12]}.pt", out / "voc2012.pt"
     if nameless.exists() and not checkpoint.exists():
         tell(
-            f"{nameless.uri} does not say which model it is of, so this begins anew: if it is of {model_uri}, stop, "
+            f"{nameless.uri} does not record its model, so training restarts: if it belongs to {model_uri}, stop, "
             f"rename it to {checkpoint.name}, and run the command again"
         )
     return checkpoint
@@ -147,12 +151,12 @@ class VocSplit:
 
 
 def classifier_of(model_uri: str, seed: int) -> nn.Module:
-    """Return a model's segmentation network with a last layer for VOC's classes, which has not learned anything."""
+    """Return a model's segmentation network with a randomly initialised last layer for VOC's classes."""
     from model.networks.dilated_resnet import DilatedSegmenter  # timm takes seconds to import
 
     network = getattr(load_model(model_uri).method, "network", None)
     if not isinstance(network, DilatedSegmenter):
-        raise InputError(f"{model_uri} segments by another network: expected a dilated ResNet, as AMD and IMAS have")
+        raise InputError(f"{model_uri} has a different network: expected a dilated ResNet, as AMD and IMAS have")
     torch.manual_seed(seed)
     last = network.head[-1]
     assert isinstance(last, nn.Conv2d)
@@ -161,7 +165,7 @@ def classifier_of(model_uri: str, seed: int) -> nn.Module:
 
 
 def score_classes(network: nn.Module, split: VocSplit, device: str = "cpu") -> VocScores:
-    """Compare each image at its own size; pixels that are not annotated do not count."""
+    """Compute the IoU of each class at the images' original sizes, ignoring void pixels."""
     confusion = np.zeros((NUM_CLASSES, NUM_CLASSES), np.int64)
     for name in split.names:
         pixels, classes = split.read(name)
@@ -193,7 +197,7 @@ def _batches(split: VocSplit, settings: FineTuning, start: int) -> Iterator[tupl
 def _augmented(
     pixels: NDArray[np.uint8], classes: NDArray[np.uint8], settings: FineTuning, random: np.random.Generator
 ) -> tuple[NDArray[np.uint8], NDArray[np.uint8]]:
-    """Scale, mirror and cut out a square; what is missing of it is black and not annotated."""
+    """Apply a random scale, flip and square crop; padding is black and void."""
     scale, side = random.uniform(*settings.scales), settings.crop_px
     pixels = np.asarray(cv2.resize(pixels, None, fx=scale, fy=scale), np.uint8)
     classes = np.asarray(cv2.resize(classes, pixels.shape[1::-1], interpolation=cv2.INTER_NEAREST_EXACT), np.uint8)

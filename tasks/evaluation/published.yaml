@@ -1,5 +1,5 @@
-# Numbers that papers print, for the column beside ours: in percent, each with its source and with how it came about.
-# GWM chose foreground and checkpoint with the labels that it scores on, so its numbers are no target of equal footing.
+# Published results in percent, shown beside ours in reports, each with its source and its evaluation procedure.
+# GWM chose foreground and checkpoint with the evaluation labels, so its numbers are not comparable with label-free ones.
 
 .procedures:
   - &frame_by_frame

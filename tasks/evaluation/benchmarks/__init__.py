@@ -1,7 +1,7 @@
-"""Footage with annotations to score against, read in place.
+"""Readers of annotated datasets, which are read in place.
 
-A benchmark is a list of sequences; a sequence yields its frames, and its annotations by frame number, without
-holding more than one of either. Another benchmark is a ``BenchmarkFamily`` and one line in ``BENCHMARKS``.
+A benchmark is a list of sequences. A sequence streams its frames and reads one annotation at a time. To add a
+benchmark, define a ``BenchmarkFamily`` and list it in ``BENCHMARKS``.
 """
 
 from __future__ import annotations
@@ -18,6 +18,7 @@ from tasks.evaluation.benchmarks._types import Benchmark, BenchmarkFamily, Bench
 from tasks.evaluation.benchmarks._videos import DAVIS16, RENDERED, SEGTRACKV2
 from tasks.footage import list_folder
 from tasks.storage import location
+from tasks.text import plural
 
 BENCHMARKS: dict[str, BenchmarkFamily] = {
     "davis16": DAVIS16,
@@ -30,17 +31,19 @@ BENCHMARKS: dict[str, BenchmarkFamily] = {
 
 
 def open_benchmark(name: str, root: str, sequences: Sequence[str] | None = None) -> Benchmark:
-    """Open benchmark ``name`` in the folder or URI ``root``.
+    """Open the benchmark ``name`` in the folder or URI ``root``.
 
-    sequences: names of those to score, or of images. None takes those that published numbers average, as far as they
-    are there, and everything where none of them is.
-    Raises ConfigError for an unknown benchmark or sequence, DatasetError for folders that are missing, or frames where
-    the whole benchmark is scored.
+    ``sequences`` names the sequences or images to score. The default is those of the published split that are present,
+    or everything if none of them is.
+
+    Raises:
+        ConfigError: The benchmark or a sequence is unknown.
+        DatasetError: Folders are missing, or frames are missing although the whole benchmark is to be scored.
     """
     if name not in BENCHMARKS:
         raise ConfigError(
-            f"no benchmark {name!r} of whole masks: expected one of {', '.join(BENCHMARKS)}; gwm evaluate also scores "
-            "each object of davis17 and ytvis"
+            f"no benchmark {name!r} with binary masks: expected one of {', '.join(BENCHMARKS)}; gwm evaluate also "
+            "scores each object of davis17 and ytvis"
         )
     family, root = BENCHMARKS[name], location(root).uri
     available = family.read(root)
@@ -68,7 +71,7 @@ def _coverage(family: BenchmarkFamily, names: Iterable[str]) -> str:
     if family.num_images is not None:
         return f"{len(names)} of {family.num_images} images"
     if not family.published:
-        return f"{len(names)} sequence{'' if len(names) == 1 else 's'}"
+        return plural(len(names), "sequence")
     others = len(names - set(family.published))
     return f"{len(names) - others} of {len(family.published)} sequences" + (f", {others} others" if others else "")
 
@@ -76,7 +79,7 @@ def _coverage(family: BenchmarkFamily, names: Iterable[str]) -> str:
 def _compare(
     benchmark: str, copies: Mapping[str, Mapping[str, int]], chosen: Mapping[str, BenchmarkSequence]
 ) -> tuple[str, ...]:
-    """Say which copy was found and what is missing from it; raise DatasetError if that is part of a whole benchmark."""
+    """Return notes on which release of the dataset this is and what it lacks; a complete split must lack nothing."""
     fitting, complaints = set(copies), []
     for name, sequence in chosen.items():
         counts = {copy: frames[name] for copy, frames in copies.items() if name in frames}

@@ -3,9 +3,9 @@
 Layouts: as distributed (``Testset/<video>/*.jpg``, masks in ``Testset/<video>/GroundTruth``), or as Motion Grouping's
 preparation writes it (``FBMS_clean/JPEGImages`` and ``Annotations``, frames renamed 00001.jpg, 00002.jpg, ...).
 
-Masks as distributed follow the recipe that CIS and Motion Grouping share, threshold for threshold: grey is foreground
-above 0.1 of full white, in marple7 above 0.05 and in marple2 above 0.4; where there are .ppm files only those without
-``PROB`` count, and there white (above 0.99) is background. Several objects become one.
+The original masks are binarised exactly as in CIS and Motion Grouping, not by the general annotation reader: foreground
+is above 0.1 of full white (0.05 in marple7, 0.4 in marple2). Where there are .ppm files, only those without ``PROB`` in
+their name count, and in them white (above 0.99) is background. All objects are merged into one mask.
 """
 
 from __future__ import annotations
@@ -43,7 +43,7 @@ _WHITE = 0.99
 def decode_mask(data: bytes, name: str, *, threshold: float, white_is_background: bool) -> NDArray[np.bool_]:
     """Decode a mask as FBMS59 distributes it to bool [H, W], true for foreground.
 
-    threshold: share of full white above which grey is foreground. Raises FootageError "corrupt" or "too_large".
+    ``threshold`` is a fraction of full white. Raises FootageError "corrupt" or "too_large".
     """
     picture = load_picture(data, name, formats=("PPM",))
     if picture.mode not in ("L", "RGB"):
@@ -63,7 +63,7 @@ def _read(root: str) -> dict[str, BenchmarkSequence]:
     sequences = paired_folders(f"{prepared}/JPEGImages", f"{prepared}/Annotations", _LAYOUT)
     if all(sequence.num_annotated == len(sequence.annotations) for sequence in sequences.values()):
         raise DatasetError(
-            f"{prepared} holds the annotated frames only, 20 apart, in which motion can not be seen; expected "
+            f"{prepared} holds the annotated frames only, 20 apart, too far for optical flow; expected "
             "FBMS_clean with all frames"
         )
     return sequences
@@ -77,7 +77,7 @@ def _distributed(name: str, folder: str) -> BenchmarkSequence:
         white_is_background=any(extension(mask) == ".ppm" for mask in masks.values()),
     )
     frames = tuple(list_folder(folder).images)
-    placed = {place: masks[number] for number, place in _places(name, frames, list(masks)).items()}
+    placed = {place: masks[number] for number, place in _frame_indices(name, frames, list(masks)).items()}
     return BenchmarkSequence(
         name=name,
         footage=FootageItem(uri=folder, clip=name, kind="frames"),
@@ -106,11 +106,11 @@ def _mask_files(folder: str) -> dict[int, str]:
     return masks
 
 
-def _places(name: str, frames: tuple[str, ...], numbers: list[int]) -> dict[int, int]:
-    """Return the place in the list of frames that each annotated number stands for.
+def _frame_indices(name: str, frames: tuple[str, ...], numbers: list[int]) -> dict[int, int]:
+    """Map the frame number of each annotation to an index into ``frames``.
 
-    It is the frame with that number in its name; where frames count otherwise, the number is a place from 1, as Motion
-    Grouping has it.
+    A number refers to the frame with that number in its name. If no frame's name has one of the numbers, they are
+    positions counted from 1, as in Motion Grouping.
     """
     by_name = {last_number(stem(frame)): place for place, frame in enumerate(frames)}
     missing = [number for number in numbers if number not in by_name]

@@ -1,4 +1,4 @@
-"""Folders and files of benchmarks: which mask belongs to which frame."""
+"""Lists the folders of a benchmark, and pairs masks with frames."""
 
 from __future__ import annotations
 
@@ -44,10 +44,10 @@ def last_number(name: str) -> int | None:
 
 
 def paired_folders(images: str, masks: str, layout: str) -> dict[str, BenchmarkSequence]:
-    """Return the folders of frames in ``images`` that have a folder of masks in ``masks``, by their common names.
+    """Return a sequence for each folder name that is in both ``images`` and ``masks``.
 
-    A mask has the name of its frame. Where objects have masks of their own, they lie in folders named by numbers.
-    Raises DatasetError when a folder is missing, or no two folders have the same name.
+    A mask has the file name of its frame. Masks of separate objects may be in numbered subfolders.
+    Raises DatasetError if a folder is missing or no name is in both.
     """
     frames, annotated = subfolders(require_folder(images, layout)), subfolders(require_folder(masks, layout))
     found = {name: _paired_files(name, frames[name], annotated[name]) for name in frames if name in annotated}
@@ -76,6 +76,6 @@ def shortened(names: Sequence[object]) -> str:
 
 
 def missing_numbers(files: Sequence[str]) -> list[int]:
-    """Return which numbers are missing between a folder's first and last file, as far as their names tell."""
+    """Return the gaps in the numbering of the file names."""
     numbers = {number for file in files if (number := last_number(stem(file))) is not None}
     return sorted(set(range(min(numbers), max(numbers) + 1)) - numbers) if numbers else []

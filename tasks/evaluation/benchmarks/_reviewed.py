@@ -1,4 +1,4 @@
-"""Clips whose masks a person corrected and saved in ``gwm review``: a benchmark of one's own footage."""
+"""The benchmark ``reviewed``: clips saved in ``gwm review``, whose corrected masks serve as ground truth."""
 
 from __future__ import annotations
 
@@ -12,7 +12,7 @@ from tasks.storage import location
 
 
 def _read(root: str) -> dict[str, BenchmarkSequence]:
-    """Take every clip that was saved as it is: whoever saves one vouches for all of its frames."""
+    """Return every saved clip; saving declares the masks of all its frames correct."""
     results = sorted(location(root).local_path.glob(f"*/{RESULT_FILE}"))
     found = {result.parent.name: _sequence(result.parent) for result in results if _is_reviewed(result)}
     videos = {name: sequence for name, sequence in found.items() if sequence.footage.kind != "image"}

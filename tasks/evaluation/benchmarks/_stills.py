@@ -1,6 +1,6 @@
 """Benchmarks of still images with a mask each, in the layouts that GWM's released code reads.
 
-Images and masks are two folders, of files or of folders of files, and are paired by their order when sorted.
+Images and masks are in two folders, with or without subfolders, and are paired in sorted order.
 """
 
 from __future__ import annotations

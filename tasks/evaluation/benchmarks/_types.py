@@ -1,6 +1,6 @@
-"""What a benchmark is: sequences of frames with masks for some of them, and how published numbers average them.
+"""The data types of a benchmark: sequences, their annotations, and how published results average them.
 
-Addresses only, so that all of it travels between processes; one frame or mask is read at a time.
+They hold only URIs, so they can be sent to other processes. Frames and masks are read one at a time.
 """
 
 from __future__ import annotations
@@ -24,7 +24,7 @@ MaskDecoder = Callable[[bytes, str], NDArray[np.bool_]]
 
 @dataclass(frozen=True, kw_only=True)
 class MaskFiles:
-    """The mask of one frame. Several files: one for each object; a pixel of any object is foreground."""
+    """The mask of one frame: one file, or one file per object."""
 
     addresses: tuple[str, ...]
     decode: MaskDecoder = decode_annotation
@@ -32,8 +32,8 @@ class MaskFiles:
     def read(self) -> NDArray[np.bool_]:
         """Return the union of the files' masks, bool [H, W].
 
-        Decoded in this process, unlike footage: whoever evaluates chose the benchmark, and the header limits the
-        number of pixels before any is decoded.
+        Unlike footage, masks are decoded without a sandbox: the user chose the benchmark, and the pixel limit is
+        checked on the header before decoding.
         Raises FootageError: "corrupt", "too_large", or "annotation_mismatch" for files of different sizes.
         """
         masks = []
@@ -54,8 +54,9 @@ class MaskFiles:
 class BenchmarkSequence:
     """One clip with annotations; a still image is a clip of one frame.
 
-    annotations: mask of each frame, None for a frame without one.
-    central_square: whether frames and masks are cropped to it.
+    Attributes:
+        annotations: The mask of each frame, or None where a frame has none.
+        central_square: Crop frames and masks to their central square.
     """
 
     name: str
@@ -65,7 +66,7 @@ class BenchmarkSequence:
 
     def frames(self) -> Generator[Picture, None, None]:
         """Yield the frames in order, uint8 RGB [H, W, 3]."""
-        if self.footage.kind == "image":  # decoded here, like masks: a process for each image would take longer
+        if self.footage.kind == "image":  # decoded here, since a sandbox per image would be slow
             with open_footage(self.footage.uri) as file:
                 picture = decode_image(file.read(), self.footage.uri).image
             yield crop_central_square(picture) if self.central_square else picture
@@ -88,12 +89,13 @@ class BenchmarkSequence:
 
 @dataclass(frozen=True, kw_only=True)
 class BenchmarkFamily:
-    """A dataset that models are scored on, wherever a copy of it lies.
+    """The definition of a benchmark, independent of where its files are.
 
-    read: finds all sequences below a folder or URI, by name. Raises DatasetError naming a folder that is missing.
-    copies: number of annotated frames of each published sequence, by the name of the copy where several are in use.
-    num_images: published number of still images; None for videos.
-    headline_protocol: how the headline is averaged, a key of ``model.metrics.video.PROTOCOLS``.
+    Attributes:
+        read: Finds all sequences below a folder or URI. Raises DatasetError naming a missing folder.
+        copies: Annotated frames per published sequence, for each release of the dataset that is in use.
+        num_images: Published number of still images; None for videos.
+        headline_protocol: How the main score is averaged, a key of ``model.metrics.video.PROTOCOLS``.
     """
 
     read: Callable[[str], dict[str, BenchmarkSequence]]
@@ -108,16 +110,17 @@ class BenchmarkFamily:
 
     @property
     def published(self) -> tuple[str, ...]:
-        """Names of the sequences that published numbers average; none where nothing is published."""
+        """Names of the sequences in the published split, if there is one."""
         return tuple(next(iter(self.copies.values()), ()))
 
 
 @dataclass(frozen=True, kw_only=True)
 class Benchmark:
-    """Sequences to score a model on, under the name that numbers are filed under.
+    """The sequences to score, under the name that their scores are reported with.
 
-    coverage: how much of the published benchmark this is, such as ``10 of 20 sequences``.
-    notes: how it differs from what is published, in words.
+    Attributes:
+        coverage: How much of the published benchmark this is, such as ``10 of 20 sequences``.
+        notes: How it differs from the published benchmark, and warnings about its annotations.
     """
 
     name: str

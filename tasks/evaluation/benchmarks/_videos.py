@@ -1,4 +1,4 @@
-"""Benchmarks whose videos are annotated in every frame: DAVIS2016, SegTrackv2, and what this project renders."""
+"""Benchmarks whose videos are annotated in every frame: DAVIS2016, SegTrackv2, and rendered footage."""
 
 from __future__ import annotations
 
@@ -24,8 +24,8 @@ DAVIS16 = BenchmarkFamily(
         )
     },
 )
-"""Perazzi et al., CVPR 2016; one object per sequence, foreground above 128. People annotate their own footage in this
-layout as well, so sequences of other names are scored too."""
+"""Perazzi et al., CVPR 2016; one object per sequence, foreground above 128. Users also annotate their own footage in
+this layout, so sequences with other names are scored too."""
 
 
 def _read_segtrack(root: str) -> dict[str, BenchmarkSequence]:

@@ -160,7 +160,7 @@ def test_ours_stands_beside_the_papers(planned: Any) -> None:
     assert failed["outcome"] == "failed: TrainingError: a | b"
 
     document = json.loads(json.dumps(table_document(plan, records)))
-    assert "ours is of 2 sequences of davis16, the paper's of all" in document["notes"]
+    assert "our J covers 2 sequences of davis16, the paper's all" in document["notes"]
     assert "checkpoint of k4: last step" in document["notes"]
     assert document["rows"][1]["paper"] == {"J": 0.795, "oracle J": 0.815}
     assert document["rows"][1]["overrides"] == ["method.motion_model=quadratic", "method.num_segments=4"]
