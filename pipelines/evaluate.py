@@ -39,11 +39,13 @@ AnyBenchmarkName = Annotated[str, one_of((*BENCHMARKS, *OBJECT_BENCHMARKS))]
 FeatureSourceName = Annotated[str, one_of(FEATURE_NAMES)]
 
 _IMAGES_LISTED = 20  # the worst ones; the JSON has all
-_LEAST_IMAGES_FOR_RAY = 64  # below, Ray's start costs more than it saves
+_LEAST_IMAGES_FOR_RAY = 64  # with fewer images, starting Ray costs more than it saves
 
 
 @flow(name="evaluate-model")
-@idle(adapt_rate="the rate is that at which the training ended", candidates="the last checkpoint is the model")
+@idle(
+    adapt_rate="adaptation uses the final learning rate of the training", candidates="the last checkpoint is the model"
+)
 def evaluate_model(
     model: str | None,
     benchmark: AnyBenchmarkName,
@@ -60,17 +62,26 @@ def evaluate_model(
     quick: bool = False,
     resting: bool = False,
 ) -> dict[str, Any]:
-    """Score a model on annotated sequences or still images. Labels are used to score, never to decide.
+    """Score a model on annotated sequences or still images. Labels never influence the masks of the main score.
 
-    model: reference; None scores what ``gwm segment`` does without one. root: folder of the benchmark.
-    sequences: names of those, or of images; all when None.
-    json_file, report: where scores and the page go; both are logged to the model's MLflow run in any case.
-    features: what segments are merged by for the ground-truth choice: decoder, colour, motion, or dino with weights.
-    adapt_steps: score the model also after this many steps of adaptation to each sequence.
-    network_size: size at which the network looks at still images: auto, native, model, or rows x columns.
-    crf: refine masks by a dense CRF before they are scored: gwm or rcf; every number then says so.
-    quick, resting: score ``gwm segment`` with these options.
-    Returns the tables and the headline: mean J with the foreground chosen without labels.
+    Args:
+        model: Model reference; None scores the default pipeline of ``gwm segment``.
+        benchmark: Name of the benchmark.
+        root: Folder of the benchmark.
+        sequences: Names of the sequences or images to score; all by default.
+        json_file: Where to write the scores. They are logged to the model's MLflow run in any case.
+        report: Folder for the HTML report, which is logged likewise.
+        features: Features for merging segments in the ground-truth choice: decoder, colour, motion or dino.
+        feature_weights: DINO weights.
+        feature_sha256: SHA-256 of those weights.
+        adapt_steps: Also score after this many steps of test-time adaptation to each sequence.
+        network_size: Input size of the network for still images: auto, native, model, or ROWSxCOLUMNS.
+        crf: Refine masks with a dense CRF before scoring: gwm or rcf. Every score records it.
+        quick: Score ``gwm segment --quick``.
+        resting: Score ``gwm segment --resting``.
+
+    Returns:
+        The tables of scores and the ``headline``, which is the label-free mean J.
     """
     require_scorable(model, benchmark, adapt_steps)
     require_writable(json_file, report)
@@ -91,7 +102,7 @@ def evaluate_model(
 
 
 def require_benchmark(benchmark: str | None, root: str | None) -> None:
-    """Check before hours of training that a benchmark opens, if one is named; raises ConfigError or DatasetError."""
+    """Validate a benchmark and its annotations, if one is named, before a training starts."""
     if (benchmark is None) != (root is None):
         raise ConfigError(f"benchmark={benchmark!r}, root={root!r}: give both to score on a benchmark, or neither")
     if benchmark is not None and root is not None:
@@ -99,7 +110,7 @@ def require_benchmark(benchmark: str | None, root: str | None) -> None:
 
 
 def require_scorable(model: str | None, benchmark: str, adapt_steps: int) -> None:
-    """Raise ConfigError for what can not be scored on a benchmark."""
+    """Raise ConfigError if the options do not apply to the benchmark."""
     if benchmark in OBJECT_BENCHMARKS:
         if adapt_steps:
             raise ConfigError(f"adapt_steps={adapt_steps}: objects are scored as gwm segment finds them; leave it 0")
@@ -136,11 +147,11 @@ def score_sequences(
     add_to: str | None = None,
     pictures_file: str | None = None,
 ) -> dict[str, Any]:
-    """Score every sequence or image, write what was asked for, and log to MLflow.
+    """Score every sequence or image, write the requested files, and log to MLflow.
 
-    baseline: scored in place of a model; ``folder`` is not looked at then. adaptation: to each sequence, if any.
-    add_to: JSON of the model as it is, which gets these scores as well, under ``adapted``.
-    pictures_file: JSON of the middle frame of each sequence as data URIs; written before the scores.
+    A ``baseline`` is scored instead of the model in ``folder``. ``add_to`` is the JSON of the unadapted model, to which
+    these scores are added under ``adapted``. ``pictures_file`` gets the middle frame of each sequence as data URIs, and
+    is written before the scores.
     """
     settings = load_settings()
     opened = open_benchmark(benchmark, root, sequences)
@@ -185,7 +196,7 @@ def score_sequences(
 
 
 def require_writable(json_file: str | None, report: str | None) -> None:
-    """Check before minutes of scoring that the results can be written; raises StorageError or ConfigError."""
+    """Check before scoring that the results can be written; raises StorageError or ConfigError."""
     if json_file is not None and location(json_file).is_folder():
         raise ConfigError(f"scores can not be written to {json_file}, a folder: name a file, such as scores.json")
     for folder in (location(json_file).parent if json_file else None, location(report) if report else None):
@@ -236,7 +247,7 @@ def beside_adapted(before: Sequence[Mapping[str, Any]], after: Sequence[Mapping[
 @task
 def publish_scores(result: dict[str, Any]) -> None:
     """Attach the scores to the flow run as two tables."""
-    publish_table(result["averages"], key="averages", description="Averages, and how each came about")
+    publish_table(result["averages"], key="averages", description="Average scores by foreground choice and protocol")
     publish_table(result["sequences"], key="sequences", description=f"Per sequence, {result['coverage']}")
 
 

@@ -1,4 +1,4 @@
-"""Scores objects, each by itself: the part of the flow ``evaluate-model`` for DAVIS2017 and YouTube-VIS."""
+"""The task of the flow ``evaluate-model`` for benchmarks that score each object: DAVIS2017 and YouTube-VIS."""
 
 from __future__ import annotations
 
@@ -36,9 +36,9 @@ def score_objects(
     quick: bool = False,
     resting: bool = False,
 ) -> dict[str, Any]:
-    """Segment every sequence as ``gwm segment`` does, score each object, and write what was asked for.
+    """Segment every sequence as ``gwm segment`` does, score each object, and write the requested files.
 
-    folder: of the model; None does without one.
+    ``folder`` holds the model; None uses the default pipeline.
     """
     settings, began = load_settings(), time.monotonic()
     device = own_device(settings)

@@ -147,6 +147,8 @@ def evaluate(
     )
     print_table(result["sequences"], title=f"{benchmark}, {result['coverage']}")
     print_table(result["averages"], title="averages")
+    for note in result["notes"]:
+        typer.echo(f"note: {note}", err=True)
 
 
 def retrain(

@@ -1,7 +1,7 @@
-"""Models are scored on annotated footage and still images, and the scores become reports.
+"""Scores models on annotated videos and still images, and writes reports.
 
-Labels are used here to score, and never to decide. ``ablation`` plans tables whose rows are trained and scored, such as
-those of the papers; ``comparison`` shows them.
+Labels are used only for scoring. ``ablation`` plans tables whose rows are trained and scored, such as those of the
+papers, and ``comparison`` renders them.
 """
 
 from tasks.evaluation._evaluate import Evaluation, describe_model, evaluate, log_evaluation

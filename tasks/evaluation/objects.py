@@ -1,4 +1,4 @@
-"""Scores what ``segment`` finds on benchmarks that annotate each object by itself."""
+"""Scores the objects that ``segment`` finds on benchmarks with instance annotations."""
 
 from __future__ import annotations
 
@@ -30,7 +30,7 @@ OBJECT_BENCHMARKS: dict[str, Callable[[str, Sequence[str] | None], ObjectBenchma
 
 @dataclass(frozen=True, kw_only=True)
 class ObjectReport:
-    """Scores of a benchmark, and a picture of each sequence as data URI by name. reference: of what was scored."""
+    """The scores of a benchmark, the ``reference`` of the scored model, and a data URI picturing each sequence."""
 
     benchmark: str
     coverage: str
@@ -40,7 +40,7 @@ class ObjectReport:
 
     @property
     def headline(self) -> float:
-        """The number to quote."""
+        """The main score: J&F or AP."""
         return next(iter(self.summary.averages.values()))
 
     def document(self) -> dict[str, Any]:
@@ -77,9 +77,12 @@ def evaluate_objects(
 ) -> ObjectReport:
     """Segment the sequences of a benchmark, and score each object.
 
-    work: keeps the masks until all sequences are scored, so that an evaluation that was cut short goes on.
-    The rest is as in ``segment``.
-    Raises FootageError when a sequence can not be segmented: an average over fewer would be another number.
+    The folder ``work`` keeps the masks until all sequences are scored, so that an interrupted evaluation resumes. The
+    other arguments are those of ``segment``.
+
+    Raises:
+        FootageError: An annotation is invalid, or a sequence cannot be segmented. No sequence is skipped, because an
+            average over fewer would not be comparable.
     """
     opened = OBJECT_BENCHMARKS[benchmark](location(root).uri, names)
     sources = {item.uri: name for name, item in opened.footage.items()}
