@@ -152,8 +152,8 @@ def with_masks(snapshot: DatasetSnapshot, method: str | None = None) -> DatasetS
     names = sorted({masks.method.name for masks in found})
     if method is not None and method not in names:
         raise DatasetError(
-            f"{snapshot.uri} has no masks by the method {method!r} (available: {', '.join(names) or 'none'}): choose "
-            "an available method, or create the masks with gwm segment-dataset"
+            f"{snapshot.uri} has no masks by {method!r} (methods: {', '.join(names) or 'none'}): choose "
+            "one of these methods, or create the masks with gwm segment-dataset"
         )
     chosen = {masks.clip: masks for masks in found if method in (None, masks.method.name)}
     return replace(snapshot, masks={key: each.of(clips[key]) for key, each in chosen.items()})

@@ -181,6 +181,13 @@ def test_a_log_with_a_missing_commit_is_refused(uri: str, name: str, missing: in
     assert set(Path(uri, name).glob("_delta_log/*")) == before
 
 
+def test_a_commit_missing_right_after_a_checkpoint_is_refused(uri: str) -> None:
+    DeltaTable(f"{uri}/frames", version=0).create_checkpoint()
+    Path(uri, f"frames/_delta_log/{1:020d}.json").unlink()
+    with pytest.raises(StorageError, match="_delta_log are missing or damaged"):
+        publish(uri, [shard_of("a")])
+
+
 @pytest.mark.parametrize(
     "properties",
     [

@@ -83,7 +83,7 @@ def test_readers_get_the_latest_masks_or_those_they_name(snapshot: DatasetSnapsh
     assert numbers(snapshot.uri) == {"clip_0": 1, "clip_1": 2}
     assert numbers(snapshot.uri, "things") == {"clip_0": 1, "clip_1": 1}
     assert numbers(snapshot.uri, "models:/birds") == {"clip_0": 0, "clip_1": 2}
-    with pytest.raises(DatasetError, match=r"no masks by the method 'bird' \(available: models:/birds, things\)"):
+    with pytest.raises(DatasetError, match=r"no masks by 'bird' \(methods: models:/birds, things\)"):
         gwm.load_dataset(snapshot.uri, masks="bird")
 
 
