@@ -179,11 +179,16 @@ def load_dataset(uri: str | Path, version: int | None = None, masks: str | None 
 
     Each frame is a dictionary:
 
-    - ``image`` is the frame, and ``flow`` holds its optical flow for each frame gap. The flow is NaN where the gap
-      leads beyond the clip.
+    - ``clip`` and ``frame`` are the name of the clip and the index of the frame in it.
+    - ``image`` is RGB, ``uint8 [3, h, w]``, and ``size`` is its height and width.
+    - ``flow`` maps each frame gap to the optical flow in pixels, ``float32 [2, h, w]``. It is NaN where the gap leads
+      beyond the clip.
     - ``mask`` is the annotation that came with the footage; ``has_mask`` says whether there is one.
     - ``objects`` holds the object ids predicted by ``gwm segment-dataset``, with 0 for the background;
       ``has_objects`` says whether the frame has been segmented.
+
+    A ``DataLoader`` pads frames of different sizes at the bottom and right to the largest in the batch (optical flow
+    with NaN, everything else with 0); ``size`` keeps the size before padding.
 
     Args:
         uri: Folder or URI of the dataset.

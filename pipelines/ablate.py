@@ -29,6 +29,7 @@ from tasks.evaluation.ablation import (
 from tasks.evaluation.comparison import row_record, table_document, table_page, table_rows
 from tasks.experiment import ExperimentConfig, load_experiment
 from tasks.storage import Location, location, prove_writable
+from tasks.text import plural
 from tasks.training.adaptation import AdaptationOptions
 from tasks.weights.features import MergingFeatures
 
@@ -165,7 +166,8 @@ def publish_ablation(
     publish_table(rows, key="ablation", description=table.title)
     if failed := [record["name"] for record in records if record["status"] == "failed"]:
         raise AblationError(
-            f"{len(failed)} of {len(rows)} rows failed: {', '.join(failed)}; the table with the reasons is {page.uri}. "
+            f"{len(failed)} of {plural(len(rows), 'row')} failed: {', '.join(failed)}; the table with the reasons is "
+            f"{page.uri}. "
             "Fix the causes and run the same command again; finished rows are reused",
             rows,
         )

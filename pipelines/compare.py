@@ -19,6 +19,7 @@ from tasks.evaluation import describe_model
 from tasks.evaluation.ablation import AblationRequest, AblationRow, AblationTable
 from tasks.experiment import available_presets
 from tasks.storage import location
+from tasks.text import plural
 
 SMALL_PRESETS = {"gwm": "gwm_unet_davis16", "amd": "amd_davis16", "imas": "imas_davis16"}
 """The preset that a bare method name stands for; each is sized for two CPU cores."""
@@ -83,7 +84,7 @@ def comparison_table(
             raise ConfigError(f"{name} will be trained: give a dataset, and either steps or minutes")
         fitting = steps or steps_within(minutes or 0, seconds_per_step(presets[name], overrides, dataset))
         rows.append(AblationRow(name=name, experiment=presets[name], sets=(f"optimisation.num_steps={fitting}",)))
-    budget = f"{steps} steps" if steps else f"about {minutes} minutes"
+    budget = plural(steps, "step") if steps else f"about {minutes} minutes"
     trained = ", ".join(f"{name} by preset {preset}" for name, preset in presets.items())
     return AblationTable(
         name="comparison",

@@ -19,6 +19,7 @@ from tasks.compute import own_device
 from tasks.errors import ConfigError, StorageError
 from tasks.experiment import load_experiment
 from tasks.promotion import Evidence, crown_first, glance
+from tasks.text import plural
 from tasks.tracking import resolve_model
 from tasks.training import TrainingProgress, TrainingResult, as_begun, pin_dataset, refine, train
 
@@ -110,7 +111,8 @@ def paired(datasets: list[str], versions: list[int] | None) -> list[tuple[str, i
     """Pair datasets with their versions; raises ConfigError unless all or none are given."""
     if versions is not None and len(versions) != len(datasets):
         raise ConfigError(
-            f"{len(versions)} versions for {len(datasets)} datasets: expected one for each, in the same order, or none"
+            f"{plural(len(versions), 'version')} for {plural(len(datasets), 'dataset')}: expected one for each, "
+            "in the same order, or none"
         )
     wanted: Sequence[int | None] = versions if versions is not None else [None] * len(datasets)
     return list(zip(datasets, wanted, strict=True))

@@ -80,7 +80,7 @@ def verdict(report: VerifyReport) -> str:
     compared = f"{report.num_compared} of {plural(report.num_sampled, 'sampled video')} rebuilt"
     if report.num_frames:
         compared += (
-            f" ({report.num_frames} frames, {report.num_equal} images identical, optical flow to within "
-            f"{report.max_flow_px:.4f} px)"
+            f" ({plural(report.num_frames, 'frame')}, {plural(report.num_equal, 'image')} identical, "
+            f"optical flow to within {report.max_flow_px:.4f} px)"
         )
     return f"{report.uri} version {report.version}: {found}; {plural(report.num_shards, 'shard')} read, {compared}"

@@ -11,10 +11,12 @@ from pipelines.commands.tables import print_json, print_table
 
 
 def up(
-    prefect_port: Annotated[int, typer.Option(min=1, max=65535, help="Port of Prefect's server.")] = 4200,
-    mlflow_port: Annotated[int, typer.Option(min=1, max=65535, help="Port of MLflow's server.")] = 5000,
+    prefect_port: Annotated[int, typer.Option(min=1, max=65535, help="Port of the Prefect server.")] = 4200,
+    mlflow_port: Annotated[int, typer.Option(min=1, max=65535, help="Port of the MLflow server.")] = 5000,
 ) -> None:
-    """Start Prefect's server and worker and MLflow's server on loopback, and deploy the flows.
+    """Start a local Prefect server, Prefect worker and MLflow server, and deploy the flows.
+
+    The servers listen on loopback only.
 
     The deployments ingest GWM_FOOTAGE into GWM_DATASET and train the preset GWM_EXPERIMENT. By default these are
     folders under GWM_HOME, and the preset that fits this machine.
@@ -51,9 +53,9 @@ def down() -> None:
 
 def status(
     datasets: Annotated[
-        list[str] | None, typer.Argument(help="By default those of the deployments and champions.", show_default=False)
+        list[str] | None, typer.Argument(help="Default: the datasets of deployments and champions.", show_default=False)
     ] = None,
-    as_json: Annotated[bool, typer.Option("--json", help="Print everything as JSON.")] = False,
+    as_json: Annotated[bool, typer.Option("--json", help="Print the complete result as JSON.")] = False,
 ) -> None:
     """Show servers, deployments, recent and scheduled flow runs, champion models and datasets."""
     from pipelines.runtime import load_settings

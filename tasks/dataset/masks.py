@@ -43,6 +43,7 @@ from tasks.dataset._tables import MASKS_TABLE, find_table, retry_commit, table_u
 from tasks.dataset.rows import read_rows
 from tasks.errors import DatasetError
 from tasks.storage import Location, hash_bytes, location, patiently
+from tasks.text import plural
 
 Objects = UInt8[np.ndarray, "h w"]
 """A label map: 0 for the background, otherwise an object id."""
@@ -187,7 +188,9 @@ def write_masks(uri: str, clip: StoredClip, method: MaskMethod, masks: Iterable[
         shards.append(StoredShard(path=name, num_bytes=len(data), num_rows=num_rows, first_frame=start, shot=clip.shot))
     written = WrittenMasks(clip=clip.key, method=method, shards=tuple(shards), width=clip.width, height=clip.height)
     if written.num_frames != clip.num_frames:
-        raise DatasetError(f"{written.num_frames} masks for the {clip.num_frames} frames of {clip.clip!r}")
+        raise DatasetError(
+            f"{plural(written.num_frames, 'mask')} for the {plural(clip.num_frames, 'frame')} of {clip.clip!r}"
+        )
     return written
 
 

@@ -26,6 +26,7 @@ from tasks.dataset._snapshot import WrittenShard
 from tasks.dataset._tables import FRAMES_TABLE, MASKS_TABLE
 from tasks.errors import FootageError, StorageError
 from tasks.storage import TEMPORARY_SUFFIX, Location, hash_file, location
+from tasks.text import plural
 
 MAX_SHARD_BYTES = 512 << 20
 """Longer clips are split into shards of about this size: larger shards read no faster, and upload less evenly."""
@@ -102,7 +103,7 @@ def write_video(
 def require_length(num_frames: int) -> None:
     """Raise FootageError("too_short", ...) for fewer than MIN_FRAMES frames."""
     if num_frames < MIN_FRAMES:
-        raise FootageError("too_short", f"{num_frames} frames; expected at least {MIN_FRAMES}")
+        raise FootageError("too_short", f"{plural(num_frames, 'frame')}; expected at least {MIN_FRAMES}")
 
 
 def require_written(uri: str, added: Sequence[WrittenShard]) -> None:

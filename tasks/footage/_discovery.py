@@ -226,7 +226,7 @@ class _Search:
             elif not self._is_own(uri):
                 self._add_file(uri)
         if num_others == len(matches):
-            raise FootageError("not_found", f"no footage matches {pattern} ({num_others} other files do)")
+            raise FootageError("not_found", f"no footage matches {pattern} (other matching files: {num_others})")
 
     def _is_own(self, uri: str) -> bool:
         """Return whether a file belongs to a result of ``gwm segment``, and record that result."""

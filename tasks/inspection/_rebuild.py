@@ -28,6 +28,7 @@ from tasks.ingest import IngestJob, estimator_of, frame_rows
 from tasks.inspection._shards import Problem, ProblemKind
 from tasks.limits import DecodeLimits
 from tasks.storage import location
+from tasks.text import plural
 
 MAX_FLOW_DIFFERENCE_PX = 1 / STEPS_PER_PIXEL
 """One step of stored flow: nearly equal values may be rounded to neighbouring steps."""
@@ -106,7 +107,7 @@ class RebuildWorker:
                 kind=kind,
                 clip=video.clip,
                 place=video.source,
-                detail=f"{count} of {check.num_frames} frames differ, first {example}",
+                detail=f"{count} of {plural(check.num_frames, 'frame')} differ, first {example}",
             )
             for kind, (count, example) in comparison.differences.items()
         )

@@ -13,6 +13,7 @@ from tasks.dataset import StoredClip, StoredShard, StoredVideo
 from tasks.dataset.rows import read_shard_rows
 from tasks.errors import DatasetError, StorageError
 from tasks.storage import Location, read_digest
+from tasks.text import plural
 
 ProblemKind = Literal[
     "shard_missing",  # the log names a file that does not exist
@@ -61,7 +62,7 @@ def _fault(place: Location, video: StoredVideo | StoredClip, shard: StoredShard)
     except (StorageError, DatasetError, OSError) as error:
         return "shard_unreadable", str(error)
     if len(rows) != shard.num_rows:
-        return "shard_rows", f"{len(rows)} rows, the log says {shard.num_rows}"
+        return "shard_rows", f"{plural(len(rows), 'row')}, the log says {shard.num_rows}"
     for number, row in enumerate(rows):
         expected = (video.video_id, video.recipe_hash, shard.first_frame + number)
         if row != expected:

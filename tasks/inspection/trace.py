@@ -28,6 +28,7 @@ from tasks.footage import check_source
 from tasks.segmentation.provenance import PROVENANCE_FILE, MaskProvenance, parse_provenance, read_chunk
 from tasks.settings import Settings
 from tasks.storage import Location, location
+from tasks.text import plural
 from tasks.tracking import ARTIFACT_NAME, Provenance, is_model, read_description, resolve_model, versions_of_run
 from tasks.weights import model_location
 
@@ -129,7 +130,7 @@ def _trace_mask(place: Location, provenance: MaskProvenance, settings: Settings)
         "clip": provenance.clip,
         "frame": provenance.frame,
         "made by": provenance.project_version,
-        "adapted to the clip": provenance.adapted_steps and f"{provenance.adapted_steps} steps",
+        "adapted to the clip": provenance.adapted_steps and plural(provenance.adapted_steps, "step"),
         "refined by CRF": provenance.crf,
         "corrected": provenance.corrected and "by a person",
     }

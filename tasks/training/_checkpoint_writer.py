@@ -10,6 +10,7 @@ import torch
 
 from model.methods import Method
 from tasks.errors import StorageError, TrainingError
+from tasks.text import plural
 from tasks.training._checkpoint import pack_checkpoint, write_checkpoint
 from tasks.training._job import TrainingJob
 from tasks.training._loader import PairReader
@@ -67,7 +68,7 @@ class CheckpointWriter:
         elif self._writing and self._writing[1].done():
             self._finish_writing()
         if stop:
-            raise TrainingError(f"stopped on request after {done} steps; run the same command to continue")
+            raise TrainingError(f"stopped on request after {plural(done, 'step')}; run the same command to continue")
 
     def _finish_writing(self, *, required: bool = False) -> None:
         """Wait for the checkpoint being written. A failure is raised if ``required`` or if the last one failed too."""

@@ -27,6 +27,7 @@ import numpy as np
 
 from tasks.dataset.frames import ClipIndex
 from tasks.errors import DatasetError
+from tasks.text import plural
 
 GapSampling = Literal["uniform", "released"]
 
@@ -102,7 +103,7 @@ def plan_sampling(
                 "leave data.gaps_from=experiment and set data.gaps"
             )
         raise DatasetError(
-            f"none of {len(clips)} clips can be trained on: the longest has {longest} frames and the gaps are "
+            f"no clip can be trained on: the longest of {len(clips)} has {plural(longest, 'frame')} and the gaps are "
             f"{tuple(shown)}; ingest longer clips or train with smaller gaps"
         )
     frames = [sum(clip.num_frames for clip in of_set) for of_set in by_set.values()]

@@ -51,7 +51,7 @@ def training_clips(snapshot: DatasetSnapshot, config: DataConfig) -> DatasetSnap
     videos = [video for video in snapshot.videos if not is_held_out(video.video_id, config.held_out_percent)]
     if snapshot.videos and not videos:
         raise DatasetError(
-            f"all {len(snapshot.videos)} videos of {snapshot.uri} are held out at {config.held_out_percent} %: "
+            f"every video of {snapshot.uri} is held out at {config.held_out_percent} %: "
             "ingest more videos, or train with --set data.held_out_percent=0"
         )
     motion = mean_motion(snapshot.uri) if config.min_motion > 0 else {}

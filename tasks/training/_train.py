@@ -21,6 +21,7 @@ from tasks.errors import ConfigError, StorageError, TrainingError
 from tasks.experiment import ExperimentConfig, resolve_experiment
 from tasks.settings import Settings
 from tasks.storage import location, prove_writable
+from tasks.text import plural
 from tasks.tracking import (
     PendingPoints,
     absolute_reference,
@@ -304,7 +305,7 @@ def _last_checkpoint(job: TrainingJob) -> Checkpoint:
     num_steps = job.experiment.optimisation.num_steps
     if last is None or last.step < num_steps:
         raise TrainingError(
-            f"training {job.training_id!r} stopped after {last.step if last else 0} of {num_steps} steps; "
+            f"training {job.training_id!r} stopped after {last.step if last else 0} of {plural(num_steps, 'step')}; "
             "run the same command to continue"
         )
     return last

@@ -24,6 +24,7 @@ from model.types import FramePair
 from tasks.errors import DatasetError, InputError
 from tasks.experiment import OptimisationConfig
 from tasks.footage import DecodeOptions, FootageItem, iterate_frames, probe
+from tasks.text import plural
 from tasks.tracking import LoadedModel
 from tasks.training._clip_samples import choose_pairs, clip_samples
 from tasks.training._step import build_optimiser, learning_rate_at, train_step
@@ -61,7 +62,7 @@ class AdaptationOptions:
     def sentence(self) -> str:
         """A description to show beside the model's name in reports."""
         rate = f" at rate {self.learning_rate:.1e}" if self.learning_rate else ""
-        return f"adapted to each sequence in {self.num_steps} steps{rate}"
+        return f"adapted to each sequence in {plural(self.num_steps, 'step')}{rate}"
 
     def __post_init__(self) -> None:
         if self.num_steps < 1 or self.max_pairs < 1 or self.max_side < 32:
@@ -95,8 +96,8 @@ class AdaptationRecord:
         if self.skipped is not None:
             return f"not adapted: {self.skipped}"
         return (
-            f"adapted in {self.num_steps} steps at rate {self.learning_rate:.1e} on {self.num_pairs} frame pairs: loss "
-            f"{self.loss_before:.4g} before, {self.loss_after:.4g} after"
+            f"adapted in {plural(self.num_steps, 'step')} at rate {self.learning_rate:.1e} on "
+            f"{plural(self.num_pairs, 'frame pair')}: loss {self.loss_before:.4g} before, {self.loss_after:.4g} after"
         )
 
 

@@ -83,7 +83,7 @@ def test_gwm_adapt_is_gwm_segment_adapt(rendered: Path, tmp_path: Path) -> None:
     assert told.exit_code == 0, told.output
     assert "gwm adapt is deprecated: use gwm segment --adapt 1" in told.stderr
     assert "--rate has no effect any more" in told.stderr
-    assert "adapted in 1 steps" in told.stdout
+    assert "adapted in 1 step " in told.stdout
     assert len(list((tmp_path / "out" / clip.stem / "masks").glob("*.png"))) == 6
 
 

@@ -45,9 +45,9 @@ def test_versions_of_some_datasets_only_are_errors(asked: list[dict[str, Any]]) 
     arguments = ["train", "--experiment", "debug", "--dataset", "a", "--dataset", "b", "--version", "1"]
     result = CliRunner().invoke(app, arguments)
     assert result.exit_code == 1
-    assert "1 versions for 2 datasets" in result.output
+    assert "1 version for 2 datasets" in result.output
     assert asked == []
-    with pytest.raises(ConfigError, match="2 versions for 1 datasets"):
+    with pytest.raises(ConfigError, match="2 versions for 1 dataset:"):
         train_flow.paired(["a"], [1, 2])
 
 

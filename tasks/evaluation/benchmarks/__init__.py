@@ -73,7 +73,9 @@ def _coverage(family: BenchmarkFamily, names: Iterable[str]) -> str:
     if not family.published:
         return plural(len(names), "sequence")
     others = len(names - set(family.published))
-    return f"{len(names) - others} of {len(family.published)} sequences" + (f", {others} others" if others else "")
+    return f"{len(names) - others} of {len(family.published)} sequences" + (
+        f", {plural(others, 'other')}" if others else ""
+    )
 
 
 def _compare(

@@ -18,8 +18,7 @@ def _read(root: str) -> dict[str, BenchmarkSequence]:
     videos = {name: sequence for name, sequence in found.items() if sequence.footage.kind != "image"}
     if not videos:
         raise DatasetError(
-            f"{root}: none of its {len(results)} clips was saved in gwm review: run that, and press Save in "
-            "clips whose masks are right"
+            f"{root}: no clip was saved in gwm review: run that, and press Save in clips whose masks are right"
         )
     return videos
 

@@ -12,6 +12,7 @@ from tasks.errors import DatasetError
 from tasks.evaluation.benchmarks._files import is_folder, require_folder, shortened, stem
 from tasks.evaluation.benchmarks._types import BenchmarkFamily, BenchmarkSequence, MaskFiles
 from tasks.footage import FootageItem, base_name, list_folder
+from tasks.text import plural
 
 
 def _read(root: str, *, parent: str, images: str, masks: str, central_square: bool) -> dict[str, BenchmarkSequence]:
@@ -22,7 +23,7 @@ def _read(root: str, *, parent: str, images: str, masks: str, central_square: bo
     unused = [name for name in annotations if name not in pictures]
     if len(pictures) != len(annotations) or (alone and len(alone) < len(pictures)) or not pictures:
         raise DatasetError(
-            f"{base}: {len(pictures)} images and {len(annotations)} masks; images without a mask: "
+            f"{base}: {plural(len(pictures), 'image')} and {plural(len(annotations), 'mask')}; images without a mask: "
             f"{shortened(alone) or 'none'}; masks without an image: {shortened(unused) or 'none'}. "
             "Expected one mask for each image, since they are paired in the order of their names"
         )

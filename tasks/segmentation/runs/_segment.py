@@ -102,7 +102,7 @@ def segment(
     clips, rejections = outcomes.clips, outcomes.rejections
     if not clips:
         details = "; ".join(f"{each.source}: {each.reason}, {each.detail}" for each in rejections[:_MOST_DETAILS])
-        raise FootageError(rejections[0].reason, f"none of {len(rejections)} inputs could be used: {details}")
+        raise FootageError(rejections[0].reason, f"no input could be used: {details}")
     return SegmentResult(
         clips=clips,
         rejections=rejections,

@@ -65,7 +65,7 @@ def test_only_annotated_frames_have_a_mask(tmp_path: Path) -> None:
     assert cars.annotation(9).shape == (HEIGHT, WIDTH)
     assert cars.annotation(10) is None
     assert (benchmark.coverage, benchmark.notes) == ("1 of 30 sequences", ())
-    assert open_benchmark("fbms59", str(tmp_path), ["bear01"]).coverage == "0 of 30 sequences, 1 others"
+    assert open_benchmark("fbms59", str(tmp_path), ["bear01"]).coverage == "0 of 30 sequences, 1 other"
 
 
 @pytest.mark.parametrize(

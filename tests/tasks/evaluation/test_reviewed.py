@@ -17,7 +17,7 @@ def test_clips_that_a_person_saved_are_a_benchmark(tmp_path: Path) -> None:
     """Of two clips one was saved, with a line that somebody drew."""
     _, red, _ = pictures(4)
     out = segmented([write_video(tmp_path / f"{name}.mp4", 4) for name in ("fox", "owl")], tmp_path / "out")
-    with pytest.raises(DatasetError, match="none of its 2 clips was saved in gwm review"):
+    with pytest.raises(DatasetError, match="no clip was saved in gwm review"):
         open_benchmark("reviewed", str(out))
     with Desk(out) as desk:
         stroke = {"do": "stroke", "frame": 1, "points": [[5, 5], [60, 5]], "radius": 4}

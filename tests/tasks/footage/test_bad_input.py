@@ -57,7 +57,7 @@ EXPECTED: dict[str, dict[str, str]] = {
         "adapt": "InputError: no footage found",
     },
     "one-frame": {
-        "ingest": "refused: too_short, 1 frames; expected at least 2",
+        "ingest": "refused: too_short, 1 frame; expected at least 2",
         "evaluate": "FootageError: too_short: sequence clip has 1 frame,",
         "segment": "1 frames, chosen by appearance",
         "adapt": "not adapted: 1 frame make no pair at the gaps of the training",
@@ -79,7 +79,7 @@ EXPECTED: dict[str, dict[str, str]] = {
         "ingest": "InputError: .*contains NaN",
         "evaluate": "J from 0 to 1",
         "segment": "6 frames, chosen by appearance",
-        "adapt": "adapted in 1 steps .*: loss 0.* before, 0.* after",
+        "adapt": "adapted in 1 step .*: loss 0.* before, 0.* after",
     },
 }
 

@@ -92,7 +92,9 @@ def test_missing_sources_are_rejected_and_the_others_found(tmp_path: Path) -> No
     assert {rejection.reason for rejection in discovery.rejections} == {"not_found"}
     details = [rejection.detail for rejection in discovery.rejections]
     for detail, part in zip(
-        details, ["nothing at", "(0 other files do)", "has no videos", "(1 other files do)", "no driver"], strict=True
+        details,
+        ["nothing at", "other matching files: 0", "has no videos", "other matching files: 1", "no driver"],
+        strict=True,
     ):
         assert part in detail
 

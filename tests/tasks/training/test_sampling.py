@@ -110,9 +110,9 @@ def test_workers_share_the_same_global_batch(world_size: int) -> None:
 
 def test_clips_too_short_are_left_out_and_none_left_is_an_error() -> None:
     assert {key.clip for key in draws(plan_of(3, 1, 9, gaps=(3, -3)))} == {2}
-    with pytest.raises(DatasetError, match=r"none of 2 clips.*longest has 3 frames.*\(3, -3\)"):
+    with pytest.raises(DatasetError, match=r"no clip.*longest of 2 has 3 frames.*\(3, -3\)"):
         plan_of(3, 2, gaps=(3, -3))
-    with pytest.raises(DatasetError, match="none of 0 clips"):
+    with pytest.raises(DatasetError, match="longest of 0"):
         plan_of(gaps=(1,))
     with pytest.raises(DatasetError, match=r"without optical flow.* set data.gaps"):
         sets_of((0, 9, ()))

@@ -77,5 +77,5 @@ def test_videos_are_kept_aside_by_their_content(snapshot: DatasetSnapshot) -> No
     aside = {video.clip for video in held_out(snapshot, percent).videos}
     assert set(kept(snapshot, held_out_percent=percent)) == {"clip_0", "clip_1", "clip_2"} - aside
     assert len(aside) == 2
-    with pytest.raises(DatasetError, match=r"all 3 videos .* are held out"):
+    with pytest.raises(DatasetError, match=r"every video .* is held out"):
         kept(snapshot, held_out_percent=99)

@@ -155,7 +155,7 @@ def test_high_speed_footage_keeps_its_times(tmp_path):
 
 def test_without_usable_input_nothing_is_written(tmp_path):
     (tmp_path / "bad.mp4").write_bytes(b"this is no video at all")
-    with pytest.raises(FootageError, match="none of 1 inputs"):
+    with pytest.raises(FootageError, match="no input could be used"):
         run([tmp_path / "bad.mp4"], tmp_path / "out")
     with pytest.raises(InputError, match="no footage found"):
         run([tmp_path / "missing.mp4"], tmp_path / "out")
