@@ -1,6 +1,6 @@
-"""Segment footage and show progress: ``gwm segment`` does it at once, the flow ``segment-footage`` in a task.
+"""Segments footage with a progress display, for both ``gwm segment`` and the flow ``segment-footage``.
 
-Importing it does not load Prefect, whose server takes longer to start than a short video takes to segment.
+This module does not import Prefect, whose server takes longer to start than a short video takes to segment.
 """
 
 from __future__ import annotations
@@ -35,14 +35,15 @@ def choose_options(
     objects: ObjectOptions | None = None,
     chosen: Sequence[int] | None = None,
 ) -> SegmentOptions:
-    """Return how footage is segmented; raises ConfigError for options that do not go together.
+    """Build the segmentation options, downloading DINOv2 if it is needed. Raises ConfigError for conflicting options.
 
-    folder: of the model; None for none. reference: that provenance names the model by; its folder when None.
+    ``folder`` is that of a trained model, or None for the default pipeline. ``reference`` is the model's name in the
+    provenance of the masks, by default its folder. The other arguments are those of ``gwm segment``.
     """
     if adapt_steps and folder is None:
-        raise ConfigError(f"adapt_steps={adapt_steps} without a model: name the one to train, or leave it 0")
+        raise ConfigError(f"adapt_steps={adapt_steps} without a model: name the model to fine-tune, or leave it at 0")
     if crf and folder is None:
-        raise ConfigError(f"crf={crf} without a model: masks of motion are always refined, so leave it out")
+        raise ConfigError(f"crf={crf} without a model: the default pipeline always refines its masks, so leave it out")
     with ExitStack() as shown:
         options = with_model(folder, quick=quick, resting=resting, crf=crf, on_bytes=_download_bar(shown))
     return replace(
@@ -55,7 +56,7 @@ def choose_options(
 
 
 def _download_bar(shown: ExitStack) -> Callable[[int, int | None], None]:
-    """Return what shows the progress of a download, from its first bytes on."""
+    """Return a progress callback that opens a progress bar only if a download actually starts."""
 
     @cache
     def bar() -> ConsoleProgress:
@@ -65,7 +66,7 @@ def _download_bar(shown: ExitStack) -> Callable[[int, int | None], None]:
 
 
 def name_version(model: str) -> str:
-    """Replace an alias such as ``@champion`` by the version that has it now, which provenance can name for good."""
+    """Resolve an alias such as ``@champion`` to its current version, so that provenance records a fixed reference."""
     return find_version(model, load_settings()).reference if model.startswith("models:/") else model
 
 
@@ -79,10 +80,16 @@ def name_job(
     weights: str | None = None,
     learning_rate: float | None = None,
 ) -> SegmentJob:
-    """Return what is to be done to each clip.
+    """Build the job that is run on each clip.
 
-    folder: of the model; None takes the motion network. estimator: of optical flow; ``auto`` takes what suffices.
-    learning_rate: of the adaptation; None takes that at which the training ended.
+    Args:
+        folder: of a trained model, or None for the default pipeline.
+        out: folder or URI for the results.
+        options: from ``choose_options``.
+        adapt_steps: steps of test-time adaptation on each clip; 0 turns it off.
+        estimator: optical flow estimator; ``auto`` uses the one in ``options``.
+        weights: custom weights of the estimator.
+        learning_rate: of the adaptation; by default the final learning rate of the model's training.
     """
     return SegmentJob(
         folder=folder,
@@ -95,9 +102,10 @@ def name_job(
 
 
 def write_masks(inputs: Sequence[str], job: SegmentJob, progress: ConsoleProgress) -> dict[str, Any]:
-    """Segment clip by clip; return a row for each clip and each rejected input, and the page to look at.
+    """Segment all inputs, and return a summary with a row for each clip and each rejected input.
 
-    ``ignored_files`` counts what was left out; ``hint`` says what to name instead, if anything.
+    ``page`` is the overview page, ``ignored_files`` counts files that are not footage, and ``hint`` suggests naming
+    the folder if the inputs look like the frames of one video.
     """
     settings, began = load_settings(), time.monotonic()
     device = own_device(settings)
@@ -138,14 +146,14 @@ def write_masks(inputs: Sequence[str], job: SegmentJob, progress: ConsoleProgres
 
 
 def position_of(now: SegmentProgress, seconds: float = 0.0) -> tuple[int, int, str]:
-    """Return progress in percent of all clips, and what is being done. seconds: since the work began."""
+    """Return the arguments of a progress bar (done, total, description) after ``seconds`` of work."""
     if now.stage == "done":
         if not (num_new := now.clip_number - now.num_earlier):
-            return now.clip_number, now.num_clips, f"clips were done before, {now.clip}"
+            return now.clip_number, now.num_clips, f"clips were already done, {now.clip}"
         left = timedelta(seconds=round(seconds / num_new * (now.num_clips - now.clip_number)))
         pace = f"{now.frames_done / max(seconds, 1):.1f} frames/s, {left} left"
         return now.clip_number, now.num_clips, f"clips, {pace}, {now.clip}"
     done = (now.clip_number + (now.share or 0.0)) / now.num_clips
     frame = "" if now.stage == "fitting" else f", frame {now.frames_done}"
-    picture = f", first picture at {now.preview}" if now.preview and now.stage != "writing" else ""
+    picture = f", preview at {now.preview}" if now.preview and now.stage != "writing" else ""
     return int(100 * done), 100, f"{now.clip}: {now.stage}{frame}{picture}"

@@ -70,6 +70,6 @@ def test_the_time_left_is_by_the_clips_of_this_run(tmp_path: Path, monkeypatch: 
     with patch("pipelines.masks.position_of", wraps=position_of) as told:
         segment_footage(tmp_path, num_nodes=0)
     assert [position_of(call.args[0], 50) for call in told.mock_calls[5:7]] == [
-        (6, 10, "clips were done before, camera_0000005"),
+        (6, 10, "clips were already done, camera_0000005"),
         (7, 10, "clips, 5.0 frames/s, 0:02:30 left, w"),
     ]
