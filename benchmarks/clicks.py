@@ -1,6 +1,6 @@
-"""What clicks in ``gwm review`` bring: each goes to the middle of the largest mistake of the worst frame.
+"""J after simulated clicks in ``gwm review``, each at the centre of the largest error in the worst frame.
 
-Nothing but frame and pixel is told, no object is chosen, and no click is undone. J is of all objects as one mask.
+No object is selected and no click is undone. J is computed on the union of all objects.
 """
 
 from __future__ import annotations
@@ -16,12 +16,18 @@ import cv2
 import numpy as np
 from PIL import Image
 
-from tasks.review import Desk, OpenClip
-from tasks.review.pixels._shapes import Mask, Pixel, area, deepest, iou
+from tasks.review import OpenClip, ReviewSession
+from tasks.review.pixels import Mask, Pixel, area, inner_distance, iou
 
 
-def largest_mistake(found: Mask, truth: Mask) -> Pixel:
-    """Return the middle of the largest connected part that is missing or too much."""
+def deepest(mask: Mask) -> Pixel:
+    """Return the pixel that is farthest from the boundary of a mask."""
+    y, x = np.unravel_index(inner_distance(mask).argmax(), mask.shape)
+    return int(x), int(y)
+
+
+def largest_error(found: Mask, truth: Mask) -> Pixel:
+    """Return the centre of the largest false-positive or false-negative component."""
     largest = []
     for wrong in (found & ~truth, truth & ~found):
         _, numbers = cv2.connectedComponents(wrong.view(np.uint8), connectivity=4)
@@ -30,7 +36,7 @@ def largest_mistake(found: Mask, truth: Mask) -> Pixel:
 
 
 def clicked(opened: OpenClip, root: Path, num_clicks: int) -> Iterator[tuple[float, float]]:
-    """Yield J before any click and after each, and the seconds until all frames had it."""
+    """Yield J before any click and after each, and the seconds until it was propagated."""
     pictures, masks = (
         sorted((root / kind / "480p" / opened.clip.name).iterdir()) for kind in ("JPEGImages", "Annotations")
     )
@@ -41,11 +47,11 @@ def clicked(opened: OpenClip, root: Path, num_clicks: int) -> Iterator[tuple[flo
         yield 100 * float(np.mean(scores)), seconds
         if number < num_clicks:
             worst = int(np.argmin(scores))
-            point, started = largest_mistake(found[worst], truths[worst]), time.perf_counter()
+            point, started = largest_error(found[worst], truths[worst]), time.perf_counter()
             opened.click(worst, point, None, np.asarray(Image.open(pictures[worst])))
-            while opened.searching().is_busy:
+            while opened.start_worker().is_busy:
                 time.sleep(0.05)
-            if problem := opened.searching().problem:
+            if problem := opened.start_worker().error:
                 raise RuntimeError(problem)
             seconds = time.perf_counter() - started
 
@@ -61,9 +67,9 @@ def main(options: Sequence[str] = ()) -> None:
     for name in sorted(folder.name for folder in (chosen.root / "Annotations/480p").iterdir()):
         with tempfile.TemporaryDirectory() as copy:
             shutil.copytree(chosen.results / name, Path(copy, name))
-            with Desk(Path(copy)) as desk:
-                opened = desk.show(0)
-                opened.searching()  # as the page does when the pointer comes near
+            with ReviewSession(Path(copy)) as session:
+                opened = session.show(0)
+                opened.start_worker()  # as the page does when the pointer comes near
                 for number, _ in opened.objects() if chosen.missing else ():
                     opened.correct({"do": "delete", "object": number})
                 scores, seconds = zip(*clicked(opened, chosen.root, chosen.clicks), strict=True)

@@ -36,13 +36,13 @@ _TIME_CLICK = """void (window.drawn = new Promise((done) => addEventListener("po
   });
   seen.observe({ type: "resource" });
 }, { once: true })))"""
-_IS_SHOWN = """document.querySelector("#film").readyState >= 2 && document.querySelector("#tracks .chip")
+_IS_SHOWN = """document.querySelector("#video").readyState >= 2 && document.querySelector("#tracks .chip")
   && document.querySelector("#masks").dataset.frame"""
 _DRAWN_FRAME = "document.querySelector('#masks').dataset.frame"
 _COUNT = """(() => {
-  const film = document.querySelector("#film");
-  const count = () => { window.shown = (window.shown ?? 0) + 1; film.requestVideoFrameCallback(count); };
-  film.requestVideoFrameCallback(count);
+  const video = document.querySelector("#video");
+  const count = () => { window.shown = (window.shown ?? 0) + 1; video.requestVideoFrameCallback(count); };
+  video.requestVideoFrameCallback(count);
 })()"""
 
 
@@ -63,7 +63,7 @@ def _processor_seconds() -> float:
 
 
 def _play(page: Page) -> tuple[int, float]:
-    """Return how many frames were shown, and how many seconds of film went by in ``_PLAYED_SECONDS``.
+    """Return how many frames were shown, and how many seconds of video went by in ``_PLAYED_SECONDS``.
 
     The mouse points at the picture, so the server gets ready for clicks meanwhile.
     """
@@ -71,7 +71,7 @@ def _play(page: Page) -> tuple[int, float]:
     page.evaluate(_COUNT)
     page.keyboard.press("Space")
     time.sleep(_PLAYED_SECONDS)
-    return page.evaluate("[window.shown, document.querySelector('#film').currentTime]")
+    return page.evaluate("[window.shown, document.querySelector('#video').currentTime]")
 
 
 def main(options: Sequence[str] = ()) -> None:
@@ -97,15 +97,15 @@ def _measure(results: str) -> None:
         page.goto(address)
         until(page, _IS_SHOWN)
         taken, spent = time.perf_counter() - started, _processor_seconds() - spent
-        print(f"film, masks and objects are shown after {taken:.1f} s, {spent:.1f} s of processor time")
+        print(f"video, masks and objects are shown after {taken:.1f} s, {spent:.1f} s of processor time")
         frames, seconds = _play(page)
-        print(f"{frames} frames, {seconds:.1f} s of film, are shown in {_PLAYED_SECONDS:.0f} s")
+        print(f"{frames} frames, {seconds:.1f} s of video, are shown in {_PLAYED_SECONDS:.0f} s")
         page.keyboard.press("Space")
         time.sleep(1)
-        for stage in ("the first click", "a click while that one is looked for"):
+        for stage in ("the first click", "a click while that one propagates"):
             print(f"{stage} is drawn after {_click(page):.2f} s")
         started = time.perf_counter()
-        until(page, "document.querySelector('#told').textContent.endsWith(', in all frames')", seconds=900)
+        until(page, "document.querySelector('#status').textContent.endsWith('propagation finished')", seconds=900)
         print(f"all frames have it after {time.perf_counter() - started:.0f} s")
         later = sorted(_click(page, undoes=True) for _ in range(_LATER_CLICKS))
         print("later clicks, each into another frame, are drawn after", *(f"{each:.2f}" for each in later), "s")

@@ -43,7 +43,7 @@ ROOMS = (
 
 INNER_ROOMS = {
     "segmentation": ("objects", "provenance", "measures", "results", "runs", "dataset"),
-    "review": ("pixels", "corrections", "nearby", "outlines", "desk", "learn_clicks"),
+    "review": ("pixels", "corrections", "local_edits", "prompted", "session", "learn_clicks"),
 }
 """The rooms and files in large rooms: each may import those before it."""
 

@@ -11,26 +11,26 @@ import typer
 
 
 def review(
-    folder: Annotated[str, typer.Argument(help="Results of gwm segment, or one of them.")] = "segmented",
-    port: Annotated[int, typer.Option(min=0, max=65535, help="Of this machine; 0 takes any that is free.")] = 0,
-    browser: Annotated[bool, typer.Option("--browser/--no-browser", help="Open the page, or only print it.")] = True,
+    folder: Annotated[str, typer.Argument(help="Output folder of gwm segment, or one clip in it.")] = "segmented",
+    port: Annotated[int, typer.Option(min=0, max=65535, help="Local port; 0 picks a free one.")] = 0,
+    browser: Annotated[bool, typer.Option("--browser/--no-browser", help="Open the page in a browser.")] = True,
 ) -> None:
-    """Look through masks in the browser and correct them: one click marks a thing in the whole clip.
+    """Inspect and correct masks in the browser; each click is propagated through the clip.
 
-    The page is for this machine alone. All that is corrected is kept at once, so it may be closed at any time.
+    The server listens on this machine only. Every correction is stored immediately, so you can stop at any time.
     """
     show(folder, port=port, opens=browser)
 
 
-def wait_for_ever() -> None:
-    """Wait until somebody presses Ctrl-C, closes the terminal or ends the process."""
+def wait_for_interrupt() -> None:
+    """Block until Ctrl-C, SIGTERM or a closed terminal raises KeyboardInterrupt."""
     for number in (signal.SIGINT, signal.SIGTERM, signal.SIGHUP):
         signal.signal(number, signal.default_int_handler)
     threading.Event().wait()
 
 
 def show(folder: str, first: Sequence[str] = (), *, port: int = 0, opens: bool = True) -> None:
-    """Serve the review page until Ctrl-C. first: names of the clips that come first."""
+    """Serve the review page until Ctrl-C. ``first`` names the clips to list before the others."""
     import webbrowser
     from contextlib import suppress
 
@@ -41,14 +41,16 @@ def show(folder: str, first: Sequence[str] = (), *, port: int = 0, opens: bool =
 
     place = location(folder).local_path
     if place.is_file():
-        raise InputError(f"{folder} is a file: `gwm segment {folder} --review` makes its masks, and then shows them")
-    if (place / RESULT_FILE).exists():  # of one clip
+        raise InputError(
+            f"{folder} is a file: `gwm segment {folder} --review` segments it and then opens the review page"
+        )
+    if (place / RESULT_FILE).exists():  # the folder of a single clip
         place, first = place.parent, [place.name]
     with review_page(place, first, port=port) as page:
-        typer.echo(f"review at {page.address}\nCtrl-C ends it")
+        typer.echo(f"review at {page.address}\npress Ctrl-C to stop")
         if opens:
             webbrowser.open(page.address)
         with suppress(KeyboardInterrupt):
-            wait_for_ever()
-    if unsaved := page.desk.unsaved():
-        typer.echo(f"not in the masks yet: corrections of {', '.join(unsaved)}; run this again and save them")
+            wait_for_interrupt()
+    if unsaved := page.session.unsaved():
+        typer.echo(f"unsaved corrections in {', '.join(unsaved)}: run gwm review again and click Save")

@@ -1,4 +1,4 @@
-"""The review page: a small server on loopback, and one page of plain HTML, CSS and JavaScript in ``static``."""
+"""The review page: a small loopback server, and one page of plain HTML, CSS and JavaScript in ``static``."""
 
 from pipelines.review._server import ReviewPage, review_page
 

@@ -1,4 +1,4 @@
-"""What the review page asks for: clips by their place in the list, masks as runs, and corrections."""
+"""The HTTP routes of the review page: clips by index, run-length encoded masks, videos and corrections."""
 
 from __future__ import annotations
 
@@ -13,36 +13,49 @@ from fastapi.staticfiles import StaticFiles
 from model.errors import GwmError
 from pipelines.review._state import describe_clip, describe_clips, describe_state, is_video
 from tasks.errors import InputError
-from tasks.review import Desk, pack_runs
+from tasks.review import ReviewSession, encode_runs
 from tasks.visualisation.pages import TEMPLATES
 
 _STATIC = Path(__file__).with_name("static")
-_MOST_BYTES = 64 << 20  # of a request: a picture that somebody clicked on
-_MOST_FRAMES = 100
+_MAX_BODY_BYTES = 64 << 20  # the largest request body is the image of a clicked frame
+_MAX_FRAMES_PER_REQUEST = 100
 
-Pixel = Annotated[int, Query(ge=0)]
+Coordinate = Annotated[int, Query(ge=0)]
 
 
-class _Film(FileResponse):
-    """A large file: by the chunks of Starlette, sending it takes more time than drawing the masks."""
+class _VideoResponse(FileResponse):
+    """With Starlette's small default chunks, sending a video takes more time than drawing the masks."""
 
     chunk_size = 1 << 20
 
 
-def build_app(desk: Desk, prefix: str) -> FastAPI:
-    """Return the server of the page; all paths begin with ``prefix``."""
-    app = FastAPI(openapi_url=None, exception_handlers={GwmError: _explain, OSError: _explain})
-    app.include_router(_reading(desk), prefix=prefix)
-    app.include_router(_correcting(desk), prefix=prefix)
+async def _read_body(request: Request) -> bytes:
+    chunks, length = [], 0
+    async for chunk in request.stream():
+        length += len(chunk)
+        if length > _MAX_BODY_BYTES:
+            raise InputError(f"the request is larger than {_MAX_BODY_BYTES >> 20} MB: expected the image of one frame")
+        chunks.append(chunk)
+    return b"".join(chunks)
+
+
+FrameImage = Annotated[bytes, Depends(_read_body)]
+
+
+def build_app(session: ReviewSession, prefix: str) -> FastAPI:
+    """Return the application, with all paths under ``prefix``."""
+    app = FastAPI(openapi_url=None, exception_handlers={GwmError: _error_response, OSError: _error_response})
+    app.include_router(_read_routes(session), prefix=prefix)
+    app.include_router(_edit_routes(session), prefix=prefix)
     app.mount(prefix, StaticFiles(directory=_STATIC, html=True))
     return app
 
 
-async def _explain(request: Request, error: Exception) -> JSONResponse:
+async def _error_response(request: Request, error: Exception) -> JSONResponse:
     return JSONResponse({"error": str(error)}, status_code=400 if isinstance(error, GwmError) else 500)
 
 
-def _reading(desk: Desk) -> APIRouter:
+def _read_routes(session: ReviewSession) -> APIRouter:
     routes = APIRouter()
 
     @routes.get("/base.css")
@@ -51,87 +64,76 @@ def _reading(desk: Desk) -> APIRouter:
 
     @routes.get("/clips")
     def clips() -> dict[str, Any]:
-        return describe_clips(desk)
+        return describe_clips(session)
 
-    @routes.get("/clips/{number}")
-    def clip(number: int) -> dict[str, Any]:
-        return describe_clip(desk.show(number))
+    @routes.get("/clips/{index}")
+    def clip(index: int) -> dict[str, Any]:
+        return describe_clip(session.show(index))
 
-    @routes.get("/clips/{number}/state")
-    def state(number: int, known: int = 0) -> dict[str, Any]:
-        return describe_state(desk.clip(number), known)
+    @routes.get("/clips/{index}/state")
+    def state(index: int, known: int = 0) -> dict[str, Any]:
+        return describe_state(session.clip(index), known)
 
-    @routes.get("/clips/{number}/ids")
-    def ids(number: int, first: int, count: Annotated[int, Query(ge=1, le=_MOST_FRAMES)] = 1) -> Response:
-        shown = desk.clip(number).clip
-        frames = range(first, min(first + count, shown.num_frames))
-        return Response(
-            b"".join(pack_runs(shown.ids(frame)) for frame in frames), media_type="application/octet-stream"
-        )
+    @routes.get("/clips/{index}/ids")
+    def ids(index: int, first: int, count: Annotated[int, Query(ge=1, le=_MAX_FRAMES_PER_REQUEST)] = 1) -> Response:
+        clip = session.clip(index).clip
+        frames = range(first, min(first + count, clip.num_frames))
+        content = b"".join(encode_runs(clip.ids(frame)) for frame in frames)
+        return Response(content, media_type="application/octet-stream")
 
-    @routes.get("/clips/{number}/{film}.mp4")
-    def film(number: int, film: str) -> FileResponse:
-        shown = desk.clip(number)
-        if film == "overlay":
-            return _Film(shown.clip.folder / "overlay.mp4")
-        if film == "copy":
-            return _Film(desk.film(number))
-        if not is_video(shown.clip.source):
-            raise InputError(f"{shown.clip.source} is no video on this machine")
-        return _Film(shown.clip.source, media_type=mimetypes.guess_type(shown.clip.source)[0])
+    @routes.get("/clips/{index}/{kind}.mp4")
+    def video(index: int, kind: str) -> FileResponse:
+        clip = session.clip(index).clip
+        if kind == "overlay":
+            return _VideoResponse(clip.folder / "overlay.mp4")
+        if kind == "copy":
+            return _VideoResponse(session.proxy_video(index))
+        if not is_video(clip.source):
+            raise InputError(f"{clip.source} is not a video file on this machine")
+        return _VideoResponse(clip.source, media_type=mimetypes.guess_type(clip.source)[0])
 
     return routes
 
 
-def _correcting(desk: Desk) -> APIRouter:
-    routes = APIRouter(prefix="/clips/{number}")
+def _edit_routes(session: ReviewSession) -> APIRouter:
+    routes = APIRouter(prefix="/clips/{index}")
 
     @routes.post("/click")
     def click(
-        number: int, frame: int, x: Pixel, y: Pixel, data: Annotated[bytes, Depends(_body)], target: int | None = None
+        index: int, frame: int, x: Coordinate, y: Coordinate, image: FrameImage, target: int | None = None
     ) -> dict[str, Any]:
-        done = desk.clip(number).click(frame, (x, y), target, data)
-        return {"object": done.object if done else None, "adds": getattr(done, "adds", True)}
+        edit = session.clip(index).click(frame, (x, y), target, image)
+        return {"object": edit.object if edit else None, "adds": getattr(edit, "adds", True)}
 
     @routes.post("/expect")
-    def expect(
-        number: int, frame: int, x: Pixel, y: Pixel, data: Annotated[bytes, Depends(_body)], target: int | None = None
+    def prefetch_click(
+        index: int, frame: int, x: Coordinate, y: Coordinate, image: FrameImage, target: int | None = None
     ) -> bool:
-        return desk.clip(number).expect_click(frame, (x, y), target, data)
+        return session.clip(index).prefetch_click(frame, (x, y), target, image)
 
     @routes.post("/prepare")
-    def prepare(number: int) -> None:
-        desk.clip(number).searching()
+    def prepare(index: int) -> None:
+        session.clip(index).start_worker()
 
     @routes.post("/corrections")
-    def correct(number: int, given: Annotated[dict[str, Any], Body()]) -> dict[str, Any]:
-        done = desk.clip(number).correct(given)
-        return {"object": getattr(done, "into", getattr(done, "object", None))}
+    def correct(index: int, fields: Annotated[dict[str, Any], Body()]) -> dict[str, Any]:
+        correction = session.clip(index).correct(fields)
+        return {"object": getattr(correction, "into", getattr(correction, "object", None))}
 
     @routes.post("/undo")
-    def undo(number: int) -> bool:
-        return desk.clip(number).undo()
+    def undo(index: int) -> bool:
+        return session.clip(index).undo()
 
     @routes.post("/redo")
-    def redo(number: int) -> bool:
-        return desk.clip(number).redo()
+    def redo(index: int) -> bool:
+        return session.clip(index).redo()
 
     @routes.post("/save")
-    def save(number: int) -> None:
-        desk.save(number)
+    def save(index: int) -> None:
+        session.save(index)
 
     @routes.post("/copy")
-    def copy(number: int) -> None:
-        desk.film(number)
+    def make_proxy_video(index: int) -> None:
+        session.proxy_video(index)
 
     return routes
-
-
-async def _body(request: Request) -> bytes:
-    parts, length = [], 0
-    async for part in request.stream():
-        length += len(part)
-        if length > _MOST_BYTES:
-            raise InputError(f"more than {_MOST_BYTES >> 20} MB: expected a picture of one frame")
-        parts.append(part)
-    return b"".join(parts)

@@ -1,4 +1,4 @@
-"""The server of the review page: on loopback, with a secret in its address that is another one each time."""
+"""The server of the review page. It listens on loopback, and its address contains a new secret token on each start."""
 
 from __future__ import annotations
 
@@ -16,39 +16,45 @@ from pipelines.review._app import build_app
 from pipelines.review._guard import Guard
 from tasks.compute import share_free_memory
 from tasks.errors import ServiceError
-from tasks.review import Desk
+from tasks.review import ReviewSession
 
 _LOOPBACK = "127.0.0.1"
 
 
 @dataclass(frozen=True)
 class ReviewPage:
-    """A page that is served, and the clips that it shows."""
+    """The address of a running review page, and its session."""
 
     address: str
-    desk: Desk
+    session: ReviewSession
 
 
 @contextmanager
 def review_page(folder: Path, first: Sequence[str] = (), *, port: int = 0) -> Iterator[ReviewPage]:
-    """Serve the page for the results in a folder; at the end of the block, what is being saved is waited for.
+    """Serve the review page during the block; on exit, wait for saves in progress.
 
-    first: names of clips that come before the others. port: 0 takes any that is free.
-    Raises InputError for a folder without results, ServiceError when the port is taken.
+    Args:
+        folder: The output folder of ``gwm segment``.
+        first: Names of clips to list before the others.
+        port: 0 picks a free port.
+
+    Raises:
+        InputError: If the folder has no results.
+        ServiceError: If the port is in use.
     """
     share_free_memory()
     token = secrets.token_urlsafe(16)
-    with Desk(folder, first) as desk, _listen(port) as listener:
-        listener.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)  # else each short answer waits for 40 ms
+    with ReviewSession(folder, first) as session, _listen(port) as listener:
+        listener.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)  # else each short response is delayed by 40 ms
         port = listener.getsockname()[1]
-        app = Guard(build_app(desk, f"/{token}"), port=port, token=token)
+        app = Guard(build_app(session, f"/{token}"), token=token)
         server = uvicorn.Server(
             uvicorn.Config(app, log_level="warning", access_log=False, lifespan="off", timeout_graceful_shutdown=1)
         )
         thread = threading.Thread(target=server.run, kwargs={"sockets": [listener]}, name="review server")
         thread.start()
         try:
-            yield ReviewPage(f"http://{_LOOPBACK}:{port}/{token}/", desk)
+            yield ReviewPage(f"http://{_LOOPBACK}:{port}/{token}/", session)
         finally:
             server.should_exit = True
             thread.join()
@@ -58,4 +64,4 @@ def _listen(port: int) -> socket.socket:
     try:
         return socket.create_server((_LOOPBACK, port))
     except OSError as error:
-        raise ServiceError(f"port {port} can not be used ({error.strerror}): name another --port, or none") from error
+        raise ServiceError(f"cannot use port {port} ({error.strerror}): choose another --port, or omit it") from error

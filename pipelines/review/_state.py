@@ -1,4 +1,4 @@
-"""What the page is told of clips, as plain values."""
+"""The JSON that the page receives. In its keys, ``doubts`` are warnings and ``share`` is progress in 0..1."""
 
 from __future__ import annotations
 
@@ -7,79 +7,80 @@ from dataclasses import asdict
 from pathlib import Path
 from typing import Any
 
-from tasks.review import Desk, Job, OpenClip, view_step
+from tasks.review import Job, OpenClip, ReviewSession, display_stride, edited_frames
 from tasks.visualisation.pictures import object_colour
 
 
-def describe_clips(desk: Desk) -> dict[str, Any]:
-    """List the clips; what was not looked through yet has no number of doubts."""
+def describe_clips(session: ReviewSession) -> dict[str, Any]:
+    """List all clips. The number of warnings is null until a clip has been measured."""
     rows = []
-    for number, name in enumerate(desk.names):
-        known = desk.glance(number)
+    for index, name in enumerate(session.names):
+        status = session.status(index)
         rows.append(
             {
                 "name": name,
-                "doubts": known and known.num_doubts,
-                "corrected": bool(known and known.is_corrected),
-                "saved": known is None or known.is_saved,
+                "doubts": status and status.num_warnings,
+                "corrected": bool(status and status.is_corrected),
+                "saved": status is None or status.is_saved,
+                "reviewed": bool(status and status.is_reviewed),
             }
         )
-    return {"folder": str(desk.folder), "clips": rows}
+    return {"folder": str(session.folder), "clips": rows}
 
 
-def describe_clip(shown: OpenClip) -> dict[str, Any]:
-    """Describe what does not change while a clip is reviewed. step: of the pixels that are sent of its masks."""
-    clip = shown.clip
+def describe_clip(opened: OpenClip) -> dict[str, Any]:
+    """Return the constant properties of a clip. ``step`` is the stride at which its id maps are sent."""
+    clip = opened.clip
     return {
         "name": clip.name,
         "source": clip.source,
         "height": clip.size[0],
         "width": clip.size[1],
-        "step": view_step(clip.size),
-        "times": shown.times,
+        "step": display_stride(clip.size),
+        "times": opened.times,
         "is_video": is_video(clip.source),
         "has_overlay": (clip.folder / "overlay.mp4").exists(),
     }
 
 
 def is_video(source: str) -> bool:
-    """Tell whether a browser may try to play the footage itself."""
-    kind = mimetypes.guess_type(source)[0] or ""
-    return kind.startswith("video/") and Path(source).is_file()
+    """Return whether the footage is a local video file, which the browser may be able to play directly."""
+    media_type = mimetypes.guess_type(source)[0] or ""
+    return media_type.startswith("video/") and Path(source).is_file()
 
 
-def describe_state(shown: OpenClip, known: int) -> dict[str, Any]:
-    """Describe a clip as it is. known: the revision that the page has; ``changed`` tells the frames since."""
-    clip, overview, search = shown.clip, shown.watch.overview, shown.search
+def describe_state(opened: OpenClip, known_revision: int) -> dict[str, Any]:
+    """Return the whole state of a clip; ``changed`` lists the frames that changed since ``known_revision``."""
+    clip, worker = opened.clip, opened.worker
+    is_busy = bool(worker and worker.is_busy)  # read first: if it is false, the revision below is the final one
+    revision, corrections, undone, overview = clip.revision, clip.corrections, clip.last_undone, opened.monitor.overview
+    frames = edited_frames(corrections)
     return {
-        "revision": clip.revision,
-        "changed": clip.changed_since(known),
+        "revision": revision,
+        "changed": clip.changed_since(known_revision),
         "objects": [
-            {
-                "id": number,
-                "name": name,
-                "colour": object_colour(number),
-                "spans": overview.spans.get(number, ()),
-            }
-            for number, name in shown.objects()
+            {"id": each, "name": name, "colour": object_colour(each), "spans": overview.spans.get(each, ())}
+            for each, name in opened.objects()
         ],
-        "measured": overview.share,
-        "doubts": [asdict(doubt) for doubt in overview.doubts],
-        "touched": clip.touched["touched_frames"],
-        "confirmed": clip.touched["confirmed_frames"],
-        "stage": search.stage if search else "",
-        "share": search.share if search else 0,
-        "download": search.download if search else None,
-        "busy": bool(search and search.is_busy),
-        "problem": search.problem if search else "",
-        "undo": bool(clip.corrections),
-        "redo": clip.can_redo,
+        "measured": overview.progress,
+        "doubts": [asdict(warning) for warning in overview.warnings],
+        "touched": frames["touched_frames"],
+        "confirmed": frames["confirmed_frames"],
+        "stage": worker.stage if worker else "",
+        "share": worker.progress if worker else 0,
+        "download": worker.download if worker else None,
+        "busy": is_busy,
+        "problem": worker.error if worker else "",
+        "undo": bool(corrections),
+        "redo": undone is not None,
+        "last": corrections[-1].model_dump(exclude={"points"}) if corrections else None,
+        "undone": undone.model_dump(exclude={"points"}) if undone else None,
         "saved": clip.is_saved,
         "reviewed": clip.is_reviewed,
-        "saving": _describe_job(shown.saving),
-        "copying": _describe_job(shown.filming),
+        "saving": _describe_job(opened.save_job),
+        "copying": _describe_job(opened.proxy_job),
     }
 
 
 def _describe_job(job: Job | None) -> dict[str, Any] | None:
-    return None if job is None else asdict(job)
+    return None if job is None else {"share": job.progress, "problem": job.error, "is_done": job.is_done}

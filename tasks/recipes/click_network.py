@@ -27,8 +27,8 @@ from model.methods import Things
 from tasks.errors import InputError
 from tasks.recipes._small_networks import save_network, train_network
 from tasks.recipes.data import pseudo_labelled_clips
-from tasks.review.nearby import build_network, described, inputs_of
-from tasks.review.pixels import SIZE, around
+from tasks.review.local_edits import build_network, network_inputs, roi_features
+from tasks.review.pixels import CLICK_INPUT_SIZE, click_roi
 from tasks.tracking import load_things_model
 
 _FRAMES_PER_CLIP, _CLUSTERINGS_PER_FRAME = 3, 6
@@ -82,13 +82,13 @@ def train_click_network(
 
 def _read_examples(results: Path, things: Things, random: np.random.Generator) -> Iterator[_Example]:
     for image, ids in chain.from_iterable(pseudo_labelled_clips(results, _FRAMES_PER_CLIP)):
-        roi = around(ids > 0)
-        inside = roi.cut(ids, cv2.INTER_NEAREST)
+        roi = click_roi(ids > 0)
+        inside = roi.click_input(ids, cv2.INTER_NEAREST)
         if _MIN_MASK_PIXELS < np.count_nonzero(inside) < _MAX_MASK_FRACTION * inside.size:
-            features, objectness = described(things, image, roi)
+            features, objectness = roi_features(things, image, roi)
             counts = random.integers(5, 24, _CLUSTERINGS_PER_FRAME)
             yield _Example(
-                image=torch.from_numpy(roi.cut(image)).permute(2, 0, 1).float(),
+                image=torch.from_numpy(roi.click_input(image)).permute(2, 0, 1).float(),
                 ids=inside,
                 features=features,
                 objectness=objectness,
@@ -102,7 +102,7 @@ def _cluster(features: Float[Tensor, "c r k"], count: int, random: np.random.Gen
     patches = centred.flatten(1).T
     labels = k_means(patches, count, num_starts=1, max_iterations=5, seed=int(random.integers(2**31)))
     centres = F.normalize(torch.zeros(count, len(features)).index_add_(0, labels, patches), dim=1)
-    similarity = F.interpolate(torch.einsum("crk,nc->nrk", centred, centres)[None], SIZE, mode="bilinear")
+    similarity = F.interpolate(torch.einsum("crk,nc->nrk", centred, centres)[None], CLICK_INPUT_SIZE, mode="bilinear")
     return similarity[0].argmax(0).numpy().astype(np.uint8)
 
 
@@ -121,7 +121,7 @@ def _corrupt(example: _Example, random: np.random.Generator) -> Bool[np.ndarray,
         side = 2 * int(random.integers(1, 6 if error == "boundary" else 3)) + 1
         morphology = cv2.dilate if random.random() < 0.5 else cv2.erode
         shifted = morphology(mask.astype(np.uint8), np.ones((side, side), np.uint8)) > 0
-        noise = cv2.GaussianBlur(random.random(SIZE, np.float32), (0, 0), 15)
+        noise = cv2.GaussianBlur(random.random(CLICK_INPUT_SIZE, np.float32), (0, 0), 15)
         mask = np.where(noise > np.median(noise), shifted, mask)
     return mask
 
@@ -159,7 +159,7 @@ def _draw_sample(
         row, column = candidates[random.integers(len(candidates))].tolist()
         adds, has_features = not mask[row, column], random.random() > _FEATURE_DROPOUT
         jittered = (example.image - 118) * random.uniform(0.7, 1.3) + 118 + random.uniform(-25, 25)
-        inputs = inputs_of(
+        inputs = network_inputs(
             jittered.clamp(0, 255),
             torch.from_numpy(mask != adds),
             (column, row),

@@ -24,8 +24,8 @@ from model.video import InstanceEmbedding
 from tasks.errors import InputError
 from tasks.recipes._small_networks import save_network, train_network
 from tasks.recipes.data import LabelledFrame, pseudo_labelled_clips
-from tasks.review.nearby import described
-from tasks.review.pixels import around
+from tasks.review.local_edits import roi_features
+from tasks.review.pixels import click_roi
 
 _FRAMES_PER_CLIP = 4
 _PATCHES_PER_EXAMPLE = 128
@@ -94,9 +94,9 @@ def _sample_patches(frames: Sequence[LabelledFrame], things: Things) -> Patches:
     """Draw patches that lie on objects. Features come from the ROI around the objects, as in inference."""
     features, labels = [], []
     for image, ids in frames:
-        roi = around(ids > 0)
-        grid, _ = described(things, image, roi)
-        one_hot = F.one_hot(torch.from_numpy(roi.part(ids)).long()).movedim(-1, 0).float()
+        roi = click_roi(ids > 0)
+        grid, _ = roi_features(things, image, roi)
+        one_hot = F.one_hot(torch.from_numpy(roi.crop(ids)).long()).movedim(-1, 0).float()
         coverage, label = F.adaptive_avg_pool2d(one_hot[1:], grid.shape[1:]).max(0)
         inside = coverage >= _MIN_COVERAGE * coverage.max()
         features.append(grid.movedim(0, -1)[inside])

@@ -1,14 +1,22 @@
-"""Corrections of masks by a person: what they mean in the whole clip, and results that have them.
+"""Interactive mask correction: interpret clicks and strokes, propagate them through a clip, and save the result.
 
-Masks are a function of what was found and of the corrections, which are kept beside them::
+The corrected masks are a pure function of the predicted masks and the corrections, which are stored beside them::
 
-    out/<clip>/corrections.json   what was done, in order
-    out/<clip>/corrections/       the pixels that each click and stroke changed
-    out/<clip>/found/             the ids of the objects as they were found
+    out/<clip>/corrections.json   the corrections, in order
+    out/<clip>/corrections/       the masks that each click or stroke produced
+    out/<clip>/found/             the predicted id maps, before any correction
+
+Subpackages, each of which may import those above it::
+
+    pixels/        mask geometry, ROIs, packed masks, propagation by optical flow
+    corrections/   corrections as data, their storage, and how they apply to a frame
+    local_edits/   brush strokes and label-free clicks, which change only nearby pixels
+    prompted/      clicks that prompt SAM 2, and tracking of the prompted mask
+    session/       open clips and their background threads
 """
 
-from tasks.review.desk import Desk, Job, OpenClip
-from tasks.review.nearby import ClipLook
-from tasks.review.pixels import pack_runs, view_step
+from tasks.review.corrections import edited_frames
+from tasks.review.pixels import display_stride, encode_runs
+from tasks.review.session import Job, OpenClip, ReviewSession
 
-__all__ = ["ClipLook", "Desk", "Job", "OpenClip", "pack_runs", "view_step"]
+__all__ = ["Job", "OpenClip", "ReviewSession", "display_stride", "edited_frames", "encode_runs"]

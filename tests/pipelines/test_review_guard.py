@@ -1,4 +1,4 @@
-"""Who may ask the review page's server: nobody but the page itself, and for nothing outside of the clips."""
+"""The review server admits only its own page, and serves nothing but the page and the clips."""
 
 from __future__ import annotations
 
@@ -58,10 +58,22 @@ def test_other_hosts_secrets_and_pages_are_refused(shown: ReviewPage) -> None:
     assert ask(shown, "clips", Origin="http://evil.example")[0] == 403
     for path in ("/", "/clips", "/secret/clips", "//clips"):
         status, said, _ = ask(shown, path)
-        assert (status, said) == (403, b"open the whole address that gwm review printed\n")
+        assert (status, b"Open the full address that gwm review printed" in said) == (403, True)
     assert ask(shown, "clips/0/undo", "POST")[0] == 403
     assert ask(shown, "clips/0/undo", "POST", Origin="null")[0] == 403
     assert ask(shown, "clips/0/undo", "POST", Origin=own(shown))[0] == 200
+
+
+def test_a_forwarded_port_is_admitted_but_no_other_host_or_origin(shown: ReviewPage) -> None:
+    for host in ("127.0.0.1:9000", "localhost:9000", "[::1]:9000", "localhost"):
+        assert ask(shown, "clips/0/undo", "POST", Host=host, Origin=f"http://{host}")[0] == 200
+        assert ask(shown, "/wrong/clips", Host=host)[0] == 403
+    for host in ("evil.example:9000", "localhost.evil.example", "127.0.0.1.evil.example", "localhost:1@evil", ""):
+        status, said, _ = ask(shown, "clips", Host=host, Origin=f"http://{host}")
+        assert (status, b"ssh -L" in said) == (403, True)
+    for origin in ("http://localhost:9001", own(shown), "null"):  # another local server is another site
+        status, said, _ = ask(shown, "clips/0/undo", "POST", Host="localhost:9000", Origin=origin)
+        assert (status, b"Cross-site request refused" in said) == (403, True)
 
 
 @pytest.mark.parametrize("path", ["../_app.py", "..%2f_app.py", "%2e%2e/_app.py", "clips/0/..%2fresult.mp4"])
@@ -79,19 +91,19 @@ def test_a_source_that_is_no_video_is_not_sent(tmp_path: Path) -> None:
     (out / "fox/result.json").write_text(json.dumps({**record, "source": str(tmp_path / "secret.txt")}))
     with review_page(out) as shown:
         status, said, _ = ask(shown, "clips/0/source.mp4")
-    assert (status, b"is no video on this machine" in said) == (400, True)
+    assert (status, b"is not a video file on this machine" in said) == (400, True)
 
 
 @pytest.mark.parametrize(
     ("path", "sent", "message"),
     [
         ("clips/7/corrections", {"do": "delete", "object": 1}, "there are clips 0 to 0"),
-        ("clips/0/corrections", {"do": "delete", "object": 999}, "no correction: delete.object"),
+        ("clips/0/corrections", {"do": "delete", "object": 999}, "invalid correction: delete.object"),
         ("clips/0/corrections", {"do": "confirm", "frame": 99}, "has frames 0 to 3"),
         ("clips/0/corrections", {"do": "stroke", "frame": 99, "points": [[1, 1]], "radius": 3}, "has frames 0 to 3"),
-        ("clips/0/corrections", {"do": "click", "frame": 0, "x": 1, "y": 1, "object": 1}, "needs the picture"),
-        ("clips/0/click?frame=0&x=5&y=5", "no picture", "the picture"),
-        ("clips/0/click?frame=0&x=9&y=5", "no picture", "the picture"),
+        ("clips/0/corrections", {"do": "click", "frame": 0, "x": 1, "y": 1, "object": 1}, "needs the image"),
+        ("clips/0/click?frame=0&x=5&y=5", "no picture", "the frame image"),
+        ("clips/0/click?frame=0&x=9&y=5", "no picture", "the frame image"),
     ],
 )
 def test_bad_requests_are_explained(shown: ReviewPage, path: str, sent: object, message: str) -> None:
@@ -105,10 +117,10 @@ def test_a_folder_without_results_and_a_taken_port_are_explained(shown: ReviewPa
     result = CliRunner().invoke(app, ["review", str(tmp_path), "--no-browser"])
     assert result.exit_code == 1
     assert "has no results of gwm segment: run" in result.stderr
-    result = CliRunner().invoke(app, ["review", str(shown.desk.folder / "fox/overlay.mp4"), "--no-browser"])
-    assert "overlay.mp4 --review` makes its masks" in result.stderr
-    taken = review_page(shown.desk.folder, port=int(urlsplit(shown.address).port or 0))
-    with pytest.raises(ServiceError, match="name another --port"), taken:
+    result = CliRunner().invoke(app, ["review", str(shown.session.folder / "fox/overlay.mp4"), "--no-browser"])
+    assert "overlay.mp4 --review` segments it" in result.stderr
+    taken = review_page(shown.session.folder, port=int(urlsplit(shown.address).port or 0))
+    with pytest.raises(ServiceError, match="choose another --port"), taken:
         pass
 
 
@@ -118,8 +130,8 @@ def test_the_command_prints_the_address_and_ends_with_ctrl_c(
     def interrupted() -> None:
         raise KeyboardInterrupt
 
-    monkeypatch.setattr("pipelines.commands.review.wait_for_ever", interrupted)
-    for folder in (shown.desk.folder, shown.desk.folder / "fox"):
+    monkeypatch.setattr("pipelines.commands.review.wait_for_interrupt", interrupted)
+    for folder in (shown.session.folder, shown.session.folder / "fox"):
         result = CliRunner().invoke(app, ["review", str(folder), "--no-browser"])
         assert result.exit_code == 0, result.output
         assert result.output.startswith("review at http://127.0.0.1:")

@@ -6,6 +6,7 @@ from collections.abc import Iterator, Sequence
 from contextlib import contextmanager
 from itertools import pairwise
 from pathlib import Path
+from urllib.parse import urlencode
 
 import numpy as np
 import pytest
@@ -57,7 +58,7 @@ def served(page: Page, results: Path, first: Sequence[str] = ()) -> Iterator[Rev
 
 def show(page: Page, address: str) -> None:
     page.goto(address)
-    until(page, "document.querySelector('#film').readyState >= 2 && document.querySelector('#tracks .chip')")
+    until(page, "document.querySelector('#video').readyState >= 2 && document.querySelector('#tracks .chip')")
 
 
 def go_to(page: Page, frame: int) -> None:
@@ -89,27 +90,27 @@ def test_a_click_marks_what_is_missing_in_the_whole_clip(
 ) -> None:
     if by == "outline":
         request.getfixturevalue("sam2_weights")
-        monkeypatch.setattr("tasks.review.outlines._follow._KEY_FRAMES", 3)
+        monkeypatch.setattr("tasks.review.prompted._tracker._NUM_KEYFRAMES", 3)
     _, red, blue = pictures(NUM_FRAMES)
     assert overlap(masks(results), red) > 0.95
     left, top = blue_square(5)
     with served(page, results) as shown:
         show(page, shown.address)
         page.keyboard.press("Space")
-        until(page, "document.querySelector('#film').currentTime > 0.2")
+        until(page, "document.querySelector('#video').currentTime > 0.2")
         page.keyboard.press("Space")
         go_to(page, 5)
         with page.expect_response("**/expect?frame=5&*", timeout=120_000):  # the server looks before the click
             page.hover("#picture")
         click(page, left + BLUE_SIDE / 2, top + BLUE_SIDE / 2)
-        until(page, "document.querySelector('#told').textContent === 'Marked as object 2, in all frames'")
+        until(page, "document.querySelector('#status').textContent === 'Marked object 2; propagation finished'")
         save(page)
-        assert [each.do for each in shown.desk.clip(0).clip.corrections] == [by]
+        assert [each.do for each in shown.session.clip(0).clip.corrections] == [by]
         found = masks(results)
         assert all(overlap(found[at], red[at] | blue[at]) > 0.8 for at in range(NUM_FRAMES))
         page.keyboard.press("Control+z")
         until(page, "document.querySelector('#save').textContent === 'Save'")
-    assert shown.desk.unsaved() == ["fox"]
+    assert shown.session.unsaved() == ["fox"]
     with served(page, results) as shown:  # a stopped server goes on where it was
         show(page, shown.address)
         assert page.inner_text("#save") == "Save"
@@ -137,9 +138,9 @@ def test_a_brush_draws_where_the_hand_is_and_objects_are_joined(page: Page, resu
         page.mouse.move(box["x"] + 120 * scale, box["y"] + 130 * scale, steps=8)
         page.mouse.up()
         until(page, "document.querySelectorAll('#tracks .chip').length === 2")
-        until(page, "document.querySelector('#told').textContent === 'Marked as object 2, in all frames'")
+        until(page, "document.querySelector('#status').textContent === 'Marked object 2; propagation finished'")
         page.keyboard.press("2")
-        page.get_by_text("Join with").click()
+        page.get_by_text("Merge into").click()
         page.locator("#tracks .chip").first.click()
         until(page, "document.querySelectorAll('#tracks .chip').length === 1")
         page.keyboard.press("Control+z")
@@ -168,8 +169,66 @@ def test_names_are_text_and_clips_follow_one_another(page: Page, results: Path, 
         assert page.locator("img").count() == 0
 
 
+def shows(page: Page, selector: str, text: str) -> None:
+    until(page, f"document.querySelector({selector!r})?.textContent === {text!r}")
+
+
+def test_every_text_follows_the_state_and_the_url_names_clip_and_frame(
+    page: Page, results: Path, tmp_path: Path
+) -> None:
+    segmented([write_video(tmp_path / "owl & co.mp4", NUM_FRAMES)], results)
+    with served(page, results) as shown:
+        name = shown.session.names[1]
+        show(page, f"{shown.address}#{urlencode({'clip': name, 'frame': 8})}")
+        until(page, "document.querySelector('#masks').dataset.frame === '8'")
+        page.keyboard.press("1")
+        page.get_by_text("Split at this frame").click()
+        shows(page, "#status", "Split object 1 at frame 8")
+        shows(page, "#tracks .top .label", "1 warning")
+        assert page.text_content("#clips option:checked") == f"{name} · 1 warning · not saved"
+        page.keyboard.press("n")
+        until(page, "document.querySelector('#warning').textContent.startsWith('Warning: object')")
+        go_to(page, 5)
+        assert page.is_hidden("#warning")
+
+        until(page, "location.hash.endsWith('&frame=5')")
+        page.reload()
+        until(page, "document.querySelector('#masks').dataset.frame === '5'")
+        assert page.input_value("#clips") == "1"
+        page.keyboard.press("2")
+        page.keyboard.press("Control+z")
+        shows(page, "#status", "Undone: split object 1 at frame 8")
+        shows(page, "#tracks .top .label", "no warnings")
+        assert page.text_content("#clips option:checked") == name
+        until(page, "!document.querySelector('#hint').textContent.includes('object 2')")  # it no longer exists
+
+        page.keyboard.press("Enter")
+        shows(page, "#lock", "Frame locked")
+        page.evaluate("location.hash = 'clip=fox&frame=999'")
+        until(page, f"location.hash === '#clip=fox&frame={NUM_FRAMES - 1}'")
+        shows(page, "#lock", "Lock frame")
+        assert (page.inner_text("#status"), page.inner_text("#save")) == ("", "Mark clip as reviewed")
+        page.evaluate("location.hash = 'clip=wolf'")
+        until(page, "document.querySelector('#status').textContent.includes('no clip named “wolf”')")
+
+
+def test_masks_are_not_red_on_red_footage(page: Page, tmp_path: Path) -> None:
+    frames, red, _ = pictures(2)
+    for name, background in (("grey", (90, 90, 90)), ("red", (150, 110, 100))):
+        with VideoWriter(tmp_path / f"{name}.mp4", fps=24) as writer:
+            for frame, square in zip(frames, red, strict=True):
+                writer.write(np.where(square[..., None], frame, np.array(background, np.uint8)))
+    colour = "document.querySelector('#tracks .chip').style.background"
+    with served(page, segmented([tmp_path / "grey.mp4", tmp_path / "red.mp4"], tmp_path / "out")) as shown:
+        show(page, shown.address)
+        go_to(page, 1)
+        assert page.evaluate(colour) == "rgb(255, 72, 58)"
+        page.keyboard.press("PageDown")
+        until(page, f"{colour}.startsWith('rgb(58,')")
+
+
 READ_NUMBERS = """async ([address, times]) => {
-  const { Film } = await import("./film.js");
+  const { Player } = await import("./player.js");
   const video = document.createElement("video");
   const context = new OffscreenCanvas(64, 16).getContext("2d", { willReadFrequently: true });
   const shown = [];
@@ -180,18 +239,18 @@ READ_NUMBERS = """async ([address, times]) => {
     shown.push([frame, bits.reduce((sum, bit, at) => sum + bit * 2 ** at, 0)]);
     next?.();
   };
-  const film = new Film(video, read, () => shown.push("fault"));
+  const player = new Player(video, read, () => shown.push("fault"));
   video.muted = true;
-  film.clear(times);
-  film.open(address, 0);
+  player.reset(times);
+  player.open(address, 0);
   await new Promise((done) => { next = done; });
   for (const frame of [1, 2, 3, 17, 16, 15, 39, 0, 38, 20]) {
-    film.show(frame);
+    player.seek(frame);
     await new Promise((done) => { next = done; });
   }
   const ended = new Promise((done) => video.addEventListener("ended", done));
-  film.show(0);
-  film.play();
+  player.seek(0);
+  player.togglePlay();
   await ended;
   return shown;
 }"""
@@ -210,11 +269,11 @@ def test_the_browser_and_the_masks_mean_the_same_frame(page: Page, tmp_path: Pat
         until(page, "fetch('clips/0/state').then((it) => it.json()).then((it) => it.copying.is_done)")
         known = page.evaluate("fetch('clips/0').then((it) => it.json()).then((it) => it.times)")
         np.testing.assert_allclose(known, times, atol=0.0012)  # a clock in milliseconds
-        for film in ("source", "copy", "overlay"):
-            seen = page.evaluate(READ_NUMBERS, [f"clips/0/{film}.mp4", known])
+        for kind in ("source", "copy", "overlay"):
+            seen = page.evaluate(READ_NUMBERS, [f"clips/0/{kind}.mp4", known])
             stepped, played = seen[:11], seen[11:]
-            assert all(frame == number for frame, number in stepped), film
+            assert all(frame == number for frame, number in stepped), kind
             assert len(played) > 1
-            assert all(  # the film goes on while its picture is read
+            assert all(  # the video plays on while its picture is read
                 frame <= number <= later for (frame, number), (later, _) in pairwise([*played[1:], (39, 39)])
-            ), film
+            ), kind

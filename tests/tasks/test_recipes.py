@@ -22,7 +22,7 @@ from tasks.recipes.click_network import train_click_network
 from tasks.recipes.data import verify_clips
 from tasks.recipes.motion_model import Stage, train_motion_model
 from tasks.recipes.object_features import composite, train_object_features
-from tasks.review.nearby import build_network
+from tasks.review.local_edits import build_network
 from tasks.settings import Settings
 from tasks.storage import location
 from tasks.tracking import load_model

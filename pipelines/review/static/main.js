@@ -1,291 +1,324 @@
-// The page: which clip is shown, what a person does, and what the server says about it.
+// The review page. The server's state of the clip and a few local choices live in `view`; render() derives the whole
+// page and its URL from them. Actions change `view` or post to the server, and never write to the page themselves.
 
-import { Aim } from "./aim.js";
-import { Film } from "./film.js";
-import { Hand } from "./hand.js";
+import { Clicks } from "./clicks.js";
+import { chooseRotation, rotateHue } from "./colours.js";
 import { listenToKeys } from "./keys.js";
-import { Masks } from "./masks.js";
+import { Masks, PENDING } from "./masks.js";
+import { Player } from "./player.js";
+import { Pointer } from "./pointer.js";
 import { get, post } from "./server.js";
+import { errorText, hintText, menuText, NEW, saveText, statusText, warningText } from "./texts.js";
 import { Tracks } from "./tracks.js";
 
-const at = (id) => document.getElementById(id);
-const [BUSY, IDLE] = [300, 1500]; // milliseconds between two questions to the server
-const BLOCK = 24; // frames whose masks are fetched together
-const HINT = "Click on what is missing, or on what is too much";
-const NEW = 0; // what the next click or stroke marks is a new object
+const byId = (id) => document.getElementById(id);
+const [BUSY_POLL, IDLE_POLL] = [300, 1500]; // milliseconds
+const BATCH = 24; // frames whose masks are fetched in one request
 
-const clips = { list: [], number: 0 };
-const clip = { path: "", state: null, hidden: new Set(), chosen: null, seen: new Set(), playing: "", isHidden: false };
-
-const masks = new Masks(at("masks"), (frames) => { if (frames.includes(film.frame)) draw(film.frame); });
-const film = new Film(at("film"), draw, playOther);
-const tracks = new Tracks(at("tracks"), {
-  choose, go: (frame) => { film.video.pause(); film.show(frame); }, hide,
-  name: (object, name) => correct({ do: "name", object, name }),
-  join: (object) => { clip.joining = object; tell("Now click on the object that it belongs to, or press Escape"); },
-  part: (object) => correct({ do: "part", object, frame: film.now }),
-  delete: remove,
+const forNewClip = () => ({
+  state: null, // as the server last described the clip
+  selected: null, merging: null, hidden: new Set(), // object ids
+  visited: new Set(), // frames whose warnings "Next warning" has shown
+  source: "", // the video that is playing: "source", "copy" (the proxy video) or "overlay"
+  rotation: null, // of the hues of the masks
+  notice: null, playError: "",
 });
-const hand = new Hand(at("picture"), at("tip"), masks, {
-  near: () => attempt(() => post(`${clip.path}/prepare`)), // whoever points at the picture may correct it soon
-  aim: () => aim.soon(),
-  wait: () => tell("This clip can be corrected as soon as there is a copy that this browser can play"),
-  click: (x, y) => attempt(() => click(x, y)),
-  begin: (erases, [x, y]) => { film.video.pause(); return erases ? 0 : clip.chosen || (clip.chosen === null && masks.at(x, y)) || 255; },
-  stroke: (points, radius, erases) => stroke(points, radius, erases),
-});
-const aim = new Aim(film, hand, clip);
+const view = { clips: [], index: 0, path: "", about: null, masksHidden: false, error: "", pollError: "", ...forNewClip() };
+const finishedClips = new Set(); // whose warnings have all been shown
+const latest = { open: 0, refresh: 0, applied: 0, timer: 0, hash: "" }; // the counters identify outdated responses
 
-function tell(text, isError = false) {
-  at("told").textContent = text.charAt(0).toUpperCase() + text.slice(1);
-  at("told").classList.toggle("error", isError);
-}
+const masks = new Masks(byId("masks"), (frames) => { if (frames.includes(player.frame)) renderFrame(); });
+const player = new Player(byId("video"), onFrame, playFallback);
+const tracks = new Tracks(byId("tracks"), {
+  select: (id) => act(() => select(id)),
+  seek: (frame) => act(() => seek(frame)),
+  hide: (id) => act(() => view.hidden.delete(id) || view.hidden.add(id)),
+  name: (object, name) => act(() => correct({ do: "name", object, name })),
+  merge: (object) => act(() => { view.merging = object; }),
+  split: (object) => act(() => correct({ do: "part", object, frame: player.current })),
+  delete: (object) => act(() => correct({ do: "delete", object })),
+});
+const pointer = new Pointer(byId("picture"), byId("brush"), masks, {
+  enter: () => attempt(() => post(`${view.path}/prepare`)), // load the networks now: an edit may follow
+  hover: () => clicks.schedulePrefetch(),
+  click: (x, y) => act(() => click(x, y)),
+  beginStroke: (erases, [x, y]) => {
+    player.video.pause();
+    return erases ? 0 : view.selected || (view.selected === null && masks.at(x, y)) || PENDING;
+  },
+  stroke: (points, radius, erases) => act(() => stroke(points, radius, erases)),
+});
+const clicks = new Clicks(player, pointer, view);
 
 async function attempt(work) {
-  try { return await work(); } catch (error) { tell(error.message, true); return undefined; }
+  try { await work(); } catch (error) { view.error = error.message; renderTexts(); }
 }
 
-// What is shown
-
-function draw(frame) {
-  if (!clip.state) return;
-  const isThere = !clip.isHidden && clip.playing !== "overlay" && masks.show(frame);
-  if (!isThere) masks.clear();
-  const start = frame - (frame % BLOCK);
-  if (!masks.has(frame)) attempt(() => masks.load(frame, 1)); // first what is looked at; once it is there, those around it
-  else if (film.video.paused && (clip.state.undo || clip.state.redo)) attempt(() => masks.load(Math.max(0, frame - 1), 3)); // clicks go first
-  else for (const ahead of film.video.paused ? [0] : [0, 1, 2]) attempt(() => masks.load(start + ahead * BLOCK, BLOCK));
-  tracks.move(frame);
-  aim.soon();
-  at("time").textContent = `${film.times[frame].toFixed(2)} s · frame ${frame} of ${film.times.length}`;
+// Run a user action, which also dismisses the message of the previous one.
+async function act(work) {
+  Object.assign(view, { error: "", notice: null });
+  await attempt(work);
+  render();
 }
 
-function redraw() {
-  masks.colour(clip.state.objects, clip.hidden, clip.chosen);
-  tracks.update({ ...clip, count: film.times.length });
-  draw(film.frame);
+function notify(text) { view.notice = { text, frame: player.current, revision: view.state.revision }; }
+
+// Rendering
+
+function setText(element, text) {
+  if (element.textContent !== text) element.textContent = text;
 }
 
-async function open(number, wantsDoubt = false) {
-  const path = `clips/${number}`;
-  const about = await get(path);
-  clips.number = number;
-  Object.assign(clip, { path, about, state: null, hidden: new Set(), chosen: null, seen: new Set(), joining: null, marked: "", wantsDoubt });
+function render() {
+  const { state } = view;
+  renderMenu();
+  for (const id of ["undo", "redo"]) byId(id).disabled = !state?.[id];
+  byId("save").disabled = !state || (state.saved && state.reviewed) || state.saving?.is_done === false;
+  if (!state) { renderTexts(); return; }
+  setText(byId("save"), saveText(state));
+  byId("save").classList.toggle("main", !state.saved);
+  const objects = state.objects.map((each) => ({ ...each, colour: rotateHue(each.colour, view.rotation) }));
+  masks.setColours(objects, view.hidden, view.selected);
+  tracks.update({ ...state, objects }, view, player.times.length);
+  renderFrame();
+  renderUrl();
+}
+
+function renderMenu() {
+  const menu = byId("clips");
+  if (!menu.length) menu.replaceChildren(...view.clips.map((each, index) => new Option("", index)));
+  view.clips.forEach((each, index) => setText(menu.options[index], menuText(each, index === view.index && view.state)));
+  if (menu.selectedIndex !== view.index && !menu.matches(":focus")) menu.selectedIndex = view.index;
+}
+
+function renderTexts() {
+  const { frame } = player;
+  const error = errorText(view);
+  const status = error || statusText(view, player.current);
+  setText(byId("status"), status.charAt(0).toUpperCase() + status.slice(1));
+  byId("status").classList.toggle("error", Boolean(error));
+  setText(byId("hint"), hintText(view, pointer));
+  setText(byId("warning"), warningText(view, frame));
+  byId("warning").hidden = !byId("warning").textContent;
+  byId("lock").disabled = Boolean(view.state?.confirmed.includes(frame));
+  setText(byId("lock"), byId("lock").disabled ? "Frame locked" : "Lock frame");
+}
+
+function renderFrame() {
+  const { state } = view;
+  const { frame, times, video } = player;
+  if (!state) return;
+  if (pointer.points) return; // redrawing would erase the preview of the stroke
+  if (view.masksHidden || view.source === "overlay" || !masks.show(frame)) masks.clear();
+  const load = (first, count) => masks.load(first, count).catch((error) => { view.pollError = error.message; });
+  if (!masks.has(frame)) load(frame, 1); // the visible frame first; its neighbours follow once it has arrived
+  else if (video.paused && (state.undo || state.redo)) load(Math.max(0, frame - 1), 3); // leave the server free for clicks
+  else for (const ahead of video.paused ? [0] : [0, 1, 2]) load(frame - (frame % BATCH) + ahead * BATCH, BATCH);
+  tracks.movePlayhead(frame);
+  clicks.schedulePrefetch();
+  setText(byId("time"), `${times[frame].toFixed(2)} s · frame ${frame} of ${times.length}`);
+  renderTexts();
+}
+
+function renderUrl() {
+  const hash = `#${new URLSearchParams({ clip: view.about.name, frame: player.current })}`;
+  if (hash === location.hash || location.hash !== latest.hash) return; // a URL that the user has just entered is read first
+  try { history.replaceState(null, "", hash); } catch { /* browsers limit the rate; the next poll tries again */ }
+  latest.hash = location.hash;
+}
+
+function onFrame() {
+  if (!view.state) return;
+  if (view.rotation === null && pointer.isReady) {
+    const colours = view.state.objects.slice(0, 3).map((each) => each.colour);
+    view.rotation = chooseRotation(player.video, colours.length ? colours : [[255, 0, 0]]); // the first object is red
+    render();
+  } else renderFrame();
+}
+
+// Loading
+
+async function openClip(index, frame = 0) {
+  const request = ++latest.open;
+  const path = `clips/${index}`;
+  const [about, state] = await Promise.all([get(path), get(`${path}/state`)]);
+  if (request !== latest.open) return;
+  latest.applied = ++latest.refresh;
+  Object.assign(view, forNewClip(), { index, path, about, state });
   document.title = `${about.name} · Review`;
-  at("picture").style.setProperty("--aspect", about.width / about.height);
-  film.clear(about.times);
+  byId("clips").selectedIndex = index;
+  byId("picture").style.setProperty("--aspect", about.width / about.height);
+  player.reset(about.times, frame);
   masks.open(path, about);
-  hand.open(about);
-  play(about.is_video ? "source" : "");
-  if (!about.is_video) playOther();
-  tell(HINT);
-  await refresh();
+  pointer.open(about);
+  if (about.is_video) play("source"); else playFallback();
+  await Promise.all([refresh(), refreshClips()]);
 }
 
-// The footage itself is played where the browser can, at once; else what was found is, while a copy is made of it.
-function play(what) {
-  clip.playing = what;
-  hand.isReady = what === "source" || what === "copy";
-  const goesOn = !film.video.paused;
-  if (what) film.open(`${clip.path}/${what}.mp4`, film.now);
-  if (what && goesOn) film.video.play().catch(() => {});
+async function openUrl() {
+  latest.hash = location.hash;
+  const wanted = new URLSearchParams(location.hash.slice(1));
+  const index = view.clips.findIndex((each) => each.name === wanted.get("clip"));
+  const frame = Number.parseInt(wanted.get("frame"), 10) || 0;
+  if (index === view.index && view.state) seek(frame);
+  else await openClip(Math.max(0, index), index < 0 ? 0 : frame);
+  if (index < 0 && wanted.has("clip")) view.error = `This folder has no clip named “${wanted.get("clip")}”; showing the first clip`;
 }
 
-function playOther() {
-  if (clip.playing === "overlay" || clip.playing === "copy") { tell("This browser can not play H.264: try another one", true); return; }
-  attempt(() => post(`${clip.path}/copy`));
-  play(clip.about.has_overlay ? "overlay" : "");
+function play(source) {
+  const wasPlaying = !player.video.paused;
+  view.source = source;
+  pointer.isReady = source === "source" || source === "copy";
+  if (source) player.open(`${view.path}/${source}.mp4`, player.current);
+  if (source && wasPlaying) player.video.play().catch(() => {});
 }
 
-function showState() {
-  const { state } = clip;
-  at("undo").disabled = !state.undo;
-  at("redo").disabled = !state.redo;
-  const isSaving = state.saving && !state.saving.is_done;
-  at("save").disabled = (state.saved && state.reviewed) || isSaving;
-  at("save").classList.toggle("main", !state.saved);
-  at("save").textContent = isSaving ? `Saving ${Math.floor(100 * state.saving.share)} %`
-    : !state.saved ? "Save" : state.reviewed ? "Saved" : "Clip is right";
-  if (clip.marked) {
-    const share = `${Math.floor(100 * state.share)} %${state.stage === "prepare" ? " of a first look at the clip" : ""}`;
-    tell(state.busy ? `${clip.marked}; looking for it in all frames: ${share}` : `${clip.marked}, in all frames`);
-    if (!state.busy) clip.marked = "";
+// The browser cannot play the footage: show the overlay video while the server makes a proxy video.
+function playFallback() {
+  if (view.source === "overlay" || view.source === "copy") view.playError = "This browser cannot play H.264 video: use another browser";
+  else {
+    attempt(() => post(`${view.path}/copy`));
+    play(view.about.has_overlay ? "overlay" : "");
   }
-  if (state.download !== null) tell(`Downloading the network that reads clicks, once: ${Math.floor(100 * state.download)} %`);
-  else if (at("told").textContent.startsWith("Downloading")) tell(HINT);
-  const problem = state.problem || state.saving?.problem || state.copying?.problem;
-  if (problem) tell(problem, true);
-  if (state.copying && !state.copying.is_done) tell(`Making a copy that this browser can play: ${Math.floor(100 * state.copying.share)} %`);
-  if (state.copying?.is_done && !problem && !hand.isReady) { play("copy"); tell(HINT); }
+  renderTexts();
 }
 
 async function refresh() {
-  const { path } = clip;
-  const state = await get(`${path}/state`, { known: clip.state?.revision ?? 0 });
-  if (path !== clip.path) return;
-  if (clip.state) state.changed.forEach(([first, last]) => masks.forget(first, last));
-  clip.state = state;
-  showState();
-  redraw();
-  if (clip.wantsDoubt && state.measured === 1) { clip.wantsDoubt = false; attempt(nextDoubt); }
+  const request = ++latest.refresh;
+  const state = await get(`${view.path}/state`, { known: view.state.revision });
+  if (request < latest.applied) return;
+  latest.applied = request;
+  state.changed.forEach(([first, last]) => masks.invalidate(first, last));
+  Object.assign(view, { state, pollError: "" });
+  for (const key of ["selected", "merging"]) if (view[key] && !hasObject(view[key])) view[key] = null;
+  if (state.copying?.is_done && !state.copying.problem && !pointer.isReady) play("copy");
+  render();
+  schedulePoll();
 }
 
-async function watch() {
-  await attempt(refresh);
-  const { state } = clip;
-  const isBusy = state && (state.busy || state.measured < 1 || (state.saving && !state.saving.is_done) || !hand.isReady);
-  setTimeout(watch, isBusy ? BUSY : IDLE);
+async function refreshClips() { view.clips = (await get("clips")).clips; }
+
+function schedulePoll() {
+  const { state } = view;
+  const isBusy = state && (state.busy || state.measured < 1 || state.saving?.is_done === false || !pointer.isReady);
+  clearTimeout(latest.timer);
+  latest.timer = setTimeout(async () => {
+    try {
+      if (!isBusy && player.video.paused) await refreshClips();
+      if (view.state) await refresh();
+    } catch (error) { view.pollError = error.message; }
+    renderTexts();
+    schedulePoll();
+  }, isBusy ? BUSY_POLL : IDLE_POLL);
 }
 
-// What a person does
+// Actions
 
-// Stop, and return the number of the frame that is shown then.
-async function settle() {
-  const frame = film.now;
-  if (film.video.paused && !film.video.seeking) return frame;
-  film.video.pause();
-  const seeked = new Promise((done) => film.video.addEventListener("seeked", done, { once: true }));
-  film.show(frame);
-  await seeked;
-  return frame;
+const hasObject = (id) => view.state.objects.some((each) => each.id === id);
+
+function seek(frame) {
+  player.video.pause();
+  player.seek(frame);
 }
-
-const called = (id) => clip.state.objects.find((each) => each.id === id)?.name || `object ${id}`;
 
 async function click(x, y) {
-  const there = masks.at(x, y);
-  if (clip.joining) { if (there) choose(there); return; }
-  const frame = await settle();
-  const { object, adds } = await aim.send("click", frame, x, y);
-  if (object === null) { tell("Nothing to change there"); return; }
-  if (clip.chosen === NEW) clip.chosen = object;
-  clip.marked = object && adds ? `Marked as ${called(object)}` : "Removed";
-  await renew(frame);
+  if (view.merging) { if (masks.at(x, y)) await select(masks.at(x, y)); return; }
+  const frame = await player.settle();
+  await showEdit(frame, await clicks.send("click", frame, x, y));
 }
 
-async function renew(frame) {
-  masks.forget(frame, frame);
+async function stroke(points, radius, erases) {
+  const frame = player.current;
+  const object = erases ? 0 : view.selected === NEW ? "new" : view.selected;
+  await showEdit(frame, await post(`${view.path}/corrections`, { json: { do: "stroke", frame, points, radius, object } }));
+}
+
+async function showEdit(frame, { object }) {
+  masks.invalidate(frame, frame);
   await Promise.all([masks.load(frame, 1), refresh()]);
+  if (object === null) notify("Nothing to change there");
+  else if (object && view.selected === NEW) view.selected = object;
 }
 
-function stroke(points, radius, erases) {
-  const frame = film.now;
-  const object = erases ? 0 : clip.chosen === NEW ? "new" : clip.chosen;
-  return attempt(async () => {
-    const done = await post(`${clip.path}/corrections`, { json: { do: "stroke", frame, points, radius, object } });
-    if (clip.chosen === NEW && done.object) clip.chosen = done.object;
-    if (done.object !== null) clip.marked = erases ? "Removed" : `Marked as ${called(done.object)}`;
-    await renew(frame);
-  });
+async function send(route, json) {
+  await post(`${view.path}/${route}`, { json });
+  await refresh();
 }
 
-function remove(object) {
-  if (clip.chosen === object) clip.chosen = null;
-  return correct({ do: "delete", object });
+const correct = (json) => send("corrections", json);
+
+async function select(id) {
+  const { merging } = view;
+  view.merging = null;
+  if (id !== NEW && !hasObject(id)) return;
+  const merges = merging && id && id !== merging;
+  view.selected = view.selected === id && !merges ? null : id;
+  if (merges) await correct({ do: "join", object: merging, into: id });
 }
 
-function correct(json) {
-  return attempt(async () => {
-    await post(`${clip.path}/corrections`, { json });
-    await refresh();
-  });
+// Show the next warning of this clip; after the last one, the first of the next clip that has any.
+async function nextWarning() {
+  const { state, visited, index } = view;
+  const next = state.doubts.find((each) => !visited.has(each.frame));
+  if (next) { visited.add(next.frame); seek(next.frame); return; }
+  if (state.measured < 1) { notify("Still checking this clip for warnings"); return; }
+  finishedClips.add(index);
+  await refreshClips();
+  const order = view.clips.map((_, offset) => (index + offset) % view.clips.length);
+  const other = order.find((each) => view.clips[each].doubts !== 0 && !finishedClips.has(each));
+  if (other === undefined) { notify("No more warnings"); return; }
+  await openClip(other);
+  while (view.index === other && view.state.measured < 1) await new Promise((resume) => { setTimeout(resume, BUSY_POLL); });
+  if (view.index === other) await nextWarning();
 }
-
-function choose(id) {
-  const { joining } = clip;
-  clip.joining = null;
-  if (joining && id && id !== joining) {
-    clip.chosen = id;
-    correct({ do: "join", object: joining, into: id });
-    tell(`${called(joining)} is part of ${called(id)}`);
-    return;
-  }
-  if (id !== NEW && !clip.state.objects.some((each) => each.id === id)) return;
-  clip.chosen = clip.chosen === id ? null : id;
-  tell(clip.chosen === null ? HINT : clip.chosen === NEW ? "What you mark next is a new object" : `What you mark next becomes part of ${called(id)}`);
-  redraw();
-}
-
-function hide(id) {
-  if (!clip.hidden.delete(id)) clip.hidden.add(id);
-  redraw();
-}
-
-async function nextDoubt() {
-  const { state, seen } = clip;
-  const next = state.doubts.find((each) => !seen.has(each.frame));
-  if (next) {
-    seen.add(next.frame);
-    film.video.pause();
-    film.show(next.frame);
-    tell(`${called(next.object)} ${next.why}`);
-    return;
-  }
-  await list();
-  const others = clips.list.map((each, number) => ({ ...each, number }));
-  const order = [...others.slice(clips.number + 1), ...others.slice(0, clips.number)];
-  const other = order.find((each) => each.doubts !== 0 && !clips.done.has(each.number));
-  clips.done.add(clips.number);
-  if (other) await open(other.number, true);
-  else tell(state.measured < 1 ? "Still looking for doubts" : "Nothing more looks doubtful");
-}
-
-async function list() {
-  const { clips: found } = await get("clips");
-  clips.list = found;
-  const options = found.map((each, number) => {
-    const facts = [each.doubts && `${each.doubts} doubtful`, each.corrected && (each.saved ? "corrected" : "not saved")].filter(Boolean);
-    return new Option([each.name, ...facts].join(" · "), number, false, number === clips.number);
-  });
-  at("clips").replaceChildren(...options);
-}
-
-const go = (number) => attempt(async () => {
-  if (number < 0 || number >= clips.list.length) return;
-  await open(number);
-  await list();
-});
-const ask = (what) => attempt(async () => { await post(`${clip.path}/${what}`); await refresh(); });
 
 function setTool(tool) {
-  hand.tool = tool;
+  pointer.tool = tool;
   document.body.dataset.tool = tool;
-  for (const each of document.querySelectorAll("[data-tool]")) each.setAttribute("aria-pressed", each.dataset.tool === tool);
+  for (const each of document.querySelectorAll("button[data-tool]")) each.setAttribute("aria-pressed", each.dataset.tool === tool);
 }
 
-function setThickness(value) {
-  const slider = at("thickness").firstElementChild;
+function setBrushSize(value) {
+  const slider = byId("thickness").firstElementChild;
   slider.value = value;
-  hand.radius = Math.max(1, (slider.value / 1000) * Math.max(hand.width, hand.height));
+  pointer.size = slider.value / 1000;
 }
 
-const acts = {
-  play: () => film.play(), step: (by) => film.step(by),
-  second: (by) => film.step(by * Math.max(1, Math.round(1 / film.length(film.frame)))),
-  clip: (by) => go(clips.number + by), doubt: () => attempt(nextDoubt),
-  confirm: () => correct({ do: "confirm", frame: film.now }), tool: setTool,
-  thicker: (by) => setThickness(Math.max(1, Math.min(100, at("thickness").firstElementChild.value * by))),
-  hideAll: () => { clip.isHidden = !clip.isHidden; redraw(); },
-  delete: () => { if (clip.chosen) remove(clip.chosen); },
-  help: () => at("keys").showModal(), undo: () => ask("undo"), redo: () => ask("redo"), save: () => ask("save"), choose,
-  leave: () => { Object.assign(clip, { joining: null, chosen: null }); tell(HINT); redraw(); },
+const commands = {
+  play: () => player.togglePlay(),
+  step: (frames) => seek(player.current + frames),
+  stepSeconds: (seconds) => seek(player.current + seconds * Math.max(1, Math.round(1 / player.duration(player.frame)))),
+  open: (index) => index in view.clips && openClip(index),
+  stepClip: (by) => commands.open(view.index + by),
+  lock: () => view.state.confirmed.includes(player.current) || correct({ do: "confirm", frame: player.current }),
+  scaleBrush: (factor) => setBrushSize(Math[factor > 1 ? "ceil" : "floor"](byId("thickness").firstElementChild.value * factor)),
+  toggleMasks: () => { view.masksHidden = !view.masksHidden; },
+  delete: () => view.selected && correct({ do: "delete", object: view.selected }),
+  deselect: () => Object.assign(view, { selected: null, merging: null }),
+  help: () => byId("keys").showModal(),
+  undo: () => send("undo"), redo: () => send("redo"), save: () => send("save"),
+  nextWarning, select, setTool,
 };
+const run = (name, ...values) => act(() => commands[name](...values));
 
 const buttons = {
-  previous: () => acts.clip(-1), next: () => acts.clip(1), undo: acts.undo, redo: acts.redo, save: acts.save, play: acts.play,
-  back: () => acts.step(-1), on: () => acts.step(1), doubt: acts.doubt, confirm: acts.confirm, help: acts.help,
+  previous: ["stepClip", -1], next: ["stepClip", 1], back: ["step", -1], forward: ["step", 1], "next-warning": ["nextWarning"],
+  undo: ["undo"], redo: ["redo"], save: ["save"], play: ["play"], lock: ["lock"], help: ["help"],
 };
-for (const [id, act] of Object.entries(buttons)) at(id).addEventListener("click", act);
-for (const each of document.querySelectorAll("[data-tool]")) each.addEventListener("click", () => setTool(each.dataset.tool));
-at("clips").addEventListener("change", (event) => go(Number(event.target.value)));
-at("thickness").addEventListener("input", (event) => setThickness(event.target.value));
-for (const [event, sign] of [["play", "⏸"], ["pause", "▶"]]) film.video.addEventListener(event, () => { at("play").textContent = sign; });
-film.video.addEventListener("loadedmetadata", ({ target }) => { // the pixels of some recordings are no squares
-  at("picture").style.setProperty("--aspect", target.videoWidth / target.videoHeight);
+for (const [id, command] of Object.entries(buttons)) byId(id).addEventListener("click", () => run(...command));
+for (const each of document.querySelectorAll("button[data-tool]")) each.addEventListener("click", () => run("setTool", each.dataset.tool));
+byId("clips").addEventListener("change", ({ target }) => run("open", target.selectedIndex));
+byId("thickness").addEventListener("input", ({ target }) => setBrushSize(target.value));
+for (const [event, sign] of [["play", "⏸"], ["pause", "▶"]]) {
+  player.video.addEventListener(event, () => { setText(byId("play"), sign); render(); });
+}
+player.video.addEventListener("loadedmetadata", ({ target }) => { // some recordings have non-square pixels
+  byId("picture").style.setProperty("--aspect", target.videoWidth / target.videoHeight);
 });
-listenToKeys(acts);
+addEventListener("hashchange", () => act(openUrl));
+listenToKeys(run);
 setTool("point");
+setBrushSize(20);
 
-clips.done = new Set();
-await attempt(async () => { await list(); await open(0); setThickness(20); });
-watch();
+await act(async () => { await refreshClips(); await openUrl(); });
+schedulePoll();

@@ -1,9 +1,10 @@
-// The masks of a clip: fetched as runs of equal pixels, some frames ahead, and drawn over the film.
+// The masks of a clip: fetched run-length encoded, cached, and drawn on a canvas over the video.
 
 import { getBytes } from "./server.js";
 
-const AT_ONCE = 24; // frames of one request
-const KEPT = 1500; // frames
+export const PENDING = 255; // the id under which a new object is drawn until the server has assigned one
+const MAX_CACHED_FRAMES = 1500;
+const HALO = 0xb0000000; // a dark line outside the coloured outline keeps it visible on any background (ABGR)
 
 export class Masks {
   constructor(canvas, onLoad) {
@@ -13,98 +14,103 @@ export class Masks {
   open(path, { width, height, step, times }) {
     const [w, h] = [Math.ceil(width / step), Math.ceil(height / step)];
     Object.assign(this.canvas, { width: w, height: h });
-    Object.assign(this, { path, w, h, step, count: times.length, kept: new Map(), asked: new Set(), old: new Set() });
-    this.ids = new Uint8Array(w * h); // of the frame that is drawn
+    Object.assign(this, { path, w, h, step, count: times.length, cache: new Map(), loading: new Set(), stale: new Set() });
+    this.ids = new Uint8Array(w * h); // the id map on the canvas
     this.image = new ImageData(w, h);
     this.pixels = new Uint32Array(this.image.data.buffer);
-    this.fill = new Uint32Array(256);
-    this.line = new Uint32Array(256);
-    this.rows = [0, h]; // that something is drawn in
+    this.fill = new Uint32Array(256); // colour by id
+    this.outline = new Uint32Array(256);
+    this.rows = [0, h]; // the range of rows that has anything drawn in it
     this.clear();
   }
 
-  // objects: with their colours. hidden: ids that are not shown. chosen: id that stands out.
-  colour(objects, hidden, chosen) {
+  setColours(objects, hidden, selected) {
     this.fill.fill(0);
-    this.line.fill(0);
-    this.fill[255] = this.line[255] = 0x99ffffff; // of a new object, until the server has given it a number
+    this.outline.fill(0);
+    this.fill[PENDING] = this.outline[PENDING] = 0x99ffffff;
     for (const { id, colour: [red, green, blue] } of objects) {
       if (hidden.has(id)) continue;
-      const solid = (blue << 16) | (green << 8) | red;
-      this.fill[id] = ((id === chosen ? 135 : 100) << 24) | solid;
-      this.line[id] = (255 << 24) | solid;
+      const bgr = (blue << 16) | (green << 8) | red;
+      this.fill[id] = ((id === selected ? 135 : 100) << 24) | bgr;
+      this.outline[id] = (255 << 24) | bgr;
     }
   }
 
-  // What changed on the server is drawn as it was until it is there again.
-  forget(first, last) {
-    for (const frame of [...this.kept.keys(), ...this.asked]) if (first <= frame && frame <= last) this.old.add(frame);
+  // Mark frames as changed on the server. Their old masks are drawn until the new ones arrive.
+  invalidate(first, last) {
+    for (const frame of [...this.cache.keys(), ...this.loading]) if (first <= frame && frame <= last) this.stale.add(frame);
   }
 
-  has(frame) { return this.kept.has(frame) && !this.old.has(frame); }
+  has(frame) { return this.cache.has(frame) && !this.stale.has(frame); }
 
-  async load(frame, count = AT_ONCE) {
-    const { path } = this;
-    const isNeeded = (at) => at < this.count && !this.has(at) && !this.asked.has(at);
+  // Fetch the first run of missing frames among `count` frames from `frame` on.
+  async load(frame, count) {
+    const { path, loading } = this;
+    const isMissing = (at) => at < this.count && !this.has(at) && !loading.has(at);
     let first = frame;
-    while (first < frame + count && !isNeeded(first)) first++;
+    while (first < frame + count && !isMissing(first)) first++;
     let end = first;
-    while (end < frame + count && isNeeded(end)) end++;
+    while (end < frame + count && isMissing(end)) end++;
     if (first === end) return;
     const frames = Array.from({ length: end - first }, (_, at) => first + at);
-    frames.forEach((at) => { this.asked.add(at); this.old.delete(at); });
+    frames.forEach((at) => { loading.add(at); this.stale.delete(at); });
     try {
       const bytes = await getBytes(`${path}/ids`, { first, count: frames.length });
-      if (path !== this.path) return; // another clip was opened
-      this.keep(frames, bytes);
+      if (loading !== this.loading) return; // another clip was opened
+      this.store(frames, bytes);
     } finally {
-      if (path === this.path) frames.forEach((at) => this.asked.delete(at));
+      frames.forEach((at) => loading.delete(at));
     }
     this.onLoad(frames);
   }
 
-  keep(frames, bytes) {
-    let place = 0;
+  store(frames, bytes) {
+    let offset = 0;
     for (const frame of frames) {
-      const [length] = new Uint32Array(bytes, place, 1);
-      const begins = new Uint32Array(bytes, place + 4, length);
-      const ids = new Uint8Array(bytes, place + 4 + 4 * length, length);
-      place += 4 + 4 * length + 4 * Math.ceil(length / 4);
-      this.kept.delete(frame); // so that it is the newest
-      this.kept.set(frame, { begins, ids });
+      const [length] = new Uint32Array(bytes, offset, 1);
+      const starts = new Uint32Array(bytes, offset + 4, length);
+      const ids = new Uint8Array(bytes, offset + 4 + 4 * length, length);
+      offset += 4 + 4 * length + 4 * Math.ceil(length / 4);
+      this.cache.delete(frame); // a Map keeps insertion order, so this makes it the newest entry
+      this.cache.set(frame, { starts, ids });
     }
-    for (const frame of this.kept.keys()) {
-      if (this.kept.size <= KEPT) break;
-      this.kept.delete(frame);
+    for (const frame of this.cache.keys()) {
+      if (this.cache.size <= MAX_CACHED_FRAMES) break;
+      this.cache.delete(frame);
     }
   }
 
-  // Draw a frame if its masks are there, and return whether they are.
+  // Draw a frame if it is cached, and return whether it is.
   show(frame) {
-    const runs = this.kept.get(frame);
+    const runs = this.cache.get(frame);
     if (!runs) return false;
-    const { begins, ids } = runs;
+    const { starts, ids } = runs;
     this.ids.fill(0);
-    for (let at = 0; at < begins.length; at++) if (ids[at]) this.ids.fill(ids[at], begins[at], begins[at + 1]);
+    for (let at = 0; at < starts.length; at++) if (ids[at]) this.ids.fill(ids[at], starts[at], starts[at + 1]);
     const [first, last] = [ids.findIndex((id) => id), ids.findLastIndex((id) => id)];
-    const end = begins[last + 1] ?? this.ids.length;
-    this.paint(first < 0 ? [0, 0] : [Math.floor(begins[first] / this.w), Math.ceil(end / this.w)]);
+    const end = starts[last + 1] ?? this.ids.length;
+    this.paint(first < 0 ? [0, 0] : [Math.floor(starts[first] / this.w), Math.ceil(end / this.w)]);
     this.canvas.dataset.frame = frame;
     return true;
   }
 
-  // Draw the rows that have objects, and those that had some.
+  // Repaint only the rows that have objects now or had some before.
   paint(rows = [0, this.h]) {
-    const { ids, pixels, fill, line, w } = this;
-    const near = Math.max(1, Math.round(w / 600));
-    const below = near * w;
-    const [top, bottom] = [Math.min(rows[0], this.rows[0]), Math.max(rows[1], this.rows[1])];
+    const { ids, pixels, fill, outline, w, h } = this;
+    const dx = Math.max(1, Math.round(w / 600)); // the width of the outline
+    const dy = dx * w;
+    const [top, bottom] = [Math.max(0, Math.min(rows[0], this.rows[0]) - dx), Math.min(h, Math.max(rows[1], this.rows[1]) + dx)];
     this.rows = rows;
-    for (let at = top * w; at < bottom * w; at++) {
+    pixels.fill(0, top * w, bottom * w);
+    for (let at = rows[0] * w; at < rows[1] * w; at++) {
       const id = ids[at];
-      if (id === 0) { pixels[at] = 0; continue; }
-      const isInside = ids[at - near] === id && ids[at + near] === id && ids[at - below] === id && ids[at + below] === id;
-      pixels[at] = isInside ? fill[id] : line[id];
+      if (id === 0 || fill[id] === 0) continue;
+      if (ids[at - dx] === id && ids[at + dx] === id && ids[at - dy] === id && ids[at + dy] === id) { pixels[at] = fill[id]; continue; }
+      pixels[at] = outline[id];
+      if (ids[at - dx] === 0 && at % w >= dx) pixels[at - dx] = HALO;
+      if (ids[at + dx] === 0 && at % w < w - dx) pixels[at + dx] = HALO;
+      if (ids[at - dy] === 0) pixels[at - dy] = HALO;
+      if (ids[at + dy] === 0) pixels[at + dy] = HALO;
     }
     if (bottom > top) this.context.putImageData(this.image, 0, 0, 0, top, w, bottom - top);
   }
@@ -118,11 +124,11 @@ export class Masks {
     return this.ids[Math.floor(y / this.step) * this.w + Math.floor(x / this.step)] ?? 0;
   }
 
-  // Mark a line at once, before the server knows of it.
-  draw(from, to, radius, id) {
+  // Preview a stroke segment before the server has it.
+  drawLine(from, to, radius, id) {
     const [r, steps] = [radius / this.step, Math.max(1, Math.ceil(Math.hypot(to[0] - from[0], to[1] - from[1]) / radius))];
-    for (let part = 0; part <= steps; part++) {
-      const [x, y] = [0, 1].map((axis) => (from[axis] + ((to[axis] - from[axis]) * part) / steps) / this.step);
+    for (let index = 0; index <= steps; index++) {
+      const [x, y] = [0, 1].map((axis) => (from[axis] + ((to[axis] - from[axis]) * index) / steps) / this.step);
       for (let row = Math.max(0, Math.ceil(y - r)); row <= Math.min(this.h - 1, y + r); row++) {
         const half = Math.sqrt(r * r - (row - y) ** 2);
         const [left, right] = [Math.max(0, Math.round(x - half)), Math.min(this.w, Math.round(x + half) + 1)];

@@ -1,89 +1,89 @@
-// A row for each object: its colour and name, and when it is seen. Above them, what looks doubtful.
+// The timeline: one row of warnings and edited frames, then a row per object with its colour, name and visible frames.
 
-const element = (tag, values = {}, ...children) => {
-  const made = Object.assign(document.createElement(tag), values);
-  made.append(...children);
-  return made;
+import { countWarnings, NEW, percent } from "./texts.js";
+
+const element = (tag, properties = {}, ...children) => {
+  const created = Object.assign(document.createElement(tag), properties);
+  created.append(...children);
+  return created;
 };
 
 const button = (text, title, onclick) => element("button", { textContent: text, title, onclick });
 
-export const css = ([red, green, blue]) => `rgb(${red} ${green} ${blue})`;
+const css = ([red, green, blue]) => `rgb(${red} ${green} ${blue})`;
 
 export class Tracks {
-  // act: what a person can do here, by name.
-  constructor(place, act) {
-    Object.assign(this, { place, act, count: 1, shown: "" });
-    this.line = element("div", { className: "now" });
-    place.addEventListener("pointerdown", (event) => this.drag(event));
+  // `on` has a callback for each user action.
+  constructor(container, on) {
+    Object.assign(this, { container, on, count: 1, rendered: "" });
+    this.playhead = element("div", { className: "playhead" });
+    container.addEventListener("pointerdown", (event) => this.scrub(event));
   }
 
-  // Draw all rows anew if something changed, unless a name is being written.
-  update(clip) {
-    const { state, hidden, chosen, count } = clip;
-    const shown = JSON.stringify([state.objects, state.doubts, state.touched, state.confirmed, state.measured, [...hidden], chosen, count]);
-    if (shown === this.shown || (document.activeElement?.matches("#tracks input"))) return;
-    Object.assign(this, { shown, count });
-    const rows = state.objects.map((each) => this.row(each, hidden.has(each.id), chosen === each.id));
-    const fresh = element("div", { className: `row${chosen === 0 ? " chosen" : ""}` },
-      element("div", { className: "label" }, button("+ New object", "What you click on or draw next is a new object (0)", () => this.act.choose(0))),
+  // Rebuild the rows if anything in them has changed, unless the user is typing a name.
+  update(state, { hidden, selected }, count) {
+    const key = JSON.stringify([state.objects, state.doubts, state.touched, state.confirmed, state.measured, [...hidden], selected, count]);
+    if (key === this.rendered || document.activeElement?.matches("#tracks input")) return;
+    Object.assign(this, { rendered: key, count });
+    const rows = state.objects.map((each) => this.objectRow(each, hidden.has(each.id), selected === each.id));
+    const newObject = element("div", { className: `row${selected === NEW ? " selected" : ""}` },
+      element("div", { className: "label" }, button("+ New object", "The next click or stroke creates a new object (0)", () => this.on.select(NEW))),
       element("div", { className: "track" }));
-    this.place.replaceChildren(this.marks(state), ...rows, fresh, this.line);
+    this.container.replaceChildren(this.markerRow(state), ...rows, newObject, this.playhead);
   }
 
-  marks({ doubts, touched, confirmed, measured }) {
-    const said = measured < 1 ? `looking for doubts: ${Math.floor(100 * measured)} %`
-      : doubts.length ? `${doubts.length} doubtful` : "nothing doubtful";
-    const bar = element("div", { className: "track marks" });
-    const mark = (frame, kind, title) => {
-      const made = element("i", { className: kind, title });
-      made.style.left = this.percent(frame + 0.5);
-      bar.append(made);
+  markerRow({ doubts: warnings, touched, confirmed, measured }) {
+    const summary = measured < 1 ? `checking for warnings: ${percent(measured)}` : countWarnings(warnings.length);
+    const bar = element("div", { className: "track markers" });
+    const mark = (frame, className, text) => {
+      const marker = element("i", { className, title: `Frame ${frame}: ${text}` });
+      marker.style.left = this.position(frame + 0.5);
+      bar.append(marker);
     };
-    touched.forEach((frame) => mark(frame, "touched", `frame ${frame}: corrected by hand`));
-    confirmed.forEach((frame) => mark(frame, "confirmed", `frame ${frame} is right`));
-    doubts.forEach((each) => mark(each.frame, "doubt", `frame ${each.frame}: object ${each.object} ${each.why}`));
-    return element("div", { className: "row top" }, element("div", { className: "label soft", textContent: said }), bar);
+    touched.forEach((frame) => mark(frame, "edited", "edited"));
+    confirmed.forEach((frame) => mark(frame, "locked", "locked"));
+    warnings.forEach((each) => mark(each.frame, "warning", `object ${each.object} ${each.why}`));
+    return element("div", { className: "row top" }, element("div", { className: "label soft", textContent: summary }), bar);
   }
 
-  row({ id, name, colour, spans }, isHidden, isChosen) {
-    const label = element("div", { className: "label" });
-    const chip = element("button", { className: "chip", title: `Choose object ${id}: what you click on or draw becomes part of it`, textContent: id, onclick: () => this.act.choose(id) });
+  objectRow({ id, name, colour, spans }, isHidden, isSelected) {
+    const chip = button(id, `Select object ${id} to add to it, merge, split or delete it`, () => this.on.select(id));
+    chip.className = "chip";
     chip.style.background = css(colour);
-    const input = element("input", { value: name, placeholder: `Object ${id}`, maxLength: 80, ariaLabel: `Name of object ${id}` });
-    input.addEventListener("change", () => this.act.name(id, input.value));
+    const input = element("input", { value: name, placeholder: `Name object ${id}…`, maxLength: 80, ariaLabel: `Name of object ${id}` });
+    input.addEventListener("change", () => this.on.name(id, input.value));
     input.addEventListener("keydown", (event) => { if (event.key === "Enter") input.blur(); });
-    label.append(chip, input);
     const bar = element("div", { className: "track" });
     for (const [first, last] of spans) {
-      const seen = element("b");
-      Object.assign(seen.style, { left: this.percent(first), width: this.percent(last + 1 - first), background: css(colour) });
-      bar.append(seen);
+      const span = element("b");
+      Object.assign(span.style, { left: this.position(first), width: this.position(last + 1 - first), background: css(colour) });
+      bar.append(span);
     }
-    const row = element("div", { className: `row${isChosen ? " chosen" : ""}${isHidden ? " hidden" : ""}` }, label, bar);
-    if (isChosen) {
-      row.append(element("div", { className: "more" },
-        button(isHidden ? "Show" : "Hide", "In this page only: it stays in the masks", () => this.act.hide(id)),
-        button("Join with …", "Then click on the object that it belongs to", () => this.act.join(id)),
-        button("New object from here on", "From this frame on it is another one", () => this.act.part(id)),
-        button("Delete", "It is no object (Delete)", () => this.act.delete(id))));
+    const className = `row${isSelected ? " selected" : ""}${isHidden ? " hidden" : ""}`;
+    const row = element("div", { className }, element("div", { className: "label" }, chip, input), bar);
+    if (isSelected) {
+      row.append(element("div", { className: "actions" },
+        button(isHidden ? "Show" : "Hide", "Affects this page only, not the mask files", () => this.on.hide(id)),
+        button("Merge into…", "Then click the object that it belongs to", () => this.on.merge(id)),
+        button("Split at this frame", "From this frame on, it becomes a new object", () => this.on.split(id)),
+        button("Delete", "Remove this object from all frames (Delete)", () => this.on.delete(id))));
     }
     return row;
   }
 
-  percent(frames) { return `${(100 * frames) / this.count}%`; }
+  position(frames) { return `${(100 * frames) / this.count}%`; }
 
-  move(frame) { this.line.style.setProperty("--at", (frame + 0.5) / this.count); }
+  movePlayhead(frame) { this.playhead.style.setProperty("--at", (frame + 0.5) / this.count); }
 
-  drag(event) {
+  scrub(event) {
     const bar = event.target.closest(".track");
     if (!bar) return;
     event.preventDefault();
     const { left, width } = bar.getBoundingClientRect();
-    const go = ({ clientX }) => this.act.go(Math.floor(((clientX - left) / width) * this.count));
-    const end = () => { removeEventListener("pointermove", go); removeEventListener("pointerup", end); };
-    addEventListener("pointermove", go);
+    const seek = ({ clientX }) => this.on.seek(Math.floor(((clientX - left) / width) * this.count));
+    const end = () => { removeEventListener("pointermove", seek); removeEventListener("pointerup", end); };
+    addEventListener("pointermove", seek);
     addEventListener("pointerup", end);
-    go(event);
+    seek(event);
   }
 }

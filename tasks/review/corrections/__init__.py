@@ -1,34 +1,34 @@
-"""What a person corrected, as data and on the disk, and what that makes of each frame."""
+"""Corrections as data: their types, their files, and how they apply to a frame."""
 
 from tasks.review.corrections._clip import ClipReview, Span
 from tasks.review.corrections._corrections import (
     Click,
     Correction,
-    Outline,
-    Painted,
+    PixelEdit,
+    Prompt,
     Stroke,
-    clicks_on,
-    frames_of,
-    gone,
-    names_of,
+    edited_frames,
     new_id,
-    outlines_of,
+    object_names,
     parse_correction,
+    prompt_points,
+    prompts_for,
+    removed_objects,
 )
 
 __all__ = [
     "Click",
     "ClipReview",
     "Correction",
-    "Outline",
-    "Painted",
+    "PixelEdit",
+    "Prompt",
     "Span",
     "Stroke",
-    "clicks_on",
-    "frames_of",
-    "gone",
-    "names_of",
+    "edited_frames",
     "new_id",
-    "outlines_of",
+    "object_names",
     "parse_correction",
+    "prompt_points",
+    "prompts_for",
+    "removed_objects",
 ]

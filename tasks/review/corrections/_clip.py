@@ -1,7 +1,7 @@
-"""One clip under review: what was found in it, what was corrected, and what that makes of each frame.
+"""One clip under review: its predicted masks, its corrections with undo and redo, and saving.
 
-Every correction is on the disk, beside the masks, before it is answered. The masks change when they are saved. Several
-threads may use a clip: one answers a person, others look at the rest of the clip.
+Each correction is written to disk before its request is answered; the mask files change only when the clip is saved.
+The class is thread-safe: one thread serves the user while others propagate edits and measure masks.
 """
 
 from __future__ import annotations
@@ -17,26 +17,25 @@ from pathlib import Path
 from typing import Any
 
 import numpy as np
-from jaxtyping import Bool, UInt8
 
 from tasks.errors import InputError, StorageError
 from tasks.review.corrections._corrections import (
     Confirm,
     Correction,
     Name,
-    Outline,
-    Painted,
-    Part,
-    corrected,
+    PixelEdit,
+    Prompt,
+    Split,
+    apply_corrections,
     corrections_json,
-    frames_of,
-    free_id,
-    names_of,
+    edited_frames,
+    edits_to_propagate,
+    object_names,
     read_corrections,
-    to_spread,
+    unused_id,
 )
-from tasks.review.corrections._renumber import match_objects, renumbered
-from tasks.review.pixels import Effect, Region
+from tasks.review.corrections._match_ids import match_objects, remap_ids
+from tasks.review.pixels import Effect, Ids, Mask, Region
 from tasks.segmentation import (
     CORRECTIONS_FILE,
     CORRECTIONS_FOLDER,
@@ -51,122 +50,118 @@ from tasks.segmentation.measures import small
 from tasks.segmentation.objects import read_ids, read_objects
 from tasks.storage import location
 
-FOUND_FOLDER = "found"
-"""The ids as they were found, once corrected ones have taken their place."""
-
-_MASK_FOLDERS = (FOUND_FOLDER, "objects", "masks")  # the first that is there; earlier releases wrote masks alone
+_PREDICTED_FOLDER = "found"  # keeps the predicted id maps once corrected ones have replaced them
+_MASK_FOLDERS = (_PREDICTED_FOLDER, "objects", "masks")  # the first that exists is used; old releases wrote only masks
 _NO_FRAMES = (0, -1)
 
 Span = tuple[int, int]
-"""First and last of some frames."""
+"""First and last frame of a range, inclusive."""
 
 
 class ClipReview:
-    """The result of a clip with its corrections. Raises InputError when those can not be read."""
+    """The result folder of one clip and its corrections. Raises InputError if the corrections cannot be read."""
 
     def __init__(self, folder: Path) -> None:
         self.folder, self.name = folder, folder.name
         record = json.loads((folder / RESULT_FILE).read_bytes())
         self.num_frames, self.source = int(record["num_frames"]), str(record["source"])
         self._lock = threading.RLock()
-        self.is_reviewed = "review" in record  # a person saved it
-        self._saved = tuple(record.get("review", {}).get("corrections", ()))
-        self._used = [each.id for each in read_objects(folder)]
-        self._corrections: tuple[Correction, ...] = ()
+        self.is_reviewed = "review" in record  # saved at least once, with or without corrections
+        self._saved_ids = tuple(record.get("review", {}).get("corrections", ()))
+        self._predicted_objects = [each.id for each in read_objects(folder)]
+        self.corrections: tuple[Correction, ...] = ()
         self._effects: dict[str, Effect] = {}
         self._undone: list[tuple[Correction, Effect | None]] = []
-        self._changes: list[Span] = []  # with each revision, from the first one on
+        self._changes: list[Span] = []  # the frames that each revision changed
         self._segmentation = request_of(folder)
-        self._written = b""  # the file of the corrections as it is known here
+        self._file_content = b""  # corrections.json as last read or written, to detect other writers
         self._read()
-        self.size = self.found(0).shape
-
-    @property
-    def corrections(self) -> tuple[Correction, ...]:
-        """What was corrected, in order."""
-        return self._corrections
+        self.size = self.predicted_ids(0).shape
 
     @property
     def revision(self) -> int:
-        """Grows with every change."""
+        """A counter that increases with every change."""
         return len(self._changes)
 
     @property
     def is_saved(self) -> bool:
-        """Whether the masks on the disk have all corrections."""
-        return tuple(each.id for each in self._corrections) == self._saved
+        """Whether the mask files include exactly the current corrections."""
+        return tuple(each.id for each in self.corrections) == self._saved_ids
 
     @property
-    def can_redo(self) -> bool:
-        """Whether something was undone and can be done again."""
-        return bool(self._undone)
+    def last_undone(self) -> Correction | None:
+        """The correction that ``redo`` would restore."""
+        with self._lock:
+            return self._undone[-1][0] if self._undone else None
 
-    def found(self, frame: int) -> UInt8[np.ndarray, "H W"]:
-        """Return the ids in a frame as they were found."""
-        if not 0 <= frame < self.num_frames:
-            raise self._no_frame(frame)
-        with self._lock:  # saving replaces the folder as a whole
+    @property
+    def locked_frames(self) -> list[int]:
+        """The frames that the user has locked."""
+        return edited_frames(self.corrections)["confirmed_frames"]
+
+    def predicted_ids(self, frame: int) -> Ids:
+        """Return the id map of a frame without any corrections."""
+        self._require_frame(frame)
+        with self._lock:  # saving replaces the whole folder
             for folder in _MASK_FOLDERS:
                 if (file := self.folder / folder / f"{frame:05d}.png").exists():
                     return read_ids(file)
         raise StorageError(f"{self.folder} has no mask of frame {frame}: segment the clip again")
 
-    def ids(self, frame: int, before: Correction | None = None) -> UInt8[np.ndarray, "H W"]:
-        """Return the ids in a frame after all corrections, or after those before one."""
+    def ids(self, frame: int, before: Correction | None = None) -> Ids:
+        """Return the id map of a frame with all corrections, or only with those that precede ``before``."""
         with self._lock:
             corrections, effects = self.before(before), dict(self._effects)
-        return corrected(self.found(frame), frame, corrections, effects)
+        return apply_corrections(self.predicted_ids(frame), frame, corrections, effects)
 
-    def before(self, done: Correction | None) -> list[Correction]:
-        """Return the corrections before one."""
-        return list(takewhile(lambda each: each is not done, self._corrections))
+    def before(self, correction: Correction | None) -> list[Correction]:
+        """Return the corrections that precede the given one."""
+        return list(takewhile(lambda each: each is not correction, self.corrections))
 
-    def key_frames(self, outlines: Iterable[Outline]) -> set[int]:
-        """Return the frames in which outlines were looked for."""
+    def keyframes(self, prompts: Iterable[Prompt]) -> set[int]:
+        """Return the frames that SAM 2 has segmented for these prompts."""
         effects = dict(self._effects)
-        return {at for each in outlines if each.id in effects for at in (each.frame, *effects[each.id].key_frames)}
-
-    def _no_frame(self, frame: int) -> InputError:
-        return InputError(f"frame {frame}: {self.name} has frames 0 to {self.num_frames - 1}")
+        return {at for each in prompts if each.id in effects for at in (each.frame, *effects[each.id].keyframes)}
 
     def changed_since(self, revision: int) -> list[Span]:
-        """Return the frames that changed after a revision, span by span."""
+        """Return the frame ranges that changed after a revision."""
         return sorted({span for span in self._changes[revision:] if span != _NO_FRAMES})
 
-    def unsaved(self) -> list[Span]:
-        """Return the frames that may look different from the masks on the disk, span by span."""
-        saved = len(self._saved)
-        if tuple(each.id for each in self._corrections[:saved]) != self._saved:  # something was undone
+    def unsaved_spans(self) -> list[Span]:
+        """Return the frame ranges that may differ from the mask files."""
+        num_saved = len(self._saved_ids)
+        if tuple(each.id for each in self.corrections[:num_saved]) != self._saved_ids:  # a saved one was undone
             return [(0, self.num_frames - 1)]
-        spans = (self._span(each, self._effects.get(each.id)) for each in self._corrections[saved:])
+        spans = (self._span(each, self._effects.get(each.id)) for each in self.corrections[num_saved:])
         return [span for span in spans if span != _NO_FRAMES]
 
     def new_object(self) -> int:
-        """Return an id that no object ever had."""
-        return free_id(self._used, self._corrections)
+        """Return an object id that was never used in this clip."""
+        return unused_id(self._predicted_objects, self.corrections)
 
-    def paint(self, done: Painted, mask: Bool[np.ndarray, "H W"]) -> bool:
-        """Give the pixels of a mask to an object, in one frame; return False where it has them already."""
-        region = Region.of(mask if isinstance(done, Outline) else mask & (self.ids(done.frame) != done.object))
+    def paint(self, edit: PixelEdit, mask: Mask) -> bool:
+        """Record a click or a stroke with its mask in the edited frame; return False if it changes nothing."""
+        region = Region.of(mask if isinstance(edit, Prompt) else mask & (self.ids(edit.frame) != edit.object))
         if region is not None:
-            self._do(done, Effect(regions={done.frame: region}, seen=small(self.found(done.frame))))
+            predicted = small(self.predicted_ids(edit.frame))
+            self._append(edit, Effect(regions={edit.frame: region}, predicted_ids=predicted))
         return region is not None
 
-    def correct(self, done: Correction) -> None:
-        """Correct whole objects, or confirm a frame."""
-        if isinstance(done, Part | Confirm) and done.frame >= self.num_frames:
-            raise self._no_frame(done.frame)
-        self._do(done, None)
+    def correct(self, correction: Correction) -> None:
+        """Record a correction that has no mask: name, merge, split, delete or lock."""
+        if isinstance(correction, Split | Confirm):
+            self._require_frame(correction.frame)
+        self._append(correction, None)
 
     def undo(self) -> bool:
-        """Take back the last correction; return whether there was one."""
+        """Undo the last correction; return whether there was one."""
         with self._lock:
-            if not self._corrections:
+            if not self.corrections:
                 return False
-            self._require_current()
-            *rest, last = self._corrections
+            self._require_no_other_writer()
+            *rest, last = self.corrections
             effect = self._effects.pop(last.id, None)
-            self._corrections = tuple(rest)
+            self.corrections = tuple(rest)
             self._undone.append((last, effect))
             self._write()
             self._effect_file(last).unlink(missing_ok=True)
@@ -174,146 +169,145 @@ class ClipReview:
         return True
 
     def redo(self) -> bool:
-        """Do again what was undone last; return whether there was something."""
+        """Restore the correction that was undone last; return whether there was one."""
         with self._lock:
             if not self._undone:
                 return False
-            *rest, (done, effect) = self._undone
-            self._do(done, effect)
+            *rest, (correction, effect) = self._undone
+            self._append(correction, effect)
             self._undone = rest
         return True
 
-    def next_unspread(self) -> Painted | None:
-        """Return the first correction that was not looked for in other frames yet."""
+    def next_to_propagate(self) -> PixelEdit | None:
+        """Return the first edit whose propagation has not finished."""
         with self._lock:
-            return next((each for each in to_spread(self._corrections) if not self._effects[each.id].is_spread), None)
+            edits = edits_to_propagate(self.corrections)
+            return next((each for each in edits if not self._effects[each.id].is_propagated), None)
 
-    def region(self, done: Painted) -> Bool[np.ndarray, "H W"]:
-        """Return the pixels that a person changed; none when that was undone."""
-        effect = self._effects.get(done.id)
-        return effect.regions[done.frame].mask(self.size) if effect else np.zeros(self.size, bool)
+    def edit_mask(self, edit: PixelEdit) -> Mask:
+        """Return the mask of an edit in its own frame; empty if the edit was undone."""
+        effect = self._effects.get(edit.id)
+        return effect.regions[edit.frame].mask(self.size) if effect else np.zeros(self.size, bool)
 
-    @property
-    def touched(self) -> dict[str, list[int]]:
-        """The frames that a person changed, and those that were confirmed."""
-        return frames_of(self._corrections)
-
-    def spread(
-        self, done: Painted, regions: Mapping[int, Region], *, is_all: bool, key_frames: Iterable[int] = ()
+    def add_propagated(
+        self, edit: PixelEdit, regions: Mapping[int, Region], *, is_complete: bool, keyframes: Iterable[int] = ()
     ) -> bool:
-        """Take what a correction changes in other frames; return False when it was undone meanwhile."""
+        """Record an edit's masks in other frames; return False if it was undone in the meantime."""
         with self._lock:
-            if (effect := self._effects.get(done.id)) is None:
+            if (effect := self._effects.get(edit.id)) is None:
                 return False
-            confirmed = self.touched["confirmed_frames"]  # also while this was looked for
-            regions = {frame: region for frame, region in regions.items() if frame not in confirmed}
-            keys = (*effect.key_frames, *key_frames)
-            effect = replace(effect, regions={**regions, **effect.regions}, is_spread=is_all, key_frames=keys)
-            if is_all:
-                location(self._effect_file(done)).write_bytes(effect.pack())
-            self._effects[done.id] = effect
+            locked = self.locked_frames  # includes frames locked while the edit was propagating
+            regions = {frame: region for frame, region in regions.items() if frame not in locked}
+            keys = (*effect.keyframes, *keyframes)
+            effect = replace(effect, regions={**regions, **effect.regions}, is_propagated=is_complete, keyframes=keys)
+            if is_complete:
+                location(self._effect_file(edit)).write_bytes(effect.pack())
+            self._effects[edit.id] = effect
             if regions:
                 self._changes.append((min(regions), max(regions)))
         return True
 
-    def save(self, on_frame: Callable[[int], None] = lambda done: None) -> None:
-        """Write all that ``gwm segment`` writes anew; what was there stays until all of it is written.
+    def save(self, on_frame: Callable[[int], None] = lambda count: None) -> None:
+        """Rewrite all outputs of ``gwm segment`` with the corrections; the old ones stay until the new are complete.
 
-        Where nothing was corrected, only the record says from then on that a person found the clip right.
-        Raises FootageError or InputError when the footage is not what it was.
+        Without new corrections, only ``result.json`` changes, to record that the clip was reviewed.
+
+        Raises:
+            FootageError, InputError: If the footage is missing or has changed.
         """
         results = ResultFolder(location(self.folder.parent))
         if self.is_saved:
             file = location(self.folder / RESULT_FILE)
-            file.write_bytes(
-                json.dumps({**json.loads(file.read_bytes()), "review": _record(self._corrections)}, indent=1).encode()
-            )
+            record = {**json.loads(file.read_bytes()), "review": _review_record(self.corrections)}
+            file.write_bytes(json.dumps(record, indent=1).encode())
             self.is_reviewed = True
         else:
             self._write_results(results, on_frame)
         refresh_gallery(results)
 
     def _write_results(self, results: ResultFolder, on_frame: Callable[[int], None]) -> None:
-        corrections, effects = self._corrections, dict(self._effects)
+        corrections, effects = self.corrections, dict(self._effects)
         clip = CorrectedClip(
             num_frames=self.num_frames,
             size=self.size,
-            ids=lambda frame: corrected(self.found(frame), frame, corrections, effects),
-            names=names_of(corrections),
-            record=_record(corrections),
+            ids=lambda frame: apply_corrections(self.predicted_ids(frame), frame, corrections, effects),
+            names=object_names(corrections),
+            record=_review_record(corrections),
         )
         with results.scratch(self.name) as folder:
             write_corrected(self.folder, folder, clip, on_frame)
-            found = next(place for name in _MASK_FOLDERS if (place := self.folder / name).exists())
-            shutil.copytree(found, folder / FOUND_FOLDER)
-            with self._lock:  # from here on nothing is corrected until the new folder is there
+            predicted = next(path for name in _MASK_FOLDERS if (path := self.folder / name).exists())
+            shutil.copytree(predicted, folder / _PREDICTED_FOLDER)
+            with self._lock:  # no correction may arrive between this copy and the swap of the folders
                 shutil.copy(self.folder / CORRECTIONS_FILE, folder)
                 with suppress(FileNotFoundError):
                     shutil.copytree(self.folder / CORRECTIONS_FOLDER, folder / CORRECTIONS_FOLDER)
                 results.publish(folder, self.name)
-                self._saved, self.is_reviewed = tuple(each.id for each in corrections), True
+                self._saved_ids, self.is_reviewed = tuple(each.id for each in corrections), True
 
-    def _do(self, done: Correction, effect: Effect | None) -> None:
+    def _append(self, correction: Correction, effect: Effect | None) -> None:
         with self._lock:
-            self._require_current()
+            self._require_no_other_writer()
             if effect is not None:
-                location(self._effect_file(done)).write_bytes(effect.pack())
-                self._effects[done.id] = effect
-            self._corrections += (done,)
+                location(self._effect_file(correction)).write_bytes(effect.pack())
+                self._effects[correction.id] = effect
+            self.corrections += (correction,)
             self._undone = []
             self._write()
-            self._changes.append(self._span(done, effect))
+            self._changes.append(self._span(correction, effect))
 
-    def _span(self, done: Correction, effect: Effect | None) -> Span:
+    def _span(self, correction: Correction, effect: Effect | None) -> Span:
         if effect is not None:
             return min(effect.regions), max(effect.regions)
-        return _NO_FRAMES if isinstance(done, Name | Confirm) else (0, self.num_frames - 1)
+        return _NO_FRAMES if isinstance(correction, Name | Confirm) else (0, self.num_frames - 1)
 
-    def _effect_file(self, done: Correction) -> Path:
-        return self.folder / CORRECTIONS_FOLDER / f"{done.id}.npz"
+    def _effect_file(self, correction: Correction) -> Path:
+        return self.folder / CORRECTIONS_FOLDER / f"{correction.id}.npz"
 
     def _read(self) -> None:
         file = self.folder / CORRECTIONS_FILE
         if not file.exists():
             return
-        self._written = file.read_bytes()
-        self._corrections, corrected_masks = read_corrections(self._written, str(file))
-        for each in self._corrections:
-            if isinstance(each, Painted):
+        self._file_content = file.read_bytes()
+        self.corrections, segmentation = read_corrections(self._file_content, str(file))
+        for each in self.corrections:
+            if isinstance(each, PixelEdit):
                 effect = location(self._effect_file(each))
                 self._effects[each.id] = Effect.unpack(effect.read_bytes(), effect.uri)
-        if corrected_masks != self._segmentation:
-            self._repeat()
+        if segmentation != self._segmentation:
+            self._replay()
 
-    def _repeat(self) -> None:
-        """Take over what was corrected before the clip was segmented anew; all frames have to be searched again."""
-        painted = [each for each in self._corrections if isinstance(each, Painted)]
-        found = {each.id: small(self.found(each.frame)) for each in painted}
-        known = match_objects((self._effects[name].seen, ids) for name, ids in found.items())
-        for each in painted:
-            kept = {each.frame, *self.touched["confirmed_frames"]}
+    def _replay(self) -> None:
+        """Transfer the corrections to a new segmentation of the clip; every edit then has to be propagated again."""
+        edits = [each for each in self.corrections if isinstance(each, PixelEdit)]
+        predicted = {each.id: small(self.predicted_ids(each.frame)) for each in edits}
+        matches = match_objects((self._effects[edit_id].predicted_ids, ids) for edit_id, ids in predicted.items())
+        for each in edits:
+            kept = {each.frame, *self.locked_frames}
             regions = {frame: region for frame, region in self._effects[each.id].regions.items() if frame in kept}
-            self._effects[each.id] = Effect(regions=regions, seen=found[each.id])
+            self._effects[each.id] = Effect(regions=regions, predicted_ids=predicted[each.id])
             location(self._effect_file(each)).write_bytes(self._effects[each.id].pack())
-        self._corrections = tuple(
-            each.model_copy(update={"merges": each.adds}) if isinstance(each, Outline) else each
-            for each in renumbered(self._corrections, known, self._used)
+        self.corrections = tuple(
+            each.model_copy(update={"merges": each.adds}) if isinstance(each, Prompt) else each
+            for each in remap_ids(self.corrections, matches, self._predicted_objects)
         )
         self._write()
 
     def _write(self) -> None:
-        self._written = corrections_json(self._corrections, self._segmentation)
-        location(self.folder / CORRECTIONS_FILE).write_bytes(self._written)
+        self._file_content = corrections_json(self.corrections, self._segmentation)
+        location(self.folder / CORRECTIONS_FILE).write_bytes(self._file_content)
 
-    def _require_current(self) -> None:
-        """Raise InputError where another process corrected the clip meanwhile, whose work would be lost."""
+    def _require_frame(self, frame: int) -> None:
+        if not 0 <= frame < self.num_frames:
+            raise InputError(f"frame {frame}: {self.name} has frames 0 to {self.num_frames - 1}")
+
+    def _require_no_other_writer(self) -> None:
+        """Raise InputError if another process has changed the corrections, since writing would discard its work."""
         file = self.folder / CORRECTIONS_FILE
-        if (file.read_bytes() if file.exists() else b"") != self._written:
-            raise InputError(
-                f"{self.name} was corrected elsewhere meanwhile: start gwm review again to go on from there"
-            )
+        if (file.read_bytes() if file.exists() else b"") != self._file_content:
+            raise InputError(f"{self.name} was corrected by another process: restart gwm review to load its changes")
 
 
-def _record(corrections: tuple[Correction, ...]) -> dict[str, Any]:
-    """Return what ``result.json`` says of a review."""
-    return {**frames_of(corrections), "corrections": [each.id for each in corrections]}
+def _review_record(corrections: tuple[Correction, ...]) -> dict[str, Any]:
+    """Return the ``review`` field of ``result.json``."""
+    return {**edited_frames(corrections), "corrections": [each.id for each in corrections]}

@@ -1,50 +1,50 @@
-"""Masks and frames: their shapes, windows into them, how they are packed, and where the optical flow takes them."""
+"""Mask geometry, regions of interest, compact mask storage, and mask propagation by optical flow."""
 
-from tasks.review.pixels._carry import KeyFrame, amended, between, carried
-from tasks.review.pixels._pictures import Pictures, sized
+from tasks.review.pixels._frame_store import FrameStore, resize_image
+from tasks.review.pixels._propagation import Keyframe, interpolate_mask, propagate_mask, update_keyframe
 from tasks.review.pixels._regions import Effect, Region
-from tasks.review.pixels._runs import pack_runs, view_step
+from tasks.review.pixels._roi import CLICK_INPUT_SIZE, Roi, click_roi, padded_roi
+from tasks.review.pixels._run_length import display_stride, encode_runs
 from tasks.review.pixels._shapes import (
-    SPOT,
+    CLICK_RADIUS,
     Ids,
     Mask,
     Pixel,
     area,
-    depth,
+    click_disc,
+    component_at,
+    inner_distance,
     iou,
     nearest_object,
-    part_at,
-    parts,
-    spot,
-    touched,
+    select_components,
+    touching_object,
 )
-from tasks.review.pixels._windows import SIZE, Window, around, close_around
 
 __all__ = [
-    "SIZE",
-    "SPOT",
+    "CLICK_INPUT_SIZE",
+    "CLICK_RADIUS",
     "Effect",
+    "FrameStore",
     "Ids",
-    "KeyFrame",
+    "Keyframe",
     "Mask",
-    "Pictures",
     "Pixel",
     "Region",
-    "Window",
-    "amended",
+    "Roi",
     "area",
-    "around",
-    "between",
-    "carried",
-    "close_around",
-    "depth",
+    "click_disc",
+    "click_roi",
+    "component_at",
+    "display_stride",
+    "encode_runs",
+    "inner_distance",
+    "interpolate_mask",
     "iou",
     "nearest_object",
-    "pack_runs",
-    "part_at",
-    "parts",
-    "sized",
-    "spot",
-    "touched",
-    "view_step",
+    "padded_roi",
+    "propagate_mask",
+    "resize_image",
+    "select_components",
+    "touching_object",
+    "update_keyframe",
 ]

@@ -1,4 +1,4 @@
-"""Some pixels of a frame, packed: a correction may concern every frame of a long clip."""
+"""Compressed masks: a single correction can have a mask in every frame of a long clip."""
 
 from __future__ import annotations
 
@@ -17,7 +17,7 @@ from tasks.errors import InputError
 
 @dataclass(frozen=True, kw_only=True)
 class Region:
-    """The pixels inside a rectangle of the frame that belong to something; ``bits`` has eight to a byte."""
+    """A mask cropped to its bounding box. ``bits`` holds eight pixels per byte, compressed with zlib."""
 
     top: int
     left: int
@@ -27,7 +27,7 @@ class Region:
 
     @classmethod
     def of(cls, mask: Bool[np.ndarray, "H W"]) -> Region | None:
-        """Pack a mask; None where it is empty."""
+        """Compress a mask; return None if it is empty."""
         left, top, width, height = cv2.boundingRect(mask.view(np.uint8))
         if not width:
             return None
@@ -36,37 +36,40 @@ class Region:
         return cls(top=top, left=left, height=height, width=width, bits=bits)
 
     @property
-    def window(self) -> tuple[slice, slice]:
-        """Rows and columns of the rectangle."""
+    def box(self) -> tuple[slice, slice]:
+        """Row and column slices of the bounding box."""
         return slice(self.top, self.top + self.height), slice(self.left, self.left + self.width)
 
     def inside(self) -> Bool[np.ndarray, "h w"]:
-        """Return the mask inside the rectangle."""
+        """Return the mask inside the bounding box."""
         rows = np.frombuffer(zlib.decompress(self.bits), np.uint8).reshape(self.height, -1)
         return np.unpackbits(rows, axis=1, count=self.width).astype(bool)
 
     def mask(self, size: tuple[int, int]) -> Bool[np.ndarray, "H W"]:
-        """Return the mask of the whole frame."""
-        whole = np.zeros(size, bool)
-        whole[self.window] = self.inside()
-        return whole
+        """Return the mask in a full frame of ``size``."""
+        frame = np.zeros(size, bool)
+        frame[self.box] = self.inside()
+        return frame
 
 
 @dataclass(frozen=True, kw_only=True, eq=False)
 class Effect:
-    """What a click or a stroke changes, by frame.
+    """The masks that a click or a stroke produced.
 
-    is_spread: whether all frames were looked at, not only its own. seen: the ids that were found in its frame, smaller:
-    they tell which object is meant when the clip is segmented anew. key_frames: in which an outline was looked for.
+    Attributes:
+        regions: The mask in each affected frame.
+        predicted_ids: Downsampled predicted id map of the edited frame, to match object ids after a new segmentation.
+        is_propagated: Whether propagation to the other frames has finished.
+        keyframes: The frames that SAM 2 segmented during propagation.
     """
 
     regions: Mapping[int, Region]
-    seen: UInt8[np.ndarray, "h w"]
-    is_spread: bool = False
-    key_frames: tuple[int, ...] = ()
+    predicted_ids: UInt8[np.ndarray, "h w"]
+    is_propagated: bool = False
+    keyframes: tuple[int, ...] = ()
 
     def pack(self) -> bytes:
-        """Return it as a NumPy archive."""
+        """Serialise as an ``.npz`` archive."""
         stream = io.BytesIO()
         boxes = [
             (frame, each.top, each.left, each.height, each.width, len(each.bits))
@@ -76,24 +79,24 @@ class Effect:
             stream,
             boxes=np.array(boxes, np.int64).reshape(-1, 6),
             bits=np.frombuffer(b"".join(each.bits for each in self.regions.values()), np.uint8),
-            seen=self.seen,
-            is_spread=np.array(self.is_spread),
-            key_frames=np.array(self.key_frames, np.int64),
+            seen=self.predicted_ids,
+            is_spread=np.array(self.is_propagated),
+            key_frames=np.array(self.keyframes, np.int64),
         )
         return stream.getvalue()
 
     @classmethod
     def unpack(cls, data: bytes, name: str) -> Effect:
-        """Read what ``pack`` returned; raises InputError that names the file for anything else."""
+        """Read the output of ``pack``; raises InputError, naming the file, if it is damaged."""
         try:
             with np.load(io.BytesIO(data), allow_pickle=False) as stored:
-                boxes, bits, seen = stored["boxes"], stored["bits"].tobytes(), stored["seen"]
-                is_spread, key_frames = bool(stored["is_spread"]), tuple(map(int, stored.get("key_frames", ())))
-            regions, begin = {}, 0
+                boxes, bits, predicted_ids = stored["boxes"], stored["bits"].tobytes(), stored["seen"]
+                is_propagated, keyframes = bool(stored["is_spread"]), tuple(map(int, stored.get("key_frames", ())))
+            regions, start = {}, 0
             for frame, top, left, height, width, length in boxes.tolist():
-                packed = bits[begin : begin + length]
+                packed = bits[start : start + length]
                 regions[frame] = Region(top=top, left=left, height=height, width=width, bits=packed)
-                begin += length
+                start += length
         except (ValueError, KeyError, OSError, EOFError, zipfile.BadZipFile) as error:
             raise InputError(f"{name} is damaged ({error}): restore it, or undo that correction") from error
-        return cls(regions=regions, seen=seen, is_spread=is_spread, key_frames=key_frames)
+        return cls(regions=regions, predicted_ids=predicted_ids, is_propagated=is_propagated, keyframes=keyframes)

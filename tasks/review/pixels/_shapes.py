@@ -1,4 +1,4 @@
-"""Small questions about masks."""
+"""Geometry of binary masks and id maps."""
 
 from __future__ import annotations
 
@@ -9,84 +9,81 @@ import numpy as np
 from jaxtyping import Bool, Float, Int, UInt8
 
 Ids = UInt8[np.ndarray, "H W"]
+"""An id map: the object id of each pixel, 0 for the background."""
+
 Mask = Bool[np.ndarray, "H W"]
 Pixel = tuple[int, int]
-"""Column and row."""
+"""Coordinates (x, y)."""
 
 _Counts = Int[np.ndarray, " n"]
-_TOUCHING = 0.1
-"""Share of a region's outline along an object from which it is part of that: a leg is, a cat beside a dog is not."""
 
-SPOT = 3  # pixels around a click
+CLICK_RADIUS = 3  # pixels
 
 
 def area(mask: Mask) -> int:
-    """Return the number of pixels."""
+    """Return the number of foreground pixels."""
     return int(np.count_nonzero(mask))
 
 
 def iou(first: Mask, second: Mask) -> float:
-    """Return the intersection over union; 0 where both are empty."""
+    """Return the intersection over union; 0 if both masks are empty."""
     return area(first & second) / max(1, area(first | second))
 
 
-def spot(point: Pixel, size: tuple[int, int], radius: int = SPOT) -> Mask:
-    """Return the pixels around one."""
-    return cv2.circle(np.zeros(size, np.uint8), point, radius, 1, cv2.FILLED).view(bool)
+def click_disc(point: Pixel, size: tuple[int, int]) -> Mask:
+    """Return a disc of ``CLICK_RADIUS`` around a point."""
+    return cv2.circle(np.zeros(size, np.uint8), point, CLICK_RADIUS, 1, cv2.FILLED).view(bool)
 
 
-def depth(region: Mask) -> Float[np.ndarray, "H W"]:
-    """Return how many pixels inside a region each one lies."""
-    box, inside = _box(region), np.zeros(region.shape, np.float32)
-    inside[box] = cv2.distanceTransform(np.pad(region[box].view(np.uint8), 1), cv2.DIST_L2, 5)[1:-1, 1:-1]
-    return inside
+def inner_distance(mask: Mask) -> Float[np.ndarray, "H W"]:
+    """Return the distance transform: each pixel's distance to the background or to the border of the frame."""
+    box, distance = _bounding_box(mask), np.zeros(mask.shape, np.float32)
+    distance[box] = cv2.distanceTransform(np.pad(mask[box].view(np.uint8), 1), cv2.DIST_L2, 5)[1:-1, 1:-1]
+    return distance
 
 
-def deepest(region: Mask) -> Pixel:
-    """Return the pixel that is farthest from the outline of a region."""
-    row, column = np.unravel_index(depth(region).argmax(), region.shape)
-    return int(column), int(row)
-
-
-def part_at(mask: Mask, point: Pixel) -> Mask:
-    """Return what is connected to a pixel of a mask."""
+def component_at(mask: Mask, point: Pixel) -> Mask:
+    """Return the connected component that contains a point."""
     filled = mask.astype(np.uint8)
     cv2.floodFill(filled, None, point, 2)
     return mask & (filled == 2)
 
 
-def parts(mask: Mask, other: Mask, wanted: Callable[[_Counts, _Counts], Bool[np.ndarray, " n"]]) -> Mask:
-    """Return some connected parts of a mask. wanted: gets the pixels that each has, and shares with ``other``."""
-    box, chosen = _box(mask), np.zeros_like(mask)
-    marked = mask[box]
-    count, numbers = cv2.connectedComponents(marked.view(np.uint8), connectivity=4)
-    own = numbers[marked]
-    sizes, shared = (np.bincount(each, minlength=count) for each in (own, own[other[box][marked]]))
-    chosen[box][marked] = wanted(sizes, shared)[own]
-    return chosen
+def select_components(mask: Mask, other: Mask, keep: Callable[[_Counts, _Counts], Bool[np.ndarray, " n"]]) -> Mask:
+    """Return the connected components of ``mask`` for which ``keep(area, overlap with other)`` is true."""
+    box, selected = _bounding_box(mask), np.zeros_like(mask)
+    foreground = mask[box]
+    count, label_map = cv2.connectedComponents(foreground.view(np.uint8), connectivity=4)
+    labels = label_map[foreground]
+    areas, overlaps = (np.bincount(each, minlength=count) for each in (labels, labels[other[box][foreground]]))
+    selected[box][foreground] = keep(areas, overlaps)[labels]
+    return selected
 
 
-def touched(region: Mask, ids: Ids, min_contact: float = _TOUCHING) -> int | None:
-    """Return the object that has most of a region and its outline; None where that is hardly any."""
+def touching_object(region: Mask, ids: Ids, min_contact: float = 0.1) -> int | None:
+    """Return the object that covers most of a region's boundary, or None if it covers less than ``min_contact``.
+
+    The default fraction attaches a leg to its body, but not a cat to the dog beside it.
+    """
     if not region.any():
         return None
-    around = cv2.dilate(region.view(np.uint8), np.ones((5, 5), np.uint8)).astype(bool) & (~region | (ids > 0))
-    counts = np.bincount(ids[around], minlength=256)
-    number = int(counts[1:].argmax()) + 1
-    return number if counts[number] > min_contact * area(around) else None
+    boundary = cv2.dilate(region.view(np.uint8), np.ones((5, 5), np.uint8)).astype(bool) & (~region | (ids > 0))
+    counts = np.bincount(ids[boundary], minlength=256)
+    object_id = int(counts[1:].argmax()) + 1
+    return object_id if counts[object_id] > min_contact * area(boundary) else None
 
 
 def nearest_object(ids: Ids, point: Pixel) -> tuple[int, float]:
-    """Return the object next to a pixel, and how far it is in sides of a square as large as itself; 0 without any."""
-    outlines, _ = cv2.findContours(ids, cv2.RETR_LIST, cv2.CHAIN_APPROX_NONE)
-    if not outlines:
+    """Return the object nearest to a point, and its distance divided by sqrt(area); (0, inf) if there is none."""
+    contours, _ = cv2.findContours(ids, cv2.RETR_LIST, cv2.CHAIN_APPROX_NONE)
+    if not contours:
         return 0, np.inf
-    edge = np.concatenate(outlines)[:, 0]
+    edge = np.concatenate(contours)[:, 0]
     distances = np.hypot(*(edge - point).T)
-    column, row = edge[distances.argmin()]
-    return int(ids[row, column]), float(distances.min()) / area(ids == ids[row, column]) ** 0.5
+    x, y = edge[distances.argmin()]
+    return int(ids[y, x]), float(distances.min()) / area(ids == ids[y, x]) ** 0.5
 
 
-def _box(mask: Mask) -> tuple[slice, slice]:
+def _bounding_box(mask: Mask) -> tuple[slice, slice]:
     left, top, width, height = cv2.boundingRect(mask.view(np.uint8))
     return slice(top, top + max(1, height)), slice(left, left + max(1, width))

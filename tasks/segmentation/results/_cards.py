@@ -25,7 +25,7 @@ class ClipCard:
         adapted: How the model was adapted to the clip, if it was.
         seconds: Processing time.
         written: When the result was written, as a Unix time.
-        review: "corrected" or "approved" once the clip was saved in ``gwm review``.
+        review: "corrected" or "reviewed" once the clip was saved in ``gwm review``.
     """
 
     name: str

@@ -78,9 +78,9 @@ def _read(result: Location) -> tuple[str, ClipSummary] | None:
 
 
 def review_status(result: Location) -> str | None:
-    """Return "corrected" or "approved" for a result that was saved in ``gwm review``, otherwise None."""
+    """Return "corrected" or "reviewed" for a result that was saved in ``gwm review``, otherwise None."""
     with suppress(StorageError, ValueError, KeyError, TypeError):
-        return "corrected" if json.loads((result / RESULT_FILE).read_bytes())["review"]["corrections"] else "approved"
+        return "corrected" if json.loads((result / RESULT_FILE).read_bytes())["review"]["corrections"] else "reviewed"
     return None
 
 

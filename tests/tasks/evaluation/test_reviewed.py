@@ -9,7 +9,7 @@ import pytest
 
 from tasks.errors import DatasetError, FootageError
 from tasks.evaluation.benchmarks import open_benchmark
-from tasks.review import Desk
+from tasks.review import ReviewSession
 from tests.tasks.support.two_squares import pictures, segmented, write_video
 
 
@@ -19,10 +19,10 @@ def test_clips_that_a_person_saved_are_a_benchmark(tmp_path: Path) -> None:
     out = segmented([write_video(tmp_path / f"{name}.mp4", 4) for name in ("fox", "owl")], tmp_path / "out")
     with pytest.raises(DatasetError, match="no clip was saved in gwm review"):
         open_benchmark("reviewed", str(out))
-    with Desk(out) as desk:
+    with ReviewSession(out) as session:
         stroke = {"do": "stroke", "frame": 1, "points": [[5, 5], [60, 5]], "radius": 4}
-        assert desk.clip(1).correct(stroke)
-        desk.save(1)
+        assert session.clip(1).correct(stroke)
+        session.save(1)
     (owl,) = open_benchmark("reviewed", str(out)).sequences
     assert (owl.name, owl.num_annotated, len(list(owl.frames()))) == ("owl", 4, 4)
     mask = owl.annotation(1)
@@ -35,18 +35,18 @@ def test_clips_that_a_person_saved_are_a_benchmark(tmp_path: Path) -> None:
 def test_results_that_moved_with_their_videos_are_found_by_content(tmp_path: Path, place: str) -> None:
     old, new = tmp_path / "old", tmp_path / "new"
     (old / "videos").mkdir(parents=True)
-    with Desk(segmented([write_video(old / "videos/owl.mp4", 4)], old / "out")) as desk:
-        desk.save(0)
+    with ReviewSession(segmented([write_video(old / "videos/owl.mp4", 4)], old / "out")) as session:
+        session.save(0)
     old.rename(new)
     (new / place).parent.mkdir(parents=True, exist_ok=True)
     (new / "videos/owl.mp4").rename(new / place)
     write_video(new / "owl.mp4", 3)  # other footage under the same name
     (owl,) = open_benchmark("reviewed", str(new / "out")).sequences
     assert owl.footage.uri == str(new / place)
-    with Desk(new / "out") as desk:
-        assert desk.clip(0).correct({"do": "stroke", "frame": 1, "points": [[5, 5], [60, 5]], "radius": 4})
-        saving = desk.save(0)
-    assert (saving.is_done, saving.problem) == (True, "")
+    with ReviewSession(new / "out") as session:
+        assert session.clip(0).correct({"do": "stroke", "frame": 1, "points": [[5, 5], [60, 5]], "radius": 4})
+        saving = session.save(0)
+    assert (saving.is_done, saving.error) == (True, "")
     (new / place).unlink()
     with pytest.raises(FootageError, match=f"copy or link it to {new}/{Path(place).name}"):
         open_benchmark("reviewed", str(new / "out"))

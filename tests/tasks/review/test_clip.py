@@ -31,7 +31,7 @@ def mark_blue(clip: ClipReview, frame: int = 2) -> Click:
     _, _, blue = pictures(NUM_FRAMES)
     done = Click(id=new_id(), frame=frame, x=170, y=30, object=2)
     assert clip.paint(done, blue[frame])
-    clip.spread(done, {at: Region.of(mask) for at, mask in enumerate(blue) if at != frame}, is_all=True)
+    clip.add_propagated(done, {at: Region.of(mask) for at, mask in enumerate(blue) if at != frame}, is_complete=True)
     return done
 
 
@@ -106,7 +106,7 @@ def test_a_clip_without_faults_is_reviewed_as_it_is(result: Path) -> None:
 def test_nobody_writes_over_the_corrections_of_another(result: Path) -> None:
     here, there = ClipReview(result), ClipReview(result)
     mark_blue(here)
-    with pytest.raises(InputError, match="fox was corrected elsewhere meanwhile"):
+    with pytest.raises(InputError, match="fox was corrected by another process"):
         there.correct(Delete(id=new_id(), object=1))
     assert ClipReview(result).corrections == here.corrections
     here.save()
@@ -157,7 +157,7 @@ def test_corrections_are_repeated_after_a_new_segmentation(result: Path) -> None
     assert not again.is_saved
     assert np.array_equal(again.ids(2) == 2, blue[2])
     assert not (again.ids(3) == 2).any()  # it has to be looked for again
-    assert again.next_unspread() == again.corrections[0]
+    assert again.next_to_propagate() == again.corrections[0]
     assert np.array_equal(ClipReview(result).ids(2), again.ids(2))
 
 

@@ -12,17 +12,17 @@ from tasks.review.corrections._corrections import (
     Delete,
     Join,
     Name,
-    Part,
+    Split,
     Stroke,
-    corrected,
+    apply_corrections,
     corrections_json,
-    frames_of,
-    free_id,
-    names_of,
+    edited_frames,
+    object_names,
     parse_correction,
     read_corrections,
+    unused_id,
 )
-from tasks.review.corrections._renumber import match_objects, renumbered
+from tasks.review.corrections._match_ids import match_objects, remap_ids
 from tasks.review.pixels._regions import Effect, Region
 
 FOUND = np.array([[1, 1, 0, 0, 2, 2]] * 3, np.uint8)
@@ -41,7 +41,7 @@ def row(columns: list[int]) -> np.ndarray:
 def effect(**columns: list[int]) -> Effect:
     """Regions by frame: ``f3=[0, 1]`` has two columns in frame 3."""
     regions = {int(frame[1:]): Region.of(row(each)) for frame, each in columns.items()}
-    return Effect(regions=regions, seen=FOUND)
+    return Effect(regions=regions, predicted_ids=FOUND)
 
 
 def click(number: int, frame: int, target: int) -> Click:
@@ -62,8 +62,8 @@ def test_a_region_comes_back_as_it_was() -> None:
 def test_an_effect_is_read_as_it_was_written() -> None:
     written = effect(f0=[1, 2], f7=[3])
     read = Effect.unpack(written.pack(), "a.npz")
-    assert (read.regions, read.is_spread) == (written.regions, False)
-    np.testing.assert_array_equal(read.seen, FOUND)
+    assert (read.regions, read.is_propagated) == (written.regions, False)
+    np.testing.assert_array_equal(read.predicted_ids, FOUND)
     for damaged in (b"", b"nothing", written.pack()[:-40]):
         with pytest.raises(InputError, match=r"a\.npz is damaged"):
             Effect.unpack(damaged, "a.npz")
@@ -73,22 +73,32 @@ def test_corrections_are_applied_in_their_order() -> None:
     steps = [click(1, 0, 3), Join(id=name(2), object=3, into=1), Delete(id=name(3), object=2)]
     effects = {name(1): effect(f0=[2], f5=[3])}
     for frame, expected in ((0, [1, 1, 1, 0, 0, 0]), (5, [1, 1, 0, 1, 0, 0]), (6, [1, 1, 0, 0, 0, 0])):
-        assert corrected(FOUND, frame, steps, effects)[0].tolist() == expected
-    assert corrected(FOUND, 0, steps[:1], effects)[0].tolist() == [1, 1, 3, 0, 2, 2]
+        assert apply_corrections(FOUND, frame, steps, effects)[0].tolist() == expected
+    assert apply_corrections(FOUND, 0, steps[:1], effects)[0].tolist() == [1, 1, 3, 0, 2, 2]
     assert FOUND[0].tolist() == [1, 1, 0, 0, 2, 2]  # as it was
 
 
 def test_an_object_is_another_one_from_a_frame_on() -> None:
-    steps = [Part(id=name(1), object=1, frame=4, into=3)]
-    assert [corrected(FOUND, frame, steps, {})[0, 0] for frame in (3, 4, 9)] == [1, 3, 3]
+    steps = [Split(id=name(1), object=1, frame=4, into=3)]
+    assert [apply_corrections(FOUND, frame, steps, {})[0, 0] for frame in (3, 4, 9)] == [1, 3, 3]
 
 
 def test_what_a_person_did_in_a_frame_is_not_undone_from_another() -> None:
     steps = [click(1, 0, 0), click(2, 8, 5)]
     effects = {name(1): effect(f0=[0]), name(2): effect(f8=[0, 1, 2], f0=[0, 1, 2])}
-    assert corrected(FOUND, 0, steps, effects)[0].tolist() == [0, 5, 5, 0, 2, 2]
-    assert corrected(FOUND, 0, [Confirm(id=name(3), frame=0), *steps[1:]], effects)[0].tolist() == FOUND[0].tolist()
-    assert corrected(FOUND, 8, [Confirm(id=name(3), frame=8), *steps[1:]], effects)[0].tolist() == [5, 5, 5, 0, 2, 2]
+    assert apply_corrections(FOUND, 0, steps, effects)[0].tolist() == [0, 5, 5, 0, 2, 2]
+    assert (
+        apply_corrections(FOUND, 0, [Confirm(id=name(3), frame=0), *steps[1:]], effects)[0].tolist()
+        == FOUND[0].tolist()
+    )
+    assert apply_corrections(FOUND, 8, [Confirm(id=name(3), frame=8), *steps[1:]], effects)[0].tolist() == [
+        5,
+        5,
+        5,
+        0,
+        2,
+        2,
+    ]
 
 
 def test_the_file_says_all_in_plain_words() -> None:
@@ -101,16 +111,16 @@ def test_the_file_says_all_in_plain_words() -> None:
     data = corrections_json(steps, "abc")
     assert read_corrections(data, "f") == (tuple(steps), "abc")
     assert data.decode().count("\n") == len(steps) + 2
-    assert names_of([*steps, Name(id=name(5), object=1, name=" ")]) == {2: "Zoë </script>"}
-    assert frames_of(steps) == {"touched_frames": [3, 4], "confirmed_frames": [9]}
+    assert object_names([*steps, Name(id=name(5), object=1, name=" ")]) == {2: "Zoë </script>"}
+    assert edited_frames(steps) == {"touched_frames": [3, 4], "confirmed_frames": [9]}
 
 
 @pytest.mark.parametrize(
     ("data", "error", "message"),
     [
-        (b'{"format": 3, "release": "9.0", "corrections": []}', NewerReleaseError, "install gwm 9.0"),
-        (b'{"format": 1', InputError, "holds no corrections"),
-        (b"[]", InputError, "holds no corrections"),
+        (b'{"format": 4, "release": "9.0", "corrections": []}', NewerReleaseError, "install gwm 9.0"),
+        (b'{"format": 1', InputError, "not a valid corrections file"),
+        (b"[]", InputError, "not a valid corrections file"),
         (
             b'{"segmentation": "", "corrections": [{"id": "../elsewhere", "do": "delete", "object": 1}]}',
             InputError,
@@ -136,7 +146,7 @@ def test_objects_are_recognised_in_a_new_segmentation() -> None:
     known = match_objects([(old, new)])
     assert known == {1: 2, 2: 1}
     steps = (Join(id=name(1), object=3, into=1), click(2, 0, 7), click(3, 0, 0), Delete(id=name(4), object=2))
-    found = renumbered(steps, known, used=[1, 2, 7])
+    found = remap_ids(steps, known, used=[1, 2, 7])
     assert [(getattr(each, "object", None), getattr(each, "into", None)) for each in found] == [
         (3, 2),
         (8, None),
@@ -146,6 +156,6 @@ def test_objects_are_recognised_in_a_new_segmentation() -> None:
 
 
 def test_no_id_is_used_twice() -> None:
-    assert free_id([1, 2], [Join(id=name(1), object=7, into=1)]) == 8
+    assert unused_id([1, 2], [Join(id=name(1), object=7, into=1)]) == 8
     with pytest.raises(InputError, match="255 objects"):
-        free_id([255], [])
+        unused_id([255], [])

@@ -9,7 +9,7 @@ import pytest
 
 import gwm
 from tasks.errors import GwmError
-from tasks.review import Desk
+from tasks.review import ReviewSession
 from tests.releases import NAMES, unpack
 
 
@@ -17,8 +17,8 @@ from tests.releases import NAMES, unpack
 def test_results_of_every_release_open(release: str, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.chdir(unpack(release, tmp_path))
     masks = np.asarray(gwm.Clip(source="", folder=tmp_path / "masks/a").masks)
-    with Desk(tmp_path / "masks") as desk:
-        shown = desk.clip(desk.names.index("a"))
+    with ReviewSession(tmp_path / "masks") as session:
+        shown = session.clip(session.names.index("a"))
         assert len(shown.times) == len(masks)
         assert all(np.array_equal(shown.clip.ids(at) > 0, mask) for at, mask in enumerate(masks))
         assert shown.correct({"do": "delete", "object": 1})

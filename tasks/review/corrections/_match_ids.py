@@ -1,0 +1,44 @@
+"""Match object ids between two segmentations of a clip, so that corrections can be replayed on new masks."""
+
+from __future__ import annotations
+
+from collections.abc import Collection, Iterable, Mapping, Sequence
+
+import numpy as np
+
+from tasks.review.corrections._corrections import Correction, unused_id
+from tasks.review.pixels import Ids
+
+_MIN_OVERLAP = 0.5  # intersection over the smaller area
+
+
+def match_objects(id_maps: Iterable[tuple[Ids, Ids]]) -> dict[int, int]:
+    """Map old ids to new ones by Hungarian matching, given pairs of an old and a new id map of the same frame."""
+    from scipy.optimize import linear_sum_assignment  # the import costs 40 MB, and few reviews need it
+
+    intersection = np.zeros((256, 256))
+    for old, new in id_maps:
+        np.add.at(intersection, (old.ravel(), new.ravel()), 1)
+    smaller_area = np.minimum.outer(intersection.sum(1), intersection.sum(0))
+    overlap = (intersection / np.maximum(smaller_area, 1))[1:, 1:]
+    pairs = zip(*linear_sum_assignment(overlap, maximize=True), strict=True)
+    return {int(old) + 1: int(new) + 1 for old, new in pairs if overlap[old, new] >= _MIN_OVERLAP}
+
+
+def remap_ids(
+    corrections: Sequence[Correction], matches: Mapping[int, int], used: Collection[int]
+) -> tuple[Correction, ...]:
+    """Rewrite corrections for a new segmentation whose objects have the ids ``used``.
+
+    An object without a match, such as one that the user added, keeps its id if that is free and gets a new one if not.
+    """
+    ids = dict(matches)
+    for each in corrections:
+        for old in (getattr(each, "object", 0), getattr(each, "into", 0)):
+            if old and old not in ids:
+                is_taken = old in used or old in ids.values()
+                ids[old] = unused_id([*used, *ids.values()], corrections) if is_taken else old
+    return tuple(
+        each.model_copy(update={key: ids[old] for key in ("object", "into") if (old := getattr(each, key, 0))})
+        for each in corrections
+    )

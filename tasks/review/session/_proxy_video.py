@@ -1,0 +1,41 @@
+"""Frame timestamps, and H.264 proxy videos for footage that a browser cannot play."""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from pathlib import Path
+
+import av
+
+from tasks.footage import DecodeOptions, FootageItem, iterate_frames, probe
+from tasks.visualisation.video import VideoWriter
+
+_MAX_SIDE = 1280  # large enough to judge mask boundaries, small enough to encode while the user waits
+_KEYFRAME_INTERVAL = 12  # keeps stepping backwards as fast as stepping forwards
+_DEFAULT_FRAME_RATE = 24.0
+_MAX_FRAME_RATE = 1000.0  # the limit of VideoWriter
+
+
+def frame_times(overlay: Path, num_frames: int) -> list[float]:
+    """Return frame timestamps, in seconds from the first frame, for a legacy result that did not store them.
+
+    They come from the packets of the overlay video. That is our own output and nothing is decoded, so it is safe to
+    read in this process. A result without an overlay, such as a single image, gets the default frame rate.
+    """
+    if not overlay.exists():
+        return [frame / _DEFAULT_FRAME_RATE for frame in range(num_frames)]
+    with av.open(str(overlay), format="mp4") as container:
+        stream = container.streams.video[0]
+        ticks = sorted(packet.pts for packet in container.demux(stream) if packet.pts is not None)
+        return [round(float((tick - ticks[0]) * stream.time_base), 6) for tick in ticks]
+
+
+def write_proxy_video(item: FootageItem, path: Path, on_frame: Callable[[int], None]) -> None:
+    """Transcode a clip to H.264, keeping its frame timestamps."""
+    header, partial = probe(item), path.with_suffix(".partial")
+    rate, aspect = min(header.frame_rate or _DEFAULT_FRAME_RATE, _MAX_FRAME_RATE), header.pixel_aspect
+    with VideoWriter(partial, fps=rate, pixel_aspect=aspect, keyframe_every=_KEYFRAME_INTERVAL) as writer:
+        for frame in iterate_frames(item, DecodeOptions(max_side=_MAX_SIDE)):
+            writer.write(frame.image, frame.time_seconds)
+            on_frame(frame.index + 1)
+    partial.rename(path)
