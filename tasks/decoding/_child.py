@@ -33,6 +33,7 @@ from numpy.typing import NDArray
 from PIL import Image
 
 from tasks.decoding._channel import Channel, ChannelError, SharedBlock
+from tasks.decoding._checkerboard import Checkerboard
 from tasks.decoding._confinement import confine
 from tasks.decoding._containers import HEAD_BYTES
 from tasks.decoding._interlaced import deinterlacer
@@ -247,14 +248,15 @@ def _heartbeat(channel: Channel) -> Callable[[int, float], None]:
 
 
 def _images(job: dict[str, Any], limits: DecodeLimits, link: _Link) -> None:
+    board = Checkerboard()
     while True:
-        request = link._wait_for("want")
+        request = link._wait_for("want") | {"board": board}
         _ANSWERS[request["want"]](request, limits, link)
 
 
 def _picture(request: dict[str, Any], limits: DecodeLimits, link: _Link) -> None:
     name = request["name"]
-    decoded = decode_image(_opened(request, link).read(), name, limits, request["levels"])
+    decoded = decode_image(_opened(request, link).read(), name, limits, request["levels"], request["board"])
     if request.get("is_alone") and decoded.num_pictures > 1:
         held = f"{name}, alone in its folder, holds {decoded.num_pictures} pictures"
         raise FootageError("not_video", f"{held}: name the file itself to have them as a clip")

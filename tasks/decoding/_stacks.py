@@ -11,6 +11,7 @@ from numpy.typing import NDArray
 from PIL import Image
 
 from tasks.decoding._channel import VideoInfo
+from tasks.decoding._checkerboard import Checkerboard
 from tasks.decoding._resampling import resample
 from tasks.decoding.images import (
     STACK_FORMATS,
@@ -81,11 +82,12 @@ class StackReader:
     def _shown(
         self, levels: Levels | None, on_decoded: Callable[[int, float], None] | None
     ) -> Iterator[tuple[float, NDArray[np.uint8]]]:
+        board = Checkerboard()
         for number, (seconds, picture) in enumerate(self._timed(), start=1):
             self._limits.check_length(number, seconds, self._name)
             if on_decoded is not None:
                 on_decoded(number, seconds)
-            yield seconds, to_rgb(picture, levels)
+            yield seconds, to_rgb(picture, levels, board)
 
     def _common_levels(self) -> Levels | None:
         """Return the value range over all frames of high-bit-depth greyscale files; None for others."""

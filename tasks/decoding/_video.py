@@ -19,12 +19,13 @@ from numpy.typing import NDArray
 
 from tasks.decoding._audio import audio_streams, decode_audio
 from tasks.decoding._channel import VideoInfo
+from tasks.decoding._checkerboard import Checkerboard
 from tasks.decoding._containers import HEAD_BYTES, is_cut_off, sniff_container
 from tasks.decoding._decoded import DecodedFrame, decoded_frames, with_damaged_end
 from tasks.decoding._interlaced import deinterlaced
 from tasks.decoding._resampling import resample
 from tasks.decoding.colours import RgbConverter
-from tasks.decoding.images import Levels, common_levels, grey_to_rgb, levels_of_values, over_checkerboard
+from tasks.decoding.images import Levels, common_levels, grey_to_rgb, levels_of_values
 from tasks.errors import FootageError
 from tasks.limits import DecodeLimits
 
@@ -226,7 +227,7 @@ class _Converter:
 
     def __init__(self, codec: Any, levels: Levels | None = None, *, uses_alpha: bool = False) -> None:
         self._codec, self._levels, self._uses_alpha = codec, levels, uses_alpha
-        self._to_rgb = RgbConverter()
+        self._to_rgb, self._board = RgbConverter(), Checkerboard()
         self._pixel_aspects: dict[tuple[int, int], float] = {}  # by (width, height), in order of appearance
         self._matrix: tuple[int, ...] | None = None
 
@@ -249,7 +250,7 @@ class _Converter:
         else:
             image = grey_to_rgb(frame.to_ndarray(), self._levels)
         if self._uses_alpha:
-            image = over_checkerboard(image, _alpha(frame))
+            image = self._board.composite(image, _alpha(frame))
         first_size, first_aspect = next(iter(self._pixel_aspects.items()))
         if size != first_size:
             image = _letterboxed(image, first_size, pixel_aspect / first_aspect)

@@ -18,6 +18,7 @@ import numpy as np
 from numpy.typing import NDArray
 from PIL import Image, ImageOps, ImageSequence
 
+from tasks.decoding._checkerboard import Checkerboard
 from tasks.errors import FootageError
 from tasks.limits import DecodeLimits
 
@@ -28,7 +29,6 @@ STACK_FORMATS = ("PNG", "WEBP", "TIFF", "GIF", *(("AVIF",) if _HAS_AVIF else ())
 """Of single pictures, and of files that may hold several."""
 _EXIF_ORIENTATION = 0x0112  # Exif 2.32, tag Orientation; 1 is upright
 _OUTLIER_PERCENT = 0.1  # of the pixels at either end of the value range: dead pixels and reflections
-_CHECKER_GREYS, _CHECKERS_PER_SIDE = (112, 144), 32
 
 Levels = tuple[float, float]
 """Black point and white point: the values that are mapped to 0 and 255."""
@@ -49,17 +49,25 @@ class DecodedImage:
     num_pictures: int = 1
 
 
-def decode_image(data: bytes, name: str, limits: DecodeLimits = _LIMITS, levels: Levels | None = None) -> DecodedImage:
+def decode_image(
+    data: bytes,
+    name: str,
+    limits: DecodeLimits = _LIMITS,
+    levels: Levels | None = None,
+    board: Checkerboard | None = None,
+) -> DecodedImage:
     """Decode an image file to RGB as a viewer shows it: EXIF orientation applied, transparency over a checkerboard.
 
-    ``levels`` is the value range of high-bit-depth greyscale images; None uses the image's own.
+    The frames of a clip share ``levels`` (the value range of high-bit-depth greyscale images) and ``board``, so that
+    they look alike; None derives them from this image.
+
     Raises FootageError: "corrupt" if the bytes cannot be decoded, "too_large" above the pixel limit.
     """
     picture = load_picture(data, name, limits)
     orientation = picture.getexif().get(_EXIF_ORIENTATION, 1)
     is_plain = picture.format == "JPEG" and picture.mode == "RGB" and orientation == 1
     upright = picture if orientation == 1 else ImageOps.exif_transpose(picture)
-    image = to_rgb(upright, levels)
+    image = to_rgb(upright, levels, board or Checkerboard())
     return DecodedImage(image=image, is_plain_jpeg=is_plain, num_pictures=count_pictures(picture))
 
 
@@ -109,30 +117,15 @@ def common_levels(first: Levels | None, second: Levels | None) -> Levels | None:
     return min(first[0], second[0]), max(first[1], second[1])
 
 
-def to_rgb(picture: Image.Image, levels: Levels | None = None) -> NDArray[np.uint8]:
-    """Return the pixels as uint8 [H, W, 3]; ``levels`` as in ``decode_image``."""
+def to_rgb(picture: Image.Image, levels: Levels | None, board: Checkerboard) -> NDArray[np.uint8]:
+    """Return the pixels as uint8 [H, W, 3]; the arguments are as in ``decode_image``."""
     own = levels_of(picture) if levels is None else levels
     if own is not None and _is_deep(picture):
         return grey_to_rgb(np.asarray(picture, np.float32), own)
     if picture.has_transparency_data:
         rgba = np.asarray(picture.convert("RGBA"))
-        return over_checkerboard(rgba[..., :3], rgba[..., 3])
+        return board.composite(rgba[..., :3], rgba[..., 3])
     return np.ascontiguousarray(np.asarray(picture.convert("RGB")))
-
-
-def over_checkerboard(image: NDArray[np.uint8], alpha: NDArray[np.uint8]) -> NDArray[np.uint8]:
-    """Composite RGB [H, W, 3] with straight alpha [H, W] over a grey checkerboard.
-
-    Any solid background would hide a figure of the same colour. The static texture also anchors optical flow.
-    """
-    if alpha.min() == 255:
-        return np.ascontiguousarray(image)
-    side = max(2, max(alpha.shape) // _CHECKERS_PER_SIDE)
-    rows, columns = ((np.arange(length) // side % 2).astype(np.uint8) for length in alpha.shape)
-    board = np.array(_CHECKER_GREYS, np.uint8)[rows[:, None] ^ columns]
-    return np.asarray(
-        Image.composite(Image.fromarray(image), Image.fromarray(board).convert("RGB"), Image.fromarray(alpha))
-    )
 
 
 def grey_to_rgb(values: NDArray[Any], levels: Levels) -> NDArray[np.uint8]:

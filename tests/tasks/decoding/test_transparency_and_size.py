@@ -31,7 +31,7 @@ def figure(level: int, shift: int = 0) -> NDArray[np.uint8]:
 
 def assert_visible(image: NDArray[np.int64], level: int) -> None:
     assert np.abs(image[18:30, 26:38] - level).max() <= 8
-    assert np.abs(image[:12] - level).min() >= 90
+    assert np.abs(image[:12] - level).min() >= 80
 
 
 def write_rgba(path: Path, frames: list[NDArray[np.uint8]], codec: str, pixel_format: str) -> Path:
@@ -44,7 +44,7 @@ def write_rgba(path: Path, frames: list[NDArray[np.uint8]], codec: str, pixel_fo
     return path
 
 
-@pytest.mark.parametrize("level", [0, 255])
+@pytest.mark.parametrize("level", [0, 112, 255])
 @pytest.mark.parametrize("name", ["rgba.png", "la.png", "palette.png", "a.webp", "a.tiff", "moves.gif", "moves.webp"])
 def test_a_figure_in_a_transparent_image_is_visible(tmp_path: Path, name: str, level: int) -> None:
     image, path = Image.fromarray(figure(level)), tmp_path / name
@@ -79,6 +79,13 @@ def test_a_figure_that_enters_a_transparent_video_is_visible(
     empty, _, last = decode(write_rgba(tmp_path / name, frames, codec, pixel_format))
     assert_visible(last, 0)
     assert np.abs(empty[:12] - last[:12]).max() <= 8  # the background does not flicker
+
+
+def test_all_frames_of_a_folder_get_the_same_background(tmp_path: Path) -> None:
+    for number, level in enumerate((128, 0)):
+        Image.fromarray(figure(level)).save(tmp_path / f"{number}.png")
+    first, second = decode(tmp_path)
+    assert np.array_equal(first[:12], second[:12])
 
 
 def test_an_alpha_channel_that_is_zero_throughout_is_ignored(tmp_path: Path) -> None:

@@ -120,6 +120,12 @@ def test_rejections_that_may_pass_and_wanted_ones_are_tried_again(
     assert video.action == ("ingest" if "tried again" in explanation else "skip")
 
 
+def test_a_video_that_was_rejected_for_a_change_of_resolution_is_tried_again() -> None:
+    video = rejection("mixed_sizes", detail="a.mp4 changes from 320x180 to 256x144 at 0.33 s")
+    folder = rejection("mixed_sizes", detail="3.png is 96x60, frames before it are 96x72; expected equal sizes")
+    assert [planned("a:A", rejected=[each]).videos[0].action for each in (video, folder)] == ["ingest", "skip"]
+
+
 def test_only_the_newest_rejection_of_the_same_bytes_and_recipe_counts() -> None:
     others = [rejection("corrupt", recipe_hash=OLD_RECIPE.hash()), rejection("corrupt", video_id="B")]
     assert planned("a:A", rejected=others).videos[0].reason == "new"

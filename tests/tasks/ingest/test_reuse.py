@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Iterator, Sequence
+from dataclasses import replace
 from pathlib import Path
 from typing import Any
 
@@ -156,6 +157,16 @@ def test_shots_are_merged_with_their_own_rows(footage: Path, tmp_path: Path, cha
     shards, counted = _work(footage, dataset, recipe)
     assert [shard.path for shard in shards] == _from_scratch(footage, recipe)
     assert counted.num_pairs == (2 * (NUM_FRAMES - 3) if 3 in recipe.gaps else 0)
+
+
+def test_flow_of_frames_that_decode_to_other_pixels_is_not_copied(stored: str, footage: Path) -> None:
+    def inverted(self: Counted, *arguments: Any) -> Iterator[Frame]:
+        return (replace(frame, image=255 - frame.image) for frame in iterate_frames(*arguments))
+
+    with pytest.MonkeyPatch.context() as patch:
+        patch.setattr(Counted, "decode", inverted)
+        _, counted = _work(footage, stored, _recipe(gaps=(1,)))
+    assert counted.num_pairs == 2 * NUM_FRAMES - 1
 
 
 def test_damaged_or_missing_shards_are_not_copied(stored: str, footage: Path) -> None:

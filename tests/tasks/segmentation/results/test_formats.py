@@ -18,7 +18,9 @@ import gwm
 from tasks.errors import InputError
 from tasks.segmentation import SegmentOptions, SegmentProgress, SegmentResult, segment
 from tasks.segmentation.objects import read_ids
+from tasks.segmentation.results import CorrectedClip, write_corrected
 from tasks.storage import location
+from tests.tasks.segmentation.results.test_audio import BEEP_SECONDS, beep_seconds, write_footage
 from tests.tasks.segmentation.runs.test_segment import write_frames
 from tests.tasks.support.moving_square import ColourMethod, loaded
 from tests.tasks.support.two_halves import TWO_HALVES
@@ -59,6 +61,9 @@ def test_coco_and_youtube_vis_have_each_object(tmp_path: Path) -> None:
         assert np.array_equal(coco.annToMask(annotation).astype(bool), mask)
         x, y, width, height = annotation["bbox"]
         assert mask[y : y + height, x : x + width].sum() == mask.sum() == annotation["area"]
+        assert annotation["attributes"] == {"track_id": annotation["track_id"]}
+    for name in ("coco.json", "ytvis.json"):
+        assert {"info", "licenses"} <= json.loads((folder / name).read_text()).keys()
     scored = [
         {**annotation, "segmentation": coco.annToRLE(annotation)} for annotation in coco.loadAnns(coco.getAnnIds())
     ]
@@ -94,6 +99,20 @@ def test_one_object_is_cut_out_after_a_look_at_all(tmp_path: Path) -> None:
     assert export(tmp_path, "rgba", chosen=(2,))[1] == {"writing"}  # it is there
     assert export(tmp_path, "rgba")[1] == {"exporting"}
     assert (cv2.imread(str(folder / "rgba/00000.png"), cv2.IMREAD_UNCHANGED)[..., 3] > 0).sum() > second[0].sum()
+
+
+def test_all_videos_of_a_result_keep_the_audio(tmp_path: Path) -> None:
+    footage, options = write_footage(tmp_path / "talk.mp4"), SegmentOptions(formats=("cutout", "green"))
+    segment([str(footage)], loaded(ColourMethod()), tmp_path / "out", estimator=None, options=options)
+    result, corrected = tmp_path / "out/talk", tmp_path / "corrected"
+    corrected.mkdir()
+    clip = CorrectedClip(num_frames=25, size=(48, 64), ids=lambda _: np.ones((48, 64), np.uint8), names={}, record={})
+    write_corrected(result, corrected, clip)
+    for folder in (result, corrected):
+        for name in ("overlay.mp4", "green.mp4", "cutout.mov"):
+            assert beep_seconds(folder / name) == pytest.approx(BEEP_SECONDS, abs=0.005)
+            with av.open(str(folder / name)) as video:
+                assert ("timecode" in video.streams.video[0].metadata) == (name != "overlay.mp4")
 
 
 def test_a_result_on_s3_gets_another_format(s3_root: str, tmp_path: Path) -> None:
