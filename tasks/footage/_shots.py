@@ -36,7 +36,7 @@ _COARSE_SIZE = (24, 14)  # for the HSV difference: at this size a cut changes as
 _MIN_CHANGE = 10.0  # mean absolute HSV difference of a candidate, of 255
 _MIN_RATIO = 2.0  # of a candidate's change to the median change of its neighbours
 _FAST_MOTION_FRACTION = 0.4  # motion is fast if a neighbouring change reaches this fraction of the candidate's
-_MIN_CORRELATION = 0.48  # of two frames of one scene; unrelated frames reach about 0.2 after motion compensation
+_MIN_CORRELATION = 0.42  # of two frames of one scene; after motion compensation, unrelated noise reaches almost this
 _NEW_COLOURS_OVERLAP = 0.45  # a frame with less histogram overlap is a candidate however fast its neighbours change
 _MIN_COLOUR_OVERLAP = 0.62  # histogram overlap of two frames of one fast-moving scene
 _MIN_GREY_OVERLAP = 0.85  # the same for greyscale footage, whose histograms differ less between scenes
@@ -184,5 +184,5 @@ def _aligned_correlation(first: _Image, second: _Image) -> float:
 
 
 def _local_contrast(grey: _Image) -> NDArray[np.float32]:
-    detail = grey - cv2.GaussianBlur(grey.astype(np.float32), (0, 0), 2.5)
+    detail = grey - cv2.GaussianBlur(grey.astype(np.float32), (0, 0), 1.2)
     return np.asarray(detail / np.sqrt(cv2.GaussianBlur(detail**2, (0, 0), 3) + 4), np.float32)  # 4: sensor noise

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import shutil
 from dataclasses import replace
+from itertools import islice
 from pathlib import Path
 
 import cv2
@@ -30,7 +31,7 @@ from tasks.inspection.preview import write_preview
 from tasks.inspection.verify import choose_sample, sample_size, verify_dataset
 from tasks.settings import Settings
 from tasks.storage import hash_bytes, location
-from tests.tasks.support.small_footage import HEIGHT, WIDTH, ingest_here, write_clip
+from tests.tasks.support.small_footage import HEIGHT, RECIPE, WIDTH, ingest_here, pictures, write_clip
 from tests.video_files import write_video
 
 NUM_FRAMES = 5
@@ -145,6 +146,20 @@ def test_footage_that_is_gone_changed_or_unreadable_is_named(
 
     monkeypatch.setattr("tasks.inspection._rebuild.iterate_frames", reject)
     assert rebuild(place, "encoded").keys() == {"source_rejected"}
+
+
+@pytest.mark.parametrize("missing", [None, 0, 1, 2])
+def test_shots_are_rebuilt_at_their_stored_boundaries(tmp_path: Path, missing: int | None) -> None:
+    source = write_video(tmp_path / "a.mp4", list(pictures(9, 1)))
+    with pytest.MonkeyPatch.context() as patch:  # a detector that saw cuts where there are none
+        patch.setattr("tasks.ingest._worker.split_into_shots", lambda frames: (islice(frames, 3) for _ in range(3)))
+        dataset = ingest_here(source, str(tmp_path / "dataset"), RECIPE.model_copy(update={"shots": "on"}))
+    (video,) = open_dataset(dataset).videos
+    video = replace(video, shards=tuple(shard for shard in video.shards if shard.shot != missing))
+    worker = RebuildWorker(RebuildJob(dataset_uri=dataset))
+    check = worker.run(VideoToRebuild(video=video, left_out=frozenset([] if missing is None else [missing])))
+    assert (check.problems, check.num_frames) == ((), 9 if missing is None else 6)
+    assert bool(worker.run(VideoToRebuild(video=video)).problems) == (missing is not None)
 
 
 def test_rows_of_another_recipe_are_found(place: Path) -> None:
