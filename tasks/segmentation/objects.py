@@ -1,7 +1,7 @@
-"""The objects of a result folder: their statistics, and the files that hold them::
+"""Per-object statistics of a clip, and readers for the files that store its objects.
 
-out/<clip>/objects/NNNNN.png   0 for the background, else the object's id; indexed, in DAVIS's colours
-out/<clip>/result.json         "objects": a FoundObject each
+``<clip>/objects/NNNNN.png`` is a label map with the DAVIS palette: 0 for the background, otherwise the object's id.
+``<clip>/result.json`` lists one ``FoundObject`` per object under ``"objects"``.
 """
 
 from __future__ import annotations
@@ -26,9 +26,12 @@ _NUM_IDS = 256
 class FoundObject:
     """One object of a clip.
 
-    id: from 1, its value in ``objects/NNNNN.png``. num_frames: that show it, fewer than from the first to the last
-    where it is hidden in between. mean_share: of the frame, where it is seen.
-    confidence: 0..1, how surely this is one thing; None where nothing tells. name: that a person gave it.
+    Attributes:
+        id: Its value in ``objects/NNNNN.png``, from 1.
+        num_frames: Frames in which it is visible; fewer than from first to last if it is occluded in between.
+        mean_share: Mean area in those frames, as a fraction of the frame.
+        confidence: In 0..1, that the track is a single object; None if there is no estimate.
+        name: A name given during review.
     """
 
     id: int
@@ -47,14 +50,14 @@ class FoundObject:
 
 
 class ObjectTally:
-    """Counts where and when each object is seen, frame by frame."""
+    """Accumulates the frame range and area of each object."""
 
     def __init__(self) -> None:
         self._first, self._last = np.zeros(_NUM_IDS, int), np.zeros(_NUM_IDS, int)
         self._frames, self._share = np.zeros(_NUM_IDS, int), np.zeros(_NUM_IDS)
 
     def add(self, frame: int, ids: UInt8[np.ndarray, "h w"]) -> Float[np.ndarray, " n"]:
-        """Count the pixels of one frame and return the share of each id; frames come in order."""
+        """Add the next frame, and return the fraction of it that each id covers."""
         share = np.bincount(ids.ravel(), minlength=_NUM_IDS) / ids.size
         seen = share > 0
         self._first[seen & (self._frames == 0)] = frame
@@ -64,7 +67,7 @@ class ObjectTally:
         return share
 
     def objects(self, confidence: Mapping[int, float]) -> tuple[FoundObject, ...]:
-        """Return what was seen, by id."""
+        """Return the objects seen so far, sorted by id."""
         return tuple(
             FoundObject(
                 id=number,
@@ -80,7 +83,7 @@ class ObjectTally:
 
 
 def read_objects(result: Path) -> tuple[FoundObject, ...]:
-    """Return the objects in the folder of a clip; earlier releases knew one, which is all that moves."""
+    """Return the objects of a result folder. In results of early releases, the whole foreground is one object."""
     record = json.loads((result / "result.json").read_bytes())
     if "objects" in record:
         known = {each.name for each in fields(FoundObject)}
@@ -94,13 +97,13 @@ def read_objects(result: Path) -> tuple[FoundObject, ...]:
 
 
 def read_clip_ids(result: Path) -> Iterator[UInt8[np.ndarray, "H W"]]:
-    """Yield the ids in each frame of a clip, from the folder of its results."""
+    """Yield the label map of each frame of a result folder."""
     folder = place if (place := result / OBJECT_FOLDER).exists() else result / "masks"
     return map(read_ids, sorted(folder.iterdir(), key=lambda path: int(path.stem)))
 
 
 def read_ids(path: Path) -> UInt8[np.ndarray, "H W"]:
-    """Return the ids in a picture of objects, or 1 for the foreground of a mask."""
+    """Read a label map. A binary mask gives id 1 for the foreground."""
     with Image.open(path) as image:
         ids = np.asarray(image)
         return ids if image.mode == "P" else (ids > 0).astype(np.uint8)

@@ -1,12 +1,12 @@
-"""What a mask was made from, written beside the masks and into each of them, so that ``gwm trace`` can follow it.
+"""The provenance of masks: which model and footage they came from. ``gwm trace`` reads it.
 
 ::
 
-    out/<clip>/provenance.json     the model, its training, the footage and its hash
-    out/<clip>/masks/NNNNN.png     the same and the number of the frame, in a tEXt chunk named CHUNK
+    out/<clip>/provenance.json     the model, its training run, the footage and its hash
+    out/<clip>/masks/NNNNN.png     the same plus the frame index, in a tEXt chunk named CHUNK
 
-So a single PNG can be traced after it was moved or renamed. A tool that rewrites a PNG may drop the chunk; then only
-the folder tells. Neither holds a time: the same footage and model give the same bytes.
+A single PNG can therefore be traced after it was moved or renamed, unless a tool that rewrote it dropped the chunk.
+The record has no timestamp of its own, so the same footage and model give byte-identical files.
 """
 
 from __future__ import annotations
@@ -29,7 +29,7 @@ CHUNK = "gwm"
 class MaskModel(BaseModel):
     """The model that made the masks.
 
-    reference: as the user named it, with an alias replaced by its version. uri: folder that it was read from.
+    ``reference`` is the user's model reference with any alias resolved to a version; ``uri`` is the model's folder.
     """
 
     model_config = ConfigDict(frozen=True, extra="forbid")
@@ -44,9 +44,13 @@ class MaskModel(BaseModel):
 class MaskProvenance(BaseModel):
     """Everything that the masks of a clip were made from.
 
-    source_sha256: hash of the footage, which is its ``video_id`` in a dataset. adapted_steps: training steps on this
-    clip before it was segmented. crf: settings of the dense CRF. corrected: by a person, after the model had made them;
-    releases that did not know of this refuse such a record by its format. frame: only in the chunk of a mask.
+    Attributes:
+        format: 2 for corrected masks, so that releases without corrections refuse them.
+        source_sha256: Hash of the footage, which is also its ``video_id`` in a dataset.
+        adapted_steps: Training steps on this clip before it was segmented.
+        crf: Settings of the dense CRF.
+        corrected: Whether the masks were corrected manually.
+        frame: The frame index; set only in the chunk of a mask.
     """
 
     model_config = ConfigDict(frozen=True, extra="forbid")
@@ -63,11 +67,11 @@ class MaskProvenance(BaseModel):
     frame: int | None = None
 
     def to_json(self) -> str:
-        """Return it as JSON in ASCII."""
+        """Return the record as ASCII JSON."""
         return json.dumps(self.model_dump(mode="json", exclude_none=True), indent=1)
 
     def of_frame(self, frame: int) -> str:
-        """Return the text of one frame's mask."""
+        """Return the text of the PNG chunk for one frame."""
         named = self.model_copy(update={"frame": frame})
         return json.dumps(named.model_dump(mode="json", exclude_none=True), separators=(",", ":"))
 
@@ -75,9 +79,10 @@ class MaskProvenance(BaseModel):
 def provenance_of(
     item: FootageItem, model: LoadedModel, reference: str | None, *, adapted_steps: int | None, crf: str | None
 ) -> MaskProvenance:
-    """Describe what the masks of ``item`` will be made from; reads the footage once, to hash it.
+    """Return the provenance for the masks of ``item``. Reads the footage once to hash it.
 
-    reference: how the user named the model; its folder when None. Raises FootageError for unreadable footage.
+    ``reference`` is the user's model reference; None uses the model's folder. Raises FootageError for unreadable
+    footage.
     """
     return MaskProvenance(
         project_version=code_version(),
@@ -106,7 +111,7 @@ def read_chunk(png: bytes, name: str) -> MaskProvenance | None:
 
 
 def parse_provenance(text: str | bytes, name: str) -> MaskProvenance:
-    """Read what ``to_json`` or ``of_frame`` wrote; raises InputError that names the file ``name``."""
+    """Parse the output of ``to_json`` or ``of_frame``. Raises InputError, which mentions the file ``name``."""
     try:
         return MaskProvenance.model_validate_json(text)
     except ValidationError as error:

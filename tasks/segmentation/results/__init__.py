@@ -1,4 +1,4 @@
-"""What ``segment`` writes of each clip, its formats, and the page over all of them; a later run reads it again."""
+"""The output files of ``segment``: masks, videos, export formats and pages, and the summaries that later runs reuse."""
 
 from tasks.segmentation.results._cards import ClipCard, card_of
 from tasks.segmentation.results._corrected import CorrectedClip, write_corrected

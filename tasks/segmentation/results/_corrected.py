@@ -1,4 +1,4 @@
-"""Writes the result of a clip anew from objects that a person corrected: the same files, under the same names."""
+"""Rewrites all files of a clip's result from manually corrected objects."""
 
 from __future__ import annotations
 
@@ -24,16 +24,19 @@ from tasks.segmentation.results._result_folder import RESULT_FILE
 from tasks.segmentation.results._write import ClipSummary, DrawnFrame, SegmentedFrame, write_drawn
 from tasks.visualisation.pictures import objects_overlay
 
-_SMALLER = 4  # times: the segments on the page
-_SURE = 1.0  # that an object is one thing, where a person marked it
+_SEGMENTS_STRIDE = 4  # downsampling of the segments shown on the page
+_MANUAL_CONFIDENCE = 1.0  # of an object that was added by hand
 
 
 @dataclass(frozen=True, kw_only=True)
 class CorrectedClip:
-    """What takes the place of the objects that were found.
+    """The corrected objects that replace the predicted ones.
 
-    size: rows and columns. ids: of the objects in a frame, uint8 [H, W]. names: of objects, by id.
-    record: goes into ``result.json`` as ``review``.
+    Attributes:
+        size: Height and width.
+        ids: Returns the label map of a frame, uint8 [H, W].
+        names: Object names by id.
+        record: Stored in ``result.json`` under ``review``.
     """
 
     num_frames: int
@@ -46,10 +49,10 @@ class CorrectedClip:
 def write_corrected(
     result: Path, folder: Path, clip: CorrectedClip, on_frame: Callable[[int], None] = lambda done: None
 ) -> ClipSummary:
-    """Write all that ``segment`` writes into the empty ``folder``, in the formats that ``result`` has.
+    """Write a complete result into the empty ``folder``, with the export formats that ``result`` has.
 
-    on_frame: gets the number of frames written so far, from 1 again for the formats.
-    Raises FootageError when the footage has changed since.
+    ``on_frame`` is called with the number of frames written so far, and restarts at 1 for the export formats.
+    Raises FootageError if the footage has changed since it was segmented.
     """
     item, decode = footage_of(result), DecodeOptions(max_side=max(clip.size))
     origin = parse_provenance((result / PROVENANCE_FILE).read_bytes(), str(result / PROVENANCE_FILE))
@@ -89,14 +92,14 @@ def _draw(
 ) -> Iterator[DrawnFrame]:
     """Yield every frame with its corrected objects."""
     pieces = dict(before.pieces) if before else {0: Grouping(segments=(1,), rule="method", score=0.0)}
-    found = {each.id: each.confidence for each in before.objects} if before else {}
-    confidence = {number: _SURE if (sure := found.get(number)) is None else sure for number in range(1, 256)}
+    found = {each.id: each.confidence for each in before.objects if each.confidence is not None} if before else {}
+    confidence = dict.fromkeys(range(1, 256), _MANUAL_CONFIDENCE) | found
     for frame in iterate_frames(item, decode):
         if frame.index >= clip.num_frames:
             raise _changed(item, clip, "more")
         ids = clip.ids(frame.index)
         mask = ids > 0
-        small = torch.from_numpy(mask[::_SMALLER, ::_SMALLER].astype(np.float32))
+        small = torch.from_numpy(mask[::_SEGMENTS_STRIDE, ::_SEGMENTS_STRIDE].astype(np.float32))
         each = SegmentedFrame(
             frame=frame,
             probabilities=torch.stack([1 - small, small]),

@@ -1,17 +1,17 @@
-"""The objects of a clip in the formats of other tools, each in a file or folder beside ``masks/``.
+"""Exports a clip's objects for other tools, as files next to ``masks/``.
 
 ==========  ==============  =====================================================================================
-``coco``    coco.json       images and run-length encoded masks, as pycocotools and annotation tools read them
-``ytvis``   ytvis.json      a track for each object, with a mask a frame, as YouTube-VIS describes videos
-``cutout``  cutout.mov      the objects on nothing: ProRes 4444 with an alpha channel, for video editors
-``green``   green.mp4       the objects on green, for every player and every editor
-``rgba``    rgba/NNNNN.png  the objects on nothing, a picture a frame, for compositing
+``coco``    coco.json       COCO images and run-length encoded masks, for pycocotools and annotation tools
+``ytvis``   ytvis.json      YouTube-VIS: one track per object, with one mask per frame
+``cutout``  cutout.mov      the objects on transparency: ProRes 4444 with alpha, for video editors
+``green``   green.mp4       the objects on a green screen, for any player or editor
+``rgba``    rgba/NNNNN.png  the objects on transparency, one image per frame, for compositing
 ==========  ==============  =====================================================================================
 
-Both JSON files name the files of a folder of frames, ``holiday/IMG_0012.jpg``. The frames of a video have no files:
-they are named as YouTube-VIS does, ``holiday/00012.jpg`` for the thirteenth.
+Both videos keep the audio and timecode of the footage. Both JSON files refer to the frames of a folder by their file
+names (``holiday/IMG_0012.jpg``), and to those of a video by index, as YouTube-VIS does (``holiday/00012.jpg``).
 
-They are made from the footage and ``objects/``, so a clip that is finished gets another format in seconds.
+Exports need only the footage and ``objects/``, so a format can be added to a finished clip without segmenting again.
 """
 
 from __future__ import annotations
@@ -37,7 +37,7 @@ from tasks.visualisation.pictures import ids_in
 from tasks.visualisation.video import Codec, VideoWriter
 
 PICTURED_FORMATS = ("cutout", "green", "rgba")
-"""Those that show some of the objects, or all; the others name every one."""
+"""Formats that can be restricted to selected objects. The others always contain all objects."""
 
 MASK_FORMATS = ("png", "coco", "ytvis", *PICTURED_FORMATS)
 
@@ -57,7 +57,7 @@ def require_formats(formats: Sequence[str], chosen: Sequence[int]) -> None:
 
 
 def missing_formats(summary: ClipSummary, formats: Sequence[str], chosen: Sequence[int]) -> dict[str, tuple[int, ...]]:
-    """Return the formats that a clip does not have yet, each with the objects to show; none stands for all."""
+    """Return the formats that a clip still lacks, each with the ids of the objects to show; empty means all."""
     objects = tuple(sorted(set(chosen)))
     wanted = {name: objects if name in PICTURED_FORMATS else () for name in formats if name != "png"}
     return {name: shown for name, shown in wanted.items() if summary.formats.get(name) != shown}
@@ -71,9 +71,9 @@ def add_formats(
     missing: dict[str, tuple[int, ...]],
     on_frame: Callable[[int], None] = lambda done: None,
 ) -> ClipSummary:
-    """Write more formats into the folder of a clip, and return its summary with them.
+    """Write the ``missing`` formats (see ``missing_formats``) into a clip's folder and return the updated summary.
 
-    missing: as ``missing_formats`` has them. on_frame: gets the number of frames written so far.
+    ``on_frame`` is called with the number of frames written so far.
     """
     if not missing:
         return summary
@@ -109,7 +109,7 @@ def _shown(ids: NDArray[np.uint8], chosen: Collection[int]) -> NDArray[np.bool_]
 
 
 class _KeyedWriter:
-    """A video of the objects alone, on nothing or on green."""
+    """Writes a video of the objects on a transparent or green background."""
 
     def __init__(self, video: VideoWriter, name: str, chosen: Collection[int]) -> None:
         self._video, self._name, self._chosen = video, name, chosen
@@ -124,7 +124,7 @@ class _KeyedWriter:
 
 
 class _PictureWriter:
-    """Numbered pictures of the objects alone, with an alpha channel that is not multiplied into the colours."""
+    """Writes one RGBA image of the objects per frame, with straight (not premultiplied) alpha."""
 
     def __init__(self, folder: Path, chosen: Collection[int]) -> None:
         self._folder, self._chosen = folder, chosen
@@ -132,7 +132,7 @@ class _PictureWriter:
 
     def write(self, frame: Frame, ids: NDArray[np.uint8]) -> None:
         alpha = _shown(ids, self._chosen).astype(np.uint8) * 255
-        picture = np.dstack([cv2.copyTo(frame.image[..., ::-1], alpha), alpha])  # what can not be seen costs no bytes
+        picture = np.dstack([cv2.copyTo(frame.image[..., ::-1], alpha), alpha])  # zeroed pixels compress well
         encoded = cv2.imencode(".png", picture, [cv2.IMWRITE_PNG_COMPRESSION, 1])[1]
         (self._folder / f"{frame.index:05d}.png").write_bytes(encoded.tobytes())
 
@@ -144,7 +144,7 @@ class _JsonWriter:
         self._path, self._item, self._name = path, item, name
         self._size = (0, 0)
         self._names: list[str] = []
-        self._masks: list[dict[int, dict[str, Any]]] = []  # of each frame, by object
+        self._masks: list[dict[int, dict[str, Any]]] = []  # per frame, by object id
 
     def write(self, frame: Frame, ids: NDArray[np.uint8]) -> None:
         self._size = (int(ids.shape[0]), int(ids.shape[1]))
@@ -162,7 +162,7 @@ class _JsonWriter:
         size = {"height": self._size[0], "width": self._size[1]}
         images = [{"id": number, "file_name": name, **size} for number, name in enumerate(self._names, 1)]
         found = [(image, number, mask) for image, masks in enumerate(self._masks, 1) for number, mask in masks.items()]
-        known = {each.id: _known(each) for each in objects}
+        metadata = {each.id: _metadata(each) for each in objects}
         annotations = [
             {
                 "id": place,
@@ -171,7 +171,7 @@ class _JsonWriter:
                 "iscrowd": 0,
                 "track_id": number,
                 "attributes": {"track_id": number},  # where Datumaro, and therefore CVAT, looks for it
-                **known[number],
+                **metadata[number],
                 **mask,
             }
             for place, (image, number, mask) in enumerate(found, 1)
@@ -188,11 +188,11 @@ class _JsonWriter:
             plural: [masks[found.id][single] if found.id in masks else None for masks in self._masks]
             for plural, single in (("segmentations", "segmentation"), ("bboxes", "bbox"), ("areas", "area"))
         }
-        return {"id": found.id, "video_id": 1, "category_id": 1, "iscrowd": 0, **_known(found), **by_frame}
+        return {"id": found.id, "video_id": 1, "category_id": 1, "iscrowd": 0, **_metadata(found), **by_frame}
 
 
-def _known(found: FoundObject) -> dict[str, float | str]:
-    """Return what is known of an object beside its masks."""
+def _metadata(found: FoundObject) -> dict[str, float | str]:
+    """Return the score and name of an object, if it has them."""
     facts = {"score": found.confidence, "name": found.name}
     return {key: value for key, value in facts.items() if value is not None}
 
@@ -213,7 +213,7 @@ def _describe(mask: NDArray[np.bool_]) -> dict[str, Any]:
 
 
 def run_lengths(mask: NDArray[np.bool_]) -> list[int]:
-    """Return the lengths of runs down the columns, background first: COCO's uncompressed form."""
+    """Return COCO's uncompressed RLE: run lengths in column-major order, starting with background."""
     flat = mask.ravel(order="F")
     changes = np.flatnonzero(flat[1:] != flat[:-1]) + 1
     lengths: list[int] = np.diff(np.concatenate([[0], changes, [flat.size]])).tolist()

@@ -1,8 +1,6 @@
-"""Second pass over a clip: its masks, its objects, its overlay and its page.
+"""Writes a clip's masks, object label maps and overlay video, and collects the summary for its page.
 
-Two threads, with a few frames between them::
-
-    mask and overlay -> PNG and video
+One thread draws the overlays a few frames ahead, while the caller's thread encodes the PNG files and the video.
 """
 
 from __future__ import annotations
@@ -36,8 +34,8 @@ from tasks.visualisation.pictures import OBJECT_PALETTE, Picture, objects_overla
 from tasks.visualisation.video import Codec, VideoWriter, convert_timecode
 
 MASK_FOLDER = "masks"
-_FRAME_RATES = (24.0, 1000.0)  # where the footage does not tell its own; the highest that VideoWriter takes
-_NUM_PICTURED = 6  # rows of pictures on the page, at least, and less than twice as many
+_FRAME_RATES = (24.0, 1000.0)  # the default for footage without a frame rate, and the maximum of VideoWriter
+_MIN_PAGE_ROWS = 6  # the page of a long clip shows between this and twice as many frames
 _PICTURE_HEIGHT = 200
 
 
@@ -56,12 +54,12 @@ class SegmentedFrame:
 
 
 DrawnFrame = tuple[SegmentedFrame, NDArray[np.bool_], NDArray[np.uint8], Picture]
-"""A frame with its mask, the ids of the objects in it, and its overlay."""
+"""A frame with its foreground mask, its object label map and its overlay."""
 
 
 @dataclass(frozen=True, kw_only=True)
 class PageRow:
-    """Pictures of one frame as data URIs, by title."""
+    """The images of one frame on the clip's page, as data URIs by column title."""
 
     frame: int
     seconds: float
@@ -70,14 +68,19 @@ class PageRow:
 
 @dataclass(frozen=True, kw_only=True)
 class ClipSummary:
-    """Result of one clip, as its page shows it.
+    """The result of one clip.
 
-    size: rows and columns. pieces: first frame of each shot, or of each minute of a long one, with the choice of its
-    foreground. shares: share of each frame that is foreground. adaptation: of the model to this clip, if any. crf:
-    settings of the dense CRF that refined the masks, if any. doubt: why the masks may be wrong, and what to try.
-    files: of the frames; a video has none.
-    damaged: frames that were partly lost in the recording. objects: each by itself. cards: of them, on the page alone.
-    formats: beside PNG, each with the objects that it shows; none stands for all.
+    Attributes:
+        size: Height and width.
+        pieces: The first frame and the foreground selection of each chunk (a shot, or a minute of a long shot).
+        shares: Foreground fraction of each frame.
+        adaptation: How the model was adapted to this clip, if it was.
+        crf: Settings of the dense CRF that refined the masks, if any.
+        doubt: A warning that says why the masks may be wrong and what to try.
+        files: File names of the frames; empty for a video.
+        damaged: Indices of frames in which the decoder concealed lost data.
+        cards: The objects with thumbnails, used only for the page.
+        formats: The export formats besides PNG, each with the ids of the objects that it shows; empty means all.
     """
 
     name: str
@@ -100,42 +103,42 @@ class ClipSummary:
 
     @property
     def foreground(self) -> tuple[int, ...]:
-        """Numbers of the segments that are foreground, in the first piece."""
+        """Indices of the foreground segments in the first chunk."""
         return self.pieces[0][1].segments
 
     @property
     def rule(self) -> str:
-        """How they were chosen, without labels."""
+        """The label-free rule that selected the foreground segments."""
         return self.pieces[0][1].rule
 
     @property
     def num_empty_frames(self) -> int:
-        """Frames without any foreground."""
+        """Number of frames without foreground."""
         return sum(share == 0 for share in self.shares)
 
     @property
     def mean_share(self) -> float:
-        """Mean share of the frame that is foreground."""
+        """Mean foreground fraction of a frame."""
         return sum(self.shares) / len(self.shares)
 
     @property
     def poster(self) -> str:
-        """Picture of the foreground in the middle of the clip."""
+        """The overlay of a frame in the middle of the clip, as a data URI."""
         return self.rows[len(self.rows) // 2].tiles["foreground"]
 
     def without_pictures(self) -> ClipSummary:
-        """Return the summary with its poster alone."""
+        """Return the summary without any image but the poster."""
         middle = self.rows[len(self.rows) // 2]
         return replace(self, rows=(replace(middle, tiles={"foreground": self.poster}),), cards=())
 
     def to_html(self, model: MaskModel) -> str:
-        """Return the clip's page; it links to the overlay and the masks, and contains its other pictures."""
+        """Render the clip's page. It links to the overlay and the masks, and embeds its other images."""
         return render(
             "clip.html",
             title=self.name,
             clip=self,
             model=model,
-            curve=curve(self.shares, label="share of the frame that is foreground"),
+            curve=curve(self.shares, label="foreground fraction of each frame"),
             columns=tuple(self.rows[0].tiles),
         )
 
@@ -149,9 +152,9 @@ def write_clip(
     provenance: MaskProvenance | None = None,
     on_frame: Callable[[int], None] | None = None,
 ) -> ClipSummary:
-    """Write overlay, masks and objects into ``folder``, which exists.
+    """Write overlay, masks and object label maps into the existing ``folder``.
 
-    provenance: written into every mask. on_frame: gets the number of frames written so far.
+    ``provenance`` is embedded in every PNG file. ``on_frame`` is called with the number of frames written so far.
     """
     return write_drawn(item, _draw(frames), folder, decode, provenance=provenance, on_frame=on_frame)
 
@@ -165,7 +168,7 @@ def write_drawn(
     provenance: MaskProvenance | None = None,
     on_frame: Callable[[int], None] | None = None,
 ) -> ClipSummary:
-    """Write frames whose objects are known, as ``write_clip`` does."""
+    """Like ``write_clip``, for frames whose overlays are already drawn."""
     shares: list[float] = []
     pieces: list[tuple[int, Grouping]] = []
     files: list[str] = []
@@ -207,7 +210,7 @@ def write_drawn(
 
 
 class _MaskFiles:
-    """Writes the masks of a clip and the objects in them, and remembers what the objects are."""
+    """Writes the mask and label map of each frame, and accumulates statistics of the objects."""
 
     def __init__(self, folder: Path, provenance: MaskProvenance | None) -> None:
         self._masks, self._objects, self._provenance = folder / MASK_FOLDER, folder / OBJECT_FOLDER, provenance
@@ -222,11 +225,11 @@ class _MaskFiles:
 
     @property
     def cards(self) -> tuple[ObjectCard, ...]:
-        """What the page shows of them; nothing where the foreground was not divided."""
+        """The objects' cards for the page; empty if the foreground was not split into instances."""
         return self._cards.cards(self.objects) if self._confidence else ()
 
     def write(self, each: SegmentedFrame, mask: NDArray[np.bool_], ids: NDArray[np.uint8], picture: Picture) -> None:
-        """Write the masks of a frame. picture: its overlay."""
+        """Write the PNG files of a frame. ``picture`` is its overlay."""
         number = each.frame.index
         text = self._provenance.of_frame(number) if self._provenance else None
         (self._masks / f"{number:05d}.png").write_bytes(png_bytes(mask.astype(np.uint8) * 255, text))
@@ -236,9 +239,9 @@ class _MaskFiles:
 
 
 def png_bytes(picture: NDArray[np.uint8], text: str | None = None, palette: NDArray[np.uint8] | None = None) -> bytes:
-    """Encode a grey [H, W] or RGB [H, W, 3] picture, with ``text`` (ASCII) as its chunk of that name.
+    """Encode a grey [H, W] or RGB [H, W, 3] image as PNG, with ASCII ``text`` in the provenance chunk.
 
-    palette: colours [256, 3] of the levels of a picture [H, W], which is indexed then.
+    With a ``palette`` [256, 3], an image [H, W] is stored as an indexed PNG.
     """
     info, stream = PngInfo(), io.BytesIO()
     if text is not None:
@@ -246,7 +249,7 @@ def png_bytes(picture: NDArray[np.uint8], text: str | None = None, palette: NDAr
     image = Image.fromarray(picture)
     if palette is not None:
         image.putpalette(palette.tobytes())
-    # Masks are flat: run lengths say all, and more effort would save few bytes and much time.
+    # Masks consist of long runs, so stronger compression would cost much time and save few bytes.
     image.save(stream, "PNG", compress_level=1, compress_type=zlib.Z_RLE, pnginfo=info)
     return stream.getvalue()
 
@@ -267,7 +270,7 @@ def _draw(frames: Iterable[tuple[Frame, FramePrediction]]) -> Iterator[DrawnFram
 
 
 class _PageRows:
-    """Keeps rows of pictures for the page, evenly spread over a clip of unknown length."""
+    """Samples frames for the page evenly from a clip of unknown length."""
 
     def __init__(self) -> None:
         self._rows: dict[int, PageRow] = {}
@@ -279,11 +282,11 @@ class _PageRows:
         return tuple(self._rows.values())
 
     def offer(self, each: SegmentedFrame, picture: Picture) -> None:
-        """Draw a row for the frame if its turn has come; with too many rows every second one goes."""
+        """Keep the frame if its index is a multiple of the stride, which doubles when there are too many rows."""
         if each.frame.index % self._stride:
             return
         self._rows[each.frame.index] = _page_row(each, picture)
-        if len(self._rows) >= 2 * _NUM_PICTURED:
+        if len(self._rows) >= 2 * _MIN_PAGE_ROWS:
             self._stride *= 2
             self._rows = {index: row for index, row in self._rows.items() if index % self._stride == 0}
 
@@ -314,6 +317,6 @@ def open_video(
 
 
 def frame_rate(header: VideoInfo, decode: DecodeOptions) -> float:
-    """Return frames a second for the header of a video: a hint, since every frame keeps its own time."""
+    """Return the nominal frame rate of an output video. Every frame still keeps its own timestamp."""
     default, highest = _FRAME_RATES
     return min(decode.fps or header.frame_rate or default, highest)

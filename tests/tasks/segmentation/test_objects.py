@@ -77,7 +77,7 @@ def test_objects_are_written_beside_the_masks(item: FootageItem, tmp_path: Path)
     assert columns[0].max() < columns[1].min()
     model = loaded(ColourMethod())
     page = summary.to_html(provenance_of(item, model, None, adapted_steps=None, crf=None).model)
-    assert all(words in page for words in ("2 objects", "0.0 to 0.3 s", "75 % sure"))
+    assert all(words in page for words in ("2 objects", "0.0 to 0.3 s", "75 % confidence"))
 
 
 def test_a_frame_that_was_not_divided_goes_to_the_objects_of_the_one_before(item: FootageItem, tmp_path: Path) -> None:

@@ -105,6 +105,7 @@ def test_all_videos_of_a_result_keep_the_audio(tmp_path: Path) -> None:
     footage, options = write_footage(tmp_path / "talk.mp4"), SegmentOptions(formats=("cutout", "green"))
     segment([str(footage)], loaded(ColourMethod()), tmp_path / "out", estimator=None, options=options)
     result, corrected = tmp_path / "out/talk", tmp_path / "corrected"
+    assert "Model <code>/" not in (result / "index.html").read_text()
     corrected.mkdir()
     clip = CorrectedClip(num_frames=25, size=(48, 64), ids=lambda _: np.ones((48, 64), np.uint8), names={}, record={})
     write_corrected(result, corrected, clip)
