@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import os
+import shlex
 from typing import Annotated
 
 import typer
@@ -29,6 +30,7 @@ def up(
     api, mlflow = servers.up(
         settings, project_root=PROJECT_ROOT, prefect_port=prefect_port, mlflow_port=mlflow_port, tell=typer.echo
     )
+    no_proxy = f" no_proxy={shlex.quote(os.environ['no_proxy'])}" if os.environ.get("no_proxy") else ""
     typer.echo(
         f"Prefect: {api.removesuffix('/api')}\n"
         f"MLflow:  {mlflow}\n"
@@ -37,7 +39,7 @@ def up(
         f"masks:   {places['GWM_MASKS']} (GWM_MASKS; once the schedule of segment-new-footage is resumed)\n"
         f"preset:  {places['GWM_EXPERIMENT']} (GWM_EXPERIMENT)\n\n"
         "To ingest the footage now and train on it:\n"
-        f"  export PREFECT_API_URL={api} MLFLOW_TRACKING_URI={mlflow}\n"
+        f"  export PREFECT_API_URL={api} MLFLOW_TRACKING_URI={mlflow}{no_proxy}\n"
         "  prefect deployment run ingest-footage/ingest-footage --watch\n"
         "  prefect deployment run train-gwm/train-gwm --watch"
     )
