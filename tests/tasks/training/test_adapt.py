@@ -189,7 +189,7 @@ class CountingEstimator:
         return torch.stack([torch.full((2, 4, 4), float(second - first)) for first, second in pairs])
 
 
-def test_only_frames_of_pairs_are_looked_at_and_each_pair_gets_its_flow() -> None:
+def test_only_frames_of_sampled_pairs_are_encoded_and_each_pair_gets_its_flow() -> None:
     config = experiment()
     pairs = choose_pairs(200, config, 5)
     frames = (np.full((4, 4, 3), index, np.uint8) for index in range(200))

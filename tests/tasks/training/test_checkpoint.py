@@ -59,7 +59,7 @@ def bits(value: object) -> object:
     return [bits(entry) for entry in value] if isinstance(value, list) else value
 
 
-def test_everything_comes_back_bit_for_bit_and_trains_on_alike(tmp_path: Path) -> None:
+def test_a_restored_checkpoint_continues_bit_for_bit(tmp_path: Path) -> None:
     place = location(tmp_path / "checkpoints")
     method, optimiser = trained()
     save(place, 3, method, optimiser)

@@ -115,7 +115,7 @@ def test_a_disk_that_is_full_for_a_while_costs_one_checkpoint(
     require_same(result, unbroken, settings)
 
 
-def test_a_disk_that_stays_full_ends_the_training_which_goes_on_later(
+def test_a_disk_that_stays_full_ends_a_run_that_can_be_resumed(
     unbroken: TrainingResult, dataset: str, settings: Settings, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     with monkeypatch.context() as full:
@@ -168,7 +168,7 @@ def test_mlflow_gets_all_curves_when_it_is_back(
     assert [file.path for file in pictures] == ["pictures/step-000012.png"]
 
 
-def test_a_training_that_mlflow_never_hears_of_ends_well_and_tells_it_later(
+def test_a_run_finishes_without_mlflow_and_is_uploaded_later(
     unbroken: TrainingResult, dataset: str, settings: Settings, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(_mlflow, "RETRY_FOR_SECONDS", 0.1)

@@ -104,7 +104,7 @@ def test_the_record_names_all_datasets(trained: TrainingResult, near: str, far: 
     assert describe_model(trained.model_uri, None).joint_datasets == (f"{far} version 0",)
 
 
-def test_the_same_call_continues_and_another_is_told(
+def test_the_same_call_resumes_and_a_different_one_is_refused(
     trained: TrainingResult, near: str, far: str, settings: Settings
 ) -> None:
     again = train(JOINT, near, 0, settings, joint=[(far, 0)], training_id="joint")

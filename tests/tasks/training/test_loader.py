@@ -90,7 +90,7 @@ def test_a_worker_without_a_sample_is_refused(reader: FrameReader) -> None:
         loader_of(reader, world_size=5)
 
 
-def test_mirroring_moves_pixels_and_turns_motion_round() -> None:
+def test_mirroring_flips_pixels_and_negates_horizontal_flow() -> None:
     pair = FramePair(
         image=torch.from_numpy(frame_of(0, 2)).permute(2, 0, 1).contiguous(),
         flow=torch.from_numpy(flow_of(2, 1)),

@@ -85,7 +85,7 @@ def test_a_constraint_may_follow_a_refinement_without_it(tmp_path: Path) -> None
 
 
 @pytest.mark.parametrize("constraint", ["match", "cut"])
-def test_dino_may_tell_what_looks_alike(constraint: str, tmp_path: Path) -> None:
+def test_the_constraint_can_use_dino_features(constraint: str, tmp_path: Path) -> None:
     weights = tmp_path / "dino.safetensors"
     save_state_dict(DinoKeys(channels=64, num_blocks=1, num_heads=1).vit.state_dict(), weights)
     dataset, settings = write_dataset(tmp_path / "dataset", num_frames=(4,)), local_settings(tmp_path / "home")
@@ -103,7 +103,7 @@ def test_the_foreground_of_a_clip_is_what_moves_in_it(tmp_path: Path) -> None:
     assert find(0) is find(0)
 
 
-def test_a_clip_too_short_for_optical_flow_is_judged_by_its_looks(tmp_path: Path) -> None:
+def test_a_clip_too_short_for_optical_flow_is_judged_by_appearance(tmp_path: Path) -> None:
     dataset = write_dataset(tmp_path / "dataset", num_frames=(1,))
     find = foreground_finder(loaded(ColourMethod()), FrameReader(open_dataset(dataset)))
     assert torch.equal(find(0), torch.tensor([0.0, 1.0, 0.0]))

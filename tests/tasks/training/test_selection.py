@@ -50,7 +50,7 @@ def test_a_shot_is_left_out_without_the_others(snapshot: DatasetSnapshot) -> Non
     assert kept(shots, min_frames=4) == ["clip_0_shot000"]
 
 
-def test_enough_videos_are_kept_aside_and_never_one_that_was_trained_on(snapshot: DatasetSnapshot) -> None:
+def test_enough_videos_are_held_out_and_never_one_that_was_trained_on(snapshot: DatasetSnapshot) -> None:
     video = snapshot.videos[0]
     videos = [replace(video, video_id=hash_bytes(str(number).encode())) for number in range(400)]
     known: set[str] = set()
@@ -67,7 +67,7 @@ def test_enough_videos_are_kept_aside_and_never_one_that_was_trained_on(snapshot
     assert percent == 10
 
 
-def test_videos_are_kept_aside_by_their_content(snapshot: DatasetSnapshot) -> None:
+def test_videos_are_held_out_by_content_hash(snapshot: DatasetSnapshot) -> None:
     names = [hash_bytes(str(number).encode()) for number in range(4000)]
     tenth = {name for name in names if is_held_out(name, 10)}
     assert 0.08 < len(tenth) / len(names) < 0.12

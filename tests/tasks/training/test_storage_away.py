@@ -16,7 +16,7 @@ from tests.tasks.training.test_train import curves, run_of, weights
 
 @pytest.mark.slow
 @pytest.mark.parametrize("leaves_at", [2, 6])  # before the first checkpoint, which is left out, and after it
-def test_a_store_that_is_away_for_a_while_changes_nothing(
+def test_a_transient_store_outage_changes_nothing(
     s3_store: S3Server, s3_root: str, dataset: str, settings: Settings, leaves_at: int
 ) -> None:
     experiment = tiny_experiment()  # 12 steps, a checkpoint after every fourth

@@ -31,7 +31,7 @@ def experiment(features: str, **optimisation: float) -> ExperimentConfig:
     return resolve_experiment(tree)
 
 
-def test_what_moved_is_known_where_it_rests(tmp_path: Path, settings: Settings) -> None:
+def test_the_objectness_prior_finds_stationary_objects(tmp_path: Path, settings: Settings) -> None:
     dataset, vit = write_dataset(tmp_path / "dataset"), tmp_path / "vit.safetensors"
     learning = experiment(save_small_vit(vit), motion_mask_weight=1)
     uri = train(learning, dataset, None, settings).model_uri

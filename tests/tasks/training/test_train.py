@@ -226,7 +226,7 @@ def test_training_ids_that_are_no_folder_names_are_refused(dataset: str, setting
         train(EXPERIMENT, dataset, None, settings, training_id=name)
 
 
-def test_mistakes_are_told_before_anything_is_trained(dataset: str, settings: Settings, tmp_path: Path) -> None:
+def test_bad_input_is_reported_before_training_starts(dataset: str, settings: Settings, tmp_path: Path) -> None:
     with pytest.raises(DatasetError):
         train(EXPERIMENT, str(tmp_path / "nothing"), None, settings)
     with pytest.raises(DatasetError):
@@ -264,7 +264,7 @@ def test_errors_travel_through_the_run_folder(tmp_path: Path) -> None:
     assert run.failure_of("b") is None
 
 
-def test_only_trainings_that_nobody_went_on_with_are_discarded(tmp_path: Path) -> None:
+def test_only_idle_runs_are_discarded(tmp_path: Path) -> None:
     for name, hours in {"cats-a": 30, "cats-b": 1, "dogs-a": 30}.items():
         run = RunFolder(root=location(tmp_path / name))
         run.write("training", {})

@@ -132,7 +132,7 @@ def test_two_workers_train_together_and_fail_together(ray_cluster: None, tmp_pat
     assert all(math.isfinite(loss) for _, loss in losses)
 
 
-def test_workers_that_ray_has_no_room_for_are_refused(tmp_path: Path) -> None:
+def test_more_workers_than_ray_has_capacity_for_are_refused(tmp_path: Path) -> None:
     settings = local_settings(tmp_path, workers=3)
     with pytest.raises(ConfigError, match="3 training workers need 3 CPUs, Ray has 2: lower GWM_TRAIN_WORKERS to 2"):
         worker_scaling(settings, {"CPU": 2.0, "GPU": 4.0})
