@@ -178,7 +178,7 @@ def _why_not_from_there(module: str, name: str) -> str | None:
     shared = (it for it in INNER_ROOMS if module.startswith(f"tasks.{it}") and name.startswith(f"tasks.{it}."))
     depth, rooms = next(((3, INNER_ROOMS[it]) for it in shared), (2, ROOMS))
     own, other = module.split(".")[:depth], name.split(".")[:depth]
-    if own == other:
+    if own == other or own[0] == other[0] == "gwm":  # gwm is a single package
         return None
     if any(part.startswith("_") for part in name.split(".")):
         return f"private; take it from {'.'.join(other)}"

@@ -7,7 +7,7 @@ from typing import Annotated, Any
 
 import typer
 
-from pipelines.commands.options import with_options
+from pipelines.commands.options import OptionalModel, Quick, Resting, with_options
 from pipelines.commands.tables import print_ignored_files, print_table
 from tasks.ingest_options import IngestPolicy, RecipeRequest
 from tasks.text import plural
@@ -23,17 +23,6 @@ DatasetArgument = Annotated[
     str, typer.Argument(metavar="DATASET", help="The dataset: a folder or s3://bucket/key.", show_default=False)
 ]
 JsonFile = Annotated[str | None, typer.Option("--json", help="Also write the result to this JSON file.")]
-Quick = Annotated[bool, typer.Option("--quick", help="Use the faster preset, which gives coarser masks.")]
-Resting = Annotated[
-    bool, typer.Option("--resting", help="Also segment stationary objects, such as people and animals standing still.")
-]
-OptionalModel = Annotated[
-    str | None,
-    typer.Option(
-        help="A trained model: models:/NAME@alias, models:/NAME/3, runs:/ID or a folder. "
-        "Without it, the default pipeline is used."
-    ),
-]
 
 
 @with_options(recipe=RecipeRequest, policy=IngestPolicy)

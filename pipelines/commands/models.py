@@ -6,7 +6,8 @@ from typing import Annotated
 
 import typer
 
-from pipelines.commands.data import DatasetUri, OptionalModel, Sources
+from pipelines.commands.data import DatasetUri, Sources
+from pipelines.commands.options import OptionalModel
 from pipelines.commands.tables import print_facts, print_table
 
 ModelReference = Annotated[

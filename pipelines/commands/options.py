@@ -1,4 +1,4 @@
-"""Generate command line options from dataclass fields, so that defaults and help texts are defined once."""
+"""Options that several commands share, and options generated from the fields of a dataclass."""
 
 from __future__ import annotations
 
@@ -9,6 +9,18 @@ from dataclasses import Field, fields
 from typing import Annotated, Any, get_args, get_origin, get_type_hints
 
 import typer
+
+Quick = Annotated[bool, typer.Option("--quick", help="Use the faster preset, which gives coarser masks.")]
+Resting = Annotated[
+    bool, typer.Option("--resting", help="Also segment stationary objects, such as people and animals standing still.")
+]
+OptionalModel = Annotated[
+    str | None,
+    typer.Option(
+        help="A trained model: models:/NAME@alias, models:/NAME/3, runs:/ID or a folder. "
+        "Without it, the default pipeline is used."
+    ),
+]
 
 
 def with_options(**groups: type) -> Callable[[Callable[..., None]], Callable[..., None]]:

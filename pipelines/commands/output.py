@@ -9,7 +9,7 @@ from typing import Annotated, Any, Literal
 
 import typer
 
-from pipelines.commands.data import OptionalModel, Quick, Resting
+from pipelines.commands.options import OptionalModel, Quick, Resting
 from pipelines.commands.review import show
 from pipelines.commands.tables import print_ignored_files, print_table
 from tasks.object_options import ObjectOptions

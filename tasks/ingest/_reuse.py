@@ -85,6 +85,8 @@ class StoredFlows:
             raise StaleRowsError(f"frame {frame.index} differs in time or size from the stored one")
         # Earlier releases ignored transparency, so they stored the optical flow of other pixels.
         stored = cv2.imdecode(np.frombuffer(row["jpeg"], np.uint8), cv2.IMREAD_REDUCED_COLOR_8)
+        if stored is None:
+            raise StaleRowsError(f"the stored JPEG of frame {frame.index} cannot be decoded")
         now = cv2.resize(frame.image, stored.shape[1::-1], interpolation=cv2.INTER_AREA)
         if np.abs(stored.mean(-1) - now.mean(-1)).mean() > _MAX_GREY_DIFFERENCE:
             raise StaleRowsError(f"frame {frame.index} decodes to other pixels than when it was stored")

@@ -88,7 +88,7 @@ def test_every_sample_exists(lengths: list[int], gaps: list[int], released: bool
         abs(gap) < length and weight for gap, weight in gap_weights(gaps, sampling).items() for length in lengths
     )
     if not possible:
-        with pytest.raises(DatasetError, match="none of"):
+        with pytest.raises(DatasetError, match="no clip can be trained on"):
             plan_of(*lengths, gaps=tuple(gaps), gap_sampling=sampling)
         return
     plan = plan_of(*lengths, gaps=tuple(gaps), gap_sampling=sampling)
