@@ -40,7 +40,6 @@ REQUIREMENTS = (
         "imagehash",
         "pycocotools",
         "psutil",
-        "socksio",
         "mlflow",
     ),
 )

@@ -46,7 +46,7 @@ from tests.tasks.support.training_data import frame_of, write_dataset
 
 NOT_FOR_SERVING = {
     *("ray", "s3fs", "aiobotocore", "boto3"),
-    *("prefect", "fastapi", "uvicorn", "sqlalchemy", "typer", "rich", "packaging", "wrapt"),
+    *("prefect", "fastapi", "uvicorn", "sqlalchemy", "typer", "rich", "packaging", "wrapt", "socksio"),
 }
 IMAGES = np.stack([frame_of(clip, 3) for clip in range(2)])
 
