@@ -36,7 +36,8 @@ _COARSE_SIZE = (24, 14)  # for the HSV difference: at this size a cut changes as
 _MIN_CHANGE = 10.0  # mean absolute HSV difference of a candidate, of 255
 _MIN_RATIO = 2.0  # of a candidate's change to the median change of its neighbours
 _FAST_MOTION_FRACTION = 0.4  # motion is fast if a neighbouring change reaches this fraction of the candidate's
-_MIN_CORRELATION = 0.42  # of two frames of one scene; after motion compensation, unrelated noise reaches almost this
+_MIN_CORRELATION = 0.35  # of two frames of one scene, on a scale from the chance level to 1
+_MAX_CHANCE = 0.7  # a symmetric scene also matches itself upside down
 _NEW_COLOURS_OVERLAP = 0.45  # a frame with less histogram overlap is a candidate however fast its neighbours change
 _MIN_COLOUR_OVERLAP = 0.62  # histogram overlap of two frames of one fast-moving scene
 _MIN_GREY_OVERLAP = 0.85  # the same for greyscale footage, whose histograms differ less between scenes
@@ -149,7 +150,9 @@ def _same_scene(first: _Image, second: _Image, *, is_fast: bool) -> bool:
     is_grey = max(np.ptp(image, axis=-1).mean() for image in (first, second)) < 2
     if is_fast and _colour_overlap(first, second) >= (_MIN_GREY_OVERLAP if is_grey else _MIN_COLOUR_OVERLAP):
         return True
-    return _aligned_correlation(first, second) >= _MIN_CORRELATION
+    # Optical flow aligns smooth or noisy frames partly by chance. The upside-down frame measures by how much.
+    chance = min(_MAX_CHANCE, _aligned_correlation(first, np.ascontiguousarray(second[::-1, ::-1])))
+    return _aligned_correlation(first, second) >= chance + _MIN_CORRELATION * (1 - chance)
 
 
 def _colour_overlap(first: _Image, second: _Image) -> float:
