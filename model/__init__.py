@@ -1,1 +1,1 @@
-"""The numerical part: pure torch, runs on a bare GPU box without ray, prefect, mlflow, pyarrow or pydantic."""
+"""Networks, losses and the video predictor. Runs without Ray, Prefect, MLflow, PyArrow or pydantic."""

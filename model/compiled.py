@@ -18,7 +18,7 @@ def compiled(function: _Function) -> _Function:
 
 
 class _Compiled:
-    """Imports numba when it is called: that takes 60 MB, which many commands do without."""
+    """Imports numba on the first call: the import takes 60 MB, and many commands never need it."""
 
     def __init__(self, function: Callable[..., Any]) -> None:
         self._function = function

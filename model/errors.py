@@ -1,7 +1,6 @@
-"""Errors that the numerical part of the project raises.
+"""The root of the error hierarchy and the errors that ``model/`` raises; ``tasks/errors.py`` shows all of them.
 
-The whole tree is drawn in ``tasks/errors.py``; these are its root and the branches that need no more than torch.
-Every message says what was got, what was expected, and what to do.
+Every message says what was received, what was expected, and what to do.
 """
 
 

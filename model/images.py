@@ -1,4 +1,4 @@
-"""Images and optical flow at other sizes, and the colours that pretrained networks expect."""
+"""Resizing of images and optical flow, and the ImageNet normalisation that pretrained networks expect."""
 
 from __future__ import annotations
 
@@ -13,9 +13,9 @@ IMAGENET_STD = (58.395, 57.12, 57.375)
 
 
 def similar_size(height: int, width: int, like: tuple[int, int], multiple: int = 32) -> tuple[int, int]:
-    """Return rows and columns in the shape of a frame with about as many pixels as ``like``.
+    """Return a size with the aspect ratio of ``height`` x ``width`` and about as many pixels as ``like``.
 
-    Both are multiples of 32, which a network that halves five times needs.
+    Both sides are multiples of ``multiple``; the default suits a network that downsamples five times.
     """
     scale = (like[0] * like[1] / (height * width)) ** 0.5
     rows, columns = (max(multiple, multiple * round(side * scale / multiple)) for side in (height, width))

@@ -1,4 +1,4 @@
-"""Memory that is free, but that the C library keeps."""
+"""Limits the freed memory that glibc's allocator holds on to."""
 
 from __future__ import annotations
 
@@ -8,10 +8,9 @@ _M_ARENA_MAX = -8  # of malloc.h
 
 
 def return_free_memory() -> None:
-    """Give free memory back to the system, where the C library can; glibc takes a twentieth of a second.
+    """Return freed heap memory to the operating system (``malloc_trim``, about 50 ms), if the C library can.
 
-    Large arrays that come and go, with small ones kept in between, leave holes that the next large one does not fit.
-    A minute of video took 8 GB by them, of which 5 were free.
+    Short-lived large arrays between long-lived small ones fragment the heap, by gigabytes in a minute of video.
     """
     trim = getattr(ctypes.CDLL(None), "malloc_trim", None)
     if trim is not None:
@@ -19,6 +18,6 @@ def return_free_memory() -> None:
 
 
 def share_free_memory() -> None:
-    """Let all threads that start from now on use what one of them has freed; glibc keeps that for each by itself."""
+    """Make threads started from now on share one malloc arena, so that they reuse each other's freed memory."""
     if (set_option := getattr(ctypes.CDLL(None), "mallopt", None)) is not None:
         set_option(_M_ARENA_MAX, 1)

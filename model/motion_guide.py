@@ -1,10 +1,10 @@
-"""Let a method also learn from the motion network, which came with the package and never saw a label.
+"""Adds supervision by pseudo-labels from the bundled motion network to any method. No human labels are involved.
 
-The loss of a method only says how well its segments explain the optical flow. For hundreds of steps almost any split
-does, while masks of what moves say at once which pixels belong together. The last segment becomes the foreground::
+A method's own loss only measures how well its segments explain the optical flow, which almost any segmentation does for
+the first hundreds of steps. Motion masks group pixels from the first step. The last segment becomes the foreground::
 
     loss   = method's loss + weight * mask_loss(last segment, target)
-    target = mean of what moves and of its dense CRF, which puts the edges where the image has them
+    target = mean of the motion mask and its dense CRF refinement
 """
 
 from __future__ import annotations
@@ -24,37 +24,37 @@ from model.methods.base import Method, Segmenter
 from model.types import FramePair, LossTerms, PairPart
 
 MOVING = "moving"
-"""Part of a sample, [h, w]: how likely each pixel of the first frame moves by itself."""
+"""Key of the pseudo-label in a sample, [h, w]: the probability that a pixel of the first frame moves independently."""
 
-_CERTAIN, _LEAST_CERTAIN = 0.9, 0.005
-"""So likely has to be that so many of the pixels move. A camera that goes with a car leaves weak masks without the car;
-with those frames the preset things learns that cars rest, which costs 5 J on two DAVIS sequences with one."""
+_CONFIDENT, _MIN_CONFIDENT_FRACTION = 0.9, 0.005
+"""The objectness head trains only on frames in which this fraction of the pixels exceeds this probability. A camera
+that follows a car gives weak masks that miss the car, and those would teach the head that cars are background."""
 
 MASK_SIZE = (128, 224)
-"""Rows and columns of these masks, which are stretched to it: samples of a batch have one size."""
+"""Rows and columns that pseudo-labels are resized to, so that they can be batched."""
 
 
 class MotionGuided(nn.Module):
-    """A method that also learns what moves. Stands in for it in training; the method alone is published."""
+    """Training wrapper that adds the pseudo-label loss to a method. Only the wrapped method is published."""
 
     def __init__(self, method: Method, motion: Segmenter, weight: float) -> None:
-        """``motion`` finds what moves as its segment 1 and is not trained. weight: of the second loss."""
+        """``motion`` is a frozen segmenter whose segment 1 is the motion mask; ``weight`` scales the added loss."""
         super().__init__()
         self.method = method
-        self._motion = (motion,)  # in a tuple, so that it is no part of what is trained, moved and stored
+        self._motion = (motion,)  # the tuple hides it from parameters(), to() and state_dict()
         self._weight = weight
         self._crf = DenseCrf(crf_preset("gwm"))
 
     @property
     def reads(self) -> Sequence[PairPart]:
-        """What the method reads, and what the motion network does."""
+        """The parts of a frame pair that the method or the motion network needs."""
         return tuple(dict.fromkeys((*self.method.reads, "image", "flow")))
 
     @torch.no_grad()
     def prepare(self, pair: FramePair) -> dict[str, Tensor]:
-        """Return the method's sample together with the mask of what moves."""
+        """Return the method's sample with the pseudo-label added."""
         moving = self._motion[0].segment(pair.image[None], pair.flow[None]).probabilities[0, 1]
-        if self.method.learns_alone:  # patches are coarser than what the CRF corrects, and it parts windows from cars
+        if self.method.learns_alone:  # not for the head: its patches are too coarse, and the CRF cuts windows off cars
             image = resize_image(pair.image[None].float(), (moving.shape[0], moving.shape[1]))[0]
             moving = (moving + self._crf.refine_mask(image.round().to(torch.uint8), moving)) / 2
         mask = F.interpolate(moving[None, None], MASK_SIZE, mode="area")[0, 0]
@@ -66,10 +66,10 @@ class MotionGuided(nn.Module):
         if terms.masks is None:
             raise InputError(f"{type(self.method).__name__} can not learn from motion masks: its loss has no masks")
         num_pairs = len(batch[MOVING])
-        found = terms.masks[:num_pairs, -1].float()  # of the first frames; some methods look at the second ones too
-        target = _within(batch[MOVING].float(), terms.windows, (found.shape[-2], found.shape[-1]))
-        if not self.method.learns_alone:  # what could move is there as well where nothing does
-            moves = (batch[MOVING] > _CERTAIN).float().mean((1, 2)) >= _LEAST_CERTAIN
+        found = terms.masks[:num_pairs, -1].float()  # first frames only; some methods segment the second ones too
+        target = _crop(batch[MOVING].float(), terms.windows, (found.shape[-2], found.shape[-1]))
+        if not self.method.learns_alone:  # a frame without motion may still show objects
+            moves = (batch[MOVING] > _CONFIDENT).float().mean((1, 2)) >= _MIN_CONFIDENT_FRACTION
             found, target = found[moves], target[moves]
         loss = mask_loss(found, target) if len(found) else 0 * terms.total
         return LossTerms(
@@ -81,14 +81,14 @@ class MotionGuided(nn.Module):
         )
 
     def after_step(self) -> None:
-        """Let the method act after an update of the weights."""
+        """Call the method's ``after_step``."""
         self.method.after_step()
 
 
-def _within(
+def _crop(
     masks: Float[Tensor, "b H W"], windows: Float[Tensor, "n 2 3"] | None, size: tuple[int, int]
 ) -> Float[Tensor, "b h w"]:
-    """Return what lies in the windows of the first frames, at another size."""
+    """Crop the masks like the first frames of the batch, and resize them to ``size``."""
     if windows is None:
         return F.interpolate(masks[:, None], size, mode="area")[:, 0]
     grid = F.affine_grid(windows[: len(masks)].to(masks.device), [len(masks), 1, *size], align_corners=False)

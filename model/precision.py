@@ -1,4 +1,4 @@
-"""Which devices compute in bfloat16."""
+"""Detects hardware support for bfloat16."""
 
 from __future__ import annotations
 

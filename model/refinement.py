@@ -1,14 +1,14 @@
-"""The second stage of training: colours tell a trained model where its foreground ends. For any method.
+"""Appearance-based refinement, the second training stage of any method: self-training on CRF-refined pseudo-labels.
 
-Optical flow shows what is an object, but it is blurred where the object ends; colours are not. So the model learns on
-with a second loss. A teacher, the running average of the model, segments the same images, and a dense CRF moves the
-edges of its foreground to those of the image. After IMAS (Lian et al., 2022) and RCF (CVPR 2023, stage 2.1)::
+Optical flow finds objects but blurs their boundaries. An exponential moving average (EMA) of the model, the teacher,
+segments the training images, and a dense CRF aligns its foreground with the image edges. Follows IMAS (Lian et al.,
+2022) and RCF (CVPR 2023, stage 2.1)::
 
     target = CRF(image, min(teacher's p / certain, 1)) > 0.5
     loss   = method_weight * method's loss + weight * (2 mean(max(target - p, 0)^2) + mean(max(p - target, 0)^2))
 
-p is how likely a pixel belongs to the foreground: the sum of the segments that were chosen for its clip. A target can
-also be constrained to what looks alike (``model/foreground/similarity.py``).
+p is the foreground probability: the sum of the segments chosen as the clip's foreground. A semantic constraint can
+restrict the target to regions of similar appearance (``model/foreground/similarity.py``).
 """
 
 from __future__ import annotations
@@ -32,53 +32,53 @@ from model.methods.base import AnySizeSegmenter, Method
 from model.types import LossTerms
 
 FOREGROUND = "foreground"
-"""Part of a batch, [b, k]: 1 for the segments that are the foreground of the sample's clip, 0 for the others."""
+"""Key in a batch, [b, k]: 1 for the segments that are the foreground of the sample's clip, 0 for the others."""
 
 CUT_CERTAIN = 0.5
 """``certain`` for masks after the normalised cut (released code)."""
 
 RCF_HEIGHT = 384
-"""Rows of the images that RCF's targets are made on."""
+"""Image height at which RCF computes its pseudo-labels."""
 
 
 @dataclass(frozen=True, kw_only=True)
 class RefinementConfig:
-    """Settings of the second stage. Defaults are those of RCF's released stage 2.1, but for ``certain``."""
+    """Settings of the second stage. Defaults follow RCF's released stage 2.1, except for ``certain``."""
 
     __pydantic_config__: ClassVar[dict[str, str]] = {"extra": "forbid"}  # else a misspelt key is silently dropped
 
     enabled: bool = False
-    """Whether training goes on with refinement."""
+    """Whether to run refinement after the first stage."""
     step_share: float = 0.1
-    """Number of steps, as a share of the first stage's."""
+    """Number of steps, as a fraction of the first stage's."""
     rate_share: float = 0.1
-    """Learning rate, as a share of the first stage's."""
+    """Learning rate, as a fraction of the first stage's."""
     weight: float = 10.0
-    """Of the loss against the targets."""
+    """Weight of the pseudo-label loss."""
     method_weight: float = 1.0
-    """Of the method's own loss."""
+    """Weight of the method's own loss."""
     teacher_momentum: float = 0.999
-    """Share that the teacher keeps of itself at each step. 1: the model of the first stage stays teacher (IMAS-LR)."""
+    """EMA decay of the teacher. 1 freezes the first stage's model as the teacher (IMAS-LR)."""
     certain: float = 1.0
-    """Probability from which on the teacher counts as certain: less makes targets larger. Released code: 0.7, where
-    final masks are cut at 0.35. Masks here are cut at 0.5, and 0.7 lets small objects flood flat backgrounds."""
+    """Teacher probabilities are divided by this value, so lower values enlarge the pseudo-labels. RCF uses 0.7 and
+    thresholds its masks at 0.35; with the threshold of 0.5 used here, 0.7 lets small objects flood flat backgrounds."""
     constraint: Literal["none", "match", "cut"] = "none"
-    """What targets are cut down to. match: what looks like the foreground (IMAS). cut: the mask with the smallest
-    normalised cut (RCF, stage 2.2)."""
+    """Semantic constraint on the pseudo-labels. match: keep the pixels that resemble the mean foreground feature
+    (IMAS). cut: keep the mask that minimises the normalised cut (RCF, stage 2.2)."""
     crf_first: bool = False
-    """Whether a stage without the constraint comes before the one with it: RCF's stages 2.1 and 2.2."""
+    """Run an unconstrained stage before the constrained one, like RCF's stages 2.1 and 2.2."""
     dilation: int = DILATION
-    """Rows and columns by which ``match`` widens what looks alike, an odd number: 7 on SegTrackv2 and FBMS59 (IMAS)."""
+    """Odd kernel size by which ``match`` dilates the matching region. IMAS uses 7 on SegTrackv2 and FBMS59."""
     features: Literal["decoder", "colour", "dino"] = "decoder"
-    """By which the constraint tells what looks alike: the teacher's own, colours, or those of a DINO ViT."""
+    """Features that the constraint compares: the teacher's decoder features, colours, or DINO keys."""
     feature_weights: str | None = None
-    """Of the DINO ViT, such as dino-vit-s8: a name, file or URI."""
+    """Name, file or URI of the DINO ViT, such as dino-vit-s8."""
     feature_sha256: str | None = None
     """SHA-256 of that file, 64 hex digits; needed for a URI."""
 
     def __post_init__(self) -> None:
         if not (self.step_share > 0 and self.rate_share > 0):
-            raise InputError(f"step_share={self.step_share}, rate_share={self.rate_share}: expected shares above 0")
+            raise InputError(f"step_share={self.step_share}, rate_share={self.rate_share}: expected fractions above 0")
         if self.weight < 0 or self.method_weight < 0:
             raise InputError(f"weight={self.weight}, method_weight={self.method_weight}: expected 0 or more")
         if not 0 < self.certain <= 1:
@@ -88,17 +88,17 @@ class RefinementConfig:
         if self.dilation < 1 or self.dilation % 2 == 0:
             raise InputError(f"dilation={self.dilation}: expected an odd number of pixels, such as 3 or 7")
         if not 0 <= self.teacher_momentum <= 1:
-            raise InputError(f"teacher_momentum={self.teacher_momentum}: expected a share between 0 and 1")
+            raise InputError(f"teacher_momentum={self.teacher_momentum}: expected a value between 0 and 1")
 
 
 class Refinement(nn.Module):
-    """A trained method and its teacher. Stands in for the method in training; the method alone is published.
+    """Training wrapper around a trained method and its teacher. Only the method is published.
 
-    ``teacher`` changes with every step, so it belongs into checkpoints.
+    ``teacher`` changes with every step, so checkpoints must include it.
     """
 
     def __init__(self, method: Method, config: RefinementConfig, features: FeatureSource = decoder_features) -> None:
-        """Let the method, as it is now, be its own teacher; raises InputError for one that sees one size only."""
+        """Copy the method as the initial teacher. Raises InputError if the method has a fixed input size."""
         super().__init__()
         if not isinstance(method, AnySizeSegmenter):
             raise InputError(f"{type(method).__name__} can not be refined: expected a method with segment_at")
@@ -109,11 +109,11 @@ class Refinement(nn.Module):
         self._features = features
 
     def forward(self, batch: Mapping[str, Tensor], progress: float = 1.0) -> LossTerms:
-        """Return both losses. The method is in its last phase, however far this stage is."""
+        """Return the sum of both losses. The method stays in its last training phase regardless of ``progress``."""
         terms = self.method(batch, 1.0)
         if terms.images is None or terms.masks is None:
             raise InputError(f"{type(self.method).__name__} can not be refined: its loss comes without its masks")
-        # Methods that look at several frames of a sample return all first frames, then all second ones.
+        # Methods that segment both frames of a pair return all first frames, then all second ones.
         chosen = batch[FOREGROUND].repeat(len(terms.masks) // len(batch[FOREGROUND]), 1)
         mask = _foreground(terms.masks, chosen)
         target = self.targets(terms.images, chosen)
@@ -125,7 +125,7 @@ class Refinement(nn.Module):
 
     @torch.no_grad()
     def targets(self, images: Float[Tensor, "n 3 H W"], chosen: Float[Tensor, "n k"]) -> Float[Tensor, "n H W"]:
-        """Return the teacher's foreground with the edges of the images: 0 or 1."""
+        """Return binary pseudo-labels: the teacher's foreground, refined by the CRF."""
         size = (int(images.shape[-2]), int(images.shape[-1]))
         seen = self.teacher.segment_at(images, size)
         soft = _foreground(seen.probabilities, chosen)
@@ -133,7 +133,7 @@ class Refinement(nn.Module):
         if self.config.constraint == "none":
             return target
         features = self._features(images, seen)
-        with torch.autocast(images.device.type, enabled=False):  # bf16 can not count the pixels
+        with torch.autocast(images.device.type, enabled=False):  # bf16 is too coarse for sums over pixels
             if self.config.constraint == "match":
                 alike = what_looks_alike(soft, features, self.config.dilation)
                 return target * F.interpolate(alike[:, None], size, mode="nearest")[:, 0]
@@ -141,7 +141,7 @@ class Refinement(nn.Module):
 
     @torch.no_grad()
     def after_step(self) -> None:
-        """Move the teacher towards the method."""
+        """Update the teacher's moving average."""
         self.method.after_step()
         for kept, new in zip(self.teacher.state_dict().values(), self.method.state_dict().values(), strict=True):
             if kept.is_floating_point():
@@ -151,7 +151,7 @@ class Refinement(nn.Module):
 
 
 def asymmetric_loss(mask: Float[Tensor, "n h w"], target: Float[Tensor, "n h w"]) -> Float[Tensor, ""]:
-    """Return the mean squared error; what the mask lacks counts twice as much as what it has too much."""
+    """Return the mean squared error, with missed foreground weighted twice as much as excess foreground."""
     return 2 * (target - mask).relu().square().mean() + (mask - target).relu().square().mean()
 
 
@@ -160,10 +160,9 @@ def _foreground(masks: Float[Tensor, "n k h w"], chosen: Float[Tensor, "n k"]) -
 
 
 def _follow_edges(soft: Float[Tensor, "n h w"], images: Float[Tensor, "n 3 H W"]) -> Float[Tensor, "n H W"]:
-    """Move the edges of soft masks to those of the images, by a dense CRF on as many threads as torch has.
+    """Refine soft masks with RCF's dense CRF and threshold them, on as many threads as torch uses.
 
-    It is RCF's, and near is what is near in the scene, not in pixels. Ten iterations instead of 50 take less than half
-    the time: on ten frames of DAVIS2016 at 128x224 the masks of both had an IoU of 99.4 % or more.
+    The spatial kernel is scaled with the image height. Ten iterations give almost the same masks as RCF's 50.
     """
     rcf, (height, width) = crf_preset("rcf"), images.shape[-2:]
     near = rcf.position_px * height / RCF_HEIGHT

@@ -1,4 +1,4 @@
-"""From values of pixels to one value per soft segment, and back."""
+"""Pooling of pixel values over soft segments, and broadcasting back to pixels."""
 
 from __future__ import annotations
 
@@ -7,7 +7,7 @@ from jaxtyping import Float
 from torch import Tensor
 
 MIN_MASS = 1e-6
-"""Least sum of a mask: the average of an empty segment is 0, where the released code of AMD and RCF gives NaN."""
+"""Floor of a mask's sum, so that an empty segment averages to 0; the released code of AMD and RCF gives NaN."""
 
 
 def segment_averages(values: Float[Tensor, "b c h w"], masks: Float[Tensor, "b k h w"]) -> Float[Tensor, "b k c"]:

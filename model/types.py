@@ -1,4 +1,4 @@
-"""What crosses the border of ``model/``: tensors with their shapes, units and ranges checked on construction.
+"""Input and output types of ``model/``. Shapes are checked on construction.
 
 Letters used in every shape of this package: b batch, t frames of a clip, k segments, c channels, h and w rows and
 columns of the network's resolution, H and W rows and columns of the optical flow or of the footage.
@@ -34,12 +34,13 @@ def _no_flow() -> Float[Tensor, "2 0 0"]:
 class FramePair:
     """Two frames of a clip and the optical flow between them: one sample before preparation.
 
-    gap: frames from the first to the second; negative looks back.
+    gap: Frame offset from the first frame to the second; may be negative.
     image, later_image: the first and the second frame, RGB, 0..255.
     flow: from the first to the second, in pixels of the flow's own grid; channel 0 along columns, 1 along rows.
     flow_back: the same from the second to the first.
-    mask: pixels of the first frame that move by themselves. Only rendered scenes know it; datasets hold no masks.
-    Parts that the method does not read (``Method.reads``) are empty: they have no rows and no columns.
+    mask: Independently moving pixels of the first frame. Only rendered scenes have it; datasets store no masks.
+
+    Parts that the method does not read (``Method.reads``) are empty tensors.
     """
 
     gap: int
@@ -61,7 +62,7 @@ class FramePair:
 
 @dataclass(frozen=True, kw_only=True, eq=False)
 class Segmentation:
-    """Soft segments of a batch of images, and whatever the network can offer to tell the segments apart.
+    """Soft segments of a batch of images, and optionally the features by which they can be merged.
 
     probabilities: one distribution over segments per pixel; they sum to one over k.
     features: any feature map on the same images (decoder features, DINO keys); None when the network has none.
@@ -88,9 +89,9 @@ class LossTerms:
 
     total: what ``backward`` is called on, averaged over the batch.
     parts: detached scalars by name, for the curves.
-    images: that the network saw, RGB in 0..255, before their colours were varied. masks: their soft segments, with
-        gradient. Both are None where a method can not be refined (``model/refinement.py``).
-    windows: which part of its frame each image shows, as ``torch.nn.functional.affine_grid`` takes it; None: all of it.
+    images: the network's input before colour jitter, RGB in 0..255. masks: its soft segments, with gradient. Both are
+        None if the method does not support refinement (``model/refinement.py``).
+    windows: the crop of each image as a matrix for ``torch.nn.functional.affine_grid``; None for whole frames.
     """
 
     total: Float[Tensor, ""]

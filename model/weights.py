@@ -1,4 +1,4 @@
-"""Files of weights: read without executing anything in them."""
+"""Reads and writes weight files. Reading never executes code from a file."""
 
 from __future__ import annotations
 
@@ -19,7 +19,7 @@ _MAX_KEYS_NAMED = 5
 """Mismatching keys listed in an error; the first few tell which network the file is for."""
 
 _WRAPPERS = ("state_dict", "model", "teacher")
-"""Keys that training scripts put the network under; of DINO's two networks, the one that its authors evaluate."""
+"""Keys under which training scripts nest the state dict. DINO's authors evaluate the teacher."""
 
 _READ_ERRORS = (
     *(SafetensorError, pickle.UnpicklingError, RuntimeError, EOFError, ValueError, OSError),
@@ -28,33 +28,30 @@ _READ_ERRORS = (
 )
 
 
-class _Unread:
-    """Stands in for an object of a checkpoint that is no tensor: takes what it is built from and keeps nothing."""
+class _Placeholder:
+    """Replaces a non-tensor object during unpickling and discards its state."""
 
     def __init__(self, *_: object) -> None: ...
 
     def __setstate__(self, _: object) -> None: ...
 
 
-_BESIDE_THE_WEIGHTS: list[Callable[..., object] | tuple[Callable[..., object], str]] = [
-    # State of NumPy's generator and scores, in GWM's checkpoints; NumPy itself is never called to rebuild them.
+_SAFE_GLOBALS: list[Callable[..., object] | tuple[Callable[..., object], str]] = [
+    # GWM's checkpoints hold NumPy's RNG state and scores; NumPy itself is never called to rebuild them.
     *(
-        (_Unread, f"numpy.{core}.multiarray.{name}")
+        (_Placeholder, f"numpy.{core}.multiarray.{name}")
         for core in ("core", "_core")
         for name in ("_reconstruct", "scalar")
     ),
-    *((_Unread, name) for name in ("numpy.ndarray", "numpy.dtype")),
-    (_Unread, "argparse.Namespace"),  # DINO's full checkpoints
+    *((_Placeholder, name) for name in ("numpy.ndarray", "numpy.dtype")),
+    (_Placeholder, "argparse.Namespace"),  # DINO's full checkpoints
     (OrderedDict, "yacs.config.CfgNode"),  # Swin's and MoBY's; a dict, so a dict must take its place
 ]
-"""What authors' checkpoints hold next to tensors, by the name in the file, and what is built of it instead."""
+"""Non-tensor objects in published checkpoints, as pairs of the replacement class and the pickled name."""
 
 
 def sha256_of(path: Path) -> str:
-    """Return the SHA-256 of a file's bytes as 64 hex digits, reading it in pieces.
-
-    Raises WeightsError when the file can not be read.
-    """
+    """Return the SHA-256 of a file as 64 hex digits. Raises WeightsError if the file can not be read."""
     try:
         with path.open("rb") as file:
             return hashlib.file_digest(file, "sha256").hexdigest()
@@ -81,7 +78,7 @@ def load_state_dict(path: Path) -> dict[str, Tensor]:
 def save_state_dict(state: Mapping[str, Tensor], path: Path, *, source: str = "") -> str:
     """Write named tensors as safetensors and return the SHA-256 of the file.
 
-    source: where they come from, for ``saved_source``. Tensors that share memory are stored once for each name.
+    ``source`` records their origin (see ``saved_source``). Tensors that share memory are stored once per name.
     """
     tensors = {name: tensor.detach().cpu().contiguous().clone() for name, tensor in state.items()}
     # save_file makes a file that other users of a shared folder can not read.
@@ -118,7 +115,7 @@ def fit_state_dict(network: nn.Module, state: Mapping[str, Tensor], source: str)
 
 
 def _torch_load(path: Path) -> object:
-    with torch.serialization.safe_globals(_BESIDE_THE_WEIGHTS):
+    with torch.serialization.safe_globals(_SAFE_GLOBALS):
         return torch.load(path, map_location="cpu", weights_only=True)
 
 

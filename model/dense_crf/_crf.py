@@ -28,14 +28,15 @@ _SUM_TOLERANCE = 1e-3  # for probabilities that were stored in 16 bits or resize
 
 @dataclass(frozen=True, kw_only=True)
 class CrfConfig:
-    """Terms of the energy and how masks enter it.
+    """Parameters of the CRF's energy.
 
-    position_px, colour: standard deviations of the bilateral term, in pixels and in levels of 0..255; bilateral_weight.
-    smoothness_px: standard deviation of the term that sees positions only; smoothness_weight 0 leaves it out.
-    num_iterations: of mean field.
-    mask_gain: factor on foreground masks before they are rounded down to 8 bits and divided by their maximum; None
-        takes masks as they are.
-    least_probability: bounds probabilities away from 0, where the unary energy -log p is not finite.
+    Attributes:
+        position_px: Spatial standard deviation of the bilateral (appearance) kernel.
+        colour: Its colour standard deviation, in levels of 0..255.
+        smoothness_px: Standard deviation of the smoothness kernel, which ``smoothness_weight=0`` disables.
+        num_iterations: Number of mean-field iterations.
+        mask_gain: Factor on masks before they are quantised to 8 bits and divided by their maximum; None skips this.
+        least_probability: Floor of the probabilities, which keeps the unary energy -log p finite.
     """
 
     position_px: float
@@ -77,7 +78,7 @@ def crf_preset(name: str) -> CrfConfig:
 
 
 class DenseCrf:
-    """Refines label probabilities by the image they belong to. Runs on the CPU, also for tensors on a GPU."""
+    """Refines label probabilities using the image's colours. Runs on the CPU, also for tensors on a GPU."""
 
     def __init__(self, config: CrfConfig) -> None:
         self.config = config
@@ -85,8 +86,8 @@ class DenseCrf:
     def refine(self, image: UInt8[Tensor, "3 H W"], probabilities: Float[Tensor, "l H W"]) -> Float[Tensor, "l H W"]:
         """Return the probabilities of l >= 2 labels after mean field; the unary energy is -log of those given.
 
-        image: RGB. probabilities: one distribution per pixel. Threads may call this at once, each for its own frame.
-        Raises InputError for shapes that do not fit, one label, and values that are no probabilities.
+        ``image`` is RGB, and ``probabilities`` hold one distribution per pixel. Thread-safe. Raises InputError for
+        mismatched shapes, a single label, or values that are not probabilities.
         """
         _check(image, probabilities)
         given = probabilities.detach().to("cpu", torch.float32)
@@ -118,7 +119,7 @@ class DenseCrf:
         return levels / levels.max().clamp_min(1)
 
     def _terms(self, image: UInt8[Tensor, "3 H W"]) -> list[tuple[float, Lattice]]:
-        """Return weight and filter of each pairwise term that counts."""
+        """Return the weight and filter of each pairwise term whose weight is not 0."""
         config, terms = self.config, []
         height, width = image.shape[1:]
         if config.smoothness_weight:
@@ -143,9 +144,9 @@ def _smoothness(height: int, width: int, pixels: float) -> Lattice:
 def _mean_field(terms: Sequence[tuple[float, Lattice]], unary: Floats, num_iterations: int) -> Floats:
     """Return the label probabilities [l, n] after mean field iterations from the softmax of -unary.
 
-    The probabilities of a pixel sum to one, so all labels but the last are filtered, and their logits are relative to
-    that one's. For a mask this leaves a single row. numpy, since torch would share each of these short steps out among
-    threads that are busy with other frames.
+    A pixel's probabilities sum to one, so the last label is not filtered and the other logits are relative to it; a
+    binary mask needs a single row. Uses NumPy, since torch would spread each short step over threads that are busy
+    with other frames.
     """
     total = sum((weight * lattice.total for weight, lattice in terms), np.zeros_like(unary[0]))
     given = unary[-1] - unary[:-1]
@@ -160,7 +161,7 @@ def _mean_field(terms: Sequence[tuple[float, Lattice]], unary: Floats, num_itera
 
 
 def _probabilities(logits: Floats) -> Floats:
-    """Return the softmax of k labels and one more, whose logit is 0, without that one."""
+    """Return the softmax over k logits and an implicit last logit of 0, without the last probability."""
     largest = logits.max(0).clip(0)
     powers = np.exp(logits - largest)
     return powers / (powers.sum(0) + np.exp(-largest))

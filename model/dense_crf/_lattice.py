@@ -31,7 +31,7 @@ Floats = npt.NDArray[np.float32]
 class Lattice:
     """A Gaussian filter of unit standard deviation over n points, with symmetric normalisation.
 
-    total: the filtered ones [n], about 1 everywhere.
+    ``total`` [n] is the filter's response to all ones, about 1 everywhere.
     """
 
     def __init__(self, points: Floats) -> None:
@@ -142,7 +142,7 @@ def _find_simplex(strides, lifted, whole, offset, rank):
 @compiled
 @no_type_check
 def _number(keys, numbers, distinct, table, shift):
-    """Write the number of each key [n, d + 1] and the key of each number; return how many are distinct."""
+    """Assign consecutive indices to the distinct keys [n, d + 1], record each index's key, and return their count."""
     count = 0
     for point in range(keys.shape[0]):
         for corner in range(keys.shape[1]):
@@ -162,7 +162,7 @@ def _number(keys, numbers, distinct, table, shift):
 @compiled
 @no_type_check
 def _find_slot(key, keys, table, shift):
-    """Return the place of a key in the hash table: its own, or the free one where it belongs."""
+    """Return a key's slot in the hash table, or the empty slot where it belongs."""
     slot = np.int64((np.uint64(key) * _HASH_FACTOR) >> shift)
     while table[slot] > 0 and keys[table[slot] - 1] != key:
         slot = (slot + 1) & (len(table) - 1)
@@ -172,7 +172,7 @@ def _find_slot(key, keys, table, shift):
 @compiled
 @no_type_check
 def _find_neighbours(keys, table, shift, strides, neighbours):
-    """Write the numbers of both neighbours of each lattice point along each axis; leave what has none."""
+    """Write the indices of both neighbours of each lattice point along each axis; missing ones are left unchanged."""
     size = len(strides)
     for axis in range(size):
         step = size * strides[axis] - sum(strides)  # d along the axis, -1 along all others

@@ -1,6 +1,6 @@
-"""Which segments of a clip are the object: chosen once per clip, without a label.
+"""Chooses which segments of a clip are the foreground, once per clip and without labels.
 
-One network numbers the segments alike in all frames, so the choice is made from sums over the clip (``_evidence.py``).
+A network's segment indices are consistent across frames, so the choice uses sums over the clip (``_evidence.py``).
 """
 
 from __future__ import annotations
@@ -21,13 +21,12 @@ from model.types import Segmentation
 ForegroundRule = Literal["motion", "appearance", "border", "fixed"]
 """``fixed`` takes the model's object segment in every clip, as AMD and IMAS do."""
 
-BORDER_PENALTY = 0.5  # weights of the motion rule: a prototype's on 20 sequences, never tuned on our own models
+BORDER_PENALTY = 0.5  # weights of the motion rule; not tuned on the bundled models
 CONTRAST_REWARD = 0.5
-APPEARANCE_REWARD = 0.5  # frames of ten DAVIS sequences as stills; 0.5 to 1.5 differ by 1 J
+APPEARANCE_REWARD = 0.5  # results are insensitive to it between 0.5 and 1.5
 
-# Weights of the segments' roles: the best of three each for 13 models, by the roles in the nine other sequences. Stills
-# have J 50.5 with them and 47.3 without, clips 51.0 and 50.8.
-ROLES_IN_CLIPS = 0.05  # changes nothing where motion decides clearly
+# Weights of the prior from ``SegmentRoles``, chosen by leave-one-out validation on ten DAVIS sequences.
+ROLES_IN_CLIPS = 0.05  # too small to override clear motion
 ROLES_IN_IMAGES = 0.125
 
 
@@ -47,15 +46,18 @@ class Grouping:
 
 @dataclass(frozen=True, kw_only=True)
 class SegmentRoles:
-    """In how many clips each segment of a model was part of the foreground, by motion and without a label.
+    """How often each segment of a model was chosen as foreground by motion, without labels.
 
-    One network numbers its segments alike in all footage: on ten DAVIS sequences the same one or two of K were the
-    object in nearly every clip. So these counts are a prior for clips with little motion and for still images.
-    num_clips: clips in all. num_foreground: clips for each segment.
-    object_segment: the one segment that is the object, if that was found out. evidence: numbers of each segment that it
-    was chosen by, by their name.
-    rule: that chooses foregrounds of this model in place of ``motion``, where one was tuned.
-    merging: features by which its segments are merged to two groups before one is chosen, where that was tuned.
+    A network tends to put the object into the same one or two segments in all footage, so these counts are a prior for
+    still images and for clips with little motion.
+
+    Attributes:
+        num_clips: Number of clips counted.
+        num_foreground: For each segment, the number of clips in which it was foreground.
+        object_segment: The single segment that holds the object, if one was identified.
+        evidence: The per-segment statistics that identified it, by name.
+        rule: A tuned rule that replaces ``motion`` for this model.
+        merging: Tuned features by which segments are merged into two groups before one group is chosen.
     """
 
     num_clips: int
@@ -108,7 +110,7 @@ def count_merged(
     segmentation: Segmentation,
     flow: Float[Tensor, "t 2 Hf Wf"] | None = None,
 ) -> None:
-    """Add to the evidence how the segments of frames are merged, if that was tuned for their model."""
+    """Add the frames' merged groups to the evidence, if ``roles`` names features to merge by."""
     if roles is not None and roles.merging is not None:
         second = merge_by(roles.merging, images, segmentation, flow)
         if second is not None:
@@ -120,11 +122,10 @@ def choose_grouping(
 ) -> Grouping:
     """Choose the foreground of a clip.
 
-    roles: of the model's segments, if they are known; the border rule is GWM's own and ignores them.
-    ``motion`` becomes the rule that was tuned for the model, if any. ``fixed`` becomes ``motion`` where the object
-    segment is not known. Without motion in the clip, ``motion`` becomes ``appearance``; without images, that becomes
-    ``border``. Where segments were merged, the foreground is one of the two groups that most frames have; ``fixed``
-    takes the one with the object segment.
+    ``roles`` adds a prior to every rule except ``border``, which is GWM's own, and may replace ``motion`` by a tuned
+    rule. Rules fall back when their input is missing: ``fixed`` to ``motion`` without an object segment, ``motion`` to
+    ``appearance`` without motion, and that to ``border`` without images. If segments were merged, only the two groups
+    of the most frequent merge are candidates; ``fixed`` takes the one that contains the object segment.
     """
     if rule not in get_args(ForegroundRule):
         raise InputError(f"rule={rule!r}: expected one of {', '.join(get_args(ForegroundRule))}")
@@ -163,8 +164,8 @@ def _prior_of(roles: SegmentRoles, evidence: ClipEvidence) -> Float[Tensor, " g"
 def motion_scores(evidence: ClipEvidence) -> Float[Tensor, " g"]:
     """Score groupings by how well they match the moving object.
 
-    Soft IoU of mask and saliency, minus half the share of the image's border that the mask owns, plus half the
-    difference of mean saliency inside and outside.
+    The score is the soft IoU of mask and saliency, minus half the fraction of the image border that the mask covers,
+    plus half the difference between the mean saliency inside and outside.
     """
     soft_iou = evidence.overlap / (evidence.area + evidence.salient - evidence.overlap).clamp_min(1)
     contrast = _contrast(evidence, evidence.overlap, evidence.salient)
@@ -182,12 +183,12 @@ def appearance_scores(evidence: ClipEvidence) -> Float[Tensor, " g"]:
 
 
 def border_scores(evidence: ClipEvidence) -> Float[Tensor, " g"]:
-    """Score groupings by the area they cover, minus the border they own: GWM's rule for still images."""
+    """Score groupings by their area minus twice the border they cover: GWM's rule for still images."""
     return evidence.area / evidence.num_pixels - 2 * border_share(evidence)
 
 
 def border_share(evidence: ClipEvidence) -> Float[Tensor, " g"]:
-    """Return which share of the border strip each grouping owns, over all frames."""
+    """Return the fraction of the border strip that each grouping covers, over all frames."""
     return evidence.border / evidence.num_border_pixels
 
 
@@ -195,8 +196,7 @@ def colour_contrast(evidence: ClipEvidence) -> Float[Tensor, " g"]:
     """Return how far the colours inside and outside differ: half the L1 distance of their histograms, 0..1."""
     inside = membership(evidence.num_segments).double() @ evidence.colours
     outside = evidence.colours.sum(0) - inside
-    shares = (part / part.sum(1, keepdim=True).clamp_min(1) for part in (inside, outside))
-    first, second = shares
+    first, second = (part / part.sum(1, keepdim=True).clamp_min(1) for part in (inside, outside))
     return (first - second).abs().sum(1) / 2
 
 

@@ -1,4 +1,4 @@
-"""Sums over a clip that tell its foreground from its background, gathered batch by batch in constant memory.
+"""Statistics for choosing a clip's foreground, accumulated batch by batch in constant memory.
 
 A grouping is a set of segments that may together be the foreground. ``_choose.py`` scores groupings by these sums.
 """
@@ -16,7 +16,7 @@ from torch.nn import functional as F
 from model.errors import InputError
 
 BORDER_PX = 2  # strip on each side of the image (GWM's image protocol, released notebook)
-CENTRE_SIGMA = 0.25  # standard deviation as a share of each side; chosen, not tuned
+CENTRE_SIGMA = 0.25  # standard deviation as a fraction of each side; not tuned
 COLOUR_LEVELS = 8  # per channel: 512 colours
 
 
@@ -63,7 +63,7 @@ class ClipEvidence:
 
     area, border, centre: pixels, those in the border strip, and weighted towards the centre.
     overlap: motion saliency inside; ``salient`` is its sum over the whole clip.
-    colours: [k, c] histogram of the colours under each segment; empty as long as no images came.
+    colours: [k, c] colour histogram of each segment; zero until images are added.
     merged: frames whose segments were merged to this grouping and the rest; 0 for all where nothing was merged.
     """
 
@@ -110,7 +110,7 @@ class ClipEvidence:
             self.colours += _colour_histogram(probabilities, images).cpu()
 
     def count_merged(self, second: Bool[Tensor, "t k"]) -> None:
-        """Add frames whose segments were merged to two groups. second: which are in the second one."""
+        """Count frames whose segments were merged into two groups; ``second`` marks the second group's segments."""
         groups = torch.cat([second, ~second]).cpu()
         table = membership(self.num_segments).bool()
         self.merged = self.merged + (table[:, None] == groups).all(2).sum(1)

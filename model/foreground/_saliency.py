@@ -13,7 +13,7 @@ from torch.nn import functional as F
 
 from model.losses.motion_models import fit_motion, motion_fields, motion_model
 
-BORDER_FRACTION = 0.15  # width of the border strip that starts the fit, as a share of each side
+BORDER_FRACTION = 0.15  # width of the border strip that initialises the fit, as a fraction of each side
 NUM_REWEIGHTINGS = 10  # the weights change by less than 1 % after about six
 PERCENTILE = 0.98  # residual that counts as fully salient
 
@@ -22,7 +22,7 @@ def global_motion(flow: Float[Tensor, "n 2 h w"], *, shrink: int = 1) -> Float[T
     """Return the robust global quadratic motion of each flow field, px.
 
     Iteratively reweighted least squares with Geman-McClure weights, whose scale is the median residual: up to half of
-    the image may move on its own. shrink: fit to averages of as many rows and columns, which takes less time.
+    the image may move independently. ``shrink`` downsamples the flow by that factor before the fit, for speed.
     """
     size = (int(flow.shape[-2]), int(flow.shape[-1]))
     flow = F.avg_pool2d(flow, shrink).double()
@@ -35,7 +35,7 @@ def global_motion(flow: Float[Tensor, "n 2 h w"], *, shrink: int = 1) -> Float[T
 
 
 def motion_saliency(flow: Float[Tensor, "n 2 h w"]) -> Float[Tensor, "n h w"]:
-    """Return in 0..1 how far each pixel departs from the global motion, as a share of its frame's 98th percentile."""
+    """Return each pixel's residual from the global motion, divided by the frame's 98th percentile and capped at 1."""
     residual = (flow - global_motion(flow)).square().sum(1).sqrt()
     top = residual.flatten(1).quantile(PERCENTILE, dim=1).clamp_min(1e-6)
     return (residual / top[:, None, None]).clamp_max(1)

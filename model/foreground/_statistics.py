@@ -1,7 +1,7 @@
-"""What tells the object among the segments of a model, by the statistics of AMD's paper: no label, and no optical flow.
+"""Identifies a model's object segment by the statistics of AMD (Liu et al., NeurIPS 2021), without labels or flow.
 
-AMD's object lies in one segment in all footage: the one whose mask is most certain, whose pixels are hardest to
-reconstruct from the other frame, and which is the most central and the most compact (Liu et al., NeurIPS 2021).
+AMD puts the object into the same segment in all footage: the one with the lowest entropy and the highest reconstruction
+error, which is also the most central and the most compact.
 """
 
 from __future__ import annotations
@@ -12,7 +12,7 @@ from torch import Tensor
 from torch.nn import functional as F
 
 LEAST_SHARE = 0.005
-"""Of all pixels: a segment with fewer of them is empty, and no object. Chosen, not tuned."""
+"""A segment that covers a smaller fraction of the pixels counts as empty. Not tuned."""
 
 LARGEST_IS_BEST = {"reconstruction error"}
 
@@ -47,7 +47,7 @@ class SegmentStatistics:
         if errors is not None:
             resized = F.interpolate(errors[:, None].double(), (height, width), mode="area")
             found["reconstruction error"] = (masks * resized).sum((2, 3)) / mass
-        weight = mass / (height * width)  # frames in which a segment is large tell more of it
+        weight = mass / (height * width)  # frames are weighted by the segment's area
         for name, values in found.items():
             total, weights = self._sums.get(name, (0, 0))
             self._sums[name] = total + (weight * values).sum(0).cpu(), weights + weight.sum(0).cpu()
@@ -55,7 +55,7 @@ class SegmentStatistics:
         self.share += weight.sum(0).cpu()
 
     def means(self) -> dict[str, tuple[float, ...]]:
-        """Return each statistic of each segment, and the share of the pixels that it covers."""
+        """Return each statistic per segment, and under ``share`` the fraction of the pixels that it covers."""
         means = {name: tuple((total / weights).tolist()) for name, (total, weights) in self._sums.items()}
         return {"share": tuple((self.share / max(self.num_frames, 1)).tolist()), **means}
 

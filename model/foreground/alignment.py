@@ -1,11 +1,8 @@
-"""Motion-semantic alignment: how well a mask that motion made is one thing by its looks (IMAS; RCF, CVPR 2023).
+"""Motion-semantic alignment: a label-free score of how coherent a mask is in appearance (IMAS; RCF, CVPR 2023).
 
-As RCF does, a mask is scored by its normalised cut: how much of what it touches resembles it inside and outside. RCF
-compares DINO's keys over the whole image. Any features serve here, colours too, so only near pixels are compared, and a
-mask loses by the share of the image's border that it owns, since a background is one thing as well.
-
-Chosen among five measures on ten DAVIS2016 sequences, where its correlation with J is 0.62 and that of the plain
-normalised cut 0.35; no label is needed to use it.
+As in RCF, a mask is scored by its normalised cut. RCF compares DINO keys over the whole image. Here any features may be
+used, including colours, so only nearby pixels are compared. The fraction of the image border that the mask covers is
+subtracted, because a background is coherent too. This correlates better with J than the plain normalised cut does.
 """
 
 from __future__ import annotations
@@ -24,9 +21,9 @@ NEAR = 0.1
 
 
 def semantic_affinity(features: Float[Tensor, "t c h w"]) -> Float[Tensor, "t n n"]:
-    """Return how much the cells of the grid belong together, 0..1: near ones with features that differ little.
+    """Return the affinity of all pairs of grid cells in 0..1: a Gaussian of their feature and spatial distances.
 
-    Differences are measured in the deviation of the image's features from their mean.
+    Feature distances are divided by the standard deviation of the image's features.
     """
     cells = F.interpolate(features.float(), GRID, mode="area").flatten(2).mT
     deviation = (cells - cells.mean(1, keepdim=True)).square().sum(2).mean(1).sqrt().clamp_min(1e-6)
@@ -37,9 +34,9 @@ def semantic_affinity(features: Float[Tensor, "t c h w"]) -> Float[Tensor, "t n 
 
 
 def semantic_alignment(masks: Bool[Tensor, "t h w"], affinity: Float[Tensor, "t n n"]) -> Float[Tensor, " t"]:
-    """Return the alignment of each frame's mask: 1 at best, -1 for a mask without a cell or with all of them.
+    """Return the alignment of each frame's mask: at most 1, and -1 for an empty or a full mask.
 
-    A cell belongs to a mask that covers half of it, so that scattered pixels are no mask.
+    A grid cell belongs to the mask if at least half of it is covered, so scattered pixels do not count.
     """
     small = (F.interpolate(masks[:, None].float(), GRID, mode="area")[:, 0] >= 0.5).float()
     inside = small.flatten(1)

@@ -1,7 +1,7 @@
-"""Feature maps that tell segments apart, for ``model/foreground/merging.py``: any map on the same images will do.
+"""Feature maps by which segments are merged (``model/foreground/merging.py``).
 
-``decoder`` needs nothing more than the network, ``colour`` not even that, ``motion`` needs optical flow, and ``dino``,
-which GWM's released code merges by, needs DINO's weights.
+``decoder`` uses the network's own features, ``colour`` the image, and ``motion`` the optical flow. ``dino``, which
+GWM's released code uses, needs DINO's weights.
 """
 
 from __future__ import annotations
@@ -39,7 +39,7 @@ class FeatureSource(Protocol):
 def decoder_features(
     images: Float[Tensor, "b 3 H W"], segmentation: Segmentation, flow: Float[Tensor, "b 2 Hf Wf"] | None = None
 ) -> Float[Tensor, "b c h w"]:
-    """Return the features that the network itself offers with its segments."""
+    """Return the features that the network returned with its segments."""
     if segmentation.features is None:
         raise InputError("this network offers no features of its own: merge by colour, motion or dino instead")
     return segmentation.features

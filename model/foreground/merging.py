@@ -18,7 +18,7 @@ from model.foreground.features import feature_source
 from model.types import Segmentation
 
 MergingName = Literal["decoder", "colour", "motion"]
-"""Features that need no weights, so that a model can always be merged by them."""
+"""Features that need no extra weights, and so are available for every model."""
 
 MASS_FLOOR = 1e-12  # least mass of a segment when pooling (released code)
 NORM_FLOOR = 1e-6  # least norm of a pooled feature (released code)
@@ -56,7 +56,7 @@ def spectral_bipartition(affinity: Float[Tensor, "b k k"]) -> Bool[Tensor, "b k"
 
     scikit-learn's spectral clustering gives the same groups, but for two cases: the best of its ten random starts is
     not always the best there is, and where eigenvalues coincide, as in a graph whose affinities are all equal, the
-    second eigenvector is anyone's choice; both groups have members even so.
+    second eigenvector is arbitrary; both groups are non-empty even then.
     """
     if affinity.shape[-1] < 2:
         raise InputError(f"affinity of {affinity.shape[-1]} segment: expected K >= 2 to split in two")
@@ -74,7 +74,7 @@ def merge_segments(
 ) -> Bool[Tensor, "b k"]:
     """Return which of two groups each segment of each image belongs to; K=2 needs no merging.
 
-    floor: least affinity; raises InputError unless it lies between 0 and 1.
+    ``floor`` is the minimum affinity; raises InputError unless it lies between 0 and 1.
     """
     batch, num_segments = probabilities.shape[:2]
     if num_segments == 2:
@@ -88,7 +88,7 @@ def merge_by(
     segmentation: Segmentation,
     flow: Float[Tensor, "b 2 Hf Wf"] | None = None,
 ) -> Bool[Tensor, "b k"] | None:
-    """Return what ``merge_segments`` does by features of that name; None where there is nothing to make them from."""
+    """Run ``merge_segments`` with the named features; return None if their input is missing."""
     if name == "decoder" and segmentation.features is None:
         return None
     if name == "motion" and (flow is None or not bool(flow.isfinite().all())):

@@ -39,7 +39,7 @@ def blended_energy(
 ) -> Float[Tensor, " b"]:
     """Return the sum over pixels and components of the squared residual of the blended flow, px^2, in float64.
 
-    probabilities: sum to one over the segments; the gradient is with respect to them alone and can be taken once.
+    ``probabilities`` sum to one over the segments. Only they get a gradient, and there is no second derivative.
     """
     return _BlendedEnergy.apply(probabilities, flow, motion_model(name))
 
@@ -70,7 +70,7 @@ class _BlendedEnergy(torch.autograd.Function):
 def _energy_and_gradient(
     probabilities: Float[Tensor, "b k h w"], flow: Float[Tensor, "b 2 H W"], model: MotionModel, *, differentiate: bool
 ) -> tuple[Float[Tensor, " b"], Float[Tensor, "b k h w"] | None]:
-    """Return the energies and, to ``differentiate``, their gradient.
+    """Return the energies and, if ``differentiate`` is set, their gradient.
 
     The maps on the refined grid enter linearly or squared and are differentiated by hand. Their sums are a few hundred
     numbers, which autograd differentiates.
@@ -105,7 +105,7 @@ def _gradient(
     by_fitted: Float[Tensor, "b k q"],
     by_linear: Float[Tensor, "b k q"],
 ) -> Float[Tensor, "b k h w"]:
-    """Return the gradient by the probabilities, from those by all sums over the refined grid."""
+    """Backpropagate from the sums over the refined grid to the probabilities."""
     num_segments = masks.shape[1]
     mixed = torch.cat([by_linear, 2 * by_fitted], 1) @ products  # (b, 2k, n)
     gradient, by_squares = mixed.unflatten(2, masks.shape[-2:]).split(num_segments, 1)
@@ -122,16 +122,16 @@ def _change_of_energy(
     linear: Float[Tensor, "b k q"],
     model: MotionModel,
 ) -> Float[Tensor, " b"]:
-    """Return what the blended flow changes of the energy.
+    """Return the terms of the energy that depend on the blended flow.
 
-    moments: of the products of two masks. fitted, linear: moments of the flow under squared masks and under masks.
+    ``moments`` are those of products of two masks; ``fitted`` and ``linear`` those of the flow under m^2 and under m.
     """
     right, target = (sums.unflatten(2, (2, -1)).mT for sums in (fitted, linear))  # (b, k, p, 2)
     first, second = torch.tensor(_pairs(linear.shape[1]), device=linear.device).T
     grams = gram_matrices(moments, model)
     own = first == second
     theta = solve_motion(grams[:, own], right, moments[:, own, 0, 0])
-    twice = torch.where(own, 1.0, 2.0).double()  # the sum over k and l meets every other pair two times
+    twice = torch.where(own, 1.0, 2.0).double()  # off-diagonal pairs occur twice in the sum over k and l
     blended = (theta[:, first] * (grams.double() @ theta[:, second])).sum((2, 3)) @ twice
     return blended - 2 * (theta * target.double()).sum((1, 2, 3))
 

@@ -1,8 +1,8 @@
-"""Moments of a large flow under upsampled masks, taken on small grids, exactly.
+"""Exact moments of full-resolution flow under upsampled masks, computed at the masks' resolution.
 
-Bilinear upsampling is linear: <U m, g> = <m, U' g>. With g folded onto the masks' *pixels* once, U' g, a moment of
-any upsampled mask costs a sum over the small grid. All that is folded here is separable, U' g = U_y' (g) U_x, so that
-monomials multiply the weights of each axis and not the image.
+Bilinear upsampling is linear: <U m, g> = <m, U' g>. "Folding" is the adjoint U'. Once g is folded onto the masks'
+*pixels*, a moment of any upsampled mask costs a sum over the small grid. Folding is separable, U' g = U_y' (g) U_x, so
+the monomials multiply the weights of each axis instead of the image.
 
 For a product of two upsampled masks the same holds on a grid with *midpoints*, 2h - 1 by 2w - 1 nodes. Between four
 neighbouring pixels an upsampled mask is bilinear and a product of two is biquadratic, which nine values determine: at
@@ -63,7 +63,7 @@ def _folding_matrix(
 ) -> Tensor:
     """Return one axis' weights times each power of its coordinate, transposed: a block of rows per power.
 
-    A column has two or three entries a power. CPUs gain from leaving out the rest; GPUs multiply it faster.
+    A column has two or three non-zeros per power. Sparse products are faster on a CPU, dense ones on a GPU.
     """
     with torch.inference_mode(False):
         powers = axis_powers(full, num_powers - 1, device=torch.device("cpu"), dtype=torch.float64)

@@ -61,7 +61,7 @@ def centred_coordinates(size: int, *, device: torch.device, dtype: torch.dtype) 
 
 
 def axis_powers(size: int, degree: int, *, device: torch.device, dtype: torch.dtype) -> Float[Tensor, "n d"]:
-    """Return the powers 0..degree of the centred coordinates of one axis, one column a power."""
+    """Return the powers 0..degree of the centred coordinates of one axis, one column per power."""
     exponents = torch.arange(degree + 1, device=device, dtype=dtype)
     return centred_coordinates(size, device=device, dtype=dtype)[:, None] ** exponents
 
@@ -102,12 +102,12 @@ def coefficient_table(theta: Float[Tensor, "*n p"], model: MotionModel) -> Float
 def solve_motion(
     gram: Float[Tensor, "*n p p"], right: Float[Tensor, "*n p c"], mass: Float[Tensor, "*n"]
 ) -> Float[Tensor, "*n p c"]:
-    """Solve the normal equations of weighted least squares, also for segments that own (almost) nothing.
+    """Solve the normal equations of weighted least squares, also for (almost) empty segments.
 
     The Gram matrix is divided by the segment's mass, clamped at 1e-8, so that a ridge means the same for large and
     small segments. The ridge is 1e-6 for moments that were summed in float32, 1e-12 in float64: a ridge of 1e-3 would
     already cost a quarter of the gradient, and none at all makes an empty segment singular. Solved in float64.
-    Moments that are not finite give NaN, not an error: training skips such a step, on all workers alike.
+    Non-finite moments give NaN instead of an error, so that all workers skip the step together.
     """
     ridge = 1e-12 if gram.dtype == torch.float64 else 1e-6
     scale = mass.double().clamp_min(1e-8)[..., None, None]
@@ -146,7 +146,7 @@ def remove_global_motion(flow: Float[Tensor, "b 2 h w"], model: MotionModel) -> 
 def sum_of_squares(flow: Float[Tensor, "b 2 h w"]) -> Float[Tensor, " b"]:
     """Return the sum of |F|^2 of each sample, px^2, in float64.
 
-    Rows are added in float64: plain sums of 410 000 float32 terms were off by up to 1.7 %.
+    Row sums are added in float64, since a float32 sum over a whole frame can be off by more than 1 %.
     """
     return flow.square().sum(-1).double().sum((1, 2))
 

@@ -16,7 +16,7 @@ from torch.nn import functional as F
 
 from model.optical_flow.warp import occluded, other_frames, warp
 
-NUM_SCALES = 4  # the finest of five, all of one weight; this and all below: released code
+NUM_SCALES = 4  # the finest four of five, equally weighted; all constants here are from the released code
 L1_WEIGHT, SSIM_WEIGHT = 0.15, 0.85
 SSIM_C1, SSIM_C2 = 0.01**2, 0.03**2  # for colours in 0..1
 
@@ -51,7 +51,7 @@ def ssim_distance(first: Float[Tensor, "n c h w"], second: Float[Tensor, "n c h 
 class _WindowSums(torch.autograd.Function):
     """Sums over 3x3 windows; ``avg_pool2d`` takes three times as long on a CPU.
 
-    The gradient is such a sum too. Left to autograd it would be one array of the whole size for each slice.
+    The gradient is a window sum too; autograd would allocate a full-size array for each slice.
     """
 
     @staticmethod
@@ -67,9 +67,9 @@ class _WindowSums(torch.autograd.Function):
 def _visible_difference(
     images: Float[Tensor, "n 3 H W"], flow: Float[Tensor, "n 2 h w"], visible: Float[Tensor, "n 1 H W"]
 ) -> Float[Tensor, ""]:
-    """Compare at the flow's size; of each direction count only pixels that the other frame shows.
+    """Compare at the flow's resolution, counting only pixels that are not occluded in the other frame.
 
-    Where it shows none, all count: a flow that leads out of the image must not be the best.
+    If no pixel is visible, all count: otherwise flow that leaves the image would minimise the loss.
     """
     size = flow.shape[-2:]
     target = images if images.shape[-2:] == size else F.interpolate(images, size, mode="area")

@@ -1,4 +1,4 @@
-"""The loss of IMAS and RCF (Lian et al., 2022 and CVPR 2023): optical flow as a motion per segment and a bounded rest.
+"""The loss of IMAS and RCF (Lian et al., 2022 and CVPR 2023): flow as one motion per segment plus a bounded residual.
 
 With mask m_c, motion v_c and logits r_c of segment c, centre mu_c, and its affine fit A_c::
 
@@ -17,7 +17,7 @@ from torch.nn import functional as F
 from model.losses.motion_models import centred_coordinates, fit_motion, motion_fields, motion_model
 from model.segments import blend, segment_averages
 
-MAX_RESIDUAL_PX = 10.0  # this and all below: released code of RCF
+MAX_RESIDUAL_PX = 10.0  # all constants here are from RCF's released code
 LOGIT_SCALE = 10.0
 ROBUST_OFFSET, ROBUST_POWER = 0.01, 0.4
 
@@ -58,7 +58,7 @@ def residual_flow(
 
 
 def affine_flow(flow: Float[Tensor, "b 2 h w"], masks: Float[Tensor, "b k h w"]) -> Float[Tensor, "b 2 h w"]:
-    """Return how each segment turns, grows and shears about its centre: its affine fit without its mean motion."""
+    """Return each segment's rotation, scaling and shear about its centre: its affine fit minus its mean motion."""
     model = motion_model("affine")
     size = (flow.shape[-2], flow.shape[-1])
     fields = motion_fields(fit_motion(masks, flow, model), size, model)  # (b, k, 2, h, w)
@@ -68,7 +68,7 @@ def affine_flow(flow: Float[Tensor, "b 2 h w"], masks: Float[Tensor, "b k h w"])
 def flow_error(
     flow: Float[Tensor, "b 2 h w"], explained: Float[Tensor, "b 2 h w"], *, robust: bool = False
 ) -> Float[Tensor, ""]:
-    """Return the mean difference per component, px; ``robust`` (ablation) lets large ones count for less."""
+    """Return the mean absolute error per component in pixels; ``robust`` (ablation) down-weights large errors."""
     difference = (flow - explained).abs()
     return ((difference + ROBUST_OFFSET) ** ROBUST_POWER if robust else difference).mean()
 

@@ -18,7 +18,7 @@ METHODS: dict[str, tuple[type[MethodConfig], Callable[..., Method]]] = {
     "motion_network": (MotionConfig, Motion),
     "things": (ThingsConfig, Things),
 }
-"""Settings and network of each method by its name. The first is meant where an experiment names none."""
+"""Config class and network class of each method, by name. The first is the default."""
 
 
 def build_method(config: MethodConfig) -> Method:

@@ -1,6 +1,6 @@
-"""How AMD and IMAS see pairs of frames in training: random crops, and colours that vary.
+"""Augmentation of frame pairs for AMD and IMAS: random crops and colour jitter.
 
-Batches hold all first frames, then all second ones; both frames of a pair are treated alike.
+Batches hold all first frames, then all second ones; both frames of a pair get the same augmentation.
 """
 
 from __future__ import annotations
@@ -23,20 +23,20 @@ ZOOM = (384 / 392, 400 / 392)
 LEAST_SIDE = 32  # leaves 4x4 features
 
 COLOUR_CHANGES = ((-32.0, 32.0, 0.0), (0.5, 1.5, 1.0), (0.5, 1.5, 1.0), (-0.6, 0.6, 0.0))
-"""Released code of RCF: least, most, and none at all of brightness (added to 0..255), contrast and saturation (factors)
-and hue (sixths of the circle)."""
+"""Minimum, maximum and neutral value of brightness (added to 0..255), contrast and saturation (factors) and hue (sixths
+of the circle), from RCF's released code."""
 
 
 @dataclass(frozen=True, kw_only=True)
 class FramePairConfig(MethodConfig):
-    """Settings of both. Defaults are those of the released code."""
+    """Settings that AMD and IMAS have in common. Defaults are those of the released code."""
 
     image_size: tuple[int, int] = (392, 697)
-    """Rows and columns of a whole frame, 480x854 reduced; frames of other proportions are stretched to it."""
+    """Rows and columns that frames are resized to, regardless of their aspect ratio."""
     crop_size: tuple[int, int] = (384, 384)
-    """Part of a frame that is trained on."""
+    """Rows and columns of the random training crop."""
     width_divisor: Literal[1, 2, 4, 8, 16] = 1
-    """Divides the widths of the networks that segment; published weights fit 1."""
+    """Divides the channel counts of the segmentation network; published weights need 1."""
 
     def __post_init__(self) -> None:
         if self.num_segments < 2:
@@ -55,18 +55,18 @@ def stack_frames(pair: FramePair, size: tuple[int, int]) -> UInt8[Tensor, "2 3 h
 
 
 def random_windows(num_pairs: int, image_size: tuple[int, int], crop_size: tuple[int, int]) -> Float[Tensor, "n 2 3"]:
-    """Draw a part of the image for each pair, as a matrix for ``crop``."""
+    """Draw a random crop for each pair, as an affine matrix for ``crop``."""
     zoom = torch.empty(num_pairs, 1).uniform_(*ZOOM)
     sizes = torch.tensor([crop_size[1] / image_size[1], crop_size[0] / image_size[0]])
-    shares = (sizes / zoom).clamp_max(1)  # of columns and rows
-    centres = (1 - shares) * torch.empty(num_pairs, 2).uniform_(-1, 1)
-    return torch.cat([torch.diag_embed(shares), centres[..., None]], dim=-1).repeat(2, 1, 1)
+    extents = (sizes / zoom).clamp_max(1)  # fractions of width and height
+    centres = (1 - extents) * torch.empty(num_pairs, 2).uniform_(-1, 1)
+    return torch.cat([torch.diag_embed(extents), centres[..., None]], dim=-1).repeat(2, 1, 1)
 
 
 def crop(
     maps: Float[Tensor, "n c H W"], windows: Float[Tensor, "n 2 3"], size: tuple[int, int]
 ) -> Float[Tensor, "n c h w"]:
-    """Return what lies in the windows, resized bilinearly."""
+    """Crop ``windows`` out of the maps and resize them bilinearly."""
     grid = F.affine_grid(windows.to(maps.device), [*maps.shape[:2], *size], align_corners=False)
     return F.grid_sample(maps, grid, padding_mode="border", align_corners=False)
 
@@ -74,14 +74,14 @@ def crop(
 def crop_pairs(
     pairs: Num[Tensor, "b 2 c H W"], windows: Float[Tensor, "n 2 3"], size: tuple[int, int]
 ) -> Float[Tensor, "n c h w"]:
-    """Crop both frames of each pair, and lay all second ones behind all first ones."""
+    """Crop both frames of each pair; return all first frames, then all second ones."""
     return torch.cat(
         [crop(maps.float(), each, size) for maps, each in zip(pairs.unbind(1), windows.chunk(2), strict=True)]
     )
 
 
 def vary_colours(images: Float[Tensor, "n 3 h w"]) -> Float[Tensor, "n 3 h w"]:
-    """Change the colours of RGB images in 0..255; each kind of change happens to half of the pairs."""
+    """Apply colour jitter to RGB images in 0..255; each kind of change has probability 0.5 per pair."""
     num_pairs = len(images) // 2
     least, most, none = torch.tensor(COLOUR_CHANGES).T[..., None]
     drawn = torch.where(torch.rand(4, num_pairs) < 0.5, least + (most - least) * torch.rand(4, num_pairs), none)

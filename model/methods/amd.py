@@ -1,7 +1,7 @@
-"""AMD, "The Emergence of Objectness" (Liu et al., NeurIPS 2021): segments that explain how one frame becomes the next.
+"""AMD, "The Emergence of Objectness" (Liu et al., NeurIPS 2021): segmentation learned by view synthesis.
 
-One network splits each frame into segments. Another gives each segment one displacement, so that the other frame,
-displaced, looks like this one. Neither is pretrained and no optical flow is read: two neighbouring frames are enough.
+A segmentation network splits each frame into segments, and a motion network predicts one displacement per segment. The
+loss compares each frame with its warped neighbour. Neither network is pretrained, and no precomputed flow is needed.
 """
 
 from __future__ import annotations
@@ -34,10 +34,10 @@ class AmdConfig(FramePairConfig):
     num_segments: int = 5
     """c in the paper: below 5 training is unstable, above 5 objects are split."""
     flow_size: tuple[int, int] = (384, 640)
-    """Rows and columns that the part is stretched to where motion is estimated; multiples of 64."""
+    """Rows and columns that the crop is resized to for the motion network; multiples of 64."""
     loss: PhotometricForm = "released"
     masks_of: Literal["later_frame", "own_frame"] = "later_frame"
-    """Whose segments the flow is constant in: as published, those of the frame that it leads to."""
+    """The frame in whose segments the flow is constant. The paper uses the flow's target frame."""
 
     def __post_init__(self) -> None:
         super().__post_init__()
@@ -68,7 +68,7 @@ class Amd(Method):
         return {"frames": stack_frames(pair, self.config.image_size)}
 
     def training_loss(self, batch: Mapping[str, Tensor], progress: float = 1.0) -> LossTerms:
-        """Return how unlike each frame is the other one, displaced; the same part is cut out of both."""
+        """Return the photometric loss between each frame and the other one warped; both get the same crop."""
         config = self.config
         windows = random_windows(len(batch["frames"]), config.image_size, config.crop_size)
         frames = crop_pairs(batch["frames"], windows, config.crop_size)
@@ -84,7 +84,7 @@ class Amd(Method):
     def reconstruction_errors(
         self, images: Num[Tensor, "b 3 H W"], later_images: Num[Tensor, "b 3 H W"]
     ) -> Float[Tensor, "b h w"]:
-        """Return how unlike each frame is the later one, displaced: half of 1 - SSIM."""
+        """Return (1 - SSIM) / 2 between each frame and the warped later frame."""
         frames, flow = self._frames_and_flow(images, later_images)
         return ssim_distance(frames, warp(other_frames(frames), flow)).mean(1)[: len(images)]
 
@@ -95,15 +95,15 @@ class Amd(Method):
         later_images: Num[Tensor, "b 3 H W"],
         flow: Float[Tensor, "b 2 Hf Wf"],
     ) -> dict[str, Float[Tensor, "b 2 h w"]]:
-        """Return the motion that was found for the segments; ``flow`` is not looked at."""
+        """Return the predicted segment flow; ``flow`` is ignored."""
         return {"flow of the segments": self._frames_and_flow(images, later_images)[1][: len(images)]}
 
     def segment(self, images: Num[Tensor, "b 3 H W"], flow: Num[Tensor, "b 2 Hf Wf"] | None = None) -> Segmentation:
-        """Split images at an eighth of ``image_size``; ``flow`` is not looked at."""
+        """Segment images at an eighth of ``image_size``; ``flow`` is ignored."""
         return self.segment_at(images, self.config.image_size)
 
     def segment_at(self, images: Num[Tensor, "b 3 H W"], size: tuple[int, int]) -> Segmentation:
-        """Split images like ``segment``, seeing them at ``size`` (rows, columns)."""
+        """Like ``segment``, with the input resized to ``size`` (rows, columns)."""
         return self.network.segment(images, size)
 
     def _flows(self, frames: Float[Tensor, "n 3 h w"], masks: Float[Tensor, "n k hm wm"]) -> list[Tensor]:
@@ -113,7 +113,7 @@ class Amd(Method):
     def _frames_and_flow(
         self, images: Num[Tensor, "b 3 H W"], later_images: Num[Tensor, "b 3 H W"]
     ) -> tuple[Float[Tensor, "n 3 h w"], Float[Tensor, "n 2 h w"]]:
-        """Return whole frames as the motion network sees them, all first ones before all later ones, and their flow."""
+        """Return the uncropped frames at ``flow_size`` (all first frames, then all later ones) and their flow."""
         both = torch.cat([images, later_images]).float()
         frames = F.interpolate(both / 255, self.config.flow_size, mode="bilinear", align_corners=True)
         return frames, self._flows(frames, self.segment(both).probabilities)[0]

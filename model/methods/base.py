@@ -1,4 +1,4 @@
-"""What a segmentation method is: all that training, evaluation and segmentation know of one.
+"""The interface of a segmentation method, which is all that training, evaluation and inference depend on.
 
 A new method is one file beside this one with a ``MethodConfig`` and a ``Method``, one line in ``__init__.py`` and one
 preset. Letters in shapes: b batch, k segments, h w the network's resolution, H W the footage's, Hf Wf optical flow's.
@@ -26,7 +26,7 @@ from model.types import FramePair, LossTerms, PairPart, Segmentation
 
 @dataclass(frozen=True, kw_only=True)
 class MethodConfig:
-    """Settings of a method. Every method adds its own, each with a default, and gives ``name`` a value of its own."""
+    """Base of a method's settings. Subclasses add fields with defaults and set a unique ``name``."""
 
     __pydantic_config__: ClassVar[dict[str, str]] = {"extra": "forbid"}  # else a misspelt key is silently dropped
 
@@ -35,35 +35,35 @@ class MethodConfig:
 
     @property
     def knows_things(self) -> bool:
-        """Whether the method finds what could move, so that videos need a look at what does as well."""
+        """Whether the method predicts objectness, which has to be fused with motion segmentation in videos."""
         return False
 
     @property
     def sees_flow(self) -> bool:
-        """Whether the network segments optical flow instead of images, into the scene and what moves in it."""
+        """Whether the network's input is optical flow instead of images."""
         return False
 
     @property
     def sees_full_size(self) -> bool:
-        """Whether still images are scored best when the network sees them at their own size, not the training's."""
+        """Whether still images are evaluated at their own resolution instead of the training resolution."""
         return False
 
     @property
     def most_frames(self) -> int | None:
-        """How many different frames a training takes its samples from, where each costs much to prepare; None: all."""
+        """Limit on distinct training frames, for methods whose samples are expensive to prepare; None for no limit."""
         return None
 
     def pinned(self, hash_of: Callable[[str], str]) -> MethodConfig:
-        """Return these settings with the SHA-256 of each file of weights that the finished model needs beside its own.
+        """Return these settings with the SHA-256 of every external weight file that the trained model needs.
 
-        hash_of: fetches what a reference names.
+        ``hash_of`` fetches the file that a reference names and returns its hash.
         """
         return self
 
 
 @runtime_checkable
 class Segmenter(Protocol):
-    """Whatever splits images into segments: a method, or a baseline that is never trained."""
+    """Anything that splits images into segments: a method, or an untrained baseline."""
 
     num_segments: int
 
@@ -78,21 +78,21 @@ class Segmenter(Protocol):
 
 @runtime_checkable
 class AnySizeSegmenter(Protocol):
-    """A segmenter whose network can see images at any size."""
+    """A segmenter that accepts any input resolution."""
 
     def segment_at(self, images: Num[Tensor, "b 3 H W"], size: tuple[int, int]) -> Segmentation:
-        """Split images like ``Segmenter.segment``, the network seeing them at ``size`` (rows, columns)."""
+        """Like ``Segmenter.segment``, with the input resized to ``size`` (rows, columns)."""
         ...
 
 
 @runtime_checkable
 class FrameReconstructor(Protocol):
-    """A method that makes a frame of the next one."""
+    """A method that reconstructs a frame from the next one."""
 
     def reconstruction_errors(
         self, images: Num[Tensor, "b 3 H W"], later_images: Num[Tensor, "b 3 H W"]
     ) -> Float[Tensor, "b h w"]:
-        """Return how unlike its reconstruction each pixel of ``images`` is, at the method's own resolution."""
+        """Return the reconstruction error of each pixel of ``images``, at the method's own resolution."""
         ...
 
 
@@ -106,9 +106,9 @@ class FlowExplainer(Protocol):
         later_images: Num[Tensor, "b 3 H W"],
         flow: Float[Tensor, "b 2 Hf Wf"],
     ) -> dict[str, Float[Tensor, "b 2 _ _"]]:
-        """Return the optical flow that the segments make and what it is made of, each by its name.
+        """Return the flow that the segments reconstruct, and its components, by name.
 
-        flow: from ``images`` to ``later_images``; like all that is returned in pixels of its own grid.
+        ``flow`` leads from ``images`` to ``later_images``. Every flow field is in pixels of its own grid.
         """
         ...
 
@@ -116,8 +116,7 @@ class FlowExplainer(Protocol):
 FetchBackbone = Callable[[str, str | None, Sequence[str]], Mapping[str, Tensor]]
 """Returns the weights of a published backbone under timm's names, or raises WeightsError.
 
-Arguments: a reference (name, path or URI), the file's SHA-256 if it is known, and the networks that would fit; any, if
-there are none.
+Arguments: a reference (name, path or URI), the file's SHA-256 if known, and the accepted architectures (empty: any).
 """
 
 
@@ -128,10 +127,10 @@ class Method(nn.Module, ABC):
     """Parts of a frame pair that ``prepare`` needs; the others are not read from the dataset, and are empty."""
 
     foreground: ClassVar[tuple[int, ...]] = ()
-    """Segments that are the foreground by the method's own definition; empty where they are chosen for each clip."""
+    """Segments that are always the foreground; empty if the foreground is chosen per clip."""
 
     learns_alone: ClassVar[bool] = True
-    """Whether the method has a loss of its own; others learn only masks that they are given."""
+    """Whether the method has a loss of its own; otherwise it trains on pseudo-labels only."""
 
     def __init__(self, config: MethodConfig) -> None:
         super().__init__()
@@ -148,7 +147,7 @@ class Method(nn.Module, ABC):
     def training_loss(self, batch: Mapping[str, Tensor], progress: float = 1.0) -> LossTerms:
         """Return the loss of a batch of samples, each value stacked along a new first dimension.
 
-        progress: share of the training's steps that are done, for methods that train in phases; 1 is the last phase.
+        ``progress`` is the fraction of steps done, for methods that train in phases; 1 selects the last phase.
         """
 
     @abstractmethod
@@ -160,15 +159,15 @@ class Method(nn.Module, ABC):
         return self.training_loss(batch, progress)
 
     def load_pretrained(self, fetch: FetchBackbone) -> None:
-        """Load published weights into parts of the new network, where a training begins without an initial model."""
+        """Initialise parts of the network from published weights; called if training has no initial model."""
 
     def attach_backbone(self, fetch: FetchBackbone) -> None:
-        """Get what the method looks through but neither trains nor stores; called for every model that is used."""
+        """Load a frozen backbone that is not stored with the model; called whenever a model is loaded."""
 
     def after_step(self) -> None:
-        """Act after an update of the weights, for example move a teacher towards them.
+        """Hook after each optimiser step, for example to update an EMA teacher.
 
-        What it changes must be in the module's state, so that a training that was interrupted continues alike.
+        Whatever it changes must be in the state dict, so that interrupted training resumes identically.
         """
 
     def rate_factors(self, backbone: float) -> Mapping[str, float]:

@@ -1,7 +1,6 @@
-"""Segments without motion and without training: the keys of a DINO ViT, clustered image by image.
+"""Training-free baselines: k-means or spectral clustering of the DINO keys of each image.
 
-GWM's Table 6 asks what motion adds to features that already know objects: k-means and spectral clustering of the keys
-of each image, scored as if they were a network's segments. Both are as scikit-learn defines them.
+GWM's Table 6 uses them to measure what motion adds to self-supervised features. Both follow scikit-learn's definitions.
 """
 
 from __future__ import annotations
@@ -22,11 +21,11 @@ from model.types import Segmentation
 
 ClusteringAlgorithm = Literal["k-means", "spectral"]
 
-_SEED = 0  # of all draws, so that a baseline has one result
+_SEED = 0  # makes the baselines deterministic
 
 _SMALL_MATRIX = 256  # rows, below which all eigenvectors take milliseconds
-_EXTRA_VECTORS = 8  # iterated beside those that are wanted, which speeds up these
-_MOST_PRODUCTS = 100
+_EXTRA_VECTORS = 8  # oversampling, which speeds up convergence
+_MAX_ITERATIONS = 100
 _RESIDUAL = 1e-8  # of a unit eigenvector, in double precision
 
 
@@ -57,7 +56,7 @@ def leading_eigenvectors(matrix: Float[Tensor, "n n"], count: int) -> Float[Tens
         generator = torch.Generator().manual_seed(_SEED)
         start = torch.randn(size, count + _EXTRA_VECTORS, generator=generator, dtype=torch.float64)
         basis = torch.linalg.qr(start.to(matrix)).Q
-        for _ in range(_MOST_PRODUCTS):
+        for _ in range(_MAX_ITERATIONS):
             image = matrix @ basis
             values, rotation = torch.linalg.eigh(basis.mT @ image)
             vectors, mapped = (basis @ rotation)[:, -count:], (image @ rotation)[:, -count:]
@@ -70,8 +69,8 @@ def leading_eigenvectors(matrix: Float[Tensor, "n n"], count: int) -> Float[Tens
 class KeyClustering:
     """Clusters the features of each image: a ``Segmenter`` that has nothing to train.
 
-    Clusters have no names that last from image to image, so they are ordered by how much of the border they own: the
-    foreground of a whole clip can then be a set of segments. That order sees no label.
+    Cluster indices are arbitrary in each image, so clusters are sorted by how much of the image border they cover.
+    One set of indices can then be the foreground of a whole clip, without labels.
     """
 
     def __init__(self, features: FeatureSource, *, algorithm: str, num_segments: int) -> None:
@@ -96,7 +95,7 @@ class KeyClustering:
 
 
 def _ordered_by_border(masks: Float[Tensor, "b k h w"]) -> Float[Tensor, "b k h w"]:
-    """Order segments by how much of the image's border they own, least first."""
+    """Sort segments by how much of the image border they cover, ascending."""
     border = (masks * border_strip(*masks.shape[-2:], device=masks.device)).sum((2, 3))
     order = border.argsort(dim=1, stable=True)
     return masks.gather(1, order[:, :, None, None].expand_as(masks))

@@ -1,7 +1,7 @@
 """GWM, "Guess What Moves" (Choudhury et al., BMVC 2022): segmentation by anticipating motion.
 
-A network looks at a single image and splits it into K segments such that the optical flow inside each is explained by
-a simple parametric motion. Flow is only needed to train; no label is ever seen.
+A network splits a single image into K segments such that a parametric motion model explains the optical flow inside
+each. Flow is needed in training only, and no labels are used.
 """
 
 from __future__ import annotations
@@ -29,12 +29,12 @@ from model.networks.maskformer import MaskFormer, MaskFormerConfig
 from model.networks.unet import UNet
 from model.types import FramePair, LossTerms, Segmentation
 
-LEAST_SIDE = 16  # of an image, in rows and columns: the U-Net halves four times
+LEAST_SIDE = 16  # minimum image side: the U-Net downsamples four times
 
 
 @dataclass(frozen=True, kw_only=True)
 class GwmConfig(MethodConfig):
-    """Settings of GWM. Defaults are the paper's; a deviation states its reason where it is made."""
+    """Settings of GWM. Defaults follow the paper unless a field says otherwise."""
 
     name: Literal["gwm"] = "gwm"
     network: Literal["unet", "maskformer"] = "unet"
@@ -48,24 +48,24 @@ class GwmConfig(MethodConfig):
     maskformer: MaskFormerConfig = field(default_factory=MaskFormerConfig)
     """Backbone and head of the MaskFormer."""
     objective: Literal["mixture", "blended", "blended_then_mixture"] = "mixture"
-    """mixture: the paper's Eq. 3; blended: what the authors' code trains; blended_then_mixture: ours, the first until
-    ``mixture_share`` is left, since blended fits better but spreads an object over segments, and mixture gathers it."""
+    """mixture: the paper's Eq. 3. blended: the loss of the released code. blended_then_mixture: blended, which fits
+    better but spreads an object over several segments, followed by mixture, which gathers it again."""
     mixture_share: float = 0.1
-    """Last share of the steps that blended_then_mixture trains the mixture (see the experiment log)."""
+    """Fraction of the steps, at the end, in which blended_then_mixture uses the mixture loss."""
     motion_model: MotionModelName = "quadratic"
     image_size: tuple[int, int] = (128, 224)
-    """Rows and columns that the network sees (section 4.1)."""
+    """Rows and columns of the network's input (section 4.1)."""
     flow_size: tuple[int, int] = (480, 854)
     """Rows and columns at which flow is compared (released code)."""
     flow_resize: Literal["nearest", "area"] = "nearest"
-    """How stored flow comes to flow_size: nearest as the released code; area averages, for small flow sizes."""
+    """How stored flow is resized to flow_size: nearest as in the released code, or area for small sizes."""
     flow_clip_px: float = 20.0
     """Flow components are clipped to this many pixels at flow_size (released code; the paper is silent)."""
     flow_scaling: Literal["none", "residual"] = "none"
-    """none as published. residual divides the flow of each sample by the rms (floored) of what one global motion of
-    the same model leaves unexplained, so that a slow clip counts as much as a fast one; see the experiment log."""
+    """none: as published. residual: divide each sample's flow by the RMS residual of one global motion model, so that
+    slow and fast clips weigh the same."""
     flow_scaling_floor_px: float = 0.1
-    """Least divisor of ``flow_scaling``, px at flow_size: below it, what is left is the estimator's noise."""
+    """Minimum divisor of ``flow_scaling``, in pixels at flow_size; smaller residuals are estimator noise."""
     loss_weight: float = 0.03
     """Multiplier of the loss (released code)."""
 
@@ -85,18 +85,14 @@ class GwmConfig(MethodConfig):
         if min(self.flow_size) < 8:
             raise InputError(f"flow_size={self.flow_size}: expected at least 8 rows and columns")
         if not 0 < self.mixture_share < 1:
-            raise InputError(f"mixture_share={self.mixture_share}: expected a share of the steps between 0 and 1")
+            raise InputError(f"mixture_share={self.mixture_share}: expected a fraction of the steps between 0 and 1")
         for limit in ("flow_clip_px", "flow_scaling_floor_px"):
             if getattr(self, limit) <= 0:
                 raise InputError(f"{limit}={getattr(self, limit)}: expected a positive number of pixels")
 
     @property
     def sees_full_size(self) -> bool:
-        """True for a MaskFormer, as in the released image evaluation.
-
-        A U-Net knows objects by their size in pixels: one trained at 128x224 fell from an oracle J of 65 to 22 on
-        twenty frames of DAVIS2016 at 480x854.
-        """
+        """True for a MaskFormer, as in the released evaluation. A U-Net fails far from its training resolution."""
         return self.network == "maskformer"
 
 
@@ -146,15 +142,15 @@ class Gwm(Method):
 
     @torch.no_grad()
     def segment(self, images: Num[Tensor, "b 3 H W"], flow: Num[Tensor, "b 2 Hf Wf"] | None = None) -> Segmentation:
-        """Split RGB images in 0..255 into K soft segments at ``image_size``; ``flow`` is not looked at.
+        """Split RGB images in 0..255 into K soft segments at ``image_size``; ``flow`` is ignored.
 
-        Features: what a U-Net's decoder ends with, or the deepest map of a MaskFormer's backbone.
+        The features are the U-Net decoder's last map, or the deepest map of the MaskFormer's backbone.
         """
         return self.segment_at(images, self.config.image_size)
 
     @torch.no_grad()
     def segment_at(self, images: Num[Tensor, "b 3 H W"], size: tuple[int, int]) -> Segmentation:
-        """Split images like ``segment``, at ``size`` (rows, columns) of 16 at least, such as the images' own."""
+        """Like ``segment``, with the input resized to ``size`` (rows, columns, at least 16 each)."""
         if min(size) < LEAST_SIDE:
             raise InputError(f"size={size}: the network halves four times, so {LEAST_SIDE} rows and columns at least")
         logits, features = self.network(self._normalise(resize_image(images.float(), size)))
@@ -169,7 +165,7 @@ class Gwm(Method):
         if self.config.network == "unet":
             return
         if wanted.backbone_weights is not None:
-            # Weights know their network by its published size, which a divided one has not.
+            # Architectures are recognised by their published width, which a narrowed network does not have.
             networks = (wanted.backbone,) if wanted.width_divisor == 1 else ()
             state = fetch(wanted.backbone_weights, wanted.backbone_sha256, networks)
             self.load_backbone(state, source=wanted.backbone_weights)
@@ -180,13 +176,13 @@ class Gwm(Method):
             )
 
     def rate_factors(self, backbone: float) -> Mapping[str, float]:
-        """Let the pretrained backbone learn at its own rate."""
+        """Give the pretrained backbone its own learning rate."""
         return {"network.backbone.": backbone}
 
     def load_backbone(self, state: Mapping[str, Tensor], source: str) -> None:
-        """Load a MaskFormer's backbone from published weights under timm's names; what follows them is left alone.
+        """Load a MaskFormer's backbone from published weights with timm's key names; the head is unchanged.
 
-        source: where they came from, for messages. Raises WeightsError when they do not fit.
+        Raises WeightsError, naming ``source``, if they do not fit.
         """
         if not isinstance(self.network, MaskFormer):
             raise WeightsError(f"{source}: a U-Net has no backbone to load; set method.network=maskformer")

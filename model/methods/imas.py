@@ -1,4 +1,4 @@
-"""IMAS (Lian et al., 2022) and its successor RCF (CVPR 2023), first stage: segments of almost common motion.
+"""First stage of IMAS (Lian et al., 2022) and its successor RCF (CVPR 2023): segmentation by relaxed common fate.
 
 The optical flow of a segment is one motion plus a residual that may differ from pixel to pixel but is bounded. So parts
 that move on their own, such as legs, stay with their object. See ``model/losses/residual_flow.py``.
@@ -30,22 +30,22 @@ MAX_FLOW_PX = 20.0  # released code
 
 @dataclass(frozen=True, kw_only=True)
 class ImasConfig(FramePairConfig):
-    """Settings of IMAS. Defaults are RCF's released configuration for DAVIS2016, but for the pretrained backbone."""
+    """Settings of IMAS. Defaults are RCF's released configuration for DAVIS2016, without its pretrained backbone."""
 
     name: Literal["imas"] = "imas"
     num_segments: int = 4
     merge_features: bool = True
-    """Segment by the backbone's first stage too, which doubles the resolution of the masks."""
+    """Also feed the backbone's first stage to the head, which doubles the resolution of the masks."""
     residual: Literal["none", "bounded", "scaling"] = "bounded"
     """How a pixel's motion may differ from its segment's: not at all, by 10 px, or in proportion (ablation)."""
     affine: bool = False
     """Explain each segment's affine motion too (released code, SegTrackv2 and FBMS59)."""
     robust_loss: bool = False
-    """Let large errors count for less (ablation)."""
+    """Down-weight large errors (ablation)."""
     entropy_weight: float = 0.05
-    """Of a term that makes masks decided. The IMAS paper rejects it, RCF's code has it."""
+    """Weight of the entropy loss, which sharpens masks. The IMAS paper rejects it; RCF's code uses it."""
     compactness_weight: float = 0.0
-    """Of a term that keeps segment 0 compact (released code: 1 on SegTrackv2)."""
+    """Weight of the loss that keeps segment 0 compact (released code: 1 on SegTrackv2)."""
     vary_colours: bool = True
     backbone_weights: str | None = None
     """Name, path or URI of the ResNet-50 that a training starts from (papers: DenseCL); none: random."""
@@ -76,7 +76,7 @@ class Imas(Method):
             self.residual = DilatedHead(2 * channels, 4 * config.num_segments, config.width_divisor)
 
     def prepare(self, pair: FramePair) -> dict[str, Tensor]:
-        """Return both frames at ``image_size``, uint8 [2, 3, h, w], and the flow there and back, float16 [2, 2, H, W].
+        """Return both frames at ``image_size``, uint8 [2, 3, h, w], and the flow both ways, float16 [2, 2, H, W].
 
         float16 holds flow of up to 20 px to 1/128 px, as precisely as datasets do.
         """
@@ -85,7 +85,7 @@ class Imas(Method):
         return {"frames": stack_frames(pair, self.config.image_size), "flows": flows.half()}
 
     def training_loss(self, batch: Mapping[str, Tensor], progress: float = 1.0) -> LossTerms:
-        """Return how much of the flow the segments leave unexplained, px, both ways together, and the regularisers."""
+        """Return the flow reconstruction error in pixels, summed over both directions, plus the regularisers."""
         config = self.config
         windows = random_windows(len(batch["frames"]), config.image_size, config.crop_size)
         frames = crop_pairs(batch["frames"], windows, config.crop_size)
@@ -112,11 +112,11 @@ class Imas(Method):
         return LossTerms(total=total, parts=parts, images=frames, masks=masks, windows=windows)
 
     def segment(self, images: Num[Tensor, "b 3 H W"], flow: Num[Tensor, "b 2 Hf Wf"] | None = None) -> Segmentation:
-        """Split images at a quarter of ``image_size``; ``flow`` is not looked at."""
+        """Segment images at a quarter of ``image_size``; ``flow`` is ignored."""
         return self.segment_at(images, self.config.image_size)
 
     def segment_at(self, images: Num[Tensor, "b 3 H W"], size: tuple[int, int]) -> Segmentation:
-        """Split images like ``segment``, seeing them at ``size`` (rows, columns)."""
+        """Like ``segment``, with the input resized to ``size`` (rows, columns)."""
         return self.network.segment(images, size)
 
     @torch.no_grad()
@@ -149,7 +149,7 @@ class Imas(Method):
             self.network.backbone.load_pretrained(state, config.backbone_weights)
 
     def _residual_logits(self, features: Float[Tensor, "n c h w"]) -> Float[Tensor, "n r h w"] | None:
-        """Look at both frames of each pair at once; the channels are for the way there, then for the way back."""
+        """Predict residuals from the features of both frames; return all forward ones, then all backward ones."""
         if self.residual is None:
             return None
         both = self.residual(torch.cat(features.chunk(2), dim=1))

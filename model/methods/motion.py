@@ -1,10 +1,8 @@
-"""A network that finds what moves by itself, from optical flow alone.
+"""The motion network: a U-Net that segments independently moving objects from optical flow alone.
 
-It never sees a colour, so it learns from rendered scenes, whose masks are known exactly, and is then right about real
-footage: no one drew a mask. The idea is that of Motion Grouping (Yang et al., ICCV 2021) and OCLR (Xie et al., NeurIPS
-2022); input and network are our own.
-
-One optical flow field gives one mask. Masks of several gaps are averaged by whoever has them.
+Its input has no appearance, so training on rendered scenes with exact masks transfers to real footage without human
+labels. The idea follows Motion Grouping (Yang et al., ICCV 2021) and OCLR (Xie et al., NeurIPS 2022); the input
+encoding and the network differ. Each flow field gives one mask; callers average the masks of several frame gaps.
 """
 
 from __future__ import annotations
@@ -31,25 +29,24 @@ NOISE_PX = 0.05
 """Motion below this is the estimator's noise: DIS errs by about 0.1 px at twice the network's resolution."""
 
 _FIT_SHRINK = 4  # the camera's motion is smooth, so averages of 4x4 vectors fit it as well, 16 times as fast
-_PERCENTILE = 0.95  # of the vectors' lengths: what they are divided by
-_MOST = 4.0  # times that: longer vectors tell no more
+_PERCENTILE = 0.95  # flow is normalised by this percentile of its magnitude
+_MAX_NORMALISED = 4.0  # normalised flow is clipped to this
 _NUM_REWEIGHTINGS = 6
-_SALIENCY_SHARE = 0.4
-"""Weight of plain motion saliency in the masks, which errs elsewhere than the network: J 59.4 on ten DAVIS sequences,
-where the network alone has 57.1. Below a half, so that nothing is foreground by it alone."""
+_SALIENCY_WEIGHT = 0.4
+"""Weight of plain motion saliency in the masks; its errors differ from the network's. Below 0.5, so that saliency alone
+never makes a pixel foreground."""
 
-_DOUBTFUL = 0.85
-"""Most that is said of what may stand still: a mask, but no proof that something moves. Less loses the masks of what
-moves along with the scene: with 0.59, two of 40 rendered objects."""
+_PARALLAX_CAP = 0.85
+"""Maximum probability where parallax could explain the flow: enough for a mask, too low to count as proof of motion.
+Lower values lose objects that move in the same direction as the background."""
 
-_LEAST_TRAVEL = 0.5  # pixels a frame: without it the direction of the camera's motion is noise
+_MIN_CAMERA_MOTION = 0.5  # pixels per frame; below it the direction of the camera's motion is noise
 
 _VOTES_OF_NOISE, _VOTES_OF_LENGTH = 0.01, 1.0
-"""Squared length, in shares of the scale, above which vectors count alike in the search for the epipole; shorter ones
-count less. The network learned with the first, by which thousands of noisy vectors outvote a few long ones."""
-
+"""Squared normalised magnitude above which vectors weigh the same in the epipole fit; shorter ones weigh less. The
+network was trained with the first value, at which thousands of noisy vectors outweigh a few long ones."""
 _SALIENT = 1.15  # times the 95th percentile: counts as fully salient
-_LEAST_SIDE = 32  # the U-Net halves five times
+_MIN_SIDE = 32  # the U-Net downsamples five times
 
 
 @dataclass(frozen=True, kw_only=True)
@@ -58,17 +55,17 @@ class MotionConfig(MethodConfig):
 
     name: Literal["motion_network"] = "motion_network"
     num_segments: int = 2
-    """The scene and what moves in it: this method knows no others."""
+    """Always 2: background and moving objects."""
     image_size: tuple[int, int] = (128, 224)
-    """Rows and columns that the network sees in training. Footage of another shape gets as many pixels."""
+    """Rows and columns of the input in training. At inference, other aspect ratios get as many pixels."""
     base_channels: int = 16
     """Width of the U-Net at full resolution."""
 
     def __post_init__(self) -> None:
         if self.num_segments != 2:
-            raise InputError(f"num_segments={self.num_segments}: the motion network has 2, the scene and what moves")
-        if min(self.image_size) < _LEAST_SIDE:
-            raise InputError(f"image_size={self.image_size}: expected {_LEAST_SIDE} rows and columns at least")
+            raise InputError(f"num_segments={self.num_segments}: the motion network has 2, background and foreground")
+        if min(self.image_size) < _MIN_SIDE:
+            raise InputError(f"image_size={self.image_size}: expected {_MIN_SIDE} rows and columns at least")
 
     @property
     def sees_flow(self) -> bool:
@@ -88,7 +85,7 @@ class Motion(Method):
         self.network = BlockUNet(base_channels=config.base_channels, in_channels=NUM_CHANNELS)
 
     def prepare(self, pair: FramePair) -> dict[str, Tensor]:
-        """Return ``flow`` [2, h, w] in half precision and ``mask`` [h, w], the share of each pixel that moves."""
+        """Return ``flow`` [2, h, w] in half precision and ``mask`` [h, w], the moving fraction of each pixel."""
         size = self.config.image_size
         mask = F.interpolate(pair.mask[None, None].float(), size=size, mode="area")[0, 0]
         return {"flow": resize_flow(pair.flow, size, "area").half(), "mask": mask}
@@ -108,15 +105,15 @@ class Motion(Method):
 
     @torch.no_grad()
     def segment(self, images: Num[Tensor, "b 3 H W"], flow: Num[Tensor, "b 2 Hf Wf"] | None = None) -> Segmentation:
-        """Return segment 0, the scene, and segment 1, what moves in it. Without optical flow nothing moves."""
+        """Return the background (segment 0) and moving objects (segment 1). Without flow, all is background."""
         size = similar_size(images.shape[-2], images.shape[-1], self.config.image_size)
         if flow is None:
             moves = torch.zeros(len(images), *size, device=images.device)
         else:
             reduced = torch.stack([resize_flow(field, size, "area") for field in flow.float()])
             motion = describe_motion(reduced)
-            moves = (1 - _SALIENCY_SHARE) * self._logits(motion).sigmoid() + _SALIENCY_SHARE * _saliency(motion)
-            moves = torch.where(_may_stand_still(reduced, motion, moves), moves.clamp_max(_DOUBTFUL), moves)
+            moves = (1 - _SALIENCY_WEIGHT) * self._logits(motion).sigmoid() + _SALIENCY_WEIGHT * _saliency(motion)
+            moves = torch.where(_may_be_parallax(reduced, motion, moves), moves.clamp_max(_PARALLAX_CAP), moves)
         return Segmentation(probabilities=torch.stack([1 - moves, moves], 1))
 
     def _logits(self, motion: Float[Tensor, "b 8 h w"]) -> Float[Tensor, "b h w"]:
@@ -128,29 +125,29 @@ def _saliency(motion: Float[Tensor, "n 8 h w"]) -> Float[Tensor, "n h w"]:
     return torch.sigmoid(8 * ((motion[:, 2] / _SALIENT).clamp_max(1) - 0.5))
 
 
-def _may_stand_still(
+def _may_be_parallax(
     flow: Float[Tensor, "n 2 h w"], motion: Float[Tensor, "n 8 h w"], moves: Float[Tensor, "n h w"]
 ) -> Bool[Tensor, "n h w"]:
-    """Return where vectors are those of near things at rest, seen by a camera that travels: as the scene's, but longer.
+    """Return where the flow fits a near, stationary object and a moving camera: like the background's, but faster.
 
-    What the camera follows lags behind the scene instead.
+    An object that the camera follows has slower flow than the background instead.
     """
     still = (moves < 0.5)[:, None]
     scene = (flow * still).sum((2, 3), keepdim=True) / still.sum((2, 3), keepdim=True).clamp_min(1)
     travel = scene.square().sum(1, keepdim=True).sqrt()
     along = (motion[:, :2] * scene / travel.clamp_min(NOISE_PX)).sum(1)
     length, off_line = motion[:, 2], distance_from_parallax(motion[:, :2], _VOTES_OF_LENGTH)
-    return (travel[:, 0] > _LEAST_TRAVEL) & (along > 0.8 * length) & (off_line < 0.25 * length)
+    return (travel[:, 0] > _MIN_CAMERA_MOTION) & (along > 0.8 * length) & (off_line < 0.25 * length)
 
 
 def describe_motion(flow: Float[Tensor, "n 2 h w"]) -> Float[Tensor, "n 8 h w"]:
-    """Return what the network sees of optical flow in pixels.
+    """Encode optical flow in pixels as the network's eight input channels.
 
     ========  =====================================================================================================
-    0, 1      what the camera's motion (a robust quadratic) does not explain, as a share of its 95th percentile
-    2         its length
-    3         how far it leaves the direction in which things at other depths would move, on the same scale
-    4, 5      the whole flow less its mean, as a share of its 95th percentile
+    0, 1      residual flow after the camera's motion (a robust quadratic fit), divided by its 95th percentile
+    2         magnitude of that residual
+    3         its component that parallax can not explain, on the same scale
+    4, 5      flow minus its mean, divided by its 95th percentile
     6, 7      logarithms of both percentiles, without which noise would look like motion
     ========  =====================================================================================================
     """
@@ -166,7 +163,7 @@ def describe_motion(flow: Float[Tensor, "n 2 h w"]) -> Float[Tensor, "n 8 h w"]:
         whole / whole_scale,
     ]
     logs = [scale.log().expand(-1, 1, *flow.shape[-2:]) for scale in (own_scale, whole_scale)]
-    return torch.cat([*(part.clamp(-_MOST, _MOST) for part in parts), *logs], 1)
+    return torch.cat([*(part.clamp(-_MAX_NORMALISED, _MAX_NORMALISED) for part in parts), *logs], 1)
 
 
 def distance_from_parallax(
@@ -174,9 +171,9 @@ def distance_from_parallax(
 ) -> Float[Tensor, "n h w"]:
     """Return the part of each vector that parallax can not explain, in the vectors' unit.
 
-    When the camera travels, things that stand still at other depths than the rest seem to move, but all of them along
-    lines through one point, the epipole e (homogeneous, at infinity for a camera that moves sideways). So the residual
-    r at a point x satisfies e . (x x r) = 0. A robust fit finds e; what leaves its line moves by itself.
+    With a translating camera, stationary points off the dominant depth have residual flow along lines through the
+    epipole e (homogeneous; at infinity for sideways motion). So the residual r at a point x satisfies e . (x x r) = 0.
+    A robust fit finds e, and flow that leaves its epipolar line is independent motion.
     """
     small = F.avg_pool2d(residual, _FIT_SHRINK)
     triple, gradients = _epipolar_terms(small)

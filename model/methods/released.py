@@ -1,7 +1,7 @@
-"""Checkpoints that the authors of GWM, AMD and RCF released: recognised, with their settings and under our names.
+"""Imports the checkpoints that the authors of GWM, AMD and RCF released: infers their settings and renames their keys.
 
-Sizes are read from the shapes. The number of attention heads leaves no trace in them: it is GWM's released 8. GWM's
-files (detectron2's layout) hold the pixel decoder and the query decoder; the frozen DINO stays outside.
+Sizes are read from tensor shapes. The number of attention heads can not be, so GWM's released 8 is assumed. GWM's files
+(detectron2's layout) hold the pixel decoder and the query decoder, but not the frozen DINO backbone.
 """
 
 from __future__ import annotations
@@ -21,7 +21,7 @@ from model.networks.dino_vit import HEAD_CHANNELS
 State = Mapping[str, Tensor]
 
 # A buffer of GWM's matching loss, which the released code builds and never uses.
-_LEFT_BEHIND = re.compile(r"criterion\.")
+_UNUSED_KEYS = re.compile(r"criterion\.")
 
 _SEGMENTER_CHANNELS = 256
 """Width of AMD's and RCF's segmentation head, as published."""
@@ -31,9 +31,11 @@ _SEGMENTER_CHANNELS = 256
 class ReleasedModel:
     """A released checkpoint.
 
-    settings: of its experiment, as a tree. weights: under the names of the method.
-    outside: what the names of the weights begin with that the authors keep in another file, which
-    ``method.load_pretrained`` loads; None: there are none. backbone_key: of the setting that names that file.
+    Attributes:
+        settings: The experiment's settings, as a nested dict.
+        weights: The state dict, with this project's key names.
+        outside: Key prefix of the weights that the authors keep in another file, which ``load_pretrained`` loads.
+        backbone_key: The setting that names that file.
     """
 
     settings: dict[str, Any]
@@ -43,7 +45,7 @@ class ReleasedModel:
 
 
 def read_released(state: State, source: str) -> ReleasedModel | None:
-    """Recognise a released checkpoint, perhaps inside a data-parallel wrapper; None: it is of another kind.
+    """Convert a released checkpoint, with or without a data-parallel prefix; return None for any other state dict.
 
     Raises WeightsError when sizes can not be read from it, or when it has names that the released code does not use.
     """
@@ -83,7 +85,7 @@ def _gwm(state: State, source: str) -> ReleasedModel:
         "optimisation": {"num_steps": 20_000, "decay_horizon_steps": 160_000},
     }
     head = {f"network.{name}": tensor for name, tensor in convert_released_head(state).items()}
-    others = {n: tensor for n, tensor in state.items() if not n.startswith(HEAD_PREFIX) and not _LEFT_BEHIND.match(n)}
+    others = {n: tensor for n, tensor in state.items() if not n.startswith(HEAD_PREFIX) and not _UNUSED_KEYS.match(n)}
     return ReleasedModel(
         settings=settings,
         weights={**head, **others},

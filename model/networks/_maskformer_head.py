@@ -32,7 +32,7 @@ def caffe2_xavier(layer: nn.Conv2d) -> nn.Conv2d:
 
 
 class NormedConvolution(nn.Module):
-    """Convolution without bias and group norm; as many rows and columns come out as go in."""
+    """Same-padded convolution without bias, followed by group norm."""
 
     def __init__(self, in_channels: int, out_channels: int, kernel_size: int) -> None:
         super().__init__()
@@ -48,7 +48,7 @@ class NormedConvolution(nn.Module):
 class PixelDecoder(nn.Module):
     """Feature pyramid over the levels of a backbone, and a mask branch on top of its finest level.
 
-    in_channels: of the backbone's levels, finest first. channels: of everything that comes out; a multiple of 32.
+    ``in_channels`` are the widths of the backbone's levels, finest first. ``channels`` is a multiple of 32.
     mask_branch:
         released: twice up by nearest neighbour, each time followed by a 1x1 convolution **with padding 1**. That adds a
             ring of zeros at both scales, which is how 31x55 keys of a 128x224 image become 130x226 mask features.
@@ -64,8 +64,8 @@ class PixelDecoder(nn.Module):
         self.outputs = nn.ModuleList(NormedConvolution(channels, channels, 3) for _ in finer)
         self.deepest = caffe2_xavier(nn.Conv2d(deepest, channels, 3, padding=1, bias=False))
         self.shared_norm = nn.GroupNorm(NUM_GROUPS, channels)
-        # The released code means caffe2's initialisation for the mask branch too, but a test of names keeps it from
-        # being applied there: torch's default stays.
+        # The released code intends caffe2's initialisation for the mask branch too, but a name check skips it, so
+        # torch's default stays.
         num_doublings = 0 if mask_branch == "none" else 2
         ring = 1 if mask_branch == "released" else 0
         self.before = nn.ModuleList(
@@ -141,7 +141,7 @@ class QueryDecoderLayer(nn.Module):
         memory: Float[Tensor, "b n c"],
         positions: Float[Tensor, "1 n c"],
     ) -> Float[Tensor, "b k c"]:
-        """Return the updated content; queries and positions are added where attention compares, not to its values."""
+        """Return the updated content; query and position embeddings are added to queries and keys, not to values."""
         placed = content + queries
         attended, _ = self.self_attention(placed, placed, content, need_weights=False)
         content = self.self_norm(content + self.dropout(attended))
@@ -153,7 +153,7 @@ class QueryDecoderLayer(nn.Module):
 class QueryDecoder(nn.Module):
     """Turns the deepest level of a backbone into K kernels and applies them to the mask features.
 
-    in_channels: of the deepest level. channels: of queries and mask features; a multiple of 4 and of num_heads.
+    ``channels`` is the width of queries and mask features: a multiple of 4 and of ``num_heads``.
     """
 
     def __init__(

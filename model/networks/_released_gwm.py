@@ -1,4 +1,4 @@
-"""Names of GWM's released checkpoints (detectron2's layout) and of our MaskFormer."""
+"""Maps the keys of GWM's released checkpoints (detectron2's layout) to those of ``MaskFormer``."""
 
 from __future__ import annotations
 

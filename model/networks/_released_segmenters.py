@@ -1,4 +1,4 @@
-"""Names of AMD's and RCF's released checkpoints (mmseg's layout), and of our methods ``Amd`` and ``Imas``."""
+"""Maps the keys of AMD's and RCF's released checkpoints (mmseg's layout) to those of ``Amd`` and ``Imas``."""
 
 from __future__ import annotations
 
@@ -27,7 +27,7 @@ _HEAD_NAMES = ((r"\.convs\.(\d)\.conv\.", r".\1.0."), (r"\.convs\.(\d)\.bn\.", r
 def convert_released_segmenter(state: Mapping[str, Tensor]) -> dict[str, Tensor]:
     """Rename a checkpoint of rt219/The-Emergence-of-Objectness or TonyLianLong/RCF-UnsupVideoSeg.
 
-    RCF's second stage also keeps a slowly moving average of its networks, which is left out. Unknown names stay.
+    The EMA teacher of RCF's second stage is dropped. Unknown keys are kept.
     """
     plain = {re.sub(r"^(model\.|module\.)+", "", name): tensor for name, tensor in state.items()}
     flow_network = {name.removeprefix(FLOW_NETWORK): t for name, t in plain.items() if name.startswith(FLOW_NETWORK)}

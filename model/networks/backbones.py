@@ -1,4 +1,4 @@
-"""Backbones of the MaskFormer, all of timm's building blocks and under timm's parameter names.
+"""Backbones of the MaskFormer, built from timm's modules and with timm's parameter names.
 
 Importing this module takes seconds, since timm does. Nothing is ever downloaded: weights are random until
 ``load_pretrained`` sets them.
@@ -87,9 +87,9 @@ class SwinBackbone(Backbone):
             drop_path_rate=SWIN_DROP_PATH,
             num_classes=0,
             strict_img_size=False,
-            always_partition=True,  # else a map smaller than the window would need another table of positions
+            always_partition=True,  # else a map smaller than the window would need another position bias table
         )
-        self.swin.norm = nn.Identity()  # of the classifier; the output norms below stand in its place
+        self.swin.norm = nn.Identity()  # the classifier's norm; the output norms below replace it
         self.output_norms = nn.ModuleList(nn.LayerNorm(width) for width in self.channels)
 
     def forward(self, images: Float[Tensor, "b 3 h w"]) -> list[Float[Tensor, "b _ _ _"]]:
@@ -124,7 +124,7 @@ def _swin_block(block: SwinTransformerBlock, x: Float[Tensor, "b h w c"]) -> Flo
 
 
 class ResNetBackbone(Backbone):
-    """ResNet-50; its batch norms keep the statistics and factors they were loaded with, unless told otherwise."""
+    """ResNet-50 whose batch norms are frozen by default."""
 
     size_divisor = 32
 
@@ -132,7 +132,7 @@ class ResNetBackbone(Backbone):
         super().__init__()
         self.channels = tuple(width * Bottleneck.expansion for width in channels)
         self.freeze_batch_norm = freeze_batch_norm
-        # A residual branch whose last factor starts at 0 would stay silent behind a frozen norm.
+        # A zero-initialised residual branch would stay zero behind a frozen norm.
         self.resnet = ResNet(
             Bottleneck, RESNET50_BLOCKS, num_classes=0, channels=channels, zero_init_last=not freeze_batch_norm
         )

@@ -20,7 +20,7 @@ from model.types import Segmentation
 HEAD_CHANNELS, HEAD_DILATION, HEAD_DROPOUT = 256, 6, 0.1  # released code of AMD and RCF
 
 Dilations = tuple[tuple[int, int], tuple[int, int]]
-"""Of stages 3 and 4: of the first block's 3x3 convolution, and of those in the blocks after it."""
+"""Dilations of stages 3 and 4: for the first block's 3x3 convolution, and for those of the later blocks."""
 
 
 class DilatedSegmenter(nn.Module):
@@ -51,7 +51,7 @@ class DilatedSegmenter(nn.Module):
 
     @torch.no_grad()
     def segment(self, images: Num[Tensor, "b 3 H W"], size: tuple[int, int]) -> Segmentation:
-        """Split images into soft segments, seeing them at ``size`` (rows, columns)."""
+        """Return soft segments of images resized to ``size`` (rows, columns)."""
         logits, features = self(F.interpolate(images.float(), size, mode="bilinear"))
         return Segmentation(probabilities=logits.float().softmax(1), features=features.float())
 
@@ -70,10 +70,7 @@ class DilatedHead(nn.Sequential):
 
 
 def dilated_resnet50(dilations: Dilations, width_divisor: int = 1) -> ResNetBackbone:
-    """Build a ResNet-50 whose last two stages dilate instead of halving; its maps are at strides 4, 8, 8 and 8.
-
-    All of it is trained, batch norms too.
-    """
+    """Build a trainable ResNet-50 (batch norms too) with dilated last two stages: strides 4, 8, 8 and 8."""
     backbone = ResNetBackbone(
         channels=tuple(width // width_divisor for width in RESNET_CHANNELS), freeze_batch_norm=False
     )

@@ -29,7 +29,7 @@ _INTERPOLATION_OFFSET = 0.1  # DINO adds it to the grid's size against rounding;
 class DinoKeys(nn.Module):
     """A DINO ViT that returns the attention keys of its blocks as feature maps.
 
-    second_version: DINOv2's has 14x14 patches, learnt on 518x518 pixels, and scales what its layers add.
+    ``second_version`` selects DINOv2: 14x14 patches, pretrained at 518x518, with LayerScale.
     """
 
     def __init__(
@@ -58,7 +58,7 @@ class DinoKeys(nn.Module):
     ) -> DinoKeys:
         """Build the network that a DINO checkpoint's tensors describe, and load them.
 
-        num_heads: where it is not one per 64 channels. Raises WeightsError when the tensors are not a DINO ViT's.
+        ``num_heads`` defaults to one per 64 channels. Raises WeightsError if the tensors are not a DINO ViT's.
         """
         if "patch_embed.proj.weight" not in state or "pos_embed" not in state:
             raise WeightsError(f"{source}: no patch_embed.proj.weight or pos_embed; expected a DINO ViT checkpoint")

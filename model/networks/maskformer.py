@@ -55,9 +55,9 @@ class MaskFormerConfig:
     backbone_sha256: str | None = None
     """SHA-256 of that file, 64 hex digits; needed for a URI."""
     freeze_batch_norm: bool = True
-    """Keep a ResNet's batch norms as loaded even while it is trained (detectron2's default); false from scratch."""
+    """Freeze a ResNet's batch norms during training (detectron2's default); set false to train from scratch."""
     mask_branch: MaskBranch = "released"
-    """How masks come to the image's resolution; see ``_maskformer_head.py``."""
+    """How mask features are upsampled to the image's resolution; see ``_maskformer_head.py``."""
     width_divisor: int = 1
     """Divides the backbone's widths and heads; more than 1 makes tiny networks that no published weights fit."""
     channels: int = 256
@@ -66,7 +66,7 @@ class MaskFormerConfig:
     num_heads: int = 8
     feedforward_channels: int = 2048
     dropout: float = 0.1
-    """Of the query decoder, in training."""
+    """Dropout of the query decoder."""
 
     def __post_init__(self) -> None:
         for count in ("num_decoder_layers", "num_heads", "feedforward_channels", "width_divisor"):
@@ -160,7 +160,7 @@ def pad_to_multiple(images: Float[Tensor, "b 3 h w"], divisor: int) -> Float[Ten
 
 
 def fit_to_image(logits: Float[Tensor, "b k h w"], size: tuple[int, int]) -> Float[Tensor, "b k H W"]:
-    """Bring logits to an image's size so that they stay above the pixels they were computed for.
+    """Fit logits to an image's size, keeping them aligned with its pixels.
 
     Slightly larger ones are cropped about their centre and all others resized, as the released code does; those that
     lack no more than a ViT's border have it repeated on both sides.

@@ -1,7 +1,6 @@
-"""Features of image patches from a self-supervised vision transformer: alike where things are alike, without a label.
+"""Patch features from a frozen self-supervised vision transformer: the last block's normalised tokens, as a map.
 
-Any ViT that timm can build fits: DINO and DINOv2 are known by name (``gwm weights``). What comes out are the patch
-tokens of the last block after its norm, as a map.
+Any ViT that timm can build works; DINO and DINOv2 are available by name (``gwm weights``).
 """
 
 from __future__ import annotations
@@ -19,7 +18,7 @@ from model.images import IMAGENET_MEAN, IMAGENET_STD
 from model.networks.pretrained import build_vit
 from model.weights import fit_state_dict
 
-_LEAST_CELLS = 2  # rows and columns
+_MIN_PATCHES = 2  # per side
 
 
 class PatchFeatures(nn.Module):
@@ -29,7 +28,7 @@ class PatchFeatures(nn.Module):
     std: Tensor
 
     def __init__(self, vit: VisionTransformer) -> None:
-        """``vit``: timm's, with its weights."""
+        """``vit`` is a timm model with its weights loaded."""
         super().__init__()
         self.vit = vit.eval().requires_grad_(False)
         self.patch_size = int(vit.patch_embed.patch_size[0])
@@ -39,17 +38,17 @@ class PatchFeatures(nn.Module):
 
     @classmethod
     def from_state(cls, state: Mapping[str, Tensor], source: str) -> PatchFeatures:
-        """Build the transformer of these tensors, which have timm's names; raise WeightsError if they are no ViT's."""
+        """Build the transformer from a state dict with timm's names. Raises WeightsError if it is not a ViT's."""
         if not {"patch_embed.proj.weight", "pos_embed"} <= set(state):
-            raise WeightsError(f"{source} is of no vision transformer: expected one such as DINO's or DINOv2's")
+            raise WeightsError(f"{source} is not a vision transformer: expected one such as DINO or DINOv2")
         vit = build_vit(state)
         fit_state_dict(vit, dict(state), source)
         return cls(vit)
 
     def grid(self, height: int, width: int, num_cells: int) -> tuple[int, int]:
-        """Return rows and columns of about ``num_cells`` patches in the shape of a frame."""
+        """Return the rows and columns of a grid of about ``num_cells`` patches with the frame's aspect ratio."""
         scale = (num_cells / (height * width)) ** 0.5
-        return max(_LEAST_CELLS, round(height * scale)), max(_LEAST_CELLS, round(width * scale))
+        return max(_MIN_PATCHES, round(height * scale)), max(_LEAST_CELLS, round(width * scale))
 
     @torch.no_grad()
     def forward(self, images: Num[Tensor, "b 3 H W"], grid: tuple[int, int]) -> Float[Tensor, "b c h w"]:

@@ -1,9 +1,8 @@
-"""Backbones pretrained by others: which one a state dict is of, and the same weights under timm's names.
+"""Recognises the architecture of a pretrained backbone's state dict and renames its keys to timm's.
 
-DINO and DINOv2 call their parameters as timm does, inside wrappers; transformers, whose files hold DINOv2 on model
-hubs, has names of its own. Swin comes in the names of its authors (also from MoBY) and of torchvision, ResNet in one
-spelling everywhere. What only served the pretraining is left out: projection heads, momentum encoders, queues,
-classifiers, and buffers that the network computes itself.
+DINO and DINOv2 use timm's names behind a prefix; DINOv2 from the transformers library has its own. Swin comes with its
+authors' names (also in MoBY) or torchvision's; ResNet names are the same everywhere. Projection heads, momentum
+encoders, queues, classifiers and derived buffers are dropped.
 """
 
 from __future__ import annotations
@@ -26,17 +25,20 @@ from model.networks.dino_vit import HEAD_CHANNELS
 State = Mapping[str, Tensor]
 
 _MAX_FAULTS_NAMED = 5
-"""Faults listed in an error; the first few tell which network the file is of."""
+"""Mismatches listed in an error; the first few show which network the file is for."""
 
 
 @dataclass(frozen=True, kw_only=True, eq=False)
 class PretrainedBackbone:
     """A backbone's weights under timm's names, without a classifier.
 
-    kind: a key of ``CONVERTERS``. network: the published network whose size it has, or None. unused: names of the
-    file that are not part of the backbone. missing: names that the network has and the file has not. misshapen:
-    what has another shape than its network, as "name is (…), expected (…)". unexpected: names that the network
-    does not know.
+    Attributes:
+        kind: A key of ``CONVERTERS``.
+        network: The published network of the same size, or None.
+        unused: Keys of the file that are not part of the backbone.
+        missing: Keys of the network that the file lacks.
+        misshapen: Shape mismatches, as "name is (…), expected (…)".
+        unexpected: Backbone keys that the network does not have.
     """
 
     kind: str
@@ -48,15 +50,15 @@ class PretrainedBackbone:
     unexpected: tuple[str, ...]
 
     def require_whole(self, source: str) -> None:
-        """Raise WeightsError unless these are all of the network's weights and nothing else.
+        """Raise WeightsError unless the weights match the network exactly.
 
-        What is unexpected counts too: without DINOv2's layer scales, say, the network computes something else.
+        Unexpected keys count too: a network without DINOv2's LayerScale, for example, computes something else.
         """
         faults = [f"{name} is missing" for name in self.missing]
         faults += [*self.misshapen, *(f"{name} is not part of the network" for name in self.unexpected)]
         if faults:
             raise WeightsError(
-                f"{source} is no whole {self.kind} network: {'; '.join(faults[:_MAX_FAULTS_NAMED])}"
+                f"{source} is not a complete {self.kind} network: {'; '.join(faults[:_MAX_FAULTS_NAMED])}"
                 f"{f'; and {len(faults) - _MAX_FAULTS_NAMED} more' if len(faults) > _MAX_FAULTS_NAMED else ''}. "
                 "Give the whole checkpoint of a DINO ViT, a Swin transformer or a ResNet-50"
             )
@@ -85,7 +87,7 @@ def convert_backbone(state: State, source: str, kind: str | None = None) -> Pret
     kind = kind or recognise_backbone(state)
     if kind not in CONVERTERS:
         raise WeightsError(
-            f"{source} is of no backbone that is known here, its names begin with {', '.join(list(state)[:3])}: "
+            f"{source} is not a known backbone, its keys begin with {', '.join(list(state)[:3])}: "
             "expected a DINO ViT, a Swin transformer (Microsoft, MoBY, timm, torchvision) or a ResNet-50"
         )
     wrapped = _unwrapped(state)
@@ -160,7 +162,7 @@ def _convert_swin(state: State) -> dict[str, Tensor]:
     rename: Callable[[str], str] = str
     if "features.0.0.weight" in state:
         rename = _from_torchvision_swin
-    elif "layers.0.downsample.reduction.weight" in state:  # its authors end a stage with what timm begins the next with
+    elif "layers.0.downsample.reduction.weight" in state:  # the authors downsample after a stage, timm before the next
         rename = _from_microsoft_swin
     return {
         rename(name): tensor
@@ -174,7 +176,7 @@ def _from_microsoft_swin(name: str) -> str:
 
 
 def _from_torchvision_swin(name: str) -> str:
-    """torchvision numbers its parts in a row: embedding, stage, merging, stage, ..."""
+    """torchvision numbers its modules consecutively: embedding, stage, merging, stage, ..."""
     match = re.match(r"^features\.(\d+)\.(.+)$", name)
     if match is None:
         return name

@@ -1,7 +1,7 @@
 """Networks that estimate one motion per segment, not per pixel.
 
-``SegmentFlow`` of AMD (Liu et al., NeurIPS 2021) looks at two images. It is PWC-lite with another end: at each level
-the motion features are averaged over each segment, and a small head turns each average into a change of motion::
+``SegmentFlow`` of AMD (Liu et al., NeurIPS 2021) takes two images. It is PWC-lite with a different head: at each level
+the motion features are averaged over each segment, and a small MLP turns each average into a flow update::
 
     V   = matcher(phi_t, phi_s, F)                       96 channels
     F_m = 2 * F_m + g(sum_p S_m V / sum_p S_m)           one vector per segment m
@@ -49,7 +49,7 @@ class SegmentFlow(nn.Module):
         super().__init__()
         self.matcher = PwcLiteMatcher()
         self.head = MotionHead(MOTION_CHANNELS)
-        self._start_at_rest()
+        self._initialise()
 
     def forward(self, images: Float[Tensor, "n 3 h w"], masks: Float[Tensor, "n k hm wm"]) -> list[Tensor]:
         """Return the flow from each frame to the other one of its pair at five resolutions, finest first.
@@ -57,7 +57,7 @@ class SegmentFlow(nn.Module):
         images: RGB in 0..1, sides multiples of 64; all first frames, then all second ones. masks: soft segments of any
         size that sum to one over k. Flows (n, 2, h, w), (n, 2, h/2, w/2), ... are in pixels of their own grids,
         enlarged four times from the levels. A flow uses the masks of the frame it leads to (paper, equations 4 to 7).
-        Under autocast convolutions take its precision; flows stay in float32, since bfloat16 can not count 640 columns.
+        Under autocast, flows stay in float32, since bfloat16 can not represent 640 distinct columns.
         """
         pyramid = self.matcher.pyramid(images)
         masks = other_frames(masks)
@@ -75,10 +75,10 @@ class SegmentFlow(nn.Module):
             flows.insert(0, enlarge_flow(flow, OUTPUT_STRIDE))
         return flows
 
-    def _start_at_rest(self) -> None:
-        """Let the features of a new network differ from image to image, and all segments rest.
+    def _initialise(self) -> None:
+        """Initialise the weights so that features vary between images and all segments have zero motion.
 
-        The released code starts as torch does: the features are nearly constant then, and the motion is at random.
+        With torch's default, which the released code uses, features are nearly constant and the motion is random.
         """
         for module in self.modules():
             if isinstance(module, nn.Conv2d):
@@ -89,7 +89,7 @@ class SegmentFlow(nn.Module):
 
 
 class LearnedMotion(nn.Module):
-    """Motion of segments read off optical flow.
+    """Predicts the motion of each segment from optical flow.
 
     A vector need not be the segment's mean flow: the network learns the one with the least loss.
     """

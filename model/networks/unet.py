@@ -88,7 +88,7 @@ class UNet(nn.Module):
 
 
 class BlockUNet(UNet):
-    """A U-Net on blocks of 2x2 pixels, with one map of logits: a quarter of the time for masks that are smooth.
+    """A U-Net on 2x2 pixel blocks with one output channel: a quarter of the cost, enough for smooth masks.
 
     Rows and columns of its input are multiples of 32.
     """

@@ -1,7 +1,7 @@
-"""SAM 2.1 tiny (Ravi et al. 2024, arXiv 2408.00714), for inference: outlines what is pointed at, and finds it again.
+"""Inference-only SAM 2.1 tiny (Ravi et al. 2024, arXiv 2408.00714): prompted masks and their propagation in video.
 
-It learned from masks that people drew. So it serves a person's corrections, and nothing that is called label-free.
-Pictures may be smaller than its authors' 1024 pixels, which is what lets a CPU answer a click.
+SAM 2 was trained on human annotations, so it is used only for interactive corrections, never in the label-free
+pipeline. Images may be smaller than the original 1024 pixels, which makes clicks fast enough on a CPU.
 """
 
 from model.sam2._decoder import Outlines, Point

@@ -1,4 +1,4 @@
-"""From features and what somebody pointed at to masks."""
+"""SAM 2's prompt encoder and mask decoder."""
 
 from __future__ import annotations
 
@@ -20,7 +20,7 @@ _NUM_HEADS, _NUM_MASKS, _EPS = 8, 4, 1e-6
 
 
 class Point(NamedTuple):
-    """A place that is of a thing, or not, or a corner of its box. x, y: shares of the picture's width and height."""
+    """A point prompt: a positive or negative click, or a box corner. x and y are fractions of width and height."""
 
     x: float
     y: float
@@ -29,10 +29,13 @@ class Point(NamedTuple):
 
 @dataclass(frozen=True)
 class Outlines:
-    """What may be meant: the first is the answer to several points, the others are a part, more, and the whole.
+    """Four candidate masks: the first answers several points; the others are a subpart, a part and the whole object.
 
-    logits: at a quarter of the picture's size. quality: the IoU that each is expected to have. pointers: what each
-    shows, for ``Memory``. presence: logit that the thing can be seen at all.
+    Attributes:
+        logits: Mask logits at a quarter of the image's resolution.
+        quality: Predicted IoU of each mask.
+        pointers: Object pointer of each mask, for ``Memory``.
+        presence: Logit that the object is visible.
     """
 
     logits: Float[Tensor, "4 h w"]
@@ -44,14 +47,14 @@ class Outlines:
 def decode(
     layers: Layers, features: Features, points: Sequence[Point], before: Float[Tensor, "h w"] | None
 ) -> Outlines:
-    """Return masks for some points, or none. before: logits of the mask that they correct."""
+    """Return candidate masks for zero or more points. ``before`` holds the logits of the mask that they correct."""
     decoder, prompts = layers / "mask_decoder", layers / "prompt_encoder"
-    asked = [decoder[f"{name}.weight"] for name in ("obj_score_token", "iou_token", "mask_tokens")]
+    queries = [decoder[f"{name}.weight"] for name in ("obj_score_token", "iou_token", "mask_tokens")]
     image = features.coarse + (prompts["no_mask_embed.weight"] if before is None else _mask(prompts, before))
     rows, columns = ((torch.arange(side, device=image.device) + 0.5) / side for side in image.shape[:2])
-    places = _places(prompts, torch.cartesian_prod(rows, columns).flip(1))
-    tokens, cells = _exchange(
-        decoder / "transformer", torch.cat([*asked, _points(prompts, points)]), image.flatten(0, 1), places
+    places = _position_encoding(prompts, torch.cartesian_prod(rows, columns).flip(1))
+    tokens, cells = _two_way_transformer(
+        decoder / "transformer", torch.cat([*queries, _points(prompts, points)]), image.flatten(0, 1), places
     )
     x = decoder.doubled("upscale_conv1", cells.view_as(image)) + features.middle
     x = F.gelu(decoder.doubled("upscale_conv2", F.gelu(decoder.norm("upscale_layer_norm", x, _EPS))) + features.fine)
@@ -65,8 +68,8 @@ def decode(
     )
 
 
-def _places(prompts: Layers, shares: Float[Tensor, "n 2"]) -> Float[Tensor, "n 256"]:
-    angles = 2 * math.pi * (2 * shares - 1) @ prompts["shared_embedding.positional_embedding"]
+def _position_encoding(prompts: Layers, coords: Float[Tensor, "n 2"]) -> Float[Tensor, "n 256"]:
+    angles = 2 * math.pi * (2 * coords - 1) @ prompts["shared_embedding.positional_embedding"]
     return torch.cat([angles.sin(), angles.cos()], 1)
 
 
@@ -75,7 +78,7 @@ def _points(prompts: Layers, points: Sequence[Point]) -> Float[Tensor, "n 256"]:
     if not points:
         return nothing.repeat(2, 1)
     kinds = prompts["point_embed.weight"][[get_args(_Kind).index(point.kind) for point in points]]
-    return torch.cat([_places(prompts, kinds.new_tensor([point[:2] for point in points])) + kinds, nothing])
+    return torch.cat([_position_encoding(prompts, kinds.new_tensor([point[:2] for point in points])) + kinds, nothing])
 
 
 def _mask(prompts: Layers, logits: Float[Tensor, "H W"]) -> Float[Tensor, "h w 256"]:
@@ -85,20 +88,22 @@ def _mask(prompts: Layers, logits: Float[Tensor, "H W"]) -> Float[Tensor, "h w 2
     return layers.linear("conv3", x)
 
 
-def _exchange(
-    layers: Layers, asked: Float[Tensor, "n c"], cells: Float[Tensor, "m c"], places: Float[Tensor, "m c"]
+def _two_way_transformer(
+    layers: Layers, queries: Float[Tensor, "n c"], cells: Float[Tensor, "m c"], places: Float[Tensor, "m c"]
 ) -> tuple[Float[Tensor, "n c"], Float[Tensor, "m c"]]:
-    """Let the tokens that ask and the cells of the picture attend to each other."""
-    x = asked
+    """Apply the two-way transformer, in which prompt tokens and image patches attend to each other."""
+    x = queries
     for number in range(2):
         layer = layers / f"layers.{number}"
         own = layer / "self_attn"
-        x = layer.norm("layer_norm1", x + _attend(own, x + asked, x + asked, x) if number else _attend(own, x, x, x))
+        x = layer.norm(
+            "layer_norm1", x + _attend(own, x + queries, x + queries, x) if number else _attend(own, x, x, x)
+        )
         placed = cells + places
-        x = layer.norm("layer_norm2", x + _attend(layer / "cross_attn_token_to_image", x + asked, placed, cells))
+        x = layer.norm("layer_norm2", x + _attend(layer / "cross_attn_token_to_image", x + queries, placed, cells))
         x = layer.norm("layer_norm3", x + layer.mlp("mlp", x))
-        cells = layer.norm("layer_norm4", cells + _attend(layer / "cross_attn_image_to_token", placed, x + asked, x))
-    x = x + _attend(layers / "final_attn_token_to_image", x + asked, cells + places, cells)
+        cells = layer.norm("layer_norm4", cells + _attend(layer / "cross_attn_image_to_token", placed, x + queries, x))
+    x = x + _attend(layers / "final_attn_token_to_image", x + queries, cells + places, cells)
     return layers.norm("layer_norm_final_attn", x), cells
 
 

@@ -1,4 +1,4 @@
-"""From a picture to its features: the transformer Hiera, whose four stages each halve the map."""
+"""SAM 2's image encoder: the Hiera transformer, whose four stages each halve the resolution, and its FPN neck."""
 
 from __future__ import annotations
 
@@ -15,23 +15,23 @@ from model.sam2._layers import Layers, attend
 _WINDOWS = (8, 8, 4, 4, 14, 0, 14, 0, 14, 0, 14, 7)  # side within which each block attends; 0: the whole map
 _STAGE_ENDS = (0, 2, 9, 11)
 _HEAD_CHANNELS = 96
-_AT_ONCE = 900  # cells
+_AT_ONCE = 900  # patches per step of a block
 _EPS = 1e-6
 
 
 @dataclass(frozen=True)
 class Features:
-    """A picture at a quarter, an eighth and a sixteenth of its size."""
+    """Feature maps at strides 4, 8 and 16."""
 
     fine: Float[Tensor, "_ _ 32"]
     middle: Float[Tensor, "_ _ 64"]
     coarse: Float[Tensor, "_ _ 256"]
 
 
-def encode(layers: Layers, picture: UInt8[Tensor, "H W 3"]) -> Features:
-    """Return the features of an RGB picture, whose sides are multiples of 32."""
+def encode(layers: Layers, image: UInt8[Tensor, "H W 3"]) -> Features:
+    """Return the features of an RGB image whose sides are multiples of 32."""
     trunk = layers / "vision_encoder.backbone"
-    x = picture.float()
+    x = image.float()
     x = trunk.conv("patch_embed.projection", (x - x.new_tensor(IMAGENET_MEAN)) / x.new_tensor(IMAGENET_STD), 4, 3)
     x += F.interpolate(trunk["pos_embed"], x.shape[:2], mode="bicubic")[0].permute(1, 2, 0)
     x.unflatten(0, (-1, 8)).add_(trunk["pos_embed_window"][0].permute(1, 2, 0).tile(1, x.shape[1] // 8, 1))
@@ -39,13 +39,13 @@ def encode(layers: Layers, picture: UInt8[Tensor, "H W 3"]) -> Features:
     for number, window in enumerate(_WINDOWS):
         x = _block(trunk / f"blocks.{number}", x, window)
         if number in _STAGE_ENDS:
-            stages.append(_narrowed(layers, x, len(stages)))
+            stages.append(_project(layers, x, len(stages)))
     fine, middle, coarse, coarsest = stages
     return Features(fine, middle, coarse + coarsest.repeat_interleave(2, 0).repeat_interleave(2, 1))
 
 
-def _narrowed(layers: Layers, x: Float[Tensor, "H W c"], stage: int) -> Float[Tensor, "H W d"]:
-    """Return what the decoder gets of a stage. Two linear layers are applied as one, without a wide map between."""
+def _project(layers: Layers, x: Float[Tensor, "H W c"], stage: int) -> Float[Tensor, "H W d"]:
+    """Project a stage's output for the decoder. Two linear layers are fused to avoid a wide intermediate map."""
     first, second = f"vision_encoder.neck.convs.{3 - stage}", f"mask_decoder.conv_s{stage}"
     if not layers.has(second):
         return layers.linear(first, x)
@@ -72,12 +72,12 @@ def _attended(layers: Layers, x: Float[Tensor, "H W c"], window: tuple[int, int]
     windows = padded.unflatten(1, (-1, window[1])).unflatten(0, (-1, window[0])).transpose(1, 2)
     query, key, value = layers.linear("attn.qkv", windows.flatten(0, 1)).chunk(3, -1)
     if layers.has("proj"):  # a stage begins
-        x, query = _halved(layers.linear("proj", normed)[None])[0], _halved(query)
+        x, query = _max_pool(layers.linear("proj", normed)[None])[0], _max_pool(query)
     mixed = attend(query.flatten(1, 2), key.flatten(1, 2), value.flatten(1, 2), x.shape[2] // _HEAD_CHANNELS)
     mixed = mixed.reshape(*windows.shape[:2], *query.shape[1:]).transpose(1, 2).flatten(2, 3).flatten(0, 1)
     return x + layers.linear("attn.proj", mixed[: x.shape[0], : x.shape[1]])
 
 
-def _halved(x: Float[Tensor, "b H W c"]) -> Float[Tensor, "b h w c"]:
+def _max_pool(x: Float[Tensor, "b H W c"]) -> Float[Tensor, "b h w c"]:
     rows = torch.maximum(x[:, ::2], x[:, 1::2])
     return torch.maximum(rows[:, :, ::2], rows[:, :, 1::2])

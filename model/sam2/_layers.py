@@ -1,6 +1,6 @@
-"""Layers by the names of their weights: a network that is never trained needs no modules, and no copy of its file.
+"""Functional layers that look up their weights by name: inference needs no modules and no copy of the state dict.
 
-Maps have their channels last throughout.
+All feature maps are channels-last.
 """
 
 from __future__ import annotations
@@ -15,7 +15,7 @@ from torch.nn import functional as F
 
 @dataclass(frozen=True)
 class Layers:
-    """The weights whose names begin with ``prefix``; ``layers / "name"`` are those of a part."""
+    """The weights whose names begin with ``prefix``; ``layers / "name"`` selects a submodule."""
 
     state: Mapping[str, Tensor]
     on_step: Callable[[], None]
@@ -41,7 +41,7 @@ class Layers:
         return F.layer_norm(x, x.shape[-1:], self[f"{name}.weight"], self[f"{name}.bias"], eps)
 
     def conv(self, name: str, x: Float[Tensor, "H W c"], stride: int = 1, padding: int = 0) -> Float[Tensor, "h w d"]:
-        """Apply a convolution, which may be one of each channel by itself."""
+        """Apply a convolution, which may be depthwise."""
         weight, planes = self[f"{name}.weight"], x[None].permute(0, 3, 1, 2)
         groups = x.shape[-1] // weight.shape[1]
         return F.conv2d(planes, weight, self[f"{name}.bias"], stride, padding, groups=groups)[0].permute(1, 2, 0)
@@ -64,6 +64,6 @@ class Layers:
 def attend(
     query: Float[Tensor, "b n c"], key: Float[Tensor, "b m c"], value: Float[Tensor, "b m c"], num_heads: int
 ) -> Float[Tensor, "b n c"]:
-    """Return attention with several heads."""
+    """Apply multi-head attention."""
     query, key, value = (each.unflatten(2, (num_heads, -1)).transpose(1, 2) for each in (query, key, value))
     return F.scaled_dot_product_attention(query, key, value).transpose(1, 2).flatten(2)

@@ -96,5 +96,5 @@ def test_it_learns_what_moves_and_sees_frames_of_any_shape() -> None:
     truth = sample["mask"][None] > 0.5
     assert (found & truth).sum() / (found | truth).sum() > 0.7
     assert method.segment(torch.zeros(1, 3, 300, 100)).probabilities[:, 1].max() == 0  # no flow, no motion
-    with pytest.raises(InputError, match="the scene and what moves"):
+    with pytest.raises(InputError, match="background and foreground"):
         MotionConfig(num_segments=4)

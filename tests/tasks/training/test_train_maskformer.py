@@ -85,5 +85,5 @@ def test_a_backbone_that_would_stay_random_is_refused(dataset: str, settings: Se
     with pytest.raises(WeightsError, match=r"no weights .*nothing\.pth"):
         train(experiment(f"{PRETRAINED}={tmp_path / 'nothing.pth'}"), dataset, None, settings, training_id="nothing")
     save_state_dict({"stem.weight": torch.zeros(3)}, tmp_path / "unet.safetensors")
-    with pytest.raises(WeightsError, match="of no backbone"):
+    with pytest.raises(WeightsError, match="not a known backbone"):
         train(experiment(f"{PRETRAINED}={tmp_path / 'unet.safetensors'}"), dataset, None, settings, training_id="unet")

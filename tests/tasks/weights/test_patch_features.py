@@ -35,7 +35,7 @@ def test_features_are_the_tokens_of_the_file_that_is_named(tmp_path: Path) -> No
 def test_what_is_no_vision_transformer_is_an_error(tmp_path: Path) -> None:
     path = tmp_path / "swin.safetensors"
     save_state_dict(small_swin().state_dict(), path)
-    with pytest.raises(WeightsError, match=r"swin\.safetensors is of no vision transformer: expected one such as DINO"):
+    with pytest.raises(WeightsError, match=r"swin\.safetensors is not a vision transformer: expected one such as DINO"):
         build_patch_features(str(path))
 
 
