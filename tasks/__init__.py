@@ -1,1 +1,1 @@
-"""Ray work and its plain functions: footage, datasets, training, evaluation, segmentation."""
+"""Ray tasks and the plain functions behind them: footage, datasets, training, evaluation, segmentation."""

@@ -1,7 +1,7 @@
-"""Make the rows of a video again from its footage, by the recipe in the dataset, and compare them with the stored ones.
+"""Rebuilds the rows of a video from its footage with the stored recipe, and compares them with the stored rows.
 
-- The number of frames, their sizes, their times and every pixel of their annotations must be equal.
-- Pictures may differ by MAX_MEAN_DIFFERENCE, since other builds of FFmpeg and libjpeg round colours differently.
+- The number of frames, their sizes, their timestamps and every pixel of their annotations must be equal.
+- Images may differ by MAX_MEAN_DIFFERENCE, since other builds of FFmpeg and libjpeg round colours differently.
 - Optical flow may differ by MAX_FLOW_DIFFERENCE_PX in every component of every pixel.
 """
 
@@ -31,10 +31,10 @@ from tasks.storage import location
 from tasks.text import plural
 
 MAX_FLOW_DIFFERENCE_PX = 1 / STEPS_PER_PIXEL
-"""One step of stored flow: nearly equal values may be rounded to neighbouring steps."""
+"""One quantisation step of stored flow: nearly equal values may be rounded to neighbouring steps."""
 
 MAX_MEAN_DIFFERENCE = 1.0
-"""Grey levels, of 255, by which two pictures may differ on average."""
+"""Tolerated mean absolute difference of two images, in grey levels of 255."""
 
 _SAME_TIME_SECONDS = 1e-6  # times are fractions in the video and float64 in the table
 _COLUMNS = ("time_seconds", "width", "height", "jpeg", "annotation")
@@ -44,7 +44,7 @@ _COLUMNS = ("time_seconds", "width", "height", "jpeg", "annotation")
 class RebuildJob:
     """Settings for all videos.
 
-    weights: path or URI of the estimator's weights, if they are your own. limits: of decoding; None takes the settings.
+    ``weights`` is the path or URI of custom flow weights. ``limits`` are the decoding limits; None takes the settings'.
     """
 
     dataset_uri: str
@@ -56,7 +56,7 @@ class RebuildJob:
 
 @dataclass(frozen=True, kw_only=True)
 class VideoToRebuild:
-    """A stored video. left_out: numbers of its shots that were not stored because they look like other clips."""
+    """A stored video. ``left_out`` holds the indices of its shots that ingest skipped as duplicates."""
 
     video: StoredVideo
     left_out: frozenset[int] = frozenset()
@@ -64,11 +64,7 @@ class VideoToRebuild:
 
 @dataclass(kw_only=True)
 class VideoCheck:
-    """Result of one video.
-
-    num_frames: frames compared. num_equal: those whose picture is equal bit for bit. max_flow_px: the largest
-    difference of optical flow.
-    """
+    """Result of one video: the frames compared, those with a bit-identical image, and the largest flow difference."""
 
     problems: tuple[Problem, ...] = ()
     num_frames: int = 0
@@ -86,7 +82,7 @@ class RebuildWorker:
         self._estimators: dict[str, OpticalFlowEstimator | None] = {}  # by weights: a dataset has few recipes
 
     def run(self, wanted: VideoToRebuild) -> VideoCheck:
-        """Make the rows of a stored video again and compare them. Raises WeightsError if the weights are others."""
+        """Rebuild the rows of a stored video and compare them. Raises WeightsError if the flow weights differ."""
         started, video, comparison = time.monotonic(), wanted.video, Comparison()
         source = check_source(video.source, video.video_id)
         if source.item is None:
@@ -114,7 +110,7 @@ class RebuildWorker:
         return check
 
     def _rows(self, wanted: VideoToRebuild, item: FootageItem) -> Iterator[tuple[StoredRow | None, FrameRow | None]]:
-        """Yield pairs of rows, stored and made again; None where one side has no such row."""
+        """Yield pairs of a stored and a rebuilt row; None where one side has no such row."""
         video, recipe = wanted.video, wanted.video.recipe
         frames = iterate_frames(item, DecodeOptions(fps=recipe.fps, max_side=recipe.max_side), self._job.limits)
         columns = (*_COLUMNS, *(flow_column(gap) for gap in recipe.gaps))
@@ -154,7 +150,7 @@ class Comparison:
     differences: dict[ProblemKind, tuple[int, str]] = field(default_factory=dict)
 
     def add(self, stored: StoredRow | None, made: FrameRow | None) -> None:
-        """Compare one frame. None: there is no such row."""
+        """Compare one frame; None stands for a missing row."""
         found = dict(reversed(list(self._differences(stored, made))))  # one of each kind, the first
         for kind, detail in found.items():
             count, example = self.differences.get(kind, (0, f"frame {self.result.num_frames}: {detail}"))
@@ -173,7 +169,7 @@ class Comparison:
         if (difference := _difference(stored["jpeg"], made.jpeg)) > MAX_MEAN_DIFFERENCE:
             yield "pictures", f"{difference:.2f} grey levels off on average"
         if _difference(stored["annotation"], made.annotation) > 0:
-            yield "annotations", "other pixels"
+            yield "annotations", "pixels differ"
         for gap, flow in made.flows.items():
             difference = _flow_difference(stored[flow_column(gap)], flow)
             if difference < float("inf"):
@@ -183,7 +179,7 @@ class Comparison:
 
 
 def _difference(stored: bytes | None, made: bytes | None) -> float:
-    """Mean absolute difference of two encoded pictures in grey levels; infinite when they can not be compared."""
+    """Mean absolute difference of two encoded images in grey levels; infinite when they can not be compared."""
     if stored == made:
         return 0.0
     if stored is None or made is None:

@@ -1,7 +1,6 @@
-"""Compare the shards of a video with the log: the files exist, hash to their names and hold the rows that it counts.
+"""Checks that a video's shards exist, match the hash in their names, and hold the rows that the Delta log records.
 
-The writer read every shard back before it was published. So a file with the right hash is a right shard, and only the
-columns that identify its rows are read besides.
+The writer validated every shard before publishing it, so the hash proves the content. Only the key columns are read.
 """
 
 from __future__ import annotations
@@ -18,10 +17,10 @@ from tasks.text import plural
 ProblemKind = Literal[
     "shard_missing",  # the log names a file that does not exist
     "shard_bytes",  # its bytes do not hash to its name
-    "shard_unreadable",  # it is no Parquet, or can not be read
+    "shard_unreadable",  # it is not Parquet, or can not be read
     "shard_rows",  # it holds other rows than the log says
     "source_gone",  # the footage is no longer there, so nothing can be compared
-    "source_changed",  # another file has its name now
+    "source_changed",  # the file at that URI has different content now
     "source_rejected",  # the same file can not be decoded any more
     "frames",  # decoding gives another number of frames, other times or sizes
     "pictures",
@@ -32,7 +31,7 @@ ProblemKind = Literal[
 
 @dataclass(frozen=True, kw_only=True)
 class Problem:
-    """Something that differs. place: URI of the shard or of the footage."""
+    """A failed check. ``place`` is the URI of the shard or of the footage."""
 
     kind: ProblemKind
     clip: str
@@ -41,7 +40,7 @@ class Problem:
 
 
 def check_shards(folder: Location, video: StoredVideo | StoredClip) -> tuple[Problem, ...]:
-    """Read all shards of a video, or of the masks of a clip; return one problem at most for each."""
+    """Check all shards of a video, or of a clip's masks; return at most one problem per shard."""
     found = [(folder / shard.path, _fault(folder / shard.path, video, shard)) for shard in video.shards]
     return tuple(
         Problem(kind=fault[0], clip=video.clip, place=place.uri, detail=fault[1]) for place, fault in found if fault
@@ -57,7 +56,7 @@ def _fault(place: Location, video: StoredVideo | StoredClip, shard: StoredShard)
         if num_bytes != shard.num_bytes:
             return "shard_bytes", f"{num_bytes} bytes, the log says {shard.num_bytes}"
         if not place.name.endswith(f"-{digest.hex()[:24]}.parquet"):
-            return "shard_bytes", f"its SHA-256 is {digest.hex()}, its name says another"
+            return "shard_bytes", f"its SHA-256 is {digest.hex()}, which does not match its name"
         rows = [tuple(row.values()) for row in read_shard_rows(place, ("video_id", "recipe_hash", "frame_index"))]
     except (StorageError, DatasetError, OSError) as error:
         return "shard_unreadable", str(error)

@@ -1,4 +1,4 @@
-"""How this room goes through a dataset: item by item, a few at a time, reporting progress."""
+"""Maps a function over the items of a dataset on a few threads, reporting progress."""
 
 from __future__ import annotations
 
@@ -11,16 +11,16 @@ Item = TypeVar("Item")
 Result = TypeVar("Result")
 
 Progress = Callable[[int, int, str], None]
-"""Called with the number of finished items, the number of all, and the name of the last one."""
+"""Called with the number of finished items, the total, and the name of the last finished item."""
 
 _THREADS = 4  # they wait for storage most of the time
 
 
 def visit(
-    look: Callable[[Item], Result], items: Sequence[Item], on_progress: Progress, name: Callable[[Item], str]
+    function: Callable[[Item], Result], items: Sequence[Item], on_progress: Progress, name: Callable[[Item], str]
 ) -> Iterator[Result]:
-    """Yield ``look(item)`` for each item, in order; ``name`` is what progress calls the item."""
-    for number, result in enumerate(mapped(look, items, _THREADS)):
+    """Yield ``function(item)`` for each item, in order; ``name`` labels an item in progress reports."""
+    for number, result in enumerate(mapped(function, items, _THREADS)):
         on_progress(number + 1, len(items), name(items[number]))
         yield result
 

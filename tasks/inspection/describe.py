@@ -20,7 +20,7 @@ from tasks.dataset.rejections import RecordedRejection, read_rejected
 from tasks.dataset.rows import read_footer
 
 MAX_FOOTERS = 64
-"""Shards that are measured: so many that the shares vary little, so few that S3 answers within seconds."""
+"""Number of shards measured: enough for stable proportions, few enough for S3 to answer within seconds."""
 
 Row = dict[str, Any]
 """A line of a table: plain values by heading. Bytes are under ``bytes``."""
@@ -28,9 +28,9 @@ Row = dict[str, Any]
 
 @dataclass(frozen=True, kw_only=True)
 class DatasetDescription:
-    """One version of a dataset. num_measured_shards: those that the bytes by column were measured on.
+    """Summary of one dataset version.
 
-    masks: those that were found in its clips, by method.
+    Bytes by column were measured on ``num_measured_shards`` shards. ``masks`` lists the predicted masks by method.
     """
 
     uri: str

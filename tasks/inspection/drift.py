@@ -1,12 +1,12 @@
-"""Does new footage still look like the footage that the champion was trained on?
+"""Detects data drift: Kolmogorov-Smirnov tests of new footage against the champion's training footage.
 
 ::
 
     footage_drift    choose videos, measure them, write a page    -> DriftReport
     compare_samples  decide from the measurements alone
 
-A video counts once, however many clips and frames it has, since those resemble each other. At most MAX_VIDEOS videos of
-each kind are measured, on NUM_FRAMES frames each, so the cost does not grow with the dataset.
+Each video is one observation, because its frames are correlated. At most MAX_VIDEOS known and MAX_VIDEOS new videos are
+measured, on NUM_FRAMES frames each, so the cost does not grow with the dataset.
 """
 
 from __future__ import annotations
@@ -37,27 +37,27 @@ from tasks.visualisation.pages import data_uri, dots, render
 from tasks.visualisation.pictures import Picture, contact_sheet, jpeg_bytes, resized
 
 MAX_VIDEOS = 32
-"""Videos of each kind that are measured: enough to be certain of every change as large as LEAST_DISTANCE."""
+"""Videos measured per group: enough for every shift of LEAST_DISTANCE to be significant."""
 
 MAX_MASKED = 12
-"""Videos of each kind that the champion looks at, in six frames each: a network costs ten times the other measures."""
+"""Videos per group that the champion segments, six frames each; that costs ten times the other measures."""
 
 NUM_FRAMES = 3
 """Frames of a video that are measured, evenly spread."""
 
 LEAST_VIDEOS = 5
-"""Fewer new videos are one recording rather than a change, and too few to train on."""
+"""Minimum group size. Fewer new videos are one recording rather than a trend, and too few to train on."""
 
 NEWEST = 8
-"""New videos that are measured unless more were added at once: few, so that those before them hide no change."""
+"""New videos measured, unless more were added at once. Small, so that older videos do not dilute a change."""
 
 MAX_P_VALUE = 0.001
-"""Five measures of unchanged footage give a false alarm in one of 200 ingests at most: in 50 days of the schedule."""
+"""With five measures, unchanged footage gives a false alarm in at most one of 200 ingests (50 days of the schedule)."""
 
 LEAST_DISTANCE = 0.5
-"""Kolmogorov and Smirnov's distance: half of the new videos lie beyond where the known ones are.
+"""The Kolmogorov-Smirnov statistic must exceed this.
 
-New footage of one of two cameras that the champion knows is just as far away, and no reason to train again.
+New footage from just one of two known cameras reaches exactly this value, and is no reason to retrain.
 """
 
 PAGE = "drift.html"
@@ -65,14 +65,14 @@ PAGE = "drift.html"
 
 EMPTY_MASKS = "empty masks"
 
-_SIDE = 224  # pixels that networks see: what is sharper does not matter
+_SIDE = 224  # about the networks' input size; finer detail does not matter
 _EMPTY_SHARE = 1e-3  # of the pixels
 _TILE_HEIGHT, _NUM_TILES = 96, 7  # as wide as the page
 
 
 @dataclass(frozen=True, kw_only=True)
 class Measure:
-    """What is compared. less, more: names of a change. shown, unit: how a value is written."""
+    """A statistic that is compared. ``less`` and ``more`` describe a change; ``shown`` is its format spec."""
 
     name: str
     less: str
@@ -85,7 +85,7 @@ MEASURES = (
     Measure(name="brightness", less="frames are darker", more="frames are brighter", shown=".0f"),
     Measure(name="sharpness", less="frames are more blurred", more="frames are sharper", shown=".2f"),
     Measure(name="size", less="frames are smaller", more="frames are larger", shown=".3f", unit="megapixels"),
-    Measure(name="motion", less="less moves", more="more moves", shown=".2f", unit="% of the diagonal per frame"),
+    Measure(name="motion", less="less motion", more="more motion", shown=".2f", unit="% of the diagonal per frame"),
     Measure(
         name=EMPTY_MASKS,
         less="the champion finds nothing less often",
@@ -103,8 +103,7 @@ Sample = Mapping[str, Sequence[float]]
 class Comparison:
     """One measure of known and of new videos.
 
-    distance: between both distributions, 0..1. p_value: how likely one source gives a distance as large.
-    has_drifted: whether the difference is certain, and large enough to act on.
+    ``distance`` is the Kolmogorov-Smirnov statistic. ``has_drifted`` means both significant and large enough to act on.
     """
 
     measure: str
@@ -120,8 +119,11 @@ class Comparison:
 class DriftReport:
     """How new footage differs from what the champion was trained on, or from older footage where there is no champion.
 
-    version: of the dataset with the new footage. champion: reference of the model. num_new: new videos measured.
-    page: URI of a page with plots and frames.
+    Attributes:
+        version: The dataset version that holds the new footage.
+        champion: Reference of the model.
+        num_new: Number of new videos measured.
+        page: URI of a page with plots and frames.
     """
 
     dataset: str
@@ -144,7 +146,7 @@ class DriftReport:
 
 
 def compare_samples(known: Sample, new: Sample) -> tuple[Comparison, ...]:
-    """Compare each measure that both samples have, by the two-sample test of Kolmogorov and Smirnov."""
+    """Apply the two-sample Kolmogorov-Smirnov test to each measure that both samples have."""
     return tuple(
         _compare(measure, known[measure.name], new[measure.name])
         for measure in MEASURES
@@ -172,7 +174,7 @@ def _compare(measure: Measure, known: Sequence[float], new: Sequence[float]) -> 
 
 
 def unlike_both(known: Sequence[Comparison], latest: Sequence[Comparison]) -> tuple[Comparison, ...]:
-    """Return the comparisons with known videos; only what also differs from the latest of them has drifted."""
+    """Return the ``known`` comparisons, keeping drift only where it also shows against the latest known videos."""
     distances = {comparison.measure: comparison.distance for comparison in latest}
     return tuple(
         replace(found, has_drifted=found.has_drifted and distances.get(found.measure, 1.0) > LEAST_DISTANCE)
@@ -183,9 +185,9 @@ def unlike_both(known: Sequence[Comparison], latest: Sequence[Comparison]) -> tu
 def footage_drift(dataset: str, settings: Settings, *, num_added: int = 0) -> DriftReport | None:
     """Compare the newest videos that the champion has not seen with those that it was trained on, and write a page.
 
-    What differs from these as a whole has not drifted if it looks like the last of them: the champion knows it by now.
-    Where no champion was trained on this dataset, the ``num_added`` newest videos are compared with the others. None
-    when there are fewer than LEAST_VIDEOS of either kind.
+    Footage that resembles the latest training videos does not count as drift. If no champion was trained on this
+    dataset, the ``num_added`` newest videos are compared with the rest. Returns None if either group has fewer than
+    LEAST_VIDEOS.
     """
     snapshot, champion = open_dataset(dataset), _champion_of(dataset, settings)
     seen = open_dataset(dataset, champion.dataset_version).videos if champion else None
@@ -197,7 +199,7 @@ def footage_drift(dataset: str, settings: Settings, *, num_added: int = 0) -> Dr
     measured = [_measure(replace(snapshot, videos=videos), model, device) for videos in (known, new)]
     comparisons = compare_samples(*(sample for sample, _ in measured))
     if champion and any(comparison.has_drifted for comparison in comparisons):
-        # The first videos of a new camera are a change. After a training on them, the next ones are not.
+        # The first videos of a new camera are drift; once the champion was trained on them, later ones are not.
         last_known, _ = _measure(replace(snapshot, videos=latest), model, device)
         comparisons = unlike_both(comparisons, compare_samples(last_known, measured[1][0]))
     report = DriftReport(
@@ -215,11 +217,11 @@ def footage_drift(dataset: str, settings: Settings, *, num_added: int = 0) -> Dr
 def choose_videos(
     videos: Sequence[StoredVideo], seen: Sequence[StoredVideo] | None, num_added: int
 ) -> tuple[tuple[StoredVideo, ...], tuple[StoredVideo, ...], tuple[StoredVideo, ...]]:
-    """Return known videos, the latest of them and new videos to measure, at most MAX_VIDEOS of each.
+    """Return the videos to measure: known ones, the latest known ones, and new ones; at most MAX_VIDEOS of each.
 
-    seen: videos that the champion was trained on; None: all but the ``num_added`` newest. Known videos are taken
-    evenly. New ones are those added last, or the NEWEST if they are fewer, so that a change shows however much
-    unchanged footage came before it. There are as many of the latest.
+    ``seen`` are the champion's training videos; None means all but the ``num_added`` newest. Known videos are sampled
+    evenly. New ones are the last ``num_added``, but at least NEWEST, so that a change shows however much unchanged
+    footage preceded it. The latest known videos are as many as the new ones.
     """
     by_time = sorted(videos, key=lambda video: (video.published_ms, video.video_id))
     if seen is None:
@@ -233,8 +235,8 @@ def choose_videos(
 def look(frame: Picture) -> tuple[float, float]:
     """Return brightness, 0..255, and sharpness of a frame.
 
-    Sharpness is the deviation of the Laplacian (Pech-Pacheco et al., ICPR 2000) as a share of the deviation of the
-    frame itself, since a dark frame has less of both.
+    Sharpness is the standard deviation of the Laplacian (Pech-Pacheco et al., ICPR 2000) divided by that of the frame,
+    since both are lower in a dark frame.
     """
     grey = cv2.cvtColor(frame, cv2.COLOR_RGB2GRAY).astype(np.float32)
     return float(grey.mean()), float(cv2.Laplacian(grey, cv2.CV_32F).std() / max(1.0, float(grey.std())))
@@ -279,7 +281,7 @@ def _measure(snapshot: DatasetSnapshot, model: LoadedModel | None, device: str) 
 
 
 def _small_frames(folder: Location, video: StoredVideo) -> list[Picture]:
-    """Read NUM_FRAMES frames that are spread over all clips of a video, as small as networks see them."""
+    """Read NUM_FRAMES evenly spaced frames of a video, reduced to at most ``_SIDE`` pixels."""
     wanted = {(2 * number + 1) * video.num_frames // (2 * NUM_FRAMES) for number in range(NUM_FRAMES)}
     frames, first = [], 0
     for shard in video.shards:
@@ -287,14 +289,14 @@ def _small_frames(folder: Location, video: StoredVideo) -> list[Picture]:
         for row in read_shard_rows(folder / shard.path, ("jpeg",), inside) if inside else ():
             picture: Picture | None = cv2.imdecode(np.frombuffer(row["jpeg"], np.uint8), cv2.IMREAD_COLOR_RGB)
             if picture is None:
-                raise DatasetError(f"{folder.uri}/{shard.path} holds a damaged picture; gwm verify tells which")
+                raise DatasetError(f"{folder.uri}/{shard.path} holds a damaged image; run gwm verify to find it")
             frames.append(resized(picture, height=round(picture.shape[0] * min(1, _SIDE / max(picture.shape)))))
         first += shard.num_rows
     return frames
 
 
 def _empty_masks(snapshot: DatasetSnapshot, model: LoadedModel, device: str) -> list[float]:
-    """Return for some videos the percentage of frames in which the model finds nothing, in the longest clip."""
+    """Return, for a sample of videos, the percentage of empty masks in the video's longest clip."""
     chosen = spread(snapshot.videos, MAX_MASKED)
     longest = [max(video.clips, key=lambda clip: clip.num_frames) for video in chosen]
     videos = [replace(video, shards=clip.shards) for video, clip in zip(chosen, longest, strict=True)]

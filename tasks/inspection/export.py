@@ -4,15 +4,15 @@
 
     gwm-000000.tar    fox/00000.jpg  fox/00000.png  fox/00000.objects.png  fox/00000.flow_p1.npy  fox/00000.json ...
 
-``frames``: the folders of DAVIS, which ``gwm ingest`` and the code of benchmarks read::
+``frames``: the DAVIS folder layout, which ``gwm ingest`` and benchmark code read::
 
     JPEGImages/<clip>/00000.jpg  Annotations/<clip>/00000.png  Flows_gap1/<clip>/00000.flo  Flows_gap-1/<clip>/00001.flo
 
-What ``gwm segment-dataset`` found is in ``00000.objects.png`` and in the folder ``Objects``: 0 for the background, else
-the number of an object.
+The masks of ``gwm segment-dataset`` go to ``00000.objects.png`` or the folder ``Objects``: 0 for the background, else
+the object's id.
 
-Pictures and masks are the stored bytes; optical flow is float32 in pixels. The same version and masks give the same
-bytes. An export that was interrupted skips finished tars and clips; ``gwm_export.json`` is written last.
+Images and annotations are the stored bytes; optical flow is float32 in pixels. Exports are reproducible byte for byte.
+A resumed export skips finished tars and clips; ``gwm_export.json`` is written last.
 """
 
 from __future__ import annotations
@@ -85,8 +85,8 @@ def export_dataset(
     Raises InputError, DatasetError or StorageError for a request that can not be carried out, before anything is
     written, and DatasetError if a shard can not be read.
 
-    output: webdataset or frames. gaps: frame gaps of the optical flow to write; None: all that every clip has.
-    masks: by what method, as in ``with_masks``.
+    ``output`` is webdataset or frames. ``gaps`` are the frame gaps of the flow to write; None takes those that all
+    clips have. ``masks`` selects the method whose masks are written, as in ``with_masks``.
     """
     snapshot = with_masks(snapshot, masks)
     taken = _checked_gaps(snapshot, gaps)
@@ -110,7 +110,7 @@ def export_dataset(
         "num_parts": len(parts),
     }
     prove_writable(target)
-    _agree_on_plan(target, plan)
+    _store_or_check_plan(target, plan)
     written = list(visit(partial(write, snapshot, target, taken), parts, on_progress, lambda part: part.name))
     (target / MANIFEST_FILE).write_bytes(json.dumps(plan, indent=1).encode())
     return ExportSummary(
@@ -125,18 +125,18 @@ def export_dataset(
 def tar_parts(clips: Sequence[StoredClip], gaps: Sequence[int], max_bytes: int) -> tuple[ExportPart, ...]:
     """Pack shards, in their order, into tars of about ``max_bytes``, one shard at least.
 
-    Sizes are estimated from the log, with optical flow as float32, so every machine packs alike.
+    Sizes are estimated from the log, with optical flow as float32, so the packing is the same on every machine.
     """
     tars: list[list[tuple[StoredClip, StoredShard]]] = []
-    room = 0
+    free = 0
     for clip in clips:
         for shard in clip.shards:
             size = shard.num_bytes + shard.num_rows * len(gaps) * 8 * clip.width * clip.height
-            if size > room:
+            if size > free:
                 tars.append([])
-                room = max_bytes
+                free = max_bytes
             tars[-1].append((clip, shard))
-            room -= size
+            free -= size
     return tuple(ExportPart(name=f"gwm-{number:06d}.tar", shards=tuple(tar)) for number, tar in enumerate(tars))
 
 
@@ -150,13 +150,13 @@ def _checked_gaps(snapshot: DatasetSnapshot, gaps: Sequence[int] | None) -> tupl
     return taken
 
 
-def _agree_on_plan(target: Location, plan: dict[str, Any]) -> None:
-    """Store the plan in an empty place, or find the same one there; raises StorageError otherwise."""
+def _store_or_check_plan(target: Location, plan: dict[str, Any]) -> None:
+    """Write the plan into an empty folder, or check that the stored one is equal; raises StorageError otherwise."""
     file = target / PLAN_FILE
     if not file.exists():
         if target.list() or target.list_folders():
             raise StorageError(
-                f"{target.uri} is not empty and holds no {PLAN_FILE}: choose an empty place to export to"
+                f"{target.uri} is not empty and holds no {PLAN_FILE}: choose an empty folder to export to"
             )
         file.write_bytes(json.dumps({**plan, "plan_format": 1, "release": VERSION}, indent=1).encode())
         return
@@ -164,12 +164,12 @@ def _agree_on_plan(target: Location, plan: dict[str, Any]) -> None:
     refuse_newer(there.get("plan_format", 1), 1, file.uri, there.get("release"))
     if differing := [key for key in plan if there.get(key) != plan[key]]:
         raise StorageError(
-            f"{target.uri} holds another export, with another {', '.join(differing)}: choose another place"
+            f"{target.uri} holds another export, with another {', '.join(differing)}: choose another folder"
         )
 
 
 def _hash_masks(snapshot: DatasetSnapshot) -> str | None:
-    """Return what tells these masks from others, since a later run may replace them; None without any."""
+    """Return a hash of the masks' shards, since a later run may replace them; None without masks."""
     paths = sorted(shard.path for clip in snapshot.masks.values() for shard in clip.shards)
     return hash_bytes(json.dumps(paths).encode()) if paths else None
 
@@ -201,7 +201,7 @@ def _write_tar(snapshot: DatasetSnapshot, target: Location, gaps: Sequence[int],
 
 
 def _write_clip(snapshot: DatasetSnapshot, target: Location, gaps: Sequence[int], part: ExportPart) -> bool:
-    """Write the files of one clip unless they exist, each picture after its mask and its optical flow."""
+    """Write the files of one clip unless they exist. Each image is written last, so it marks a complete frame."""
     if (target / f"JPEGImages/{part.name}/{sum(shard.num_rows for _, shard in part.shards) - 1:05d}.jpg").exists():
         return False
     for _, row in _rows(snapshot, part, gaps):

@@ -1,7 +1,4 @@
-"""A page to look at a dataset: for each clip some frames, their stored optical flow, their masks and what was found.
-
-The page is one file with all pictures inside, so it opens from a disk or a mail.
-"""
+"""A self-contained HTML preview of a dataset: sample frames of each clip with their flow, annotations and masks."""
 
 from __future__ import annotations
 
@@ -37,16 +34,18 @@ Item = TypeVar("Item")
 NUM_FRAMES = 6
 TILE_HEIGHT = 112  # pixels: six tiles of 16:9 are as wide as the page
 _LEGEND_SIDE = 96
-_SCALE_PERCENTILE = 99.0  # of the lengths of flow vectors, drawn in full colour: a few wild ones must not pale the rest
+_SCALE_PERCENTILE = 99.0  # flow magnitude drawn at full saturation; the maximum would let outliers wash out the rest
 
 
 @dataclass(frozen=True, kw_only=True)
 class ClipPreview:
     """One clip on the page.
 
-    seconds: from the first frame shown to the last. picture: a data URI; rows are frames, optical flow over ``gap``
-    and, if there are any, masks that came with the footage and objects that were found in it. scale_px: length of the
-    flow vectors that are drawn in full colour. problem: why there is no picture.
+    Attributes:
+        seconds: Time from the first frame shown to the last.
+        scale_px: Flow magnitude that is drawn at full saturation.
+        picture: Data URI of a contact sheet with rows of frames, flow over ``gap``, annotations and predicted masks.
+        problem: Why there is no picture.
     """
 
     clip: StoredClip
@@ -60,7 +59,7 @@ class ClipPreview:
 def write_preview(
     snapshot: DatasetSnapshot, out: Location, *, max_clips: int, on_progress: Progress = no_progress
 ) -> Location:
-    """Write the page to ``out`` if that ends in ``.html``, else into the folder ``out``; return its place.
+    """Write the page to ``out`` if that ends in ``.html``, else into the folder ``out``; return its location.
 
     A clip that can not be read is shown with the reason. Raises StorageError when the page can not be written.
     """
@@ -133,5 +132,5 @@ def _mask_tile(picture: Picture, mask: NDArray[np.uint8] | None) -> Picture:
 def _decoded(data: bytes, flags: int) -> NDArray[np.uint8]:
     picture: NDArray[np.uint8] | None = cv2.imdecode(np.frombuffer(data, np.uint8), flags)
     if picture is None:
-        raise DatasetError("a stored picture is damaged; gwm verify tells which, and ingest makes it again")
+        raise DatasetError("a stored image is damaged; gwm verify finds it, and ingest rebuilds it")
     return picture

@@ -5,7 +5,7 @@
     mask -> its footage, and whether that still exists
          -> model -> training run -> dataset version -> shards -> videos -> their footage
 
-Nothing is guessed: a link that was not recorded, or can not be reached from here, has a ``problem``. What can be named:
+A link that was not recorded, or is unreachable, has a ``problem`` instead of a guess. Accepted targets:
 
 ===========================================================  ======================================================
 ``models:/NAME/3``, ``models:/NAME@alias``, ``runs:/ID``     a model; so is a folder with ``model.json``
@@ -44,7 +44,7 @@ _EXPECTED = (
 
 @dataclass(frozen=True, kw_only=True)
 class Link:
-    """One step of the way back to the footage. facts: known details. problem: why something is missing or differs."""
+    """One step of the lineage, with its known ``facts``. ``problem`` says why something is missing or differs."""
 
     kind: LinkKind
     name: str
@@ -76,8 +76,8 @@ class Trace:
 def trace(target: str, settings: Settings, *, version: int | None = None) -> Trace:
     """Trace a mask, a model or a frame back to its footage.
 
-    version: of the dataset that a frame is looked up in; the newest when None. Raises InputError for anything else and
-    for a mask without provenance, DatasetError for a frame that does not exist, ModelNotFoundError.
+    A frame is looked up in dataset ``version``, by default the newest. Raises InputError for any other target and for a
+    mask without provenance, DatasetError for a missing frame, and ModelNotFoundError for a missing model.
     """
     if target.startswith(("models:/", "runs:/")):
         return _trace_model(target, settings)
@@ -118,8 +118,8 @@ def _provenance_at(place: Location) -> MaskProvenance | None:
             return parse_provenance(file.read_bytes(), file.uri)
     if is_png:
         raise InputError(
-            f"{place.uri} does not say where it comes from: an earlier release wrote it, or a tool that drops text "
-            f"from PNGs rewrote it, and there is no {PROVENANCE_FILE} beside its folder; segment the footage again"
+            f"{place.uri} has no provenance: it was written by an earlier release or by a tool that drops PNG text "
+            f"chunks, and there is no {PROVENANCE_FILE} beside its folder; segment the footage again"
         )
     return None
 

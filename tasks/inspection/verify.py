@@ -2,7 +2,7 @@
 
 ::
 
-    all shards        exist, hash to their names, hold the rows that the log counts; also those of masks
+    all shards        of frames and masks exist, match the hash in their names, and hold the rows in the log
     sampled videos    decoded again by their recipe; frames, masks and optical flow are compared
 
 The sample depends only on the seed and the identity of the videos: every machine takes the same one, and a larger
@@ -38,9 +38,11 @@ _SAMPLE = re.compile(r"(?P<number>\d+(?:\.\d+)?)\s*(?P<percent>%?)")
 class VerifyReport:
     """What was checked and what differs.
 
-    not_compared: sampled videos whose footage is gone, which proves nothing against the dataset. num_compared: videos
-    that were made again; num_frames: their frames; num_equal: frames whose picture is equal bit for bit. max_flow_px:
-    the largest difference of optical flow.
+    Attributes:
+        num_compared: Videos that were rebuilt, with ``num_frames`` frames in all.
+        num_equal: Frames whose image is bit-identical.
+        max_flow_px: The largest difference in optical flow.
+        not_compared: Sampled videos whose footage is gone; they do not count as problems.
     """
 
     uri: str
@@ -71,14 +73,13 @@ def verify_dataset(
     weights: str | None = None,
     on_progress: Progress = no_progress,
 ) -> VerifyReport:
-    """Check all shards of a version, and make a sample of its videos again in Ray actors.
+    """Check all shards of a version, and rebuild a sample of its videos in Ray actors.
 
-    sample: a share such as 1%, or a number of videos; only videos with sound shards are taken. weights: where the
-    estimator's weights are, if not the usual ones. Raises WeightsError when they are not those of the recipe.
+    ``sample`` is a percentage such as 1% or a number of videos; only videos with intact shards are sampled. ``weights``
+    locates custom flow weights; raises WeightsError if they are not those of the recipe.
     """
     started, size = time.monotonic(), sample_size(sample, len(snapshot.videos))
-    look = partial(check_shards, snapshot.frames)
-    found = list(visit(look, snapshot.videos, on_progress, lambda video: video.clip))
+    found = list(visit(partial(check_shards, snapshot.frames), snapshot.videos, on_progress, lambda video: video.clip))
     sound = [video for video, problems in zip(snapshot.videos, found, strict=True) if not problems]
     checks = _rebuild(snapshot, choose_sample(sound, size, seed), settings, weights, on_progress)
     clips = {clip.key: clip for clip in snapshot.clips}
@@ -111,23 +112,23 @@ def sample_size(sample: str, num_videos: int) -> int:
         return math.ceil(num_videos * number / 100)
     if found and not found["percent"] and number.is_integer():
         return min(int(number), num_videos)
-    raise InputError(f"sample {sample!r}: expected a share such as 1% (at most 100%), or a number of videos such as 20")
+    raise InputError(f"sample {sample!r}: expected a percentage such as 1% (at most 100%), or a number of videos")
 
 
 def choose_sample(videos: Sequence[StoredVideo], size: int, seed: int) -> list[StoredVideo]:
     """Choose ``size`` videos at random; their order does not matter."""
 
-    def lot(video: StoredVideo) -> bytes:
+    def sort_key(video: StoredVideo) -> bytes:
         return hashlib.sha256(f"{seed} {video.video_id} {video.recipe_hash}".encode()).digest()
 
-    return sorted(videos, key=lot)[:size]
+    return sorted(videos, key=sort_key)[:size]
 
 
 def left_out_shots(uri: str, videos: Sequence[StoredVideo]) -> dict[str, frozenset[int]]:
-    """Return, by video, the shots that ingest left out because they look like other clips.
+    """Return, by video, the shots that ingest skipped as duplicates of other clips.
 
-    The table of clips knows them by recipe. A new recipe that needs no decoding copies the stored shots and says
-    nothing of the others, so a shot that was left out under any recipe counts, unless this recipe has it.
+    The clips table records them per recipe. A recipe that needs no decoding copies only the stored shots and records
+    nothing about the others, so a shot skipped under any recipe counts, unless the video's current recipe kept it.
     """
     recipes = {video.video_id: video.recipe_hash for video in videos}
     left_out: dict[str, set[int]] = {video_id: set() for video_id in recipes}
@@ -170,12 +171,12 @@ def _rebuild(
 
 
 def _check_of(result: PoolResult[VideoToRebuild]) -> VideoCheck:
-    """Return the result of a video, or a problem if its process died. Raises errors that every video would meet."""
+    """Return the result of a video, or a problem if its process died. Raises errors that would affect every video."""
     if result.status == "done":
         check: VideoCheck = result.value
         return check
     if isinstance(result.error, GwmError):
         raise result.error
-    detail = f"decoding it again ended the process, {result.attempts} times: {result.error}"
+    detail = f"decoding it again crashed the process {result.attempts} times: {result.error}"
     video = result.item.video
     return VideoCheck(problems=(Problem(kind="source_rejected", clip=video.clip, place=video.source, detail=detail),))

@@ -1,6 +1,6 @@
-"""Where each object is in each frame, measured on small pictures of ids while the large ones are at hand.
+"""Per-frame statistics of each object, measured on downsampled id maps while the masks are written.
 
-They lie beside the masks, so that ``gwm review`` knows at once what looks doubtful in an hour of footage.
+They are stored beside the masks, so that ``gwm review`` can flag suspicious frames without reading every mask.
 """
 
 from __future__ import annotations
@@ -18,7 +18,7 @@ from tasks.errors import NewerReleaseError
 from tasks.release import stamped, unstamped
 
 _FRAMES_FILE = ".frames.jsonl"
-"""A line for each frame: when it is shown, and the id and the measures of each object in it."""
+"""One line per frame: its timestamp, then the id and statistics of each object."""
 
 _SIDE = 256  # pixels of the longer side, at most
 
@@ -27,8 +27,11 @@ _SIDE = 256  # pixels of the longer side, at most
 class Seen:
     """One object in one frame.
 
-    share: of the frame. overlap: with itself in the frame before, intersection over union; 0 where it was not seen.
-    whole: share of its largest piece. at_border: whether it touches the border of the frame.
+    Attributes:
+        share: Fraction of the frame that the object covers.
+        overlap: IoU with its mask in the previous frame; 0 if it was absent there.
+        whole: Fraction of its area that lies in its largest connected component.
+        at_border: Whether it touches the border of the frame.
     """
 
     share: float
@@ -38,13 +41,13 @@ class Seen:
 
 
 def small(ids: UInt8[np.ndarray, "H W"]) -> UInt8[np.ndarray, "h w"]:
-    """Return a picture of ids with fewer pixels."""
+    """Downsample an id map by striding."""
     step = -(-max(ids.shape) // _SIDE)
     return np.ascontiguousarray(ids[step // 2 :: step, step // 2 :: step])
 
 
 def measure(ids: UInt8[np.ndarray, "h w"], before: UInt8[np.ndarray, "h w"] | None) -> dict[int, Seen]:
-    """Measure every object in a small picture of ids. before: the frame before."""
+    """Measure every object in a downsampled id map; ``before`` is the previous frame's map."""
     area = np.bincount(ids.ravel(), minlength=256)
     area_before = np.zeros(256, int) if before is None else np.bincount(before.ravel(), minlength=256)
     common = np.zeros(256, int) if before is None else np.bincount(ids[ids == before], minlength=256)
@@ -67,10 +70,7 @@ def _rounded(share: float) -> float:
 
 
 class FrameMeasures:
-    """Measures the frames of a clip in their order, and writes each at once, so that memory does not grow with them.
-
-    Use it as a context manager. folder: of the clip.
-    """
+    """Context manager that measures a clip's frames in order and streams the results to a file in its folder."""
 
     def __init__(self, folder: Path) -> None:
         self._path = folder / _FRAMES_FILE
@@ -85,7 +85,7 @@ class FrameMeasures:
         self._file.close()
 
     def add(self, seconds: float, ids: UInt8[np.ndarray, "H W"]) -> None:
-        """Take a frame and the time at which it is shown."""
+        """Measure the next frame, whose timestamp is ``seconds``."""
         reduced = small(ids)
         seen = measure(reduced, self._before)
         self._write([round(seconds, 6), *([number, *astuple(each)] for number, each in seen.items())])
@@ -96,7 +96,7 @@ class FrameMeasures:
 
 
 def read_measures(folder: Path) -> tuple[list[float], list[dict[int, Seen]]] | None:
-    """Return the times of the frames and what is seen in each; None where an earlier release wrote neither."""
+    """Return the timestamps and the objects of each frame, or None if the file is missing or unreadable."""
     file = folder / _FRAMES_FILE
     with suppress(OSError, ValueError, TypeError, AttributeError, NewerReleaseError):  # they can be measured again
         head, *frames = (json.loads(line) for line in file.read_text(encoding="utf-8").splitlines())

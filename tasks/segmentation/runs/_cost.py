@@ -1,8 +1,7 @@
-"""Estimate what masks of much footage take, by segmenting a small sample of it as ``segment`` would.
+"""Estimates the time and storage that segmenting footage takes, by segmenting a sample of it.
 
-A frame takes about as long in one video as in another, whatever its size, and still images take longer than frames. A
-clip that is no longer than a sample is measured as it is. Of longer ones the start is taken: what a clip takes once,
-such as the fit to it, is counted for every so many frames then, so that long videos take somewhat less than estimated.
+The time per frame hardly depends on the resolution, but still images take longer than video frames. Only the start of a
+long clip is sampled, so per-clip costs such as self-training are overcounted and long videos finish somewhat earlier.
 """
 
 from __future__ import annotations
@@ -24,11 +23,11 @@ from tasks.segmentation.runs._workers import ClipTask, ClipWorkers
 from tasks.settings import Settings
 from tasks.visualisation.video import VideoWriter
 
-if TYPE_CHECKING:  # it imports Ray, which a single clip and the review page do without
+if TYPE_CHECKING:  # imports Ray, which a single clip and the review page do not need
     from tasks.ingest import Cost, Footage, Sample
 
 SAMPLE_FRAMES = 144
-"""Frames of a sample at most: from 128 on a clip is looked at as a long one (``choose_stride``)."""
+"""Maximum frames of a sample; above ``ObjectnessPrior.long_chunk_frames``, so that it runs like a long clip."""
 
 
 def estimate_masks(
@@ -36,7 +35,7 @@ def estimate_masks(
 ) -> Cost | None:
     """Segment a sample in the same processes as ``segment``, and extrapolate to all clips; nothing else is written.
 
-    footage: by ``read_headers``. Returns None if no sample could be segmented.
+    ``footage`` comes from ``read_headers``. Returns None if no sample could be segmented.
     """
     from tasks.ingest import add_up, choose_samples
 
@@ -60,7 +59,7 @@ def estimate_masks(
 
 
 def _sampler(job: SegmentJob, device: str) -> Callable[[ClipTask], Sample | Rejection]:
-    """Return what segments the start of a clip into a temporary folder."""
+    """Return a function that segments the start of a clip into a temporary folder."""
     from tasks.ingest import Sample
 
     model, flow = job.load(device)
@@ -88,7 +87,7 @@ def _sampler(job: SegmentJob, device: str) -> Callable[[ClipTask], Sample | Reje
 
 
 def start_of(item: FootageItem, folder: Path) -> FootageItem:
-    """Return the first frames of a clip as a video in ``folder``; the clip itself where it has no more."""
+    """Write the first frames of a clip as a video in ``folder``; a short clip is returned unchanged."""
     header = probe(item)
     if header.num_frames is not None and header.num_frames <= SAMPLE_FRAMES:
         return item

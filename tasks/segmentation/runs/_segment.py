@@ -1,17 +1,17 @@
-"""Segment footage into files that people can use.
+"""Segments footage and writes masks, overlay videos and HTML pages.
 
 ::
 
     out/index.html               all clips, and what was rejected and why
     out/<clip>/overlay.mp4       the footage with its foreground highlighted (``overlay.png`` for a single image)
     out/<clip>/masks/NNNNN.png   0 and 255, one per frame
-    out/<clip>/index.html        pictures of the clip
-    out/<clip>/poster.jpg        one of them, for the page over all clips
+    out/<clip>/index.html        the clip's page
+    out/<clip>/poster.jpg        its thumbnail on the index page
     out/<clip>/result.json       which model was used, how the foreground was chosen, and the files of the frames
-    out/<clip>/provenance.json   model, training, footage and its hash; every mask holds it too
-    out/<clip>/.summary.json     for the next run, which does not make a finished clip again
+    out/<clip>/provenance.json   model, training, footage and its hash; also embedded in every mask
+    out/<clip>/.summary.json     lets a later run skip the finished clip
 
-Frames are decoded twice, a few at a time, and shot by shot (``pieces``), so memory does not grow with the length.
+Frames are decoded twice, in small batches and chunk by chunk, so memory does not grow with the length of a clip.
 """
 
 from __future__ import annotations
@@ -40,17 +40,17 @@ from tasks.tracking import LoadedModel, ModelFiles, load_model, read_model_files
 from tasks.training.adaptation import AdaptationOptions
 from tasks.weights.optical_flow import build_estimator
 
-_PAGE_SECONDS, _SHARE_FOR_PAGE = 60.0, 0.02
-"""Between two pages over all clips while they are segmented, and of the time at most, since thousands take seconds."""
+_PAGE_SECONDS, _PAGE_TIME_FRACTION = 60.0, 0.02
+"""Minimum interval between updates of the index page, and the maximum fraction of the run time spent on them."""
 
-_MOST_DETAILS = 5  # in an error message
+_MAX_DETAILS = 5  # rejections named in an error message
 
 
 @dataclass(frozen=True, kw_only=True)
 class SegmentResult:
-    """Finished clips, rejected inputs, and the URI of the page over all clips in the folder.
+    """Finished clips, rejected inputs, and the URI of the index page.
 
-    ignored_files: what was left out, and hint: what to name instead, as in ``Discovery``.
+    ``ignored_files`` and ``hint`` are those of ``Discovery``.
     """
 
     clips: Sequence[ClipCard]
@@ -74,11 +74,13 @@ def segment(
 ) -> SegmentResult:
     """Segment videos, folders of frames, globs and images into ``out``; rejected inputs do not stop the others.
 
-    estimator: optical flow for the choice of the foreground; None chooses it by appearance.
-    adaptation: trains the model on each clip before segmenting it, every time from the same start.
-    workers: segment many clips at once (``workers_for``); None takes one after another.
-    Raises InputError when nothing is found, FootageError when every input is rejected, StorageError when ``out`` can
-    not be written or holds something else under a clip's name.
+    ``estimator`` computes optical flow; without it the foreground is chosen by appearance. ``adaptation`` fine-tunes a
+    fresh copy of the model on each clip. ``workers`` (see ``workers_for``) segments clips in parallel.
+
+    Raises:
+        InputError: No footage was found.
+        FootageError: Every input was rejected.
+        StorageError: ``out`` is not writable, or holds other data under a clip's name.
     """
     options = options or SegmentOptions()
     require_formats(options.formats, options.chosen)
@@ -89,19 +91,19 @@ def segment(
     tasks, outcomes = clip_tasks(found.items), _Outcomes(run.results, found.rejections, on_progress)
 
     def segment_rest() -> Sequence[Rejection]:
-        """Segment what was not tried yet, or could not be read for now."""
-        left = [task for task in tasks if outcomes.lack(task)]
+        """Segment the clips that are untried or were temporarily unavailable."""
+        left = [task for task in tasks if outcomes.is_pending(task)]
         if workers and workers.are_worth_it(len(left)) and not _are_few_and_long(left):
-            workers.run(left, outcomes.tell)
+            workers.run(left, outcomes.report)
         else:
             for task in left:
-                outcomes.keep(task, run.segment_or_reject(task))
+                outcomes.record(task, run.segment_or_reject(task))
         return outcomes.rejections[len(found.rejections) :]
 
     patiently(segment_rest, lacks=describe_away)
     clips, rejections = outcomes.clips, outcomes.rejections
     if not clips:
-        details = "; ".join(f"{each.source}: {each.reason}, {each.detail}" for each in rejections[:_MOST_DETAILS])
+        details = "; ".join(f"{each.source}: {each.reason}, {each.detail}" for each in rejections[:_MAX_DETAILS])
         raise FootageError(rejections[0].reason, f"no input could be used: {details}")
     return SegmentResult(
         clips=clips,
@@ -113,22 +115,19 @@ def segment(
 
 
 def _are_few_and_long(clips: Sequence[ClipTask]) -> bool:
-    """Return whether clips are taken one after another, since processes share out the pieces of a long one."""
+    """Return whether to parallelise over the chunks of each clip instead of over clips."""
     return len(clips) < LEAST_CLIPS and any(is_long(clip.item) for clip in clips)
 
 
 class _Outcomes:
-    """What became of the clips so far, by their numbers. The page shows it while several processes work.
-
-    before: rejections of what is no clip.
-    """
+    """The outcome of each clip so far. ``before`` holds the inputs that discovery rejected."""
 
     def __init__(
         self, results: ResultFolder, before: tuple[Rejection, ...], on_progress: Callable[[SegmentProgress], None]
     ) -> None:
         self._by_number: dict[int, ClipCard | Rejection] = {}
         self._num_earlier = 0
-        self._began = int(time.time())  # stores know whole seconds
+        self._began = int(time.time())  # object stores report whole seconds
         self._results, self._before, self._on_progress = results, before, on_progress
         self._num_frames, self._next_page = 0, time.monotonic() + _PAGE_SECONDS
 
@@ -139,16 +138,16 @@ class _Outcomes:
 
     @property
     def rejections(self) -> tuple[Rejection, ...]:
-        """All that were rejected."""
+        """All rejected inputs."""
         return (*self._before, *(each for each in self._by_number.values() if isinstance(each, Rejection)))
 
-    def lack(self, task: ClipTask) -> bool:
-        """Return whether a clip was not tried yet, or could not be read for now."""
+    def is_pending(self, task: ClipTask) -> bool:
+        """Return whether a clip is untried or was temporarily unavailable."""
         outcome = self._by_number.get(task.number)
         return outcome is None or (isinstance(outcome, Rejection) and outcome.reason == "unavailable")
 
-    def keep(self, task: ClipTask, outcome: ClipCard | Rejection) -> None:
-        """Take what became of a clip, in place of an earlier rejection."""
+    def record(self, task: ClipTask, outcome: ClipCard | Rejection) -> None:
+        """Record a clip's outcome, replacing an earlier rejection."""
         self._by_number[task.number] = outcome
         if isinstance(outcome, ClipCard):
             if 0 < outcome.written < self._began:  # 0: not known
@@ -156,30 +155,30 @@ class _Outcomes:
             else:
                 self._num_frames += outcome.num_frames
 
-    def tell(self, task: ClipTask, outcome: ClipCard | Rejection) -> None:
-        """Take what another process made of a clip."""
-        self.keep(task, outcome)
+    def report(self, task: ClipTask, outcome: ClipCard | Rejection) -> None:
+        """Record an outcome from a worker, report progress, and update the index page if it is due."""
+        self.record(task, outcome)
         done = SegmentProgress(task.item.clip, len(self._by_number), task.count, "done", self._num_frames)
         self._on_progress(replace(done, num_earlier=self._num_earlier))
         if (now := time.monotonic()) >= self._next_page:
-            with suppress(StorageError):  # the last one has to be written
+            with suppress(StorageError):  # only the final page must succeed
                 write_gallery(self._results, self.clips, self.rejections, is_last=False)
             took = time.monotonic() - now
-            self._next_page = now + max(_PAGE_SECONDS, took / _SHARE_FOR_PAGE)
+            self._next_page = now + max(_PAGE_SECONDS, took / _PAGE_TIME_FRACTION)
 
 
 def clip_tasks(items: Sequence[FootageItem]) -> Sequence[ClipTask]:
-    """Return the work on all clips."""
+    """Return one task per clip."""
     names = possible_names(item.uri for item in items)
     return [ClipTask(item, names(item.uri), number, len(items)) for number, item in enumerate(items)]
 
 
 @dataclass(frozen=True, kw_only=True)
 class SegmentJob:
-    """What a process needs to know before its first clip, where many are segmented at once.
+    """The serialisable arguments of ``segment``, from which a worker loads its networks.
 
-    folder: of the model; None takes the motion network. estimator, weights: of optical flow, by name. The rest is as in
-    ``segment``. files: the model itself, see ``for_workers``.
+    ``folder`` holds the model; None selects the motion network. ``estimator`` and ``weights`` name the optical flow
+    estimator. ``files`` holds the model's contents (see ``for_workers``).
     """
 
     folder: str | None
@@ -196,16 +195,16 @@ class SegmentJob:
 
     @property
     def needs(self) -> Needs:
-        """What the process needs."""
+        """The resources that one worker needs."""
         return needs_of_clip(self.estimator, trains=self.adaptation is not None)
 
     def load(self, device: str) -> tuple[LoadedModel, OpticalFlowEstimator | None]:
-        """Return the model and what computes optical flow."""
+        """Load the model and the optical flow estimator."""
         model = load_model(self.files or self.folder, device=device)
         return model, build_estimator(self.estimator, self.weights, device=device) if self.estimator else None
 
     def start(self, device: str) -> Callable[[ClipTask], ClipCard | Rejection]:
-        """Return what segments a clip."""
+        """Load the networks and return a function that segments one clip."""
         out = location(self.out)
         if self.files and out.is_local and not out.is_folder():  # the driver has created it
             raise ConfigError(
@@ -224,7 +223,7 @@ class SegmentJob:
 
 
 def workers_for(job: SegmentJob, settings: Settings) -> ClipWorkers[ClipCard]:
-    """Return where ``segment`` finds room for many clips at once."""
+    """Return the workers with which ``segment`` processes clips or chunks in parallel."""
     job = job.for_workers()
     chunks = ChunkWorkers(build=job.predictor, needs=job.needs, settings=settings)
     return ClipWorkers(start=job.start, needs=job.needs, settings=settings, chunks=chunks)

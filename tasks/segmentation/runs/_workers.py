@@ -1,7 +1,7 @@
-"""Segments clips in several processes of Ray, as many at once as there is room for.
+"""Segments clips in parallel on a pool of Ray actors.
 
-Each process loads the model once, takes the next clip when it is done with one, and writes the whole result itself. So
-the process that waits for them holds no frame, and a process that dies costs one more try of one clip.
+Each actor loads the model once, takes one clip at a time and writes the result itself. The driver therefore holds no
+frames, and a crashed actor costs one retry of one clip.
 """
 
 from __future__ import annotations
@@ -22,16 +22,16 @@ if TYPE_CHECKING:
     from tasks.compute.pool import PoolResult
 
 LEAST_CLIPS = 4  # fewer are done before Ray's processes have started and loaded the model
-_MEMORY = 3e9  # bytes, at most, of a minute of 1080p
-_SHARE_OF_GPU = 0.25
-"""Decoding, DIS optical flow, the dense CRF and writing take the CPU, while other clips have the GPU."""
+_MEMORY = 3e9  # peak bytes for a minute of 1080p
+_GPU_FRACTION = 0.25
+"""Decoding, DIS optical flow, the dense CRF and writing run on the CPU, so several clips can share a GPU."""
 
 Done = TypeVar("Done")
 
 
 @dataclass(frozen=True)
 class ClipTask:
-    """A clip to segment. number: its place among ``count``. names: of its folder, the best first."""
+    """A clip to segment: index ``number`` of ``count``. ``names`` are candidates for its folder, best first."""
 
     item: FootageItem
     names: tuple[str, ...]
@@ -45,35 +45,32 @@ class ClipTask:
 
 
 def needs_of_clip(estimator: str | None, *, trains: bool = False) -> Needs:
-    """Return what a process needs to segment a clip: a whole GPU for a network of optical flow, or to train a model.
-
-    estimator: of optical flow, by name.
-    """
+    """Return the resources of one worker. A neural flow estimator or fine-tuning needs a whole GPU."""
     fills_gpu = trains or (estimator is not None and uses_device(estimator))
-    return Needs(memory=_MEMORY, gpu=1 if fills_gpu else _SHARE_OF_GPU)
+    return Needs(memory=_MEMORY, gpu=1 if fills_gpu else _GPU_FRACTION)
 
 
 def are_worth_it(num_clips: int, needs: Needs, settings: Settings) -> bool:
-    """Return whether several processes are done with so many clips sooner than this one."""
+    """Return whether a pool of workers would finish this many clips sooner than the current process."""
     least = 2 if settings.ray_address else LEAST_CLIPS
     return num_clips >= least and room_for(num_clips, needs, settings) > 1
 
 
 def room_for(num_items: int, needs: Needs, settings: Settings) -> int:
-    """Return how many processes can work on so many items at once; a cluster is taken to grow."""
+    """Return how many workers can run at once, at most ``num_items``. A cluster is assumed to autoscale."""
     if settings.ray_address:
         return 0 if settings.ingest_actors == 0 else num_items
     here = {"CPU": settings.ray_cpus or num_cpus(), "memory": available_memory()}
-    on_cpu = replace(needs, gpu=0)  # a GPU allows no more of them
+    on_cpu = replace(needs, gpu=0)  # a GPU never raises the limit
     return share_out(on_cpu, [here], num_items, settings).num_actors
 
 
 @dataclass(frozen=True, kw_only=True)
 class ClipWorkers(Generic[Done]):
-    """Where there is work on many clips at once.
+    """A pool that processes clips in parallel.
 
-    start: gets a device, once in every process, and returns what does the work on a clip. needs: of a process.
-    chunks: where a few long clips are shared out.
+    ``start`` is called once per worker with its device and returns the function that processes a clip. ``needs`` are
+    the resources of one worker. ``chunks`` is the pool for the chunks of a few long clips.
     """
 
     start: Callable[[str], Callable[[ClipTask], Done | Rejection]]
@@ -82,7 +79,7 @@ class ClipWorkers(Generic[Done]):
     chunks: ChunkWorkers | None = None
 
     def are_worth_it(self, num_clips: int) -> bool:
-        """Return whether several processes are done sooner than this one."""
+        """Return whether the pool would finish sooner than the current process."""
         return are_worth_it(num_clips, self.needs, self.settings)
 
     def run(
@@ -92,10 +89,10 @@ class ClipWorkers(Generic[Done]):
         *,
         shared_by: int | None = None,
     ) -> int:
-        """Do the work on all clips, and return how many processes did it.
+        """Process all clips and return the number of workers used.
 
-        on_outcome: told of each clip as soon as its result is whole, or known to be impossible.
-        shared_by: how many clips the processes are made for, where these are but some of them.
+        ``on_outcome`` is called as soon as a clip is finished or rejected. ``shared_by`` sizes the pool for that many
+        clips, if ``tasks`` is only a sample of them.
         """
         from tasks.compute.cluster import ray_if_it_starts, resources  # a single clip does not wait for Ray's import
         from tasks.compute.pool import run_pool
@@ -103,7 +100,7 @@ class ClipWorkers(Generic[Done]):
         def collect(result: PoolResult[ClipTask]) -> None:
             if result.status == "raised" and result.error is not None:
                 raise result.error
-            died = f"its process died {result.attempts} times, as where memory runs out"
+            died = f"its process died {result.attempts} times, possibly because memory ran out"
             lost = Rejection(source=result.item.item.uri, reason="crashed", detail=died)
             on_outcome(result.item, result.value or lost)
 
@@ -123,12 +120,12 @@ class ClipWorkers(Generic[Done]):
 
 
 class ClipWorker(Generic[Done]):
-    """One of the processes."""
+    """The Ray actor of ``ClipWorkers``."""
 
     def __init__(self, workers: ClipWorkers[Done], shares: PoolResources) -> None:
         use_threads(shares.num_threads)
         self._work = workers.start(usable(shares.device))
 
     def run(self, task: ClipTask) -> Done | Rejection:
-        """Do the work on one clip."""
+        """Process one clip."""
         return self._work(task)

@@ -57,7 +57,7 @@ def test_footage_of_one_source_hardly_ever_drifts(frames: list[Picture]) -> None
     [
         (lambda frame: frame // 3, {}, "brightness", "frames are darker: median "),
         (lambda frame: cv2.GaussianBlur(frame, (0, 0), 3), {}, "sharpness", "frames are more blurred: median "),
-        (lambda frame: frame, {"speed": 4.0}, "motion", "more moves: median "),
+        (lambda frame: frame, {"speed": 4.0}, "motion", "more motion: median "),
         (lambda frame: frame, {"size": 0.25}, "size", "frames are smaller: median 0.100 instead of 0.400 megapixels"),
     ],
 )

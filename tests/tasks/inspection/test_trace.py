@@ -81,7 +81,7 @@ def test_a_mask_is_traced_after_it_was_moved_and_by_its_folder(place: Path, sett
     (place / "masks/fox/masks/rewritten.png").write_bytes(plain)
     assert trace(str(place / "masks/fox/masks/rewritten.png"), settings).links[1:] == whole.links[1:]
     moved.write_bytes(plain)
-    with pytest.raises(InputError, match=r"does not say where it comes from.*segment the footage again"):
+    with pytest.raises(InputError, match=r"has no provenance.*segment the footage again"):
         trace(str(moved), settings)
 
 

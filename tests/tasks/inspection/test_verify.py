@@ -105,7 +105,7 @@ def with_content(place: Path, file: Path, data: bytes) -> None:
     ("damage", "kind", "detail"),
     [
         ("missing", "shard_missing", "no such file"),
-        ("flipped", "shard_bytes", "its name says another"),
+        ("flipped", "shard_bytes", "does not match its name"),
         ("cut", "shard_bytes", "the log says"),
         ("no parquet", "shard_unreadable", "can not be read"),
         ("other rows", "shard_rows", "row 3 is"),

@@ -83,7 +83,7 @@ def test_a_later_run_reads_only_what_has_changed(tmp_path: Path, monkeypatch: py
 def test_the_page_shows_what_is_finished_while_others_work(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(ResultFolder, "clips", lambda self: pytest.fail("thousands of results keep appearing"))
     monkeypatch.setattr("tasks.segmentation.runs._segment._PAGE_SECONDS", 0)
-    monkeypatch.setattr("tasks.segmentation.runs._segment._SHARE_FOR_PAGE", 1e9)
+    monkeypatch.setattr("tasks.segmentation.runs._segment._PAGE_TIME_FRACTION", 1e9)
     results, told = ResultFolder(location(tmp_path)), list[SegmentProgress]()
     outcomes = _Outcomes(results, (), told.append)
     for number, task in enumerate(clip_tasks([FootageItem(uri=f"/{name}", clip=name, kind="video") for name in "ab"])):
