@@ -1,1 +1,1 @@
-"""Speed, measured as ratios against a peer in the same run. ``python -m benchmarks`` runs all; a name runs one."""
+"""Benchmarks; most report speed relative to a baseline ("peer") in the same run. ``python -m benchmarks [NAME]``."""

@@ -21,7 +21,7 @@ def main() -> int:
     options = sys.argv[1 + len(names) :]
     wanted = names or [name for name in known if name != "clicks"]  # that one needs annotated footage
     if options and len(wanted) != 1:
-        print(f"options {' '.join(options)} of which benchmark? Name one of {', '.join(known)}", file=sys.stderr)
+        print(f"options {' '.join(options)} need one benchmark: name one of {', '.join(known)}", file=sys.stderr)
         return 2
     unknown = [name for name in wanted if name not in known]
     if unknown:

@@ -60,7 +60,7 @@ def main(options: Sequence[str] = ()) -> None:
     """Click into copies of the results of annotated sequences, and print J after each click."""
     parser = argparse.ArgumentParser(prog="python -m benchmarks clicks", description=main.__doc__)
     parser.add_argument("--root", type=Path, required=True, help="sequences in the layout of DAVIS")
-    parser.add_argument("--results", type=Path, required=True, help="of gwm segment ROOT/JPEGImages/480p/*")
+    parser.add_argument("--results", type=Path, required=True, help="output of gwm segment ROOT/JPEGImages/480p/*")
     parser.add_argument("--clicks", type=int, default=5)
     parser.add_argument("--missing", action="store_true", help="delete all objects first")
     chosen, rows = parser.parse_args(options), []

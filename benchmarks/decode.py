@@ -1,6 +1,6 @@
-"""Decoding in a confined process per clip against a bare PyAV loop in this process: speed, and overhead per clip.
+"""Decoding in a sandboxed process per clip against a bare PyAV loop in this process: speed, and overhead per clip.
 
-The loop does what a script without protection does: open, decode, convert to RGB. The benchmark checks that both yield
+The baseline only opens, decodes and converts to RGB. The benchmark checks that both implementations yield
 the same arrays. Speed is measured on 300 frames of a moving texture at 480p (H.264, CRF 23), the overhead on two frames
 of 64 x 48.
 """

@@ -3,8 +3,8 @@
 If pydensecrf is installed, it runs in turn with ours; otherwise a time measured before is printed and marked as such.
 Its sdist does not build with Cython 3. It builds with an older one after deleting the generated ``pydensecrf/*.cpp``.
 
-The frame is made here, with texture and noise such that its bilateral lattices have 447 000 and 172 000 points; those
-of two DAVIS frames have 335 000 to 380 000 and 173 000 to 177 000.
+The frame is synthetic, with texture and noise that give bilateral lattices of 447 000 and 172 000 points; those of
+two DAVIS frames have 335 000 to 380 000 and 173 000 to 177 000.
 """
 
 from __future__ import annotations

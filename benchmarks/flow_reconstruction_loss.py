@@ -70,7 +70,7 @@ def main() -> None:
             ),
             "blended": lambda: backward(blended_loss(logits, flow)),
             "mixture, folded": lambda: backward(mixture_loss(logits.softmax(1), folded)),
-            "mixture, folded, with the loader's share": lambda: backward(
+            "mixture, folded, with the loader's work": lambda: backward(
                 mixture_loss(logits.softmax(1), fold_samples(flow))
             ),
         },

@@ -1,7 +1,7 @@
 """Optical flow in storage: the dataset against JPEG and ``.flo`` files, on real footage of 480x854.
 
-Measured are the bytes of a flow field, and the time to read a training sample (a frame and its flow) at random. All
-files are in the page cache: a disk or an object store adds its time per byte.
+Measures the size of a flow field and the time to read a random training sample (a frame and its flow). All files are in
+the page cache; a disk or an object store would add its transfer time.
 """
 
 from __future__ import annotations

@@ -1,8 +1,8 @@
-"""A training step of AMD and of IMAS, forward and backward, beside a straightforward one with the same weights.
+"""A training step of AMD and of IMAS, forward and backward, against a naive implementation with the same weights.
 
-By the presets for two CPU cores, on one thread. The peer does what the formulas say, one direction after the other: it
-segments and encodes the frames for each direction, unfolds a neighbourhood to correlate features, and loops over
-segments. Ours runs in float32 too, and in bfloat16 where the CPU computes in it, as the presets do there.
+Uses the presets for two CPU cores, on one thread. The baseline follows the formulas literally: it segments and encodes
+the frames once per direction, unfolds a neighbourhood to correlate features, and loops over segments. Ours runs in
+float32, and also in bfloat16 if the CPU supports it, as the presets do.
 """
 
 from __future__ import annotations

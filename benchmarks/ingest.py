@@ -1,10 +1,9 @@
 """Ingest from end to end against a straightforward script: decode with OpenCV, DIS optical flow, pickle files.
 
-Six videos of 24 frames of 240x427, four gaps. The script works in one process and protects nothing from a crash: for
-each frame a pickle with float32 flow and a JPEG, no check, no index. Ours decodes in confined processes, compresses the
-flow, reads back its shards and publishes them. The time runs from the end of the first video to the end of the last, so
-that start-up does not count. A second measurement replaces decoding and flow by nothing, which leaves the overhead per
-video.
+Six videos of 24 frames of 240x427, four gaps. The script runs in one process and writes a pickle with float32 flow and
+a JPEG per frame, without checks, an index or crash safety. Ours decodes in sandboxed processes, compresses the flow,
+validates its shards and publishes them. Timing starts after the first video, to exclude start-up. A second measurement
+stubs out decoding and flow, which leaves the overhead per video.
 """
 
 from __future__ import annotations
@@ -134,8 +133,8 @@ def main() -> None:
         peer = next(iter(rates.values()))
         for title, rate in rates.items():
             print(f"  {title:<46} {rate:10.3f} videos/s {rate / peer:8.2f} x")
-        print(f"  on disk: {_size(pickles):.1f} MB of the script, {_size(folder / 'dataset1'):.1f} MB of ours")
-        print(f"  a video costs {overhead_ms(folder):.1f} ms besides decoding and flow")
+        print(f"  on disk: script {_size(pickles):.1f} MB, ours {_size(folder / 'dataset1'):.1f} MB")
+        print(f"  overhead per video, without decoding and flow: {overhead_ms(folder):.1f} ms")
 
 
 if __name__ == "__main__":

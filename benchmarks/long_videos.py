@@ -1,6 +1,6 @@
-"""``gwm segment`` on videos of 1080p that get longer: the seconds a frame takes and the memory should stay the same.
+"""``gwm segment`` on 1080p videos of increasing length: time per frame and peak memory should stay constant.
 
-A patch wanders over a textured ground and is back after ten seconds, and these ten seconds are repeated.
+The video loops ten seconds in which a patch moves over a textured background and returns to its start.
 """
 
 from __future__ import annotations
@@ -19,7 +19,7 @@ from benchmarks.timing import peak_memory
 from tasks.visualisation.video import VideoWriter
 from tests.video_files import repeat_video
 
-FPS, ROUND = 25, 10  # frames a second, and seconds until the patch is back
+FPS, ROUND = 25, 10  # frame rate, and length of the loop in seconds
 HEIGHT, WIDTH = 1080, 1920
 
 
@@ -30,7 +30,7 @@ def write_round(path: Path) -> Path:
         cv2.normalize(cv2.GaussianBlur(random.normal(size=(*size, 3)), (0, 0), 6), None, 0, 255, cv2.NORM_MINMAX)
         for size in ((HEIGHT, WIDTH), (300, 400))
     )
-    patch = patch / 2 + (120, 20, 0)  # of another colour than the ground, which the dense CRF needs
+    patch = patch / 2 + (120, 20, 0)  # the dense CRF needs a colour that differs from the background
     with VideoWriter(path, fps=FPS) as writer:
         for angle in np.linspace(0, 2 * np.pi, FPS * ROUND, endpoint=False):
             frame = ground.astype(np.uint8)
@@ -41,7 +41,7 @@ def write_round(path: Path) -> Path:
 
 
 def main(options: Sequence[str] = ()) -> None:
-    """Print seconds a frame and peak memory for each length."""
+    """Print the time per frame and the peak memory for each length."""
     parser = argparse.ArgumentParser(prog="python -m benchmarks long_videos", description=main.__doc__)
     parser.add_argument("--seconds", type=int, nargs="+", default=[10, 60, 600], help="lengths; multiples of ten")
     parser.add_argument("--quick", action="store_true", help="measure gwm segment --quick")
@@ -56,7 +56,7 @@ def main(options: Sequence[str] = ()) -> None:
             taken = time.perf_counter() - started
             share = np.mean([clip.masks[index].mean() for index in range(0, len(clip.masks), FPS)])
             print(
-                f"{seconds:4} s of 1080p, {len(clip.masks)} frames: {taken / len(clip.masks):.3f} s a frame, "
-                f"{peak[0] / 2**20:.0f} MB; {share:.1%} of a frame is marked, the patch has 5.8 %",
+                f"{seconds:4} s of 1080p, {len(clip.masks)} frames: {taken / len(clip.masks):.3f} s per frame, "
+                f"{peak[0] / 2**20:.0f} MB; masks cover {share:.1%} of a frame, the patch covers 5.8 %",
                 flush=True,
             )

@@ -1,8 +1,8 @@
-"""Masks in storage: the dataset's run lengths against PNG, on results of ``gwm segment``::
+"""Mask storage: the dataset's run-length encoding against PNG, on results of ``gwm segment``::
 
     python -m benchmarks mask_storage --results ./segmented
 
-Both are read from memory or from the page cache, a clip in order.
+Both are read sequentially, from memory or the page cache.
 """
 
 from __future__ import annotations
@@ -29,7 +29,7 @@ PEER = "PNG (peer)"
 
 
 def png_of(objects: NDArray[np.uint8]) -> bytes:
-    """Encode ids as small as PNG can: with as few bits a pixel as they need."""
+    """Encode an id map as a PNG of the smallest sufficient bit depth."""
     stream, picture = io.BytesIO(), Image.fromarray(objects)
     picture.putpalette([0, 0, 0, 255, 255, 255])
     bits = next(bits for bits in (1, 2, 4, 8) if objects.max() < 2**bits)
@@ -38,7 +38,7 @@ def png_of(objects: NDArray[np.uint8]) -> bytes:
 
 
 def main(options: Sequence[str] = ()) -> None:
-    """Print the bytes of a mask and the time to read it, either way."""
+    """Print the size of a mask and the time to read it, in both formats."""
     parser = argparse.ArgumentParser(prog="python -m benchmarks mask_storage")
     parser.add_argument("--results", type=Path, default=Path("segmented"), help="folder of gwm segment")
     clips = {
@@ -71,7 +71,7 @@ def main(options: Sequence[str] = ()) -> None:
 
 
 def stored_clip(name: str, masks: Sequence[NDArray[np.uint8]]) -> StoredClip:
-    """Return a clip of a dataset that has as many frames."""
+    """Return a dataset clip with one frame per mask."""
     recipe, (height, width) = Recipe(schema_version=SCHEMA_VERSION), masks[0].shape
     shard = StoredShard(path="", num_bytes=0, num_rows=len(masks), first_frame=0)
     return StoredClip(

@@ -79,7 +79,7 @@ def is_rejected(video: PlannedVideo) -> bool:
 
 
 def _facts(shard: WrittenShard) -> ClipFacts:
-    """Return facts of a clip with a random fingerprint, so that it looks like no other."""
+    """Return clip facts with a random fingerprint, so that the clip is never a duplicate."""
     return ClipFacts(
         video_id=shard.video_id,
         recipe_hash=RECIPE.hash(),
@@ -128,7 +128,7 @@ def simulate(num_videos: int, actors: int, folder: Path, policy: IngestPolicy | 
             now = time.process_time()
             print(
                 f"  {num_done:>9} videos  {time.monotonic() - started:7.1f} s  "
-                f"{(now - last) / part * 1e3:6.3f} ms of CPU a video  peak {peak_megabytes():.0f} MB",
+                f"{(now - last) / part * 1e3:6.3f} ms of CPU per video  peak {peak_megabytes():.0f} MB",
                 flush=True,
             )
             last = now
@@ -154,8 +154,8 @@ def main(arguments: list[str] | None = None) -> None:
     parser = argparse.ArgumentParser(prog="python -m benchmarks million_videos", description=main.__doc__)
     parser.add_argument("--videos", type=int, default=VIDEOS_BY_DEFAULT)
     parser.add_argument("--actors", type=int, default=0, help="Ray actors; 0 measures the driver alone")
-    parser.add_argument("--folder", help="where the dataset lies; a temporary folder unless given")
-    parser.add_argument("--open", action="store_true", help="open the dataset as a reader does, in the end")
+    parser.add_argument("--folder", help="folder for the dataset; default: a temporary one")
+    parser.add_argument("--open", action="store_true", help="also time opening the finished dataset")
     options = parser.parse_args(arguments or [])
     with tempfile.TemporaryDirectory(dir=options.folder) as folder:
         with redirect_stdout(io.StringIO()):

@@ -1,9 +1,9 @@
-"""A month in minutes: retraining on schedule, while footage comes in bursts, breaks and changes.
+"""Simulates a month of scheduled retraining in minutes, with bursts of footage, corrupt files and data drift.
 
-A schedule of Prefect runs the flow ``retrain-on-new-footage``, every 20 seconds instead of every night. In some nights
-its process is killed at a stage drawn by seed, and the next run that is due goes on. In one night somebody promotes the
-first model by mistake and rolls back; in another one somebody trains a model in a hurry. In the end every version is
-scored on footage whose masks are known, which no decision saw.
+A Prefect schedule runs the flow ``retrain-on-new-footage`` every 20 seconds instead of every night. In some nights its
+process is killed at a random stage, and the next scheduled run resumes. One night the first model is promoted by
+mistake and rolled back; another night an undertrained model is submitted. Finally, every model version is scored on
+held-out footage with known masks.
 """
 
 from __future__ import annotations
@@ -42,9 +42,9 @@ from tasks.visualisation.video import VideoWriter
 MODEL = "month"
 SIZE, NUM_FRAMES, HIDDEN_CLIPS = (144, 256), 16, 96
 FIRST_CLIPS, CLIPS_OF_A_BURST, NIGHTS_BETWEEN = 32, 8, 3
-LIGHT_AFTER_DUSK = 0.3  # of the pictures' brightness, from the middle of the month on
-SCENES_OF_A_MONTH = 10**7  # a month with another seed shares no scene with this one
-TOLD_APART = 2.0  # the gate is asked to know the better of two models whose J differ by more, in percent
+LIGHT_AFTER_DUSK = 0.3  # brightness factor in the second half of the month
+SCENES_OF_A_MONTH = 10**7  # seed offset, so that months with different seeds share no scene
+TOLD_APART = 2.0  # the gate must pick the better model if their J differs by more points than this
 
 EXPERIMENT = "demo"
 OVERRIDES = (
@@ -60,9 +60,8 @@ IN_A_HURRY = ("optimisation.num_steps=20",)
 class Night:
     """What happens before and in one night.
 
-    first_scene: seed of the first of its scenes.
-    killed_at: the stage in which the process is killed, if it is. has_hurried_training: somebody trains from the start
-    with far too few steps, after the run of the schedule.
+    ``first_scene`` is the seed of its first scene, and ``killed_at`` the stage in which the process is killed, if any.
+    With ``has_hurried_training``, a model is trained from scratch for far too few steps after the scheduled run.
     """
 
     number: int
@@ -75,7 +74,7 @@ class Night:
 
 
 def plan_nights(count: int, seed: int = 0) -> tuple[Night, ...]:
-    """Draw the nights: a burst of footage every third, every other burst with a broken file, every other killed."""
+    """Plan the nights: footage arrives every third; every second burst has a corrupt file, every second is killed."""
     draw = random.Random(seed)
     nights = []
     for number in range(count):
@@ -100,7 +99,7 @@ def draw_scene(seed: int, num_frames: int) -> Scene:
 
 
 def write_video(scene: Scene, path: Path, *, is_dark: bool) -> None:
-    """Write a scene under a temporary name first, since somebody may be looking at the folder."""
+    """Write a scene under a temporary name first, since the folder is being watched."""
     path.parent.mkdir(parents=True, exist_ok=True)
     with VideoWriter(path.with_suffix(".tmp"), fps=24, crf=12) as writer:
         for time_ in range(scene.num_frames):
@@ -128,7 +127,7 @@ def simulate(
     overrides: Sequence[str] = OVERRIDES,
     environment: Mapping[str, str] | None = None,
 ) -> list[dict[str, Any]]:
-    """Live through the nights and check what is left in the end; return a row for each night."""
+    """Simulate the nights and check the final state; return one row per night."""
     settings = Settings(home=folder / "home")
     places = {"GWM_HOME": folder / "home", "GWM_FOOTAGE": folder / "footage", "GWM_DATASET": folder / "dataset"}
     os.environ.update({name: str(path) for name, path in places.items()})
@@ -170,7 +169,7 @@ def promote_by_mistake(settings: Settings) -> None:
 
 
 def check(folder: Path, nights: Sequence[Night], settings: Settings) -> None:
-    """Raise AssertionError unless every video is there once, decisions can be repeated, and nothing piles up."""
+    """Assert that every video is stored once, decisions are reproducible, and no leftovers accumulate."""
     sent = {path.stem for path in (folder / "footage").iterdir()}
     broken = {name for name in sent if name.endswith("broken")}
     videos = open_dataset(str(folder / "dataset")).videos
@@ -196,7 +195,7 @@ def megabytes(folder: Path) -> float:
 
 
 def score_versions(folder: Path, settings: Settings, seed: int = 0) -> pd.DataFrame:
-    """Return J of every registered version, a row each, on scenes that nobody trained on; odd ones are dark."""
+    """Return J of every registered version (one row each) on held-out scenes; odd-numbered scenes are dark."""
     for index in range(HIDDEN_CLIPS):
         scene = draw_scene(seed * SCENES_OF_A_MONTH + 10**6 + index, num_frames=6)
         truth = folder / f"hidden/truth/{index}/masks"
@@ -216,10 +215,10 @@ def score_versions(folder: Path, settings: Settings, seed: int = 0) -> pd.DataFr
 
 
 def tabulate(rows: Sequence[Mapping[str, Any]], scores: pd.DataFrame) -> pd.DataFrame:
-    """Return the nights with J of the challenger, the champion before and the model in use after, in percent.
+    """Return the nights with J in percent of the challenger, the previous champion and the model then in use.
 
-    Dark scenes count as much as there was dark footage by then: what may still come, no gate can know. error: standard
-    error of the difference between challenger and champion, since other scenes would have given another one.
+    Dark scenes are weighted by the fraction of dark footage so far, since no gate can know future footage. ``error`` is
+    the standard error, over scenes, of the difference between challenger and champion.
     """
     table = pd.DataFrame(rows).set_index("number")
     dark = ((table.num_clips * table.is_dark).cumsum() / table.num_clips.cumsum()).to_numpy()[:, None]
@@ -241,7 +240,7 @@ def misjudged(table: pd.DataFrame) -> list[int]:
 
 
 def draw(table: pd.DataFrame, target: Path) -> None:
-    """Draw the timeline: footage, J of challengers and of the model in use, and what the machine gave for it."""
+    """Plot the timeline: footage, J of the challengers and of the model in use, and resource use."""
     figure, (footage, quality, machine) = plt.subplots(3, sharex=True, figsize=(9, 8), layout="constrained")
     footage.bar(table.index, table.num_clips, color=np.where(table.is_dark, "#335", "#8ac"))
     broken = table.index[table.has_broken_file]
@@ -251,7 +250,7 @@ def draw(table: pd.DataFrame, target: Path) -> None:
     for outcome, marker, name in (("promoted", "^", "promoted"), ("kept", "v", "not promoted")):
         tried = table[table.outcome == outcome]
         quality.plot(tried.index, tried.challenger_j, marker, label=f"challenger, {name}")
-    quality.set_ylabel("J on hidden footage\nlike that which has come")
+    quality.set_ylabel("J on held-out footage\nlike that received so far")
     for column, name in (("memory_mb", "memory, MB"), ("home_mb", "disk, MB"), ("open_files", "open files")):
         machine.plot(table.index, table[column], label=name)
     machine.set(yscale="log", xlabel="night")
@@ -263,12 +262,12 @@ def draw(table: pd.DataFrame, target: Path) -> None:
 
 
 def main(arguments: list[str] | None = None) -> None:
-    """Live through a month, print what was decided, and draw it."""
+    """Simulate a month, print the decisions, and plot them."""
     parser = argparse.ArgumentParser(prog="python -m benchmarks month", description=main.__doc__)
     parser.add_argument("--nights", type=int, default=30)
-    parser.add_argument("--seed", type=int, default=0, help="another one has other scenes, and kills at other stages")
-    parser.add_argument("--experiment", default=EXPERIMENT, help="preset; that of the demo is made smaller")
-    parser.add_argument("--folder", type=Path, help="where everything is kept; a temporary folder unless given")
+    parser.add_argument("--seed", type=int, default=0, help="selects the scenes and the stages that are killed")
+    parser.add_argument("--experiment", default=EXPERIMENT, help="preset; the demo's is scaled down")
+    parser.add_argument("--folder", type=Path, help="folder for all files; default: a temporary one")
     parser.add_argument("--plot", type=Path, default=Path("month.png"))
     options = parser.parse_args(arguments or [])
     with tempfile.TemporaryDirectory() as temporary:
@@ -280,7 +279,7 @@ def main(arguments: list[str] | None = None) -> None:
     for night in table[table.challenger.notna()].itertuples():
         print(
             f"night {night.Index:2d}: {night.outcome:8s} J {night.challenger_j:.1f}, champion {night.champion_j:.1f}, "
-            f"difference +-{night.error:.1f}, on hidden footage like that which has come; {night.reason}"
+            f"difference +-{night.error:.1f}, on held-out footage; {night.reason}"
         )
     draw(table, options.plot)
     if wrong := misjudged(table):

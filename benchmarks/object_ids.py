@@ -1,7 +1,7 @@
-"""How often an object loses its id: when it pauses, hides behind something, or crosses one that looks alike.
+"""Counts id switches when an object pauses, is occluded, or crosses a similar object.
 
-Objects of DAVIS sequences are set into other sequences, so the true masks are known. An id is lost where most of a true
-object gets another one, and the one that it had is gone from it: a rider and a horse that keep an id each lose none.
+Objects of DAVIS sequences are pasted into other sequences, so the true masks are known. An id is lost if most of a true
+object gets another id and the old id vanishes from it; a rider and a horse that each keep their own id lose none.
 
 ::
 
@@ -22,14 +22,14 @@ import numpy as np
 import gwm
 
 NUM_FRAMES = 37
-STILL_THERE = 0.1  # of an object's pixels, by which an id still counts as its own
+STILL_THERE = 0.1  # an id is not lost while it covers this fraction of the object
 Place = Callable[[int], tuple[float, float]]
-"""Where the centre of a guest lies in a frame, as shares of the frame's sides away from its middle."""
+"""Maps a frame index to a pasted object's offset from the frame's centre, as fractions of the frame's sides."""
 
 
 @dataclass(frozen=True, kw_only=True)
 class Guest:
-    """An object that is set into a clip. time: which of its own frames is shown in each frame."""
+    """An object that is pasted into a clip. ``time`` maps the clip's frames to its own."""
 
     sequence: str
     scale: float
@@ -40,7 +40,7 @@ class Guest:
 
 @dataclass(frozen=True, kw_only=True)
 class Recipe:
-    """A clip. tree: left and right of an upright bar that hides guests, as shares of the width."""
+    """A composed clip. ``tree`` holds the left and right edge of a vertical occluder, as fractions of the width."""
 
     name: str
     ground: str
@@ -49,7 +49,7 @@ class Recipe:
 
 
 def pausing(frame: int) -> int:
-    """Go on for a while, stand still for half a second, go on."""
+    """Move, pause for half a second, then move on."""
     return min(frame, 12) + max(0, frame - 24)
 
 
@@ -121,7 +121,7 @@ class Sequence480:
 
 
 def compose(recipe: Recipe, roots: Sequence[Path], folder: Path) -> np.ndarray:
-    """Write the frames of a clip, and return its true ids [t, h, w]: 1 for the ground's own object."""
+    """Write the frames of a clip and return its true ids [t, h, w]; 1 is the background sequence's own object."""
     folder.mkdir(parents=True)
     ground, guests = Sequence480(roots, recipe.ground), [Sequence480(roots, each.sequence) for each in recipe.guests]
     truth = []
@@ -142,13 +142,13 @@ def compose(recipe: Recipe, roots: Sequence[Path], folder: Path) -> np.ndarray:
 
 
 def bark(height: int, width: int) -> np.ndarray:
-    """Return the picture of a trunk, which is the same in every frame."""
+    """Return the static texture of the occluding tree trunk."""
     noise = cv2.GaussianBlur(np.random.default_rng(0).normal(0, 120, (height, width)), (0, 0), 1.5, sigmaY=12)
     return np.clip(noise[..., None] + [45, 65, 85], 0, 255).astype(np.uint8)
 
 
 def placed(guest: Guest, sequence: Sequence480, frame: int, size: tuple[int, int]) -> tuple[np.ndarray, np.ndarray]:
-    """Return a guest's picture and mask, 0..1, at its place: its own object's centre lies there in the first frame."""
+    """Return a pasted object's image and mask (0..1), shifted so that its first-frame centre lies at its place."""
     picture, mask = sequence.read(guest.time(frame))
     if guest.is_mirrored:
         picture, mask = picture[:, ::-1], mask[:, ::-1]
@@ -165,7 +165,7 @@ def placed(guest: Guest, sequence: Sequence480, frame: int, size: tuple[int, int
 
 
 def lost_ids(truth: np.ndarray, found: np.ndarray) -> int:
-    """Count how often the id that most of a true object had is gone from it; both [t, h, w], 0 for the background."""
+    """Count how often a true object loses its majority id. Both arrays are [t, h, w], with 0 for the background."""
     lost = 0
     for number in np.unique(truth[truth > 0]):
         before = 0
@@ -185,7 +185,7 @@ def main(arguments: list[str] | None = None) -> None:
     parser = argparse.ArgumentParser(prog="python -m benchmarks object_ids", description=main.__doc__)
     parser.add_argument("--davis", type=Path, default=Path("../shared/data/davis16"))
     parser.add_argument("--also", type=Path, default=Path("../shared/data/davis16_train"), help="more sequences")
-    parser.add_argument("--only", default="", help="clips whose names begin so")
+    parser.add_argument("--only", default="", help="run only clips whose names have this prefix")
     parser.add_argument("--keep", type=Path, help="folder for the clips and their masks")
     options = parser.parse_args(arguments or [])
     with tempfile.TemporaryDirectory() as temporary:
@@ -200,7 +200,7 @@ def main(arguments: list[str] | None = None) -> None:
             parts = ", ".join(
                 f"{(found[truth == number] > 0).mean():.0%}" for number in range(1, 2 + len(recipe.guests))
             )
-            print(f"{recipe.name:32s} {lost_ids(truth, found)} ids lost; marked of each object: {parts}", flush=True)
+            print(f"{recipe.name:32s} {lost_ids(truth, found)} ids lost; coverage per object: {parts}", flush=True)
 
 
 if __name__ == "__main__":

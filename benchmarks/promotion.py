@@ -1,12 +1,12 @@
 """How often the promotion gate, which sees no label, agrees with labels on which of two models is better.
 
-Takes a dataset with annotations, and a folder in which trained models or checkpoints of any kind lie::
+Takes a dataset with annotations and a folder of trained models or checkpoints::
 
     python -m benchmarks promotion --dataset ./davis --models ~/.gwm/runs
 
-Every model is scored by J of the frames that the gate looks at. Each pair whose J differs by more than 2 is decided on
-in both orders: the better model should be promoted, and the worse one never. Models that are no better than a rectangle
-in the centre should never be promoted at all.
+Every model is scored by J on the frames that the gate uses. The gate then decides each pair whose J differs by more
+than 2, in both orders: it should promote the better model and never the worse one. It should never promote a model that
+is no better than a centred rectangle.
 """
 
 from __future__ import annotations
@@ -36,10 +36,10 @@ CONFIDENCES = (0.5, 0.6, 0.7, 0.8, 0.9)
 
 
 def main(options: Sequence[str] = ()) -> None:
-    """Measure all models, then compare every two."""
+    """Measure all models, then compare all pairs."""
     parser = argparse.ArgumentParser(prog="python -m benchmarks promotion")
     parser.add_argument("--dataset", help="URI of a dataset with annotations")
-    parser.add_argument("--models", type=Path, help="folder with models, however deep")
+    parser.add_argument("--models", type=Path, help="folder that is searched recursively for models")
     given = parser.parse_args(options)
     if given.dataset is None or given.models is None:
         print("promotion: needs --dataset and --models, see benchmarks/promotion.py")
@@ -65,7 +65,7 @@ def main(options: Sequence[str] = ()) -> None:
 
 
 def _agreement(chosen: NDArray[np.int64], j: NDArray[np.float64], measures: Sequence[Sequence[MaskMeasures]]) -> str:
-    """Decide on every two of the models, in both orders, by gates that ask for more or less confidence."""
+    """Run the gate on all pairs of models, in both orders, at several confidence levels."""
     pairs = [(a, b) for a, b in itertools.permutations(chosen, 2) if j[a] - j[b] > CLEAR_DIFFERENCE and j[a] > j[-1]]
     agree = sum(_mean(measures, better) > _mean(measures, worse) for better, worse in pairs)
     lines = [

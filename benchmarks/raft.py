@@ -64,7 +64,7 @@ def main() -> None:
         difference = (pair(estimator) - expected).norm(dim=1)
         mean, largest = difference.mean(), difference.max()
         print(f"  {name}: end-point difference from torchvision {mean:.1e} px on average, at most {largest:.1e}")
-        assert name != "float32" or largest <= 1e-4, "float32 is to be torchvision's within 1e-4 px"
+        assert name != "float32" or largest <= 1e-4, "float32 must match torchvision within 1e-4 px"
 
     seconds = best_seconds(
         {

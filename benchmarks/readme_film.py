@@ -1,4 +1,4 @@
-"""The moving picture of the README: rendered clips beside what ``gwm segment`` finds in them.
+"""Renders the README's animation: synthetic clips with the masks that ``gwm segment`` finds in them.
 
 ``python -m benchmarks.readme_film docs/segment.webp``
 """
@@ -19,11 +19,11 @@ import gwm
 from tasks.footage.rendering import render_footage
 
 CLIPS = ("koi", "macaw", "van")
-TILE, EVERY, SHOWN = (288, 162), 2, 24  # columns and rows of a picture; every second frame; frames of a clip
+TILE, EVERY, SHOWN = (288, 162), 2, 24  # tile width and height; frame stride; frames shown per clip
 
 
 def main(target: Path) -> None:
-    """Render the clips, segment them and write the film."""
+    """Render the clips, segment them and write the animation."""
     with tempfile.TemporaryDirectory() as folder:
         rendered = {clip.name: clip.video for clip in render_footage(Path(folder))}
         films = [film(rendered[name], Path(folder) / "masks" / name) for name in CLIPS]
@@ -32,7 +32,7 @@ def main(target: Path) -> None:
 
 
 def film(video: Path, out: Path) -> list[NDArray[np.uint8]]:
-    """Return pictures of a clip: the frame above, its overlay below."""
+    """Return a clip's tiles: each frame above its overlay."""
     clip = gwm.segment(video, out=out)
     with av.open(str(clip.folder / "overlay.mp4")) as container:
         overlays = [frame.to_ndarray(format="rgb24") for frame in container.decode(video=0)]

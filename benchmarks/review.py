@@ -1,4 +1,4 @@
-"""The review page in a real browser: how long a clip takes to open, whether it plays at its own rate, and memory."""
+"""The review page in a real browser: time to open a clip, playback rate, click latency and memory."""
 
 from __future__ import annotations
 
@@ -48,7 +48,7 @@ _COUNT = """(() => {
 
 @contextmanager
 def _served(folder: str) -> Iterator[tuple[str, psutil.Process]]:
-    """Start ``gwm review``; give the address of the page and the process."""
+    """Start ``gwm review``; yield the page's URL and the process."""
     command = [sys.executable, "-u", "-m", "gwm", "review", folder, "--no-browser"]
     with subprocess.Popen(command, stdout=subprocess.PIPE, text=True) as server:
         assert server.stdout
@@ -58,14 +58,14 @@ def _served(folder: str) -> Iterator[tuple[str, psutil.Process]]:
 
 
 def _processor_seconds() -> float:
-    """Return what the browser and the server have spent."""
+    """Return the CPU time of the browser and the server."""
     return sum(sum(process.cpu_times()[:2]) for process in psutil.Process().children(recursive=True))
 
 
 def _play(page: Page) -> tuple[int, float]:
     """Return how many frames were shown, and how many seconds of video went by in ``_PLAYED_SECONDS``.
 
-    The mouse points at the picture, so the server gets ready for clicks meanwhile.
+    The pointer hovers over the video, so the server prepares for clicks meanwhile.
     """
     page.mouse.move(640, 360)
     page.evaluate(_COUNT)
@@ -75,7 +75,7 @@ def _play(page: Page) -> tuple[int, float]:
 
 
 def main(options: Sequence[str] = ()) -> None:
-    """Open a clip whose first frame has a mask, play it and click beside that."""
+    """Open a clip whose first frame has a mask, play it, and click next to the mask."""
     parser = argparse.ArgumentParser(prog="python -m benchmarks review", description=main.__doc__)
     parser.add_argument("--results", help="folder that gwm segment wrote; unset: masks of a minute of 1080p")
     chosen = parser.parse_args(options)
@@ -106,12 +106,12 @@ def _measure(results: str) -> None:
             print(f"{stage} is drawn after {_click(page):.2f} s")
         started = time.perf_counter()
         until(page, "document.querySelector('#status').textContent.endsWith('propagation finished')", seconds=900)
-        print(f"all frames have it after {time.perf_counter() - started:.0f} s")
+        print(f"propagation to all frames is done after {time.perf_counter() - started:.0f} s")
         later = sorted(_click(page, undoes=True) for _ in range(_LATER_CLICKS))
         print("later clicks, each into another frame, are drawn after", *(f"{each:.2f}" for each in later), "s")
-        print(f"one at the moment when its frame appears, after {_click(page, undoes=True, aimed_seconds=0):.2f} s")
+        print(f"a click as soon as its frame appears, after {_click(page, undoes=True, aimed_seconds=0):.2f} s")
         peak = Path(f"/proc/{server.pid}/status").read_text().partition("VmHWM:")[2].split()[0]
-        print(f"memory of the server at most: {int(peak) * 1024 / 1e6:.0f} MB")
+        print(f"peak memory of the server: {int(peak) * 1024 / 1e6:.0f} MB")
 
 
 def _click(page: Page, *, undoes: bool = False, aimed_seconds: float = _AIMED_SECONDS) -> float:

@@ -1,4 +1,4 @@
-"""The flow ``retrain-on-new-footage`` on a schedule of Prefect, for the month: every 20 seconds, not every night."""
+"""Runs the flow ``retrain-on-new-footage`` on a Prefect schedule of 20 seconds, for the benchmark ``month``."""
 
 from __future__ import annotations
 
@@ -55,7 +55,7 @@ def serve(model: str, experiment: str, overrides: list[str]) -> None:
 
 
 def start(settings: Settings, model: str, experiment: str, overrides: Sequence[str]) -> str:
-    """Start Prefect's server and the process above, which ``servers.down`` ends; return the server's address."""
+    """Start the Prefect server and a process running ``serve``; return the server's URL. ``servers.down`` ends both."""
     with socket.create_server(("127.0.0.1", 0)) as probe:
         free_port = int(probe.getsockname()[1])
     prefect = servers.start_prefect(settings, free_port)
@@ -67,13 +67,13 @@ def start(settings: Settings, model: str, experiment: str, overrides: Sequence[s
 
 
 class Schedule:
-    """The runs that fall due, seen by Prefect's client and by the files that they leave."""
+    """Observes scheduled runs through Prefect's client and the files that they write."""
 
     def __init__(self, settings: Settings, dataset: Path, client: SyncPrefectClient) -> None:
         self._settings, self._dataset, self._client = settings, dataset, client
 
     def next_result(self, killed_at: Stage | None) -> dict[str, Any]:
-        """Return what the next run that ends well did, having killed one before it at a stage, if one is given."""
+        """Return the result of the next successful run, after killing one run at stage ``killed_at``, if given."""
         began, before, was_killed = datetime.now(UTC), self._marks(), False
         used = {"memory_mb": 0.0, "open_files": 0}
         while (result := self._result_since(began)) is None:
@@ -87,10 +87,10 @@ class Schedule:
         return {**result, **used, "seconds": (datetime.now(UTC) - began).total_seconds(), "was_killed": was_killed}
 
     def train_anew(self, overrides: Sequence[str]) -> dict[str, Any]:
-        """Let somebody train from the start with other settings; return what became of it."""
+        """Force a training from scratch with other settings, and return its result."""
         began, deployment = datetime.now(UTC), self._client.read_deployment_by_name("night/night")
         parameters = {**deployment.parameters, "overrides": [*deployment.parameters["overrides"], *overrides]}
-        while True:  # it is cancelled when it falls due beside a run of the schedule
+        while True:  # the run is cancelled if it coincides with a scheduled one
             run = self._client.create_flow_run_from_deployment(deployment.id, parameters={**parameters, "anew": True})
             while not (state := self._client.read_flow_run(run.id).state) or not state.is_final():
                 time.sleep(POLL_SECONDS)
@@ -100,7 +100,7 @@ class Schedule:
                 return result
 
     def _result_since(self, began: datetime, *, may_be_idle: bool = True) -> dict[str, Any] | None:
-        """Return what a run told; one that began earlier counts if it took the new footage."""
+        """Return a run's result; a run that began earlier counts if it ingested the new footage."""
         since = FlowRunFilterEndTime.model_validate({"after_": began})
         failed = FlowRunFilterState(type=FlowRunFilterStateType(any_=[StateType.FAILED]))
         for run in self._client.read_flow_runs(flow_run_filter=FlowRunFilter(end_time=since, state=failed)):
@@ -123,7 +123,7 @@ class Schedule:
         return worker.children()
 
     def _kill(self) -> bool:
-        """Kill a flow run and all that it started, as a node that is lost does; return whether there was one."""
+        """Kill a flow run and its children, simulating a lost node; return whether there was one."""
         working = self._working()
         for process in [each for run in working for each in (*run.children(recursive=True), run)]:
             with contextlib.suppress(psutil.NoSuchProcess):

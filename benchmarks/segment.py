@@ -1,4 +1,4 @@
-"""``segment`` on a clip of 480x854: its stages at the same time against the same stages one after the other.
+"""``segment`` on a clip of 480x854: pipelined stages against sequential ones.
 
 48 frames as JPEG files, DIS optical flow, a U-Net of width 16 (1/12 of the paper's work per frame, so that decoding and
 encoding weigh as they do beside a GPU), all threads. Both write the same files, which is checked.
@@ -52,7 +52,7 @@ def untrained_model() -> LoadedModel:
 
 @contextmanager
 def in_turn(source: Iterable[object], depth: int = 1) -> Iterator[Iterator[object]]:
-    """Stand in for ``prefetched``: nothing is made ahead."""
+    """Stand in for ``prefetched``, without prefetching."""
     yield iter(source)
 
 
@@ -74,7 +74,7 @@ def main() -> None:
                     stack.enter_context(patch(f"{module}.prefetched", in_turn))
                 run(after)
 
-        seconds = best_seconds({PEER: run_in_turn, "beside each other": lambda: run(beside)}, rounds=3)
+        seconds = best_seconds({PEER: run_in_turn, "pipelined": lambda: run(beside)}, rounds=3)
         for mask in sorted((after / "clip/masks").iterdir()):
             if mask.read_bytes() != (beside / "clip/masks" / mask.name).read_bytes():
                 raise AssertionError(f"mask {mask.name} depends on the order of the work")

@@ -1,9 +1,9 @@
 """``segment`` with two processes of one thread each against one, and many short clips against a plain loop.
 
-Clips of 240x426 with a patch that moves, ``--quick`` and without features. The first time leaves out the first
-clips, while processes start, and the last, while one has nothing to do. One process is measured twice: on one core, and
-on two, where it decodes and encodes on the core that it has not reserved. The second time is that of the whole work,
-and the loop has as many threads as the machine has cores. It needs Linux.
+Clips of 240x426 with a moving patch, ``--quick`` and without features. The first measurement skips the first clips,
+while processes start, and the last ones, while a process is idle. The single process is measured on one core, and on
+two, where it decodes and encodes on the core that it has not reserved. The second measurement times the whole run, and
+the loop uses all cores. Linux only.
 """
 
 from __future__ import annotations
@@ -38,13 +38,13 @@ def write_short(path: Path, seed: int) -> None:
 
 
 def job_into(out: Path) -> SegmentJob:
-    """Return what is done to each clip."""
+    """Return the job that segments each clip into ``out``."""
     options = with_model(quick=True)
     return SegmentJob(folder=None, out=out, estimator=options.estimator, options=options)
 
 
 def rate(footage: Path, out: Path, num_processes: int, num_cores: int) -> float:
-    """Return clips a second of so many processes, which share so many cores with Ray and this one."""
+    """Return clips per second for workers that share ``num_cores`` cores with Ray and this process."""
     ends: list[float] = []
     workers = workers_for(job_into(out), Settings(ingest_actors=num_processes, ray_cpus=num_processes))
     clips = clip_tasks(discover([str(footage)]).items)

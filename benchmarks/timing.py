@@ -1,4 +1,4 @@
-"""Alternating timing: A B A B in one process, so that changes of the machine's speed affect both alike; and memory."""
+"""Interleaved timing (A B A B), so that changes in machine speed affect all candidates alike; and peak memory."""
 
 from __future__ import annotations
 
@@ -36,7 +36,7 @@ def print_ratios(title: str, seconds: Mapping[str, float], *, peer: str) -> None
 
 @contextmanager
 def peak_memory() -> Iterator[list[int]]:
-    """Largest sum of the resident memory of this process and of those it started, looked at ten times a second."""
+    """Yield the peak total resident memory of this process and its children, sampled ten times a second."""
     peak, ended = [0], threading.Event()
 
     def look() -> None:

@@ -29,7 +29,7 @@ def seconds_of(run: Callable[[], object]) -> float:
 
 
 def main() -> None:
-    """Print the times of whole steps as ratios, and the share of each that is the loss."""
+    """Print the times of whole steps as ratios, and the fraction of each that the loss takes."""
     torch.manual_seed(0)
     images = torch.randn(BATCH, 3, *MASK_SIZE)
     flow = F.interpolate(4 * torch.randn(BATCH, 2, 12, 20), size=FLOW_SIZE, mode="bicubic", align_corners=False)

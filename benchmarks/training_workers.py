@@ -1,7 +1,7 @@
 """Training on one worker and on two, on Ray Train and on bare torch.distributed, and where a step's time goes.
 
 The demo's U-Net on rendered footage that fits into memory, one thread a worker, a checkpoint at the end only. All run
-the same loop. Samples per second come from the times of its points in MLflow, without the first.
+the same loop. Throughput comes from the timestamps of the MLflow metrics, without the warm-up steps.
 """
 
 from __future__ import annotations
@@ -37,13 +37,13 @@ LAUNCH = "tasks.training._train._launch"
 
 
 def experiment() -> ExperimentConfig:
-    """Return the preset, cut short and with a point for every step."""
+    """Return the preset, shortened and logging every step."""
     short = [f"optimisation.num_steps={NUM_STEPS}", "optimisation.precision=f32", "recording.log_every_steps=1"]
     return load_experiment("demo", PRESETS, [*short, "optimisation.motion_mask_weight=0"])
 
 
 def samples_per_second(dataset: str, folder: Path, num_workers: int) -> float:
-    """Train, and return the pace after the first steps. No workers: in this process."""
+    """Train, and return the throughput after warm-up. With 0 workers, train in this process."""
     settings = Settings(home=folder, train_workers=num_workers, train_threads=1, device="cpu", ray_cpus=4)
     config = experiment()
     run_id = train(config, dataset, None, settings).run_id
@@ -77,7 +77,7 @@ class Stopwatch:
         self.seconds: Counter[str] = Counter()
 
     def around(self, name: str, function: Callable[..., Any]) -> Callable[..., Any]:
-        """Return the function with a clock."""
+        """Wrap a function so that its calls are timed."""
 
         def timed(*arguments: Any, **options: Any) -> Any:
             started = time.perf_counter()
@@ -89,7 +89,7 @@ class Stopwatch:
         return timed
 
     def waiting(self, function: Callable[..., Iterator[Any]]) -> Callable[..., Iterator[Any]]:
-        """Return the generator function with a clock that runs while its consumer waits."""
+        """Wrap a generator function so that the time its consumer waits is recorded."""
 
         def iterate(*arguments: Any) -> Iterator[Any]:
             following, end = self.around("waiting for data", next), object()
@@ -101,7 +101,7 @@ class Stopwatch:
 
 
 def parts_of_a_step(dataset: str, folder: Path) -> dict[str, float]:
-    """Return the share of each part, in one process with one thread."""
+    """Return the fraction of a step that each part takes, in one process with one thread."""
     watch = Stopwatch()
     parts = [
         (Gwm, "training_loss", "network, forward"),
