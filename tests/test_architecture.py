@@ -160,7 +160,7 @@ def test_a_right_import_passes(module: str, source: str) -> None:
         ("tasks.segmentation.results._a", "from tasks.segmentation.runs import A", "runs comes after results"),
         ("tasks.segmentation", "from tasks.segmentation.runs._segment import segment", "tasks.segmentation.runs"),
         (
-            "tasks.review.nearby._look",
+            "tasks.review.local_edits._clicks",
             "from tasks.segmentation.runs._segment import segment",
             "take it from tasks.segmentation",
         ),

@@ -29,5 +29,5 @@ export function chooseRotation(video, colours) {
     .reduce((sum, pixel) => sum + Math.min(1, chroma(pixel) / COLOURED) / pixels.length, 0);
   const clash = (degrees) => colours.reduce((sum, colour, rank) => sum + resemblance(hue(colour) + degrees) / 2 ** rank, 0);
   if (clash(0) < MAX_CLASH) return 0;
-  return [180, 120, 240, 60, 300, 0].reduce((best, each) => (clash(each) < clash(best) - 0.02 ? each : best));
+  return [120, 180, 240, 60, 300, 0].reduce((best, each) => (clash(each) < clash(best) - 0.02 ? each : best));
 }
