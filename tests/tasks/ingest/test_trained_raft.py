@@ -20,8 +20,8 @@ from tests.shared import SHARED, shared_or_skip
 from tests.tasks.support.small_footage import IN_THIS_PROCESS
 
 DATA = SHARED / "data" / "optical_flow"
-TORCHVISION_ERROR = {"RubberWhale": 0.31, "Urban2": 0.53}
-"""In pixels, of torchvision's raft_small with these weights and 12 updates."""
+TORCHVISION_ERROR = {"RubberWhale": 0.32, "Urban2": 0.53}
+"""In pixels, of torchvision's raft_small with these weights and 12 updates, on frames padded to multiples of 8."""
 
 
 def end_point_error(flow: Tensor, scene: str) -> float:
@@ -32,7 +32,7 @@ def end_point_error(flow: Tensor, scene: str) -> float:
 
 @pytest.mark.parametrize(
     ("name", "scene", "tolerance"),
-    [("raft-small", "RubberWhale", 0.01), ("raft-small", "Urban2", 0.01), ("raft-small-bf16", "RubberWhale", 0.03)],
+    [("raft-small", "RubberWhale", 0.01), ("raft-small", "Urban2", 0.01), ("raft-small-bf16", "RubberWhale", 0.02)],
 )
 def test_the_error_is_that_of_torchvision(name: str, scene: str, tolerance: float) -> None:
     estimator = build_estimator(name, str(shared_or_skip(DATA / "raft-small.pth")))
