@@ -22,8 +22,7 @@ MergingName = Literal["decoder", "colour", "motion"]
 
 MASS_FLOOR = 1e-12  # least mass of a segment when pooling (released code)
 NORM_FLOOR = 1e-6  # least norm of a pooled feature (released code)
-AFFINITY_FLOOR = 1e-6  # released code
-PAPER_AFFINITY_FLOOR = 1e-12  # section 3.3
+AFFINITY_FLOOR = 1e-6  # released code; the paper has 1e-12
 
 
 def pool_features(
@@ -37,14 +36,9 @@ def pool_features(
     return F.normalize(pooled, dim=-1, eps=NORM_FLOOR)
 
 
-def affinity_matrix(pooled: Float[Tensor, "b k c"], *, floor: float = AFFINITY_FLOOR) -> Float[Tensor, "b k k"]:
-    """Return cosine similarities of unit features, at least ``floor`` so that the graph stays connected."""
-    if not 0 < floor < 1:
-        raise InputError(
-            f"floor={floor}: expected an affinity between 0 and 1, such as {AFFINITY_FLOOR:g} (released code) or "
-            f"{PAPER_AFFINITY_FLOOR:g} (paper); at 0 unlike segments fall apart into more than two groups"
-        )
-    return (pooled @ pooled.mT).clamp_min(floor)
+def affinity_matrix(pooled: Float[Tensor, "b k c"]) -> Float[Tensor, "b k k"]:
+    """Return cosine similarities of unit features, floored so that the graph stays connected."""
+    return (pooled @ pooled.mT).clamp_min(AFFINITY_FLOOR)
 
 
 def spectral_bipartition(affinity: Float[Tensor, "b k k"]) -> Bool[Tensor, "b k"]:
@@ -70,16 +64,13 @@ def spectral_bipartition(affinity: Float[Tensor, "b k k"]) -> Bool[Tensor, "b k"
 
 
 def merge_segments(
-    probabilities: Float[Tensor, "b k h w"], features: Float[Tensor, "b c hf wf"], *, floor: float = AFFINITY_FLOOR
+    probabilities: Float[Tensor, "b k h w"], features: Float[Tensor, "b c hf wf"]
 ) -> Bool[Tensor, "b k"]:
-    """Return which of two groups each segment of each image belongs to; K=2 needs no merging.
-
-    ``floor`` is the minimum affinity; raises InputError unless it lies between 0 and 1.
-    """
+    """Return which of two groups each segment of each image belongs to; K=2 needs no merging."""
     batch, num_segments = probabilities.shape[:2]
     if num_segments == 2:
         return torch.tensor([False, True], device=probabilities.device).expand(batch, 2)
-    return spectral_bipartition(affinity_matrix(pool_features(probabilities, features), floor=floor))
+    return spectral_bipartition(affinity_matrix(pool_features(probabilities, features)))
 
 
 def merge_by(

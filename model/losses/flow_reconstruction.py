@@ -21,15 +21,12 @@ from dataclasses import dataclass
 
 from jaxtyping import Float
 from torch import Tensor
-from torch.nn import functional as F
 
 from model.losses._blended_energy import blended_energy
 from model.losses._folding import fold_products, folded_powers
 from model.losses.motion_models import (
     MotionModelName,
-    fit_motion,
     gram_matrices,
-    motion_fields,
     motion_model,
     remove_global_motion,
     separable_moments,
@@ -91,19 +88,6 @@ def mixture_loss(
     return ((folded.energy - explained) / (2 * height * width)).mean()
 
 
-def blended_reconstruction(
-    probabilities: Float[Tensor, "b k h w"],
-    flow: Float[Tensor, "b 2 H W"],
-    name: MotionModelName = "quadratic",
-) -> Float[Tensor, "b 2 H W"]:
-    """Return the flow that the segments explain together, sum_k m_k Phi theta_k, each fitted with weights m_k^2."""
-    model = motion_model(name)
-    height, width = flow.shape[-2:]
-    masks = _upsample(probabilities, (height, width))
-    theta = fit_motion(masks.square(), flow, model)
-    return (masks[:, :, None] * motion_fields(theta, (height, width), model)).sum(1)
-
-
 def unexplained_motion(flow: Float[Tensor, "b 2 H W"], name: MotionModelName = "quadratic") -> Float[Tensor, " b"]:
     """Return the rms per pixel of the flow after subtracting the best single motion of the whole image, px."""
     residual = remove_global_motion(flow, motion_model(name))
@@ -117,9 +101,3 @@ def blended_loss(
 ) -> Float[Tensor, ""]:
     """Return the mean squared error of the blended reconstruction, in px^2 (the authors' code, without its 0.03)."""
     return blended_energy(logits.softmax(1), flow, motion_model).sum().to(logits.dtype) / flow.numel()
-
-
-def _upsample(masks: Float[Tensor, "b k h w"], size: tuple[int, int]) -> Float[Tensor, "b k H W"]:
-    if masks.shape[-2:] == size:
-        return masks
-    return F.interpolate(masks, size=size, mode="bilinear", align_corners=False)

@@ -16,7 +16,7 @@ from PIL import Image
 from torch import nn
 
 from model.dense_crf import DenseCrf, crf_preset
-from model.losses.flow_reconstruction import blended_loss, blended_reconstruction
+from model.losses.flow_reconstruction import blended_loss
 from model.losses.photometric import NUM_SCALES, photometric_loss
 from model.losses.residual_flow import affine_flow, explain_flow, flow_error, residual_flow
 from model.metrics.video import boundary_accuracy, region_similarity, statistics
@@ -30,6 +30,7 @@ from model.optical_flow.warp import occluded, warp
 from model.segments import blend
 from model.weights import fit_state_dict
 from tests.golden.comparison import Comparison, absolute, relative
+from tests.model.losses.reference import blended_reconstruction
 
 RAFT_TOLERANCE_PX = 1e-4
 J_TOLERANCE, F_TOLERANCE = 1e-9, 1e-6

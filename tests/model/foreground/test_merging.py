@@ -15,8 +15,6 @@ from torch.nn import functional as F
 
 from model.errors import InputError
 from model.foreground.merging import (
-    AFFINITY_FLOOR,
-    PAPER_AFFINITY_FLOOR,
     affinity_matrix,
     merge_segments,
     pool_features,
@@ -65,10 +63,8 @@ def pooled_clusters(num_segments: int) -> Tensor:
 def test_agrees_with_scikit_learn_on_99_percent_of_affinities() -> None:
     """And where not, scikit-learn's random starts missed the better 2-means: its cost is above ours."""
     agreed = total = 0
-    for pooled, num_segments, floor in product(
-        (pooled_random, pooled_clusters), (3, 4, 5), (AFFINITY_FLOOR, PAPER_AFFINITY_FLOOR)
-    ):
-        affinity = affinity_matrix(pooled(num_segments), floor=floor)
+    for pooled, num_segments in product((pooled_random, pooled_clusters), (3, 4, 5)):
+        affinity = affinity_matrix(pooled(num_segments))
         for graph, ours in zip(affinity.numpy(), spectral_bipartition(affinity).numpy(), strict=True):
             clustering = SpectralClustering(2, affinity="precomputed", random_state=0).fit_predict(graph)
             theirs = (clustering != clustering[0]).astype(bool)
@@ -85,33 +81,15 @@ def two_means_cost(graph: NDArray[np.float64], labels: NDArray[np.bool_]) -> flo
     return float(sum(((group - group.mean(0)) ** 2).sum() for group in groups))
 
 
-@pytest.mark.parametrize("floor", [AFFINITY_FLOOR, PAPER_AFFINITY_FLOOR])
-def test_segments_of_nothing_in_common_still_make_two_groups(floor: float) -> None:
+def test_segments_of_nothing_in_common_still_make_two_groups() -> None:
     """Two pairs that are as good as disconnected, a segment that is empty, and segments that are all unlike."""
     pairs = torch.tensor([[1.0, 0, 0], [0.9, 0.1, 0], [0, 0, 1.0], [-0.1, 0, 0.9]])
     empty = torch.tensor([[1.0, 0, 0], [0.9, 0.1, 0], [0.8, 0.2, 0], [0, 0, 0]])
     unlike = torch.cat([torch.eye(3), -torch.ones(1, 3)])
-    affinity = affinity_matrix(F.normalize(torch.stack([pairs, empty, unlike]), dim=2), floor=floor)
+    affinity = affinity_matrix(F.normalize(torch.stack([pairs, empty, unlike]), dim=2))
     groups = spectral_bipartition(affinity)
     assert groups[:2].tolist() == [[False, False, True, True], [False, False, False, True]]
     assert 1 <= groups[2].sum() <= 3
-
-
-@pytest.mark.parametrize("floor", [0.0, -1e-6, 1.0, float("nan")])
-def test_a_floor_that_connects_nothing_is_refused(floor: float) -> None:
-    with pytest.raises(InputError, match=r"floor=.*1e-06 \(released code\) or 1e-12 \(paper\)"):
-        merge_segments(torch.rand(1, 3, 4, 4), torch.rand(1, 5, 2, 2), floor=floor)
-
-
-def test_the_floor_decides_between_segments_that_are_all_unlike() -> None:
-    """Below the paper's floor no affinity of these is lifted, above the code's all are the same."""
-    vectors = torch.tensor([[1.0, 0, 0], [1e-8, 1.0, 0], [0, 1e-9, 1.0]], dtype=torch.float64)
-    probabilities = torch.eye(3, dtype=torch.float64)[None, :, None]  # one pixel a segment
-    features = vectors.T[None, :, None]
-    groups = merge_segments(probabilities, features, floor=PAPER_AFFINITY_FLOOR)
-    assert groups[0].tolist() == [False, False, True]
-    lifted = affinity_matrix(pool_features(probabilities, features), floor=AFFINITY_FLOOR)[0]
-    assert lifted[~torch.eye(3, dtype=torch.bool)].unique().tolist() == [AFFINITY_FLOOR]
 
 
 def test_merging_pools_features_under_masks_whatever_the_order() -> None:

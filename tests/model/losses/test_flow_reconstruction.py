@@ -11,11 +11,11 @@ from torch.nn import functional as F
 from model.errors import InputError
 from model.losses.flow_reconstruction import (
     blended_loss,
-    blended_reconstruction,
     fold_flow,
     mixture_loss,
 )
 from model.losses.motion_models import motion_model
+from tests.model.losses.reference import blended_reconstruction
 from tests.shared import GOLDEN, shared_or_skip
 
 MODELS = ("constant", "affine", "quadratic")

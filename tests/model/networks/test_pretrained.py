@@ -121,7 +121,7 @@ def test_missing_misshapen_and_unexpected_weights_are_listed() -> None:
 
 def test_other_networks_are_errors() -> None:
     assert recognise_backbone({"inc.weight": torch.ones(1)}) is None
-    with pytest.raises(WeightsError, match=r"u\.pth is not a known backbone.*begin with inc\.weight: expected a DINO ViT"):
+    with pytest.raises(WeightsError, match=r"u\.pth is not a known backbone.* inc\.weight: expected a DINO ViT"):
         convert_backbone({"inc.weight": torch.ones(1)}, "u.pth")
     broken = dino_state() | {"patch_embed.proj.weight": torch.zeros(2, 3)}
     with pytest.raises(WeightsError, match=r"d\.pth describes no dino network"):

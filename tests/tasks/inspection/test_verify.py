@@ -224,7 +224,7 @@ def test_a_sample_is_a_share_or_a_number(sound: Path) -> None:
     sizes = {"1%": 1, "50%": 5, "51 %": 6, "100%": 10, "3": 3, "0": 0, "99": 10}
     assert {sample: sample_size(sample, 10) for sample in sizes} == sizes
     for sample in ("", "half", "-1", "101%", "1.5"):
-        with pytest.raises(InputError, match="expected a share"):
+        with pytest.raises(InputError, match="expected a percentage"):
             sample_size(sample, 10)
     (video, *_) = open_dataset(str(sound / "dataset")).videos
     videos = [replace(video, video_id=f"{number:064x}") for number in range(50)]
