@@ -8,10 +8,10 @@ from collections.abc import Mapping, Sequence
 from markupsafe import Markup
 
 from model.metrics.video import PROTOCOLS, average, statistics
+from tasks.evaluation._pictures import PictureRow
 from tasks.evaluation._published import PublishedScores, published_scores
 from tasks.evaluation._report import EvaluationReport
 from tasks.evaluation._scores import FOREGROUND_CHOICES, LABEL_FREE, SequenceScores
-from tasks.evaluation._sequence import PictureRow
 from tasks.visualisation.pages import curve, jpeg_data_uri, render
 from tasks.visualisation.pictures import flow_wheel
 

@@ -10,6 +10,7 @@ import pytest
 
 from tasks.evaluation import EvaluationJob
 from tasks.evaluation._page import render_report
+from tasks.evaluation._pictures import PictureRow
 from tasks.evaluation._report import EvaluatedModel, EvaluationReport
 from tasks.evaluation._scores import (
     BORDER_RULE,
@@ -23,8 +24,8 @@ from tasks.evaluation._scores import (
     FrameScores,
     SequenceScores,
 )
-from tasks.evaluation._sequence import PictureRow
 from tasks.evaluation.benchmarks import BENCHMARKS, Benchmark
+from tasks.prediction import baseline_preset
 from tasks.visualisation.pages import curve, data_uri, percent, render
 from tasks.visualisation.pictures import jpeg_bytes
 from tests.browser import chromium
@@ -121,7 +122,7 @@ def test_a_laptop_screen_shows_the_headline_once_and_cuts_nothing_off() -> None:
     dog = sequence("dog", 0.625)
     oracle = sequence("dog", 0.875).choices[LABEL_FREE]
     found = report(replace(dog, choices={**dog.choices, ORACLE_PER_FRAME: oracle}), sequence("libby", 0.225))
-    found = replace(found, job=EvaluationJob(model_uri="", crf="gwm"))
+    found = replace(found, job=EvaluationJob(model_uri="", preset=baseline_preset("gwm")))
     with chromium() as browser:
         page = browser.new_page(viewport={"width": 1366, "height": 768})
         page.set_content(render_report(found, {"dog": [picture_row(2, *"abcdefg")]}))
