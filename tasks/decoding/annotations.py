@@ -236,7 +236,7 @@ def decode_coco_mask(segmentation: Any, size: tuple[int, int], name: str) -> Mas
 
 
 def _read_coco(segmentation: Any, size: tuple[int, int]) -> Mask:
-    from pycocotools import mask as coco  # the confined decoding process has no use for it
+    from pycocotools import mask as coco  # type: ignore[import-untyped]  # not needed in the decoding sandbox
 
     if isinstance(segmentation, list):
         polygons = [np.asarray(polygon, np.float64).ravel() for polygon in segmentation]
