@@ -152,7 +152,7 @@ def watched_places(settings: Settings) -> dict[str, str]:
         "GWM_FOOTAGE": str(settings.home_path / "footage"),
         "GWM_DATASET": str(settings.home_path / "dataset"),
         "GWM_MASKS": str(settings.home_path / "masks"),
-        "GWM_EXPERIMENT": fitting_preset(settings),
+        "GWM_EXPERIMENT": os.environ.get("GWM_EXPERIMENT") or fitting_preset(settings),  # which may download weights
     }
     if "GWM_FOOTAGE" not in os.environ:
         Path(defaults["GWM_FOOTAGE"]).mkdir(exist_ok=True)

@@ -36,7 +36,6 @@ REQUIREMENTS = (
     *(
         "safetensors",
         "huggingface-hub",
-        "scenedetect-headless",
         "imagehash",
         "pycocotools",
         "psutil",

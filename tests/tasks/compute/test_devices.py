@@ -4,12 +4,15 @@ from __future__ import annotations
 
 import logging
 
+import numpy as np
 import pytest
 import torch
 
+import gwm
 from tasks.compute import own_device, usable
 from tasks.compute.cluster import usable_nodes
 from tasks.errors import ConfigError
+from tasks.footage.rendering import random_scene
 from tasks.settings import Settings
 
 
@@ -49,6 +52,12 @@ def test_an_old_driver_is_explained_in_one_line(
     assert own_device(Settings(device="auto")) == own_device(Settings(device="auto")) == "cpu"
     (line,) = caplog.messages
     assert line.endswith("too old (found version 11040)); networks run on the CPU")
+
+
+def test_a_clip_is_segmented_despite_an_old_driver(monkeypatch: pytest.MonkeyPatch) -> None:
+    break_cuda_driver(monkeypatch)
+    scene = random_scene(7, (72, 128), num_frames=4, num_objects=1)
+    assert np.asarray(gwm.segment([scene.frame(time) for time in range(4)], quick=True).masks).any()
 
 
 def test_a_gpu_that_computes_is_taken(monkeypatch: pytest.MonkeyPatch) -> None:
