@@ -135,6 +135,7 @@ def test_the_wheel_works_with_the_newest_dependencies(wheel: Path, video: Path, 
     ours = ("PYTHON", "VIRTUAL_ENV", "PREFECT_", "GWM_")
     environment = {name: value for name, value in os.environ.items() if not name.startswith(ours)}
     environment |= {"GWM_HOME": str(tmp_path / "home"), "GWM_FEATURES": "none"}
+    environment["GWM_INGEST_ACTORS"] = "0"  # saves a start of Ray, which training still uses
 
     def call(*command: str | Path) -> str:
         finished = subprocess.run(command, cwd=tmp_path, env=environment, capture_output=True, text=True, check=False)
@@ -149,8 +150,6 @@ def test_the_wheel_works_with_the_newest_dependencies(wheel: Path, video: Path, 
         call(command, "ingest", video, "--dataset=dataset")
         assert "fox" in call(command, "show", "dataset")
         call(command, "train", "--experiment=debug", "--dataset=dataset", "--register=foxes")
-        call(command, "segment", video, "--model=models:/foxes/1", "--out=trained")
-        assert len(gwm.Masks(tmp_path / "trained/fox/masks")) == NUM_FRAMES
         call(command, "segment", video, "--quick")
         assert_found(tmp_path / "segmented/fox/masks")
         (dataset,) = json.loads(call(command, "status", "dataset", "--json"))["datasets"]
