@@ -20,7 +20,7 @@ from contextlib import contextmanager, suppress
 
 import psutil
 
-CLEANUP_SECONDS = 5.0
+CLEANUP_SECONDS = 7.0
 """Time for an orderly shutdown after Ctrl-C."""
 
 _EXIT_STATUS = 128 + signal.SIGINT
