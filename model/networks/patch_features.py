@@ -48,7 +48,7 @@ class PatchFeatures(nn.Module):
     def grid(self, height: int, width: int, num_cells: int) -> tuple[int, int]:
         """Return the rows and columns of a grid of about ``num_cells`` patches with the frame's aspect ratio."""
         scale = (num_cells / (height * width)) ** 0.5
-        return max(_MIN_PATCHES, round(height * scale)), max(_LEAST_CELLS, round(width * scale))
+        return max(_MIN_PATCHES, round(height * scale)), max(_MIN_PATCHES, round(width * scale))
 
     @torch.no_grad()
     def forward(self, images: Num[Tensor, "b 3 H W"], grid: tuple[int, int]) -> Float[Tensor, "b c h w"]:
