@@ -97,7 +97,7 @@ def _sample_patches(frames: Sequence[LabelledFrame], things: Things) -> Patches:
         roi = click_roi(ids > 0)
         grid, _ = roi_features(things, image, roi)
         one_hot = F.one_hot(torch.from_numpy(roi.crop(ids)).long()).movedim(-1, 0).float()
-        coverage, label = F.adaptive_avg_pool2d(one_hot[1:], grid.shape[1:]).max(0)
+        coverage, label = F.adaptive_avg_pool2d(one_hot[1:], (grid.shape[1], grid.shape[2])).max(0)
         inside = coverage >= _MIN_COVERAGE * coverage.max()
         features.append(grid.movedim(0, -1)[inside])
         labels.append(label[inside])
