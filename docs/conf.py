@@ -20,6 +20,7 @@ NAVIGATION = """
 :hidden:
 
 docs/segment
+docs/how-it-works
 docs/review
 docs/datasets
 docs/models
@@ -29,6 +30,7 @@ docs/serving
 docs/object-storage
 docs/transcript-s3
 infra/README
+docs/api
 docs/results
 docs/development
 CHANGELOG

@@ -1,0 +1,96 @@
+"""Generates docs/api.md from the docstrings: ``python docs/api.py``. A test checks that the page is current."""
+
+from __future__ import annotations
+
+import ast
+import dataclasses
+import inspect
+import re
+import textwrap
+from collections.abc import Iterator
+from itertools import pairwise
+from pathlib import Path
+from typing import Any
+
+import gwm
+from model import video
+
+PAGE = Path(__file__).with_suffix(".md")
+PREDICTOR = ("VideoPredictor", "PredictorConfig", "Networks", "FramePrediction", "Stage", "Chunk", "Cue")
+
+
+def render() -> str:
+    """Return the page."""
+    presets = (video.presets.DEFAULT, video.presets.NO_FEATURES, video.presets.TRAINED_METHOD)
+    stages = dict.fromkeys(kind for preset in presets for kind in _config_classes(preset.stages))
+    sections = {
+        "import gwm": [getattr(gwm, name) for name in sorted(gwm.__all__, key=_functions_first)],
+        "The predictor: model.video": [getattr(video, name) for name in PREDICTOR],
+        "Stages": [*stages, video.FlowConfig, video.TrackFilter],
+    }
+    blocks = ["# API reference", "Generated from the docstrings by `python docs/api.py`."]
+    for title, members in sections.items():
+        blocks += [f"## {title}", *(block for member in members for block in _describe(member))]
+    return "\n\n".join(filter(None, blocks)) + "\n"
+
+
+def _functions_first(name: str) -> tuple[bool, bool, bool]:
+    return name.endswith("Error"), name[0].isupper(), name != "segment"
+
+
+def _config_classes(values: Any) -> Iterator[type]:
+    for value in filter(dataclasses.is_dataclass, values):
+        yield type(value)
+        yield from _config_classes(vars(value).values())
+
+
+def _describe(member: Any) -> Iterator[str]:
+    node = ast.parse(textwrap.dedent(inspect.getsource(member))).body[0]
+    assert isinstance(node, ast.FunctionDef | ast.ClassDef)
+    yield f"### {node.name}"
+    if isinstance(node, ast.FunctionDef):
+        yield f"`{_signature(node)}`"
+    yield _markdown(ast.get_docstring(node))
+    if isinstance(node, ast.ClassDef):
+        if rows := list(_field_rows(node)):
+            yield "\n".join(["| field | type | default | meaning |", "|---|---|---|---|", *rows])
+        inherited = ("observe", "run") if issubclass(member, video.Stage) and member is not video.Stage else ()
+        for method in node.body:
+            if isinstance(method, ast.FunctionDef) and method.name[0] != "_" and method.name not in inherited:
+                yield f"**`{_signature(method)}`**"
+                yield _markdown(ast.get_docstring(method))
+
+
+def _signature(node: ast.FunctionDef) -> str:
+    returns = ast.unparse(node.returns) if node.returns else "None"
+    if any(ast.unparse(decorator).endswith("property") for decorator in node.decorator_list):
+        return f"{node.name}: {returns}"
+    return f"{node.name}({re.sub(r'^self(, )?', '', ast.unparse(node.args))}) -> {returns}"
+
+
+def _field_rows(node: ast.ClassDef) -> Iterator[str]:
+    for field, following in pairwise([*node.body, None]):
+        if isinstance(field, ast.AnnAssign) and "ClassVar" not in (kind := ast.unparse(field.annotation)):
+            default = ast.unparse(field.value) if field.value else ""
+            default = re.sub(r"^field\(default_factory=(?:lambda: (.*)|(.*))\)$", lambda m: m[1] or f"{m[2]}()", default)
+            text = ast.literal_eval(following.value) if isinstance(following, ast.Expr) else ""
+            cells = [f"`{ast.unparse(field.target)}`", f"`{kind}`", default and f"`{default}`", _markdown(text)]
+            yield "| " + " | ".join(" ".join(cell.split()).replace("|", r"\|") for cell in cells) + " |"
+
+
+def _markdown(docstring: str | None) -> str:
+    """Convert double backticks, and turn the sections of a Google-style docstring into lists."""
+    lines, in_section = [], False
+    for line in re.sub(r"(?<!`)``(?!`)", "`", docstring or "").splitlines():
+        if line in ("Args:", "Returns:", "Raises:", "Attributes:"):
+            in_section, line = True, f"*{line}*\n"
+        elif in_section and line.startswith("    "):
+            line = f"  {line.strip()}" if line.startswith("        ") else f"- {line.strip()}"
+        elif line:
+            in_section = False
+        lines.append(line)
+    return "\n".join(lines)
+
+
+if __name__ == "__main__":
+    PAGE.write_text(render())
