@@ -16,6 +16,7 @@ import gwm
 from model import video
 
 PAGE = Path(__file__).with_suffix(".md")
+_FACTORY = re.compile(r"^field\(default_factory=(?:lambda: (.*)|(.*))\)$")
 PREDICTOR = ("VideoPredictor", "PredictorConfig", "Networks", "FramePrediction", "Stage", "Chunk", "Cue")
 
 
@@ -72,7 +73,7 @@ def _field_rows(node: ast.ClassDef) -> Iterator[str]:
     for field, following in pairwise([*node.body, None]):
         if isinstance(field, ast.AnnAssign) and "ClassVar" not in (kind := ast.unparse(field.annotation)):
             default = ast.unparse(field.value) if field.value else ""
-            default = re.sub(r"^field\(default_factory=(?:lambda: (.*)|(.*))\)$", lambda m: m[1] or f"{m[2]}()", default)
+            default = _FACTORY.sub(lambda match: match[1] or f"{match[2]}()", default)
             text = ast.literal_eval(following.value) if isinstance(following, ast.Expr) else ""
             cells = [f"`{ast.unparse(field.target)}`", f"`{kind}`", default and f"`{default}`", _markdown(text)]
             yield "| " + " | ".join(" ".join(cell.split()).replace("|", r"\|") for cell in cells) + " |"

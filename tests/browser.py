@@ -32,6 +32,6 @@ def until(page: Page, condition: str, *, seconds: float = 60) -> Any:
     """Wait until an expression of JavaScript is true, and return it. Playwright's own way breaks the page's policy."""
     end = time.monotonic() + seconds
     while not (found := page.evaluate(condition)):
-        assert time.monotonic() < end, f"{condition}: not within {seconds} s; the page says {page.inner_text('#status')}"
+        assert time.monotonic() < end, f"{condition}: not within {seconds} s; status: {page.inner_text('#status')}"
         time.sleep(0.02)
     return found

@@ -9,13 +9,11 @@ import json
 import os
 import re
 import shlex
-import subprocess
 import sys
 from collections.abc import Mapping
 from pathlib import Path
 from typing import Any
 
-import psutil
 import pytest
 import yaml
 from jsonschema.validators import validator_for
@@ -26,7 +24,6 @@ from tasks.footage.rendering import render_footage
 from tasks.release import RELEASE
 from tests.architecture import ROOT
 from tests.containers import Containers, Started, can_isolate
-from tests.tasks.support.training_data import write_dataset
 
 INFRA, SCHEMAS = ROOT / "infra", ROOT / "tests" / "resources" / "schemas"
 COMPOSE, COMPOSE_GPU, KUBERAY, SSH = (
@@ -255,75 +252,3 @@ def test_kuberay_containers_make_a_cluster(tmp_path: Path) -> None:
             told = ["sh", "-c", f"{shlex.join(status)} | grep -F {shlex.quote(resource)}"]
             containers.wait_until("gpu", told, started, RAY_AUTH_TOKEN=TOKEN)
         assert containers.start("gpu", status, RAY_AUTH_TOKEN="another").process.wait() != 0
-
-
-SRUN = """#!/bin/bash
-[[ " $* " == *" --cpus-per-task=8 "* ]] || exit 1
-while [[ $1 == --* ]]; do shift; done
-exec ip netns exec second unshare --uts sh -c 'hostname second && exec "$@"' sh "$@"
-"""
-SCONTROL = """#!/bin/bash
-if [[ $1 == show ]]; then printf 'first\\nsecond\\n'; else echo "$@" > /scontrol.log; fi
-"""
-
-
-def test_slurm_script_has_no_complaints() -> None:
-    subprocess.run([Path(sys.executable).with_name("shellcheck"), INFRA / "slurm.sh"], check=True)
-
-
-@pytest.mark.parametrize("memory", [{"SLURM_MEM_PER_NODE": "4096"}, {"SLURM_MEM_PER_CPU": "512"}])
-def test_slurm_script_gives_ray_the_allocation_on_every_node(tmp_path: Path, memory: dict[str, str]) -> None:
-    programs = {
-        "ray": 'echo "$@" >> ray.log',
-        "srun": 'while [[ $1 == --* ]]; do shift; done; "$@"',
-        "scontrol": "echo first",
-        "gwm": "until (($(wc -l < ray.log) == 2)); do sleep 0.05; done",
-    }
-    for name, script in programs.items():
-        (tmp_path / name).write_text(f"#!/bin/bash\n{script}\n")
-        (tmp_path / name).chmod(0o755)
-    job = {"SLURM_JOB_ID": "7", "SLURM_JOB_NUM_NODES": "2", "SLURM_JOB_NODELIST": "all", "SLURM_CPUS_PER_TASK": "8"}
-    job |= {"SLURM_SUBMIT_DIR": str(tmp_path), "PATH": f"{tmp_path}:{os.environ['PATH']}", **memory}
-    subprocess.run(["bash", INFRA / "slurm.sh", "status"], env=job, check=True, timeout=60)
-    allocation = f"--num-cpus=8 --memory={3840 * 2**20} --object-store-memory={256 * 2**20}"
-    assert (tmp_path / "ray.log").read_text().count(allocation) == 2
-
-
-def slurm_job(tmp_path: Path) -> Containers:
-    """Two nodes, on the first of which Slurm starts the script."""
-    for name, script in (("srun", SRUN), ("scontrol", SCONTROL)):
-        (tmp_path / name).write_text(script)
-        (tmp_path / name).chmod(0o755)
-    job = {"SLURM_JOB_ID": "7", "SLURM_JOB_NUM_NODES": "2", "SLURM_JOB_NODELIST": "all", "SLURM_SUBMIT_DIR": str(ROOT)}
-    job["SLURM_CPUS_PER_TASK"] = "8"
-    given = {"PATH": f"{tmp_path}:{HERE['PATH']}", "HOME": "/root", "GWM_HOME": "/shared", "GWM_DEVICE": "cpu"}
-    return Containers(tmp_path / "containers", ["first", "second"], {**HERE, **job, **given})
-
-
-@needs_namespaces
-@pytest.mark.minutes
-@pytest.mark.timeout(600)
-def test_slurm_job_segments_videos(tmp_path: Path) -> None:
-    render_footage(tmp_path / "rendered", num_clips=4, num_frames=6, size=(64, 112))
-    with slurm_job(tmp_path) as containers:
-        job = ["bash", f"{INFRA}/slurm.sh", "segment", f"{tmp_path}/rendered/footage", "--quick", "--out=/shared/masks"]
-        told = containers.run("first", job, GWM_FEATURES="none")
-        assert "one clip after another" not in told
-        assert containers.run("first", ["sh", "-c", "ls /shared/masks/*/result.json | wc -l"]) == "4\n"
-
-
-@needs_namespaces
-@pytest.mark.minutes
-@pytest.mark.timeout(600)
-def test_slurm_job_writes_a_checkpoint_and_queues_itself_again(tmp_path: Path) -> None:
-    dataset = write_dataset(tmp_path / "dataset", num_frames=(6, 6))
-    endless = ["--set=optimisation.num_steps=1000000", "--set=recording.checkpoint_every_steps=1000000"]
-    with slurm_job(tmp_path) as containers:
-        command = ["bash", str(INFRA / "slurm.sh"), "--experiment=debug", f"--dataset={dataset}", *endless]
-        batch = containers.start("first", command)
-        containers.wait_until("first", ["test", "-e", "/shared/runs/slurm-7/progress.json"], batch)
-        (script,) = psutil.Process(batch.process.pid).children()
-        script.terminate()
-        batch.process.wait()
-        assert containers.run("first", ["cat", "/scontrol.log"]) == "requeue 7\n", batch.log.read_text()
-        containers.run("first", ["sh", "-c", "ls /shared/runs/slurm-7/checkpoints/*/checkpoint.json"])

@@ -56,7 +56,7 @@ def test_a_wrong_request_is_an_error_before_training(
         check_request.fn("debug", overrides, benchmark, root)
 
 
-def test_little_new_footage_triggers_retraining_if_it_has_drifted(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_little_new_footage_triggers_retraining_on_drift(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     """Also when another run ingested it, and ended before it could train."""
     dataset = write_dataset(tmp_path / "dataset", num_frames=(4,) * 6)
     decided = SimpleNamespace(dataset=open_dataset(dataset).uri, dataset_version=open_dataset(dataset).version)

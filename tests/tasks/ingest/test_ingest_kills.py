@@ -27,6 +27,7 @@ from tasks.dataset.rejections import read_rejected
 from tasks.ingest import VideoOutcome, prepare_ingest, run_ingest
 from tasks.settings import Settings
 from tasks.storage import location
+from tests.s3_server import S3Server
 from tests.tasks.compute.test_pool import wait_until
 from tests.tasks.dataset.test_catalog import shard_of
 from tests.tasks.support.killed_ingest import MAKES_VISIBLE, Job, forkserver, run, start

@@ -42,7 +42,11 @@ def compared(challenger: Sequence[float], champion: Sequence[float]) -> Evidence
         ),
         (Evidence(has_champion=False, clips=clips([0.2])), True, "no champion yet"),
         (Evidence(has_champion=False, clips=clips([0.05, 0.1])), False, "no better than a centred rectangle"),
-        (compared([0.6] * 5, [0.5] * 5), True, "0.600 is better than the champion's 0.500 on 5 held-out clips: it leads in 100%"),
+        (
+            compared([0.6] * 5, [0.5] * 5),
+            True,
+            "0.600 is better than the champion's 0.500 on 5 held-out clips: it leads in 100%",
+        ),
         (compared([0.5] * 5, [0.6] * 5), False, "not significantly better"),
         (compared([0.5] * 9, [0.5] * 9), False, "0% of bootstrap samples"),  # a tie keeps the champion
         (compared([0.9] * 4, [0.2] * 4), False, "4 held-out clips are too few"),

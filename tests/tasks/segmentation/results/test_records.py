@@ -6,13 +6,15 @@ import json
 from dataclasses import replace
 from pathlib import Path
 
+import pytest
+
 import gwm
 from model.video import presets
 from tasks.segmentation.results._finished import read_any_summary
 from tasks.segmentation.results._result_folder import RESULT_FILE
 from tasks.segmentation.runs._clip_run import empty_result_warning
 from tasks.segmentation.runs._options import SegmentOptions
-from tests.tasks.segmentation.runs.test_segment import run, write_frames
+from tests.tasks.segmentation.runs.test_segment import run, write_frames, write_video
 
 
 def test_records_name_the_files_that_frames_were_read_from(tmp_path: Path) -> None:
@@ -48,3 +50,12 @@ def test_an_empty_mask_where_much_moves_is_doubted(tmp_path: Path) -> None:
         empty_result_warning(replace(empty, kind="image", source="/a/0.png"), resting, SegmentOptions())
     )
     assert "--model" in str(empty_result_warning(empty, moving, SegmentOptions(model_reference="models:/birds/1")))
+
+
+def test_a_new_commit_alone_recomputes_nothing(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    video, record = write_video(tmp_path / "a.mp4", 3), tmp_path / "out/a" / RESULT_FILE
+    run([video], tmp_path / "out")
+    written = record.stat().st_mtime_ns
+    monkeypatch.setattr("tasks.segmentation.provenance.code_version", lambda: "0.3.0.dev9999+gabc")
+    run([video], tmp_path / "out")
+    assert record.stat().st_mtime_ns == written

@@ -130,15 +130,6 @@ def test_pages_load_only_files_beside_them(mixed):
     assert Links((out / "index.html").read_text()).fetched == []
 
 
-def test_a_new_commit_alone_recomputes_nothing(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    video, record = write_video(tmp_path / "a.mp4", 3), tmp_path / "out/a" / RESULT_FILE
-    run([video], tmp_path / "out")
-    written = record.stat().st_mtime_ns
-    monkeypatch.setattr("tasks.segmentation.provenance.code_version", lambda: "0.3.0.dev9999+gabc")
-    run([video], tmp_path / "out")
-    assert record.stat().st_mtime_ns == written
-
-
 def test_progress_counts_every_frame_twice(mixed):
     _, _, seen = mixed
     assert {(now.clip, now.clip_number, now.num_clips) for now in seen if now.clip == "fox"} == {("fox", 0, 4)}
