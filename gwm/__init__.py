@@ -89,8 +89,9 @@ def segment(
             default pipeline.
         quick: Use the faster preset, which gives coarser masks.
         resting: Also segment stationary objects, such as people and animals that do not move.
-        formats: One or more formats to write in addition to the PNG masks: ``coco`` or ``ytvis`` (JSON), ``cutout``
-            (video with alpha), ``green`` (green-screen video) or ``rgba`` (PNG frames with alpha).
+        formats: One or more formats to write in addition to the PNG masks: ``coco`` or ``ytvis`` (JSON), ``mot``
+            (MOTChallenge text), ``csv`` (a row per object and frame), ``cutout`` (video with alpha), ``green``
+            (green-screen video) or ``rgba`` (PNG frames with alpha).
         objects: Ids of the objects to show in ``cutout``, ``green`` and ``rgba``. By default these show all objects.
         min_size: Drop objects that cover less than this fraction of the frame. None means 0.0002.
         min_seconds: Drop objects that are visible for less than this many seconds. None means 0.25.

@@ -3,6 +3,8 @@
 ==========  ==============  =====================================================================================
 ``coco``    coco.json       COCO images and run-length encoded masks, for pycocotools and annotation tools
 ``ytvis``   ytvis.json      YouTube-VIS: one track per object, with one mask per frame
+``mot``     mot.txt         MOTChallenge text: the box of each object in each frame, for TrackEval and motmetrics
+``csv``     objects.csv     time, box, centroid, area, confidence and name of each object in each frame
 ``cutout``  cutout.mov      the objects on transparency: ProRes 4444 with alpha, for video editors
 ``green``   green.mp4       the objects on a green screen, for any player or editor
 ``rgba``    rgba/NNNNN.png  the objects on transparency, one image per frame, for compositing
@@ -17,7 +19,7 @@ Exports need only the footage and ``objects/``, so a format can be added to a fi
 from __future__ import annotations
 
 import json
-from collections.abc import Callable, Collection, Sequence
+from collections.abc import Callable, Collection, Iterator, Mapping, Sequence
 from contextlib import ExitStack
 from dataclasses import replace
 from pathlib import Path
@@ -32,17 +34,24 @@ from tasks.errors import InputError
 from tasks.footage import DecodeOptions, FootageItem, Frame, base_name, iterate_frames
 from tasks.prediction import FRAMES_AHEAD
 from tasks.segmentation.objects import OBJECT_FOLDER, FoundObject, read_ids
+from tasks.segmentation.results._regions import Region, regions_in
+from tasks.segmentation.results._tables import CsvWriter, MotWriter
 from tasks.segmentation.results._write import ClipSummary, open_video
-from tasks.visualisation.pictures import ids_in
 from tasks.visualisation.video import Codec, VideoWriter
 
 PICTURED_FORMATS = ("cutout", "green", "rgba")
 """Formats that can be restricted to selected objects. The others always contain all objects."""
 
-MASK_FORMATS = ("png", "coco", "ytvis", *PICTURED_FORMATS)
+MASK_FORMATS = ("png", "coco", "ytvis", "mot", "csv", *PICTURED_FORMATS)
+
+_Ids = NDArray[np.integer[Any]]  # a label map [H, W] of 8 or 16 bits
 
 _CATEGORY = {"id": 1, "name": "foreground", "supercategory": "object"}
 _VIDEOS: dict[str, tuple[str, Codec]] = {"green": ("green.mp4", "h264"), "cutout": ("cutout.mov", "prores")}
+_TABLES: dict[str, tuple[str, type[MotWriter | CsvWriter]]] = {
+    "mot": ("mot.txt", MotWriter),
+    "csv": ("objects.csv", CsvWriter),
+}
 _GREEN = (0, 177, 64)  # chroma key green
 
 
@@ -77,10 +86,15 @@ def add_formats(
     """
     if not missing:
         return summary
+    objects = {each.id: each for each in summary.objects}
     with ExitStack() as stack:
         writers: list[_Writer] = []
         for name, chosen in missing.items():
-            if name not in PICTURED_FORMATS:
+            if name in _TABLES:
+                file_name, table = _TABLES[name]
+                file = stack.enter_context((folder / file_name).open("w", encoding="utf-8", newline=""))
+                writers.append(table(file, objects))
+            elif name not in PICTURED_FORMATS:
                 writers.append(_JsonWriter(folder / f"{name}.json", item, name))
             elif name == "rgba":
                 writers.append(_PictureWriter(folder / name, chosen))
@@ -96,15 +110,15 @@ def add_formats(
             on_frame(done)
         for writer in writers:
             if isinstance(writer, _JsonWriter):
-                writer.finish(summary.objects)
+                writer.finish(objects)
     return replace(summary, formats={**summary.formats, **missing})
 
 
 class _Writer(Protocol):
-    def write(self, frame: Frame, ids: NDArray[np.uint8]) -> None: ...
+    def write(self, frame: Frame, ids: _Ids) -> None: ...
 
 
-def _shown(ids: NDArray[np.uint8], chosen: Collection[int]) -> NDArray[np.bool_]:
+def _shown(ids: _Ids, chosen: Collection[int]) -> NDArray[np.bool_]:
     return np.isin(ids, list(chosen)) if chosen else ids > 0
 
 
@@ -114,7 +128,7 @@ class _KeyedWriter:
     def __init__(self, video: VideoWriter, name: str, chosen: Collection[int]) -> None:
         self._video, self._name, self._chosen = video, name, chosen
 
-    def write(self, frame: Frame, ids: NDArray[np.uint8]) -> None:
+    def write(self, frame: Frame, ids: _Ids) -> None:
         mask = _shown(ids, self._chosen)
         if self._name == "green":
             picture = np.where(mask[..., None], frame.image, np.array(_GREEN, np.uint8))
@@ -130,7 +144,7 @@ class _PictureWriter:
         self._folder, self._chosen = folder, chosen
         folder.mkdir(exist_ok=True)
 
-    def write(self, frame: Frame, ids: NDArray[np.uint8]) -> None:
+    def write(self, frame: Frame, ids: _Ids) -> None:
         alpha = _shown(ids, self._chosen).astype(np.uint8) * 255
         picture = np.dstack([cv2.copyTo(frame.image[..., ::-1], alpha), alpha])  # zeroed pixels compress well
         encoded = cv2.imencode(".png", picture, [cv2.IMWRITE_PNG_COMPRESSION, 1])[1]
@@ -142,53 +156,58 @@ class _JsonWriter:
 
     def __init__(self, path: Path, item: FootageItem, name: str) -> None:
         self._path, self._item, self._name = path, item, name
-        self._size = (0, 0)
+        self._size = {"height": 0, "width": 0}
         self._names: list[str] = []
-        self._masks: list[dict[int, dict[str, Any]]] = []  # per frame, by object id
+        self._masks: list[tuple[int, int, dict[str, Any]]] = []  # frame index, object id, mask
 
-    def write(self, frame: Frame, ids: NDArray[np.uint8]) -> None:
-        self._size = (int(ids.shape[0]), int(ids.shape[1]))
+    def write(self, frame: Frame, ids: _Ids) -> None:
+        self._size = {"height": ids.shape[0], "width": ids.shape[1]}
+        self._masks.extend((len(self._names), region.id, _describe(region)) for region in regions_in(ids))
         self._names.append(_file_name(self._item, frame))
-        self._masks.append({number: _describe(ids == number) for number in ids_in(ids)})
 
-    def finish(self, objects: Sequence[FoundObject]) -> None:
-        """Write the document."""
-        document = self._coco(objects) if self._name == "coco" else self._ytvis(objects)
+    def finish(self, objects: Mapping[int, FoundObject]) -> None:
+        """Write the document, one annotation at a time: a YouTube-VIS track has entries for all frames of the clip."""
         info = {"description": f"Objects that gwm segmented in {self._item.clip}", "version": "1.0"}
-        document = {"info": info, "licenses": [], **document, "categories": [_CATEGORY]}
-        self._path.write_text(json.dumps(document, separators=(",", ":")))
+        head: dict[str, Any] = {"info": info, "licenses": []}
+        if self._name == "coco":
+            head["images"] = [{"id": n, "file_name": name, **self._size} for n, name in enumerate(self._names, 1)]
+        else:
+            head["videos"] = [{"id": 1, "length": len(self._names), "file_names": self._names, **self._size}]
+        with self._path.open("w") as file:
+            file.write(_compact(head).removesuffix("}") + ',"annotations":[')
+            for place, annotation in enumerate(self._coco(objects) if self._name == "coco" else self._ytvis(objects)):
+                file.write(("," if place else "") + _compact(annotation))
+            file.write(f'],"categories":{_compact([_CATEGORY])}}}')
 
-    def _coco(self, objects: Sequence[FoundObject]) -> dict[str, Any]:
-        size = {"height": self._size[0], "width": self._size[1]}
-        images = [{"id": number, "file_name": name, **size} for number, name in enumerate(self._names, 1)]
-        found = [(image, number, mask) for image, masks in enumerate(self._masks, 1) for number, mask in masks.items()]
-        metadata = {each.id: _metadata(each) for each in objects}
-        annotations = [
-            {
+    def _coco(self, objects: Mapping[int, FoundObject]) -> Iterator[dict[str, Any]]:
+        for place, (frame, number, mask) in enumerate(self._masks, 1):
+            yield {
                 "id": place,
-                "image_id": image,
+                "image_id": frame + 1,
                 "category_id": 1,
                 "iscrowd": 0,
                 "track_id": number,
                 "attributes": {"track_id": number},  # where Datumaro, and therefore CVAT, looks for it
-                **metadata[number],
+                **_metadata(objects[number]),
                 **mask,
             }
-            for place, (image, number, mask) in enumerate(found, 1)
-        ]
-        return {"images": images, "annotations": annotations}
 
-    def _ytvis(self, objects: Sequence[FoundObject]) -> dict[str, Any]:
-        size = {"height": self._size[0], "width": self._size[1]}
-        video = {"id": 1, "length": len(self._names), "file_names": self._names, **size}
-        return {"videos": [video], "annotations": [{**size, **self._track(each)} for each in objects]}
+    def _ytvis(self, objects: Mapping[int, FoundObject]) -> Iterator[dict[str, Any]]:
+        tracks: dict[int, dict[int, dict[str, Any]]] = {number: {} for number in objects}
+        for frame, number, mask in self._masks:
+            tracks[number][frame] = mask
+        for number, masks in tracks.items():
+            track: dict[str, Any] = {**self._size, "id": number, "video_id": 1, "category_id": 1, "iscrowd": 0}
+            track |= _metadata(objects[number])
+            for plural, single in (("segmentations", "segmentation"), ("bboxes", "bbox"), ("areas", "area")):
+                track[plural] = [None] * len(self._names)
+                for frame, mask in masks.items():
+                    track[plural][frame] = mask[single]
+            yield track
 
-    def _track(self, found: FoundObject) -> dict[str, Any]:
-        by_frame = {
-            plural: [masks[found.id][single] if found.id in masks else None for masks in self._masks]
-            for plural, single in (("segmentations", "segmentation"), ("bboxes", "bbox"), ("areas", "area"))
-        }
-        return {"id": found.id, "video_id": 1, "category_id": 1, "iscrowd": 0, **_metadata(found), **by_frame}
+
+def _compact(value: object) -> str:
+    return json.dumps(value, separators=(",", ":"))
 
 
 def _metadata(found: FoundObject) -> dict[str, float | str]:
@@ -203,18 +222,7 @@ def _file_name(item: FootageItem, frame: Frame) -> str:
     return f"{base_name(item.uri)}/{frame.source_name}" if item.kind == "frames" else frame.source_name
 
 
-def _describe(mask: NDArray[np.bool_]) -> dict[str, Any]:
-    """Return run lengths, bounding box (x, y, width, height) and area of a mask that is not empty."""
-    return {
-        "segmentation": {"size": list(mask.shape), "counts": run_lengths(mask)},
-        "bbox": list(cv2.boundingRect(mask.view(np.uint8))),
-        "area": int(mask.sum()),
-    }
-
-
-def run_lengths(mask: NDArray[np.bool_]) -> list[int]:
-    """Return COCO's uncompressed RLE: run lengths in column-major order, starting with background."""
-    flat = mask.ravel(order="F")
-    changes = np.flatnonzero(flat[1:] != flat[:-1]) + 1
-    lengths: list[int] = np.diff(np.concatenate([[0], changes, [flat.size]])).tolist()
-    return [0, *lengths] if flat[0] else lengths
+def _describe(region: Region) -> dict[str, Any]:
+    """Return the fields of a COCO annotation that describe the mask."""
+    segmentation = {"size": region.size, "counts": region.run_lengths()}
+    return {"segmentation": segmentation, "bbox": region.box(), "area": region.area}

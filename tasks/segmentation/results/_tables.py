@@ -1,0 +1,64 @@
+"""Exports with one row per object and frame: MOTChallenge text, and CSV for spreadsheets."""
+
+from __future__ import annotations
+
+import csv
+import re
+from collections.abc import Mapping
+from typing import Any, TextIO
+
+import numpy as np
+from numpy.typing import NDArray
+
+from tasks.footage import Frame
+from tasks.segmentation.objects import FoundObject
+from tasks.segmentation.results._regions import regions_in
+
+_COLUMNS = "frame,time_seconds,id,left,top,width,height,centroid_x,centroid_y,area,confidence,name"
+_FORMULA_AFTER_SEPARATOR = re.compile(r'(?<=[;\t\r\n])(?=\s*["=+@-])')
+
+
+class MotWriter:
+    """Writes ``frame,id,left,top,width,height,confidence,-1,-1,-1``, where frames and pixels count from 1.
+
+    The last three columns are world coordinates, which 2D tracking leaves at -1. An unknown confidence is 1.
+    """
+
+    def __init__(self, file: TextIO, objects: Mapping[int, FoundObject]) -> None:
+        self._file, self._objects = file, objects
+
+    def write(self, frame: Frame, ids: NDArray[np.integer[Any]]) -> None:
+        """Append the rows of a frame."""
+        for region in regions_in(ids):
+            left, top, width, height = region.box()
+            confidence = self._objects[region.id].confidence
+            score = 1 if confidence is None else round(confidence, 4)
+            self._file.write(f"{frame.index + 1},{region.id},{left + 1},{top + 1},{width},{height},{score},-1,-1,-1\n")
+
+
+class CsvWriter:
+    """Writes a table with a header. Frames and pixels count from 0, as in ``objects/`` and COCO."""
+
+    def __init__(self, file: TextIO, objects: Mapping[int, FoundObject]) -> None:
+        file.write("\N{BYTE ORDER MARK}")  # without it, Excel assumes the system's code page instead of UTF-8
+        self._rows, self._objects = csv.writer(file), objects
+        self._rows.writerow(_COLUMNS.split(","))
+
+    def write(self, frame: Frame, ids: NDArray[np.integer[Any]]) -> None:
+        """Append the rows of a frame."""
+        for region in regions_in(ids):
+            found = self._objects[region.id]
+            geometry = (*region.box(), *(round(value, 2) for value in region.centroid()), region.area)
+            confidence = "" if found.confidence is None else round(found.confidence, 4)
+            name = spreadsheet_text(found.name) if found.name else ""
+            self._rows.writerow([frame.index, round(frame.time_seconds, 4), region.id, *geometry, confidence, name])
+
+
+def spreadsheet_text(name: str) -> str:
+    """Prefix an apostrophe to a name that a spreadsheet could read as a formula, number, date or boolean.
+
+    CSV quotes do not prevent these conversions. Month names depend on the locale ("mars 2" is a date in French), so
+    every name with a digit is escaped. Some locales split rows at semicolons, so a formula after one is escaped too.
+    """
+    plain = name[0].isalpha() and not any(map(str.isnumeric, name)) and name.strip().lower() not in ("true", "false")
+    return ("" if plain else "'") + _FORMULA_AFTER_SEPARATOR.sub("'", name)
