@@ -188,6 +188,7 @@ def score_sequences(
         "by_name": _headline_by_name(evaluation.report),
         "sequences": _sequence_rows(evaluation.report),
         "averages": _average_rows(evaluation.report),
+        "categories": _category_rows(evaluation.report),
         "adaptations": adaptations,
         "json": json_file,
         "page": page.uri if page else None,
@@ -225,6 +226,7 @@ def join_adapted(result: dict[str, Any], adapted: dict[str, Any]) -> dict[str, A
         **result,
         "sequences": sequences,
         "averages": beside_adapted(result["averages"], adapted["averages"]),
+        "categories": beside_adapted(result.get("categories", ()), adapted.get("categories", ())),
         "adapted_headline": adapted["headline"],
         "adapted_page": adapted["page"],
         "adaptations": adapted["adaptations"],
@@ -246,8 +248,10 @@ def beside_adapted(before: Sequence[Mapping[str, Any]], after: Sequence[Mapping[
 
 @task
 def publish_scores(result: dict[str, Any]) -> None:
-    """Attach the scores to the flow run as two tables."""
+    """Attach the scores to the flow run as tables."""
     publish_table(result["averages"], key="averages", description="Average scores by foreground choice and protocol")
+    if result.get("categories"):
+        publish_table(result["categories"], key="categories", description="CDnet's F-measure by category")
     publish_table(result["sequences"], key="sequences", description=f"Per sequence, {result['coverage']}")
 
 
@@ -260,7 +264,7 @@ def _headline_by_name(report: EvaluationReport) -> dict[str, float]:
 
 def _sequence_rows(report: EvaluationReport) -> list[dict[str, Any]]:
     listed = report.worst_first()[:_IMAGES_LISTED] if report.of_images else report.sequences
-    rows = []
+    rows, cdnet = [], report.f_measures
     for sequence in listed:
         row: dict[str, Any] = {"image, worst first" if report.of_images else "sequence": sequence.name}
         if not report.of_images:
@@ -269,8 +273,16 @@ def _sequence_rows(report: EvaluationReport) -> list[dict[str, Any]]:
             row[f"J {report.title(choice)}"] = sequence.mean("J", report.headline_protocol, choice)
         other = "accuracy" if report.of_images else "F"
         row[f"{other} {report.title(LABEL_FREE)}"] = sequence.mean(other, report.headline_protocol, LABEL_FREE)
+        if cdnet:
+            row["CDnet F-measure"] = cdnet.videos[sequence.name]
         rows.append(row)
     return with_nulls(rows)
+
+
+def _category_rows(report: EvaluationReport) -> list[dict[str, Any]]:
+    cdnet = report.f_measures
+    scores = [*cdnet.categories.items(), ("overall", cdnet.overall)] if cdnet else []
+    return [{"category": name, f"F-measure {report.title(LABEL_FREE)}": value} for name, value in scores]
 
 
 def _average_rows(report: EvaluationReport) -> list[dict[str, Any]]:

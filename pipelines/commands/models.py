@@ -100,8 +100,8 @@ def evaluate(
     benchmark: Annotated[
         str,
         typer.Option(
-            help="Foreground in videos: davis16, segtrackv2, fbms59, rendered, reviewed. Foreground in images: cub, "
-            "duts, ecssd, dut-omron. Individual objects in videos: davis17, ytvis.",
+            help="Foreground in videos: davis16, segtrackv2, fbms59, cdnet, rendered, reviewed. Foreground in images: "
+            "cub, duts, ecssd, dut-omron. Individual objects in videos: davis17, ytvis.",
             show_default=False,
         ),
     ],
@@ -148,6 +148,8 @@ def evaluate(
     )
     print_table(result["sequences"], title=f"{benchmark}, {result['coverage']}")
     print_table(result["averages"], title="averages")
+    if result.get("categories"):
+        print_table(result["categories"], title="CDnet's F-measure")
     for note in result["notes"]:
         typer.echo(f"note: {note}", err=True)
 

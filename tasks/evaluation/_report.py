@@ -8,7 +8,7 @@ from __future__ import annotations
 import json
 import math
 from collections.abc import Iterator, Mapping, Sequence
-from dataclasses import asdict, dataclass, field
+from dataclasses import asdict, dataclass, field, replace
 from typing import Any
 
 import numpy as np
@@ -18,7 +18,15 @@ from model.dense_crf import crf_preset
 from model.metrics.image import HARD_THRESHOLD, NUM_LEVELS
 from model.metrics.video import PROTOCOLS, statistics
 from tasks.evaluation._job import EvaluationJob
-from tasks.evaluation._scores import FOREGROUND_CHOICES, LABEL_FREE, SequenceScores, average_rules, average_scores
+from tasks.evaluation._scores import (
+    FOREGROUND_CHOICES,
+    LABEL_FREE,
+    FMeasures,
+    SequenceScores,
+    average_rules,
+    average_scores,
+    f_measures,
+)
 from tasks.evaluation.benchmarks import Benchmark
 from tasks.release import VERSION
 
@@ -164,6 +172,11 @@ class EvaluationReport:
         """The main result: label-free J under the benchmark's usual averaging protocol."""
         return self.score("J", self.headline_protocol, LABEL_FREE)
 
+    @property
+    def f_measures(self) -> FMeasures | None:
+        """CDnet's F-measures of the label-free masks; None for other benchmarks."""
+        return f_measures(self.sequences, LABEL_FREE)
+
     def scores(self) -> Iterator[Score]:
         """Yield every average: each measure by each protocol under each foreground choice."""
         for choice in self.choices:
@@ -182,6 +195,8 @@ class EvaluationReport:
         flat = {score.key: score.value for score in self.scores()}
         for sequence in () if self.of_images else self.sequences:
             flat[f"{self.headline.key}/{sequence.name}"] = sequence.mean("J", self.headline_protocol, LABEL_FREE)
+        if cdnet := self.f_measures:
+            flat[replace(self.headline, measure="F-measure", protocol="cdnet").key] = cdnet.overall
         return {key: value for key, value in flat.items() if not math.isnan(value)}
 
     def document(self) -> dict[str, Any]:
@@ -214,6 +229,8 @@ class EvaluationReport:
             document["images"] = [self._image(image) for image in self.sequences]
         else:
             document["sequences"] = [self._sequence(sequence) for sequence in self.sequences]
+        if cdnet := self.f_measures:
+            document["f_measure"] = {**self._labels(LABEL_FREE), **asdict(cdnet)}
         return with_nulls(document)
 
     def _sequence(self, sequence: SequenceScores) -> dict[str, Any]:

@@ -8,6 +8,7 @@ from __future__ import annotations
 
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field
+from statistics import fmean
 
 import numpy as np
 from numpy.typing import NDArray
@@ -70,12 +71,14 @@ class FrameScores:
         measures: J and F for a video frame; accuracy, J, F_beta and MAE for a still image.
         both_empty: Whether annotation and mask are both empty; each averaging protocol defines its own J for that.
         f_curve: F_beta of a still image at each threshold k / 255.
+        counts: Pixels that are true positives, and pixels that are wrong (false positives and false negatives).
     """
 
     segments: tuple[int, ...]
     measures: Mapping[str, float]
     both_empty: bool = False
     f_curve: NDArray[np.float64] | None = field(default=None, compare=False)
+    counts: tuple[int, int] = field(default=(0, 0), compare=False)
 
 
 @dataclass(frozen=True, kw_only=True)
@@ -90,6 +93,7 @@ class SequenceScores:
         choices: Scores of each annotated frame, by foreground choice.
         rules: J of each annotated frame under each alternative label-free rule, before mask refinement.
         seconds: Time to segment all frames.
+        category: The video's category in CDnet; None in other benchmarks.
     """
 
     name: str
@@ -101,6 +105,7 @@ class SequenceScores:
     choices: Mapping[str, tuple[FrameScores, ...]]
     rules: Mapping[str, tuple[float, ...]] = field(default_factory=dict)
     seconds: float = field(default=0.0, compare=False)
+    category: str | None = None
 
     @property
     def middle(self) -> int:
@@ -127,6 +132,32 @@ def average_scores(sequences: Sequence[SequenceScores], measure: str, protocol: 
     """Average a measure over sequences; NaN where the protocol counts no frame of one that it needs."""
     values = {sequence.name: sequence.values(measure, choice, protocol) for sequence in sequences}
     return average(values, protocol, {sequence.name: sequence.scored for sequence in sequences})
+
+
+@dataclass(frozen=True, kw_only=True)
+class FMeasures:
+    """CDnet's F-measure of pixels: per video, its mean per category, and the mean of the categories."""
+
+    overall: float
+    categories: dict[str, float]
+    videos: dict[str, float]
+
+
+def f_measures(sequences: Sequence[SequenceScores], choice: str) -> FMeasures | None:
+    """Return CDnet's F-measures, or None for sequences without categories.
+
+    A video's F-measure is 2 TP / (2 TP + FP + FN), with the counts summed over its frames. It is 1 if all three are 0,
+    which CDnet leaves undefined.
+    """
+    videos, grouped = {}, dict[str, list[float]]()
+    for sequence in sequences:
+        if sequence.category is None:
+            return None
+        found, wrong = np.sum([frame.counts for frame in sequence.choices[choice]], axis=0).tolist()
+        videos[sequence.name] = 2 * found / (2 * found + wrong) if found or wrong else 1.0
+        grouped.setdefault(sequence.category, []).append(videos[sequence.name])
+    categories = {name: fmean(scores) for name, scores in grouped.items()}
+    return FMeasures(overall=fmean(categories.values()), categories=categories, videos=videos)
 
 
 def average_rules(sequences: Sequence[SequenceScores], protocol: str) -> dict[str, float]:

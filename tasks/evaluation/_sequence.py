@@ -99,6 +99,7 @@ def evaluate_sequence(
         choices=_score_choices(predictor, sequence, first, chosen),
         rules=_score_rules_by_chunk(first.chunks, table, roles),
         seconds=seconds,
+        category=sequence.category,
     )
     rows = draw_frames(predictor, sequence, scores, first.segments, first.mask, num_pictured) if num_pictured else ()
     return SequenceResult(scores=scores, rows=rows)
@@ -122,14 +123,14 @@ class _FirstPass:
             predictions = (prediction for _, prediction in pairs)
         for index, prediction in enumerate(predictions):
             self.num_frames, self.size = index + 1, (prediction.mask.shape[0], prediction.mask.shape[1])
-            if (annotation := sequence.annotation(index)) is None:
+            if (annotation := _read_annotation(sequence, index)) is None:
                 continue
-            truth, foreground = torch.from_numpy(annotation), prediction.chunk.grouping.segments
+            (truth, valid), foreground = annotation, prediction.chunk.grouping.segments
             masks = grouping_masks(_upsample(prediction.segments, self.size)[None])[0]
             if predictor.config.refinement is None:  # differs only by the tracks that the predictor removed
                 masks[all_groupings(len(prediction.segments)).index(foreground)] = torch.from_numpy(prediction.mask)
-            self.table.append(region_similarity(masks, truth.expand(masks.shape)).numpy())
-            self.scores.append(self.score(foreground, prediction.soft_mask, truth))
+            self.table.append(region_similarity(masks & valid, truth.expand(masks.shape)).numpy())
+            self.scores.append(self.score(foreground, prediction.soft_mask, truth, valid))
             self.frames.append(index)
             self.chunks.append(prediction.chunk)
             self.segments.extend([prediction.segments])
@@ -144,9 +145,9 @@ class _FirstPass:
         rows = [frame * len(self._merged) // self.num_frames for frame in self.frames]
         return np.array(self._merged)[rows] if self._merged else None
 
-    def score(self, group: tuple[int, ...], soft: Tensor, annotation: Tensor) -> FrameScores:
-        """Score a soft mask by the measures of videos or of still images."""
-        mask, curve = soft > 0.5, None
+    def score(self, group: tuple[int, ...], soft: Tensor, annotation: Tensor, valid: Tensor) -> FrameScores:
+        """Score the ``valid`` pixels of a soft mask by the measures of videos or of still images."""
+        mask, curve = (soft > 0.5) & valid, None
         if self.is_still:
             measures = score_image(soft, annotation)
             curve = f_beta_above(soft, annotation, thresholds(soft.dtype, soft.device)).cpu().numpy()
@@ -155,7 +156,8 @@ class _FirstPass:
                 "J": float(region_similarity(mask, annotation)),
                 "F": float(boundary_accuracy(mask, annotation)),
             }
-        return FrameScores(segments=group, measures=measures, both_empty=not (mask | annotation).any(), f_curve=curve)
+        counts = (int((mask & annotation).count_nonzero()), int((mask ^ annotation).count_nonzero()))
+        return FrameScores(segments=group, measures=measures, both_empty=not any(counts), f_curve=curve, counts=counts)
 
     @torch.no_grad()
     def _merge(self, batch: FrameBatch, segmentation: Segmentation) -> None:
@@ -239,7 +241,9 @@ def _score_choices(
     def score(item: tuple[int, tuple[int, ...], Tensor, NDArray[np.uint8] | None]) -> tuple[int, FrameScores]:
         frame, group, soft, image = item
         soft = soft if refinement is None or image is None else refinement.refine(image, soft)
-        return rows[frame], first.score(group, soft, torch.from_numpy(sequence.annotation(frame)))
+        annotation = _read_annotation(sequence, frame)
+        assert annotation is not None  # the first pass scored this frame
+        return rows[frame], first.score(group, soft, *annotation)
 
     for row, scores in mapped(score, work(), torch.get_num_threads()):
         scored[row][scores.segments] = scores
@@ -247,6 +251,15 @@ def _score_choices(
         choice: tuple(known[groupings[grouping]] for known, grouping in zip(scored, by_frame, strict=True))
         for choice, by_frame in chosen.items()
     }
+
+
+def _read_annotation(sequence: BenchmarkSequence, frame: int) -> tuple[Tensor, Tensor] | None:
+    """Return the true mask of a frame and the pixels that are scored; None if no pixel is."""
+    if (annotation := sequence.annotation(frame)) is None:
+        return None
+    ignored = sequence.ignored(frame)
+    valid = np.ones_like(annotation) if ignored is None else ~ignored
+    return (torch.from_numpy(annotation & valid), torch.from_numpy(valid)) if valid.any() else None
 
 
 def _upsample(segments: Tensor, size: tuple[int, int]) -> Tensor:

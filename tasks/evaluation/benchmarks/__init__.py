@@ -9,6 +9,7 @@ from __future__ import annotations
 from collections.abc import Iterable, Mapping, Sequence
 
 from tasks.errors import ConfigError, DatasetError
+from tasks.evaluation.benchmarks._cdnet import CDNET
 from tasks.evaluation.benchmarks._check import check_annotations
 from tasks.evaluation.benchmarks._fbms59 import FBMS59
 from tasks.evaluation.benchmarks._files import missing_numbers, shortened
@@ -24,6 +25,7 @@ BENCHMARKS: dict[str, BenchmarkFamily] = {
     "davis16": DAVIS16,
     "segtrackv2": SEGTRACKV2,
     "fbms59": FBMS59,
+    "cdnet": CDNET,
     "rendered": RENDERED,
     "reviewed": REVIEWED,
     **STILLS,

@@ -28,6 +28,7 @@ def check_annotations(benchmark: Benchmark) -> tuple[str, ...]:
     empty, inverted = [], []
     for sequence in benchmark.sequences:
         _check_frames(sequence, benchmark.family.headline_protocol)
+        _check_ignored(sequence)
         size, any_foreground, borders = frame_size(sequence.footage), False, []
         for files in filter(None, sequence.annotations):
             mask = files.read()
@@ -58,6 +59,16 @@ def require_size(name: str, size: tuple[int, ...], expected: tuple[int, ...]) ->
             "annotation_mismatch",
             f"{name} is {size[1]}x{size[0]}, its frame {expected[1]}x{expected[0]}; expected equal sizes, such as both "
             "at 480p",
+        )
+
+
+def _check_ignored(sequence: BenchmarkSequence) -> None:
+    """Require at least one pixel that is scored."""
+    if all(files.ignored and files.ignored.read().all() for files in filter(None, sequence.annotations)):
+        raise FootageError(
+            "annotation_mismatch",
+            f"every pixel of sequence {sequence.name} is unknown or outside the ROI; name the other sequences to "
+            "score them",
         )
 
 

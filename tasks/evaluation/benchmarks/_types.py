@@ -24,10 +24,11 @@ MaskDecoder = Callable[[bytes, str], NDArray[np.bool_]]
 
 @dataclass(frozen=True, kw_only=True)
 class MaskFiles:
-    """The mask of one frame: one file, or one file per object."""
+    """The mask of one frame: one file, or one file per object. ``ignored`` marks pixels that are not scored."""
 
     addresses: tuple[str, ...]
     decode: MaskDecoder = decode_annotation
+    ignored: MaskFiles | None = None
 
     def read(self) -> NDArray[np.bool_]:
         """Return the union of the files' masks, bool [H, W].
@@ -57,12 +58,14 @@ class BenchmarkSequence:
     Attributes:
         annotations: The mask of each frame, or None where a frame has none.
         central_square: Crop frames and masks to their central square.
+        category: The group in which CDnet averages this video's F-measure; None in other benchmarks.
     """
 
     name: str
     footage: FootageItem
     annotations: tuple[MaskFiles | None, ...]
     central_square: bool = False
+    category: str | None = None
 
     def frames(self) -> Generator[Picture, None, None]:
         """Yield the frames in order, uint8 RGB [H, W, 3]."""
@@ -80,6 +83,11 @@ class BenchmarkSequence:
         if files is None:
             return None
         return crop_central_square(files.read()) if self.central_square else files.read()
+
+    def ignored(self, frame: int) -> NDArray[np.bool_] | None:
+        """Return the pixels [H, W] of an annotated frame that are not scored; None if the benchmark scores all."""
+        files = self.annotations[frame]
+        return files.ignored.read() if files and files.ignored else None
 
     @property
     def num_annotated(self) -> int:

@@ -14,7 +14,7 @@ def entry(benchmark: str, model: str) -> PublishedScores:
     return next(entry for entry in published_scores(benchmark) if entry.model == model)
 
 
-@pytest.mark.parametrize("benchmark", [name for name in BENCHMARKS if name not in ("rendered", "reviewed")])
+@pytest.mark.parametrize("benchmark", [name for name in BENCHMARKS if name not in ("cdnet", "rendered", "reviewed")])
 def test_every_number_says_how_it_came_about(benchmark: str) -> None:
     assert published_scores("rendered") == ()
     assert published_scores(benchmark)
