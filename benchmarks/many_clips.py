@@ -78,7 +78,14 @@ class FakeMaskWorker:
 
     def run(self, clip: StoredClip) -> WrittenMasks:
         Path(self._job.dataset.uri, "masks", clip.shards[0].path).touch()
-        return WrittenMasks(clip=clip.key, method=self._job.method, shards=clip.shards, width=854, height=480)
+        return WrittenMasks(
+            clip=clip.key,
+            method=self._job.method,
+            shards=clip.shards,
+            width=854,
+            height=480,
+            formats=(1,) * len(clip.shards),
+        )
 
 
 class SimulatedActors(pool._ActorGroup):

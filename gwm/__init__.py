@@ -186,7 +186,7 @@ def load_dataset(uri: str | Path, version: int | None = None, masks: str | None 
       beyond the clip.
     - ``mask`` is the annotation that came with the footage; ``has_mask`` says whether there is one.
     - ``objects`` holds the object ids predicted by ``gwm segment-dataset``, with 0 for the background;
-      ``has_objects`` says whether the frame has been segmented.
+      ``has_objects`` says whether the frame has been segmented. It is ``uint8``, or ``int32`` with ids above 255.
 
     A ``DataLoader`` pads frames of different sizes at the bottom and right to the largest in the batch (optical flow
     with NaN, everything else with 0); ``size`` keeps the size before padding.

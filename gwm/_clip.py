@@ -121,7 +121,8 @@ class Clip:
         place, found = self._folder / "objects", read_objects(self._folder)
         if not place.exists():  # legacy results have a single object, which is the whole foreground
             return [ClipObject(each, self.masks) for each in found]
-        return [ClipObject(each, Masks(place, self._temporary, each.id)) for each in found]
+        maps = Masks(place, self._temporary)
+        return [ClipObject(each, maps._of_object(each.id)) for each in found]
 
     @property
     def frames(self) -> Iterator[NDArray[np.uint8]]:

@@ -43,7 +43,7 @@ class Masks:
     ndim = 3
     """Always 3."""
 
-    def __init__(self, folder: str | Path, _temporary: TemporaryFolder | None = None, _id: int | None = None) -> None:
+    def __init__(self, folder: str | Path, _temporary: TemporaryFolder | None = None) -> None:
         files = [file for file in Path(folder).absolute().glob("*.png") if file.stem.isdecimal()]
         if not files:
             from tasks.errors import InputError
@@ -51,7 +51,13 @@ class Masks:
             raise InputError(f"no masks in {folder}: expected 00000.png, 00001.png, ... as gwm segment writes them")
         self._files: list[Path | bytes] = [*sorted(files, key=lambda file: int(file.stem))]
         self._temporary = _temporary
-        self._id = _id
+        self._id: int | None = None
+
+    def _of_object(self, object_id: int) -> Masks:
+        """Return the masks of one id. They share the list of files, which is long in a long recording."""
+        masks = object.__new__(Masks)
+        vars(masks).update(vars(self), _id=object_id)
+        return masks
 
     def __getstate__(self) -> dict[str, Any]:
         if self._temporary is None:

@@ -21,8 +21,8 @@ from tasks.errors import ConfigError, DatasetError
 SCHEMA_VERSION = 2
 """Part of every recipe. Increase it when the meaning of a stored column changes; ingest then rebuilds all rows."""
 
-MASKS_FORMAT = 1
-"""Format version of the rows in the masks table (``masks.py``)."""
+MASKS_FORMAT = 2
+"""Newest format of the rows in the masks table (``masks.py``). Clips without ids above 255 are written in format 1."""
 
 STEPS_PER_PIXEL = 64
 """Resolution of stored optical flow."""

@@ -132,12 +132,13 @@ class FrameReader:
         return (self._decoded(clip, frame, png) > 0).any(0)
 
     def read_objects(self, clip: int, frame: int) -> Tensor | None:
-        """Return the predicted label map, uint8 [H, W] with 0 for background, or None if the clip has no masks."""
+        """Return the predicted label map [H, W], uint8 or with ids above 255 int32; None if the clip has no masks."""
         number, stored = self._stored[clip]
         snapshot = self._snapshots[number]
         if (masks := snapshot.masks.get(stored.key)) is None:
             return None
-        return torch.from_numpy(decode_objects(self._read_from(snapshot.mask_folder, masks, frame, MASK_COLUMNS)))
+        ids = decode_objects(self._read_from(snapshot.mask_folder, masks, frame, MASK_COLUMNS))
+        return torch.from_numpy(ids if ids.dtype == np.uint8 else ids.astype(np.int32))  # torch has few uint16 kernels
 
     def read_flow(self, clip: int, frame: int, gap: int) -> Tensor:
         """Return the optical flow from a frame to the one ``gap`` later, float32 [2, H, W]."""
@@ -231,12 +232,15 @@ def _collate_padded(samples: Sequence[FrameSample], **_: Any) -> Any:
     """
     height, width = (max(sample["image"].shape[axis] for sample in samples) for axis in (-2, -1))
     gaps = dict.fromkeys(gap for sample in samples for gap in sample.get("flow", ()))
+    has_wide_ids = any(sample["objects"].dtype == torch.int32 for sample in samples if "objects" in sample)
 
     def pad(tensor: Tensor, value: float = 0) -> Tensor:
         return torch.nn.functional.pad(tensor, (0, width - tensor.shape[-1], 0, height - tensor.shape[-2]), value=value)
 
     def padded(sample: FrameSample) -> dict[str, Any]:
         result = sample | {name: pad(sample[name]) for name in ("image", "mask", "objects") if name in sample}
+        if has_wide_ids:
+            result["objects"] = result["objects"].int()
         if "flow" in sample:
             result["flow"] = {gap: pad(sample["flow"].get(gap, torch.empty(2, 0, 0)), torch.nan) for gap in gaps}
         return result
@@ -267,7 +271,8 @@ class FrameDataset(torch.utils.data.Dataset[dict[str, Any]]):
             flow: optical flow by gap, float32 [2, H, W] in pixels; NaN if the gap leads out of the clip.
             mask, has_mask: the ground-truth mask, bool [H, W], and whether there is one. If not, it is all false.
             objects, has_objects: the label map from ``gwm segment-dataset``, uint8 [H, W] with 0 for background and
-                otherwise an object id that is stable throughout the clip, and whether the clip was segmented.
+                otherwise an object id that is stable throughout the clip, and whether the clip was segmented. A frame
+                or a batch with an id above 255 is int32.
         """
         if not -len(self) <= index < len(self):
             raise IndexError(f"frame {index} of {len(self)}")

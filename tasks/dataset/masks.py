@@ -4,9 +4,11 @@ A row is one frame as segmented by one method. It joins the row of ``frames`` wi
 ``recipe_hash``, ``shot`` and ``frame_index``, and has the same size as its image. Masks are run-length encoded in
 column-major order, as in COCO::
 
-    np.repeat(row["objects"], row["run_lengths"]).reshape(row["width"], row["height"]).T
+    np.repeat(row["objects"], row["run_lengths"]).astype(np.uint16).reshape(row["width"], row["height"]).T
 
-The result is 0 for the background and otherwise an object id, which is stable throughout the clip.
+The result is 0 for the background and otherwise an object id, which is stable throughout the clip. Delta has no
+unsigned types, so the int16 column holds the bits of uint16 ids: those above 32767 need the cast. The rows of a clip
+have format 2 from its first id above 255 on, because older releases would truncate such ids to 8 bits.
 
 A clip has one set of masks per method name: newer masks replace older ones, whose files ``gwm vacuum`` deletes. Masks
 of videos that were removed from the dataset are kept, since earlier dataset versions still contain these videos.
@@ -19,14 +21,13 @@ from collections import defaultdict
 from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, replace
 from functools import partial
-from itertools import chain, islice
+from itertools import chain, groupby, islice
 from typing import Any
 
 import numpy as np
 import pyarrow as pa
 import pyarrow.parquet as pq
 from deltalake.transaction import AddAction
-from jaxtyping import UInt8
 
 from tasks.dataset._entries import (
     add_action,
@@ -44,9 +45,7 @@ from tasks.dataset.rows import read_rows
 from tasks.errors import DatasetError
 from tasks.storage import Location, hash_bytes, location, patiently
 from tasks.text import plural
-
-Objects = UInt8[np.ndarray, "h w"]
-"""A label map: 0 for the background, otherwise an object id."""
+from tasks.visualisation.pictures import MAX_8_BIT_ID, LabelMap, narrowed
 
 MASKS_SCHEMA = pa.schema(
     [
@@ -110,10 +109,11 @@ class ClipMasks:
 
 @dataclass(frozen=True, kw_only=True)
 class WrittenMasks(ClipMasks):
-    """Masks that are written but not published yet, with their size in pixels."""
+    """Masks that are written but not published yet, with their size in pixels and the format of each shard."""
 
     width: int
     height: int
+    formats: tuple[int, ...]
 
 
 def read_masks(uri: str) -> tuple[ClipMasks, ...]:
@@ -162,7 +162,7 @@ def with_masks(snapshot: DatasetSnapshot, method: str | None = None) -> DatasetS
 
 def read_objects(
     snapshot: DatasetSnapshot, clip: StoredClip, *, frames: Collection[int] | None = None
-) -> Iterator[Objects]:
+) -> Iterator[LabelMap]:
     """Yield the label map of each frame of a clip, or only of ``frames``; nothing if the clip has no masks.
 
     Raises the errors of ``rows.why_unreadable``.
@@ -171,22 +171,27 @@ def read_objects(
         yield from map(decode_objects, read_rows(snapshot.mask_folder, masks, MASK_COLUMNS, frames=frames))
 
 
-def write_masks(uri: str, clip: StoredClip, method: MaskMethod, masks: Iterable[Objects]) -> WrittenMasks:
+def write_masks(uri: str, clip: StoredClip, method: MaskMethod, masks: Iterable[LabelMap]) -> WrittenMasks:
     """Write the masks of all frames of a clip, in order. They become visible with ``publish_masks``.
 
     Raises StorageError, and DatasetError if the number of masks differs from the number of frames.
     """
-    constant = _constant_columns(clip.key, method)
-    rows = ({**constant, "frame_index": number, **encode_objects(mask)} for number, mask in enumerate(masks))
     shards: list[StoredShard] = []
-    for first in rows:
-        data, num_rows = _parquet(chain([first], islice(rows, _FRAMES_PER_FILE - 1)))
-        start = int(first["frame_index"])
-        name = f"{clip.video_id[:16]}-{clip.shot:04d}-{start:06d}-{hash_bytes(data)[:24]}.parquet"
-        place = mask_folder(uri) / name
-        patiently(partial(place.write_bytes, data))  # retried, since the file may hold an hour of work
-        shards.append(StoredShard(path=name, num_bytes=len(data), num_rows=num_rows, first_frame=start, shot=clip.shot))
-    written = WrittenMasks(clip=clip.key, method=method, shards=tuple(shards), width=clip.width, height=clip.height)
+    formats: list[int] = []
+    for row_format, rows in groupby(_rows(clip.key, method, masks), lambda row: row["format"]):
+        for first in rows:  # a shard has a single format, which its log entry states
+            data, num_rows = _parquet(chain([first], islice(rows, _FRAMES_PER_FILE - 1)))  # noqa: B031
+            start = int(first["frame_index"])
+            name = f"{clip.video_id[:16]}-{clip.shot:04d}-{start:06d}-{hash_bytes(data)[:24]}.parquet"
+            place = mask_folder(uri) / name
+            patiently(partial(place.write_bytes, data))  # retried, since the file may hold an hour of work
+            shards.append(
+                StoredShard(path=name, num_bytes=len(data), num_rows=num_rows, first_frame=start, shot=clip.shot)
+            )
+            formats.append(row_format)
+    written = WrittenMasks(
+        clip=clip.key, method=method, shards=tuple(shards), width=clip.width, height=clip.height, formats=tuple(formats)
+    )
     if written.num_frames != clip.num_frames:
         raise DatasetError(
             f"{plural(written.num_frames, 'mask')} for the {plural(clip.num_frames, 'frame')} of {clip.clip!r}"
@@ -214,7 +219,15 @@ def plan_commit(
     return new, [masks for masks in present if (masks.clip, masks.method.name) in replaced]
 
 
-def encode_objects(mask: Objects) -> dict[str, Any]:
+def _rows(clip: ClipKey, method: MaskMethod, masks: Iterable[LabelMap]) -> Iterator[dict[str, Any]]:
+    """Yield the row of each frame, in the oldest format that holds all ids so far."""
+    row_format = 1
+    for number, mask in enumerate(masks):
+        row_format = MASKS_FORMAT if mask.max() > MAX_8_BIT_ID else row_format
+        yield {**_constant_columns(clip, method, row_format), "frame_index": number, **encode_objects(mask)}
+
+
+def encode_objects(mask: LabelMap) -> dict[str, Any]:
     """Run-length encode a label map into the columns MASK_COLUMNS."""
     flat = mask.ravel(order="F")
     starts = np.concatenate([[0], np.flatnonzero(flat[1:] != flat[:-1]) + 1])
@@ -223,9 +236,9 @@ def encode_objects(mask: Objects) -> dict[str, Any]:
     return {"width": width, "height": height, "objects": flat[starts].astype(np.int16), "run_lengths": lengths}
 
 
-def decode_objects(row: Mapping[str, Any]) -> Objects:
-    """Decode the label map of a row."""
-    flat = np.repeat(np.asarray(row["objects"], np.uint8), row["run_lengths"])
+def decode_objects(row: Mapping[str, Any]) -> LabelMap:
+    """Decode the label map of a row: uint8 if its ids fit, otherwise uint16."""
+    flat = np.repeat(narrowed(np.asarray(row["objects"], np.int16).view(np.uint16)), row["run_lengths"])
     return np.ascontiguousarray(flat.reshape(row["width"], row["height"]).T)
 
 
@@ -253,15 +266,18 @@ def _commit(place: str, added: Sequence[WrittenMasks]) -> None:
         commit_shards(table, place, _add_actions(new), (shard for masks in gone for shard in masks.shards))
 
 
-def _constant_columns(clip: ClipKey, method: MaskMethod) -> dict[str, str | int]:
-    return {"format": MASKS_FORMAT, **dict(zip(_KEY, (*clip, method.name, method.version), strict=True))}
+def _constant_columns(clip: ClipKey, method: MaskMethod, row_format: int) -> dict[str, str | int]:
+    return {"format": row_format, **dict(zip(_KEY, (*clip, method.name, method.version), strict=True))}
 
 
 def _add_actions(added: Iterable[WrittenMasks]) -> list[AddAction]:
     return [
-        add_action(shard, _constant_columns(masks.clip, masks.method) | {"width": masks.width, "height": masks.height})
+        add_action(
+            shard,
+            _constant_columns(masks.clip, masks.method, row_format) | {"width": masks.width, "height": masks.height},
+        )
         for masks in added
-        for shard in masks.shards
+        for shard, row_format in zip(masks.shards, masks.formats, strict=True)
     ]
 
 

@@ -30,6 +30,7 @@ from tasks.footage import open_footage
 from tasks.segmentation.objects import read_clip_ids, read_objects
 from tasks.storage import location
 from tasks.text import decode_text, plural
+from tasks.visualisation.pictures import MAX_ID
 
 MAX_PROPOSALS = 20
 """Predicted objects per sequence; if there are more, the most confident ones are scored."""
@@ -90,7 +91,7 @@ class Davis17:
     def compare(self, name: str, result: Path) -> tuple[ObjectScore, ...]:
         """Score the objects that ``segment`` found in a sequence."""
         best = sorted(read_objects(result), key=lambda each: -(each.confidence or 0))[:MAX_PROPOSALS]
-        numbers = np.zeros(256, np.uint8)
+        numbers = np.zeros(MAX_ID + 1, np.uint8)
         numbers[[each.id for each in best]] = np.arange(1, len(best) + 1)
         annotated = np.stack([_read(files) for files in self._annotations[name]])
         return score_objects(np.stack([numbers[ids] for ids in read_clip_ids(result)]), annotated)

@@ -13,7 +13,7 @@ from pathlib import Path
 from typing import Any
 
 import numpy as np
-from jaxtyping import Bool, Float, UInt8
+from jaxtyping import Bool, Float
 
 from tasks.decoding.annotations import decode_coco_mask
 from tasks.errors import DatasetError
@@ -24,6 +24,7 @@ from tasks.footage import FootageItem, base_name, list_folder
 from tasks.segmentation.objects import read_clip_ids, read_objects
 from tasks.storage import location
 from tasks.text import plural
+from tasks.visualisation.pictures import LabelMap
 
 THRESHOLDS = tuple(np.linspace(0.5, 0.95, 10).round(2).tolist())
 _RECALLS = np.linspace(0, 1, 101)
@@ -143,20 +144,20 @@ class TrackOverlaps:
 
 
 def compare_tracks(
-    found: Iterable[UInt8[np.ndarray, "h w"]],
+    found: Iterable[LabelMap],
     annotated: Iterable[Bool[np.ndarray, "m h w"]],
     confidence: Mapping[int, float],
 ) -> TrackOverlaps:
     """Accumulate the IoU of all pairs of tracks frame by frame; ``confidence`` maps predicted ids to scores."""
-    ids = np.array(list(confidence), np.uint8)[:, None]
+    ids = np.array(list(confidence), int)
     common: Any = 0
     either: Any = 0
     for frame, truth in zip(found, annotated, strict=True):
-        masks = (frame.ravel() == ids).astype(np.float32)
-        objects = truth.reshape(len(truth), frame.size).astype(np.float32)
-        shared = masks @ objects.T
+        areas = np.bincount(frame.ravel(), minlength=ids.max(initial=0) + 1)
+        by_object = [np.bincount(frame[mask], minlength=len(areas))[ids] for mask in truth]
+        shared = np.reshape(by_object, (len(truth), len(ids))).T
         common = common + shared
-        either = either + masks.sum(1)[:, None] + objects.sum(1) - shared
+        either = either + areas[ids, None] + truth.sum((1, 2)) - shared
     return TrackOverlaps(confidence=np.array(list(confidence.values())), overlaps=common / np.maximum(either, 1))
 
 

@@ -12,10 +12,10 @@ from pathlib import Path
 
 import cv2
 import numpy as np
-from jaxtyping import UInt8
 
 from tasks.errors import NewerReleaseError
 from tasks.release import stamped, unstamped
+from tasks.visualisation.pictures import LabelMap, object_extents
 
 _FRAMES_FILE = ".frames.jsonl"
 """One line per frame: its timestamp, then the id and statistics of each object."""
@@ -40,27 +40,25 @@ class Seen:
     at_border: bool
 
 
-def small(ids: UInt8[np.ndarray, "H W"]) -> UInt8[np.ndarray, "h w"]:
+def small(ids: LabelMap) -> LabelMap:
     """Downsample an id map by striding."""
     step = -(-max(ids.shape) // _SIDE)
     return np.ascontiguousarray(ids[step // 2 :: step, step // 2 :: step])
 
 
-def measure(ids: UInt8[np.ndarray, "h w"], before: UInt8[np.ndarray, "h w"] | None) -> dict[int, Seen]:
+def measure(ids: LabelMap, before: LabelMap | None) -> dict[int, Seen]:
     """Measure every object in a downsampled id map; ``before`` is the previous frame's map."""
-    area = np.bincount(ids.ravel(), minlength=256)
-    area_before = np.zeros(256, int) if before is None else np.bincount(before.ravel(), minlength=256)
-    common = np.zeros(256, int) if before is None else np.bincount(ids[ids == before], minlength=256)
+    before = np.zeros_like(ids) if before is None else before
     seen = {}
-    for number in (np.flatnonzero(area[1:]) + 1).tolist():
-        mask = (ids == number).view(np.uint8)
-        _, _, pieces, _ = cv2.connectedComponentsWithStats(mask)
-        border = mask[0].any() or mask[-1].any() or mask[:, 0].any() or mask[:, -1].any()
+    for number, extent in object_extents(ids).items():
+        mask, previous = ids[extent.box()] == number, before == number
+        common = np.count_nonzero(mask & previous[extent.box()])
+        _, _, pieces, _ = cv2.connectedComponentsWithStats(mask.view(np.uint8))
         seen[number] = Seen(
-            share=_rounded(area[number] / ids.size),
-            overlap=_rounded(common[number] / (area[number] + area_before[number] - common[number])),
-            whole=_rounded(pieces[1:, cv2.CC_STAT_AREA].max() / area[number]),
-            at_border=bool(border),
+            share=_rounded(extent.area / ids.size),
+            overlap=_rounded(common / (extent.area + np.count_nonzero(previous) - common)),
+            whole=_rounded(pieces[1:, cv2.CC_STAT_AREA].max() / extent.area),
+            at_border=0 in (extent.top, extent.left, ids.shape[0] - extent.bottom, ids.shape[1] - extent.right),
         )
     return seen
 
@@ -74,7 +72,7 @@ class FrameMeasures:
 
     def __init__(self, folder: Path) -> None:
         self._path = folder / _FRAMES_FILE
-        self._before: UInt8[np.ndarray, "h w"] | None = None
+        self._before: LabelMap | None = None
 
     def __enter__(self) -> FrameMeasures:
         self._file = self._path.open("w", encoding="utf-8")
@@ -84,7 +82,7 @@ class FrameMeasures:
     def __exit__(self, *error: object) -> None:
         self._file.close()
 
-    def add(self, seconds: float, ids: UInt8[np.ndarray, "H W"]) -> None:
+    def add(self, seconds: float, ids: LabelMap) -> None:
         """Measure the next frame, whose timestamp is ``seconds``."""
         reduced = small(ids)
         seen = measure(reduced, self._before)

@@ -1,6 +1,7 @@
 """Per-object statistics of a clip, and readers for the files that store its objects.
 
-``<clip>/objects/NNNNN.png`` is a label map with the DAVIS palette: 0 for the background, otherwise the object's id.
+``<clip>/objects/NNNNN.png`` is a label map: 0 for the background, otherwise the object's id. It is an indexed PNG with
+the DAVIS palette, or 16-bit grey if the frame has an id above 255.
 ``<clip>/result.json`` lists one ``FoundObject`` per object under ``"objects"``.
 """
 
@@ -12,14 +13,15 @@ from dataclasses import dataclass, fields
 from pathlib import Path
 
 import numpy as np
-from jaxtyping import Float, UInt8
 from PIL import Image
 
-from tasks.visualisation.pictures import OBJECT_PALETTE
+from tasks.release import refuse_newer
+from tasks.visualisation.pictures import Extent, LabelMap, object_extents, palette_colour
 
 OBJECT_FOLDER = "objects"
 
-_NUM_IDS = 256
+WIDE_IDS_FORMAT = 2
+"""Format of a result with ids above 255, whose label maps older releases would misread. All others have format 1."""
 
 
 @dataclass(frozen=True, kw_only=True)
@@ -45,46 +47,42 @@ class FoundObject:
     @property
     def colour(self) -> tuple[int, int, int]:
         """Red, green and blue in DAVIS's palette."""
-        red, green, blue = OBJECT_PALETTE[self.id].tolist()
-        return red, green, blue
+        return palette_colour(self.id)
 
 
 class ObjectTally:
     """Accumulates the frame range and area of each object."""
 
     def __init__(self) -> None:
-        self._first, self._last = np.zeros(_NUM_IDS, int), np.zeros(_NUM_IDS, int)
-        self._frames, self._share = np.zeros(_NUM_IDS, int), np.zeros(_NUM_IDS)
+        self._seen: dict[int, tuple[int, int, int, float]] = {}  # first and last frame, frame count, sum of areas
 
-    def add(self, frame: int, ids: UInt8[np.ndarray, "h w"]) -> Float[np.ndarray, " n"]:
-        """Add the next frame, and return the fraction of it that each id covers."""
-        share = np.bincount(ids.ravel(), minlength=_NUM_IDS) / ids.size
-        seen = share > 0
-        self._first[seen & (self._frames == 0)] = frame
-        self._last[seen] = frame
-        self._frames += seen
-        self._share += share
-        return share
+    def add(self, frame: int, ids: LabelMap) -> dict[int, Extent]:
+        """Add the next frame, and return the extent of each object in it."""
+        extents = object_extents(ids)
+        for number, extent in extents.items():
+            first, _, count, total = self._seen.get(number, (frame, frame, 0, 0.0))
+            self._seen[number] = first, frame, count + 1, total + extent.area / ids.size
+        return extents
 
     def objects(self, confidence: Mapping[int, float]) -> tuple[FoundObject, ...]:
         """Return the objects seen so far, sorted by id."""
         return tuple(
             FoundObject(
                 id=number,
-                first_frame=int(self._first[number]),
-                last_frame=int(self._last[number]),
-                num_frames=int(self._frames[number]),
-                mean_share=float(self._share[number] / self._frames[number]),
+                first_frame=first,
+                last_frame=last,
+                num_frames=count,
+                mean_share=total / count,
                 confidence=confidence.get(number),
             )
-            for number in np.flatnonzero(self._frames).tolist()
-            if number
+            for number, (first, last, count, total) in sorted(self._seen.items())
         )
 
 
 def read_objects(result: Path) -> tuple[FoundObject, ...]:
     """Return the objects of a result folder. In results of early releases, the whole foreground is one object."""
     record = json.loads((result / "result.json").read_bytes())
+    refuse_newer(record.get("format", 1), WIDE_IDS_FORMAT, str(result), record.get("release"))
     if "objects" in record:
         known = {each.name for each in fields(FoundObject)}
         return tuple(
@@ -96,14 +94,14 @@ def read_objects(result: Path) -> tuple[FoundObject, ...]:
     return tally.objects({})
 
 
-def read_clip_ids(result: Path) -> Iterator[UInt8[np.ndarray, "H W"]]:
+def read_clip_ids(result: Path) -> Iterator[LabelMap]:
     """Yield the label map of each frame of a result folder."""
     folder = place if (place := result / OBJECT_FOLDER).exists() else result / "masks"
     return map(read_ids, sorted(folder.iterdir(), key=lambda path: int(path.stem)))
 
 
-def read_ids(path: Path) -> UInt8[np.ndarray, "H W"]:
+def read_ids(path: Path) -> LabelMap:
     """Read a label map. A binary mask gives id 1 for the foreground."""
     with Image.open(path) as image:
         ids = np.asarray(image)
-        return ids if image.mode == "P" else (ids > 0).astype(np.uint8)
+        return ids if image.mode in ("P", "I;16") else (ids > 0).astype(np.uint8)

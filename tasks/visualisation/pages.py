@@ -8,10 +8,10 @@ from __future__ import annotations
 
 import base64
 import math
-from collections.abc import Mapping, Sequence
+from collections.abc import Callable, Mapping, Sequence
 from functools import lru_cache
 from pathlib import Path
-from statistics import median
+from statistics import fmean, median
 from typing import Any
 
 import jinja2
@@ -56,13 +56,15 @@ def percent(value: float | None) -> str:
     return "–" if value is None or math.isnan(value) else f"{100 * value:.1f}"
 
 
-def curve(values: Sequence[float], *, label: str, marks: Sequence[int] = ()) -> Markup:
-    """Plot values in 0..1 against their index as an SVG line, with dots at the indices ``marks``."""
+def curve(
+    values: Sequence[float], *, label: str, marks: Sequence[int] = (), pool: Callable[[Sequence[float]], float] = fmean
+) -> Markup:
+    """Plot values in 0..1 against their index as an SVG line, with dots at the indices ``marks``.
+
+    In a long series, ``pool`` reduces neighbouring values to one point.
+    """
     step = max(1, -(-len(values) // _MAX_POINTS))
-    shown = [
-        (index, sum(values[index : index + step]) / len(values[index : index + step]))
-        for index in range(0, len(values), step)
-    ]
+    shown = [(index, pool(values[index : index + step])) for index in range(0, len(values), step)]
     points = [(_x_of(index, len(values)), _y_of(value)) for index, value in shown]
     line = " ".join(f"{x:.1f},{y:.1f}" for x, y in points)
     dots = "".join(

@@ -6,7 +6,7 @@ Training, reports and overlay videos share them, so a mask looks the same everyw
 from __future__ import annotations
 
 from collections.abc import Sequence
-from typing import Any
+from typing import Any, NamedTuple
 
 import cv2
 import numpy as np
@@ -16,6 +16,11 @@ from tasks.errors import InputError
 
 Picture = NDArray[np.uint8]
 """RGB, shape [H, W, 3]."""
+
+LabelMap = NDArray[np.uint8 | np.uint16]
+"""The object id of each pixel, shape [H, W]; 0 is the background."""
+
+MAX_8_BIT_ID, MAX_ID = 255, 65_535
 
 FOREGROUND_COLOUR = (255, 72, 58)
 """Coral red: rare in natural backgrounds, and distinct from green, blue and grey."""
@@ -44,41 +49,82 @@ OBJECT_PALETTE = _object_palette()
 """Colour [256, 3] of each object by its id; 0 is the background."""
 
 
+def palette_colour(number: int) -> tuple[int, int, int]:
+    """Return an object's colour in the DAVIS palette, which repeats after 255 objects."""
+    red, green, blue = OBJECT_PALETTE[(number - 1) % MAX_8_BIT_ID + 1].tolist()
+    return red, green, blue
+
+
 def object_colour(number: int) -> tuple[int, int, int]:
     """Return an object's overlay colour: its palette colour, lightened to stand out from the footage."""
     if number == 1:
         return FOREGROUND_COLOUR
-    red, green, blue = np.rint(255 * (0.25 + 0.75 * np.sqrt(OBJECT_PALETTE[number] / 255))).astype(int).tolist()
+    red, green, blue = (round(255 * (0.25 + 0.75 * (level / 255) ** 0.5)) for level in palette_colour(number))
     return red, green, blue
 
 
-def ids_in(ids: NDArray[np.uint8]) -> list[int]:
+def narrowed(ids: NDArray[np.integer[Any]]) -> LabelMap:
+    """Return a label map as uint8 if its ids fit, otherwise as uint16."""
+    return ids.astype(np.uint8 if ids.max() <= MAX_8_BIT_ID else np.uint16, copy=False)
+
+
+class Extent(NamedTuple):
+    """The area and the bounding box of an object, in pixels. ``bottom`` and ``right`` are exclusive."""
+
+    area: int
+    top: int
+    left: int
+    bottom: int
+    right: int
+
+    def box(self, margin: int = 0) -> tuple[slice, slice]:
+        """Return the row and column slices of the bounding box, enlarged by ``margin`` on every side."""
+        rows = slice(max(0, self.top - margin), self.bottom + margin)
+        return rows, slice(max(0, self.left - margin), self.right + margin)
+
+
+def object_extents(ids: LabelMap) -> dict[int, Extent]:
+    """Measure all objects of a label map, sorted by id, from its horizontal runs: one pass serves any number."""
+    padded = np.pad(ids, ((0, 0), (1, 1)))  # so that every run of an object ends within its row
+    rows, columns = np.divmod(np.flatnonzero(padded[:, 1:] != padded[:, :-1]), ids.shape[1] + 1)
+    values, extents = padded[rows, columns + 1], {}
+    for number in np.unique(values[values > 0]).tolist():
+        runs = np.flatnonzero(values == number)
+        starts, ends = columns[runs], columns[runs + 1]
+        measures = (ends - starts).sum(), rows[runs[0]], starts.min(), rows[runs[-1]] + 1, ends.max()
+        extents[number] = Extent(*map(int, measures))
+    return extents
+
+
+def ids_in(ids: LabelMap) -> list[int]:
     """Return the sorted object ids that occur in a label map."""
-    counts = cv2.calcHist([ids], [0], None, [256], [0, 256])  # np.unique takes twenty times as long
-    present: list[int] = np.flatnonzero(counts[1:]).tolist()
-    return [place + 1 for place in present]
+    return list(object_extents(ids))
 
 
-def objects_overlay(frame: Picture, ids: NDArray[np.uint8], *, numbered: bool) -> Picture:
+def objects_overlay(frame: Picture, ids: LabelMap, *, numbered: bool) -> Picture:
     """Draw each object of the label map ``ids`` [H, W] in its own colour, and with its id if ``numbered``."""
-    picture, masks = frame.copy(), {number: ids == number for number in ids_in(ids)}
-    for number, mask in masks.items():
-        _mark(picture, mask.view(np.uint8), object_colour(number), _OPACITY)
-    for number, mask in masks.items() if numbered else ():
-        _write_number(picture, mask.view(np.uint8), number)
+    picture, extents, outline = frame.copy(), object_extents(ids), _outline_width(frame)
+    for number, extent in extents.items():
+        box = extent.box(outline)
+        _mark(picture[box], (ids[box] == number).view(np.uint8), object_colour(number), _OPACITY, outline)
+    for number, extent in extents.items() if numbered else ():
+        _write_number(picture, (ids[extent.box()] == number).view(np.uint8), extent, number)
     return picture
 
 
-def _write_number(picture: Picture, mask: NDArray[np.uint8], number: int) -> None:
-    """Draw an id at the point of the mask that is farthest from its boundary."""
-    height = max(8, round(_LABEL_HEIGHT * min(mask.shape)))
-    left, top, width, rows = cv2.boundingRect(mask)
-    inside = np.pad(mask[top : top + rows, left : left + width], 1)  # the frame border counts as a boundary
+def _outline_width(frame: Picture) -> int:
+    return max(1, round(min(frame.shape[:2]) / 240))
+
+
+def _write_number(picture: Picture, mask: NDArray[np.uint8], extent: Extent, number: int) -> None:
+    """Draw an id at the point of the mask, cropped to ``extent``, that is farthest from its boundary."""
+    height = max(8, round(_LABEL_HEIGHT * min(picture.shape[:2])))
+    inside = np.pad(mask, 1)  # the frame border counts as a boundary
     column, row = cv2.minMaxLoc(cv2.distanceTransform(inside, cv2.DIST_L2, cv2.DIST_MASK_3))[3]
     font, thickness = cv2.FONT_HERSHEY_SIMPLEX, max(1, height // 10)
     scale = cv2.getFontScaleFromHeight(font, height, thickness)
     (width, _), _ = cv2.getTextSize(str(number), font, scale, thickness)
-    place = (left + column - width // 2, top + row + height // 2)
+    place = (extent.left + column - width // 2, extent.top + row + height // 2)
     for colour, stroke in (((0, 0, 0), 3 * thickness), ((255, 255, 255), thickness)):
         cv2.putText(picture, str(number), place, font, scale, colour, stroke, cv2.LINE_AA)
 
@@ -94,16 +140,17 @@ def overlay(
             " resize the mask to the frame first"
         )
     picture = frame.copy()
-    _mark(picture, np.ascontiguousarray(mask != 0).view(np.uint8), colour, opacity)
+    _mark(picture, np.ascontiguousarray(mask != 0).view(np.uint8), colour, opacity, _outline_width(frame))
     return picture
 
 
-def _mark(picture: Picture, mask: NDArray[np.uint8], colour: tuple[int, int, int], opacity: float) -> None:
-    """Draw a mask of 0 and 1 into the picture."""
+def _mark(
+    picture: Picture, mask: NDArray[np.uint8], colour: tuple[int, int, int], opacity: float, outline: int
+) -> None:
+    """Draw a mask of 0 and 1 into the picture, with an outline of ``outline`` pixels."""
     left, top, width, height = cv2.boundingRect(mask)
     if not width:
         return
-    outline = max(1, round(min(mask.shape) / 240))
     # Draw only inside the bounding box: frames may be large and are mostly background.
     around = np.s_[max(0, top - outline) : top + height + outline, max(0, left - outline) : left + width + outline]
     inside, before = np.ascontiguousarray(mask[around]), np.ascontiguousarray(picture[around])

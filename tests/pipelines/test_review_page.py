@@ -17,6 +17,7 @@ import gwm
 from pipelines.review import ReviewPage, review_page
 from tasks.visualisation.video import VideoWriter
 from tests.browser import chromium, until
+from tests.tasks.support import crowd
 from tests.tasks.support.moving_square import overlap
 from tests.tasks.support.two_squares import BLUE_SIDE, HEIGHT, WIDTH, blue_square, pictures, segmented, write_video
 
@@ -277,3 +278,24 @@ def test_the_browser_and_the_masks_mean_the_same_frame(page: Page, tmp_path: Pat
             assert all(  # the video plays on while its picture is read
                 frame <= number <= later for (frame, number), (later, _) in pairwise([*played[1:], (39, 39)])
             ), kind
+
+
+def test_a_thousand_objects_are_shown_corrected_and_saved(page: Page, tmp_path: Path) -> None:
+    result = crowd.write_result(tmp_path)
+    left, top = crowd.corner(777)
+    with served(page, result.parent) as shown:
+        show(page, shown.address)
+        assert page.locator("#tracks .chip").count() == crowd.PER_FRAME
+        page.get_by_placeholder("Go to object").fill("777")
+        page.keyboard.press("Enter")
+        until(page, "document.querySelector('#masks').dataset.frame === '31'")
+        assert page.inner_text(".selected .chip") == "777"
+        pixel = f"document.querySelector('#masks').getContext('2d').getImageData({left + 8}, {top + 8}, 1, 1).data[3]"
+        until(page, f"{pixel} === 135")  # the opacity of the selected object
+        page.get_by_text("Split at this frame").click()
+        until(page, "[...document.querySelectorAll('.chip')].some((chip) => chip.textContent === '1001')")
+        save(page)
+    objects = {each.id: each for each in gwm.Clip(source="", folder=result).objects}
+    assert objects.keys() == set(range(1, 1002)) - {777}
+    assert (objects[1001].frames, objects[1001].box(31)) == ([31, 32], (left, top, 16, 16))
+    assert '"format": 4' in (result / "corrections.json").read_text()

@@ -32,6 +32,7 @@ const player = new Player(byId("video"), onFrame, playFallback);
 const tracks = new Tracks(byId("tracks"), {
   select: (id) => act(() => select(id)),
   seek: (frame) => act(() => seek(frame)),
+  find: (id) => act(() => find(id)),
   hide: (id) => act(() => view.hidden.delete(id) || view.hidden.add(id)),
   name: (object, name) => act(() => correct({ do: "name", object, name })),
   merge: (object) => act(() => { view.merging = object; }),
@@ -79,7 +80,7 @@ function render() {
   byId("save").classList.toggle("main", !state.saved);
   const objects = state.objects.map((each) => ({ ...each, colour: rotateHue(each.colour, view.rotation) }));
   masks.setColours(objects, view.hidden, view.selected);
-  tracks.update({ ...state, objects }, view, player.times.length);
+  tracks.update({ ...state, objects }, view, player.times.length, player.frame);
   renderFrame();
   renderUrl();
 }
@@ -219,6 +220,13 @@ const hasObject = (id) => view.state.objects.some((each) => each.id === id);
 function seek(frame) {
   player.video.pause();
   player.seek(frame);
+}
+
+async function find(id) {
+  const found = view.state.objects.find((each) => each.id === id);
+  if (!found) throw new Error(`This clip has no object ${id}`);
+  if (found.spans.length) seek(found.spans[0][0]);
+  if (view.selected !== id) await select(id);
 }
 
 async function click(x, y) {

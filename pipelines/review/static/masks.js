@@ -2,7 +2,7 @@
 
 import { getBytes } from "./server.js";
 
-export const PENDING = 255; // the id under which a new object is drawn until the server has assigned one
+export const PENDING = 1 << 16; // above all ids: a new object is drawn under it until the server has assigned one
 const MAX_CACHED_FRAMES = 1500;
 const HALO = 0xb0000000; // a dark line outside the coloured outline keeps it visible on any background (ABGR)
 
@@ -15,11 +15,11 @@ export class Masks {
     const [w, h] = [Math.ceil(width / step), Math.ceil(height / step)];
     Object.assign(this.canvas, { width: w, height: h });
     Object.assign(this, { path, w, h, step, count: times.length, cache: new Map(), loading: new Set(), stale: new Set() });
-    this.ids = new Uint8Array(w * h); // the id map on the canvas
+    this.ids = new Uint32Array(w * h); // the id map on the canvas
     this.image = new ImageData(w, h);
     this.pixels = new Uint32Array(this.image.data.buffer);
-    this.fill = new Uint32Array(256); // colour by id
-    this.outline = new Uint32Array(256);
+    this.fill = new Uint32Array(PENDING + 1); // colour by id
+    this.outline = new Uint32Array(PENDING + 1);
     this.rows = [0, h]; // the range of rows that has anything drawn in it
     this.clear();
   }
@@ -67,10 +67,11 @@ export class Masks {
   store(frames, bytes) {
     let offset = 0;
     for (const frame of frames) {
-      const [length] = new Uint32Array(bytes, offset, 1);
+      const [header] = new Uint32Array(bytes, offset, 1);
+      const [length, IdArray] = [header & 0x7fffffff, header >>> 31 ? Uint16Array : Uint8Array];
       const starts = new Uint32Array(bytes, offset + 4, length);
-      const ids = new Uint8Array(bytes, offset + 4 + 4 * length, length);
-      offset += 4 + 4 * length + 4 * Math.ceil(length / 4);
+      const ids = new IdArray(bytes, offset + 4 + 4 * length, length);
+      offset += 4 + 4 * length + 4 * Math.ceil(ids.byteLength / 4);
       this.cache.delete(frame); // a Map keeps insertion order, so this makes it the newest entry
       this.cache.set(frame, { starts, ids });
     }

@@ -1,6 +1,11 @@
 // The timeline: one row of warnings and edited frames, then a row per object with its colour, name and visible frames.
+// A clip with many objects lists only those around the playhead.
 
 import { countWarnings, NEW, percent } from "./texts.js";
+
+const MAX_LISTED = 20; // up to this number of objects, all have a row
+const MIN_NEARBY = 4; // if fewer objects are present at the playhead, the nearest in time are added
+const MAX_WARNING_MARKERS = 200; // the most severe; "Next warning" visits all
 
 const element = (tag, properties = {}, ...children) => {
   const created = Object.assign(document.createElement(tag), properties);
@@ -12,6 +17,14 @@ const button = (text, title, onclick) => element("button", { textContent: text, 
 
 const css = ([red, green, blue]) => `rgb(${red} ${green} ${blue})`;
 
+// The number of frames between `frame` and an object's lifetime.
+const distance = ({ spans }, frame) => (spans.length ? Math.max(0, spans[0][0] - frame, frame - spans.at(-1)[1]) : 0);
+
+function nearby(objects, frame, selected) {
+  const limit = Uint32Array.from(objects, (each) => distance(each, frame)).sort()[MIN_NEARBY - 1];
+  return objects.filter((each) => each.id === selected || distance(each, frame) <= limit);
+}
+
 export class Tracks {
   // `on` has a callback for each user action.
   constructor(container, on) {
@@ -20,16 +33,41 @@ export class Tracks {
     container.addEventListener("pointerdown", (event) => this.scrub(event));
   }
 
-  // Rebuild the rows if anything in them has changed, unless the user is typing a name.
-  update(state, { hidden, selected }, count) {
-    const key = JSON.stringify([state.objects, state.doubts, state.touched, state.confirmed, state.measured, [...hidden], selected, count]);
+  update(state, { hidden, selected }, count, frame) {
+    const isNewSelection = selected !== this.selected;
+    Object.assign(this, { state, hidden, selected, count });
+    this.movePlayhead(frame);
+    if (isNewSelection) this.container.querySelector(".selected")?.scrollIntoView({ block: "nearest" });
+  }
+
+  // Rebuild the rows if anything in them has changed, unless the user is typing.
+  renderRows(frame) {
+    const { state, hidden, selected, count } = this;
+    const isLong = state.objects.length > MAX_LISTED;
+    const objects = isLong ? nearby(state.objects, frame, selected) : state.objects;
+    const warnings = state.doubts.slice(0, MAX_WARNING_MARKERS);
+    const totals = [state.objects.length, state.doubts.length, count];
+    const key = JSON.stringify([objects, warnings, state.touched, state.confirmed, state.measured, [...hidden], selected, totals]);
     if (key === this.rendered || document.activeElement?.matches("#tracks input")) return;
-    Object.assign(this, { rendered: key, count });
-    const rows = state.objects.map((each) => this.objectRow(each, hidden.has(each.id), selected === each.id));
+    this.rendered = key;
+    const rows = objects.map((each) => this.objectRow(each, hidden.has(each.id), selected === each.id));
     const newObject = element("div", { className: `row${selected === NEW ? " selected" : ""}` },
       element("div", { className: "label" }, button("+ New object", "The next click or stroke creates a new object (0)", () => this.on.select(NEW))),
       element("div", { className: "track" }));
-    this.container.replaceChildren(this.markerRow(state), ...rows, newObject, this.playhead);
+    const search = isLong ? [this.searchRow(objects.length, state.objects.length)] : [];
+    this.container.classList.toggle("long", isLong);
+    this.container.replaceChildren(this.markerRow(state), ...search, ...rows, newObject, this.playhead);
+  }
+
+  searchRow(listed, total) {
+    const input = element("input", { type: "number", min: 1, placeholder: "Go to object…", ariaLabel: "Go to the object with this id" });
+    input.addEventListener("keydown", (event) => {
+      if (event.key !== "Enter" || !input.value) return;
+      input.blur();
+      this.on.find(Number(input.value));
+    });
+    return element("div", { className: "row" }, element("div", { className: "label" }, input),
+      element("div", { className: "soft small", textContent: `${listed} of ${total} objects: those at or near this frame` }));
   }
 
   markerRow({ doubts: warnings, touched, confirmed, measured }) {
@@ -42,7 +80,7 @@ export class Tracks {
     };
     touched.forEach((frame) => mark(frame, "edited", "edited"));
     confirmed.forEach((frame) => mark(frame, "locked", "locked"));
-    warnings.forEach((each) => mark(each.frame, "warning", `object ${each.object} ${each.why}`));
+    warnings.slice(0, MAX_WARNING_MARKERS).forEach((each) => mark(each.frame, "warning", `object ${each.object} ${each.why}`));
     return element("div", { className: "row top" }, element("div", { className: "label soft", textContent: summary }), bar);
   }
 
@@ -73,7 +111,10 @@ export class Tracks {
 
   position(frames) { return `${(100 * frames) / this.count}%`; }
 
-  movePlayhead(frame) { this.playhead.style.setProperty("--at", (frame + 0.5) / this.count); }
+  movePlayhead(frame) {
+    this.playhead.style.setProperty("--at", (frame + 0.5) / this.count);
+    if (this.state) this.renderRows(frame);
+  }
 
   scrub(event) {
     const bar = event.target.closest(".track");

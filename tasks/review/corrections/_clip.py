@@ -68,7 +68,10 @@ class ClipReview:
         self._lock = threading.RLock()
         self.is_reviewed = "review" in record  # saved at least once, with or without corrections
         self._saved_ids = tuple(record.get("review", {}).get("corrections", ()))
-        self._predicted_objects = [each.id for each in read_objects(folder)]
+        self._lifetimes = {each.id: (each.first_frame, each.last_frame) for each in read_objects(folder)}
+        self._predicted_objects = list(self._lifetimes)
+        if (folder / _PREDICTED_FOLDER).exists():  # result.json describes the corrected objects, not the predicted ones
+            self._lifetimes = {}
         self.corrections: tuple[Correction, ...] = ()
         self._effects: dict[str, Effect] = {}
         self._undone: list[tuple[Correction, Effect | None]] = []
@@ -259,7 +262,13 @@ class ClipReview:
     def _span(self, correction: Correction, effect: Effect | None) -> Span:
         if effect is not None:
             return min(effect.regions), max(effect.regions)
-        return _NO_FRAMES if isinstance(correction, Name | Confirm) else (0, self.num_frames - 1)
+        if isinstance(correction, Name | Confirm):
+            return _NO_FRAMES
+        extended = {
+            each.object if isinstance(each, PixelEdit) else getattr(each, "into", 0) for each in self.corrections
+        }
+        whole_clip = (0, self.num_frames - 1)
+        return whole_clip if correction.object in extended else self._lifetimes.get(correction.object, whole_clip)
 
     def _effect_file(self, correction: Correction) -> Path:
         return self.folder / CORRECTIONS_FOLDER / f"{correction.id}.npz"

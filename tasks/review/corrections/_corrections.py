@@ -18,9 +18,10 @@ from pydantic import BaseModel, ConfigDict, Field, TypeAdapter, ValidationError
 from tasks.errors import InputError
 from tasks.release import stamped, unstamped
 from tasks.review.pixels import Effect, Ids, Mask, Pixel, Region, component_at
+from tasks.visualisation.pictures import MAX_8_BIT_ID, MAX_ID
 
-ObjectId = Annotated[int, Field(ge=1, le=255)]
-ObjectOrBackground = Annotated[int, Field(ge=0, le=255)]
+ObjectId = Annotated[int, Field(ge=1, le=MAX_ID)]
+ObjectOrBackground = Annotated[int, Field(ge=0, le=MAX_ID)]
 Frame = Annotated[int, Field(ge=0)]
 Coordinate = Annotated[int, Field(ge=0, lt=1 << 16)]
 
@@ -111,7 +112,7 @@ class Confirm(_Correction):
 PixelEdit = Click | Prompt | Stroke
 Correction = Annotated[Click | Prompt | Stroke | Name | Join | Split | Delete | Confirm, Field(discriminator="do")]
 
-_NEWEST_FORMAT = 3  # 2 added prompts, 3 added ``Prompt.merges``
+_NEWEST_FORMAT = 4  # 2 added prompts, 3 added ``Prompt.merges``, 4 added ids above 255
 _CORRECTIONS = TypeAdapter(tuple[Correction, ...])
 _CORRECTION: TypeAdapter[Correction] = TypeAdapter(Correction)
 
@@ -135,6 +136,7 @@ def corrections_json(corrections: Sequence[Correction], segmentation: str) -> by
     The file uses the oldest format that can hold the corrections, so that older releases open it where they can.
     """
     version = max((3 if each.merges else 2 for each in corrections if isinstance(each, Prompt)), default=1)
+    version = 4 if _highest_id(corrections) > MAX_8_BIT_ID else version
     records = (each.model_dump(mode="json", exclude={"merges"} if version < 3 else None) for each in corrections)
     lines = ",\n".join(json.dumps(each, ensure_ascii=False) for each in records)
     header = json.dumps(stamped({"segmentation": segmentation}, version))
@@ -170,7 +172,7 @@ def apply_corrections(
     """
     if not corrections:
         return predicted
-    ids, user_set, is_locked = predicted.copy(), np.zeros(predicted.shape, bool), False
+    ids, user_set, is_locked = predicted.astype(np.uint16), np.zeros(predicted.shape, bool), False
     for each in corrections:
         match each:
             case Click() | Prompt() | Stroke():
@@ -252,9 +254,12 @@ def edited_frames(corrections: Sequence[Correction]) -> dict[str, list[int]]:
     return {"touched_frames": sorted(touched), "confirmed_frames": sorted(locked)}
 
 
+def _highest_id(corrections: Sequence[Correction]) -> int:
+    return max((getattr(each, key, 0) for each in corrections for key in ("object", "into")), default=0)
+
+
 def unused_id(used: Sequence[int], corrections: Sequence[Correction]) -> int:
-    """Return an object id that was never used; raises InputError after 255."""
-    mentioned = [value for each in corrections for key in ("object", "into") if (value := getattr(each, key, 0))]
-    if (highest := max((*used, *mentioned), default=0)) == 255:
-        raise InputError("an id map holds at most 255 objects: merge or delete some")
+    """Return an object id that was never used; raises InputError after ``MAX_ID``."""
+    if (highest := max((*used, _highest_id(corrections)))) == MAX_ID:
+        raise InputError(f"an id map holds at most {MAX_ID} objects: merge or delete some")
     return highest + 1

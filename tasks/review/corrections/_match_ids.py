@@ -16,13 +16,15 @@ def match_objects(id_maps: Iterable[tuple[Ids, Ids]]) -> dict[int, int]:
     """Map old ids to new ones by Hungarian matching, given pairs of an old and a new id map of the same frame."""
     from scipy.optimize import linear_sum_assignment  # the import costs 40 MB, and few reviews need it
 
-    intersection = np.zeros((256, 256))
-    for old, new in id_maps:
-        np.add.at(intersection, (old.ravel(), new.ravel()), 1)
+    pixels = [np.stack([old.ravel(), new.ravel()]) for old, new in id_maps]
+    both = np.concatenate([np.zeros((2, 1), np.uint16), *pixels], axis=1)  # the background is always the first id
+    (old_ids, rows), (new_ids, columns) = (np.unique(each, return_inverse=True) for each in both)
+    intersection = np.zeros((len(old_ids), len(new_ids)))
+    np.add.at(intersection, (rows, columns), 1)
     smaller_area = np.minimum.outer(intersection.sum(1), intersection.sum(0))
-    overlap = (intersection / np.maximum(smaller_area, 1))[1:, 1:]
+    overlap = (intersection / smaller_area)[1:, 1:]
     pairs = zip(*linear_sum_assignment(overlap, maximize=True), strict=True)
-    return {int(old) + 1: int(new) + 1 for old, new in pairs if overlap[old, new] >= _MIN_OVERLAP}
+    return {int(old_ids[old + 1]): int(new_ids[new + 1]) for old, new in pairs if overlap[old, new] >= _MIN_OVERLAP}
 
 
 def remap_ids(

@@ -10,9 +10,10 @@ from dataclasses import dataclass
 
 import cv2
 import numpy as np
-from jaxtyping import Bool, UInt8
+from jaxtyping import Bool
 
 from tasks.errors import InputError
+from tasks.visualisation.pictures import LabelMap
 
 
 @dataclass(frozen=True, kw_only=True)
@@ -64,7 +65,7 @@ class Effect:
     """
 
     regions: Mapping[int, Region]
-    predicted_ids: UInt8[np.ndarray, "h w"]
+    predicted_ids: LabelMap
     is_propagated: bool = False
     keyframes: tuple[int, ...] = ()
 

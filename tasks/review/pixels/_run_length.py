@@ -5,7 +5,9 @@ from __future__ import annotations
 import numpy as np
 
 from tasks.review.pixels._shapes import Ids
+from tasks.visualisation.pictures import narrowed
 
+_WIDE_IDS = 1 << 31  # flag in the run count
 _MAX_DISPLAY_SIDE = 1280  # a browser without a GPU has to paint an id map in a few milliseconds
 
 
@@ -15,10 +17,13 @@ def display_stride(size: tuple[int, int]) -> int:
 
 
 def encode_runs(ids: Ids) -> bytes:
-    """Return the run count (uint32), each run's row-major start (uint32) and its id (uint8, padded to four bytes)."""
+    """Return the run count (uint32), each run's row-major start (uint32) and its id, padded to four bytes.
+
+    The ids are uint8, or uint16 if the highest bit of the run count is set.
+    """
     stride = display_stride((ids.shape[0], ids.shape[1]))
     flat = np.ascontiguousarray(ids[::stride, ::stride]).ravel()
     starts = np.concatenate([[0], np.flatnonzero(flat[1:] != flat[:-1]) + 1]).astype("<u4")
-    return (
-        np.array([len(starts)], "<u4").tobytes() + starts.tobytes() + flat[starts].tobytes() + bytes(-len(starts) % 4)
-    )
+    values = narrowed(flat[starts])
+    header = np.array([len(starts) | (_WIDE_IDS if values.itemsize == 2 else 0)], "<u4")
+    return header.tobytes() + starts.tobytes() + values.tobytes() + bytes(-values.nbytes % 4)

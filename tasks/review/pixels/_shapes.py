@@ -6,9 +6,11 @@ from collections.abc import Callable
 
 import cv2
 import numpy as np
-from jaxtyping import Bool, Float, Int, UInt8
+from jaxtyping import Bool, Float, Int
 
-Ids = UInt8[np.ndarray, "H W"]
+from tasks.visualisation.pictures import LabelMap
+
+Ids = LabelMap
 """An id map: the object id of each pixel, 0 for the background."""
 
 Mask = Bool[np.ndarray, "H W"]
@@ -68,14 +70,14 @@ def touching_object(region: Mask, ids: Ids, min_contact: float = 0.1) -> int | N
     if not region.any():
         return None
     boundary = cv2.dilate(region.view(np.uint8), np.ones((5, 5), np.uint8)).astype(bool) & (~region | (ids > 0))
-    counts = np.bincount(ids[boundary], minlength=256)
+    counts = np.bincount(ids[boundary], minlength=2)
     object_id = int(counts[1:].argmax()) + 1
     return object_id if counts[object_id] > min_contact * area(boundary) else None
 
 
 def nearest_object(ids: Ids, point: Pixel) -> tuple[int, float]:
     """Return the object nearest to a point, and its distance divided by sqrt(area); (0, inf) if there is none."""
-    contours, _ = cv2.findContours(ids, cv2.RETR_LIST, cv2.CHAIN_APPROX_NONE)
+    contours, _ = cv2.findContours((ids > 0).view(np.uint8), cv2.RETR_LIST, cv2.CHAIN_APPROX_NONE)
     if not contours:
         return 0, np.inf
     edge = np.concatenate(contours)[:, 0]

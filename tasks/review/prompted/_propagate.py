@@ -25,8 +25,7 @@ def propagate_prompt(
     earlier, (height, width, _) = clip.before(prompt), image(prompt.frame).shape
     earlier_prompts = prompts_for(prompt.object, earlier)
     claims = [each for each in (*earlier_prompts, prompt) if each.frame == prompt.frame or not prompt.merges]
-    is_editable = np.zeros(256, np.uint8)
-    is_editable[[0, prompt.object, *(clip.ids(each.frame, each)[each.y, each.x] for each in claims)]] = 1
+    editable = list({0, prompt.object, *(int(clip.ids(each.frame, each)[each.y, each.x]) for each in claims)})
     tracker = Tracker(
         network=network,
         image=image,
@@ -40,7 +39,7 @@ def propagate_prompt(
     )
 
     def region_of(frame: int, mask: Mask) -> Region | None:
-        return Region.of(_resize(mask, clip.size) & cv2.LUT(clip.ids(frame, prompt), is_editable).view(bool))
+        return Region.of(_resize(mask, clip.size) & np.isin(clip.ids(frame, prompt), editable, kind="sort"))
 
     shot = shot_around(prompt.frame, clip.num_frames, cuts_of(clip.folder), image)
     prompted = _resize(clip.edit_mask(prompt), (height, width))

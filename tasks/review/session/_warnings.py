@@ -36,16 +36,24 @@ def find_warnings(
         cuts: The first frames of shots, where any change is expected.
         locked: Frames that the user has confirmed.
     """
-    object_ids = sorted({object_id for measured in frames for object_id in measured})
-    candidates = [each for object_id in object_ids for each in _track_warnings(object_id, frames, frozenset(cuts))]
-    kept: list[MaskWarning] = []
+    first = {object_id: frame for frame in reversed(range(len(frames))) for object_id in frames[frame]}
+    last = {object_id: frame for frame, measured in enumerate(frames) for object_id in measured}
+    candidates, cuts = list[MaskWarning](), frozenset(cuts)
+    for object_id in sorted(first):  # frames beyond the median's reach cannot affect the scores of a track
+        start, end = max(0, first[object_id] - _MEDIAN_RADIUS), last[object_id] + _MEDIAN_RADIUS + 1
+        candidates += _track_warnings(object_id, frames[start:end], start, cuts)
+    kept, suppressed = [], set(locked)
     for each in sorted(candidates, key=lambda each: (-each.score, each.frame)):
-        if each.frame not in locked and all(abs(each.frame - other.frame) >= _MIN_SPACING for other in kept):
+        if each.frame not in suppressed:
             kept.append(each)
+            suppressed.update(range(each.frame - _MIN_SPACING + 1, each.frame + _MIN_SPACING))
     return kept
 
 
-def _track_warnings(object_id: int, frames: Sequence[Mapping[int, Seen]], cuts: Collection[int]) -> list[MaskWarning]:
+def _track_warnings(
+    object_id: int, frames: Sequence[Mapping[int, Seen]], start: int, cuts: Collection[int]
+) -> list[MaskWarning]:
+    """Return the warnings of one object in ``frames``, the first of which is frame ``start`` of the clip."""
     track = [measured.get(object_id) for measured in frames]
     present = np.array([each is not None for each in track])
     areas = np.array([each.share if each else 0.0 for each in track])
@@ -61,10 +69,10 @@ def _track_warnings(object_id: int, frames: Sequence[Mapping[int, Seen]], cuts: 
         _APPEARS: _disappearances(present[::-1], areas[::-1], at_border[::-1])[::-1],
     }
     return [
-        MaskWarning(frame=frame, object=object_id, why=why, score=round(float(scores[frame]), 3))
+        MaskWarning(frame=start + frame, object=object_id, why=why, score=round(float(scores[frame]), 3))
         for why, scores in scores_by_reason.items()
         for frame in np.flatnonzero(scores >= _MIN_SCORE).tolist()
-        if frame + (why == _APPEARS) not in cuts
+        if start + frame + (why == _APPEARS) not in cuts
     ]
 
 

@@ -10,7 +10,6 @@ from typing import Any
 
 import numpy as np
 import torch
-from numpy.typing import NDArray
 
 from model.foreground import Grouping
 from tasks.errors import FootageError
@@ -22,7 +21,7 @@ from tasks.segmentation.results._records import objects_of, write_records
 from tasks.segmentation.results._relink import footage_of
 from tasks.segmentation.results._result_folder import RESULT_FILE
 from tasks.segmentation.results._write import ClipSummary, DrawnFrame, SegmentedFrame, write_drawn
-from tasks.visualisation.pictures import objects_overlay
+from tasks.visualisation.pictures import LabelMap, ids_in, objects_overlay
 
 _SEGMENTS_STRIDE = 4  # downsampling of the segments shown on the page
 _MANUAL_CONFIDENCE = 1.0  # of an object that was added by hand
@@ -34,14 +33,14 @@ class CorrectedClip:
 
     Attributes:
         size: Height and width.
-        ids: Returns the label map of a frame, uint8 [H, W].
+        ids: Returns the label map of a frame.
         names: Object names by id.
         record: Stored in ``result.json`` under ``review``.
     """
 
     num_frames: int
     size: tuple[int, int]
-    ids: Callable[[int], NDArray[np.uint8]]
+    ids: Callable[[int], LabelMap]
     names: Mapping[int, str]
     record: Mapping[str, Any]
 
@@ -93,7 +92,6 @@ def _draw(
     """Yield every frame with its corrected objects."""
     pieces = dict(before.pieces) if before else {0: Grouping(segments=(1,), rule="method", score=0.0)}
     found = {each.id: each.confidence for each in before.objects if each.confidence is not None} if before else {}
-    confidence = dict.fromkeys(range(1, 256), _MANUAL_CONFIDENCE) | found
     for frame in iterate_frames(item, decode):
         if frame.index >= clip.num_frames:
             raise _changed(item, clip, "more")
@@ -105,6 +103,6 @@ def _draw(
             probabilities=torch.stack([1 - small, small]),
             grouping=pieces.get(frame.index, pieces[0]),
             first=frame.index in pieces,
-            confidence=confidence,
+            confidence={number: found.get(number, _MANUAL_CONFIDENCE) for number in ids_in(ids)},
         )
         yield each, mask, ids, objects_overlay(frame.image, ids, numbered=bool(ids.max() > 1))

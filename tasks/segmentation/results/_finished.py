@@ -12,7 +12,7 @@ from pydantic import TypeAdapter
 
 from tasks.errors import NewerReleaseError, StorageError
 from tasks.release import stamped, unstamped
-from tasks.segmentation.objects import OBJECT_FOLDER
+from tasks.segmentation.objects import OBJECT_FOLDER, WIDE_IDS_FORMAT
 from tasks.segmentation.results._cards import ClipCard, card_of
 from tasks.segmentation.results._result_folder import POSTER_FILE, RESULT_FILE
 from tasks.segmentation.results._write import MASK_FOLDER, ClipSummary
@@ -29,9 +29,14 @@ def name_request(*parts: object) -> str:
 
 
 def write_summary(folder: Path, request: str, summary: ClipSummary) -> None:
-    """Store a clip's summary with its cache key. Of its images only the poster is kept, also as a separate file."""
-    record = {"request": request, "summary": _Summary.dump_python(summary.without_pictures(), mode="json")}
-    (folder / _SUMMARY_FILE).write_text(json.dumps(stamped(record)), encoding="utf-8")
+    """Store a clip's summary with its cache key. Of its images only the poster is kept, also as a separate file.
+
+    The summary gets the format number of the folder's ``result.json``, because older releases check only this one.
+    """
+    number = json.loads((folder / RESULT_FILE).read_bytes()).get("format", 1)
+    stored = _Summary.dump_python(summary.without_pictures(), mode="json", exclude={"counts"})
+    record = stamped({"request": request, "summary": stored}, number)
+    (folder / _SUMMARY_FILE).write_text(json.dumps(record), encoding="utf-8")
     (folder / POSTER_FILE).write_bytes(jpeg_of(summary.poster))
 
 
@@ -69,7 +74,7 @@ def _read(result: Location) -> tuple[str, ClipSummary] | None:
         record = json.loads(file.read_bytes())
         if isinstance(record, list):  # legacy format
             record = dict(zip(("request", "summary"), record, strict=True))
-        record = unstamped(record, file.uri)
+        record = unstamped(record, file.uri, known=WIDE_IDS_FORMAT)
         return str(record["request"]), _Summary.validate_json(json.dumps(record["summary"]))
     except NewerReleaseError:
         raise

@@ -2,17 +2,14 @@
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
-
-import cv2
-import numpy as np
-from numpy.typing import NDArray
 
 from tasks.segmentation.objects import FoundObject
 from tasks.visualisation.pages import jpeg_data_uri
-from tasks.visualisation.pictures import Picture, object_colour, resized
+from tasks.visualisation.pictures import Extent, Picture, object_colour, resized
 
+_MAX_CARDS = 24  # bounds the memory and the size of the page
 _HEIGHT = 120
 _MARGIN = 0.15  # around the object, as a fraction of its longer side
 _MIN_GROWTH = 1.2  # the thumbnail is replaced only when the object's area has grown by this factor
@@ -30,22 +27,26 @@ class ObjectCard:
 
 
 class ObjectCards:
-    """Tracks when each object is visible, and keeps a thumbnail from a frame in which it is largest."""
+    """Tracks when each object is visible, and keeps thumbnails of the largest objects from where they are largest."""
 
     def __init__(self) -> None:
         self._times: dict[int, tuple[float, float]] = {}
-        self._pictures: dict[int, tuple[float, Picture]] = {}
+        self._pictures: dict[int, tuple[int, Picture]] = {}
 
-    def offer(self, seconds: float, ids: NDArray[np.uint8], areas: NDArray[np.float64], picture: Picture) -> None:
-        """Update with one frame. ``areas`` are fractions of the frame, indexed by id; ``picture`` is the overlay."""
-        for number in (np.flatnonzero(areas[1:]) + 1).tolist():
+    def offer(self, seconds: float, extents: Mapping[int, Extent], picture: Picture) -> None:
+        """Update with the objects of one frame. ``picture`` is the overlay."""
+        for number, extent in extents.items():
             begin, _ = self._times.get(number, (seconds, seconds))
             self._times[number] = (begin, seconds)
-            if areas[number] > _MIN_GROWTH * self._pictures.get(number, (0.0, picture))[0]:
-                self._pictures[number] = (areas[number], _cut_out(picture, ids == number))
+            replaced = number
+            if number not in self._pictures and len(self._pictures) == _MAX_CARDS:
+                replaced = min(self._pictures, key=lambda other: self._pictures[other][0])
+            if extent.area > _MIN_GROWTH * self._pictures.get(replaced, (0, picture))[0]:
+                self._pictures.pop(replaced, None)
+                self._pictures[number] = (extent.area, _cut_out(picture, extent))
 
     def cards(self, objects: Sequence[FoundObject]) -> tuple[ObjectCard, ...]:
-        """Return one card per object."""
+        """Return a card for each object that has a thumbnail."""
         return tuple(
             ObjectCard(
                 found=each,
@@ -55,12 +56,10 @@ class ObjectCards:
                 picture=jpeg_data_uri(self._pictures[each.id][1], height=_HEIGHT),
             )
             for each in objects
+            if each.id in self._pictures
         )
 
 
-def _cut_out(picture: Picture, mask: NDArray[np.bool_]) -> Picture:
-    left, top, width, height = cv2.boundingRect(mask.view(np.uint8))
-    margin = round(_MARGIN * max(width, height))
-    rows = slice(max(0, top - margin), top + height + margin)
-    columns = slice(max(0, left - margin), left + width + margin)
-    return resized(picture[rows, columns], height=_HEIGHT)
+def _cut_out(picture: Picture, extent: Extent) -> Picture:
+    margin = round(_MARGIN * max(extent.right - extent.left, extent.bottom - extent.top))
+    return resized(picture[extent.box(margin)], height=_HEIGHT)

@@ -9,17 +9,21 @@ from pathlib import Path
 from typing import Any
 
 from tasks.release import VERSION
+from tasks.segmentation.objects import WIDE_IDS_FORMAT
 from tasks.segmentation.provenance import PROVENANCE_FILE, MaskProvenance
 from tasks.segmentation.results._finished import write_summary
 from tasks.segmentation.results._result_folder import PAGE_FILE, RESULT_FILE
 from tasks.segmentation.results._write import ClipSummary
 from tasks.tracking import LoadedModel
+from tasks.visualisation.pictures import MAX_8_BIT_ID
 
 
 def write_records(
     folder: Path, summary: ClipSummary, record: Mapping[str, Any], origin: MaskProvenance, request: str
 ) -> None:
     """Write a clip's page, ``result.json`` (``record``), provenance and summary (``request`` is its cache key)."""
+    if any(each.id > MAX_8_BIT_ID for each in summary.objects):
+        record = {**record, "format": WIDE_IDS_FORMAT}
     (folder / PAGE_FILE).write_text(summary.to_html(origin.model), encoding="utf-8")
     (folder / RESULT_FILE).write_text(json.dumps(record, indent=1), encoding="utf-8")
     (folder / PROVENANCE_FILE).write_text(origin.to_json(), encoding="utf-8")

@@ -30,7 +30,15 @@ from tasks.segmentation.provenance import CHUNK, MaskModel, MaskProvenance
 from tasks.segmentation.results._object_cards import ObjectCard, ObjectCards
 from tasks.training.adaptation import AdaptationRecord
 from tasks.visualisation.pages import curve, jpeg_data_uri, render
-from tasks.visualisation.pictures import OBJECT_PALETTE, Picture, objects_overlay, resized, segments_picture
+from tasks.visualisation.pictures import (
+    OBJECT_PALETTE,
+    LabelMap,
+    Picture,
+    narrowed,
+    objects_overlay,
+    resized,
+    segments_picture,
+)
 from tasks.visualisation.video import Codec, VideoWriter, convert_timecode
 
 MASK_FOLDER = "masks"
@@ -53,7 +61,7 @@ class SegmentedFrame:
     confidence: Mapping[int, float]
 
 
-DrawnFrame = tuple[SegmentedFrame, NDArray[np.bool_], NDArray[np.uint8], Picture]
+DrawnFrame = tuple[SegmentedFrame, NDArray[np.bool_], LabelMap, Picture]
 """A frame with its foreground mask, its object label map and its overlay."""
 
 
@@ -79,7 +87,8 @@ class ClipSummary:
         doubt: A warning that says why the masks may be wrong and what to try.
         files: File names of the frames; empty for a video.
         damaged: Indices of frames in which the decoder concealed lost data.
-        cards: The objects with thumbnails, used only for the page.
+        cards: The largest objects with thumbnails, used only for the page.
+        counts: Number of objects in each frame, used only for the page.
         formats: The export formats besides PNG, each with the ids of the objects that it shows; empty means all.
     """
 
@@ -99,6 +108,7 @@ class ClipSummary:
     damaged: tuple[int, ...] = ()
     objects: tuple[FoundObject, ...] = ()
     cards: tuple[ObjectCard, ...] = ()
+    counts: tuple[int, ...] = ()
     formats: Mapping[str, tuple[int, ...]] = field(default_factory=dict)
 
     @property
@@ -129,16 +139,19 @@ class ClipSummary:
     def without_pictures(self) -> ClipSummary:
         """Return the summary without any image but the poster."""
         middle = self.rows[len(self.rows) // 2]
-        return replace(self, rows=(replace(middle, tiles={"foreground": self.poster}),), cards=())
+        return replace(self, rows=(replace(middle, tiles={"foreground": self.poster}),), cards=(), counts=())
 
     def to_html(self, model: MaskModel) -> str:
         """Render the clip's page. It links to the overlay and the masks, and embeds its other images."""
+        peak = max(self.counts, default=0)
         return render(
             "clip.html",
             title=self.name,
             clip=self,
             model=model,
             curve=curve(self.shares, label="foreground fraction of each frame"),
+            peak=peak,
+            count_curve=curve([count / max(1, peak) for count in self.counts], label="objects over time", pool=max),
             columns=tuple(self.rows[0].tiles),
         )
 
@@ -206,6 +219,7 @@ def write_drawn(
         files=tuple(files),
         objects=masks.objects,
         cards=masks.cards,
+        counts=tuple(masks.counts),
     )
 
 
@@ -215,6 +229,7 @@ class _MaskFiles:
     def __init__(self, folder: Path, provenance: MaskProvenance | None) -> None:
         self._masks, self._objects, self._provenance = folder / MASK_FOLDER, folder / OBJECT_FOLDER, provenance
         self._tally, self._cards, self._confidence = ObjectTally(), ObjectCards(), dict[int, float]()
+        self.counts: list[int] = []
         for place in (self._masks, self._objects):
             place.mkdir(exist_ok=True)
 
@@ -228,20 +243,24 @@ class _MaskFiles:
         """The objects' cards for the page; empty if the foreground was not split into instances."""
         return self._cards.cards(self.objects) if self._confidence else ()
 
-    def write(self, each: SegmentedFrame, mask: NDArray[np.bool_], ids: NDArray[np.uint8], picture: Picture) -> None:
+    def write(self, each: SegmentedFrame, mask: NDArray[np.bool_], ids: LabelMap, picture: Picture) -> None:
         """Write the PNG files of a frame. ``picture`` is its overlay."""
         number = each.frame.index
         text = self._provenance.of_frame(number) if self._provenance else None
         (self._masks / f"{number:05d}.png").write_bytes(png_bytes(mask.astype(np.uint8) * 255, text))
-        (self._objects / f"{number:05d}.png").write_bytes(png_bytes(ids, text, OBJECT_PALETTE))
-        self._cards.offer(each.frame.time_seconds, ids, self._tally.add(number, ids), picture)
+        ids = narrowed(ids)
+        palette = OBJECT_PALETTE if ids.dtype == np.uint8 else None
+        (self._objects / f"{number:05d}.png").write_bytes(png_bytes(ids, text, palette))
+        extents = self._tally.add(number, ids)
+        self._cards.offer(each.frame.time_seconds, extents, picture)
+        self.counts.append(len(extents))
         self._confidence |= each.confidence
 
 
-def png_bytes(picture: NDArray[np.uint8], text: str | None = None, palette: NDArray[np.uint8] | None = None) -> bytes:
+def png_bytes(picture: Picture | LabelMap, text: str | None = None, palette: NDArray[np.uint8] | None = None) -> bytes:
     """Encode a grey [H, W] or RGB [H, W, 3] image as PNG, with ASCII ``text`` in the provenance chunk.
 
-    With a ``palette`` [256, 3], an image [H, W] is stored as an indexed PNG.
+    With a ``palette`` [256, 3], a uint8 image [H, W] is stored as an indexed PNG.
     """
     info, stream = PngInfo(), io.BytesIO()
     if text is not None:

@@ -42,6 +42,7 @@ from tasks.tracking import LoadedModel
 from tasks.training.adaptation import AdaptationOptions, AdaptationRecord, ClipAdapter
 from tasks.visualisation.pictures import overlay
 
+_MAX_LISTED_IDS = 20  # in a warning
 _STRONG_CHANGE = 100.0  # of 255, between frames: typical at the edges of a moving object with clear contrast
 
 _EMPTY = "no object was found although the image changes strongly: if more than the camera moves, "
@@ -203,6 +204,8 @@ class ClipRun:
 
 def _absent_objects_warning(summary: ClipSummary, absent: Collection[int]) -> str:
     present = ", ".join(str(each.id) for each in summary.objects) or "none"
+    if len(summary.objects) > _MAX_LISTED_IDS:
+        present = f"{len(summary.objects)} objects, which its result.json lists"
     return f"no object {', '.join(map(str, sorted(absent)))} to show: this clip has {present}"
 
 

@@ -27,7 +27,7 @@ def snapshot(tmp_path: Path) -> DatasetSnapshot:
 def objects_of(clip: StoredClip, *, number: int = 1) -> Iterator[np.ndarray]:
     """The square, and from the third frame on a second object in the corner."""
     for frame in range(clip.num_frames):
-        mask = np.zeros((HEIGHT, WIDTH), np.uint8)
+        mask = np.zeros((HEIGHT, WIDTH), np.min_scalar_type(number))
         mask[square_of(frame)] = number
         mask[:5, : 2 * (frame > 1)] = 255
         yield mask
@@ -116,12 +116,24 @@ def test_masks_that_are_not_published_or_not_whole_are_not_seen(snapshot: Datase
         write_masks(snapshot.uri, clip, THINGS, objects_of(snapshot.clips[1]))
 
 
+def test_ids_above_255_are_read_back_and_have_a_format_of_their_own(snapshot: DatasetSnapshot) -> None:
+    expected = [255, 256, 65_535]
+    maps = [np.full((HEIGHT, WIDTH), number, np.uint16) for number in expected]
+    publish_masks(snapshot.uri, [write_masks(snapshot.uri, snapshot.clips[1], THINGS, maps)])
+    table = DeltaTable(f"{snapshot.uri}/masks")
+    assert sorted(table.get_add_actions(flatten=True)["min.format"].to_pylist()) == [1, 2]  # older releases check this
+    assert sorted(table.to_pyarrow_dataset().to_table()["format"].to_pylist()) == [1, 2, 2]
+    frames = torch.utils.data.Subset(gwm.load_dataset(snapshot.uri), [20, 21, 22])
+    (batch,) = torch.utils.data.DataLoader(frames, batch_size=3, num_workers=1)
+    assert batch["objects"][:, 0, 0].tolist() == expected
+
+
 def test_masks_of_a_newer_release_are_refused(snapshot: DatasetSnapshot, monkeypatch: pytest.MonkeyPatch) -> None:
     with monkeypatch.context() as newer:
-        newer.setattr(masks, "MASKS_FORMAT", 2)
+        newer.setattr(masks, "MASKS_FORMAT", 3)
         newer.setattr("tasks.dataset._tables.VERSION", "0.9.0")
-        segment(snapshot, THINGS, 0)
-    with pytest.raises(NewerReleaseError, match=r"masks was written by gwm 0\.9\.0 in format 2"):
+        segment(snapshot, THINGS, 0, number=256)
+    with pytest.raises(NewerReleaseError, match=r"masks was written by gwm 0\.9\.0 in format 3"):
         gwm.load_dataset(snapshot.uri)
     with pytest.raises(NewerReleaseError):
         segment(snapshot, THINGS, 0)

@@ -118,7 +118,7 @@ def test_the_file_says_all_in_plain_words() -> None:
 @pytest.mark.parametrize(
     ("data", "error", "message"),
     [
-        (b'{"format": 4, "release": "9.0", "corrections": []}', NewerReleaseError, "install gwm 9.0"),
+        (b'{"format": 5, "release": "9.0", "corrections": []}', NewerReleaseError, "install gwm 9.0"),
         (b'{"format": 1', InputError, "not a valid corrections file"),
         (b"[]", InputError, "not a valid corrections file"),
         (
@@ -136,7 +136,7 @@ def test_other_files_are_refused(data: bytes, error: type[Exception], message: s
 
 def test_an_object_that_can_not_be_is_refused() -> None:
     with pytest.raises(InputError, match="object"):
-        parse_correction({"id": name(1), "do": "delete", "object": 300})
+        parse_correction({"id": name(1), "do": "delete", "object": 65_536})
 
 
 def test_objects_are_recognised_in_a_new_segmentation() -> None:
@@ -157,5 +157,5 @@ def test_objects_are_recognised_in_a_new_segmentation() -> None:
 
 def test_no_id_is_used_twice() -> None:
     assert unused_id([1, 2], [Join(id=name(1), object=7, into=1)]) == 8
-    with pytest.raises(InputError, match="255 objects"):
-        unused_id([255], [])
+    with pytest.raises(InputError, match="65535 objects"):
+        unused_id([65_535], [])
