@@ -7,13 +7,12 @@ Shadows count as background. Pixels labelled 85 or 170, and those that are black
 
 from __future__ import annotations
 
-from functools import partial
-
 import numpy as np
 from numpy.typing import NDArray
 
 from tasks.decoding.images import load_picture
 from tasks.errors import DatasetError
+from tasks.evaluation.benchmarks._check import require_size
 from tasks.evaluation.benchmarks._files import is_folder, last_number, require_folder, shortened, stem, subfolders
 from tasks.evaluation.benchmarks._types import BenchmarkFamily, BenchmarkSequence, MaskFiles
 from tasks.footage import FootageItem, list_folder
@@ -31,8 +30,17 @@ def _decode_motion(data: bytes, name: str) -> NDArray[np.bool_]:
     return np.isin(_grey(data, name), _MOTION)
 
 
-def _decode_ignored(data: bytes, name: str, *, roi: str) -> NDArray[np.bool_]:
-    return np.isin(_grey(data, name), 0 if name == roi else (_OUTSIDE, _UNKNOWN))
+class _IgnoredPixels(MaskFiles):
+    """The pixels of a frame that are not scored. The addresses are its annotation and, if there is one, ``ROI.bmp``."""
+
+    def read(self) -> NDArray[np.bool_]:
+        labels, *rois = (_grey(location(address).read_bytes(), address) for address in self.addresses)
+        ignored = np.isin(labels, (_OUTSIDE, _UNKNOWN))
+        for roi in rois:
+            cropped = roi[: labels.shape[0], : labels.shape[1]]  # an oversized ROI is cropped, as in LITIV's reader
+            require_size(self.addresses[1], cropped.shape, labels.shape)
+            ignored |= cropped == 0
+        return ignored
 
 
 def _read(root: str) -> dict[str, BenchmarkSequence]:
@@ -60,11 +68,10 @@ def _video(category: str, name: str, folder: str) -> BenchmarkSequence:
             "copy what is missing"
         )
     roi = f"{folder}/ROI.bmp"
-    outside, decode_ignored = (roi,) if location(roi).exists() else (), partial(_decode_ignored, roi=roi)
+    rois = (roi,) if location(roi).exists() else ()
 
     def annotation(mask: str) -> MaskFiles:
-        ignored = MaskFiles(addresses=(mask, *outside), decode=decode_ignored)
-        return MaskFiles(addresses=(mask,), decode=_decode_motion, ignored=ignored)
+        return MaskFiles(addresses=(mask,), decode=_decode_motion, ignored=_IgnoredPixels(addresses=(mask, *rois)))
 
     return BenchmarkSequence(
         name=name,

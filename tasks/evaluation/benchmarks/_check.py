@@ -28,13 +28,13 @@ def check_annotations(benchmark: Benchmark) -> tuple[str, ...]:
     empty, inverted = [], []
     for sequence in benchmark.sequences:
         _check_frames(sequence, benchmark.family.headline_protocol)
-        _check_ignored(sequence)
         size, any_foreground, borders = frame_size(sequence.footage), False, []
         for files in filter(None, sequence.annotations):
             mask = files.read()
             require_size(files.addresses[0], mask.shape, size)
             any_foreground |= bool(mask.any())
             borders.append(np.concatenate([mask[0], mask[-1], mask[:, 0], mask[:, -1]]).mean())
+        _check_ignored(sequence)
         if not any_foreground:
             empty.append(sequence.name)
         elif min(borders) > _INVERTED:

@@ -37,14 +37,14 @@ def write_video(folder: Path, labels: list[tuple[int, ...]], roi_rows: int = HEI
         cv2.imwrite(str(folder / f"input/in{number:06d}.png"), frame[..., ::-1])
         cv2.imwrite(str(folder / f"groundtruth/gt{number:06d}.png"), truth)
     (folder / "temporalROI.txt").write_text(f"2 {len(labels) + 1}\r\n")
-    roi = np.zeros((HEIGHT, WIDTH), np.uint8)
+    roi = np.zeros((HEIGHT + 2, WIDTH + 2), np.uint8)  # oversized, and therefore cropped
     roi[:roi_rows] = 255
     cv2.imwrite(str(folder / "ROI.bmp"), roi)
 
 
 def test_scores_of_a_small_tree(tmp_path: Path) -> None:
     write_video(tmp_path / "baseline/road", [STRIPES, (255, 0, 0, 0, 0, 0)])  # TP 3 + 1, FP 1 + 5 stripes
-    write_video(tmp_path / "baseline/hall", [STRIPES, STRIPES], roi_rows=32)  # TP 2 + 2
+    write_video(tmp_path / "baseline/hall", [STRIPES, STRIPES], roi_rows=32)  # TP 2; the second frame is blanked below
     cv2.imwrite(str(tmp_path / "baseline/hall/groundtruth/gt000003.png"), np.full((HEIGHT, WIDTH), 85, np.uint8))
     write_video(tmp_path / "shadow/yard", [STRIPES])  # TP 3, FP 1, and below FN 2
     truth = cv2.imread(path := str(tmp_path / "shadow/yard/groundtruth/gt000002.png"), cv2.IMREAD_GRAYSCALE)
@@ -79,7 +79,7 @@ def test_faults_of_the_tree_are_named(tmp_path: Path) -> None:
     with pytest.raises(FootageError, match="every pixel of sequence road is unknown or outside the ROI"):
         check_annotations(open_benchmark("cdnet", str(tmp_path)))
     cv2.imwrite(str(video / "ROI.bmp"), np.full((8, 8), 255, np.uint8))
-    with pytest.raises(FootageError, match=r"ROI.bmp is \(8, 8\)"):
+    with pytest.raises(FootageError, match=r"ROI\.bmp is 8x8, its frame 96x72"):
         check_annotations(open_benchmark("cdnet", str(tmp_path)))
     write_video(tmp_path / "dataset/shadow/road", [STRIPES])
     with pytest.raises(DatasetError, match="baseline has a video road too"):
