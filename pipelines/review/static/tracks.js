@@ -34,10 +34,8 @@ export class Tracks {
   }
 
   update(state, { hidden, selected }, count, frame) {
-    const isNewSelection = selected !== this.selected;
     Object.assign(this, { state, hidden, selected, count });
     this.movePlayhead(frame);
-    if (isNewSelection) this.container.querySelector(".selected")?.scrollIntoView({ block: "nearest" });
   }
 
   // Rebuild the rows if anything in them has changed, unless the user is typing.
@@ -56,7 +54,12 @@ export class Tracks {
       element("div", { className: "track" }));
     const search = isLong ? [this.searchRow(objects.length, state.objects.length)] : [];
     this.container.classList.toggle("long", isLong);
-    this.container.replaceChildren(this.markerRow(state), ...search, ...rows, newObject, this.playhead);
+    const head = element("div", { className: "heading" }, this.markerRow(state), ...search);
+    this.container.replaceChildren(head, ...rows, newObject, this.playhead);
+    this.playhead.style.height = `${newObject.offsetTop + newObject.offsetHeight}px`; // the rows may scroll
+    const layout = String([selected, objects.map((each) => each.id)]);
+    if (layout !== this.layout) this.container.querySelector(".selected")?.scrollIntoView({ block: "nearest" });
+    this.layout = layout;
   }
 
   searchRow(listed, total) {

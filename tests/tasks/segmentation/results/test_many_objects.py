@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import json
+import shutil
 from pathlib import Path
 
 import numpy as np
@@ -11,6 +12,8 @@ from PIL import Image
 
 import gwm
 from tasks.evaluation._youtube_vis import compare_tracks
+from tasks.review.corrections import ClipReview
+from tasks.review.corrections._corrections import Delete, Join, new_id
 from tasks.review.corrections._match_ids import match_objects
 from tasks.review.pixels import nearest_object
 from tasks.segmentation.objects import read_clip_ids
@@ -47,6 +50,14 @@ def test_the_page_counts_all_objects_and_shows_a_few(result: Path) -> None:
     page = (result / "index.html").read_text()
     assert "at most 50 at once, 1000 in total" in page
     assert page.count('alt="object ') == 24
+
+
+def test_review_measures_only_the_frames_of_a_corrected_object_again(result: Path, tmp_path: Path) -> None:
+    clip = ClipReview(shutil.copytree(result, tmp_path / "crowd"))
+    clip.correct(Join(id=new_id(), object=257, into=1))
+    assert clip.changed_since(0) == [(10, 11)]
+    clip.correct(Delete(id=new_id(), object=1))  # which now has more frames than were predicted
+    assert clip.changed_since(1) == [(0, NUM_FRAMES - 1)]
 
 
 def test_scores_and_review_tell_ids_apart_that_differ_by_256() -> None:
