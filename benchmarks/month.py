@@ -34,7 +34,7 @@ from tasks.evaluation.benchmarks import open_benchmark
 from tasks.footage.rendering import Scene
 from tasks.footage.rendering.clips import CLIPS, demo_scene
 from tasks.prediction import choose_preset
-from tasks.promotion import REFUSED_KEPT, promote, read_decisions, roll_back
+from tasks.promotion import REJECTED_KEPT, promote, read_decisions, roll_back
 from tasks.settings import Settings
 from tasks.tracking import CHAMPION, WEIGHTS_FILE, find_alias, list_models, resolve_model
 from tasks.visualisation.video import VideoWriter
@@ -185,7 +185,7 @@ def check(folder: Path, nights: Sequence[Night], settings: Settings) -> None:
     promoted = [record.challenger for record in decisions if record.promoted]
     assert [model.reference for model in versions if CHAMPION in model.aliases] == promoted[:1]
     weights = list((folder / "home" / "mlflow_artifacts").rglob(WEIGHTS_FILE))
-    assert 0 < len(weights) == len(versions) <= len(set(promoted)) + REFUSED_KEPT
+    assert 0 < len(weights) == len(versions) <= len(set(promoted)) + REJECTED_KEPT
     assert not list((folder / "home" / "runs").iterdir())  # no checkpoint of a finished training
 
 

@@ -18,7 +18,7 @@ import numpy as np
 
 from benchmarks.ingest import write_video
 from tasks.footage import discover
-from tasks.segmentation import SegmentJob, clip_tasks, segment, with_model, workers_for
+from tasks.segmentation import SegmentJob, clip_tasks, segment, segment_options, workers_for
 from tasks.settings import Settings
 from tasks.visualisation.video import VideoWriter
 
@@ -39,7 +39,7 @@ def write_short(path: Path, seed: int) -> None:
 
 def job_into(out: Path) -> SegmentJob:
     """Return the job that segments each clip into ``out``."""
-    options = with_model(quick=True)
+    options = segment_options(quick=True)
     return SegmentJob(folder=None, out=out, estimator=options.estimator, options=options)
 
 

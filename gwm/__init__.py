@@ -148,16 +148,16 @@ def _load_pipeline(
     model: str | None, on_progress: Callable[[float], None], *, quick: bool, resting: bool, **output: Any
 ) -> Callable[[str, Path], str]:
     """Load the networks, and return a function that segments a source into a folder and returns the clip's name."""
-    from tasks.compute import own_device
-    from tasks.segmentation import SegmentJob, segment, with_model
+    from tasks.compute import select_device
+    from tasks.segmentation import SegmentJob, segment, segment_options
     from tasks.settings import Settings
     from tasks.tracking import find_version, resolve_model
 
     if model and model.startswith("models:/"):  # the provenance records the version, because an alias can move
         model = find_version(model, Settings()).reference
     model_folder = str(resolve_model(model, Settings())) if model else None
-    options = replace(with_model(model_folder, quick=quick, resting=resting), model_reference=model, **output)
-    device = own_device(Settings())
+    options = replace(segment_options(model_folder, quick=quick, resting=resting), model_reference=model, **output)
+    device = select_device(Settings())
     loaded, flow = SegmentJob(folder=model_folder, out="", estimator=options.estimator, options=options).load(device)
 
     def run(source: str, out: Path) -> str:

@@ -82,9 +82,9 @@ def known_formats(formats: tuple[str, ...], object_ids: tuple[int, ...]) -> None
 def single_clip(source: str) -> str:
     """Return the absolute URI of the one clip at ``source``."""
     from tasks.footage import discover
-    from tasks.storage import patiently
+    from tasks.storage import with_retries
 
-    found = patiently(lambda: discover([source]))
+    found = with_retries(lambda: discover([source]))
     if (count := len(found.items)) > 1:
         names = ", ".join(item.uri for item in found.items[:_MAX_NAMES])
         more = f" and {count - _MAX_NAMES} more" if count > _MAX_NAMES else ""

@@ -17,7 +17,7 @@ def return_free_memory() -> None:
         trim(0)
 
 
-def share_free_memory() -> None:
+def use_single_arena() -> None:
     """Make threads started from now on share one malloc arena, so that they reuse each other's freed memory."""
     if (set_option := getattr(ctypes.CDLL(None), "mallopt", None)) is not None:
         set_option(_M_ARENA_MAX, 1)

@@ -54,7 +54,7 @@ class MotionGuided(nn.Module):
     def prepare(self, pair: FramePair) -> dict[str, Tensor]:
         """Return the method's sample with the pseudo-label added."""
         moving = self._motion[0].segment(pair.image[None], pair.flow[None]).probabilities[0, 1]
-        if self.method.learns_alone:  # not for the head: its patches are too coarse, and the CRF cuts windows off cars
+        if self.method.has_own_loss:  # not for the head: its patches are too coarse, and the CRF cuts windows off cars
             image = resize_image(pair.image[None].float(), (moving.shape[0], moving.shape[1]))[0]
             moving = (moving + self._crf.refine_mask(image.round().to(torch.uint8), moving)) / 2
         mask = F.interpolate(moving[None, None], MASK_SIZE, mode="area")[0, 0]
@@ -68,7 +68,7 @@ class MotionGuided(nn.Module):
         num_pairs = len(batch[MOVING])
         found = terms.masks[:num_pairs, -1].float()  # first frames only; some methods segment the second ones too
         target = _crop(batch[MOVING].float(), terms.windows, (found.shape[-2], found.shape[-1]))
-        if not self.method.learns_alone:  # a frame without motion may still show objects
+        if not self.method.has_own_loss:  # a frame without motion may still show objects
             moves = (batch[MOVING] > _CONFIDENT).float().mean((1, 2)) >= _MIN_CONFIDENT_FRACTION
             found, target = found[moves], target[moves]
         loss = mask_loss(found, target) if len(found) else 0 * terms.total

@@ -27,7 +27,7 @@ from torch.nn import functional as F
 from model.dense_crf import DenseCrf, crf_preset
 from model.errors import InputError
 from model.foreground.features import FeatureSource, decoder_features
-from model.foreground.similarity import DILATION, cut_out, what_looks_alike
+from model.foreground.similarity import DILATION, cut_out, dilated_match
 from model.methods.base import AnySizeSegmenter, Method
 from model.types import LossTerms
 
@@ -135,7 +135,7 @@ class Refinement(nn.Module):
         features = self._features(images, seen)
         with torch.autocast(images.device.type, enabled=False):  # bf16 is too coarse for sums over pixels
             if self.config.constraint == "match":
-                alike = what_looks_alike(soft, features, self.config.dilation)
+                alike = dilated_match(soft, features, self.config.dilation)
                 return target * F.interpolate(alike[:, None], size, mode="nearest")[:, 0]
             return target * _follow_edges(cut_out(soft, features) / CUT_CERTAIN, images)
 

@@ -14,7 +14,7 @@ from typing import Annotated, Any
 from prefect import flow, get_run_logger, task
 
 from pipelines.evaluate import BenchmarkName, FeatureSourceName, require_writable, score_sequences
-from pipelines.runtime import EXPERIMENTS, NOT_FOR_BAD_INPUT, load_settings, publish_table
+from pipelines.runtime import EXPERIMENTS, RETRY_TRANSIENT, load_settings, publish_table
 from pipelines.runtime.parameters import Preset, one_of
 from pipelines.train import run_training
 from tasks.errors import AblationError
@@ -96,7 +96,7 @@ def run_table(request: AblationRequest, folder: Location, json_file: str | None)
     return publish_ablation(plan, records, folder, json_file)
 
 
-@task(retries=2, retry_delay_seconds=[2, 10], **NOT_FOR_BAD_INPUT)
+@task(retries=2, retry_delay_seconds=[2, 10], **RETRY_TRANSIENT)
 def plan_rows(request: AblationRequest, folder: Location, json_file: str | None) -> AblationPlan:
     """Validate the request first, so that a misspelt key or a missing benchmark does not surface after hours."""
     prove_writable(folder)

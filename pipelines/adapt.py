@@ -8,8 +8,8 @@ from prefect import flow
 
 from pipelines.evaluate import find_model
 from pipelines.former import idle
-from pipelines.masks import choose_options, name_job
-from pipelines.segment import name_model, publish_clips, segment_clips
+from pipelines.masks import build_job, choose_options
+from pipelines.segment import pin_model_version, publish_clips, segment_clips
 
 
 @flow(name="adapt-gwm")
@@ -25,10 +25,10 @@ def adapt_footage(
     crf: str | None = None,
 ) -> dict[str, Any]:
     """Fine-tune a model on each clip for a few steps, without labels, and segment the clip with it."""
-    reference = name_model(model)
+    reference = pin_model_version(model)
     folder = find_model(reference)
     options = choose_options(folder, quick=False, adapt_steps=steps, formats=None, crf=crf)
-    job = name_job(
+    job = build_job(
         folder, out, options, adapt_steps=steps, estimator=estimator, weights=weights, learning_rate=learning_rate
     )
     result = segment_clips(inputs, job)

@@ -12,9 +12,9 @@ from prefect import flow, task
 
 from pipelines.evaluate_objects import score_objects
 from pipelines.former import idle
-from pipelines.runtime import NOT_FOR_BAD_INPUT, Progress, load_settings, publish_table
+from pipelines.runtime import RETRY_TRANSIENT, Progress, load_settings, publish_table
 from pipelines.runtime.parameters import CrfName, Natural, one_of
-from tasks.compute import num_cpus, own_device
+from tasks.compute import num_cpus, select_device
 from tasks.errors import ConfigError
 from tasks.evaluation import (
     LABEL_FREE,
@@ -122,13 +122,13 @@ def require_scorable(model: str | None, benchmark: str, adapt_steps: int) -> Non
         raise ConfigError(f"adapt_steps={adapt_steps}: still images have no motion to adapt to; leave it 0")
 
 
-@task(retries=2, retry_delay_seconds=[2, 10], **NOT_FOR_BAD_INPUT)
+@task(retries=2, retry_delay_seconds=[2, 10], **RETRY_TRANSIENT)
 def find_model(model: str) -> str:
     """Return the local folder of the model that a reference names."""
     return str(resolve_model(model, load_settings()))
 
 
-@task(retries=1, retry_delay_seconds=10, **NOT_FOR_BAD_INPUT)
+@task(retries=1, retry_delay_seconds=10, **RETRY_TRANSIENT)
 def score_sequences(
     folder: str | None,
     reference: str,
@@ -159,7 +159,7 @@ def score_sequences(
     job = EvaluationJob(
         model_uri=folder or str(MOTION_MODEL),
         preset=baseline_preset(crf) if baseline else choose_preset(folder, quick=quick, resting=resting, crf=crf),
-        device=own_device(settings),
+        device=select_device(settings),
         merging=merging or MergingFeatures(),
         baseline=baseline,
         adaptation=adaptation,

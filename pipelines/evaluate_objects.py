@@ -10,9 +10,9 @@ from typing import Any
 
 from prefect import task
 
-from pipelines.masks import choose_options, position_of
-from pipelines.runtime import NOT_FOR_BAD_INPUT, Progress, load_settings
-from tasks.compute import own_device
+from pipelines.masks import choose_options, progress_position
+from pipelines.runtime import RETRY_TRANSIENT, Progress, load_settings
+from tasks.compute import select_device
 from tasks.evaluation import with_nulls
 from tasks.evaluation.objects import evaluate_objects
 from tasks.segmentation import SegmentJob, workers_for
@@ -23,7 +23,7 @@ from tasks.weights.optical_flow import build_estimator
 logger = logging.getLogger(__name__)
 
 
-@task(retries=1, retry_delay_seconds=10, **NOT_FOR_BAD_INPUT)
+@task(retries=1, retry_delay_seconds=10, **RETRY_TRANSIENT)
 def score_objects(
     folder: str | None,
     reference: str,
@@ -41,7 +41,7 @@ def score_objects(
     ``folder`` holds the model; None uses the default pipeline.
     """
     settings, began = load_settings(), time.monotonic()
-    device = own_device(settings)
+    device = select_device(settings)
     options = choose_options(folder, quick=quick, resting=resting, adapt_steps=0, formats=None, crf=crf)
     model = load_model(folder, device=device)
     asked = (benchmark, root, sequences, model.weights_sha256, options)
@@ -64,7 +64,7 @@ def score_objects(
             estimator=build_estimator(options.estimator, device=device),
             options=options,
             device=device,
-            on_progress=lambda now: progress(*position_of(now, time.monotonic() - began)),
+            on_progress=lambda now: progress(*progress_position(now, time.monotonic() - began)),
             workers=None if in_driver else workers_for(job, settings),
         )
     if json_file:

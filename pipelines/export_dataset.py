@@ -7,7 +7,7 @@ from typing import Annotated, Any
 
 from prefect import flow, task
 
-from pipelines.runtime import NOT_FOR_BAD_INPUT, Progress, publish_table
+from pipelines.runtime import RETRY_TRANSIENT, Progress, publish_table
 from pipelines.runtime.parameters import Natural, one_of
 from tasks.dataset import open_dataset
 from tasks.inspection.export import DEFAULT_TAR_BYTES, EXPORT_FORMATS, export_dataset
@@ -42,7 +42,7 @@ def export_stored(
     return summary
 
 
-@task(retries=2, retry_delay_seconds=[5, 60], **NOT_FOR_BAD_INPUT)
+@task(retries=2, retry_delay_seconds=[5, 60], **RETRY_TRANSIENT)
 def write_export(
     dataset: str,
     version: int | None,

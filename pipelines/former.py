@@ -13,7 +13,7 @@ from typing import Any, TypeVar, get_type_hints
 
 from pydantic import TypeAdapter
 
-from tasks.former import tell_idle
+from tasks.former import notify_ignored
 
 Flow = TypeVar("Flow", bound=Callable[..., Any])
 
@@ -36,7 +36,7 @@ def idle(**reasons: str) -> Callable[[Flow], Flow]:
 
     def move(_: dict[str, Any], former: Mapping[str, Any]) -> None:
         for name in former:
-            tell_idle(name, reasons[name])
+            notify_ignored(name, reasons[name])
 
     return _accepting(dict.fromkeys(reasons, Any), move)
 

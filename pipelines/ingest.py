@@ -14,7 +14,15 @@ from prefect.events import emit_event
 from prefect.utilities.annotations import quote
 
 from pipelines.former import fields_by_name
-from pipelines.runtime import Progress, load_settings, log_step, only_writer, publish_table, read_unseen, retried
+from pipelines.runtime import (
+    Progress,
+    dataset_lock,
+    load_settings,
+    log_step,
+    publish_table,
+    read_pending_sources,
+    retried,
+)
 from tasks.dataset import Recipe
 from tasks.errors import ErrorBudgetError, GwmError, InputError
 from tasks.ingest import IngestPlan, IngestSummary, VideoOutcome, make_recipe, over_budget, prepare_ingest, run_ingest
@@ -56,7 +64,7 @@ def ingest_footage(
         ErrorBudgetError: More videos were rejected than the policy allows. Everything is recorded first.
     """
     sources = add_unseen(sources, dataset)
-    with only_writer(dataset):
+    with dataset_lock(dataset):
         plan = plan_videos(sources, dataset, choose_recipe(recipe, dataset), policy, allow_empty)
         summary = describe_ingest(ingest_videos(_quoted(plan), dataset, recipe.weights))
     publish_ingest(summary, dataset)
@@ -70,7 +78,7 @@ def ingest_footage(
 @task(**retried(2, 10))
 def add_unseen(sources: list[str], dataset: str) -> list[str]:
     """Add the sources of earlier runs that did not complete, such as those that an event named."""
-    unseen = [source for source in read_unseen(dataset) if source not in sources]
+    unseen = [source for source in read_pending_sources(dataset) if source not in sources]
     if unseen:
         get_run_logger().info("adding the sources of runs that did not complete: %s", ", ".join(unseen))
     return [*sources, *unseen]

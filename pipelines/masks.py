@@ -14,10 +14,10 @@ from functools import cache
 from typing import Any
 
 from pipelines.runtime import ConsoleProgress, load_settings
-from tasks.compute import own_device
+from tasks.compute import select_device
 from tasks.errors import ConfigError
 from tasks.object_options import ObjectOptions
-from tasks.segmentation import SegmentJob, SegmentOptions, SegmentProgress, segment, with_model, workers_for
+from tasks.segmentation import SegmentJob, SegmentOptions, SegmentProgress, segment, segment_options, workers_for
 from tasks.storage import location
 from tasks.tracking import find_version
 from tasks.training.adaptation import AdaptationOptions
@@ -45,7 +45,7 @@ def choose_options(
     if crf and folder is None:
         raise ConfigError(f"crf={crf} without a model: the default pipeline always refines its masks, so leave it out")
     with ExitStack() as shown:
-        options = with_model(folder, quick=quick, resting=resting, crf=crf, on_bytes=_download_bar(shown))
+        options = segment_options(folder, quick=quick, resting=resting, crf=crf, on_bytes=_download_bar(shown))
     return replace(
         options,
         formats=tuple(formats or ()),
@@ -65,12 +65,12 @@ def _download_bar(shown: ExitStack) -> Callable[[int, int | None], None]:
     return lambda done, total: bar()(done, total or done, f"{done / 1e6:.0f} MB")
 
 
-def name_version(model: str) -> str:
+def resolve_alias(model: str) -> str:
     """Resolve an alias such as ``@champion`` to its current version, so that provenance records a fixed reference."""
     return find_version(model, load_settings()).reference if model.startswith("models:/") else model
 
 
-def name_job(
+def build_job(
     folder: str | None,
     out: str,
     options: SegmentOptions,
@@ -108,7 +108,7 @@ def write_masks(inputs: Sequence[str], job: SegmentJob, progress: ConsoleProgres
     the folder if the inputs look like the frames of one video.
     """
     settings, began = load_settings(), time.monotonic()
-    device = own_device(settings)
+    device = select_device(settings)
     with progress:
         model, flow = job.load(device)
         result = segment(
@@ -119,7 +119,7 @@ def write_masks(inputs: Sequence[str], job: SegmentJob, progress: ConsoleProgres
             options=job.options,
             device=device,
             adaptation=job.adaptation,
-            on_progress=lambda now: progress(*position_of(now, time.monotonic() - began)),
+            on_progress=lambda now: progress(*progress_position(now, time.monotonic() - began)),
             workers=workers_for(job, settings),
         )
     out = location(job.out)
@@ -145,7 +145,7 @@ def write_masks(inputs: Sequence[str], job: SegmentJob, progress: ConsoleProgres
     }
 
 
-def position_of(now: SegmentProgress, seconds: float = 0.0) -> tuple[int, int, str]:
+def progress_position(now: SegmentProgress, seconds: float = 0.0) -> tuple[int, int, str]:
     """Return the arguments of a progress bar (done, total, description) after ``seconds`` of work."""
     if now.stage == "done":
         if not (num_new := now.clip_number - now.num_earlier):

@@ -19,10 +19,10 @@ from prefect.runtime import flow_run
 
 from pipelines.evaluate import BenchmarkName, find_model, require_benchmark, score_sequences
 from pipelines.ingest import compare_footage, ingest_footage
-from pipelines.runtime import EXPERIMENTS, Progress, fitting_preset, load_settings, log_step, publish_facts, retried
+from pipelines.runtime import EXPERIMENTS, Progress, default_preset, load_settings, log_step, publish_facts, retried
 from pipelines.runtime.parameters import Preset
 from pipelines.train import run_training
-from tasks.compute import own_device
+from tasks.compute import select_device
 from tasks.dataset import open_dataset
 from tasks.experiment import load_experiment
 from tasks.ingest_options import RecipeRequest
@@ -31,9 +31,9 @@ from tasks.promotion import (
     DecisionRecord,
     Evidence,
     GateRule,
-    carry_out,
+    apply_decision,
     decide,
-    forget_refused,
+    delete_rejected_versions,
     gather_evidence,
     new_share,
     read_decisions,
@@ -112,7 +112,7 @@ def check_request(experiment: str | None, overrides: list[str] | None, benchmark
 
     Raises ConfigError or DatasetError.
     """
-    experiment = experiment or fitting_preset(load_settings())
+    experiment = experiment or default_preset(load_settings())
     load_experiment(experiment, EXPERIMENTS, overrides or [])
     require_benchmark(benchmark, root)
     return experiment
@@ -209,7 +209,7 @@ def measure_models(folders: list[str], dataset: str, version: int) -> Evidence:
             dataset,
             version,
             percent=percent_to_hold_out(open_dataset(dataset, version)),
-            device=own_device(load_settings()),
+            device=select_device(load_settings()),
             on_progress=progress,
         )
 
@@ -221,7 +221,7 @@ def decide_promotion(
     """Apply the promotion gate, record the decision, move the aliases, and emit an event."""
     rule = GateRule()
     decision = decide(evidence, rule)
-    record = carry_out(
+    record = apply_decision(
         DecisionRecord(
             key=challenger,
             kind="gate",
@@ -262,7 +262,7 @@ def clean_up(model: str, trained_model: str) -> None:
     settings = load_settings()
     discard_training(trained_model)
     discard_idle_trainings(settings.runs_root, training_id_prefix(model), ABANDONED_AFTER)
-    forget_refused(model, settings)
+    delete_rejected_versions(model, settings)
 
 
 @task

@@ -7,8 +7,8 @@ from typing import Annotated, Any
 from prefect import flow, get_run_logger, task
 
 from pipelines.evaluate import find_model
-from pipelines.masks import choose_options, name_job, name_version, write_masks
-from pipelines.runtime import NOT_FOR_BAD_INPUT, Progress, publish_table
+from pipelines.masks import build_job, choose_options, resolve_alias, write_masks
+from pipelines.runtime import RETRY_TRANSIENT, Progress, publish_table
 from pipelines.runtime.parameters import CrfName, Natural, Seconds, Share, one_of
 from tasks.errors import InputError
 from tasks.footage import discover
@@ -59,7 +59,7 @@ def segment_footage(
     """
     if allow_empty and not has_footage(inputs):
         return {"clips": [], "page": None, "num_rejected": 0, "ignored_files": {}, "hint": None}
-    reference = name_model(model) if model else None
+    reference = pin_model_version(model) if model else None
     folder = find_model(reference) if reference else None
     options = choose_options(
         folder,
@@ -72,13 +72,13 @@ def segment_footage(
         objects=ObjectOptions(min_size=min_size, min_seconds=min_seconds),
         chosen=objects,
     )
-    job = name_job(folder, out, options, adapt_steps=adapt_steps, estimator=estimator, weights=weights)
+    job = build_job(folder, out, options, adapt_steps=adapt_steps, estimator=estimator, weights=weights)
     result = segment_clips(inputs, job)
     publish_clips(result)
     return result
 
 
-@task(retries=2, retry_delay_seconds=[2, 10], **NOT_FOR_BAD_INPUT)
+@task(retries=2, retry_delay_seconds=[2, 10], **RETRY_TRANSIENT)
 def has_footage(inputs: list[str]) -> bool:
     """Return whether the inputs contain any clip."""
     try:
@@ -88,13 +88,13 @@ def has_footage(inputs: list[str]) -> bool:
         return False
 
 
-@task(retries=2, retry_delay_seconds=[2, 10], **NOT_FOR_BAD_INPUT)
-def name_model(model: str) -> str:
+@task(retries=2, retry_delay_seconds=[2, 10], **RETRY_TRANSIENT)
+def pin_model_version(model: str) -> str:
     """Resolve an alias such as ``@champion`` to its current version, so that provenance names a fixed model."""
-    return name_version(model)
+    return resolve_alias(model)
 
 
-@task(retries=1, retry_delay_seconds=10, persist_result=False, **NOT_FOR_BAD_INPUT)
+@task(retries=1, retry_delay_seconds=10, persist_result=False, **RETRY_TRANSIENT)
 def segment_clips(inputs: list[str], job: SegmentJob) -> dict[str, Any]:
     """Segment all clips."""
     return write_masks(inputs, job, Progress("segment", key="segment"))

@@ -11,7 +11,7 @@ from prefect import flow, get_run_logger, task
 from pipelines.evaluate import find_model
 from pipelines.masks import choose_options
 from pipelines.runtime import Progress, load_settings, publish_facts, retried
-from pipelines.segment import name_model
+from pipelines.segment import pin_model_version
 from tasks.dataset import StoredClip, dataset_exists
 from tasks.segmentation import SegmentOptions
 from tasks.segmentation.dataset import segment_dataset
@@ -41,7 +41,7 @@ def segment_stored(
     """
     if allow_empty and not has_dataset(dataset):
         return {"num_made": 0, "num_there": 0, "failed": {}}
-    reference = name_model(model) if model else None
+    reference = pin_model_version(model) if model else None
     folder = find_model(reference) if reference else None
     options = choose_options(
         folder, reference=reference, quick=quick, adapt_steps=0, formats=None, crf=None, resting=resting

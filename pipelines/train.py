@@ -12,16 +12,16 @@ from typing import Any
 from prefect import flow, get_run_logger, task
 
 from pipelines.evaluate import BenchmarkName, evaluate_model, require_benchmark
-from pipelines.runtime import EXPERIMENTS, Progress, fitting_preset, load_settings, log_step, publish_facts, retried
+from pipelines.runtime import EXPERIMENTS, Progress, default_preset, load_settings, log_step, publish_facts, retried
 from pipelines.runtime.parameters import Natural, Preset
-from pipelines.segment import name_model
-from tasks.compute import own_device
+from pipelines.segment import pin_model_version
+from tasks.compute import select_device
 from tasks.errors import ConfigError, StorageError
 from tasks.experiment import load_experiment
-from tasks.promotion import Evidence, crown_first, glance
+from tasks.promotion import Evidence, measure_collapse, promote_if_first
 from tasks.text import plural
 from tasks.tracking import resolve_model
-from tasks.training import TrainingProgress, TrainingResult, as_begun, pin_dataset, refine, train
+from tasks.training import TrainingProgress, TrainingResult, config_as_started, pin_dataset, refine, train
 
 MODEL_NAME = re.compile(r"\w[\w .\-]*")
 """Names that MLflow accepts: slashes and colons are part of its references, and quotes break its search queries."""
@@ -60,7 +60,7 @@ def train_gwm(
         Ids, model references, the final metrics and, with a benchmark, the ``scores`` of ``evaluate_model``.
     """
     require_benchmark(benchmark, root)
-    experiment = experiment or fitting_preset(load_settings())
+    experiment = experiment or default_preset(load_settings())
     pinned = pin_version(dataset, version)
     others = [(uri, pin_version(uri, wanted)) for uri, wanted in paired(joint or [], joint_versions)]
     result = run_training(experiment, overrides or [], dataset, pinned, initial_model, register_as, training_id, others)
@@ -93,7 +93,7 @@ def refine_model(
         The same as ``train_gwm``.
     """
     pinned = pin_version(dataset, version)
-    result = run_refinement(name_model(model), overrides or [], dataset, pinned, register_as)
+    result = run_refinement(pin_model_version(model), overrides or [], dataset, pinned, register_as)
     result["decision"] = promote_first_model(result["registered"], dataset, pinned)
     publish_training(result)
     return result
@@ -137,7 +137,7 @@ def run_training(
     """
     config = load_experiment(experiment, EXPERIMENTS, overrides)
     if training_id is not None:
-        config = as_begun(training_id, config, overrides, load_settings().runs_root)
+        config = config_as_started(training_id, config, overrides, load_settings().runs_root)
     require_model_name(register_as)
     with Progress(f"train {experiment}", key="train") as progress:
         result = train(
@@ -217,9 +217,11 @@ def promote_first_model(registered: str | None, dataset: str, version: int) -> s
     settings = load_settings()
 
     def measure() -> Evidence:
-        return glance(str(resolve_model(registered, settings)), dataset, version, device=own_device(settings))
+        return measure_collapse(
+            str(resolve_model(registered, settings)), dataset, version, device=select_device(settings)
+        )
 
-    decision = crown_first(
+    decision = promote_if_first(
         registered,
         settings,
         measure=None if dataset.startswith("scenes:") else measure,  # synthetic scenes are not stored

@@ -7,10 +7,10 @@ from typing import Annotated, Any
 from prefect import flow, task
 
 from pipelines.evaluate import FeatureSourceName, find_model
-from pipelines.runtime import NOT_FOR_BAD_INPUT, Progress, load_settings, publish_table
+from pipelines.runtime import RETRY_TRANSIENT, Progress, load_settings, publish_table
 from pipelines.runtime.parameters import Preset, one_of
 from pipelines.train import pin_version, run_training
-from tasks.compute import own_device
+from tasks.compute import select_device
 from tasks.errors import ConfigError
 from tasks.evaluation.tuning import (
     NUM_SEGMENTS,
@@ -83,11 +83,11 @@ def require_known(parameters: list[str], model: str | None, experiment: str | No
         raise ConfigError(f"{NUM_SEGMENTS} can not be changed in a finished model: give a preset to train")
 
 
-@task(retries=1, retry_delay_seconds=10, **NOT_FOR_BAD_INPUT)
+@task(retries=1, retry_delay_seconds=10, **RETRY_TRANSIENT)
 def score_model(folder: str, dataset: str, version: int, by: MergingFeatures) -> list[TunedOption]:
     """Return the candidate values of a model's hyperparameters, each with its alignment."""
     with Progress("measure alignment", key="tune") as progress:
-        return score_options(folder, dataset, version, by, device=own_device(load_settings()), on_progress=progress)
+        return score_options(folder, dataset, version, by, device=select_device(load_settings()), on_progress=progress)
 
 
 @task

@@ -6,7 +6,7 @@ from typing import Any
 
 from prefect import flow, task
 
-from pipelines.runtime import NOT_FOR_BAD_INPUT, Progress, load_settings, publish_table
+from pipelines.runtime import RETRY_TRANSIENT, Progress, load_settings, publish_table
 from pipelines.runtime.parameters import Natural
 from tasks.dataset import open_dataset
 from tasks.errors import DatasetError
@@ -42,7 +42,7 @@ def verify_stored(
     return report
 
 
-@task(retries=1, retry_delay_seconds=30, **NOT_FOR_BAD_INPUT)
+@task(retries=1, retry_delay_seconds=30, **RETRY_TRANSIENT)
 def check(dataset: str, version: int | None, sample: str, seed: int, weights: str | None) -> VerifyReport:
     """Read all shards, and ingest the sample again in Ray actors."""
     snapshot, settings = open_dataset(dataset, version), load_settings()

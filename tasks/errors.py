@@ -8,7 +8,7 @@
     ├── WeightsError           weights are missing, altered or incompatible with the network
     ├── ConfigError            an experiment or a setting is misspelt, out of range or contradicts another
     ├── StorageError           a location cannot be read or written
-    │   └── StorageAwayError   the failure is transient
+    │   └── TransientStorageError   the failure is transient
     ├── DatasetError           a dataset does not exist, has no such version, or was made with another recipe
     ├── ErrorBudgetError       an ingest rejected too much footage
     ├── FootageError           one video, image or folder of frames is unusable
@@ -61,7 +61,7 @@ MACHINE_REASONS: frozenset[RejectionReason] = frozenset({"changed", "crashed", "
 """Rejections that the machine, this program or the footage may have caused; they get a limited number of retries."""
 
 
-def is_tried_again(reason: RejectionReason, attempts: int, max_attempts: int) -> bool:
+def is_retried(reason: RejectionReason, attempts: int, max_attempts: int) -> bool:
     """Return whether the next ingest automatically retries footage with this rejection and number of attempts."""
     return reason in UNREAD_REASONS or (reason in MACHINE_REASONS and attempts < max_attempts)
 
@@ -93,7 +93,7 @@ class Rejection:
     recipe_hash: str | None = None
 
 
-def describe_away(rejections: Iterable[Rejection]) -> str | None:
+def describe_unavailable(rejections: Iterable[Rejection]) -> str | None:
     """Describe the sources that are temporarily unavailable, with the first cause; None if there are none."""
     details = [rejection.detail for rejection in rejections if rejection.reason == "unavailable"]
     return f"{plural(len(details), 'source')} temporarily unavailable ({details[0]})" if details else None
@@ -111,7 +111,7 @@ class StorageError(GwmError):
     """A location cannot be read or written."""
 
 
-class StorageAwayError(StorageError):
+class TransientStorageError(StorageError):
     """A transient storage failure: the same call may succeed later."""
 
 

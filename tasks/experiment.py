@@ -29,7 +29,7 @@ from pydantic import (
 from model.methods import METHODS, MethodConfig
 from model.refinement import RefinementConfig
 from tasks.errors import ConfigError, InputError
-from tasks.former import FORMER_SETTINGS, former_settings, tell_idle, without_settings
+from tasks.former import LEGACY_SETTINGS, legacy_settings, notify_ignored, without_settings
 from tasks.text import decode_text
 
 
@@ -220,8 +220,8 @@ def resolve_experiment(tree: Mapping[str, Any], overrides: Sequence[str] = ()) -
     merged = json.loads(json.dumps(tree))
     for override in overrides:
         _apply_override(merged, override)
-    for former in former_settings(merged):
-        tell_idle(former, FORMER_SETTINGS[former])
+    for former in legacy_settings(merged):
+        notify_ignored(former, LEGACY_SETTINGS[former])
     try:
         return ExperimentConfig.model_validate(merged)
     except ValidationError as error:

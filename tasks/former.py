@@ -11,7 +11,7 @@ from collections.abc import Mapping
 from functools import cache
 from typing import Any
 
-FORMER_SETTINGS = {
+LEGACY_SETTINGS = {
     "data.held_out_frames_percent": "all frames are trained on",
     "optimisation.channels_last": "no run showed that it helps",
     "optimisation.compile": "no run showed that it helps",
@@ -20,7 +20,7 @@ FORMER_SETTINGS = {
 }
 """Experiment settings that no longer have an effect, each with the explanation for its notice."""
 
-FORMER_PROVENANCE = ("candidates",)
+LEGACY_PROVENANCE_KEYS = ("candidates",)
 """Legacy keys of a model's provenance. ``candidates`` listed the checkpoints that the model was selected from."""
 
 
@@ -30,7 +30,7 @@ def tell(line: str) -> None:
     print(line, file=sys.stderr)  # noqa: T201
 
 
-def tell_idle(name: str, instead: str) -> None:
+def notify_ignored(name: str, instead: str) -> None:
     """Print the notice that an option or setting is accepted but ignored."""
     tell(f"{name} has no effect any more and can be left out: {instead}")
 
@@ -38,15 +38,15 @@ def tell_idle(name: str, instead: str) -> None:
 def without_settings(tree: Mapping[str, Any]) -> dict[str, Any]:
     """Return a copy of an experiment's nested settings without the legacy ones."""
     kept = dict(tree)
-    for name in former_settings(tree):
+    for name in legacy_settings(tree):
         group, _, key = name.partition(".")
         kept[group] = {other: value for other, value in kept[group].items() if other != key}
     return kept
 
 
-def former_settings(tree: Mapping[str, Any]) -> list[str]:
+def legacy_settings(tree: Mapping[str, Any]) -> list[str]:
     """Return the dotted names of the legacy settings in an experiment's nested settings."""
-    split = {name: name.partition(".") for name in FORMER_SETTINGS}
+    split = {name: name.partition(".") for name in LEGACY_SETTINGS}
     return [name for name, (group, _, key) in split.items() if key in _mapping(tree.get(group))]
 
 

@@ -32,7 +32,7 @@ from tasks.promotion import read_decisions
 from tasks.release import RELEASE, VERSION
 from tasks.settings import Settings
 from tasks.tracking import find_alias, load_model, resolve_model
-from tasks.training import TrainingResult, as_begun, train
+from tasks.training import TrainingResult, config_as_started, train
 from tests.releases import NAMES, unpack
 from tests.resources.make_release import HALF, TRAIN
 
@@ -66,7 +66,7 @@ def train_again(settings: Settings, *options: str, training_id: str | None = Non
     overrides = settings_of((*TRAIN, *options))
     experiment = load_experiment("debug", EXPERIMENTS, overrides)
     if training_id is not None:
-        experiment = as_begun(training_id, experiment, overrides, settings.runs_root)
+        experiment = config_as_started(training_id, experiment, overrides, settings.runs_root)
     return train(experiment, "dataset", None, settings, training_id=training_id)
 
 

@@ -11,7 +11,7 @@ from jaxtyping import Float
 from torch import Tensor
 from torch.nn import functional as F
 
-LEAST_SHARE = 0.005
+MIN_AREA_FRACTION = 0.005
 """A segment that covers a smaller fraction of the pixels counts as empty. Not tuned."""
 
 LARGEST_IS_BEST = {"reconstruction error"}
@@ -67,6 +67,6 @@ def object_segment(statistics: dict[str, tuple[float, ...]]) -> int | None:
     for name, values in statistics.items():
         if name != "share":
             ranks += torch.tensor(values).argsort(descending=name in LARGEST_IS_BEST).argsort()
-    ranks[share < LEAST_SHARE] = torch.inf
+    ranks[share < MIN_AREA_FRACTION] = torch.inf
     best = int(ranks.argmin())
     return best if ranks[best].isfinite() else None

@@ -2,7 +2,7 @@
 
 ::
 
-    what_looks_alike    pixels that resemble the mask's mean feature (IMAS, Lian et al., 2022)
+    dilated_match    pixels that resemble the mask's mean feature (IMAS, Lian et al., 2022)
     cut_out             a nearby mask with a smaller normalised cut (RCF, CVPR 2023, stage 2.2):
                         N(x) = (1-x)'Wx / sum(Wx) + (1-x)'Wx / sum(W(1-x)), W = 1 between similar patches
 
@@ -29,7 +29,7 @@ ALIKE, UNLIKE = 0.2, 1e-5  # minimum cosine of similar patches, and W between al
 NUM_STEPS, RATE, DECAY = 10, 0.45, 1e-6  # Adam's settings (RCF's released code)
 
 
-def what_looks_alike(
+def dilated_match(
     masks: Float[Tensor, "n h w"], features: Float[Tensor, "n c hf wf"], dilation: int = DILATION
 ) -> Float[Tensor, "n h w"]:
     """Return the dilated match of each mask as 0 or 1; all 1 if the match spans most of the image."""

@@ -9,7 +9,7 @@ from model.methods.base import Method, MethodConfig
 from model.methods.gwm import Gwm, GwmConfig
 from model.methods.imas import Imas, ImasConfig
 from model.methods.motion import Motion, MotionConfig
-from model.methods.things import Things, ThingsConfig, ThingsHead
+from model.methods.things import ObjectnessHead, Things, ThingsConfig
 
 METHODS: dict[str, tuple[type[MethodConfig], Callable[..., Method]]] = {
     "gwm": (GwmConfig, Gwm),
@@ -26,4 +26,4 @@ def build_method(config: MethodConfig) -> Method:
     return METHODS[config.name][1](config)
 
 
-__all__ = ["METHODS", "Method", "MethodConfig", "Things", "ThingsHead", "build_method"]
+__all__ = ["METHODS", "Method", "MethodConfig", "ObjectnessHead", "Things", "build_method"]

@@ -20,7 +20,7 @@ from model.types import FramePair
 ZOOM = (384 / 392, 400 / 392)
 """Released code of both: frames are 384 to 400 high in training and 392 otherwise, which is ``image_size`` here."""
 
-LEAST_SIDE = 32  # leaves 4x4 features
+MIN_SIDE = 32  # leaves 4x4 features
 
 COLOUR_CHANGES = ((-32.0, 32.0, 0.0), (0.5, 1.5, 1.0), (0.5, 1.5, 1.0), (-0.6, 0.6, 0.0))
 """Minimum, maximum and neutral value of brightness (added to 0..255), contrast and saturation (factors) and hue (sixths
@@ -41,9 +41,9 @@ class FramePairConfig(MethodConfig):
     def __post_init__(self) -> None:
         if self.num_segments < 2:
             raise InputError(f"num_segments={self.num_segments}: expected 2 or more, foreground and background")
-        if min(*self.image_size, *self.crop_size) < LEAST_SIDE:
+        if min(*self.image_size, *self.crop_size) < MIN_SIDE:
             raise InputError(
-                f"image_size={self.image_size}, crop_size={self.crop_size}: expected sides of {LEAST_SIDE} or more"
+                f"image_size={self.image_size}, crop_size={self.crop_size}: expected sides of {MIN_SIDE} or more"
             )
 
 

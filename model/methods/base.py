@@ -34,22 +34,22 @@ class MethodConfig:
     num_segments: int
 
     @property
-    def knows_things(self) -> bool:
+    def predicts_objectness(self) -> bool:
         """Whether the method predicts objectness, which has to be fused with motion segmentation in videos."""
         return False
 
     @property
-    def sees_flow(self) -> bool:
+    def takes_flow(self) -> bool:
         """Whether the network's input is optical flow instead of images."""
         return False
 
     @property
-    def sees_full_size(self) -> bool:
+    def evaluates_at_full_size(self) -> bool:
         """Whether still images are evaluated at their own resolution instead of the training resolution."""
         return False
 
     @property
-    def most_frames(self) -> int | None:
+    def max_training_frames(self) -> int | None:
         """Limit on distinct training frames, for methods whose samples are expensive to prepare; None for no limit."""
         return None
 
@@ -129,7 +129,7 @@ class Method(nn.Module, ABC):
     foreground: ClassVar[tuple[int, ...]] = ()
     """Segments that are always the foreground; empty if the foreground is chosen per clip."""
 
-    learns_alone: ClassVar[bool] = True
+    has_own_loss: ClassVar[bool] = True
     """Whether the method has a loss of its own; otherwise it trains on pseudo-labels only."""
 
     def __init__(self, config: MethodConfig) -> None:

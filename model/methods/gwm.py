@@ -29,7 +29,7 @@ from model.networks.maskformer import MaskFormer, MaskFormerConfig
 from model.networks.unet import UNet
 from model.types import FramePair, LossTerms, Segmentation
 
-LEAST_SIDE = 16  # minimum image side: the U-Net downsamples four times
+MIN_SIDE = 16  # minimum image side: the U-Net downsamples four times
 
 
 @dataclass(frozen=True, kw_only=True)
@@ -74,9 +74,9 @@ class GwmConfig(MethodConfig):
             raise InputError(f"num_segments={self.num_segments}: expected 2 or more, foreground and background")
         if self.base_channels < 1:
             raise InputError(f"base_channels={self.base_channels}: expected 1 or more")
-        if min(self.image_size) < LEAST_SIDE:
+        if min(self.image_size) < MIN_SIDE:
             raise InputError(
-                f"image_size={self.image_size}: the U-Net halves four times, so {LEAST_SIDE} rows and columns at least"
+                f"image_size={self.image_size}: the U-Net halves four times, so {MIN_SIDE} rows and columns at least"
             )
         if self.network == "unet" and self.maskformer != MaskFormerConfig():
             raise InputError(
@@ -91,7 +91,7 @@ class GwmConfig(MethodConfig):
                 raise InputError(f"{limit}={getattr(self, limit)}: expected a positive number of pixels")
 
     @property
-    def sees_full_size(self) -> bool:
+    def evaluates_at_full_size(self) -> bool:
         """True for a MaskFormer, as in the released evaluation. A U-Net fails far from its training resolution."""
         return self.network == "maskformer"
 
@@ -151,8 +151,8 @@ class Gwm(Method):
     @torch.no_grad()
     def segment_at(self, images: Num[Tensor, "b 3 H W"], size: tuple[int, int]) -> Segmentation:
         """Like ``segment``, with the input resized to ``size`` (rows, columns, at least 16 each)."""
-        if min(size) < LEAST_SIDE:
-            raise InputError(f"size={size}: the network halves four times, so {LEAST_SIDE} rows and columns at least")
+        if min(size) < MIN_SIDE:
+            raise InputError(f"size={size}: the network halves four times, so {MIN_SIDE} rows and columns at least")
         logits, features = self.network(self._normalise(resize_image(images.float(), size)))
         return Segmentation(probabilities=logits.float().softmax(1), features=features.float())
 

@@ -68,7 +68,7 @@ class MotionConfig(MethodConfig):
             raise InputError(f"image_size={self.image_size}: expected {_MIN_SIDE} rows and columns at least")
 
     @property
-    def sees_flow(self) -> bool:
+    def takes_flow(self) -> bool:
         """True: the network's input is optical flow."""
         return True
 

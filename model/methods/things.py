@@ -61,12 +61,12 @@ class ThingsConfig(MethodConfig):
                 raise InputError(f"{count}={getattr(self, count)}: expected 1 or more")
 
     @property
-    def knows_things(self) -> bool:
+    def predicts_objectness(self) -> bool:
         """True: the method predicts objectness."""
         return True
 
     @property
-    def most_frames(self) -> int:
+    def max_training_frames(self) -> int:
         """See ``num_frames``."""
         return self.num_frames
 
@@ -75,7 +75,7 @@ class ThingsConfig(MethodConfig):
         return self if self.features_sha256 else replace(self, features_sha256=hash_of(self.features))
 
 
-class ThingsHead(nn.Module):
+class ObjectnessHead(nn.Module):
     """An MLP from patch features to objectness logits."""
 
     def __init__(self, channels: int = 384, hidden_channels: int = 32, dropout: float = 0.3) -> None:
@@ -98,12 +98,12 @@ class Things(Method):
 
     reads: ClassVar[tuple[PairPart, ...]] = ("image",)
     foreground: ClassVar[tuple[int, ...]] = (1,)
-    learns_alone: ClassVar[bool] = False
+    has_own_loss: ClassVar[bool] = False
 
     def __init__(self, config: ThingsConfig) -> None:
         super().__init__(config)
         self.config = config
-        self.head = ThingsHead(config.channels, config.hidden_channels, config.dropout)
+        self.head = ObjectnessHead(config.channels, config.hidden_channels, config.dropout)
         self._backbone: tuple[PatchFeatures, ...] = ()  # the tuple hides it from parameters() and state_dict()
 
     def attach_backbone(self, fetch: FetchBackbone) -> None:

@@ -12,13 +12,13 @@ from pipelines.runtime import ConsoleProgress, load_settings
 from tasks.footage import discover
 from tasks.ingest import Cost, read_headers
 from tasks.segmentation import SegmentJob, clip_tasks, estimate_masks
-from tasks.storage import patiently
+from tasks.storage import with_retries
 from tasks.text import plural
 
 
 def plan_masks(inputs: list[str], job: SegmentJob) -> dict[str, Any]:
     """Print the estimated cost of segmenting the inputs, and return it as JSON-ready values. Nothing is written."""
-    found = patiently(lambda: discover(inputs))
+    found = with_retries(lambda: discover(inputs))
     clips = clip_tasks(found.items)
     with ConsoleProgress("read headers") as progress:
         footage = read_headers(clips, job.options.decode, progress)

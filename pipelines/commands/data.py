@@ -46,10 +46,10 @@ def plan(
     from pipelines.commands.plan import plan_footage
 
     if masks:
-        from pipelines.masks import choose_options, name_job
+        from pipelines.masks import build_job, choose_options
 
         options = choose_options(None, quick=False, adapt_steps=0, formats=None, crf=None)
-        _write_json(json_file, plan_masks(sources, name_job(None, "segmented", options)))
+        _write_json(json_file, plan_masks(sources, build_job(None, "segmented", options)))
         return
     if dataset is None:
         raise typer.BadParameter("pass --dataset to plan an ingest, or --segment to plan segmentation")

@@ -11,7 +11,7 @@ import typer
 
 from pipelines.commands.output import Inputs
 from pipelines.commands.tables import print_table
-from tasks.former import tell, tell_idle
+from tasks.former import notify_ignored, tell
 
 if TYPE_CHECKING:
     from tasks.inspection.describe import DatasetDescription
@@ -47,7 +47,7 @@ def with_ignored_options(command: Callable[..., None]) -> Callable[..., None]:
     def call(**values: Any) -> None:
         for name, option in names.items():
             if values.pop(name, None):
-                tell_idle(option, options[option][1])
+                notify_ignored(option, options[option][1])
         command(**values)
 
     call.__signature__ = own.replace(parameters=[*own.parameters.values(), *added])  # type: ignore[attr-defined]
@@ -102,17 +102,17 @@ def adapt(
     crf: str | None = None,
 ) -> None:
     """Deprecated: use `gwm segment --adapt`. Fine-tunes a model on each clip before segmenting it."""
-    from pipelines.masks import choose_options, name_job, name_version, write_masks
+    from pipelines.masks import build_job, choose_options, resolve_alias, write_masks
     from pipelines.runtime import ConsoleProgress, load_settings
     from tasks.tracking import resolve_model
 
     tell(f"gwm adapt is deprecated: use gwm segment --adapt {steps}")
     if rate is not None:
-        tell_idle("--rate", _FINAL_RATE)
-    reference = name_version(model)
+        notify_ignored("--rate", _FINAL_RATE)
+    reference = resolve_alias(model)
     folder = str(resolve_model(reference, load_settings()))
     options = choose_options(folder, reference=reference, quick=False, adapt_steps=steps, formats=None, crf=crf)
-    job = name_job(
+    job = build_job(
         folder, out, options, adapt_steps=steps, estimator=estimator, weights=weights, learning_rate=learning_rate
     )
     result = write_masks(inputs, job, ConsoleProgress("adapt"))

@@ -25,7 +25,7 @@ def up(
     from pipelines.runtime import PROJECT_ROOT, load_settings, servers
 
     settings = load_settings()
-    places = servers.watched_places(settings)
+    places = servers.deployment_variables(settings)
     os.environ["GWM_EXPERIMENT"] = places["GWM_EXPERIMENT"]  # chosen once, since that may try a download
     api, mlflow = servers.up(
         settings, project_root=PROJECT_ROOT, prefect_port=prefect_port, mlflow_port=mlflow_port, tell=typer.echo

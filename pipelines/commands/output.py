@@ -64,11 +64,11 @@ def segment(
     Where nothing moves the masks are empty, unless you pass --resting. A single image gets the mask of the objectness
     prior. Running the command again with another --format only adds that format.
     """
-    from pipelines.masks import choose_options, name_job, name_version, write_masks
+    from pipelines.masks import build_job, choose_options, resolve_alias, write_masks
     from pipelines.runtime import ConsoleProgress, load_settings
     from tasks.tracking import resolve_model
 
-    reference = name_version(model) if model else None
+    reference = resolve_alias(model) if model else None
     folder = str(resolve_model(reference, load_settings())) if reference else None
     options = choose_options(
         folder,
@@ -81,7 +81,7 @@ def segment(
         objects=ObjectOptions(min_size=min_size, min_seconds=min_seconds),
         chosen=objects,
     )
-    job = name_job(folder, out, options, adapt_steps=adapt)
+    job = build_job(folder, out, options, adapt_steps=adapt)
     if plan:
         from pipelines.commands.cost import plan_masks
 

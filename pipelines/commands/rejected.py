@@ -8,7 +8,7 @@ from typing import Any
 
 from tasks.dataset import dataset_exists
 from tasks.dataset.rejections import RecordedRejection, read_rejected
-from tasks.errors import DatasetError, is_tried_again, parse_reasons
+from tasks.errors import DatasetError, is_retried, parse_reasons
 from tasks.ingest_options import IngestPolicy
 
 
@@ -47,7 +47,7 @@ def describe_rejected(uri: str, reasons: Sequence[str] = ()) -> list[dict[str, A
 
 
 def _will_retry(rejection: RecordedRejection) -> bool:
-    return rejection.is_obsolete or is_tried_again(rejection.reason, rejection.attempts, IngestPolicy().max_attempts)
+    return rejection.is_obsolete or is_retried(rejection.reason, rejection.attempts, IngestPolicy().max_attempts)
 
 
 def count_reasons(rows: Sequence[dict[str, Any]]) -> str:

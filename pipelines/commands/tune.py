@@ -69,14 +69,14 @@ def fine_tune(
     same command resumes an interrupted run.
     """
     from pipelines.runtime import ConsoleProgress, load_settings
-    from tasks.compute import own_device
+    from tasks.compute import select_device
     from tasks.evaluation.pascal_voc import FineTuning, fine_tune_on_voc
     from tasks.tracking import resolve_model
 
     settings, options = load_settings(), FineTuning(num_steps=steps, batch_size=batch)
     folder = str(resolve_model(model, settings))
     with ConsoleProgress("fine-tune with labels") as progress:
-        scores = fine_tune_on_voc(folder, root, out, options, device=own_device(settings), on_progress=progress)
+        scores = fine_tune_on_voc(folder, root, out, options, device=select_device(settings), on_progress=progress)
     rows = [{"class": number, "IoU": iou} for number, iou in enumerate(scores.by_class)]
     title = f"VOC2012, {plural(scores.num_images, 'image')}"
     print_table([*rows, {"class": "mean", "IoU": scores.mean}], title=title)

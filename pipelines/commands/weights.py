@@ -62,7 +62,7 @@ def import_checkpoint(
     """
     from pipelines.runtime import load_settings
     from pipelines.train import require_model_name
-    from tasks.promotion import crown_first
+    from tasks.promotion import promote_if_first
     from tasks.tracking.imports import ImportRequest, import_checkpoint
 
     require_model_name(register)
@@ -76,5 +76,5 @@ def import_checkpoint(
     )
     imported = import_checkpoint(request, load_settings())
     if imported.reference.startswith("models:/"):
-        crown_first(imported.reference, load_settings())
+        promote_if_first(imported.reference, load_settings())
     print_facts(vars(imported), title="imported")

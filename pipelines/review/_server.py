@@ -14,7 +14,7 @@ import uvicorn
 
 from pipelines.review._app import build_app
 from pipelines.review._guard import Guard
-from tasks.compute import share_free_memory
+from tasks.compute import use_single_arena
 from tasks.errors import ServiceError
 from tasks.review import ReviewSession
 
@@ -42,7 +42,7 @@ def review_page(folder: Path, first: Sequence[str] = (), *, port: int = 0) -> It
         InputError: If the folder has no results.
         ServiceError: If the port is in use.
     """
-    share_free_memory()
+    use_single_arena()
     token = secrets.token_urlsafe(16)
     with ReviewSession(folder, first) as session, _listen(port) as listener:
         listener.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)  # else each short response is delayed by 40 ms

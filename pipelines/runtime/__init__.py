@@ -12,28 +12,28 @@ from pipelines.runtime._environment import (
     project_version,
     show_warnings,
 )
-from pipelines.runtime._lock import only_writer
-from pipelines.runtime._preset import fitting_preset
+from pipelines.runtime._lock import dataset_lock
+from pipelines.runtime._preset import default_preset
 from pipelines.runtime._progress import ConsoleProgress, Progress, log_step, publish_facts, publish_table
-from pipelines.runtime._retries import NOT_FOR_BAD_INPUT, retried
-from pipelines.runtime._unseen import read_unseen
+from pipelines.runtime._retries import RETRY_TRANSIENT, retried
+from pipelines.runtime._unseen import read_pending_sources
 
 __all__ = [
     "EXPERIMENTS",
-    "NOT_FOR_BAD_INPUT",
     "PROJECT_ROOT",
+    "RETRY_TRANSIENT",
     "ConsoleProgress",
     "Progress",
+    "dataset_lock",
+    "default_preset",
     "environment_defaults",
-    "fitting_preset",
     "load_settings",
     "log_step",
-    "only_writer",
     "prepare_environment",
     "project_version",
     "publish_facts",
     "publish_table",
-    "read_unseen",
+    "read_pending_sources",
     "retried",
     "show_warnings",
 ]

@@ -21,7 +21,7 @@ _FEW_RETRIES = 3  # about 15 s; a flow's other requests may retry for an hour
 
 
 @contextmanager
-def only_writer(dataset: str) -> Iterator[None]:
+def dataset_lock(dataset: str) -> Iterator[None]:
     """Wait until no other flow is writing to the dataset, so that two flows do not process the same footage.
 
     The lock is a global concurrency limit of Prefect and covers all flows of one server. Without a reachable server

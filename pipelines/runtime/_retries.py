@@ -6,7 +6,7 @@ import logging
 from typing import Any, TypedDict
 
 from tasks.errors import DatasetError, FootageError, ModelNotFoundError, StorageError, TrainingError, WeightsError
-from tasks.storage import may_pass
+from tasks.storage import is_transient
 
 logger = logging.getLogger(__name__)
 
@@ -17,10 +17,10 @@ _OUTAGE_DELAYS = (300, 600, 600, 600, 600, 600, 600)
 """Seconds between the additional retries of a deployment's run, which outlast an outage of 65 minutes."""
 
 
-def worth_repeating(task: object, task_run: object, state: Any) -> bool:
+def is_retryable(task: object, task_run: object, state: Any) -> bool:
     """Return whether Prefect should retry: true unless the error is permanent and has no transient cause."""
     error = state.result(raise_on_failure=False)
-    return not isinstance(error, _PERMANENT) or may_pass(error)
+    return not isinstance(error, _PERMANENT) or is_transient(error)
 
 
 class _RetryOptions(TypedDict):
@@ -32,7 +32,7 @@ class _AllRetryOptions(_RetryOptions):
     retry_delay_seconds: list[float]
 
 
-NOT_FOR_BAD_INPUT: _RetryOptions = {"retry_condition_fn": worth_repeating}
+RETRY_TRANSIENT: _RetryOptions = {"retry_condition_fn": is_retryable}
 """Options for a ``@task`` with retries that exclude permanent errors from them."""
 
 
@@ -44,7 +44,7 @@ def retried(*delays: float) -> _AllRetryOptions:
     """
 
     def should_retry(task: object, task_run: Any, state: Any) -> bool:
-        if not worth_repeating(task, task_run, state):
+        if not is_retryable(task, task_run, state):
             return False
         error = state.result(raise_on_failure=False)
         if _is_unattended():  # Prefect logs the retry itself

@@ -26,7 +26,7 @@ def unseen_sources(runs: Sequence[FlowRun], dataset: str) -> list[str]:
     return list(dict.fromkeys(source for run in left for source in run.parameters.get("sources", ())))
 
 
-def read_unseen(dataset: str) -> list[str]:
+def read_pending_sources(dataset: str) -> list[str]:
     """Return ``unseen_sources`` for the current deployment; an empty list outside a deployment."""
     from prefect.client.orchestration import get_client
     from prefect.client.schemas.filters import (

@@ -23,10 +23,10 @@ from packaging.specifiers import SpecifierSet
 from model.errors import GwmError
 from pipelines.runtime import servers
 from pipelines.runtime._temporary_server import require_readable_database
-from tasks.compute import gpu_fault, num_cpus, total_memory
+from tasks.compute import gpu_problem, num_cpus, total_memory
 from tasks.decoding import confinement
 from tasks.settings import Settings
-from tasks.storage import location, prove_writable, require_one_first_writer
+from tasks.storage import location, prove_writable, require_atomic_create
 from tasks.weights import CLICK_WEIGHTS, NAMED_WEIGHTS, THINGS_FEATURES, cached_file, fetch_weights, web_address
 
 Status = Literal["ok", "warn", "fail"]
@@ -89,7 +89,7 @@ def _package(requirement: Requirement) -> Finding:
 def _accelerators(settings: Settings) -> Iterator[Finding]:
     if settings.device == "cpu":
         yield Finding("accelerators", "cuda", "ok", "not used (GWM_DEVICE=cpu)")
-    elif fault := gpu_fault():
+    elif fault := gpu_problem():
         if settings.device == "cuda" and not settings.ray_address:
             yield Finding("accelerators", "cuda", "fail", f"GWM_DEVICE=cuda, but {fault}; use auto or cpu")
         else:
@@ -179,7 +179,7 @@ def _storage(settings: Settings, places: tuple[str, ...]) -> Iterator[Finding]:
             prove_writable(place)
             yield Finding("storage", name, "ok", f"{uri} is writable")
             if name == "given" and not place.is_local:
-                require_one_first_writer(place)
+                require_atomic_create(place)
                 yield Finding("storage", "commits", "ok", f"{uri} lets only one of several concurrent writers commit")
         except GwmError as error:
             yield Finding("storage", name, "fail", str(error))

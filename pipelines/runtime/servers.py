@@ -22,7 +22,7 @@ from pathlib import Path
 
 import psutil
 
-from pipelines.runtime._preset import fitting_preset
+from pipelines.runtime._preset import default_preset
 from pipelines.runtime._temporary_server import require_readable_database
 from tasks.errors import ServiceError
 from tasks.release import stamped, unstamped
@@ -31,7 +31,7 @@ from tasks.settings import Settings
 PREFECT_PORT = 4200  # Prefect's default
 MLFLOW_PORT = 5000  # MLflow's default
 WORK_POOL = "local-process"
-ONE_AT_A_TIME = ("ingest", "retrain", "segment")  # work queues with a concurrency limit of 1, used in prefect.yaml
+SERIAL_QUEUES = ("ingest", "retrain", "segment")  # work queues with a concurrency limit of 1, used in prefect.yaml
 SILENT_RUNS = "crash-silent-runs"  # the automation of silent_runs.yaml
 START_SECONDS = 240.0  # creating Prefect's database takes 8 s on an idle machine, and minutes on a busy one
 WORKER_RETRIES = "8"  # the worker stops its flow runs after 12 failed requests; this makes that 100 minutes, not 20
@@ -91,7 +91,7 @@ def up(
         wait_until_healthy(server, settings)
     api = started[0].url
     tell("deploying the flows of prefect.yaml")
-    env = {**watched_places(settings), "PREFECT_API_URL": api, "PREFECT_LOGGING_HANDLERS_CONSOLE_LEVEL": "INFO"}
+    env = {**deployment_variables(settings), "PREFECT_API_URL": api, "PREFECT_LOGGING_HANDLERS_CONSOLE_LEVEL": "INFO"}
     _prefect("work-pool", "create", WORK_POOL, "--type", "process", "--overwrite", env=env, folder=project_root)
     make_queues(api)
     _prefect("--no-prompt", "deploy", "--all", "--prefect-file", _DEPLOYMENTS, env=env, folder=project_root)
@@ -111,7 +111,7 @@ def up(
 
 def make_queues(api: str) -> None:
     """Create the work queues that run one flow at a time; existing queues are left unchanged."""
-    for name in ONE_AT_A_TIME:
+    for name in SERIAL_QUEUES:
         _retry_request(partial(_create_queue, f"{api}/work_pools/{WORK_POOL}/queues", name), f"work queue {name}")
 
 
@@ -143,7 +143,7 @@ def down(settings: Settings) -> list[str]:
     return [name for name in ("worker", "mlflow", "prefect") if name in found and stop(found[name], settings)]
 
 
-def watched_places(settings: Settings) -> dict[str, str]:
+def deployment_variables(settings: Settings) -> dict[str, str]:
     """Return the variables that prefect.yaml uses: the footage, dataset and mask locations, and the training preset.
 
     The locations default to folders in GWM_HOME, and the preset to the one that suits this machine.
@@ -152,7 +152,7 @@ def watched_places(settings: Settings) -> dict[str, str]:
         "GWM_FOOTAGE": str(settings.home_path / "footage"),
         "GWM_DATASET": str(settings.home_path / "dataset"),
         "GWM_MASKS": str(settings.home_path / "masks"),
-        "GWM_EXPERIMENT": os.environ.get("GWM_EXPERIMENT") or fitting_preset(settings),  # which may download weights
+        "GWM_EXPERIMENT": os.environ.get("GWM_EXPERIMENT") or default_preset(settings),  # which may download weights
     }
     if "GWM_FOOTAGE" not in os.environ:
         Path(defaults["GWM_FOOTAGE"]).mkdir(exist_ok=True)

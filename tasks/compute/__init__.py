@@ -3,22 +3,22 @@
 Import ``cluster`` and ``pool`` as submodules; they are not re-exported because importing Ray is slow.
 """
 
-from model.memory import return_free_memory, share_free_memory
+from model.memory import return_free_memory, use_single_arena
 from model.threads import mapped, prefetched
 from tasks.compute._allocation import available_memory, num_cpus, total_memory
-from tasks.compute._devices import gpu_fault, own_device, usable
+from tasks.compute._devices import gpu_problem, select_device, usable
 from tasks.compute._threads import use_threads
 
 __all__ = [
     "available_memory",
-    "gpu_fault",
+    "gpu_problem",
     "mapped",
     "num_cpus",
-    "own_device",
     "prefetched",
     "return_free_memory",
-    "share_free_memory",
+    "select_device",
     "total_memory",
     "usable",
+    "use_single_arena",
     "use_threads",
 ]

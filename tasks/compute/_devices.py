@@ -13,7 +13,7 @@ _logger = logging.getLogger(__name__)
 _NO_GPU = "torch sees no GPU here"
 
 
-def own_device(settings: Settings) -> str:
+def select_device(settings: Settings) -> str:
     """Return ``cuda`` if this process has a working GPU and the settings allow it, else ``cpu``.
 
     With ``GWM_DEVICE=cpu`` CUDA is not queried at all.
@@ -21,14 +21,14 @@ def own_device(settings: Settings) -> str:
     Raises:
         ConfigError: ``GWM_DEVICE=cuda`` is set, but there is no GPU that torch can use.
     """
-    if settings.device == "cuda" and (fault := gpu_fault()):
+    if settings.device == "cuda" and (fault := gpu_problem()):
         raise ConfigError(f"GWM_DEVICE=cuda, but {fault}; use auto or cpu")
     return "cpu" if settings.device == "cpu" else usable("cuda")
 
 
 def usable(device: str) -> str:
     """Return ``device``, or ``cpu`` if it is a GPU that torch cannot use; the reason is logged once."""
-    if device == "cpu" or not (fault := gpu_fault()):
+    if device == "cpu" or not (fault := gpu_problem()):
         return device
     if fault != _NO_GPU:
         _warn_once(fault)
@@ -40,7 +40,7 @@ def _warn_once(fault: str) -> None:
     _logger.warning("%s; networks run on the CPU", fault)
 
 
-def gpu_fault() -> str | None:
+def gpu_problem() -> str | None:
     """Return the reason why torch cannot compute on a GPU here, or None if it can.
 
     Ray, ``nvidia-smi`` and ``torch.cuda.device_count`` also count GPUs whose driver or architecture does not match the

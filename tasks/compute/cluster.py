@@ -20,8 +20,8 @@ import ray
 from ray._private.node import Node as RayNode
 
 from tasks.compute._allocation import available_memory, num_cpus
-from tasks.compute._devices import own_device
-from tasks.compute.shares import HERE, Needs, Node, PoolResources, share_out
+from tasks.compute._devices import select_device
+from tasks.compute.shares import HERE, Needs, Node, PoolResources, size_pool
 from tasks.errors import ServiceError
 from tasks.release import VERSION, VERSION_VARIABLE
 from tasks.settings import Settings, job_environment, prepare_process
@@ -67,7 +67,7 @@ def ray_session(settings: Settings) -> Iterator[None]:
 
 
 @contextmanager
-def ray_if_it_starts(settings: Settings) -> Iterator[bool]:
+def optional_ray_session(settings: Settings) -> Iterator[bool]:
     """Like ``ray_session``, but yield False if a local Ray fails to start, so that the caller can do the work itself.
 
     Raises:
@@ -86,11 +86,11 @@ def ray_if_it_starts(settings: Settings) -> Iterator[bool]:
 
 
 def resources(needs: Needs, num_items: int, settings: Settings) -> PoolResources:
-    """Size a pool of actors for ``num_items`` items on the running Ray. See ``share_out``."""
+    """Size a pool of actors for ``num_items`` items on the running Ray. See ``size_pool``."""
     if settings.ingest_actors == 0:
         return HERE
     node_settings = settings if needs.gpu else settings.model_copy(update={"device": "cpu"})  # skips the GPU probe
-    return share_out(needs, running_nodes(node_settings), num_items, settings)
+    return size_pool(needs, running_nodes(node_settings), num_items, settings)
 
 
 def running_nodes(settings: Settings) -> list[Node]:
@@ -100,7 +100,7 @@ def running_nodes(settings: Settings) -> list[Node]:
         ConfigError: ``GWM_DEVICE=cuda`` is set and this node has a GPU that torch cannot use.
     """
     here = ray.get_runtime_context().get_node_id()
-    return usable_nodes(ray.nodes(), here, lambda: own_device(settings) == "cuda")
+    return usable_nodes(ray.nodes(), here, lambda: select_device(settings) == "cuda")
 
 
 def usable_nodes(nodes: Iterable[Mapping[str, Any]], here: str, computes_on_gpu: Callable[[], bool]) -> list[Node]:

@@ -12,10 +12,10 @@ from dataclasses import dataclass
 from tasks.errors import ConfigError
 from tasks.settings import Settings
 
-MOST_WAITING = 100
+MAX_PENDING_ACTORS = 100
 """Most actors kept pending on a cluster to make its autoscaler add nodes. Creating each costs the driver 17 ms."""
 
-MOST_CPUS = 4
+MAX_ACTOR_CPUS = 4
 """Most CPUs that one actor reserves on a shared cluster, where a request for a whole node could wait for hours."""
 
 _RAY_UNITS = 10_000  # Ray counts CPUs and GPUs in ten-thousandths (kResourceUnitScaling)
@@ -66,7 +66,7 @@ HERE = PoolResources(num_actors=0, num_cpus=0, num_gpus=0)
 """An empty pool: the calling process does the work."""
 
 
-def share_out(needs: Needs, nodes: Sequence[Node], num_items: int, settings: Settings) -> PoolResources:
+def size_pool(needs: Needs, nodes: Sequence[Node], num_items: int, settings: Settings) -> PoolResources:
     """Choose the number of actors for ``num_items`` items, and divide the nodes' CPUs among them.
 
     Work that benefits from a GPU runs on the nodes that have one. On a cluster, additional actors are left pending so
@@ -90,11 +90,13 @@ def share_out(needs: Needs, nodes: Sequence[Node], num_items: int, settings: Set
     is_cluster = settings.ray_address is not None
     return PoolResources(
         num_actors=number,
-        num_cpus=min(MOST_CPUS if is_cluster else math.inf, *(_share(node["CPU"], count) for node, count in shares)),
+        num_cpus=min(
+            MAX_ACTOR_CPUS if is_cluster else math.inf, *(_share(node["CPU"], count) for node, count in shares)
+        ),
         # Several actors may share a GPU, but no actor spans two.
         num_gpus=min(_share(1, math.ceil(count / node["GPU"])) for node, count in shares) if gpu else 0,
         memory=int(min(needs.memory, *(node.get("memory", math.inf) / count for node, count in shares))),
-        num_waiting=min(num_items - number, MOST_WAITING) if is_cluster and not settings.ingest_actors else 0,
+        num_waiting=min(num_items - number, MAX_PENDING_ACTORS) if is_cluster and not settings.ingest_actors else 0,
     )
 
 

@@ -13,7 +13,7 @@ from dataclasses import dataclass
 from pathlib import Path
 
 from tasks.errors import StorageError
-from tasks.storage import PART_BYTES, Location, hash_file, patiently
+from tasks.storage import PART_BYTES, Location, hash_file, with_retries
 
 
 @dataclass(frozen=True, kw_only=True)
@@ -30,7 +30,7 @@ class FinishedShard:
             if self.target.is_local:
                 self.file.replace(self.target.local_path)
             else:
-                patiently(lambda: _upload(self))  # retried, since the shard may hold an hour of work
+                with_retries(lambda: _upload(self))  # retried, since the shard may hold an hour of work
         except OSError as error:
             raise StorageError(f"can not write {self.target.uri}: {error}; check free space and permissions") from error
         finally:

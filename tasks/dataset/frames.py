@@ -32,7 +32,7 @@ from tasks.dataset.flow_codec import decode_flow
 from tasks.dataset.masks import MASK_COLUMNS, decode_objects
 from tasks.dataset.rows import StoredRow, why_unreadable
 from tasks.errors import DatasetError, StorageError
-from tasks.storage import Location, patiently
+from tasks.storage import Location, with_retries
 
 _OPEN_FILES_PER_THREAD = 32
 
@@ -166,7 +166,7 @@ class FrameReader:
         stored = clip.shard_of(frame)
         shard, row = folder / stored.path, frame - stored.first_frame
         try:
-            return patiently(lambda: self._read_shard_row(shard, row, columns))
+            return with_retries(lambda: self._read_shard_row(shard, row, columns))
         except DatasetError as error:
             raise DatasetError(f"row {row} of clip {clip.clip!r}: {error}") from error
 
@@ -179,7 +179,7 @@ class FrameReader:
             table = file.read_row_group(group, columns=list(columns), use_threads=False)
         except (pa.ArrowException, OSError, StorageError) as error:
             self._files.pop(shard.uri, None)
-            raise why_unreadable(shard, error) from None  # may_pass must not classify it by the original error
+            raise why_unreadable(shard, error) from None  # is_transient must not classify it by the original error
         at = row - (ends[group - 1] if group else 0)
         return {name: table.column(name)[at].as_py() for name in columns}
 

@@ -43,7 +43,7 @@ from tasks.dataset._snapshot import ClipKey, DatasetSnapshot, StoredClip, Stored
 from tasks.dataset._tables import MASKS_TABLE, find_table, retry_commit, table_uri
 from tasks.dataset.rows import read_rows
 from tasks.errors import DatasetError
-from tasks.storage import Location, hash_bytes, location, patiently
+from tasks.storage import Location, hash_bytes, location, with_retries
 from tasks.text import plural
 from tasks.visualisation.pictures import MAX_8_BIT_ID, LabelMap, narrowed
 
@@ -132,7 +132,7 @@ def _covering(published: Iterable[ClipMasks], clips: Iterable[StoredClip]) -> li
     return [masks for masks in published if masks.num_frames == lengths.get(masks.clip)]
 
 
-def whole_masks(uri: str, clips: Iterable[StoredClip]) -> list[ClipMasks]:
+def complete_masks(uri: str, clips: Iterable[StoredClip]) -> list[ClipMasks]:
     """Return the published masks of ``clips`` that cover all frames and whose files all exist."""
     published, files = read_masks(uri), file_names(table_uri(uri, MASKS_TABLE))
     return [masks for masks in _covering(published, clips) if masks.paths <= files]
@@ -184,7 +184,7 @@ def write_masks(uri: str, clip: StoredClip, method: MaskMethod, masks: Iterable[
             start = int(first["frame_index"])
             name = f"{clip.video_id[:16]}-{clip.shot:04d}-{start:06d}-{hash_bytes(data)[:24]}.parquet"
             place = mask_folder(uri) / name
-            patiently(partial(place.write_bytes, data))  # retried, since the file may hold an hour of work
+            with_retries(partial(place.write_bytes, data))  # retried, since the file may hold an hour of work
             shards.append(
                 StoredShard(path=name, num_bytes=len(data), num_rows=num_rows, first_frame=start, shot=clip.shot)
             )

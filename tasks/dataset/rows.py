@@ -1,7 +1,7 @@
 """Sequential access to the rows of a clip, one at a time, to preview, verify or export a dataset.
 
-A damaged shard raises a DatasetError that names it, and unreachable storage a StorageAwayError. Training uses random
-access instead (``frames.py``).
+A damaged shard raises a DatasetError that names it, and unreachable storage a TransientStorageError. Training uses
+random access instead (``frames.py``).
 """
 
 from __future__ import annotations
@@ -16,8 +16,8 @@ import pyarrow.parquet as pq
 
 from tasks.dataset._snapshot import StoredClip
 from tasks.dataset._tables import MASKS_TABLE
-from tasks.errors import DatasetError, StorageAwayError, StorageError
-from tasks.storage import Location, may_pass
+from tasks.errors import DatasetError, StorageError, TransientStorageError
+from tasks.storage import Location, is_transient
 
 StoredRow = dict[str, Any]
 
@@ -80,8 +80,8 @@ def read_shard_rows(
             first += num_rows
 
 
-def why_unreadable(shard: Location, error: Exception) -> DatasetError | StorageAwayError:
-    """Return the exception to raise for a failed read: DatasetError if it is permanent, otherwise StorageAwayError.
+def why_unreadable(shard: Location, error: Exception) -> DatasetError | TransientStorageError:
+    """Return the exception for a failed read: DatasetError if it is permanent, otherwise TransientStorageError.
 
     pyarrow raises the same errors for a broken connection as for damaged bytes, so this reads the whole file again.
     """
@@ -92,15 +92,15 @@ def why_unreadable(shard: Location, error: Exception) -> DatasetError | StorageA
         for group in range(file.metadata.num_row_groups):
             file.read_row_group(group, use_threads=False)
     except StorageError as failure:
-        if may_pass(failure):
-            return StorageAwayError(str(failure))
+        if is_transient(failure):
+            return TransientStorageError(str(failure))
         maker = "gwm segment-dataset" if is_mask else "ingest"
         return DatasetError(f"shard {shard.uri} can not be read, since it was removed ({failure}); {maker} rebuilds it")
     except (pa.ArrowException, OSError) as damage:
         what = f"shard {shard.uri} can not be read, since it is damaged ({damage})"
         maker = "delete the file and run gwm segment-dataset" if is_mask else "run gwm ingest"
         return DatasetError(f"{what}; {maker} to rebuild it, and gwm verify to find other damage")
-    return StorageAwayError(f"shard {shard.uri} is temporarily unreadable ({first_line})")
+    return TransientStorageError(f"shard {shard.uri} is temporarily unreadable ({first_line})")
 
 
 @contextmanager
@@ -108,4 +108,4 @@ def _explained(shard: Location) -> Iterator[None]:
     try:
         yield
     except (pa.ArrowException, OSError, StorageError) as error:
-        raise why_unreadable(shard, error) from None  # may_pass must not classify it by the original error
+        raise why_unreadable(shard, error) from None  # is_transient must not classify it by the original error

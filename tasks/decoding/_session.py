@@ -138,9 +138,11 @@ class DecodeSession:
             raise self._unreadable(error) from error
 
     def _unreadable(self, error: Exception) -> FootageError:
-        from tasks.storage import may_pass  # imported late: the decoder process imports this module and must stay small
+        from tasks.storage import (
+            is_transient,  # imported late: the decoder process imports this module and must stay small
+        )
 
-        reason: RejectionReason = "unavailable" if may_pass(error) else "not_found"
+        reason: RejectionReason = "unavailable" if is_transient(error) else "not_found"
         return FootageError(reason, f"{self._name} could not be read to its end: {error}")
 
     def _receive(self) -> dict[str, Any]:

@@ -146,8 +146,12 @@ def evaluate(
     started = time.monotonic()
     benchmark = replace(benchmark, notes=benchmark.notes + check_annotations(benchmark))
     model = _describe_baseline(job) if job.baseline else describe_model(job.model_uri, reference)
-    sees_full_size = job.baseline is None and read_experiment(location(job.model_uri)).method.sees_full_size
-    job = replace(job, network_size=choose_network_size(job.network_size, sees_full_size=sees_full_size))
+    evaluates_at_full_size = (
+        job.baseline is None and read_experiment(location(job.model_uri)).method.evaluates_at_full_size
+    )
+    job = replace(
+        job, network_size=choose_network_size(job.network_size, evaluates_at_full_size=evaluates_at_full_size)
+    )
     settings = settings or Settings()
     finished = FinishedSequences(settings.home_path, job, model.weights_sha256, benchmark.name, benchmark.root)
     results = _score_all(job, benchmark, settings, parallel, finished, on_progress)

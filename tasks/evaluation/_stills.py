@@ -27,10 +27,10 @@ from tasks.evaluation._scores import (
 )
 
 
-def choose_network_size(wanted: str, *, sees_full_size: bool = False) -> str:
+def choose_network_size(wanted: str, *, evaluates_at_full_size: bool = False) -> str:
     """Return ``wanted``, or for ``auto`` the size that the method's paper uses. Raises InputError if it is no size."""
     if wanted == "auto":
-        return "native" if sees_full_size else "model"
+        return "native" if evaluates_at_full_size else "model"
     if re.fullmatch(r"native|model|\d+x\d+", wanted) is None:
         raise InputError(
             f"network size {wanted!r}: expected native (each image's own size), model (the training size), auto, or "

@@ -24,7 +24,7 @@ from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import dataclass, field, replace
 from typing import Literal
 
-from tasks.errors import FootageError, InputError, Rejection, StorageAwayError, describe_away
+from tasks.errors import FootageError, InputError, Rejection, TransientStorageError, describe_unavailable
 from tasks.footage._files import (
     IMAGE_EXTENSIONS,
     VIDEO_EXTENSIONS,
@@ -111,7 +111,7 @@ def discover(sources: Sequence[str], *, follow_links: bool | None = None) -> Dis
 
     Raises:
         InputError: No source contains a clip.
-        StorageAwayError: No clip was found, and a source is temporarily unreachable.
+        TransientStorageError: No clip was found, and a source is temporarily unreachable.
     """
     follow_links = Settings().decode.follow_links if follow_links is None else follow_links
     if not sources:
@@ -128,8 +128,8 @@ def discover(sources: Sequence[str], *, follow_links: bool | None = None) -> Dis
     if not search.items:
         details = "; ".join(rejection.detail for rejection in rejections[:_MAX_REASONS])
         more = f"; and {len(rejections) - _MAX_REASONS} more" if len(rejections) > _MAX_REASONS else ""
-        if describe_away(rejections):
-            raise StorageAwayError(f"no footage found: {details}{more}")
+        if describe_unavailable(rejections):
+            raise TransientStorageError(f"no footage found: {details}{more}")
         raise InputError(f"no footage found: {details}{more}. Expected {_EXPECTED}")
     names = clip_names(search.items)
     images = [(uri, item.within) for uri, item in search.items.items() if item.kind == "image"]

@@ -21,7 +21,7 @@ from fsspec.implementations.local import LocalFileSystem
 from fsspec.utils import glob_translate
 
 from tasks.errors import FootageError, Rejection, printable
-from tasks.storage import fsspec_view, is_folder_away, may_pass
+from tasks.storage import fsspec_view, is_folder_missing, is_transient
 
 WILDCARDS = frozenset("*?[")
 VIDEO_EXTENSIONS = frozenset({
@@ -91,7 +91,7 @@ def unreadable(uri: str, error: Exception, action: str = "read") -> FootageError
     Callers catch every ``Exception``, because file systems have their own types (botocore's, aiohttp's) and a missing
     archive member is a KeyError.
     """
-    is_transient_error = may_pass(error) or is_folder_away(error)
+    is_transient_error = is_transient(error) or is_folder_missing(error)
     return FootageError("unavailable" if is_transient_error else "not_found", f"can not {action} {uri}: {error}")
 
 

@@ -16,7 +16,7 @@ from typing import BinaryIO, Literal
 
 from fsspec.implementations.local import LocalFileSystem
 
-from tasks.errors import FootageError, InputError, StorageAwayError
+from tasks.errors import FootageError, InputError, TransientStorageError
 from tasks.footage._discovery import FootageItem, discover
 from tasks.footage._files import base_name, list_images, open_footage, unreadable
 from tasks.storage import fsspec_view, read_digest
@@ -147,7 +147,7 @@ def check_source(source: str, expected_id: str) -> SourceCheck:
         found = discover([source])
         item = next((item for item in found.items if item.uri == source), found.items[0])
         actual = video_id(item)
-    except (InputError, FootageError, StorageAwayError) as error:
+    except (InputError, FootageError, TransientStorageError) as error:
         return SourceCheck(state="gone", detail=str(error))
     if actual != expected_id:
         return SourceCheck(state="changed", detail=f"its SHA-256 is {actual} now, it was {expected_id}", item=item)

@@ -3,7 +3,7 @@
 A killed run leaves no partial data visible, and the next run does the remaining work.
 """
 
-from tasks.ingest._cost import Cost, Footage, Sample, add_up, choose_samples, estimate_cost, read_headers
+from tasks.ingest._cost import Cost, Footage, Sample, choose_samples, estimate_cost, read_headers, total_cost
 from tasks.ingest._ingest import make_recipe, prepare_ingest, run_ingest
 from tasks.ingest._outcome import IngestSummary, VideoOutcome
 from tasks.ingest._plan import IngestPlan, PlannedVideo, WantedVideo
@@ -31,7 +31,6 @@ __all__ = [
     "VideoOutcome",
     "WantedVideo",
     "WorkDone",
-    "add_up",
     "choose_samples",
     "estimate_cost",
     "estimator_of",
@@ -46,4 +45,5 @@ __all__ = [
     "rejection_of",
     "run_ingest",
     "splits_shots",
+    "total_cost",
 ]

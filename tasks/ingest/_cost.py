@@ -221,7 +221,7 @@ def estimate_cost(
         return None
     with ingest_pool(plan, len(plan.to_ingest), dataset_uri, settings, weights) as (job, share):
         run_pool(SampleWorker, (job,), chosen, resources=share, on_result=take)
-    return add_up(kinds.values(), footage, samples, max(1, share.num_actors), problems) if samples else None
+    return total_cost(kinds.values(), footage, samples, max(1, share.num_actors), problems) if samples else None
 
 
 def by_kind(plan: IngestPlan) -> dict[object, list[PlannedVideo]]:
@@ -242,7 +242,7 @@ def choose_samples(videos: Sequence[AnyClip], footage: Mapping[str, Footage]) ->
     return tuple(readable[(2 * index + 1) * len(readable) // (2 * number)] for index in range(number))
 
 
-def add_up(
+def total_cost(
     kinds: Iterable[Sequence[Clip]],
     footage: Mapping[str, Footage],
     samples: Mapping[str, Sample],

@@ -20,10 +20,10 @@ from pathlib import PurePosixPath
 from fsspec.utils import glob_translate
 
 from tasks.dataset import StoredVideo
-from tasks.errors import FootageError, Rejection, StorageError, describe_away
+from tasks.errors import FootageError, Rejection, StorageError, describe_unavailable
 from tasks.footage import FootageItem, discover, read_content, source_uri, stamp_of
 from tasks.ingest._plan import WantedVideo
-from tasks.storage import fsspec_view, patiently
+from tasks.storage import fsspec_view, with_retries
 
 _HASHING_THREADS = 8
 """Files hashed in parallel, each with 1 MiB of memory. This hides remote latency, and hashing releases the GIL."""
@@ -65,7 +65,7 @@ def find_footage(sources: Sequence[str], on_progress: HashProgress | None = None
         named = (replace(identified[item.uri], item=item) for item in found.items if item.uri in identified)
         return Found(wanted=tuple(named), rejections=tuple(rejections), ignored_files=found.ignored_files)
 
-    return patiently(look, lacks=lambda found: describe_away(found.rejections)) if retry else look()
+    return with_retries(look, lacks=lambda found: describe_unavailable(found.rejections)) if retry else look()
 
 
 def missing_sources(

@@ -21,7 +21,7 @@ from tasks.compute.pool import run_pool
 from tasks.compute.shares import PoolResources
 from tasks.dataset import SCHEMA_VERSION, Recipe, dataset_exists, open_dataset, present_videos, remove_videos
 from tasks.dataset.rejections import forget_rejected, read_rejected, record_rejected
-from tasks.errors import DatasetError, InputError, describe_away
+from tasks.errors import DatasetError, InputError, describe_unavailable
 from tasks.ingest._find import HashProgress, find_footage, missing_sources
 from tasks.ingest._outcome import IngestSummary, OnVideo, VideoOutcome, outcomes_of_plan
 from tasks.ingest._plan import IngestPlan, plan_ingest
@@ -29,7 +29,7 @@ from tasks.ingest._publisher import Publisher
 from tasks.ingest._worker import IngestJob, IngestWorker, ingest_pool
 from tasks.ingest_options import IngestPolicy, RecipeRequest
 from tasks.settings import Settings
-from tasks.storage import location, patiently, prove_writable
+from tasks.storage import location, prove_writable, with_retries
 from tasks.weights import parse_gaps
 from tasks.weights.optical_flow import build_estimator
 
@@ -92,7 +92,7 @@ def prepare_ingest(
     if not read_only:
         prove_writable(location(dataset_uri))
     found = find_footage(sources, on_progress, retry=not read_only)
-    present, rejected = patiently(lambda: (present_videos(dataset_uri), read_rejected(dataset_uri)))
+    present, rejected = with_retries(lambda: (present_videos(dataset_uri), read_rejected(dataset_uri)))
     plan = plan_ingest(
         found.wanted,
         present,
@@ -129,11 +129,11 @@ def run_ingest(
         DatasetError: If none of the footage is in the dataset afterwards; the message lists the reasons.
     """
     publisher = Publisher(plan, dataset_uri, on_video)
-    patiently(publisher.skip_finished)
+    with_retries(publisher.skip_finished)
     if publisher.pending:
         with ingest_pool(plan, len(publisher.pending), dataset_uri, settings, weights) as (job, share):
             _ingest_pending(publisher, job, share)
-    version = patiently(lambda: _finalize(plan, dataset_uri))
+    version = with_retries(lambda: _finalize(plan, dataset_uri))
     videos = (*publisher.outcomes, *outcomes_of_plan(plan))
     summary = IngestSummary(version=version, videos=videos, ignored_files=plan.ignored_files)
     _require_any(summary.videos, dataset_uri)
@@ -149,12 +149,12 @@ def _ingest_pending(publisher: Publisher, job: IngestJob, share: PoolResources) 
         return num_before - len(publisher.pending)
 
     def describe_stall(num_done: int) -> str | None:
-        return None if num_done else describe_away(publisher.deferred)
+        return None if num_done else describe_unavailable(publisher.deferred)
 
     while publisher.pending:
-        if not patiently(process_pending, lacks=describe_stall):
+        if not with_retries(process_pending, lacks=describe_stall):
             publisher.give_up()
-    patiently(publisher.publish)
+    with_retries(publisher.publish)
 
 
 def _finalize(plan: IngestPlan, dataset_uri: str) -> int | None:

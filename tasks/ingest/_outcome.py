@@ -6,7 +6,7 @@ from collections.abc import Callable, Mapping
 from dataclasses import dataclass
 from typing import Literal
 
-from tasks.errors import Rejection, is_tried_again
+from tasks.errors import Rejection, is_retried
 from tasks.ingest._plan import GONE_AND_KEPT, IngestPlan
 from tasks.ingest_options import IngestPolicy
 
@@ -59,7 +59,7 @@ class IngestSummary:
 
 def explain_rejection(rejection: Rejection, attempts: int, policy: IngestPolicy) -> str:
     """Return why footage was rejected and whether the next ingest retries it; ``attempts`` includes this attempt."""
-    is_final = not is_tried_again(rejection.reason, attempts, policy.max_attempts)
+    is_final = not is_retried(rejection.reason, attempts, policy.max_attempts)
     outlook = "" if is_final else ", tried again by the next ingest"
     return f"{rejection.reason}{outlook}: {rejection.detail}"
 

@@ -28,7 +28,7 @@ from typing import Literal
 
 from tasks.dataset import Recipe, StoredVideo, recipe_difference
 from tasks.dataset.rejections import RecordedRejection
-from tasks.errors import Rejection, is_tried_again
+from tasks.errors import Rejection, is_retried
 from tasks.footage import FootageItem
 from tasks.ingest_options import IngestPolicy
 from tasks.text import plural
@@ -228,7 +228,7 @@ class _Planner:
 
 def tries_again(rejection: RecordedRejection, policy: IngestPolicy) -> bool:
     """Return whether footage with this rejection is retried, automatically or on request."""
-    is_automatic = is_tried_again(rejection.reason, rejection.attempts, policy.max_attempts)
+    is_automatic = is_retried(rejection.reason, rejection.attempts, policy.max_attempts)
     return is_automatic or rejection.is_obsolete or rejection.reason in policy.retry
 
 

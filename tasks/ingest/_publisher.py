@@ -19,7 +19,7 @@ from tasks.ingest._metrics import count_video
 from tasks.ingest._outcome import OnVideo, Status, VideoOutcome, explain_rejection
 from tasks.ingest._plan import IngestPlan, PlannedVideo
 from tasks.ingest._worker import WorkDone, rejection_of
-from tasks.storage import may_pass, patiently
+from tasks.storage import is_transient, with_retries
 from tasks.text import plural
 
 PUBLISH_SECONDS = 300.0
@@ -86,7 +86,7 @@ class Publisher:
         self._num_in_batch += 1
         is_full = self._num_in_batch >= self._plan.policy.batch_videos
         if is_full or time.monotonic() - self._published_at > PUBLISH_SECONDS:
-            patiently(self.publish)
+            with_retries(self.publish)
 
     @property
     def deferred(self) -> list[Rejection]:
@@ -113,7 +113,7 @@ class Publisher:
         if work.rejection is not None:
             self._reject(video, work.rejection, work.seconds)
             return
-        clips = patiently(lambda: self._check_duplicates(video, work))
+        clips = with_retries(lambda: self._check_duplicates(video, work))
         left_out = {clip.facts.shot for clip in clips if not clip.kept}
         shards = [shard for shard in work.shards if shard.shot not in left_out]
         if not shards:
@@ -158,7 +158,7 @@ class Publisher:
         error = result.error
         if isinstance(error, GwmError) and not isinstance(error, InputError | FootageError):
             raise error
-        if error is not None and (may_pass(error) or isinstance(error, OutOfMemoryError)):
+        if error is not None and (is_transient(error) or isinstance(error, OutOfMemoryError)):
             cause = FootageError("unavailable", f"{type(error).__name__}: {error}")
         elif result.status == "died":
             cause = FootageError("crashed", f"the process that read it died, {plural(result.attempts, 'time')}")

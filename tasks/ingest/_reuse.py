@@ -26,10 +26,10 @@ import numpy as np
 from tasks.dataset import Recipe, StoredClip, StoredVideo, flow_column, recipe_difference
 from tasks.dataset.rows import StoredRow, read_shard_rows
 from tasks.dataset.writer import FrameRow
-from tasks.errors import DatasetError, StorageAwayError, StorageError
+from tasks.errors import DatasetError, StorageError, TransientStorageError
 from tasks.footage import Frame
 from tasks.ingest._plan import PlannedVideo
-from tasks.storage import Location, hash_file, location, may_pass
+from tasks.storage import Location, hash_file, is_transient, location
 
 KEEPS_FLOW = frozenset({"gaps", "jpeg_quality"})
 """Fields of a recipe that do not change the optical flow of a frame pair."""
@@ -106,8 +106,8 @@ def _stored_rows(
             with _verified_local_copy(frames / shard.path) as file:
                 yield from read_shard_rows(file, [*columns, *map(flow_column, gaps)])
     except (DatasetError, StorageError, OSError) as error:
-        if may_pass(error):
-            raise StorageAwayError(str(error)) from error
+        if is_transient(error):
+            raise TransientStorageError(str(error)) from error
         raise StaleRowsError(f"the stored rows of {clip.clip} cannot be read: {error}") from error
 
 

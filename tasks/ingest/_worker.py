@@ -29,7 +29,7 @@ from tasks.dataset import FRAMES_TABLE, Recipe, StoredVideo, WrittenShard
 from tasks.dataset.clips import ClipFacts, ClipObserver
 from tasks.dataset.flow_codec import decode_flow, encode_flow
 from tasks.dataset.writer import FrameRow, Outbox, VideoLabel, remove_abandoned, require_length, write_video
-from tasks.errors import FootageError, InputError, Rejection, StorageAwayError, StorageError
+from tasks.errors import FootageError, InputError, Rejection, StorageError, TransientStorageError
 from tasks.footage import (
     DecodeOptions,
     FootageKind,
@@ -44,7 +44,7 @@ from tasks.ingest._reuse import StaleRowsError, StoredFlows, copied_gaps, copied
 from tasks.ingest_options import ShotDetection
 from tasks.limits import DecodeLimits
 from tasks.settings import Settings
-from tasks.storage import location, may_pass
+from tasks.storage import is_transient, location
 from tasks.weights.optical_flow import build_estimator, uses_device
 
 _logger = logging.getLogger(__name__)
@@ -126,7 +126,7 @@ class IngestWorker:
     def run(self, video: PlannedVideo) -> WorkDone:
         """Write the shards of one video. Faulty footage becomes a rejection; other errors are raised.
 
-        Raises StorageAwayError if the dataset is temporarily not writable.
+        Raises TransientStorageError if the dataset is temporarily not writable.
         """
         started = time.monotonic()
         try:
@@ -139,9 +139,9 @@ class IngestWorker:
             rejection = rejection_of(video, self._job.recipe, _root_cause(video, error))
             work = WorkDone(shards=(), rejection=rejection, seconds=0)
         except StorageError as error:
-            if not may_pass(error):
+            if not is_transient(error):
                 raise
-            raise StorageAwayError(str(error)) from error  # pickling keeps the type, but drops the cause
+            raise TransientStorageError(str(error)) from error  # pickling keeps the type, but drops the cause
         return replace(work, seconds=time.monotonic() - started)
 
     def _write(self, video: PlannedVideo, stored: StoredVideo | None) -> WorkDone:

@@ -21,7 +21,7 @@ import numpy as np
 from scipy.stats import ks_2samp
 
 from model.foreground import group_mask
-from tasks.compute import own_device
+from tasks.compute import select_device
 from tasks.dataset import DatasetSnapshot, StoredVideo, open_dataset
 from tasks.dataset.clips import mean_motion
 from tasks.dataset.frames import FrameReader
@@ -37,7 +37,7 @@ from tasks.visualisation.pages import data_uri, dots, render
 from tasks.visualisation.pictures import Picture, contact_sheet, jpeg_bytes, resized
 
 MAX_VIDEOS = 32
-"""Videos measured per group: enough for every shift of LEAST_DISTANCE to be significant."""
+"""Videos measured per group: enough for every shift of MIN_DISTANCE to be significant."""
 
 MAX_MASKED = 12
 """Videos per group that the champion segments, six frames each; that costs ten times the other measures."""
@@ -45,7 +45,7 @@ MAX_MASKED = 12
 NUM_FRAMES = 3
 """Frames of a video that are measured, evenly spread."""
 
-LEAST_VIDEOS = 5
+MIN_VIDEOS = 5
 """Minimum group size. Fewer new videos are one recording rather than a trend, and too few to train on."""
 
 NEWEST = 8
@@ -54,7 +54,7 @@ NEWEST = 8
 MAX_P_VALUE = 0.001
 """With five measures, unchanged footage gives a false alarm in at most one of 200 ingests (50 days of the schedule)."""
 
-LEAST_DISTANCE = 0.5
+MIN_DISTANCE = 0.5
 """The Kolmogorov-Smirnov statistic must exceed this.
 
 New footage from just one of two known cameras reaches exactly this value, and is no reason to retrain.
@@ -159,7 +159,7 @@ def _compare(measure: Measure, known: Sequence[float], new: Sequence[float]) -> 
     # Most videos have no empty mask, so their median would hide the others.
     name, typical = ("mean", fmean) if measure.name == EMPTY_MASKS else ("median", median)
     before, now = typical(known), typical(new)
-    has_drifted = bool(found.pvalue < MAX_P_VALUE and found.statistic > LEAST_DISTANCE)
+    has_drifted = bool(found.pvalue < MAX_P_VALUE and found.statistic > MIN_DISTANCE)
     change = f"{measure.more if now > before else measure.less}: " if has_drifted else ""
     values = f"{name} {now:{measure.shown}} instead of {before:{measure.shown}} {measure.unit}".rstrip()
     return Comparison(
@@ -177,7 +177,7 @@ def unlike_both(known: Sequence[Comparison], latest: Sequence[Comparison]) -> tu
     """Return the ``known`` comparisons, keeping drift only where it also shows against the latest known videos."""
     distances = {comparison.measure: comparison.distance for comparison in latest}
     return tuple(
-        replace(found, has_drifted=found.has_drifted and distances.get(found.measure, 1.0) > LEAST_DISTANCE)
+        replace(found, has_drifted=found.has_drifted and distances.get(found.measure, 1.0) > MIN_DISTANCE)
         for found in known
     )
 
@@ -187,14 +187,14 @@ def footage_drift(dataset: str, settings: Settings, *, num_added: int = 0) -> Dr
 
     Footage that resembles the latest training videos does not count as drift. If no champion was trained on this
     dataset, the ``num_added`` newest videos are compared with the rest. Returns None if either group has fewer than
-    LEAST_VIDEOS.
+    MIN_VIDEOS.
     """
     snapshot, champion = open_dataset(dataset), _champion_of(dataset, settings)
     seen = open_dataset(dataset, champion.dataset_version).videos if champion else None
     known, latest, new = choose_videos(snapshot.videos, seen, num_added)
-    if min(len(known), len(new)) < LEAST_VIDEOS:
+    if min(len(known), len(new)) < MIN_VIDEOS:
         return None
-    device = own_device(settings)
+    device = select_device(settings)
     model = load_model(str(resolve_model(champion.reference, settings)), device=device) if champion else None
     measured = [_measure(replace(snapshot, videos=videos), model, device) for videos in (known, new)]
     comparisons = compare_samples(*(sample for sample, _ in measured))
@@ -228,7 +228,7 @@ def choose_videos(
         seen = by_time[: max(0, len(by_time) - num_added)]
     ids = {video.video_id for video in seen}
     new = [video for video in by_time if video.video_id not in ids][-min(MAX_VIDEOS, max(NEWEST, num_added)) :]
-    latest = [video for video in by_time if video.video_id in ids][-max(LEAST_VIDEOS, len(new)) :]
+    latest = [video for video in by_time if video.video_id in ids][-max(MIN_VIDEOS, len(new)) :]
     return tuple(spread(seen, MAX_VIDEOS)), tuple(latest), tuple(new)
 
 
@@ -318,7 +318,7 @@ def _write_page(report: DriftReport, frames: Sequence[Sequence[Picture]]) -> Non
         num_known=len(frames[0]),
         plot=lambda compared: dots({known: compared.known, "new": compared.new}, label=compared.measure),
         frames=data_uri(jpeg_bytes(sheet)),
-        least_distance=LEAST_DISTANCE,
+        least_distance=MIN_DISTANCE,
         most_p=MAX_P_VALUE,
     )
     (location(report.dataset) / PAGE).write_bytes(html.encode())

@@ -68,7 +68,7 @@ def preset_of_method(
     method: MethodConfig, *, quick: bool = False, resting: bool = False, crf: str | None = None
 ) -> PredictorConfig:
     """Return the preset for a trained method. An objectness head replaces the bundled one in the default pipeline."""
-    if method.knows_things:
+    if method.predicts_objectness:
         preset = _with_objectness(quick=quick, resting=resting)
     elif quick or resting:
         raise InputError(
@@ -76,7 +76,7 @@ def preset_of_method(
             "model of the preset things, or no model; leave one of the two out"
         )
     else:
-        preset = presets.MOTION_MODEL if method.sees_flow else presets.TRAINED_METHOD
+        preset = presets.MOTION_MODEL if method.takes_flow else presets.TRAINED_METHOD
     return _with_crf(preset, crf)
 
 

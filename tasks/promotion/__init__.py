@@ -3,30 +3,30 @@
 ::
 
     gather_evidence    measure both models on the same footage, without labels
-    glance             check the first model of a name for collapsed masks
+    measure_collapse             check the first model of a name for collapsed masks
     decide             Evidence, GateRule -> Decision: a pure function
-    carry_out          record a decision in MLflow and move the aliases, exactly once
+    apply_decision          record a decision in MLflow and move the aliases, exactly once
     read_decisions     the history of decisions, with reasons
     promote, roll_back manual decisions
-    forget_refused     delete old rejected versions
+    delete_rejected_versions     delete old rejected versions
 """
 
 from tasks.promotion._decide import BenchmarkScores, Decision, Evidence, GateRule, MaskMeasures, MeasuredClip, decide
 from tasks.promotion._ledger import (
-    REFUSED_KEPT,
-    carry_out,
-    crown_first,
-    forget_refused,
+    REJECTED_KEPT,
+    apply_decision,
+    delete_rejected_versions,
     promote,
+    promote_if_first,
     read_decisions,
     roll_back,
 )
-from tasks.promotion._measures import gather_evidence, glance
+from tasks.promotion._measures import gather_evidence, measure_collapse
 from tasks.promotion._newness import new_share
 from tasks.promotion._record import DecisionRecord
 
 __all__ = [
-    "REFUSED_KEPT",
+    "REJECTED_KEPT",
     "BenchmarkScores",
     "Decision",
     "DecisionRecord",
@@ -34,14 +34,14 @@ __all__ = [
     "GateRule",
     "MaskMeasures",
     "MeasuredClip",
-    "carry_out",
-    "crown_first",
+    "apply_decision",
     "decide",
-    "forget_refused",
+    "delete_rejected_versions",
     "gather_evidence",
-    "glance",
+    "measure_collapse",
     "new_share",
     "promote",
+    "promote_if_first",
     "read_decisions",
     "roll_back",
 ]

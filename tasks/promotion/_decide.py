@@ -12,7 +12,7 @@ from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field
 from statistics import fmean
 
-LEAST_CLIPS = 5
+MIN_CLIPS = 5
 """A challenger wins all of five clips by chance with probability 1/32, all of four with 1/16: too likely to count."""
 
 
@@ -125,10 +125,10 @@ def decide(evidence: Evidence, rule: GateRule) -> Decision:
 
 def _compared(both: Sequence[tuple[float, float]], rule: GateRule, what: str, where: str) -> Decision:
     """Run the paired bootstrap test on (challenger, champion) scores."""
-    if len(both) < LEAST_CLIPS:
+    if len(both) < MIN_CLIPS:
         return Decision(
             promote=False,
-            reason=f"{len(both)} {where} are too few to compare the models, {LEAST_CLIPS} are needed: ingest more "
+            reason=f"{len(both)} {where} are too few to compare the models, {MIN_CLIPS} are needed: ingest more "
             "footage with moving objects, name a benchmark, or decide with `gwm promote`",
         )
     challenger, champion = (fmean(side) for side in zip(*both, strict=True))

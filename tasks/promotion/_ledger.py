@@ -34,11 +34,11 @@ RECORD_FILE = "decision.json"
 KEY_TAG = "gwm.decision"
 MODEL_TAG = "gwm.model"
 
-REFUSED_KEPT = 10
+REJECTED_KEPT = 10
 """Number of recently rejected versions that are kept, so that a user can inspect and promote one."""
 
 
-def carry_out(record: DecisionRecord, settings: Settings) -> DecisionRecord:
+def apply_decision(record: DecisionRecord, settings: Settings) -> DecisionRecord:
     """Record a decision, then move the aliases; idempotent.
 
     Returns the record that was first written under the same key.
@@ -79,7 +79,7 @@ def promote(reference: str, reason: str, settings: Settings) -> DecisionRecord:
     champion = find_alias(settings, name=chosen.name, alias=CHAMPION)
     if champion == chosen:
         raise InputError(f"{chosen.reference} is the champion already: name another version")
-    return carry_out(_manual_record("by hand", chosen, champion, reason), settings)
+    return apply_decision(_manual_record("by hand", chosen, champion, reason), settings)
 
 
 def roll_back(name: str, reason: str, settings: Settings) -> DecisionRecord:
@@ -90,27 +90,27 @@ def roll_back(name: str, reason: str, settings: Settings) -> DecisionRecord:
     for run in find_runs(_ledger_settings(settings), MODEL_TAG, name, "RUNNING"):
         begun = _read(run)
         if begun.kind == "rollback":
-            return carry_out(begun, settings)
+            return apply_decision(begun, settings)
     champion, previous = (find_alias(settings, name=name, alias=alias) for alias in (CHAMPION, PREVIOUS))
     if champion is None or previous is None:
         raise InputError(
             f"{name!r} had no champion before this one: see `gwm decisions {name}`, or name a version by `gwm promote`"
         )
-    return carry_out(_manual_record("rollback", previous, champion, reason), settings)
+    return apply_decision(_manual_record("rollback", previous, champion, reason), settings)
 
 
-def forget_refused(name: str, settings: Settings) -> None:
-    """Delete rejected versions except the newest ``REFUSED_KEPT``. Decisions and former champions are kept."""
+def delete_rejected_versions(name: str, settings: Settings) -> None:
+    """Delete rejected versions except the newest ``REJECTED_KEPT``. Decisions and former champions are kept."""
     records = _decisions(name, settings)
     promoted = {record.challenger for record in records if record.promoted}
     refused = [record.challenger for record in records if record.kind == "gate" and record.challenger not in promoted]
-    old = set(refused[REFUSED_KEPT:])
+    old = set(refused[REJECTED_KEPT:])
     for version in list_models(settings, name=name):
         if version.reference in old and not version.aliases:
             delete_version(settings, version)
 
 
-def crown_first(
+def promote_if_first(
     reference: str,
     settings: Settings,
     *,
@@ -133,7 +133,7 @@ def crown_first(
         return None
     evidence, rule = measure() if measure else None, GateRule()
     decision = decide(evidence, rule) if evidence else Decision(promote=True, reason="there was no champion yet")
-    return carry_out(
+    return apply_decision(
         DecisionRecord(
             key=reference,
             kind="first model",

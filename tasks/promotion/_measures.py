@@ -28,7 +28,7 @@ from model.video import VideoPredictor
 from tasks.dataset import open_dataset
 from tasks.dataset.frames import FrameReader
 from tasks.prediction import build_predictor, predict_clip, preset_of_method, stored_clip
-from tasks.promotion._decide import LEAST_CLIPS, Evidence, MaskMeasures, MeasuredClip
+from tasks.promotion._decide import MIN_CLIPS, Evidence, MaskMeasures, MeasuredClip
 from tasks.tracking import LoadedModel, load_model, load_motion_model
 from tasks.training import ClipProbe, held_out, probe_clip, probe_clips
 from tasks.weights.optical_flow import build_estimator
@@ -39,7 +39,7 @@ MIN_AREA, MAX_AREA = 0.002, 0.8
 WINDOW_FRAMES = 16
 """Consecutive frames of each clip that the models segment, around the probed frame with the most motion."""
 
-GLANCED_CLIPS = 8
+COLLAPSE_CHECK_CLIPS = 8
 """Number of clips on which a model is checked for empty and full masks."""
 
 RECTANGLE = 0.5
@@ -78,7 +78,7 @@ def gather_evidence(
     """
     snapshot = open_dataset(dataset_uri, version)
     unseen = held_out(snapshot, percent)
-    enough = len(unseen.clips) >= LEAST_CLIPS
+    enough = len(unseen.clips) >= MIN_CLIPS
     reader = FrameReader(unseen if enough else snapshot)
     models = [load_model(folder, device=device) for folder in folders]
     clips = []
@@ -93,7 +93,7 @@ def gather_evidence(
     )
 
 
-def glance(folder: str, dataset_uri: str, version: int, *, device: str = "cpu") -> Evidence:
+def measure_collapse(folder: str, dataset_uri: str, version: int, *, device: str = "cpu") -> Evidence:
     """Check only for empty and full masks, which is all that the first version of a model is judged by."""
     reader = FrameReader(open_dataset(dataset_uri, version))
     degenerate = degenerate_fraction(load_model(folder, device=device), reader, device=device)
@@ -103,7 +103,7 @@ def glance(folder: str, dataset_uri: str, version: int, *, device: str = "cpu") 
 def degenerate_fraction(model: LoadedModel, reader: FrameReader, *, device: str = "cpu") -> float:
     """Return the fraction of empty and full masks in a few clips, whether or not anything moves in them."""
     predictor, fractions = _predictor(model, device), []
-    for probe, window in _windows(reader, device, num_clips=GLANCED_CLIPS):
+    for probe, window in _windows(reader, device, num_clips=COLLAPSE_CHECK_CLIPS):
         masks = _predicted_masks(predictor, reader, probe, window)
         measured = measure_masks(masks, masks)
         fractions.append(measured.empty + measured.full)

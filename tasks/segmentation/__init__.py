@@ -13,10 +13,10 @@ from tasks.segmentation.results import (
     ClipCard,
     CorrectedClip,
     ResultFolder,
+    cache_key_of,
     cuts_of,
     footage_of,
     refresh_gallery,
-    request_of,
     write_corrected,
 )
 from tasks.segmentation.runs import (
@@ -29,7 +29,7 @@ from tasks.segmentation.runs import (
     estimate_masks,
     needs_of_clip,
     segment,
-    with_model,
+    segment_options,
     workers_for,
 )
 
@@ -47,15 +47,15 @@ __all__ = [
     "SegmentOptions",
     "SegmentProgress",
     "SegmentResult",
+    "cache_key_of",
     "clip_tasks",
     "cuts_of",
     "estimate_masks",
     "footage_of",
     "needs_of_clip",
     "refresh_gallery",
-    "request_of",
     "segment",
-    "with_model",
+    "segment_options",
     "workers_for",
     "write_corrected",
 ]

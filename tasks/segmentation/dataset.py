@@ -13,7 +13,7 @@ from contextlib import closing
 from dataclasses import dataclass, field, replace
 
 from model.video import presets
-from tasks.compute import own_device, usable, use_threads
+from tasks.compute import select_device, usable, use_threads
 from tasks.compute.cluster import ray_session, resources
 from tasks.compute.pool import PoolResult, run_pool
 from tasks.compute.shares import HERE, PoolResources
@@ -23,17 +23,17 @@ from tasks.dataset.masks import (
     ClipMasks,
     MaskMethod,
     WrittenMasks,
+    complete_masks,
     mask_folder,
     publish_masks,
-    whole_masks,
     write_masks,
 )
 from tasks.errors import DatasetError, GwmError, WeightsError
 from tasks.prediction import build_predictor, predict_clip, stored_clip
 from tasks.release import RELEASE
-from tasks.segmentation.runs import SegmentOptions, are_worth_it, needs_of_clip
+from tasks.segmentation.runs import SegmentOptions, needs_of_clip, should_parallelise
 from tasks.settings import Settings
-from tasks.storage import location, may_pass, patiently, prove_writable
+from tasks.storage import is_transient, location, prove_writable, with_retries
 from tasks.tracking import ModelFiles, load_model, read_description, read_model_files
 from tasks.weights.optical_flow import build_estimator
 
@@ -73,7 +73,7 @@ class SegmentedDataset:
     failed: dict[str, str] = field(default_factory=dict)
 
 
-def name_method(options: SegmentOptions, folder: str | None) -> MaskMethod:
+def mask_method(options: SegmentOptions, folder: str | None) -> MaskMethod:
     """Return the method name and version under which the masks of these options are stored.
 
     The name is the model's, followed by the flags that change the result. Its version is the registry version, or else
@@ -125,11 +125,11 @@ def segment_dataset(
             "the DINOv2 weights for the objectness prior are unavailable, and masks made without it would be coarser: "
             "run this again when they can be downloaded, or set GWM_FEATURES=none to use motion alone"
         )
-    snapshot = patiently(lambda: open_dataset(uri))
-    dataset, clips, method = snapshot.pin, snapshot.clips, name_method(options, folder)
+    snapshot = with_retries(lambda: open_dataset(uri))
+    dataset, clips, method = snapshot.pin, snapshot.clips, mask_method(options, folder)
     job = MaskJob(dataset=dataset, method=method, options=options, model=read_model_files(folder))
     work = _Work(clips=clips, job=job, settings=settings, redo=redo, on_clip=on_clip)
-    patiently(work.do_rest)
+    with_retries(work.do_rest)
     num_there = len(clips) - work.num_made - len(work.failed)
     if work.failed and not work.num_made + num_there:
         reasons = "; ".join(f"{name}: {reason}" for name, reason in work.failed.items())
@@ -194,7 +194,7 @@ class _Work:
         """Segment all remaining clips. A transient error of one clip is raised after the others have finished."""
         self._publish()
         uri = self.job.dataset.uri
-        whole = whole_masks(uri, self.clips)  # the user may have deleted a damaged file
+        whole = complete_masks(uri, self.clips)  # the user may have deleted a damaged file
         planned = plan_masks(self.clips, whole, self.job.method, redo=self.redo)
         left = [clip for clip in planned if clip.clip not in self.failed]
         total = self.num_made + len(self.failed) + len(left)
@@ -204,7 +204,7 @@ class _Work:
             error = result.error
             if result.status == "done":
                 self._finish(result.value)
-            elif result.status == "raised" and error is not None and may_pass(error):
+            elif result.status == "raised" and error is not None and is_transient(error):
                 transient[:] = transient or [error]
                 return
             elif result.status == "died":
@@ -228,16 +228,16 @@ class _Work:
             self._publish()
 
     def _publish(self) -> None:
-        patiently(lambda: publish_masks(self.job.dataset.uri, self._finished))
+        with_retries(lambda: publish_masks(self.job.dataset.uri, self._finished))
         self._finished, self._published_at = [], time.monotonic()
 
     def _segment(self, clips: Sequence[StoredClip], take: Callable[[PoolResult[StoredClip]], None]) -> None:
         """Segment clips in Ray actors if there are enough of them to pay for the start-up, otherwise in process."""
         needs = needs_of_clip(self.job.options.estimator)
-        if are_worth_it(len(clips), needs, self.settings):
+        if should_parallelise(len(clips), needs, self.settings):
             with ray_session(self.settings):
                 shares = resources(needs, len(clips), self.settings)
                 run_pool(MaskWorker, (self.job, shares), clips, resources=shares, on_result=take)
             return
-        here = replace(HERE, num_gpus=own_device(self.settings) == "cuda")
+        here = replace(HERE, num_gpus=select_device(self.settings) == "cuda")
         run_pool(MaskWorker, (self.job, here), clips, resources=here, on_result=take)

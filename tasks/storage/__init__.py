@@ -3,13 +3,13 @@
 Writes are atomic, and errors name the location and what to do about it.
 """
 
-from tasks.storage._checks import prove_writable, require_one_first_writer
+from tasks.storage._checks import prove_writable, require_atomic_create
 from tasks.storage._downloads import OnBytes, download, partial_of, publish, require_weights_bytes
 from tasks.storage._filesystems import fsspec_view, storage_options
 from tasks.storage._hashing import hash_bytes, hash_file, read_digest
 from tasks.storage._location import PART_BYTES, TEMPORARY_SUFFIX, Location, location
-from tasks.storage._passing import is_folder_away, may_pass
-from tasks.storage._patience import patiently
+from tasks.storage._retries import with_retries
+from tasks.storage._transient import is_folder_missing, is_transient
 
 __all__ = [
     "PART_BYTES",
@@ -20,15 +20,15 @@ __all__ = [
     "fsspec_view",
     "hash_bytes",
     "hash_file",
-    "is_folder_away",
+    "is_folder_missing",
+    "is_transient",
     "location",
-    "may_pass",
     "partial_of",
-    "patiently",
     "prove_writable",
     "publish",
     "read_digest",
-    "require_one_first_writer",
+    "require_atomic_create",
     "require_weights_bytes",
     "storage_options",
+    "with_retries",
 ]

@@ -29,7 +29,7 @@ def prove_writable(place: Location) -> None:
         raise StorageError(f"{place.uri} is not writable: {error}; {hint}") from error
 
 
-def require_one_first_writer(place: Location) -> None:
+def require_atomic_create(place: Location) -> None:
     """Check that conditional writes are atomic: race writers for one file, and raise StorageError unless one wins.
 
     Every Delta commit creates a file that must not exist yet. Amazon S3, Ceph and local disks enforce this. Swift

@@ -18,9 +18,9 @@ from urllib.parse import urlsplit
 import fsspec
 import pyarrow.fs as pafs
 
-from tasks.errors import StorageAwayError, StorageError
+from tasks.errors import StorageError, TransientStorageError
 from tasks.settings import S3Setting, prepare_process, s3_setting
-from tasks.storage._passing import error_code, may_pass
+from tasks.storage._transient import error_code, is_transient
 
 _CONNECT_SECONDS = 5.0
 _READ_SECONDS = 60.0
@@ -113,7 +113,7 @@ def _probe_bucket(setting: S3Setting, bucket: str) -> None:
     except OSError:
         pass  # a failed HEAD request has no error code, but a listing does
     if error := _listing_error(setting, bucket):
-        kind = StorageAwayError if may_pass(error) else StorageError
+        kind = TransientStorageError if is_transient(error) else StorageError
         raise kind(f"can not use s3://{bucket} at {setting.place}: {_advice(error)}") from error
 
 

@@ -32,7 +32,7 @@ from model.weights import fit_state_dict
 from tasks.dataset import DatasetPin
 from tasks.errors import ModelNotFoundError, WeightsError
 from tasks.experiment import ExperimentConfig
-from tasks.former import FORMER_PROVENANCE, without_keys
+from tasks.former import LEGACY_PROVENANCE_KEYS, without_keys
 from tasks.release import refuse_newer
 from tasks.storage import Location, location
 from tasks.weights import MOTION_MODEL, THINGS_MODEL, model_location
@@ -67,7 +67,7 @@ class Provenance(BaseModel):
     @model_validator(mode="before")
     @classmethod
     def _drop_legacy_keys(cls, record: Any) -> Any:
-        return without_keys(record, FORMER_PROVENANCE) if isinstance(record, Mapping) else record
+        return without_keys(record, LEGACY_PROVENANCE_KEYS) if isinstance(record, Mapping) else record
 
 
 @dataclass(frozen=True, kw_only=True, eq=False)

@@ -7,7 +7,7 @@ from tasks.training._roles import ClipProbe, foreground_of, probe_clip, probe_cl
 from tasks.training._run_folder import (
     RunFolder,
     TrainingProgress,
-    as_begun,
+    config_as_started,
     discard_idle_trainings,
     discard_training,
 )
@@ -20,7 +20,7 @@ __all__ = [
     "RunFolder",
     "TrainingProgress",
     "TrainingResult",
-    "as_begun",
+    "config_as_started",
     "default_training_id",
     "discard_idle_trainings",
     "discard_training",

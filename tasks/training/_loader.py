@@ -118,7 +118,7 @@ class TrainingLoader:
             gaps=gaps,
             gap_sampling=config.data.gap_sampling,
             flip=config.data.horizontal_flip,
-            most_frames=config.method.most_frames,
+            max_training_frames=config.method.max_training_frames,
         )
 
     def keys(self, step: int) -> tuple[SampleKey, ...]:

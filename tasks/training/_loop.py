@@ -118,7 +118,7 @@ def _refinement(method: Method, config: RefinementConfig, worker: WorkerContext)
 
 def _guided(method: Method, weight: float) -> Method | MotionGuided:
     """Wrap the method so that it also trains on motion pseudo-labels, if ``weight`` is above 0."""
-    if not weight and not method.learns_alone:
+    if not weight and not method.has_own_loss:
         raise ConfigError(
             f"optimisation.motion_mask_weight=0: {type(method).__name__} has no loss besides the motion pseudo-labels; "
             "expected a weight above 0, such as 1"

@@ -168,7 +168,9 @@ def find_run_folder(runs_root: str, name: str, training: Training) -> RunFolder:
     return run
 
 
-def as_begun(training_id: str, preset: ExperimentConfig, overrides: Sequence[str], runs_root: str) -> ExperimentConfig:
+def config_as_started(
+    training_id: str, preset: ExperimentConfig, overrides: Sequence[str], runs_root: str
+) -> ExperimentConfig:
     """Return the config that the run with this id was started with, plus ``overrides``.
 
     This lets a run resume after its preset has changed. Returns ``preset`` if no run of that preset has this id.

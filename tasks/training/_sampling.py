@@ -76,13 +76,13 @@ def plan_sampling(
     gaps: Sequence[int] | None,
     gap_sampling: GapSampling = "uniform",
     flip: bool = False,
-    most_frames: int | None = None,
+    max_training_frames: int | None = None,
 ) -> SamplingPlan:
     """Build the sampling distribution, leaving out clips that are too short for every gap.
 
     Args:
         gaps: for all clips; None uses each clip's own.
-        most_frames: maximum number of distinct frames per gap; None allows all.
+        max_training_frames: maximum number of distinct frames per gap; None allows all.
 
     Raises:
         DatasetError: if no clip is left.
@@ -109,15 +109,15 @@ def plan_sampling(
     frames = [sum(clip.num_frames for clip in of_set) for of_set in by_set.values()]
     upto = (np.cumsum(frames) / sum(frames)).tolist()
     sets = [tuple(of_set) for of_set in by_set.values()]
-    if most_frames is not None:
-        sets = [_thinned(of_set, max(1, most_frames // len(sets))) for of_set in sets]
+    if max_training_frames is not None:
+        sets = [_thinned(of_set, max(1, max_training_frames // len(sets))) for of_set in sets]
     return SamplingPlan(seed=seed, flip=flip, sets=tuple(zip(upto, sets, strict=True)))
 
 
-def _thinned(clips: Sequence[DrawnClip], most_frames: int) -> tuple[DrawnClip, ...]:
-    """Subsample to ``most_frames`` frames, evenly spaced over and within the clips."""
-    kept = clips[:: math.ceil(len(clips) / most_frames)]
-    of_each = most_frames // len(kept)
+def _thinned(clips: Sequence[DrawnClip], max_training_frames: int) -> tuple[DrawnClip, ...]:
+    """Subsample to ``max_training_frames`` frames, evenly spaced over and within the clips."""
+    kept = clips[:: math.ceil(len(clips) / max_training_frames)]
+    of_each = max_training_frames // len(kept)
     return tuple(replace(clip, step=math.ceil(clip.num_frames / of_each)) for clip in kept)
 
 

@@ -15,7 +15,7 @@ from dataclasses import dataclass, field, replace
 
 import torch
 
-from tasks.compute import own_device
+from tasks.compute import select_device
 from tasks.dataset import DatasetPin
 from tasks.errors import ConfigError, StorageError, TrainingError
 from tasks.experiment import ExperimentConfig, resolve_experiment
@@ -288,7 +288,7 @@ def _launch(job: TrainingJob, on_progress: ProgressCallback | None) -> None:
     before_sigterm = checkpoint_before_sigterm(job.run, job.attempt, job.settings.train_stop_seconds)
     if job.settings.train_workers == 0:
         with before_sigterm:
-            run_training(job, WorkerContext(device=torch.device(own_device(job.settings))), on_progress)
+            run_training(job, WorkerContext(device=torch.device(select_device(job.settings))), on_progress)
         return
     from tasks.compute.cluster import ray_session  # Ray takes seconds to import, and is not needed to use a model
     from tasks.training._ray_train import train_on_ray
@@ -314,7 +314,7 @@ def _last_checkpoint(job: TrainingJob) -> Checkpoint:
 def _publish_model(job: TrainingJob, last: Checkpoint) -> None:
     """Make the last checkpoint the run's model and add the roles of its segments, unless an earlier attempt did."""
     if not is_model(job.run.model):
-        device = own_device(job.settings)
+        device = select_device(job.settings)
         method = load_model(last.folder, device=device).method
         # A method with a fixed foreground segment needs no roles.
         roles = None if method.foreground else find_roles(method, job.datasets, job.experiment.data, device=device)

@@ -113,7 +113,7 @@ class ClipAdapter:
         device: str = "cpu",
     ) -> None:
         """Raise InputError for a method without a loss of its own, and without an estimator where it is needed."""
-        if not model.method.learns_alone:
+        if not model.method.has_own_loss:
             raise InputError(
                 f"{type(model.method).__name__} learns nothing from a single clip: leave the adaptation out"
             )

@@ -51,7 +51,7 @@ def test_the_last_segment_learns_what_moves(config: MethodConfig) -> None:
 def test_masks_of_uncertain_motion_do_not_teach_what_rests() -> None:
     torch.manual_seed(0)
     method = build_method(CONFIGS[0]).train()
-    method.learns_alone = False
+    method.has_own_loss = False
     guided = MotionGuided(method, LeftThirdMoves(), weight=1.0)
     sample = {name: value[None] for name, value in guided.prepare(textured_pair()).items()}
     assert guided(sample).parts["motion_masks"] > 0

@@ -64,7 +64,7 @@ def test_one_run_at_a_time_and_the_others_wait(name: str, monkeypatch: pytest.Mo
     assert "concurrency_limit" not in deployment  # its lease ends runs when the server was away
     assert deployment["schedules"]
     pool, queue = deployment["work_pool"]["name"], deployment["work_pool"]["work_queue_name"]
-    assert queue in servers.ONE_AT_A_TIME
+    assert queue in servers.SERIAL_QUEUES
     monkeypatch.chdir(ROOT)
     flow = load_flow_from_entrypoint(deployment["entrypoint"])
     with get_client(sync_client=True) as client:

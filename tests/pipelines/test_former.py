@@ -32,7 +32,7 @@ def test_nothing_that_a_release_offered_is_gone() -> None:
     assert set(SURFACE.read_text().splitlines()) - surface() == set()
 
 
-@pytest.mark.parametrize("name", sorted(former.FORMER_SETTINGS))
+@pytest.mark.parametrize("name", sorted(former.LEGACY_SETTINGS))
 def test_former_settings_are_ignored_in_a_line(name: str, capsys: pytest.CaptureFixture[str]) -> None:
     plain = load_experiment("debug", EXPERIMENTS)
     assert load_experiment("debug", EXPERIMENTS, [f"{name}=3"]) == plain
@@ -41,7 +41,7 @@ def test_former_settings_are_ignored_in_a_line(name: str, capsys: pytest.Capture
     assert resolve_experiment({**tree, group: {**tree[group], key: 3}}) == plain  # as in a preset of one's own
     assert (
         capsys.readouterr().err
-        == f"{name} has no effect any more and can be left out: {former.FORMER_SETTINGS[name]}\n"
+        == f"{name} has no effect any more and can be left out: {former.LEGACY_SETTINGS[name]}\n"
     )
 
 

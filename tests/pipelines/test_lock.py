@@ -9,7 +9,7 @@ from prefect.client.orchestration import get_client
 from prefect.concurrency.sync import concurrency
 from prefect.settings import PREFECT_API_URL, temporary_settings
 
-from pipelines.runtime import only_writer
+from pipelines.runtime import dataset_lock
 
 
 def locked(dataset: Path) -> list[tuple[str, int]]:
@@ -22,7 +22,7 @@ def locked(dataset: Path) -> list[tuple[str, int]]:
 
 @pytest.mark.usefixtures("prefect_server")
 def test_whoever_writes_to_a_dataset_keeps_others_out(tmp_path: Path) -> None:
-    with only_writer(f"{tmp_path}/dataset/"), only_writer(str(tmp_path / "other")):
+    with dataset_lock(f"{tmp_path}/dataset/"), dataset_lock(str(tmp_path / "other")):
         ((name, num_holders),) = locked(tmp_path / "dataset")
         assert num_holders == 1
         with pytest.raises(TimeoutError), concurrency(name, timeout_seconds=0.5):
@@ -31,5 +31,9 @@ def test_whoever_writes_to_a_dataset_keeps_others_out(tmp_path: Path) -> None:
 
 
 def test_without_a_server_nothing_is_locked(tmp_path: Path) -> None:
-    with temporary_settings(restore_defaults={PREFECT_API_URL}), only_writer(str(tmp_path)), only_writer(str(tmp_path)):
+    with (
+        temporary_settings(restore_defaults={PREFECT_API_URL}),
+        dataset_lock(str(tmp_path)),
+        dataset_lock(str(tmp_path)),
+    ):
         pass

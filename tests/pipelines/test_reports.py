@@ -17,7 +17,7 @@ from prefect.settings import PREFECT_API_URL, temporary_settings
 from prefect.states import Cancelled, Completed, Crashed, Failed, State
 
 from pipelines.ingest import add_unseen, ingest_footage
-from pipelines.runtime import Progress, only_writer, publish_table, read_unseen, retried
+from pipelines.runtime import Progress, dataset_lock, publish_table, read_pending_sources, retried
 from pipelines.runtime._reports import report, revive_if_crashed, wait_for
 from pipelines.runtime._unseen import unseen_sources
 from tasks.errors import ConfigError, StorageError
@@ -45,9 +45,9 @@ def test_work_goes_on_without_a_server_which_is_logged_once(caplog: pytest.LogCa
 
 @pytest.mark.usefixtures("_no_server")
 def test_a_dataset_is_written_without_a_server_and_errors_of_the_work_are_its_own() -> None:
-    with only_writer("dataset"):
+    with dataset_lock("dataset"):
         pass
-    with pytest.raises(StorageError, match="disk full"), only_writer("dataset"):
+    with pytest.raises(StorageError, match="disk full"), dataset_lock("dataset"):
         raise StorageError("disk full")
 
 
@@ -75,8 +75,8 @@ def test_the_next_run_of_a_deployment_covers_the_sources_of_a_cancelled_one(
         client.set_flow_run_state(told.id, Cancelled(), force=True)
     assert add_unseen.fn(["usual"], "d") == ["usual"]  # of no deployment
     monkeypatch.setenv("PREFECT__RUNTIME__DEPLOYMENT__ID", str(deployment))
-    assert read_unseen("d") == ["site 7"]
-    assert read_unseen("another") == []
+    assert read_pending_sources("d") == ["site 7"]
+    assert read_pending_sources("another") == []
 
 
 @pytest.mark.usefixtures("prefect_server")

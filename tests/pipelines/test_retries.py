@@ -6,7 +6,7 @@ from types import SimpleNamespace
 
 import pytest
 
-from pipelines.runtime._retries import worth_repeating
+from pipelines.runtime._retries import is_retryable
 from tasks.errors import FootageError, InputError, StorageError, WeightsError
 
 
@@ -28,4 +28,4 @@ def caused_by(error: Exception, cause: Exception) -> Exception:
 )
 def test_what_may_pass_is_worth_repeating(error: Exception, is_worth_it: bool) -> None:
     state = SimpleNamespace(result=lambda raise_on_failure: error)
-    assert worth_repeating(None, None, state) is is_worth_it
+    assert is_retryable(None, None, state) is is_worth_it

@@ -17,7 +17,7 @@ from typer.testing import CliRunner
 from pipelines import demo
 from pipelines.cli import app
 from pipelines.runtime import (
-    NOT_FOR_BAD_INPUT,
+    RETRY_TRANSIENT,
     ConsoleProgress,
     _progress,
     environment_defaults,
@@ -26,7 +26,7 @@ from pipelines.runtime import (
     project_version,
     servers,
 )
-from tasks.compute import own_device
+from tasks.compute import select_device
 from tasks.errors import ConfigError, StorageError
 from tasks.settings import Settings
 from tests.architecture import ROOT
@@ -34,7 +34,7 @@ from tests.architecture import ROOT
 ATTEMPTS: list[str] = []
 
 
-@task(retries=2, retry_delay_seconds=0, **NOT_FOR_BAD_INPUT)
+@task(retries=2, retry_delay_seconds=0, **RETRY_TRANSIENT)
 def fails(error: str) -> None:
     ATTEMPTS.append(error)
     raise {"storage": StorageError("the bucket is away"), "config": ConfigError("misspelt")}[error]
@@ -116,9 +116,9 @@ def test_the_package_has_the_version_that_the_command_prints() -> None:
 def test_a_demanded_gpu_must_exist(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr("torch.cuda.is_available", lambda: False)
     monkeypatch.setattr("torch.cuda.device_count", lambda: 0)
-    assert own_device(Settings(device="auto")) == "cpu"
+    assert select_device(Settings(device="auto")) == "cpu"
     with pytest.raises(ConfigError, match="torch sees no GPU"):
-        own_device(Settings(device="cuda"))
+        select_device(Settings(device="cuda"))
 
 
 def test_a_pipe_gets_a_line_now_and_then(capsys: pytest.CaptureFixture[str], monkeypatch: pytest.MonkeyPatch) -> None:

@@ -136,15 +136,15 @@ def test_schedules_have_defaults_that_the_environment_overrides(
     settings: Settings, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     cpu_only = settings.model_copy(update={"device": "cpu"})
-    places = servers.watched_places(cpu_only)
+    places = servers.deployment_variables(cpu_only)
     assert places["GWM_FOOTAGE"] == str(settings.home_path / "footage")
     assert (settings.home_path / "footage").is_dir()
     assert places["GWM_EXPERIMENT"] == "gwm_unet_davis16"
     monkeypatch.setattr("tasks.weights.fetch_weights", lambda *_, **__: None)  # they are here
-    assert servers.watched_places(cpu_only.model_copy(update={"features": "auto"}))["GWM_EXPERIMENT"] == "things"
+    assert servers.deployment_variables(cpu_only.model_copy(update={"features": "auto"}))["GWM_EXPERIMENT"] == "things"
     monkeypatch.setenv("GWM_FOOTAGE", "s3://bucket/raw")
     monkeypatch.setenv("GWM_EXPERIMENT", "debug")
-    places = servers.watched_places(cpu_only)
+    places = servers.deployment_variables(cpu_only)
     assert (places["GWM_FOOTAGE"], places["GWM_EXPERIMENT"]) == ("s3://bucket/raw", "debug")
 
 

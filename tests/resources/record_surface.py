@@ -83,7 +83,7 @@ def experiments() -> Iterator[str]:
         for key in _keys(resolve({"name": "any"}, [f"method.name={method}"]).model_dump(mode="json")):
             yield f"gwm train --set {f'method.name={method} --set ' if key.startswith('method.') else ''}{key}"
     with suppress(ImportError):
-        yield from (f"gwm train --set {key}" for key in importlib.import_module("tasks.former").FORMER_SETTINGS)
+        yield from (f"gwm train --set {key}" for key in importlib.import_module("tasks.former").LEGACY_SETTINGS)
 
 
 def names() -> Iterator[str]:

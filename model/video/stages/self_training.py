@@ -11,7 +11,7 @@ from jaxtyping import Float
 from torch import Tensor
 
 from model.fitting import fit, mask_loss, seeded
-from model.methods import ThingsHead
+from model.methods import ObjectnessHead
 from model.threads import mapped
 from model.video._chunk import Chunk, Keyframes, Stage, decode_jpeg
 from model.video._masks import Cue, logit_mean, resize_mask
@@ -60,11 +60,11 @@ class SelfTraining(Stage):
 
     def fine_tune(
         self,
-        pretrained: ThingsHead,
+        pretrained: ObjectnessHead,
         features: Float[Tensor, "n c rows columns"],
         labels: Float[Tensor, "n rows columns"],
         weights: Float[Tensor, " n"],
-    ) -> ThingsHead:
+    ) -> ObjectnessHead:
         """Return a fine-tuned copy of the head. Keyframes are sampled in proportion to ``weights``."""
         head, generator = deepcopy(pretrained).train().requires_grad_(True), torch.Generator().manual_seed(self.seed)
 

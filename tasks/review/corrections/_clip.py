@@ -42,8 +42,8 @@ from tasks.segmentation import (
     RESULT_FILE,
     CorrectedClip,
     ResultFolder,
+    cache_key_of,
     refresh_gallery,
-    request_of,
     write_corrected,
 )
 from tasks.segmentation.measures import small
@@ -76,7 +76,7 @@ class ClipReview:
         self._effects: dict[str, Effect] = {}
         self._undone: list[tuple[Correction, Effect | None]] = []
         self._changes: list[Span] = []  # the frames that each revision changed
-        self._segmentation = request_of(folder)
+        self._segmentation = cache_key_of(folder)
         self._file_content = b""  # corrections.json as last read or written, to detect other writers
         self._read()
         self.size = self.predicted_ids(0).shape

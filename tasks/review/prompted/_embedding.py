@@ -16,7 +16,7 @@ from torch import Tensor
 from model.errors import WeightsError
 from model.sam2 import Features, Memory, Point, Sam2
 from model.weights import load_state_dict
-from tasks.compute import own_device
+from tasks.compute import select_device
 from tasks.review.pixels import Mask, Pixel, Roi
 from tasks.settings import Settings
 from tasks.storage import OnBytes
@@ -37,7 +37,7 @@ def load_sam2(on_bytes: OnBytes | None = None) -> Sam2 | None:
     if settings.features == "none" or settings.clicks != "sam2":
         return None
     try:
-        return _load(fetch_weights(CLICK_WEIGHTS, on_bytes=on_bytes).path, own_device(settings))
+        return _load(fetch_weights(CLICK_WEIGHTS, on_bytes=on_bytes).path, select_device(settings))
     except WeightsError as error:
         _logger.warning("clicks will be less accurate: %s", error)
         return None

@@ -3,10 +3,10 @@
 from tasks.segmentation.results._cards import ClipCard, card_of
 from tasks.segmentation.results._corrected import CorrectedClip, write_corrected
 from tasks.segmentation.results._finished import (
+    cache_key,
+    cache_key_of,
     cuts_of,
-    name_request,
     read_summary,
-    request_of,
     review_status,
     write_summary,
 )
@@ -34,16 +34,16 @@ __all__ = [
     "CorrectedClip",
     "ResultFolder",
     "add_formats",
+    "cache_key",
+    "cache_key_of",
     "card_of",
     "cuts_of",
     "footage_of",
     "frame_rate",
     "missing_formats",
-    "name_request",
     "read_summary",
     "record_of",
     "refresh_gallery",
-    "request_of",
     "require_formats",
     "review_status",
     "write_clip",

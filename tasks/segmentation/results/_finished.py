@@ -23,7 +23,7 @@ _SUMMARY_FILE = ".summary.json"
 _Summary = TypeAdapter(ClipSummary)
 
 
-def name_request(*parts: object) -> str:
+def cache_key(*parts: object) -> str:
     """Return a cache key: the hash of everything that a result depends on."""
     return hashlib.sha256(repr(parts).encode()).hexdigest()
 
@@ -57,7 +57,7 @@ def read_any_summary(result: Path) -> tuple[str, ClipSummary | None]:
     return _read(location(result)) or ("", None)
 
 
-def request_of(result: Path) -> str:
+def cache_key_of(result: Path) -> str:
     """Return the cache key of a result; empty for early releases."""
     return read_any_summary(result)[0]
 

@@ -39,10 +39,10 @@ from tasks.segmentation.results._tables import CsvWriter, MotWriter
 from tasks.segmentation.results._write import ClipSummary, open_video
 from tasks.visualisation.video import Codec, VideoWriter
 
-PICTURED_FORMATS = ("cutout", "green", "rgba")
+IMAGE_FORMATS = ("cutout", "green", "rgba")
 """Formats that can be restricted to selected objects. The others always contain all objects."""
 
-MASK_FORMATS = ("png", "coco", "ytvis", "mot", "csv", *PICTURED_FORMATS)
+MASK_FORMATS = ("png", "coco", "ytvis", "mot", "csv", *IMAGE_FORMATS)
 
 _Ids = NDArray[np.integer[Any]]  # a label map [H, W] of 8 or 16 bits
 
@@ -60,7 +60,7 @@ def require_formats(formats: Sequence[str], chosen: Sequence[int]) -> None:
     unknown = [name for name in formats if name not in MASK_FORMATS]
     if unknown:
         raise InputError(f"format {', '.join(unknown)}: expected {', '.join(MASK_FORMATS)}")
-    if chosen and not set(formats) & set(PICTURED_FORMATS):
+    if chosen and not set(formats) & set(IMAGE_FORMATS):
         names = ", ".join(map(str, chosen))
         raise InputError(f"object {names} is chosen, but no format shows it: add cutout, green or rgba")
 
@@ -68,7 +68,7 @@ def require_formats(formats: Sequence[str], chosen: Sequence[int]) -> None:
 def missing_formats(summary: ClipSummary, formats: Sequence[str], chosen: Sequence[int]) -> dict[str, tuple[int, ...]]:
     """Return the formats that a clip still lacks, each with the ids of the objects to show; empty means all."""
     objects = tuple(sorted(set(chosen)))
-    wanted = {name: objects if name in PICTURED_FORMATS else () for name in formats if name != "png"}
+    wanted = {name: objects if name in IMAGE_FORMATS else () for name in formats if name != "png"}
     return {name: shown for name, shown in wanted.items() if summary.formats.get(name) != shown}
 
 
@@ -94,7 +94,7 @@ def add_formats(
                 file_name, table = _TABLES[name]
                 file = stack.enter_context((folder / file_name).open("w", encoding="utf-8", newline=""))
                 writers.append(table(file, objects))
-            elif name not in PICTURED_FORMATS:
+            elif name not in IMAGE_FORMATS:
                 writers.append(_JsonWriter(folder / f"{name}.json", item, name))
             elif name == "rgba":
                 writers.append(_PictureWriter(folder / name, chosen))

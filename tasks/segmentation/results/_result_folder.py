@@ -29,7 +29,7 @@ from pathlib import Path
 from tasks.compute import mapped
 from tasks.errors import StorageError
 from tasks.footage import natural_key
-from tasks.storage import Location, may_pass, prove_writable
+from tasks.storage import Location, is_transient, prove_writable
 from tasks.visualisation.pictures import Picture, jpeg_bytes
 
 RESULT_FILE, PAGE_FILE, POSTER_FILE = "result.json", "index.html", "poster.jpg"
@@ -222,7 +222,7 @@ def _read_if_exists(file: Location) -> bytes | None:
     try:
         return file.read_bytes()
     except StorageError as error:
-        if may_pass(error):  # an unreachable store does not mean that the file is missing
+        if is_transient(error):  # an unreachable store does not mean that the file is missing
             raise
         return None
 

@@ -23,9 +23,9 @@ from tasks.segmentation.results import (
     ClipSummary,
     ResultFolder,
     add_formats,
+    cache_key,
     card_of,
     missing_formats,
-    name_request,
     read_summary,
     record_of,
     review_status,
@@ -101,7 +101,7 @@ class ClipRun:
         """Segment a clip, unless an earlier run has done so with the same options."""
         options, estimator = self.options, self.predictor.networks.flow_estimator
         origin = provenance_of(item, self.model, options.model_reference, adapted_steps=None, crf=options.preset.crf)
-        request = name_request(
+        request = cache_key(
             origin.model_copy(update={"project_version": RELEASE}),  # a new commit alone recomputes nothing
             options.config,
             options.decode,

@@ -37,7 +37,7 @@ def estimate_masks(
 
     ``footage`` comes from ``read_headers``. Returns None if no sample could be segmented.
     """
-    from tasks.ingest import add_up, choose_samples
+    from tasks.ingest import choose_samples, total_cost
 
     kinds = [[clip for clip in clips if (clip.item.kind == "image") == is_image] for is_image in (False, True)]
     chosen = [clip for kind in kinds for clip in choose_samples(kind, footage)]
@@ -51,11 +51,11 @@ def estimate_masks(
         else:
             samples[clip.source] = outcome
 
-    if workers.are_worth_it(len(clips)):
+    if workers.should_parallelise(len(clips)):
         num_workers = workers.run(chosen, take, shared_by=len(clips))
     else:
         num_workers = workers.run_here(chosen, take)
-    return add_up(kinds, footage, samples, num_workers, problems, by_frames=True) if samples else None
+    return total_cost(kinds, footage, samples, num_workers, problems, by_frames=True) if samples else None
 
 
 def _sampler(job: SegmentJob, device: str) -> Callable[[ClipTask], Sample | Rejection]:

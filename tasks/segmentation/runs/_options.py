@@ -41,7 +41,7 @@ class SegmentOptions:
         return self.preset.flow.estimator
 
 
-def with_model(
+def segment_options(
     folder: str | None = None,
     *,
     quick: bool = False,

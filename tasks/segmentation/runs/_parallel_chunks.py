@@ -56,7 +56,7 @@ class ChunkWorkers:
     @contextmanager
     def segment(self, clip: LongClip) -> Iterator[Iterator[ChunkResult] | None]:
         """Provide the results of all chunks in order, or None if Ray does not start."""
-        from tasks.compute.cluster import ray_if_it_starts, resources
+        from tasks.compute.cluster import optional_ray_session, resources
         from tasks.compute.pool import PoolResult, run_in_order
 
         def unpack(result: PoolResult[int]) -> ChunkResult:
@@ -66,7 +66,7 @@ class ChunkWorkers:
                 raise result.error
             return result.value
 
-        with ray_if_it_starts(self.settings) as has_started:
+        with optional_ray_session(self.settings) as has_started:
             if not has_started:
                 yield None
                 return

@@ -26,16 +26,16 @@ from pathlib import Path
 from model.optical_flow import OpticalFlowEstimator
 from model.video import VideoPredictor
 from tasks.compute.shares import Needs
-from tasks.errors import ConfigError, FootageError, Rejection, StorageError, describe_away
+from tasks.errors import ConfigError, FootageError, Rejection, StorageError, describe_unavailable
 from tasks.footage import FootageItem, discover, possible_names
 from tasks.segmentation.results import ClipCard, ResultFolder, require_formats, write_gallery
 from tasks.segmentation.runs._clip_run import ClipRun
 from tasks.segmentation.runs._options import SegmentOptions
 from tasks.segmentation.runs._parallel_chunks import MAX_WORKERS, MIN_WORKERS, ChunkWorkers, is_long
 from tasks.segmentation.runs._progress import SegmentProgress
-from tasks.segmentation.runs._workers import LEAST_CLIPS, ClipTask, ClipWorkers, needs_of_clip, room_for
+from tasks.segmentation.runs._workers import MIN_CLIPS, ClipTask, ClipWorkers, max_workers_for, needs_of_clip
 from tasks.settings import Settings
-from tasks.storage import location, patiently
+from tasks.storage import location, with_retries
 from tasks.tracking import LoadedModel, ModelFiles, load_model, read_model_files
 from tasks.training.adaptation import AdaptationOptions
 from tasks.weights.optical_flow import build_estimator
@@ -84,23 +84,23 @@ def segment(
     """
     options = options or SegmentOptions()
     require_formats(options.formats, options.chosen)
-    found = patiently(lambda: discover(inputs))
+    found = with_retries(lambda: discover(inputs))
     run = ClipRun.build(model, out, estimator, options, adaptation, device, on_progress)
-    if workers and room_for(MAX_WORKERS, workers.needs, workers.settings) >= MIN_WORKERS:
+    if workers and max_workers_for(MAX_WORKERS, workers.needs, workers.settings) >= MIN_WORKERS:
         run = replace(run, chunk_workers=workers.chunks)
     tasks, outcomes = clip_tasks(found.items), _Outcomes(run.results, found.rejections, on_progress)
 
     def segment_rest() -> Sequence[Rejection]:
         """Segment the clips that are untried or were temporarily unavailable."""
         left = [task for task in tasks if outcomes.is_pending(task)]
-        if workers and workers.are_worth_it(len(left)) and not _are_few_and_long(left):
+        if workers and workers.should_parallelise(len(left)) and not _are_few_and_long(left):
             workers.run(left, outcomes.report)
         else:
             for task in left:
                 outcomes.record(task, run.segment_or_reject(task))
         return outcomes.rejections[len(found.rejections) :]
 
-    patiently(segment_rest, lacks=describe_away)
+    with_retries(segment_rest, lacks=describe_unavailable)
     clips, rejections = outcomes.clips, outcomes.rejections
     if not clips:
         details = "; ".join(f"{each.source}: {each.reason}, {each.detail}" for each in rejections[:_MAX_DETAILS])
@@ -116,7 +116,7 @@ def segment(
 
 def _are_few_and_long(clips: Sequence[ClipTask]) -> bool:
     """Return whether to parallelise over the chunks of each clip instead of over clips."""
-    return len(clips) < LEAST_CLIPS and any(is_long(clip.item) for clip in clips)
+    return len(clips) < MIN_CLIPS and any(is_long(clip.item) for clip in clips)
 
 
 class _Outcomes:

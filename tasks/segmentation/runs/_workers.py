@@ -10,8 +10,8 @@ from collections.abc import Callable, Sequence
 from dataclasses import dataclass, replace
 from typing import TYPE_CHECKING, Generic, TypeVar
 
-from tasks.compute import available_memory, num_cpus, own_device, usable, use_threads
-from tasks.compute.shares import Needs, PoolResources, share_out
+from tasks.compute import available_memory, num_cpus, select_device, usable, use_threads
+from tasks.compute.shares import Needs, PoolResources, size_pool
 from tasks.errors import Rejection
 from tasks.footage import FootageItem
 from tasks.segmentation.runs._parallel_chunks import ChunkWorkers
@@ -21,7 +21,7 @@ from tasks.weights.optical_flow import uses_device
 if TYPE_CHECKING:
     from tasks.compute.pool import PoolResult
 
-LEAST_CLIPS = 4  # fewer are done before Ray's processes have started and loaded the model
+MIN_CLIPS = 4  # fewer are done before Ray's processes have started and loaded the model
 _MEMORY = 3e9  # peak bytes for a minute of 1080p
 _GPU_FRACTION = 0.25
 """Decoding, DIS optical flow, the dense CRF and writing run on the CPU, so several clips can share a GPU."""
@@ -50,19 +50,19 @@ def needs_of_clip(estimator: str | None, *, trains: bool = False) -> Needs:
     return Needs(memory=_MEMORY, gpu=1 if fills_gpu else _GPU_FRACTION)
 
 
-def are_worth_it(num_clips: int, needs: Needs, settings: Settings) -> bool:
+def should_parallelise(num_clips: int, needs: Needs, settings: Settings) -> bool:
     """Return whether a pool of workers would finish this many clips sooner than the current process."""
-    least = 2 if settings.ray_address else LEAST_CLIPS
-    return num_clips >= least and room_for(num_clips, needs, settings) > 1
+    least = 2 if settings.ray_address else MIN_CLIPS
+    return num_clips >= least and max_workers_for(num_clips, needs, settings) > 1
 
 
-def room_for(num_items: int, needs: Needs, settings: Settings) -> int:
+def max_workers_for(num_items: int, needs: Needs, settings: Settings) -> int:
     """Return how many workers can run at once, at most ``num_items``. A cluster is assumed to autoscale."""
     if settings.ray_address:
         return 0 if settings.ingest_actors == 0 else num_items
     here = {"CPU": settings.ray_cpus or num_cpus(), "memory": available_memory()}
     on_cpu = replace(needs, gpu=0)  # a GPU never raises the limit
-    return share_out(on_cpu, [here], num_items, settings).num_actors
+    return size_pool(on_cpu, [here], num_items, settings).num_actors
 
 
 @dataclass(frozen=True, kw_only=True)
@@ -78,9 +78,9 @@ class ClipWorkers(Generic[Done]):
     settings: Settings
     chunks: ChunkWorkers | None = None
 
-    def are_worth_it(self, num_clips: int) -> bool:
+    def should_parallelise(self, num_clips: int) -> bool:
         """Return whether the pool would finish sooner than the current process."""
-        return are_worth_it(num_clips, self.needs, self.settings)
+        return should_parallelise(num_clips, self.needs, self.settings)
 
     def run(
         self,
@@ -94,7 +94,10 @@ class ClipWorkers(Generic[Done]):
         ``on_outcome`` is called as soon as a clip is finished or rejected. ``shared_by`` sizes the pool for that many
         clips, if ``tasks`` is only a sample of them.
         """
-        from tasks.compute.cluster import ray_if_it_starts, resources  # a single clip does not wait for Ray's import
+        from tasks.compute.cluster import (  # a single clip does not wait for Ray's import
+            optional_ray_session,
+            resources,
+        )
         from tasks.compute.pool import run_pool
 
         def collect(result: PoolResult[ClipTask]) -> None:
@@ -104,7 +107,7 @@ class ClipWorkers(Generic[Done]):
             lost = Rejection(source=result.item.item.uri, reason="crashed", detail=died)
             on_outcome(result.item, result.value or lost)
 
-        with ray_if_it_starts(self.settings) as has_started:
+        with optional_ray_session(self.settings) as has_started:
             if not has_started:
                 return self.run_here(tasks, on_outcome)
             shares = resources(self.needs, shared_by or len(tasks), self.settings)
@@ -113,7 +116,7 @@ class ClipWorkers(Generic[Done]):
 
     def run_here(self, tasks: Sequence[ClipTask], on_outcome: Callable[[ClipTask, Done | Rejection], None]) -> int:
         """Do the work in this process, one clip after another."""
-        work = self.start(own_device(self.settings))
+        work = self.start(select_device(self.settings))
         for task in tasks:
             on_outcome(task, work(task))
         return 1

@@ -6,7 +6,7 @@ import pytest
 import torch
 from torch import Tensor
 
-from model.foreground.similarity import cut_out, normalised_cut, what_looks_alike
+from model.foreground.similarity import cut_out, dilated_match, normalised_cut
 
 HEIGHT, WIDTH = 20, 30
 
@@ -36,14 +36,14 @@ def test_the_normalised_cut_is_its_formula() -> None:
 
 
 def test_a_mask_finds_the_rest_of_what_it_covers() -> None:
-    (found,) = what_looks_alike(HALF[None], features_of(THING))
+    (found,) = dilated_match(HALF[None], features_of(THING))
     assert torch.equal(found, region(slice(4, 15), slice(7, 21)))  # and one place around it
 
 
 def test_what_spans_the_image_is_no_constraint() -> None:
     wide = region(slice(5, 14), slice(1, 29))
-    assert bool((what_looks_alike(HALF[None], features_of(wide)) == 1).all())
-    assert what_looks_alike(torch.zeros(1, HEIGHT, WIDTH), features_of(THING)).max() == 0  # nothing looks like nothing
+    assert bool((dilated_match(HALF[None], features_of(wide)) == 1).all())
+    assert dilated_match(torch.zeros(1, HEIGHT, WIDTH), features_of(THING)).max() == 0  # nothing looks like nothing
 
 
 def test_a_cut_moves_a_mask_to_the_edges_of_what_looks_alike() -> None:

@@ -8,7 +8,7 @@ from timm.models.vision_transformer import VisionTransformer
 from torch import Tensor
 
 from model.errors import InputError, WeightsError
-from model.methods import Things, ThingsConfig, ThingsHead, build_method
+from model.methods import ObjectnessHead, Things, ThingsConfig, build_method
 from model.types import FramePair
 
 CONFIG = ThingsConfig(features="tiny", channels=64, num_cells=32)
@@ -28,7 +28,7 @@ def things() -> Things:
 
 
 def test_the_head_judges_each_patch_by_itself() -> None:
-    head, features = ThingsHead(channels=5).eval(), torch.randn(2, 5, 3, 4)
+    head, features = ObjectnessHead(channels=5).eval(), torch.randn(2, 5, 3, 4)
     alone = [[head(features[:, :, row, column, None, None]) for column in range(4)] for row in range(3)]
     whole = torch.cat([torch.cat(row, 2) for row in alone], 1)
     torch.testing.assert_close(head(features), whole)

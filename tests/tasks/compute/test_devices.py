@@ -9,7 +9,7 @@ import pytest
 import torch
 
 import gwm
-from tasks.compute import own_device, usable
+from tasks.compute import select_device, usable
 from tasks.compute.cluster import usable_nodes
 from tasks.errors import ConfigError
 from tasks.footage.rendering import random_scene
@@ -27,11 +27,11 @@ def test_a_gpu_that_torch_can_not_use_is_left_alone(
     monkeypatch.setattr("torch.cuda.is_available", lambda: True)
     monkeypatch.setattr("torch.ones", fail)
     with caplog.at_level(logging.WARNING):
-        assert own_device(Settings(device="auto")) == usable("cuda") == "cpu"
+        assert select_device(Settings(device="auto")) == usable("cuda") == "cpu"
     assert "no kernel image is available for execution on the device); networks run on the CPU" in caplog.text
     with pytest.raises(ConfigError, match=r"GWM_DEVICE=cuda, but torch .* cannot use the GPU"):
-        own_device(Settings(device="cuda"))
-    assert own_device(Settings(device="cpu")) == "cpu"
+        select_device(Settings(device="cuda"))
+    assert select_device(Settings(device="cpu")) == "cpu"
 
 
 def break_cuda_driver(monkeypatch: pytest.MonkeyPatch) -> None:
@@ -49,7 +49,7 @@ def test_an_old_driver_is_explained_in_one_line(
     monkeypatch: pytest.MonkeyPatch, caplog: pytest.LogCaptureFixture
 ) -> None:
     break_cuda_driver(monkeypatch)
-    assert own_device(Settings(device="auto")) == own_device(Settings(device="auto")) == "cpu"
+    assert select_device(Settings(device="auto")) == select_device(Settings(device="auto")) == "cpu"
     (line,) = caplog.messages
     assert line.endswith("too old (found version 11040)); networks run on the CPU")
 
@@ -64,8 +64,8 @@ def test_a_gpu_that_computes_is_taken(monkeypatch: pytest.MonkeyPatch) -> None:
     ones = torch.ones
     monkeypatch.setattr("torch.cuda.is_available", lambda: True)
     monkeypatch.setattr("torch.ones", lambda size, device: ones(size))
-    assert own_device(Settings(device="auto")) == own_device(Settings(device="cuda")) == usable("cuda") == "cuda"
-    assert own_device(Settings(device="cpu")) == usable("cpu") == "cpu"
+    assert select_device(Settings(device="auto")) == select_device(Settings(device="cuda")) == usable("cuda") == "cuda"
+    assert select_device(Settings(device="cpu")) == usable("cpu") == "cpu"
 
 
 def test_ray_counts_gpus_that_torch_can_not_use() -> None:

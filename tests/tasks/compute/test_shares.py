@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from tasks.compute.shares import HERE, MOST_CPUS, MOST_WAITING, Needs, Node, PoolResources, share_out
+from tasks.compute.shares import HERE, MAX_ACTOR_CPUS, MAX_PENDING_ACTORS, Needs, Node, PoolResources, size_pool
 from tasks.dataset import SCHEMA_VERSION, Recipe
 from tasks.errors import ConfigError
 from tasks.ingest import needs_of
@@ -21,7 +21,7 @@ CLIP = needs_of_clip("dis")
 
 
 def shared(needs: Needs, *nodes: Node, items: int = 1000, **settings: object) -> PoolResources:
-    return share_out(needs, nodes, items, Settings.model_validate(settings))
+    return size_pool(needs, nodes, items, Settings.model_validate(settings))
 
 
 def test_a_gpu_makes_nothing_slower() -> None:
@@ -85,7 +85,7 @@ def test_what_a_cluster_has_no_room_for_waits_in_its_queue() -> None:
     """Ray's autoscaler acts on requests that wait."""
     head, node = {"memory": 8 * GB}, {"CPU": 8.0, "memory": 48 * GB, "GPU": 1.0}  # infra/kuberay.yaml
     there = shared(DIS, head, node, ray_address="auto")
-    assert (there.num_actors, there.num_cpus, there.num_waiting) == (8, 1, MOST_WAITING)
+    assert (there.num_actors, there.num_cpus, there.num_waiting) == (8, 1, MAX_PENDING_ACTORS)
     assert shared(DIS, head, node, node, ray_address="auto", items=20).num_waiting == 4
     assert shared(DIS, head, node, ray_address="auto", ingest_actors=8).num_waiting == 0
     none_yet = shared(DIS, head, ray_address="auto", items=20)
@@ -102,7 +102,7 @@ def test_requests_fit_every_node_that_does_the_work() -> None:
 
 def test_few_clips_have_a_machine_for_themselves_but_no_node_of_a_cluster() -> None:
     assert shared(CLIP, MACHINE, items=1).num_cpus == 16
-    assert shared(CLIP, MACHINE, items=1, ray_address="auto").num_cpus == MOST_CPUS
+    assert shared(CLIP, MACHINE, items=1, ray_address="auto").num_cpus == MAX_ACTOR_CPUS
 
 
 def test_nothing_is_reserved_for_work_done_here() -> None:

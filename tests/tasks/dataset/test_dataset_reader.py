@@ -21,7 +21,7 @@ from tasks.dataset.flow_codec import MAX_ERROR_PX, encode_flow
 from tasks.dataset.frames import FrameReader
 from tasks.dataset.rows import read_rows
 from tasks.dataset.writer import FrameRow, VideoLabel, write_video
-from tasks.errors import DatasetError, StorageAwayError
+from tasks.errors import DatasetError, TransientStorageError
 from tasks.storage import Location
 from tests.shared import DAVIS, shared_or_skip
 from tests.tasks.support.small_footage import ingest_here
@@ -150,11 +150,11 @@ def test_a_broken_connection_damages_no_shard(uri: str, monkeypatch: pytest.Monk
         return read_row_group(self, group, **options)
 
     monkeypatch.setattr(pq.ParquetFile, "read_row_group", read)
-    monkeypatch.setattr("tasks.storage._patience.time.sleep", lambda _: None)
+    monkeypatch.setattr("tasks.storage._retries.time.sleep", lambda _: None)
     assert torch.equal(FrameReader(snapshot).read_image(0, 1), whole)
     assert breaks == []
     breaks.append(OSError("AWS Error NETWORK_CONNECTION during GetObject"))
-    with pytest.raises(StorageAwayError, match="is temporarily unreadable"):
+    with pytest.raises(TransientStorageError, match="is temporarily unreadable"):
         list(read_rows(snapshot.frames, snapshot.clips[0], ("jpeg",)))
 
 

@@ -14,7 +14,7 @@ import pytest
 from deltalake import DeltaTable, write_deltalake
 
 from tasks.dataset import list_versions, open_dataset, present_videos, publish, remove_videos, vacuum
-from tasks.dataset.masks import MaskMethod, read_masks, read_objects, whole_masks, with_masks
+from tasks.dataset.masks import MaskMethod, complete_masks, read_masks, read_objects, with_masks
 from tasks.errors import DatasetError, StorageError
 from tests.tasks.dataset.test_catalog import ids, shard_of
 from tests.tasks.dataset.test_masks import THINGS, numbers, segment
@@ -73,7 +73,7 @@ def test_a_rewritten_table_is_refused_until_it_is_restored(uri: str, name: str, 
     if name == "frames":
         calls += [lambda: present_videos(uri), lambda: publish(uri, [shard_of("a")]), lambda: list_versions(uri)]
     else:
-        calls += [lambda: whole_masks(uri, snapshot.clips), lambda: segment(snapshot, THINGS, 0, number=1)]
+        calls += [lambda: complete_masks(uri, snapshot.clips), lambda: segment(snapshot, THINGS, 0, number=1)]
     for call in calls:
         with pytest.raises(DatasetError, match=r"by another program.*DeltaTable\.restore\(2\)") as caught:
             call()
@@ -129,7 +129,7 @@ def test_a_clip_that_lost_a_mask_shard_never_gets_shifted_masks(uri: str, monkey
     snapshot = open_dataset(uri)
     segment(snapshot, THINGS, 0, 1, 2, number=9)
     DeltaTable(f"{uri}/masks").delete("frame_index = 2")
-    assert (set(numbers(uri).values()), whole_masks(uri, snapshot.clips)) == ({0}, [])
+    assert (set(numbers(uri).values()), complete_masks(uri, snapshot.clips)) == ({0}, [])
     DeltaTable(f"{uri}/masks").delete("frame_index = 0")
     with pytest.raises(DatasetError, match=r"DeltaTable\.restore\(4\)"):
         read_masks(uri)

@@ -138,7 +138,7 @@ def test_masks_of_a_newer_release_are_refused(snapshot: DatasetSnapshot, monkeyp
     with pytest.raises(NewerReleaseError):
         segment(snapshot, THINGS, 0)
     with pytest.raises(NewerReleaseError):
-        masks.whole_masks(snapshot.uri, snapshot.clips)
+        masks.complete_masks(snapshot.uri, snapshot.clips)
 
 
 def test_masks_stay_with_the_versions_that_have_their_clip(snapshot: DatasetSnapshot) -> None:

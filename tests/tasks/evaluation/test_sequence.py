@@ -235,7 +235,7 @@ def test_merged_choices_need_features_and_the_oracle_bounds_all(still: Benchmark
 
 
 def test_sizes_of_the_network_as_people_write_them() -> None:
-    assert [choose_network_size("auto", sees_full_size=full) for full in (True, False)] == ["native", "model"]
+    assert [choose_network_size("auto", evaluates_at_full_size=full) for full in (True, False)] == ["native", "model"]
     assert [choose_network_size(size) for size in ("native", "256x384")] == ["native", "256x384"]
     for text in ("", "256", "axb", "256x-1", "Native"):
         with pytest.raises(InputError, match=r"expected native .* model .* auto, .* 256x384"):

@@ -13,7 +13,7 @@ import fsspec
 import pytest
 from PIL import Image
 
-from tasks.errors import FootageError, InputError, StorageAwayError
+from tasks.errors import FootageError, InputError, TransientStorageError
 from tasks.footage import iterate_frames
 from tasks.footage._discovery import discover
 from tasks.footage._files import list_images, natural_key, open_footage
@@ -243,7 +243,7 @@ def test_an_absent_store_is_not_an_empty_one(monkeypatch: pytest.MonkeyPatch) ->
         raise ConnectionResetError("nobody there")
 
     monkeypatch.setattr("tasks.footage._discovery.fsspec_view", refuse)
-    with pytest.raises(StorageAwayError, match="no footage found: can not read s3://bucket/new: nobody there"):
+    with pytest.raises(TransientStorageError, match="no footage found: can not read s3://bucket/new: nobody there"):
         discover(["s3://bucket/new"])
 
 

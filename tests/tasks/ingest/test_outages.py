@@ -28,7 +28,7 @@ def footage(tmp_path: Path) -> Path:
 
 
 def set_pauses(monkeypatch: pytest.MonkeyPatch, *seconds: float) -> None:
-    monkeypatch.setattr("tasks.storage._patience.PAUSES_SECONDS", seconds)
+    monkeypatch.setattr("tasks.storage._retries.PAUSES_SECONDS", seconds)
 
 
 def clips_of(dataset: str) -> dict[str, int]:
@@ -66,7 +66,7 @@ def test_folders_that_come_back_are_ingested_by_the_same_run(
     footage: Path, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     set_pauses(monkeypatch, 0, 0)
-    monkeypatch.setattr("tasks.storage._patience.time.sleep", lambda _: (tmp_path / "away").rename(footage.parent))
+    monkeypatch.setattr("tasks.storage._retries.time.sleep", lambda _: (tmp_path / "away").rename(footage.parent))
     summary = ingest_while_it_goes_away(footage, str(tmp_path / "dataset"))
     assert summary.num("ingested") == len(summary.videos) == 3
     assert clips_of(str(tmp_path / "dataset")) == dict.fromkeys(CLIPS, 3)
@@ -86,7 +86,7 @@ def test_a_file_that_can_not_be_read_for_now_is_hashed_after_the_others(
         frame.unlink()
         frame.write_bytes(content)
 
-    monkeypatch.setattr("tasks.storage._patience.time.sleep", mend)
+    monkeypatch.setattr("tasks.storage._retries.time.sleep", mend)
     plan = prepare_ingest([str(footage)], str(tmp_path / "dataset"), RECIPE)
     assert ([video.clip for video in plan.to_ingest], plan.rejections) == (list(CLIPS), ())
 

@@ -16,10 +16,10 @@ from tasks.ingest._cost import (
     Range,
     Sample,
     SampleWorker,
-    add_up,
     by_kind,
     choose_samples,
     rows_of,
+    total_cost,
 )
 from tasks.ingest._plan import IngestPlan, PlannedVideo
 from tasks.ingest._worker import IngestJob
@@ -75,12 +75,12 @@ def test_kinds_of_work_are_counted_apart_and_the_range_is_that_of_the_samples() 
         "/f/dear.mp4": Sample(num_frames=5, num_pixels=100, seconds=3, num_bytes=250),
         "/f/copied.mp4": Sample(num_frames=4, num_pixels=100, seconds=0.1, num_bytes=100),
     }
-    cost = add_up([new, copied], footage, samples, 2)
+    cost = total_cost([new, copied], footage, samples, 2)
     assert cost.worker_seconds == Range(low=21, expected=41, high=61)
     assert cost.stored_bytes == Range(low=2000, expected=4000, high=6000)
     assert (cost.num_sampled_frames, cost.num_unknown) == (14, 0)
     del samples["/f/copied.mp4"]
-    alone = add_up([new, copied], footage, samples, 2)
+    alone = total_cost([new, copied], footage, samples, 2)
     assert (alone.worker_seconds.expected, alone.num_unknown) == (40, 1)
 
 

@@ -127,7 +127,7 @@ def test_the_champion_looks_at_both_kinds_of_footage(tmp_path: Path, monkeypatch
     assert html.count("<circle") == 5 * 14
 
     # Once the champion was trained on such footage, more of it is no change, though half of what it knows differs.
-    monkeypatch.setattr(drift, "LEAST_DISTANCE", 0.4)
+    monkeypatch.setattr(drift, "MIN_DISTANCE", 0.4)
     monkeypatch.setattr(drift, "MAX_P_VALUE", 0.3)  # of so few videos
     trained = train(tiny_experiment(num_steps=1, gaps=(1,)), dataset, report.version, settings, register_as="eyes")
     set_alias(settings, name="eyes", alias=CHAMPION, version=trained.registered_version or 0)

@@ -17,7 +17,7 @@ from tasks.evaluation import LABEL_FREE, EvaluationJob, evaluate
 from tasks.evaluation.benchmarks import open_benchmark
 from tasks.footage.rendering import random_scene
 from tasks.promotion._measures import segment_clips
-from tasks.segmentation import with_model
+from tasks.segmentation import segment_options
 from tasks.segmentation.dataset import segment_dataset
 from tasks.served_model import ServedModel
 from tasks.tracking import load_model
@@ -40,7 +40,7 @@ def test_all_callers_get_the_masks_that_segment_writes(model: str | None, tmp_pa
     scenes = [random_scene(seed, (72, 128), num_frames=5, num_objects=1) for seed in (7, 2)]
     frames = [scene.frame(time) for scene in scenes for time in range(5) for _ in range(2)]
     root = write_davis(tmp_path / "frames", {"fox": (frames, [None] * len(frames))})
-    footage, options = root / "JPEGImages/480p/fox", with_model(model, quick=model is None)
+    footage, options = root / "JPEGImages/480p/fox", segment_options(model, quick=model is None)
     clip = gwm.segment(footage, model=model, quick=model is None)
     masks, record = np.asarray(clip.masks), json.loads((clip.folder / "result.json").read_text())
     assert 0 < masks.mean() < 1
@@ -61,7 +61,7 @@ def test_dataset_and_gate_get_the_masks_of_the_stored_frames(model: str | None, 
     scene = random_scene(7, (128, 224), num_frames=6, num_objects=1)
     root = write_davis(tmp_path / "frames", {"fox": ([scene.frame(time) for time in range(6)], [None] * 6)})
     uri = ingest_here(root / "JPEGImages/480p/fox", str(tmp_path / "dataset"))
-    segment_dataset(uri, with_model(model, quick=model is None), HERE, folder=model)
+    segment_dataset(uri, segment_options(model, quick=model is None), HERE, folder=model)
     stored = list(gwm.load_dataset(uri))
     images = [np.asarray(frame["image"]).transpose(1, 2, 0) for frame in stored]
     root = write_davis(tmp_path / "stored", {"fox": (images, [None] * 6)})

@@ -11,10 +11,10 @@ from tasks.promotion import (
     Decision,
     DecisionRecord,
     Evidence,
-    carry_out,
-    crown_first,
-    forget_refused,
+    apply_decision,
+    delete_rejected_versions,
     promote,
+    promote_if_first,
     read_decisions,
     roll_back,
 )
@@ -55,11 +55,11 @@ def decided(version: int, *, promoted: bool = True) -> DecisionRecord:
 
 def test_the_history_of_a_model(settings: Settings) -> None:
     for version in (1, 2):
-        crown_first(f"models:/birds/{version}", settings, dataset_uri="data", dataset_version=7)
+        promote_if_first(f"models:/birds/{version}", settings, dataset_uri="data", dataset_version=7)
     assert aliases(settings) == {CHAMPION: 1}
-    carry_out(decided(2, promoted=False), settings)
+    apply_decision(decided(2, promoted=False), settings)
     assert aliases(settings) == {CHAMPION: 1}
-    carry_out(decided(3), settings)
+    apply_decision(decided(3), settings)
     assert aliases(settings) == {CHAMPION: 3, PREVIOUS: 1}
     roll_back("birds", "masks of the night camera are empty", settings)
     assert aliases(settings) == {CHAMPION: 1, PREVIOUS: 3}
@@ -78,15 +78,15 @@ def test_the_history_of_a_model(settings: Settings) -> None:
 
 
 def test_a_decision_is_carried_out_once(settings: Settings) -> None:
-    carry_out(decided(2), settings)
+    apply_decision(decided(2), settings)
     roll_back("birds", "", settings)
-    assert carry_out(decided(2).model_copy(update={"reason": "others"}), settings).reason == "numbers"
+    assert apply_decision(decided(2).model_copy(update={"reason": "others"}), settings).reason == "numbers"
     assert aliases(settings) == {CHAMPION: 1, PREVIOUS: 2}  # a flow that is run again does not undo a rollback
     assert len(read_decisions("birds", settings)) == 2
 
 
 def test_an_interrupted_decision_is_completed(settings: Settings, monkeypatch: pytest.MonkeyPatch) -> None:
-    carry_out(decided(2), settings)
+    apply_decision(decided(2), settings)
     move = ledger.set_alias
 
     def killed(settings: Settings, *, name: str, alias: str, version: int) -> None:
@@ -107,7 +107,7 @@ def test_an_interrupted_decision_is_completed(settings: Settings, monkeypatch: p
 def test_a_first_model_that_has_collapsed_is_not_the_champion(settings: Settings) -> None:
     for version, degenerate in ((1, 1.0), (2, 0.0)):
         seen = Evidence(has_champion=False, clips=(), degenerate=degenerate)
-        crown_first(f"models:/birds/{version}", settings, measure=lambda seen=seen: seen)
+        promote_if_first(f"models:/birds/{version}", settings, measure=lambda seen=seen: seen)
     assert aliases(settings) == {CHAMPION: 2}
     crowned, refused = read_decisions("birds", settings)
     assert (crowned.promoted, refused.promoted) == (True, False)
@@ -116,21 +116,21 @@ def test_a_first_model_that_has_collapsed_is_not_the_champion(settings: Settings
 
 
 def test_old_versions_that_were_refused_are_deleted(settings: Settings, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(ledger, "REFUSED_KEPT", 1)
+    monkeypatch.setattr(ledger, "REJECTED_KEPT", 1)
     promote("models:/birds/1", "", settings)
     for version in (2, 3):
-        carry_out(decided(version, promoted=False), settings)
+        apply_decision(decided(version, promoted=False), settings)
     promote("models:/birds/3", "", settings)
     roll_back("birds", "", settings)
-    forget_refused("birds", settings)
+    delete_rejected_versions("birds", settings)
     assert len(list_models(settings, name="birds")) == 3  # 3 was champion, 2 is the newest of the others
-    monkeypatch.setattr(ledger, "REFUSED_KEPT", 0)
-    forget_refused("birds", settings)
+    monkeypatch.setattr(ledger, "REJECTED_KEPT", 0)
+    delete_rejected_versions("birds", settings)
     assert [model.version for model in list_models(settings, name="birds")] == [1, 3]
     assert "models:/birds/2" in [record.challenger for record in read_decisions("birds", settings)]
 
 
 def test_rollback_needs_a_previous_champion(settings: Settings) -> None:
-    crown_first("models:/birds/1", settings)
+    promote_if_first("models:/birds/1", settings)
     with pytest.raises(InputError, match=r"'birds' had no champion before this one: see `gwm decisions birds`"):
         roll_back("birds", "", settings)

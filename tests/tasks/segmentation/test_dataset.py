@@ -15,10 +15,10 @@ import gwm
 from model.video import presets
 from tasks.dataset import StoredClip
 from tasks.dataset.masks import ClipMasks, MaskMethod, read_masks
-from tasks.errors import DatasetError, StorageAwayError, StorageError, WeightsError
-from tasks.segmentation import SegmentOptions, segment, with_model
+from tasks.errors import DatasetError, StorageError, TransientStorageError, WeightsError
+from tasks.segmentation import SegmentOptions, segment, segment_options
 from tasks.segmentation import dataset as segmenting
-from tasks.segmentation.dataset import name_method, plan_masks, segment_dataset
+from tasks.segmentation.dataset import mask_method, plan_masks, segment_dataset
 from tasks.segmentation.objects import read_clip_ids
 from tasks.settings import Settings
 from tasks.tracking import load_motion_model
@@ -45,7 +45,7 @@ def footage(tmp_path_factory: pytest.TempPathFactory) -> Path:
 def test_masks_are_those_of_segment_and_a_repeated_run_does_nothing(
     footage: Path, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    uri, options = ingest_here(footage, str(tmp_path / "dataset")), with_model(quick=True)
+    uri, options = ingest_here(footage, str(tmp_path / "dataset")), segment_options(quick=True)
     done: list[tuple[str, int, int]] = []
 
     def run() -> segmenting.SegmentedDataset:
@@ -80,7 +80,7 @@ def test_another_model_and_another_release_make_masks_anew(
     footage: Path, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     uri, model = ingest_here(footage, str(tmp_path / "dataset")), saved_model(tmp_path / "model")
-    quick, own = with_model(quick=True), with_model(model)
+    quick, own = segment_options(quick=True), segment_options(model)
     assert segment_dataset(uri, quick, HERE).num_made == 2
     assert segment_dataset(uri, own, HERE, folder=model).num_made == 2
     assert segment_dataset(uri, own, HERE, folder=model).num_made == 0
@@ -102,7 +102,7 @@ class _Worker:
             raise DatasetError("shard x can not be read, since it is damaged")
         if not _has_failed:
             _has_failed.append(True)
-            raise StorageAwayError("the store does not answer")
+            raise TransientStorageError("the store does not answer")
         empty = (np.zeros((clip.height, clip.width), np.uint8) for _ in range(clip.num_frames))
         return segmenting.write_masks(self._job.dataset.uri, clip, self._job.method, empty)
 
@@ -115,12 +115,12 @@ def test_one_bad_clip_does_not_stop_the_others_and_a_store_that_was_away_is_aske
 ) -> None:
     uri = ingest_here(footage, str(tmp_path / "dataset"))
     monkeypatch.setattr(segmenting, "MaskWorker", _Worker)
-    monkeypatch.setattr("tasks.storage._patience.time.sleep", lambda _: None)
-    found = segment_dataset(uri, with_model(quick=True), HERE)
+    monkeypatch.setattr("tasks.storage._retries.time.sleep", lambda _: None)
+    found = segment_dataset(uri, segment_options(quick=True), HERE)
     assert (found.num_made, found.num_there) == (1, 0)
     assert found.failed == {"fox": "shard x can not be read, since it is damaged"}
     assert _has_failed
-    again = segment_dataset(uri, with_model(quick=True), HERE)
+    again = segment_dataset(uri, segment_options(quick=True), HERE)
     assert (again.num_made, again.num_there, list(again.failed)) == (0, 1, ["fox"])
 
 
@@ -130,9 +130,9 @@ def test_a_place_that_can_not_be_written_is_found_before_the_work(
     uri = ingest_here(footage, str(tmp_path / "dataset"))
     (tmp_path / "dataset/masks").write_text("in the way")
     monkeypatch.setattr(segmenting, "MaskWorker", None)  # nobody may want one
-    monkeypatch.setattr("tasks.storage._patience.PAUSES_SECONDS", (None,))  # nor wait for it to pass
+    monkeypatch.setattr("tasks.storage._retries.PAUSES_SECONDS", (None,))  # nor wait for it to pass
     with pytest.raises(StorageError, match="dataset/masks"):
-        segment_dataset(uri, with_model(quick=True), HERE)
+        segment_dataset(uri, segment_options(quick=True), HERE)
 
 
 def clip_of(name: str) -> StoredClip:
@@ -156,16 +156,16 @@ def test_what_has_no_masks_comes_first(redo: bool, expected: Sequence[str]) -> N
 
 def test_masks_bear_the_name_of_what_made_them(tmp_path: Path) -> None:
     model = saved_model(tmp_path / "model")
-    registered = replace(with_model(model), model_reference="models:/birds/4")
-    assert str(name_method(registered, model)) == "models:/birds 4"
-    assert name_method(with_model(model), model).name == model
-    assert len(name_method(with_model(model), model).version) == 12
+    registered = replace(segment_options(model), model_reference="models:/birds/4")
+    assert str(mask_method(registered, model)) == "models:/birds 4"
+    assert mask_method(segment_options(model), model).name == model
+    assert len(mask_method(segment_options(model), model).version) == 12
     for preset, name in ((presets.DEFAULT, "things --resting"), (presets.QUICK, "things --quick --resting")):
-        assert name_method(SegmentOptions(preset=presets.with_stationary_objects(preset)), None).name == name
-    assert name_method(SegmentOptions(preset=presets.QUICK), None).name == "things --quick"
-    assert name_method(with_model(quick=True), None).name == "motion --quick"
+        assert mask_method(SegmentOptions(preset=presets.with_stationary_objects(preset)), None).name == name
+    assert mask_method(SegmentOptions(preset=presets.QUICK), None).name == "things --quick"
+    assert mask_method(segment_options(quick=True), None).name == "motion --quick"
 
 
 def test_masks_get_no_coarser_while_features_can_not_be_had() -> None:
     with pytest.raises(WeightsError, match="set GWM_FEATURES=none"):
-        segment_dataset("nowhere", with_model(), Settings(features="auto"))
+        segment_dataset("nowhere", segment_options(), Settings(features="auto"))

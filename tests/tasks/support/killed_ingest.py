@@ -35,7 +35,7 @@ from tasks.ingest import _worker as ingest_worker
 from tasks.ingest import prepare_ingest, run_ingest
 from tasks.ingest_options import IngestPolicy
 from tasks.settings import Settings
-from tasks.storage import _patience
+from tasks.storage import _retries
 
 TASKS = str(Path(tasks.__file__).parent) + os.sep
 _LOOK_SECONDS = 0.01
@@ -116,7 +116,7 @@ def _is_alive(pid: int) -> bool:
 def _run(job: Job, environment: dict[str, str], outcome: Path) -> None:
     os.environ.update(environment)
     ingest_worker.iterate_frames = _read_frames  # type: ignore[assignment]  # confining costs a second a process
-    _patience.PAUSES_SECONDS = ()
+    _retries.PAUSES_SECONDS = ()
     _fail_for(job.fail)
     steps = _Steps(job)
     threading.setprofile(steps)

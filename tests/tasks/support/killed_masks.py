@@ -13,7 +13,7 @@ from dataclasses import asdict, replace
 from model.video import FlowConfig, presets
 from tasks.segmentation import SegmentJob, SegmentOptions, dataset, segment, workers_for
 from tasks.settings import Settings
-from tasks.storage import _patience
+from tasks.storage import _retries
 
 QUICK = SegmentOptions(preset=replace(presets.TRAINED_METHOD, flow=FlowConfig(side_px=64)))
 
@@ -41,7 +41,7 @@ def of_footage(settings: Settings, model: str, footage: str, out: str) -> dict[s
 
 def main(ray_address: str, what: str, *places: str) -> None:
     dataset.PUBLISH_SECONDS = 0.5  # the clips are small
-    _patience.PAUSES_SECONDS = (2.0,) * 10
+    _retries.PAUSES_SECONDS = (2.0,) * 10
     settings = Settings(ray_address=ray_address, ingest_actors=2, device="cpu")
     print("begun", flush=True)
     print(json.dumps({"dataset": of_dataset, "footage": of_footage}[what](settings, *places)), flush=True)

@@ -151,7 +151,7 @@ def test_every_clip_keeps_to_its_own_gaps() -> None:
 
 
 @pytest.mark.parametrize(
-    ("lengths", "most_frames", "expected"),
+    ("lengths", "max_training_frames", "expected"),
     [
         ((10, 5), 4, {(0, 2), (0, 7), (1, 1)}),
         ((10, 10, 10, 10, 10), 2, {(0, 4), (3, 4)}),
@@ -159,7 +159,7 @@ def test_every_clip_keeps_to_its_own_gaps() -> None:
     ],
 )
 def test_a_limited_number_of_frames_is_evenly_spread(
-    lengths: tuple[int, ...], most_frames: int, expected: set[tuple[int, int]]
+    lengths: tuple[int, ...], max_training_frames: int, expected: set[tuple[int, int]]
 ) -> None:
-    samples = draws(plan_of(*lengths, gaps=(1,), most_frames=most_frames))
+    samples = draws(plan_of(*lengths, gaps=(1,), max_training_frames=max_training_frames))
     assert {(key.clip, key.frame) for key in samples} == expected

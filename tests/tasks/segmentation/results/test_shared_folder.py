@@ -8,7 +8,7 @@ from unittest.mock import patch
 
 import pytest
 
-from tasks.errors import InputError, NewerReleaseError, StorageAwayError, StorageError
+from tasks.errors import InputError, NewerReleaseError, StorageError, TransientStorageError
 from tasks.footage import discover
 from tasks.segmentation import SegmentProgress
 from tasks.segmentation.results._gallery import read_page
@@ -139,8 +139,8 @@ def test_a_clip_gets_no_second_name_while_its_store_is_away(tmp_path: Path) -> N
     run([video], tmp_path / "out")
     taken = ResultFolder(location(tmp_path / "out")).taken(["fox", "other_fox"], str(video))
     with (
-        patch.object(Location, "read_bytes", side_effect=StorageAwayError("away")),
-        pytest.raises(StorageAwayError),
+        patch.object(Location, "read_bytes", side_effect=TransientStorageError("away")),
+        pytest.raises(TransientStorageError),
         taken,
     ):
         pass

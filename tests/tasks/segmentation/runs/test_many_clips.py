@@ -10,7 +10,7 @@ from unittest.mock import patch
 import pytest
 
 from benchmarks.many_clips import segment_dataset, segment_footage, write_dataset, write_footage
-from pipelines.masks import position_of
+from pipelines.masks import progress_position
 from tasks.dataset.masks import read_masks
 from tasks.segmentation import ResultFolder
 from tasks.segmentation.results._gallery import read_page
@@ -67,9 +67,9 @@ def test_the_time_left_is_by_the_clips_of_this_run(tmp_path: Path, monkeypatch: 
         os.utime(record, (1, 1))
     for name in "wxyz":
         (tmp_path / f"videos/{name}.mp4").touch()
-    with patch("pipelines.masks.position_of", wraps=position_of) as told:
+    with patch("pipelines.masks.progress_position", wraps=progress_position) as told:
         segment_footage(tmp_path, num_nodes=0)
-    assert [position_of(call.args[0], 50) for call in told.mock_calls[5:7]] == [
+    assert [progress_position(call.args[0], 50) for call in told.mock_calls[5:7]] == [
         (6, 10, "clips were already done, camera_0000005"),
         (7, 10, "clips, 5.0 frames/s, 0:02:30 left, w"),
     ]

@@ -14,7 +14,7 @@ import pytest
 import gwm
 from tasks.compute.pool import PoolResult
 from tasks.compute.shares import PoolResources
-from tasks.segmentation import SegmentJob, SegmentProgress, SegmentResult, segment, with_model, workers_for
+from tasks.segmentation import SegmentJob, SegmentProgress, SegmentResult, segment, segment_options, workers_for
 from tasks.segmentation.objects import read_clip_ids
 from tasks.settings import Settings
 from tests.tasks.segmentation.runs.test_without_model import MOVING, TRAVELLING, scene, write
@@ -43,7 +43,7 @@ def long_clip(path: Path) -> Path:
 
 
 def run(video: Path, out: Path, settings: Settings | None) -> tuple[SegmentResult, list[SegmentProgress]]:
-    options, told = with_model(quick=True), list[SegmentProgress]()
+    options, told = segment_options(quick=True), list[SegmentProgress]()
     job = SegmentJob(folder=None, out=out, estimator=options.estimator, options=options)
     model, flow = job.load("cpu")
     workers = workers_for(job, settings) if settings else None

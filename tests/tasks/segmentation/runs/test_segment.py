@@ -291,6 +291,6 @@ def test_footage_that_is_away_for_a_while_is_segmented_after_the_others(
         if now.stage == "writing" and (tmp_path / "disk").exists():
             (tmp_path / "disk").rename(tmp_path / "away")
 
-    monkeypatch.setattr("tasks.storage._patience.time.sleep", lambda _: (tmp_path / "away").rename(tmp_path / "disk"))
+    monkeypatch.setattr("tasks.storage._retries.time.sleep", lambda _: (tmp_path / "away").rename(tmp_path / "disk"))
     result = run([tmp_path / "disk/footage"], tmp_path / "out", on_progress=unplug)
     assert ([clip.name for clip in result.clips], result.rejections) == (["a", "b"], ())

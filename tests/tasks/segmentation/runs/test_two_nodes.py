@@ -18,11 +18,11 @@ DRIVER = """
 import sys
 from ray._private.state import actors
 from tasks.compute.cluster import ray_session
-from tasks.segmentation import SegmentJob, segment, with_model, workers_for
+from tasks.segmentation import SegmentJob, segment, segment_options, workers_for
 from tasks.settings import Settings
 
 footage, out = sys.argv[1:]
-options, places = with_model(quick=True), set()
+options, places = segment_options(quick=True), set()
 job = SegmentJob(folder=None, out=out, estimator=options.estimator, options=options)
 
 def watch(now):

@@ -20,7 +20,7 @@ from model.video import presets
 from model.video.stages.colour_self_training import ColourSelfTraining
 from tasks.errors import InputError
 from tasks.footage.rendering import Scene, random_scene
-from tasks.segmentation import SegmentResult, segment, with_model
+from tasks.segmentation import SegmentResult, segment, segment_options
 from tasks.tracking import load_motion_model
 from tasks.visualisation.video import VideoWriter
 from tasks.weights.optical_flow import build_estimator
@@ -42,7 +42,7 @@ def write(path: Path, frames: Sequence[NDArray[np.uint8]]) -> Path:
 
 
 def run(videos: Sequence[Path], out: Path, *, formats: tuple[str, ...] = (), quick: bool = False) -> SegmentResult:
-    options = replace(with_model(quick=quick), formats=formats)
+    options = replace(segment_options(quick=quick), formats=formats)
     options = options if quick else replace(options, preset=presets.NO_FEATURES.with_stage(SHORT_FIT))
     estimator = build_estimator(options.estimator)
     return segment(list(map(str, videos)), load_motion_model(), out, estimator=estimator, options=options)

@@ -18,7 +18,7 @@ from tasks.segmentation import (
     SegmentResult,
     needs_of_clip,
     segment,
-    with_model,
+    segment_options,
     workers_for,
 )
 from tasks.segmentation.runs._workers import ClipWorker, ClipWorkers
@@ -44,7 +44,7 @@ def test_processes_start_where_they_are_worth_it(
 ) -> None:
     monkeypatch.setattr("psutil.virtual_memory", lambda: SimpleNamespace(available=8e9))
     workers = ClipWorkers(start=print, needs=needs_of_clip("dis"), settings=settings)
-    assert workers.are_worth_it(num_clips) == expected
+    assert workers.should_parallelise(num_clips) == expected
 
 
 @pytest.mark.parametrize("num_gpus", [0, 0.25])
@@ -78,7 +78,7 @@ def test_many_processes_write_what_one_does(tmp_path: Path) -> None:
         known = scene(MOVING + seed, num_objects=1)
         write(footage / f"clip{seed}.mp4", [known.frame(time) for time in range(NUM_FRAMES)])
     (footage / "damaged.mp4").write_text("no video")
-    options, told = with_model(quick=True), list[SegmentProgress]()
+    options, told = segment_options(quick=True), list[SegmentProgress]()
 
     def run(out: Path, settings: Settings | None) -> SegmentResult:
         job = SegmentJob(folder=None, out=out, estimator=options.estimator, options=options)

@@ -7,7 +7,7 @@ import time
 from collections.abc import Callable
 from typing import TypeVar
 
-from tasks.storage._passing import may_pass
+from tasks.storage._transient import is_transient
 
 Result = TypeVar("Result")
 
@@ -17,7 +17,7 @@ PAUSES_SECONDS: tuple[float, ...] = (5.0, 30.0, 120.0)
 _logger = logging.getLogger(__name__)
 
 
-def patiently(call: Callable[[], Result], *, lacks: Callable[[Result], str | None] = lambda result: None) -> Result:
+def with_retries(call: Callable[[], Result], *, lacks: Callable[[Result], str | None] = lambda result: None) -> Result:
     """Return ``call()``, retrying it after transient errors. Each retry is logged with its cause and pause.
 
     Args:
@@ -30,7 +30,7 @@ def patiently(call: Callable[[], Result], *, lacks: Callable[[Result], str | Non
             result = call()
             cause = lacks(result)
         except Exception as error:
-            if not may_pass(error):
+            if not is_transient(error):
                 raise
             cause = str(error) or type(error).__name__
         else:

@@ -11,8 +11,8 @@ from aiohttp import ClientConnectionError, ClientResponseError
 from botocore.exceptions import ClientError, EndpointConnectionError, NoCredentialsError
 from s3fs.errors import translate_boto_error
 
-from tasks.errors import FootageError, StorageAwayError, StorageError
-from tasks.storage import is_folder_away, may_pass, patiently
+from tasks.errors import FootageError, StorageError, TransientStorageError
+from tasks.storage import is_folder_missing, is_transient, with_retries
 
 
 def of_s3(code: str) -> Exception:
@@ -51,13 +51,13 @@ def caused_by(cause: Exception) -> Exception:
         TimeoutError(),
         MemoryError(),
         caused_by(OSError(errno.ENOSPC, "no room")),
-        StorageAwayError("as a worker says it"),
+        TransientStorageError("as a worker says it"),
         FootageError("unavailable", "no"),
     ],
     ids=repr,
 )
 def test_what_may_pass(error: Exception) -> None:
-    assert may_pass(error)
+    assert is_transient(error)
 
 
 @pytest.mark.parametrize(
@@ -78,21 +78,21 @@ def test_what_may_pass(error: Exception) -> None:
     ids=repr,
 )
 def test_what_is_so(error: Exception) -> None:
-    assert not may_pass(error)
+    assert not is_transient(error)
 
 
 def test_a_file_that_is_missing_with_its_folder_may_come_back(tmp_path: Path) -> None:
     for missing, is_away in ((tmp_path / "gone.mp4", False), (tmp_path / "disk" / "gone.mp4", True)):
         with pytest.raises(FileNotFoundError) as caught:
             missing.open()
-        assert is_folder_away(caught.value) is is_away
-    assert not is_folder_away(FileNotFoundError("s3://bucket/gone.mp4"))
+        assert is_folder_missing(caught.value) is is_away
+    assert not is_folder_missing(FileNotFoundError("s3://bucket/gone.mp4"))
 
 
 def test_only_what_may_pass_is_tried_again_a_few_times(monkeypatch: pytest.MonkeyPatch) -> None:
     slept: list[float] = []
-    monkeypatch.setattr("tasks.storage._patience.time.sleep", slept.append)
-    monkeypatch.setattr("tasks.storage._patience.PAUSES_SECONDS", (1, 2))
+    monkeypatch.setattr("tasks.storage._retries.time.sleep", slept.append)
+    monkeypatch.setattr("tasks.storage._retries.PAUSES_SECONDS", (1, 2))
 
     def call(*errors: Exception) -> Any:
         left = list(errors)
@@ -102,7 +102,7 @@ def test_only_what_may_pass_is_tried_again_a_few_times(monkeypatch: pytest.Monke
                 raise left.pop(0)
             return "done"
 
-        return patiently(fail_first)
+        return with_retries(fail_first)
 
     assert call(TimeoutError(), ConnectionResetError()) == "done"
     assert slept == [1, 2]
@@ -117,10 +117,12 @@ def test_only_what_may_pass_is_tried_again_a_few_times(monkeypatch: pytest.Monke
 def test_a_line_says_why_and_when_it_is_tried_again(
     monkeypatch: pytest.MonkeyPatch, caplog: pytest.LogCaptureFixture
 ) -> None:
-    monkeypatch.setattr("tasks.storage._patience.time.sleep", lambda _: None)
-    monkeypatch.setattr("tasks.storage._patience.PAUSES_SECONDS", (5, 30))
+    monkeypatch.setattr("tasks.storage._retries.time.sleep", lambda _: None)
+    monkeypatch.setattr("tasks.storage._retries.PAUSES_SECONDS", (5, 30))
     found = iter([1, 2, 3])
-    assert patiently(lambda: next(found), lacks=lambda number: f"only {number} of 3 found" if number < 3 else None) == 3
+    assert (
+        with_retries(lambda: next(found), lacks=lambda number: f"only {number} of 3 found" if number < 3 else None) == 3
+    )
     assert caplog.messages == ["only 1 of 3 found; trying again in 5 s", "only 2 of 3 found; trying again in 30 s"]
     found = iter([1, 1, 1])
-    assert patiently(lambda: next(found), lacks=lambda number: "too little") == 1
+    assert with_retries(lambda: next(found), lacks=lambda number: "too little") == 1

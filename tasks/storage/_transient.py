@@ -15,7 +15,7 @@ import errno
 import os
 from pathlib import Path
 
-from tasks.errors import FootageError, StorageAwayError
+from tasks.errors import FootageError, TransientStorageError
 
 _CLIENTS = frozenset({"botocore", "aiobotocore", "aiohttp", "azure", "gcsfs", "google", "http", "requests", "urllib3"})
 """Packages whose exceptions indicate a problem with a server."""
@@ -45,11 +45,11 @@ _PERMANENT_ERRNOS = frozenset(
 """System call errors that a retry does not fix."""
 
 
-def may_pass(error: BaseException) -> bool:
+def is_transient(error: BaseException) -> bool:
     """Return whether an error is transient: a retry may succeed without any change to the file or the settings."""
     if isinstance(error, FootageError):
         return error.reason == "unavailable"
-    if isinstance(error, EOFError | MemoryError | StorageAwayError):
+    if isinstance(error, EOFError | MemoryError | TransientStorageError):
         return True
     if (code := error_code(error)) is not None:
         return code not in _PERMANENT_CODES
@@ -61,7 +61,7 @@ def may_pass(error: BaseException) -> bool:
         return error.errno not in _PERMANENT_ERRNOS
     if type(error).__module__.partition(".")[0] in _CLIENTS:
         return type(error).__name__ not in _PERMANENT_NAMES
-    return error.__cause__ is not None and may_pass(error.__cause__)
+    return error.__cause__ is not None and is_transient(error.__cause__)
 
 
 def error_code(error: BaseException | None) -> str | None:
@@ -80,7 +80,7 @@ def _status(error: BaseException) -> int:
     return next((int(status) for status in candidates if isinstance(status, int)), 0)
 
 
-def is_folder_away(error: BaseException) -> bool:
+def is_folder_missing(error: BaseException) -> bool:
     """Return whether a local file is missing along with its folder, as when a disk is unmounted or during a rename."""
     path = error.filename if isinstance(error, FileNotFoundError) else None  # only system call errors have one
     return path is not None and not Path(os.fsdecode(path)).parent.exists()
