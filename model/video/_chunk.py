@@ -42,6 +42,8 @@ class Networks:
     """Returns DINOv2 with its objectness head. It is a function so that the weights can load in the background."""
     instance_embedding: nn.Module | None = None
     """An ``InstanceEmbedding``. With None, objects are separated by position and motion alone."""
+    change: nn.Module | None = None
+    """A ``ChangeNetwork`` on ``device``. With None, there is no background subtraction."""
     roles: SegmentRoles | None = None
     """Which segments of ``segmenter`` were usually the foreground during training, if that is known."""
     device: torch.device = field(default_factory=lambda: torch.device("cpu"))
@@ -95,6 +97,8 @@ class Chunk:
     keyframes: Keyframes | None = None
     cues: dict[str, Cue] = field(default_factory=dict)
     """Masks [t, h, w] of all frames, by source, which ``Fusion`` combines into the foreground."""
+    static_frames: list[Image] | None = None
+    """All frames at the resolution of the foreground, if ``BackgroundSubtraction`` found the camera to be static."""
     tracks: ChunkTracks | None = None
     on_batch: OnBatch | None = None
     on_progress: Callable[[float], None] = lambda fraction: None

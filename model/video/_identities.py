@@ -8,10 +8,16 @@ from dataclasses import dataclass
 import cv2
 import numpy as np
 import torch
-from jaxtyping import Bool, Float, UInt8
+from jaxtyping import Bool, Float
+from numpy.typing import NDArray
 from torch import Tensor
 
-_NUM_IDS = 256  # id maps are uint8
+MAX_ID = 65535
+"""Id maps are uint16. Later objects of a clip all get this id."""
+
+_MAX_INTERPOLATED = 8  # objects in a frame; more would each cost a resize of the whole frame
+
+Ids = NDArray[np.uint8] | NDArray[np.uint16]
 
 
 @dataclass(frozen=True, kw_only=True)
@@ -28,14 +34,17 @@ class TrackFilter:
 class ChunkTracks:
     """The objects of one chunk, with ids from 1 that are local to it."""
 
-    ids: UInt8[np.ndarray, "t h w"]
-    """0 for the background, at the resolution of the chunk's probabilities."""
+    ids: Ids
+    """[t, h, w]: 0 for the background, at the resolution of the chunk's probabilities."""
     confidence: Mapping[int, float]
     """Mean foreground probability of each track."""
     embeddings: Mapping[int, Tensor]
-    """Appearance of each track as a unit vector, by which it is re-identified in later chunks."""
+    """Appearance of each track as a unit vector, by which it is re-identified in later chunks. A track without one can
+    only continue the track that it overlaps at the boundary between the chunks."""
     min_similarity: float = 0.5
     """Cosine similarity above which a track may be an object of an earlier chunk."""
+    min_overlap: float = 0.25
+    """Fraction of a track without an embedding that must lie on the track that it continues."""
 
 
 def assign(scores: Float[Tensor, "n m"]) -> dict[int, int]:
@@ -53,33 +62,39 @@ class ClipIdentities:
     """Maps the local ids of each chunk to the ids of the clip. Pass the chunks to ``add_chunk`` in order.
 
     Ids count from 1 in order of appearance, larger objects first. An object that passed the filter in one chunk stays
-    an object in later ones.
+    an object in later ones. Only the last frame and the embeddings are remembered.
     """
 
     def __init__(self, track_filter: TrackFilter, frame_rate: float) -> None:
         self._filter, self._frame_rate = track_filter, frame_rate
-        self._embeddings: dict[int, Tensor] = {}  # of all tracks so far, including those that the filter removed
-        self._last_tracks: UInt8[np.ndarray, "h w"] | None = None
-        self._id_of_track = np.zeros(_NUM_IDS, np.uint8)  # 0 for a removed track
-        self._id_of_local = np.zeros(_NUM_IDS, np.uint8)
+        self._embeddings: dict[int, Tensor] = {}
+        self._last_ids: Ids | None = None
+        self._id_of_local: Ids = np.zeros(1, np.uint8)
+        self._count = 0
 
     def add_chunk(self, tracks: ChunkTracks) -> dict[int, float]:
         """Link and number the tracks of the next chunk; return their confidence by clip id."""
-        track_of_local = self._link(tracks)
-        self._last_tracks = track_of_local[tracks.ids[-1]]
-        areas = np.stack([np.bincount(ids.ravel(), minlength=_NUM_IDS) / ids.size for ids in tracks.ids])
-        num_visible, first = (areas > 0).sum(0), (areas > 0).argmax(0)
-        mean_area = areas.sum(0) / num_visible.clip(1)
-        min_frames = max(1.0, min(self._filter.min_seconds * self._frame_rate, len(areas) / 2))
+        size = max([int(tracks.ids.max()), *tracks.embeddings]) + 1
+        total, num_visible, first = np.zeros(size), np.zeros(size, int), np.zeros(size, int)
+        for frame, ids in enumerate(tracks.ids):
+            areas = np.bincount(ids.ravel(), minlength=size) / ids.size
+            first[(areas > 0) & (num_visible == 0)] = frame
+            total, num_visible = total + areas, num_visible + (areas > 0)
+        mean_area = total / num_visible.clip(1)
+        min_frames = max(1.0, min(self._filter.min_seconds * self._frame_rate, len(tracks.ids) / 2))
         passes = (mean_area >= self._filter.min_area_fraction) & (num_visible >= min_frames)
+        id_of_local = np.zeros(size, np.uint16)
+        for local, number in self._link(tracks).items():
+            id_of_local[local] = number
         for local in sorted(np.flatnonzero(passes[1:]) + 1, key=lambda local: (first[local], -mean_area[local])):
-            track = track_of_local[local]
-            self._id_of_track[track] = self._id_of_track[track] or self._id_of_track.max() + 1
-        self._id_of_local = self._id_of_track[track_of_local]
-        confidence = {int(self._id_of_local[local]): value for local, value in tracks.confidence.items()}
-        return {number: value for number, value in confidence.items() if number}
+            if not id_of_local[local]:
+                id_of_local[local] = self._count = min(self._count + 1, MAX_ID)
+        self._id_of_local = id_of_local if self._count > np.iinfo(np.uint8).max else id_of_local.astype(np.uint8)
+        self._last_ids = self._id_of_local[tracks.ids[-1]]
+        self._embeddings |= {int(id_of_local[n]): vector for n, vector in tracks.embeddings.items() if id_of_local[n]}
+        return {int(id_of_local[n]): value for n, value in tracks.confidence.items() if id_of_local[n]}
 
-    def relabel(self, local: UInt8[np.ndarray, "h w"]) -> tuple[UInt8[np.ndarray, "h w"], Bool[np.ndarray, "h w"]]:
+    def relabel(self, local: Ids) -> tuple[Ids, Bool[np.ndarray, "h w"]]:
         """Return a frame of the latest chunk with clip ids, and a mask that is False around removed tracks.
 
         A removed track that touches an object joins it: usually it is a limb that was briefly seen apart.
@@ -95,33 +110,41 @@ class ClipIdentities:
             return ids, np.ones(local.shape, bool)
         return ids, nearest_id(np.where(removed, 2, ids > 0).astype(np.uint8)) != 2
 
-    def _link(self, tracks: ChunkTracks) -> UInt8[np.ndarray, " i"]:
-        """Match local ids to known tracks by appearance, and among similar ones by overlap at the chunk boundary."""
-        known, matches = list(self._embeddings), dict[int, int]()
-        if known and tracks.embeddings:
+    def _link(self, tracks: ChunkTracks) -> dict[int, int]:
+        """Match local ids to clip ids by appearance, and among similar ones by overlap at the chunk boundary."""
+        first, last = tracks.ids[0], self._last_ids
+        if last is None:
+            return {}
+        last = last if last.shape == first.shape else cv2.resize(last, first.shape[::-1], None, 0, 0, cv2.INTER_NEAREST)
+        new = list(tracks.embeddings) or _present(first)
+        known = list(self._embeddings) if tracks.embeddings else _present(last)
+        if not new or not known:
+            return {}
+        below = np.stack([np.bincount(last[first == local], minlength=self._count + 1) for local in new])
+        scores = torch.from_numpy(below[:, known] / below.sum(1, keepdims=True).clip(1)).float()
+        if tracks.embeddings:
             similarity = torch.stack([*tracks.embeddings.values()]) @ torch.stack([*self._embeddings.values()]).T
-            overlap = torch.zeros_like(similarity)
-            if self._last_tracks is not None and self._last_tracks.shape == tracks.ids[0].shape:
-                for row, local in enumerate(tracks.embeddings):
-                    below = np.bincount(self._last_tracks[tracks.ids[0] == local], minlength=_NUM_IDS)
-                    overlap[row] = torch.from_numpy(below[known] / max(1, below.sum()))
-            matches = assign(torch.where(similarity > tracks.min_similarity, similarity + overlap, 0))
-        track_of_local = np.zeros(_NUM_IDS, np.uint8)
-        for row, (local, embedding) in enumerate(tracks.embeddings.items()):
-            track = known[matches[row]] if row in matches else min(len(self._embeddings) + 1, _NUM_IDS - 1)
-            track_of_local[local], self._embeddings[track] = track, embedding
-        return track_of_local
+            scores = torch.where(similarity > tracks.min_similarity, similarity + scores, 0)
+        else:
+            scores = scores * (scores >= tracks.min_overlap)
+        return {new[row]: known[column] for row, column in assign(scores).items()}
 
 
-def label_mask(mask: Bool[np.ndarray, "H W"], ids: UInt8[np.ndarray, "h w"]) -> UInt8[np.ndarray, "H W"]:
+def _present(ids: Ids) -> list[int]:
+    return (np.flatnonzero(np.bincount(ids.ravel())[1:]) + 1).tolist()
+
+
+def label_mask(mask: Bool[np.ndarray, "H W"], ids: Ids) -> Ids:
     """Give every pixel of a full-resolution mask the id of the nearest object in a low-resolution id map."""
-    present = (np.flatnonzero(np.bincount(ids.ravel())[1:]) + 1).tolist()
-    labelled = mask * np.uint8(present[0] if present else 0)
+    present = _present(ids)
+    labelled = mask * ids.dtype.type(present[0] if present else 0)
     if len(present) < 2 or not mask.any():
         return labelled
+    nearest, size = nearest_id(ids), mask.shape[::-1]
+    if len(present) > _MAX_INTERPOLATED or ids.shape == mask.shape:
+        return mask * cv2.resize(nearest, size, interpolation=cv2.INTER_NEAREST_EXACT)
     left, top, width, height = cv2.boundingRect(mask.view(np.uint8))
-    box = np.s_[top : top + height, left : left + width]
-    nearest, best, size = nearest_id(ids), np.zeros((height, width), np.uint8), mask.shape[::-1]
+    box, best = np.s_[top : top + height, left : left + width], np.zeros((height, width), np.uint8)
     for number in present:  # interpolating each object's cell keeps the borders between objects smooth
         cell = cv2.resize((nearest == number) * np.uint8(255), size, interpolation=cv2.INTER_LINEAR)
         score = np.ascontiguousarray(cell[box])
@@ -130,11 +153,11 @@ def label_mask(mask: Bool[np.ndarray, "H W"], ids: UInt8[np.ndarray, "h w"]) -> 
     return labelled
 
 
-def nearest_id(ids: UInt8[np.ndarray, "h w"]) -> UInt8[np.ndarray, "h w"]:
+def nearest_id(ids: Ids) -> Ids:
     """Return the nearest non-zero id at every pixel."""
     _, sources = cv2.distanceTransformWithLabels(
         (ids == 0).astype(np.uint8), cv2.DIST_L2, cv2.DIST_MASK_5, labelType=cv2.DIST_LABEL_PIXEL
     )
-    id_of_source = np.zeros(sources.max() + 1, np.uint8)
+    id_of_source = np.zeros(sources.max() + 1, ids.dtype)
     id_of_source[sources[ids > 0]] = ids[ids > 0]
     return id_of_source[sources]

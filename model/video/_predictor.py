@@ -7,7 +7,7 @@ from dataclasses import dataclass, replace
 
 import numpy as np
 import torch
-from jaxtyping import Bool, Float, UInt8
+from jaxtyping import Bool, Float
 from torch import Tensor
 
 from model.errors import InputError
@@ -17,7 +17,7 @@ from model.threads import mapped, prefetched
 from model.video._chunk import Chunk, ChunkResult, Networks, OnBatch
 from model.video._config import PredictorConfig
 from model.video._flow import ChunkFlow, batches_with_flow
-from model.video._identities import ClipIdentities, label_mask
+from model.video._identities import ClipIdentities, Ids, label_mask
 from model.video._masks import Image, downscale, resize_mask
 
 FRAME_RATE = 24.0
@@ -36,8 +36,8 @@ class FramePrediction:
     """Foreground probability after refinement."""
     mask: Bool[np.ndarray, "H W"]
     """Where that probability exceeds 0.5."""
-    ids: UInt8[np.ndarray, "H W"]
-    """0 for the background, otherwise the id of the pixel's object."""
+    ids: Ids
+    """[H, W]: 0 for the background, else the id of the pixel's object. uint8, or uint16 once a clip exceeds 255."""
     confidence: Mapping[int, float]
     """Confidence in 0..1 of each object of the chunk."""
     segments: Float[Tensor, "k h w"]
@@ -53,7 +53,7 @@ class _CoarseFrame:
     chunk: ChunkResult
     segments: Tensor
     foreground: Tensor
-    ids: UInt8[np.ndarray, "h w"]
+    ids: Ids
     confidence: Mapping[int, float]
 
 
@@ -157,7 +157,7 @@ class VideoPredictor:
 
     def _coarse_frames(self, chunks: Iterable[ChunkResult], frame_rate: float) -> Iterator[_CoarseFrame]:
         identities = ClipIdentities(self.config.track_filter, frame_rate)
-        latest_ids = np.ones((1, 1), np.uint8)  # foreground without a track joins the nearest earlier object
+        latest_ids: Ids = np.ones((1, 1), np.uint8)  # foreground without a track joins the nearest earlier object
         for chunk in chunks:
             confidence = identities.add_chunk(chunk.tracks) if chunk.tracks else {}
             for index, segments in enumerate(chunk.segments):

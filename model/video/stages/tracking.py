@@ -59,6 +59,8 @@ class InstanceTracking(Stage):
 
     def run(self, chunk: Chunk) -> None:
         """Set ``chunk.tracks``. Tracking runs at the resolution of the stored optical flow."""
+        if chunk.tracks is not None:  # from MultiObjectTracking
+            return
         size = chunk.flow.size
         soft = torch.stack([F.interpolate(mask[None, None], size, mode="area")[0, 0] for mask in chunk.foregrounds()])
         foreground, keyframes, network = soft > 0.5, chunk.keyframes, chunk.networks.instance_embedding

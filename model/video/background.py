@@ -1,0 +1,78 @@
+"""A background model for a static camera: a masked temporal median with its per-pixel spread."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from dataclasses import dataclass
+
+import cv2
+import numpy as np
+from jaxtyping import Bool, Float, UInt8
+
+from model.video._masks import Image
+
+_SPREAD_QUANTILE = 0.8
+_EXCLUDED = 1 << 10  # sorts after every grey level
+_GAIN_STEP = 4  # the exposure is estimated on every fourth row and column
+
+
+@dataclass(frozen=True, kw_only=True, eq=False)
+class Background:
+    """What a scene looks like without its moving objects."""
+
+    plate: UInt8[np.ndarray, "h w 3"]
+    """The median colour of each pixel."""
+    spread: UInt8[np.ndarray, "h w"]
+    """The 80th percentile of its deviation from the plate, which is large on water and foliage."""
+    support: UInt8[np.ndarray, "h w"]
+    """Fraction of the samples, of 255, in which it was not excluded. At 0, the plate may show an object."""
+
+    def warped(self, transform: Float[np.ndarray, "2 3"]) -> Background:
+        """Return the model as a camera sees it that has moved by an affine ``transform``."""
+        plate, spread, support = (warp_affine(part, transform) for part in (self.plate, self.spread, self.support))
+        return Background(plate=plate, spread=spread, support=support)
+
+
+def estimate_background(samples: UInt8[np.ndarray, "n h w 3"], excluded: Bool[np.ndarray, "n h w"]) -> Background:
+    """Estimate the model from aligned frames. Pixels that are ``excluded``, such as known objects, do not count."""
+    count = (~excluded).sum(0)
+    penalty = (excluded & (count > 0)).astype(np.int16) * _EXCLUDED
+    used = np.where(count > 0, count, len(samples))
+
+    def quantile(values: np.ndarray, fraction: float) -> np.ndarray:
+        ordered = np.sort(np.ascontiguousarray(np.moveaxis(values + penalty, 0, -1)))
+        rank = np.rint(fraction * (used - 1)).astype(np.intp)
+        return np.take_along_axis(ordered, rank[..., None], -1)[..., 0].astype(np.uint8)
+
+    plate = cv2.merge([quantile(samples[..., channel], 0.5) for channel in range(3)])
+    deviations = np.stack([_difference(sample, match_exposure(plate, sample)) for sample in samples])
+    support = (255 * count // len(samples)).astype(np.uint8)
+    return Background(plate=plate, spread=quantile(deviations, _SPREAD_QUANTILE), support=support)
+
+
+def match_exposure(image: Image, target: Image) -> Image:
+    """Scale each colour channel of ``image`` by its median ratio to ``target``, which undoes changes of exposure."""
+    coarse = np.s_[::_GAIN_STEP, ::_GAIN_STEP]
+    ratios = (target[coarse].astype(np.float32) + 4) / (image[coarse].astype(np.float32) + 4)
+    return np.asarray(cv2.transform(image, np.diag(np.median(ratios.reshape(-1, 3), 0))), np.uint8)
+
+
+def network_input(
+    frame: Image, neighbours: Sequence[Image], background: Background, prior: Float[np.ndarray, "h w"]
+) -> UInt8[np.ndarray, "11 h w"]:
+    """Stack what ``ChangeNetwork`` sees. ``neighbours`` are an earlier and a later frame, aligned with ``frame``."""
+    changes = [_difference(frame, neighbour) for neighbour in neighbours]
+    colours = [*cv2.split(frame), *cv2.split(match_exposure(background.plate, frame))]
+    return np.stack([*colours, background.spread, *changes, (255 * prior).astype(np.uint8), background.support])
+
+
+def warp_affine(image: np.ndarray, transform: Float[np.ndarray, "2 3"]) -> np.ndarray:
+    """Move an image by an affine transform, with replicated borders."""
+    if np.allclose(transform, np.eye(2, 3), atol=1e-6):
+        return image
+    return cv2.warpAffine(image, transform, image.shape[1::-1], borderMode=cv2.BORDER_REPLICATE)
+
+
+def _difference(first: Image, second: Image) -> UInt8[np.ndarray, "h w"]:
+    red, green, blue = cv2.split(cv2.absdiff(first, second))
+    return np.asarray(cv2.max(cv2.max(red, green), blue), np.uint8)

@@ -1,0 +1,122 @@
+"""Background subtraction: with a static camera, a learned comparison with the empty scene finds small objects too."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Sequence
+from dataclasses import dataclass
+from typing import ClassVar
+
+import cv2
+import numpy as np
+import torch
+from jaxtyping import Float
+from torch import Tensor
+
+from model.video._chunk import Chunk, Stage
+from model.video._flow import FrameBatch
+from model.video._masks import Image, resize_mask
+from model.video.background import Background, estimate_background, network_input, warp_affine
+from model.video.registration import displacement_px, register, relative
+
+_FRAMES = "background frames"
+_IDENTITY = np.eye(2, 3)
+
+
+@dataclass(frozen=True, kw_only=True)
+class BackgroundSubtraction(Stage):
+    """Replaces the foreground if the camera is static or only shakes, and otherwise does nothing.
+
+    The background model is a temporal median of the chunk that leaves out the foreground so far, so an object that
+    pauses is not absorbed. ``ChangeNetwork`` fuses the difference to it with the differences to neighbouring frames and
+    with that foreground. The model is then estimated again without the objects that the network found.
+    """
+
+    relative_cost: ClassVar[float] = 1.0
+
+    max_pixels: int = 240 * 426
+    """Larger frames are downscaled to this many pixels."""
+    min_frames: int = 8
+    """Shorter chunks have no usable median."""
+    num_samples: int = 24
+    """Evenly spaced frames from which the background is estimated."""
+    num_passes: int = 2
+    """How often it is estimated."""
+    max_shake: float = 0.025
+    """The camera is static if 80 % of the samples are displaced by less than this fraction of the frame width."""
+    min_inliers: float = 0.1
+    """A registration counts if this fraction of the corners agrees with it."""
+    featureless_contrast: float = 8.0
+    """A plate with a lower standard deviation, such as open water or sky, is valid however the camera moves ..."""
+    featureless_spread: float = 16.0
+    """... provided that the median spread around it is below this many grey levels."""
+    neighbour_gap: int = 2
+    """Frames are also compared with those this far before and after."""
+    exclusion_margin_px: int = 2
+    """Objects are dilated by this much before they are left out of the background."""
+
+    def observe(self, chunk: Chunk, batch: FrameBatch) -> None:
+        """Keep every frame at the working resolution."""
+        for index, image in batch.every(1):
+            scale = min(1.0, (self.max_pixels / (image.shape[0] * image.shape[1])) ** 0.5)
+            size = [max(1, round(side * scale)) for side in image.shape[1::-1]]
+            chunk.kept[_FRAMES][index] = np.asarray(cv2.resize(image, size, interpolation=cv2.INTER_AREA), np.uint8)
+
+    def run(self, chunk: Chunk) -> None:
+        """Segment every frame against the background, and set ``chunk.static_frames``."""
+        frames = list(chunk.kept.pop(_FRAMES).values())
+        if chunk.networks.change is None or len(frames) < self.min_frames:
+            return
+        samples = np.unique(np.linspace(0, len(frames) - 1, self.num_samples).round().astype(int)).tolist()
+        transforms = self._camera_motion(frames, samples)
+        if transforms is None:
+            return
+        to_reference = [relative(transforms[index], _IDENTITY) for index in samples]
+        aligned = np.stack([warp_affine(frames[index], back) for index, back in zip(samples, to_reference, strict=True)])
+        priors = found = [resize_mask(chunk.foreground(index), frames[0].shape[:2]) for index in samples]
+        kernel = np.ones((2 * self.exclusion_margin_px + 1,) * 2, np.uint8)
+        for remaining in reversed(range(self.num_passes)):
+            masks = (((prior > 0.5) | (mask > 0.5)).byte().numpy() for prior, mask in zip(priors, found, strict=True))
+            excluded = [warp_affine(cv2.dilate(mask, kernel), back) for mask, back in zip(masks, to_reference, strict=True)]
+            background = estimate_background(aligned, np.stack(excluded) > 0)
+            if remaining:
+                found = list(self._segment(chunk, frames, transforms, background, samples))
+        chunk.set_foreground(self._segment(chunk, frames, transforms, background, range(len(frames))))
+        chunk.static_frames, chunk.weak_motion = frames, None
+
+    def _camera_motion(self, frames: Sequence[Image], samples: list[int]) -> list[Float[np.ndarray, "2 3"]] | None:
+        """Return the transform from the middle frame to every frame, or None if the camera travels."""
+        reference, size = frames[len(frames) // 2], frames[0].shape
+
+        def is_shake(transform: np.ndarray, inliers: float) -> bool:
+            return inliers >= self.min_inliers and displacement_px(transform, size) < self.max_shake * size[1]
+
+        sampled = list(register(reference, (frames[index] for index in samples)))
+        if np.mean([is_shake(*each) for each in sampled]) >= 0.8:
+            if not any(displacement_px(transform, size) for transform, _ in sampled):
+                return [_IDENTITY] * len(frames)
+            return [each[0] if is_shake(*each) else _IDENTITY for each in register(reference, frames)]
+        stack = np.stack([frames[index] for index in samples[::2]])
+        plain = estimate_background(stack, np.zeros(stack.shape[:3], bool))
+        is_flat = plain.plate.std((0, 1)).max() < self.featureless_contrast
+        return [_IDENTITY] * len(frames) if is_flat and np.median(plain.spread) < self.featureless_spread else None
+
+    def _segment(
+        self,
+        chunk: Chunk,
+        frames: Sequence[Image],
+        transforms: Sequence[np.ndarray],
+        background: Background,
+        indices: Sequence[int],
+    ) -> Iterator[Float[Tensor, "h w"]]:
+        network, gap = chunk.networks.change, self.neighbour_gap
+        assert network is not None
+        for index in indices:
+            others = [index + step if 0 <= index + step < len(frames) else index - step for step in (-gap, gap)]
+            neighbours = [warp_affine(frames[other], relative(transforms[other], transforms[index])) for other in others]
+            prior = resize_mask(chunk.foreground(index), frames[index].shape[:2]).numpy()
+            inputs = network_input(frames[index], neighbours, background.warped(transforms[index]), prior)
+            with torch.no_grad():
+                mask = network(torch.from_numpy(inputs)[None].to(chunk.networks.device))[0].sigmoid().cpu()
+            if len(indices) == len(frames):
+                chunk.on_progress((index + 1) / len(frames))
+            yield mask
