@@ -11,8 +11,8 @@ import torch
 
 import benchmarks
 
-_HELPERS = {"__main__", "footage", "readme_film", "schedule", "timing"}
-_NEED_ANNOTATIONS = {"clicks", "fixed_cameras"}  # run only when named
+_HELPERS = {"__main__", "footage", "readme_film", "schedule", "stage_figure", "timing"}
+_NEED_OPTIONS = {"clicks", "fixed_cameras", "long_recording"}  # run only when named
 
 
 def main() -> int:
@@ -20,7 +20,7 @@ def main() -> int:
     known = sorted(m.name for m in pkgutil.iter_modules(benchmarks.__path__) if m.name not in _HELPERS)
     names = list(itertools.takewhile(lambda word: not word.startswith("-"), sys.argv[1:]))
     options = sys.argv[1 + len(names) :]
-    wanted = names or [name for name in known if name not in _NEED_ANNOTATIONS]
+    wanted = names or [name for name in known if name not in _NEED_OPTIONS]
     if options and len(wanted) != 1:
         print(f"options {' '.join(options)} need one benchmark: name one of {', '.join(known)}", file=sys.stderr)
         return 2

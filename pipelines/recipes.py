@@ -19,6 +19,7 @@ from model.errors import GwmError
 from pipelines.runtime import EXPERIMENTS, load_settings, prepare_environment
 from tasks.errors import InputError
 from tasks.experiment import load_experiment
+from tasks.recipes.change_network import train_change_network
 from tasks.recipes.click_network import train_click_network
 from tasks.recipes.data import verify_clips
 from tasks.recipes.motion_model import SHORT_STAGES, STAGES, train_motion_model
@@ -26,9 +27,9 @@ from tasks.recipes.object_features import train_object_features
 from tasks.storage import location, prove_writable
 from tasks.tracking import code_version, load_things_model, publish_copy
 from tasks.training import TrainingResult, train
-from tasks.weights import CLICK_NETWORK, MOTION_MODEL, OBJECT_FEATURES, THINGS_MODEL
+from tasks.weights import CHANGE_NETWORK, CLICK_NETWORK, MOTION_MODEL, OBJECT_FEATURES, THINGS_MODEL
 
-_BUNDLED = {path.stem: path for path in (MOTION_MODEL, THINGS_MODEL, OBJECT_FEATURES, CLICK_NETWORK)}
+_BUNDLED = {path.stem: path for path in (MOTION_MODEL, THINGS_MODEL, OBJECT_FEATURES, CLICK_NETWORK, CHANGE_NETWORK)}
 _MANIFEST = THINGS_MODEL / "CREDITS.csv"
 _SHORT_CLIPS, _SHORT_STEPS, _SHORT_COMPOSITES = 4, 40, 20
 
@@ -45,10 +46,12 @@ def run_recipe(name: str, out: Path, footage: Path | None, manifest: Path, *, sh
     if footage is None:
         raise InputError(f"{name} is trained on footage: give the folder of the clips in {manifest} with --footage")
     recipe["clips"] = clips = verify_clips(manifest, footage, _SHORT_CLIPS if short else None)
+    files = [str(footage.absolute() / file) for file in clips]
+    if name == CHANGE_NETWORK.stem:
+        return train_change_network(files, target, recipe, *((_SHORT_COMPOSITES, _SHORT_STEPS) if short else ()))
     things = load_things_model()  # fails early if DINOv2 is not available
     recipe["features_sha256"] = things.config.features_sha256
     work = out / "work" / hashlib.sha256(json.dumps(clips).encode()).hexdigest()[:12]
-    files = [str(footage.absolute() / file) for file in clips]
     if name == THINGS_MODEL.name:
         _gwm("ingest", *files, "--dataset", str(work / "dataset"))
         fewer = [f"optimisation.num_steps={_SHORT_STEPS}", "method.num_frames=24"] if short else []

@@ -131,6 +131,8 @@ class ChunkResult:
     grouping: Grouping
     evidence: ClipEvidence
     tracks: ChunkTracks | None = None
+    is_refined: bool = False
+    """Whether the masks already follow the image's edges, so that the refinement is skipped."""
 
 
 @dataclass(frozen=True, kw_only=True)

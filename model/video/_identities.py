@@ -86,7 +86,7 @@ class ClipIdentities:
         id_of_local = np.zeros(size, np.uint16)
         for local, number in self._link(tracks).items():
             id_of_local[local] = number
-        for local in sorted(np.flatnonzero(passes[1:]) + 1, key=lambda local: (first[local], -mean_area[local])):
+        for local in sorted((np.flatnonzero(passes[1:]) + 1).tolist(), key=lambda n: (first[n], -mean_area[n])):
             if not id_of_local[local]:
                 id_of_local[local] = self._count = min(self._count + 1, MAX_ID)
         self._id_of_local = id_of_local if self._count > np.iinfo(np.uint8).max else id_of_local.astype(np.uint8)
@@ -137,7 +137,7 @@ def _present(ids: Ids) -> list[int]:
 def label_mask(mask: Bool[np.ndarray, "H W"], ids: Ids) -> Ids:
     """Give every pixel of a full-resolution mask the id of the nearest object in a low-resolution id map."""
     present = _present(ids)
-    labelled = mask * ids.dtype.type(present[0] if present else 0)
+    labelled = np.asarray(mask * ids.dtype.type(present[0] if present else 0))
     if len(present) < 2 or not mask.any():
         return labelled
     nearest, size = nearest_id(ids), mask.shape[::-1]

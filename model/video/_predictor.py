@@ -128,7 +128,11 @@ class VideoPredictor:
             stage.run(chunk)
             done += stage.relative_cost
         return ChunkResult(
-            segments=chunk.segments, grouping=chunk.grouping, evidence=chunk.evidence, tracks=chunk.tracks
+            segments=chunk.segments,
+            grouping=chunk.grouping,
+            evidence=chunk.evidence,
+            tracks=chunk.tracks,
+            is_refined=chunk.static_frames is not None,
         )
 
     def render(
@@ -173,7 +177,7 @@ class VideoPredictor:
     def _finish(self, pair: tuple[_CoarseFrame, Image]) -> FramePrediction:
         coarse, image = pair
         soft = resize_mask(coarse.foreground, image.shape[:2])
-        if self.config.refinement is not None:
+        if self.config.refinement is not None and not coarse.chunk.is_refined:
             soft = self.config.refinement.refine(image, soft)
         mask = (soft > 0.5).numpy()
         return FramePrediction(

@@ -6,11 +6,13 @@ from dataclasses import replace
 
 from model.video._config import PredictorConfig
 from model.video._flow import FlowConfig
+from model.video.stages.background_subtraction import BackgroundSubtraction
 from model.video.stages.colour_self_training import ColourSelfTraining
 from model.video.stages.fusion import Fusion
 from model.video.stages.image_segmentation import ImageSegmentation
 from model.video.stages.motion_segmentation import MotionSegmentation
 from model.video.stages.motion_verification import MotionVerification
+from model.video.stages.multi_object_tracking import MultiObjectTracking
 from model.video.stages.objectness import ObjectnessPrior
 from model.video.stages.pause_filling import PauseFilling
 from model.video.stages.propagation import Propagation
@@ -29,7 +31,9 @@ DEFAULT = PredictorConfig(
         SelfTraining(),  # fine-tunes the objectness head on this clip's CRF-refined pseudo-labels
         Propagation(),  # warps the keyframes' masks to all other frames
         Fusion(),  # averages motion and appearance in logit space
-        InstanceTracking(),  # splits the foreground into objects with persistent ids
+        BackgroundSubtraction(),  # static camera: a network compares each frame with the empty scene
+        MultiObjectTracking(),  # static camera: tracks objects from entry to exit
+        InstanceTracking(),  # otherwise: splits the foreground into objects by appearance and motion
     ),
     refinement=CrfRefinement(max_side_px=640),  # aligns the masks with image edges
     max_side_px=854,
@@ -45,14 +49,17 @@ QUICK = replace(
 """``--quick``: the same stages with cheaper optical flow, half as many keyframes and a coarser CRF."""
 
 _MOTION = (MotionSegmentation(), MotionVerification(), PauseFilling())
+_STATIC_CAMERA = (BackgroundSubtraction(), MultiObjectTracking())
 
-NO_FEATURES = replace(DEFAULT, name="no-features", stages=(*_MOTION, ColourSelfTraining(), InstanceTracking()))
+NO_FEATURES = replace(
+    DEFAULT, name="no-features", stages=(*_MOTION, ColourSelfTraining(), *_STATIC_CAMERA, InstanceTracking())
+)
 """``GWM_FEATURES=none``: a U-Net that is self-trained on colours replaces DINOv2, so nothing is downloaded."""
 
-NO_FEATURES_QUICK = replace(QUICK, name="no-features-quick", stages=(*_MOTION, InstanceTracking()))
-"""Motion alone."""
+NO_FEATURES_QUICK = replace(QUICK, name="no-features-quick", stages=(*_MOTION, *_STATIC_CAMERA, InstanceTracking()))
+"""Motion and background subtraction alone."""
 
-MOTION_MODEL = replace(NO_FEATURES_QUICK, name="motion-model", refinement=None)
+MOTION_MODEL = replace(QUICK, name="motion-model", stages=(*_MOTION, InstanceTracking()), refinement=None)
 """A motion network that the user trained."""
 
 TRAINED_METHOD = PredictorConfig(name="trained-method", stages=(ImageSegmentation(), InstanceTracking()))
@@ -62,4 +69,6 @@ TRAINED_METHOD = PredictorConfig(name="trained-method", stages=(ImageSegmentatio
 def with_stationary_objects(config: PredictorConfig) -> PredictorConfig:
     """Return the variant of ``DEFAULT`` or ``QUICK`` that ``--resting`` selects: it also segments what never moves."""
     prior = next(stage for stage in config.stages if isinstance(stage, ObjectnessPrior))
-    return replace(config.with_stage(replace(prior, include_stationary=True)), name=f"{config.name}-resting")
+    stages = config.with_stage(replace(prior, include_stationary=True)).stages
+    kept = tuple(stage for stage in stages if stage not in _STATIC_CAMERA)  # they would remove stationary objects
+    return replace(config, name=f"{config.name}-resting", stages=kept)

@@ -6,7 +6,7 @@ from collections.abc import Iterable, Iterator
 
 import cv2
 import numpy as np
-from jaxtyping import Float
+from jaxtyping import Bool, Float
 
 from model.video._masks import Image
 
@@ -16,13 +16,17 @@ _INLIER_PX = 1.0
 _NEGLIGIBLE_PX = 0.3  # warping by less would only blur the image
 
 
-def register(reference: Image, frames: Iterable[Image]) -> Iterator[tuple[Float[np.ndarray, "2 3"], float]]:
+def register(
+    reference: Image, is_background: Bool[np.ndarray, "h w"], frames: Iterable[Image]
+) -> Iterator[tuple[Float[np.ndarray, "2 3"], float]]:
     """Yield the similarity transform from ``reference`` to each frame, and the fraction of corners that follow it.
 
-    Shi-Tomasi corners are tracked by pyramidal Lucas-Kanade, and RANSAC rejects those on moving objects.
+    Shi-Tomasi corners of the background are tracked by pyramidal Lucas-Kanade, and RANSAC rejects the outliers.
     """
     grey = cv2.cvtColor(reference, cv2.COLOR_RGB2GRAY)
-    corners = cv2.goodFeaturesToTrack(grey, _NUM_CORNERS, _CORNER_QUALITY, minDistance=max(grey.shape) / 30)
+    corners = cv2.goodFeaturesToTrack(
+        grey, _NUM_CORNERS, _CORNER_QUALITY, max(grey.shape) / 30, mask=is_background.view(np.uint8)
+    )
     for frame in frames:
         transform = None
         if corners is not None and len(corners) >= _MIN_CORNERS:

@@ -7,6 +7,7 @@ import logging
 import threading
 from collections.abc import Callable
 from concurrent.futures import Future, wait
+from typing import Any
 from uuid import UUID
 
 WAIT_SECONDS = 5.0
@@ -44,7 +45,7 @@ def revive_if_crashed() -> None:
     with get_client(sync_client=True) as client:
         state = client.read_flow_run(UUID(flow_run.id)).state
         if state is not None and state.is_crashed():
-            running = Running(message="still running after missed heartbeats")
+            running: Any = Running(message="still running after missed heartbeats")
             client.set_flow_run_state(UUID(flow_run.id), running, force=True)
 
 

@@ -12,6 +12,7 @@ import torch
 
 from model.errors import InputError
 from model.methods import MethodConfig, Things
+from model.networks.change_network import ChangeNetwork
 from model.optical_flow import OpticalFlowEstimator
 from model.video import CrfRefinement, InstanceEmbedding, Networks, PredictorConfig, VideoPredictor, presets
 from model.video.stages.objectness import ObjectnessPrior
@@ -20,7 +21,7 @@ from tasks.errors import ConfigError, WeightsError
 from tasks.settings import Settings
 from tasks.storage import OnBytes, location
 from tasks.tracking import LoadedModel, load_motion_model, load_things_model, read_experiment
-from tasks.weights import OBJECT_FEATURES, THINGS_FEATURES, fetch_weights
+from tasks.weights import CHANGE_NETWORK, OBJECT_FEATURES, THINGS_FEATURES, fetch_weights
 
 logger = logging.getLogger(__name__)
 
@@ -108,6 +109,7 @@ def build_predictor(
         flow_estimator=estimator,
         objectness=objectness,
         instance_embedding=_instance_embedding(),
+        change=_change_network(device),
         roles=model.roles,
         device=torch.device(device),
     )
@@ -121,6 +123,13 @@ def _with_objectness(*, quick: bool, resting: bool) -> PredictorConfig:
 
 def _with_crf(preset: PredictorConfig, crf: str | None) -> PredictorConfig:
     return replace(preset, refinement=replace(preset.refinement or CrfRefinement(), preset=crf)) if crf else preset
+
+
+@cache
+def _change_network(device: str) -> ChangeNetwork:
+    network = ChangeNetwork()
+    network.load_state_dict(load_state_dict(CHANGE_NETWORK))
+    return network.to(memory_format=torch.channels_last).to(device).eval()
 
 
 @cache

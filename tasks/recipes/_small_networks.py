@@ -1,4 +1,4 @@
-"""Train and save the two small networks that are stored as single files."""
+"""Train and save the small networks that are stored as single files."""
 
 from __future__ import annotations
 

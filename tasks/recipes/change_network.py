@@ -25,15 +25,19 @@ from tasks.footage import discover, iterate_frames
 from tasks.footage.rendering.static_scenes import MovingNoise, StaticFrame, StaticScene
 from tasks.recipes._small_networks import save_network, train_network
 
-NUM_SCENES, NUM_STEPS = 4000, 6000
+NUM_SCENES, NUM_STEPS = 2400, 4500
 _BATCH_SIZE, _LEARNING_RATE = 10, 4e-3
 _PLATE_FRAMES = 12
-_TARGETS = (3, 5, 6, 8)  # the plate frames that become samples
+_TARGETS = (2, 4, 5, 6, 7, 9)  # the plate frames that become samples
 _PHOTO_STRIDE = 24  # frames
 
 
 def train_change_network(
-    files: Sequence[str], path: Path, recipe: Mapping[str, Any], num_scenes: int = NUM_SCENES, num_steps: int = NUM_STEPS
+    files: Sequence[str],
+    path: Path,
+    recipe: Mapping[str, Any],
+    num_scenes: int = NUM_SCENES,
+    num_steps: int = NUM_STEPS,
 ) -> dict[str, float]:
     """Train on scenes whose backgrounds are frames of the clips ``files``, and save the network to ``path``."""
     photos = read_photos(files)
@@ -56,7 +60,9 @@ def batch_loss(network: ChangeNetwork, samples: Tensor) -> Tensor:
     """Return cross entropy plus soft IoU loss on a random batch, with flips and swapped colour channels."""
     order = torch.randperm(3).tolist()
     changes = [7, 8] if torch.rand(()) < 0.5 else [8, 7]
-    batch = samples[torch.randint(len(samples), (_BATCH_SIZE,))][:, [*order, *(3 + c for c in order), 6, *changes, 9, 10, 11]]
+    batch = samples[torch.randint(len(samples), (_BATCH_SIZE,))][
+        :, [*order, *(3 + c for c in order), 6, *changes, 9, 10, 11]
+    ]
     batch = batch.flip(-1) if torch.rand(()) < 0.5 else batch
     logits, masks = network(batch[:, :-1]), batch[:, -1].float()
     overlap = soft_iou(logits.sigmoid(), masks)
@@ -68,11 +74,13 @@ def scene_samples(seed: int, photos: Sequence[NDArray[np.uint8]]) -> NDArray[np.
     scene, rng = StaticScene(seed, photos), np.random.default_rng([seed, 1])
     times, step = np.linspace(0, 1, _PLATE_FRAMES), rng.uniform(0.01, 0.07)
     frames, simulate = [scene.frame(time) for time in times], _PriorSimulation(scene, rng)
-    priors = [simulate(frame) for frame in frames]
+    priors = [simulate(frame, time) for frame, time in zip(frames, times, strict=True)]
     excluded = np.stack(priors) > 0.4
-    if rng.random() < 0.5:  # as in the second pass, which also excludes what the first one found
-        found = np.r_[False, rng.random(len(scene.sprites)) < 0.85]
-        excluded |= np.stack([cv2.dilate(found[frame.ids].view(np.uint8), np.ones((5, 5))) > 0 for frame in frames])
+    if rng.random() < 0.6:  # as in the second pass, which also excludes what the first one found, right or wrong
+        found = np.r_[False, rng.random(len(scene.sprites)) < 0.85][np.stack([frame.ids for frame in frames])]
+        greys = np.stack([cv2.blur(frame.image[..., 1], (3, 3)) for frame in frames])
+        found |= np.abs(greys - np.median(greys, 0)) > rng.uniform(25, 150)
+        excluded |= np.stack([cv2.dilate(mask.view(np.uint8), np.ones((5, 5))) > 0 for mask in found])
     background, samples = estimate_background(np.stack([frame.image for frame in frames]), excluded), []
     for target in _TARGETS:
         neighbours = [scene.frame(times[target] + offset).image for offset in (-step, step)]
@@ -86,15 +94,17 @@ class _PriorSimulation:
 
     def __init__(self, scene: StaticScene, rng: np.random.Generator) -> None:
         self._rng, recall = rng, rng.choice([0.0, 0.6, 1.0], p=(0.25, 0.25, 0.5))
-        self._found = np.array([False, *(rng.random() < recall * min(1, sprite.size_px / 35) for sprite in scene.sprites)])
-        self._blur_px, self._level = rng.uniform(1.5, 5), rng.uniform(0.15, 0.55)
-        self._with_shadows, self._false_level = rng.random() < 0.5, rng.choice([9.0, 1.8, 1.0], p=(0.75, 0.15, 0.1))
-        self._false = MovingNoise(rng, 5, 15)()
+        self._found = np.array(
+            [False, *(rng.random() < recall * min(1, sprite.size_px / 35) for sprite in scene.sprites)]
+        )
+        self._blur_px, self._level = rng.uniform(1.5, 6), rng.uniform(0.12, 0.55)
+        self._with_shadows, self._false_level = rng.random() < 0.65, rng.choice([9.0, 1.8, 1.0], p=(0.75, 0.15, 0.1))
+        self._false = MovingNoise(rng, 5, 60)
 
-    def __call__(self, frame: StaticFrame) -> NDArray[np.float32]:
+    def __call__(self, frame: StaticFrame, time: float) -> NDArray[np.float32]:
         mask = (self._found & (self._rng.random(len(self._found)) < 0.93))[frame.ids]
         if self._with_shadows:
             mask |= frame.side_effects & (cv2.dilate(mask.view(np.uint8), np.ones((21, 21))) > 0)
         soft = cv2.GaussianBlur(mask.astype(np.float32), (0, 0), self._blur_px)
-        soft = soft * (1 + 0.3 * MovingNoise(self._rng, 4)()) + np.clip(self._false - self._false_level, 0, 1)
+        soft = soft * (1 + 0.3 * MovingNoise(self._rng, 4)()) + np.clip(self._false(time) - self._false_level, 0, 1)
         return np.asarray(1 / (1 + np.exp(-8 * (soft - self._level) / (0.5 + self._level))), np.float32) * (soft > 0.02)

@@ -9,10 +9,18 @@ from tasks.weights._fetch import (
     imported_path,
     weights_table,
 )
-from tasks.weights.bundled import CLICK_NETWORK, MOTION_MODEL, OBJECT_FEATURES, THINGS_MODEL, model_location
+from tasks.weights.bundled import (
+    CHANGE_NETWORK,
+    CLICK_NETWORK,
+    MOTION_MODEL,
+    OBJECT_FEATURES,
+    THINGS_MODEL,
+    model_location,
+)
 from tasks.weights.optical_flow import parse_gaps
 
 __all__ = [
+    "CHANGE_NETWORK",
     "CLICK_NETWORK",
     "CLICK_WEIGHTS",
     "IMPORTED_NAME",

@@ -8,7 +8,7 @@ from jaxtyping import Num
 from torch import Tensor
 
 from model.methods import MethodConfig, build_method
-from model.motion_guide import MOVING, MotionGuided, _within
+from model.motion_guide import MOVING, MotionGuided, _crop
 from model.types import Segmentation
 from tests.model.test_refinement import CONFIGS, textured_pair
 
@@ -61,6 +61,6 @@ def test_masks_of_uncertain_motion_do_not_teach_what_rests() -> None:
 def test_a_mask_is_cropped_like_its_frame() -> None:
     ramp = torch.linspace(0, 1, 101).expand(1, 51, 101)
     window = torch.tensor([[[0.5, 0, 0.25], [0, 0.5, 0]]])  # half as wide, its centre at 5/8
-    seen = _within(ramp, torch.cat([window, window]), (10, 20))[0, 5]
+    seen = _crop(ramp, torch.cat([window, window]), (10, 20))[0, 5]
     places = 0.375 + 0.5 * (torch.arange(20) + 0.5) / 20
     torch.testing.assert_close(seen, (101 * places - 0.5) / 100)

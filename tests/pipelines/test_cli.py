@@ -115,7 +115,7 @@ def test_misuse_is_status_2(arguments: list[str]) -> None:
         (["down"], {"GWM_DECODE_THREADS": "two"}, "GWM_DECODE_THREADS='two': Input should be a valid integer"),
         (["down"], {"GWM_DECODE_THREADS": "0"}, "GWM_DECODE_THREADS=0: expected a number above 0"),
         (["down"], {"GWM_DECODE_THREAD": "1"}, "GWM_DECODE_THREAD='1': no such setting"),
-        (["down"], {"GWM_HOME": "{tmp}/file.txt"}, "set it to one that you may write to"),
+        (["down"], {"GWM_HOME": "{tmp}/file.txt"}, "set it to a writable one"),
         (["render", "{tmp}/file.txt"], {}, "file.txt is not writable"),
         (["render", "s3://bucket/footage"], {}, "is not on this machine; expected a local path"),
     ],

@@ -50,7 +50,9 @@ def test_former_options_are_accepted_in_a_line(monkeypatch: pytest.MonkeyPatch) 
     assert "--checkpoint has no effect any more" in told.stderr
     assert "debug learns from footage" in told.stderr  # which it goes on to say
     given: dict[str, Any] = {}
-    monkeypatch.setattr("pipelines.evaluate.evaluate_model", lambda **values: given.update(values) or NOTHING_SCORED)
+    monkeypatch.setattr(
+        "pipelines.evaluate.evaluate_model", lambda **values: given.update(values) or {**NOTHING_SCORED, "notes": []}
+    )
     options = ["--candidates", "--adapt-rate", "final"]
     told = CliRunner().invoke(app, ["evaluate", "--model", "m", "--benchmark", "davis16", "--root", "r", *options])
     assert told.exit_code == 0, told.output
@@ -106,7 +108,7 @@ def test_half_hours_of_vacuum(tmp_path: Path) -> None:
     told = CliRunner().invoke(app, ["vacuum", str(dataset), "--older-than", "0.5"])
     assert told.exit_code == 0, told.output
     assert told.stdout.startswith("frames/old.parquet\nremoved 1 file ")
-    assert told.stdout.endswith("older than 0.5 hours\n")
+    assert "older than 0.5 h " in told.stdout
 
 
 @pytest.mark.usefixtures("prefect_server")
@@ -125,5 +127,5 @@ def test_an_ingest_takes_the_parameters_of_a_deployment_of_then(rendered: Path, 
 
 def test_an_evaluation_takes_the_parameters_of_then(capsys: pytest.CaptureFixture[str]) -> None:
     with pytest.raises(ValueError, match="name a model"):
-        evaluate_model.fn(None, "cub", "root", adapt_rate="final", candidates=True)
+        evaluate_model.fn(None, "cub", "root", adapt_steps=1, adapt_rate="final", candidates=True)
     assert len(capsys.readouterr().err.splitlines()) == 2

@@ -13,7 +13,9 @@ pytestmark = pytest.mark.usefixtures("prefect_server")
 
 
 def test_a_caller_gets_all_and_the_table_begins_with_what_was_rejected(monkeypatch):
-    monkeypatch.setattr("pipelines.segment.write_masks", lambda *_: {"clips": ROWS, "page": "index.html"})
+    monkeypatch.setattr(
+        "pipelines.segment.write_masks", lambda *_: {"clips": ROWS, "page": "index.html", "num_rejected": 3}
+    )
     with patch("pipelines.segment.publish_table") as published:
         assert segment_footage(["videos"])["clips"] == ROWS
     assert published.call_args.args[0] == ROWS[1200:] + ROWS[:997]

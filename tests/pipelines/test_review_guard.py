@@ -98,7 +98,7 @@ def test_a_source_that_is_no_video_is_not_sent(tmp_path: Path) -> None:
     ("path", "sent", "message"),
     [
         ("clips/7/corrections", {"do": "delete", "object": 1}, "there are clips 0 to 0"),
-        ("clips/0/corrections", {"do": "delete", "object": 999}, "invalid correction: delete.object"),
+        ("clips/0/corrections", {"do": "delete", "object": 70000}, "invalid correction: delete.object"),
         ("clips/0/corrections", {"do": "confirm", "frame": 99}, "has frames 0 to 3"),
         ("clips/0/corrections", {"do": "stroke", "frame": 99, "points": [[1, 1]], "radius": 3}, "has frames 0 to 3"),
         ("clips/0/corrections", {"do": "click", "frame": 0, "x": 1, "y": 1, "object": 1}, "needs the image"),

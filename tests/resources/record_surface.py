@@ -133,7 +133,7 @@ def review_routes() -> Iterator[str]:
         app = importlib.import_module("pipelines.review._app").build_app(None, "")
         for path, methods in app.openapi()["paths"].items():
             for method, operation in methods.items():
-                called = f"gwm review: {method.upper()} {path}"
+                called = f"gwm review: {method.upper()} " + re.sub(r"{.*?}", "{}", path)  # clients send no names
                 yield called
                 yield from (f"{called}?{p['name']}" for p in operation.get("parameters", ()) if p["in"] == "query")
 

@@ -18,6 +18,7 @@ from pipelines.recipes import main
 from pipelines.runtime import EXPERIMENTS
 from tasks.errors import InputError
 from tasks.experiment import load_experiment
+from tasks.recipes.change_network import train_change_network
 from tasks.recipes.click_network import train_click_network
 from tasks.recipes.data import verify_clips
 from tasks.recipes.motion_model import Stage, train_motion_model
@@ -26,7 +27,7 @@ from tasks.review.local_edits import build_network
 from tasks.settings import Settings
 from tasks.storage import location
 from tasks.tracking import load_model
-from tasks.weights import CLICK_NETWORK, OBJECT_FEATURES, THINGS_MODEL
+from tasks.weights import CHANGE_NETWORK, CLICK_NETWORK, OBJECT_FEATURES, THINGS_MODEL
 from tasks.weights.features import fetch_backbone
 from tests.shared import SHARED, shared_or_skip
 from tests.tasks.support.checkpoints import save_small_vit
@@ -122,3 +123,10 @@ def test_the_motion_model_is_the_mean_of_its_last_two_stages(tmp_path: Path) -> 
     assert len({model.weights_sha256 for model in (before, after, mean)}) == 3
     for first, second, found in zip(*(model.method.parameters() for model in (before, after, mean)), strict=True):
         torch.testing.assert_close(found, (first + second) / 2)
+
+
+def test_the_change_network_learns(results: Path, tmp_path: Path) -> None:
+    out = tmp_path / CHANGE_NETWORK.name
+    metrics = train_change_network([str(tmp_path / "red")], out, {}, num_scenes=4, num_steps=12)
+    assert metrics["last_loss"] < metrics["first_loss"]
+    assert load_state_dict(out).keys() == load_state_dict(CHANGE_NETWORK).keys()

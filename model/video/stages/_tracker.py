@@ -22,6 +22,7 @@ Pixels = NDArray[np.int64]
 
 _FLOW_POINTS = 16  # per track
 _MAX_FLOW_ERROR = 25.0  # mean grey level difference of a tracked window
+_AREA_DECAY = 0.98  # per frame
 _COLOUR_LEVELS = 6  # per channel
 _MOMENTUM = 0.7  # of velocity and appearance
 
@@ -60,6 +61,8 @@ class Track:
     offset: NDArray[np.float64] = field(default_factory=lambda: np.zeros(2))
     separate_frames: int = 1
     lost_frames: int = 0
+    full_area: float = 0.0
+    """Its recent maximum area. With much less it is partly hidden, and its flow is unreliable."""
 
     def predicted(self, size: tuple[int, ...]) -> Pixels:
         """Return the part of the propagated mask that lies in a frame of ``size``."""
@@ -100,7 +103,9 @@ class Tracker:
             for row, part in zip(owners[column], parts, strict=True):
                 ids[part[:, 1], part[:, 0]] = self.tracks[row].number
                 _observe(self.tracks[row], part, looks[column] if len(parts) == 1 else None)
-        self.tracks = [track for track, pixels in zip(self.tracks, predicted, strict=True) if self._lives(track, pixels)]
+        self.tracks = [
+            track for track, pixels in zip(self.tracks, predicted, strict=True) if self._lives(track, pixels)
+        ]
         self.tracks += born
         return ids
 
@@ -117,7 +122,8 @@ class Tracker:
         ends, found, errors = cv2.calcOpticalFlowPyrLK(
             self._previous,
             grey,
-            *(points.reshape(-1, 1, 2).astype(np.float32) for points in (starts, guesses)),
+            starts.reshape(-1, 1, 2).astype(np.float32),
+            guesses.reshape(-1, 1, 2).astype(np.float32),
             winSize=(9, 9),
             maxLevel=2,
             flags=cv2.OPTFLOW_USE_INITIAL_FLOW,
@@ -126,6 +132,7 @@ class Tracker:
         for track, flow, good in zip(visible, ends.reshape(starts.shape) - starts, is_good, strict=True):
             step = np.median(flow[good], 0) if good.sum() >= _FLOW_POINTS / 4 else track.velocity
             momentum = _MOMENTUM if track.separate_frames > 1 else 0.0
+            momentum = 1.0 if 2 * len(track.pixels) < track.full_area else momentum
             track.offset, track.velocity = track.offset + step, momentum * track.velocity + (1 - momentum) * step
 
     def _associate(
@@ -139,7 +146,8 @@ class Tracker:
         centres = np.stack([track.pixels.mean(0) + track.offset for track in self.tracks])
         distance = np.linalg.norm(centres[:, None] - np.stack([pixels.mean(0) for pixels in components]), axis=2)
         lost = np.array([[track.lost_frames] for track in self.tracks])
-        distance /= np.sqrt(np.maximum(areas, track_areas)) * (1 + lost / config.max_lost_frames)
+        full_areas = np.array([[max(track.full_area, len(track.pixels))] for track in self.tracks])
+        distance /= np.sqrt(np.maximum(areas, full_areas)) * (1 + lost / config.max_lost_frames)
         similarity = np.stack([track.appearance for track in self.tracks]) @ np.stack(looks).T
         ratio = np.minimum(areas, track_areas) / np.maximum(areas, track_areas)
         scores = overlap / (areas + track_areas - overlap) + 0.2 * similarity * ratio / (1 + distance)
@@ -161,7 +169,9 @@ class Tracker:
         if len(rows) < 2:
             return rows
         config, tracks = self._config, self.tracks
-        main = max(rows, key=lambda row: (tracks[row].separate_frames >= config.confirmation_frames, len(tracks[row].pixels)))
+        main = max(
+            rows, key=lambda row: (tracks[row].separate_frames >= config.confirmation_frames, len(tracks[row].pixels))
+        )
         for track in (tracks[row] for row in rows if row != main):
             is_small = len(track.pixels) < config.min_relative_area * len(tracks[main].pixels)
             if track.separate_frames < config.confirmation_frames or (is_small and track.parent == tracks[main].number):
@@ -193,6 +203,7 @@ def _observe(track: Track, pixels: Pixels, appearance: NDArray[np.float64] | Non
     if appearance is not None:
         mixed = _MOMENTUM * track.appearance + (1 - _MOMENTUM) * appearance
         track.appearance, track.separate_frames = mixed / np.linalg.norm(mixed), track.separate_frames + 1
+        track.full_area = max(len(pixels), _AREA_DECAY * track.full_area)
     if appearance is not None or 2 * len(pixels) >= len(track.pixels):
         track.pixels, track.offset, track.lost_frames = pixels, np.zeros(2), 0
 

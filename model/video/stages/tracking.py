@@ -38,8 +38,8 @@ class InstanceTracking(Stage):
     keyframe features there is one cluster.
     """
 
-    max_objects: int = 20
-    """Maximum number of objects per chunk, as in the DAVIS 2017 protocol."""
+    max_objects: int = 255
+    """Maximum number of objects per chunk, which its uint8 id maps can hold."""
     min_patch_coverage: float = 0.7
     """Only patches with this foreground fraction are clustered; others also show the background."""
     num_fragments: int = 40

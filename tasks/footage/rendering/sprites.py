@@ -51,7 +51,7 @@ def _vehicle(rng: np.random.Generator) -> Callable[[float], Parts]:
         return np.asarray(points + skew * points[:, ::-1] * (1, 0), np.float32)
 
     parts = [
-        (box(-0.45, 0.45, 0.02, 0.2, -0.45, 0.45), 3),
+        (box(-0.42, 0.42, 0.07, 0.2, -0.42, 0.42), 3),
         *((_ellipse(side * 0.33, -0.08 * height, 0.09, 0.11 * height), 3) for side in (-1, 1)),
         (box(-0.5, 0.5, 0.12, waist, -0.48, 0.48), 0),
         (box(max(-0.48, left - 0.1), min(0.48, right + 0.1), waist, 1, left, right), 0),
@@ -66,7 +66,9 @@ def _animal(rng: np.random.Generator) -> Callable[[float], Parts]:
     leg, girth, num_legs = rng.uniform(0, 0.4), rng.uniform(0.12, 0.35), int(rng.choice([0, 2, 4]))
     leg_width, centre = rng.uniform(0.012, 0.05), -leg - girth
     body = _ellipse(0, centre, 0.42, girth) + rng.normal(0, 0.03, _CIRCLE.shape).astype(np.float32)
-    lumps = [(_ellipse(*rng.normal((0, centre), (0.25, girth)), *rng.uniform(0.04, 0.2, 2)), part) for part in (0, 1, 2)]
+    lumps = [
+        (_ellipse(*rng.normal((0, centre), (0.25, girth)), *rng.uniform(0.04, 0.2, 2)), part) for part in (0, 1, 2)
+    ]
 
     def pose(phase: float) -> Parts:
         hips = np.linspace(-0.07, 0.07, num_legs) * num_legs
@@ -94,7 +96,7 @@ class Sprite:
     def place(self, time: float) -> tuple[Array, float, float]:
         """Return the position of the figure's base, its size and the phase of its gait."""
         start, end = self.pause
-        moved = time - np.clip(time, start, end) - (0.5 - np.clip(0.5, start, end))
+        moved = time - min(max(time, start), end) - (0.5 - min(max(0.5, start), end))
         return self.position + moved * self.velocity, self.size_px * float(np.exp(self.growth * moved)), 40 * moved
 
     def polygons(self, time: float, projection: Array | None = None) -> list[tuple[NDArray[np.int32], int]]:
@@ -116,15 +118,15 @@ def random_sprite(rng: np.random.Generator, side_px: int, size_px: float, photo:
     colours[3] = rng.uniform(5, 60)
     if rng.random() < 0.25:
         colours = colours[0] + 0.25 * (colours - colours[0])
-    speed, direction = max(size_px, 20) * 10 ** rng.uniform(-0.3, 1.1), rng.uniform(0, 2 * np.pi)
+    speed, direction = max(size_px, 20) * 10 ** rng.uniform(-0.8, 1.1), rng.uniform(0, 2 * np.pi)
     start = rng.uniform(-0.3, 0.9)
     return Sprite(
         pose=(_pedestrian, _vehicle, _animal)[kind](rng),
         colours=colours.clip(0, 255).astype(np.float32),
-        texture=(photo - photo.mean((0, 1))) * np.float32(rng.uniform(0.1, 0.9)),
+        texture=(photo - photo.mean((0, 1))) * np.float32(rng.uniform(0.1, 1.1)),
         size_px=size_px,
         growth=rng.normal(0, 0.4),
-        position=(rng.uniform(0, side_px, 2) + (0, size_px / 2)).astype(np.float32),
+        position=(rng.uniform(0, side_px, 2) + np.array([0, size_px / 2])).astype(np.float32),
         velocity=(speed * np.array([np.cos(direction), 0.6 * np.sin(direction)])).astype(np.float32),
         pause=(start, start + rng.uniform(0.2, 0.8)) if rng.random() < 0.2 else (0.0, 0.0),
     )

@@ -19,7 +19,8 @@ from tasks.footage.rendering.sprites import Array, Sprite, fill, random_sprite
 SIDE_PX = 128
 _NOISE_SIDE = 384
 _NOISE_SCALES = (0.0, 0.8, 1.5, 3.0, 6.0, 12.0, 24.0)  # standard deviations of the blur, in pixels
-_GRID = np.dstack(np.indices((SIDE_PX, SIDE_PX), np.float32)[::-1])
+_MIRROR = np.array([[1, 0], [0, -0.8]], np.float32)
+_GRID = np.dstack(list(np.indices((SIDE_PX, SIDE_PX), np.float32)[::-1]))
 
 
 @dataclass(frozen=True, kw_only=True, eq=False)
@@ -57,11 +58,31 @@ class MovingNoise:
 
 
 def _crop(rng: np.random.Generator, photos: Sequence[NDArray[np.uint8]]) -> Array:
-    photo = photos[rng.integers(len(photos))]
+    photo = photos[int(rng.integers(len(photos)))]
     side = min(int(SIDE_PX * rng.uniform(0.7, 2.5)), *photo.shape[:2])
     top, left = (rng.integers(length - side + 1) for length in photo.shape[:2])
     crop = cv2.resize(photo[top : top + side, left : left + side], (SIDE_PX, SIDE_PX), interpolation=cv2.INTER_AREA)
     return crop.astype(np.float32)
+
+
+class _Foliage:
+    """Clumps of leaves that the wind swings, in front of the photograph or of a bright sky."""
+
+    def __init__(self, rng: np.random.Generator, region: Array) -> None:
+        density = MovingNoise(rng, int(rng.integers(1, 4)))() + 0.7 * MovingNoise(rng, 4)() + rng.normal(0, 0.5)
+        alpha = np.clip(4 * (density - 3 * (1 - region)), 0, 1)[..., None]
+        colours = rng.uniform(20, 130) + rng.normal(0, 18, 3) + rng.uniform(10, 45) * MovingNoise(rng, 1)()[..., None]
+        self._leaves = np.dstack([colours * alpha, alpha]).astype(np.float32)
+        self._sky = (region > 0.5)[..., None] * np.float32(rng.random() < 0.5)
+        self._wind, self._swing_px = (
+            [MovingNoise(rng, int(rng.integers(4, 7)), 150) for _ in range(2)],
+            rng.uniform(1, 7),
+        )
+
+    def draw(self, image: Array, time: float) -> Array:
+        grid = _GRID + cv2.merge([noise(time) * self._swing_px for noise in self._wind])
+        leaves = cv2.remap(self._leaves, grid, None, cv2.INTER_LINEAR, None, cv2.BORDER_REFLECT)
+        return np.asarray((image + self._sky * (235 - image)) * (1 - leaves[..., 3:]) + leaves[..., :3], np.float32)
 
 
 class StaticScene:
@@ -80,7 +101,7 @@ class StaticScene:
         self._ground = (ground - ground.mean()) * rng.uniform(0.5, 1.3) + ground.mean() + rng.uniform(-20, 40)
         self._sway_px, self._sway_region = sometimes(0.3, 0.4, 4), region()
         self._sway = [MovingNoise(rng, int(rng.integers(3, 6)), 80) for _ in range(2)]
-        self._water, self._water_region = sometimes(0.3, 4, 40), region()
+        self._water, self._water_region = sometimes(0.33, 5, 50), region()
         self._waves = [MovingNoise(rng, int(rng.integers(*r)), 150, int(rng.integers(1, 4))) for r in ((1, 4), (3, 7))]
         self._glitter, self._swell = rng.random() < 0.4, rng.uniform(0, 1)
         if self._water and rng.random() < 0.6:
@@ -89,19 +110,21 @@ class StaticScene:
         self._light, self._clouds = sometimes(0.4, 0.01, 0.1), MovingNoise(rng, 6, 40)
         self._exposure, self._jitter_px = rng.normal(0, 0.08), sometimes(0.4, 0.05, 0.7)
         self._drift_px = rng.normal(0, 1, 2) * sometimes(0.15, 0.5, 12)
-        self._darkness, self._penumbra_px = sometimes(0.75, 0.18, 0.9), rng.uniform(0.4, 2.5)
+        self._darkness, self._penumbra_px = rng.uniform(0.15, 0.93) * (rng.random() < 0.85), rng.uniform(0.4, 2.5)
         self._sun = np.array([[rng.uniform(1, 1.2), rng.normal(0, 0.6)], [0, rng.normal(0, 0.3)]], np.float32)
-        self._shadow_offset = rng.normal((0, 0.02), (0.1, 0.04))
-        self._reflection, self._wake = sometimes(0.2, 0.08, 0.4), sometimes(0.5 * bool(self._water), 30, 120)
+        self._shadow_offset = rng.normal((0, 0.02), (0.13, 0.04))
+        self._reflection, self._wake = sometimes(0.2, 0.08, 0.4), sometimes(0.7 * bool(self._water), 30, 160)
         self._num_drops, self._noise = int(sometimes(0.08, 5, 60)), sometimes(1, 0.4, 7)
-        self._blur_px, self._quality = rng.uniform(0.4, 1.1), int(rng.uniform(35, 100))
-        self._contrast, self._is_grey = 1 - sometimes(0.3, 0.1, 0.7), rng.random() < 0.25
+        self._blur_px, self._quality = rng.uniform(0.4, 1.3), int(rng.uniform(25, 100))
+        self._sharpening, self._smear_px = sometimes(0.35, 0.3, 1.5), sometimes(0.5, 0.3, 1.5)
+        self._contrast, self._is_grey = 1 - sometimes(0.35, 0.15, 0.8), rng.random() < 0.25
         self._occluder = MovingNoise(rng, int(rng.integers(3, 7)))() > (1.0 if rng.random() < 0.15 else 9.0)
+        self._foliage = _Foliage(rng, region()) if rng.random() < 0.2 else None
         self.sprites = self._random_sprites(photos)
 
     def _random_sprites(self, photos: Sequence[NDArray[np.uint8]]) -> list[Sprite]:
         rng = self._rng
-        size, kind = np.exp(rng.uniform(np.log(10), np.log(130))), int(rng.choice(3, p=(0.45, 0.35, 0.2)))
+        size, kind = np.exp(rng.uniform(np.log(7), np.log(120))), int(rng.choice(3, p=(0.45, 0.35, 0.2)))
         count = 0 if rng.random() < 0.08 else int(rng.integers(1, 2 + min(12, 200 // size)))
         kinds = [kind if rng.random() < 0.8 else int(rng.integers(3)) for _ in range(count)]
         return [random_sprite(rng, SIDE_PX, size * rng.lognormal(0, 0.3), _crop(rng, photos), kind=k) for k in kinds]
@@ -118,7 +141,7 @@ class StaticScene:
                 fill(ids, 2 * polygon, (number,))
         figures = cv2.resize(large, (SIDE_PX, SIDE_PX), interpolation=cv2.INTER_AREA).astype(np.float32)
         figures[self._occluder] = 0
-        ids = ids.reshape(SIDE_PX, 2, SIDE_PX, 2).max((1, 3)) * (figures[..., 3] > 127)
+        ids = cv2.dilate(ids, np.ones((2, 2), np.uint8))[1::2, 1::2] * (figures[..., 3] > 160)
         image = image * (1 - figures[..., 3:] / 255) + figures[..., :3]
         for number, sprite in order:
             (rows, columns), (left, top) = np.nonzero(ids == number), sprite.place(time)[0].astype(int)
@@ -136,7 +159,7 @@ class StaticScene:
             waves = (1 - self._swell) * ripples + self._swell * swell
             waves = 0.4 * waves + 4 * np.maximum(waves - 0.7, 0) if self._glitter else waves
             image += (self._water * waves * self._water_region)[..., None]
-        return np.asarray(image, np.float32)
+        return np.asarray(self._foliage.draw(image, time) if self._foliage else image, np.float32)
 
     def _draw_side_effects(self, image: Array, time: float) -> NDArray[np.bool_]:
         """Add shadows, reflections and wakes to ``image``, and return where shadows and wakes are."""
@@ -146,11 +169,11 @@ class StaticScene:
             base, size, _ = sprite.place(time)
             for polygon, _ in sprite.polygons(time, self._sun) if self._darkness else ():
                 fill(shadow, polygon + (16 * size * self._shadow_offset).astype(np.int32), (255,))
-            for polygon, colour in sprite.polygons(time, np.diag(np.float32([1, -0.8]))) if self._reflection else ():
+            for polygon, colour in sprite.polygons(time, _MIRROR) if self._reflection else ():
                 fill(mirror, polygon, (*sprite.colours[colour].tolist(), 255))
             if self._wake:
-                ends = (tuple(end.astype(int).tolist()) for end in (base, sprite.place(time - 0.5)[0]))
-                cv2.line(wake, *ends, (255,), max(1, round(size / 8)))
+                bow, stern = (tuple(end.astype(int).tolist()) for end in (base, sprite.place(time - 0.5)[0]))
+                cv2.line(wake, bow, stern, (255,), max(1, round(size / 8)))
         if self._reflection:
             faint = cv2.GaussianBlur(mirror, (0, 0), 1.5).astype(np.float32)
             image += self._reflection * (faint[..., :3] - image * faint[..., 3:] / 255)
@@ -158,7 +181,9 @@ class StaticScene:
             foam = cv2.GaussianBlur(wake, (0, 0), 1.5) / np.float32(255) * (1 + 0.6 * self._waves[0](time))
             image += (self._wake * foam)[..., None]
         if self._darkness:
-            image *= 1 - np.float32(self._darkness / 255) * cv2.GaussianBlur(shadow, (0, 0), self._penumbra_px)[..., None]
+            image *= (
+                1 - np.float32(self._darkness / 255) * cv2.GaussianBlur(shadow, (0, 0), self._penumbra_px)[..., None]
+            )
         return (shadow | wake) > 0
 
     def _record(self, image: Array, time: float) -> NDArray[np.uint8]:
@@ -167,7 +192,11 @@ class StaticScene:
         image = image * (1 + self._exposure * (time - 0.5) + self._light * self._clouds(time))[..., None]
         for left, top, length in rng.integers(0, (SIDE_PX, SIDE_PX, 9), (self._num_drops, 3)):
             image[top : top + length + 1, left : left + 1 + (length < 2)] += rng.uniform(20, 90)
-        image = cv2.GaussianBlur(170 + self._contrast * (image - 170), (0, 0), self._blur_px)
+        image = cv2.GaussianBlur(
+            170 + self._contrast * (image - 170), (0, 0), self._blur_px + self._smear_px / 2, None, self._blur_px
+        )
+        if self._sharpening:  # many cameras do this, which puts a halo around objects
+            image = cv2.addWeighted(image, 1 + self._sharpening, cv2.blur(image, (5, 5)), -self._sharpening, 0)
         image += (self._noise * MovingNoise(rng, int(rng.integers(2)))())[..., None]
         levels = image.clip(0, 255).astype(np.uint8)
         levels = cv2.cvtColor(levels, cv2.COLOR_RGB2GRAY) if self._is_grey else levels

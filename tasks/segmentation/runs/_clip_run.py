@@ -43,9 +43,9 @@ from tasks.training.adaptation import AdaptationOptions, AdaptationRecord, ClipA
 from tasks.visualisation.pictures import overlay
 
 _MAX_LISTED_IDS = 20  # in a warning
-_STRONG_CHANGE = 100.0  # of 255, between frames: typical at the edges of a moving object with clear contrast
+_VISIBLE_CHANGE = 25.0  # of 255, between frames; compression alone changes a static scene by up to 15
 
-_EMPTY = "no object was found although the image changes strongly: if more than the camera moves, "
+_EMPTY = "no object was found although the image changes: if more than the camera moves, "
 _ADVICE = {
     presets.NO_FEATURES_QUICK.name: "run it again without --quick",
     presets.DEFAULT.name: "run it again with --resting, which also segments stationary objects",
@@ -214,6 +214,6 @@ def empty_result_warning(summary: ClipSummary, frame_change: float, options: Seg
     if summary.mean_share == 0 and summary.kind == "image" and options.model_reference is None:
         folder = summary.source.rpartition("/")[0]
         return f"a single image shows no motion: if it is a frame of a video, name the folder of its frames, {folder}"
-    if summary.mean_share > 0 or frame_change < _STRONG_CHANGE:
+    if summary.mean_share > 0 or frame_change < _VISIBLE_CHANGE:
         return None
     return _EMPTY + _ADVICE.get(options.preset.name, "train a model on such footage and name it with --model")

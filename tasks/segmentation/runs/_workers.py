@@ -22,7 +22,7 @@ if TYPE_CHECKING:
     from tasks.compute.pool import PoolResult
 
 MIN_CLIPS = 4  # fewer are done before Ray's processes have started and loaded the model
-_MEMORY = 3e9  # peak bytes for a minute of 1080p
+_MEMORY = 3.5e9  # peak bytes for a minute of 1080p
 _GPU_FRACTION = 0.25
 """Decoding, DIS optical flow, the dense CRF and writing run on the CPU, so several clips can share a GPU."""
 

@@ -42,7 +42,7 @@ def test_a_gpu_makes_nothing_slower() -> None:
         (CLIP, WITH_GPU, 1000, (4, 4, 0.25)),  # all CPUs refine masks and read video beside one GPU
         (CLIP, WITH_GPU, 2, (2, 8, 0.5)),
         (CLIP, {**MACHINE, "GPU": 8.0}, 1000, (16, 1, 0.5)),  # quarters would leave half of the GPUs idle
-        (CLIP, {"CPU": 16.0, "memory": 10 * GB}, 1000, (3, 5, 0)),  # a minute of 1080p takes 3 GB
+        (CLIP, {"CPU": 16.0, "memory": 12 * GB}, 1000, (3, 5, 0)),  # a minute of 1080p takes 3.5 GB
         (CLIP, {"CPU": 2.0, "memory": 1 * GB}, 1000, (1, 2, 0)),
     ],
 )

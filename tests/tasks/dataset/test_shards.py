@@ -107,7 +107,7 @@ def test_a_failure_part_of_the_way_leaves_nothing(tmp_path: Path) -> None:
 
 @pytest.mark.parametrize("count", [0, 1])
 def test_a_single_frame_is_no_video(tmp_path: Path, count: int) -> None:
-    with pytest.raises(FootageError, match=f"too_short: {count} frames; expected at least 2"):
+    with pytest.raises(FootageError, match=f"too_short: {count} frames?; expected at least 2"):
         write_video(str(tmp_path), LABEL, _rows(count))
     assert not list((tmp_path / "frames").iterdir())
 

@@ -110,7 +110,7 @@ def test_one_real_mask_in_several_encodings() -> None:
 
 def test_unknown_names_list_what_there_is(tmp_path: Path) -> None:
     root = str(write_davis(tmp_path, {"dog": square_clip(2), "camel": square_clip(2)}))
-    with pytest.raises(ConfigError, match=r"'davis17'.*davis16, segtrackv2, fbms59, rendered, reviewed, cub"):
+    with pytest.raises(ConfigError, match=r"'davis17'.*davis16, segtrackv2, fbms59, cdnet, rendered, reviewed, cub"):
         open_benchmark("davis17", root)
     with pytest.raises(ConfigError, match=r"cat, cow: not in davis16.*camel, dog"):
         open_benchmark("davis16", root, ["dog", "cat", "cow"])

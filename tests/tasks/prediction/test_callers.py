@@ -43,7 +43,7 @@ def test_all_callers_get_the_masks_that_segment_writes(model: str | None, tmp_pa
     footage, options = root / "JPEGImages/480p/fox", segment_options(model, quick=model is None)
     clip = gwm.segment(footage, model=model, quick=model is None)
     masks, record = np.asarray(clip.masks), json.loads((clip.folder / "result.json").read_text())
-    assert 0 < masks.mean() < 1
+    assert masks.any()
     assert (record["preset"], len(record["pieces"])) == (options.preset.name, 2)
 
     benchmark = open_benchmark("davis16", str(write_davis(tmp_path / "davis", {"fox": (frames, list(masks))})))

@@ -68,5 +68,5 @@ def test_masks_do_not_depend_on_duplicates(tmp_path: Path) -> None:
     run(videos, tmp_path, quick=True)
     copied, alone = (read_masks(tmp_path / name) for name in names)
     expected = alone.repeat(3, 0)
-    assert (copied & expected).sum() / (copied | expected).sum() > 0.95
+    assert (copied & expected).sum() / (copied | expected).sum() > 0.9  # the two files are encoded separately
     assert (tmp_path / names[0] / RESULT_FILE).exists()

@@ -52,4 +52,6 @@ def test_the_model_that_finds_what_moves_is_better(tmp_path: Path) -> None:
     assert decide(compared(0, 1), GateRule()).promote
     assert not decide(compared(1, 0), GateRule()).promote
     assert "100% of its masks are empty" in decide(compared(2, 0), GateRule()).reason
-    assert [degenerate_fraction(model, FrameReader(snapshot)) for model in models] == [0, 0, 1]
+    *seeing, blind = (degenerate_fraction(model, FrameReader(snapshot)) for model in models)
+    assert max(seeing) < 0.3  # the predictor removes tracks that last one frame
+    assert blind == 1

@@ -64,9 +64,8 @@ def test_every_number_names_the_crf(benchmark: Benchmark, tmp_path: Path) -> Non
     assert all("/crf-gwm" in key for key in metrics)
     assert not set(metrics) & set(plain.report.metrics())
     page, plain_page = evaluation.to_html(), plain.to_html()
-    for text in ("Label-free, CRF gwm", "masks refined by a dense CRF, gwm"):
-        assert text in page
-        assert text not in plain_page
+    assert "masks refined by a dense CRF, gwm" in page
+    assert "CRF" not in plain_page.partition("<details")[0]
 
     log_evaluation(evaluation, settings)
     client = mlflow_client(settings)

@@ -88,7 +88,7 @@ def test_the_page_shows_what_is_finished_while_others_work(tmp_path: Path, monke
     outcomes = _Outcomes(results, (), told.append)
     for number, task in enumerate(clip_tasks([FootageItem(uri=f"/{name}", clip=name, kind="video") for name in "ab"])):
         write_result(tmp_path / task.item.clip)
-        outcomes.tell(task, ClipCard(name=task.item.clip, source=task.source, num_frames=9))
+        outcomes.report(task, ClipCard(name=task.item.clip, source=task.source, num_frames=9))
         assert len(read_page(location(tmp_path / "index.html"))) == number + 1
     assert [(now.clip_number, now.num_clips, now.frames_done) for now in told] == [(1, 2, 9), (2, 2, 18)]
 

@@ -1,0 +1,121 @@
+"""Background subtraction and multi-object tracking, on scenes whose objects are known."""
+
+from __future__ import annotations
+
+from dataclasses import replace
+
+import cv2
+import numpy as np
+import pytest
+import torch
+
+from benchmarks.long_recording import traffic
+from model.video import ChunkResult, PredictorConfig, VideoPredictor
+from model.video.background import estimate_background
+from model.video.stages.background_subtraction import BackgroundSubtraction
+from model.video.stages.multi_object_tracking import MultiObjectTracking
+from tasks.prediction._presets import _change_network
+from tests.model.video.support import chunk_of, run_stages
+
+
+def subtract(frames, prior=None):
+    """Return the masks of the stage, or None if it did nothing."""
+    chunk = chunk_of(torch.zeros(len(frames), 8, 8) if prior is None else prior, change=_change_network("cpu"))
+    soft = run_stages(chunk, frames, BackgroundSubtraction()).numpy()
+    masks = np.stack([cv2.resize(each, frames[0].shape[1::-1]) for each in soft]) > 0.5
+    return None if chunk.static_frames is None else masks
+
+
+def iou(masks, truth) -> float:
+    return (masks & truth).sum() / (masks | truth).sum()
+
+
+def moved(image, columns, rows=0.0):
+    shift = np.float32([[1, 0, columns], [0, 1, rows]])
+    return cv2.warpAffine(image, shift, image.shape[1::-1], borderMode=cv2.BORDER_REFLECT)
+
+
+def test_the_plate_is_the_median_of_what_is_not_excluded() -> None:
+    rng = np.random.default_rng(0)
+    samples, excluded = rng.integers(0, 256, (9, 4, 6, 3), np.uint8), np.zeros((9, 4, 6), bool)
+    excluded[:4, :2], excluded[:, 3] = True, True
+    background = estimate_background(samples, excluded)
+    assert np.array_equal(background.plate[:2], np.median(samples[4:, :2], 0))
+    assert np.array_equal(background.plate[2:], np.median(samples[:, 2:], 0))
+    assert background.support[:, 0].tolist() == [141, 141, 255, 0]
+
+
+@pytest.mark.parametrize("shake_px", [0, 2])
+def test_small_objects_are_found_without_any_prior(shake_px: int) -> None:
+    frames, ids = zip(*traffic(60, 8, speed_px=8), strict=True)
+    shifts = np.random.default_rng(0).integers(-shake_px, shake_px + 1, (60, 2))
+    masks = subtract([moved(frame, *shift) for frame, shift in zip(frames, shifts, strict=True)])
+    assert iou(masks, np.stack([moved(each, *shift) > 0 for each, shift in zip(ids, shifts, strict=True)])) > 0.75
+
+
+def test_noise_and_changing_light_are_not_foreground() -> None:
+    assert subtract([frame for frame, _ in traffic(20, 0, speed_px=8)]).mean() < 1e-4
+
+
+def test_a_travelling_camera_is_left_to_the_other_stages() -> None:
+    assert subtract([moved(frame, 3 * index) for index, (frame, _) in enumerate(traffic(20, 0, speed_px=8))]) is None
+
+
+def test_an_object_that_stops_is_not_absorbed() -> None:
+    clip = list(traffic(40, 1, speed_px=12))
+    frames, truth = zip(*[*clip[:12], *[clip[12]] * 30], strict=True)
+    truth = np.stack(truth) > 0
+    masks = subtract(frames, torch.from_numpy(truth).float())
+    assert iou(masks[-10:], truth[-10:]) > 0.7
+
+
+def tracked(frames, truth, chunk_frames: int = 1000) -> np.ndarray:
+    """Return the ids that the tracker gives to the true foreground."""
+
+    def chunks():
+        for start in range(0, len(frames), chunk_frames):
+            chunk = chunk_of(torch.from_numpy(truth[start : start + chunk_frames] > 0).float())
+            chunk.static_frames = frames[start : start + chunk_frames]
+            MultiObjectTracking().run(chunk)
+            yield ChunkResult(
+                segments=chunk.segments, grouping=chunk.grouping, evidence=chunk.evidence, tracks=chunk.tracks
+            )
+
+    predictor = VideoPredictor(PredictorConfig(name="", stages=()), replace(chunk_of(torch.zeros(1, 8, 8)).networks))
+    return np.stack([each.ids for each in predictor.render(chunks(), frames)])
+
+
+def pairs(truth, ids) -> set[tuple[int, int]]:
+    return set(map(tuple, np.unique(np.stack([truth[ids > 0], ids[ids > 0]]), axis=1).T.tolist()))
+
+
+def test_every_object_of_a_long_recording_has_one_id_of_its_own() -> None:
+    frames, truth = zip(*traffic(450, 270, speed_px=12), strict=True)
+    truth = np.stack(truth)
+    ids = tracked(frames, truth, chunk_frames=200)
+    assert 270 <= ids.max() <= len(pairs(truth, ids)) <= 275  # one that enters at a chunk boundary may count twice
+
+
+def two_squares(columns, hidden=slice(0, 0)):
+    """A red and a blue textured square at these columns in each frame. A pole hides the columns ``hidden``."""
+    texture = cv2.GaussianBlur(np.random.default_rng(0).integers(0, 120, (16, 16, 1), np.uint8), (0, 0), 1)[..., None]
+    frames, truth = np.full((len(columns), 48, 160, 3), 128, np.uint8), np.zeros((len(columns), 48, 160), np.uint8)
+    for frame, ids, lefts in zip(frames, truth, columns, strict=True):
+        for number, (left, top, colour) in enumerate(zip(lefts, (10, 16), ((130, 0, 0), (0, 0, 130)), strict=True), 1):
+            frame[top : top + 16, left : left + 16], ids[top : top + 16, left : left + 16] = texture + colour, number
+        frame[:, hidden], ids[:, hidden] = 128, 0
+    return list(frames), truth
+
+
+def test_ids_survive_a_crossing() -> None:
+    frames, truth = two_squares([(4 + 3 * frame, 140 - 3 * frame) for frame in range(45)])
+    ids, apart = tracked(frames, truth), [*range(18), *range(30, 45)]
+    assert ids.max() == len(pairs(truth[apart], ids[apart])) == 2
+    assert all(len(np.unique(each)) == 3 for each in ids)  # the merged blob is split
+
+
+def test_an_object_is_reidentified_after_an_occlusion() -> None:
+    frames, truth = two_squares([(4 + 2 * frame, 142) for frame in range(55)], hidden=slice(50, 80))
+    assert not (truth == 1).any((1, 2)).all()
+    ids = tracked(frames, truth)
+    assert ids.max() == len(pairs(truth, ids)) == 2
