@@ -104,7 +104,8 @@ def test_a_click_marks_what_is_missing_in_the_whole_clip(
         with page.expect_response("**/expect?frame=5&*", timeout=120_000):  # the server looks before the click
             page.hover("#picture")
         click(page, left + BLUE_SIDE / 2, top + BLUE_SIDE / 2)
-        until(page, "document.querySelector('#status').textContent === 'Marked object 2; propagation finished'")
+        finished = "document.querySelector('#status').textContent === 'Marked object 2; propagation finished'"
+        until(page, finished, seconds=180)  # SAM 2 shares two cores with the other slow tests
         save(page)
         assert [each.do for each in shown.session.clip(0).clip.corrections] == [by]
         found = masks(results)
