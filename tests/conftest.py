@@ -43,6 +43,18 @@ torch.set_num_threads(1)  # small tensors gain nothing from more, and on a busy 
 _SHARED_SERVERS = ("ray_cluster", "s3_store", "s3_bucket", "s3_root")  # fixtures of the session
 
 
+def _skip_prefect_exit_hooks() -> None:
+    """Keep a forked child, such as a DataLoader worker, from exiting with code 1 if an earlier test has run a flow.
+
+    Prefect resets its services in the child, and its exit hook then fails an assertion when it drains them.
+    """
+    if services := sys.modules.get("prefect._internal.concurrency.services"):
+        services._QueueServiceBase.drain = lambda *_, **__: False
+
+
+os.register_at_fork(after_in_child=_skip_prefect_exit_hooks)
+
+
 class _ByServers(LoadScopeScheduling):
     """Keeps together what shares servers, so that one of each kind is started, and parts the others by file."""
 

@@ -124,7 +124,7 @@ def test_ids_above_255_are_read_back_and_have_a_format_of_their_own(snapshot: Da
     assert sorted(table.get_add_actions(flatten=True)["min.format"].to_pylist()) == [1, 2]  # older releases check this
     assert sorted(table.to_pyarrow_dataset().to_table()["format"].to_pylist()) == [1, 2, 2]
     frames = torch.utils.data.Subset(gwm.load_dataset(snapshot.uri), [20, 21, 22])
-    (batch,) = torch.utils.data.DataLoader(frames, batch_size=3, num_workers=1)
+    (batch,) = torch.utils.data.DataLoader(frames, batch_size=3, num_workers=1, multiprocessing_context="spawn")
     assert batch["objects"][:, 0, 0].tolist() == expected
 
 
