@@ -20,12 +20,12 @@ class Masks:
     Indexing follows NumPy's rules and returns NumPy arrays:
 
     ```python
-    masks[3]            # one frame, [h, w]
-    masks[-10:]         # the last ten frames
-    masks[0, 10:20]     # ten rows of the first frame
-    masks[[0, 5, 9]]    # a list of frames; a boolean array works too
+    masks[3]  # one frame, [h, w]
+    masks[-10:]  # the last ten frames
+    masks[0, 10:20]  # ten rows of the first frame
+    masks[[0, 5, 9]]  # a list of frames; a boolean array works too
     masks[:, 100, 200]  # one pixel over time
-    np.asarray(masks)   # everything, at one byte per pixel
+    np.asarray(masks)  # everything, at one byte per pixel
     ```
 
     Get it from `Clip.masks` or `ClipObject.masks`, or open the ``masks`` folder of a result with ``Masks(folder)``.
