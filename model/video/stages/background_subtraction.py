@@ -116,7 +116,7 @@ class BackgroundSubtraction(Stage):
     def _camera_motion(
         self, frames: Sequence[Image], samples: list[int], prior: Float[Tensor, "h w"]
     ) -> list[Float[np.ndarray, "2 3"]] | None:
-        """Return the transform from the middle frame to every frame, or None if the camera travels."""
+        """Return the transform from the middle frame to every frame, or None for a moving camera."""
         reference, size = frames[len(frames) // 2], frames[0].shape
         # Corners on an object that the camera follows would make the camera seem static.
         is_background = cv2.dilate(resize_mask(prior, size[:2]).numpy(), np.ones((9, 9), np.uint8)) < 0.5

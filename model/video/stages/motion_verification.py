@@ -22,7 +22,7 @@ class MotionVerification(Stage):
 
     A distant car or a speaking face moves less per frame than the error of the optical flow, but more over 4 or 12
     frames. Parallax grows in the same way, so the time lapse may add an object only if the camera stays in place; with
-    a travelling camera it can only confirm one. Unconfirmed masks move from the foreground to ``chunk.weak_motion``.
+    a moving camera it can only confirm one. Unconfirmed masks move from the foreground to ``chunk.weak_motion``.
     """
 
     confident_probability: float = 0.9
