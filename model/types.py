@@ -15,7 +15,7 @@ from torch import Tensor
 
 from model.errors import InputError
 
-PairPart = Literal["image", "later_image", "flow", "flow_back", "mask"]
+PairPart = Literal["image", "later_image", "flow", "flow_back", "mask", "context", "pseudo_label"]
 
 
 def _no_image() -> UInt8[Tensor, "3 0 0"]:
@@ -39,6 +39,7 @@ class FramePair:
     flow: from the first to the second, in pixels of the flow's own grid; channel 0 along columns, 1 along rows.
     flow_back: the same from the second to the first.
     mask: Independently moving pixels of the first frame. Only rendered scenes have it; datasets store no masks.
+    context, pseudo_label: for a student, the input channels that follow the image, and the teacher's mask in 0..255.
 
     Parts that the method does not read (``Method.reads``) are empty tensors.
     """
@@ -49,6 +50,8 @@ class FramePair:
     flow: Float[Tensor, "2 _ _"] = field(default_factory=_no_flow)
     flow_back: Float[Tensor, "2 _ _"] = field(default_factory=_no_flow)
     mask: Bool[Tensor, "_ _"] = field(default_factory=_no_mask)
+    context: UInt8[Tensor, "_ _ _"] = field(default_factory=_no_image)
+    pseudo_label: UInt8[Tensor, "_ _"] = field(default_factory=lambda: _no_mask().byte())
 
     def __post_init__(self) -> None:
         for name, image in (("image", self.image), ("later_image", self.later_image)):

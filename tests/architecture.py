@@ -33,6 +33,7 @@ ROOMS = (
     "training",
     "prediction",
     "segmentation",
+    "distillation",
     "review",
     "evaluation",
     "promotion",

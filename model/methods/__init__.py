@@ -9,6 +9,7 @@ from model.methods.base import Method, MethodConfig
 from model.methods.gwm import Gwm, GwmConfig
 from model.methods.imas import Imas, ImasConfig
 from model.methods.motion import Motion, MotionConfig
+from model.methods.realtime import Student, StudentConfig
 from model.methods.things import ObjectnessHead, Things, ThingsConfig
 
 METHODS: dict[str, tuple[type[MethodConfig], Callable[..., Method]]] = {
@@ -17,6 +18,7 @@ METHODS: dict[str, tuple[type[MethodConfig], Callable[..., Method]]] = {
     "imas": (ImasConfig, Imas),
     "motion_network": (MotionConfig, Motion),
     "things": (ThingsConfig, Things),
+    "realtime": (StudentConfig, Student),
 }
 """Config class and network class of each method, by name. The first is the default."""
 
@@ -26,4 +28,4 @@ def build_method(config: MethodConfig) -> Method:
     return METHODS[config.name][1](config)
 
 
-__all__ = ["METHODS", "Method", "MethodConfig", "ObjectnessHead", "Things", "build_method"]
+__all__ = ["METHODS", "Method", "MethodConfig", "ObjectnessHead", "Student", "StudentConfig", "Things", "build_method"]

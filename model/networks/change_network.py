@@ -14,9 +14,10 @@ _WIDTHS = (24, 32, 48, 64)  # at 1/2 to 1/16 of the resolution
 _NUM_FEATURES = 15
 
 
-def _convolution(channels: int, out_channels: int, kernel: int = 3, stride: int = 1, dilation: int = 1) -> nn.Module:
-    convolution = nn.Conv2d(channels, out_channels, kernel, stride, dilation * (kernel // 2), dilation, bias=False)
-    return nn.Sequential(convolution, nn.BatchNorm2d(out_channels), nn.ReLU(inplace=True))
+def convolution(channels: int, out_channels: int, kernel: int = 3, stride: int = 1, dilation: int = 1) -> nn.Module:
+    """Return a convolution with batch normalisation and ReLU."""
+    layer = nn.Conv2d(channels, out_channels, kernel, stride, dilation * (kernel // 2), dilation, bias=False)
+    return nn.Sequential(layer, nn.BatchNorm2d(out_channels), nn.ReLU(inplace=True))
 
 
 class ChangeNetwork(nn.Module):
@@ -29,14 +30,14 @@ class ChangeNetwork(nn.Module):
     def __init__(self) -> None:
         super().__init__()
         first, last = _WIDTHS[0], _WIDTHS[-1]
-        self.stem = nn.Sequential(_convolution(4 * _NUM_FEATURES, first, 1), _convolution(first, first))
+        self.stem = nn.Sequential(convolution(4 * _NUM_FEATURES, first, 1), convolution(first, first))
         self.down = nn.ModuleList(
-            nn.Sequential(_convolution(fine, coarse, stride=2), _convolution(coarse, coarse))
+            nn.Sequential(convolution(fine, coarse, stride=2), convolution(coarse, coarse))
             for fine, coarse in pairwise(_WIDTHS)
         )
-        self.context = _convolution(last, last, dilation=2)
+        self.context = convolution(last, last, dilation=2)
         self.reduce = nn.ModuleList(nn.Conv2d(coarse, fine, 1) for fine, coarse in pairwise(_WIDTHS))
-        self.up = nn.ModuleList(_convolution(fine, fine) for fine in _WIDTHS[:-1])
+        self.up = nn.ModuleList(convolution(fine, fine) for fine in _WIDTHS[:-1])
         self.head = nn.Conv2d(first, 4, 1)
 
     def forward(self, inputs: UInt8[Tensor, "b 11 h w"]) -> Float[Tensor, "b h w"]:

@@ -13,7 +13,7 @@ from model.video._chunk import Chunk, ChunkResult, Cue, FrameBatch, Networks, On
 from model.video._config import PredictorConfig
 from model.video._flow import FlowConfig
 from model.video._identities import ChunkTracks, TrackFilter
-from model.video._masks import Image, resize_mask
+from model.video._masks import Image, downscale, resize_mask
 from model.video._predictor import FRAME_RATE, FramePrediction, MissingFramesError, VideoPredictor
 from model.video._spool import ProbabilitySpool
 from model.video.stages.refinement import CrfRefinement
@@ -39,6 +39,7 @@ __all__ = [
     "Stage",
     "TrackFilter",
     "VideoPredictor",
+    "downscale",
     "presets",
     "resize_mask",
 ]

@@ -98,7 +98,10 @@ class Chunk:
     cues: dict[str, Cue] = field(default_factory=dict)
     """Masks [t, h, w] of all frames, by source, which ``Fusion`` combines into the foreground."""
     static_frames: list[Image] | None = None
-    """All frames at the resolution of the foreground, if ``BackgroundSubtraction`` found the camera to be static."""
+    """All frames at the resolution of the foreground, if a stage segmented them one by one: ``BackgroundSubtraction``
+    with a static camera, or ``StudentSegmentation``."""
+    warning: str | None = None
+    """Tells the user why the result may be wrong, and what to try."""
     tracks: ChunkTracks | None = None
     on_batch: OnBatch | None = None
     on_progress: Callable[[float], None] = lambda fraction: None
@@ -133,6 +136,7 @@ class ChunkResult:
     tracks: ChunkTracks | None = None
     is_refined: bool = False
     """Whether the masks already follow the image's edges, so that the refinement is skipped."""
+    warning: str | None = None
 
 
 @dataclass(frozen=True, kw_only=True)

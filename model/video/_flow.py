@@ -38,7 +38,7 @@ class FlowConfig:
     side_px: int = 427
     """Longer side of the frames that the estimator sees. Small frames are enlarged: DIS misses detail below 16 px."""
     gaps: tuple[int, ...] = (1, -1)
-    """Frame offsets to compute flow for. Propagation and tracking need 1 and -1."""
+    """Frame offsets to compute flow for. Propagation and tracking need 1 and -1. With none, there is no flow."""
     stride: int = 1
     """Flow is computed for every n-th frame. The motion masks in between are interpolated."""
     dense_up_to_frames: int = -1

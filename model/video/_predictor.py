@@ -133,6 +133,7 @@ class VideoPredictor:
             evidence=chunk.evidence,
             tracks=chunk.tracks,
             is_refined=chunk.static_frames is not None,
+            warning=chunk.warning,
         )
 
     def render(

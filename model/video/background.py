@@ -45,7 +45,7 @@ def estimate_background(samples: UInt8[np.ndarray, "n h w 3"], excluded: Bool[np
         return np.take_along_axis(ordered, rank[..., None], -1)[..., 0].astype(np.uint8)
 
     plate = cv2.merge([quantile(samples[..., channel], 0.5) for channel in range(3)])
-    deviations = np.stack([_difference(sample, match_exposure(plate, sample)) for sample in samples])
+    deviations = np.stack([difference(sample, match_exposure(plate, sample)) for sample in samples])
     support = (255 * count // len(samples)).astype(np.uint8)
     return Background(plate=plate, spread=quantile(deviations, _SPREAD_QUANTILE), support=support)
 
@@ -61,7 +61,7 @@ def network_input(
     frame: Image, neighbours: Sequence[Image], background: Background, prior: Float[np.ndarray, "h w"]
 ) -> UInt8[np.ndarray, "11 h w"]:
     """Stack what ``ChangeNetwork`` sees. ``neighbours`` are an earlier and a later frame, aligned with ``frame``."""
-    changes = [_difference(frame, neighbour) for neighbour in neighbours]
+    changes = [difference(frame, neighbour) for neighbour in neighbours]
     colours = [*cv2.split(frame), *cv2.split(match_exposure(background.plate, frame))]
     return np.stack([*colours, background.spread, *changes, (255 * prior).astype(np.uint8), background.support])
 
@@ -73,6 +73,7 @@ def warp_affine(image: np.ndarray, transform: Float[np.ndarray, "2 3"]) -> np.nd
     return cv2.warpAffine(image, transform, image.shape[1::-1], borderMode=cv2.BORDER_REPLICATE)
 
 
-def _difference(first: Image, second: Image) -> UInt8[np.ndarray, "h w"]:
+def difference(first: Image, second: Image) -> UInt8[np.ndarray, "h w"]:
+    """Return the largest absolute difference of the three colour channels."""
     red, green, blue = cv2.split(cv2.absdiff(first, second))
     return np.asarray(cv2.max(cv2.max(red, green), blue), np.uint8)

@@ -18,6 +18,7 @@ from model.video.stages.pause_filling import PauseFilling
 from model.video.stages.propagation import Propagation
 from model.video.stages.refinement import CrfRefinement
 from model.video.stages.self_training import SelfTraining
+from model.video.stages.student import StudentSegmentation
 from model.video.stages.tracking import InstanceTracking
 
 DEFAULT = PredictorConfig(
@@ -64,6 +65,11 @@ MOTION_MODEL = replace(QUICK, name="motion-model", stages=(*_MOTION, InstanceTra
 
 TRAINED_METHOD = PredictorConfig(name="trained-method", stages=(ImageSegmentation(), InstanceTracking()))
 """A model of GWM, AMD or IMAS: its network segments every frame, and motion selects the foreground segments."""
+
+REALTIME = PredictorConfig(
+    name="realtime", flow=FlowConfig(gaps=()), stages=(StudentSegmentation(), MultiObjectTracking()), max_side_px=854
+)
+"""A student of the default pipeline: one small network and the tracker, without optical flow, DINOv2 or CRF."""
 
 
 def with_stationary_objects(config: PredictorConfig) -> PredictorConfig:

@@ -11,7 +11,7 @@ from functools import cache
 import torch
 
 from model.errors import InputError
-from model.methods import MethodConfig, Things
+from model.methods import MethodConfig, StudentConfig, Things
 from model.networks.change_network import ChangeNetwork
 from model.optical_flow import OpticalFlowEstimator
 from model.video import CrfRefinement, InstanceEmbedding, Networks, PredictorConfig, VideoPredictor, presets
@@ -76,6 +76,8 @@ def preset_of_method(
             f"{'quick' if quick else 'resting'} does not apply to a model of the method {method.name}: expected a "
             "model of the preset things, or no model; leave one of the two out"
         )
+    elif isinstance(method, StudentConfig):
+        preset = presets.REALTIME
     else:
         preset = presets.MOTION_MODEL if method.takes_flow else presets.TRAINED_METHOD
     return _with_crf(preset, crf)
@@ -106,7 +108,7 @@ def build_predictor(
             objectness = ThreadPoolExecutor(1, "objectness").submit(load_things_model, device).result
     networks = Networks(
         segmenter=method,
-        flow_estimator=estimator,
+        flow_estimator=estimator if config.flow.gaps else None,
         objectness=objectness,
         instance_embedding=_instance_embedding(),
         change=_change_network(device),

@@ -21,11 +21,11 @@ import torch
 from torch import distributed as dist
 from torch import nn
 
-from model.methods import Method, build_method
+from model.methods import Method, Student, build_method
 from model.methods.base import FetchBackbone
 from model.motion_guide import MotionGuided
 from model.refinement import FOREGROUND, Refinement, RefinementConfig
-from model.weights import fit_state_dict
+from model.weights import fit_state_dict, load_state_dict
 from tasks.compute import num_cpus
 from tasks.errors import ConfigError
 from tasks.storage import location
@@ -39,11 +39,13 @@ from tasks.training._checkpoint import (
 from tasks.training._checkpoint_writer import CheckpointWriter
 from tasks.training._job import TrainingJob
 from tasks.training._loader import PairReader, Sample, TrainingLoader
+from tasks.training._pseudo_labelled import PseudoLabelReader, student_windows
 from tasks.training._recorder import Recorder
 from tasks.training._roles import foreground_finder
 from tasks.training._run_folder import TrainingProgress
 from tasks.training._sources import open_pairs
 from tasks.training._step import SkipCounter, build_optimiser, train_step
+from tasks.weights import CHANGE_NETWORK
 from tasks.weights.features import MergingFeatures, build_features, fetch_backbone
 
 
@@ -76,7 +78,7 @@ def run_training(job: TrainingJob, worker: WorkerContext, on_progress: ProgressC
     if start >= config.num_steps:
         return
     trained = _guided(method, config.motion_mask_weight)
-    reader = open_pairs(job.datasets, job.experiment.data)
+    reader = _open_reader(job, method)
     loader = TrainingLoader(
         reader,
         trained,
@@ -108,6 +110,13 @@ def run_training(job: TrainingJob, worker: WorkerContext, on_progress: ProgressC
                 writer.after_step(step + 1)
 
 
+def _open_reader(job: TrainingJob, method: Method) -> PairReader:
+    if isinstance(method, Student):
+        windows = student_windows(job.datasets, job.experiment.data, method.config)
+        return PseudoLabelReader(windows.training, method.config)
+    return open_pairs(job.datasets, job.experiment.data)
+
+
 def _refinement(method: Method, config: RefinementConfig, worker: WorkerContext) -> Refinement | None:
     """Return the self-training wrapper of the method in a refinement stage, otherwise None."""
     if not config.enabled:
@@ -118,6 +127,10 @@ def _refinement(method: Method, config: RefinementConfig, worker: WorkerContext)
 
 def _guided(method: Method, weight: float) -> Method | MotionGuided:
     """Wrap the method so that it also trains on motion pseudo-labels, if ``weight`` is above 0."""
+    if isinstance(method, Student):
+        if weight:
+            raise ConfigError(f"optimisation.motion_mask_weight={weight}: expected 0, since a student has its teacher")
+        return method
     if not weight and not method.has_own_loss:
         raise ConfigError(
             f"optimisation.motion_mask_weight=0: {type(method).__name__} has no loss besides the motion pseudo-labels; "
@@ -164,7 +177,9 @@ def _build(job: TrainingJob, worker: WorkerContext, *, begins: bool) -> Method:
 
 def _load_starting_weights(method: Method, job: TrainingJob, fetch: FetchBackbone) -> None:
     """Load the weights of the initial model, or else the pretrained backbone that the method names."""
-    if job.initial_model is None:
+    if job.initial_model is None and isinstance(method, Student):
+        method.network.start_from(load_state_dict(CHANGE_NETWORK))
+    elif job.initial_model is None:
         method.load_pretrained(fetch)
     else:
         loaded = load_model(str(resolve_model(job.initial_model, job.settings)))

@@ -12,9 +12,9 @@ from pathlib import Path
 from model.foreground import group_mask
 from model.optical_flow import OpticalFlowEstimator
 from model.types import Segmentation
-from model.video import ChunkResult, FrameBatch, Image, VideoPredictor, presets, resize_mask
+from model.video import ChunkResult, FrameBatch, FramePrediction, Image, VideoPredictor, presets, resize_mask
 from tasks.errors import FootageError, Rejection
-from tasks.footage import FootageItem
+from tasks.footage import FootageItem, Frame
 from tasks.prediction import ClipPlan, build_predictor, footage_clip, plan_clip, predict_clip
 from tasks.release import RELEASE
 from tasks.segmentation.provenance import MaskProvenance, provenance_of
@@ -149,16 +149,20 @@ class ClipRun:
         has_fitting = any(stage.relative_cost for stage in config.stages)
         distinct = plan.duplicates.distinct_fraction
         counter = ProgressCounter(progress, clip.num_frames, distinct, has_fitting, self.on_progress)
+        warnings: list[str] = []
         with ExitStack() as stack:
             folder = stack.enter_context(self.results.scratch(item.clip))
             segment_chunk = partial(self._segment_chunk, predictor, counter)
             chunks = self._parallel_chunks(item, plan, counter, stack)
             frames = predict_clip(predictor, clip, plan, segment_chunk=segment_chunk, chunks=chunks)
             stack.enter_context(closing(frames))
-            summary = write_clip(item, frames, folder, decode, provenance=origin, on_frame=counter.written)
+            summary = write_clip(
+                item, _collecting(frames, warnings), folder, decode, provenance=origin, on_frame=counter.written
+            )
             is_corrected = self.results.keep_corrections(item.clip, folder)
             change = plan.duplicates.median_change
-            warning = _UNCORRECTED if is_corrected else empty_result_warning(summary, change, self.options)
+            warning = warnings[0] if warnings else empty_result_warning(summary, change, self.options)
+            warning = _UNCORRECTED if is_corrected else warning
             summary = self._export(item, folder, summary, progress)
             seconds = time.monotonic() - started
             summary = replace(summary, seconds=seconds, adaptation=record, doubt=warning, crf=config.crf)
@@ -200,6 +204,16 @@ class ClipRun:
             return self.predictor, None
         method, record = self.adapter.adapt(item, self.options.decode)
         return self.predictor.with_segmenter(method), record
+
+
+def _collecting(
+    frames: Iterable[tuple[Frame, FramePrediction]], warnings: list[str]
+) -> Iterator[tuple[Frame, FramePrediction]]:
+    """Yield the frames, and add the distinct warnings of their chunks to ``warnings``."""
+    for frame, prediction in frames:
+        if (warning := prediction.chunk.warning) and warning not in warnings:
+            warnings.append(warning)
+        yield frame, prediction
 
 
 def _absent_objects_warning(summary: ClipSummary, absent: Collection[int]) -> str:

@@ -1,0 +1,20 @@
+# A real-time student of the default pipeline, for your own cameras. Start with this preset.
+# Command:  gwm train --experiment realtime --dataset ./dataset --register cameras
+# Hardware: 2 CPU cores
+# Time:     see docs/results.md
+# Expected: see docs/results.md
+method:
+  name: realtime
+data:
+  gaps: [1] # the student reads no optical flow, so the dataset needs none
+  cache_mb: 0 # the pseudo-labelled frames are in memory anyway
+optimisation:
+  num_steps: 1500
+  global_batch_size: 8
+  learning_rate: 3.0e-3
+  gradient_clip_norm: 2.0
+  warmup_steps: 30
+  precision: auto
+recording:
+  checkpoint_every_steps: 250
+  pictures_every_steps: 1500

@@ -1,0 +1,1 @@
+"""Knowledge distillation: pseudo-labels for a student, and its comparison with the teacher."""

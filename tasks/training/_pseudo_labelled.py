@@ -1,0 +1,70 @@
+"""The source of a student's samples: the pseudo-labelled windows of datasets, held in memory."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from dataclasses import dataclass
+
+import numpy as np
+import torch
+
+from model.methods import StudentConfig
+from model.types import FramePair, PairPart
+from model.video import Image
+from model.video.background import Background
+from model.video.scene_context import SceneContext, resize_frame
+from tasks.dataset import DatasetPin, open_dataset
+from tasks.dataset.frames import ClipIndex, FrameReader
+from tasks.dataset.pseudo_labels import Window, WindowSample, read_pseudo_labels, sample_windows
+from tasks.errors import ConfigError
+from tasks.experiment import DataConfig
+from tasks.training._selection import training_clips
+
+_PLAIN_EVERY = 3  # every third frame sees the plain median, as in the first pass at inference
+
+
+def student_windows(pins: Sequence[DatasetPin], data: DataConfig, student: StudentConfig) -> WindowSample:
+    """Return the windows of the datasets that a training needs pseudo-labels for."""
+    if scenes := [pin.uri for pin in pins if pin.uri.startswith("scenes:")]:
+        raise ConfigError(f"{scenes[0]}: a student learns from footage; name a dataset that gwm ingest wrote")
+    snapshots = [training_clips(open_dataset(pin.uri, pin.version), data) for pin in pins]
+    return sample_windows(snapshots, student.labelled_frames)
+
+
+@dataclass(frozen=True, kw_only=True, eq=False)
+class _LoadedWindow:
+    context: SceneContext
+    labels: list[Image]
+    plain: Background | None
+    clean: Background | None
+    """Without the teacher's objects."""
+
+
+class PseudoLabelReader:
+    """Presents each window as a clip. At the student's resolution, 2500 frames take 0.6 GB."""
+
+    def __init__(self, windows: Sequence[Window], student: StudentConfig) -> None:
+        self.clips = tuple(ClipIndex(num_frames=len(window.frames)) for window in windows)
+        self._windows = [_load(window, student) for window in windows]
+
+    def require_gaps(self, gaps: tuple[int, ...]) -> None:
+        """Do nothing, since a student reads no optical flow."""
+
+    def read_pair(self, clip: int, frame: int, gap: int, parts: Sequence[PairPart] = ()) -> FramePair:
+        """Return a frame with its context and its pseudo-label."""
+        window = self._windows[clip]
+        inputs = torch.from_numpy(window.context.inputs(frame, window.clean if frame % _PLAIN_EVERY else window.plain))
+        label = torch.from_numpy(window.labels[frame])
+        return FramePair(gap=gap, image=inputs[:3], context=inputs[3:], pseudo_label=label)
+
+
+def _load(window: Window, student: StudentConfig) -> _LoadedWindow:
+    reader, size = (
+        FrameReader.of_clip(window.dataset, window.clip),
+        student.working_size(window.clip.height, window.clip.width),
+    )
+    images = (np.ascontiguousarray(reader.read_image(0, frame).permute(1, 2, 0).numpy()) for frame in window.frames)
+    labels = [resize_frame(label, size) for label in read_pseudo_labels(window, student.teacher)]
+    context = SceneContext([resize_frame(image, size) for image in images])
+    clean = context.background([labels[index] > 127 for index in context.samples])
+    return _LoadedWindow(context=context, labels=labels, plain=context.background(), clean=clean)
