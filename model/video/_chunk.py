@@ -14,7 +14,7 @@ import torch
 from jaxtyping import Float
 from torch import Tensor, nn
 
-from model.foreground import ClipEvidence, Grouping, SegmentRoles, group_mask
+from model.foreground import ClipEvidence, Grouping, SegmentRoles
 from model.methods import Things
 from model.methods.base import Method, Segmenter
 from model.optical_flow import OpticalFlowEstimator
@@ -114,15 +114,16 @@ class Chunk:
 
     def foreground(self, frame: int) -> Float[Tensor, "h w"]:
         """Return the foreground probability of one frame."""
-        return group_mask(self.segments[frame], self.grouping.segments)
+        return self.segments.group(frame, self.grouping.segments)
 
     def foregrounds(self) -> Iterator[Float[Tensor, "h w"]]:
         """Yield the foreground probability of every frame."""
-        return (group_mask(segments, self.grouping.segments) for segments in self.segments)
+        segments, foreground = self.segments, self.grouping.segments
+        return (segments.group(frame, foreground) for frame in range(len(segments)))
 
     def set_foreground(self, masks: Iterable[Float[Tensor, "h w"]]) -> None:
         """Replace the result with one soft mask per frame. ``masks`` may lazily read the current foreground."""
-        self.segments = ProbabilitySpool(torch.stack([1 - mask, mask]) for mask in masks)
+        self.segments = ProbabilitySpool(masks)
         self.grouping = Grouping(segments=(1,), rule=self.grouping.rule, score=self.grouping.score)
 
 

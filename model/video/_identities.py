@@ -12,10 +12,14 @@ from jaxtyping import Bool, Float
 from numpy.typing import NDArray
 from torch import Tensor
 
+from model.video._spool import RunLengthIds
+
 MAX_ID = 65535
 """Id maps are uint16. Later objects of a clip all get this id."""
 
 _MAX_INTERPOLATED = 8  # objects in a frame; more would each cost a resize of the whole frame
+
+_NEIGHBOURS = np.ones((3, 3), np.uint8)
 
 Ids = NDArray[np.uint8] | NDArray[np.uint16]
 
@@ -34,7 +38,7 @@ class TrackFilter:
 class ChunkTracks:
     """The objects of one chunk, with ids from 1 that are local to it."""
 
-    ids: Ids
+    ids: Ids | RunLengthIds
     """[t, h, w]: 0 for the background, at the resolution of the chunk's probabilities."""
     confidence: Mapping[int, float]
     """Mean foreground probability of each track."""
@@ -45,17 +49,19 @@ class ChunkTracks:
     """Cosine similarity above which a track may be an object of an earlier chunk."""
     min_overlap: float = 0.25
     """Fraction of a track without an embedding that must lie on the track that it continues."""
+    is_exact: bool = False
+    """Whether the ids follow the foreground pixel by pixel, so that foreground without an id is noise."""
 
 
-def assign(scores: Float[Tensor, "n m"]) -> dict[int, int]:
+def assign(scores: Float[Tensor, "n m"] | Float[np.ndarray, "n m"]) -> dict[int, int]:
     """Match rows to columns one to one, maximising the total score (Hungarian algorithm); 0 forbids a pair."""
-    allowed = scores > 0
-    if bool((allowed.sum(0) <= 1).all() and (allowed.sum(1) <= 1).all()):  # no conflict: skip SciPy's slow import
-        return dict(allowed.nonzero().tolist())
-    from scipy.optimize import linear_sum_assignment
+    table = scores.numpy() if isinstance(scores, Tensor) else scores
+    rows, columns = np.nonzero(table > 0)
+    if len(set(rows)) < len(rows) or len(set(columns)) < len(columns):  # SciPy's slow import only for a conflict
+        from scipy.optimize import linear_sum_assignment
 
-    pairs = zip(*linear_sum_assignment(scores.numpy(), maximize=True), strict=True)
-    return {int(row): int(column) for row, column in pairs if allowed[row, column]}
+        rows, columns = linear_sum_assignment(table, maximize=True)
+    return {int(row): int(column) for row, column in zip(rows, columns, strict=True) if table[row, column] > 0}
 
 
 class ClipIdentities:
@@ -74,10 +80,12 @@ class ClipIdentities:
 
     def add_chunk(self, tracks: ChunkTracks) -> dict[int, float]:
         """Link and number the tracks of the next chunk; return their confidence by clip id."""
-        size = max([int(tracks.ids.max()), *tracks.embeddings]) + 1
+        runs = tracks.ids if isinstance(tracks.ids, RunLengthIds) else RunLengthIds(tracks.ids)
+        size = max([*(len(counts) - 1 for counts in runs.areas()), *tracks.embeddings]) + 1
         total, num_visible, first = np.zeros(size), np.zeros(size, int), np.zeros(size, int)
-        for frame, ids in enumerate(tracks.ids):
-            areas = np.bincount(ids.ravel(), minlength=size) / ids.size
+        for frame, counts in enumerate(runs.areas()):
+            areas = np.zeros(size)
+            areas[: len(counts)] = counts / counts.sum()
             first[(areas > 0) & (num_visible == 0)] = frame
             total, num_visible = total + areas, num_visible + (areas > 0)
         mean_area = total / num_visible.clip(1)
@@ -94,18 +102,23 @@ class ClipIdentities:
         self._embeddings |= {int(id_of_local[n]): vector for n, vector in tracks.embeddings.items() if id_of_local[n]}
         return {int(id_of_local[n]): value for n, value in tracks.confidence.items() if id_of_local[n]}
 
-    def relabel(self, local: Ids) -> tuple[Ids, Bool[np.ndarray, "h w"]]:
-        """Return a frame of the latest chunk with clip ids, and a mask that is False around removed tracks.
+    def renumber(self, local: Ids) -> Ids:
+        """Return a frame of the latest chunk with clip ids.
 
         A removed track that touches an object joins it: usually it is a limb that was briefly seen apart.
         """
-        ids = self._id_of_local[local]
+        ids = self._id_of_local.take(local)
         removed = (local > 0) & (ids == 0)
-        if removed.any() and ids.any():
-            components = cv2.connectedComponents((local > 0).astype(np.uint8))[1]
+        if removed.any() and ((ids > 0) & cv2.dilate(removed.view(np.uint8), _NEIGHBOURS).view(bool)).any():
+            components = cv2.connectedComponents((local > 0).view(np.uint8))[1]
             touches = np.isin(components, components[ids > 0])
-            ids = np.where(removed & touches, nearest_id(ids), ids)
-            removed &= ids == 0
+            return np.where(removed & touches, nearest_id(ids), ids)
+        return ids
+
+    def relabel(self, local: Ids) -> tuple[Ids, Bool[np.ndarray, "h w"]]:
+        """Return ``renumber(local)``, and a mask that is False around removed tracks."""
+        ids = self.renumber(local)
+        removed = (local > 0) & (ids == 0)
         if not removed.any():
             return ids, np.ones(local.shape, bool)
         return ids, nearest_id(np.where(removed, 2, ids > 0).astype(np.uint8)) != 2
@@ -132,6 +145,13 @@ class ClipIdentities:
 
 def _present(ids: Ids) -> list[int]:
     return (np.flatnonzero(np.bincount(ids.ravel())[1:]) + 1).tolist()
+
+
+def upsample_ids(mask: Bool[np.ndarray, "H W"], ids: Ids) -> Ids:
+    """Do what ``label_mask`` does, much faster, for a mask that was merely upsampled from the area of ``ids``."""
+    grown = ids + cv2.dilate(ids, _NEIGHBOURS) * (ids == 0)
+    labelled = np.asarray(cv2.resize(grown, mask.shape[::-1], interpolation=cv2.INTER_NEAREST_EXACT) * mask)
+    return labelled if np.count_nonzero(labelled) == np.count_nonzero(mask) else label_mask(mask, ids)
 
 
 def label_mask(mask: Bool[np.ndarray, "H W"], ids: Ids) -> Ids:

@@ -11,13 +11,13 @@ from jaxtyping import Bool, Float
 from torch import Tensor
 
 from model.errors import InputError
-from model.foreground import ClipEvidence, group_mask
+from model.foreground import ClipEvidence
 from model.methods.base import Segmenter
 from model.threads import mapped, prefetched
 from model.video._chunk import Chunk, ChunkResult, Networks, OnBatch
 from model.video._config import PredictorConfig
 from model.video._flow import ChunkFlow, batches_with_flow
-from model.video._identities import ClipIdentities, Ids, label_mask
+from model.video._identities import ClipIdentities, Ids, label_mask, upsample_ids
 from model.video._masks import Image, downscale, resize_mask
 
 FRAME_RATE = 24.0
@@ -166,8 +166,12 @@ class VideoPredictor:
         for chunk in chunks:
             confidence = identities.add_chunk(chunk.tracks) if chunk.tracks else {}
             for index, segments in enumerate(chunk.segments):
-                foreground = group_mask(segments, chunk.grouping.segments)
-                if chunk.tracks:
+                foreground = chunk.segments.group(index, chunk.grouping.segments)
+                if chunk.tracks and chunk.tracks.is_exact:
+                    ids, soft = identities.renumber(chunk.tracks.ids[index]), foreground.numpy()
+                    foreground = torch.from_numpy(soft * ((ids > 0) | (soft <= 0.5)))
+                    latest_ids = ids if ids.any() else latest_ids
+                elif chunk.tracks:
                     ids, keep = identities.relabel(chunk.tracks.ids[index])
                     foreground = foreground * torch.from_numpy(keep)
                     latest_ids = ids if ids.any() else latest_ids
@@ -180,11 +184,11 @@ class VideoPredictor:
         soft = resize_mask(coarse.foreground, image.shape[:2])
         if self.config.refinement is not None and not coarse.chunk.is_refined:
             soft = self.config.refinement.refine(image, soft)
-        mask = (soft > 0.5).numpy()
+        mask, tracks = soft.numpy() > 0.5, coarse.chunk.tracks
         return FramePrediction(
             soft_mask=soft,
             mask=mask,
-            ids=label_mask(mask, coarse.ids),
+            ids=(upsample_ids if tracks and tracks.is_exact else label_mask)(mask, coarse.ids),
             confidence=coarse.confidence,
             segments=coarse.segments,
             chunk=coarse.chunk,

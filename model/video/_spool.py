@@ -1,7 +1,9 @@
-"""Per-frame segment probabilities in a temporary file."""
+"""Compact storage for the results of a chunk: probabilities in a temporary file, id maps as runs."""
 
 from __future__ import annotations
 
+import math
+import os
 import tempfile
 import weakref
 import zlib
@@ -11,7 +13,10 @@ from typing import Any
 import numpy as np
 import torch
 from jaxtyping import Float
+from numpy.typing import NDArray
 from torch import Tensor
+
+from model.foreground import group_mask
 
 _LEVELS = 65535  # uint16 takes half the space of float32, with an error of 8e-6
 
@@ -19,41 +24,91 @@ _LEVELS = 65535  # uint16 takes half the space of float32, with an error of 8e-6
 class ProbabilitySpool:
     """A list of tensors [k, h, w] with values in 0..1, stored on disk so that memory does not grow with a clip.
 
-    The file is deleted with the object. Pickling copies its content, so a spool can move between Ray workers.
+    A frame [h, w] stands for two segments, its complement and itself, and takes half the space. The file is deleted
+    with the object. Pickling copies its content, so a spool can move between Ray workers.
     """
 
-    def __init__(self, frames: Iterable[Float[Tensor, "k h w"]] = ()) -> None:
+    def __init__(self, frames: Iterable[Float[Tensor, "*k h w"]] = ()) -> None:
         self._file = tempfile.TemporaryFile(prefix="gwm_segments_")  # noqa: SIM115 - closed by the finaliser
         weakref.finalize(self, self._file.close)
-        self.frame_shape: tuple[int, ...] = (0, 0, 0)
+        self._stored_shape: tuple[int, ...] = (0, 0, 0)
         self._length = 0
         self.extend(frames)
 
-    def extend(self, frames: Iterable[Float[Tensor, "k h w"]]) -> None:
+    @property
+    def frame_shape(self) -> tuple[int, ...]:
+        """Segments, rows and columns."""
+        return (2, *self._stored_shape)[-3:]
+
+    def extend(self, frames: Iterable[Float[Tensor, "*k h w"]]) -> None:
         """Append frames, which all have the same shape."""
         for probabilities in frames:
-            self.frame_shape = tuple(probabilities.shape)
-            levels = (probabilities.detach().cpu().float() * _LEVELS).round().clamp(0, _LEVELS)
-            self._file.seek(0, 2)
-            self._file.write(levels.numpy().astype(np.uint16).tobytes())
+            self._stored_shape = tuple(probabilities.shape)
+            levels = np.rint(probabilities.detach().cpu().float().numpy() * _LEVELS).clip(0, _LEVELS)
+            self._file.write(levels.astype(np.uint16).tobytes())
+            self._file.flush()
             self._length += 1
 
     def __len__(self) -> int:
         return self._length
 
     def __getitem__(self, frame: int) -> Float[Tensor, "k h w"]:
-        num_bytes = 2 * int(np.prod(self.frame_shape))
-        self._file.seek(range(self._length)[frame] * num_bytes)
-        levels = np.frombuffer(self._file.read(num_bytes), np.uint16)
-        return torch.from_numpy(levels.astype(np.float32) / _LEVELS).view(self.frame_shape)
+        levels = self._read(frame)
+        levels = np.array([_LEVELS - levels, levels]) if levels.ndim == 2 else levels
+        return torch.from_numpy(levels.astype(np.float32) / _LEVELS)
+
+    def group(self, frame: int, segments: tuple[int, ...]) -> Float[Tensor, "h w"]:
+        """Return the probability of belonging to any of ``segments`` in one frame."""
+        if len(self._stored_shape) == 2 and segments == (1,):
+            return torch.from_numpy(self._read(frame).astype(np.float32) / _LEVELS)
+        return group_mask(self[frame], segments)
+
+    def _read(self, frame: int) -> NDArray[np.uint16]:
+        num_bytes = 2 * math.prod(self._stored_shape)
+        content = os.pread(self._file.fileno(), num_bytes, range(self._length)[frame] * num_bytes)
+        return np.frombuffer(content, np.uint16).reshape(self._stored_shape)
 
     def __iter__(self) -> Iterator[Tensor]:
         return map(self.__getitem__, range(self._length))
 
     def __reduce__(self) -> tuple[Any, ...]:
         self._file.seek(0)
-        return type(self), (), (self.frame_shape, self._length, zlib.compress(self._file.read(), level=1))
+        return type(self), (), (self._stored_shape, self._length, zlib.compress(self._file.read(), level=1))
 
     def __setstate__(self, state: tuple[tuple[int, ...], int, bytes]) -> None:
-        self.frame_shape, self._length, content = state
+        self._stored_shape, self._length, content = state
         self._file.write(zlib.decompress(content))
+        self._file.flush()
+
+
+class RunLengthIds:
+    """A list of id maps [h, w] of one size, run-length encoded: a frame takes a few kilobytes."""
+
+    def __init__(self, frames: Iterable[NDArray[np.uint8] | NDArray[np.uint16]] = ()) -> None:
+        self._runs: list[tuple[NDArray[np.uint16], NDArray[np.int32]]] = []
+        self.frame_shape: tuple[int, ...] = (0, 0)
+        for ids in frames:
+            self.append(ids)
+
+    def append(self, ids: NDArray[np.uint8] | NDArray[np.uint16]) -> None:
+        """Add the next frame."""
+        flat, self.frame_shape = ids.ravel(), ids.shape
+        bounds = np.concatenate([[0], np.flatnonzero(flat[1:] != flat[:-1]) + 1, [flat.size]], dtype=np.int32)
+        self._runs.append((flat[bounds[:-1]].astype(np.uint16), np.diff(bounds)))
+
+    def renumber(self, numbers: NDArray[np.uint16]) -> None:
+        """Replace every id n by ``numbers[n]``."""
+        self._runs = [(numbers[values], lengths) for values, lengths in self._runs]
+
+    def areas(self) -> Iterator[NDArray[np.float64]]:
+        """Yield the number of pixels of each id from 0 to the frame's highest, for every frame."""
+        return (np.bincount(values, lengths).astype(np.float64) for values, lengths in self._runs)
+
+    def __len__(self) -> int:
+        return len(self._runs)
+
+    def __getitem__(self, frame: int) -> NDArray[np.uint16]:
+        return np.repeat(*self._runs[frame]).reshape(self.frame_shape)
+
+    def __iter__(self) -> Iterator[NDArray[np.uint16]]:
+        return map(self.__getitem__, range(len(self)))

@@ -11,19 +11,15 @@ from dataclasses import dataclass, field
 
 import cv2
 import numpy as np
-import torch
 from numpy.typing import NDArray
 
-from model.video._identities import assign
+from model.video._identities import MAX_ID, assign
 from model.video._masks import Image
-
-Pixels = NDArray[np.int64]
-"""Columns and rows [n, 2]."""
+from model.video.stages._regions import Region, components
 
 _FLOW_POINTS = 16  # per track
 _MAX_FLOW_ERROR = 25.0  # mean grey level difference of a tracked window
 _AREA_DECAY = 0.98  # per frame
-_COLOUR_LEVELS = 6  # per channel
 _MOMENTUM = 0.7  # of velocity and appearance
 
 
@@ -51,10 +47,10 @@ class TrackerConfig:
 
 @dataclass(kw_only=True, eq=False)
 class Track:
-    """One object. ``pixels`` is its last observed mask, and ``offset`` its estimated displacement since then."""
+    """One object. ``region`` is its last observed mask, and ``offset`` its estimated displacement since then."""
 
     number: int
-    pixels: Pixels
+    region: Region
     appearance: NDArray[np.float64]
     parent: int | None = None
     velocity: NDArray[np.float64] = field(default_factory=lambda: np.zeros(2))
@@ -63,11 +59,6 @@ class Track:
     lost_frames: int = 0
     full_area: float = 0.0
     """Its recent maximum area. With much less it is partly hidden, and its flow is unreliable."""
-
-    def predicted(self, size: tuple[int, ...]) -> Pixels:
-        """Return the part of the propagated mask that lies in a frame of ``size``."""
-        pixels = self.pixels + self.offset.round().astype(int)
-        return np.asarray(pixels[((pixels >= 0) & (pixels < (size[1], size[0]))).all(1)])
 
 
 class Tracker:
@@ -79,35 +70,34 @@ class Tracker:
         self.merged_into: list[int] = [0]
         """For each track number, the track of which it turned out to be a fragment, or itself."""
 
-    def update(self, image: Image, mask: NDArray[np.bool_]) -> NDArray[np.uint16]:
-        """Return the track number of each pixel in the next frame."""
+    def update(self, image: Image, mask: NDArray[np.bool_]) -> dict[int, Region]:
+        """Return the pixels of each track in the next frame, by its number."""
         config, grey = self._config, np.asarray(cv2.cvtColor(image, cv2.COLOR_RGB2GRAY), np.uint8)
         self._propagate(grey)
         self._previous = grey
-        labels, components = _components(mask, config)
-        looks = [_histogram(image, pixels) for pixels in components]
-        predicted = [track.predicted(mask.shape) for track in self.tracks]
-        overlap = np.zeros((len(self.tracks), len(components)))
-        for row, pixels in enumerate(predicted):
-            overlap[row] = np.bincount(labels[pixels[:, 1], pixels[:, 0]], minlength=len(components) + 1)[1:]
-        owners = self._associate(predicted, components, looks, overlap)
-        ids, born = np.zeros(mask.shape, np.uint16), []
+        labels, found = components(mask, config.gap_px, config.min_area_px)
+        looks = [region.histogram(image) for region in found]
+        predicted = [track.region.moved(track.offset, mask.shape) for track in self.tracks]
+        overlap = np.zeros((len(self.tracks), len(found)))
+        for row, region in enumerate(predicted):
+            overlap[row] = np.bincount(labels[region.box][region.mask], minlength=len(found) + 1)[1:]
+        owners = self._associate(predicted, found, looks, overlap)
+        shown, born = dict[int, Region](), []
         for track in self.tracks:
             track.lost_frames += 1
-        for column, pixels in enumerate(components):
+        for column, region in enumerate(found):
             if not owners[column]:
-                born.append(self._start(pixels, looks[column], overlap[:, column]))
-                ids[pixels[:, 1], pixels[:, 0]] = born[-1].number
+                if len(self.merged_into) <= MAX_ID:
+                    born.append(self._start(region, looks[column], overlap[:, column]))
+                    shown[born[-1].number] = region
                 continue
-            parts = _split(pixels, [predicted[row] for row in owners[column]])
+            parts = region.split([predicted[row] for row in owners[column]])
             for row, part in zip(owners[column], parts, strict=True):
-                ids[part[:, 1], part[:, 0]] = self.tracks[row].number
+                shown[self.tracks[row].number] = part
                 _observe(self.tracks[row], part, looks[column] if len(parts) == 1 else None)
-        self.tracks = [
-            track for track, pixels in zip(self.tracks, predicted, strict=True) if self._lives(track, pixels)
-        ]
+        self.tracks = [track for track, seen in zip(self.tracks, predicted, strict=True) if self._lives(track, seen)]
         self.tracks += born
-        return ids
+        return shown
 
     def _propagate(self, grey: NDArray[np.uint8]) -> None:
         """Advance visible tracks by the median optical flow of their pixels, and lost ones by their velocity."""
@@ -116,9 +106,8 @@ class Tracker:
             track.offset = track.offset + track.velocity * bool(track.lost_frames)
         if not visible:
             return
-        sampled = [track.pixels[np.linspace(0, len(track.pixels) - 1, _FLOW_POINTS).astype(int)] for track in visible]
-        starts = np.stack([points + track.offset for points, track in zip(sampled, visible, strict=True)])
-        guesses = starts + np.stack([track.velocity for track in visible])[:, None]
+        starts = np.array([track.region.points(_FLOW_POINTS) + track.offset for track in visible])
+        guesses = starts + np.array([track.velocity for track in visible])[:, None]
         ends, found, errors = cv2.calcOpticalFlowPyrLK(
             self._previous,
             grey,
@@ -130,36 +119,38 @@ class Tracker:
         )
         is_good = ((found > 0) & (errors < _MAX_FLOW_ERROR)).reshape(len(visible), _FLOW_POINTS)
         for track, flow, good in zip(visible, ends.reshape(starts.shape) - starts, is_good, strict=True):
-            step = np.median(flow[good], 0) if good.sum() >= _FLOW_POINTS / 4 else track.velocity
+            ordered = np.sort(flow[good], 0)  # np.median takes ten times as long for so few values
+            count = len(ordered)
+            step = (ordered[count // 2] + ordered[~(count // 2)]) / 2 if count >= _FLOW_POINTS / 4 else track.velocity
             momentum = _MOMENTUM if track.separate_frames > 1 else 0.0
-            momentum = 1.0 if 2 * len(track.pixels) < track.full_area else momentum
+            momentum = 1.0 if 2 * track.region.area < track.full_area else momentum
             track.offset, track.velocity = track.offset + step, momentum * track.velocity + (1 - momentum) * step
 
     def _associate(
-        self, predicted: list[Pixels], components: list[Pixels], looks: list[NDArray[np.float64]], overlap: np.ndarray
+        self, predicted: list[Region], found: list[Region], looks: list[NDArray[np.float64]], overlap: np.ndarray
     ) -> list[list[int]]:
         """Return the tracks, by position in ``tracks``, that own each component."""
-        config, owners = self._config, [list[int]() for _ in components]
-        if not self.tracks or not components:
+        config, owners = self._config, [list[int]() for _ in found]
+        if not self.tracks or not found:
             return owners
-        areas, track_areas = np.array([len(c) for c in components]), np.array([[len(t.pixels)] for t in self.tracks])
-        centres = np.stack([track.pixels.mean(0) + track.offset for track in self.tracks])
-        distance = np.linalg.norm(centres[:, None] - np.stack([pixels.mean(0) for pixels in components]), axis=2)
+        areas, track_areas = np.array([c.area for c in found]), np.array([[t.region.area] for t in self.tracks])
+        centres = np.array([track.region.centre + track.offset for track in self.tracks])
+        distance = np.linalg.norm(centres[:, None] - np.array([region.centre for region in found]), axis=2)
         lost = np.array([[track.lost_frames] for track in self.tracks])
-        full_areas = np.array([[max(track.full_area, len(track.pixels))] for track in self.tracks])
+        full_areas = np.array([[max(track.full_area, track.region.area)] for track in self.tracks])
         distance /= np.sqrt(np.maximum(areas, full_areas)) * (1 + lost / config.max_lost_frames)
-        similarity = np.stack([track.appearance for track in self.tracks]) @ np.stack(looks).T
+        similarity = np.array([track.appearance for track in self.tracks]) @ np.array(looks).T
         ratio = np.minimum(areas, track_areas) / np.maximum(areas, track_areas)
         scores = overlap / (areas + track_areas - overlap) + 0.2 * similarity * ratio / (1 + distance)
         is_near = (distance < config.max_distance) & (similarity > config.min_similarity)
         is_covered = overlap >= config.min_coverage * np.minimum(areas, track_areas)
-        matches = assign(torch.from_numpy(scores * (lost == 0) * (is_covered | (is_near & (ratio > 0.3)))))
-        is_free = ~np.isin(np.arange(len(components)), list(matches.values()))
-        matches |= assign(torch.from_numpy(scores * (lost > 0) * is_free * is_near))
+        matches = assign(scores * (lost == 0) * (is_covered | (is_near & (ratio > 0.3))))
+        is_free = np.array([column not in matches.values() for column in range(len(found))])
+        matches |= assign(scores * (lost > 0) * is_free * is_near)
         for row, column in matches.items():
             owners[column].append(row)
         for row, column in enumerate(overlap.argmax(1).tolist()):
-            is_inside = overlap[row, column] >= config.min_coverage * max(1, len(predicted[row]))
+            is_inside = overlap[row, column] >= config.min_coverage * max(1, predicted[row].area)
             if row not in matches and not lost[row] and is_inside and owners[column]:
                 owners[column].append(row)
         return [self._without_fragments(rows) for rows in owners]
@@ -170,23 +161,23 @@ class Tracker:
             return rows
         config, tracks = self._config, self.tracks
         main = max(
-            rows, key=lambda row: (tracks[row].separate_frames >= config.confirmation_frames, len(tracks[row].pixels))
+            rows, key=lambda row: (tracks[row].separate_frames >= config.confirmation_frames, tracks[row].region.area)
         )
         for track in (tracks[row] for row in rows if row != main):
-            is_small = len(track.pixels) < config.min_relative_area * len(tracks[main].pixels)
+            is_small = track.region.area < config.min_relative_area * tracks[main].region.area
             if track.separate_frames < config.confirmation_frames or (is_small and track.parent == tracks[main].number):
                 self.merged_into[track.number] = tracks[main].number
         return [row for row in rows if self.merged_into[tracks[row].number] == tracks[row].number]
 
-    def _start(self, pixels: Pixels, appearance: NDArray[np.float64], overlap: np.ndarray) -> Track:
-        track = Track(number=len(self.merged_into), pixels=pixels, appearance=appearance)
+    def _start(self, region: Region, appearance: NDArray[np.float64], overlap: np.ndarray) -> Track:
+        track = Track(number=len(self.merged_into), region=region, appearance=appearance)
         self.merged_into.append(track.number)
-        if len(overlap) and overlap.max() >= self._config.min_coverage * len(pixels):
+        if len(overlap) and overlap.max() >= self._config.min_coverage * region.area:
             parent = self.tracks[int(overlap.argmax())]
             track.parent, track.velocity = parent.number, parent.velocity
         return track
 
-    def _lives(self, track: Track, predicted: Pixels) -> bool:
+    def _lives(self, track: Track, predicted: Region) -> bool:
         if not track.lost_frames:
             return True
         if self.merged_into[track.number] != track.number:
@@ -195,47 +186,14 @@ class Tracker:
             self.merged_into[track.number] = track.parent
             return False
         patience = min(self._config.max_lost_frames, 2 * track.separate_frames)
-        return track.lost_frames <= patience and 2 * len(predicted) > len(track.pixels)
+        return track.lost_frames <= patience and 2 * predicted.area > track.region.area
 
 
-def _observe(track: Track, pixels: Pixels, appearance: NDArray[np.float64] | None) -> None:
+def _observe(track: Track, region: Region, appearance: NDArray[np.float64] | None) -> None:
     """Update a track with its pixels. ``appearance`` is None if it shares a component, and may be occluded."""
     if appearance is not None:
         mixed = _MOMENTUM * track.appearance + (1 - _MOMENTUM) * appearance
         track.appearance, track.separate_frames = mixed / np.linalg.norm(mixed), track.separate_frames + 1
-        track.full_area = max(len(pixels), _AREA_DECAY * track.full_area)
-    if appearance is not None or 2 * len(pixels) >= len(track.pixels):
-        track.pixels, track.offset, track.lost_frames = pixels, np.zeros(2), 0
-
-
-def _components(mask: NDArray[np.bool_], config: TrackerConfig) -> tuple[NDArray[np.int32], list[Pixels]]:
-    """Return the connected components, as a label image from 1 and as lists of pixels."""
-    dilated = cv2.dilate(mask.view(np.uint8), np.ones((2 * config.gap_px + 1,) * 2, np.uint8))
-    count, labels = cv2.connectedComponents(dilated)
-    rows, columns = np.nonzero(mask)
-    is_large = np.bincount(labels[rows, columns], minlength=count) >= config.min_area_px
-    labels = (is_large.cumsum() * is_large).astype(np.int32)[labels] * mask
-    pixels, of_pixel = np.stack([columns, rows], 1), labels[rows, columns]
-    return labels, [pixels[of_pixel == label] for label in range(1, int(is_large.sum()) + 1)]
-
-
-def _histogram(image: Image, pixels: Pixels) -> NDArray[np.float64]:
-    """Return the square root of the normalised colour histogram, a unit vector."""
-    levels = image[pixels[:, 1], pixels[:, 0]].astype(np.int64) * _COLOUR_LEVELS // 256
-    bins = levels @ _COLOUR_LEVELS ** np.arange(3)
-    return np.asarray(np.sqrt(np.bincount(bins, minlength=_COLOUR_LEVELS**3) / len(pixels)))
-
-
-def _split(pixels: Pixels, predicted: list[Pixels]) -> list[Pixels]:
-    """Give each pixel to the nearest propagated mask. Where masks overlap, the lowest one in the frame is in front."""
-    if len(predicted) == 1:
-        return [pixels]
-    everything = np.concatenate([pixels, *predicted])
-    origin, distances = everything.min(0), []
-    for own in predicted:
-        outside = np.ones((everything.max(0) - origin + 1)[::-1], np.uint8)
-        outside[own[:, 1] - origin[1], own[:, 0] - origin[0]] = 0
-        distance = cv2.distanceTransform(outside, cv2.DIST_L2, 3)[pixels[:, 1] - origin[1], pixels[:, 0] - origin[0]]
-        distances.append(distance - 1e-4 * own[:, 1].max(initial=0))
-    nearest = np.argmin(distances, 0)
-    return [pixels[nearest == number] for number in range(len(predicted))]
+        track.full_area = max(region.area, _AREA_DECAY * track.full_area)
+    if appearance is not None or 2 * region.area >= track.region.area:
+        track.region, track.offset, track.lost_frames = region, np.zeros(2), 0

@@ -5,37 +5,38 @@ from __future__ import annotations
 from dataclasses import dataclass, field
 
 import numpy as np
-import torch
+from torch import Tensor
 
 from model.video._chunk import Chunk, Stage
-from model.video._identities import ChunkTracks
+from model.video._identities import MAX_ID, ChunkTracks
+from model.video._spool import RunLengthIds
 from model.video.stages._tracker import Tracker, TrackerConfig
 
 
 @dataclass(frozen=True, kw_only=True)
 class MultiObjectTracking(Stage):
-    """Gives every object an id when it enters, and never reuses it. Runs only after ``BackgroundSubtraction``."""
+    """Gives every object an id when it enters, and never reuses it. Runs only if ``static_frames`` is set."""
 
     tracker: TrackerConfig = field(default_factory=TrackerConfig)
     """The tracker's thresholds."""
 
     def run(self, chunk: Chunk) -> None:
-        """Set ``chunk.tracks``, and remove the specks that belong to no track from the foreground."""
+        """Set ``chunk.tracks``. Specks of foreground that belong to no track have the id 0."""
         if chunk.static_frames is None:
             return
-        tracker, ids = Tracker(self.tracker), np.zeros((chunk.num_frames, *chunk.segments.frame_shape[1:]), np.uint16)
-        for frame, (image, soft) in enumerate(zip(chunk.static_frames, chunk.foregrounds(), strict=True)):
-            ids[frame] = tracker.update(image, soft.numpy() > 0.5)
+        tracker, ids, (sums, areas) = Tracker(self.tracker), RunLengthIds(), np.zeros((2, MAX_ID + 1))
+        for image, soft in zip(chunk.static_frames, map(Tensor.numpy, chunk.foregrounds()), strict=True):
+            frame_ids = np.zeros(soft.shape, np.uint16)
+            for number, region in tracker.update(image, soft > 0.5).items():
+                frame_ids[region.box][region.mask] = number
+                sums[number] += soft[region.box][region.mask].sum()
+                areas[number] += region.area
+            ids.append(frame_ids)
         roots = np.array(tracker.merged_into)
         for _ in range(len(roots).bit_length()):  # a fragment may have joined another fragment
             roots = roots[roots]
         numbers = np.unique(roots, return_inverse=True)[1].astype(np.uint16)
-        sums, areas = np.zeros((2, int(numbers.max()) + 1))
-        for each, soft in zip(ids, chunk.foregrounds(), strict=True):
-            each[:] = numbers[each]
-            sums += np.bincount(each[each > 0], soft.numpy()[each > 0], len(sums))
-            areas += np.bincount(each[each > 0], minlength=len(areas))
-        masks = zip(chunk.foregrounds(), ids, strict=True)
-        chunk.set_foreground(soft * (torch.from_numpy(each > 0) | (soft <= 0.5)) for soft, each in masks)
-        confidence = {int(number): float(sums[number] / areas[number]) for number in np.flatnonzero(areas)}
-        chunk.tracks = ChunkTracks(ids=ids, confidence=confidence, embeddings={})
+        ids.renumber(numbers)
+        total, area = (np.bincount(numbers, each[: len(numbers)]) for each in (sums, areas))
+        confidence = {int(number): float(total[number] / area[number]) for number in np.flatnonzero(area)}
+        chunk.tracks = ChunkTracks(ids=ids, confidence=confidence, embeddings={}, is_exact=True)

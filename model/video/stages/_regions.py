@@ -1,0 +1,97 @@
+"""Sets of pixels as boxes with a mask, so that the tracker's work is proportional to the area of the objects."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from dataclasses import dataclass
+from functools import cached_property
+
+import cv2
+import numpy as np
+from jaxtyping import Bool, Float, Int
+
+from model.video._masks import Image
+
+_COLOUR_LEVELS = 6  # per channel
+
+
+@dataclass(frozen=True, eq=False)
+class Region:
+    """The pixels of ``mask``, whose corner lies at the column ``left`` and the row ``top`` of a frame."""
+
+    left: int
+    top: int
+    mask: Bool[np.ndarray, "_ _"]
+
+    @classmethod
+    def around(cls, left: int, top: int, mask: Bool[np.ndarray, "h w"]) -> Region:
+        """Return the region with the smallest box."""
+        x, y, width, height = cv2.boundingRect(mask.view(np.uint8))
+        return cls(left + x, top + y, mask[y : y + height, x : x + width])
+
+    @property
+    def box(self) -> tuple[slice, slice]:
+        """Its rows and columns in the frame."""
+        return slice(self.top, self.top + self.mask.shape[0]), slice(self.left, self.left + self.mask.shape[1])
+
+    @cached_property
+    def area(self) -> int:
+        """Number of pixels."""
+        return int(np.count_nonzero(self.mask))
+
+    @cached_property
+    def centre(self) -> Float[np.ndarray, " 2"]:
+        """Column and row of the centroid."""
+        moments = cv2.moments(self.mask.view(np.uint8))
+        return np.array([self.left + moments["m10"] / self.area, self.top + moments["m01"] / self.area])
+
+    def points(self, count: int) -> Int[np.ndarray, "n 2"]:
+        """Return columns and rows of pixels that are spread evenly over the region."""
+        pixels = np.flatnonzero(self.mask)[np.arange(count) * (self.area - 1) // (count - 1)]
+        return np.array(np.divmod(pixels, self.mask.shape[1]))[::-1].T + np.array((self.left, self.top))
+
+    def moved(self, offset: Float[np.ndarray, " 2"], size: tuple[int, ...]) -> Region:
+        """Return the part that lies in a frame of ``size`` (rows, columns) after a translation by (columns, rows)."""
+        left, top = self.left + round(offset[0]), self.top + round(offset[1])
+        mask = self.mask[max(0, -top) : max(0, size[0] - top), max(0, -left) : max(0, size[1] - left)]
+        return Region(max(0, left), max(0, top), mask)
+
+    def histogram(self, image: Image) -> Float[np.ndarray, " bins"]:
+        """Return the square root of the normalised colour histogram, a unit vector."""
+        counts = cv2.calcHist(
+            [image[self.box]], [0, 1, 2], self.mask.view(np.uint8), [_COLOUR_LEVELS] * 3, [0, 256] * 3
+        )
+        return np.sqrt(counts.ravel() / self.area, dtype=np.float64)
+
+    def split(self, seeds: Sequence[Region]) -> list[Region]:
+        """Give each pixel to the nearest seed. Where seeds overlap, the lowest one in the frame is in front."""
+        if len(seeds) == 1:
+            return [self]
+        left, top = min(each.left for each in (self, *seeds)), min(each.top for each in (self, *seeds))
+        size = (max(each.box[0].stop for each in (self, *seeds)), max(each.box[1].stop for each in (self, *seeds)))
+        inside, distances = Region(self.left - left, self.top - top, self.mask).box, []
+        for seed in seeds:
+            outside = np.ones((size[0] - top, size[1] - left), np.uint8)
+            outside[Region(seed.left - left, seed.top - top, seed.mask).box] = ~seed.mask
+            distances.append(cv2.distanceTransform(outside, cv2.DIST_L2, 3)[inside] - 1e-4 * seed.box[0].stop)
+        nearest = np.argmin(distances, 0)
+        return [Region.around(self.left, self.top, self.mask & (nearest == number)) for number in range(len(seeds))]
+
+
+def components(
+    mask: Bool[np.ndarray, "h w"], gap_px: int, min_area_px: int
+) -> tuple[Int[np.ndarray, "h w"], list[Region]]:
+    """Return the connected components after a dilation by ``gap_px``: a label image from 1, and their regions."""
+    dilated = cv2.dilate(mask.view(np.uint8), np.ones((2 * gap_px + 1,) * 2, np.uint8))
+    found, labels, regions = cv2.connectedComponents(dilated)[1], np.zeros(mask.shape, np.int32), list[Region]()
+    # Outer contours give the boxes several times as fast as connectedComponentsWithStats.
+    contours, hierarchy = cv2.findContours(dilated, cv2.RETR_CCOMP, cv2.CHAIN_APPROX_SIMPLE)
+    outer = (contour for index, contour in enumerate(contours) if hierarchy[0, index, 3] < 0)
+    boxes = {int(found[contour[0, 0, 1], contour[0, 0, 0]]): cv2.boundingRect(contour) for contour in outer}
+    for label, (left, top, width, height) in sorted(boxes.items()):
+        box = np.s_[top : top + height, left : left + width]
+        region = Region.around(left, top, mask[box] & (found[box] == label))
+        if region.area >= min_area_px:
+            regions.append(region)
+            labels[region.box][region.mask] = len(regions)
+    return labels, regions
