@@ -7,7 +7,7 @@ from __future__ import annotations
 
 import json
 from contextlib import suppress
-from dataclasses import astuple, dataclass
+from dataclasses import dataclass
 from pathlib import Path
 
 import cv2
@@ -53,11 +53,12 @@ def measure(ids: LabelMap, before: LabelMap | None) -> dict[int, Seen]:
     for number, extent in object_extents(ids).items():
         mask, previous = ids[extent.box()] == number, before == number
         common = np.count_nonzero(mask & previous[extent.box()])
-        _, _, pieces, _ = cv2.connectedComponentsWithStats(mask.view(np.uint8))
+        count, pieces = cv2.connectedComponents(mask.view(np.uint8))
+        largest = extent.area if count == 2 else np.bincount(pieces[mask]).max()
         seen[number] = Seen(
             share=_rounded(extent.area / ids.size),
             overlap=_rounded(common / (extent.area + np.count_nonzero(previous) - common)),
-            whole=_rounded(pieces[1:, cv2.CC_STAT_AREA].max() / extent.area),
+            whole=_rounded(largest / extent.area),
             at_border=0 in (extent.top, extent.left, ids.shape[0] - extent.bottom, ids.shape[1] - extent.right),
         )
     return seen
@@ -86,7 +87,7 @@ class FrameMeasures:
         """Measure the next frame, whose timestamp is ``seconds``."""
         reduced = small(ids)
         seen = measure(reduced, self._before)
-        self._write([round(seconds, 6), *([number, *astuple(each)] for number, each in seen.items())])
+        self._write([round(seconds, 6), *([number, *vars(each).values()] for number, each in seen.items())])
         self._before = reduced
 
     def _write(self, line: object) -> None:

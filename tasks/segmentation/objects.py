@@ -56,9 +56,9 @@ class ObjectTally:
     def __init__(self) -> None:
         self._seen: dict[int, tuple[int, int, int, float]] = {}  # first and last frame, frame count, sum of areas
 
-    def add(self, frame: int, ids: LabelMap) -> dict[int, Extent]:
-        """Add the next frame, and return the extent of each object in it."""
-        extents = object_extents(ids)
+    def add(self, frame: int, ids: LabelMap, extents: Mapping[int, Extent] | None = None) -> Mapping[int, Extent]:
+        """Add the next frame, and return the extent of each object in it, which the caller may know already."""
+        extents = object_extents(ids) if extents is None else extents
         for number, extent in extents.items():
             first, _, count, total = self._seen.get(number, (frame, frame, 0, 0.0))
             self._seen[number] = first, frame, count + 1, total + extent.area / ids.size

@@ -5,7 +5,7 @@ Training, reports and overlay videos share them, so a mask looks the same everyw
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Mapping, Sequence
 from typing import Any, NamedTuple
 
 import cv2
@@ -85,15 +85,21 @@ class Extent(NamedTuple):
 
 def object_extents(ids: LabelMap) -> dict[int, Extent]:
     """Measure all objects of a label map, sorted by id, from its horizontal runs: one pass serves any number."""
-    padded = np.pad(ids, ((0, 0), (1, 1)))  # so that every run of an object ends within its row
-    rows, columns = np.divmod(np.flatnonzero(padded[:, 1:] != padded[:, :-1]), ids.shape[1] + 1)
-    values, extents = padded[rows, columns + 1], {}
-    for number in np.unique(values[values > 0]).tolist():
-        runs = np.flatnonzero(values == number)
-        starts, ends = columns[runs], columns[runs + 1]
-        measures = (ends - starts).sum(), rows[runs[0]], starts.min(), rows[runs[-1]] + 1, ends.max()
-        extents[number] = Extent(*map(int, measures))
-    return extents
+    flat, width = ids.ravel(), ids.shape[1]
+    is_start = np.ones(flat.size + 1, bool)
+    np.not_equal(flat[1:], flat[:-1], out=is_start[1:-1])
+    is_start[::width] = True  # so that every run ends within its row
+    bounds = np.flatnonzero(is_start)
+    values = flat[bounds[:-1]]
+    runs = np.argsort(values, kind="stable")[np.count_nonzero(values == 0) :]
+    if not len(runs):
+        return {}
+    numbers, first = np.unique(values[runs], return_index=True)
+    (rows, starts), lengths = np.divmod(bounds[runs], width), bounds[runs + 1] - bounds[runs]
+    lowest = (np.minimum.reduceat(each, first) for each in (rows, starts))
+    highest = (np.maximum.reduceat(each, first) for each in (rows + 1, starts + lengths))
+    measures = np.stack([np.add.reduceat(lengths, first), *lowest, *highest], 1).tolist()
+    return {number: Extent(*each) for number, each in zip(numbers.tolist(), measures, strict=True)}
 
 
 def ids_in(ids: LabelMap) -> list[int]:
@@ -101,9 +107,15 @@ def ids_in(ids: LabelMap) -> list[int]:
     return list(object_extents(ids))
 
 
-def objects_overlay(frame: Picture, ids: LabelMap, *, numbered: bool) -> Picture:
-    """Draw each object of the label map ``ids`` [H, W] in its own colour, and with its id if ``numbered``."""
-    picture, extents, outline = frame.copy(), object_extents(ids), _outline_width(frame)
+def objects_overlay(
+    frame: Picture, ids: LabelMap, *, numbered: bool, extents: Mapping[int, Extent] | None = None
+) -> Picture:
+    """Draw each object of the label map ``ids`` [H, W] in its own colour, and with its id if ``numbered``.
+
+    A caller that has ``object_extents(ids)`` passes them as ``extents``.
+    """
+    picture, outline = frame.copy(), _outline_width(frame)
+    extents = object_extents(ids) if extents is None else extents
     for number, extent in extents.items():
         box = extent.box(outline)
         _mark(picture[box], (ids[box] == number).view(np.uint8), object_colour(number), _OPACITY, outline)
@@ -119,7 +131,7 @@ def _outline_width(frame: Picture) -> int:
 def _write_number(picture: Picture, mask: NDArray[np.uint8], extent: Extent, number: int) -> None:
     """Draw an id at the point of the mask, cropped to ``extent``, that is farthest from its boundary."""
     height = max(8, round(_LABEL_HEIGHT * min(picture.shape[:2])))
-    inside = np.pad(mask, 1)  # the frame border counts as a boundary
+    inside = cv2.copyMakeBorder(mask, 1, 1, 1, 1, cv2.BORDER_CONSTANT)  # the frame border counts as a boundary
     column, row = cv2.minMaxLoc(cv2.distanceTransform(inside, cv2.DIST_L2, cv2.DIST_MASK_3))[3]
     font, thickness = cv2.FONT_HERSHEY_SIMPLEX, max(1, height // 10)
     scale = cv2.getFontScaleFromHeight(font, height, thickness)
@@ -153,18 +165,12 @@ def _mark(
         return
     # Draw only inside the bounding box: frames may be large and are mostly background.
     around = np.s_[max(0, top - outline) : top + height + outline, max(0, left - outline) : left + width + outline]
-    inside, before = np.ascontiguousarray(mask[around]), np.ascontiguousarray(picture[around])
-    tinted = cv2.LUT(before, _tint(opacity, colour))
+    inside, region = mask[around], picture[around]
     kernel = cv2.getStructuringElement(cv2.MORPH_ELLIPSE, (2 * outline + 1, 2 * outline + 1))
-    tinted[inside > cv2.erode(inside, kernel, borderType=cv2.BORDER_CONSTANT, borderValue=1)] = colour
-    picture[around] = cv2.copyTo(tinted, inside, before)
-
-
-def _tint(opacity: float, colour: tuple[int, int, int]) -> NDArray[np.uint8]:
-    """Return a lookup table [1, 256, 3] that blends each channel with the mask colour."""
-    levels = np.repeat(np.arange(256, dtype=np.uint8)[None, :, None], 3, axis=2)
-    full = np.full_like(levels, colour)
-    return np.asarray(cv2.addWeighted(levels, 1 - opacity, full, opacity, 0), np.uint8)
+    border = inside - cv2.erode(inside, kernel, borderType=cv2.BORDER_CONSTANT, borderValue=1)
+    solid = cv2.repeat(np.array([[colour]], np.uint8), *inside.shape)
+    cv2.copyTo(cv2.addWeighted(region, 1 - opacity, solid, opacity, 0), inside, region)
+    cv2.copyTo(solid, border, region)
 
 
 def flow_picture(flow: NDArray[np.floating[Any]], *, max_px: float | None = None) -> Picture:

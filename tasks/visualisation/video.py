@@ -10,6 +10,7 @@ from types import TracebackType
 from typing import Literal
 
 import av
+import cv2
 import numpy as np
 from av.video.reformatter import ColorRange, Colorspace, VideoReformatter
 from numpy.typing import NDArray
@@ -24,6 +25,7 @@ _NTSC = Fraction(1000, 1001)
 _ROUNDED_BY = 0.0002  # relative error of a rounded rate such as 23.98, which stands for 24000/1001
 _CLOCK_ERROR_SECONDS = 0.0011  # of the difference between two millisecond timestamps
 _AAC_BITS_PER_CHANNEL = 96_000  # per second
+_FAST_CRF_STEP = 4  # offsets some of the size that the fastest preset adds
 _LARGEST_TERM = 65535  # of a sample aspect ratio in H.264
 
 _BT709, _BT601 = 1, 6
@@ -51,6 +53,7 @@ class VideoWriter:
         keyframe_every: int = 250,
         audio: Sequence[Iterator[AudioChunk]] = (),
         timecode: str | None = None,
+        fast: bool = False,
     ) -> None:
         """Open the file.
 
@@ -63,6 +66,7 @@ class VideoWriter:
             keyframe_every: Longest H.264 keyframe interval. Shorter ones make seeking faster.
             audio: One iterator per audio track, consumed in step with the frames.
             timecode: SMPTE timecode of the first frame, counted at ``fps``.
+            fast: Encode H.264 in a third of the time, at a lower quality and twice the size.
         """
         if not 0 < fps <= 1000:
             raise InputError(f"VideoWriter(fps={fps}): expected frames a second between 0 and 1000")
@@ -70,7 +74,7 @@ class VideoWriter:
         self._container = av.open(str(path), mode="w", format=container, options={"movflags": "+faststart"})
         self._codec = codec
         self._rate = exact_rate(fps)
-        self._crf, self._keyframe_every = crf, keyframe_every
+        self._crf, self._keyframe_every, self._fast = crf, keyframe_every, fast
         self._pixel_aspect = Fraction(pixel_aspect).limit_denominator(_LARGEST_TERM)
         self._reformatter = VideoReformatter()
         self._stream: av.VideoStream | None = None
@@ -85,7 +89,8 @@ class VideoWriter:
         if self._size not in (None, picture.shape[:2]):
             raise InputError(f"frame {self.num_frames} is {picture.shape[:2]}, expected {self._size}")
         self._size = picture.shape[:2]
-        even = np.pad(picture, ((0, picture.shape[0] % 2), (0, picture.shape[1] % 2), (0, 0)), mode="edge")
+        rows, columns = (side % 2 for side in self._size)
+        even = np.pad(picture, ((0, rows), (0, columns), (0, 0)), mode="edge") if rows or columns else picture
         stream = self._stream or self._open(even.shape[1], even.shape[0])
         frame = self._converted(np.ascontiguousarray(even), stream)
         # Players require strictly increasing timestamps.
@@ -114,8 +119,10 @@ class VideoWriter:
 
     def _converted(self, picture: Picture, stream: av.VideoStream) -> av.VideoFrame:
         """Convert a frame to the pixel format and colour matrix of the stream."""
-        frame = av.VideoFrame.from_ndarray(picture, format="rgb24" if self._codec == "h264" else "rgba")
         matrix = assumed_colours(stream.width, stream.height)
+        if self._fast and self._codec == "h264" and matrix == Colorspace.ITU601:  # OpenCV has only this matrix
+            return av.VideoFrame.from_numpy_buffer(cv2.cvtColor(picture, cv2.COLOR_RGB2YUV_I420), format="yuv420p")
+        frame = av.VideoFrame.from_ndarray(picture, format="rgb24" if self._codec == "h264" else "rgba")
         frame = self._reformatter.reformat(
             frame, format=stream.pix_fmt, dst_colorspace=matrix, dst_color_range=ColorRange.MPEG
         )
@@ -135,7 +142,8 @@ class VideoWriter:
         if self._codec == "h264":
             stream.pix_fmt = "yuv420p"
             # "veryfast" looks 10 frames ahead instead of 40: less memory, a third of the time, 10 % larger files.
-            stream.options = {"crf": str(self._crf), "preset": "veryfast", "g": str(self._keyframe_every)}
+            preset, crf = ("ultrafast", self._crf + _FAST_CRF_STEP) if self._fast else ("veryfast", self._crf)
+            stream.options = {"crf": str(crf), "preset": preset, "g": str(self._keyframe_every)}
         else:
             stream.pix_fmt = "yuva444p10le"
             stream.options = {"profile": "4444"}

@@ -5,8 +5,6 @@ One thread draws the overlays a few frames ahead, while the caller's thread enco
 
 from __future__ import annotations
 
-import io
-import zlib
 from collections.abc import Callable, Iterable, Iterator, Mapping
 from contextlib import ExitStack, closing, contextmanager
 from dataclasses import dataclass, field, replace
@@ -14,8 +12,6 @@ from pathlib import Path
 
 import numpy as np
 from numpy.typing import NDArray
-from PIL import Image
-from PIL.PngImagePlugin import PngInfo
 from torch import Tensor
 
 from model.foreground import Grouping
@@ -26,15 +22,18 @@ from tasks.footage import DecodeOptions, FootageItem, FootageKind, Frame, iterat
 from tasks.prediction import FRAMES_AHEAD
 from tasks.segmentation.measures import FrameMeasures
 from tasks.segmentation.objects import OBJECT_FOLDER, FoundObject, ObjectTally
-from tasks.segmentation.provenance import CHUNK, MaskModel, MaskProvenance
+from tasks.segmentation.provenance import MaskModel, MaskProvenance
 from tasks.segmentation.results._object_cards import ObjectCard, ObjectCards
+from tasks.segmentation.results._png import png_bytes
 from tasks.training.adaptation import AdaptationRecord
 from tasks.visualisation.pages import curve, jpeg_data_uri, render
 from tasks.visualisation.pictures import (
     OBJECT_PALETTE,
+    Extent,
     LabelMap,
     Picture,
     narrowed,
+    object_extents,
     objects_overlay,
     resized,
     segments_picture,
@@ -59,6 +58,8 @@ class SegmentedFrame:
     grouping: Grouping
     first: bool
     confidence: Mapping[int, float]
+    extents: Mapping[int, Extent] | None = None
+    """Those of its objects, if they were measured for the overlay."""
 
 
 DrawnFrame = tuple[SegmentedFrame, NDArray[np.bool_], LabelMap, Picture]
@@ -164,12 +165,16 @@ def write_clip(
     *,
     provenance: MaskProvenance | None = None,
     on_frame: Callable[[int], None] | None = None,
+    fast_video: bool = False,
 ) -> ClipSummary:
     """Write overlay, masks and object label maps into the existing ``folder``.
 
     ``provenance`` is embedded in every PNG file. ``on_frame`` is called with the number of frames written so far.
+    ``fast_video`` is ``fast`` of the overlay's ``VideoWriter``.
     """
-    return write_drawn(item, _draw(frames), folder, decode, provenance=provenance, on_frame=on_frame)
+    return write_drawn(
+        item, _draw(frames), folder, decode, provenance=provenance, on_frame=on_frame, fast_video=fast_video
+    )
 
 
 def write_drawn(
@@ -180,16 +185,14 @@ def write_drawn(
     *,
     provenance: MaskProvenance | None = None,
     on_frame: Callable[[int], None] | None = None,
+    fast_video: bool = False,
 ) -> ClipSummary:
     """Like ``write_clip``, for frames whose overlays are already drawn."""
-    shares: list[float] = []
-    pieces: list[tuple[int, Grouping]] = []
-    files: list[str] = []
-    damaged: list[int] = []
-    rows, masks = _PageRows(), _MaskFiles(folder, provenance)
-    size = (0, 0)
+    shares, pieces, files, damaged = list[float](), list[tuple[int, Grouping]](), list[str](), list[int]()
+    rows, masks, size = _PageRows(), _MaskFiles(folder, provenance), (0, 0)
     with ExitStack() as stack:
-        video = None if item.kind == "image" else stack.enter_context(open_video(folder / "overlay.mp4", item, decode))
+        opened = open_video(folder / "overlay.mp4", item, decode, fast=fast_video)
+        video = None if item.kind == "image" else stack.enter_context(opened)
         measures = stack.enter_context(FrameMeasures(folder))
         for each, mask, ids, picture in stack.enter_context(prefetched(frames, FRAMES_AHEAD)):
             frame, size = each.frame, mask.shape
@@ -229,6 +232,7 @@ class _MaskFiles:
     def __init__(self, folder: Path, provenance: MaskProvenance | None) -> None:
         self._masks, self._objects, self._provenance = folder / MASK_FOLDER, folder / OBJECT_FOLDER, provenance
         self._tally, self._cards, self._confidence = ObjectTally(), ObjectCards(), dict[int, float]()
+        self._latest: Mapping[int, float] = {}
         self.counts: list[int] = []
         for place in (self._masks, self._objects):
             place.mkdir(exist_ok=True)
@@ -247,30 +251,16 @@ class _MaskFiles:
         """Write the PNG files of a frame. ``picture`` is its overlay."""
         number = each.frame.index
         text = self._provenance.of_frame(number) if self._provenance else None
-        (self._masks / f"{number:05d}.png").write_bytes(png_bytes(mask.astype(np.uint8) * 255, text))
+        (self._masks / f"{number:05d}.png").write_bytes(png_bytes(mask * np.uint8(255), text))
         ids = narrowed(ids)
         palette = OBJECT_PALETTE if ids.dtype == np.uint8 else None
         (self._objects / f"{number:05d}.png").write_bytes(png_bytes(ids, text, palette))
-        extents = self._tally.add(number, ids)
+        extents = self._tally.add(number, ids, each.extents)
         self._cards.offer(each.frame.time_seconds, extents, picture)
         self.counts.append(len(extents))
-        self._confidence |= each.confidence
-
-
-def png_bytes(picture: Picture | LabelMap, text: str | None = None, palette: NDArray[np.uint8] | None = None) -> bytes:
-    """Encode a grey [H, W] or RGB [H, W, 3] image as PNG, with ASCII ``text`` in the provenance chunk.
-
-    With a ``palette`` [256, 3], a uint8 image [H, W] is stored as an indexed PNG.
-    """
-    info, stream = PngInfo(), io.BytesIO()
-    if text is not None:
-        info.add_text(CHUNK, text)
-    image = Image.fromarray(picture)
-    if palette is not None:
-        image.putpalette(palette.tobytes())
-    # Masks consist of long runs, so stronger compression would cost much time and save few bytes.
-    image.save(stream, "PNG", compress_level=1, compress_type=zlib.Z_RLE, pnginfo=info)
-    return stream.getvalue()
+        if each.confidence is not self._latest:  # it changes only with the chunk, and may have hundreds of entries
+            self._confidence |= each.confidence
+            self._latest = each.confidence
 
 
 def _draw(frames: Iterable[tuple[Frame, FramePrediction]]) -> Iterator[DrawnFrame]:
@@ -283,9 +273,11 @@ def _draw(frames: Iterable[tuple[Frame, FramePrediction]]) -> Iterator[DrawnFram
             grouping=found.chunk.grouping,
             first=found.chunk is not chunk,
             confidence=found.confidence,
+            extents=object_extents(found.ids),
         )
         chunk, numbered = found.chunk, max(found.confidence, default=1) > 1
-        yield each, found.mask, found.ids, objects_overlay(frame.image, found.ids, numbered=numbered)
+        picture = objects_overlay(frame.image, found.ids, numbered=numbered, extents=each.extents)
+        yield each, found.mask, found.ids, picture
 
 
 class _PageRows:
@@ -321,7 +313,13 @@ def _page_row(each: SegmentedFrame, picture: Picture) -> PageRow:
 
 @contextmanager
 def open_video(
-    path: Path, item: FootageItem, decode: DecodeOptions, codec: Codec = "h264", *, keep_timecode: bool = False
+    path: Path,
+    item: FootageItem,
+    decode: DecodeOptions,
+    codec: Codec = "h264",
+    *,
+    keep_timecode: bool = False,
+    fast: bool = False,
 ) -> Iterator[VideoWriter]:
     """Open an output video with the frame rate, pixel aspect ratio and audio of the footage."""
     header = probe(item)
@@ -331,7 +329,9 @@ def open_video(
         tracks = range(min(header.num_audio_tracks, MAX_AUDIO_TRACKS))
         audio = [stack.enter_context(closing(iterate_audio(item, track))) for track in tracks]
         yield stack.enter_context(
-            VideoWriter(path, fps=fps, codec=codec, pixel_aspect=header.pixel_aspect, audio=audio, timecode=timecode)
+            VideoWriter(
+                path, fps=fps, codec=codec, pixel_aspect=header.pixel_aspect, audio=audio, timecode=timecode, fast=fast
+            )
         )
 
 

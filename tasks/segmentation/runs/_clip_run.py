@@ -157,7 +157,13 @@ class ClipRun:
             frames = predict_clip(predictor, clip, plan, segment_chunk=segment_chunk, chunks=chunks)
             stack.enter_context(closing(frames))
             summary = write_clip(
-                item, _collecting(frames, warnings), folder, decode, provenance=origin, on_frame=counter.written
+                item,
+                _collecting(frames, warnings),
+                folder,
+                decode,
+                provenance=origin,
+                on_frame=counter.written,
+                fast_video=config.name == presets.REALTIME.name,
             )
             is_corrected = self.results.keep_corrections(item.clip, folder)
             change = plan.duplicates.median_change

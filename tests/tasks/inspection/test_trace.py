@@ -16,7 +16,7 @@ from tasks.errors import DatasetError, InputError, ModelNotFoundError
 from tasks.inspection.trace import Link, Trace, trace
 from tasks.segmentation import SegmentOptions, segment
 from tasks.segmentation.provenance import read_chunk
-from tasks.segmentation.results._write import png_bytes
+from tasks.segmentation.results._png import png_bytes
 from tasks.settings import Settings
 from tasks.storage import hash_bytes
 from tasks.tracking import Provenance

@@ -26,10 +26,12 @@ def write(path: Path, size: tuple[int, int], num_frames: int = 3, **options) -> 
     return path
 
 
-@pytest.mark.parametrize("codec", ["h264", "prores"])
+@pytest.mark.parametrize(("codec", "fast"), [("h264", False), ("h264", True), ("prores", False)])
 @pytest.mark.parametrize(("size", "luma", "tag"), [((1280, 720), BT709, 1), ((320, 240), BT601, 6)])
-def test_colours_are_written_as_their_tags_tell_and_as_players_assume(tmp_path: Path, codec, size, luma, tag) -> None:
-    path = write(tmp_path / "a.mov", size, codec=codec)
+def test_colours_are_written_as_their_tags_tell_and_as_players_assume(
+    tmp_path: Path, codec, fast, size, luma, tag
+) -> None:
+    path = write(tmp_path / "a.mov", size, codec=codec, fast=fast)
     with av.open(str(path)) as container:
         context = container.streams.video[0].codec_context
         frame = next(container.decode(video=0))

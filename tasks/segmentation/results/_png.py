@@ -1,0 +1,74 @@
+"""Encodes the PNG files of a result.
+
+Masks consist of long runs, so they need neither PNG's row filters nor more than run-length matching. Pillow cannot
+turn the filters off, and takes three times as long.
+"""
+
+from __future__ import annotations
+
+import io
+import struct
+import zlib
+from functools import lru_cache
+
+import numpy as np
+from numpy.typing import NDArray
+from PIL import Image
+from PIL.PngImagePlugin import PngInfo
+
+from tasks.segmentation.provenance import CHUNK
+from tasks.visualisation.pictures import LabelMap, Picture
+
+_SIGNATURE = b"\x89PNG\r\n\x1a\n"
+_GREY, _INDEXED = 0, 3  # colour types
+_ZLIB_HEADER, _FINAL_BLOCK = b"\x78\x01", b"\x03\x00"  # RFC 1950; an empty block with fixed codes, RFC 1951
+_BAND = 16  # rows
+
+
+def png_bytes(picture: Picture | LabelMap, text: str | None = None, palette: NDArray[np.uint8] | None = None) -> bytes:
+    """Encode a grey [H, W] or RGB [H, W, 3] image as PNG, with ASCII ``text`` in the provenance chunk.
+
+    With a ``palette`` [256, 3], a uint8 image [H, W] is stored as an indexed PNG.
+    """
+    if picture.ndim != 2:
+        info, stream = PngInfo(), io.BytesIO()
+        if text is not None:
+            info.add_text(CHUNK, text)
+        Image.fromarray(picture).save(stream, "PNG", compress_level=1, compress_type=zlib.Z_RLE, pnginfo=info)
+        return stream.getvalue()
+    (height, width), colour_type = picture.shape, _GREY if palette is None else _INDEXED
+    rows = np.zeros((height, 1 + width * picture.itemsize), np.uint8)  # each begins with its filter type, none
+    rows[:, 1:] = np.ascontiguousarray(picture, picture.dtype.newbyteorder(">")).view(np.uint8)
+    chunks = {
+        b"IHDR": struct.pack(">IIBB3x", width, height, 8 * picture.itemsize, colour_type),
+        b"PLTE": None if palette is None else palette.tobytes(),
+        b"tEXt": None if text is None else f"{CHUNK}\0{text}".encode("latin-1"),
+        b"IDAT": _compressed(rows),
+        b"IEND": b"",
+    }
+    return _SIGNATURE + b"".join(_chunk(kind, content) for kind, content in chunks.items() if content is not None)
+
+
+def _chunk(kind: bytes, content: bytes) -> bytes:
+    return struct.pack(">I", len(content)) + kind + content + struct.pack(">I", zlib.crc32(kind + content))
+
+
+def _compressed(rows: NDArray[np.uint8]) -> bytes:
+    """Return a zlib stream. The empty rows at the top and at the bottom, in whole bands, come from a cache."""
+    used = np.flatnonzero(rows.max(1))
+    top, bottom = (used[0], len(rows) - 1 - used[-1]) if len(used) else (len(rows), 0)
+    top, bottom = int(top - top % _BAND), int(bottom - bottom % _BAND)
+    above, below = (_deflated_zeros(count * rows.shape[1]) for count in (top, bottom))
+    blocks = above + _deflated(rows[top : len(rows) - bottom].tobytes()) + below
+    return _ZLIB_HEADER + blocks + _FINAL_BLOCK + struct.pack(">I", zlib.adler32(rows.data))
+
+
+def _deflated(content: bytes) -> bytes:
+    """Return raw deflate blocks that end on a byte boundary, so that more can follow."""
+    compressor = zlib.compressobj(1, wbits=-zlib.MAX_WBITS, strategy=zlib.Z_RLE)
+    return compressor.compress(content) + compressor.flush(zlib.Z_SYNC_FLUSH)
+
+
+@lru_cache(256)
+def _deflated_zeros(count: int) -> bytes:
+    return _deflated(bytes(count))
