@@ -5,6 +5,7 @@ Decoders, encoders, OpenCV and torch release the GIL, so these threads run in pa
 
 from __future__ import annotations
 
+import ctypes
 from collections import deque
 from collections.abc import Callable, Generator, Iterable, Iterator
 from concurrent.futures import Future, ThreadPoolExecutor
@@ -16,19 +17,31 @@ Result = TypeVar("Result")
 _END = object()
 
 
-def mapped(function: Callable[[Item], Result], items: Iterable[Item], num_threads: int) -> Iterator[Result]:
+def mapped(
+    function: Callable[[Item], Result], items: Iterable[Item], num_threads: int, *, serial_torch: bool = False
+) -> Iterator[Result]:
     """Yield ``function(item)`` for every item, in order.
 
     Unlike ``Executor.map`` it takes an item only when a thread is free for it, so ``items`` may be long or large.
+    With ``serial_torch``, torch starts no further threads within a call, which suits small operations.
     """
     running: deque[Future[Result]] = deque()
-    with ThreadPoolExecutor(num_threads) as pool:
+    with ThreadPoolExecutor(num_threads, initializer=_serial_torch if serial_torch else None) as pool:
         for item in items:
             running.append(pool.submit(function, item))
             if len(running) == num_threads:
                 yield running.popleft().result()
         while running:
             yield running.popleft().result()
+
+
+def _serial_torch() -> None:
+    """Limit OpenMP to one thread for the calling thread; ``torch.set_num_threads`` would affect new threads too."""
+    import torch
+
+    torch.get_num_threads()  # torch's first call in a thread sets OpenMP's limit
+    if (set_limit := getattr(ctypes.CDLL(None), "omp_set_num_threads", None)) is not None:
+        set_limit(1)
 
 
 @contextmanager

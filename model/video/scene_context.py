@@ -9,6 +9,7 @@ import cv2
 import numpy as np
 from jaxtyping import Bool, Float, UInt8
 
+from model.resizing import resize_fast
 from model.video._masks import Image
 from model.video.background import Background, difference, estimate_background, match_exposure, warp_affine
 from model.video.registration import displacement_px, register, relative
@@ -18,13 +19,13 @@ _NUM_SAMPLES = 24  # frames from which the background is estimated
 _MIN_FRAMES = 8  # fewer have no usable median
 _NEIGHBOUR_GAP = 2  # frames
 _MAX_SHAKE, _MIN_INLIERS, _STATIC_FRACTION = 0.025, 0.1, 0.8
+_MAX_DRIFT_PX, _DRIFT_STEP = 1.0, 16  # a camera that moves less is registered only in every 16th frame
 _EXCLUSION = np.ones((5, 5), np.uint8)
 
 
 def resize_frame(image: Image, size: tuple[int, int]) -> Image:
     """Return a frame or a mask at ``size`` (rows, columns)."""
-    interpolation = cv2.INTER_AREA if size[1] < image.shape[1] else cv2.INTER_LINEAR
-    return np.asarray(cv2.resize(image, size[::-1], interpolation=interpolation), np.uint8)
+    return resize_fast(image, size)
 
 
 class SceneContext:
@@ -57,16 +58,19 @@ class SceneContext:
         """Return the network's input. Without a background model, the plate is the earlier neighbour."""
         frame, transform = self.frames[index], self._transforms[index]
         neighbours = [
-            warp_affine(self.frames[other], relative(self._transforms[other], transform))
-            for other in (self._neighbour(index, step) for step in (-_NEIGHBOUR_GAP, _NEIGHBOUR_GAP))
+            self._aligned(self._neighbour(index, step), transform) for step in (-_NEIGHBOUR_GAP, _NEIGHBOUR_GAP)
         ]
         if background is None:
             plate, spread, support = neighbours[0], *np.zeros((2, *frame.shape[:2]), np.uint8)
         else:
-            here = background.warped(transform)
+            here = background if transform is _IDENTITY else background.warped(transform)
             plate, spread, support = match_exposure(here.plate, frame), here.spread, here.support
         changes = [difference(frame, neighbour) for neighbour in neighbours]
         return np.stack([*cv2.split(frame), *cv2.split(plate), spread, *changes, support])
+
+    def _aligned(self, index: int, transform: Float[np.ndarray, "2 3"]) -> Image:
+        own = self._transforms[index]
+        return self.frames[index] if own is transform else warp_affine(self.frames[index], relative(own, transform))
 
     def _neighbour(self, index: int, step: int) -> int:
         return next((other for other in (index + step, index - step) if 0 <= other < len(self.frames)), index)
@@ -85,7 +89,9 @@ def _shake(frames: Sequence[Image], samples: list[int]) -> list[Float[np.ndarray
         return [_IDENTITY] * len(frames)
     if np.mean([is_shake(*each) for each in sampled]) < _STATIC_FRACTION:
         return None
-    return [each[0] if is_shake(*each) else _IDENTITY for each in register(reference, everywhere, frames)]
+    step = _DRIFT_STEP if np.percentile([displacement_px(each, size) for each, _ in sampled], 90) < _MAX_DRIFT_PX else 1
+    found = [each[0] if is_shake(*each) else _IDENTITY for each in register(reference, everywhere, frames[::step])]
+    return [found[min(round(index / step), len(found) - 1)] for index in range(len(frames))]
 
 
 def _camera_path(frames: Sequence[Image]) -> list[Float[np.ndarray, "2 3"]]:

@@ -26,6 +26,7 @@ import cv2
 import numpy as np
 from numpy.typing import NDArray
 
+from model.resizing import resize_fast
 from tasks.footage._frames import Frame
 
 MAX_FLASH_FRAMES = 8
@@ -132,7 +133,7 @@ class _CutDetector:
 def _thumbnails(frames: Iterable[Frame]) -> Iterator[_Thumbnail]:
     previous = None
     for frame in frames:
-        image = np.asarray(cv2.resize(frame.image, _THUMBNAIL_SIZE, interpolation=cv2.INTER_AREA), np.uint8)
+        image = resize_fast(frame.image, _THUMBNAIL_SIZE[::-1])
         hsv = cv2.cvtColor(cv2.resize(image, _COARSE_SIZE, interpolation=cv2.INTER_AREA), cv2.COLOR_RGB2HSV)
         yield _Thumbnail(frame, image, 0.0 if previous is None else float(cv2.absdiff(hsv, previous).mean()))
         previous = hsv

@@ -1,0 +1,102 @@
+"""The shortcuts of the real-time preset, each against the plain computation."""
+
+from __future__ import annotations
+
+import pickle
+from dataclasses import replace
+
+import cv2
+import numpy as np
+import pytest
+import torch
+
+from benchmarks.long_recording import traffic
+from model.methods import Student, StudentConfig
+from model.networks.student_int8 import supports_int8
+from model.resizing import resize_fast
+from model.threads import mapped
+from model.video import ProbabilitySpool
+from model.video._identities import label_mask, upsample_ids
+from model.video._spool import RunLengthIds
+from model.video.stages.student import StudentSegmentation
+from model.weights import load_state_dict
+from tasks.weights import CHANGE_NETWORK
+from tests.model.video.support import chunk_of, run_stages
+
+
+@pytest.fixture(scope="module")
+def student() -> Student:
+    method = Student(StudentConfig(max_pixels=100 * 178)).eval()
+    method.network.start_from(load_state_dict(CHANGE_NETWORK))
+    torch.nn.init.normal_(method.network.context.out.weight, std=0.1, generator=torch.Generator().manual_seed(0))
+    return method
+
+
+def masks_of(student: Student, frames, **settings) -> torch.Tensor:
+    chunk = chunk_of(torch.zeros(len(frames), 8, 8))
+    chunk.networks = replace(chunk.networks, segmenter=student)
+    return run_stages(chunk, frames, StudentSegmentation(**settings))
+
+
+@pytest.mark.skipif(not supports_int8(), reason="needs an x86 CPU")
+def test_8_bits_give_the_masks_of_float32(student: Student) -> None:
+    frames = [frame for frame, _ in traffic(24, 6, speed_px=16)]
+    exact, rounded = masks_of(student, frames), masks_of(student, frames, min_int8_frames=0)
+    assert (exact > 0.5).float().mean() > 0.01
+    assert not torch.equal(exact, rounded)
+    assert ((exact > 0.5) & (rounded > 0.5)).sum() > 0.95 * ((exact > 0.5) | (rounded > 0.5)).sum()
+
+
+def test_a_frame_keeps_its_mask_only_while_nothing_but_noise_changes(student: Student) -> None:
+    empty = next(traffic(1, 0, speed_px=1))[0]
+    frames = list(np.clip(empty + np.random.default_rng(0).normal(0, 3, (12, *empty.shape)), 0, 255).astype(np.uint8))
+    frames[9][70:76, 100:106] = 255
+    masks = masks_of(student, frames, max_kept_frames=5)
+    assert [index for index in range(1, 12) if not torch.equal(masks[index], masks[index - 1])] == [6, 9, 10]
+
+
+def test_serial_threads_leave_the_threads_of_others_alone() -> None:
+    before = torch.get_num_threads()
+    torch.set_num_threads(2)
+    try:
+        assert list(mapped(lambda _: torch.get_num_threads(), range(3), 2, serial_torch=True)) == [1, 1, 1]
+        assert list(mapped(lambda _: torch.get_num_threads(), range(1), 1)) == [torch.get_num_threads()] == [2]
+    finally:
+        torch.set_num_threads(before)
+
+
+def test_a_single_mask_is_spooled_as_two_segments() -> None:
+    masks = torch.rand(3, 5, 7, generator=torch.Generator().manual_seed(0))
+    spool = pickle.loads(pickle.dumps(ProbabilitySpool(masks)))
+    assert spool.frame_shape == (2, 5, 7)
+    assert torch.allclose(spool[1], torch.stack([1 - masks[1], masks[1]]), atol=1e-5)
+    assert all(torch.equal(spool.group(2, (segment,)), spool[2][segment]) for segment in (0, 1))
+
+
+def test_run_length_ids_behave_like_the_array() -> None:
+    ids = np.random.default_rng(0).integers(0, 3, (4, 5, 6)).astype(np.uint16)
+    runs, numbers = RunLengthIds(ids), np.array([0, 700, 1], np.uint16)
+    assert np.array_equal(list(runs.areas()), [np.bincount(frame.ravel()) for frame in ids])
+    runs.renumber(numbers)
+    assert np.array_equal(list(runs), numbers[ids])
+
+
+def test_upsampled_ids_are_those_of_the_nearest_object() -> None:
+    ids = np.zeros((20, 30), np.uint16)
+    cv2.circle(ids, (7, 8), 5, 300, -1)
+    cv2.circle(ids, (22, 12), 6, 2, -1)
+    mask = cv2.resize((ids > 0).astype(np.float32), (77, 51)) > 0.5
+    assert np.array_equal(upsample_ids(mask, ids), label_mask(mask, ids))
+    mask[-1, 0] = True  # far from any id
+    assert upsample_ids(mask, ids)[-1, 0] == 300
+
+
+def test_fast_resizing_averages_noise_away_like_area_averaging() -> None:
+    ramp = np.linspace(80, 170, 854) + np.linspace(-20, 20, 480)[:, None]
+    image = (ramp + np.random.default_rng(0).normal(0, 15, ramp.shape)).clip(0, 255).round().astype(np.uint8)
+    area = cv2.resize(image, (100, 56), interpolation=cv2.INTER_AREA)
+    assert (
+        cv2.absdiff(resize_fast(image, (56, 100)), area).mean()
+        < 1.5
+        < cv2.absdiff(cv2.resize(image, (100, 56)), area).mean()
+    )
