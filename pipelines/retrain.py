@@ -19,11 +19,22 @@ from prefect.runtime import flow_run
 
 from pipelines.evaluate import BenchmarkName, find_model, require_benchmark, score_sequences
 from pipelines.ingest import compare_footage, ingest_footage
-from pipelines.runtime import EXPERIMENTS, Progress, default_preset, load_settings, log_step, publish_facts, retried
-from pipelines.runtime.parameters import Preset
+from pipelines.runtime import (
+    AUTO,
+    EXPERIMENTS,
+    Progress,
+    default_preset,
+    load_settings,
+    log_step,
+    publish_facts,
+    retried,
+)
+from pipelines.runtime.parameters import PresetOrAuto
 from pipelines.train import run_training
 from tasks.compute import select_device
 from tasks.dataset import open_dataset
+from tasks.distillation import has_static_cameras, is_student, is_teacher_available
+from tasks.errors import ConfigError
 from tasks.experiment import load_experiment
 from tasks.ingest_options import RecipeRequest
 from tasks.promotion import (
@@ -49,6 +60,8 @@ from tasks.training import (
 
 ABANDONED_AFTER = timedelta(days=1)
 
+STUDENT = "realtime"
+
 MIN_NEW_PERCENT = 25.0
 """Percentage of new frames that triggers retraining. Less data gains too little for the promotion gate to detect."""
 
@@ -58,7 +71,7 @@ def retrain_on_new_footage(
     sources: list[str],
     dataset: str,
     model: str = "gwm",
-    experiment: Preset | None = None,
+    experiment: PresetOrAuto | None = None,
     overrides: list[str] | None = None,
     anew: bool = False,
     min_new_percent: float = MIN_NEW_PERCENT,
@@ -76,7 +89,7 @@ def retrain_on_new_footage(
         sources: Videos, folders, globs or URIs to ingest first.
         dataset: Path or URI of the dataset.
         model: Name in MLflow's model registry.
-        experiment: The preset; by default the one that fits the machine.
+        experiment: The preset; by default ``realtime`` for static cameras, otherwise the one that fits the machine.
         overrides: Changes to the preset, such as ``optimisation.num_steps=500``.
         anew: Train from scratch instead of fine-tuning the champion. Either way, old and new footage is used.
         min_new_percent: Skip retraining while fewer of the dataset's frames are new, unless they have drifted.
@@ -89,7 +102,8 @@ def retrain_on_new_footage(
     Returns:
         The outcome and its reason.
     """
-    experiment = check_request(experiment, overrides, benchmark, root)
+    named = None if experiment == AUTO else experiment
+    check_request(named, overrides, benchmark, root)
     ingested = ingest_footage.fn(  # not a subflow, which would block at its end while the Prefect server is down
         sources, dataset, RecipeRequest(weights=weights, keep_recipe=True), allow_empty=allow_empty
     )
@@ -97,6 +111,7 @@ def retrain_on_new_footage(
     is_due, cause = should_retrain(model, dataset, version, min_new_percent)
     if version is None or not (is_due or force):
         return publish({"outcome": "nothing new", "reason": cause, "dataset_version": version, "champion": champion})
+    experiment = named or choose_experiment(champion, dataset, version, overrides or [])
     initial = None if anew or champion is None else choose_initial_model(champion, experiment, overrides or [])
     trained = train_challenger(model, experiment, overrides or [], dataset, version, initial, force)
     champion = find_champion(model)  # a user may have promoted another version during the training
@@ -107,15 +122,29 @@ def retrain_on_new_footage(
 
 
 @task(**retried(2, 10))
-def check_request(experiment: str | None, overrides: list[str] | None, benchmark: str | None, root: str | None) -> str:
-    """Validate the overrides and the benchmark before hours of training, and return the preset to train.
-
-    Raises ConfigError or DatasetError.
-    """
-    experiment = experiment or default_preset(load_settings())
-    load_experiment(experiment, EXPERIMENTS, overrides or [])
+def check_request(experiment: str | None, overrides: list[str] | None, benchmark: str | None, root: str | None) -> None:
+    """Validate a named preset with its overrides, and the benchmark. Raises ConfigError or DatasetError."""
+    if experiment:
+        load_experiment(experiment, EXPERIMENTS, overrides or [])
     require_benchmark(benchmark, root)
-    return experiment
+
+
+@task(**retried(2, 10))
+def choose_experiment(champion: str | None, dataset: str, version: int, overrides: list[str]) -> str:
+    """Return ``realtime`` if the champion is a student, or if the first model is trained on static cameras.
+
+    Otherwise, and if the overrides are those of another method, return the preset that fits the machine.
+    """
+    settings = load_settings()
+    try:
+        student = load_experiment(STUDENT, EXPERIMENTS, overrides)
+    except ConfigError:
+        return default_preset(settings)
+    if champion is not None:
+        wins = is_student(read_experiment(location(resolve_model(champion, settings))))
+    else:
+        wins = has_static_cameras(open_dataset(dataset, version)) and is_teacher_available(student)
+    return STUDENT if wins else default_preset(settings)
 
 
 @task(**retried(2, 10))
@@ -164,9 +193,10 @@ def hold_out_videos(dataset: str, version: int) -> str:
 def train_challenger(
     model: str, experiment: str, overrides: list[str], dataset: str, version: int, initial: str | None, force: bool
 ) -> dict[str, Any]:
-    """Train on all but the held-out videos. With ``force``, train again even if the same training has finished."""
+    """Train on all but the held-out footage. With ``force``, train again even if the same training has finished."""
     log_step(f"training a challenger from {initial or 'scratch'}")
-    settings = [*overrides, hold_out_videos(dataset, version)]
+    holds_out_windows = is_student(load_experiment(experiment, EXPERIMENTS, overrides))
+    settings = overrides if holds_out_windows else [*overrides, hold_out_videos(dataset, version)]
     config = load_experiment(experiment, EXPERIMENTS, settings)
     training = flow_run.id if force else default_training_id(config, dataset, version, initial)
     name = f"{training_id_prefix(model)}{training}"

@@ -12,10 +12,20 @@ from typing import Any
 from prefect import flow, get_run_logger, task
 
 from pipelines.evaluate import BenchmarkName, evaluate_model, require_benchmark
-from pipelines.runtime import EXPERIMENTS, Progress, default_preset, load_settings, log_step, publish_facts, retried
-from pipelines.runtime.parameters import Natural, Preset
+from pipelines.runtime import (
+    AUTO,
+    EXPERIMENTS,
+    Progress,
+    default_preset,
+    load_settings,
+    log_step,
+    publish_facts,
+    retried,
+)
+from pipelines.runtime.parameters import Natural, PresetOrAuto
 from pipelines.segment import pin_model_version
 from tasks.compute import select_device
+from tasks.distillation import compare_with_teacher, is_student, label_datasets
 from tasks.errors import ConfigError, StorageError
 from tasks.experiment import load_experiment
 from tasks.promotion import Evidence, measure_collapse, promote_if_first
@@ -30,7 +40,7 @@ MODEL_NAME = re.compile(r"\w[\w .\-]*")
 @flow(name="train-gwm")
 def train_gwm(
     dataset: str,
-    experiment: Preset | None = None,
+    experiment: PresetOrAuto | None = None,
     version: Natural | None = None,
     overrides: list[str] | None = None,
     register_as: str | None = None,
@@ -60,7 +70,7 @@ def train_gwm(
         Ids, model references, the final metrics and, with a benchmark, the ``scores`` of ``evaluate_model``.
     """
     require_benchmark(benchmark, root)
-    experiment = experiment or default_preset(load_settings())
+    experiment = default_preset(load_settings()) if not experiment or experiment == AUTO else experiment
     pinned = pin_version(dataset, version)
     others = [(uri, pin_version(uri, wanted)) for uri, wanted in paired(joint or [], joint_versions)]
     result = run_training(experiment, overrides or [], dataset, pinned, initial_model, register_as, training_id, others)
@@ -139,6 +149,11 @@ def run_training(
     if training_id is not None:
         config = config_as_started(training_id, config, overrides, load_settings().runs_root)
     require_model_name(register_as)
+    if is_student(config):
+        pins = [pin_dataset(*each) for each in [(dataset, version), *(joint or [])]]
+        with Progress("pseudo-label frames", key="pseudo-labels") as progress:
+            num_labelled = label_datasets(config, pins, load_settings(), progress)
+        log_step(f"the teacher labelled {plural(num_labelled, 'new frame')}")
     with Progress(f"train {experiment}", key="train") as progress:
         result = train(
             config,
@@ -153,7 +168,11 @@ def run_training(
         )
     if result.unsent and must_register:
         raise StorageError(result.unsent)
-    return _summarise(result)
+    if not is_student(config):
+        return _summarise(result)
+    report = compare_with_teacher(result, load_settings())
+    log_step(report.sentence)
+    return {**_summarise(result), "verdict": report.sentence, "page": report.page}
 
 
 @task(**retried(5, 60))

@@ -20,13 +20,12 @@ def up(
     The servers listen on loopback only.
 
     The deployments ingest GWM_FOOTAGE into GWM_DATASET and train the preset GWM_EXPERIMENT. By default these are
-    folders under GWM_HOME, and the preset that fits this machine.
+    folders under GWM_HOME, and auto: the preset that fits the machine and the footage.
     """
     from pipelines.runtime import PROJECT_ROOT, load_settings, servers
 
     settings = load_settings()
     places = servers.deployment_variables(settings)
-    os.environ["GWM_EXPERIMENT"] = places["GWM_EXPERIMENT"]  # chosen once, since that may try a download
     api, mlflow = servers.up(
         settings, project_root=PROJECT_ROOT, prefect_port=prefect_port, mlflow_port=mlflow_port, tell=typer.echo
     )

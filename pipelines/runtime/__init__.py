@@ -13,12 +13,13 @@ from pipelines.runtime._environment import (
     show_warnings,
 )
 from pipelines.runtime._lock import dataset_lock
-from pipelines.runtime._preset import default_preset
+from pipelines.runtime._preset import AUTO, default_preset
 from pipelines.runtime._progress import ConsoleProgress, Progress, log_step, publish_facts, publish_table
 from pipelines.runtime._retries import RETRY_TRANSIENT, retried
 from pipelines.runtime._unseen import read_pending_sources
 
 __all__ = [
+    "AUTO",
     "EXPERIMENTS",
     "PROJECT_ROOT",
     "RETRY_TRANSIENT",

@@ -7,6 +7,9 @@ from contextlib import suppress
 from tasks.errors import WeightsError
 from tasks.settings import Settings
 
+AUTO = "auto"
+"""In place of a preset's name: the flow chooses one."""
+
 
 def default_preset(settings: Settings) -> str:
     """Return the preset to train when the user names none.

@@ -11,7 +11,7 @@ from typing import Annotated
 
 from pydantic import WithJsonSchema
 
-from pipelines.runtime import EXPERIMENTS
+from pipelines.runtime import AUTO, EXPERIMENTS
 from tasks.experiment import available_presets
 
 
@@ -22,6 +22,9 @@ def one_of(names: Iterable[str]) -> WithJsonSchema:
 
 Preset = Annotated[str, one_of(available_presets(EXPERIMENTS))]
 """Name of a preset in ``pipelines/experiments``."""
+
+PresetOrAuto = Annotated[str, one_of([AUTO, *available_presets(EXPERIMENTS)])]
+"""The same, or ``auto`` to let the flow choose."""
 
 CrfName = Annotated[str, one_of(("gwm", "rcf"))]
 """Settings of the dense CRF (model/dense_crf)."""

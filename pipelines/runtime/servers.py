@@ -22,7 +22,7 @@ from pathlib import Path
 
 import psutil
 
-from pipelines.runtime._preset import default_preset
+from pipelines.runtime._preset import AUTO
 from pipelines.runtime._temporary_server import require_readable_database
 from tasks.errors import ServiceError
 from tasks.release import stamped, unstamped
@@ -146,13 +146,13 @@ def down(settings: Settings) -> list[str]:
 def deployment_variables(settings: Settings) -> dict[str, str]:
     """Return the variables that prefect.yaml uses: the footage, dataset and mask locations, and the training preset.
 
-    The locations default to folders in GWM_HOME, and the preset to the one that suits this machine.
+    The locations default to folders in GWM_HOME, and each run chooses its preset.
     """
     defaults = {
         "GWM_FOOTAGE": str(settings.home_path / "footage"),
         "GWM_DATASET": str(settings.home_path / "dataset"),
         "GWM_MASKS": str(settings.home_path / "masks"),
-        "GWM_EXPERIMENT": os.environ.get("GWM_EXPERIMENT") or default_preset(settings),  # which may download weights
+        "GWM_EXPERIMENT": AUTO,
     }
     if "GWM_FOOTAGE" not in os.environ:
         Path(defaults["GWM_FOOTAGE"]).mkdir(exist_ok=True)

@@ -1,1 +1,23 @@
-"""Knowledge distillation: pseudo-labels for a student, and its comparison with the teacher."""
+"""Knowledge distillation: what the training of a student needs before and after the training loop.
+
+::
+
+    label_datasets           run the teacher over a sample of the datasets, and store its pseudo-labels
+    compare_with_teacher     report whether the training paid: agreement, speed, and a page with both side by side
+    has_static_cameras       whether a dataset is the kind of footage on which a student wins
+"""
+
+from tasks.distillation._labelling import is_student, label_datasets, predict_window, teacher_predictor
+from tasks.distillation._report import StudentReport, compare_with_teacher
+from tasks.distillation._suitability import has_static_cameras, is_teacher_available
+
+__all__ = [
+    "StudentReport",
+    "compare_with_teacher",
+    "has_static_cameras",
+    "is_student",
+    "is_teacher_available",
+    "label_datasets",
+    "predict_window",
+    "teacher_predictor",
+]

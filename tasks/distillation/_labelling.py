@@ -8,18 +8,22 @@ from dataclasses import replace
 
 import numpy as np
 
-from model.video import FramePrediction, PredictorConfig, VideoPredictor, downscale
+from model.methods import StudentConfig
+from model.video import FramePrediction, PredictorConfig, VideoPredictor, downscale, presets
 from tasks.compute import select_device, usable, use_threads
 from tasks.compute.shares import HERE, PoolResources
+from tasks.dataset import DatasetPin
 from tasks.dataset.frames import FrameReader
 from tasks.dataset.pseudo_labels import Window, write_pseudo_labels
-from tasks.errors import DatasetError
+from tasks.errors import DatasetError, WeightsError
+from tasks.experiment import ExperimentConfig
 from tasks.footage import Frame
-from tasks.prediction import build_predictor, predict_clip, stored_clip
+from tasks.prediction import build_predictor, choose_preset, predict_clip, stored_clip
 from tasks.segmentation.runs import needs_of_clip, should_parallelise
 from tasks.settings import Settings
 from tasks.storage import prove_writable, with_retries
 from tasks.tracking import load_motion_model
+from tasks.training import student_windows
 from tasks.weights.optical_flow import build_estimator
 
 _LABEL_SIDE_PX = 512  # more than a student sees
@@ -53,22 +57,55 @@ class LabelWorker:
         write_pseudo_labels(window, self._predictor.config.name, stacked)
 
 
-def label_windows(
-    windows: Sequence[Window], preset: PredictorConfig, settings: Settings, on_progress: Callable[[int, int], None]
+def is_student(experiment: ExperimentConfig) -> bool:
+    """Return whether an experiment trains on a teacher's pseudo-labels."""
+    return isinstance(experiment.method, StudentConfig)
+
+
+def teacher_preset(name: str) -> PredictorConfig:
+    """Return the preset that ``StudentConfig.teacher`` names, after downloading the weights that it needs."""
+    if name == presets.NO_FEATURES.name:
+        return presets.NO_FEATURES
+    preset = choose_preset(quick=name == presets.QUICK.name)
+    if preset.name != name:
+        raise WeightsError(
+            f"the teacher {name} needs DINOv2, which is unavailable or switched off by GWM_FEATURES=none: train when "
+            "it can be downloaded, or with --set method.teacher=no-features, whose masks are coarser"
+        )
+    return preset
+
+
+def label_datasets(
+    experiment: ExperimentConfig,
+    datasets: Sequence[DatasetPin],
+    settings: Settings,
+    on_progress: Callable[[int, int], None] = lambda done, total: None,
 ) -> int:
-    """Compute the missing pseudo-labels, and return their number of frames. Finished windows survive a failure.
+    """Compute the pseudo-labels that a student still lacks, and return their number of frames.
+
+    Finished windows are kept if the call fails or is killed.
 
     Raises:
-        StorageError: if the dataset can not be written.
+        WeightsError: if the teacher's weights are unavailable.
+        StorageError: if a dataset can not be written.
         DatasetError: if a window can not be segmented, after all others were.
     """
+    student = experiment.method
+    assert isinstance(student, StudentConfig)
+    windows = student_windows(datasets, experiment.data, student).windows
+    missing = [window for window in windows if not with_retries(window.file(student.teacher).exists)]
+    if missing:
+        prove_writable(missing[0].file(student.teacher).parent)
+        _label(missing, teacher_preset(student.teacher), settings, on_progress)
+    return sum(len(window.frames) for window in missing)
+
+
+def _label(
+    missing: Sequence[Window], preset: PredictorConfig, settings: Settings, on_progress: Callable[[int, int], None]
+) -> None:
     from tasks.compute.cluster import ray_session, resources  # Ray takes seconds to import
     from tasks.compute.pool import PoolResult, run_pool
 
-    missing = [window for window in windows if not with_retries(window.file(preset.name).exists)]
-    if not missing:
-        return 0
-    prove_writable(missing[0].file(preset.name).parent)
     total, ended = sum(len(window.frames) for window in missing), list[PoolResult[Window]]()
 
     def take(result: PoolResult[Window]) -> None:
@@ -90,4 +127,3 @@ def label_windows(
                 f"the teacher died {result.attempts} times on {result.item}, possibly out of memory: ingest the "
                 "footage with --max-side 854"
             )
-    return total

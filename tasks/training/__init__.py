@@ -3,7 +3,7 @@
 ``adaptation`` fine-tunes a trained model on a single clip at test time.
 """
 
-from tasks.training._pseudo_labelled import student_windows
+from tasks.training._pseudo_labelled import student_windows, window_context
 from tasks.training._roles import ClipProbe, foreground_of, probe_clip, probe_clips
 from tasks.training._run_folder import (
     RunFolder,
@@ -35,4 +35,5 @@ __all__ = [
     "scenes_for",
     "student_windows",
     "train",
+    "window_context",
 ]

@@ -58,13 +58,16 @@ class PseudoLabelReader:
         return FramePair(gap=gap, image=inputs[:3], context=inputs[3:], pseudo_label=label)
 
 
-def _load(window: Window, student: StudentConfig) -> _LoadedWindow:
-    reader, size = (
-        FrameReader.of_clip(window.dataset, window.clip),
-        student.working_size(window.clip.height, window.clip.width),
-    )
+def window_context(window: Window, student: StudentConfig) -> SceneContext:
+    """Read the frames of a window at the student's resolution, and register them."""
+    reader = FrameReader.of_clip(window.dataset, window.clip)
     images = (np.ascontiguousarray(reader.read_image(0, frame).permute(1, 2, 0).numpy()) for frame in window.frames)
-    labels = [resize_frame(label, size) for label in read_pseudo_labels(window, student.teacher)]
-    context = SceneContext([resize_frame(image, size) for image in images])
+    return SceneContext([resize_frame(image, student.working_size(*image.shape[:2])) for image in images])
+
+
+def _load(window: Window, student: StudentConfig) -> _LoadedWindow:
+    context = window_context(window, student)
+    rows, columns = context.frames[0].shape[:2]
+    labels = [resize_frame(label, (rows, columns)) for label in read_pseudo_labels(window, student.teacher)]
     clean = context.background([labels[index] > 127 for index in context.samples])
     return _LoadedWindow(context=context, labels=labels, plain=context.background(), clean=clean)

@@ -16,7 +16,7 @@ from pathlib import Path
 import psutil
 import pytest
 
-from pipelines.runtime import PROJECT_ROOT, environment_defaults, load_settings, servers
+from pipelines.runtime import PROJECT_ROOT, default_preset, environment_defaults, load_settings, servers
 from tasks.errors import ServiceError
 from tasks.settings import Settings
 from tasks.tracking import resolve_model
@@ -139,9 +139,10 @@ def test_schedules_have_defaults_that_the_environment_overrides(
     places = servers.deployment_variables(cpu_only)
     assert places["GWM_FOOTAGE"] == str(settings.home_path / "footage")
     assert (settings.home_path / "footage").is_dir()
-    assert places["GWM_EXPERIMENT"] == "gwm_unet_davis16"
+    assert places["GWM_EXPERIMENT"] == "auto"
+    assert default_preset(cpu_only) == "gwm_unet_davis16"
     monkeypatch.setattr("tasks.weights.fetch_weights", lambda *_, **__: None)  # they are here
-    assert servers.deployment_variables(cpu_only.model_copy(update={"features": "auto"}))["GWM_EXPERIMENT"] == "things"
+    assert default_preset(cpu_only.model_copy(update={"features": "auto"})) == "things"
     monkeypatch.setenv("GWM_FOOTAGE", "s3://bucket/raw")
     monkeypatch.setenv("GWM_EXPERIMENT", "debug")
     places = servers.deployment_variables(cpu_only)
