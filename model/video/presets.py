@@ -67,7 +67,7 @@ TRAINED_METHOD = PredictorConfig(name="trained-method", stages=(ImageSegmentatio
 """A model of GWM, AMD or IMAS: its network segments every frame, and motion selects the foreground segments."""
 
 REALTIME = PredictorConfig(
-    name="realtime", flow=FlowConfig(gaps=()), stages=(StudentSegmentation(), MultiObjectTracking()), max_side_px=854
+    name="realtime", flow=FlowConfig(gaps=()), stages=(StudentSegmentation(), MultiObjectTracking())
 )
 """A student of the default pipeline: one small network and the tracker, without optical flow, DINOv2 or CRF."""
 

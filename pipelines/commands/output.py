@@ -2,9 +2,11 @@
 
 from __future__ import annotations
 
+import gc
 import shlex
 import sys
-from collections.abc import Mapping, Sequence
+from collections.abc import Iterator, Mapping, Sequence
+from contextlib import contextmanager
 from typing import Annotated, Any, Literal
 
 import typer
@@ -64,12 +66,13 @@ def segment(
     Where nothing moves the masks are empty, unless you pass --resting. A single image gets the mask of the objectness
     prior. Running the command again with another --format only adds that format.
     """
-    from pipelines.masks import build_job, choose_options, resolve_alias, write_masks
-    from pipelines.runtime import ConsoleProgress, load_settings
-    from tasks.tracking import resolve_model
+    with _loading_libraries():
+        from pipelines.masks import build_job, choose_options, resolve_alias, write_masks
+        from pipelines.runtime import ConsoleProgress, load_settings
+        from tasks.tracking import resolve_model
 
-    reference = resolve_alias(model) if model else None
-    folder = str(resolve_model(reference, load_settings())) if reference else None
+        reference = resolve_alias(model) if model else None
+        folder = str(resolve_model(reference, load_settings())) if reference else None
     options = choose_options(
         folder,
         reference=reference,
@@ -98,6 +101,20 @@ def segment(
         typer.echo(result["hint"])
     if look:
         show(out, [row["clip"] for row in result["clips"]])
+
+
+@contextmanager
+def _loading_libraries() -> Iterator[None]:
+    """Keep the garbage collector from scanning the objects of torch and MLflow, during their import and at exit."""
+    if "torch" in sys.modules:  # a program that calls the command keeps its collector
+        yield
+        return
+    gc.disable()
+    try:
+        yield
+    finally:
+        gc.freeze()
+        gc.enable()
 
 
 def notable(rows: Sequence[Mapping[str, Any]]) -> Sequence[Mapping[str, Any]]:
