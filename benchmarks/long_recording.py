@@ -1,16 +1,15 @@
 """Counts the vehicles in a rendered recording of a static camera with the whole command, and reports its peak memory.
 
 python -m benchmarks long_recording --minutes 60 --fps 2 --objects 1000 --out ./recording
+
+To be affordable, the frames are 256 x 144, and an untrained ``realtime`` model sees them at that size.
+Shorter recordings of the same traffic, a minute and one chunk, are segmented first to compare the memory.
 """
 
 from __future__ import annotations
 
 import argparse
 import json
-import resource
-import subprocess
-import sys
-import time
 from collections.abc import Iterator, Sequence
 from pathlib import Path
 
@@ -18,6 +17,8 @@ import cv2
 import numpy as np
 from numpy.typing import NDArray
 
+from benchmarks.commands import segment, untrained_student
+from tasks.prediction import MAX_CHUNK_FRAMES
 from tasks.visualisation.video import VideoWriter
 
 HEIGHT, WIDTH, NUM_LANES = 144, 256, 4
@@ -48,15 +49,16 @@ def main(options: Sequence[str] = ()) -> None:
     parser.add_argument("--fps", type=float, default=2)
     parser.add_argument("--objects", type=int, default=1000)
     parser.add_argument("--out", type=Path, required=True, help="folder for the recording and its result")
+    parser.add_argument("--model", help="instead of the untrained one")
     given = parser.parse_args(options)
-    given.out.mkdir(parents=True, exist_ok=True)
-    video, num_frames = given.out / "traffic.mp4", round(60 * given.minutes * given.fps)
-    with VideoWriter(video, fps=given.fps) as writer:
-        for image, _ in traffic(num_frames, given.objects, speed_px=24 / given.fps):
-            writer.write(image)
-    started = time.monotonic()
-    subprocess.run([sys.executable, "-m", "gwm", "segment", str(video), "--quick", "--out", str(given.out)], check=True)
-    found = len(json.loads((given.out / "traffic/result.json").read_text())["objects"])
-    peak_mb = resource.getrusage(resource.RUSAGE_CHILDREN).ru_maxrss / 1024
-    seconds = time.monotonic() - started
-    print(f"{found} of {given.objects} objects in {num_frames} frames, {seconds:.0f} s, {peak_mb:.0f} MB")
+    model = given.model or untrained_student(given.out / "model", max_pixels=HEIGHT * WIDTH)
+    total = round(60 * given.minutes * given.fps)
+    for num_frames in sorted({min(total, count) for count in (round(60 * given.fps), MAX_CHUNK_FRAMES, total)}):
+        video, expected = given.out / f"traffic{num_frames}.mp4", round(given.objects * num_frames / total)
+        video.parent.mkdir(parents=True, exist_ok=True)
+        with VideoWriter(video, fps=given.fps) as writer:
+            for image, _ in traffic(num_frames, expected, speed_px=24 / given.fps):
+                writer.write(image)
+        cost = segment(video, given.out / "segmented", "--model", model)
+        found = len(json.loads((given.out / "segmented" / video.stem / "result.json").read_text())["objects"])
+        print(f"{found} of {expected} in {num_frames} frames, {cost.cpu_seconds:.0f} s of CPU, {cost.peak_mb:.0f} MB")

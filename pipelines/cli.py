@@ -131,6 +131,7 @@ _COMMANDS = {
         (decisions.decisions, "gwm decisions gwm"),
         (decisions.promote, "gwm promote models:/gwm/3 --reason 'better at night'"),
         (decisions.rollback, "gwm rollback gwm --reason 'empty masks since Monday'"),
+        (weights.export_model, "gwm export-model models:/cameras@champion --out model.onnx"),
         (inspection.trace, "gwm trace ./segmented/holiday/masks/00000.png"),
     ),
     "Reproduce the papers (GWM, AMD, IMAS, RCF)": (

@@ -1,4 +1,4 @@
-"""``gwm weights`` and ``gwm import-checkpoint``."""
+"""``gwm weights``, ``gwm import-checkpoint`` and ``gwm export-model``."""
 
 from __future__ import annotations
 
@@ -78,3 +78,23 @@ def import_checkpoint(
     if imported.reference.startswith("models:/"):
         promote_if_first(imported.reference, load_settings())
     print_facts(vars(imported), title="imported")
+
+
+def export_model(
+    model: Annotated[
+        str, typer.Argument(help="models:/NAME@alias, models:/NAME/3, runs:/ID, or a folder.", show_default=False)
+    ],
+    out: Annotated[str, typer.Option(help="Path or URI of the ONNX file.")] = "model.onnx",
+) -> None:
+    """Export a realtime model as ONNX, to run it without this project.
+
+    The file takes frames of any size. docs/serving.md describes the preprocessing and the postprocessing.
+    """
+    from pipelines.runtime import load_settings
+    from tasks.prediction import export_onnx
+    from tasks.storage import location
+    from tasks.tracking import load_model, resolve_model
+
+    target = location(out)
+    metadata = export_onnx(load_model(str(resolve_model(model, load_settings()))), target)
+    print_facts({"file": target.uri, **metadata}, title="exported")

@@ -18,6 +18,7 @@ from tasks.prediction._clips import (
     read_chunks,
     stored_clip,
 )
+from tasks.prediction._export import export_onnx
 from tasks.prediction._presets import baseline_preset, build_predictor, choose_preset, preset_of_method
 
 __all__ = [
@@ -28,6 +29,7 @@ __all__ = [
     "baseline_preset",
     "build_predictor",
     "choose_preset",
+    "export_onnx",
     "footage_clip",
     "plan_clip",
     "predict_clip",
