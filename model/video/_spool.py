@@ -92,9 +92,11 @@ class RunLengthIds:
 
     def append(self, ids: NDArray[np.uint8] | NDArray[np.uint16]) -> None:
         """Add the next frame."""
-        flat, self.frame_shape = ids.ravel(), ids.shape
-        bounds = np.concatenate([[0], np.flatnonzero(flat[1:] != flat[:-1]) + 1, [flat.size]], dtype=np.int32)
-        self._runs.append((flat[bounds[:-1]].astype(np.uint16), np.diff(bounds)))
+        self._runs.append(_encode(ids))
+        self.frame_shape = ids.shape
+
+    def __setitem__(self, frame: int, ids: NDArray[np.uint16]) -> None:
+        self._runs[frame] = _encode(ids)
 
     def renumber(self, numbers: NDArray[np.uint16]) -> None:
         """Replace every id n by ``numbers[n]``."""
@@ -112,3 +114,9 @@ class RunLengthIds:
 
     def __iter__(self) -> Iterator[NDArray[np.uint16]]:
         return map(self.__getitem__, range(len(self)))
+
+
+def _encode(ids: NDArray[np.uint8] | NDArray[np.uint16]) -> tuple[NDArray[np.uint16], NDArray[np.int32]]:
+    flat = ids.ravel()
+    bounds = np.concatenate([[0], np.flatnonzero(flat[1:] != flat[:-1]) + 1, [flat.size]], dtype=np.int32)
+    return flat[bounds[:-1]].astype(np.uint16), np.diff(bounds)

@@ -158,9 +158,7 @@ def retrain(
     sources: Sources,
     dataset: DatasetUri,
     model: Annotated[str, typer.Option(help="Name of the registered model.", show_default=False)],
-    experiment: Annotated[
-        str | None, typer.Option(help="Preset; default: realtime for static cameras.")
-    ] = None,
+    experiment: Annotated[str | None, typer.Option(help="Preset; default: realtime for static cameras.")] = None,
     override: Overrides = None,
     anew: Annotated[bool, typer.Option("--anew", help="Train from scratch instead of from the champion.")] = False,
     min_new: Annotated[

@@ -56,6 +56,15 @@ class Region:
         mask = self.mask[max(0, -top) : max(0, size[0] - top), max(0, -left) : max(0, size[1] - left)]
         return Region(max(0, left), max(0, top), mask)
 
+    def displacement(self, later: Region, size: tuple[int, ...]) -> Float[np.ndarray, " 2"]:
+        """Return the mean shift of the box's edges in columns and rows. Edges on the frame's border do not count."""
+        shifts = []
+        for before, after, side in zip(self.box, later.box, size, strict=True):
+            edges = [(before.start, after.start), (before.stop, after.stop)]
+            free = [second - first for first, second in edges if 0 < first < side and 0 < second < side]
+            shifts.append(sum(free) / max(1, len(free)))
+        return np.array(shifts[::-1])
+
     def histogram(self, image: Image) -> Float[np.ndarray, " bins"]:
         """Return the square root of the normalised colour histogram, a unit vector."""
         counts = cv2.calcHist(

@@ -1,13 +1,16 @@
 """An online multi-object tracker on foreground masks, after ByteTrack and OC-SORT.
 
-Each frame takes four steps: the masks of all tracks are propagated by Lucas-Kanade optical flow; connected components
-are assigned to visible tracks, and the remaining ones to lost tracks (Hungarian algorithm); a component that several
-tracks have entered is split among them; and components without a track start new ones.
+Each frame takes four steps: the masks of all tracks are propagated by Lucas-Kanade optical flow, or by their velocity
+where that fits better; connected components are assigned to visible tracks, and the remaining ones to lost tracks
+(Hungarian algorithm); a component that several tracks have entered is split among them; and components without a
+track start new ones.
 """
 
 from __future__ import annotations
 
+import math
 from dataclasses import dataclass, field
+from typing import NamedTuple
 
 import cv2
 import numpy as np
@@ -19,6 +22,8 @@ from model.video.stages._regions import Region, components
 
 _FLOW_POINTS = 16  # per track
 _MAX_FLOW_ERROR = 25.0  # mean grey level difference of a tracked window
+_GOOD_FIT, _FLOW_PREFERENCE = 0.7, 0.1  # IoU of a propagated mask with a component, and the bonus for optical flow
+_WHOLE = 0.9  # of the recent maximum area
 _AREA_DECAY = 0.98  # per frame
 _MOMENTUM = 0.7  # of velocity and appearance
 
@@ -39,6 +44,10 @@ class TrackerConfig:
     """A track that was separate for fewer frames is a fragment: it is merged into the track that it joins."""
     min_relative_area: float = 0.12
     """So is a track that split from another one and rejoins it with less than this fraction of its area."""
+    min_divergence: float = 0.2
+    """A track that split from another one has diverged once they have moved apart by this many object sizes."""
+    max_heir_distance: float = 1.5
+    """A track that dwindles away is continued by a similar one that emerged meanwhile within this many object sizes."""
     max_lost_frames: int = 30
     """A track ends after this many frames without a component, or when it leaves the frame."""
     min_similarity: float = 0.7
@@ -52,13 +61,29 @@ class Track:
     number: int
     region: Region
     appearance: NDArray[np.float64]
+    first_frame: int
     parent: int | None = None
+    """The track from which it split."""
+    from_parent: NDArray[np.float64] | None = None
+    """Its position relative to the parent after the split."""
     velocity: NDArray[np.float64] = field(default_factory=lambda: np.zeros(2))
     offset: NDArray[np.float64] = field(default_factory=lambda: np.zeros(2))
+    flow: NDArray[np.float64] | None = None
+    """Its optical flow into the current frame, if the foreground confirms it."""
     separate_frames: int = 1
     lost_frames: int = 0
     full_area: float = 0.0
     """Its recent maximum area. With much less it is partly hidden, and its flow is unreliable."""
+    whole_frame: int = 0
+    """The last frame in which it had nearly that area."""
+    whole_appearance: NDArray[np.float64]
+
+
+class Split(NamedTuple):
+    """When a track separated from another one, and that one's number."""
+
+    frame: int
+    parent: int
 
 
 class Tracker:
@@ -66,21 +91,23 @@ class Tracker:
 
     def __init__(self, config: TrackerConfig) -> None:
         self._config, self._previous = config, np.zeros((0, 0), np.uint8)
+        self._frame = -1
         self.tracks: list[Track] = []
         self.merged_into: list[int] = [0]
         """For each track number, the track of which it turned out to be a fragment, or itself."""
+        self.diverged: dict[int, Split] = {}
+        """The tracks that split from another one and moved away from it, by number."""
 
     def update(self, image: Image, mask: NDArray[np.bool_]) -> dict[int, Region]:
         """Return the pixels of each track in the next frame, by its number."""
         config, grey = self._config, np.asarray(cv2.cvtColor(image, cv2.COLOR_RGB2GRAY), np.uint8)
-        self._propagate(grey)
-        self._previous = grey
+        flows, self._previous, self._frame = self._flows(grey), grey, self._frame + 1
         labels, found = components(mask, config.gap_px, config.min_area_px)
-        looks = [region.histogram(image) for region in found]
-        predicted = [track.region.moved(track.offset, mask.shape) for track in self.tracks]
-        overlap = np.zeros((len(self.tracks), len(found)))
-        for row, region in enumerate(predicted):
-            overlap[row] = np.bincount(labels[region.box][region.mask], minlength=len(found) + 1)[1:]
+        looks, areas = [region.histogram(image) for region in found], np.array([region.area for region in found])
+        predicted, overlap = list[Region](), np.zeros((len(self.tracks), len(found)))
+        for row, track in enumerate(self.tracks):
+            region, overlap[row] = _advance(track, flows.get(track.number), labels, areas)
+            predicted.append(region)
         owners = self._associate(predicted, found, looks, overlap)
         shown, born = dict[int, Region](), []
         for track in self.tracks:
@@ -94,18 +121,31 @@ class Tracker:
             parts = region.split([predicted[row] for row in owners[column]])
             for row, part in zip(owners[column], parts, strict=True):
                 shown[self.tracks[row].number] = part
-                _observe(self.tracks[row], part, looks[column] if len(parts) == 1 else None)
+                _observe(self.tracks[row], part, looks[column] if len(parts) == 1 else None, mask.shape, self._frame)
         self.tracks = [track for track, seen in zip(self.tracks, predicted, strict=True) if self._lives(track, seen)]
         self.tracks += born
+        self._compare_with_parents(shown)
         return shown
 
-    def _propagate(self, grey: NDArray[np.uint8]) -> None:
-        """Advance visible tracks by the median optical flow of their pixels, and lost ones by their velocity."""
-        visible = [track for track in self.tracks if not track.lost_frames]
+    def _compare_with_parents(self, shown: dict[int, Region]) -> None:
+        """Note the tracks that move away from their parent. Parts that a pole separates do not."""
+        by_number = {track.number: track for track in self.tracks}
         for track in self.tracks:
-            track.offset = track.offset + track.velocity * bool(track.lost_frames)
+            if track.parent not in by_number or track.number in self.diverged or track.number not in shown:
+                continue
+            parent = by_number[track.parent]
+            if parent.number in shown:
+                position = shown[track.number].centre - shown[parent.number].centre
+                track.from_parent = position if track.from_parent is None else track.from_parent
+                size = math.sqrt(max(track.full_area, parent.full_area))
+                if math.dist(position, track.from_parent) > self._config.min_divergence * size:
+                    self.diverged[track.number] = Split(track.first_frame, parent.number)
+
+    def _flows(self, grey: NDArray[np.uint8]) -> dict[int, NDArray[np.float64]]:
+        """Return the median optical flow of each visible track on which enough points can be followed."""
+        visible = [track for track in self.tracks if not track.lost_frames]
         if not visible:
-            return
+            return {}
         starts = np.array([track.region.points(_FLOW_POINTS) + track.offset for track in visible])
         guesses = starts + np.array([track.velocity for track in visible])[:, None]
         ends, found, errors = cv2.calcOpticalFlowPyrLK(
@@ -118,13 +158,12 @@ class Tracker:
             flags=cv2.OPTFLOW_USE_INITIAL_FLOW,
         )
         is_good = ((found > 0) & (errors < _MAX_FLOW_ERROR)).reshape(len(visible), _FLOW_POINTS)
+        medians = {}
         for track, flow, good in zip(visible, ends.reshape(starts.shape) - starts, is_good, strict=True):
             ordered = np.sort(flow[good], 0)  # np.median takes ten times as long for so few values
-            count = len(ordered)
-            step = (ordered[count // 2] + ordered[~(count // 2)]) / 2 if count >= _FLOW_POINTS / 4 else track.velocity
-            momentum = _MOMENTUM if track.separate_frames > 1 else 0.0
-            momentum = 1.0 if 2 * track.region.area < track.full_area else momentum
-            track.offset, track.velocity = track.offset + step, momentum * track.velocity + (1 - momentum) * step
+            if len(ordered) >= _FLOW_POINTS / 4:
+                medians[track.number] = (ordered[len(ordered) // 2] + ordered[~(len(ordered) // 2)]) / 2
+        return medians
 
     def _associate(
         self, predicted: list[Region], found: list[Region], looks: list[NDArray[np.float64]], overlap: np.ndarray
@@ -170,7 +209,13 @@ class Tracker:
         return [row for row in rows if self.merged_into[tracks[row].number] == tracks[row].number]
 
     def _start(self, region: Region, appearance: NDArray[np.float64], overlap: np.ndarray) -> Track:
-        track = Track(number=len(self.merged_into), region=region, appearance=appearance)
+        track = Track(
+            number=len(self.merged_into),
+            region=region,
+            appearance=appearance,
+            first_frame=self._frame,
+            whole_appearance=appearance,
+        )
         self.merged_into.append(track.number)
         if len(overlap) and overlap.max() >= self._config.min_coverage * region.area:
             parent = self.tracks[int(overlap.argmax())]
@@ -185,15 +230,67 @@ class Tracker:
         if track.separate_frames < self._config.confirmation_frames and track.parent is not None:
             self.merged_into[track.number] = track.parent
             return False
+        if track.lost_frames == 1 and (heir := self._heir(track)):
+            self.merged_into[track.number] = heir.number
+            return False
         patience = min(self._config.max_lost_frames, 2 * track.separate_frames)
         return track.lost_frames <= patience and 2 * predicted.area > track.region.area
 
+    def _heir(self, track: Track) -> Track | None:
+        """Return the track that emerged close by while this one dwindled: the same object, beyond a pole or a tree."""
+        config = self._config
+        has_left = any(
+            span.start == 0 or span.stop == side
+            for span, side in zip(track.region.box, self._previous.shape, strict=True)
+        )
+        if has_left or 2 * track.region.area > track.full_area:
+            return None
+        for other in self.tracks:
+            is_new = other.first_frame > track.whole_frame and not other.lost_frames
+            is_near = (
+                math.dist(other.region.centre, track.region.centre) < config.max_heir_distance * track.full_area**0.5
+            )
+            has_grown = other.region.area > max(track.region.area, config.min_relative_area * track.full_area)
+            if is_new and is_near and has_grown and other.appearance @ track.whole_appearance > config.min_similarity:
+                return other
+        return None
 
-def _observe(track: Track, region: Region, appearance: NDArray[np.float64] | None) -> None:
+
+def _advance(
+    track: Track, flow: NDArray[np.float64] | None, labels: NDArray[np.int32], areas: np.ndarray
+) -> tuple[Region, np.ndarray]:
+    """Move a track by its optical flow, or by its velocity if that fits a component clearly better.
+
+    Returns the propagated mask, and its overlap with each component. Flow fails on fast objects without texture.
+    """
+    trials = []
+    for step in (track.velocity,) if flow is None else (flow, track.velocity):
+        region = track.region.moved(track.offset + step, labels.shape)
+        overlap = np.bincount(labels[region.box][region.mask], minlength=len(areas) + 1)[1:]
+        fit = (overlap / (areas + region.area - overlap)).max(initial=0)
+        trials.append((fit + _FLOW_PREFERENCE * (step is flow), step, region, overlap))
+        if trials[-1][0] >= _GOOD_FIT:
+            break
+    fit, step, region, overlap = max(trials, key=lambda trial: trial[0])
+    track.offset, track.flow = track.offset + step, step if step is flow and fit >= _GOOD_FIT else None
+    return region, overlap
+
+
+def _observe(
+    track: Track, region: Region, appearance: NDArray[np.float64] | None, size: tuple[int, ...], frame: int
+) -> None:
     """Update a track with its pixels. ``appearance`` is None if it shares a component, and may be occluded."""
+    step = track.flow
+    if step is None and appearance is not None and track.lost_frames == 1:
+        step = track.region.displacement(region, size)
+    if step is not None and 2 * min(region.area, track.region.area) >= track.full_area:
+        momentum = min(_MOMENTUM, 1 - 1 / track.separate_frames)
+        track.velocity = momentum * track.velocity + (1 - momentum) * step
     if appearance is not None:
         mixed = _MOMENTUM * track.appearance + (1 - _MOMENTUM) * appearance
         track.appearance, track.separate_frames = mixed / np.linalg.norm(mixed), track.separate_frames + 1
         track.full_area = max(region.area, _AREA_DECAY * track.full_area)
+        if region.area > _WHOLE * track.full_area:
+            track.whole_frame, track.whole_appearance = frame, track.appearance
     if appearance is not None or 2 * region.area >= track.region.area:
         track.region, track.offset, track.lost_frames = region, np.zeros(2), 0

@@ -119,3 +119,22 @@ def test_an_object_is_reidentified_after_an_occlusion() -> None:
     assert not (truth == 1).any((1, 2)).all()
     ids = tracked(frames, truth)
     assert ids.max() == len(pairs(truth, ids)) == 2
+
+
+def test_objects_that_enter_as_one_blob_are_divided_once_they_separate() -> None:
+    frames, truth = two_squares([(4 + 2 * frame, 16 + 2 * frame + max(0, frame - 15)) for frame in range(40)])
+    ids = tracked(frames, truth)
+    assert ids.max() == 2
+    assert all(iou(ids[:15] == ids[-1][truth[-1] == n][0], truth[:15] == n) > 0.7 for n in (1, 2))
+
+
+def test_fast_objects_without_texture_keep_their_ids() -> None:
+    frames, truth = (np.stack(each) for each in zip(*traffic(60, 12, speed_px=12), strict=True))
+    ids = tracked(list(np.broadcast_to(frames[0], frames.shape).copy()), truth)  # the optical flow is zero
+    assert ids.max() == len(pairs(truth, ids)) == 12
+
+
+def test_an_object_keeps_its_id_while_a_pole_cuts_it_in_two() -> None:
+    frames, truth = two_squares([(30 + frame, 142) for frame in range(45)], hidden=slice(52, 58))
+    ids = tracked(frames, truth)
+    assert ids.max() == len(pairs(truth, ids)) == 2
