@@ -10,6 +10,7 @@
 ``rgba``    rgba/NNNNN.png  the objects on transparency, one image per frame, for compositing
 ==========  ==============  =====================================================================================
 
+The last three have soft edges (``model/matting.py``).
 Both videos keep the audio and timecode of the footage. Both JSON files refer to the frames of a folder by their file
 names (``holiday/IMG_0012.jpg``), and to those of a video by index, as YouTube-VIS does (``holiday/00012.jpg``).
 
@@ -22,6 +23,7 @@ import json
 from collections.abc import Callable, Collection, Iterator, Mapping, Sequence
 from contextlib import ExitStack
 from dataclasses import replace
+from functools import partial
 from pathlib import Path
 from typing import Any, Protocol
 
@@ -29,6 +31,7 @@ import cv2
 import numpy as np
 from numpy.typing import NDArray
 
+from model.matting import VideoMatting, over_colour
 from tasks.compute import prefetched
 from tasks.errors import InputError
 from tasks.footage import DecodeOptions, FootageItem, Frame, base_name, iterate_frames
@@ -37,6 +40,7 @@ from tasks.segmentation.objects import OBJECT_FOLDER, FoundObject, read_ids
 from tasks.segmentation.results._regions import Region, regions_in
 from tasks.segmentation.results._tables import CsvWriter, MotWriter
 from tasks.segmentation.results._write import ClipSummary, open_video
+from tasks.visualisation.pictures import Picture
 from tasks.visualisation.video import Codec, VideoWriter
 
 IMAGE_FORMATS = ("cutout", "green", "rgba")
@@ -88,7 +92,8 @@ def add_formats(
         return summary
     objects = {each.id: each for each in summary.objects}
     with ExitStack() as stack:
-        writers: list[_Writer] = []
+        cut_outs = {chosen: _CutOutWriter(chosen) for name, chosen in missing.items() if name in IMAGE_FORMATS}
+        writers: list[_Writer] = [*cut_outs.values()]
         for name, chosen in missing.items():
             if name in _TABLES:
                 file_name, table = _TABLES[name]
@@ -97,11 +102,12 @@ def add_formats(
             elif name not in IMAGE_FORMATS:
                 writers.append(_JsonWriter(folder / f"{name}.json", item, name))
             elif name == "rgba":
-                writers.append(_PictureWriter(folder / name, chosen))
+                (folder / name).mkdir(exist_ok=True)
+                cut_outs[chosen].outputs.append(partial(_write_picture, folder / name))
             else:
                 file_name, codec = _VIDEOS[name]
                 video = open_video(folder / file_name, item, decode, codec, keep_timecode=True)
-                writers.append(_KeyedWriter(stack.enter_context(video), name, chosen))
+                cut_outs[chosen].outputs.append(partial(_write_video, stack.enter_context(video), name))
         frames = stack.enter_context(prefetched(iterate_frames(item, decode), FRAMES_AHEAD))
         for done, frame in enumerate(frames, 1):
             ids = read_ids(folder / OBJECT_FOLDER / f"{frame.index:05d}.png")
@@ -118,37 +124,29 @@ class _Writer(Protocol):
     def write(self, frame: Frame, ids: _Ids) -> None: ...
 
 
-def _shown(ids: _Ids, chosen: Collection[int]) -> NDArray[np.bool_]:
-    return np.isin(ids, list(chosen)) if chosen else ids > 0
+class _CutOutWriter:
+    """Mattes the chosen objects once per frame, and passes the RGBA image to each of ``outputs``."""
 
-
-class _KeyedWriter:
-    """Writes a video of the objects on a transparent or green background."""
-
-    def __init__(self, video: VideoWriter, name: str, chosen: Collection[int]) -> None:
-        self._video, self._name, self._chosen = video, name, chosen
+    def __init__(self, chosen: Collection[int]) -> None:
+        self.outputs: list[Callable[[Frame, Picture], None]] = []
+        self._chosen, self._matting = list(chosen), VideoMatting()
 
     def write(self, frame: Frame, ids: _Ids) -> None:
-        mask = _shown(ids, self._chosen)
-        if self._name == "green":
-            picture = np.where(mask[..., None], frame.image, np.array(_GREEN, np.uint8))
-        else:
-            picture = np.dstack([frame.image, mask.astype(np.uint8) * 255])
-        self._video.write(picture, frame.time_seconds)
+        rgba = self._matting.cut_out(frame.image, np.isin(ids, self._chosen) if self._chosen else ids > 0)
+        for output in self.outputs:
+            output(frame, rgba)
 
 
-class _PictureWriter:
-    """Writes one RGBA image of the objects per frame, with straight (not premultiplied) alpha."""
+def _write_video(video: VideoWriter, name: str, frame: Frame, rgba: Picture) -> None:
+    """Append the objects on a transparent or green background."""
+    video.write(over_colour(rgba, _GREEN) if name == "green" else rgba, frame.time_seconds)
 
-    def __init__(self, folder: Path, chosen: Collection[int]) -> None:
-        self._folder, self._chosen = folder, chosen
-        folder.mkdir(exist_ok=True)
 
-    def write(self, frame: Frame, ids: _Ids) -> None:
-        alpha = _shown(ids, self._chosen).astype(np.uint8) * 255
-        picture = np.dstack([cv2.copyTo(frame.image[..., ::-1], alpha), alpha])  # zeroed pixels compress well
-        encoded = cv2.imencode(".png", picture, [cv2.IMWRITE_PNG_COMPRESSION, 1])[1]
-        (self._folder / f"{frame.index:05d}.png").write_bytes(encoded.tobytes())
+def _write_picture(folder: Path, frame: Frame, rgba: Picture) -> None:
+    """Write the objects as a PNG file with straight (not premultiplied) alpha."""
+    picture = cv2.copyTo(cv2.cvtColor(rgba, cv2.COLOR_RGBA2BGRA), rgba[..., 3].copy())  # zeroed pixels compress well
+    encoded = cv2.imencode(".png", picture, [cv2.IMWRITE_PNG_COMPRESSION, 1])[1]
+    (folder / f"{frame.index:05d}.png").write_bytes(encoded.tobytes())
 
 
 class _JsonWriter:

@@ -88,11 +88,14 @@ def test_one_object_is_cut_out_after_a_look_at_all(tmp_path: Path) -> None:
     second = ids_in(folder) == 2
     pictures = [cv2.imread(str(path), cv2.IMREAD_UNCHANGED) for path in sorted((folder / "rgba").iterdir())]
     frame = cv2.imread(str(tmp_path / "fox/00002.png"))
-    assert np.array_equal(np.stack(pictures)[..., 3] > 0, second)
-    assert np.array_equal(pictures[2][second[2], :3], frame[second[2]])
+    soft, square = np.stack(pictures)[..., 3], np.ones((7, 7), np.uint8)
+    edge = np.stack([cv2.morphologyEx(mask.view(np.uint8), cv2.MORPH_GRADIENT, square) for mask in second]) > 0
+    assert np.array_equal(soft[~edge], 255 * second[~edge])
+    assert ((soft > 0) & (soft < 255)).any()
+    assert np.array_equal(pictures[2][soft[2] == 255, :3], frame[soft[2] == 255])
     with av.open(str(folder / "cutout.mov")) as cutout:
         alpha = np.stack([picture.to_ndarray(format="rgba")[..., 3] for picture in cutout.decode(video=0)])
-    assert np.array_equal(alpha > 127, second)
+    assert np.abs(alpha.astype(int) - soft).max() <= 1
     with av.open(str(folder / "green.mp4")) as green:
         shown = np.stack([picture.to_ndarray(format="rgb24") for picture in green.decode(video=0)]).astype(int)
     assert np.abs(shown[~second] - (0, 177, 64)).mean() < 12

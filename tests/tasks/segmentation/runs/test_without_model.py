@@ -102,7 +102,7 @@ def test_other_tools_read_the_same_masks(moving: tuple[Path, NDArray[np.bool_]])
     assert video["length"] == len(track["segmentations"]) == NUM_FRAMES
     with av.open(str(folder / "cutout.mov")) as cutout:
         alpha = np.stack([frame.to_ndarray(format="rgba")[..., 3] for frame in cutout.decode(video=0)])
-    assert np.array_equal(alpha > 127, masks)
+    assert ((alpha > 127) != masks).sum() < 0.15 * masks.sum()  # matting moves the edge
     with av.open(str(folder / "green.mp4")) as green:
         pictures = np.stack([frame.to_ndarray(format="rgb24") for frame in green.decode(video=0)]).astype(int)
     assert np.abs(pictures[~masks] - (0, 177, 64)).mean() < 12
