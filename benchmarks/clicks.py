@@ -16,8 +16,8 @@ import cv2
 import numpy as np
 from PIL import Image
 
+from model.masks import Mask, Pixel, area, inner_distance, iou
 from tasks.review import OpenClip, ReviewSession
-from tasks.review.pixels import Mask, Pixel, area, inner_distance, iou
 
 
 def deepest(mask: Mask) -> Pixel:

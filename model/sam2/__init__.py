@@ -5,8 +5,9 @@ pipeline. Images may be smaller than the original 1024 pixels, which makes click
 """
 
 from model.sam2._decoder import Outlines, Point
+from model.sam2._embedding import Embedding, TrackMemory
 from model.sam2._encoder import Features
 from model.sam2._memory import Memory
 from model.sam2._network import Sam2
 
-__all__ = ["Features", "Memory", "Outlines", "Point", "Sam2"]
+__all__ = ["Embedding", "Features", "Memory", "Outlines", "Point", "Sam2", "TrackMemory"]

@@ -28,7 +28,7 @@ from tasks.errors import InputError
 from tasks.recipes._small_networks import save_network, train_network
 from tasks.recipes.data import pseudo_labelled_clips
 from tasks.review.local_edits import build_network, network_inputs, roi_features
-from tasks.review.pixels import CLICK_INPUT_SIZE, click_roi
+from tasks.review.pixels import CLICK_INPUT_SIZE, click_input, click_roi
 from tasks.tracking import load_things_model
 
 _FRAMES_PER_CLIP, _CLUSTERINGS_PER_FRAME = 3, 6
@@ -83,12 +83,12 @@ def train_click_network(
 def _read_examples(results: Path, things: Things, random: np.random.Generator) -> Iterator[_Example]:
     for image, ids in chain.from_iterable(pseudo_labelled_clips(results, _FRAMES_PER_CLIP)):
         roi = click_roi(ids > 0)
-        inside = roi.click_input(ids, cv2.INTER_NEAREST)
+        inside = click_input(roi, ids, cv2.INTER_NEAREST)
         if _MIN_MASK_PIXELS < np.count_nonzero(inside) < _MAX_MASK_FRACTION * inside.size:
             features, objectness = roi_features(things, image, roi)
             counts = random.integers(5, 24, _CLUSTERINGS_PER_FRAME)
             yield _Example(
-                image=torch.from_numpy(roi.click_input(image)).permute(2, 0, 1).float(),
+                image=torch.from_numpy(click_input(roi, image)).permute(2, 0, 1).float(),
                 ids=inside,
                 features=features,
                 objectness=objectness,

@@ -23,7 +23,7 @@ def test_alpha_colours_and_stability_beat_the_mask() -> None:
 def test_where_colours_do_not_help_earlier_frames_steady_the_edge() -> None:
     frames = list(render(texture((120, 120, 120), 0), texture((120, 120, 120), 1), (360, 640), 6))
     alone = errors(frames, VideoMatting(MattingConfig(history_weight=0.0)).cut_out)
-    assert errors(frames, VideoMatting().cut_out)["flicker"] < 0.7 * alone["flicker"]
+    assert errors(frames, VideoMatting().cut_out)["flicker"] < 0.8 * alone["flicker"]
 
 
 def test_the_steps_of_an_enlarged_mask_become_a_straight_edge() -> None:

@@ -18,6 +18,7 @@ from typing import Any
 
 import numpy as np
 
+from model.masks import Ids, Mask
 from tasks.errors import InputError, StorageError
 from tasks.review.corrections._corrections import (
     Confirm,
@@ -35,7 +36,7 @@ from tasks.review.corrections._corrections import (
     unused_id,
 )
 from tasks.review.corrections._match_ids import match_objects, remap_ids
-from tasks.review.pixels import Effect, Ids, Mask, Region
+from tasks.review.pixels import Effect, Region
 from tasks.segmentation import (
     CORRECTIONS_FILE,
     CORRECTIONS_FOLDER,

@@ -15,9 +15,10 @@ from typing import Annotated, Literal
 import numpy as np
 from pydantic import BaseModel, ConfigDict, Field, TypeAdapter, ValidationError
 
+from model.masks import Ids, Mask, Pixel, component_at
 from tasks.errors import InputError
 from tasks.release import stamped, unstamped
-from tasks.review.pixels import Effect, Ids, Mask, Pixel, Region, component_at
+from tasks.review.pixels import Effect, Region
 from tasks.visualisation.pictures import MAX_8_BIT_ID, MAX_ID
 
 ObjectId = Annotated[int, Field(ge=1, le=MAX_ID)]

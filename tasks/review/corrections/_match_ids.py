@@ -6,8 +6,8 @@ from collections.abc import Collection, Iterable, Mapping, Sequence
 
 import numpy as np
 
+from model.masks import Ids
 from tasks.review.corrections._corrections import Correction, unused_id
-from tasks.review.pixels import Ids
 
 _MIN_OVERLAP = 0.5  # intersection over the smaller area
 

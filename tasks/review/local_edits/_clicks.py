@@ -13,9 +13,10 @@ from jaxtyping import Float
 from torch import Tensor
 
 from model.errors import WeightsError
+from model.masks import CLICK_RADIUS, Ids, Mask, Pixel, Roi, click_disc, component_at
 from model.methods import Things
 from tasks.review.local_edits._click_network import load_network, network_inputs
-from tasks.review.pixels import CLICK_RADIUS, Ids, Mask, Pixel, Roi, click_disc, click_roi, component_at, resize_image
+from tasks.review.pixels import click_input, click_position, click_roi, resize_image
 from tasks.settings import Settings
 from tasks.tracking import load_things_model
 from tasks.visualisation.pictures import Picture
@@ -67,10 +68,10 @@ class LabelFreeClicks:
         return _fill_uniform_area(image, region, editable, point)
 
     def _predict(self, image: Picture, editable: Mask, point: Pixel, roi: Roi, *, adds: bool) -> Mask:
-        model, crop = self._objectness_model, torch.from_numpy(roi.click_input(image)).permute(2, 0, 1).float()
+        model, crop = self._objectness_model, torch.from_numpy(click_input(roi, image)).permute(2, 0, 1).float()
         features, objectness = (None, None) if model is None else roi_features(model, image, roi)
-        editable_crop = torch.from_numpy(roi.click_input(editable.astype(np.float32)) > 0.5)
-        inputs = network_inputs(crop, editable_crop, roi.click_position(point), features, objectness, adds=adds)
+        editable_crop = torch.from_numpy(click_input(roi, editable.astype(np.float32)) > 0.5)
+        inputs = network_inputs(crop, editable_crop, click_position(roi, point), features, objectness, adds=adds)
         with torch.no_grad():
             logits, _ = load_network()(inputs[None])
         return _threshold(roi.paste(logits[0, 0].sigmoid().numpy(), editable.shape), editable, point)

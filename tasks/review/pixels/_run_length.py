@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import numpy as np
 
-from tasks.review.pixels._shapes import Ids
+from model.masks import Ids
 from tasks.visualisation.pictures import narrowed
 
 _WIDE_IDS = 1 << 31  # flag in the run count

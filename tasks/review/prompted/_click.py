@@ -8,8 +8,8 @@ from functools import cache
 
 import numpy as np
 
+from model.masks import Ids, Mask, Pixel, area, click_disc, component_at, nearest_object, touching_object
 from tasks.review.corrections import Click, Correction, Prompt, new_id, prompt_points
-from tasks.review.pixels import Ids, Mask, Pixel, area, click_disc, component_at, nearest_object, touching_object
 from tasks.review.prompted._segmenter import FrameSegmenter
 
 _EDGE_DISTANCE, _NEAR_DISTANCE = 0.1, 0.6  # of a click from an object, in the units of ``nearest_object``

@@ -7,9 +7,10 @@ from collections.abc import Callable, Iterator
 import cv2
 import numpy as np
 
+from model.masks import Mask
 from model.sam2 import Sam2
 from tasks.review.corrections import ClipReview, Prompt, edited_frames, prompt_points, prompts_for
-from tasks.review.pixels import Mask, Region
+from tasks.review.pixels import Region
 from tasks.review.prompted._tracker import Tracker, shot_around
 from tasks.segmentation import cuts_of
 from tasks.visualisation.pictures import Picture

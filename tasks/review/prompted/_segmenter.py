@@ -12,8 +12,7 @@ from collections.abc import Callable, Mapping
 
 import numpy as np
 
-from model.sam2 import Sam2
-from tasks.review.pixels import (
+from model.masks import (
     Mask,
     Pixel,
     Roi,
@@ -26,7 +25,7 @@ from tasks.review.pixels import (
     select_components,
     touching_object,
 )
-from tasks.review.prompted._embedding import Embedding
+from model.sam2 import Embedding, Sam2
 from tasks.visualisation.pictures import Picture
 
 _CACHED_EMBEDDINGS = 4  # 3 MB each

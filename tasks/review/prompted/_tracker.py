@@ -14,9 +14,7 @@ from itertools import zip_longest
 import cv2
 import numpy as np
 
-from model.sam2 import Memory, Sam2
-from tasks.compute import mapped
-from tasks.review.pixels import (
+from model.masks import (
     Keyframe,
     Mask,
     Pixel,
@@ -29,7 +27,8 @@ from tasks.review.pixels import (
     select_components,
     update_keyframe,
 )
-from tasks.review.prompted._embedding import Embedding, TrackMemory
+from model.sam2 import Embedding, Memory, Sam2, TrackMemory
+from tasks.compute import mapped
 from tasks.visualisation.pictures import Picture
 
 _NUM_KEYFRAMES = 10  # in a short shot

@@ -12,6 +12,7 @@ from typing import Any, TypeVar
 import cv2
 import numpy as np
 
+from model.masks import Mask, Pixel, touching_object
 from tasks.errors import InputError
 from tasks.review.corrections import (
     Click,
@@ -26,7 +27,6 @@ from tasks.review.corrections import (
     prompts_for,
     removed_objects,
 )
-from tasks.review.pixels import Mask, Pixel, touching_object
 from tasks.review.prompted import ClickContext, is_refined
 from tasks.review.session._monitor import MaskMonitor
 from tasks.review.session._priority import PRIORITY

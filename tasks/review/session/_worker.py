@@ -9,6 +9,7 @@ from functools import partial
 from itertools import islice
 
 from model.errors import GwmError
+from model.masks import Mask
 from model.sam2 import Sam2
 from tasks.compute import return_free_memory
 from tasks.decoding.images import decode_image
@@ -16,7 +17,7 @@ from tasks.errors import InputError
 from tasks.footage import DecodeOptions, iterate_frames
 from tasks.review.corrections import Click, ClipReview, PixelEdit, Prompt
 from tasks.review.local_edits import LabelFreeClicks, propagate_edit
-from tasks.review.pixels import FrameStore, Mask, Region, resize_image
+from tasks.review.pixels import FrameStore, Region, resize_image
 from tasks.review.prompted import ClickContext, FrameSegmenter, load_sam2, propagate_prompt
 from tasks.review.session._priority import PRIORITY, lower_thread_priority
 from tasks.segmentation import footage_of

@@ -5,8 +5,8 @@ import numpy as np
 import pytest
 
 from benchmarks.clicks import deepest
+from model.masks import iou
 from tasks.review.local_edits import LabelFreeClicks
-from tasks.review.pixels import iou
 from tests.shared import SHARED, shared_or_skip
 
 pytestmark = [pytest.mark.shared, pytest.mark.slow]

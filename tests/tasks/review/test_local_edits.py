@@ -1,8 +1,9 @@
 import numpy as np
 import pytest
 
+from model.masks import iou
 from tasks.review.local_edits import LabelFreeClicks, propagate_edit
-from tasks.review.pixels import FrameStore, iou
+from tasks.review.pixels import FrameStore
 
 NUM_FRAMES, SIDE = 6, 24
 

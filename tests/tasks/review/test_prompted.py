@@ -11,6 +11,8 @@ from PIL import Image
 
 from benchmarks.clicks import deepest
 from model.errors import WeightsError
+from model.masks import Keyframe, interpolate_mask, update_keyframe
+from model.sam2 import Embedding
 from tasks.review import OpenClip
 from tasks.review.corrections._corrections import (
     Confirm,
@@ -22,9 +24,8 @@ from tasks.review.corrections._corrections import (
     new_id,
     read_corrections,
 )
-from tasks.review.pixels._propagation import Keyframe, interpolate_mask, update_keyframe
 from tasks.review.pixels._regions import Effect, Region
-from tasks.review.prompted._embedding import Embedding, load_sam2
+from tasks.review.prompted import load_sam2
 from tasks.review.prompted._tracker import choose_keyframes, shot_around
 from tests.shared import SHARED, shared_or_skip
 from tests.tasks.review.test_session import wait
@@ -120,7 +121,7 @@ def test_sam2_is_skipped_when_disabled_or_unavailable(monkeypatch, caplog):
     def unreachable(*_, **__):
         raise WeightsError("no network")
 
-    monkeypatch.setattr("tasks.review.prompted._embedding.fetch_weights", unreachable)
+    monkeypatch.setattr("tasks.review.prompted._load.fetch_weights", unreachable)
     monkeypatch.setenv("GWM_FEATURES", "auto")
     for clicks, warns in (("label-free", False), ("sam2", True)):
         monkeypatch.setenv("GWM_CLICKS", clicks)

@@ -2,51 +2,24 @@
 
 from __future__ import annotations
 
-import logging
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
-from functools import lru_cache
-from pathlib import Path
 
 import cv2
 import torch
 from jaxtyping import Float
 from torch import Tensor
 
-from model.errors import WeightsError
-from model.sam2 import Features, Memory, Point, Sam2
-from model.weights import load_state_dict
-from tasks.compute import select_device
-from tasks.review.pixels import Mask, Pixel, Roi
-from tasks.settings import Settings
-from tasks.storage import OnBytes
-from tasks.visualisation.pictures import Picture
-from tasks.weights import CLICK_WEIGHTS, fetch_weights
-
-_logger = logging.getLogger(__name__)
+from model.masks import Mask, Picture, Pixel, Roi
+from model.sam2._decoder import Point
+from model.sam2._encoder import Features
+from model.sam2._memory import Memory
+from model.sam2._network import Sam2
 
 _INPUT_SIZE = (448, 448)  # a multiple of the encoder's attention windows; smaller inputs are faster but less accurate
 _MASK_SIZE = (_INPUT_SIZE[0] // 4, _INPUT_SIZE[1] // 4)
 _MIN_STABILITY, _HIGH_STABILITY = 0.5, 0.8  # objects have a stable boundary; patches of background do not
 _CONFIDENT_LOGIT = 2.0
-
-
-def load_sam2(on_bytes: OnBytes | None = None) -> Sam2 | None:
-    """Return SAM 2, downloading it on first use; None if the settings disable it or the weights are unavailable."""
-    settings = Settings()
-    if settings.features == "none" or settings.clicks != "sam2":
-        return None
-    try:
-        return _load(fetch_weights(CLICK_WEIGHTS, on_bytes=on_bytes).path, select_device(settings))
-    except WeightsError as error:
-        _logger.warning("clicks will be less accurate: %s", error)
-        return None
-
-
-@lru_cache(1)
-def _load(weights: Path, device: str) -> Sam2:
-    state = load_state_dict(weights)
-    return Sam2({name: value.to(device, torch.half) for name, value in state.items()})
 
 
 @dataclass(frozen=True, eq=False)

@@ -9,11 +9,10 @@ import cv2
 import numpy as np
 from jaxtyping import Float
 
+from model.masks._roi import Array, padded_roi
+from model.masks._shapes import Mask, Picture
 from model.optical_flow.dis import DisEstimator
 from model.optical_flow.warp import warp_mask
-from tasks.review.pixels._roi import Array, padded_roi
-from tasks.review.pixels._shapes import Mask
-from tasks.visualisation.pictures import Picture
 
 _PerKeyframe = Float[np.ndarray, "2 h w"]
 
@@ -78,8 +77,8 @@ def _vote(
     for index, key in enumerate(keys):
         flow, confidence = _backward_flow(target, roi.resized(key.image, _FLOW_SIZE))
         votes[index] = confidence * (1 - abs((key.frame - frame) / (last.frame - first.frame)))
-        warped[index] = warp_mask(_blur(roi.soft_mask(key.mask, _FLOW_SIZE), 1), flow)
-        changed[index] = warp_mask(_blur(roi.soft_mask(key.mask ^ key.original, _FLOW_SIZE), 3), flow)
+        warped[index] = warp_mask(_blur(roi.soft_mask(key.mask, _FLOW_SIZE), 1.0), flow)
+        changed[index] = warp_mask(_blur(roi.soft_mask(key.mask ^ key.original, _FLOW_SIZE), 3.0), flow)
     original_vote = weight(votes, changed).clip(0) * (2 * roi.soft_mask(original, _FLOW_SIZE) - 1)
     return roi.paste_mask((votes * (2 * warped - 1)).sum(0) + original_vote, original.shape)
 
@@ -91,7 +90,7 @@ def _backward_flow(target: Picture, source: Picture) -> tuple[Float[np.ndarray, 
     x, y = _GRID + flow
     warped = cv2.remap(source, x, y, cv2.INTER_LINEAR, borderMode=cv2.BORDER_REPLICATE)
     error = cv2.cvtColor(cv2.absdiff(warped, target), cv2.COLOR_RGB2GRAY).astype(np.float32)
-    return flow, 1 / (1 + np.square(_blur(error, 2) / _HALF_CONFIDENCE_ERROR))
+    return flow, 1 / (1 + np.square(_blur(error, 2.0) / _HALF_CONFIDENCE_ERROR))
 
 
 def _blur(values: Array, sigma: float) -> Array:

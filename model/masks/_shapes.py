@@ -7,10 +7,12 @@ from collections.abc import Callable
 import cv2
 import numpy as np
 from jaxtyping import Bool, Float, Int
+from numpy.typing import NDArray
 
-from tasks.visualisation.pictures import LabelMap
+Picture = NDArray[np.uint8]
+"""An RGB image [H, W, 3]."""
 
-Ids = LabelMap
+Ids = NDArray[np.uint8] | NDArray[np.uint16]
 """An id map: the object id of each pixel, 0 for the background."""
 
 Mask = Bool[np.ndarray, "H W"]
