@@ -92,6 +92,8 @@ class VideoMatting:
         """Return the blurred mask inside ``box``, averaged recursively with those of earlier frames."""
         config, whole = self._config, np.zeros(coverage.shape, np.float32)
         contour = _blur(coverage[box] / np.float32(255), config.smoothing_px)
+        if not config.history_weight:
+            return contour
         if self._previous and self._previous[1].shape == whole.shape and min(contour.shape) >= MIN_SIDE_PX:
             before, earlier = (each[box] for each in self._previous)
             now, then = (cv2.cvtColor(each, cv2.COLOR_RGB2GRAY) for each in (image[box], before))

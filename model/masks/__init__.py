@@ -1,6 +1,6 @@
 """Binary masks as NumPy arrays: their geometry, regions of interest around them, and propagation by optical flow."""
 
-from model.masks._propagation import Keyframe, interpolate_mask, propagate_mask, update_keyframe
+from model.masks._propagation import Keyframe, interpolate_ids, interpolate_mask, propagate_mask, update_keyframe
 from model.masks._roi import Array, Roi, padded_roi
 from model.masks._shapes import (
     CLICK_RADIUS,
@@ -31,6 +31,7 @@ __all__ = [
     "click_disc",
     "component_at",
     "inner_distance",
+    "interpolate_ids",
     "interpolate_mask",
     "iou",
     "nearest_object",

@@ -10,7 +10,7 @@ import numpy as np
 from jaxtyping import Float
 
 from model.masks._roi import Array, padded_roi
-from model.masks._shapes import Mask, Picture
+from model.masks._shapes import Ids, Mask, Picture
 from model.optical_flow.dis import DisEstimator
 from model.optical_flow.warp import warp_mask
 
@@ -61,6 +61,21 @@ def update_keyframe(keys: Sequence[Keyframe], frame: int, image: Picture, origin
         return 1 - 2 * np.maximum((votes * changed).sum(0), changed.min(0))
 
     return _vote(keys, frame, image, original, weight)
+
+
+def interpolate_ids(keys: Sequence[tuple[Picture, Ids, float]], image: Picture) -> Ids:
+    """Return the id map of a frame, by a per-pixel vote of warped keyframes: image, id map and temporal proximity."""
+    roi = padded_roi(np.any([ids > 0 for _, ids, _ in keys], 0), 0.2)
+    numbers = np.unique(np.concatenate([[0], *(ids[ids > 0] for _, ids, _ in keys)])).astype(keys[0][1].dtype)
+    target, votes = roi.resized(image, _FLOW_SIZE), np.zeros((len(numbers), *_FLOW_SIZE), np.float32)
+    for source, ids, proximity in keys:
+        flow, confidence = _backward_flow(target, roi.resized(source, _FLOW_SIZE))
+        for vote, number in zip(votes, numbers, strict=True):
+            vote += proximity * confidence * warp_mask(_blur(roi.soft_mask(ids == number, _FLOW_SIZE), 1.0), flow)
+    result = np.zeros_like(keys[0][1])
+    inside = result[roi.rows, roi.columns]
+    inside[:] = numbers[np.argmax([cv2.resize(vote, inside.shape[::-1]) for vote in votes], 0)]
+    return result
 
 
 def _vote(

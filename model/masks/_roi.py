@@ -34,6 +34,11 @@ class Roi:
         x, y = point
         return bool(self.rows.start <= y < self.rows.stop and self.columns.start <= x < self.columns.stop)
 
+    def hull(self, other: Roi) -> Roi:
+        """Return the smallest ROI that contains both."""
+        spans = ((self.rows, other.rows), (self.columns, other.columns))
+        return Roi(*(slice(min(one.start, two.start), max(one.stop, two.stop)) for one, two in spans))
+
     def crop(self, frame: Array) -> Array:
         """Return a copy of the ROI at its own resolution."""
         return np.array(frame[self.rows, self.columns])

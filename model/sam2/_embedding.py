@@ -9,9 +9,10 @@ import cv2
 import torch
 from jaxtyping import Float
 from torch import Tensor
+from torch.nn import functional as F
 
 from model.masks import Mask, Picture, Pixel, Roi
-from model.sam2._decoder import Point
+from model.sam2._decoder import Outlines, Point
 from model.sam2._encoder import Features
 from model.sam2._memory import Memory
 from model.sam2._network import Sam2
@@ -38,6 +39,29 @@ class TrackMemory:
 
 
 @dataclass(frozen=True, eq=False)
+class Candidate:
+    """One mask that SAM 2 proposes.
+
+    Attributes:
+        mask: In the full frame.
+        logits: In ``roi``.
+        quality: Predicted IoU.
+        pointer: The object pointer, for the memory.
+    """
+
+    mask: Mask
+    logits: Float[Tensor, "h w"]
+    roi: Roi
+    quality: float
+    pointer: Float[Tensor, 256]
+
+    @property
+    def stability(self) -> float:
+        """SAM's stability score: the IoU of the masks thresholded at logits +1 and -1."""
+        return float((self.logits > 1).sum() / (self.logits > -1).sum().clamp(min=1))
+
+
+@dataclass(frozen=True, eq=False)
 class Embedding:
     """The encoded ROI of a frame. ``size`` is the height and width of the full frame."""
 
@@ -52,14 +76,13 @@ class Embedding:
         features = network.encode(torch.from_numpy(roi.resized(image, _INPUT_SIZE)).to(network.device))
         return cls(network, roi, features, (image.shape[0], image.shape[1]))
 
-    def candidates(self, point: Pixel) -> list[tuple[Mask, float]]:
-        """Return the stable masks for a single positive point, each with its predicted IoU, best first."""
+    def candidates(self, point: Pixel) -> list[Candidate]:
+        """Return the stable masks for a single positive point, best first."""
         output = self.network.outline(self.features, [Point(*self.roi.normalise(point), "inside")])
-        ranked = sorted(zip(output.logits[1:], output.quality[1:].tolist(), strict=True), key=lambda each: -each[1])
-        masks = ((self._mask(logits), quality) for logits, quality in ranked if _stability(logits) > _MIN_STABILITY)
-        return [(mask, quality) for mask, quality in masks if mask[point[::-1]]]
+        found = sorted((self._candidate(output, index) for index in (1, 2, 3)), key=lambda each: -each.quality)
+        return [each for each in found if each.stability > _MIN_STABILITY and each.mask[point[::-1]]]
 
-    def refine(self, mask: Mask, clicks: Mapping[Pixel, bool], *, mask_logit: float, may_grow: bool) -> Mask:
+    def refine(self, mask: Mask, clicks: Mapping[Pixel, bool], *, mask_logit: float, may_grow: bool) -> Candidate:
         """Prompt SAM 2 with a mask and points.
 
         Args:
@@ -73,20 +96,34 @@ class Embedding:
             left, top, width, height = cv2.boundingRect(mask.view("uint8"))
             first, last = self.roi.normalise((left, top)), self.roi.normalise((left + width, top + height))
             points = [Point(*first, "top left"), Point(*last, "bottom right"), *points]
-        return self._mask(self.network.outline(self.features, points, self._logits(mask, mask_logit)).logits[0])
+        return self._candidate(self.network.outline(self.features, points, self._logits(mask, mask_logit)), 0)
 
     def encode_memory(self, mask: Mask) -> Memory:
         """Run the memory encoder on an object's mask, to track it into other frames."""
         return self.network.remember(self.features, self._soft_mask(mask, _INPUT_SIZE))
 
+    def encode_candidate(self, found: Candidate, hidden: Mask) -> Memory:
+        """Run the memory encoder on a tracked mask's probabilities, without the pixels that other objects hide."""
+        soft = F.interpolate(found.logits[None, None], _INPUT_SIZE, mode="bilinear")[0, 0].sigmoid()
+        return self.network.remember(self.features, soft * (1 - self._soft_mask(hidden, _INPUT_SIZE)), found.pointer)
+
+    def find(self, prompted: Sequence[Memory], recent: Sequence[Memory]) -> Candidate | None:
+        """Return the object that the memories describe; None if it is absent."""
+        output = self.network.find(self.features, prompted, recent)
+        return self._candidate(output, 1 + int(output.quality[1:].argmax())) if output.presence > 0 else None
+
     def track(self, memory: TrackMemory, prior: Mask, prior_logit: float) -> Mask | None:
         """Return the mask of a tracked object, biased by ``prior_logit`` towards ``prior``; None if it is absent."""
-        output = self.network.find(self.features, memory.prompted, memory.recent)
-        logits = output.logits[1 + output.quality[1:].argmax()]
-        mask = self._mask(logits + self._logits(prior, prior_logit))
-        if memory.is_thin and _stability(logits) < _HIGH_STABILITY:  # else it bleeds into the background over time
-            mask &= (prior | self._mask(logits - _CONFIDENT_LOGIT)) & (_stability(logits) > _MIN_STABILITY)
-        return mask if output.presence > 0 and mask.any() else None
+        if (found := self.find(memory.prompted, memory.recent)) is None:
+            return None
+        mask = self._mask(found.logits + self._logits(prior, prior_logit))
+        if memory.is_thin and found.stability < _HIGH_STABILITY:  # else it bleeds into the background over time
+            mask &= (prior | self._mask(found.logits - _CONFIDENT_LOGIT)) & (found.stability > _MIN_STABILITY)
+        return mask if mask.any() else None
+
+    def _candidate(self, output: Outlines, index: int) -> Candidate:
+        logits = output.logits[index]
+        return Candidate(self._mask(logits), logits, self.roi, float(output.quality[index]), output.pointers[index])
 
     def _mask(self, logits: Float[Tensor, "h w"]) -> Mask:
         return self.roi.paste_mask(logits.cpu().numpy(), self.size)
@@ -96,8 +133,3 @@ class Embedding:
 
     def _soft_mask(self, mask: Mask, size: tuple[int, int]) -> Float[Tensor, "h w"]:
         return torch.from_numpy(self.roi.soft_mask(mask, size)).to(self.network.device)
-
-
-def _stability(logits: Float[Tensor, "h w"]) -> float:
-    """Return SAM's stability score: the IoU of the masks thresholded at logits +1 and -1."""
-    return float((logits > 1).sum() / (logits > -1).sum().clamp(min=1))

@@ -18,6 +18,7 @@ from model.foreground import ClipEvidence, Grouping, SegmentRoles
 from model.methods import Things
 from model.methods.base import Method, Segmenter
 from model.optical_flow import OpticalFlowEstimator
+from model.sam2 import Sam2
 from model.types import Segmentation
 from model.video._flow import ChunkFlow, FlowConfig
 from model.video._flow import FrameBatch as FrameBatch
@@ -44,6 +45,8 @@ class Networks:
     """An ``InstanceEmbedding``. With None, objects are separated by position and motion alone."""
     change: nn.Module | None = None
     """A ``ChangeNetwork`` on ``device``. With None, there is no background subtraction."""
+    sam2: Sam2 | None = None
+    """On ``device``; only a preset with ``Sam2Tracking`` needs it."""
     roles: SegmentRoles | None = None
     """Which segments of ``segmenter`` were usually the foreground during training, if that is known."""
     device: torch.device = field(default_factory=lambda: torch.device("cpu"))
@@ -100,6 +103,8 @@ class Chunk:
     static_frames: list[Image] | None = None
     """All frames at the resolution of the foreground, if a stage segmented them one by one: ``BackgroundSubtraction``
     with a static camera, or ``StudentSegmentation``."""
+    is_refined: bool = False
+    """Set by a stage whose masks follow the image's edges, so that the refinement is skipped."""
     warning: str | None = None
     """Tells the user why the result may be wrong, and what to try."""
     tracks: ChunkTracks | None = None

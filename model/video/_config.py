@@ -9,6 +9,7 @@ from model.video._chunk import Stage
 from model.video._flow import FlowConfig
 from model.video._identities import TrackFilter
 from model.video.stages.refinement import CrfRefinement
+from model.video.stages.sam2_tracking import Sam2Tracking
 
 
 @dataclass(frozen=True, kw_only=True)
@@ -32,6 +33,11 @@ class PredictorConfig:
     def crf(self) -> str | None:
         """Name of the dense CRF parameters of the refinement, if there is one."""
         return self.refinement.preset if self.refinement else None
+
+    @property
+    def supervised_model(self) -> str | None:
+        """Name of the network in a stage that was trained on human masks; None for a label-free preset."""
+        return "SAM 2" if any(isinstance(stage, Sam2Tracking) for stage in self.stages) else None
 
     def with_stage(self, stage: Stage) -> PredictorConfig:
         """Return a copy in which ``stage`` replaces the stage of its class, for example to change a threshold."""

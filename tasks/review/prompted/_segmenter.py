@@ -72,11 +72,12 @@ class FrameSegmenter:
         disc = click_disc(point, self._size)
         for extent in (np.ones(self._size, bool), disc):  # small objects are only found in a close crop
             embedding = self._embed(extent)
-            masks = (mask for mask, _ in embedding.candidates(point))
+            masks = (each.mask for each in embedding.candidates(point))
             if found := [mask for mask in masks if not _is_background(mask) and not embedding.roi.truncates(mask)]:
                 largest, *others = sorted(found, key=area, reverse=True)
                 points = dict.fromkeys([*_anchor_points(largest, point), point], True)  # a single point leaves holes
-                return [embedding.refine(largest, points, mask_logit=_WEAK_MASK_LOGIT, may_grow=True) | disc, *others]
+                whole = embedding.refine(largest, points, mask_logit=_WEAK_MASK_LOGIT, may_grow=True)
+                return [whole.mask | disc, *others]
         return []
 
     def is_separate(self, mask: Mask, point: Pixel, *, at_edge: bool) -> bool:
@@ -86,12 +87,12 @@ class FrameSegmenter:
         """
         embedding = self._embed(mask | click_disc(point, self._size))
         candidates = embedding.candidates(point)
-        if not candidates or any(area(each & mask) > _MAX_SHARED * area(each) for each, _ in candidates):
+        if not candidates or any(area(each.mask & mask) > _MAX_SHARED * area(each.mask) for each in candidates):
             return False
-        largest, quality = max(candidates, key=lambda each: area(each[0]))
-        if at_edge or touching_object(largest, mask.view(np.uint8), _MIN_CONTACT):
-            return quality > _MIN_QUALITY_TOUCHING and not embedding.roi.truncates(largest)
-        return candidates[0][1] > _MIN_QUALITY_APART
+        largest = max(candidates, key=lambda each: area(each.mask))
+        if at_edge or touching_object(largest.mask, mask.view(np.uint8), _MIN_CONTACT):
+            return largest.quality > _MIN_QUALITY_TOUCHING and not embedding.roi.truncates(largest.mask)
+        return candidates[0].quality > _MIN_QUALITY_APART
 
     def component_to_remove(self, mask: Mask, point: Pixel) -> Mask | None:
         """Return the clicked connected component of a mask if a negative click refers to all of it."""
@@ -102,7 +103,7 @@ class FrameSegmenter:
         if 2 * area(component) < area(mask):
             return component
         best = self._embed(mask).candidates(point)[:1]
-        return component if any(iou(each & mask, component) > _WHOLE_COMPONENT_IOU for each, _ in best) else None
+        return component if any(iou(each.mask & mask, component) > _WHOLE_COMPONENT_IOU for each in best) else None
 
     def segment(self, mask: Mask, point: Pixel, clicks: Mapping[Pixel, bool], *, is_refined: bool) -> Mask:
         """Return an object's mask after a click.
@@ -116,7 +117,7 @@ class FrameSegmenter:
         disc, adds = click_disc(point, self._size), clicks[point]
         points = {**dict.fromkeys(_anchor_points(mask, point), True), **clicks}
         logit = _STRONG_MASK_LOGIT if is_refined and not adds else _WEAK_MASK_LOGIT
-        result = self._embed(mask | disc).refine(mask, points, mask_logit=logit, may_grow=adds)
+        result = self._embed(mask | disc).refine(mask, points, mask_logit=logit, may_grow=adds).mask
         if is_refined:
             result = result | mask if adds else result
             change = select_components(result ^ mask, disc, lambda size, clicked: clicked > 0)

@@ -1,0 +1,238 @@
+"""SAM 2 tracking: the label-free foreground prompts SAM 2, whose memory then follows each object through the clip.
+
+SAM 2 was trained on human masks, so a preset with this stage is not label-free.
+"""
+
+from __future__ import annotations
+
+import math
+from collections.abc import Callable, Iterator, Mapping, Sequence
+from dataclasses import dataclass, field, replace
+from functools import lru_cache, partial
+from itertools import count, pairwise
+from typing import ClassVar
+
+import cv2
+import numpy as np
+import torch
+from jaxtyping import Float
+from torch import Tensor
+
+from model.errors import InputError
+from model.masks import Ids, Roi, area, interpolate_ids, select_components
+from model.matting import MattingConfig, VideoMatting
+from model.sam2 import KeyframeTracker, ObjectDiscovery, Proposals, Track
+from model.threads import mapped
+from model.video._chunk import Chunk, Stage, decode_jpeg
+from model.video._flow import FrameBatch
+from model.video._identities import ChunkTracks, label_mask
+from model.video._masks import Image, downscale, resize_mask
+from model.video._roi import RoiSelection, roi_slices
+from model.video._spool import RunLengthIds
+
+_FRAMES = "sam2"
+_JPEG_QUALITY = 95  # frames wait in memory until the foreground is known
+_PROBES_PER_WINDOW = 10  # the embeddings and id maps of a window take up to 250 MB
+
+
+@dataclass(frozen=True, kw_only=True)
+class Sam2Tracking(Stage):
+    """Replaces the masks and tracks of the large objects with SAM 2's. It runs after the label-free tracking.
+
+    Objects are proposed in a few probe frames, and tracked in both directions from the frame that can be trusted most.
+    Proposals that these tracks do not cover start further ones. Optical flow fills the frames between keyframes.
+    Objects that SAM 2 does not take keep their label-free masks.
+    """
+
+    relative_cost: ClassVar[float] = 6.0
+
+    probe_stride: int = 12
+    """Objects are proposed in every n-th frame."""
+    schedules: tuple[tuple[int, int], ...] = ((2, 3), (4, 4), (7, 6))
+    """Pairs of a number of objects and the keyframe stride at which they can be tracked in about the same time."""
+    long_chunk_frames: int = 128
+    """Chunks with more frames use twice these strides."""
+    max_side_px: int = 854
+    """Frames are downscaled to this longer side."""
+    output_side_px: int = 480
+    """Longer side of the stored soft masks."""
+    min_static_area: float = 0.02
+    """With a static camera, the stage runs only if the objects are few and cover this fraction of the frame on average.
+    Background subtraction sees every frame, so it is better for small and fast objects."""
+    min_late_support: float = 0.5
+    """An object that the first tracks left over must lie in the label-free foreground with this fraction of its
+    pixels. Otherwise it is a bystander that the foreground touched now and then, and the search ends."""
+    min_explained: float = 0.15
+    """A label-free track, or a component of it, is replaced if SAM 2's objects cover this fraction of it."""
+    discovery: ObjectDiscovery = field(default_factory=ObjectDiscovery)
+    """Chooses the prompts."""
+    matting: MattingConfig = field(default_factory=lambda: MattingConfig(smoothing_px=1.2, history_weight=0.0))
+    """Moves the boundary onto colour edges, which SAM 2's coarse output and the optical flow miss by a few pixels."""
+    roi: RoiSelection = field(default_factory=lambda: RoiSelection(outlier_fraction=0.01, smoothing_frames=3))
+    """Selects the part of each frame that SAM 2 sees."""
+
+    def observe(self, chunk: Chunk, batch: FrameBatch) -> None:
+        """Keep every frame as JPEG."""
+        for index, image in batch.every(1):
+            jpeg = cv2.imencode(".jpg", downscale(image, self.max_side_px), [cv2.IMWRITE_JPEG_QUALITY, _JPEG_QUALITY])
+            chunk.kept[_FRAMES][index] = np.asarray(jpeg[1])
+
+    @torch.no_grad()
+    def run(self, chunk: Chunk) -> None:
+        """Set the foreground and ``chunk.tracks``, unless there is nothing for SAM 2 to track."""
+        if chunk.networks.sam2 is None or chunk.tracks is None:
+            raise InputError("the stage Sam2Tracking needs Networks.sam2, and a tracking stage before it")
+        jpegs, before = chunk.kept.pop(_FRAMES), chunk.tracks
+        if not before.confidence or (chunk.static_frames is not None and not self._has_few_large_objects(before)):
+            return
+        image = lru_cache(8)(lambda frame: decode_jpeg(jpegs[frame]))
+        size = image(0).shape[:2]
+
+        def label_free(frame: int) -> Ids:
+            soft, ids = chunk.foreground(frame), before.ids[frame]
+            soft = soft * torch.from_numpy((ids > 0) | (soft.numpy() <= 0.5)) if before.is_exact else soft
+            return label_mask(resize_mask(soft, size).numpy() > 0.5, ids)
+
+        rois = self.roi.select(torch.stack([resize_mask(mask, (128, 224)) for mask in chunk.foregrounds()]))
+        new_tracker = partial(
+            KeyframeTracker,
+            network=chunk.networks.sam2,
+            image=image,
+            roi=lambda frame: Roi(*roi_slices(size, rois[frame])),
+        )
+        keyframes = self._track(new_tracker, label_free, chunk.num_frames, chunk.on_progress)
+        self._merge(chunk, before, RunLengthIds(_all_frames(keyframes, image)), label_free, image)
+
+    def _has_few_large_objects(self, tracks: ChunkTracks) -> bool:
+        areas = [np.bincount(ids.ravel())[1:] / ids.size for ids in tracks.ids]
+        visible = np.concatenate([each[each > 0] for each in areas])
+        return len(tracks.confidence) <= self.schedules[-1][0] and bool(visible.mean() >= self.min_static_area)
+
+    def _track(
+        self,
+        new_tracker: Callable[[], KeyframeTracker],
+        label_free: Callable[[int], Ids],
+        num_frames: int,
+        on_progress: Callable[[float], None],
+    ) -> Iterator[tuple[int, Ids]]:
+        """Yield each keyframe's index and id map in order. Tracks continue from one window of probes into the next."""
+        factor = 2 if num_frames > self.long_chunk_frames else 1
+        all_probes = sorted({*range(0, num_frames, factor * self.probe_stride), num_frames - 1})
+        windows = np.array_split(all_probes, math.ceil(len(all_probes) / _PROBES_PER_WINDOW))
+        alive, numbers, last = list[Track](), count(1), list[int]()
+        for probes in (window.tolist() for window in windows):
+            tracker = new_tracker()
+            proposals = {
+                frame: self.discovery.propose(tracker.embedding(frame), tracker.image(frame), label_free(frame))
+                for frame in probes
+            }
+            wanted = max(len(self.discovery.choose(proposals, {})[1]), len(alive))
+            capacity, stride = next((each for each in self.schedules if each[0] >= wanted), self.schedules[-1])
+            frames = [frame for frame in _keyframes([*last, *probes], factor * stride) if frame not in last]
+            alive = tracker.follow(alive[:capacity], frames)
+            alive += self._start_tracks(tracker, proposals, frames, capacity, numbers)
+            for frame in frames:
+                yield frame, tracker.ids.get(frame, np.zeros_like(tracker.ids[probes[0]]))
+                on_progress((frame + 1) / num_frames)
+            last = probes[-1:]
+
+    def _start_tracks(
+        self,
+        tracker: KeyframeTracker,
+        proposals: Mapping[int, Proposals],
+        frames: Sequence[int],
+        capacity: int,
+        numbers: Iterator[int],
+    ) -> list[Track]:
+        """Track the proposals that no track covers, while time is left; return the tracks that reach the last frame."""
+        alive: list[Track] = []
+        for _ in range(capacity):
+            is_first = not any(ids.any() for ids in tracker.ids.values())
+            tracked = {} if is_first else {frame: tracker.ids[frame] > 0 for frame in proposals}
+            seed, found = self.discovery.choose(proposals, tracked)
+            room = round(capacity - tracker.num_searches / len(frames))
+            if not found or room < 1:
+                break
+            tracks = [tracker.start(seed, each, next(numbers)) for each in found[:room]]
+            tracker.follow([replace(each) for each in tracks], [frame for frame in frames[::-1] if frame < seed])
+            alive += tracker.follow(tracks, [frame for frame in frames if frame > seed])
+            for number in () if is_first else (each.number for each in tracks):
+                support = [each.foreground[tracker.ids[frame] == number] for frame, each in proposals.items()]
+                if np.concatenate(support).mean() < self.min_late_support:
+                    tracker.erase(number)
+                    return [track for track in alive if track.number != number]
+        return alive
+
+    def _merge(
+        self,
+        chunk: Chunk,
+        before: ChunkTracks,
+        found: RunLengthIds,
+        label_free: Callable[[int], Ids],
+        image: Callable[[int], Image],
+    ) -> None:
+        """Replace the chunk's result with SAM 2's id maps, plus the label-free objects that those do not explain."""
+        if not (offset := max(len(areas) for areas in found.areas()) - 1):
+            return
+        shared = _overlaps(found, before.ids)
+        is_explained, ids = shared[1:].sum(0) >= self.min_explained * shared.sum(0), RunLengthIds()
+        matting = VideoMatting(self.matting)
+
+        def merged(frame: int) -> Float[Tensor, "h w"]:
+            new, old = found[frame], label_free(frame).astype(np.uint16)
+            tracked = new > 0
+            apart = select_components(
+                old > 0, tracked, lambda size, inside: (inside < self.min_explained * size) & (2 * size > area(tracked))
+            )
+            kept = (apart | ((old > 0) & ~is_explained[old])) & ~tracked
+            new[kept] = old[kept] + offset
+            alpha = matting.cut_out(image(frame), new > 0)[..., 3]
+            soft = downscale(np.ascontiguousarray(alpha), self.output_side_px) / np.float32(255)
+            ids.append(_resize_ids(new, soft.shape))
+            return torch.from_numpy(soft)
+
+        chunk.set_foreground(map(merged, range(chunk.num_frames)))
+        present = {int(number) for areas in ids.areas() for number in np.flatnonzero(areas[1:]) + 1}
+        origin = {new: new - offset if new > offset else int(shared[new, 1:].argmax()) + 1 for new in sorted(present)}
+        chunk.is_refined = True
+        chunk.tracks = replace(
+            before,
+            ids=ids,
+            is_exact=False,
+            confidence={new: before.confidence.get(old, 0.5) for new, old in origin.items()},
+            embeddings={new: before.embeddings[old] for new, old in origin.items() if old in before.embeddings},
+        )
+
+
+def _keyframes(probes: Sequence[int], stride: int) -> list[int]:
+    """Return the probes, and every n-th frame after each."""
+    return [frame for first, last in pairwise(probes) for frame in range(first, last, stride)] + [probes[-1]]
+
+
+def _all_frames(keyframes: Iterator[tuple[int, Ids]], image: Callable[[int], Image]) -> Iterator[Ids]:
+    """Yield the id map of every frame, given those of keyframes that include the first and the last frame."""
+    start, first = next(keyframes)
+    yield first
+    for end, last in keyframes:
+
+        def between(frame: int, start: int = start, end: int = end, ids: tuple[Ids, Ids] = (first, last)) -> Ids:
+            weight = (frame - start) / (end - start)
+            return interpolate_ids([(image(start), ids[0], 1 - weight), (image(end), ids[1], weight)], image(frame))
+
+        yield from mapped(between, range(start + 1, end), torch.get_num_threads())
+        yield last
+        start, first = end, last
+
+
+def _resize_ids(ids: Ids, size: tuple[int, ...]) -> Ids:
+    return np.asarray(cv2.resize(ids, size[::-1], interpolation=cv2.INTER_NEAREST_EXACT), np.uint16)
+
+
+def _overlaps(new: RunLengthIds, old: Ids | RunLengthIds) -> Float[np.ndarray, "n m"]:
+    """Return the number of pixels for each pair of ids in two sequences of id maps."""
+    rows, columns = (max(int(ids.max()) for ids in each) + 1 for each in (new, old))
+    table = np.zeros(rows * columns)
+    for first, second in zip(new, old, strict=True):
+        pairs = _resize_ids(first, second.shape).astype(np.int64) * columns + second
+        table += np.bincount(pairs.ravel(), minlength=len(table))
+    return table.reshape(rows, columns)

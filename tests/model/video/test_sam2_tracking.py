@@ -1,0 +1,130 @@
+"""The SAM 2 stage: its bookkeeping with a network that segments by colour, and real SAM 2 on real footage."""
+
+from __future__ import annotations
+
+import cv2
+import numpy as np
+import pytest
+import torch
+from torch.nn import functional as F
+
+from model.errors import InputError
+from model.foreground import ClipEvidence
+from model.masks import iou
+from model.sam2 import Features, Memory, Outlines, Sam2
+from model.video import Chunk, ChunkTracks, FlowConfig, FrameBatch, Networks
+from model.video._flow import ChunkFlow
+from model.video.stages.sam2_tracking import Sam2Tracking
+from tasks.weights.sam2 import read_sam2
+from tests.shared import SHARED, shared_or_skip
+from tests.tasks.support.moving_square import ColourMethod
+
+COLOURS = np.array([(40, 40, 40), (255, 0, 0), (0, 255, 0), (0, 0, 255)], np.uint8)
+
+
+class ColourSam2(Sam2):
+    """An object is a pure colour. A point selects its colour, and a box all colours in it."""
+
+    def __init__(self) -> None:
+        self.device, self.num_encoded = torch.device("cpu"), 0
+
+    def encode(self, picture):
+        self.num_encoded += 1
+        colours = (F.avg_pool2d(picture.permute(2, 0, 1).float(), 4) > 127).float().permute(1, 2, 0)
+        return Features(F.pad(colours, (0, 29)), torch.zeros(1, 1, 64), torch.zeros(1, 1, 256))
+
+    def outline(self, features, points, before=None):
+        x, y = (min(111, int(112 * at)) for at in points[0][:2])
+        seen = features.fine[y, x] if before is None else features.fine[before > 0].mean(0) > 0.1
+        return self._outlines(features, F.pad(seen.float(), (0, 224)))
+
+    def remember(self, features, mask, pointer=None):
+        seen = features.fine[mask[::4, ::4] > 0.5].mean(0) > 0.1
+        return Memory(torch.zeros(1, 1, 64), F.pad(seen.float(), (0, 224)))
+
+    def find(self, features, given, recent=()):
+        return self._outlines(features, given[0].pointer)
+
+    def _outlines(self, features, pointer):
+        logits = 20 * (features.fine @ pointer[:32]).clamp(max=1) - 10
+        return Outlines(logits.repeat(4, 1, 1), torch.full((4,), 0.95), pointer.repeat(4, 1), float(logits.max()))
+
+
+def run(stage, network, frames, rough, *, is_static=False):
+    """Run the stage on the label-free id maps ``rough``; return the chunk and its id maps."""
+    flow = ChunkFlow()
+    flow.extend([{}] * len(frames))
+    networks = Networks(segmenter=ColourMethod(), sam2=network)
+    chunk = Chunk(networks=networks, flow_config=FlowConfig(), flow=flow, evidence=ClipEvidence(2))
+    chunk.set_foreground(torch.from_numpy(rough > 0).float())
+    confidence = dict.fromkeys(range(1, int(rough.max()) + 1), 0.9)
+    chunk.tracks = ChunkTracks(ids=rough, confidence=confidence, embeddings={})
+    chunk.static_frames = list(frames) if is_static else None
+    stage.observe(chunk, FrameBatch(start=0, images=list(frames), flows=[]))
+    stage.run(chunk)
+    return chunk, np.stack(list(chunk.tracks.ids))
+
+
+def touching_squares(num_frames):
+    truth = np.zeros((num_frames, 72, 128), np.uint8)
+    for time, ids in enumerate(truth):
+        ids[20:50, 10 + time : 40 + time], ids[24:46, 40 + time : 62 + time] = 1, 2
+    return truth
+
+
+def with_shadow(truth):
+    return ((truth > 0) | np.roll(truth > 0, 8, 1)).astype(np.uint8)
+
+
+@pytest.mark.parametrize("num_frames", [1, 8])
+def test_objects_that_touch_are_separated_and_lose_their_shadow(num_frames):
+    truth = touching_squares(num_frames)
+    chunk, ids = run(Sam2Tracking(), ColourSam2(), COLOURS[truth], with_shadow(truth))
+    assert chunk.is_refined
+    assert set(chunk.tracks.confidence) == {1, 2}
+    assert min(iou(found == n, true == n) for found, true in zip(ids, truth, strict=True) for n in (1, 2)) > 0.85
+
+
+def test_ids_continue_through_windows_and_a_late_object_gets_a_new_one(monkeypatch):
+    monkeypatch.setattr("model.video.stages.sam2_tracking._PROBES_PER_WINDOW", 2)
+    truth = touching_squares(10)
+    truth[6:, 52:70, 90:120] = 3
+    _, ids = run(Sam2Tracking(probe_stride=3), ColourSam2(), COLOURS[truth], (truth > 0).astype(np.uint8))
+    assert min(iou(ids[t] == n, truth[t] == n) for n in (1, 2, 3) for t in (0, 3, 6, 9) if n in truth[t]) > 0.85
+
+
+def test_an_object_that_is_too_small_keeps_its_label_free_mask():
+    truth = touching_squares(4)
+    rough = with_shadow(truth)
+    rough[:, 60:64, 110:114] = 2
+    chunk, ids = run(Sam2Tracking(), ColourSam2(), COLOURS[truth], rough)
+    assert np.array_equal(ids == max(chunk.tracks.confidence), rough == 2)
+
+
+@pytest.mark.parametrize("num_objects", [0, 3, 12])
+def test_small_objects_before_a_static_camera_stay_as_they_are_and_take_no_time(num_objects):
+    rough, network = np.zeros((4, 72, 128), np.uint8), ColourSam2()
+    for number in range(num_objects):
+        rough[:, 30:36, 10 * number : 10 * number + 6] = number + 1
+    chunk, ids = run(Sam2Tracking(), network, COLOURS[rough.clip(max=1)], rough, is_static=True)
+    assert np.array_equal(ids, rough)
+    assert (network.num_encoded, chunk.is_refined) == (0, False)
+
+
+def test_a_missing_network_is_named():
+    truth = touching_squares(1)
+    with pytest.raises(InputError, match=r"needs Networks\.sam2"):
+        run(Sam2Tracking(), None, COLOURS[truth], truth)
+
+
+@pytest.mark.slow
+@pytest.mark.shared
+def test_a_blob_around_a_car_and_its_shadow_becomes_the_car(sam2_weights):
+    root = shared_or_skip(SHARED / "data/davis16_more")
+    frames = [cv2.imread(f"{root}/JPEGImages/480p/car-shadow/{n:05d}.jpg", cv2.IMREAD_COLOR_RGB) for n in range(3)]
+    truth = np.stack([cv2.imread(f"{root}/Annotations/480p/car-shadow/{n:05d}.png", 0) > 0 for n in range(3)])
+    rough = (truth | np.roll(truth, 25, 1)).astype(np.uint8)
+    stage = Sam2Tracking(output_side_px=854)
+    _, ids = run(stage, read_sam2(sam2_weights, "cpu"), frames, rough)
+    for found, before, true in zip(ids, rough, truth, strict=True):
+        assert iou(before > 0, true) < 0.87 < 0.94 < iou(found > 0, true)
