@@ -62,6 +62,7 @@ def segment(
     model: str | Path | None = None,
     quick: bool = False,
     resting: bool = False,
+    sam2: bool = False,
     formats: str | Sequence[str] = (),
     objects: int | Sequence[int] = (),
     min_size: float | None = None,
@@ -89,6 +90,7 @@ def segment(
             default pipeline.
         quick: Use the faster preset, which gives coarser masks.
         resting: Also segment stationary objects, such as people and animals that do not move.
+        sam2: Let SAM 2 track the objects: more accurate and slower, but not label-free.
         formats: One or more formats to write in addition to the PNG masks: ``coco`` or ``ytvis`` (JSON), ``mot``
             (MOTChallenge text), ``csv`` (a row per object and frame), ``cutout`` (video with alpha), ``green``
             (green-screen video) or ``rgba`` (PNG frames with alpha).
@@ -116,6 +118,7 @@ def segment(
     options: dict[str, Any] = {
         "quick": check.as_flag("quick", quick),
         "resting": check.as_flag("resting", resting),
+        "sam2": check.as_flag("sam2", sam2),
         "objects": ObjectOptions(**check.as_numbers(min_size=min_size, min_seconds=min_seconds)),
         "formats": check.as_formats(formats),
         "chosen": check.as_object_ids(objects),
@@ -145,7 +148,7 @@ def segment(
 
 
 def _load_pipeline(
-    model: str | None, on_progress: Callable[[float], None], *, quick: bool, resting: bool, **output: Any
+    model: str | None, on_progress: Callable[[float], None], *, quick: bool, resting: bool, sam2: bool, **output: Any
 ) -> Callable[[str, Path], str]:
     """Load the networks, and return a function that segments a source into a folder and returns the clip's name."""
     from tasks.compute import select_device
@@ -156,7 +159,8 @@ def _load_pipeline(
     if model and model.startswith("models:/"):  # the provenance records the version, because an alias can move
         model = find_version(model, Settings()).reference
     model_folder = str(resolve_model(model, Settings())) if model else None
-    options = replace(segment_options(model_folder, quick=quick, resting=resting), model_reference=model, **output)
+    options = segment_options(model_folder, quick=quick, resting=resting, sam2=sam2)
+    options = replace(options, model_reference=model, **output)
     device = select_device(Settings())
     loaded, flow = SegmentJob(folder=model_folder, out="", estimator=options.estimator, options=options).load(device)
 

@@ -61,6 +61,7 @@ def evaluate_model(
     crf: CrfName | None = None,
     quick: bool = False,
     resting: bool = False,
+    sam2: bool = False,
 ) -> dict[str, Any]:
     """Score a model on annotated sequences or still images. Labels never influence the masks of the main score.
 
@@ -79,6 +80,7 @@ def evaluate_model(
         crf: Refine masks with a dense CRF before scoring: gwm or rcf. Every score records it.
         quick: Score ``gwm segment --quick``.
         resting: Score ``gwm segment --resting``.
+        sam2: Score ``gwm segment --sam2``, which is not label-free. Every score records it.
 
     Returns:
         The tables of scores and the ``headline``, which is the label-free mean J.
@@ -87,7 +89,7 @@ def evaluate_model(
     require_writable(json_file, report)
     scored = (find_model(model) if model else None, model or "no model", benchmark, root, sequences)
     merging = MergingFeatures(name=features, weights=feature_weights, sha256=feature_sha256)
-    how: dict[str, Any] = {"crf": crf, "quick": quick, "resting": resting}
+    how: dict[str, Any] = {"crf": crf, "quick": quick, "resting": resting, "sam2": sam2}
     if benchmark in OBJECT_BENCHMARKS:
         result = score_objects(*scored, json_file, report, **how)
     else:
@@ -143,6 +145,7 @@ def score_sequences(
     crf: str | None = None,
     quick: bool = False,
     resting: bool = False,
+    sam2: bool = False,
     network_size: str = "auto",
     add_to: str | None = None,
     pictures_file: str | None = None,
@@ -156,9 +159,10 @@ def score_sequences(
     settings = load_settings()
     opened = open_benchmark(benchmark, root, sequences)
     require_writable(json_file, report)
+    flags: dict[str, Any] = {"quick": quick, "resting": resting, "crf": crf, "sam2": sam2}
     job = EvaluationJob(
         model_uri=folder or str(MOTION_MODEL),
-        preset=baseline_preset(crf) if baseline else choose_preset(folder, quick=quick, resting=resting, crf=crf),
+        preset=baseline_preset(crf) if baseline else choose_preset(folder, **flags),
         device=select_device(settings),
         merging=merging or MergingFeatures(),
         baseline=baseline,
@@ -184,7 +188,7 @@ def score_sequences(
     return {
         "headline": evaluation.report.headline.value,
         "coverage": opened.coverage,
-        "notes": list(evaluation.report.benchmark.notes),
+        "notes": list(evaluation.report.notes),
         "by_name": _headline_by_name(evaluation.report),
         "sequences": _sequence_rows(evaluation.report),
         "averages": _average_rows(evaluation.report),
@@ -292,7 +296,11 @@ def _average_rows(report: EvaluationReport) -> list[dict[str, Any]]:
             (score.foreground, score.protocol),
             {
                 "foreground": report.title(score.foreground),
-                "labels used": "yes" if score.uses_annotations else "no",
+                "labels used": "yes"
+                if score.uses_annotations
+                else "in pretraining"
+                if score.supervised_model
+                else "no",
                 "protocol": score.protocol,
             },
         )

@@ -35,6 +35,7 @@ def score_objects(
     crf: str | None = None,
     quick: bool = False,
     resting: bool = False,
+    sam2: bool = False,
 ) -> dict[str, Any]:
     """Segment every sequence as ``gwm segment`` does, score each object, and write the requested files.
 
@@ -42,7 +43,7 @@ def score_objects(
     """
     settings, began = load_settings(), time.monotonic()
     device = select_device(settings)
-    options = choose_options(folder, quick=quick, resting=resting, adapt_steps=0, formats=None, crf=crf)
+    options = choose_options(folder, quick=quick, resting=resting, sam2=sam2, adapt_steps=0, formats=None, crf=crf)
     model = load_model(folder, device=device)
     asked = (benchmark, root, sequences, model.weights_sha256, options)
     key = hashlib.sha256(repr(asked).encode()).hexdigest()[:20]
@@ -75,7 +76,7 @@ def score_objects(
     return {
         "headline": found.headline,
         "coverage": found.coverage,
-        "notes": list(found.summary.notes),
+        "notes": list(found.notes),
         "sequences": with_nulls(found.summary.rows),
         "averages": with_nulls([found.summary.averages]),
         "json": json_file,

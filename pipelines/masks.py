@@ -22,6 +22,9 @@ from tasks.storage import location
 from tasks.tracking import find_version
 from tasks.training.adaptation import AdaptationOptions
 
+_DOWNLOAD = "Downloading DINOv2 ViT-S/14 (88 MB, first run only)"
+_BOTH_DOWNLOADS = "Downloading DINOv2 and SAM 2 (88 and 156 MB, first run only)"
+
 
 def choose_options(
     folder: str | None,
@@ -32,6 +35,7 @@ def choose_options(
     formats: Sequence[str] | None,
     crf: str | None,
     resting: bool = False,
+    sam2: bool = False,
     objects: ObjectOptions | None = None,
     chosen: Sequence[int] | None = None,
 ) -> SegmentOptions:
@@ -45,7 +49,8 @@ def choose_options(
     if crf and folder is None:
         raise ConfigError(f"crf={crf} without a model: the default pipeline always refines its masks, so leave it out")
     with ExitStack() as shown:
-        options = segment_options(folder, quick=quick, resting=resting, crf=crf, on_bytes=_download_bar(shown))
+        bar = _download_bar(shown, _BOTH_DOWNLOADS if sam2 else _DOWNLOAD)
+        options = segment_options(folder, quick=quick, resting=resting, crf=crf, sam2=sam2, on_bytes=bar)
     return replace(
         options,
         formats=tuple(formats or ()),
@@ -55,12 +60,12 @@ def choose_options(
     )
 
 
-def _download_bar(shown: ExitStack) -> Callable[[int, int | None], None]:
+def _download_bar(shown: ExitStack, title: str) -> Callable[[int, int | None], None]:
     """Return a progress callback that opens a progress bar only if a download actually starts."""
 
     @cache
     def bar() -> ConsoleProgress:
-        return shown.enter_context(ConsoleProgress("Downloading DINOv2 ViT-S/14 (88 MB, first run only)"))
+        return shown.enter_context(ConsoleProgress(title))
 
     return lambda done, total: bar()(done, total or done, f"{done / 1e6:.0f} MB")
 

@@ -35,6 +35,7 @@ def segment_footage(
     min_seconds: Seconds = ObjectOptions.min_seconds,
     objects: list[Natural] | None = None,
     allow_empty: bool = False,
+    sam2: bool = False,
 ) -> dict[str, Any]:
     """Segment videos, folders of frames, globs and images.
 
@@ -53,6 +54,7 @@ def segment_footage(
         min_seconds: Drop objects that are visible for a shorter time.
         objects: Ids of the objects that the formats cutout, green and rgba show; by default all.
         allow_empty: Do not fail if there is no footage; for schedules that watch a folder.
+        sam2: Let SAM 2 track the objects: more accurate and slower, but not label-free.
 
     Returns:
         A row for each clip and each rejected input, and the URI of the overview page.
@@ -69,6 +71,7 @@ def segment_footage(
         formats=formats,
         crf=crf,
         resting=resting,
+        sam2=sam2,
         objects=ObjectOptions(min_size=min_size, min_seconds=min_seconds),
         chosen=objects,
     )

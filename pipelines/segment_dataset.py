@@ -25,6 +25,7 @@ def segment_stored(
     resting: bool = False,
     redo: bool = True,
     allow_empty: bool = False,
+    sam2: bool = False,
 ) -> dict[str, Any]:
     """Segment all clips of a dataset that have no masks by the chosen method, and store the masks in the dataset.
 
@@ -35,6 +36,7 @@ def segment_stored(
         resting: Also segment stationary objects that could move, such as people and animals.
         redo: Replace masks made by another version of the model, or by an earlier release.
         allow_empty: Succeed if there is no dataset yet, for schedules that start before the first ingest.
+        sam2: Let SAM 2 track the objects: more accurate and slower, but not label-free.
 
     Returns:
         The number of clips that were segmented and that already had masks, and the error of each failed clip.
@@ -44,7 +46,7 @@ def segment_stored(
     reference = pin_model_version(model) if model else None
     folder = find_model(reference) if reference else None
     options = choose_options(
-        folder, reference=reference, quick=quick, adapt_steps=0, formats=None, crf=None, resting=resting
+        folder, reference=reference, quick=quick, adapt_steps=0, formats=None, crf=None, resting=resting, sam2=sam2
     )
     result = segment_clips(dataset, folder, options, redo)
     publish_masks(result)

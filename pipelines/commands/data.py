@@ -7,7 +7,7 @@ from typing import Annotated, Any
 
 import typer
 
-from pipelines.commands.options import OptionalModel, Quick, Resting, with_options
+from pipelines.commands.options import OptionalModel, Quick, Resting, Sam2, with_options
 from pipelines.commands.tables import print_ignored_files, print_table
 from tasks.ingest_options import IngestPolicy, RecipeRequest
 from tasks.text import plural
@@ -92,7 +92,11 @@ def _print_summary(summary: Any, dataset: str) -> None:
 
 
 def segment_dataset(
-    dataset: DatasetArgument, model: OptionalModel = None, quick: Quick = False, resting: Resting = False
+    dataset: DatasetArgument,
+    model: OptionalModel = None,
+    quick: Quick = False,
+    resting: Resting = False,
+    sam2: Sam2 = False,
 ) -> None:
     """Segment every clip of a dataset and store the masks in the dataset.
 
@@ -100,7 +104,7 @@ def segment_dataset(
     """
     from pipelines.segment_dataset import segment_stored
 
-    found = segment_stored(dataset, model=model, quick=quick, resting=resting)
+    found = segment_stored(dataset, model=model, quick=quick, resting=resting, sam2=sam2)
     print_table([{"clip": clip, "reason": reason} for clip, reason in found["failed"].items()], title="not segmented")
     counts = f"segmented {plural(found['num_made'], 'clip')} with {found['method']}, {found['num_there']} already done"
     typer.echo(f"{counts}; to see the masks: gwm preview {dataset} --out ./preview")

@@ -122,6 +122,7 @@ def evaluate(
     crf: Annotated[str | None, typer.Option(help="Refine masks with a dense CRF before scoring: gwm or rcf.")] = None,
     quick: Annotated[bool, typer.Option("--quick", help="Score gwm segment --quick.")] = False,
     resting: Annotated[bool, typer.Option("--resting", help="Score gwm segment --resting.")] = False,
+    sam2: Annotated[bool, typer.Option("--sam2", help="Score gwm segment --sam2, which is not label-free.")] = False,
 ) -> None:
     """Score the default pipeline or a trained model on an annotated benchmark.
 
@@ -145,6 +146,7 @@ def evaluate(
         crf=crf,
         quick=quick,
         resting=resting,
+        sam2=sam2,
     )
     print_table(result["sequences"], title=f"{benchmark}, {result['coverage']}")
     print_table(result["averages"], title="averages")

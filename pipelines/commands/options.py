@@ -14,6 +14,10 @@ Quick = Annotated[bool, typer.Option("--quick", help="Use the faster preset, whi
 Resting = Annotated[
     bool, typer.Option("--resting", help="Also segment stationary objects, such as people and animals standing still.")
 ]
+Sam2 = Annotated[
+    bool,
+    typer.Option("--sam2", help="Let SAM 2 track the objects: more accurate and slower, but not label-free."),
+]
 OptionalModel = Annotated[
     str | None,
     typer.Option(

@@ -11,7 +11,7 @@ from typing import Annotated, Any, Literal
 
 import typer
 
-from pipelines.commands.options import OptionalModel, Quick, Resting
+from pipelines.commands.options import OptionalModel, Quick, Resting, Sam2
 from pipelines.commands.review import show
 from pipelines.commands.tables import print_ignored_files, print_table
 from tasks.object_options import ObjectOptions
@@ -29,6 +29,7 @@ def segment(
     out: Annotated[str, typer.Option(help="Output folder.")] = "segmented",
     quick: Quick = False,
     resting: Resting = False,
+    sam2: Sam2 = False,
     formats: Annotated[
         list[str] | None,
         typer.Option(
@@ -81,6 +82,7 @@ def segment(
         formats=formats,
         crf=crf,
         resting=resting,
+        sam2=sam2,
         objects=ObjectOptions(min_size=min_size, min_seconds=min_seconds),
         chosen=objects,
     )

@@ -273,6 +273,7 @@ def log_evaluation(evaluation: Evaluation, settings: Settings) -> str | None:
         return None
     kind = "adapted/" if evaluation.adaptations else ""  # beside the scores of the model as it is, not over them
     refined = f"crf-{report.job.crf}/" if report.job.crf else ""  # in the names of metrics already
+    refined = "sam2/" if report.job.preset.supervised_model else refined
     step, now = report.model.step or 0, time.time_ns() // 1_000_000
     run.send(
         [

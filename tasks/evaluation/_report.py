@@ -44,6 +44,7 @@ class Score:
         coverage: How much of the published benchmark was scored.
         crf: Preset of the dense CRF that refined the masks, if any.
         network_size: Input size of the network, for still images.
+        supervised_model: The network that made the masks, if it was trained on human masks.
     """
 
     benchmark: str
@@ -58,6 +59,7 @@ class Score:
     coverage: str
     crf: str | None = None
     network_size: str | None = None
+    supervised_model: str | None = None
 
     @property
     def key(self) -> str:
@@ -67,7 +69,7 @@ class Score:
 
     @property
     def _refined(self) -> list[str]:
-        return [f"crf-{self.crf}"] if self.crf else []
+        return ["sam2"] if self.supervised_model else [f"crf-{self.crf}"] if self.crf else []
 
 
 @dataclass(frozen=True, kw_only=True)
@@ -136,8 +138,15 @@ class EvaluationReport:
             name for name in FOREGROUND_CHOICES if all(name in sequence.choices for sequence in self.sequences)
         )
 
+    @property
+    def notes(self) -> tuple[str, ...]:
+        """What a reader of the scores has to know."""
+        return (*self.benchmark.notes, *supervision_notes(self.job.preset.supervised_model))
+
     def title(self, choice: str) -> str:
         """Return the display name of a foreground choice, including the CRF preset if there is one."""
+        if supervised := self.job.preset.supervised_model:
+            return f"with {supervised}" if choice == LABEL_FREE else f"{FOREGROUND_CHOICES[choice].title}, {supervised}"
         return FOREGROUND_CHOICES[choice].title + (f", CRF {self.job.crf}" if self.job.crf else "")
 
     def score(self, measure: str, protocol: str, choice: str) -> Score:
@@ -159,6 +168,7 @@ class EvaluationReport:
             num_sequences=len(self.sequences),
             coverage=self.benchmark.coverage,
             crf=self.job.crf,
+            supervised_model=self.job.preset.supervised_model,
             network_size=self.job.network_size if self.of_images else None,
         )
 
@@ -206,13 +216,14 @@ class EvaluationReport:
             "release": VERSION,
             "benchmark": self.benchmark.name,
             "coverage": self.benchmark.coverage,
-            "notes": self.benchmark.notes,
+            "notes": self.notes,
             "created": self.created,
             "seconds": round(self.seconds, 2),
             "seconds_per_frame": round(self.seconds_per_frame, 4),
             "model": asdict(self.model),
             "optical_flow": None if self.of_images else self.job.optical_flow,
             "preset": self.job.preset.name,
+            "supervised_model": self.job.preset.supervised_model,
             "merged_by_features": self.job.merging.name,
             "network_size": self.headline.network_size,
             "crf": {"name": self.job.crf, **asdict(crf_preset(self.job.crf))} if self.job.crf else None,
@@ -285,6 +296,11 @@ class EvaluationReport:
         """Return max F_beta and its dataset-wide threshold, which is always chosen with the annotations."""
         curve = self._f_curve(choice)
         return float(curve.max()), (int(curve.argmax()) + 1) / NUM_LEVELS
+
+
+def supervision_notes(supervised_model: str | None) -> list[str]:
+    """Return the note for scores that are not label-free; none for the others."""
+    return [f"not label-free: {supervised_model} was trained on human masks"] if supervised_model else []
 
 
 def with_nulls(tree: Any) -> Any:

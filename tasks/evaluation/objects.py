@@ -14,7 +14,7 @@ from model.optical_flow import OpticalFlowEstimator
 from tasks.errors import FootageError
 from tasks.evaluation._davis17 import Davis17
 from tasks.evaluation._object_benchmark import ObjectBenchmark, ObjectSummary
-from tasks.evaluation._report import with_nulls
+from tasks.evaluation._report import supervision_notes, with_nulls
 from tasks.evaluation._youtube_vis import YouTubeVis
 from tasks.release import stamped
 from tasks.segmentation import POSTER_FILE, ClipCard, ClipWorkers, SegmentOptions, SegmentProgress, segment
@@ -37,6 +37,12 @@ class ObjectReport:
     reference: str
     summary: ObjectSummary
     posters: Mapping[str, str]
+    supervised_model: str | None = None
+
+    @property
+    def notes(self) -> tuple[str, ...]:
+        """What a reader of the scores has to know."""
+        return (*self.summary.notes, *supervision_notes(self.supervised_model))
 
     @property
     def headline(self) -> float:
@@ -52,7 +58,8 @@ class ObjectReport:
             "created": datetime.now(UTC).isoformat(timespec="seconds"),
             "averages": self.summary.averages,
             "objects": self.summary.rows,
-            "notes": list(self.summary.notes),
+            "notes": list(self.notes),
+            "supervised_model": self.supervised_model,
         }
         return with_nulls(stamped(record))
 
@@ -112,6 +119,7 @@ def evaluate_objects(
         reference=reference,
         summary=opened.summarise(compared),
         posters=posters,
+        supervised_model=options.preset.supervised_model,
     )
 
 

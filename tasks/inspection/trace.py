@@ -132,6 +132,7 @@ def _trace_mask(place: Location, provenance: MaskProvenance, settings: Settings)
         "made by": provenance.project_version,
         "adapted to the clip": provenance.adapted_steps and plural(provenance.adapted_steps, "step"),
         "refined by CRF": provenance.crf,
+        "not label-free": provenance.supervised_model and f"made with {provenance.supervised_model}",
         "corrected": provenance.corrected and "by a person",
     }
     dataset, clips = _dataset_links(model.provenance)

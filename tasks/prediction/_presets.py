@@ -16,12 +16,14 @@ from model.networks.change_network import ChangeNetwork
 from model.optical_flow import OpticalFlowEstimator
 from model.video import CrfRefinement, InstanceEmbedding, Networks, PredictorConfig, VideoPredictor, presets
 from model.video.stages.objectness import ObjectnessPrior
+from model.video.stages.sam2_tracking import Sam2Tracking
 from model.weights import load_state_dict
 from tasks.errors import ConfigError, WeightsError
 from tasks.settings import Settings
 from tasks.storage import OnBytes, location
 from tasks.tracking import LoadedModel, load_motion_model, load_things_model, read_experiment
-from tasks.weights import CHANGE_NETWORK, OBJECT_FEATURES, THINGS_FEATURES, fetch_weights
+from tasks.weights import CHANGE_NETWORK, CLICK_WEIGHTS, OBJECT_FEATURES, THINGS_FEATURES, fetch_weights
+from tasks.weights.sam2 import read_sam2
 
 logger = logging.getLogger(__name__)
 
@@ -32,6 +34,7 @@ def choose_preset(
     quick: bool = False,
     resting: bool = False,
     crf: str | None = None,
+    sam2: bool = False,
     on_bytes: OnBytes | None = None,
 ) -> PredictorConfig:
     """Return the preset for the model in ``folder``, or the default pipeline for None.
@@ -44,12 +47,20 @@ def choose_preset(
         quick: trade accuracy for speed.
         resting: also segment objects that never move.
         crf: name of the dense CRF parameters that refine the masks of a model.
+        sam2: let SAM 2, which was trained on human masks, track the objects that the preset finds.
         on_bytes: receives the progress of the download.
 
     Raises:
-        InputError: if ``quick`` or ``resting`` does not apply to the model.
-        ConfigError, WeightsError: for ``resting`` without DINOv2.
+        InputError: if ``quick`` or ``resting`` does not apply to the model, and for ``crf`` with ``sam2``.
+        ConfigError, WeightsError: for ``resting`` without DINOv2, and for ``sam2`` without SAM 2.
     """
+    if sam2:
+        if crf:
+            raise InputError(f"crf={crf} with sam2: the masks of SAM 2 skip the CRF, so leave one of the two out")
+        preset = choose_preset(folder, quick=quick, resting=resting, on_bytes=on_bytes)
+        fetch_weights(CLICK_WEIGHTS, on_bytes=on_bytes)
+        stage = Sam2Tracking(long_chunk_frames=0) if quick else Sam2Tracking()
+        return replace(preset, name=f"{preset.name}-sam2", stages=(*preset.stages, stage))
     if folder is not None:
         return preset_of_method(read_experiment(location(folder)).method, quick=quick, resting=resting, crf=crf)
     if Settings().features == "auto":
@@ -112,6 +123,7 @@ def build_predictor(
         objectness=objectness,
         instance_embedding=_instance_embedding(),
         change=_change_network(device),
+        sam2=read_sam2(fetch_weights(CLICK_WEIGHTS).path, device) if config.supervised_model else None,
         roles=model.roles,
         device=torch.device(device),
     )

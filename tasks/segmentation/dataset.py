@@ -80,7 +80,9 @@ def mask_method(options: SegmentOptions, folder: str | None) -> MaskMethod:
     a prefix of the SHA-256 of its weights. For the default pipeline (``folder`` is None) the name is ``things``, or
     ``motion`` if the objectness prior is off, and the version is the release.
     """
-    pipeline, flags = _STORED_NAMES.get(options.preset.name, (options.preset.name, ""))
+    preset = options.preset.name.removesuffix("-sam2")
+    pipeline, flags = _STORED_NAMES.get(preset, (preset, ""))
+    flags += " --sam2" if options.preset.supervised_model else ""
     name, version = pipeline, RELEASE
     if folder is not None:
         name = options.model_reference or folder

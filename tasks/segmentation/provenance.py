@@ -14,7 +14,7 @@ from __future__ import annotations
 import json
 from typing import Literal
 
-from pydantic import BaseModel, ConfigDict, ValidationError
+from pydantic import BaseModel, ConfigDict, Field, ValidationError
 
 from tasks.decoding.images import load_picture
 from tasks.errors import InputError
@@ -45,17 +45,18 @@ class MaskProvenance(BaseModel):
     """Everything that the masks of a clip were made from.
 
     Attributes:
-        format: 2 for corrected masks, so that releases without corrections refuse them.
+        format: 2 for corrected masks, so that releases without corrections refuse them; 3 with ``supervised_model``.
         source_sha256: Hash of the footage, which is also its ``video_id`` in a dataset.
         adapted_steps: Training steps on this clip before it was segmented.
         crf: Settings of the dense CRF.
+        supervised_model: The network that made the masks, if it was trained on human masks.
         corrected: Whether the masks were corrected manually.
         frame: The frame index; set only in the chunk of a mask.
     """
 
     model_config = ConfigDict(frozen=True, extra="forbid")
 
-    format: Literal[1, 2] = 1
+    format: Literal[1, 2, 3] = 1
     project_version: str
     clip: str
     source: str
@@ -63,6 +64,7 @@ class MaskProvenance(BaseModel):
     model: MaskModel
     adapted_steps: int | None = None
     crf: str | None = None
+    supervised_model: str | None = Field(default=None, repr=False)  # the repr is in the cache key of results
     corrected: Literal[True] | None = None
     frame: int | None = None
 
@@ -77,7 +79,13 @@ class MaskProvenance(BaseModel):
 
 
 def provenance_of(
-    item: FootageItem, model: LoadedModel, reference: str | None, *, adapted_steps: int | None, crf: str | None
+    item: FootageItem,
+    model: LoadedModel,
+    reference: str | None,
+    *,
+    adapted_steps: int | None,
+    crf: str | None,
+    supervised_model: str | None = None,
 ) -> MaskProvenance:
     """Return the provenance for the masks of ``item``. Reads the footage once to hash it.
 
@@ -85,6 +93,7 @@ def provenance_of(
     footage.
     """
     return MaskProvenance(
+        format=3 if supervised_model else 1,
         project_version=code_version(),
         clip=item.clip,
         source=item.uri,
@@ -98,6 +107,7 @@ def provenance_of(
         ),
         adapted_steps=adapted_steps,
         crf=crf,
+        supervised_model=supervised_model,
     )
 
 
@@ -118,7 +128,7 @@ def parse_provenance(text: str | bytes, name: str) -> MaskProvenance:
         first = error.errors()[0]
         if any(item["loc"] == ("format",) for item in error.errors()):
             record = json.loads(text)
-            refuse_newer(record["format"], 2, f"the provenance in {name}", record.get("project_version"))
+            refuse_newer(record["format"], 3, f"the provenance in {name}", record.get("project_version"))
         raise InputError(
             f"{name}: its provenance can not be understood ({'.'.join(map(str, first['loc']))}: {first['msg']}); "
             "expected what gwm segment writes, of this release or an earlier one"

@@ -141,7 +141,7 @@ NAMED_WEIGHTS: dict[str, NamedWeights] = {
     ),
     CLICK_WEIGHTS: NamedWeights(
         CLICK_WEIGHTS,
-        "SAM 2.1 tiny, the authors' file: used only for clicks in gwm review",
+        "SAM 2.1 tiny, the authors' file: used only for --sam2 and for clicks in gwm review",
         "masks",
         "Apache-2.0 (facebookresearch/sam2)",
         "hf://facebook/sam2.1-hiera-tiny@de431c4043854a71d8101e17995dfe596bf101a5/model.safetensors",

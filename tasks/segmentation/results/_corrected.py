@@ -55,7 +55,7 @@ def write_corrected(
     """
     item, decode = footage_of(result), DecodeOptions(max_side=max(clip.size))
     origin = parse_provenance((result / PROVENANCE_FILE).read_bytes(), str(result / PROVENANCE_FILE))
-    origin = origin.model_copy(update={"format": 2, "corrected": True})
+    origin = origin.model_copy(update={"format": max(2, origin.format), "corrected": True})
     request, before = read_any_summary(result)
     summary = write_drawn(item, _draw(item, decode, clip, before), folder, decode, provenance=origin, on_frame=on_frame)
     if summary.num_frames != clip.num_frames:

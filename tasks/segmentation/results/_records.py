@@ -24,7 +24,10 @@ def write_records(
     """Write a clip's page, ``result.json`` (``record``), provenance and summary (``request`` is its cache key)."""
     if any(each.id > MAX_8_BIT_ID for each in summary.objects):
         record = {**record, "format": WIDE_IDS_FORMAT}
-    (folder / PAGE_FILE).write_text(summary.to_html(origin.model), encoding="utf-8")
+    if origin.supervised_model:
+        foreground = {**record["foreground"], "label_free": False}
+        record = {**record, "foreground": foreground, "supervised_model": origin.supervised_model}
+    (folder / PAGE_FILE).write_text(summary.to_html(origin.model, origin.supervised_model), encoding="utf-8")
     (folder / RESULT_FILE).write_text(json.dumps(record, indent=1), encoding="utf-8")
     (folder / PROVENANCE_FILE).write_text(origin.to_json(), encoding="utf-8")
     write_summary(folder, request, summary)

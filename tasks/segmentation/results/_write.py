@@ -142,7 +142,7 @@ class ClipSummary:
         middle = self.rows[len(self.rows) // 2]
         return replace(self, rows=(replace(middle, tiles={"foreground": self.poster}),), cards=(), counts=())
 
-    def to_html(self, model: MaskModel) -> str:
+    def to_html(self, model: MaskModel, supervised_model: str | None = None) -> str:
         """Render the clip's page. It links to the overlay and the masks, and embeds its other images."""
         peak = max(self.counts, default=0)
         return render(
@@ -150,6 +150,7 @@ class ClipSummary:
             title=self.name,
             clip=self,
             model=model,
+            supervised_model=supervised_model,
             curve=curve(self.shares, label="foreground fraction of each frame"),
             peak=peak,
             count_curve=curve([count / max(1, peak) for count in self.counts], label="objects over time", pool=max),

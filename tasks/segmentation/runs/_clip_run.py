@@ -100,7 +100,14 @@ class ClipRun:
     def segment(self, item: FootageItem, progress: SegmentProgress) -> ClipSummary:
         """Segment a clip, unless an earlier run has done so with the same options."""
         options, estimator = self.options, self.predictor.networks.flow_estimator
-        origin = provenance_of(item, self.model, options.model_reference, adapted_steps=None, crf=options.preset.crf)
+        origin = provenance_of(
+            item,
+            self.model,
+            options.model_reference,
+            adapted_steps=None,
+            crf=options.preset.crf,
+            supervised_model=options.preset.supervised_model,
+        )
         request = cache_key(
             origin.model_copy(update={"project_version": RELEASE}),  # a new commit alone recomputes nothing
             options.config,
@@ -236,4 +243,5 @@ def empty_result_warning(summary: ClipSummary, frame_change: float, options: Seg
         return f"a single image shows no motion: if it is a frame of a video, name the folder of its frames, {folder}"
     if summary.mean_share > 0 or frame_change < _VISIBLE_CHANGE:
         return None
-    return _EMPTY + _ADVICE.get(options.preset.name, "train a model on such footage and name it with --model")
+    preset = options.preset.name.removesuffix("-sam2")
+    return _EMPTY + _ADVICE.get(preset, "train a model on such footage and name it with --model")

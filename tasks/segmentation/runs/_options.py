@@ -46,8 +46,10 @@ def segment_options(
     *,
     quick: bool = False,
     resting: bool = False,
+    sam2: bool = False,
     crf: str | None = None,
     on_bytes: OnBytes | None = None,
 ) -> SegmentOptions:
     """Return the default options for a model, or for the default pipeline; see ``choose_preset``."""
-    return SegmentOptions(preset=choose_preset(folder, quick=quick, resting=resting, crf=crf, on_bytes=on_bytes))
+    preset = choose_preset(folder, quick=quick, resting=resting, crf=crf, sam2=sam2, on_bytes=on_bytes)
+    return SegmentOptions(preset=preset)
