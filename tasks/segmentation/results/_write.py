@@ -166,16 +166,14 @@ def write_clip(
     *,
     provenance: MaskProvenance | None = None,
     on_frame: Callable[[int], None] | None = None,
-    fast_video: bool = False,
+    fast: bool = False,
 ) -> ClipSummary:
     """Write overlay, masks and object label maps into the existing ``folder``.
 
     ``provenance`` is embedded in every PNG file. ``on_frame`` is called with the number of frames written so far.
-    ``fast_video`` is ``fast`` of the overlay's ``VideoWriter``.
+    ``fast`` is passed to the overlay's ``VideoWriter``.
     """
-    return write_drawn(
-        item, _draw(frames), folder, decode, provenance=provenance, on_frame=on_frame, fast_video=fast_video
-    )
+    return write_drawn(item, _draw(frames), folder, decode, provenance=provenance, on_frame=on_frame, fast=fast)
 
 
 def write_drawn(
@@ -186,13 +184,13 @@ def write_drawn(
     *,
     provenance: MaskProvenance | None = None,
     on_frame: Callable[[int], None] | None = None,
-    fast_video: bool = False,
+    fast: bool = False,
 ) -> ClipSummary:
     """Like ``write_clip``, for frames whose overlays are already drawn."""
     shares, pieces, files, damaged = list[float](), list[tuple[int, Grouping]](), list[str](), list[int]()
     rows, masks, size = _PageRows(), _MaskFiles(folder, provenance), (0, 0)
     with ExitStack() as stack:
-        opened = open_video(folder / "overlay.mp4", item, decode, fast=fast_video)
+        opened = open_video(folder / "overlay.mp4", item, decode, fast=fast)
         video = None if item.kind == "image" else stack.enter_context(opened)
         measures = stack.enter_context(FrameMeasures(folder))
         for each, mask, ids, picture in stack.enter_context(prefetched(frames, FRAMES_AHEAD)):

@@ -13,9 +13,10 @@ from model.foreground import group_mask
 from model.optical_flow import OpticalFlowEstimator
 from model.types import Segmentation
 from model.video import ChunkResult, FrameBatch, FramePrediction, Image, VideoPredictor, presets, resize_mask
+from tasks.compute import prefetched
 from tasks.errors import FootageError, Rejection
 from tasks.footage import FootageItem, Frame
-from tasks.prediction import ClipPlan, build_predictor, footage_clip, plan_clip, predict_clip
+from tasks.prediction import ClipPlan, build_predictor, footage_clip, plan_clip, predict_clip, read_chunks
 from tasks.release import RELEASE
 from tasks.segmentation.provenance import MaskProvenance, provenance_of
 from tasks.segmentation.results import (
@@ -156,22 +157,19 @@ class ClipRun:
         has_fitting = any(stage.relative_cost for stage in config.stages)
         distinct = plan.duplicates.distinct_fraction
         counter = ProgressCounter(progress, clip.num_frames, distinct, has_fitting, self.on_progress)
-        warnings: list[str] = []
+        warnings, is_realtime = list[str](), config.name == presets.REALTIME.name
         with ExitStack() as stack:
             folder = stack.enter_context(self.results.scratch(item.clip))
             segment_chunk = partial(self._segment_chunk, predictor, counter)
             chunks = self._parallel_chunks(item, plan, counter, stack)
+            if chunks is None and is_realtime:  # writing takes as long as segmenting, and neither fills two cores
+                inputs = stack.enter_context(closing(read_chunks(predictor, clip, plan)))
+                chunks = stack.enter_context(prefetched(segment_chunk(each, stride=plan.stride) for each in inputs))
+                stack.enter_context(counter.overlapping())
             frames = predict_clip(predictor, clip, plan, segment_chunk=segment_chunk, chunks=chunks)
             stack.enter_context(closing(frames))
-            summary = write_clip(
-                item,
-                _collecting(frames, warnings),
-                folder,
-                decode,
-                provenance=origin,
-                on_frame=counter.written,
-                fast_video=config.name == presets.REALTIME.name,
-            )
+            seen, on_frame = _collecting(frames, warnings), counter.written
+            summary = write_clip(item, seen, folder, decode, provenance=origin, on_frame=on_frame, fast=is_realtime)
             is_corrected = self.results.keep_corrections(item.clip, folder)
             change = plan.duplicates.median_change
             warning = warnings[0] if warnings else empty_result_warning(summary, change, self.options)

@@ -2,7 +2,9 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable
+from collections.abc import Callable, Iterator
+from concurrent.futures import CancelledError
+from contextlib import contextmanager
 from dataclasses import dataclass, replace
 from typing import Literal
 
@@ -56,7 +58,17 @@ class ProgressCounter:
         self._clip, self._total, self._distinct, self._on_progress = clip, total, distinct_fraction, on_progress
         self._done: dict[Phase, int] = {"segmenting": 0, **({"fitting": 0} if has_fitting else {}), "writing": 0}
         self._earlier = self._current = 0  # distinct frames of the finished chunks, and of the current one
+        self._is_overlapping = self._has_ended = False
         self.preview: str | None = None
+
+    @contextmanager
+    def overlapping(self) -> Iterator[None]:
+        """Within the block, another thread segments ahead of the writer. Afterwards its next report cancels it."""
+        self._is_overlapping = True
+        try:
+            yield
+        finally:
+            self._has_ended = True
 
     def segmented(self, num_frames: int) -> None:
         """Record how many frames of the current chunk were read."""
@@ -81,7 +93,11 @@ class ProgressCounter:
         self._report("writing", num_frames)
 
     def _report(self, phase: Phase, done: int) -> None:
+        if self._has_ended:
+            raise CancelledError
         self._done[phase] = done
+        if self._is_overlapping and self._done["writing"]:  # the display would alternate between two phases
+            phase, done = "writing", self._done["writing"]
         share = min(1.0, sum(self._done.values()) / (len(self._done) * self._total)) if self._total else None
         self._on_progress(
             replace(

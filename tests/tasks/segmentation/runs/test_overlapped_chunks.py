@@ -1,0 +1,45 @@
+"""With a ``realtime`` model, the next chunk is segmented while one is written."""
+
+from __future__ import annotations
+
+import threading
+from pathlib import Path
+
+import numpy as np
+import pytest
+
+from benchmarks.commands import untrained_student
+from benchmarks.long_recording import traffic
+from model.video import presets
+from tasks.footage import discover
+from tasks.prediction import build_predictor, footage_clip, predict_clip
+from tasks.segmentation import SegmentOptions, SegmentProgress, segment
+from tasks.segmentation.objects import read_clip_ids
+from tasks.tracking import load_model
+from tasks.visualisation.video import VideoWriter
+
+
+def test_the_ids_are_those_of_one_thread_and_an_error_stops_both(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr("tasks.prediction._clips.MAX_CHUNK_FRAMES", 10)
+    model, video = load_model(untrained_student(tmp_path / "model", max_pixels=64 * 112)), str(tmp_path / "road.mp4")
+    with VideoWriter(Path(video), fps=10) as writer:
+        for frame, _ in traffic(26, 3, speed_px=14):
+            writer.write(frame)
+    options, told = SegmentOptions(preset=presets.REALTIME), list[SegmentProgress]()
+    segment([video], model, tmp_path / "out", estimator=None, options=options, on_progress=told.append)
+    alone = predict_clip(build_predictor(presets.REALTIME, model, None), footage_clip(discover([video]).items[0]))
+    expected = np.stack([found.ids for _, found in alone])
+    assert expected.any()
+    assert np.array_equal(list(read_clip_ids(tmp_path / "out/road")), expected)
+    assert (told[-1].stage, told[-1].frames_done, told[-1].share) == ("writing", 26, 1.0)
+
+    def fail(*_: object) -> bytes:
+        raise RuntimeError("the encoder broke")
+
+    before = set(threading.enumerate())
+    monkeypatch.setattr("tasks.segmentation.results._write.png_bytes", fail)
+    with pytest.raises(RuntimeError, match="the encoder broke"):
+        segment([video], model, tmp_path / "full", estimator=None, options=options)
+    assert set(threading.enumerate()) <= before
