@@ -1,9 +1,8 @@
 """The real-time student (method ``realtime``): a small U-Net, distilled from the default pipeline on a user's footage.
 
 The student sees a frame, a background plate and the differences to neighbouring frames, and needs neither optical flow
-nor DINOv2. It starts from the bundled change network and learns the teacher's soft masks on random crops. Copy-paste
-augmentation adds what the teacher gets wrong: objects that stand still long enough to enter the plate, and the ghosts
-that they leave there.
+nor DINOv2. It starts from the bundled change network and learns the teacher's soft masks on random crops. It can
+surpass its teacher because the teacher's errors vary from frame to frame, whereas the scene stays the same.
 """
 
 from __future__ import annotations
@@ -20,7 +19,7 @@ from torch.nn import functional as F
 from model.errors import InputError
 from model.losses.soft_iou import soft_iou
 from model.methods.base import Method, MethodConfig
-from model.networks.student import CHANGES, FRAME, NUM_CHANNELS, PLATE, SUPPORT, StudentNetwork, without_context
+from model.networks.student import FRAME, NUM_CHANNELS, StudentNetwork, without_context
 from model.types import FramePair, LossTerms, PairPart, Segmentation
 
 _MAX_ENLARGEMENT = 1.5
@@ -36,16 +35,14 @@ class StudentConfig(MethodConfig):
     name: Literal["realtime"] = "realtime"
     num_segments: int = 2
     """Always 2: background and objects."""
-    teacher: Literal["default", "quick", "no-features"] = "default"
-    """The preset of ``gwm segment`` that computes the pseudo-labels."""
-    labelled_frames: int = 2500
+    teacher: Literal["default", "quick", "no-features", "no-features-quick", "default-sam2"] = "default"
+    """The preset of ``gwm segment`` that computes the pseudo-labels. ``default-sam2`` is not label-free."""
+    labelled_frames: int = 2400
     """Size of the sample of the dataset that gets pseudo-labels."""
     max_pixels: int = 192 * 320
     """Frames are resized to this many pixels. The network's time is proportional to it."""
     crop_size: tuple[int, int] = (128, 160)
     """Rows and columns of the training crops."""
-    paste_probability: float = 0.5
-    """How often the objects of another crop are pasted into a crop from a static camera."""
     context_dropout: float = 0.05
     """How often a crop loses its plate and its frame differences, so that objects must be found by appearance."""
 
@@ -57,9 +54,8 @@ class StudentConfig(MethodConfig):
                 f"labelled_frames={self.labelled_frames}, max_pixels={self.max_pixels}, crop_size={self.crop_size}: "
                 "expected at least 1 frame, 1024 pixels and crops of 64 x 64"
             )
-        for name in ("paste_probability", "context_dropout"):
-            if not 0 <= getattr(self, name) <= 1:
-                raise InputError(f"{name}={getattr(self, name)}: expected a probability from 0 to 1")
+        if not 0 <= self.context_dropout <= 1:
+            raise InputError(f"context_dropout={self.context_dropout}: expected a probability from 0 to 1")
 
     def working_size(self, height: int, width: int) -> tuple[int, int]:
         """Return the rows and columns at which the network sees a frame; their product is at most ``max_pixels``."""
@@ -92,23 +88,20 @@ class Student(Method):
         }
 
     def training_loss(self, batch: Mapping[str, Tensor], progress: float = 1.0) -> LossTerms:
-        """Return cross entropy plus soft IoU loss on one augmented crop per sample."""
+        """Return cross entropy plus soft IoU loss on one random crop per sample."""
         self.thumbnails.copy_(torch.cat([batch["thumbnail"], self.thumbnails])[:_NUM_THUMBNAILS])
         sizes = batch["size"].tolist()
         frames = [planes[:, : h * w].view(-1, h, w) for planes, (h, w) in zip(batch["planes"], sizes, strict=True)]
-        crops = torch.stack([self._augmented(frames, number) for number in range(len(frames))])
+        crops = torch.stack([self._crop(planes) for planes in frames])
         logits, labels = self.network(crops[:, :NUM_CHANNELS]).float(), crops[:, -1].float() / 255
         cross_entropy = F.binary_cross_entropy_with_logits(logits, labels)
         overlap = ((1 - soft_iou(logits.sigmoid(), (labels > 0.5).float())) * (labels > 0.5).flatten(1).any(1)).mean()
         parts = {"cross_entropy": cross_entropy.detach(), "soft_iou_loss": overlap.detach()}
         return LossTerms(total=_CROSS_ENTROPY_WEIGHT * cross_entropy + overlap, parts=parts)
 
-    def _augmented(self, frames: list[Tensor], number: int) -> UInt8[Tensor, "11 h w"]:
-        config = self.config
-        crop = _random_crop(frames[number], config.crop_size)
-        if _chance(config.paste_probability) and bool(crop[SUPPORT].any()):
-            _paste(crop, _random_crop(frames[int(torch.randint(len(frames), ()))], config.crop_size, on_object=1.0))
-        if _chance(config.context_dropout):
+    def _crop(self, planes: UInt8[Tensor, "11 H W"]) -> UInt8[Tensor, "11 h w"]:
+        crop = _random_crop(planes, self.config.crop_size)
+        if _chance(self.config.context_dropout):
             crop[:NUM_CHANNELS] = without_context(crop[None, FRAME])[0]
         return crop
 
@@ -138,12 +131,10 @@ def _chance(probability: float) -> bool:
     return float(torch.rand(())) < probability
 
 
-def _random_crop(
-    planes: UInt8[Tensor, "11 H W"], size: tuple[int, int], on_object: float = _ON_OBJECT
-) -> UInt8[Tensor, "11 h w"]:
+def _random_crop(planes: UInt8[Tensor, "11 H W"], size: tuple[int, int]) -> UInt8[Tensor, "11 h w"]:
     """Return a copy of a random crop. A frame that is too small is tiled."""
     foreground = (planes[-1, ::2, ::2] > 127).nonzero().cpu()
-    if len(foreground) and _chance(on_object):
+    if len(foreground) and _chance(_ON_OBJECT):
         centre = 2 * foreground[torch.randint(len(foreground), ())]
     else:
         centre = torch.rand(2) * torch.tensor(planes.shape[1:])
@@ -152,16 +143,3 @@ def _random_crop(
     crop = planes[:, top : top + size[0], left : left + size[1]]
     repeats = [-(-wanted // side) for wanted, side in zip(size, crop.shape[1:], strict=True)]
     return crop.repeat(1, *repeats)[:, : size[0], : size[1]]
-
-
-def _paste(crop: UInt8[Tensor, "11 h w"], source: UInt8[Tensor, "11 h w"]) -> None:
-    """Paste the objects of ``source`` into ``crop``: moving, stationary, or as ghosts in the plate."""
-    mask, kind = source[-1] > 127, float(torch.rand(()))
-    if kind < 0.5:
-        change = (source[FRAME].short() - crop[FRAME].short()).abs().amax(0).byte()
-        crop[CHANGES] = torch.where(mask, torch.minimum(source[CHANGES], change), crop[CHANGES])
-    else:
-        crop[PLATE] = torch.where(mask, source[FRAME], crop[PLATE])
-    if kind < 0.75:
-        crop[FRAME] = torch.where(mask, source[FRAME], crop[FRAME])
-        crop[-1] = torch.maximum(crop[-1], source[-1] * mask)

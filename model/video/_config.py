@@ -28,6 +28,8 @@ class PredictorConfig:
     """Applied last, to each frame at its full resolution. With None, masks are only upsampled."""
     max_side_px: int | None = None
     """The stages see frames downscaled to this longer side. With None, they see the full resolution."""
+    supervised_teacher: str | None = field(default=None, repr=False)  # the repr is in the cache key of results
+    """Name of a network that was trained on human masks and whose output the segmenter learned from."""
 
     @property
     def crf(self) -> str | None:
@@ -36,8 +38,8 @@ class PredictorConfig:
 
     @property
     def supervised_model(self) -> str | None:
-        """Name of the network in a stage that was trained on human masks; None for a label-free preset."""
-        return "SAM 2" if any(isinstance(stage, Sam2Tracking) for stage in self.stages) else None
+        """Name of the network that brings human masks into the result; None for a label-free preset."""
+        return "SAM 2" if any(isinstance(stage, Sam2Tracking) for stage in self.stages) else self.supervised_teacher
 
     def with_stage(self, stage: Stage) -> PredictorConfig:
         """Return a copy in which ``stage`` replaces the stage of its class, for example to change a threshold."""

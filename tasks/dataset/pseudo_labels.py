@@ -32,7 +32,7 @@ WINDOW_FRAMES = 80
 """Long enough for the teacher's background model, and short enough to spread a sample over many clips."""
 
 _FORMAT = 1
-_MAX_HELD_OUT, _HELD_OUT_FRACTION = 8, 0.2
+_MAX_HELD_OUT, _HELD_OUT_FRACTION = 8, 0.25
 _MANY_CLIPS = 32  # with so many, training can spare whole clips
 
 

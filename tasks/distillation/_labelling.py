@@ -64,9 +64,10 @@ def is_student(experiment: ExperimentConfig) -> bool:
 
 def teacher_preset(name: str) -> PredictorConfig:
     """Return the preset that ``StudentConfig.teacher`` names, after downloading the weights that it needs."""
-    if name == presets.NO_FEATURES.name:
-        return presets.NO_FEATURES
-    preset = choose_preset(quick=name == presets.QUICK.name)
+    for preset in (presets.NO_FEATURES, presets.NO_FEATURES_QUICK):
+        if name == preset.name:
+            return preset
+    preset = choose_preset(quick=name == presets.QUICK.name, sam2=name.endswith("-sam2"))
     if preset.name != name:
         raise WeightsError(
             f"the teacher {name} needs DINOv2, which is unavailable or switched off by GWM_FEATURES=none: train when "

@@ -7,31 +7,29 @@ import time
 from dataclasses import asdict, dataclass, replace
 from statistics import fmean
 
-import numpy as np
-
 from model.methods import StudentConfig
+from model.resizing import resize_fast
 from model.video import VideoPredictor
-from model.video.scene_context import resize_frame
 from tasks.compute import select_device
-from tasks.dataset import DatasetPin
+from tasks.dataset.frames import FrameReader
 from tasks.dataset.pseudo_labels import Window, read_pseudo_labels
+from tasks.distillation._agreement import agreement, comparison_windows, window_masks
 from tasks.distillation._labelling import predict_window, teacher_predictor, teacher_preset
 from tasks.errors import ConfigError, StorageError
 from tasks.prediction import build_predictor, preset_of_method
 from tasks.settings import Settings
 from tasks.storage import location
 from tasks.tracking import MetricPoint, load_model, open_run
-from tasks.training import RunFolder, TrainingResult, student_windows
+from tasks.training import RunFolder, TrainingResult
 from tasks.visualisation.pages import jpeg_data_uri, render
 from tasks.visualisation.pictures import contact_sheet, overlay
 
 logger = logging.getLogger(__name__)
 
-MIN_AGREEMENT = 0.6
+MIN_AGREEMENT = 0.7
 """Below this IoU with the teacher, the student is not recommended."""
 
 _RECORD, _PAGE = "student", "student.html"
-_MAX_WINDOWS = 8
 _TIMED_FRAMES = 32
 _PICTURE_HEIGHT = 200
 
@@ -41,7 +39,7 @@ class StudentReport:
     """The outcome of a distillation.
 
     Attributes:
-        agreement: IoU with the teacher's masks, 0..1, pooled over the frames of a window and averaged over windows.
+        agreement: IoU with the teacher's masks, 0..1, averaged over the frames of a window and then over windows.
         held_out: whether these windows were held out of training; a small dataset has none to spare.
         student_fps, teacher_fps: frames per second of both predictors on the same frames, without writing results.
         page: URI of the page that shows both side by side.
@@ -91,7 +89,7 @@ def compare_with_teacher(result: TrainingResult, settings: Settings) -> StudentR
                 for name, value in values.items()
             ]
             record.send(points)
-            record.log_file(_PAGE, (run.root / _PAGE).read_bytes())
+            record.log_file(f"report/{_PAGE}", (run.root / _PAGE).read_bytes())
         except (StorageError, ConfigError) as error:
             logger.warning("the comparison with the teacher is not in MLflow; run the command again: %s", error)
     return report
@@ -99,11 +97,9 @@ def compare_with_teacher(result: TrainingResult, settings: Settings) -> StudentR
 
 def _compare(run: RunFolder, device: str) -> StudentReport:
     model = load_model(run.model, device=device)
-    config, origin = model.experiment.method, model.provenance
+    config = model.experiment.method
     assert isinstance(config, StudentConfig)
-    pins = [DatasetPin(uri=str(origin.dataset_uri), version=origin.dataset_version or 0), *origin.joint_datasets]
-    sample = student_windows(pins, model.experiment.data, config)
-    windows = (sample.held_out or sample.training)[:_MAX_WINDOWS]
+    windows, held_out = comparison_windows(model)
     student = build_predictor(preset_of_method(config), model, None, device)
     compared = sorted((_compare_window(student, each, config.teacher) for each in windows), key=lambda c: c.agreement)
     timed = replace(windows[0], frames=windows[0].frames[:_TIMED_FRAMES])
@@ -111,7 +107,7 @@ def _compare(run: RunFolder, device: str) -> StudentReport:
         teacher=config.teacher,
         agreement=fmean(each.agreement for each in compared),
         num_windows=len(windows),
-        held_out=bool(sample.held_out),
+        held_out=held_out,
         student_fps=_frames_per_second(student, timed),
         teacher_fps=_frames_per_second(teacher_predictor(teacher_preset(config.teacher), device), timed),
         page=(run.root / _PAGE).uri,
@@ -123,17 +119,15 @@ def _compare(run: RunFolder, device: str) -> StudentReport:
 
 def _compare_window(student: VideoPredictor, window: Window, teacher: str) -> _ComparedWindow:
     """Return the agreement on a window, and a picture of the frames with the most foreground and the most errors."""
-    labels, rows = read_pseudo_labels(window, teacher) > 127, []
-    for (frame, found), label in zip(predict_window(student, window), labels, strict=True):
-        size = (label.shape[0], label.shape[1])
-        rows.append((resize_frame(frame.image, size), label, resize_frame(255 * found.mask.view(np.uint8), size) > 127))
-    both = np.array([np.count_nonzero(label & mask) for _, label, mask in rows])
-    either = np.array([np.count_nonzero(label | mask) for _, label, mask in rows])
-    shown = [rows[index] for index in (int(both.argmax()), int((either - both).argmax()))]
-    tiles = [[overlay(image, label), overlay(image, mask)] for image, label, mask in shown]
+    labels, reader = read_pseudo_labels(window, teacher) > 127, FrameReader.of_clip(window.dataset, window.clip)
+    size = (labels.shape[1], labels.shape[2])
+    masks, tiles = window_masks(student, window, size), []
+    for index in (int(pixels.sum((1, 2)).argmax()) for pixels in (labels & masks, labels ^ masks)):
+        image = resize_fast(reader.read_image(0, window.frames[index]).permute(1, 2, 0).contiguous().numpy(), size)
+        tiles.append([overlay(image, labels[index]), overlay(image, masks[index])])
     return _ComparedWindow(
         name=str(window),
-        agreement=float(both.sum() / either.sum()) if either.any() else 1.0,
+        agreement=agreement(masks, labels),
         picture=jpeg_data_uri(contact_sheet(tiles, height=_PICTURE_HEIGHT), height=2 * _PICTURE_HEIGHT),
     )
 

@@ -88,7 +88,7 @@ def preset_of_method(
             "model of the preset things, or no model; leave one of the two out"
         )
     elif isinstance(method, StudentConfig):
-        preset = presets.REALTIME
+        preset = replace(presets.REALTIME, supervised_teacher="SAM 2" if method.teacher.endswith("-sam2") else None)
     else:
         preset = presets.MOTION_MODEL if method.takes_flow else presets.TRAINED_METHOD
     return _with_crf(preset, crf)
@@ -117,13 +117,14 @@ def build_predictor(
             method, objectness = load_motion_model(device).method, lambda: head
         else:  # loading takes seconds, which overlap with the motion segmentation
             objectness = ThreadPoolExecutor(1, "objectness").submit(load_things_model, device).result
+    has_sam2 = any(isinstance(stage, Sam2Tracking) for stage in config.stages)
     networks = Networks(
         segmenter=method,
         flow_estimator=estimator if config.flow.gaps else None,
         objectness=objectness,
         instance_embedding=_instance_embedding(),
         change=_change_network(device),
-        sam2=read_sam2(fetch_weights(CLICK_WEIGHTS).path, device) if config.supervised_model else None,
+        sam2=read_sam2(fetch_weights(CLICK_WEIGHTS).path, device) if has_sam2 else None,
         roles=model.roles,
         device=torch.device(device),
     )

@@ -1,6 +1,6 @@
 """The promotion rule: a paired bootstrap test over clips, which needs no labels.
 
-Both models segment the same frames, and each clip is scored by the IoU of the masks with motion segmentation. Clips are
+Both models segment the same frames, and each clip is scored by the IoU of the masks with reference masks. Clips are
 resampled with replacement, and the challenger's mean must be higher in a given fraction of the samples. The test is
 paired because scores vary far more between clips than between two models on one clip.
 """
@@ -11,6 +11,10 @@ import random
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field
 from statistics import fmean
+from typing import Literal
+
+MAX_AREA = 0.8
+"""A mask that covers a larger fraction of the frame counts as full."""
 
 MIN_CLIPS = 5
 """A challenger wins all of five clips by chance with probability 1/32, all of four with 1/16: too likely to count."""
@@ -21,7 +25,7 @@ class MaskMeasures:
     """One model's measures on one clip: means over a few frames, each from 0 to 1.
 
     Attributes:
-        agreement: IoU of the model's foreground with the masks of the motion segmentation network.
+        agreement: IoU of the model's foreground with the reference masks.
         empty: Fraction of frames whose mask is almost empty.
         full: Fraction of frames whose mask covers almost everything.
     """
@@ -70,6 +74,8 @@ class Evidence:
         benchmark: Scores on labelled data, which take precedence over ``clips`` for ranking.
         degenerate: Fraction of the challenger's masks that are empty or full on any footage; set only if ``clips`` is
             empty.
+        reference: The masks that ``clips`` are scored against: those of the motion network, or of a student's teacher.
+        champion_is_teacher: The champion runs the teacher's own pipeline, so its agreement says nothing.
     """
 
     has_champion: bool
@@ -77,6 +83,8 @@ class Evidence:
     held_out: bool = True
     benchmark: BenchmarkScores | None = None
     degenerate: float | None = None
+    reference: Literal["motion", "teacher"] = "motion"
+    champion_is_teacher: bool = False
 
 
 @dataclass(frozen=True, kw_only=True)
@@ -89,12 +97,14 @@ class GateRule:
         most_degenerate: Maximum fraction of empty or full masks on clips with motion.
         most_degenerate_anywhere: The same on arbitrary footage, where some empty masks may be correct.
         num_draws: Number of bootstrap samples.
+        teacher_parity: IoU with its teacher above which a student is about as accurate as the teacher.
     """
 
     confidence: float = 0.7
     most_degenerate: float = 0.5
     most_degenerate_anywhere: float = 0.95
     num_draws: int = 4000
+    teacher_parity: float = 0.84
 
 
 @dataclass(frozen=True, kw_only=True)
@@ -120,10 +130,16 @@ def decide(evidence: Evidence, rule: GateRule) -> Decision:
         return _compared(both, rule, f"J on {labelled.name}", "sequences")
     clips = [(clip.challenger, clip.champion) for clip in evidence.clips if clip.champion is not None]
     both = [(challenger.agreement, champion.agreement) for challenger, champion in clips]
-    return _compared(both if evidence.held_out else [], rule, "IoU with motion masks", "held-out clips")
+    both, what = both if evidence.held_out else [], f"IoU with {evidence.reference} masks"
+    if evidence.champion_is_teacher:
+        parity = [(challenger, rule.teacher_parity) for challenger, _ in both]
+        return _compared(parity, rule, what, "held-out clips", "the teacher's parity level")
+    return _compared(both, rule, what, "held-out clips")
 
 
-def _compared(both: Sequence[tuple[float, float]], rule: GateRule, what: str, where: str) -> Decision:
+def _compared(
+    both: Sequence[tuple[float, float]], rule: GateRule, what: str, where: str, whose: str = "the champion's"
+) -> Decision:
     """Run the paired bootstrap test on (challenger, champion) scores."""
     if len(both) < MIN_CLIPS:
         return Decision(
@@ -136,7 +152,7 @@ def _compared(both: Sequence[tuple[float, float]], rule: GateRule, what: str, wh
     verdict = "better than" if confidence >= rule.confidence else "not significantly better than"
     return Decision(
         promote=confidence >= rule.confidence,
-        reason=f"{what} {challenger:.3f} is {verdict} the champion's {champion:.3f} on {len(both)} {where}: "
+        reason=f"{what} {challenger:.3f} is {verdict} {whose} {champion:.3f} on {len(both)} {where}: "
         f"it leads in {confidence:.0%} of bootstrap samples, {rule.confidence:.0%} are needed",
     )
 
@@ -153,7 +169,8 @@ def find_collapse(evidence: Evidence, rule: GateRule) -> str | None:
     own = fmean(clip.challenger.agreement for clip in clips)
     baseline = fmean(clip.rectangle.agreement for clip in clips)
     if own <= baseline:
-        return f"its IoU with motion masks is {own:.3f}, no better than a centred rectangle with {baseline:.3f}"
+        own_score = f"its IoU with {evidence.reference} masks is {own:.3f}"
+        return f"{own_score}, no better than a centred rectangle with {baseline:.3f}"
     return None
 
 

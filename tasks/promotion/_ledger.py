@@ -48,7 +48,7 @@ def apply_decision(record: DecisionRecord, settings: Settings) -> DecisionRecord
         return _read(run)
     run = find_or_create_run(place, record.key, tags={}, params={}, identified_by=KEY_TAG)
     if run.read_json(RECORD_FILE) is None:
-        run.log_json(RECORD_FILE, stamped(record.model_dump(mode="json")))
+        run.log_json(RECORD_FILE, stamped(record.stored()))
     else:
         record = _read(run)
     run.set_tags({MODEL_TAG: record.model, "mlflow.note.content": record.reason})
@@ -70,7 +70,7 @@ def _decisions(name: str, settings: Settings) -> list[DecisionRecord]:
 
 
 def _read(run: TrackedRun) -> DecisionRecord:
-    return DecisionRecord.model_validate(unstamped(run.read_json(RECORD_FILE) or {}, f"decision {run.run_id}"))
+    return DecisionRecord.model_validate(unstamped(run.read_json(RECORD_FILE) or {}, f"decision {run.run_id}", known=2))
 
 
 def promote(reference: str, reason: str, settings: Settings) -> DecisionRecord:

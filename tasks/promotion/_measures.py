@@ -27,14 +27,16 @@ from model.losses.soft_iou import soft_iou
 from model.video import VideoPredictor
 from tasks.dataset import open_dataset
 from tasks.dataset.frames import FrameReader
+from tasks.distillation import is_student
 from tasks.prediction import build_predictor, predict_clip, preset_of_method, stored_clip
-from tasks.promotion._decide import MIN_CLIPS, Evidence, MaskMeasures, MeasuredClip
+from tasks.promotion._decide import MAX_AREA, MIN_CLIPS, Evidence, MaskMeasures, MeasuredClip
+from tasks.promotion._student import student_evidence
 from tasks.tracking import LoadedModel, load_model, load_motion_model
 from tasks.training import ClipProbe, held_out, probe_clip, probe_clips
 from tasks.weights.optical_flow import build_estimator
 
-MIN_AREA, MAX_AREA = 0.002, 0.8
-"""A mask that covers a smaller or larger fraction of the frame counts as empty or full."""
+MIN_AREA = 0.002
+"""A mask that covers a smaller fraction of the frame counts as empty."""
 
 WINDOW_FRAMES = 16
 """Consecutive frames of each clip that the models segment, around the probed frame with the most motion."""
@@ -75,12 +77,15 @@ def gather_evidence(
     """Measure the challenger, and the champion if ``folders`` has a second entry, on the held-out videos.
 
     ``percent`` of the videos are held out. If they have too few clips, all clips are used (``Evidence.held_out``).
+    A student is measured on the windows that its training held out instead.
     """
+    models = [load_model(folder, device=device) for folder in folders]
+    if is_student(models[0].experiment):
+        return student_evidence(models, [_predictor(model, device) for model in models], on_progress)
     snapshot = open_dataset(dataset_uri, version)
     unseen = held_out(snapshot, percent)
     enough = len(unseen.clips) >= MIN_CLIPS
     reader = FrameReader(unseen if enough else snapshot)
-    models = [load_model(folder, device=device) for folder in folders]
     clips = []
     for segmented in segment_clips(models, reader, device=device):
         clips.append(_measured(segmented, reader.clip_name(segmented.clip)))
@@ -95,8 +100,10 @@ def gather_evidence(
 
 def measure_collapse(folder: str, dataset_uri: str, version: int, *, device: str = "cpu") -> Evidence:
     """Check only for empty and full masks, which is all that the first version of a model is judged by."""
-    reader = FrameReader(open_dataset(dataset_uri, version))
-    degenerate = degenerate_fraction(load_model(folder, device=device), reader, device=device)
+    model = load_model(folder, device=device)
+    if is_student(model.experiment):
+        return student_evidence([model], [_predictor(model, device)], lambda done, total: None)
+    degenerate = degenerate_fraction(model, FrameReader(open_dataset(dataset_uri, version)), device=device)
     return Evidence(has_champion=False, clips=(), held_out=False, degenerate=degenerate)
 
 

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from datetime import UTC, datetime
-from typing import Literal
+from typing import Any, Literal
 
 from pydantic import BaseModel, ConfigDict, Field
 
@@ -27,7 +27,7 @@ class DecisionRecord(BaseModel):
 
     model_config = ConfigDict(frozen=True, extra="forbid")
 
-    format: Literal[1] = 1
+    format: Literal[1, 2] = 1
     key: str
     kind: Kind
     model: str
@@ -40,6 +40,13 @@ class DecisionRecord(BaseModel):
     dataset_version: int | None = None
     evidence: Evidence | None = None
     rule: GateRule | None = None
+
+    def stored(self) -> dict[str, Any]:
+        """Return the content of ``decision.json``. Only a decision on a student has format 2, and its added fields."""
+        if self.evidence is not None and self.evidence.reference == "teacher":
+            return {**self.model_dump(mode="json"), "format": 2}
+        added = {"evidence": {"reference", "champion_is_teacher"}, "rule": {"teacher_parity"}}
+        return self.model_dump(mode="json", exclude=added)
 
     def replayed(self) -> Decision | None:
         """Apply the recorded rule to the recorded evidence again; None for manual decisions."""

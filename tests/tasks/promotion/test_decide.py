@@ -115,3 +115,19 @@ def test_a_decision_is_replayed_from_its_record() -> None:
     read = DecisionRecord.model_validate_json(record.model_dump_json())
     assert read.replayed() == decision
     assert read == record
+
+
+@pytest.mark.parametrize(("agreement", "promote"), [(0.87, True), (0.81, False)])
+def test_a_student_replaces_the_pipeline_of_its_teacher_at_parity(agreement: float, promote: bool) -> None:
+    evidence = replace(compared([agreement] * 6, [0.98] * 6), reference="teacher", champion_is_teacher=True)
+    assert decide(evidence, RULE).promote == promote
+    assert "the teacher's parity level 0.840" in decide(evidence, RULE).reason
+
+
+def test_only_decisions_on_students_have_the_newer_format() -> None:
+    given = {"key": "k", "kind": "gate", "model": "m", "challenger": "c", "champion": None, "promoted": True}
+    for reference, number in (("motion", 1), ("teacher", 2)):
+        evidence = replace(compared([0.9] * 6, [0.8] * 6), reference=reference)
+        stored = DecisionRecord(**given, reason="", evidence=evidence, rule=RULE).stored()
+        assert (stored["format"], "reference" in stored["evidence"]) == (number, number == 2)
+        assert DecisionRecord.model_validate(stored).evidence == evidence

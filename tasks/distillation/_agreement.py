@@ -1,0 +1,38 @@
+"""How closely a model's masks agree with the pseudo-labels of a student's teacher."""
+
+from __future__ import annotations
+
+import numpy as np
+from jaxtyping import Bool
+
+from model.methods import StudentConfig
+from model.resizing import resize_fast
+from model.video import VideoPredictor
+from tasks.dataset import DatasetPin
+from tasks.dataset.pseudo_labels import Window
+from tasks.distillation._labelling import predict_window
+from tasks.tracking import LoadedModel
+from tasks.training import student_windows
+
+_MAX_WINDOWS = 8
+
+
+def comparison_windows(student: LoadedModel) -> tuple[tuple[Window, ...], bool]:
+    """Return the windows that a student held out and True, or else some of its training windows and False."""
+    config, origin = student.experiment.method, student.provenance
+    assert isinstance(config, StudentConfig)
+    pins = [DatasetPin(uri=str(origin.dataset_uri), version=origin.dataset_version or 0), *origin.joint_datasets]
+    sample = student_windows(pins, student.experiment.data, config)
+    return (sample.held_out or sample.training)[:_MAX_WINDOWS], bool(sample.held_out)
+
+
+def window_masks(predictor: VideoPredictor, window: Window, size: tuple[int, int]) -> Bool[np.ndarray, "t h w"]:
+    """Segment a window, and return its masks at ``size`` (rows, columns)."""
+    predictions = predict_window(predictor, window)
+    return np.stack([resize_fast(255 * found.mask.view(np.uint8), size) > 127 for _, found in predictions])
+
+
+def agreement(first: Bool[np.ndarray, "t h w"], second: Bool[np.ndarray, "t h w"]) -> float:
+    """Return the mean IoU over the frames in which either has a mask; 1 if neither has any."""
+    both, either = (first & second).sum((1, 2)), (first | second).sum((1, 2))
+    return float((both[either > 0] / either[either > 0]).mean()) if either.any() else 1.0
