@@ -129,7 +129,7 @@ class Tracker:
 
     def _compare_with_parents(self, shown: dict[int, Region]) -> None:
         """Note the tracks that move away from their parent. Parts that a pole separates do not."""
-        by_number = {track.number: track for track in self.tracks}
+        config, by_number = self._config, {track.number: track for track in self.tracks}
         for track in self.tracks:
             if track.parent not in by_number or track.number in self.diverged or track.number not in shown:
                 continue
@@ -138,7 +138,11 @@ class Tracker:
                 position = shown[track.number].centre - shown[parent.number].centre
                 track.from_parent = position if track.from_parent is None else track.from_parent
                 size = math.sqrt(max(track.full_area, parent.full_area))
-                if math.dist(position, track.from_parent) > self._config.min_divergence * size:
+                is_object = (
+                    track.separate_frames >= config.confirmation_frames
+                    and track.full_area > config.min_relative_area * parent.full_area
+                )
+                if is_object and math.dist(position, track.from_parent) > config.min_divergence * size:
                     self.diverged[track.number] = Split(track.first_frame, parent.number)
 
     def _flows(self, grey: NDArray[np.uint8]) -> dict[int, NDArray[np.float64]]:

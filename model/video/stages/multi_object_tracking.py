@@ -21,7 +21,7 @@ class MultiObjectTracking(Stage):
 
     tracker: TrackerConfig = field(default_factory=TrackerConfig)
     """The tracker's thresholds."""
-    max_split_frames: int = 100
+    max_split_frames: int = 50
     """Two objects that separate are tracked back into their common blob for at most this many frames."""
 
     def run(self, chunk: Chunk) -> None:
@@ -51,7 +51,7 @@ class MultiObjectTracking(Stage):
     def _split_backwards(self, ids: RunLengthIds, images: Sequence[Image], birth: int, child: int, parent: int) -> None:
         """Track two objects back in time from their separation, and divide the blob that they formed before it."""
         tracker, own = Tracker(self.tracker), set[int]()
-        start = min(birth + 2 * self.tracker.confirmation_frames, len(ids) - 1)
+        start = min(birth + self.tracker.confirmation_frames, len(ids) - 1)
         for frame in range(start, max(-1, birth - self.max_split_frames), -1):
             labels = ids[frame]
             shown = tracker.update(images[frame], (labels == child) | (labels == parent))
