@@ -2,8 +2,8 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterator, Sequence
-from dataclasses import dataclass
+from collections.abc import Callable, Iterator
+from dataclasses import dataclass, field
 from typing import ClassVar
 
 import cv2
@@ -16,12 +16,11 @@ from model.errors import InputError
 from model.methods import Student
 from model.networks.student import CHANGES, FRAME, PLATE
 from model.networks.student_int8 import Int8Student, supports_int8
-from model.threads import mapped
 from model.video._chunk import Chunk, Stage
 from model.video._flow import FrameBatch
-from model.video._masks import Image
-from model.video.background import Background, difference
+from model.video.background import Background
 from model.video.scene_context import SceneContext, resize_frame
+from model.video.stages._frame_skipping import FrameSkipping, in_parallel
 
 _FRAMES = "student frames"
 UNFAMILIAR = (
@@ -45,13 +44,11 @@ class StudentSegmentation(Stage):
 
     min_familiarity: float = 0.5
     """A chunk gets a warning if the median of ``Student.familiarity`` is lower."""
-    min_int8_frames: int = 100
-    """On an x86 CPU, chunks of at least this many frames run the network in 8 bits, which needs a calibration."""
-    min_change: int = 12
-    """A frame keeps the mask of the last segmented one, unless a block of 4 x 4 pixels differs from it by this many
-    grey levels on average. With 0, every frame is segmented."""
-    max_kept_frames: int = 12
-    """At most this many frames in a row keep a mask."""
+    min_long_frames: int = 100
+    """Chunks of at least this many frames skip frames, and run the network in 8 bits on an x86 CPU. Shorter ones would
+    save less time than the command takes to start."""
+    skipping: FrameSkipping = field(default_factory=FrameSkipping)
+    """Which frames of a long chunk need no network pass."""
 
     def observe(self, chunk: Chunk, batch: FrameBatch) -> None:
         """Keep every frame at the working resolution."""
@@ -65,11 +62,15 @@ class StudentSegmentation(Stage):
         context = SceneContext(frames)
         background = context.background()
         network = self._network(chunk, context, background)
+
+        def mask_of(index: int) -> Tensor:
+            return network(context.inputs(index, background)).sigmoid().cpu()
+
         if background is not None:
-            found = _segment(chunk, network, context, background, context.samples)
-            background = context.background([mask.numpy() > 0.5 for mask in found])
-        changed = self._changed(frames)
-        chunk.set_foreground(_repeated(chunk, _segment(chunk, network, context, background, changed), changed))
+            background = context.background([mask.numpy() > 0.5 for mask in in_parallel(mask_of, context.samples)])
+        is_long = len(frames) >= self.min_long_frames
+        masks = self.skipping.masks(frames, mask_of) if is_long else in_parallel(mask_of, range(len(frames)))
+        chunk.set_foreground(_reported(chunk, masks))
         chunk.static_frames = frames
         sampled = torch.from_numpy(np.stack([frames[index] for index in context.samples])).permute(0, 3, 1, 2)
         if float(_student(chunk).familiarity(sampled).median()) < self.min_familiarity:
@@ -77,37 +78,16 @@ class StudentSegmentation(Stage):
 
     def _network(self, chunk: Chunk, context: SceneContext, background: Background | None) -> _Network:
         network, device = _student(chunk).network, chunk.networks.device
-        if device.type == "cpu" and len(context.frames) >= self.min_int8_frames and supports_int8():
+        if device.type == "cpu" and len(context.frames) >= self.min_long_frames and supports_int8():
             real = [context.inputs(index, background) for index in context.samples[3::8]]
             return Int8Student(network, [*real, _with_objects(real[0])])
         return torch.no_grad()(lambda inputs: network(torch.from_numpy(inputs)[None].to(device))[0])
 
-    def _changed(self, frames: Sequence[Image]) -> list[int]:
-        """Return the indices of the frames that need a mask of their own."""
-        indices = [0]
-        for index in range(1, len(frames)):
-            change = cv2.blur(difference(frames[index], frames[indices[-1]]), (4, 4)).max()
-            if change >= self.min_change or index - indices[-1] > self.max_kept_frames:
-                indices.append(index)
-        return indices
 
-
-def _segment(
-    chunk: Chunk, network: _Network, context: SceneContext, background: Background | None, indices: Sequence[int]
-) -> Iterator[Float[Tensor, "h w"]]:
-    """Yield the masks of some frames. One frame per core is faster than several cores per frame."""
-
-    def mask_of(index: int) -> Tensor:
-        return network(context.inputs(index, background)).sigmoid().cpu()
-
-    return mapped(mask_of, indices, torch.get_num_threads(), serial_torch=True)
-
-
-def _repeated(chunk: Chunk, masks: Iterator[Tensor], indices: list[int]) -> Iterator[Float[Tensor, "h w"]]:
-    """Yield a mask for every frame, given those of the frames ``indices``, and report the progress."""
-    for mask, start, end in zip(masks, indices, [*indices[1:], chunk.num_frames], strict=True):
-        chunk.on_progress(end / chunk.num_frames)
-        yield from [mask] * (end - start)
+def _reported(chunk: Chunk, masks: Iterator[Tensor]) -> Iterator[Float[Tensor, "h w"]]:
+    for count, mask in enumerate(masks, 1):
+        chunk.on_progress(count / chunk.num_frames)
+        yield mask
 
 
 def _with_objects(inputs: UInt8[np.ndarray, "10 h w"]) -> UInt8[np.ndarray, "10 h w"]:

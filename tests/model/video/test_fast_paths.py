@@ -18,6 +18,7 @@ from model.threads import mapped
 from model.video import ProbabilitySpool
 from model.video._identities import label_mask, upsample_ids
 from model.video._spool import RunLengthIds
+from model.video.stages._frame_skipping import FrameSkipping
 from model.video.stages.student import StudentSegmentation
 from model.weights import load_state_dict
 from tasks.weights import CHANGE_NETWORK
@@ -41,18 +42,46 @@ def masks_of(student: Student, frames, **settings) -> torch.Tensor:
 @pytest.mark.skipif(not supports_int8(), reason="needs an x86 CPU")
 def test_8_bits_give_the_masks_of_float32(student: Student) -> None:
     frames = [frame for frame, _ in traffic(24, 6, speed_px=16)]
-    exact, rounded = masks_of(student, frames), masks_of(student, frames, min_int8_frames=0)
+    exact, rounded = (
+        masks_of(student, frames),
+        masks_of(student, frames, min_long_frames=0, skipping=FrameSkipping(min_change=0, max_own_change=0)),
+    )
     assert (exact > 0.5).float().mean() > 0.01
     assert not torch.equal(exact, rounded)
     assert ((exact > 0.5) & (rounded > 0.5)).sum() > 0.95 * ((exact > 0.5) | (rounded > 0.5)).sum()
 
 
-def test_a_frame_keeps_its_mask_only_while_nothing_but_noise_changes(student: Student) -> None:
-    empty = next(traffic(1, 0, speed_px=1))[0]
-    frames = list(np.clip(empty + np.random.default_rng(0).normal(0, 3, (12, *empty.shape)), 0, 255).astype(np.uint8))
-    frames[9][70:76, 100:106] = 255
-    masks = masks_of(student, frames, max_kept_frames=5)
-    assert [index for index in range(1, 12) if not torch.equal(masks[index], masks[index - 1])] == [6, 9, 10]
+def skipping_on(lefts: list[int | None], **settings) -> tuple[list[int], torch.Tensor, torch.Tensor]:
+    """Show a square at these columns in noise; return the frames that were segmented, the masks and the truth."""
+    truth, asked = torch.zeros(len(lefts), 40, 120), list[int]()
+    for mask, left in zip(truth, lefts, strict=True):
+        mask[10:30, left or 0 : 0 if left is None else left + 20] = 1
+    noise = np.random.default_rng(0).normal(60, 3, (*truth.shape, 3))
+    frames = list((noise + 120 * truth.numpy()[..., None]).astype(np.uint8))
+    masks = FrameSkipping(**settings).masks(frames, lambda index: asked.append(index) or truth[index])
+    masks = torch.stack(list(masks))
+    return sorted(asked), masks, truth
+
+
+@pytest.mark.parametrize(
+    ("lefts", "segmented"),
+    [
+        ([5], [0]),
+        ([5] * 9, [0, 8]),  # frame 4 is due, but lies between equal masks
+        ([0, 10, 20, 30], [0, 1, 2, 3]),  # too fast to interpolate
+        ([None, None, 50, None, None], [0, 2, 3]),  # visible in one frame only
+    ],
+)
+def test_skipping_frames_loses_nothing_of_still_or_fast_objects(lefts: list[int | None], segmented: list[int]) -> None:
+    asked, masks, truth = skipping_on(lefts, max_kept_frames=3)
+    assert asked == segmented
+    assert torch.equal(masks, truth)
+
+
+def test_a_slow_object_is_interpolated_in_every_second_frame() -> None:
+    asked, masks, truth = skipping_on([10, 11, 12, 13, 14, 15])
+    assert asked == [0, 2, 4, 5]
+    assert torch.equal(masks[3], (truth[2] + truth[4]) / 2)
 
 
 def test_serial_threads_leave_the_threads_of_others_alone() -> None:
