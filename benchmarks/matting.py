@@ -19,7 +19,7 @@ from model.matting import MattingConfig, VideoMatting
 
 _Image = UInt8[np.ndarray, "H W c"]
 PAIRS = (("car-roundabout", "cows"), ("dog", "breakdance"), ("blackswan", "horsejump-high"))
-_MASK_COLUMNS, _NUM_FRAMES = 640, 6
+_MASK_COLUMNS, _NUM_FRAMES = 640, 4
 
 
 @dataclass(frozen=True)

@@ -49,7 +49,8 @@ class Sam2Tracking(Stage):
     probe_stride: int = 12
     """Objects are proposed in every n-th frame."""
     schedules: tuple[tuple[int, int], ...] = ((2, 3), (4, 4), (7, 6))
-    """Pairs of a number of objects and the keyframe stride at which they can be tracked in about the same time."""
+    """Pairs of a number of objects and the keyframe stride at which they can be tracked in about the same time.
+    The first pair that leaves room for one more object than the probes show is used."""
     long_chunk_frames: int = 128
     """Chunks with more frames use twice these strides."""
     max_side_px: int = 854
@@ -127,7 +128,7 @@ class Sam2Tracking(Stage):
                 for frame in probes
             }
             wanted = max(len(self.discovery.choose(proposals, {})[1]), len(alive))
-            capacity, stride = next((each for each in self.schedules if each[0] >= wanted), self.schedules[-1])
+            capacity, stride = next((each for each in self.schedules if each[0] > wanted), self.schedules[-1])
             frames = [frame for frame in _keyframes([*last, *probes], factor * stride) if frame not in last]
             alive = tracker.follow(alive[:capacity], frames)
             alive += self._start_tracks(tracker, proposals, frames, capacity, numbers)
