@@ -14,6 +14,7 @@ from typing import Any
 
 import gwm
 from model import video
+from model.video.stages.sam2_tracking import Sam2Tracking
 
 PAGE = Path(__file__).with_suffix(".md")
 _FACTORY = re.compile(r"^field\(default_factory=(?:lambda: (.*)|(.*))\)$")
@@ -23,7 +24,8 @@ PREDICTOR = ("VideoPredictor", "PredictorConfig", "Networks", "FramePrediction",
 def render() -> str:
     """Return the page."""
     presets = (video.presets.DEFAULT, video.presets.NO_FEATURES, video.presets.TRAINED_METHOD)
-    stages = dict.fromkeys(kind for preset in presets for kind in _config_classes(preset.stages))
+    all_stages = (*(stage for preset in presets for stage in preset.stages), Sam2Tracking())
+    stages = dict.fromkeys(_config_classes(all_stages))
     sections = {
         "import gwm": [getattr(gwm, name) for name in sorted(gwm.__all__, key=_functions_first)],
         "The predictor: model.video": [getattr(video, name) for name in PREDICTOR],

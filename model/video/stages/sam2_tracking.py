@@ -57,9 +57,9 @@ class Sam2Tracking(Stage):
     """Frames are downscaled to this longer side."""
     output_side_px: int = 480
     """Longer side of the stored soft masks."""
-    min_static_area: float = 0.02
-    """With a static camera, the stage runs only if the objects are few and cover this fraction of the frame on average.
-    Background subtraction sees every frame, so it is better for small and fast objects."""
+    min_static_area: float = 0.04
+    """With a static camera, the stage runs only if the objects are few, and each covers this fraction of the frame on
+    average. Background subtraction sees every frame, which small and fast objects need."""
     min_late_support: float = 0.5
     """An object that the first tracks left over must lie in the label-free foreground with this fraction of its
     pixels. Otherwise it is a bystander that the foreground touched now and then, and the search ends."""
