@@ -6,13 +6,13 @@ from collections.abc import Callable
 
 import cv2
 import numpy as np
-from jaxtyping import Bool, Float, Int
+from jaxtyping import Bool, Float, Int, UInt
 from numpy.typing import NDArray
 
 Picture = NDArray[np.uint8]
 """An RGB image [H, W, 3]."""
 
-Ids = NDArray[np.uint8] | NDArray[np.uint16]
+Ids = UInt[np.ndarray, "_ _"]
 """An id map: the object id of each pixel, 0 for the background."""
 
 Mask = Bool[np.ndarray, "H W"]
