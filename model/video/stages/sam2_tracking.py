@@ -15,7 +15,7 @@ from typing import ClassVar
 import cv2
 import numpy as np
 import torch
-from jaxtyping import Float
+from jaxtyping import Float, UInt
 from torch import Tensor
 
 from model.errors import InputError
@@ -229,7 +229,7 @@ def _resize_ids(ids: Ids, size: tuple[int, ...]) -> Ids:
     return np.asarray(cv2.resize(ids, size[::-1], interpolation=cv2.INTER_NEAREST_EXACT), np.uint16)
 
 
-def _overlaps(new: RunLengthIds, old: Ids | RunLengthIds) -> Float[np.ndarray, "n m"]:
+def _overlaps(new: RunLengthIds, old: UInt[np.ndarray, "t h w"] | RunLengthIds) -> Float[np.ndarray, "n m"]:
     """Return the number of pixels for each pair of ids in two sequences of id maps."""
     rows, columns = (max(int(ids.max()) for ids in each) + 1 for each in (new, old))
     table = np.zeros(rows * columns)
