@@ -102,8 +102,7 @@ def retrain_on_new_footage(
     Returns:
         The outcome and its reason.
     """
-    named = None if experiment == AUTO else experiment
-    check_request(named, overrides, benchmark, root)
+    named = check_request(experiment, overrides, benchmark, root)
     ingested = ingest_footage.fn(  # not a subflow, which would block at its end while the Prefect server is down
         sources, dataset, RecipeRequest(weights=weights, keep_recipe=True), allow_empty=allow_empty
     )
@@ -114,19 +113,24 @@ def retrain_on_new_footage(
     experiment = named or choose_experiment(champion, dataset, version, overrides or [])
     initial = None if anew or champion is None else choose_initial_model(champion, experiment, overrides or [])
     trained = train_challenger(model, experiment, overrides or [], dataset, version, initial, force)
-    champion = find_champion(model)  # a user may have promoted another version during the training
-    evidence = compare(trained["registered"], champion, dataset, version, benchmark, root)
-    decision = decide_promotion(model, trained["registered"], champion, dataset, version, evidence)
+    decision = judge(model, trained["registered"], dataset, version, benchmark, root)
     clean_up(model, trained["model"])
     return publish({**decision, "cause": cause if is_due else "asked for"})
 
 
 @task(**retried(2, 10))
-def check_request(experiment: str | None, overrides: list[str] | None, benchmark: str | None, root: str | None) -> None:
-    """Validate a named preset with its overrides, and the benchmark. Raises ConfigError or DatasetError."""
-    if experiment:
-        load_experiment(experiment, EXPERIMENTS, overrides or [])
+def check_request(
+    experiment: str | None, overrides: list[str] | None, benchmark: str | None, root: str | None
+) -> str | None:
+    """Validate the request before hours of training, and return the preset that it names, if any.
+
+    Raises ConfigError or DatasetError.
+    """
     require_benchmark(benchmark, root)
+    if not experiment or experiment == AUTO:
+        return None
+    load_experiment(experiment, EXPERIMENTS, overrides or [])
+    return experiment
 
 
 @task(**retried(2, 10))
@@ -206,6 +210,15 @@ def train_challenger(
 def training_id_prefix(model: str) -> str:
     """Return the prefix of this model's retraining ids: a hash, as model names allow characters that ids do not."""
     return f"retrain-{hashlib.sha256(model.encode()).hexdigest()[:12]}-"
+
+
+def judge(
+    model: str, challenger: str, dataset: str, version: int, benchmark: str | None, root: str | None
+) -> dict[str, Any]:
+    """Compare the challenger with the current champion, and apply the promotion gate."""
+    champion = find_champion(model)  # a user may have promoted another version during the training
+    evidence = compare(challenger, champion, dataset, version, benchmark, root)
+    return decide_promotion(model, challenger, champion, dataset, version, evidence)
 
 
 def compare(
