@@ -52,9 +52,10 @@ def estimate_background(samples: UInt8[np.ndarray, "n h w 3"], excluded: Bool[np
 
 def match_exposure(image: Image, target: Image) -> Image:
     """Scale each colour channel of ``image`` by its median ratio to ``target``, which undoes changes of exposure."""
-    coarse = np.s_[::_GAIN_STEP, ::_GAIN_STEP]
-    ratios = (target[coarse].astype(np.float32) + 4) / (image[coarse].astype(np.float32) + 4)
-    return np.asarray(cv2.transform(image, np.diag(np.median(ratios.reshape(-1, 3), 0))), np.uint8)
+    wanted, present = (each[::_GAIN_STEP, ::_GAIN_STEP].transpose(2, 0, 1).reshape(3, -1) for each in (target, image))
+    ratios = np.sort((wanted.astype(np.float32, order="C") + 4) / (present + np.float32(4)))  # faster than np.median
+    middle = ratios.shape[1] // 2
+    return np.asarray(cv2.transform(image, np.diag((ratios[:, middle] + ratios[:, ~middle]) / 2)), np.uint8)
 
 
 def network_input(
@@ -68,7 +69,7 @@ def network_input(
 
 def warp_affine(image: np.ndarray, transform: Float[np.ndarray, "2 3"]) -> np.ndarray:
     """Move an image by an affine transform, with replicated borders."""
-    if np.allclose(transform, np.eye(2, 3), atol=1e-6):
+    if np.abs(transform - np.eye(2, 3)).max() < 1e-6:
         return image
     return cv2.warpAffine(image, transform, image.shape[1::-1], borderMode=cv2.BORDER_REPLICATE)
 

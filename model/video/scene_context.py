@@ -42,6 +42,7 @@ class SceneContext:
         transforms = _shake(frames, self.samples) if len(frames) >= _MIN_FRAMES else None
         self.is_static = transforms is not None
         self._transforms = _camera_path(frames) if transforms is None else transforms
+        self._latest_warp: tuple[Background, np.ndarray, Background] | None = None
 
     def background(self, objects: Sequence[Bool[np.ndarray, "h w"]] | None = None) -> Background | None:
         """Return the temporal median without ``objects``, one mask per sample; None for a moving camera."""
@@ -63,10 +64,16 @@ class SceneContext:
         if background is None:
             plate, spread, support = neighbours[0], *np.zeros((2, *frame.shape[:2]), np.uint8)
         else:
-            here = background if transform is _IDENTITY else background.warped(transform)
+            here = self._warped(background, transform)
             plate, spread, support = match_exposure(here.plate, frame), here.spread, here.support
         changes = [difference(frame, neighbour) for neighbour in neighbours]
         return np.stack([*cv2.split(frame), *cv2.split(plate), spread, *changes, support])
+
+    def _warped(self, background: Background, transform: Float[np.ndarray, "2 3"]) -> Background:
+        latest = self._latest_warp  # consecutive frames often share their transform
+        if latest is None or latest[0] is not background or latest[1] is not transform:
+            latest = self._latest_warp = (background, transform, background.warped(transform))
+        return latest[2]
 
     def _aligned(self, index: int, transform: Float[np.ndarray, "2 3"]) -> Image:
         own = self._transforms[index]

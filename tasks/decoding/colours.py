@@ -47,7 +47,7 @@ class RgbConverter:
         self._assumed = self._assumed or assumed_colours(frame.width, frame.height)
         _set_matrix(frame, self._assumed)
         if transfer not in (_PQ, _HLG) and primaries not in _TO_BT709:
-            plane = self._reformatter.reformat(frame, format="rgb24").planes[0]
+            plane = self._reformatter.reformat(frame, format="rgb24", threads=1).planes[0]
             # to_ndarray would copy, and the frame is copied into shared memory anyway
             rows = np.frombuffer(memoryview(plane), np.uint8).reshape(frame.height, plane.line_size)
             return cast(NDArray[np.uint8], rows[:, : 3 * frame.width].reshape(frame.height, frame.width, 3))

@@ -32,6 +32,7 @@ _SEGMENT_COLOURS = np.array([
 ], np.float32)  # fmt: skip
 
 _OPACITY = 0.45  # of masks in overlays
+_LABEL_GRID = 64
 _LABEL_HEIGHT = 0.05  # of an object's id label, as a fraction of the frame's shorter side
 
 
@@ -131,8 +132,10 @@ def _outline_width(frame: Picture) -> int:
 def _write_number(picture: Picture, mask: NDArray[np.uint8], extent: Extent, number: int) -> None:
     """Draw an id at the point of the mask, cropped to ``extent``, that is farthest from its boundary."""
     height = max(8, round(_LABEL_HEIGHT * min(picture.shape[:2])))
-    inside = cv2.copyMakeBorder(mask, 1, 1, 1, 1, cv2.BORDER_CONSTANT)  # the frame border counts as a boundary
-    column, row = cv2.minMaxLoc(cv2.distanceTransform(inside, cv2.DIST_L2, cv2.DIST_MASK_3))[3]
+    step = 1 + min(mask.shape) // _LABEL_GRID  # a large object is searched on a coarser grid
+    inside = cv2.copyMakeBorder(mask[::step, ::step], 1, 1, 1, 1, cv2.BORDER_CONSTANT)  # the frame's border counts too
+    deepest = cv2.minMaxLoc(cv2.distanceTransform(inside, cv2.DIST_L2, cv2.DIST_MASK_3))[3]
+    column, row = (step * (each - 1) + 1 for each in deepest)
     font, thickness = cv2.FONT_HERSHEY_SIMPLEX, max(1, height // 10)
     scale = cv2.getFontScaleFromHeight(font, height, thickness)
     (width, _), _ = cv2.getTextSize(str(number), font, scale, thickness)

@@ -25,7 +25,7 @@ _NTSC = Fraction(1000, 1001)
 _ROUNDED_BY = 0.0002  # relative error of a rounded rate such as 23.98, which stands for 24000/1001
 _CLOCK_ERROR_SECONDS = 0.0011  # of the difference between two millisecond timestamps
 _AAC_BITS_PER_CHANNEL = 96_000  # per second
-_FAST_CRF_STEP = 4  # offsets some of the size that the fastest preset adds
+_FAST_QP_STEP = 4  # offsets some of the size that the fastest preset adds
 _LARGEST_TERM = 65535  # of a sample aspect ratio in H.264
 
 _BT709, _BT601 = 1, 6
@@ -66,7 +66,7 @@ class VideoWriter:
             keyframe_every: Longest H.264 keyframe interval. Shorter ones make seeking faster.
             audio: One iterator per audio track, consumed in step with the frames.
             timecode: SMPTE timecode of the first frame, counted at ``fps``.
-            fast: Encode H.264 in a third of the time, at a lower quality and twice the size.
+            fast: Encode H.264 in a quarter of the time, at a lower quality or a larger size.
         """
         if not 0 < fps <= 1000:
             raise InputError(f"VideoWriter(fps={fps}): expected frames a second between 0 and 1000")
@@ -142,8 +142,14 @@ class VideoWriter:
         if self._codec == "h264":
             stream.pix_fmt = "yuv420p"
             # "veryfast" looks 10 frames ahead instead of 40: less memory, a third of the time, 10 % larger files.
-            preset, crf = ("ultrafast", self._crf + _FAST_CRF_STEP) if self._fast else ("veryfast", self._crf)
-            stream.options = {"crf": str(crf), "preset": preset, "g": str(self._keyframe_every)}
+            stream.options = {"g": str(self._keyframe_every)} | (
+                {
+                    "preset": "ultrafast",
+                    "qp": str(self._crf + _FAST_QP_STEP),
+                }  # a constant quantiser needs no look-ahead
+                if self._fast
+                else {"preset": "veryfast", "crf": str(self._crf)}
+            )
         else:
             stream.pix_fmt = "yuva444p10le"
             stream.options = {"profile": "4444"}
