@@ -23,6 +23,7 @@ docs/segment
 docs/how-it-works
 docs/review
 docs/datasets
+docs/realtime
 docs/models
 docs/retraining
 docs/clusters

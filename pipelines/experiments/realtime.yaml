@@ -9,12 +9,11 @@ data:
   gaps: [1] # the student reads no optical flow, so the dataset needs none
   cache_mb: 0 # the pseudo-labelled frames are in memory anyway
 optimisation:
-  num_steps: 1500
-  global_batch_size: 8
-  learning_rate: 3.0e-3
+  num_steps: 3500
+  learning_rate: 4.0e-3
   gradient_clip_norm: 2.0
   warmup_steps: 30
   precision: auto
 recording:
   checkpoint_every_steps: 250
-  pictures_every_steps: 1500
+  pictures_every_steps: 3500
