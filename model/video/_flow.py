@@ -4,8 +4,9 @@ from __future__ import annotations
 
 from collections import deque
 from collections.abc import Iterable, Iterator, Mapping, Sequence
-from dataclasses import dataclass
-from typing import Literal
+from dataclasses import dataclass, replace
+from functools import cached_property
+from typing import Literal, cast
 
 import cv2
 import numpy as np
@@ -18,7 +19,8 @@ from model.images import resize_flow, similar_size
 from model.memory import return_free_memory
 from model.optical_flow import OpticalFlowEstimator, clip_flows
 from model.optical_flow.warp import occluded, warp_mask
-from model.video._masks import Image, as_tensor
+from model.video._masks import Image, as_tensor, downscale
+from model.video.registration import displacement_px, register
 
 FlowByGap = Mapping[int, Tensor | None]
 """Flow [2, h, w] from one frame to the frame each gap away, or None beyond the chunk. Empty for a skipped frame."""
@@ -26,6 +28,7 @@ FlowByGap = Mapping[int, Tensor | None]
 _BATCH_PIXELS = 4_000_000  # per batch, 12 bytes each; bounds the memory for 4K footage
 _MIN_SIDE_PX = 32  # DIS needs this many
 _STORED_SIZE = (64, 112)  # the flow of one minute of video then takes 80 MB
+_THUMBNAIL_PX = 320  # longer side of the images on which the camera's motion is tested
 _TRIM_INTERVAL = 128  # frames; freed full-size flow fragments the heap between the small fields that are kept
 
 
@@ -37,6 +40,8 @@ class FlowConfig:
     """The estimator that callers put into ``Networks`` unless the user names another one."""
     side_px: int = 427
     """Longer side of the frames that the estimator sees. Small frames are enlarged: DIS misses detail below 16 px."""
+    static_side_px: int | None = None
+    """The same while the camera is static, where background subtraction supplies the detail. None: ``side_px``."""
     gaps: tuple[int, ...] = (1, -1)
     """Frame offsets to compute flow for. Propagation and tracking need 1 and -1. With none, there is no flow."""
     stride: int = 1
@@ -89,29 +94,81 @@ class FrameBatch:
         return torch.stack(known).to(device) if len(known) == len(first) else None
 
 
+class _Frame:
+    """A frame that is resized and encoded only at the sizes at which its flow is needed."""
+
+    def __init__(self, frame: UInt8[Tensor, "3 H W"], estimator: OpticalFlowEstimator) -> None:
+        self._image, self._estimator = np.ascontiguousarray(frame.permute(1, 2, 0).numpy()), estimator
+        self._encoded: dict[int, object] = {}
+
+    @cached_property
+    def thumbnail(self) -> Image:
+        return downscale(self._image, _THUMBNAIL_PX)
+
+    def encoded(self, config: FlowConfig) -> object:
+        if config.side_px not in self._encoded:
+            self._encoded[config.side_px] = self._estimator.encode(config.resize(self._image))
+        return self._encoded[config.side_px]
+
+
+class _ResizingEstimator:
+    """Runs an estimator at ``side_px``, or at ``static_side_px`` while the camera is static and mostly has been."""
+
+    def __init__(self, estimator: OpticalFlowEstimator, config: FlowConfig) -> None:
+        self.name, self.weights_sha256 = estimator.name, estimator.weights_sha256
+        self._estimator, self._config = estimator, config
+        self._static_config = replace(config, side_px=min(config.side_px, config.static_side_px or config.side_px))
+        self._static_surplus = 0
+
+    def encode(self, frame: UInt8[Tensor, "3 H W"]) -> object:
+        return _Frame(frame, self._estimator)
+
+    def flow(self, pairs: Sequence[tuple[object, object]]) -> Float[Tensor, "n 2 h w"]:
+        frames = cast("Sequence[tuple[_Frame, _Frame]]", pairs)
+        is_static = self._static_config != self._config and self._is_static(*frames[0])
+        self._static_surplus += 1 if is_static else -1
+        config = self._static_config if is_static and self._static_surplus > 0 else self._config
+        return self._estimator.flow([(first.encoded(config), second.encoded(config)) for first, second in frames])
+
+    def _is_static(self, first: _Frame, second: _Frame) -> bool:
+        size = first.thumbnail.shape[:2]
+        transform, inliers = next(register(first.thumbnail, np.ones(size, bool), [second.thumbnail]))
+        return inliers > 0.5 and displacement_px(transform, size) < self._config.static_camera_speed * size[1]
+
+
 def batches_with_flow(
     frames: Iterable[Image], estimator: OpticalFlowEstimator | None, config: FlowConfig, stride: int = 1
 ) -> Iterator[FrameBatch]:
     """Group frames into batches and add their flow. Only as many frames wait in memory as the gaps span."""
     waiting: deque[Image] = deque()
 
-    def resized() -> Iterator[Tensor]:
+    def tensors() -> Iterator[Tensor]:
         for frame in frames:
             waiting.append(frame)
-            yield config.resize(frame)
+            yield as_tensor(frame)
 
     pairs: Iterator[tuple[Image, FlowByGap]] = ((frame, {}) for frame in frames)
     if estimator is not None:
-        pairs = ((waiting.popleft(), flows) for flows in clip_flows(estimator, resized(), config.gaps, stride))
+        stream = clip_flows(_ResizingEstimator(estimator, config), tensors(), config.gaps, stride)
+        pairs = ((waiting.popleft(), flows) for flows in stream)
     start, images, flows = 0, list[Image](), list[FlowByGap]()
     for image, by_gap in pairs:
         images.append(image)
         flows.append(by_gap)
         if len(images) >= min(config.batch_size, _BATCH_PIXELS // (image.shape[0] * image.shape[1])):
-            yield FrameBatch(start=start, images=images, flows=flows)
+            yield FrameBatch(start=start, images=images, flows=_at_one_size(flows))
             start, images, flows = start + len(images), [], []
     if images:
-        yield FrameBatch(start=start, images=images, flows=flows)
+        yield FrameBatch(start=start, images=images, flows=_at_one_size(flows))
+
+
+def _at_one_size(flows: Sequence[FlowByGap]) -> list[FlowByGap]:
+    """Reduce all fields to the smallest one. They differ in a batch in which the camera starts or stops."""
+    sizes = [(flow.shape[1], flow.shape[2]) for by_gap in flows for flow in by_gap.values() if flow is not None]
+    return [
+        {gap: None if flow is None else resize_flow(flow, min(sizes), "area") for gap, flow in by_gap.items()}
+        for by_gap in flows
+    ]
 
 
 class ChunkFlow:
@@ -126,6 +183,7 @@ class ChunkFlow:
         self.by_gap: dict[int, list[Tensor | None]] = {1: [], -1: []}
         self.is_computed: list[bool] = []
         self._static_speed = static_camera_speed
+        self._size: tuple[int, int] | None = None
 
     def __len__(self) -> int:
         return len(self.is_computed)
@@ -134,7 +192,7 @@ class ChunkFlow:
         """Append the flow of the next frames."""
         forwards, backwards = self.by_gap[1], self.by_gap[-1]
         for by_gap in flows:
-            forward, backward = (_downscale(by_gap.get(gap)) for gap in (1, -1))
+            forward, backward = (self._downscale(by_gap.get(gap)) for gap in (1, -1))
             if forwards and forwards[-1] is None and backward is not None:
                 forwards[-1] = -backward
             elif forwards and forwards[-1] is not None and backward is None:
@@ -148,8 +206,7 @@ class ChunkFlow:
     @property
     def size(self) -> tuple[int, int]:
         """Rows and columns of the stored flow."""
-        known = next((flow for flows in self.by_gap.values() for flow in flows if flow is not None), None)
-        return _STORED_SIZE if known is None else (int(known.shape[1]), int(known.shape[2]))
+        return self._size or _STORED_SIZE
 
     def propagate(self, mask: Float[Tensor, "h w"], frame: int, direction: int) -> Float[Tensor, "h w"]:
         """Warp a soft mask from ``frame`` to the next (1) or previous (-1) frame. Disoccluded pixels become 0."""
@@ -192,9 +249,8 @@ class ChunkFlow:
         medians = [flow.float().flatten(1).median(1).values / flow.shape[2] for flow in known]
         return torch.stack(medians or [torch.zeros(2)])
 
-
-def _downscale(flow: Float[Tensor, "2 H W"] | None) -> Float[Tensor, "2 h w"] | None:
-    if flow is None:
-        return None
-    size = similar_size(flow.shape[-2], flow.shape[-1], _STORED_SIZE, multiple=8)
-    return resize_flow(flow.float(), size, "area").half().cpu()
+    def _downscale(self, flow: Float[Tensor, "2 H W"] | None) -> Float[Tensor, "2 h w"] | None:
+        if flow is None:
+            return None
+        self._size = self._size or similar_size(flow.shape[-2], flow.shape[-1], _STORED_SIZE, multiple=8)
+        return resize_flow(flow.float(), self._size, "area").half().cpu()

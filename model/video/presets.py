@@ -23,7 +23,7 @@ from model.video.stages.tracking import InstanceTracking
 
 DEFAULT = PredictorConfig(
     name="default",
-    flow=FlowConfig(estimator="dis", side_px=854, stride=2, dense_up_to_frames=128),
+    flow=FlowConfig(estimator="dis", side_px=854, static_side_px=427, stride=2, dense_up_to_frames=128),
     stages=(
         MotionSegmentation(),  # optical flow -> probability that a pixel moves independently of the camera
         MotionVerification(),  # sets weak motion aside, and looks for slow motion in a time lapse
@@ -44,7 +44,7 @@ DEFAULT = PredictorConfig(
 QUICK = replace(
     DEFAULT.with_stage(ObjectnessPrior(keyframe_stride=6)),
     name="quick",
-    flow=FlowConfig(estimator="dis-light", side_px=854, stride=2),
+    flow=FlowConfig(estimator="dis-light", side_px=854, static_side_px=427, stride=2),
     refinement=CrfRefinement(max_side_px=427),
 )
 """``--quick``: the same stages with cheaper optical flow, half as many keyframes and a coarser CRF."""
@@ -60,7 +60,13 @@ NO_FEATURES = replace(
 NO_FEATURES_QUICK = replace(QUICK, name="no-features-quick", stages=(*_MOTION, *_STATIC_CAMERA, InstanceTracking()))
 """Motion and background subtraction alone."""
 
-MOTION_MODEL = replace(QUICK, name="motion-model", stages=(*_MOTION, InstanceTracking()), refinement=None)
+MOTION_MODEL = replace(
+    QUICK,
+    name="motion-model",
+    flow=replace(QUICK.flow, static_side_px=None),
+    stages=(*_MOTION, InstanceTracking()),
+    refinement=None,
+)
 """A motion network that the user trained."""
 
 TRAINED_METHOD = PredictorConfig(name="trained-method", stages=(ImageSegmentation(), InstanceTracking()))
@@ -77,4 +83,4 @@ def with_stationary_objects(config: PredictorConfig) -> PredictorConfig:
     prior = next(stage for stage in config.stages if isinstance(stage, ObjectnessPrior))
     stages = config.with_stage(replace(prior, include_stationary=True)).stages
     kept = tuple(stage for stage in stages if stage not in _STATIC_CAMERA)  # they would remove stationary objects
-    return replace(config, name=f"{config.name}-resting", stages=kept)
+    return replace(config, name=f"{config.name}-resting", stages=kept, flow=replace(config.flow, static_side_px=None))

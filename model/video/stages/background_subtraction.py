@@ -2,23 +2,26 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Sequence
-from dataclasses import dataclass
+from collections.abc import Iterable, Iterator, Sequence
+from dataclasses import dataclass, field
 from typing import ClassVar
 
 import cv2
 import numpy as np
 import torch
-from jaxtyping import Bool, Float
+from jaxtyping import Float, Int, UInt8
 from torch import Tensor
 
 from model.video._chunk import Chunk, Stage
 from model.video._flow import FrameBatch
 from model.video._masks import Image, resize_mask
+from model.video._spool import ProbabilitySpool
 from model.video.background import Background, estimate_background, network_input, warp_affine
 from model.video.registration import displacement_px, register, relative
+from model.video.stages._region_fusion import CellMaps, RegionFusion
 
 _FRAMES = "background frames"
+_CELL_PX = 4
 _IDENTITY = np.eye(2, 3)
 
 
@@ -29,6 +32,7 @@ class BackgroundSubtraction(Stage):
     The background model is a temporal median of the chunk that leaves out the foreground so far, so an object that
     pauses is not absorbed. ``ChangeNetwork`` fuses the difference to it with the differences to neighbouring frames and
     with that foreground. The model is then estimated again without the objects that the network found.
+    ``RegionFusion`` keeps the earlier foreground in the regions in which that is more reliable.
     """
 
     relative_cost: ClassVar[float] = 1.0
@@ -43,12 +47,6 @@ class BackgroundSubtraction(Stage):
     """Evenly spaced frames from which the background is estimated."""
     num_passes: int = 2
     """How often it is estimated."""
-    max_hidden_area: float = 0.02
-    """The stage does nothing if the foreground so far covers this fraction of the frame in nine tenths of the samples,
-    because the background there is unknown."""
-    subject_area: float = 0.06
-    """It also does nothing in a close-up of one subject that stays in place: a component with this median area,
-    which is at least 80 % of the foreground and covers ``max_hidden_area`` in half of the samples."""
     max_shake: float = 0.025
     """The camera is static if 80 % of the samples are displaced by less than this fraction of the frame width."""
     min_inliers: float = 0.1
@@ -57,15 +55,18 @@ class BackgroundSubtraction(Stage):
     """A plate with a lower standard deviation, such as open water or sky, is valid however the camera moves ..."""
     featureless_spread: float = 16.0
     """... provided that the median spread around it is below this many grey levels."""
-    large_area: float = 0.02
-    """The earlier stages judge regions of this fraction of the frame well ..."""
-    min_accepted: float = 0.75
-    """... so if such regions are common and those stages accept less than this fraction of them, they are smoke or
-    light around an object, and the stage does nothing."""
     neighbour_gap: int = 2
     """Frames are also compared with those this far before and after."""
     exclusion_margin_px: int = 2
     """Objects are dilated by this much before they are left out of the background."""
+    flat_gradient: int = 4
+    """An area is flat if its 3 x 3 neighbourhoods span at most this many grey levels after a slight blur."""
+    min_flat_inside: float = 0.3
+    """A flat area of which a mask covers less than this fraction is background."""
+    min_support: float = 0.1
+    """The background is unknown where it was visible in less than this fraction of the samples."""
+    regions: RegionFusion = field(default_factory=RegionFusion)
+    """Decides where the earlier foreground stays."""
 
     def observe(self, chunk: Chunk, batch: FrameBatch) -> None:
         """Keep every frame at the working resolution."""
@@ -82,16 +83,27 @@ class BackgroundSubtraction(Stage):
         if chunk.networks.change is None or len(frames) < self.min_frames:
             return
         samples = np.unique(np.linspace(0, len(frames) - 1, self.num_samples).round().astype(int)).tolist()
-        if self._is_close_up(np.stack([chunk.foreground(index).numpy() > 0.5 for index in samples])):
-            return
         transforms = self._camera_motion(frames, samples, chunk.foreground(len(frames) // 2))
         if transforms is None:
             return
+        priors = (resize_mask(mask, frames[0].shape[:2]) for mask in chunk.foregrounds())
+        chunk.set_foreground(map(self._without_halo, priors, frames))
+        background = self._background(chunk, frames, transforms, samples)
+        masks = map(
+            self._without_halo, self._segment(chunk, frames, transforms, background, range(len(frames))), frames
+        )
+        if self._fuse(chunk, masks, frames, background) < 0.5:  # a close-up needs the CRF and tracking by appearance
+            chunk.static_frames = frames
+        chunk.weak_motion = chunk.warning = None
+
+    def _background(
+        self, chunk: Chunk, frames: Sequence[Image], transforms: Sequence[np.ndarray], samples: list[int]
+    ) -> Background:
         to_reference = [relative(transforms[index], _IDENTITY) for index in samples]
         aligned = np.stack(
             [warp_affine(frames[index], back) for index, back in zip(samples, to_reference, strict=True)]
         )
-        priors = found = [resize_mask(chunk.foreground(index), frames[0].shape[:2]) for index in samples]
+        priors = found = [chunk.foreground(index) for index in samples]
         kernel = np.ones((2 * self.exclusion_margin_px + 1,) * 2, np.uint8)
         for remaining in reversed(range(self.num_passes)):
             masks = (((prior > 0.5) | (mask > 0.5)).byte().numpy() for prior, mask in zip(priors, found, strict=True))
@@ -101,17 +113,7 @@ class BackgroundSubtraction(Stage):
             background = estimate_background(aligned, np.stack(excluded) > 0)
             if remaining:
                 found = list(self._segment(chunk, frames, transforms, background, samples))
-                if self._is_smoke(found, priors):
-                    return
-        chunk.set_foreground(self._segment(chunk, frames, transforms, background, range(len(frames))))
-        chunk.static_frames, chunk.weak_motion = frames, None
-
-    def _is_close_up(self, masks: Bool[np.ndarray, "n h w"]) -> bool:
-        occupancy = masks.mean(0)
-        areas = (cv2.connectedComponentsWithStats(mask.view(np.uint8))[2][1:, cv2.CC_STAT_AREA] for mask in masks)
-        largest = float(np.median([each.max(initial=0) for each in areas])) / occupancy.size
-        is_one_subject = largest >= max(self.subject_area, 0.8 * occupancy.mean())
-        return bool((occupancy > (0.5 if is_one_subject else 0.9)).mean() > self.max_hidden_area)
+        return background
 
     def _camera_motion(
         self, frames: Sequence[Image], samples: list[int], prior: Float[Tensor, "h w"]
@@ -149,7 +151,7 @@ class BackgroundSubtraction(Stage):
             neighbours = [
                 warp_affine(frames[other], relative(transforms[other], transforms[index])) for other in others
             ]
-            prior = resize_mask(chunk.foreground(index), frames[index].shape[:2]).numpy()
+            prior = chunk.foreground(index).numpy()
             inputs = network_input(frames[index], neighbours, background.warped(transforms[index]), prior)
             with torch.no_grad():
                 mask = network(torch.from_numpy(inputs)[None].to(chunk.networks.device))[0].sigmoid().cpu()
@@ -157,10 +159,45 @@ class BackgroundSubtraction(Stage):
                 chunk.on_progress((index + 1) / len(frames))
             yield mask
 
-    def _is_smoke(self, masks: Sequence[Tensor], priors: Sequence[Tensor]) -> bool:
-        large = accepted = 0.0
-        for mask, prior in zip(masks, priors, strict=True):
-            _, components, stats, _ = cv2.connectedComponentsWithStats((mask > 0.5).byte().numpy())
-            is_large = (stats[:, cv2.CC_STAT_AREA] > self.large_area * mask.numel())[components] & (components > 0)
-            large, accepted = large + is_large.mean(), accepted + (is_large & (prior.numpy() > 0.5)).mean()
-        return bool(large > self.large_area * len(masks) and 0 < accepted < self.min_accepted * large)
+    def _fuse(self, chunk: Chunk, masks: Iterable[Tensor], frames: Sequence[Image], background: Background) -> float:
+        """Set the foreground to ``masks`` or the prior, by region. Return the fraction that is a close-up."""
+        changes = ProbabilitySpool(mask[None] for mask in masks)
+        maps = CellMaps(
+            change=np.stack([_cells(255 * (mask[0] > 0.5).byte().numpy()) for mask in changes]),
+            prior=np.stack([_cells(255 * (mask > 0.5).byte().numpy()) for mask in chunk.foregrounds()]),
+            edges=np.stack([_cells(_gradient(frame)) for frame in frames]),
+            plate_edges=_cells(_gradient(background.plate)),
+            hidden=_cells(background.support) < 255 * self.min_support,
+        )
+        takes_prior, close_up = self.regions.select(maps)
+        size = frames[0].shape[1::-1]
+        chosen = (cv2.resize(each.view(np.uint8), size, interpolation=cv2.INTER_NEAREST) > 0 for each in takes_prior)
+        sources = zip(chosen, chunk.foregrounds(), changes, strict=True)
+        chunk.set_foreground(torch.where(torch.from_numpy(where), prior, change[0]) for where, prior, change in sources)
+        return close_up
+
+    def _flat_areas(self, frame: Image) -> Int[np.ndarray, "h w"]:
+        """Label the connected areas without any edge; 0 elsewhere."""
+        is_flat = _gradient(np.asarray(cv2.GaussianBlur(frame, (0, 0), 1.0), np.uint8)) <= self.flat_gradient
+        return np.asarray(cv2.connectedComponents(is_flat.view(np.uint8), connectivity=4)[1])
+
+    def _without_halo(self, mask: Float[Tensor, "h w"], frame: Image) -> Float[Tensor, "h w"]:
+        """Remove the parts of a mask that no edge separates from a flat background, such as asphalt or sky."""
+        inside = (mask > 0.5).numpy()
+        if not inside.any():
+            return mask
+        areas = self._flat_areas(frame)
+        sizes = np.bincount(areas.ravel())
+        keep = np.bincount(areas[inside], minlength=len(sizes)) >= self.min_flat_inside * sizes
+        keep[0] = True
+        return mask * torch.from_numpy(keep[areas])
+
+
+def _gradient(image: Image) -> UInt8[np.ndarray, "h w"]:
+    red, green, blue = cv2.split(cv2.morphologyEx(image, cv2.MORPH_GRADIENT, np.ones((3, 3), np.uint8)))
+    return np.asarray(cv2.max(cv2.max(red, green), blue), np.uint8)
+
+
+def _cells(image: UInt8[np.ndarray, "H W"]) -> UInt8[np.ndarray, "h w"]:
+    size = [max(1, side // _CELL_PX) for side in image.shape[::-1]]
+    return np.asarray(cv2.resize(image, size, interpolation=cv2.INTER_AREA), np.uint8)

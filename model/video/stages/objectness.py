@@ -10,7 +10,7 @@ from typing import ClassVar
 import cv2
 import numpy as np
 import torch
-from jaxtyping import Float
+from jaxtyping import Bool, Float
 from torch import Tensor
 
 from model.errors import InputError
@@ -25,15 +25,19 @@ from model.video._masks import (
     motion_reliability,
     otsu_threshold,
     recentre,
-    resize_mask,
 )
-from model.video._roi import WHOLE_FRAME, RoiSelection, paste_masks, roi_slices
+from model.video._roi import WHOLE_FRAME, RoiSelection, crop_mask, paste_masks, roi_slices
+from model.video.stages._diffusion import FeatureDiffusion
 from model.video.stages.propagation import propagate_keyframes
 
 _KEYFRAMES = "keyframes"
 _JPEG_QUALITY = 95  # keyframes wait in memory until the motion is known
 _BATCH_SIZE = 4
 _PATCH_PX = 14
+_MIN_THINNED = 5  # fewer keyframes are all used
+_ADVICE = "run it again with --resting, which also segments stationary objects"
+_WEAK = "the motion is weak, so the masks rest on appearance: check them in gwm review, as the object may be stationary"
+_TOO_WEAK = f"an object was seen, but its motion is too weak to tell it from the camera's: if it moves, {_ADVICE}"
 
 
 @dataclass(frozen=True, kw_only=True)
@@ -44,6 +48,8 @@ class ObjectnessPrior(Stage):
     (``model/methods/things.py``) learned from motion masks of other footage what movable objects look like, but does
     not know which of them move here. The stage provides ``chunk.keyframes`` with the cue ``objectness``, and adds the
     foreground so far to ``chunk.cues`` as ``motion``.
+
+    With a static camera or weak motion, the cue is the fusion of objectness and motion after ``FeatureDiffusion``.
     """
 
     relative_cost: ClassVar[float] = 4.0
@@ -52,6 +58,8 @@ class ObjectnessPrior(Stage):
     """Every n-th frame is a keyframe."""
     long_chunk_frames: int = 128
     """Chunks with more frames use twice that stride."""
+    static_keyframe_stride: int = 6
+    """Minimum stride with a static camera, where background subtraction supplies the detail."""
     include_stationary: bool = False
     """Segment every object, whether it moves or not. A single image is always treated this way."""
     roi: RoiSelection = field(default_factory=RoiSelection)
@@ -68,6 +76,15 @@ class ObjectnessPrior(Stage):
     """A fraction of the frame."""
     agreement_keyframes: int = 8
     """Number of keyframes on which the agreement is measured."""
+    min_contrast: float = 0.08
+    """It is also confirmed if its mean on the objects exceeds that elsewhere by this much. From half of this, an empty
+    result gets a warning."""
+    min_speed: float = 0.001
+    """The contrast counts only on objects that outrun the scene by this fraction of the frame width per frame."""
+    diffusion: FeatureDiffusion = field(default_factory=FeatureDiffusion)
+    """Removes reflections, smoke and shadows from the objectness."""
+    diffusion_weight: float = 2.0
+    """Weight of the diffused cue."""
 
     def observe(self, chunk: Chunk, batch: FrameBatch) -> None:
         """Keep the keyframes as JPEG."""
@@ -80,35 +97,60 @@ class ObjectnessPrior(Stage):
 
     def run(self, chunk: Chunk) -> None:
         """Compute features and objectness of the keyframes, unless nothing moves."""
-        indices, jpegs = list(chunk.kept[_KEYFRAMES]), list(chunk.kept[_KEYFRAMES].values())
-        motion = self._seed_masks(chunk, indices)
+        needs_motion = not self.include_stationary and chunk.num_frames > 1
+        is_static, indices = needs_motion and chunk.flow.camera_is_static, list(chunk.kept[_KEYFRAMES])
+        if is_static and len(indices) >= _MIN_THINNED:
+            indices = indices[:: math.ceil(self.static_keyframe_stride / indices[1])]
+        jpegs = [chunk.kept[_KEYFRAMES][index] for index in indices]
+        motion = self._motion(chunk, indices) if needs_motion else self._stationary_objects(chunk, indices)
         if not motion.any():
             chunk.set_foreground(motion)
             return
         rois = self.roi.select(motion)[indices]
         features, objectness = self._describe(chunk, jpegs, rois, chunk.on_progress)
-        cues = {"objectness": Cue(paste_masks(objectness, rois, motion.shape[1:]))}
-        chunk.keyframes = Keyframes(indices=indices, jpegs=jpegs, rois=rois, features=features, cues=cues)
-        chunk.cues["motion"] = Cue(motion, motion_reliability(mask_area(motion)))
+        cue, reliability = Cue(paste_masks(objectness, rois, motion.shape[1:])), motion_reliability(mask_area(motion))
+        if is_static or (needs_motion and chunk.weak_motion is not None):
+            fused = logit_mean([cue, Cue(motion[indices], reliability[indices])])
+            patches = [crop_mask(mask, roi, features.shape[-2:]) for mask, roi in zip(fused, rois, strict=True)]
+            diffused = self.diffusion.diffuse(torch.stack(patches), features)
+            cue = Cue(paste_masks(diffused, rois, motion.shape[1:]), self.diffusion_weight)
+        chunk.keyframes = Keyframes(
+            indices=indices, jpegs=jpegs, rois=rois, features=features, cues={"objectness": cue}
+        )
+        chunk.cues["motion"] = Cue(motion, reliability)
 
-    def _seed_masks(self, chunk: Chunk, indices: list[int]) -> Float[Tensor, "t h w"]:
-        """Return the motion masks, or a substitute from the objectness of whole frames where motion is not enough."""
-        if self.include_stationary or chunk.num_frames == 1:
-            objectness = self._whole_frames(chunk, indices)
-            threshold = min(max(otsu_threshold(objectness), self.min_stationary_threshold), 0.5)
-            return propagate_keyframes(recentre(objectness, threshold), indices, chunk.flow)
+    def _stationary_objects(self, chunk: Chunk, indices: list[int]) -> Float[Tensor, "t h w"]:
+        """Return a substitute for the motion masks from the objectness of whole frames."""
+        objectness, _ = self._whole_frames(chunk, indices)
+        threshold = min(max(otsu_threshold(objectness), self.min_stationary_threshold), 0.5)
+        return propagate_keyframes(recentre(objectness, threshold), indices, chunk.flow)
+
+    def _motion(self, chunk: Chunk, indices: list[int]) -> Float[Tensor, "t h w"]:
+        """Return the motion masks, or the objects on which weak motion lies."""
         if (weak := chunk.weak_motion) is not None:
             sample = indices[:: math.ceil(len(indices) / self.agreement_keyframes)]
-            fused = logit_mean([Cue(self._whole_frames(chunk, sample)), Cue(weak[sample])])
-            if float(fused.flatten(1).quantile(1 - self.min_agreement_area, 1).mean()) > self.min_agreement:
-                fused = logit_mean([Cue(self._whole_frames(chunk, indices)), Cue(weak[indices])])
-                return propagate_keyframes(fused, indices, chunk.flow)
+            objectness, objects = self._whole_frames(chunk, sample)
+            agreement = logit_mean([Cue(objectness), Cue(weak[sample])]).flatten(1)
+            speed = np.mean([chunk.flow.speed(mask, index, 1) for mask, index in zip(objects, sample, strict=True)])
+            contrast = _contrast(weak[sample], objects > 0.5) if speed > self.min_speed else 0.0
+            is_agreed = float(agreement.quantile(1 - self.min_agreement_area, 1).mean()) > self.min_agreement
+            if is_agreed or contrast > self.min_contrast:
+                objectness, objects = self._whole_frames(chunk, indices)
+                seeds = objects if contrast > self.min_contrast else logit_mean([Cue(objectness), Cue(weak[indices])])
+                chunk.warning = _WEAK
+                return propagate_keyframes(seeds, indices, chunk.flow)
+            if contrast > self.min_contrast / 2:
+                chunk.warning = _TOO_WEAK
         return torch.stack(list(chunk.foregrounds()))
 
-    def _whole_frames(self, chunk: Chunk, indices: list[int]) -> Float[Tensor, "n h w"]:
-        jpegs = [chunk.kept[_KEYFRAMES][index] for index in indices]
-        _, objectness = self._describe(chunk, jpegs, WHOLE_FRAME.repeat(len(jpegs), 1))
-        return torch.stack([resize_mask(mask, chunk.segments.frame_shape[1:]) for mask in objectness])
+    def _whole_frames(self, chunk: Chunk, indices: list[int]) -> tuple[Float[Tensor, "n h w"], Float[Tensor, "n h w"]]:
+        """Return the objectness of whole keyframes, before and after diffusion."""
+        jpegs, rois = [chunk.kept[_KEYFRAMES][index] for index in indices], WHOLE_FRAME.repeat(len(indices), 1)
+        features, objectness = self._describe(chunk, jpegs, rois)
+        size = chunk.segments.frame_shape[1:]
+        return paste_masks(objectness, rois, size), paste_masks(
+            self.diffusion.diffuse(objectness, features), rois, size
+        )
 
     def _describe(
         self,
@@ -133,6 +175,12 @@ class ObjectnessPrior(Stage):
             on_progress(min(1.0, (start + _BATCH_SIZE) / len(jpegs)))
         features = torch.cat([output.features for output in outputs if output.features is not None])
         return features, torch.cat([output.probabilities[:, 1] for output in outputs]).cpu()
+
+
+def _contrast(masks: Float[Tensor, "n h w"], regions: Bool[Tensor, "n h w"]) -> float:
+    """Return by how much soft masks are higher inside their regions than outside; a frame without one counts as 0."""
+    inside, outside = ((masks * part).sum((1, 2)) / part.sum((1, 2)) for part in (regions, ~regions))
+    return float((inside - outside).nan_to_num(0.0).mean())
 
 
 def _crop(image: Image, roi: Float[Tensor, " 4"], size: tuple[int, int]) -> Image:

@@ -11,6 +11,7 @@ from model.methods import Things
 from model.methods.things import ThingsConfig
 from model.types import Segmentation
 from model.video._roi import RoiSelection, crop_mask, paste_masks, roi_slices
+from model.video.stages._diffusion import FeatureDiffusion
 from model.video.stages.fusion import Fusion
 from model.video.stages.objectness import ObjectnessPrior
 from model.video.stages.propagation import Propagation, propagate_keyframes
@@ -110,6 +111,35 @@ def test_weak_motion_counts_only_on_an_object(is_thing: bool) -> None:
         guess.append(0.6 * square(left, side=20))
     found = segmented(frames, torch.stack(guess), is_weak=True)
     assert iou(found, torch.stack(truth)) > 0.65 if is_thing else not found.any()
+
+
+class CentredColours(Colours):
+    """Its features are centred, so that patches of different colours are dissimilar."""
+
+    def segment(self, images: torch.Tensor) -> Segmentation:
+        found = super().segment(images)
+        return Segmentation(probabilities=found.probabilities, features=found.features - 0.4)
+
+
+@pytest.mark.parametrize(
+    ("motion", "speed", "is_found", "warning"),
+    [(0.2, 0.5, True, "the motion is weak"), (0.06, 0.5, False, "--resting"), (0.2, 0.02, False, None)],
+)
+def test_faint_motion_on_an_object_gives_a_mask_or_a_warning(motion, speed, is_found, warning) -> None:
+    frame, truth = np.full((128, 224, 3), 128, np.uint8), square(40, side=28).expand(7, -1, -1)
+    frame[40:96, 80:136] = (230, 30, 30)
+    chunk = chunk_of(torch.zeros_like(truth), speed=0.0, objectness=CentredColours)
+    chunk.weak_motion, chunk.flow.by_gap[1] = motion * truth, [speed * truth[:2]] * 7
+    found = run_stages(chunk, [frame] * 7, ObjectnessPrior(), Propagation(), Fusion()) > 0.5
+    assert iou(found, truth > 0.5) > 0.65 if is_found else not found.any()
+    assert warning in chunk.warning if warning else chunk.warning is None
+
+
+def test_diffusion_removes_what_resembles_the_background() -> None:
+    features, mask = torch.zeros(1, 2, 10, 10), torch.zeros(1, 10, 10)
+    features[:, 0], features[:, 0, :3, :3], features[:, 1, :3, :3] = 1, 0, 1
+    mask[:, :6, :3], mask[:, 1, 1] = 0.9, 0.1  # the object has a hole, and a reflection below it
+    assert torch.equal(FeatureDiffusion().diffuse(mask, features) > 0.5, features[:, 1] > 0)
 
 
 def test_a_clip_of_one_frame_has_a_mask() -> None:

@@ -10,7 +10,9 @@ import pytest
 import torch
 
 from benchmarks.long_recording import traffic
-from model.video import ChunkResult, PredictorConfig, VideoPredictor
+from model.optical_flow.dis import DisEstimator
+from model.video import ChunkResult, FlowConfig, PredictorConfig, VideoPredictor
+from model.video._flow import ChunkFlow, batches_with_flow
 from model.video.background import estimate_background
 from model.video.stages.background_subtraction import BackgroundSubtraction
 from model.video.stages.multi_object_tracking import MultiObjectTracking
@@ -67,6 +69,31 @@ def test_an_object_that_stops_is_not_absorbed() -> None:
     truth = np.stack(truth) > 0
     masks = subtract(frames, torch.from_numpy(truth).float())
     assert iou(masks[-10:], truth[-10:]) > 0.7
+
+
+def test_flat_ground_around_a_slow_object_is_removed() -> None:
+    frames, truth = np.full((12, 90, 160, 3), 128, np.uint8), np.zeros((12, 90, 160), bool)
+    frames[:, :8] = np.random.default_rng(0).integers(0, 256, (8, 160, 1))  # corners for the registration
+    for time, (frame, mask) in enumerate(zip(frames, truth, strict=True)):
+        mask[40:64, 30 + time : 54 + time] = True
+        frame[mask] = np.random.default_rng(1).integers(0, 90, (24 * 24, 3))
+    halo = np.stack([cv2.dilate(mask.view(np.uint8), np.ones((21, 21), np.uint8)) for mask in truth])
+    assert iou(halo > 0, truth) < 0.35
+    chunk = chunk_of(torch.from_numpy(halo).float(), change=_change_network("cpu"))
+    soft = run_stages(chunk, list(frames), BackgroundSubtraction()).numpy()
+    assert iou(np.stack([cv2.resize(each, (160, 90)) for each in soft]) > 0.5, truth) > 0.65
+
+
+def test_flow_is_coarser_only_while_the_camera_is_static() -> None:
+    scene = cv2.GaussianBlur(np.random.default_rng(0).integers(0, 256, (90, 160, 3), np.uint8), (0, 0), 1)
+    frames = [moved(scene, 2 * max(0, time - 5)) for time in range(12)]
+    config, flow = FlowConfig(side_px=320, static_side_px=160, batch_size=4), ChunkFlow()
+    batches = list(batches_with_flow(frames, DisEstimator("light"), config))
+    assert [batch.flow_tensor(torch.device("cpu")).shape[-1] for batch in batches] == [160, 160, 320]
+    for batch in batches:
+        flow.extend(batch.flows)
+    speeds = [float(each[0].median()) * 160 / flow.size[1] for each in flow.by_gap[1][:-1]]
+    assert speeds == pytest.approx([0] * 5 + [2] * 6, abs=0.1)
 
 
 def tracked(frames, truth, chunk_frames: int = 1000) -> np.ndarray:

@@ -1,0 +1,39 @@
+"""Feature diffusion: a random walk on the graph of DINOv2 patches makes a mask uniform within each object."""
+
+from __future__ import annotations
+
+from dataclasses import dataclass
+
+import torch
+from jaxtyping import Float
+from torch import Tensor
+from torch.nn import functional as F
+
+
+@dataclass(frozen=True, kw_only=True)
+class FeatureDiffusion:
+    """Replaces each patch's probability by the mean over the patches that look like it.
+
+    Reflections, smoke and shadows resemble the water, air and ground around them, so the background dilutes them. The
+    patches of an object resemble only each other.
+    """
+
+    temperature: float = 0.1
+    """Of the softmax over cosine similarities that gives the transition probabilities."""
+    num_steps: int = 3
+    """Steps of the walk."""
+    gain: float = 3.0
+    """Factor on the logits afterwards, because averaging draws all probabilities towards their mean."""
+
+    def diffuse(
+        self, masks: Float[Tensor, "n rows columns"], features: Float[Tensor, "n c rows columns"]
+    ) -> Float[Tensor, "n rows columns"]:
+        """Return the diffused masks, on the CPU."""
+        results = []
+        for mask, patches in zip(masks.flatten(1), features.flatten(2), strict=True):
+            unit = F.normalize(patches.float(), dim=0)
+            transitions, walked = torch.softmax(unit.T @ unit / self.temperature, 1), mask.to(unit.device)
+            for _ in range(self.num_steps):
+                walked = transitions @ walked
+            results.append(walked.cpu())
+        return torch.sigmoid(self.gain * torch.logit(torch.stack(results), 1e-4)).view_as(masks)
