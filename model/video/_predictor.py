@@ -132,7 +132,7 @@ class VideoPredictor:
             grouping=chunk.grouping,
             evidence=chunk.evidence,
             tracks=chunk.tracks,
-            is_refined=chunk.is_refined or chunk.static_frames is not None,
+            is_refined=chunk.is_refined,
             warning=chunk.warning,
         )
 

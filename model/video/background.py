@@ -50,6 +50,12 @@ def estimate_background(samples: UInt8[np.ndarray, "n h w 3"], excluded: Bool[np
     return Background(plate=plate, spread=quantile(deviations, _SPREAD_QUANTILE), support=support)
 
 
+def is_featureless(samples: UInt8[np.ndarray, "n h w 3"], max_contrast: float = 8.0, max_spread: float = 16.0) -> bool:
+    """Return whether the plate is flat and calm, like open water or sky. It is then valid however the camera moves."""
+    plain = estimate_background(samples, np.zeros(samples.shape[:3], bool))
+    return bool(plain.plate.std((0, 1)).max() < max_contrast and np.median(plain.spread) < max_spread)
+
+
 def match_exposure(image: Image, target: Image) -> Image:
     """Scale each colour channel of ``image`` by its median ratio to ``target``, which undoes changes of exposure."""
     wanted, present = (each[::_GAIN_STEP, ::_GAIN_STEP].transpose(2, 0, 1).reshape(3, -1) for each in (target, image))

@@ -11,7 +11,14 @@ from jaxtyping import Bool, Float, UInt8
 
 from model.resizing import resize_fast
 from model.video._masks import Image
-from model.video.background import Background, difference, estimate_background, match_exposure, warp_affine
+from model.video.background import (
+    Background,
+    difference,
+    estimate_background,
+    is_featureless,
+    match_exposure,
+    warp_affine,
+)
 from model.video.registration import displacement_px, register, relative
 
 _IDENTITY = np.eye(2, 3)
@@ -95,7 +102,7 @@ def _shake(frames: Sequence[Image], samples: list[int]) -> list[Float[np.ndarray
     if not any(displacement_px(transform, size) for transform, _ in sampled):
         return [_IDENTITY] * len(frames)
     if np.mean([is_shake(*each) for each in sampled]) < _STATIC_FRACTION:
-        return None
+        return [_IDENTITY] * len(frames) if is_featureless(np.stack([frames[i] for i in samples[::2]])) else None
     step = _DRIFT_STEP if np.percentile([displacement_px(each, size) for each, _ in sampled], 90) < _MAX_DRIFT_PX else 1
     found = [each[0] if is_shake(*each) else _IDENTITY for each in register(reference, everywhere, frames[::step])]
     return [found[min(round(index / step), len(found) - 1)] for index in range(len(frames))]

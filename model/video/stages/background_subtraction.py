@@ -16,7 +16,7 @@ from model.video._chunk import Chunk, Stage
 from model.video._flow import FrameBatch
 from model.video._masks import Image, resize_mask
 from model.video._spool import ProbabilitySpool
-from model.video.background import Background, estimate_background, network_input, warp_affine
+from model.video.background import Background, estimate_background, is_featureless, network_input, warp_affine
 from model.video.registration import displacement_px, register, relative
 from model.video.stages._region_fusion import CellMaps, RegionFusion
 
@@ -93,7 +93,7 @@ class BackgroundSubtraction(Stage):
             self._without_halo, self._segment(chunk, frames, transforms, background, range(len(frames))), frames
         )
         if self._fuse(chunk, masks, frames, background) < 0.5:  # a close-up needs the CRF and tracking by appearance
-            chunk.static_frames = frames
+            chunk.static_frames, chunk.is_refined = frames, True
         chunk.weak_motion = chunk.warning = None
 
     def _background(
@@ -132,9 +132,8 @@ class BackgroundSubtraction(Stage):
                 return [_IDENTITY] * len(frames)
             return [each[0] if is_shake(*each) else _IDENTITY for each in register(reference, is_background, frames)]
         stack = np.stack([frames[index] for index in samples[::2]])
-        plain = estimate_background(stack, np.zeros(stack.shape[:3], bool))
-        is_flat = plain.plate.std((0, 1)).max() < self.featureless_contrast
-        return [_IDENTITY] * len(frames) if is_flat and np.median(plain.spread) < self.featureless_spread else None
+        is_valid = is_featureless(stack, self.featureless_contrast, self.featureless_spread)
+        return [_IDENTITY] * len(frames) if is_valid else None
 
     def _segment(
         self,
