@@ -17,7 +17,7 @@ import copy
 from collections.abc import Mapping
 from concurrent.futures import ThreadPoolExecutor
 from dataclasses import dataclass, replace
-from typing import ClassVar, Literal
+from typing import ClassVar, Literal, cast
 
 import torch
 from jaxtyping import Float
@@ -29,6 +29,7 @@ from model.errors import InputError
 from model.foreground.features import FeatureSource, decoder_features
 from model.foreground.similarity import DILATION, cut_out, dilated_match
 from model.methods.base import AnySizeSegmenter, Method
+from model.networks.dino_segmenter import DinoSegmenter
 from model.types import LossTerms
 
 FOREGROUND = "foreground"
@@ -70,7 +71,8 @@ class RefinementConfig:
     dilation: int = DILATION
     """Odd kernel size by which ``match`` dilates the matching region. IMAS uses 7 on SegTrackv2 and FBMS59."""
     features: Literal["decoder", "colour", "dino"] = "decoder"
-    """Features that the constraint compares: the teacher's decoder features, colours, or DINO keys."""
+    """Features that the constraint compares: the teacher's own (those of its backbone, if it has one), colours, or
+    DINO keys."""
     feature_weights: str | None = None
     """Name, file or URI of the DINO ViT, such as dino-vit-s8."""
     feature_sha256: str | None = None
@@ -116,7 +118,7 @@ class Refinement(nn.Module):
         # Methods that segment both frames of a pair return all first frames, then all second ones.
         chosen = batch[FOREGROUND].repeat(len(terms.masks) // len(batch[FOREGROUND]), 1)
         mask = _foreground(terms.masks, chosen)
-        target = self.targets(terms.images, chosen)
+        target = self.targets(terms.images, chosen, terms.tokens)
         loss = asymmetric_loss(mask, F.interpolate(target[:, None], mask.shape[-2:], mode="area")[:, 0])
         return LossTerms(
             total=self.config.method_weight * terms.total + self.config.weight * loss,
@@ -124,10 +126,21 @@ class Refinement(nn.Module):
         )
 
     @torch.no_grad()
-    def targets(self, images: Float[Tensor, "n 3 H W"], chosen: Float[Tensor, "n k"]) -> Float[Tensor, "n H W"]:
-        """Return binary pseudo-labels: the teacher's foreground, refined by the CRF."""
+    def targets(
+        self,
+        images: Float[Tensor, "n 3 H W"],
+        chosen: Float[Tensor, "n k"],
+        tokens: Float[Tensor, "n rows columns c"] | None = None,
+    ) -> Float[Tensor, "n H W"]:
+        """Return binary pseudo-labels: the teacher's foreground, refined by the CRF.
+
+        ``tokens`` are the cached output of a frozen backbone, which the teacher then only decodes.
+        """
         size = (int(images.shape[-2]), int(images.shape[-1]))
-        seen = self.teacher.segment_at(images, size)
+        if tokens is None:
+            seen = self.teacher.segment_at(images, size)
+        else:
+            seen = cast(DinoSegmenter, self.teacher.network).decode(images, tokens)
         soft = _foreground(seen.probabilities, chosen)
         target = _follow_edges(soft / self.config.certain, images)
         if self.config.constraint == "none":

@@ -95,6 +95,7 @@ class LossTerms:
     images: the network's input before colour jitter, RGB in 0..255. masks: its soft segments, with gradient. Both are
         None if the method does not support refinement (``model/refinement.py``).
     windows: the crop of each image as a matrix for ``torch.nn.functional.affine_grid``; None for whole frames.
+    tokens: the cached output of a frozen backbone for ``images``, if the network has one.
     """
 
     total: Float[Tensor, ""]
@@ -102,3 +103,4 @@ class LossTerms:
     images: Float[Tensor, "n 3 H W"] | None = None
     masks: Float[Tensor, "n k h w"] | None = None
     windows: Float[Tensor, "n 2 3"] | None = None
+    tokens: Float[Tensor, "n rows columns c"] | None = None

@@ -9,6 +9,7 @@ from model.foreground._choose import (
     count_roles,
     foreground_of_two,
     group_mask,
+    widest_grouping,
 )
 from model.foreground._evidence import ClipEvidence, all_groupings, border_strip, grouping_masks
 from model.foreground._saliency import global_motion, motion_saliency
@@ -31,4 +32,5 @@ __all__ = [
     "grouping_masks",
     "motion_saliency",
     "object_segment",
+    "widest_grouping",
 ]

@@ -24,10 +24,12 @@ ForegroundRule = Literal["motion", "appearance", "border", "fixed"]
 BORDER_PENALTY = 0.5  # weights of the motion rule; not tuned on the bundled models
 CONTRAST_REWARD = 0.5
 APPEARANCE_REWARD = 0.5  # results are insensitive to it between 0.5 and 1.5
+TIE_MARGIN = 0.05  # motion scores that differ by less are a tie
 
 # Weights of the prior from ``SegmentRoles``, chosen by leave-one-out validation on ten DAVIS sequences.
 ROLES_IN_CLIPS = 0.05  # too small to override clear motion
 ROLES_IN_IMAGES = 0.125
+STABLE_ROLES = 0.2  # replaces both if the roles are stable; overrides motion that is parallax
 
 
 @dataclass(frozen=True, kw_only=True)
@@ -58,6 +60,7 @@ class SegmentRoles:
         evidence: The per-segment statistics that identified it, by name.
         rule: A tuned rule that replaces ``motion`` for this model.
         merging: Tuned features by which segments are merged into two groups before one group is chosen.
+        is_stable: Whether a segment holds the same kind of content in all footage, so that the prior weighs more.
     """
 
     num_clips: int
@@ -66,6 +69,7 @@ class SegmentRoles:
     evidence: Mapping[str, tuple[float, ...]] = field(default_factory=dict)
     rule: ForegroundRule | None = None
     merging: MergingName | None = None
+    is_stable: bool = False
 
     def __post_init__(self) -> None:
         if any(not 0 <= count <= self.num_clips for count in self.num_foreground):
@@ -146,10 +150,23 @@ def choose_grouping(
         rule = "border"
     scores = _RULES[rule](evidence)
     if roles is not None and rule in _ROLE_WEIGHTS:
-        scores = scores + _ROLE_WEIGHTS[rule] * _prior_of(roles, evidence)
+        scores = scores + (STABLE_ROLES if roles.is_stable else _ROLE_WEIGHTS[rule]) * _prior_of(roles, evidence)
     scores = scores.where(usual & (evidence.area > 0), -torch.inf)  # a grouping without a pixel is no foreground
     best = int(scores.argmax())
     return Grouping(segments=groupings[best], rule=rule, score=float(scores[best]))
+
+
+def widest_grouping(evidence: ClipEvidence) -> tuple[int, ...]:
+    """Return the largest grouping whose motion score ties with the best one; without motion, the best grouping.
+
+    A network may keep a segment for the uncertain rim and the thin parts of objects. Motion cannot tell whether it
+    belongs to the foreground, but a dense CRF trims a wide mask better than it completes a narrow one.
+    """
+    if not evidence.has_motion:
+        return choose_grouping(evidence).segments
+    scores = motion_scores(evidence).where(evidence.area > 0, -torch.inf)
+    areas = evidence.area.where(scores >= scores.max() - TIE_MARGIN, -1)
+    return all_groupings(evidence.num_segments)[int(areas.argmax())]
 
 
 def _prior_of(roles: SegmentRoles, evidence: ClipEvidence) -> Float[Tensor, " g"]:

@@ -8,6 +8,7 @@ from model.methods.amd import Amd, AmdConfig
 from model.methods.base import Method, MethodConfig
 from model.methods.gwm import Gwm, GwmConfig
 from model.methods.imas import Imas, ImasConfig
+from model.methods.imas_dino import ImasDino, ImasDinoConfig
 from model.methods.motion import Motion, MotionConfig
 from model.methods.realtime import Student, StudentConfig
 from model.methods.things import ObjectnessHead, Things, ThingsConfig
@@ -16,6 +17,7 @@ METHODS: dict[str, tuple[type[MethodConfig], Callable[..., Method]]] = {
     "gwm": (GwmConfig, Gwm),
     "amd": (AmdConfig, Amd),
     "imas": (ImasConfig, Imas),
+    "imas_dino": (ImasDinoConfig, ImasDino),
     "motion_network": (MotionConfig, Motion),
     "things": (ThingsConfig, Things),
     "realtime": (StudentConfig, Student),

@@ -132,6 +132,9 @@ class Method(nn.Module, ABC):
     has_own_loss: ClassVar[bool] = True
     """Whether the method has a loss of its own; otherwise it trains on pseudo-labels only."""
 
+    has_stable_roles: bool = False
+    """Whether each segment holds the same kind of content in all footage, as on frozen semantic features."""
+
     def __init__(self, config: MethodConfig) -> None:
         super().__init__()
         self.num_segments = config.num_segments

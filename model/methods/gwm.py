@@ -6,8 +6,8 @@ each. Flow is needed in training only, and no labels are used.
 
 from __future__ import annotations
 
-from collections.abc import Mapping
-from dataclasses import dataclass, field
+from collections.abc import Callable, Mapping
+from dataclasses import dataclass, field, replace
 from typing import Literal
 
 import torch
@@ -25,6 +25,7 @@ from model.losses.flow_reconstruction import (
 )
 from model.losses.motion_models import MotionModelName
 from model.methods.base import FetchBackbone, Method, MethodConfig
+from model.networks.dino_segmenter import DinoConfig, DinoSegmenter, mask_size
 from model.networks.maskformer import MaskFormer, MaskFormerConfig
 from model.networks.unet import UNet
 from model.types import FramePair, LossTerms, Segmentation
@@ -37,8 +38,9 @@ class GwmConfig(MethodConfig):
     """Settings of GWM. Defaults follow the paper unless a field says otherwise."""
 
     name: Literal["gwm"] = "gwm"
-    network: Literal["unet", "maskformer"] = "unet"
-    """unet: paper, Table 1, from scratch; maskformer: the paper's main model, sized by ``maskformer``."""
+    network: Literal["unet", "maskformer", "dino"] = "unet"
+    """unet: paper, Table 1, from scratch; maskformer: the paper's main model, sized by ``maskformer``; dino: a light
+    decoder on cached tokens of a frozen ViT, sized by ``dino``, which is not in the paper."""
     num_segments: int = 4
     """K (paper, Table 2: 4 is best on DAVIS)."""
     base_channels: int = 64
@@ -47,6 +49,8 @@ class GwmConfig(MethodConfig):
     """Bilinear instead of transposed upsampling in the U-Net."""
     maskformer: MaskFormerConfig = field(default_factory=MaskFormerConfig)
     """Backbone and head of the MaskFormer."""
+    dino: DinoConfig = field(default_factory=DinoConfig)
+    """Frozen backbone and decoder of the network ``dino``."""
     objective: Literal["mixture", "blended", "blended_then_mixture"] = "mixture"
     """mixture: the paper's Eq. 3. blended: the loss of the released code. blended_then_mixture: blended, which fits
     better but spreads an object over several segments, followed by mixture, which gathers it again."""
@@ -78,10 +82,11 @@ class GwmConfig(MethodConfig):
             raise InputError(
                 f"image_size={self.image_size}: the U-Net halves four times, so {MIN_SIDE} rows and columns at least"
             )
-        if self.network == "unet" and self.maskformer != MaskFormerConfig():
-            raise InputError(
-                f"maskformer={self.maskformer} has no effect on network='unet': expected network='maskformer' with it"
-            )
+        for name, given in (("maskformer", self.maskformer), ("dino", self.dino)):
+            if self.network != name and given != type(given)():
+                raise InputError(
+                    f"{name}={given} has no effect on network={self.network!r}: expected network={name!r} with it"
+                )
         if min(self.flow_size) < 8:
             raise InputError(f"flow_size={self.flow_size}: expected at least 8 rows and columns")
         if not 0 < self.mixture_share < 1:
@@ -95,6 +100,15 @@ class GwmConfig(MethodConfig):
         """True for a MaskFormer, as in the released evaluation. A U-Net fails far from its training resolution."""
         return self.network == "maskformer"
 
+    @property
+    def max_training_frames(self) -> int | None:
+        """``dino.num_frames`` if tokens are cached."""
+        return self.dino.num_frames if self.network == "dino" else None
+
+    def pinned(self, hash_of: Callable[[str], str]) -> GwmConfig:
+        """Return these settings with the hash of the frozen backbone, if there is one."""
+        return replace(self, dino=self.dino.pinned(hash_of)) if self.network == "dino" else self
+
 
 class Gwm(Method):
     """GWM around one segmentation network."""
@@ -106,6 +120,8 @@ class Gwm(Method):
         super().__init__(config)
         self.config = config
         self.network = _build_network(config)
+        self.has_stable_roles = config.network == "dino"
+        self._mask_size = mask_size(config.image_size) if config.network == "dino" else config.image_size
         self.register_buffer("mean", torch.tensor(IMAGENET_MEAN).view(3, 1, 1), persistent=False)
         self.register_buffer("std", torch.tensor(IMAGENET_STD).view(3, 1, 1), persistent=False)
 
@@ -113,24 +129,27 @@ class Gwm(Method):
         """Resize image and flow; for the mixture objective also fold the flow onto the network's grid.
 
         Returns ``image`` uint8 [3, h, w] and either ``flow`` [2, Hf, Wf] or ``products`` [2, p, h, w] with ``energy``;
-        with both objectives ``flow`` only, which is then folded in the step.
+        with both objectives ``flow`` only, which is then folded in the step. The network ``dino`` adds ``tokens``.
         The image is rounded to whole levels, at most half a level from the released code's.
         """
         config = self.config
-        image = resize_image(pair.image[None].float(), config.image_size)[0].round().to(torch.uint8)
+        if isinstance(self.network, DinoSegmenter):
+            sample = self.network.prepare(pair.image, config.image_size)
+        else:
+            sample = {"image": resize_image(pair.image[None].float(), config.image_size)[0].round().to(torch.uint8)}
         flow = resize_flow(pair.flow, config.flow_size, config.flow_resize)
         flow = flow.nan_to_num(0.0).clamp(-config.flow_clip_px, config.flow_clip_px)
         if config.flow_scaling == "residual":
             flow = flow / unexplained_motion(flow[None], config.motion_model).clamp_min(config.flow_scaling_floor_px)
         if config.objective != "mixture":
-            return {"image": image, "flow": flow}
-        folded = fold_flow(flow[None], config.image_size, config.motion_model)
-        return {"image": image, "products": folded.products[0], "energy": folded.energy[0]}
+            return {**sample, "flow": flow}
+        folded = fold_flow(flow[None], self._mask_size, config.motion_model)
+        return {**sample, "products": folded.products[0], "energy": folded.energy[0]}
 
     def training_loss(self, batch: Mapping[str, Tensor], progress: float = 1.0) -> LossTerms:
         """Return the weighted flow reconstruction loss; ``parts`` holds it unweighted, in px^2."""
-        images = batch["image"].float()
-        logits, _ = self.network(self._normalise(images))
+        images, tokens = batch["image"].float(), batch.get("tokens")
+        logits, _ = self.network(self._normalise(images)) if tokens is None else self.network(images, tokens)
         with torch.autocast(logits.device.type, enabled=False):  # bf16 moments cost 8 to 200 % of the gradient
             loss = self._flow_reconstruction(logits.float(), batch, progress)
             return LossTerms(
@@ -138,13 +157,14 @@ class Gwm(Method):
                 parts={"flow_reconstruction": loss.detach().float()},
                 images=images,
                 masks=logits.float().softmax(1),
+                tokens=tokens,
             )
 
     @torch.no_grad()
     def segment(self, images: Num[Tensor, "b 3 H W"], flow: Num[Tensor, "b 2 Hf Wf"] | None = None) -> Segmentation:
-        """Split RGB images in 0..255 into K soft segments at ``image_size``; ``flow`` is ignored.
+        """Split RGB images in 0..255 into K soft segments at ``image_size`` (``dino``: half of it); ignore ``flow``.
 
-        The features are the U-Net decoder's last map, or the deepest map of the MaskFormer's backbone.
+        The features are the U-Net decoder's last map, or the deepest map of the backbone.
         """
         return self.segment_at(images, self.config.image_size)
 
@@ -153,8 +173,15 @@ class Gwm(Method):
         """Like ``segment``, with the input resized to ``size`` (rows, columns, at least 16 each)."""
         if min(size) < MIN_SIDE:
             raise InputError(f"size={size}: the network halves four times, so {MIN_SIDE} rows and columns at least")
+        if isinstance(self.network, DinoSegmenter):
+            return self.network.segment(images, size)
         logits, features = self.network(self._normalise(resize_image(images.float(), size)))
         return Segmentation(probabilities=logits.float().softmax(1), features=features.float())
+
+    def attach_backbone(self, fetch: FetchBackbone) -> None:
+        """Load the frozen backbone of the network ``dino``."""
+        if isinstance(self.network, DinoSegmenter):
+            self.network.attach_backbone(fetch(self.config.dino.features, self.config.dino.features_sha256, ()))
 
     def load_pretrained(self, fetch: FetchBackbone) -> None:
         """Load the backbone that ``maskformer.backbone_weights`` names; a U-Net starts from random weights.
@@ -162,7 +189,7 @@ class Gwm(Method):
         Raises InputError for a frozen backbone without weights, which would stay random.
         """
         wanted = self.config.maskformer
-        if self.config.network == "unet":
+        if self.config.network != "maskformer":
             return
         if wanted.backbone_weights is not None:
             # Architectures are recognised by their published width, which a narrowed network does not have.
@@ -198,7 +225,7 @@ class Gwm(Method):
         if "products" in batch:
             folded = FoldedFlow(products=batch["products"], energy=batch["energy"], flow_size=config.flow_size)
         else:
-            folded = fold_flow(batch["flow"], config.image_size, config.motion_model)
+            folded = fold_flow(batch["flow"], self._mask_size, config.motion_model)
         return mixture_loss(logits.softmax(1), folded, config.motion_model)
 
     def _normalise(self, images: Float[Tensor, "b 3 h w"]) -> Float[Tensor, "b 3 h w"]:
@@ -208,6 +235,8 @@ class Gwm(Method):
 def _build_network(config: GwmConfig) -> nn.Module:
     if config.network == "unet":
         return UNet(num_segments=config.num_segments, base_channels=config.base_channels, bilinear=config.bilinear)
+    if config.network == "dino":
+        return DinoSegmenter(config.dino, config.num_segments)
     from model.networks.backbones import build_backbone  # timm takes seconds to import, and a U-Net does without
 
     return MaskFormer(

@@ -5,7 +5,7 @@ Any ViT that timm can build works; DINO and DINOv2 are available by name (``gwm 
 
 from __future__ import annotations
 
-from collections.abc import Mapping
+from collections.abc import Mapping, Sequence
 
 import torch
 from jaxtyping import Float, Num
@@ -53,7 +53,25 @@ class PatchFeatures(nn.Module):
     @torch.no_grad()
     def forward(self, images: Num[Tensor, "b 3 H W"], grid: tuple[int, int]) -> Float[Tensor, "b c h w"]:
         """Return the features of RGB images in 0..255, resized so that ``grid`` (rows, columns) patches cover them."""
+        tokens = self.vit.forward_features(self._input(images, grid))[:, self.vit.num_prefix_tokens :]
+        return tokens.mT.unflatten(2, grid)
+
+    @torch.no_grad()
+    def tokens(
+        self, images: Num[Tensor, "b 3 H W"], grid: tuple[int, int], blocks: Sequence[int]
+    ) -> Float[Tensor, "b h w c"]:
+        """Like ``forward``, but concatenate the normalised tokens of ``blocks``, counted from 1, with channels last."""
+        taps = self.vit.forward_intermediates(
+            self._input(images, grid),
+            indices=[block - 1 for block in blocks],
+            norm=True,
+            stop_early=True,
+            output_fmt="NLC",
+            intermediates_only=True,
+        )
+        return torch.cat(list(taps), 2).unflatten(1, grid)
+
+    def _input(self, images: Num[Tensor, "b 3 H W"], grid: tuple[int, int]) -> Float[Tensor, "b 3 h w"]:
         size = (grid[0] * self.patch_size, grid[1] * self.patch_size)
         shown = F.interpolate(images.float(), size=size, mode="bilinear", antialias=True, align_corners=False)
-        tokens = self.vit.forward_features((shown - self.mean) / self.std)[:, self.vit.num_prefix_tokens :]
-        return tokens.mT.unflatten(2, grid)
+        return (shown - self.mean) / self.std

@@ -21,9 +21,10 @@ from model.foreground import (
     count_roles,
     motion_saliency,
     object_segment,
+    widest_grouping,
 )
 from model.images import resize_image
-from model.methods.base import FrameReconstructor, Segmenter
+from model.methods.base import FrameReconstructor, Method, Segmenter
 from model.optical_flow.dis import MIN_SIDE_PX, DisEstimator
 from model.types import FramePair, PairPart, Segmentation
 from tasks.dataset import DatasetPin, open_dataset
@@ -82,9 +83,11 @@ def find_roles(
         statistics.update(probe.segmentation.probabilities, errors)
         evidences.append(probe.evidence)
     decisive = [evidence for evidence in evidences if evidence.has_motion] or evidences
-    counted = count_roles(method.num_segments, (choose_grouping(evidence).segments for evidence in decisive))
+    is_stable = isinstance(method, Method) and method.has_stable_roles
+    chosen = (widest_grouping(each) if is_stable else choose_grouping(each).segments for each in decisive)
+    counted = count_roles(method.num_segments, chosen)
     means = statistics.means()
-    return replace(counted, object_segment=object_segment(means), evidence=means)
+    return replace(counted, object_segment=object_segment(means), evidence=means, is_stable=is_stable)
 
 
 def probe_clips(

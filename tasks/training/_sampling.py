@@ -57,7 +57,8 @@ class DrawnClip:
     def frames(self, gap: int) -> range:
         """Return the frames that can be sampled with this gap, those whose partner lies within the clip."""
         paired = range(max(0, -gap), self.num_frames - max(gap, 0))
-        return paired[(self.step - 1) // 2 :: self.step] or paired[-1:]
+        first = ((self.step - 1) // 2 - paired.start) % self.step  # all gaps get the same frames, and share features
+        return paired[first :: self.step] or paired[-1:]
 
 
 @dataclass(frozen=True, kw_only=True)

@@ -9,7 +9,7 @@ import torch
 from torch import Tensor
 
 from model.errors import InputError
-from model.foreground import SegmentRoles, count_roles
+from model.foreground import SegmentRoles, count_roles, widest_grouping
 from model.foreground._choose import choose_grouping, colour_contrast, group_mask
 from model.foreground._evidence import ClipEvidence, all_groupings, centre_weights
 from model.foreground._saliency import global_motion, motion_saliency
@@ -194,6 +194,24 @@ def test_clear_motion_outweighs_roles() -> None:
     saliency[:, :, :6] = 1
     right = SegmentRoles(num_clips=30, num_foreground=(0, 0, 30))
     assert choose_grouping(stripes(saliency), "motion", right).segments == (0,)
+
+
+def test_stable_roles_outweigh_a_moving_background() -> None:
+    saliency = torch.zeros(2, 12, 18)
+    saliency[:, :, :6], saliency[:, :, 12:] = 1, 0.7  # near ground on the left, a slower object on the right
+    for is_stable, expected in ((False, (0, 2)), (True, (2,))):
+        roles = SegmentRoles(num_clips=30, num_foreground=(0, 0, 30), is_stable=is_stable)
+        assert choose_grouping(stripes(saliency), "motion", roles).segments == expected
+
+
+def test_a_tie_goes_to_the_wider_grouping() -> None:
+    labels = torch.zeros(1, 40, 40, dtype=torch.long)
+    labels[:, 10:30, 10:30], labels[:, 10:30, 30] = 1, 2  # an object, and a rim that motion hardly sees
+    evidence = ClipEvidence(3)
+    evidence.update(torch.eye(3)[labels].movedim(-1, 1), (labels == 1) + 0.4 * (labels == 2))
+    assert choose_grouping(evidence).segments == (1,)
+    assert widest_grouping(evidence) == (1, 2)
+    assert widest_grouping(stripes()) == choose_grouping(stripes()).segments
 
 
 def test_roles_of_another_model_are_an_error() -> None:

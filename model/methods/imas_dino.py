@@ -1,0 +1,114 @@
+"""First stage of IMAS and RCF (``imas.py``) on cached tokens of a frozen DINOv2, cheap enough for a CPU.
+
+The loss is theirs: the L1 error of one motion per segment plus a bounded, learned residual. So that the backbone runs
+once per training frame, there is no crop and no colour jitter, and the residual is predicted from the first frame
+alone. A segment's motion is its least-squares fit to the optical flow instead of the output of a network.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Mapping
+from dataclasses import dataclass, field, replace
+from typing import Literal
+
+import torch
+from jaxtyping import Num
+from torch import Tensor, nn
+
+from model.errors import InputError
+from model.images import resize_flow
+from model.losses.motion_models import motion_model, remove_global_motion
+from model.losses.residual_flow import entropy_loss, explain_flow, flow_error
+from model.methods.base import FetchBackbone, Method, MethodConfig
+from model.networks.dino_segmenter import PATCH_PX, DinoConfig, DinoSegmenter, mask_size
+from model.segments import segment_averages
+from model.types import FramePair, LossTerms, Segmentation
+
+_NOISE_FRACTION = 0.0006
+"""Flow whose RMS deviation from the camera's motion is below this fraction of the frame width is not amplified more."""
+
+
+@dataclass(frozen=True, kw_only=True)
+class ImasDinoConfig(MethodConfig):
+    """Settings of IMAS on a frozen backbone."""
+
+    name: Literal["imas_dino"] = "imas_dino"
+    num_segments: int = 4
+    dino: DinoConfig = field(default_factory=DinoConfig)
+    """Frozen backbone and decoder."""
+    image_size: tuple[int, int] = (176, 320)
+    """Rows and columns of the network's input; 8 pixels make a patch, and the masks have half this size."""
+    flow_rms_px: float = 10.0
+    """Each sample's flow, less the camera's motion, is scaled to this RMS, so that slow and fast clips weigh the same.
+    The residual is bounded by 10 px on that scale."""
+    affine: bool = True
+    """Explain each segment's affine motion too (released code, SegTrackv2 and FBMS59)."""
+    entropy_weight: float = 0.05
+    """Weight of RCF's entropy loss, which sharpens masks."""
+
+    def __post_init__(self) -> None:
+        if self.num_segments < 2:
+            raise InputError(f"num_segments={self.num_segments}: expected 2 or more, foreground and background")
+        if min(self.image_size) < 2 * PATCH_PX:
+            raise InputError(f"image_size={self.image_size}: expected sides of {2 * PATCH_PX} or more")
+        if not self.flow_rms_px > 0:
+            raise InputError(f"flow_rms_px={self.flow_rms_px}: expected a positive number of pixels")
+
+    @property
+    def max_training_frames(self) -> int:
+        """See ``dino.num_frames``."""
+        return self.dino.num_frames
+
+    def pinned(self, hash_of: Callable[[str], str]) -> ImasDinoConfig:
+        """Return these settings with the hash of the backbone."""
+        return replace(self, dino=self.dino.pinned(hash_of))
+
+
+class ImasDino(Method):
+    """A decoder that segments, and a head for the residual flow, which is needed in training only."""
+
+    has_stable_roles = True
+
+    def __init__(self, config: ImasDinoConfig) -> None:
+        super().__init__(config)
+        self.config = config
+        self.network = DinoSegmenter(config.dino, config.num_segments)
+        width = config.dino.hidden_channels
+        self.residual = nn.Sequential(
+            nn.Conv2d(width, width, 3, padding=1), nn.ReLU(inplace=True), nn.Conv2d(width, 4 * config.num_segments, 1)
+        )
+
+    def attach_backbone(self, fetch: FetchBackbone) -> None:
+        """Load the backbone. Raises WeightsError if it is unavailable or does not match the config."""
+        self.network.attach_backbone(fetch(self.config.dino.features, self.config.dino.features_sha256, ()))
+
+    def prepare(self, pair: FramePair) -> dict[str, Tensor]:
+        """Return ``image``, ``tokens``, the scaled ``flow`` [2, h, w] at the masks' size, and if it is ``backward``."""
+        size = mask_size(self.config.image_size)
+        flow = resize_flow(pair.flow.nan_to_num(0.0, 0.0, 0.0), size, "area")
+        flow = remove_global_motion(flow[None], motion_model("quadratic"))[0]
+        rms = flow.square().sum(0).mean().sqrt().clamp_min(_NOISE_FRACTION * size[1])
+        sample = self.network.prepare(pair.image, self.config.image_size)
+        return {**sample, "flow": flow * self.config.flow_rms_px / rms, "backward": torch.tensor(pair.gap < 0)}
+
+    def training_loss(self, batch: Mapping[str, Tensor], progress: float = 1.0) -> LossTerms:
+        """Return the flow reconstruction error in scaled pixels, plus the entropy loss."""
+        images, flow = batch["image"].float(), batch["flow"]
+        logits, features = self.network(images, batch["tokens"])
+        forward, backward = self.residual(features).float().chunk(2, dim=1)
+        with torch.autocast(logits.device.type, enabled=False):
+            masks = logits.float().softmax(1).contiguous()
+            residual = backward.where(batch["backward"][:, None, None, None], forward).contiguous()
+            explained = explain_flow(flow, masks, segment_averages(flow, masks), residual, affine=self.config.affine)
+            unexplained = flow_error(flow, explained)
+            total = unexplained + self.config.entropy_weight * entropy_loss(masks)
+        parts = {"unexplained_flow": unexplained.detach()}
+        return LossTerms(total=total, parts=parts, images=images, masks=masks, tokens=batch["tokens"])
+
+    def segment(self, images: Num[Tensor, "b 3 H W"], flow: Num[Tensor, "b 2 Hf Wf"] | None = None) -> Segmentation:
+        """Segment images at half of ``image_size``; ``flow`` is ignored."""
+        return self.segment_at(images, self.config.image_size)
+
+    def segment_at(self, images: Num[Tensor, "b 3 H W"], size: tuple[int, int]) -> Segmentation:
+        """Like ``segment``, with the input resized to ``size`` (rows, columns)."""
+        return self.network.segment(images, size)

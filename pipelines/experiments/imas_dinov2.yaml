@@ -1,0 +1,23 @@
+# IMAS / RCF with all three stages, with a light decoder on cached tokens of a frozen DINOv2 ViT-S/14.
+# Command:  gwm train --experiment imas_dinov2 --dataset URI   (ingest with --estimator raft-small first)
+# Hardware: 2 CPU cores
+# Time:     22 minutes of one core, 19 of them for DINOv2, which every stage runs again
+# Expected: label-free J 69.3 with --crf gwm on 160 frames of the 20 DAVIS2016 sequences; docs/results.md
+method:
+  name: imas_dino
+data:
+  gaps_from: recipe
+  cache_mb: 2560
+optimisation:
+  num_steps: 300
+  learning_rate: 3.0e-3
+  gradient_clip_norm: 5.0
+  warmup_steps: 50
+  precision: auto
+refinement: # RCF's stages 2.1 (CRF) and 2.2 (CRF and normalised cut on the DINOv2 tokens)
+  enabled: true
+  crf_first: true
+  constraint: cut
+  rate_share: 0.3
+  method_weight: 0.2
+  teacher_momentum: 0.98
