@@ -11,6 +11,7 @@ measured, on NUM_FRAMES frames each, so the cost does not grow with the dataset.
 
 from __future__ import annotations
 
+import warnings
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, replace
 from functools import partial
@@ -155,7 +156,9 @@ def compare_samples(known: Sample, new: Sample) -> tuple[Comparison, ...]:
 
 
 def _compare(measure: Measure, known: Sequence[float], new: Sequence[float]) -> Comparison:
-    found = ks_2samp(known, new)
+    with warnings.catch_warnings():
+        warnings.filterwarnings("ignore", "ks_2samp: Exact calculation unsuccessful")  # it then approximates
+        found = ks_2samp(known, new)
     # Most videos have no empty mask, so their median would hide the others.
     name, typical = ("mean", fmean) if measure.name == EMPTY_MASKS else ("median", median)
     before, now = typical(known), typical(new)
