@@ -11,7 +11,7 @@ import torch
 
 import benchmarks
 
-_HELPERS = {"__main__", "commands", "footage", "readme_film", "schedule", "stage_figure", "timing"}
+_HELPERS = {"__main__", "camera_only", "commands", "footage", "readme_film", "schedule", "stage_figure", "timing"}
 _NEED_OPTIONS = {"clicks", "fixed_cameras", "long_recording"}  # run only when named
 
 

@@ -49,7 +49,8 @@ class RegionFusion:
     """Chooses between the *change*, the mask of background subtraction, and the *prior*, that of the earlier stages.
 
     A region is a connected component of both masks in space and time. It takes the change unless it is smoke, a
-    close-up, or fidgeting beside a large subject.
+    close-up, fidgeting beside a large subject, or a ripple: a region without a prior in its frames that neither adds
+    edges nor travels.
     """
 
     large_area: float = 0.02
@@ -86,7 +87,8 @@ class RegionFusion:
         for region in _regions(labels, parts.prior < self.subject_area):
             area, beside = parts.change[region].mean(), subject[parts.frame[region]].mean()
             is_missed = parts.both[region].mean() < _MISSED * area
-            if is_missed and beside > self.subject_area and area < self.minor_area * beside:
+            is_minor = is_missed and beside > self.subject_area and area < self.minor_area * beside
+            if is_minor or (beside == 0 and self._is_faint(parts, region)):
                 takes_prior[region] |= not self._travels(parts, region)
         return np.r_[False, takes_prior][labels], float(parts.prior[is_close_up].sum() / max(parts.prior.sum(), 1e-9))
 
@@ -94,8 +96,10 @@ class RegionFusion:
         large = region[parts.change[region] > self.large_area]
         is_common = len(set(parts.frame[large])) > self.min_large_frames * len(set(parts.frame[region]))
         is_rejected = parts.both[large].sum() < self.min_accepted * parts.change[large].sum()
-        is_faint = parts.edges[large].sum() < self.max_edge_gain * parts.plate_edges[large].sum()
-        return bool(is_common and is_rejected and is_faint)
+        return bool(is_common and is_rejected) and self._is_faint(parts, large)
+
+    def _is_faint(self, parts: _Components, region: Int[np.ndarray, " m"]) -> bool:
+        return bool(parts.edges[region].sum() < self.max_edge_gain * parts.plate_edges[region].sum())
 
     def _travels(self, parts: _Components, region: Int[np.ndarray, " m"]) -> bool:
         frames, weights = parts.frame[region] - parts.frame[region[0]], parts.change[region]

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Iterable, Iterator, Sequence
 from dataclasses import dataclass, field
+from itertools import pairwise
 from typing import ClassVar
 
 import cv2
@@ -49,6 +50,9 @@ class BackgroundSubtraction(Stage):
     """How often it is estimated."""
     max_shake: float = 0.025
     """The camera is static if 80 % of the samples are displaced by less than this fraction of the frame width."""
+    max_drift_px: float = 2.0
+    """A camera that moves steadily by more than this causes parallax, which looks like small objects. The stage then
+    does nothing unless the earlier stages found something."""
     min_inliers: float = 0.1
     """A registration counts if this fraction of the corners agrees with it."""
     featureless_contrast: float = 8.0
@@ -85,6 +89,10 @@ class BackgroundSubtraction(Stage):
         samples = np.unique(np.linspace(0, len(frames) - 1, self.num_samples).round().astype(int)).tolist()
         transforms = self._camera_motion(frames, samples, chunk.foreground(len(frames) // 2))
         if transforms is None:
+            return
+        if self._drifts([transforms[index] for index in samples], frames[0].shape) and not any(
+            bool((mask > 0.5).any()) for mask in chunk.foregrounds()
+        ):
             return
         priors = (resize_mask(mask, frames[0].shape[:2]) for mask in chunk.foregrounds())
         chunk.set_foreground(map(self._without_halo, priors, frames))
@@ -134,6 +142,11 @@ class BackgroundSubtraction(Stage):
         stack = np.stack([frames[index] for index in samples[::2]])
         is_valid = is_featureless(stack, self.featureless_contrast, self.featureless_spread)
         return [_IDENTITY] * len(frames) if is_valid else None
+
+    def _drifts(self, transforms: Sequence[np.ndarray], size: tuple[int, ...]) -> bool:
+        known = [each for each in transforms if each is not _IDENTITY] or [_IDENTITY]  # without failed registrations
+        path = sum(displacement_px(relative(*pair), size) for pair in pairwise(known))
+        return displacement_px(relative(known[0], known[-1]), size) > max(self.max_drift_px, path / 2)
 
     def _segment(
         self,

@@ -51,6 +51,12 @@ def test_fidgeting_is_removed_only_beside_a_subject() -> None:
     assert np.array_equal(fused(WALKER | arm, WALKER)[0], WALKER | arm)
 
 
+def test_without_a_prior_a_region_must_travel_or_add_edges() -> None:
+    ripple, nothing = box(30, 60, 3), np.zeros(SHAPE, bool)
+    assert np.array_equal(fused(WALKER | ripple, nothing)[0], WALKER)
+    assert np.array_equal(fused(WALKER | ripple, nothing, edges=30)[0], WALKER | ripple)
+
+
 def test_an_empty_chunk_stays_empty() -> None:
     masks, close_up = fused(*np.zeros((2, *SHAPE), bool))
     assert not masks.any()

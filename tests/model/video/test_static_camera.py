@@ -63,6 +63,11 @@ def test_a_travelling_camera_is_left_to_the_other_stages() -> None:
     assert subtract([moved(frame, 3 * index) for index, (frame, _) in enumerate(traffic(20, 0, speed_px=8))]) is None
 
 
+def test_a_drifting_camera_needs_a_prior() -> None:
+    frames = [moved(frame, 0.4 * index) for index, (frame, _) in enumerate(traffic(10, 0, speed_px=8))]
+    assert subtract(frames) is None
+
+
 def test_an_object_that_stops_is_not_absorbed() -> None:
     clip = list(traffic(40, 1, speed_px=12))
     frames, truth = zip(*[*clip[:12], *[clip[12]] * 30], strict=True)
