@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from dataclasses import replace
 from typing import Any
+from unittest.mock import patch
 
 import pytest
 import torch
@@ -32,7 +33,8 @@ CONFIGS = {
 
 def fetch(*_: object) -> dict[str, Tensor]:
     torch.manual_seed(0)
-    return VisionTransformer(img_size=32, patch_size=8, embed_dim=64, depth=2, num_heads=1, num_classes=0).state_dict()
+    vit = VisionTransformer(img_size=32, patch_size=8, embed_dim=64, depth=2, num_heads=1, num_classes=0)
+    return dict(vit.state_dict())
 
 
 def attached(config: MethodConfig) -> Method:
@@ -89,13 +91,13 @@ def test_a_sample_gives_the_masks_of_inference(config: MethodConfig) -> None:
 
 
 @pytest.mark.parametrize("name", ["blended", "imas"])
-def test_the_backbone_runs_once_per_frame_even_in_refinement(name: str, monkeypatch: pytest.MonkeyPatch) -> None:
-    method, pair, calls, tokens = attached(CONFIGS[name]), moving_square(4, 6), [], PatchFeatures.tokens
-    monkeypatch.setattr(PatchFeatures, "tokens", lambda *given: calls.append(1) or tokens(*given))
-    batch = batch_of(method, pair, replace(pair, gap=-1, image=pair.image.clone()))
-    refinement = Refinement(method, RefinementConfig(constraint="cut"))
-    assert refinement({**batch, FOREGROUND: torch.tensor([[0.0, 1.0]] * 2)}).total.isfinite()
-    assert len(calls) == 1
+def test_the_backbone_runs_once_per_frame_even_in_refinement(name: str) -> None:
+    method, pair = attached(CONFIGS[name]), moving_square(4, 6)
+    with patch.object(PatchFeatures, "tokens", autospec=True, side_effect=PatchFeatures.tokens) as backbone:
+        batch = batch_of(method, pair, replace(pair, gap=-1, image=pair.image.clone()))
+        refinement = Refinement(method, RefinementConfig(constraint="cut"))
+        assert refinement({**batch, FOREGROUND: torch.tensor([[0.0, 1.0]] * 2)}).total.isfinite()
+    assert backbone.call_count == 1
 
 
 def test_a_missing_or_different_backbone_is_named() -> None:
