@@ -10,7 +10,7 @@ from torch import Tensor, nn
 from torch.nn import functional as F
 
 SIZE_MULTIPLE = 16
-_WIDTHS = (24, 32, 48, 64)  # at 1/2 to 1/16 of the resolution
+WIDTHS = (24, 32, 48, 64)  # at 1/2 to 1/16 of the resolution
 _NUM_FEATURES = 15
 
 
@@ -29,15 +29,15 @@ class ChangeNetwork(nn.Module):
 
     def __init__(self) -> None:
         super().__init__()
-        first, last = _WIDTHS[0], _WIDTHS[-1]
+        first, last = WIDTHS[0], WIDTHS[-1]
         self.stem = nn.Sequential(convolution(4 * _NUM_FEATURES, first, 1), convolution(first, first))
         self.down = nn.ModuleList(
             nn.Sequential(convolution(fine, coarse, stride=2), convolution(coarse, coarse))
-            for fine, coarse in pairwise(_WIDTHS)
+            for fine, coarse in pairwise(WIDTHS)
         )
         self.context = convolution(last, last, dilation=2)
-        self.reduce = nn.ModuleList(nn.Conv2d(coarse, fine, 1) for fine, coarse in pairwise(_WIDTHS))
-        self.up = nn.ModuleList(convolution(fine, fine) for fine in _WIDTHS[:-1])
+        self.reduce = nn.ModuleList(nn.Conv2d(coarse, fine, 1) for fine, coarse in pairwise(WIDTHS))
+        self.up = nn.ModuleList(convolution(fine, fine) for fine in WIDTHS[:-1])
         self.head = nn.Conv2d(first, 4, 1)
 
     def forward(self, inputs: UInt8[Tensor, "b 11 h w"]) -> Float[Tensor, "b h w"]:

@@ -125,7 +125,7 @@ class DinoSegmenter(nn.Module):
 
     def prepare(self, image: UInt8[Tensor, "3 H W"], size: tuple[int, int]) -> dict[str, Tensor]:
         """Return a training frame's ``image`` at ``size`` and its ``tokens``, which its samples of all gaps share."""
-        key = (hashlib.sha1(image.contiguous().numpy(), usedforsecurity=False).digest(), size)
+        key = (hashlib.sha1(image.contiguous().numpy().data, usedforsecurity=False).digest(), size)
         tokens = self._backbone.tokens.get(key)
         if tokens is None:
             tokens = self._backbone.tokens[key] = self._tokens(image[None], size)[0].cpu()

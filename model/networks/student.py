@@ -7,7 +7,7 @@ from jaxtyping import Float, UInt8
 from torch import Tensor, nn
 from torch.nn import functional as F
 
-from model.networks.change_network import ChangeNetwork, convolution
+from model.networks.change_network import WIDTHS, ChangeNetwork, convolution
 
 FRAME, PLATE, SPREAD, CHANGES, SUPPORT = slice(0, 3), slice(3, 6), slice(6, 7), slice(7, 9), slice(9, 10)
 """The channels of the input; ``model.video.scene_context`` builds it."""
@@ -37,7 +37,7 @@ class StudentNetwork(ChangeNetwork):
 
     def __init__(self) -> None:
         super().__init__()
-        self.context = _WideContext(self.context, self.reduce[-1].in_channels)
+        self.context = _WideContext(self.context, WIDTHS[-1])
 
     def forward(self, inputs: UInt8[Tensor, "b 10 h w"]) -> Float[Tensor, "b h w"]:
         """Return foreground logits for inputs of any size."""

@@ -9,6 +9,7 @@ from __future__ import annotations
 import platform
 from collections.abc import Iterable
 from copy import deepcopy
+from typing import Any
 
 import cv2
 import numpy as np
@@ -53,7 +54,8 @@ class _Convolution:
 
     def __init__(self, layer: nn.Module, grid: _Grid, out_grid: _Grid = _FLOAT) -> None:
         is_block = isinstance(layer, nn.Sequential)
-        fused = fuse_conv_bn_eval(layer[0], layer[1]) if isinstance(layer, nn.Sequential) else layer
+        parts: list[Any] = list(layer.children())
+        fused = fuse_conv_bn_eval(parts[0], parts[1]) if is_block else layer
         assert isinstance(fused, nn.Conv2d)
         weight = fused.weight.detach().contiguous()
         scales = weight.abs().amax((1, 2, 3)).clamp_min(1e-12) / _MAX_WEIGHT
@@ -62,7 +64,8 @@ class _Convolution:
         packed = torch.ops.onednn.qconv_prepack(levels, scales, *grid, *geometry, None)
         weights = (packed, scales, torch.zeros(len(scales), dtype=torch.long), fused.bias)
         output = (*out_grid, torch.float32 if out_grid is _FLOAT else None)
-        self._arguments = (*grid, *weights, *geometry, *output, "relu" if is_block else "none", [], "")
+        activation = "relu" if is_block else "none"
+        self._arguments: tuple[object, ...] = (*grid, *weights, *geometry, *output, activation, [], "")
         self.out_grid = out_grid
 
     def __call__(self, x: Tensor) -> Tensor:

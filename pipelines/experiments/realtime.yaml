@@ -1,8 +1,8 @@
 # A real-time student of the default pipeline, for your own cameras. Start with this preset.
 # Command:  gwm train --experiment realtime --dataset ./dataset --register cameras
 # Hardware: 2 CPU cores
-# Time:     see docs/results.md
-# Expected: see docs/results.md
+# Time:     about 28 core-minutes, half of them for the pseudo-labels of 2400 frames
+# Expected: the J of the default pipeline on static cameras, 3.5 less on moving ones; docs/results.md
 method:
   name: realtime
 data:
