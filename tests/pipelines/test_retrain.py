@@ -23,6 +23,7 @@ from tasks.promotion import Decision, read_decisions
 from tasks.tracking import find_alias, find_version, open_run
 from tasks.training._train import _TRAINING_ID
 from tests.architecture import ROOT
+from tests.tasks.distillation.test_student import frame_of
 from tests.tasks.support.local_server import LocalServer, local_server
 from tests.tasks.support.tiny_models import saved_model
 from tests.tasks.support.training_data import GAPS, write_clip, write_dataset
@@ -79,6 +80,19 @@ def test_a_champion_of_another_architecture_is_not_fine_tuned(tmp_path: Path) ->
     choose = retrain.choose_initial_model.fn
     assert choose(champion, "gwm_unet", ["method.base_channels=2"]) == champion
     assert choose(champion, "gwm_unet", ["method.base_channels=4"]) is None
+
+
+def test_a_student_is_chosen_for_static_cameras_unless_another_model_is_in_use(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr("tests.tasks.support.training_data.frame_of", frame_of)
+    dataset, choose = write_dataset(tmp_path / "dataset", num_frames=(24,)), retrain.choose_experiment.fn
+    monkeypatch.setattr(retrain, "default_preset", lambda settings: "other")
+    without_download = ["method.teacher=no-features"]
+    assert choose(None, dataset, 0, without_download) == "realtime"
+    assert choose(saved_model(tmp_path / "champion"), dataset, 0, without_download) == "other"
+    assert choose(None, dataset, 0, ["method.base_channels=2"]) == "other"
+    assert choose(None, dataset, 0, []) == "other"  # the tests switch DINOv2 off
 
 
 def test_retrainings_of_any_model_have_ids_of_their_own() -> None:
