@@ -46,7 +46,7 @@ endif
 demo: $(STAMP) ## Render footage, then ingest, train, evaluate and segment it (3 minutes on two cores)
 	$(BIN)/python -m pipelines.demo $(DEMO_DIR)
 
-test: $(STAMP) ## Unit, integration and end-to-end tests (about 13 minutes on two cores)
+test: $(STAMP) ## Unit, integration and end-to-end tests (about 14 minutes on two cores)
 	$(PYTEST) --numprocesses=2 -m "not slow and not minutes" $(PYTEST_ARGS)
 
 test-slow: $(STAMP) ## Tests of real servers, and of processes that are killed (up to 17 minutes)
