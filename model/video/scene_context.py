@@ -9,7 +9,6 @@ import cv2
 import numpy as np
 from jaxtyping import Bool, Float, UInt8
 
-from model.resizing import resize_fast
 from model.video._masks import Image
 from model.video.background import (
     Background,
@@ -28,11 +27,6 @@ _NEIGHBOUR_GAP = 2  # frames
 _MAX_SHAKE, _MIN_INLIERS, _STATIC_FRACTION = 0.025, 0.1, 0.8
 _MAX_DRIFT_PX, _DRIFT_STEP = 1.0, 16  # a camera that moves less is registered only in every 16th frame
 _EXCLUSION = np.ones((5, 5), np.uint8)
-
-
-def resize_frame(image: Image, size: tuple[int, int]) -> Image:
-    """Return a frame or a mask at ``size`` (rows, columns)."""
-    return resize_fast(image, size)
 
 
 class SceneContext:

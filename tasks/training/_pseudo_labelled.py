@@ -9,10 +9,11 @@ import numpy as np
 import torch
 
 from model.methods import StudentConfig
+from model.resizing import resize_fast
 from model.types import FramePair, PairPart
 from model.video import Image
 from model.video.background import Background
-from model.video.scene_context import SceneContext, resize_frame
+from model.video.scene_context import SceneContext
 from tasks.dataset import DatasetPin, open_dataset
 from tasks.dataset.frames import ClipIndex, FrameReader
 from tasks.dataset.pseudo_labels import Window, WindowSample, read_pseudo_labels, sample_windows
@@ -62,12 +63,12 @@ def window_context(window: Window, student: StudentConfig) -> SceneContext:
     """Read the frames of a window at the student's resolution, and register them."""
     reader = FrameReader.of_clip(window.dataset, window.clip)
     images = (np.ascontiguousarray(reader.read_image(0, frame).permute(1, 2, 0).numpy()) for frame in window.frames)
-    return SceneContext([resize_frame(image, student.working_size(*image.shape[:2])) for image in images])
+    return SceneContext([resize_fast(image, student.working_size(*image.shape[:2])) for image in images])
 
 
 def _load(window: Window, student: StudentConfig) -> _LoadedWindow:
     context = window_context(window, student)
     rows, columns = context.frames[0].shape[:2]
-    labels = [resize_frame(label, (rows, columns)) for label in read_pseudo_labels(window, student.teacher)]
+    labels = [resize_fast(label, (rows, columns)) for label in read_pseudo_labels(window, student.teacher)]
     clean = context.background([labels[index] > 127 for index in context.samples])
     return _LoadedWindow(context=context, labels=labels, plain=context.background(), clean=clean)

@@ -16,10 +16,11 @@ from model.errors import InputError
 from model.methods import Student
 from model.networks.student import CHANGES, FRAME, PLATE
 from model.networks.student_int8 import Int8Student, supports_int8
+from model.resizing import resize_fast
 from model.video._chunk import Chunk, Stage
 from model.video._flow import FrameBatch
 from model.video.background import Background
-from model.video.scene_context import SceneContext, resize_frame
+from model.video.scene_context import SceneContext
 from model.video.stages._frame_skipping import FrameSkipping, in_parallel
 
 _FRAMES = "student frames"
@@ -54,7 +55,7 @@ class StudentSegmentation(Stage):
         """Keep every frame at the working resolution."""
         config = _student(chunk).config
         for index, image in batch.every(1):
-            chunk.kept[_FRAMES][index] = resize_frame(image, config.working_size(*image.shape[:2]))
+            chunk.kept[_FRAMES][index] = resize_fast(image, config.working_size(*image.shape[:2]))
 
     def run(self, chunk: Chunk) -> None:
         """Set the foreground, and ``chunk.static_frames`` for the tracker."""
