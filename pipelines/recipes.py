@@ -22,14 +22,18 @@ from tasks.experiment import load_experiment
 from tasks.recipes.change_network import train_change_network
 from tasks.recipes.click_network import train_click_network
 from tasks.recipes.data import verify_clips
+from tasks.recipes.mask_refiner import train_mask_refiner
 from tasks.recipes.motion_model import SHORT_STAGES, STAGES, train_motion_model
 from tasks.recipes.object_features import train_object_features
 from tasks.storage import location, prove_writable
 from tasks.tracking import code_version, load_things_model, publish_copy
 from tasks.training import TrainingResult, train
-from tasks.weights import CHANGE_NETWORK, CLICK_NETWORK, MOTION_MODEL, OBJECT_FEATURES, THINGS_MODEL
+from tasks.weights import CHANGE_NETWORK, CLICK_NETWORK, MASK_REFINER, MOTION_MODEL, OBJECT_FEATURES, THINGS_MODEL
 
-_BUNDLED = {path.stem: path for path in (MOTION_MODEL, THINGS_MODEL, OBJECT_FEATURES, CLICK_NETWORK, CHANGE_NETWORK)}
+_ON_SYNTHETIC_SCENES = {CHANGE_NETWORK: train_change_network, MASK_REFINER: train_mask_refiner}
+_BUNDLED = {
+    path.stem: path for path in (MOTION_MODEL, THINGS_MODEL, OBJECT_FEATURES, CLICK_NETWORK, *_ON_SYNTHETIC_SCENES)
+}
 _MANIFEST = THINGS_MODEL / "CREDITS.csv"
 _SHORT_CLIPS, _SHORT_STEPS, _SHORT_COMPOSITES = 4, 40, 20
 
@@ -47,8 +51,8 @@ def run_recipe(name: str, out: Path, footage: Path | None, manifest: Path, *, sh
         raise InputError(f"{name} is trained on footage: give the folder of the clips in {manifest} with --footage")
     recipe["clips"] = clips = verify_clips(manifest, footage, _SHORT_CLIPS if short else None)
     files = [str(footage.absolute() / file) for file in clips]
-    if name == CHANGE_NETWORK.stem:
-        return train_change_network(files, target, recipe, *((_SHORT_COMPOSITES, _SHORT_STEPS) if short else ()))
+    if train_on_scenes := _ON_SYNTHETIC_SCENES.get(_BUNDLED[name]):
+        return train_on_scenes(files, target, recipe, *((_SHORT_COMPOSITES, _SHORT_STEPS) if short else ()))
     things = load_things_model()  # fails early if DINOv2 is not available
     recipe["features_sha256"] = things.config.features_sha256
     work = out / "work" / hashlib.sha256(json.dumps(clips).encode()).hexdigest()[:12]

@@ -12,6 +12,7 @@ from tasks.weights._fetch import (
 from tasks.weights.bundled import (
     CHANGE_NETWORK,
     CLICK_NETWORK,
+    MASK_REFINER,
     MOTION_MODEL,
     OBJECT_FEATURES,
     THINGS_MODEL,
@@ -24,6 +25,7 @@ __all__ = [
     "CLICK_NETWORK",
     "CLICK_WEIGHTS",
     "IMPORTED_NAME",
+    "MASK_REFINER",
     "MOTION_MODEL",
     "NAMED_WEIGHTS",
     "OBJECT_FEATURES",

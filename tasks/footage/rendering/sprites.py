@@ -78,6 +78,11 @@ def _animal(rng: np.random.Generator) -> Callable[[float], Parts]:
     return pose
 
 
+def random_pose(rng: np.random.Generator, kind: int) -> Callable[[float], Parts]:
+    """Return the parts of a pedestrian (kind 0), a vehicle (1) or an animal (2) for each phase of its gait."""
+    return (_pedestrian, _vehicle, _animal)[kind](rng)
+
+
 @dataclass(frozen=True, kw_only=True, eq=False)
 class Sprite:
     """A figure that moves along a straight line, and may pause. Time runs from 0 to 1 over the scene."""
@@ -121,7 +126,7 @@ def random_sprite(rng: np.random.Generator, side_px: int, size_px: float, photo:
     speed, direction = max(size_px, 20) * 10 ** rng.uniform(-0.8, 1.1), rng.uniform(0, 2 * np.pi)
     start = rng.uniform(-0.3, 0.9)
     return Sprite(
-        pose=(_pedestrian, _vehicle, _animal)[kind](rng),
+        pose=random_pose(rng, kind),
         colours=colours.clip(0, 255).astype(np.float32),
         texture=(photo - photo.mean((0, 1))) * np.float32(rng.uniform(0.1, 1.1)),
         size_px=size_px,

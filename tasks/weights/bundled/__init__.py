@@ -18,6 +18,9 @@ OBJECT_FEATURES = Path(__file__).with_name("object_features.safetensors")
 CHANGE_NETWORK = Path(__file__).with_name("change_network.safetensors")
 """U-Net that segments a frame of a static camera against its background model."""
 
+MASK_REFINER = Path(__file__).with_name("mask_refiner.safetensors")
+"""U-Net that aligns a coarse mask with the edges of its image."""
+
 CLICK_NETWORK = Path(__file__).with_name("click_network.safetensors")
 """U-Net that turns a click on the review page into the region to correct."""
 

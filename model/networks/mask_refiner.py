@@ -1,0 +1,89 @@
+"""The network that turns a coarse mask into one that follows the edges of its image."""
+
+from __future__ import annotations
+
+from itertools import pairwise
+
+import torch
+from jaxtyping import Float
+from torch import Tensor, nn
+from torch.nn import functional as F
+
+from model.networks.change_network import convolution
+
+SIZE_MULTIPLE = 16
+_WIDTHS = (24, 32, 48, 64)  # at 1/2 to 1/16 of the resolution
+_NUM_FEATURES = 11
+_NUM_BINS = 16  # per axis of the colour histograms
+_WINDOW_CELLS = (3, 9)  # sides of the windows of the local colour means, in cells of 8 pixels
+
+
+class MaskRefiner(nn.Module):
+    """A U-Net of about 200 000 parameters on an image, a coarse mask, and colour models fitted to that mask.
+
+    It is trained on synthetic images with exact masks (``tasks/recipes/mask_refiner.py``), from which it learns to
+    complete thin parts and to remove shadows and background between limbs.
+    """
+
+    def __init__(self) -> None:
+        super().__init__()
+        first, last = _WIDTHS[0], _WIDTHS[-1]
+        self.stem = nn.Sequential(convolution(4 * _NUM_FEATURES, first, 1), convolution(first, first))
+        self.down = nn.ModuleList(
+            nn.Sequential(convolution(fine, coarse, stride=2), convolution(coarse, coarse))
+            for fine, coarse in pairwise(_WIDTHS)
+        )
+        self.context = convolution(last, last, dilation=2)
+        self.reduce = nn.ModuleList(nn.Conv2d(coarse, fine, 1) for fine, coarse in pairwise(_WIDTHS))
+        self.up = nn.ModuleList(convolution(fine, fine) for fine in _WIDTHS[:-1])
+        self.head = nn.Conv2d(first, 4, 1)
+
+    def forward(self, images: Float[Tensor, "b 3 h w"], masks: Float[Tensor, "b h w"]) -> Float[Tensor, "b h w"]:
+        """Return foreground logits for RGB images in 0..255 and soft masks, with sides that are multiples of 16."""
+        x = F.pixel_unshuffle(_features(images, masks[:, None]), 2).contiguous(memory_format=torch.channels_last)
+        skips = [self.stem(x)]
+        for block in self.down:
+            skips.append(block(skips[-1]))
+        x = skips.pop()
+        x = x + self.context(x)
+        for level in reversed(range(len(skips))):
+            x = self.up[level](skips[level] + F.interpolate(self.reduce[level](x), scale_factor=2.0))
+        return F.pixel_shuffle(self.head(x), 2)[:, 0] + 4 * masks - 2
+
+
+def _features(images: Float[Tensor, "b 3 h w"], masks: Float[Tensor, "b 1 h w"]) -> Float[Tensor, "b 11 h w"]:
+    """Return the image in opponent colours, its edges, the mask, and each pixel's fit to the colour models."""
+    red, green, blue = (images / 255).sqrt().unbind(1)  # the square root separates dark objects from their shadows
+    colours = torch.stack([(red + green + blue) / 1.5 - 1.2, 4 * (red - green), 2 * (red + green) - 4 * blue], 1)
+    padded = F.pad(colours, (1, 1, 1, 1), mode="replicate")
+    across, down = padded[..., 1:-1, 2:] - padded[..., 1:-1, :-2], padded[..., 2:, 1:-1] - padded[..., :-2, 1:-1]
+    edges = (across * across + down * down).sum(1, keepdim=True).sqrt().sqrt()
+    weights = torch.cat([masks, 1 - masks], 1).square().square()  # uncertain pixels hardly count
+    parts = [2 * colours, 4 * edges - 1, 4 * masks - 2, _histogram_log_ratios(colours, weights)]
+    return torch.cat([*parts, *_local_distances(colours, weights)], 1)
+
+
+def _histogram_log_ratios(colours: Float[Tensor, "b 3 h w"], weights: Float[Tensor, "b 2 h w"]) -> Tensor:
+    """Return the log likelihood ratio [b, 2, h, w] of foreground and background: by a smoothed and a raw histogram."""
+    centred = colours - colours.mean((2, 3), keepdim=True)
+    spread = centred.square().mean((2, 3), keepdim=True).sqrt() + 0.03
+    first, second, third = (centred * (3 / spread) + _NUM_BINS / 2).clamp(0, _NUM_BINS - 1).long().flatten(2).unbind(1)
+    bins = ((first * _NUM_BINS + second) * _NUM_BINS + third)[:, None].expand(-1, 2, -1)
+    counts = weights.new_zeros(len(bins), 2, _NUM_BINS**3).scatter_add_(2, bins, weights.flatten(2))
+    raw = counts / (counts.sum(2, keepdim=True) + 1)
+    smoothed = F.avg_pool3d(raw.unflatten(2, (_NUM_BINS,) * 3), 3, 1, 1).flatten(2)
+    ratios = torch.stack([-(each + 1e-4).log().diff(dim=1)[:, 0] for each in (smoothed, raw)], 1)
+    return ratios.gather(2, bins).view_as(weights) / 3
+
+
+def _local_distances(colours: Float[Tensor, "b 3 h w"], weights: Float[Tensor, "b 2 h w"]) -> list[Tensor]:
+    """Return each pixel's distances [b, 2, h, w] to the mean foreground and background colour in each window."""
+    weights = weights + 1e-4
+    sums = F.avg_pool2d(torch.cat([weights, (weights[:, :, None] * colours[:, None]).flatten(1, 2)], 1), 8)
+    distances = []
+    for side in _WINDOW_CELLS:
+        total, summed = F.avg_pool2d(sums, side, 1, side // 2).split([2, 6], 1)
+        means = (summed.unflatten(1, (2, 3)) / total[:, :, None]).flatten(1, 2).contiguous()
+        differences = F.interpolate(means, scale_factor=8.0, mode="bilinear").unflatten(1, (2, 3)) - colours[:, None]
+        distances.append(4 * differences.square().sum(2).sqrt().sqrt() - 2)
+    return distances
