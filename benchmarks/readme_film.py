@@ -1,12 +1,13 @@
-"""Renders the README's animation: synthetic clips with the masks that ``gwm segment`` finds in them.
+"""Renders the README's animation: real clips with the masks that ``gwm segment`` finds in them, and their cut-outs.
 
-``python -m benchmarks.readme_film docs/segment.webp``
+``python -m benchmarks.readme_film docs/segment.webp VIDEO VIDEO VIDEO``
 """
 
 from __future__ import annotations
 
 import sys
 import tempfile
+from collections.abc import Sequence
 from pathlib import Path
 
 import av
@@ -16,29 +17,30 @@ from numpy.typing import NDArray
 from PIL import Image
 
 import gwm
-from tasks.footage.rendering import render_footage
+from model.matting import VideoMatting
 
-CLIPS = ("koi", "macaw", "van")
-TILE, EVERY, SHOWN = (288, 162), 2, 24  # tile width and height; frame stride; frames shown per clip
+TILE, EVERY = (320, 180), 2  # tile width and height; frame stride
 
 
-def main(target: Path) -> None:
-    """Render the clips, segment them and write the animation."""
+def main(target: Path, videos: Sequence[str]) -> None:
+    """Segment the clips, and write an animation that is as long as the shortest."""
     with tempfile.TemporaryDirectory() as folder:
-        rendered = {clip.name: clip.video for clip in render_footage(Path(folder))}
-        films = [film(rendered[name], Path(folder) / "masks" / name) for name in CLIPS]
-    pictures = [Image.fromarray(np.hstack(column)) for column in zip(*films, strict=True)]
-    pictures[0].save(target, save_all=True, append_images=pictures[1:], duration=1000 * EVERY // 24, loop=0, quality=40)
+        films = [film(video, Path(folder) / str(number)) for number, video in enumerate(videos)]
+    pictures = [Image.fromarray(np.hstack(column)) for column in zip(*films, strict=False)]
+    pictures[0].save(target, save_all=True, append_images=pictures[1:], duration=1000 * EVERY // 24, loop=0, quality=55)
 
 
-def film(video: Path, out: Path) -> list[NDArray[np.uint8]]:
-    """Return a clip's tiles: each frame above its overlay."""
-    clip = gwm.segment(video, out=out)
+def film(video: str, out: Path) -> list[NDArray[np.uint8]]:
+    """Return a clip's tiles: each overlay above the cut-out on white."""
+    clip, matting, tiles = gwm.segment(video, out=out), VideoMatting(), []
     with av.open(str(clip.folder / "overlay.mp4")) as container:
-        overlays = [frame.to_ndarray(format="rgb24") for frame in container.decode(video=0)]
-    pairs = list(zip(clip.frames, overlays, strict=True))[::EVERY][:SHOWN]
-    return [np.vstack([cv2.resize(part, TILE, interpolation=cv2.INTER_AREA) for part in pair]) for pair in pairs]
+        for overlay, frame, mask in zip(container.decode(video=0), clip.frames, clip.masks, strict=True):
+            cut_out = matting.cut_out(frame, mask)
+            on_white = 255 - (255 - cut_out[..., :3]) * (cut_out[..., 3:] / 255)
+            parts = (overlay.to_ndarray(format="rgb24"), on_white.astype(np.uint8))
+            tiles.append(np.vstack([cv2.resize(part, TILE, interpolation=cv2.INTER_AREA) for part in parts]))
+    return tiles[::EVERY]
 
 
 if __name__ == "__main__":
-    main(Path(sys.argv[1]))
+    main(Path(sys.argv[1]), sys.argv[2:])

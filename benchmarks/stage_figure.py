@@ -52,7 +52,7 @@ def main(video: str, frame: int) -> None:
         "6  propagation (next frame)": heat(chunk.cues["appearance"].masks[frame + 1]),
         "7  fusion": heat(chunk.foreground(frame)),
         "10  instance tracking": objects_overlay(image, tracks, numbered=True),
-        "CRF refinement": objects_overlay(image, final.ids, numbered=True),
+        "mask refinement": objects_overlay(image, final.ids, numbered=True),
     }
     sheet = Image.new("RGB", (3 * TILE[0] + 8, 3 * (TILE[1] + 28)), "white")
     for number, (title, tile) in enumerate(tiles.items()):

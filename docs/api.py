@@ -24,7 +24,7 @@ PREDICTOR = ("VideoPredictor", "PredictorConfig", "Networks", "FramePrediction",
 def render() -> str:
     """Return the page."""
     presets = (video.presets.DEFAULT, video.presets.NO_FEATURES, video.presets.TRAINED_METHOD)
-    all_stages = (*(stage for preset in presets for stage in preset.stages), Sam2Tracking())
+    all_stages = (*(stage for preset in presets for stage in preset.stages), Sam2Tracking(), video.CrfRefinement())
     stages = dict.fromkeys(_config_classes(all_stages))
     sections = {
         "import gwm": [getattr(gwm, name) for name in sorted(gwm.__all__, key=_functions_first)],

@@ -11,10 +11,8 @@ import hashlib
 from dataclasses import replace
 from datetime import timedelta
 from typing import Any
-from uuid import NAMESPACE_URL, uuid5
 
 from prefect import flow, task
-from prefect.events import emit_event
 from prefect.runtime import flow_run
 
 from pipelines.evaluate import BenchmarkName, find_model, require_benchmark, score_sequences
@@ -30,7 +28,7 @@ from pipelines.runtime import (
     retried,
 )
 from pipelines.runtime.parameters import PresetOrAuto
-from pipelines.train import run_training
+from pipelines.train import emit_decision, run_training
 from tasks.compute import select_device
 from tasks.dataset import open_dataset
 from tasks.distillation import has_static_cameras, is_student, is_teacher_available
@@ -280,15 +278,8 @@ def decide_promotion(
         ),
         load_settings(),
     )
-    outcome = "promoted" if record.promoted else "kept"
-    emit_event(
-        f"model.{outcome}",
-        {"prefect.resource.id": f"model.{model}"},
-        payload={"challenger": challenger, "champion": champion, "reason": record.reason},
-        id=uuid5(NAMESPACE_URL, record.key),  # so that a retry does not notify twice
-    )
     return {
-        "outcome": outcome,
+        "outcome": emit_decision(record),
         "reason": record.reason,
         "challenger": challenger,
         "champion": champion,

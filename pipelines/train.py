@@ -8,8 +8,10 @@ from __future__ import annotations
 import re
 from collections.abc import Sequence
 from typing import Any
+from uuid import NAMESPACE_URL, uuid5
 
 from prefect import flow, get_run_logger, task
+from prefect.events import emit_event
 
 from pipelines.evaluate import BenchmarkName, evaluate_model, require_benchmark
 from pipelines.runtime import (
@@ -28,7 +30,7 @@ from tasks.compute import select_device
 from tasks.distillation import compare_with_teacher, is_student, label_datasets
 from tasks.errors import ConfigError, StorageError
 from tasks.experiment import load_experiment
-from tasks.promotion import Evidence, measure_collapse, promote_if_first
+from tasks.promotion import DecisionRecord, Evidence, measure_collapse, promote_if_first
 from tasks.text import plural
 from tasks.tracking import resolve_model
 from tasks.training import TrainingProgress, TrainingResult, config_as_started, pin_dataset, refine, train
@@ -247,7 +249,22 @@ def promote_first_model(registered: str | None, dataset: str, version: int) -> s
         dataset_uri=pin_dataset(dataset, version).uri,  # the normalised URI, which retraining searches by
         dataset_version=version,
     )
-    return f"{'promoted' if decision.promoted else 'not promoted'}: {decision.reason}" if decision else None
+    if decision is None:
+        return None
+    emit_decision(decision)
+    return f"{'promoted' if decision.promoted else 'not promoted'}: {decision.reason}"
+
+
+def emit_decision(record: DecisionRecord) -> str:
+    """Emit the event ``model.promoted`` or ``model.kept``, and return that outcome."""
+    outcome = "promoted" if record.promoted else "kept"
+    emit_event(
+        f"model.{outcome}",
+        {"prefect.resource.id": f"model.{record.model}"},
+        payload={"challenger": record.challenger, "champion": record.champion, "reason": record.reason},
+        id=uuid5(NAMESPACE_URL, record.key),  # so that a retry does not notify twice
+    )
+    return outcome
 
 
 @task

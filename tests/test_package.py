@@ -127,7 +127,7 @@ import model.errors, tasks.errors
     assert str(tmp_path) not in _bare_environment()["PYTHONPATH"].split(os.pathsep)
 
 
-@pytest.mark.slow
+@pytest.mark.minutes
 @pytest.mark.timeout(1800)
 def test_the_wheel_works_with_the_newest_dependencies(wheel: Path, video: Path, tmp_path: Path) -> None:
     """Install without the lock file, as users do. Only packages newer than uv's cache are downloaded."""

@@ -2,53 +2,31 @@
 
 from __future__ import annotations
 
-from itertools import pairwise
-
 import torch
 from jaxtyping import Float
-from torch import Tensor, nn
+from torch import Tensor
 from torch.nn import functional as F
 
-from model.networks.change_network import convolution
+from model.networks.small_unet import SmallUNet
 
-SIZE_MULTIPLE = 16
-_WIDTHS = (24, 32, 48, 64)  # at 1/2 to 1/16 of the resolution
 _NUM_FEATURES = 11
 _NUM_BINS = 16  # per axis of the colour histograms
 _WINDOW_CELLS = (3, 9)  # sides of the windows of the local colour means, in cells of 8 pixels
 
 
-class MaskRefiner(nn.Module):
-    """A U-Net of about 200 000 parameters on an image, a coarse mask, and colour models fitted to that mask.
+class MaskRefiner(SmallUNet):
+    """Sees an image, a coarse mask, and colour models fitted to that mask.
 
     It is trained on synthetic images with exact masks (``tasks/recipes/mask_refiner.py``), from which it learns to
     complete thin parts and to remove shadows and background between limbs.
     """
 
     def __init__(self) -> None:
-        super().__init__()
-        first, last = _WIDTHS[0], _WIDTHS[-1]
-        self.stem = nn.Sequential(convolution(4 * _NUM_FEATURES, first, 1), convolution(first, first))
-        self.down = nn.ModuleList(
-            nn.Sequential(convolution(fine, coarse, stride=2), convolution(coarse, coarse))
-            for fine, coarse in pairwise(_WIDTHS)
-        )
-        self.context = convolution(last, last, dilation=2)
-        self.reduce = nn.ModuleList(nn.Conv2d(coarse, fine, 1) for fine, coarse in pairwise(_WIDTHS))
-        self.up = nn.ModuleList(convolution(fine, fine) for fine in _WIDTHS[:-1])
-        self.head = nn.Conv2d(first, 4, 1)
+        super().__init__(_NUM_FEATURES)
 
     def forward(self, images: Float[Tensor, "b 3 h w"], masks: Float[Tensor, "b h w"]) -> Float[Tensor, "b h w"]:
         """Return foreground logits for RGB images in 0..255 and soft masks, with sides that are multiples of 16."""
-        x = F.pixel_unshuffle(_features(images, masks[:, None]), 2).contiguous(memory_format=torch.channels_last)
-        skips = [self.stem(x)]
-        for block in self.down:
-            skips.append(block(skips[-1]))
-        x = skips.pop()
-        x = x + self.context(x)
-        for level in reversed(range(len(skips))):
-            x = self.up[level](skips[level] + F.interpolate(self.reduce[level](x), scale_factor=2.0))
-        return F.pixel_shuffle(self.head(x), 2)[:, 0] + 4 * masks - 2
+        return self.logits(_features(images, masks[:, None])) + 4 * masks - 2
 
 
 def _features(images: Float[Tensor, "b 3 h w"], masks: Float[Tensor, "b 1 h w"]) -> Float[Tensor, "b 11 h w"]:

@@ -7,7 +7,8 @@ from jaxtyping import Float, UInt8
 from torch import Tensor, nn
 from torch.nn import functional as F
 
-from model.networks.change_network import WIDTHS, ChangeNetwork, convolution
+from model.networks.change_network import ChangeNetwork
+from model.networks.small_unet import WIDTHS, convolution
 
 FRAME, PLATE, SPREAD, CHANGES, SUPPORT = slice(0, 3), slice(3, 6), slice(6, 7), slice(7, 9), slice(9, 10)
 """The channels of the input; ``model.video.scene_context`` builds it."""

@@ -19,7 +19,7 @@ from torch import Tensor, nn
 from torch.nn import functional as F
 from torch.nn.utils import fuse_conv_bn_eval
 
-from model.networks.change_network import SIZE_MULTIPLE
+from model.networks.small_unet import SIZE_MULTIPLE
 from model.networks.student import StudentNetwork
 
 _MAX_WEIGHT = 63  # without VNNI, sums of two products saturate at 16 bits, so weights have 7 bits

@@ -16,7 +16,7 @@ from model.video._identities import ChunkTracks, TrackFilter
 from model.video._masks import Image, downscale, resize_mask
 from model.video._predictor import FRAME_RATE, FramePrediction, MissingFramesError, VideoPredictor
 from model.video._spool import ProbabilitySpool
-from model.video.stages.refinement import CrfRefinement
+from model.video.stages.refinement import CrfRefinement, LearnedRefinement
 from model.video.stages.tracking import InstanceEmbedding
 
 __all__ = [
@@ -31,6 +31,7 @@ __all__ = [
     "FramePrediction",
     "Image",
     "InstanceEmbedding",
+    "LearnedRefinement",
     "MissingFramesError",
     "Networks",
     "OnBatch",

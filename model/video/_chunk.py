@@ -45,6 +45,8 @@ class Networks:
     """An ``InstanceEmbedding``. With None, objects are separated by position and motion alone."""
     change: nn.Module | None = None
     """A ``ChangeNetwork`` on ``device``. With None, there is no background subtraction."""
+    refiner: nn.Module | None = None
+    """A ``MaskRefiner`` on ``device``. With None, a dense CRF refines the masks instead."""
     sam2: Sam2 | None = None
     """On ``device``; only a preset with ``Sam2Tracking`` needs it."""
     roles: SegmentRoles | None = None

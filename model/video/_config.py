@@ -8,7 +8,7 @@ from model.errors import InputError
 from model.video._chunk import Stage
 from model.video._flow import FlowConfig
 from model.video._identities import TrackFilter
-from model.video.stages.refinement import CrfRefinement
+from model.video.stages.refinement import CrfRefinement, Refinement
 from model.video.stages.sam2_tracking import Sam2Tracking
 
 
@@ -24,7 +24,7 @@ class PredictorConfig:
     """How the optical flow that all stages share is computed."""
     track_filter: TrackFilter = field(default_factory=TrackFilter)
     """Which tracks are too small or too short to report."""
-    refinement: CrfRefinement | None = None
+    refinement: Refinement | None = None
     """Applied last, to each frame at its full resolution. With None, masks are only upsampled."""
     max_side_px: int | None = None
     """The stages see frames downscaled to this longer side. With None, they see the full resolution."""
@@ -34,7 +34,7 @@ class PredictorConfig:
     @property
     def crf(self) -> str | None:
         """Name of the dense CRF parameters of the refinement, if there is one."""
-        return self.refinement.preset if self.refinement else None
+        return self.refinement.preset if isinstance(self.refinement, CrfRefinement) else None
 
     @property
     def supervised_model(self) -> str | None:

@@ -158,7 +158,12 @@ class VideoPredictor:
         pairs = _with_images(self._coarse_frames(chunks, frame_rate), frames, duplicates)
         if self.config.refinement is None:
             return map(self._finish, pairs)
-        return mapped(self._finish, pairs, torch.get_num_threads())
+        return mapped(self._finish, pairs, torch.get_num_threads(), serial_torch=True)
+
+    def refine(self, image: Image, soft: Float[Tensor, "H W"]) -> Float[Tensor, "H W"]:
+        """Return a soft mask of the image's size after the preset's refinement; unchanged if it has none."""
+        refinement = self.config.refinement
+        return soft if refinement is None else refinement.refine(image, soft, self.networks.refiner)
 
     def _coarse_frames(self, chunks: Iterable[ChunkResult], frame_rate: float) -> Iterator[_CoarseFrame]:
         identities = ClipIdentities(self.config.track_filter, frame_rate)
@@ -182,8 +187,7 @@ class VideoPredictor:
     def _finish(self, pair: tuple[_CoarseFrame, Image]) -> FramePrediction:
         coarse, image = pair
         soft = resize_mask(coarse.foreground, image.shape[:2])
-        if self.config.refinement is not None and not coarse.chunk.is_refined:
-            soft = self.config.refinement.refine(image, soft)
+        soft = soft if coarse.chunk.is_refined else self.refine(image, soft)
         mask, tracks = soft.numpy() > 0.5, coarse.chunk.tracks
         return FramePrediction(
             soft_mask=soft,

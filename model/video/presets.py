@@ -16,7 +16,7 @@ from model.video.stages.multi_object_tracking import MultiObjectTracking
 from model.video.stages.objectness import ObjectnessPrior
 from model.video.stages.pause_filling import PauseFilling
 from model.video.stages.propagation import Propagation
-from model.video.stages.refinement import CrfRefinement
+from model.video.stages.refinement import LearnedRefinement
 from model.video.stages.self_training import SelfTraining
 from model.video.stages.student import StudentSegmentation
 from model.video.stages.tracking import InstanceTracking
@@ -29,14 +29,14 @@ DEFAULT = PredictorConfig(
         MotionVerification(),  # sets weak motion aside, and looks for slow motion in a time lapse
         PauseFilling(),  # propagates masks through frames in which an object stands still
         ObjectnessPrior(),  # DINOv2 features of keyframes -> probability that a patch shows an object
-        SelfTraining(),  # fine-tunes the objectness head on this clip's CRF-refined pseudo-labels
+        SelfTraining(),  # fine-tunes the objectness head on this clip's refined pseudo-labels
         Propagation(),  # warps the keyframes' masks to all other frames
         Fusion(),  # averages motion and appearance in logit space
         BackgroundSubtraction(),  # static camera: a network compares each frame with the empty scene
         MultiObjectTracking(),  # static camera: tracks objects from entry to exit
         InstanceTracking(),  # otherwise: splits the foreground into objects by appearance and motion
     ),
-    refinement=CrfRefinement(max_side_px=640),  # aligns the masks with image edges
+    refinement=LearnedRefinement(),  # aligns the masks with image edges
     max_side_px=854,
 )
 """Motion, an objectness prior and per-clip self-training."""
@@ -45,9 +45,9 @@ QUICK = replace(
     DEFAULT.with_stage(ObjectnessPrior(keyframe_stride=6)),
     name="quick",
     flow=FlowConfig(estimator="dis-light", side_px=854, static_side_px=427, stride=2),
-    refinement=CrfRefinement(max_side_px=427),
+    refinement=LearnedRefinement(object_side_px=110, min_side_px=0),
 )
-"""``--quick``: the same stages with cheaper optical flow, half as many keyframes and a coarser CRF."""
+"""``--quick``: the same stages with cheaper optical flow, half as many keyframes and a coarser refinement."""
 
 _MOTION = (MotionSegmentation(), MotionVerification(), PauseFilling())
 _STATIC_CAMERA = (BackgroundSubtraction(), MultiObjectTracking())

@@ -51,7 +51,7 @@ def draw_frames(
     if scores.middle not in order:
         order.insert(-1, scores.middle)
     wanted, rows = {scores.frames[row]: row for row in order}, dict[int, PictureRow]()
-    refinement = predictor.config.refinement
+    crf = predictor.config.crf
     for index, (frame, following) in enumerate(pairwise(chain(sequence.frames(), [None]))):
         annotation = sequence.annotation(index) if index in wanted else None
         if frame is None or annotation is None:
@@ -60,7 +60,7 @@ def draw_frames(
         if following is not None:
             tiles |= _flow_pictures(predictor, frame, following)
         tiles["segments"] = segments_picture(segments[row].numpy(), frame=frame)
-        title = "label-free foreground" + (f", CRF {refinement.preset}" if refinement else "")
+        title = "label-free foreground" + (f", CRF {crf}" if crf else "")
         tiles |= {title: overlay(frame, mask_at(row)), "annotation": mask_picture(annotation)}
         rows[row] = PictureRow(
             frame=index,

@@ -240,7 +240,7 @@ def _score_choices(
 
     def score(item: tuple[int, tuple[int, ...], Tensor, NDArray[np.uint8] | None]) -> tuple[int, FrameScores]:
         frame, group, soft, image = item
-        soft = soft if refinement is None or image is None else refinement.refine(image, soft)
+        soft = soft if image is None else predictor.refine(image, soft)
         annotation = _read_annotation(sequence, frame)
         assert annotation is not None  # the first pass scored this frame
         return rows[frame], first.score(group, soft, *annotation)

@@ -7,12 +7,14 @@ from collections.abc import Callable
 from concurrent.futures import ThreadPoolExecutor
 from dataclasses import replace
 from functools import cache
+from pathlib import Path
 
 import torch
 
 from model.errors import InputError
 from model.methods import MethodConfig, StudentConfig, Things
 from model.networks.change_network import ChangeNetwork
+from model.networks.mask_refiner import MaskRefiner
 from model.optical_flow import OpticalFlowEstimator
 from model.video import CrfRefinement, InstanceEmbedding, Networks, PredictorConfig, VideoPredictor, presets
 from model.video.stages.objectness import ObjectnessPrior
@@ -22,7 +24,7 @@ from tasks.errors import ConfigError, WeightsError
 from tasks.settings import Settings
 from tasks.storage import OnBytes, location
 from tasks.tracking import LoadedModel, load_motion_model, load_things_model, read_experiment
-from tasks.weights import CHANGE_NETWORK, CLICK_WEIGHTS, OBJECT_FEATURES, THINGS_FEATURES, fetch_weights
+from tasks.weights import CHANGE_NETWORK, CLICK_WEIGHTS, MASK_REFINER, OBJECT_FEATURES, THINGS_FEATURES, fetch_weights
 from tasks.weights.sam2 import read_sam2
 
 logger = logging.getLogger(__name__)
@@ -123,7 +125,8 @@ def build_predictor(
         flow_estimator=estimator if config.flow.gaps else None,
         objectness=objectness,
         instance_embedding=_instance_embedding(),
-        change=_change_network(device),
+        change=_bundled(ChangeNetwork, CHANGE_NETWORK, device),
+        refiner=_bundled(MaskRefiner, MASK_REFINER, device),
         sam2=read_sam2(fetch_weights(CLICK_WEIGHTS).path, device) if has_sam2 else None,
         roles=model.roles,
         device=torch.device(device),
@@ -137,13 +140,14 @@ def _with_objectness(*, quick: bool, resting: bool) -> PredictorConfig:
 
 
 def _with_crf(preset: PredictorConfig, crf: str | None) -> PredictorConfig:
-    return replace(preset, refinement=replace(preset.refinement or CrfRefinement(), preset=crf)) if crf else preset
+    max_side_px = 640 if preset.refinement else None  # the papers' methods are refined at full resolution
+    return replace(preset, refinement=CrfRefinement(preset=crf, max_side_px=max_side_px)) if crf else preset
 
 
 @cache
-def _change_network(device: str) -> ChangeNetwork:
-    network = ChangeNetwork()
-    network.load_state_dict(load_state_dict(CHANGE_NETWORK))
+def _bundled(architecture: Callable[[], torch.nn.Module], weights: Path, device: str) -> torch.nn.Module:
+    network = architecture()
+    network.load_state_dict(load_state_dict(weights))
     return network.to(memory_format=torch.channels_last).to(device).eval()
 
 

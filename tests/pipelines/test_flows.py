@@ -28,6 +28,7 @@ from tasks.ingest_options import IngestPolicy
 from tasks.promotion import promote, read_decisions
 from tasks.review import OpenClip
 from tasks.storage import hash_bytes
+from tests.pipelines.test_drift import events_about
 from tests.tasks.support.two_squares import segmented, write_video
 
 pytestmark = pytest.mark.usefixtures("prefect_server")
@@ -111,6 +112,7 @@ def test_a_model_is_trained_scored_and_used(
     (decision,) = read_decisions("tiny", load_settings())
     assert "100% of its masks are empty or full" in decision.reason  # after six steps
     assert trained["decision"] == f"not promoted: {decision.reason}"
+    assert [event["event"] for event in events_about("model.tiny")] == ["model.kept"]
     assert find_champion.fn("tiny") is None
     promote("models:/tiny/1", "to try the rest", load_settings())
     assert trained["steps"] == load_experiment("debug", EXPERIMENTS).optimisation.num_steps

@@ -21,13 +21,14 @@ from tasks.experiment import load_experiment
 from tasks.recipes.change_network import train_change_network
 from tasks.recipes.click_network import train_click_network
 from tasks.recipes.data import verify_clips
+from tasks.recipes.mask_refiner import train_mask_refiner
 from tasks.recipes.motion_model import Stage, train_motion_model
 from tasks.recipes.object_features import composite, train_object_features
 from tasks.review.local_edits import build_network
 from tasks.settings import Settings
 from tasks.storage import location
 from tasks.tracking import load_model
-from tasks.weights import CHANGE_NETWORK, CLICK_NETWORK, OBJECT_FEATURES, THINGS_MODEL
+from tasks.weights import CHANGE_NETWORK, CLICK_NETWORK, MASK_REFINER, OBJECT_FEATURES, THINGS_MODEL
 from tasks.weights.features import fetch_backbone
 from tests.shared import SHARED, shared_or_skip
 from tests.tasks.support.checkpoints import save_small_vit
@@ -125,8 +126,11 @@ def test_the_motion_model_is_the_mean_of_its_last_two_stages(tmp_path: Path) -> 
         torch.testing.assert_close(found, (first + second) / 2)
 
 
-def test_the_change_network_learns(results: Path, tmp_path: Path) -> None:
-    out = tmp_path / CHANGE_NETWORK.name
-    metrics = train_change_network([str(tmp_path / "red")], out, {}, num_scenes=4, num_steps=12)
+@pytest.mark.parametrize(
+    ("train", "bundled"), [(train_change_network, CHANGE_NETWORK), (train_mask_refiner, MASK_REFINER)]
+)
+def test_a_network_learns_from_synthetic_scenes(results: Path, tmp_path: Path, train, bundled: Path) -> None:
+    out = tmp_path / bundled.name
+    metrics = train([str(tmp_path / "red")], out, {}, num_scenes=4, num_steps=12)
     assert metrics["last_loss"] < metrics["first_loss"]
-    assert load_state_dict(out).keys() == load_state_dict(CHANGE_NETWORK).keys()
+    assert load_state_dict(out).keys() == load_state_dict(bundled).keys()

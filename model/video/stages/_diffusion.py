@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import math
 from dataclasses import dataclass
 
 import torch
@@ -24,16 +25,21 @@ class FeatureDiffusion:
     """Steps of the walk."""
     gain: float = 3.0
     """Factor on the logits afterwards, because averaging draws all probabilities towards their mean."""
+    threshold: float = 0.5
+    """The mean that becomes probability 0.5."""
+    is_centred: bool = False
+    """Subtract the mean feature of all keyframes first, so that what the whole scene shares does not count."""
 
     def diffuse(
         self, masks: Float[Tensor, "n rows columns"], features: Float[Tensor, "n c rows columns"]
     ) -> Float[Tensor, "n rows columns"]:
         """Return the diffused masks, on the CPU."""
-        results = []
+        results, mean = [], features.mean((0, 2, 3), dtype=torch.float32)[:, None] if self.is_centred else 0.0
         for mask, patches in zip(masks.flatten(1), features.flatten(2), strict=True):
-            unit = F.normalize(patches.float(), dim=0)
+            unit = F.normalize(patches.float() - mean, dim=0)
             transitions, walked = torch.softmax(unit.T @ unit / self.temperature, 1), mask.to(unit.device)
             for _ in range(self.num_steps):
                 walked = transitions @ walked
             results.append(walked.cpu())
-        return torch.sigmoid(self.gain * torch.logit(torch.stack(results), 1e-4)).view_as(masks)
+        logits = torch.logit(torch.stack(results), 1e-4) - math.log(self.threshold / (1 - self.threshold))
+        return torch.sigmoid(self.gain * logits).view_as(masks)

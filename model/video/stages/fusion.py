@@ -12,7 +12,7 @@ from model.video._masks import logit_mean, recentre
 class Fusion(Stage):
     """Sets the foreground to the weighted mean of ``chunk.cues`` in logit space."""
 
-    threshold: float = 0.44
+    threshold: float = 0.4
     """The mean that becomes probability 0.5. It is below 0.5 because thin and stationary parts score lower."""
     max_probability: float = 0.98
     """Cues are clamped to this probability and its complement, so that none has a veto."""

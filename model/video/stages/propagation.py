@@ -16,14 +16,17 @@ from model.video._masks import Cue, logit_mean
 
 @dataclass(frozen=True, kw_only=True)
 class Propagation(Stage):
-    """Adds the cue ``appearance``: the fused keyframe cues, extended to every frame, with their total weight."""
+    """Adds the cue ``appearance``: the fused keyframe cues, extended to every frame."""
+
+    weight_factor: float = 0.5
+    """Factor on the cues' total weight. They come from the same features, and warping displaces their edges."""
 
     def run(self, chunk: Chunk) -> None:
         """Propagate the keyframe cues, if there are any."""
         if chunk.keyframes is not None:
             cues = chunk.keyframes.cues.values()
             masks = propagate_keyframes(logit_mean(cues), chunk.keyframes.indices, chunk.flow)
-            chunk.cues["appearance"] = Cue(masks, sum(float(cue.weight) for cue in cues))
+            chunk.cues["appearance"] = Cue(masks, self.weight_factor * sum(float(cue.weight) for cue in cues))
 
 
 def propagate_keyframes(masks: Float[Tensor, "n h w"], indices: list[int], flow: ChunkFlow) -> Float[Tensor, "t h w"]:

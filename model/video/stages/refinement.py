@@ -1,20 +1,55 @@
-"""Refinement: a dense CRF aligns a soft mask with the edges of its frame."""
+"""Refinement: a learned network, or a dense CRF as in the papers, aligns a soft mask with the edges of its frame."""
 
 from __future__ import annotations
 
+from collections.abc import Sequence
 from dataclasses import dataclass
 from functools import cache
 
 import cv2
 import numpy as np
 import torch
-from jaxtyping import Float
-from torch import Tensor
+from jaxtyping import Float, UInt8
+from torch import Tensor, nn
 
 from model.dense_crf import DenseCrf, crf_preset
+from model.networks.small_unet import SIZE_MULTIPLE
 from model.video._masks import Image, as_tensor, resize_mask
 
-_SIDE_MULTIPLE = 16  # crops then often have equal sizes, for which the CRF reuses its spatial kernel
+_Box = tuple[slice, slice]
+
+
+@dataclass(frozen=True, kw_only=True)
+class LearnedRefinement:
+    """Runs ``MaskRefiner`` on a crop around the mask, scaled to the object size that the network was trained on."""
+
+    object_side_px: int = 150
+    """The crop is scaled so that the mask has the area of a square with this side ..."""
+    min_side_px: int = 480
+    """... but the frame's longer side, at that scale, stays between this value ..."""
+    max_side_px: int = 1280
+    """... and this one, beyond which the coarse mask would be blurrier than those of the training ..."""
+    max_pixels: int = 288 * 512
+    """... and the mask's bounding box stays within this size, which bounds the time."""
+    margin_px: int = 40
+    """Margin of the scaled crop. A mask cannot grow beyond it."""
+
+    def refine(self, image: Image, soft: Float[Tensor, "H W"], network: nn.Module | None) -> Float[Tensor, "H W"]:
+        """Return the refined foreground probability. Without a network, a dense CRF takes its place."""
+        if network is None:
+            return CrfRefinement(max_side_px=640).refine(image, soft)
+        refined, inside = torch.zeros_like(soft), (soft > 0.5).numpy().view(np.uint8)
+        _, _, width, height = bounds = cv2.boundingRect(inside)
+        if width:
+            lowest, highest = (side / max(soft.shape) for side in (self.min_side_px, self.max_side_px))
+            scale = max(lowest, self.object_side_px / np.count_nonzero(inside) ** 0.5)
+            scale = min(scale, highest, (self.max_pixels / (width * height)) ** 0.5)
+            box, crop, coarse = _crop(image, soft, bounds, round(self.margin_px / scale), scale)
+            device = next(network.parameters()).device
+            with torch.no_grad():
+                logits = network(crop[None].to(device).float(), coarse[None].to(device))[0].cpu()
+            refined[box] = resize_mask(logits, soft[box].shape).sigmoid()
+        return refined
 
 
 @dataclass(frozen=True, kw_only=True)
@@ -32,20 +67,37 @@ class CrfRefinement:
     def __post_init__(self) -> None:
         crf_preset(self.preset)  # raises InputError for an unknown name
 
-    def refine(self, image: Image, soft: Float[Tensor, "H W"]) -> Float[Tensor, "H W"]:
-        """Return the refined foreground probability."""
+    def refine(
+        self, image: Image, soft: Float[Tensor, "H W"], network: nn.Module | None = None
+    ) -> Float[Tensor, "H W"]:
+        """Return the refined foreground probability; ``network`` is ignored."""
         crf = _crf(self.preset)
         if self.max_side_px is None:
             return crf.refine_mask(as_tensor(image), soft.cpu())
         refined = torch.zeros_like(soft)
-        left, top, width, height = cv2.boundingRect((soft > 0.5).numpy().view(np.uint8))
-        if width:
+        bounds = cv2.boundingRect((soft > 0.5).numpy().view(np.uint8))
+        if bounds[2]:
             margin, scale = round(self.margin_fraction * max(soft.shape)), min(1.0, self.max_side_px / max(soft.shape))
-            box = np.s_[max(0, top - margin) : top + height + margin, max(0, left - margin) : left + width + margin]
-            size = tuple(max(1, round(side * scale / _SIDE_MULTIPLE)) * _SIDE_MULTIPLE for side in soft[box].shape)
-            crop = np.asarray(cv2.resize(image[box], size[::-1], interpolation=cv2.INTER_AREA), np.uint8)
-            refined[box] = resize_mask(crf.refine_mask(as_tensor(crop), resize_mask(soft[box], size)), soft[box].shape)
+            box, crop, coarse = _crop(image, soft, bounds, margin, scale)
+            refined[box] = resize_mask(crf.refine_mask(crop, coarse), soft[box].shape)
         return refined
+
+
+Refinement = LearnedRefinement | CrfRefinement
+
+
+def _crop(
+    image: Image, soft: Float[Tensor, "H W"], bounds: Sequence[int], margin_px: int, scale: float
+) -> tuple[_Box, UInt8[Tensor, "3 h w"], Float[Tensor, "h w"]]:
+    """Return the box around ``bounds`` (left, top, width, height), and the scaled image and mask in it.
+
+    The sides are rounded to multiples of 16, which the network needs, and for which the CRF reuses its spatial kernel.
+    """
+    left, top, width, height = bounds
+    box = np.s_[max(0, top - margin_px) : top + height + margin_px, max(0, left - margin_px) : left + width + margin_px]
+    size = tuple(max(1, round(side * scale / SIZE_MULTIPLE)) * SIZE_MULTIPLE for side in soft[box].shape)
+    crop = cv2.resize(image[box], size[::-1], interpolation=cv2.INTER_AREA if scale <= 1 else cv2.INTER_LINEAR)
+    return box, as_tensor(np.asarray(crop, np.uint8)), resize_mask(soft[box], size)
 
 
 @cache

@@ -8,7 +8,7 @@ from typing import ClassVar
 
 import torch
 from jaxtyping import Float
-from torch import Tensor
+from torch import Tensor, nn
 
 from model.fitting import fit, mask_loss, seeded
 from model.methods import ObjectnessHead
@@ -16,25 +16,36 @@ from model.threads import mapped
 from model.video._chunk import Chunk, Keyframes, Stage, decode_jpeg
 from model.video._masks import Cue, logit_mean, resize_mask
 from model.video._roi import crop_mask, paste_masks
-from model.video.stages.refinement import CrfRefinement
+from model.video.stages._diffusion import FeatureDiffusion
+from model.video.stages.refinement import LearnedRefinement, Refinement
 
 
 @dataclass(frozen=True, kw_only=True)
 class SelfTraining(Stage):
-    """Adds the keyframe cue ``self-training``: how much each patch resembles the object that moves in this clip.
+    """Adds the keyframe cues ``self-training`` and ``diffusion``: how much each patch resembles what moves in the clip.
 
-    The pseudo-labels are the fusion of motion and objectness, refined by a dense CRF. A copy of the objectness head,
-    about 13 000 parameters, is trained on them. It is too small to memorise errors that vary from frame to frame.
+    A copy of the objectness head, about 13 000 parameters, is trained twice. It is too small to memorise errors that
+    vary from frame to frame. The first round learns the fusion of motion and objectness, and so rejects stationary
+    objects nearby. The second learns the fusion with the first round's output after edge refinement, which adds thin
+    parts and removes shadows. The same refined pseudo-labels are also diffused within each keyframe.
     """
 
     relative_cost: ClassVar[float] = 1.0
 
     max_keyframes: int = 48
-    """Maximum number of evenly spaced keyframes that get pseudo-labels."""
-    refinement: CrfRefinement = field(default_factory=lambda: CrfRefinement(max_side_px=427))
-    """Refines the pseudo-labels."""
-    num_steps: int = 60
-    """Number of AdamW updates."""
+    """Maximum number of evenly spaced keyframes that the head is trained on."""
+    first_threshold: float = 0.45
+    """Patches whose fused probability exceeds this are the foreground of the first round."""
+    refinement: Refinement = field(default_factory=lambda: LearnedRefinement(min_side_px=0))
+    """Refines the pseudo-labels of the second round."""
+    diffusion: FeatureDiffusion = field(
+        default_factory=lambda: FeatureDiffusion(temperature=0.17, is_centred=True, threshold=0.33)
+    )
+    """Spreads these pseudo-labels to similar patches."""
+    weight: float = 2.0
+    """Weight of each cue; objectness has 1."""
+    num_steps: int = 40
+    """Number of AdamW updates in each round."""
     batch_size: int = 6
     """Keyframes per update."""
     learning_rate: float = 2e-3
@@ -49,13 +60,23 @@ class SelfTraining(Stage):
             return
         motion, weight = chunk.cues["motion"]
         reliability = torch.as_tensor(weight).expand(len(motion))[keyframes.indices]
-        fused = logit_mean([*keyframes.cues.values(), Cue(motion[keyframes.indices], reliability)])
-        chosen = torch.linspace(0, len(fused) - 1, min(len(fused), self.max_keyframes)).round().long()
-        labels = self._pseudo_labels(keyframes, fused, chosen.tolist())
-        head = self.fine_tune(network().head, keyframes.features[chosen], labels, reliability[chosen])
-        with torch.no_grad():
-            masks = paste_masks(head(keyframes.features).sigmoid(), keyframes.rois, motion.shape[1:])
-        keyframes.cues["self-training"] = Cue(masks)
+        priors = [*keyframes.cues.values(), Cue(motion[keyframes.indices], reliability)]
+        features, rois = keyframes.features, keyframes.rois
+        chosen = torch.linspace(0, len(rois) - 1, min(len(rois), self.max_keyframes)).round().long()
+
+        def cue(patches: Tensor) -> Cue:
+            return Cue(paste_masks(patches, rois, motion.shape[1:]), self.weight)
+
+        def learned(labels: Tensor) -> Cue:
+            head = self.fine_tune(network().head, features[chosen], labels[chosen], reliability[chosen])
+            with torch.no_grad():
+                return cue(head(features).sigmoid())
+
+        fused = [crop_mask(mask, roi, features.shape[-2:]) for mask, roi in zip(logit_mean(priors), rois, strict=True)]
+        first = learned((torch.stack(fused) > self.first_threshold).float())
+        labels = self._refined_labels(keyframes, logit_mean([*priors, first]), chunk.networks.refiner)
+        keyframes.cues["self-training"] = learned(labels)
+        keyframes.cues["diffusion"] = cue(self.diffusion.diffuse(labels, features))
         chunk.on_progress(1.0)
 
     def fine_tune(
@@ -76,14 +97,14 @@ class SelfTraining(Stage):
             fit(head.parameters(), loss_at_step, num_steps=self.num_steps, learning_rate=self.learning_rate)
         return head.eval()
 
-    def _pseudo_labels(
-        self, keyframes: Keyframes, masks: Float[Tensor, "n h w"], chosen: list[int]
-    ) -> Float[Tensor, "m rows columns"]:
-        """Refine the chosen masks, and average their ROIs onto the patch grid."""
+    def _refined_labels(
+        self, keyframes: Keyframes, masks: Float[Tensor, "n h w"], refiner: nn.Module | None
+    ) -> Float[Tensor, "n rows columns"]:
+        """Refine the masks, and average their ROIs onto the patch grid."""
 
         def label(number: int) -> Tensor:
             image = decode_jpeg(keyframes.jpegs[number])
-            refined = self.refinement.refine(image, resize_mask(masks[number], image.shape[:2]))
+            refined = self.refinement.refine(image, resize_mask(masks[number], image.shape[:2]), refiner)
             return crop_mask(refined, keyframes.rois[number], keyframes.features.shape[-2:])
 
-        return torch.stack(list(mapped(label, chosen, torch.get_num_threads())))
+        return torch.stack(list(mapped(label, range(len(masks)), torch.get_num_threads(), serial_torch=True)))

@@ -10,19 +10,24 @@ import pytest
 import torch
 
 from benchmarks.long_recording import traffic
+from model.networks.change_network import ChangeNetwork
 from model.optical_flow.dis import DisEstimator
 from model.video import ChunkResult, FlowConfig, PredictorConfig, VideoPredictor
 from model.video._flow import ChunkFlow, batches_with_flow
 from model.video.background import estimate_background
 from model.video.stages.background_subtraction import BackgroundSubtraction
 from model.video.stages.multi_object_tracking import MultiObjectTracking
-from tasks.prediction._presets import _change_network
+from tasks.prediction._presets import _bundled
+from tasks.weights import CHANGE_NETWORK
 from tests.model.video.support import chunk_of, run_stages
 
 
 def subtract(frames, prior=None):
     """Return the masks of the stage, or None if it did nothing."""
-    chunk = chunk_of(torch.zeros(len(frames), 8, 8) if prior is None else prior, change=_change_network("cpu"))
+    chunk = chunk_of(
+        torch.zeros(len(frames), 8, 8) if prior is None else prior,
+        change=_bundled(ChangeNetwork, CHANGE_NETWORK, "cpu"),
+    )
     soft = run_stages(chunk, frames, BackgroundSubtraction()).numpy()
     masks = np.stack([cv2.resize(each, frames[0].shape[1::-1]) for each in soft]) > 0.5
     return None if chunk.static_frames is None else masks
@@ -84,7 +89,7 @@ def test_flat_ground_around_a_slow_object_is_removed() -> None:
         frame[mask] = np.random.default_rng(1).integers(0, 90, (24 * 24, 3))
     halo = np.stack([cv2.dilate(mask.view(np.uint8), np.ones((21, 21), np.uint8)) for mask in truth])
     assert iou(halo > 0, truth) < 0.35
-    chunk = chunk_of(torch.from_numpy(halo).float(), change=_change_network("cpu"))
+    chunk = chunk_of(torch.from_numpy(halo).float(), change=_bundled(ChangeNetwork, CHANGE_NETWORK, "cpu"))
     soft = run_stages(chunk, list(frames), BackgroundSubtraction()).numpy()
     assert iou(np.stack([cv2.resize(each, (160, 90)) for each in soft]) > 0.5, truth) > 0.65
 

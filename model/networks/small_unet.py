@@ -1,0 +1,47 @@
+"""The U-Net that the change network, the real-time student and the mask refiner share."""
+
+from __future__ import annotations
+
+from itertools import pairwise
+
+import torch
+from jaxtyping import Float
+from torch import Tensor, nn
+from torch.nn import functional as F
+
+SIZE_MULTIPLE = 16
+WIDTHS = (24, 32, 48, 64)  # at 1/2 to 1/16 of the resolution
+
+
+def convolution(channels: int, out_channels: int, kernel: int = 3, stride: int = 1, dilation: int = 1) -> nn.Module:
+    """Return a convolution with batch normalisation and ReLU."""
+    layer = nn.Conv2d(channels, out_channels, kernel, stride, dilation * (kernel // 2), dilation, bias=False)
+    return nn.Sequential(layer, nn.BatchNorm2d(out_channels), nn.ReLU(inplace=True))
+
+
+class SmallUNet(nn.Module):
+    """About 200 000 parameters. Pixel shuffling gives a full-resolution output at the cost of half the resolution."""
+
+    def __init__(self, num_features: int) -> None:
+        super().__init__()
+        first, last = WIDTHS[0], WIDTHS[-1]
+        self.stem = nn.Sequential(convolution(4 * num_features, first, 1), convolution(first, first))
+        self.down = nn.ModuleList(
+            nn.Sequential(convolution(fine, coarse, stride=2), convolution(coarse, coarse))
+            for fine, coarse in pairwise(WIDTHS)
+        )
+        self.context = convolution(last, last, dilation=2)
+        self.reduce = nn.ModuleList(nn.Conv2d(coarse, fine, 1) for fine, coarse in pairwise(WIDTHS))
+        self.up = nn.ModuleList(convolution(fine, fine) for fine in WIDTHS[:-1])
+        self.head = nn.Conv2d(first, 4, 1)
+
+    def logits(self, features: Float[Tensor, "b c h w"]) -> Float[Tensor, "b h w"]:
+        """Return one logit per pixel. The sides are multiples of ``SIZE_MULTIPLE``."""
+        skips = [self.stem(F.pixel_unshuffle(features, 2).contiguous(memory_format=torch.channels_last))]
+        for block in self.down:
+            skips.append(block(skips[-1]))
+        x = skips.pop()
+        x = x + self.context(x)
+        for level in reversed(range(len(skips))):
+            x = self.up[level](skips[level] + F.interpolate(self.reduce[level](x), scale_factor=2.0))
+        return F.pixel_shuffle(self.head(x), 2)[:, 0]

@@ -1,0 +1,72 @@
+"""The bundled mask refiner against exact masks and real annotations."""
+
+from __future__ import annotations
+
+import cv2
+import numpy as np
+import pytest
+import torch
+
+from model.networks.mask_refiner import MaskRefiner
+from model.video import CrfRefinement, LearnedRefinement
+from tasks.prediction._presets import _bundled
+from tasks.weights import MASK_REFINER
+from tests.shared import DAVIS
+
+
+def refined(image: np.ndarray, soft: np.ndarray) -> np.ndarray:
+    network = _bundled(MaskRefiner, MASK_REFINER, "cpu")
+    return LearnedRefinement().refine(image, torch.from_numpy(soft), network).numpy() > 0.5
+
+
+def iou(first: np.ndarray, second: np.ndarray) -> float:
+    return float((first & second).sum() / (first | second).sum())
+
+
+def patches(mask: np.ndarray, side_px: int) -> np.ndarray:
+    """Return a mask after averaging it over patches."""
+    small = cv2.resize(mask.astype(np.float32), None, fx=1 / side_px, fy=1 / side_px, interpolation=cv2.INTER_AREA)
+    return cv2.resize(small, mask.shape[::-1]).clip(0.02, 0.98)
+
+
+def bird(scale: int = 1) -> tuple[np.ndarray, np.ndarray, np.ndarray]:
+    """Return an image of a body with a thin neck, the mask of both, and that of the neck."""
+    body, neck = np.zeros((2, 360 * scale, 640 * scale), np.uint8)
+    cv2.ellipse(body, (300 * scale, 220 * scale), (90 * scale, 55 * scale), 0, 0, 360, 1, -1)
+    cv2.line(neck, (360 * scale, 190 * scale), (395 * scale, 135 * scale), 1, 7 * scale)
+    mask = (body | neck) > 0
+    noise = cv2.resize(np.random.default_rng(0).normal(0, 10, (90, 160, 3)), mask.shape[::-1])
+    image = np.where(mask[..., None], (230, 150, 160), (50, 90, 60)) + noise
+    return image.clip(0, 255).astype(np.uint8), mask, neck > body
+
+
+@pytest.mark.parametrize("scale", [1, 3])
+def test_a_thin_part_that_patches_lose_is_restored_at_any_resolution(scale):
+    image, mask, neck = bird(scale)
+    soft = patches(mask, 20 * scale)
+    found = refined(image, soft)
+    assert (soft > 0.5)[neck].mean() < 0.5
+    assert found[neck].mean() > 0.8
+    assert iou(found, mask) > 0.96
+
+
+@pytest.mark.shared
+@pytest.mark.parametrize("sequence", ["cows", "horsejump-high", "scooter-black"])
+def test_real_annotations_are_restored_better_than_by_the_crf(sequence):
+    image = cv2.imread(str(DAVIS / f"JPEGImages/480p/{sequence}/00020.jpg"))[..., ::-1].copy()
+    mask = cv2.imread(str(DAVIS / f"Annotations/480p/{sequence}/00020.png"), cv2.IMREAD_GRAYSCALE) > 0
+    soft = patches(mask, 20)
+    by_crf = CrfRefinement(max_side_px=640).refine(image, torch.from_numpy(soft)).numpy() > 0.5
+    assert iou(refined(image, soft), mask) > max(iou(by_crf, mask), iou(soft > 0.5, mask))
+
+
+@pytest.mark.parametrize("size", [(1, 1), (2, 900), (17, 33)])
+def test_empty_and_full_masks_of_blank_frames_stay(size):
+    image = np.zeros((*size, 3), np.uint8)
+    assert not refined(image, np.zeros(size, np.float32)).any()
+    assert refined(image, np.ones(size, np.float32)).mean() > 0.9
+
+
+def test_the_crf_stands_in_for_a_missing_network():
+    image, mask, _ = bird()
+    assert iou(LearnedRefinement().refine(image, torch.from_numpy(patches(mask, 20)), None).numpy() > 0.5, mask) > 0.95
