@@ -73,9 +73,12 @@ TRAINED_METHOD = PredictorConfig(name="trained-method", stages=(ImageSegmentatio
 """A model of GWM, AMD or IMAS: its network segments every frame, and motion selects the foreground segments."""
 
 REALTIME = PredictorConfig(
-    name="realtime", flow=FlowConfig(gaps=()), stages=(StudentSegmentation(), MultiObjectTracking())
+    name="realtime",
+    flow=FlowConfig(gaps=()),
+    stages=(StudentSegmentation(), MultiObjectTracking()),
+    refinement=QUICK.refinement,  # only with a moving camera
 )
-"""A student of the default pipeline: one small network and the tracker, without optical flow, DINOv2 or CRF."""
+"""A student of the default pipeline: one small network and the tracker, without optical flow or DINOv2."""
 
 
 def with_stationary_objects(config: PredictorConfig) -> PredictorConfig:

@@ -19,6 +19,7 @@ from model.optical_flow import OpticalFlowEstimator
 from model.video import CrfRefinement, InstanceEmbedding, Networks, PredictorConfig, VideoPredictor, presets
 from model.video.stages.objectness import ObjectnessPrior
 from model.video.stages.sam2_tracking import Sam2Tracking
+from model.video.stages.student import StudentSegmentation
 from model.weights import load_state_dict
 from tasks.errors import ConfigError, WeightsError
 from tasks.settings import Settings
@@ -91,6 +92,7 @@ def preset_of_method(
         )
     elif isinstance(method, StudentConfig):
         preset = replace(presets.REALTIME, supervised_teacher="SAM 2" if method.teacher.endswith("-sam2") else None)
+        preset = preset.with_stage(StudentSegmentation(refine_static=True)) if crf else preset
     else:
         preset = presets.MOTION_MODEL if method.takes_flow else presets.TRAINED_METHOD
     return _with_crf(preset, crf)
@@ -140,7 +142,7 @@ def _with_objectness(*, quick: bool, resting: bool) -> PredictorConfig:
 
 
 def _with_crf(preset: PredictorConfig, crf: str | None) -> PredictorConfig:
-    max_side_px = 640 if preset.refinement else None  # the papers' methods are refined at full resolution
+    max_side_px = 640 if preset.max_side_px and preset.refinement else None  # other models use the full resolution
     return replace(preset, refinement=CrfRefinement(preset=crf, max_side_px=max_side_px)) if crf else preset
 
 

@@ -50,6 +50,8 @@ class StudentSegmentation(Stage):
     save less time than the command takes to start."""
     skipping: FrameSkipping = field(default_factory=FrameSkipping)
     """Which frames of a long chunk need no network pass."""
+    refine_static: bool = False
+    """Whether the preset's refinement also applies with a static camera, where the plate already gives sharp edges."""
 
     def observe(self, chunk: Chunk, batch: FrameBatch) -> None:
         """Keep every frame at the working resolution."""
@@ -72,7 +74,7 @@ class StudentSegmentation(Stage):
         is_long = len(frames) >= self.min_long_frames
         masks = self.skipping.masks(frames, mask_of) if is_long else in_parallel(mask_of, range(len(frames)))
         chunk.set_foreground(_reported(chunk, masks))
-        chunk.static_frames = frames
+        chunk.static_frames, chunk.is_refined = frames, context.is_static and not self.refine_static
         sampled = torch.from_numpy(np.stack([frames[index] for index in context.samples])).permute(0, 3, 1, 2)
         if float(_student(chunk).familiarity(sampled).median()) < self.min_familiarity:
             chunk.warning = UNFAMILIAR
