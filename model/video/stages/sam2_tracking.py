@@ -60,6 +60,8 @@ class Sam2Tracking(Stage):
     min_static_area: float = 0.04
     """With a static camera, the stage runs only if the objects are few, and each covers this fraction of the frame on
     average. Background subtraction sees every frame, which small and fast objects need."""
+    subject_fraction: float = 0.9
+    """One track with this fraction of all foreground needs only half that area, whatever fragments lie around it."""
     min_late_support: float = 0.5
     """An object that the first tracks left over must lie in the label-free foreground with this fraction of its
     pixels. Otherwise it is a bystander that the foreground touched now and then, and the search ends."""
@@ -105,9 +107,12 @@ class Sam2Tracking(Stage):
         self._merge(chunk, before, RunLengthIds(_all_frames(keyframes, image)), label_free, image)
 
     def _has_few_large_objects(self, tracks: ChunkTracks) -> bool:
-        areas = [np.bincount(ids.ravel())[1:] / ids.size for ids in tracks.ids]
-        visible = np.concatenate([each[each > 0] for each in areas])
-        return len(tracks.confidence) <= self.schedules[-1][0] and bool(visible.mean() >= self.min_static_area)
+        areas = np.stack([np.bincount(ids.ravel(), minlength=max(tracks.confidence) + 1) for ids in tracks.ids])
+        areas = areas[:, 1:] / tracks.ids[0].size
+        largest = areas[:, areas.sum(0).argmax()]
+        if largest.sum() >= self.subject_fraction * areas.sum():
+            return bool(largest[largest > 0].mean() >= self.min_static_area / 2)
+        return len(tracks.confidence) <= self.schedules[-1][0] and bool(areas[areas > 0].mean() >= self.min_static_area)
 
     def _track(
         self,

@@ -111,6 +111,16 @@ def test_small_objects_before_a_static_camera_stay_as_they_are_and_take_no_time(
     assert (network.num_encoded, chunk.is_refined) == (0, False)
 
 
+def test_a_subject_before_a_static_camera_is_tracked_despite_fragments_around_it():
+    truth = (touching_squares(4) == 1).astype(np.uint8)
+    rough = with_shadow(truth)
+    for number in range(10):
+        rough[:, 66:68, 12 * number : 12 * number + 2] = number + 2
+    chunk, ids = run(Sam2Tracking(), ColourSam2(), COLOURS[truth], rough, is_static=True)
+    assert chunk.is_refined
+    assert iou(ids == 1, truth > 0) > 0.9
+
+
 def test_a_missing_network_is_named():
     truth = touching_squares(1)
     with pytest.raises(InputError, match=r"needs Networks\.sam2"):
