@@ -2,9 +2,9 @@
 # Command:  gwm train --experiment amd_davis16 --dataset URI   (needs no optical flow: gwm ingest --estimator none)
 # Hardware: 1 CPU core
 # Time:     21 minutes
-# Expected: not measured with the current initialisation of its motion branch. An earlier one had label-free J 11.7 on ten
-#           sequences of DAVIS2016, below the 24.4 of a centred rectangle; the paper trains for 400 000 steps on images
-#           alone. --set optimisation.motion_mask_weight=1 adds pseudo-labels from the bundled motion network.
+# Expected: it learns nothing in this budget: label-free J 8.4 after 200 steps, below a centred rectangle; the paper
+#           trains for 400 000 steps on images alone.
+#           --set optimisation.motion_mask_weight=1 adds pseudo-labels from the bundled motion network.
 method:
   name: amd
   image_size: [64, 112]

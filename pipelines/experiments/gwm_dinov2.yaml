@@ -2,7 +2,7 @@
 # Command:  gwm train --experiment gwm_dinov2 --dataset URI   (ingest with --estimator raft-small first)
 # Hardware: 2 CPU cores
 # Time:     9 minutes of one core, 6 of them for DINOv2
-# Expected: label-free J 73.3 with --crf gwm on 160 frames of the 20 DAVIS2016 sequences; docs/results.md
+# Expected: label-free J 76.6 with --crf gwm on the 20 DAVIS2016 sequences; docs/results.md
 method:
   network: dino
   objective: blended

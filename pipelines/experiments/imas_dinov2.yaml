@@ -2,7 +2,7 @@
 # Command:  gwm train --experiment imas_dinov2 --dataset URI   (ingest with --estimator raft-small first)
 # Hardware: 2 CPU cores
 # Time:     22 minutes of one core, 19 of them for DINOv2, which every stage runs again
-# Expected: label-free J 69.3 with --crf gwm on 160 frames of the 20 DAVIS2016 sequences; docs/results.md
+# Expected: label-free J 75.0 with --crf gwm on the 20 DAVIS2016 sequences; docs/results.md
 method:
   name: imas_dino
 data:

@@ -2,7 +2,7 @@
 # Command:  gwm train --experiment realtime --dataset ./dataset --register cameras
 # Hardware: 2 CPU cores
 # Time:     about 28 core-minutes, half of them for the pseudo-labels of 2400 frames
-# Expected: the J of the default pipeline on static cameras, 3.5 less on moving ones; docs/results.md
+# Expected: the J of the default pipeline on static cameras, 1.3 less on moving ones; docs/results.md
 method:
   name: realtime
 data:

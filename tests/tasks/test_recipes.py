@@ -131,6 +131,6 @@ def test_the_motion_model_is_the_mean_of_its_last_two_stages(tmp_path: Path) -> 
 )
 def test_a_network_learns_from_synthetic_scenes(results: Path, tmp_path: Path, train, bundled: Path) -> None:
     out = tmp_path / bundled.name
-    metrics = train([str(tmp_path / "red")], out, {}, num_scenes=4, num_steps=12)
+    metrics = train([str(tmp_path / "red")], out, {}, num_scenes=4, num_steps=40)
     assert metrics["last_loss"] < metrics["first_loss"]
     assert load_state_dict(out).keys() == load_state_dict(bundled).keys()

@@ -198,4 +198,4 @@ def _record(rng: np.random.Generator, image: Array) -> Bytes:
     levels = np.asarray(image.clip(0, 255), np.uint8)
     levels = cv2.cvtColor(levels, cv2.COLOR_RGB2GRAY) if rng.random() < 0.06 else levels[..., ::-1]
     jpeg = cv2.imencode(".jpg", levels, [cv2.IMWRITE_JPEG_QUALITY, int(rng.uniform(45, 100))])[1]
-    return np.asarray(cv2.imdecode(jpeg, cv2.IMREAD_COLOR)[..., ::-1], np.uint8)
+    return np.asarray(cv2.imdecode(jpeg, cv2.IMREAD_COLOR), np.uint8)[..., ::-1]

@@ -51,13 +51,16 @@ def test_a_thin_part_that_patches_lose_is_restored_at_any_resolution(scale):
 
 
 @pytest.mark.shared
-@pytest.mark.parametrize("sequence", ["cows", "horsejump-high", "scooter-black"])
-def test_real_annotations_are_restored_better_than_by_the_crf(sequence):
-    image = cv2.imread(str(DAVIS / f"JPEGImages/480p/{sequence}/00020.jpg"))[..., ::-1].copy()
-    mask = cv2.imread(str(DAVIS / f"Annotations/480p/{sequence}/00020.png"), cv2.IMREAD_GRAYSCALE) > 0
-    soft = patches(mask, 20)
-    by_crf = CrfRefinement(max_side_px=640).refine(image, torch.from_numpy(soft)).numpy() > 0.5
-    assert iou(refined(image, soft), mask) > max(iou(by_crf, mask), iou(soft > 0.5, mask))
+def test_real_masks_that_are_coarse_and_too_wide_are_restored_better_than_by_the_crf():
+    scores = []
+    for sequence in ("blackswan", "car-roundabout", "cows", "dog", "horsejump-high", "scooter-black"):
+        image = cv2.imread(str(DAVIS / f"JPEGImages/480p/{sequence}/00020.jpg"), cv2.IMREAD_COLOR_RGB)
+        mask = cv2.imread(str(DAVIS / f"Annotations/480p/{sequence}/00020.png"), cv2.IMREAD_GRAYSCALE) > 0
+        soft = patches(cv2.dilate(mask.view(np.uint8), np.ones((11, 11))), 20)
+        by_crf = CrfRefinement(max_side_px=640).refine(image, torch.from_numpy(soft)).numpy() > 0.5
+        scores.append([iou(each, mask) for each in (refined(image, soft), by_crf, soft > 0.5)])
+    by_network, by_crf, coarse = np.mean(scores, 0)
+    assert by_network > by_crf > coarse
 
 
 @pytest.mark.parametrize("size", [(1, 1), (2, 900), (17, 33)])

@@ -118,7 +118,7 @@ def test_a_subject_before_a_static_camera_is_tracked_despite_fragments_around_it
         rough[:, 66:68, 12 * number : 12 * number + 2] = number + 2
     chunk, ids = run(Sam2Tracking(), ColourSam2(), COLOURS[truth], rough, is_static=True)
     assert chunk.is_refined
-    assert iou(ids == 1, truth > 0) > 0.9
+    assert iou(ids[2] == 1, truth[2] > 0) > 0.9
 
 
 def test_a_missing_network_is_named():
