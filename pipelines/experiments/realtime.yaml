@@ -2,18 +2,18 @@
 # Command:  gwm train --experiment realtime --dataset ./dataset --register cameras
 # Hardware: 2 CPU cores
 # Time:     about 28 core-minutes, half of them for the pseudo-labels of 2400 frames
-# Expected: the J of the default pipeline on static cameras, 1.3 less on moving ones; docs/results.md
+# Expected: the J of the default pipeline on static cameras, and nearly that on moving ones; docs/results.md
 method:
   name: realtime
 data:
   gaps: [1] # the student reads no optical flow, so the dataset needs none
   cache_mb: 0 # the pseudo-labelled frames are in memory anyway
 optimisation:
-  num_steps: 3500
+  num_steps: 2200
   learning_rate: 4.0e-3
   gradient_clip_norm: 2.0
   warmup_steps: 30
   precision: auto
 recording:
   checkpoint_every_steps: 250
-  pictures_every_steps: 3500
+  pictures_every_steps: 2200
