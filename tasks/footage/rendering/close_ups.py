@@ -112,10 +112,10 @@ def _texture(rng: np.random.Generator, photos: Sequence[Bytes]) -> Array:
     return cv2.resize(photo[top : top + side, left : left + side], _SHAPE).astype(np.float32)
 
 
-def _material(rng: np.random.Generator, photos: Sequence[Bytes], surroundings: Array) -> Array:
-    """Return a photograph's detail on its own mean colour, on a random one, or on that of the surroundings."""
+def _material(rng: np.random.Generator, photos: Sequence[Bytes], background: Array) -> Array:
+    """Return a photograph's detail on its own mean colour, on a random one, or on that of the background."""
     texture = _texture(rng, photos)
-    own, camouflage = np.array(cv2.mean(texture)[:3]), np.array(cv2.mean(surroundings)[:3]) * rng.uniform(0.6, 1.3)
+    own, camouflage = np.array(cv2.mean(texture)[:3]), np.array(cv2.mean(background)[:3]) * rng.uniform(0.6, 1.3)
     random = 255 * rng.beta(0.9, 1.3) + rng.normal(0, rng.choice([5, 15, 50]), 3)
     colour = (own, random, camouflage + rng.normal(0, 6, 3))[rng.choice(3, p=(0.35, 0.45, 0.2))].clip(12, 245)
     contrast = rng.uniform(0.2, 1.4) * min(1.0, colour.mean() / 90 + 0.15)
