@@ -1,6 +1,6 @@
 """Train ``MaskRefiner`` on synthetic close-ups, whose masks are exact.
 
-At inference, the coarse mask is the fusion of motion and DINOv2's patches. Computing that takes twenty times as long as
+At inference, the coarse mask is the fusion of motion and DINOv2's patches. Computing that takes much longer than
 a training step, so it is simulated, anew for every sample: the true mask with the errors that those stages make.
 """
 

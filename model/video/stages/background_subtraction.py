@@ -100,7 +100,7 @@ class BackgroundSubtraction(Stage):
         masks = map(
             self._without_halo, self._segment(chunk, frames, transforms, background, range(len(frames))), frames
         )
-        if self._fuse(chunk, masks, frames, background) < 0.5:  # a close-up needs the CRF and tracking by appearance
+        if self._fuse(chunk, masks, frames, background) < 0.5:  # a close-up needs refinement and tracking by appearance
             chunk.static_frames, chunk.is_refined = frames, True
         chunk.weak_motion = chunk.warning = None
 
