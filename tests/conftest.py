@@ -6,14 +6,14 @@ processes half of their time.
 
 from __future__ import annotations
 
+import atexit
 import os
 import random
-import socket
 import sqlite3
 import sys
 import uuid
 from collections.abc import Iterator
-from contextlib import ExitStack, closing
+from contextlib import closing
 from functools import cache
 from pathlib import Path
 from typing import Any
@@ -24,6 +24,8 @@ import torch
 from xdist.scheduler import LoadScopeScheduling
 
 from tests import s3_server
+
+pytest_plugins = ["tests.crashes"]
 
 s3_server.prepare_environment()
 os.environ.setdefault("DO_NOT_TRACK", "1")
@@ -145,18 +147,21 @@ def ray_cluster() -> Iterator[None]:
 
 
 def tell_ports_beforehand(patched: pytest.MonkeyPatch) -> None:
-    """Choose the ports of Ray's agents: its node ends itself when they take longer than 15 s to choose some."""
+    """Choose the ports of Ray's agents: its node ends itself when they take longer than 15 s to choose some.
+
+    The ports stay reserved, because the agents bind them seconds later. If another server has been given one of them by
+    then, the node exits, and ``ray.init`` aborts the calling process.
+    """
     from ray import _raylet
     from ray._private.node import Node
 
     start_raylet = Node.start_raylet
 
     def start_with_ports(node: Any, *arguments: Any, **options: Any) -> None:
-        names = [getattr(_raylet, f"{agent}_PORT_NAME") for agent in _RAY_AGENTS]
-        with ExitStack() as sockets:  # all open at once, so that no port is chosen twice
-            servers = [sockets.enter_context(socket.create_server(("", 0))) for _ in names]
-            ports = [server.getsockname()[1] for server in servers]
-        for name, port in zip(names, ports, strict=True):
+        for agent in _RAY_AGENTS:
+            holder = s3_server.reserve_port("")
+            atexit.register(holder.close)
+            name, port = getattr(_raylet, f"{agent}_PORT_NAME"), holder.getsockname()[1]
             setattr(node._ray_params, name, port)
             _raylet.persist_port(node._session_dir, node._node_id, name, port)
         start_raylet(node, *arguments, **options)

@@ -22,11 +22,11 @@ IS_GIVEN = os.environ.get("GWM_TESTS_S3") == "given"
 BUCKET = f"gwm-tests-{secrets.token_hex(4)}" if IS_GIVEN else "gwm-tests"
 
 
-def reserve_port() -> socket.socket:
+def reserve_port(host: str = HOST) -> socket.socket:
     """Take a free port, which then only a server that reuses addresses can listen on, as ours does."""
     holder = socket.socket()
     holder.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
-    holder.bind((HOST, 0))
+    holder.bind((host, 0))
     return holder
 
 

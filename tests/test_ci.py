@@ -14,7 +14,7 @@ from tests.architecture import ROOT
 
 MAKE = f"""#!/bin/sh
 [ "$1" = test ] || exit 0
-exec {sys.executable} -m pytest -q -p xdist ${{2#PYTEST_ARGS=}}
+exec {sys.executable} -m pytest -q -p xdist -p tests.crashes --numprocesses=1 --dist=loadscope ${{2#PYTEST_ARGS=}}
 """
 TESTS = """
 import os, pathlib
@@ -25,17 +25,20 @@ def test_stable():
 def test_flaky():
     was_tried = pathlib.Path("tried").exists()
     pathlib.Path("tried").touch()
+    if not was_tried and os.environ["CRASH"]:
+        os._exit(1)
     assert was_tried
 """
 
 
-@pytest.mark.parametrize("broken", ["", "yes"])
-def test_tests_that_pass_only_on_their_second_try_are_named(tmp_path: Path, broken: str) -> None:
+@pytest.mark.parametrize(("broken", "crash"), [("", ""), ("yes", ""), ("", "yes")])
+def test_tests_that_pass_only_on_their_second_try_are_named(tmp_path: Path, broken: str, crash: str) -> None:
     shutil.copytree(ROOT / ".ci", tmp_path / ".ci")
     for name, text in {"make": MAKE, "chromium": "#!/bin/sh", "test_it.py": TESTS, "pytest.ini": ""}.items():
         (tmp_path / name).write_text(text)
         (tmp_path / name).chmod(0o755)
-    environment = {"PATH": f"{tmp_path}:{os.environ['PATH']}", "BROKEN": broken, "PYTEST_DISABLE_PLUGIN_AUTOLOAD": "1"}
+    environment = {"PATH": f"{tmp_path}:{os.environ['PATH']}", "BROKEN": broken, "CRASH": crash}
+    environment |= {"PYTEST_DISABLE_PLUGIN_AUTOLOAD": "1", "PYTHONPATH": str(ROOT)}
     finished = subprocess.run([tmp_path / ".ci/run"], env=environment, capture_output=True, text=True, check=False)
     assert finished.returncode == bool(broken)
     assert finished.stdout.endswith("only on their second try:\n  test_it.py::test_flaky\n"), finished.stdout
