@@ -25,6 +25,9 @@ def mapped(
     Unlike ``Executor.map`` it takes an item only when a thread is free for it, so ``items`` may be long or large.
     With ``serial_torch``, torch starts no further threads within a call, which suits small operations.
     """
+    if num_threads == 1:
+        yield from map(function, items)
+        return
     running: deque[Future[Result]] = deque()
     with ThreadPoolExecutor(num_threads, initializer=_serial_torch if serial_torch else None) as pool:
         for item in items:

@@ -16,7 +16,7 @@ from model.video import ChunkResult, FrameBatch, FramePrediction, Image, VideoPr
 from tasks.compute import prefetched
 from tasks.errors import FootageError, Rejection
 from tasks.footage import FootageItem, Frame
-from tasks.prediction import ClipPlan, build_predictor, footage_clip, plan_clip, predict_clip, read_chunks
+from tasks.prediction import build_predictor, footage_clip, plan_clip, predict_clip
 from tasks.release import RELEASE
 from tasks.segmentation.provenance import MaskProvenance, provenance_of
 from tasks.segmentation.results import (
@@ -34,6 +34,7 @@ from tasks.segmentation.results import (
     write_records,
     write_summary,
 )
+from tasks.segmentation.runs._chunk_process import child_pays, chunks_from, chunks_with_child
 from tasks.segmentation.runs._options import SegmentOptions
 from tasks.segmentation.runs._parallel_chunks import MIN_FRAMES, ChunkWorkers, LongClip
 from tasks.segmentation.runs._progress import ProgressCounter, SegmentProgress
@@ -161,11 +162,10 @@ class ClipRun:
         with ExitStack() as stack:
             folder = stack.enter_context(self.results.scratch(item.clip))
             segment_chunk = partial(self._segment_chunk, predictor, counter)
-            chunks = self._parallel_chunks(item, plan, counter, stack)
-            if chunks is None and is_realtime:  # writing takes as long as segmenting, and neither fills two cores
-                inputs = stack.enter_context(closing(read_chunks(predictor, clip, plan)))
-                chunks = stack.enter_context(prefetched(segment_chunk(each, stride=plan.stride) for each in inputs))
-                stack.enter_context(counter.overlapping())
+            long_clip = LongClip(item=item, decode=decode, plan=plan)
+            chunks = self._parallel_chunks(long_clip, counter, stack)
+            if chunks is None and is_realtime:
+                chunks = _overlapped_chunks(predictor, long_clip, segment_chunk, counter, stack)
             frames = predict_clip(predictor, clip, plan, segment_chunk=segment_chunk, chunks=chunks)
             stack.enter_context(closing(frames))
             seen, on_frame = _collecting(frames, warnings), counter.written
@@ -200,14 +200,12 @@ class ClipRun:
         )
 
     def _parallel_chunks(
-        self, item: FootageItem, plan: ClipPlan, counter: ProgressCounter, stack: ExitStack
+        self, clip: LongClip, counter: ProgressCounter, stack: ExitStack
     ) -> Iterator[ChunkResult] | None:
         """Return the chunks of a long clip from Ray workers, which ``stack`` stops; None to segment them here."""
-        if self.chunk_workers is None or self.adapter is not None or plan.num_frames < MIN_FRAMES:
+        if self.chunk_workers is None or self.adapter is not None or clip.plan.num_frames < MIN_FRAMES:
             return None
-        chunks = stack.enter_context(
-            self.chunk_workers.segment(LongClip(item=item, decode=self.options.decode, plan=plan))
-        )
+        chunks = stack.enter_context(self.chunk_workers.segment(clip))
         return chunks and map(counter.finished, chunks)
 
     def _adapt(self, item: FootageItem) -> tuple[VideoPredictor, AdaptationRecord | None]:
@@ -215,6 +213,22 @@ class ClipRun:
             return self.predictor, None
         method, record = self.adapter.adapt(item, self.options.decode)
         return self.predictor.with_segmenter(method), record
+
+
+def _overlapped_chunks(
+    predictor: VideoPredictor,
+    clip: LongClip,
+    segment_chunk: Callable[..., ChunkResult],
+    counter: ProgressCounter,
+    stack: ExitStack,
+) -> Iterator[ChunkResult]:
+    """Return chunks that are segmented ahead of the writer, by a thread or a child process, which ``stack`` stops."""
+    if child_pays(predictor, clip):
+        chunks = stack.enter_context(chunks_with_child(predictor, clip, segment_chunk, counter.finished))
+    else:
+        chunks = stack.enter_context(prefetched(chunks_from(predictor, clip, segment_chunk)))
+    stack.enter_context(counter.overlapping())
+    return chunks
 
 
 def _collecting(
