@@ -75,6 +75,9 @@ class DataConfig(_Frozen):
 class OptimisationConfig(_Frozen):
     """AdamW with linear warm-up and polynomial decay (GWM, section 4.1 and its released configuration)."""
 
+    optimiser: Literal["adamw", "muon"] = Field(
+        default="adamw", description="muon updates the convolution kernels with Muon, and the rest with AdamW."
+    )
     num_steps: int = Field(default=15_000, ge=1)
     global_batch_size: int = Field(default=8, ge=1, description="Samples per step, summed over all workers.")
     learning_rate: float = Field(default=1.5e-4, gt=0)
@@ -172,7 +175,10 @@ class ExperimentConfig(_Frozen):
 
     def fingerprint(self) -> str:
         """Return twelve hex digits that change whenever any setting changes."""
-        canonical = json.dumps(self.model_dump(mode="json"), sort_keys=True)
+        tree = self.model_dump(mode="json")
+        if self.optimisation.optimiser == "adamw":  # trainings from before this setting keep their ids
+            del tree["optimisation"]["optimiser"]
+        canonical = json.dumps(tree, sort_keys=True)
         return hashlib.sha256(canonical.encode()).hexdigest()[:12]
 
 

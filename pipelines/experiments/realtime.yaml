@@ -9,11 +9,12 @@ data:
   gaps: [1] # the student reads no optical flow, so the dataset needs none
   cache_mb: 0 # the pseudo-labelled frames are in memory anyway
 optimisation:
-  num_steps: 2200
-  learning_rate: 4.0e-3
+  optimiser: muon
+  num_steps: 1800
+  learning_rate: 1.2e-2
   gradient_clip_norm: 2.0
   warmup_steps: 30
   precision: auto
 recording:
   checkpoint_every_steps: 250
-  pictures_every_steps: 2200
+  pictures_every_steps: 1800

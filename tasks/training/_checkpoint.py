@@ -4,7 +4,7 @@
 
     <run>/checkpoints/step-000500/
         model.safetensors, model.json    a usable model in itself (tasks/tracking)
-        optimiser.pt                     AdamW's moments, read back with weights_only
+        optimiser.pt                     the optimiser's moments, read back with weights_only
         teacher.safetensors              refinement stages only: the teacher that produces the pseudo-labels
         checkpoint.json                  step, hashes of the above, the run's state; written LAST
 

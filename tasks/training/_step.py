@@ -1,4 +1,4 @@
-"""One AdamW update: parameter groups, the learning rate schedule, and skipping of non-finite steps."""
+"""One optimiser update: parameter groups, the learning rate schedule, and skipping of non-finite steps."""
 
 from __future__ import annotations
 
@@ -12,6 +12,7 @@ from torch import Tensor, nn
 from torch import distributed as dist
 
 from model.methods import Method
+from model.muon import MuonAdamW
 from model.precision import computes_bfloat16
 from model.types import LossTerms
 from tasks.errors import TrainingError
@@ -177,10 +178,11 @@ def parameter_groups(
 
 
 def build_optimiser(method: Method, config: OptimisationConfig) -> torch.optim.AdamW:
-    """Build AdamW for all parameters that are not frozen; ``train_step`` sets its learning rate."""
+    """Build the optimiser for all parameters that are not frozen; ``train_step`` sets its learning rate."""
     groups = parameter_groups(method, config.weight_decay, method.rate_factors(config.backbone_rate_factor))
     trained = [group for group in groups if group["params"]]
-    return torch.optim.AdamW(trained, lr=config.learning_rate, betas=(0.9, 0.999), fused=True)
+    kind = MuonAdamW if config.optimiser == "muon" else torch.optim.AdamW
+    return kind(trained, lr=config.learning_rate, betas=(0.9, 0.999), fused=True)
 
 
 def set_learning_rate(optimiser: torch.optim.Optimizer, rate: float) -> None:
