@@ -75,11 +75,11 @@ class DataConfig(_Frozen):
 class OptimisationConfig(_Frozen):
     """AdamW with linear warm-up and polynomial decay (GWM, section 4.1 and its released configuration)."""
 
+    num_steps: int = Field(default=15_000, ge=1)
+    global_batch_size: int = Field(default=8, ge=1, description="Samples per step, summed over all workers.")
     optimiser: Literal["adamw", "muon"] = Field(
         default="adamw", description="muon updates the convolution kernels with Muon, and the rest with AdamW."
     )
-    num_steps: int = Field(default=15_000, ge=1)
-    global_batch_size: int = Field(default=8, ge=1, description="Samples per step, summed over all workers.")
     learning_rate: float = Field(default=1.5e-4, gt=0)
     backbone_rate_factor: float = Field(
         default=1.0, gt=0, description="Multiplies the backbone's learning rate. Released code: 1, ResNet-50 0.1."
