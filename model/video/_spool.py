@@ -74,7 +74,7 @@ class ProbabilitySpool:
         return map(self.__getitem__, range(self._length))
 
     def dump(self, stream: BufferedIOBase) -> None:
-        """Write the spool uncompressed, which within one machine takes a tenth of the time of pickling it."""
+        """Write the spool uncompressed, for a process on the same machine. Pickling compresses it, which is slow."""
         pickle.dump((self._stored_shape, self._length), stream)
         stream.writelines(self._read(frame).data for frame in range(self._length))
 

@@ -1,7 +1,7 @@
 # A real-time student of the default pipeline, for your own cameras. Start with this preset.
 # Command:  gwm train --experiment realtime --dataset ./dataset --register cameras
 # Hardware: 2 CPU cores
-# Time:     about 19 minutes, half of them for the pseudo-labels of 2400 frames
+# Time:     about 20 minutes, half of them for the pseudo-labels of 2400 frames
 # Expected: the J of the default pipeline on static cameras, and nearly that on moving ones; docs/results.md
 method:
   name: realtime

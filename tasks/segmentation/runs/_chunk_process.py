@@ -1,7 +1,7 @@
 """Segments the later chunks of a long clip in a child process, while this one takes the first chunk and the writing.
 
 With a ``realtime`` model, segmenting and writing take about equally long, and both consist of many short calls. As
-threads they contend for the GIL and use little more than one core. Ray would take too long to start.
+threads they contend for the GIL and use little more than one core.
 """
 
 from __future__ import annotations
