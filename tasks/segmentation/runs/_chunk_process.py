@@ -33,7 +33,7 @@ MIN_FRAMES = MAX_CHUNK_FRAMES + 500
 logger = logging.getLogger(__name__)
 
 
-def child_pays(predictor: VideoPredictor, clip: LongClip) -> bool:
+def should_use_child(predictor: VideoPredictor, clip: LongClip) -> bool:
     """Return whether the clip is long enough for a child process, and a CPU core is free for it."""
     return (
         clip.plan.num_frames >= MIN_FRAMES and predictor.networks.device.type == "cpu" and torch.get_num_threads() > 1

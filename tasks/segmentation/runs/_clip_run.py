@@ -34,7 +34,7 @@ from tasks.segmentation.results import (
     write_records,
     write_summary,
 )
-from tasks.segmentation.runs._chunk_process import child_pays, chunks_from, chunks_with_child
+from tasks.segmentation.runs._chunk_process import chunks_from, chunks_with_child, should_use_child
 from tasks.segmentation.runs._options import SegmentOptions
 from tasks.segmentation.runs._parallel_chunks import MIN_FRAMES, ChunkWorkers, LongClip
 from tasks.segmentation.runs._progress import ProgressCounter, SegmentProgress
@@ -223,7 +223,7 @@ def _overlapped_chunks(
     stack: ExitStack,
 ) -> Iterator[ChunkResult]:
     """Return chunks that are segmented ahead of the writer, by a thread or a child process, which ``stack`` stops."""
-    if child_pays(predictor, clip):
+    if should_use_child(predictor, clip):
         chunks = stack.enter_context(chunks_with_child(predictor, clip, segment_chunk, counter.finished))
     else:
         chunks = stack.enter_context(prefetched(chunks_from(predictor, clip, segment_chunk)))
