@@ -1,0 +1,1 @@
+"""Scores a preset or model on all annotated footage."""
