@@ -13,15 +13,18 @@ from torch import Tensor
 from model.errors import InputError
 from model.foreground import ClipEvidence
 from model.methods.base import Segmenter
-from model.threads import mapped, prefetched
+from model.threads import prefetched
+from model.video._batching import batch_size, batches, in_parallel, uses_batches
 from model.video._chunk import Chunk, ChunkResult, Networks, OnBatch
 from model.video._config import PredictorConfig
 from model.video._flow import ChunkFlow, batches_with_flow
 from model.video._identities import ClipIdentities, Ids, label_mask, upsample_ids
 from model.video._masks import Image, downscale, resize_mask
+from model.video.stages.refinement import LearnedRefinement
 
 FRAME_RATE = 24.0
 """Frames per second that are assumed for footage that states none."""
+_MAX_BATCH_PIXELS = 2**25  # of the frames that wait for the refiner on a GPU: 100 MB, or four frames of 4K
 
 
 class MissingFramesError(InputError):
@@ -113,8 +116,8 @@ class VideoPredictor:
             on_batch=on_batch,
         )
         small = (downscale(frame, config.max_side_px) for frame in frames)
-        with prefetched(batches_with_flow(small, networks.flow_estimator, config.flow, chunk.stride)) as batches:
-            for batch in batches:
+        with prefetched(batches_with_flow(small, networks.flow_estimator, config.flow, chunk.stride)) as source:
+            for batch in source:
                 chunk.flow.extend(batch.flows)
                 for stage in config.stages:
                     stage.observe(chunk, batch)
@@ -156,9 +159,12 @@ class VideoPredictor:
             MissingFramesError: if ``frames`` ends before the chunks do.
         """
         pairs = _with_images(self._coarse_frames(chunks, frame_rate), frames, duplicates)
-        if self.config.refinement is None:
+        refinement, refiner = self.config.refinement, self.networks.refiner
+        if refinement is None:
             return map(self._finish, pairs)
-        return mapped(self._finish, pairs, torch.get_num_threads(), serial_torch=True)
+        if isinstance(refinement, LearnedRefinement) and refiner is not None and uses_batches(self.networks.device):
+            return in_parallel(lambda each: _prediction(*each), self._refined_in_batches(pairs, refinement, refiner))
+        return in_parallel(self._finish, pairs)
 
     def refine(self, image: Image, soft: Float[Tensor, "H W"]) -> Float[Tensor, "H W"]:
         """Return a soft mask of the image's size after the preset's refinement; unchanged if it has none."""
@@ -187,16 +193,31 @@ class VideoPredictor:
     def _finish(self, pair: tuple[_CoarseFrame, Image]) -> FramePrediction:
         coarse, image = pair
         soft = resize_mask(coarse.foreground, image.shape[:2])
-        soft = soft if coarse.chunk.is_refined else self.refine(image, soft)
-        mask, tracks = soft.numpy() > 0.5, coarse.chunk.tracks
-        return FramePrediction(
-            soft_mask=soft,
-            mask=mask,
-            ids=(upsample_ids if tracks and tracks.is_exact else label_mask)(mask, coarse.ids),
-            confidence=coarse.confidence,
-            segments=coarse.segments,
-            chunk=coarse.chunk,
-        )
+        return _prediction(coarse, soft if coarse.chunk.is_refined else self.refine(image, soft))
+
+    def _refined_in_batches(
+        self, pairs: Iterable[tuple[_CoarseFrame, Image]], refinement: LearnedRefinement, refiner: torch.nn.Module
+    ) -> Iterator[tuple[_CoarseFrame, Float[Tensor, "H W"]]]:
+        for batch in batches(pairs, lambda pair: batch_size(self.networks.device, pair[1].shape, _MAX_BATCH_PIXELS)):
+            unrefined = [(image, coarse.foreground) for coarse, image in batch if not coarse.chunk.is_refined]
+            refined = refinement.refine_batch(unrefined, refiner)
+            for coarse, image in batch:
+                yield (
+                    coarse,
+                    resize_mask(coarse.foreground, image.shape[:2]) if coarse.chunk.is_refined else next(refined),
+                )
+
+
+def _prediction(coarse: _CoarseFrame, soft: Float[Tensor, "H W"]) -> FramePrediction:
+    mask, tracks = soft.numpy() > 0.5, coarse.chunk.tracks
+    return FramePrediction(
+        soft_mask=soft,
+        mask=mask,
+        ids=(upsample_ids if tracks and tracks.is_exact else label_mask)(mask, coarse.ids),
+        confidence=coarse.confidence,
+        segments=coarse.segments,
+        chunk=coarse.chunk,
+    )
 
 
 def _with_images(

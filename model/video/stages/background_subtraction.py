@@ -13,6 +13,7 @@ import torch
 from jaxtyping import Float, Int, UInt8
 from torch import Tensor
 
+from model.video._batching import batch_size, batches, run_batch
 from model.video._chunk import Chunk, Stage
 from model.video._flow import FrameBatch
 from model.video._masks import Image, resize_mask
@@ -156,20 +157,24 @@ class BackgroundSubtraction(Stage):
         background: Background,
         indices: Sequence[int],
     ) -> Iterator[Float[Tensor, "h w"]]:
-        network, gap = chunk.networks.change, self.neighbour_gap
+        network, device, gap = chunk.networks.change, chunk.networks.device, self.neighbour_gap
         assert network is not None
-        for index in indices:
+
+        def inputs_of(index: int) -> UInt8[Tensor, "11 h w"]:
             others = [index + step if 0 <= index + step < len(frames) else index - step for step in (-gap, gap)]
             neighbours = [
                 warp_affine(frames[other], relative(transforms[other], transforms[index])) for other in others
             ]
             prior = chunk.foreground(index).numpy()
-            inputs = network_input(frames[index], neighbours, background.warped(transforms[index]), prior)
-            with torch.no_grad():
-                mask = network(torch.from_numpy(inputs)[None].to(chunk.networks.device))[0].sigmoid().cpu()
+            return torch.from_numpy(
+                network_input(frames[index], neighbours, background.warped(transforms[index]), prior)
+            )
+
+        for batch in batches(indices, batch_size(device, frames[0].shape)):
+            masks = run_batch(lambda inputs: network(inputs).sigmoid(), [[inputs_of(index)] for index in batch], device)
             if len(indices) == len(frames):
-                chunk.on_progress((index + 1) / len(frames))
-            yield mask
+                chunk.on_progress((batch[-1] + 1) / len(frames))
+            yield from masks
 
     def _fuse(self, chunk: Chunk, masks: Iterable[Tensor], frames: Sequence[Image], background: Background) -> float:
         """Set the foreground to ``masks`` or the prior, by region. Return the fraction that is a close-up."""

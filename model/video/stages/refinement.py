@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Iterator, Sequence
 from dataclasses import dataclass
 from functools import cache
 
@@ -14,9 +14,12 @@ from torch import Tensor, nn
 
 from model.dense_crf import DenseCrf, crf_preset
 from model.networks.small_unet import SIZE_MULTIPLE
+from model.video._batching import in_parallel, run_batch
 from model.video._masks import Image, as_tensor, resize_mask
 
 _Box = tuple[slice, slice]
+_Crop = tuple[_Box, UInt8[Tensor, "3 h w"], Float[Tensor, "h w"]]
+"""A box in a frame, and the scaled image and mask in it."""
 
 
 @dataclass(frozen=True, kw_only=True)
@@ -38,18 +41,32 @@ class LearnedRefinement:
         """Return the refined foreground probability. Without a network, a dense CRF takes its place."""
         if network is None:
             return CrfRefinement(max_side_px=640).refine(image, soft)
-        refined, inside = torch.zeros_like(soft), (soft > 0.5).numpy().view(np.uint8)
+        crop = self._crop_around(image, soft)
+        return _pasted(soft.shape, crop, _logits(network, [crop])[0])
+
+    def refine_batch(
+        self, frames: Sequence[tuple[Image, Float[Tensor, "h w"]]], network: nn.Module
+    ) -> Iterator[Float[Tensor, "H W"]]:
+        """Yield what ``refine`` returns for each image and its mask, which is first resized to the image.
+
+        Crops of equal size share a call of the network. Masks at full resolution are computed as they are taken.
+        """
+        crops = list(
+            in_parallel(lambda each: self._crop_around(each[0], resize_mask(each[1], each[0].shape[:2])), frames)
+        )
+        sizes = [image.shape[:2] for image, _ in frames]
+        return in_parallel(lambda each: _pasted(*each), zip(sizes, crops, _logits(network, crops), strict=True))
+
+    def _crop_around(self, image: Image, soft: Float[Tensor, "H W"]) -> _Crop | None:
+        """Return the network's input, or None for an empty mask."""
+        inside = (soft > 0.5).numpy().view(np.uint8)
         _, _, width, height = bounds = cv2.boundingRect(inside)
-        if width:
-            lowest, highest = (side / max(soft.shape) for side in (self.min_side_px, self.max_side_px))
-            scale = max(lowest, self.object_side_px / np.count_nonzero(inside) ** 0.5)
-            scale = min(scale, highest, (self.max_pixels / (width * height)) ** 0.5)
-            box, crop, coarse = _crop(image, soft, bounds, round(self.margin_px / scale), scale)
-            device = next(network.parameters()).device
-            with torch.no_grad():
-                logits = network(crop[None].to(device).float(), coarse[None].to(device))[0].cpu()
-            refined[box] = resize_mask(logits, soft[box].shape).sigmoid()
-        return refined
+        if not width:
+            return None
+        lowest, highest = (side / max(soft.shape) for side in (self.min_side_px, self.max_side_px))
+        scale = max(lowest, self.object_side_px / np.count_nonzero(inside) ** 0.5)
+        scale = min(scale, highest, (self.max_pixels / (width * height)) ** 0.5)
+        return _crop(image, soft, bounds, round(self.margin_px / scale), scale)
 
 
 @dataclass(frozen=True, kw_only=True)
@@ -86,9 +103,20 @@ class CrfRefinement:
 Refinement = LearnedRefinement | CrfRefinement
 
 
-def _crop(
-    image: Image, soft: Float[Tensor, "H W"], bounds: Sequence[int], margin_px: int, scale: float
-) -> tuple[_Box, UInt8[Tensor, "3 h w"], Float[Tensor, "h w"]]:
+def _logits(network: nn.Module, crops: Sequence[_Crop | None]) -> list[Float[Tensor, "h w"] | None]:
+    samples, device = [crop[1:] for crop in crops if crop], next(network.parameters()).device
+    found = iter(run_batch(lambda images, masks: network(images.float(), masks), samples, device))
+    return [next(found) if crop else None for crop in crops]
+
+
+def _pasted(size: Sequence[int], crop: _Crop | None, logits: Float[Tensor, "h w"] | None) -> Float[Tensor, "H W"]:
+    refined = torch.zeros(size)
+    if crop and logits is not None:
+        refined[crop[0]] = resize_mask(logits, refined[crop[0]].shape).sigmoid()
+    return refined
+
+
+def _crop(image: Image, soft: Float[Tensor, "H W"], bounds: Sequence[int], margin_px: int, scale: float) -> _Crop:
     """Return the box around ``bounds`` (left, top, width, height), and the scaled image and mask in it.
 
     The sides are rounded to multiples of 16, which the network needs, and for which the CRF reuses its spatial kernel.
