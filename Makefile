@@ -40,6 +40,7 @@ else
 	grep -vE '^(cuda|nvidia|triton)' requirements.lock > $(VENV)/without_cuda.lock
 	$(UV) pip install --quiet --python $(BIN)/python --torch-backend=$(TORCH_BACKEND) -r $(VENV)/without_cuda.lock
 endif
+	$(UV) pip install --quiet --python $(BIN)/python --no-deps --group no-deps
 	$(UV) pip install --quiet --python $(BIN)/python --no-deps --no-build-isolation -e .
 	@touch $@
 
