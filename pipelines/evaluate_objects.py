@@ -1,4 +1,4 @@
-"""The task of the flow ``evaluate-model`` for benchmarks that score each object: DAVIS2017 and YouTube-VIS."""
+"""The task of the flow ``evaluate-model`` for benchmarks that score each object: DAVIS2017, YouTube-VIS and MOT."""
 
 from __future__ import annotations
 

@@ -1,1 +1,1 @@
-"""Region similarity J, boundary accuracy F, and measures of still images."""
+"""Region similarity J, boundary accuracy F, measures of still images, and measures of tracking."""

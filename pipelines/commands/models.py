@@ -101,7 +101,7 @@ def evaluate(
         str,
         typer.Option(
             help="Foreground in videos: davis16, segtrackv2, fbms59, cdnet, rendered, reviewed. Foreground in images: "
-            "cub, duts, ecssd, dut-omron. Individual objects in videos: davis17, ytvis.",
+            "cub, duts, ecssd, dut-omron. Individual objects in videos: davis17, ytvis, mot.",
             show_default=False,
         ),
     ],

@@ -17,8 +17,8 @@ class ObjectSummary:
     """Scores of an object benchmark.
 
     Attributes:
-        rows: One row per annotated object.
-        averages: By measure, from 0 to 1; the first is the headline.
+        rows: One row per annotated object, or per sequence if the measures are not defined for single objects.
+        averages: By measure, with 1 as the best; the first is the headline.
         notes: How the annotations depart from the benchmark's conventions, and how they were scored.
     """
 

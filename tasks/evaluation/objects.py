@@ -13,6 +13,7 @@ from typing import Any
 from model.optical_flow import OpticalFlowEstimator
 from tasks.errors import FootageError
 from tasks.evaluation._davis17 import Davis17
+from tasks.evaluation._mot import MotChallenge
 from tasks.evaluation._object_benchmark import ObjectBenchmark, ObjectSummary
 from tasks.evaluation._report import supervision_notes, with_nulls
 from tasks.evaluation._youtube_vis import YouTubeVis
@@ -25,6 +26,7 @@ from tasks.visualisation.pages import data_uri, render
 OBJECT_BENCHMARKS: dict[str, Callable[[str, Sequence[str] | None], ObjectBenchmark]] = {
     "davis17": Davis17,
     "ytvis": YouTubeVis,
+    "mot": MotChallenge,
 }
 
 
@@ -46,7 +48,7 @@ class ObjectReport:
 
     @property
     def headline(self) -> float:
-        """The main score: J&F or AP."""
+        """The main score: J&F, AP or HOTA."""
         return next(iter(self.summary.averages.values()))
 
     def document(self) -> dict[str, Any]:

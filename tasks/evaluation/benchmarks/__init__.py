@@ -45,7 +45,7 @@ def open_benchmark(name: str, root: str, sequences: Sequence[str] | None = None)
     if name not in BENCHMARKS:
         raise ConfigError(
             f"no benchmark {name!r} with binary masks: expected one of {', '.join(BENCHMARKS)}; gwm evaluate also "
-            "scores each object of davis17 and ytvis"
+            "scores each object of davis17, ytvis and mot"
         )
     family, root = BENCHMARKS[name], location(root).uri
     available = family.read(root)
