@@ -12,14 +12,17 @@ import torch
 import benchmarks
 
 _HELPERS = {"__main__", "camera_only", "commands", "footage", "readme_film", "schedule", "stage_figure", "timing"}
-_NEED_OPTIONS = {"clicks", "fixed_cameras", "long_recording"}  # run only when named
+_NEED_OPTIONS = {"clicks", "long_recording", "scoreboard"}  # run only when named
 
 
 def main() -> int:
     """Run each benchmark's ``main`` in turn; returns 2 for an unknown name. Options go to the one that is named."""
+    words = sys.argv[1:]
+    if words[:1] == ["fixed_cameras"]:  # the former name of this part of the scoreboard
+        words[:1] = ["scoreboard", "--sets", "fixed-cameras"]
     known = sorted(m.name for m in pkgutil.iter_modules(benchmarks.__path__) if m.name not in _HELPERS)
-    names = list(itertools.takewhile(lambda word: not word.startswith("-"), sys.argv[1:]))
-    options = sys.argv[1 + len(names) :]
+    names = list(itertools.takewhile(lambda word: not word.startswith("-"), words))
+    options = words[len(names) :]
     wanted = names or [name for name in known if name not in _NEED_OPTIONS]
     if options and len(wanted) != 1:
         print(f"options {' '.join(options)} need one benchmark: name one of {', '.join(known)}", file=sys.stderr)

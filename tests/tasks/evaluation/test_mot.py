@@ -95,16 +95,20 @@ def test_the_evaluation_equals_trackeval_on_the_exported_file(tmp_path: Path) ->
     boxes = [cv2.boundingRect(np.asarray(mask, np.uint8)) for mask in masks]
     rows = [f"{t},1,{x + 1},{y + 1},{w * 0.6},{h},1,1,1" for t, (x, y, w, h) in enumerate(boxes, 1)]
     sequence, model = write_sequence(tmp_path / "train/square", frames, rows), loaded(ColourMethod())
+    reverse = write_sequence(tmp_path / "train/reverse", frames[::-1], rows)  # its frames are in img1 too
     options = SegmentOptions(preset=TWO_HALVES, formats=("mot",))
     report = evaluate_objects(
-        "mot", str(sequence), None, model, tmp_path / "work", reference="halves", estimator=None, options=options
+        "mot", str(tmp_path), None, model, tmp_path / "work", reference="halves", estimator=None, options=options
     )
-    segment([str(sequence / "img1")], model, tmp_path / "out", estimator=None, options=options)
-    (tmp_path / "trackers/gwm/data").mkdir(parents=True)
-    next((tmp_path / "out").glob("*/mot.txt")).rename(tmp_path / "trackers/gwm/data/square.txt")
+    (exported := tmp_path / "trackers/gwm/data").mkdir(parents=True)
+    for folder in (sequence, reverse):
+        segment([str(folder / "img1")], model, tmp_path / folder.name, estimator=None, options=options)
+        next((tmp_path / folder.name).glob("*/mot.txt")).rename(exported / f"{folder.name}.txt")
     expected = by_trackeval(tmp_path / "train", tmp_path / "trackers", "MOT17")["all"]
     assert report.summary.averages == pytest.approx(expected, abs=1e-12)
-    assert report.headline == report.document()["averages"]["HOTA"] > 0.3
+    assert report.headline == report.document()["averages"]["HOTA"] > 0.2
+    hota = {row["sequence"]: row["HOTA"] for row in report.summary.rows}
+    assert hota["square"] > hota["reverse"]
     assert "IDF1" in report.to_html()
     assert "object :" not in report.to_html()
 

@@ -1,0 +1,120 @@
+"""The sets of the scoreboard, and the frames and annotations of their clips."""
+
+from __future__ import annotations
+
+import sys
+from collections.abc import Iterator
+from dataclasses import dataclass, replace
+from pathlib import Path
+
+import av
+import cv2
+import numpy as np
+from numpy.typing import NDArray
+from PIL import Image
+
+from benchmarks.scoreboard.alterations import ALTERATIONS, Images
+from benchmarks.scoreboard.split import HALF_OF
+
+FOLDER_FPS = 24  # what gwm segment assumes for a folder of frames
+LONG_FRAMES = 150  # above 128 frames, the default pipeline takes the path that ordinary videos get
+
+_FRAMES = "JPEGImages/480p/*"
+SOURCES = {
+    "fixed-cameras": (f"fixed_cameras/{_FRAMES}",),
+    "nothing-moves": ("nothing_moves/*.mp4",),
+    "tracks": ("tracks/*/*.mp4",),
+    "davis": (f"davis16/{_FRAMES}", f"davis16_more/{_FRAMES}"),
+    "long-recordings": ("long_masks/*/*.mp4",),
+    "davis-150": (f"davis16/{_FRAMES}", f"davis16_more/{_FRAMES}"),
+    "davis-train": (f"davis16_train/{_FRAMES}",),
+    "davis-objects": (f"davis17/{_FRAMES}",),
+}
+SETS = (*SOURCES, *ALTERATIONS)
+
+ALTERED = ("highway", "hallandmonitor", "scooter-black", "car-shadow")
+"""The clips that are altered: a static and a moving camera of each half."""
+QUICK = {
+    "fixed-cameras": ("highway", "peds", "hallandmonitor", "boats"),
+    "nothing-moves": ("fixed_river", "moving_rocky_trail", "fixed_waving_tree", "moving_house_0"),
+    "tracks": ("flies-three", "tud-campus"),
+    "davis": ("scooter-black", "car-shadow"),
+    "davis-150": ("scooter-black",),
+}
+"""The subset of ``--subset``."""
+
+
+@dataclass(frozen=True, kw_only=True)
+class Clip:
+    """A clip of one set. ``source`` is the video or the folder of frames from which it is made."""
+
+    set: str
+    source: Path
+
+    @property
+    def name(self) -> str:
+        return self.source.stem
+
+    @property
+    def half(self) -> str:
+        return HALF_OF[self.name]
+
+    @property
+    def is_quick(self) -> bool:
+        return self.name in QUICK.get(self.set, ())
+
+    def files(self) -> list[Path]:
+        """Return the video, or the image of each frame before it is altered."""
+        return self._ordered(sorted(self.source.iterdir())) if self.source.is_dir() else [self.source]
+
+    def frames(self) -> Images:
+        """Return the RGB frames."""
+        if not self.source.is_dir():
+            with av.open(str(self.source)) as container:
+                return [frame.to_ndarray(format="rgb24") for frame in container.decode(video=0)]
+        frames = [cv2.imread(str(file), cv2.IMREAD_COLOR_RGB) for file in self.files()]
+        alteration = ALTERATIONS.get(self.set)
+        return alteration.appearance(alteration.geometry(frames)) if alteration else frames
+
+    def annotation_files(self) -> list[Path]:
+        """Return the masks in the order of the frames, or ``gt.txt``, or nothing."""
+        if self.source.is_dir():
+            return self._ordered(sorted((self.source.parents[2] / "Annotations/480p" / self.name).glob("*.png")))
+        return sorted([*self.source.parent.glob("masks/*.png"), *self.source.parent.glob("gt.txt")])
+
+    def masks(self) -> dict[int, NDArray[np.uint8]]:
+        """Return the annotated masks by frame index: object ids in ``davis-objects``, otherwise grey levels."""
+        files = self.annotation_files()
+        masks = [np.array(Image.open(f) if self.set == "davis-objects" else Image.open(f).convert("L")) for f in files]
+        if not self.source.is_dir():
+            return {int(file.stem): mask for file, mask in zip(files, masks, strict=True)}
+        return dict(enumerate(ALTERATIONS[self.set].geometry(masks) if self.set in ALTERATIONS else masks))
+
+    def _ordered(self, files: list[Path]) -> list[Path]:
+        if self.set == "davis-150":
+            return [files[index] for index in back_and_forth(len(files), LONG_FRAMES)]
+        return files[:: ALTERATIONS[self.set].frame_step] if self.set in ALTERATIONS else files
+
+
+def back_and_forth(num_frames: int, length: int) -> list[int]:
+    """Return ``length`` frame indices that play a clip forwards and backwards, without repeating its ends."""
+    period = [*range(num_frames), *range(num_frames - 2, 0, -1)]
+    return [period[index % len(period)] for index in range(length)]
+
+
+def find_clips(data: Path) -> list[Clip]:
+    """Return the clips of all sets, the quick subset first. Exits if the folder does not hold those of the split."""
+    clips = list(_originals(data))
+    if different := sorted({clip.name for clip in clips} ^ set(HALF_OF)):
+        sys.exit(
+            f"{data} and benchmarks/scoreboard/split.py differ in the clips {', '.join(different)}: set "
+            "GWM_TEST_SHARED to the folder above data/, or add new clips to the split before you look at them"
+        )
+    altered = [clip for clip in clips if clip.name in ALTERED and clip.set != "davis-150"]
+    clips += [replace(clip, set=name) for name in ALTERATIONS for clip in altered]
+    return sorted(clips, key=lambda clip: not clip.is_quick)
+
+
+def _originals(data: Path) -> Iterator[Clip]:
+    for name, patterns in SOURCES.items():
+        yield from (Clip(set=name, source=source) for pattern in patterns for source in sorted(data.glob(pattern)))

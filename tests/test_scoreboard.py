@@ -1,0 +1,165 @@
+"""The scoreboard's split, altered copies, scores, cache keys and tables."""
+
+from __future__ import annotations
+
+import runpy
+from pathlib import Path
+
+import cv2
+import numpy as np
+import pytest
+from PIL import Image
+
+from benchmarks.scoreboard import tables
+from benchmarks.scoreboard.alterations import ALTERATIONS
+from benchmarks.scoreboard.cache import PREDICTOR, ROOT, UNRELATED, code_digest
+from benchmarks.scoreboard.clips import ALTERED, QUICK, SETS, Clip, back_and_forth, find_clips
+from benchmarks.scoreboard.measure import PRODUCT, Row, measure
+from benchmarks.scoreboard.peers import linked_components
+from benchmarks.scoreboard.product import Product
+from benchmarks.scoreboard.scores import score, score_sparse_masks, score_tracks
+from benchmarks.scoreboard.split import HALF_OF
+from tests.shared import SHARED, shared_or_skip
+
+
+def square_clip(root: Path, name: str = "fixed-cameras") -> Clip:
+    """Write nine frames in which a white square moves over black."""
+    for folder in ("JPEGImages", "Annotations"):
+        (root / folder / "480p/highway").mkdir(parents=True, exist_ok=True)
+        for frame in range(9):
+            image = np.zeros((64, 100), np.uint8)
+            image[20:40, 10 + 4 * frame : 30 + 4 * frame] = 255
+            cv2.imwrite(str(root / folder / f"480p/highway/{frame:05d}.png"), image)
+    return Clip(set=name, source=root / "JPEGImages/480p/highway")
+
+
+def row(clip: str, values: list[float], name: str = "davis", method: str = PRODUCT, seconds: float = 1.0) -> Row:
+    return Row(set=name, clip=clip, method=method, num_frames=10, cpu_seconds=seconds, scores={"J": values}, result="")
+
+
+@pytest.mark.shared
+def test_every_set_is_split_evenly_and_no_camera_is_in_both_halves() -> None:
+    clips = find_clips(shared_or_skip(SHARED / "data"))
+    for name in SETS:
+        halves = [clip.half for clip in clips if clip.set == name]
+        assert halves
+        assert abs(halves.count("tune") - halves.count("check")) <= 1
+    same = {"office": "fixed_empty_office", "canoe": "fixed_river", "zoominzoomout": "fixed_empty_yard"}
+    assert all(HALF_OF[first] == HALF_OF[second] for first, second in same.items())
+    assert {HALF_OF[name] for name in ("highway", "caviar1", "pets09-s2l1")} == {"tune"}  # in the training footage
+    assert sum(clip.is_quick for clip in clips) == sum(map(len, QUICK.values()))
+    assert sum(clip.set == "grey" for clip in clips) == len(ALTERED)
+
+
+def test_a_folder_without_the_clips_of_the_split_is_refused(tmp_path: Path) -> None:
+    with pytest.raises(SystemExit, match="differ in the clips bear, birds"):
+        find_clips(tmp_path)
+
+
+def test_playing_back_and_forth_repeats_no_frame_at_the_ends() -> None:
+    assert back_and_forth(4, 9) == [0, 1, 2, 3, 2, 1, 0, 1, 2]
+
+
+@pytest.mark.parametrize("name", [*ALTERATIONS, "davis-150"])
+def test_annotations_follow_the_altered_frames(name: str, tmp_path: Path) -> None:
+    clip = square_clip(tmp_path, name)
+    frames = clip.frames()
+    found = [(frame[..., 0] > (int(frame.min()) + int(frame.max())) / 2).astype(np.uint8) for frame in frames]
+    assert len(frames) == {"third-of-frame-rate": 3, "davis-150": 150}.get(name, 9)
+    assert np.mean(np.array(found) == (np.array(list(clip.masks().values())) > 0)) > 0.999
+    if name != "grey":  # the clip is grey already
+        assert not np.array_equal(frames, Clip(set="davis", source=clip.source).frames())
+
+
+def test_unscored_pixels_and_empty_frames_do_not_count_in_j() -> None:
+    annotated = {0: np.array([[255, 255, 128, 0]], np.uint8), 2: np.array([[0, 0, 128, 0]], np.uint8)}
+    found = [np.array([[1, 0, 1, 1]]), np.array([[1, 1, 1, 1]]), np.array([[0, 2, 0, 0]])]
+    assert score_sparse_masks(annotated, found) == {"J": [pytest.approx(1 / 3)], "F-measure": [pytest.approx(2 / 5)]}
+
+
+def test_a_track_that_changes_its_id_halfway_has_half_the_association() -> None:
+    found = [np.pad(np.full((2, 3), number, np.uint8), 1) for number in (7, 7, 9, 9)]
+    scores = score_tracks("".join(f"{frame},1,2,2,3,2,1\n" for frame in (1, 2, 3, 4)), found)
+    assert scores == {"HOTA": [pytest.approx(0.5**0.5)], "DetA": [1.0], "AssA": [0.5], "IDF1": [0.5]}
+
+
+@pytest.mark.shared
+def test_j_per_track_equals_the_reference_tool(tmp_path: Path) -> None:
+    tool, data = runpy.run_path(str(shared_or_skip(SHARED / "tools/tracks.py"))), SHARED / "data/fixed_cameras"
+    clip = Clip(set="fixed-cameras", source=data / "JPEGImages/480p/peds")
+    found = list(linked_components(mask > 127 for mask in clip.masks().values()))
+    (tmp_path / "objects").mkdir()
+    for file, ids in zip(clip.annotation_files(), found, strict=True):
+        Image.fromarray(ids).save(tmp_path / "objects" / file.name)
+    expected = tool["score"](tmp_path, data / "Annotations/480p/peds")[0]
+    assert len(expected) > 2
+    assert sorted(score(clip, found)["J per track"]) == pytest.approx(sorted(expected))
+
+
+def test_the_digest_follows_code_and_weights_but_not_prose(tmp_path: Path) -> None:
+    def digest_after(file: str, text: str) -> str:
+        (tmp_path / file).parent.mkdir(parents=True, exist_ok=True)
+        (tmp_path / file).write_text(text)
+        return code_digest(["model"], without=["model/metrics"], root=tmp_path)
+
+    first = digest_after("model/stage.py", "def f():\n    return 1")
+    assert digest_after("model/stage.py", '"""Why."""\n\ndef f():\n    """What."""\n    return (1)  # how') == first
+    assert {digest_after(file, "x = 1") for file in ("model/README.md", "model/metrics/j.py", "other.py")} == {first}
+    changes = (("model/stage.py", "def f():\n    return 2"), ("model/a.safetensors", "1"), ("model/a.safetensors", "2"))
+    assert len({first, *(digest_after(*change) for change in changes)}) == 4
+    with pytest.raises(FileNotFoundError):
+        code_digest(["renamed"], root=tmp_path)
+    assert all((ROOT / place).exists() for place in (*PREDICTOR, *UNRELATED))
+
+
+def test_a_clip_is_segmented_again_only_when_its_footage_changes(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    segmented = []
+
+    def copy_annotations(_: Product, clip: Clip, folder: Path) -> None:
+        segmented.append(clip)
+        (folder / "masks").mkdir(parents=True)
+        (folder / "cpu_seconds.txt").write_text("2")
+        for file in clip.annotation_files():
+            (folder / "masks" / file.name).write_bytes(file.read_bytes())
+
+    monkeypatch.setattr(Product, "segment", copy_annotations)
+    product, clip = Product(options={}, preset="copy", cache=tmp_path / "cache/copy"), square_clip(tmp_path)
+    assert list(measure(product, [clip], segment=False)) == []
+    rows = list(measure(product, [clip], segment=True))
+    assert [each.method for each in rows] == [PRODUCT, "MOG2", "KNN", "median"]
+    assert rows[0].scores == {"J": [1.0], "J per track": [pytest.approx(1.0)]}
+    assert (list(measure(product, [clip], segment=True)), len(segmented)) == (rows, 1)
+    cv2.imwrite(str(clip.annotation_files()[4]), np.zeros((64, 100), np.uint8))
+    assert (next(measure(product, [clip], segment=True)).scores["J"], len(segmented)) == ([pytest.approx(5 / 6)], 1)
+    cv2.imwrite(str(clip.files()[4]), np.zeros((64, 100), np.uint8))
+    next(measure(product, [clip], segment=True))
+    assert len(segmented) == 2
+
+
+def test_tables_average_by_half_and_leave_out_incomplete_sets() -> None:
+    rows = [row("dog", [0.9]), row("cows", [0.7]), row("goat", [0.2], seconds=4), row("bear", [0.5], "davis-train")]
+    names = [*((each.set, each.clip) for each in rows), ("davis-train", "boat")]
+    kept, incomplete = tables.of_complete_sets(rows, [Clip(set=name, source=Path(clip)) for name, clip in names])
+    assert incomplete == ["davis-train"]
+    assert tables.accuracy_table(kept).splitlines()[2:] == [
+        "| `davis` (3) | J | 80.0 | 20.0 | 60.0 | | | | goat 20, cows 70, dog 90 |",
+        "| | CPU ms per frame | | | 200 | | | | |",
+    ]
+
+
+def test_runs_are_compared_on_their_common_clips() -> None:
+    before = [row("dog", [0.9]), row("cows", [0.7]), row("camel", [0.1])]
+    after = [row("dog", [0.9], seconds=2), row("cows", [0.6]), row("goat", [0.3])]
+    assert tables.comparison_table(before, after).splitlines()[2:] == [
+        "| `davis` (2) | J | 75.0 (-5.0) | | 75.0 (-5.0) | cows -10.0 |",
+        "| `davis` (2) | CPU ms per frame | | | 150 (1.50 times) | |",
+    ]
+
+
+def test_only_the_text_between_a_presets_markers_is_replaced() -> None:
+    page = "a\n<!-- scoreboard: default -->{}<!-- end of scoreboard -->\n<!-- scoreboard: quick -->q"
+    assert tables.between_markers(page.format("old"), "default", "new") == page.format("\n\nnew\n\n")
+    with pytest.raises(ValueError, match="add the lines <!-- scoreboard: quick -->"):
+        tables.between_markers(page, "quick", "new")
