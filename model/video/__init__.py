@@ -12,7 +12,7 @@ from model.video import presets
 from model.video._chunk import Chunk, ChunkResult, Cue, FrameBatch, Networks, OnBatch, Stage
 from model.video._config import PredictorConfig
 from model.video._flow import FlowConfig
-from model.video._identities import ChunkTracks, TrackFilter
+from model.video._identities import ChunkTracks, RemovedTracks, TrackFilter
 from model.video._masks import Image, downscale, resize_mask
 from model.video._predictor import FRAME_RATE, FramePrediction, MissingFramesError, VideoPredictor
 from model.video._spool import ProbabilitySpool
@@ -37,6 +37,7 @@ __all__ = [
     "OnBatch",
     "PredictorConfig",
     "ProbabilitySpool",
+    "RemovedTracks",
     "Stage",
     "TrackFilter",
     "VideoPredictor",

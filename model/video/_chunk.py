@@ -25,6 +25,7 @@ from model.video._flow import FrameBatch as FrameBatch
 from model.video._identities import ChunkTracks
 from model.video._masks import Cue as Cue
 from model.video._masks import Image
+from model.video._spacing import FrameSpacing
 from model.video._spool import ProbabilitySpool
 
 OnBatch = Callable[[FrameBatch, Segmentation], None]
@@ -89,6 +90,8 @@ class Chunk:
     flow: ChunkFlow
     stride: int = 1
     """Optical flow was computed for every n-th frame."""
+    spacing: FrameSpacing = field(default_factory=FrameSpacing)
+    """Whether the frames so far are stills, between which masks must not be propagated."""
     kept: defaultdict[str, dict[int, Image]] = field(default_factory=lambda: defaultdict(dict))
     """Frames that stages keep in ``observe``, by a name of their choice and by frame index."""
     segments: ProbabilitySpool = field(default_factory=ProbabilitySpool)
@@ -144,6 +147,8 @@ class ChunkResult:
     tracks: ChunkTracks | None = None
     is_refined: bool = False
     """Whether the masks already follow the image's edges, so that the refinement is skipped."""
+    is_stills: bool = False
+    """Whether the frames are a burst or a time lapse, in which an object may appear only once."""
     warning: str | None = None
 
 

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Mapping
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 
 import cv2
 import numpy as np
@@ -19,6 +19,8 @@ MAX_ID = 65535
 
 _MAX_INTERPOLATED = 8  # objects in a frame; more would each cost a resize of the whole frame
 
+_STILLS_PER_SECOND = 2.0  # assumed at most, whatever the rate at which the stills are played
+
 _NEIGHBOURS = np.ones((3, 3), np.uint8)
 
 Ids = NDArray[np.uint8] | NDArray[np.uint16]
@@ -32,6 +34,21 @@ class TrackFilter:
     """Minimum mean fraction of the frame that a track covers while it is visible."""
     min_seconds: float = 0.25
     """Minimum time for which a track is visible. In a very short chunk, half of the frames are enough."""
+
+
+@dataclass(frozen=True, kw_only=True)
+class RemovedTracks:
+    """What ``TrackFilter`` has removed from a clip so far. Areas are fractions of the frame, summed over the frames.
+
+    A track that joins the object that it touches is not removed. One that fails both limits counts as too small.
+    """
+
+    num_small: int = 0
+    num_short: int = 0
+    small_area: float = 0.0
+    short_area: float = 0.0
+    found_area: float = 0.0
+    """Area of all tracks before the filter."""
 
 
 @dataclass(frozen=True, kw_only=True, eq=False)
@@ -69,6 +86,9 @@ class ClipIdentities:
 
     Ids count from 1 in order of appearance, larger objects first. An object that passed the filter in one chunk stays
     an object in later ones. Only the last frame and the embeddings are remembered.
+
+    Attributes:
+        removed: what the filter has removed from the frames that were passed to ``renumber``.
     """
 
     def __init__(self, track_filter: TrackFilter, frame_rate: float) -> None:
@@ -77,8 +97,10 @@ class ClipIdentities:
         self._last_ids: Ids | None = None
         self._id_of_local: Ids = np.zeros(1, np.uint8)
         self._count = 0
+        self._is_small, self._is_counted = np.zeros((2, 1), bool)
+        self.removed = RemovedTracks()
 
-    def add_chunk(self, tracks: ChunkTracks) -> dict[int, float]:
+    def add_chunk(self, tracks: ChunkTracks, *, is_stills: bool = False) -> dict[int, float]:
         """Link and number the tracks of the next chunk; return their confidence by clip id."""
         runs = tracks.ids if isinstance(tracks.ids, RunLengthIds) else RunLengthIds(tracks.ids)
         size = max([*(len(counts) - 1 for counts in runs.areas()), *tracks.embeddings]) + 1
@@ -89,8 +111,11 @@ class ClipIdentities:
             first[(areas > 0) & (num_visible == 0)] = frame
             total, num_visible = total + areas, num_visible + (areas > 0)
         mean_area = total / num_visible.clip(1)
-        min_frames = max(1.0, min(self._filter.min_seconds * self._frame_rate, len(tracks.ids) / 2))
-        passes = (mean_area >= self._filter.min_area_fraction) & (num_visible >= min_frames)
+        frame_rate = min(self._frame_rate, _STILLS_PER_SECOND) if is_stills else self._frame_rate
+        min_frames = max(1.0, min(self._filter.min_seconds * frame_rate, len(tracks.ids) / 2))
+        self._is_small, self._is_counted = mean_area < self._filter.min_area_fraction, np.zeros(size, bool)
+        self.removed = replace(self.removed, found_area=self.removed.found_area + float(total[1:].sum()))
+        passes = ~self._is_small & (num_visible >= min_frames)
         id_of_local = np.zeros(size, np.uint16)
         for local, number in self._link(tracks).items():
             id_of_local[local] = number
@@ -112,8 +137,21 @@ class ClipIdentities:
         if removed.any() and ((ids > 0) & cv2.dilate(removed.view(np.uint8), _NEIGHBOURS).view(bool)).any():
             components = cv2.connectedComponents((local > 0).view(np.uint8))[1]
             touches = np.isin(components, components[ids > 0])
-            return np.where(removed & touches, nearest_id(ids), ids)
+            ids, removed = np.where(removed & touches, nearest_id(ids), ids), removed & ~touches
+        if removed.any():
+            self._count_removed(np.bincount(local[removed], minlength=len(self._is_small)) / local.size)
         return ids
+
+    def _count_removed(self, areas: Float[np.ndarray, " n"]) -> None:
+        is_small, is_new, before = self._is_small, (areas > 0) & ~self._is_counted, self.removed
+        self._is_counted |= is_new
+        self.removed = replace(
+            before,
+            num_small=before.num_small + int((is_new & is_small).sum()),
+            num_short=before.num_short + int((is_new & ~is_small).sum()),
+            small_area=before.small_area + float(areas[is_small].sum()),
+            short_area=before.short_area + float(areas[~is_small].sum()),
+        )
 
     def relabel(self, local: Ids) -> tuple[Ids, Bool[np.ndarray, "h w"]]:
         """Return ``renumber(local)``, and a mask that is False around removed tracks."""

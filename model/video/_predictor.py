@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence, Set
-from dataclasses import dataclass, replace
+from dataclasses import dataclass, field, replace
 
 import numpy as np
 import torch
@@ -18,7 +18,7 @@ from model.video._batching import batch_size, batches, in_parallel, uses_batches
 from model.video._chunk import Chunk, ChunkResult, Networks, OnBatch
 from model.video._config import PredictorConfig
 from model.video._flow import ChunkFlow, batches_with_flow
-from model.video._identities import ClipIdentities, Ids, label_mask, upsample_ids
+from model.video._identities import ClipIdentities, Ids, RemovedTracks, label_mask, upsample_ids
 from model.video._masks import Image, downscale, resize_mask
 from model.video.stages.refinement import LearnedRefinement
 
@@ -47,6 +47,8 @@ class FramePrediction:
     """Probabilities of the k segments before refinement; ``chunk.grouping`` names the foreground among them."""
     chunk: ChunkResult
     """The chunk that the frame belongs to."""
+    removed: RemovedTracks = field(default_factory=RemovedTracks)
+    """The tracks that were too small or too short, up to this frame; the last frame has the totals of the clip."""
 
 
 @dataclass(frozen=True, kw_only=True, eq=False)
@@ -58,6 +60,7 @@ class _CoarseFrame:
     foreground: Tensor
     ids: Ids
     confidence: Mapping[int, float]
+    removed: RemovedTracks
 
 
 class VideoPredictor:
@@ -119,6 +122,7 @@ class VideoPredictor:
         with prefetched(batches_with_flow(small, networks.flow_estimator, config.flow, chunk.stride)) as source:
             for batch in source:
                 chunk.flow.extend(batch.flows)
+                chunk.spacing.observe(batch)
                 for stage in config.stages:
                     stage.observe(chunk, batch)
                 del batch  # frees its frames before the next ones are read
@@ -136,6 +140,7 @@ class VideoPredictor:
             evidence=chunk.evidence,
             tracks=chunk.tracks,
             is_refined=chunk.is_refined,
+            is_stills=chunk.spacing.is_stills,
             warning=chunk.warning,
         )
 
@@ -175,7 +180,7 @@ class VideoPredictor:
         identities = ClipIdentities(self.config.track_filter, frame_rate)
         latest_ids: Ids = np.ones((1, 1), np.uint8)  # foreground without a track joins the nearest earlier object
         for chunk in chunks:
-            confidence = identities.add_chunk(chunk.tracks) if chunk.tracks else {}
+            confidence = identities.add_chunk(chunk.tracks, is_stills=chunk.is_stills) if chunk.tracks else {}
             for index, segments in enumerate(chunk.segments):
                 foreground = chunk.segments.group(index, chunk.grouping.segments)
                 if chunk.tracks and chunk.tracks.is_exact:
@@ -187,7 +192,12 @@ class VideoPredictor:
                     foreground = foreground * torch.from_numpy(keep)
                     latest_ids = ids if ids.any() else latest_ids
                 yield _CoarseFrame(
-                    chunk=chunk, segments=segments, foreground=foreground, ids=latest_ids, confidence=confidence
+                    chunk=chunk,
+                    segments=segments,
+                    foreground=foreground,
+                    ids=latest_ids,
+                    confidence=confidence,
+                    removed=identities.removed,
                 )
 
     def _finish(self, pair: tuple[_CoarseFrame, Image]) -> FramePrediction:
@@ -217,6 +227,7 @@ def _prediction(coarse: _CoarseFrame, soft: Float[Tensor, "H W"]) -> FramePredic
         confidence=coarse.confidence,
         segments=coarse.segments,
         chunk=coarse.chunk,
+        removed=coarse.removed,
     )
 
 

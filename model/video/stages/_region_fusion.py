@@ -72,8 +72,11 @@ class RegionFusion:
     min_straightness: float = 0.7
     """... and its mean velocity is this fraction of its mean speed."""
 
-    def select(self, maps: CellMaps) -> tuple[Bool[np.ndarray, "t h w"], float]:
-        """Return which cells take the prior, and the fraction of the prior that is a close-up."""
+    def select(self, maps: CellMaps, *, is_stills: bool = False) -> tuple[Bool[np.ndarray, "t h w"], float]:
+        """Return which cells take the prior, and the fraction of the prior that is a close-up.
+
+        In stills an object does not overlap itself from frame to frame, so it is not required to travel.
+        """
         labels = ndimage.label(maps.change | maps.prior, _IN_SPACE)[0]
         parts = _measure(labels, maps)
         subject = np.zeros(len(labels))
@@ -84,7 +87,7 @@ class RegionFusion:
             is_close_up[region] = parts.hidden_prior[large].sum() > self.max_hidden * parts.prior[region].sum()
             is_smoke = subject[parts.frame[region]].any() and self._is_smoke(parts, region)
             takes_prior[region] = is_close_up[region] | is_smoke
-        for region in _regions(labels, parts.prior < self.subject_area):
+        for region in [] if is_stills else _regions(labels, parts.prior < self.subject_area):
             area, beside = parts.change[region].mean(), subject[parts.frame[region]].mean()
             is_missed = parts.both[region].mean() < _MISSED * area
             is_minor = is_missed and beside > self.subject_area and area < self.minor_area * beside

@@ -1,4 +1,4 @@
-"""An online multi-object tracker on foreground masks, after ByteTrack and OC-SORT.
+"""An online multi-object tracker on foreground masks, in the manner of SORT: predict, associate, update.
 
 Each frame takes four steps: the masks of all tracks are propagated by Lucas-Kanade optical flow, or by their velocity
 where that fits better; connected components are assigned to visible tracks, and the remaining ones to lost tracks

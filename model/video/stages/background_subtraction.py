@@ -44,7 +44,7 @@ class BackgroundSubtraction(Stage):
     max_enlargement: float = 2.0
     """Smaller frames are enlarged by at most this factor."""
     min_frames: int = 8
-    """Shorter chunks have no usable median."""
+    """The median of a shorter chunk absorbs slow objects, so masks from reliable optical flow stay as they are."""
     num_samples: int = 24
     """Evenly spaced frames from which the background is estimated."""
     num_passes: int = 2
@@ -85,10 +85,12 @@ class BackgroundSubtraction(Stage):
     def run(self, chunk: Chunk) -> None:
         """Segment every frame against the background, and set ``chunk.static_frames``."""
         frames = list(chunk.kept.pop(_FRAMES).values())
-        if chunk.networks.change is None or len(frames) < self.min_frames:
+        if chunk.networks.change is None or (len(frames) < self.min_frames and not _is_usable_burst(chunk)):
             return
         samples = np.unique(np.linspace(0, len(frames) - 1, self.num_samples).round().astype(int)).tolist()
         transforms = self._camera_motion(frames, samples, chunk.foreground(len(frames) // 2))
+        if transforms is None and chunk.spacing.flow_fails and chunk.flow.camera_is_static:
+            transforms = [_IDENTITY] * len(frames)  # in a dim scene, the corners lie on objects that jump
         if transforms is None:
             return
         if self._drifts([transforms[index] for index in samples], frames[0].shape) and not any(
@@ -96,6 +98,8 @@ class BackgroundSubtraction(Stage):
         ):
             return
         priors = (resize_mask(mask, frames[0].shape[:2]) for mask in chunk.foregrounds())
+        if len(frames) < self.min_frames and chunk.keyframes is None:  # failed flow also marks where an object was
+            priors = (torch.zeros_like(mask) for mask in priors)
         chunk.set_foreground(map(self._without_halo, priors, frames))
         background = self._background(chunk, frames, transforms, samples)
         masks = map(
@@ -161,7 +165,9 @@ class BackgroundSubtraction(Stage):
         assert network is not None
 
         def inputs_of(index: int) -> UInt8[Tensor, "11 h w"]:
-            others = [index + step if 0 <= index + step < len(frames) else index - step for step in (-gap, gap)]
+            others = (
+                _nearest_two(index, len(frames)) if chunk.spacing.is_stills else _neighbours(index, len(frames), gap)
+            )
             neighbours = [
                 warp_affine(frames[other], relative(transforms[other], transforms[index])) for other in others
             ]
@@ -186,7 +192,7 @@ class BackgroundSubtraction(Stage):
             plate_edges=_cells(_gradient(background.plate)),
             hidden=_cells(background.support) < 255 * self.min_support,
         )
-        takes_prior, close_up = self.regions.select(maps)
+        takes_prior, close_up = self.regions.select(maps, is_stills=chunk.spacing.is_stills)
         size = frames[0].shape[1::-1]
         chosen = (cv2.resize(each.view(np.uint8), size, interpolation=cv2.INTER_NEAREST) > 0 for each in takes_prior)
         sources = zip(chosen, chunk.foregrounds(), changes, strict=True)
@@ -208,6 +214,25 @@ class BackgroundSubtraction(Stage):
         keep = np.bincount(areas[inside], minlength=len(sizes)) >= self.min_flat_inside * sizes
         keep[0] = True
         return mask * torch.from_numpy(keep[areas])
+
+
+def _is_usable_burst(chunk: Chunk) -> bool:
+    """Return whether objectness has located the objects, or else three frames must do without motion masks."""
+    if chunk.keyframes is not None:
+        return chunk.num_frames >= 2
+    is_empty = not any(bool((mask > 0.5).any()) for mask in chunk.foregrounds())
+    return chunk.num_frames >= 3 and (is_empty or chunk.spacing.flow_fails)
+
+
+def _neighbours(index: int, num_frames: int, gap: int) -> list[int]:
+    """Return an earlier and a later frame. At an end of the chunk, the one on the other side stands in."""
+    return [index + step if 0 <= index + step < num_frames else index - step for step in (-gap, gap)]
+
+
+def _nearest_two(index: int, num_frames: int) -> list[int]:
+    """Return two other stills, which differ if possible: the objects of one that is used twice would look present."""
+    others = [index + step for step in (-1, 1, -2, 2) if 0 <= index + step < num_frames]
+    return (others * 2)[:2]
 
 
 def _gradient(image: Image) -> UInt8[np.ndarray, "h w"]:

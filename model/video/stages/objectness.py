@@ -27,6 +27,7 @@ from model.video._masks import (
     recentre,
 )
 from model.video._roi import WHOLE_FRAME, RoiSelection, crop_mask, paste_masks, roi_slices
+from model.video.stages._bursts import changed_objects
 from model.video.stages._diffusion import FeatureDiffusion
 from model.video.stages.propagation import propagate_keyframes
 
@@ -35,6 +36,11 @@ _JPEG_QUALITY = 95  # keyframes wait in memory until the motion is known
 _BATCH_SIZE = 4
 _PATCH_PX = 14
 _MIN_THINNED = 5  # fewer keyframes are all used
+_MAX_STILLS = 500  # the features of a keyframe take 1 MB
+_TOO_MANY_STILLS = (
+    "the frames are too far apart for optical flow, so most masks are displaced: segment them in parts of at most "
+    f"{_MAX_STILLS} frames, in which each frame is segmented on its own"
+)
 _ADVICE = "run it again with --resting, which also segments stationary objects"
 _WEAK = "the motion is weak, so the masks rest on appearance: check them in gwm review, as the object may be stationary"
 _TOO_WEAK = f"an object was seen, but its motion is too weak to tell it from the camera's: if it moves, {_ADVICE}"
@@ -50,6 +56,9 @@ class ObjectnessPrior(Stage):
     foreground so far to ``chunk.cues`` as ``motion``.
 
     With a static camera or weak motion, the cue is the fusion of objectness and motion after ``FeatureDiffusion``.
+
+    Every frame of a burst or a time lapse is a keyframe. In a static camera's burst, the objects that differ between
+    the stills replace the motion masks.
     """
 
     relative_cost: ClassVar[float] = 4.0
@@ -90,6 +99,7 @@ class ObjectnessPrior(Stage):
         """Keep the keyframes as JPEG."""
         is_long = chunk.num_frames > self.long_chunk_frames
         stride, kept = self.keyframe_stride * (2 if is_long else 1), chunk.kept[_KEYFRAMES]
+        stride = 1 if chunk.spacing.is_stills and chunk.num_frames <= _MAX_STILLS else stride
         for index in [index for index in kept if index % stride]:
             del kept[index]
         for index, image in batch.every(stride):
@@ -99,13 +109,20 @@ class ObjectnessPrior(Stage):
         """Compute features and objectness of the keyframes, unless nothing moves."""
         needs_motion = not self.include_stationary and chunk.num_frames > 1
         is_static, indices = needs_motion and chunk.flow.camera_is_static, list(chunk.kept[_KEYFRAMES])
-        if is_static and len(indices) >= _MIN_THINNED:
+        if is_static and len(indices) >= _MIN_THINNED and not chunk.spacing.is_stills:
             indices = indices[:: math.ceil(self.static_keyframe_stride / indices[1])]
         jpegs = [chunk.kept[_KEYFRAMES][index] for index in indices]
-        motion = self._motion(chunk, indices) if needs_motion else self._stationary_objects(chunk, indices)
+        if not needs_motion:
+            motion = self._stationary_objects(chunk, indices)
+        elif is_static and chunk.spacing.is_burst:
+            motion = changed_objects(self._stationary_objects(chunk, indices), [decode_jpeg(each) for each in jpegs])
+        else:
+            motion = self._motion(chunk, indices)
         if not motion.any():
             chunk.set_foreground(motion)
             return
+        if chunk.spacing.flow_fails and chunk.num_frames > _MAX_STILLS:
+            chunk.warning = _TOO_MANY_STILLS
         rois = self.roi.select(motion)[indices]
         features, objectness = self._describe(chunk, jpegs, rois, chunk.on_progress)
         cue, reliability = Cue(paste_masks(objectness, rois, motion.shape[1:])), motion_reliability(mask_area(motion))

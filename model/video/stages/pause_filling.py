@@ -43,7 +43,7 @@ class PauseFilling(Stage):
     def run(self, chunk: Chunk) -> None:
         """Add the propagated masks to the foreground."""
         is_paused = self.find_pauses(mask_area(chunk.foregrounds())).tolist()
-        if any(is_paused):
+        if any(is_paused) and not chunk.spacing.flow_fails:
             chunk.set_foreground(self._filled(chunk, is_paused))
 
     def find_pauses(self, area: Float[Tensor, " t"]) -> Bool[Tensor, " t"]:

@@ -103,7 +103,7 @@ class Sam2Tracking(Stage):
             image=image,
             roi=lambda frame: Roi(*roi_slices(size, rois[frame])),
         )
-        keyframes = self._track(new_tracker, label_free, chunk.num_frames, chunk.on_progress)
+        keyframes = self._track(new_tracker, label_free, chunk)
         self._merge(chunk, before, RunLengthIds(_all_frames(keyframes, image)), label_free, image)
 
     def _has_few_large_objects(self, tracks: ChunkTracks) -> bool:
@@ -115,13 +115,10 @@ class Sam2Tracking(Stage):
         return len(tracks.confidence) <= self.schedules[-1][0] and bool(areas[areas > 0].mean() >= self.min_static_area)
 
     def _track(
-        self,
-        new_tracker: Callable[[], KeyframeTracker],
-        label_free: Callable[[int], Ids],
-        num_frames: int,
-        on_progress: Callable[[float], None],
+        self, new_tracker: Callable[[], KeyframeTracker], label_free: Callable[[int], Ids], chunk: Chunk
     ) -> Iterator[tuple[int, Ids]]:
         """Yield each keyframe's index and id map in order. Tracks continue from one window of probes into the next."""
+        num_frames = chunk.num_frames
         factor = 2 if num_frames > self.long_chunk_frames else 1
         all_probes = sorted({*range(0, num_frames, factor * self.probe_stride), num_frames - 1})
         windows = np.array_split(all_probes, math.ceil(len(all_probes) / _PROBES_PER_WINDOW))
@@ -134,12 +131,13 @@ class Sam2Tracking(Stage):
             }
             wanted = max(len(self.discovery.choose(proposals, {})[1]), len(alive))
             capacity, stride = next((each for each in self.schedules if each[0] > wanted), self.schedules[-1])
-            frames = [frame for frame in _keyframes([*last, *probes], factor * stride) if frame not in last]
+            stride = 1 if chunk.spacing.is_stills else factor * stride
+            frames = [frame for frame in _keyframes([*last, *probes], stride) if frame not in last]
             alive = tracker.follow(alive[:capacity], frames)
             alive += self._start_tracks(tracker, proposals, frames, capacity, numbers)
             for frame in frames:
                 yield frame, tracker.ids.get(frame, np.zeros_like(tracker.ids[probes[0]]))
-                on_progress((frame + 1) / num_frames)
+                chunk.on_progress((frame + 1) / num_frames)
             last = probes[-1:]
 
     def _start_tracks(

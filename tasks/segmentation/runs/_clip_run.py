@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import time
-from collections.abc import Callable, Collection, Iterable, Iterator
+from collections.abc import Callable, Iterable, Iterator
 from contextlib import ExitStack, closing
 from dataclasses import dataclass, replace
 from functools import partial
@@ -12,10 +12,10 @@ from pathlib import Path
 from model.foreground import group_mask
 from model.optical_flow import OpticalFlowEstimator
 from model.types import Segmentation
-from model.video import ChunkResult, FrameBatch, FramePrediction, Image, VideoPredictor, presets, resize_mask
+from model.video import ChunkResult, FrameBatch, Image, VideoPredictor, presets, resize_mask
 from tasks.compute import prefetched
 from tasks.errors import FootageError, Rejection
-from tasks.footage import FootageItem, Frame
+from tasks.footage import FootageItem
 from tasks.prediction import build_predictor, footage_clip, plan_clip, predict_clip
 from tasks.release import RELEASE
 from tasks.segmentation.provenance import MaskProvenance, provenance_of
@@ -38,22 +38,19 @@ from tasks.segmentation.runs._chunk_process import chunks_from, chunks_with_chil
 from tasks.segmentation.runs._options import SegmentOptions
 from tasks.segmentation.runs._parallel_chunks import MIN_FRAMES, ChunkWorkers, LongClip
 from tasks.segmentation.runs._progress import ProgressCounter, SegmentProgress
+from tasks.segmentation.runs._warnings import (
+    UNCORRECTED,
+    Findings,
+    absent_objects_warning,
+    clip_warning,
+    removal_notices,
+    removal_record,
+)
 from tasks.segmentation.runs._workers import ClipTask
 from tasks.storage import location
 from tasks.tracking import LoadedModel
 from tasks.training.adaptation import AdaptationOptions, AdaptationRecord, ClipAdapter
 from tasks.visualisation.pictures import overlay
-
-_MAX_LISTED_IDS = 20  # in a warning
-_VISIBLE_CHANGE = 25.0  # of 255, between frames; compression alone changes a static scene by up to 15
-
-_EMPTY = "no object was found although the image changes: if more than the camera moves, "
-_ADVICE = {
-    presets.NO_FEATURES_QUICK.name: "run it again without --quick",
-    presets.DEFAULT.name: "run it again with --resting, which also segments stationary objects",
-    presets.QUICK.name: "run it again with --resting, which also segments stationary objects",
-}
-_UNCORRECTED = "segmented again without the earlier corrections: open and save it in gwm review to reapply them"
 
 
 @dataclass(frozen=True, kw_only=True)
@@ -129,7 +126,7 @@ class ClipRun:
         else:
             self.on_progress(replace(progress, stage="writing", frames_done=finished.num_frames, share=1.0))
         absent = set(options.chosen) - {each.id for each in finished.objects}
-        return replace(finished, doubt=_absent_objects_warning(finished, absent)) if absent else finished
+        return replace(finished, doubt=absent_objects_warning(finished, absent)) if absent else finished
 
     def _export(self, item: FootageItem, folder: Path, summary: ClipSummary, progress: SegmentProgress) -> ClipSummary:
         """Write the formats that the clip does not have yet."""
@@ -158,7 +155,7 @@ class ClipRun:
         has_fitting = any(stage.relative_cost for stage in config.stages)
         distinct = plan.duplicates.distinct_fraction
         counter = ProgressCounter(progress, clip.num_frames, distinct, has_fitting, self.on_progress)
-        warnings, is_realtime = list[str](), config.name == presets.REALTIME.name
+        findings, is_realtime = Findings(), config.name == presets.REALTIME.name
         with ExitStack() as stack:
             folder = stack.enter_context(self.results.scratch(item.clip))
             segment_chunk = partial(self._segment_chunk, predictor, counter)
@@ -168,16 +165,20 @@ class ClipRun:
                 chunks = _overlapped_chunks(predictor, long_clip, segment_chunk, counter, stack)
             frames = predict_clip(predictor, clip, plan, segment_chunk=segment_chunk, chunks=chunks)
             stack.enter_context(closing(frames))
-            seen, on_frame = _collecting(frames, warnings), counter.written
+            seen, on_frame = findings.collect(frames), counter.written
             summary = write_clip(item, seen, folder, decode, provenance=origin, on_frame=on_frame, fast=is_realtime)
             is_corrected = self.results.keep_corrections(item.clip, folder)
-            change = plan.duplicates.median_change
-            warning = warnings[0] if warnings else empty_result_warning(summary, change, self.options)
-            warning = _UNCORRECTED if is_corrected else warning
+            warning = clip_warning(findings, summary, plan.duplicates.median_change, self.options)
+            warning = UNCORRECTED if is_corrected else warning
+            minor = [
+                each for each in removal_notices(findings.removed, config.track_filter) if each not in (warning or "")
+            ]
+            summary = replace(summary, notices=(*summary.notices, *minor))
             summary = self._export(item, folder, summary, progress)
             seconds = time.monotonic() - started
             summary = replace(summary, seconds=seconds, adaptation=record, doubt=warning, crf=config.crf)
-            write_records(folder, summary, {**record_of(summary, self.model), "preset": config.name}, origin, request)
+            details = {"preset": config.name, "removed": removal_record(findings.removed)}
+            write_records(folder, summary, record_of(summary, self.model) | details, origin, request)
             self.results.publish(folder, item.clip)
         return summary
 
@@ -229,31 +230,3 @@ def _overlapped_chunks(
         chunks = stack.enter_context(prefetched(chunks_from(predictor, clip, segment_chunk)))
     stack.enter_context(counter.overlapping())
     return chunks
-
-
-def _collecting(
-    frames: Iterable[tuple[Frame, FramePrediction]], warnings: list[str]
-) -> Iterator[tuple[Frame, FramePrediction]]:
-    """Yield the frames, and add the distinct warnings of their chunks to ``warnings``."""
-    for frame, prediction in frames:
-        if (warning := prediction.chunk.warning) and warning not in warnings:
-            warnings.append(warning)
-        yield frame, prediction
-
-
-def _absent_objects_warning(summary: ClipSummary, absent: Collection[int]) -> str:
-    present = ", ".join(str(each.id) for each in summary.objects) or "none"
-    if len(summary.objects) > _MAX_LISTED_IDS:
-        present = f"{len(summary.objects)} objects, which its result.json lists"
-    return f"no object {', '.join(map(str, sorted(absent)))} to show: this clip has {present}"
-
-
-def empty_result_warning(summary: ClipSummary, frame_change: float, options: SegmentOptions) -> str | None:
-    """Return what to try if all masks are empty although the frames change by ``frame_change`` of 255; else None."""
-    if summary.mean_share == 0 and summary.kind == "image" and options.model_reference is None:
-        folder = summary.source.rpartition("/")[0]
-        return f"a single image shows no motion: if it is a frame of a video, name the folder of its frames, {folder}"
-    if summary.mean_share > 0 or frame_change < _VISIBLE_CHANGE:
-        return None
-    preset = options.preset.name.removesuffix("-sam2")
-    return _EMPTY + _ADVICE.get(preset, "train a model on such footage and name it with --model")

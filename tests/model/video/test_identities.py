@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+from dataclasses import astuple
+
 import numpy as np
 import pytest
 import torch
@@ -121,3 +123,17 @@ def test_a_full_resolution_mask_is_divided_among_the_nearest_objects() -> None:
     assert np.array_equal(label_mask(mask, ids_of("0300")), mask * np.uint8(3))
     assert not label_mask(mask, ids_of("0000")).any()
     assert not label_mask(np.zeros((8, 8), bool), ids_of("12")).any()
+
+
+def test_removed_tracks_are_counted_by_limit_unless_they_join_an_object():
+    ids = np.zeros((10, 20, 50), np.uint8)
+    ids[:, :10, :10] = 1  # stays
+    ids[:2, :10, 10:15] = 2  # short, but touches the first
+    ids[:2, :10, 20:25] = 3  # short
+    ids[:, 15, 40:42] = 4  # small
+    identities = fresh(min_area_fraction=0.01, min_seconds=0.5)
+    for _ in range(2):
+        identities.add_chunk(ChunkTracks(ids=ids, confidence={}, embeddings={}))
+        for frame in ids:
+            identities.renumber(frame)
+    assert astuple(identities.removed) == pytest.approx((2, 2, 2 * 20 / 1000, 2 * 100 / 1000, 2 * 1220 / 1000))

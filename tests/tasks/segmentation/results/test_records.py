@@ -12,8 +12,8 @@ import gwm
 from model.video import presets
 from tasks.segmentation.results._finished import read_any_summary
 from tasks.segmentation.results._result_folder import RESULT_FILE
-from tasks.segmentation.runs._clip_run import empty_result_warning
 from tasks.segmentation.runs._options import SegmentOptions
+from tasks.segmentation.runs._warnings import empty_result_warning
 from tests.tasks.segmentation.runs.test_segment import run, write_frames, write_video
 
 

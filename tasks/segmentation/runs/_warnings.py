@@ -1,0 +1,89 @@
+"""Decides what a clip's result tells the user: why its masks may be wrong, and what the track filter removed."""
+
+from __future__ import annotations
+
+from collections.abc import Collection, Iterable, Iterator
+from dataclasses import dataclass, field
+
+from model.video import FramePrediction, RemovedTracks, TrackFilter, presets
+from tasks.footage import Frame
+from tasks.segmentation.results import ClipSummary
+from tasks.segmentation.runs._options import SegmentOptions
+
+_MAX_LISTED_IDS = 20  # in a warning
+_VISIBLE_CHANGE = 25.0  # of 255, between frames; compression alone changes a static scene by up to 15
+_MAX_UNREMARKED_FRACTION = 0.1  # of the foreground, that the track filter may remove without a warning
+
+_EMPTY = "no object was found although the image changes: if more than the camera moves, "
+_ADVICE = {
+    presets.NO_FEATURES_QUICK.name: "run it again without --quick",
+    presets.DEFAULT.name: "run it again with --resting, which also segments stationary objects",
+    presets.QUICK.name: "run it again with --resting, which also segments stationary objects",
+}
+UNCORRECTED = "segmented again without the earlier corrections: open and save it in gwm review to reapply them"
+
+
+@dataclass
+class Findings:
+    """What the predictor reports while the frames of a clip pass: its distinct warnings, and the removed tracks."""
+
+    warnings: list[str] = field(default_factory=list)
+    removed: RemovedTracks = field(default_factory=RemovedTracks)
+
+    def collect(self, frames: Iterable[tuple[Frame, FramePrediction]]) -> Iterator[tuple[Frame, FramePrediction]]:
+        """Yield the frames unchanged."""
+        for frame, prediction in frames:
+            if (warning := prediction.chunk.warning) and warning not in self.warnings:
+                self.warnings.append(warning)
+            self.removed = prediction.removed
+            yield frame, prediction
+
+
+def clip_warning(findings: Findings, summary: ClipSummary, frame_change: float, options: SegmentOptions) -> str | None:
+    """Return the warnings of a clip as one text, or None. ``frame_change`` is the median between frames, of 255."""
+    warnings, removed = list(findings.warnings), findings.removed
+    if removed.small_area + removed.short_area > _MAX_UNREMARKED_FRACTION * removed.found_area:
+        warnings += removal_notices(removed, options.config.track_filter)
+    return "; ".join(warnings) or empty_result_warning(summary, frame_change, options)
+
+
+def removal_notices(removed: RemovedTracks, limits: TrackFilter) -> list[str]:
+    """Return a sentence for each limit that removed tracks: how much it removed, and how to keep them."""
+    kinds = (
+        ("--min-size", limits.min_area_fraction, "small", removed.num_small, removed.small_area),
+        ("--min-seconds", limits.min_seconds, "short-lived", removed.num_short, removed.short_area),
+    )
+    return [
+        f"{option} {limit:g} removed {count} {adjective} object{'s' * (count > 1)}, "
+        f"{100 * area / removed.found_area:.3g} % of the foreground: {option} 0 keeps {'them' if count > 1 else 'it'}"
+        for option, limit, adjective, count, area in kinds
+        if count
+    ]
+
+
+def removal_record(removed: RemovedTracks) -> dict[str, dict[str, float]]:
+    """Return ``removed`` of ``result.json``: by limit, the number of objects and their fraction of the foreground."""
+    total = removed.found_area or 1.0
+    return {
+        "min_size": {"objects": removed.num_small, "fraction": removed.small_area / total},
+        "min_seconds": {"objects": removed.num_short, "fraction": removed.short_area / total},
+    }
+
+
+def absent_objects_warning(summary: ClipSummary, absent: Collection[int]) -> str:
+    """Return the warning for ids of ``--object`` that the clip does not have."""
+    present = ", ".join(str(each.id) for each in summary.objects) or "none"
+    if len(summary.objects) > _MAX_LISTED_IDS:
+        present = f"{len(summary.objects)} objects, which its result.json lists"
+    return f"no object {', '.join(map(str, sorted(absent)))} to show: this clip has {present}"
+
+
+def empty_result_warning(summary: ClipSummary, frame_change: float, options: SegmentOptions) -> str | None:
+    """Return what to try if all masks are empty although the frames change by ``frame_change`` of 255; else None."""
+    if summary.mean_share == 0 and summary.kind == "image" and options.model_reference is None:
+        folder = summary.source.rpartition("/")[0]
+        return f"a single image shows no motion: if it is a frame of a video, name the folder of its frames, {folder}"
+    if summary.mean_share > 0 or frame_change < _VISIBLE_CHANGE:
+        return None
+    preset = options.preset.name.removesuffix("-sam2")
+    return _EMPTY + _ADVICE.get(preset, "train a model on such footage and name it with --model")
