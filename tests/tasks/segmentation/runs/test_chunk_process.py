@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import threading
+from contextlib import suppress
 from io import BytesIO
 
 import numpy as np
@@ -41,7 +42,12 @@ def video(tmp_path):
 
 
 def children():
-    return [each for each in psutil.Process().children() if "_chunk_process" in " ".join(each.cmdline())]
+    """Return the live chunk processes. Other tests of this session may have left zombies, which have no command."""
+    found = []
+    for child in psutil.Process().children():
+        with suppress(psutil.NoSuchProcess):  # also ZombieProcess
+            found += [child] * ("_chunk_process" in " ".join(child.cmdline()))
+    return found
 
 
 @pytest.mark.parametrize(("is_killed", "chunks_here"), [(False, 1), (True, 3)])
