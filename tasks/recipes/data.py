@@ -18,16 +18,21 @@ from tasks.segmentation.objects import read_clip_ids
 LabelledFrame = tuple[UInt8[np.ndarray, "H W 3"], UInt8[np.ndarray, "H W"]]
 """An RGB frame and its object ids; 0 is the background."""
 
+_LEFT_OUT = "left out of recipes because"  # an optional column of a manifest
+
 
 def verify_clips(manifest: Path, footage: Path, limit: int | None = None) -> dict[str, str]:
     """Return file name -> SHA-256 for the first ``limit`` clips of a manifest, after checking them in ``footage``.
+
+    Clips that the manifest marks as left out are skipped.
 
     Raises:
         InputError: if the manifest lists no clips, or a clip is missing or has another hash.
     """
     try:
         with manifest.open(newline="", encoding="utf-8-sig") as file:
-            clips = {row["file"]: row["sha256"] for row in list(csv.DictReader(file, restval=""))[:limit]}
+            rows = [row for row in csv.DictReader(file, restval="") if not row.get(_LEFT_OUT)]
+        clips = {row["file"]: row["sha256"] for row in rows[:limit]}
     except (OSError, KeyError, ValueError, csv.Error) as error:
         raise InputError(f"{manifest}: expected a CSV file with the columns file and sha256 ({error!r})") from error
     if not clips:

@@ -65,7 +65,10 @@ def things(tmp_path: Path) -> Things:
 
 @pytest.mark.shared
 def test_the_credits_name_every_training_clip_by_file_and_hash() -> None:
-    assert len(verify_clips(THINGS_MODEL / "CREDITS.csv", shared_or_skip(SHARED / "data" / "footage"))) == 101
+    clips = verify_clips(THINGS_MODEL / "CREDITS.csv", shared_or_skip(SHARED / "data" / "footage"))
+    scored = {"lorry_on_tree_lined_road.mp4", "pedestrians_on_campus_path.mp4", "people_walk_through_hallway.mp4"}
+    assert len(clips) == 101 - len(scored)
+    assert not scored & clips.keys()
 
 
 def test_missing_and_altered_clips_stop_a_recipe_before_any_work(
