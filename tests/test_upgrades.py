@@ -17,10 +17,13 @@ import pytest
 from PIL import Image
 
 import gwm
+from model.video import presets
+from model.video.stages.sam2_tracking import Sam2Tracking
 from pipelines.review import review_page
 from pipelines.runtime import EXPERIMENTS
 from tasks.dataset import SCHEMA_VERSION, list_versions, open_dataset, present_videos
 from tasks.dataset.masks import MaskMethod, publish_masks, write_masks
+from tasks.dataset.pseudo_labels import read_pseudo_labels, sample_windows
 from tasks.dataset.rejections import read_rejected
 from tasks.errors import ConfigError, NewerReleaseError
 from tasks.evaluation import describe_model
@@ -30,13 +33,15 @@ from tasks.inspection import trace
 from tasks.inspection.describe import describe_dataset
 from tasks.promotion import read_decisions
 from tasks.release import RELEASE, VERSION
+from tasks.segmentation.provenance import read_chunk
+from tasks.segmentation.results import cache_key
 from tasks.settings import Settings
 from tasks.tracking import find_alias, load_model, resolve_model
 from tasks.training import TrainingResult, config_as_started, train
 from tests.releases import NAMES, unpack
 from tests.resources.make_release import HALF, TRAIN
 
-FIRST, SECOND, THIRD = "fa3348c", "9380715", "4379383"
+FIRST, SECOND, THIRD, FOURTH = "fa3348c", "9380715", "4379383", "b47bc6c"
 
 
 @pytest.fixture(params=NAMES)
@@ -72,7 +77,7 @@ def train_again(settings: Settings, *options: str, training_id: str | None = Non
 
 def test_there_is_a_sample_of_each() -> None:
     """Of this release, too: ``docs/development.md`` says how to make it."""
-    assert {FIRST, SECOND, THIRD, RELEASE} <= set(NAMES)
+    assert {FIRST, SECOND, THIRD, FOURTH, RELEASE} <= set(NAMES)
 
 
 def test_a_training_that_was_cut_short_goes_on_by_the_same_command(then: Path, settings: Settings) -> None:
@@ -153,7 +158,7 @@ def test_a_dataset_gets_masks_beside_its_frames(then: Path) -> None:
     assert frames == {path: path.read_bytes() for path in Path("dataset/frames").rglob("*") if path.is_file()}
 
 
-@pytest.mark.parametrize("release", [THIRD], indirect=True)
+@pytest.mark.parametrize("release", [THIRD, FOURTH], indirect=True)
 def test_masks_in_a_dataset_read_as_they_did(then: Path) -> None:
     recorded = np.load("dataset_masks.npz")
     methods = recorded["methods"].tolist()
@@ -164,7 +169,7 @@ def test_masks_in_a_dataset_read_as_they_did(then: Path) -> None:
         np.testing.assert_array_equal([frame["objects"].numpy() for frame in frames], expected)
 
 
-@pytest.mark.parametrize("release", [THIRD], indirect=True)
+@pytest.mark.parametrize("release", [THIRD, FOURTH], indirect=True)
 def test_a_things_model_predicts_as_it_did_and_segments(then: Path, settings: Settings) -> None:
     recorded = np.load("things_answers.npz")
     mlflow.set_tracking_uri(settings.tracking_uri)
@@ -175,7 +180,7 @@ def test_a_things_model_predicts_as_it_did_and_segments(then: Path, settings: Se
     assert ("model", "models:/things/1") in [(link.kind, link.name) for link in trace(str(clip.folder), settings).links]
 
 
-@pytest.mark.parametrize("release", [THIRD], indirect=True)
+@pytest.mark.parametrize("release", [THIRD, FOURTH], indirect=True)
 def test_a_corrected_result_opens_and_can_be_corrected_further(then: Path) -> None:
     def read(kind: str) -> np.ndarray:
         return np.stack([np.asarray(Image.open(file)) for file in sorted(then.glob(f"corrected/c/{kind}/*.png"))])
@@ -203,6 +208,42 @@ def test_a_corrected_result_opens_and_can_be_corrected_further(then: Path) -> No
     assert objects() == {1: ("square", [0, 1, 2, 3, 4]), 2: ("dot", [1, 2, 3, 4])}
     np.testing.assert_array_equal(read("objects"), saved)  # recomputed from the stored stroke
     np.testing.assert_array_equal(read("found"), predicted)
+
+
+@pytest.mark.parametrize("release", [FOURTH], indirect=True)
+def test_a_realtime_model_predicts_and_segments_as_it_did(then: Path, settings: Settings) -> None:
+    recorded = np.load("student_answers.npz")
+    mlflow.set_tracking_uri(settings.tracking_uri)
+    found = mlflow.pyfunc.load_model("models:/cameras/1").predict(recorded["images"])
+    np.testing.assert_allclose(found["probabilities"], recorded["probabilities"], atol=1e-4)
+    before = np.asarray(gwm.Masks("student_masks/camera/masks"))
+    now = np.asarray(gwm.segment("footage/camera", model="models:/cameras/1", out="again").masks)
+    assert before.any((1, 2)).all()
+    assert (before & now).sum() / (before | now).sum() > 0.99  # other CPUs round differently
+
+
+@pytest.mark.parametrize("release", [FOURTH], indirect=True)
+def test_pseudo_labels_are_found_and_read(then: Path) -> None:
+    (window,) = sample_windows([open_dataset("camera_dataset")], 2400).windows
+    labels = read_pseudo_labels(window, "no-features-quick")
+    masks = np.stack([np.asarray(Image.fromarray(each).resize((80, 48))) > 127 for each in labels])
+    square = np.stack([np.roll(np.pad(np.ones((16, 16), bool), ((16, 16), (4, 60))), 2 * t, 1) for t in range(24)])
+    assert (masks & square).sum() / (masks | square).sum() > 0.8
+
+
+@pytest.mark.parametrize("release", [FOURTH], indirect=True)
+def test_a_result_of_sam2_opens_and_says_that_it_is_not_label_free(then: Path, settings: Settings) -> None:
+    clip = gwm.Clip(source="footage/camera", folder="sam2_masks/camera")
+    assert [each.frames for each in clip.objects] == [list(range(24))]
+    origin = read_chunk(Path("sam2_masks/camera/masks/00003.png").read_bytes(), "mask")
+    assert (origin.format, origin.supervised_model) == (3, "SAM 2")
+    assert "footage/camera" in {link.kind: link for link in trace(str(clip.folder), settings).links}["footage"].name
+
+
+def test_finished_results_keep_their_key() -> None:
+    """The key of a result hashes its preset's ``repr``. If this digest of b47bc6c changes, all are computed again."""
+    used = (presets.DEFAULT, presets.QUICK, presets.NO_FEATURES, presets.REALTIME, presets.TRAINED_METHOD)
+    assert cache_key(*used, Sam2Tracking()) == "2cf2b0f3f359225ab61cf1f8d8215ef77225909c4e961a5908d8ec64f3ace633"
 
 
 def test_scores_are_read(then: Path) -> None:

@@ -5,7 +5,9 @@
 
 ``tests/releases.py`` unpacks it. MLflow's database is stored as SQL, because it contains absolute paths. Files that no
 later release reads, or that are duplicates, are left out: previews, overlays and the checkpoints of finished runs.
-Releases without ``gwm review`` have no dataset masks, ``things`` model or corrected result in their samples.
+Releases without ``gwm review`` have no dataset masks, ``things`` model or corrected result in their samples, and
+those without ``--sam2`` have no ``realtime`` model, pseudo-labels or result by SAM 2. SAM 2 is downloaded, unless
+``GWM_WEIGHTS_DIR`` has it.
 """
 
 from __future__ import annotations
@@ -39,6 +41,11 @@ THINGS = (
     *("--set", "method.features=vit.safetensors", "--set", "method.channels=64", "--set", "method.num_cells=40"),
     *("--set", "optimisation.num_steps=40", "--set", "optimisation.global_batch_size=4"),
 )
+REALTIME = (
+    *("train", "--experiment", "realtime", "--dataset", "camera_dataset", "--register", "cameras"),
+    *("--set", "method.teacher=no-features-quick", "--set", "method.crop_size=[64,64]"),
+    *("--set", "optimisation.num_steps=12", "--set", "optimisation.global_batch_size=4"),
+)
 CORRECTIONS = (
     {"do": "stroke", "frame": 2, "points": [(54, 6)], "radius": 4, "object": "new"},
     {"do": "name", "object": 1, "name": "square"},
@@ -47,6 +54,7 @@ CORRECTIONS = (
 LEFT_OUT = {
     *("davis", "broken", "pictures", "candidates", "candidates.json", "evaluation", "services", "prefect", "models"),
     *("overlay.mp4", "index.html", "preview.jpg", ".summary.json", "mlflow.db"),
+    "gwm_source.zip",  # a copy of the release's code, which is used only where gwm is not installed
 }
 
 
@@ -149,6 +157,21 @@ def correct_a_result() -> None:
             server.terminate()
 
 
+def train_student() -> None:
+    """Distil a ``realtime`` model from a static camera, and record its masks and the stored pseudo-labels."""
+    (camera := PLACE / "footage/camera").mkdir(parents=True)
+    scene = np.random.default_rng(3).integers(40, 160, (12, 20, 3), np.uint8)
+    for index in range(24):
+        image = cv2.resize(scene, (80, 48), interpolation=cv2.INTER_CUBIC)
+        image[16:32, 4 + 2 * index : 20 + 2 * index] = (20, 20, 240)
+        cv2.imwrite(str(camera / f"{index:05}.jpg"), image)
+    run("ingest", "footage/camera", "--dataset", "camera_dataset", "--estimator", "none")
+    run(*REALTIME)
+    keep_answers("models:/cameras/1", "student_answers.npz")
+    run("segment", "footage/camera", "--model", "models:/cameras/1", "--out", "student_masks")
+    run("segment", "footage/camera", "--quick", "--sam2", "--out", "sam2_masks")
+
+
 def pack(archive: Path) -> None:
     """Write what later programs read."""
     (PLACE / "home" / "mlflow.sql").write_text("\n".join(sqlite3.connect(PLACE / "home" / "mlflow.db").iterdump()))
@@ -199,6 +222,8 @@ def main(archive: Path) -> None:
         train_things()
         segment_dataset()
         correct_a_result()
+    if "--sam2" in run("segment", "--help"):
+        train_student()
     pack(archive)
 
 
