@@ -9,6 +9,9 @@ from tasks.errors import FootageError, InputError
 _GIBIBYTE = 1 << 30
 _HOUR = 3600.0
 
+DEFAULT_FRAME_RATE = 25.0
+"""Assumed for a stream without timestamps and without a frame rate, as FFmpeg does."""
+
 
 @dataclass(frozen=True, kw_only=True)
 class DecodeLimits:
@@ -26,6 +29,8 @@ class DecodeLimits:
         memory_mb: Decoder memory. H.264 may keep 17 reference frames: 3.0 GB at 10-bit 8K, with two RGB copies.
         threads: Decoder threads. Each needs its own memory, and an actor has one CPU.
         follow_links: Whether symbolic links may point outside the input folder.
+        frame_rate: Frames per second of raw H.264, H.265 and MJPEG streams that declare none; by default 25 is
+            assumed, with a warning.
     """
 
     __pydantic_config__ = {"extra": "forbid"}  # noqa: RUF012 - read by pydantic, not a field
@@ -41,12 +46,30 @@ class DecodeLimits:
     memory_mb: int = 4096
     threads: int = 1
     follow_links: bool = False
+    frame_rate: float | None = None
 
     def __post_init__(self) -> None:
         for field in fields(self):
             value = getattr(self, field.name)
-            if field.name != "follow_links" and not value > 0:
+            if field.name != "follow_links" and value is not None and not value > 0:
                 raise InputError(f"{environment_name(field.name)}={value}: expected a number above 0")
+        if not 0.01 <= self.assumed_frame_rate <= 1000:
+            got = f"{environment_name('frame_rate')}={self.frame_rate}"
+            raise InputError(f"{got}: expected frames per second from 0.01 to 1000")
+
+    @property
+    def assumed_frame_rate(self) -> float:
+        """The frame rate of a raw stream that declares none."""
+        return DEFAULT_FRAME_RATE if self.frame_rate is None else self.frame_rate
+
+    def frame_rate_notice(self) -> str | None:
+        """Return the warning for a stream that declares no frame rate; None if the user has set one."""
+        if self.frame_rate is not None:
+            return None
+        return (
+            f"the file has no frame rate, so {DEFAULT_FRAME_RATE:g} frames per second are assumed: "
+            f"set {environment_name('frame_rate')} to the true rate"
+        )
 
     def check_bytes(self, num_bytes: int, name: str, *, is_image: bool = False) -> None:
         """Raise FootageError for a file that is too large."""

@@ -3,13 +3,14 @@
 The caller reads the file and sends its bytes; the process returns frames and audio samples, or a rejection.
 """
 
-from tasks.decoding._channel import AUDIO_LAYOUTS, MAX_AUDIO_TRACKS, AudioChunk, VideoInfo
+from tasks.decoding._channel import MAX_AUDIO_TRACKS, AudioChunk, VideoInfo
+from tasks.decoding._raw_streams import RAW_EXTENSIONS
 from tasks.decoding._resampling import resample
 from tasks.decoding._session import DecodeSession, confinement
 
 __all__ = [
-    "AUDIO_LAYOUTS",
     "MAX_AUDIO_TRACKS",
+    "RAW_EXTENSIONS",
     "AudioChunk",
     "DecodeSession",
     "VideoInfo",

@@ -10,10 +10,8 @@ from contextlib import suppress
 from typing import Any
 
 import av
-import numpy as np
-from numpy.typing import NDArray
 
-from tasks.decoding._channel import AUDIO_LAYOUTS, AUDIO_RATES, MAX_AUDIO_TRACKS
+from tasks.decoding._channel import AUDIO_RATES, MAX_AUDIO_TRACKS, SPEAKERS, AudioChunk
 
 _JITTER_SECONDS = 0.02  # timestamps that are off by less are rounding errors of the container, not gaps
 
@@ -25,30 +23,34 @@ def audio_streams(container: Any) -> list[Any]:
     return streams[:MAX_AUDIO_TRACKS]
 
 
-def decode_audio(container: Any, stream: Any, video_start: float) -> Iterator[tuple[int, int, NDArray[np.int32]]]:
-    """Yield (sample rate, position, samples [N, channels]), with the rate and channel count of the first chunk.
+def decode_audio(packets: Iterator[Any], video_start: float) -> Iterator[AudioChunk]:
+    """Yield the samples of a track, with the rate and the channels of its first chunk.
 
     Args:
-        container: The open file.
-        stream: One of ``audio_streams``.
+        packets: Those of one of ``audio_streams``.
         video_start: Timestamp of the first video frame in seconds. It is position 0; earlier audio is negative.
     """
     position: int | None = None
-    for frame in _resampled(_decoded(container, stream)):
+    for frame in _resampled(_decoded(packets)):
         stamped = (position or 0) if frame.time is None else round((frame.time - video_start) * frame.sample_rate)
         if position is None or abs(stamped - position) > _JITTER_SECONDS * frame.sample_rate:
             position = stamped
-        yield frame.sample_rate, position, frame.to_ndarray().reshape(frame.samples, -1)
+        samples = frame.to_ndarray().reshape(frame.samples, -1)
+        yield AudioChunk(frame.sample_rate, position, samples, _channel_mask(frame.layout))
         position += frame.samples
 
 
-def _decoded(container: Any, stream: Any) -> Iterator[Any]:
+def _channel_mask(layout: Any) -> int:
+    """Return ``AudioChunk.channel_mask`` of a PyAV layout."""
+    names = [channel.name for channel in layout.channels]
+    is_labelled = names == [name for name in SPEAKERS if name in names]
+    return sum(1 << SPEAKERS.index(name) for name in names) if is_labelled else 0
+
+
+def _decoded(packets: Iterator[Any]) -> Iterator[Any]:
     """Yield audio frames. A damaged packet leaves a gap, and a truncated file ends the track, as in a player."""
-    for other in container.streams:
-        if other.index != stream.index:
-            other.discard = av.stream.Discard.all
     with suppress(av.FFmpegError):
-        for packet in container.demux(stream):
+        for packet in packets:
             with suppress(av.FFmpegError):
                 yield from packet.decode()
 
@@ -60,7 +62,7 @@ def _resampled(frames: Iterator[Any]) -> Iterator[Any]:
         if source != (current := (frame.format.name, frame.layout.name, frame.sample_rate)):
             yield from resampler.resample(None)
             rate = frame.sample_rate if frame.sample_rate in AUDIO_RATES else AUDIO_RATES[-1]
-            target = target or (AUDIO_LAYOUTS.get(frame.layout.nb_channels, "stereo"), rate)
+            target = target or (frame.layout.name, rate)
             source, resampler = current, av.AudioResampler("s32", *target)
         yield from resampler.resample(frame)
     yield from resampler.resample(None)

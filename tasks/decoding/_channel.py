@@ -30,8 +30,11 @@ MAX_MESSAGE_BYTES = 1 << 16
 MAX_AUDIO_TRACKS = 8
 AUDIO_RATES = (44_100, 48_000)
 """Sample rates that are kept. Audio of any other rate is resampled to the last one."""
-AUDIO_LAYOUTS = {1: "mono", 2: "stereo", 3: "3.0", 4: "4.0", 5: "5.0", 6: "5.1", 8: "7.1"}
-"""The channel layouts of AAC, by channel count. Audio with any other count is mixed down to stereo."""
+MAX_AUDIO_CHANNELS = 64
+"""The limit of FFmpeg's resampler."""
+SPEAKERS = ("FL", "FR", "FC", "LFE", "BL", "BR", "FLC", "FRC", "BC", "SL", "SR", "TC", "TFL", "TFC", "TFR", "TBL",
+            "TBC", "TBR")  # fmt: skip
+"""FFmpeg's names of the bits of a WAVE channel mask, the lowest first."""
 
 
 class ChannelError(Exception):
@@ -140,6 +143,8 @@ class VideoInfo:
 
     Attributes:
         width: Of the frame after rotation, in pixels; likewise ``height``.
+        num_frames: An estimate for a raw stream of more than 8 MB.
+        is_rate_assumed: Whether ``frame_rate`` is ``DecodeLimits.assumed_frame_rate``, because the file has none.
         pixel_aspect: Sample aspect ratio: the displayed width of a pixel divided by its height.
         num_audio_tracks: Audio tracks that can be decoded.
         timecode: SMPTE timecode of the first frame, such as ``15:12:35:21``; drop-frame ends in ``;21``.
@@ -150,14 +155,19 @@ class VideoInfo:
     num_frames: int | None
     frame_rate: float | None
     duration_seconds: float | None
+    is_rate_assumed: bool = False
     pixel_aspect: float = 1.0
     num_audio_tracks: int = 0
     timecode: str | None = None
 
 
 class AudioChunk(NamedTuple):
-    """PCM samples, int32 [N, channels]. ``position`` counts samples from the first video frame; it may be negative."""
+    """PCM samples, int32 [N, channels]. ``position`` counts samples from the first video frame; it may be negative.
+
+    ``channel_mask`` has the bit of ``SPEAKERS`` for each channel, in their order; it is 0 for unlabelled channels.
+    """
 
     sample_rate: int
     position: int
     samples: NDArray[np.int32]
+    channel_mask: int = 0

@@ -227,11 +227,11 @@ def _video(job: dict[str, Any], limits: DecodeLimits, link: _Link) -> None:
 
 def _audio(job: dict[str, Any], limits: DecodeLimits, link: _Link) -> None:
     with VideoReader(_opened(job, link), job["name"], limits) as video:
-        for rate, position, samples in video.audio(job["track"]):
+        for rate, position, samples, channel_mask in video.audio(job["track"]):
             link.reserve(_AUDIO_CHUNK_SAMPLES * samples[0].nbytes)
             for start in range(0, len(samples), _AUDIO_CHUNK_SAMPLES):
                 chunk = samples[start : start + _AUDIO_CHUNK_SAMPLES].view(np.uint8)
-                link.send_picture(chunk, {"rate": rate, "position": position + start})
+                link.send_picture(chunk, {"rate": rate, "position": position + start, "channel_mask": channel_mask})
     link.channel.send({"end": True})
 
 

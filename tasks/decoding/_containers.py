@@ -11,6 +11,7 @@ import struct
 from collections.abc import Callable, Iterator
 from typing import BinaryIO
 
+from tasks.decoding._raw_streams import find_entry_point
 from tasks.errors import FootageError
 
 HEAD_BYTES = 1200
@@ -34,6 +35,7 @@ _BY_MAGIC = {
     b"FLV\x01": "flv",
     _ASF_ID: "asf",
     b"\0\0\x01\xba": "mpeg",
+    b"IMKH": "mpeg",  # Hikvision: a header of 40 bytes before MPEG-PS, in a file named .mp4
     b"OggS": "ogg",
     bytes.fromhex("060e2b34"): "mxf",
     bytes.fromhex("1f0700"): "dv",
@@ -41,11 +43,27 @@ _BY_MAGIC = {
 _TRANSPORT_PACKETS = (188, 192)  # packet sizes in bytes: broadcast, and cameras (.mts, .m2ts)
 
 
-def sniff_container(head: bytes) -> str:
-    """Return the name of FFmpeg's demuxer for a file that begins with ``head``.
+def identify(file: BinaryIO, name: str) -> tuple[str, int]:
+    """Return the name of FFmpeg's demuxer for a file, and the offset at which it starts. Moves the file position.
 
     Raises FootageError("not_video", ...) for an unknown or unsupported format.
     """
+    file.seek(0)
+    head = file.read(HEAD_BYTES)
+    if demuxer := _sniff_container(head):
+        return demuxer, 0
+    if entry_point := find_entry_point(file, head, name):
+        return entry_point
+    got = "an empty file" if not head else f"a file that begins with {head[:8]!r}"
+    raise FootageError(
+        "not_video",
+        f"{got}; expected mp4, mov, 3gp, mkv, webm, avi, wmv, flv, mpg, ts, mts, mxf, ogv, dv, dav, "
+        "or raw MJPEG, H.264 or H.265 with a keyframe",
+    )
+
+
+def _sniff_container(head: bytes) -> str | None:
+    """Return the demuxer for a file that begins with ``head``; None if that is no known container."""
     if head[4:8] in _MP4_FIRST_BOXES:
         return "mov"  # mp4, 3gp and m4v too
     if head.startswith(b"RIFF") and head[8:12] == b"AVI ":
@@ -53,12 +71,7 @@ def sniff_container(head: bytes) -> str:
     for magic, demuxer in _BY_MAGIC.items():
         if head.startswith(magic):
             return demuxer
-    if any(_has_packets(head, size) for size in _TRANSPORT_PACKETS):
-        return "mpegts"
-    got = "an empty file" if not head else f"a file that begins with {head[:8]!r}"
-    raise FootageError(
-        "not_video", f"{got}; expected mp4, mov, 3gp, mkv, webm, avi, wmv, flv, mpg, ts, mts, mxf, ogv or dv"
-    )
+    return "mpegts" if any(_has_packets(head, size) for size in _TRANSPORT_PACKETS) else None
 
 
 def _has_packets(head: bytes, size: int) -> bool:

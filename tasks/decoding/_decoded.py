@@ -18,7 +18,7 @@ class DecodedFrame(NamedTuple):
     is_damaged: bool
 
 
-def decoded_frames(container: Any, stream: Any, decoder: Any, name: str) -> Iterator[tuple[Any, bool]]:
+def decoded_frames(packets: Iterator[Any], stream: Any, decoder: Any, name: str) -> Iterator[tuple[Any, bool]]:
     """Yield every frame that can be decoded, and whether it is damaged.
 
     Raises FootageError("corrupt", ...) at the end if there was no frame or most frames were damaged. Packets that only
@@ -27,7 +27,7 @@ def decoded_frames(container: Any, stream: Any, decoder: Any, name: str) -> Iter
     num_whole = num_damaged = 0
     decoder_agrees = False
     suspects: set[int | None] = set()
-    for packet in _packets(container, stream):
+    for packet in _until_unreadable(packets):
         if packet is None:
             num_damaged += max(0, stream.frames - num_whole - num_damaged)
             decoder_agrees = True
@@ -65,10 +65,10 @@ def with_damaged_end(frames: Iterator[tuple[Any, bool]]) -> Iterator[tuple[Any, 
         yield held[0], True
 
 
-def _packets(container: Any, stream: Any) -> Iterator[Any]:
+def _until_unreadable(packets: Iterator[Any]) -> Iterator[Any]:
     """Yield all packets, and a final None if the rest of the file is unreadable."""
     try:
-        yield from container.demux(stream)
+        yield from packets
     except MemoryError:
         raise
     except av.FFmpegError:

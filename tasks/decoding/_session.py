@@ -15,7 +15,7 @@ from typing import Any, BinaryIO
 import numpy as np
 from numpy.typing import NDArray
 
-from tasks.decoding._channel import AUDIO_LAYOUTS, AUDIO_RATES, AudioChunk, ChannelError, SharedBlock
+from tasks.decoding._channel import AUDIO_RATES, MAX_AUDIO_CHANNELS, SPEAKERS, AudioChunk, ChannelError, SharedBlock
 from tasks.decoding._server_handle import start_child
 from tasks.errors import REJECTION_REASONS, FootageError, RejectionReason
 from tasks.limits import DecodeLimits
@@ -120,9 +120,12 @@ class DecodeSession:
     def audio_chunk(self, message: dict[str, Any]) -> AudioChunk:
         """Return a copy of the audio samples that ``message`` refers to, and free their slot."""
         try:
-            chunk = AudioChunk(int(message["rate"]), int(message["position"]), self.picture(message).view(np.int32))
-            if chunk.sample_rate not in AUDIO_RATES or chunk.samples.shape[1] not in AUDIO_LAYOUTS:
-                raise ValueError(f"audio of shape {chunk.samples.shape} at {chunk.sample_rate} Hz")
+            samples, mask = self.picture(message).view(np.int32), int(message["channel_mask"])
+            chunk = AudioChunk(int(message["rate"]), int(message["position"]), samples, mask)
+            if chunk.sample_rate not in AUDIO_RATES or samples.shape[1] > MAX_AUDIO_CHANNELS:
+                raise ValueError(f"audio of shape {samples.shape} at {chunk.sample_rate} Hz")
+            if mask >> len(SPEAKERS) or mask.bit_count() not in (0, samples.shape[1]):
+                raise ValueError(f"the channel mask {mask:#x} for {samples.shape[1]} channels")
         except (KeyError, TypeError, ValueError) as error:
             raise self.protocol_error(error) from error
         return chunk

@@ -18,18 +18,17 @@ from av.sidedata.sidedata import Type as SideDataType
 from numpy.typing import NDArray
 
 from tasks.decoding._audio import audio_streams, decode_audio
-from tasks.decoding._channel import VideoInfo
+from tasks.decoding._channel import AudioChunk, VideoInfo
 from tasks.decoding._checkerboard import Checkerboard
-from tasks.decoding._containers import HEAD_BYTES, is_cut_off, sniff_container
 from tasks.decoding._decoded import DecodedFrame, decoded_frames, with_damaged_end
+from tasks.decoding._demuxer import Demuxer
 from tasks.decoding._interlaced import deinterlaced
 from tasks.decoding._resampling import resample
 from tasks.decoding.colours import RgbConverter
 from tasks.decoding.images import Levels, common_levels, grey_to_rgb, levels_of_values
 from tasks.errors import FootageError
-from tasks.limits import DecodeLimits
+from tasks.limits import DEFAULT_FRAME_RATE, DecodeLimits
 
-_FALLBACK_FRAME_RATE = 25.0  # for streams without timestamps and without a frame rate
 _HIGH_DEPTH_GREY = ("gray14", "gray16", "grayf32")
 """Pixel formats of thermal and scientific cameras, whose values cover only a part of the range."""
 _ALPHA_DECODERS = {"vp8": "libvpx", "vp9": "libvpx-vp9"}
@@ -56,16 +55,13 @@ class VideoReader:
         """Open the file, or rewind it."""
         self._resources.close()
         with _as_footage_error(self._name):
-            self._file.seek(0)
-            demuxer = sniff_container(self._file.read(HEAD_BYTES))
-            self._is_cut_off = is_cut_off(self._file, demuxer)
-            self._file.seek(0)
-            opened = av.open(
-                self._file, format=demuxer, options={"protocol_whitelist": "none"}, metadata_errors="replace"
-            )
-            self._container = self._resources.enter_context(opened)
+            self._demuxer = Demuxer(self._file, self._name)
+            self._container = self._resources.enter_context(self._demuxer.container)
             self._stream = self._video_stream()
             self._decoder = self._video_decoder()
+            self._declared_rate = self._demuxer.frame_rate(self._stream)
+            assumed = self._limits.assumed_frame_rate if self._demuxer.is_raw else DEFAULT_FRAME_RATE
+            self._rate = self._declared_rate or assumed
 
     def __exit__(self, *exception: object) -> None:
         self._resources.close()
@@ -87,12 +83,13 @@ class VideoReader:
                 self._limits.check_frame_size(each.frame.width, each.frame.height, self._name)
                 yield seconds, converter.to_upright_rgb(each.frame), each.is_damaged
 
-    def audio(self, track: int) -> Iterator[tuple[int, int, NDArray[np.int32]]]:
+    def audio(self, track: int) -> Iterator[AudioChunk]:
         """Yield the chunks of an audio track, as ``decode_audio`` does."""
         with _as_footage_error(self._name):
             start = float((next(self._timed(None)).frame.pts or 0) * self._stream.time_base)
             self._open()
-            yield from decode_audio(self._container, audio_streams(self._container)[track], start)
+            packets = self._demuxer.packets(audio_streams(self._container)[track], 1 / self._rate)
+            yield from decode_audio(packets, start)
 
     def _levels(self, on_decoded: Callable[[int, float], None] | None) -> Levels | None:
         """Return the value range over all frames of high-bit-depth greyscale video; None for other videos."""
@@ -118,9 +115,11 @@ class VideoReader:
 
     def header_with_first_frame(self) -> VideoInfo:
         """Return the video's properties. Decodes the first frame, which carries the rotation."""
-        stream = self._stream
         with _as_footage_error(self._name):
-            first = next(self._timed(None))
+            num_frames, is_raw = self._demuxer.count_frames(self._stream), self._demuxer.is_raw
+            if is_raw:
+                self._open()
+            stream, first = self._stream, next(self._timed(None))
             converter = _Converter(stream.codec_context)
             height, width, _ = converter.to_upright_rgb(first.frame).shape
         aspect = float(stream.sample_aspect_ratio or 1)
@@ -128,9 +127,10 @@ class VideoReader:
         return VideoInfo(
             width=width,
             height=height,
-            num_frames=stream.frames or None,
-            frame_rate=float(stream.average_rate) if stream.average_rate else None,
-            duration_seconds=self._declared_seconds(),
+            num_frames=num_frames,
+            frame_rate=self._rate if is_raw else self._declared_rate,
+            duration_seconds=self._demuxer.declared_seconds(stream),
+            is_rate_assumed=is_raw and self._declared_rate is None,
             pixel_aspect=1 / aspect if converter.is_transposed else aspect,
             num_audio_tracks=len(audio_streams(self._container)),
             timecode=next((timecode[:16] for each in tagged if (timecode := _tag(each, "timecode"))), None),
@@ -167,23 +167,17 @@ class VideoReader:
         decoder.options = {"max_pixels": str(self._limits.max_frame_pixels)}  # the size may change in mid-stream
         return decoder
 
-    def _declared_seconds(self) -> float | None:
-        stream = self._stream
-        if stream.duration:
-            return float(stream.duration * stream.time_base)
-        return self._container.duration / av.time_base if self._container.duration else None
-
     def _timed(self, on_decoded: Callable[[int, float], None] | None) -> Iterator[DecodedFrame]:
         """Yield frames with non-decreasing times. Missing timestamps are derived from the frame rate."""
-        stream = self._stream
-        rate = float(stream.average_rate) if stream.average_rate else _FALLBACK_FRAME_RATE
-        self._limits.check_length(stream.frames, self._declared_seconds() or 0.0, self._name)
+        stream, demuxer, rate = self._stream, self._demuxer, self._rate
+        self._limits.check_length(stream.frames, demuxer.declared_seconds(stream) or 0.0, self._name)
+        has_timestamps = demuxer.has_timestamps(stream)
         start: float | None = None
         previous = -1.0 / rate
-        decoded = decoded_frames(self._container, stream, self._decoder, self._name)
-        decoded = with_damaged_end(decoded) if self._is_cut_off else decoded
+        decoded = decoded_frames(demuxer.packets(stream, 1 / rate), stream, self._decoder, self._name)
+        decoded = with_damaged_end(decoded) if demuxer.is_cut_off else decoded
         for number, (frame, is_damaged) in enumerate(decoded, start=1):
-            if frame.pts is None:
+            if frame.pts is None or not has_timestamps:
                 seconds = previous + 1.0 / rate
             else:
                 position = float(frame.pts * stream.time_base)

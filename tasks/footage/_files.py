@@ -20,11 +20,12 @@ from weakref import WeakKeyDictionary
 from fsspec.implementations.local import LocalFileSystem
 from fsspec.utils import glob_translate
 
+from tasks.decoding import RAW_EXTENSIONS
 from tasks.errors import FootageError, Rejection, printable
 from tasks.storage import fsspec_view, is_folder_missing, is_transient
 
 WILDCARDS = frozenset("*?[")
-VIDEO_EXTENSIONS = frozenset({
+VIDEO_EXTENSIONS = RAW_EXTENSIONS | frozenset({
     ".3g2", ".3gp", ".asf", ".avi", ".divx", ".dv", ".f4v", ".flv", ".m2t", ".m2ts", ".m4v", ".mkv", ".mod", ".mov",
     ".mp4", ".mpe", ".mpeg", ".mpg", ".mts", ".mxf", ".ogg", ".ogm", ".ogv", ".qt", ".tod", ".trp", ".ts", ".vob",
     ".vro", ".webm", ".wmv", ".xvid",

@@ -12,13 +12,11 @@ from __future__ import annotations
 import io
 import logging
 import math
-import os
-import tempfile
 from collections.abc import Generator, Iterator, Sequence
 from contextlib import contextmanager
-from dataclasses import dataclass, replace
+from dataclasses import dataclass, field, replace
 from pathlib import PurePosixPath
-from typing import Any, BinaryIO
+from typing import Any
 
 import numpy as np
 from numpy.typing import NDArray
@@ -28,11 +26,11 @@ from tasks.decoding.images import Levels, common_levels
 from tasks.errors import UNREAD_REASONS, FootageError, InputError
 from tasks.footage._discovery import FootageItem
 from tasks.footage._files import base_name, list_images, open_footage, unreadable
+from tasks.footage._seekable import seekable
 from tasks.limits import DecodeLimits
 from tasks.settings import Settings
 
 FOLDER_FRAME_RATE = 24.0
-_CHUNK_BYTES = 1 << 20
 _logger = logging.getLogger(__name__)
 
 
@@ -43,10 +41,12 @@ class DecodeOptions:
     Attributes:
         fps: Frames per second to keep, selected by timestamp; None keeps all.
         max_side: Frames with a longer side are downscaled to it; None keeps the size. Frames are never enlarged.
+        assumed_frame_rate: Replaces ``DecodeLimits.frame_rate``, to read a raw stream as an earlier run has.
     """
 
     fps: float | None = None
     max_side: int | None = None
+    assumed_frame_rate: float | None = field(default=None, repr=False)  # the repr is a part of the results' cache key
 
     def __post_init__(self) -> None:
         if self.fps is not None and not (math.isfinite(self.fps) and self.fps > 0):
@@ -58,6 +58,11 @@ class DecodeOptions:
         """Return these options with ``max_side`` limited to ``side``."""
         sides = [each for each in (self.max_side, side) if each is not None]
         return replace(self, max_side=min(sides, default=None))
+
+    def limits(self, base: DecodeLimits | None = None) -> DecodeLimits:
+        """Return ``base``, by default the limits of the settings, with ``assumed_frame_rate`` if that is given."""
+        base = Settings().decode if base is None else base
+        return base if self.assumed_frame_rate is None else replace(base, frame_rate=self.assumed_frame_rate)
 
 
 @dataclass(frozen=True, kw_only=True, eq=False)
@@ -94,7 +99,7 @@ def iterate_frames(
     ``limits`` defaults to those of the settings. Raises FootageError, possibly after some frames: a clip is known to
     be valid only once the iterator is exhausted.
     """
-    limits = Settings().decode if limits is None else limits
+    limits = options.limits(limits)
     yield from _video_frames(item, options, limits) if item.kind == "video" else _image_frames(item, options, limits)
 
 
@@ -150,7 +155,7 @@ def _header(session: DecodeSession) -> VideoInfo:
 def _video_session(item: FootageItem, limits: DecodeLimits, **job: object) -> Iterator[DecodeSession]:
     name = base_name(item.uri)
     with (
-        _seekable(open_footage(item.uri, item.within), limits, name) as file,
+        seekable(open_footage(item.uri, item.within), limits, name) as file,
         DecodeSession({**job, "name": name}, limits, file) as session,
     ):
         yield session
@@ -302,43 +307,6 @@ def _annotation_uris(item: FootageItem) -> dict[str, str]:
 
 def _image_session(item: FootageItem, limits: DecodeLimits) -> DecodeSession:
     return DecodeSession({"do": "images", "name": base_name(item.uri)}, limits)
-
-
-@contextmanager
-def _seekable(stream: BinaryIO, limits: DecodeLimits, name: str) -> Iterator[BinaryIO]:
-    """Yield the stream itself, or a temporary copy if its server does not support range requests."""
-    with stream:
-        if _can_seek(stream):
-            yield stream
-            return
-        with tempfile.TemporaryFile() as copy:
-            _copy(stream, copy, limits, name)
-            copy.seek(0)
-            yield copy
-
-
-def _can_seek(stream: BinaryIO) -> bool:
-    """Test by seeking: fsspec's HTTP streams claim to be seekable and then raise ValueError."""
-    try:
-        stream.seek(0, os.SEEK_END)
-        stream.seek(0)
-    except (OSError, ValueError):
-        return False
-    return True
-
-
-def _copy(stream: BinaryIO, copy: BinaryIO, limits: DecodeLimits, name: str) -> None:
-    """Copy a file, but never more than the limit: a server may send data without end."""
-    num_bytes = 0
-    try:
-        while chunk := stream.read(_CHUNK_BYTES):
-            num_bytes += len(chunk)
-            limits.check_bytes(num_bytes, f"{name}, of which more may follow,")
-            copy.write(chunk)
-    except FootageError:
-        raise
-    except Exception as error:
-        raise unreadable(name, error) from error
 
 
 def _stem(uri: str) -> str:

@@ -13,18 +13,17 @@ import av
 import cv2
 import numpy as np
 from av.video.reformatter import ColorRange, Colorspace, VideoReformatter
-from numpy.typing import NDArray
 
-from tasks.decoding import AUDIO_LAYOUTS, AudioChunk
+from tasks.decoding import AudioChunk
 from tasks.decoding.colours import assumed_colours
 from tasks.errors import InputError
+from tasks.visualisation._audio_track import AudioTrack
 from tasks.visualisation.pictures import Picture
 
 _TIME_BASE = Fraction(1, 120_000)  # whole ticks at 24, 25, 30, 50 and 60 frames per second, and at 1000/1001 of them
 _NTSC = Fraction(1000, 1001)
 _ROUNDED_BY = 0.0002  # relative error of a rounded rate such as 23.98, which stands for 24000/1001
 _CLOCK_ERROR_SECONDS = 0.0011  # of the difference between two millisecond timestamps
-_AAC_BITS_PER_CHANNEL = 96_000  # per second
 _FAST_QP_STEP = 4  # offsets some of the size that the fastest preset adds
 _LARGEST_TERM = 65535  # of a sample aspect ratio in H.264
 
@@ -81,8 +80,13 @@ class VideoWriter:
         self._size: tuple[int, int] | None = None
         self._last_tick = -1
         self._audio, self._timecode = audio, timecode
-        self._tracks: list[_AudioTrack] = []
+        self._tracks: list[AudioTrack] = []
         self.num_frames = 0
+
+    @property
+    def audio_notices(self) -> tuple[str, ...]:
+        """What AAC could not keep of the channel layouts; known after the first frame."""
+        return tuple(dict.fromkeys(track.notice for track in self._tracks if track.notice))
 
     def write(self, picture: Picture, time_seconds: float | None = None) -> None:
         """Append a frame at ``time_seconds``; by default one frame interval after the previous one."""
@@ -157,7 +161,7 @@ class VideoWriter:
             stream.metadata["timecode"] = self._timecode  # the muxer makes a timecode track of it
         for chunks in self._audio:
             if first := next(chunks, None):
-                self._tracks.append(_AudioTrack(self._container, first, chunks, lossless=self._codec == "prores"))
+                self._tracks.append(AudioTrack(self._container, first, chunks, lossless=self._codec == "prores"))
         self._stream = stream
         return stream
 
@@ -171,48 +175,6 @@ class VideoWriter:
             self.close()
         else:
             self._container.close()
-
-
-class _AudioTrack:
-    """Encodes one audio track from time 0: gaps become silence, and samples before the write position are dropped."""
-
-    def __init__(
-        self, container: av.container.OutputContainer, first: AudioChunk, rest: Iterator[AudioChunk], *, lossless: bool
-    ) -> None:
-        self._container, self._rest = container, rest
-        self._next: AudioChunk | None = first
-        self._rate, self._channels = first.sample_rate, first.samples.shape[1]
-        self._layout = AUDIO_LAYOUTS[self._channels]
-        self._stream = container.add_stream("pcm_s24le" if lossless else "aac", rate=self._rate, layout=self._layout)
-        if not lossless:
-            self._stream.bit_rate = _AAC_BITS_PER_CHANNEL * self._channels
-        self._position = 0
-
-    def write_until(self, seconds: float) -> None:
-        """Encode audio up to about ``seconds``, so that it is interleaved with the frames."""
-        while self._next is not None and self._position < seconds * self._rate:
-            self._advance(self._next)
-
-    def finish(self) -> None:
-        """Encode the audio that outlasts the frames, up to the first long gap, which may be a corrupt timestamp."""
-        while self._next is not None and self._next.position - self._position <= self._rate:
-            self._advance(self._next)
-        self._container.mux(self._stream.encode(None))
-
-    def _advance(self, chunk: AudioChunk) -> None:
-        gap = chunk.position - self._position
-        if gap > 0:
-            self._encode(np.zeros((min(gap, self._rate), self._channels), np.int32))
-            return
-        if -gap < len(chunk.samples):
-            self._encode(chunk.samples[-gap:])
-        self._next = next(self._rest, None)
-
-    def _encode(self, samples: NDArray[np.int32]) -> None:
-        frame = av.AudioFrame.from_ndarray(samples.reshape(1, -1), format="s32", layout=self._layout)
-        frame.sample_rate, frame.time_base, frame.pts = self._rate, Fraction(1, self._rate), self._position
-        self._container.mux(self._stream.encode(frame))
-        self._position += frame.samples
 
 
 def convert_timecode(timecode: str | None, source_fps: float, fps: float) -> str | None:

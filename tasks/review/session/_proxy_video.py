@@ -2,12 +2,14 @@
 
 from __future__ import annotations
 
+import json
 from collections.abc import Callable
 from pathlib import Path
 
 import av
 
-from tasks.footage import DecodeOptions, FootageItem, iterate_frames, probe
+from tasks.footage import DecodeOptions, iterate_frames, probe
+from tasks.segmentation import RESULT_FILE, footage_of
 from tasks.visualisation.video import VideoWriter
 
 _MAX_SIDE = 1280  # large enough to judge mask boundaries, small enough to encode while the user waits
@@ -30,12 +32,14 @@ def frame_times(overlay: Path, num_frames: int) -> list[float]:
         return [round(float((tick - ticks[0]) * stream.time_base), 6) for tick in ticks]
 
 
-def write_proxy_video(item: FootageItem, path: Path, on_frame: Callable[[int], None]) -> None:
-    """Transcode a clip to H.264, keeping its frame timestamps."""
-    header, partial = probe(item), path.with_suffix(".partial")
+def write_proxy_video(result: Path, path: Path, on_frame: Callable[[int], None]) -> None:
+    """Transcode the footage of a result folder to H.264, with the frame timestamps that the result has."""
+    assumed_rate = json.loads((result / RESULT_FILE).read_bytes()).get("assumed_frame_rate")
+    item, decode = footage_of(result), DecodeOptions(max_side=_MAX_SIDE, assumed_frame_rate=assumed_rate)
+    header, partial = probe(item, decode.limits()), path.with_suffix(".partial")
     rate, aspect = min(header.frame_rate or _DEFAULT_FRAME_RATE, _MAX_FRAME_RATE), header.pixel_aspect
     with VideoWriter(partial, fps=rate, pixel_aspect=aspect, keyframe_every=_KEYFRAME_INTERVAL) as writer:
-        for frame in iterate_frames(item, DecodeOptions(max_side=_MAX_SIDE)):
+        for frame in iterate_frames(item, decode):
             writer.write(frame.image, frame.time_seconds)
             on_frame(frame.index + 1)
     partial.rename(path)

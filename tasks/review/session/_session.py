@@ -17,7 +17,7 @@ from tasks.footage import natural_key
 from tasks.review.session._open_clip import Job, OpenClip
 from tasks.review.session._priority import lower_thread_priority
 from tasks.review.session._proxy_video import write_proxy_video
-from tasks.segmentation import ResultFolder, footage_of
+from tasks.segmentation import ResultFolder
 from tasks.storage import location
 
 _logger = logging.getLogger(__name__)
@@ -132,7 +132,7 @@ class ReviewSession:
         opened, path = self.clip(index), Path(self._proxy_folder.name) / f"{index}.mp4"
         if opened.proxy_job is None or opened.proxy_job.error:
             opened.proxy_job = self._submit(
-                lambda on_frame: write_proxy_video(footage_of(opened.clip.folder), path, on_frame),
+                lambda on_frame: write_proxy_video(opened.clip.folder, path, on_frame),
                 opened.clip.num_frames,
                 cancel_on_exit=True,
             )

@@ -21,7 +21,8 @@ from tasks.segmentation.results._result_folder import (
     RESULT_FILE,
     ResultFolder,
 )
-from tasks.segmentation.results._write import ClipSummary, frame_rate, write_clip
+from tasks.segmentation.results._videos import frame_rate
+from tasks.segmentation.results._write import ClipSummary, write_clip
 
 __all__ = [
     "CORRECTIONS_FILE",

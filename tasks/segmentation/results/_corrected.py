@@ -53,16 +53,18 @@ def write_corrected(
     ``on_frame`` is called with the number of frames written so far, and restarts at 1 for the export formats.
     Raises FootageError if the footage has changed since it was segmented.
     """
-    item, decode = footage_of(result), DecodeOptions(max_side=max(clip.size))
+    item = footage_of(result)
     origin = parse_provenance((result / PROVENANCE_FILE).read_bytes(), str(result / PROVENANCE_FILE))
     origin = origin.model_copy(update={"format": max(2, origin.format), "corrected": True})
     request, before = read_any_summary(result)
+    decode = DecodeOptions(max_side=max(clip.size), assumed_frame_rate=before.assumed_frame_rate if before else None)
     summary = write_drawn(item, _draw(item, decode, clip, before), folder, decode, provenance=origin, on_frame=on_frame)
     if summary.num_frames != clip.num_frames:
         raise _changed(item, clip, f"{summary.num_frames}")
     summary = _named(summary, clip.names)
     if before:
         summary = replace(summary, seconds=before.seconds, adaptation=before.adaptation, crf=before.crf)
+        summary = replace(summary, notices=before.notices or summary.notices)
         summary = add_formats(item, folder, decode, summary, dict(before.formats), on_frame)
     record = json.loads((result / RESULT_FILE).read_bytes()) | {
         "num_empty_frames": summary.num_empty_frames,

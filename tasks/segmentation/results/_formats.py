@@ -3,7 +3,7 @@
 ==========  ==============  =====================================================================================
 ``coco``    coco.json       COCO images and run-length encoded masks, for pycocotools and annotation tools
 ``ytvis``   ytvis.json      YouTube-VIS: one track per object, with one mask per frame
-``mot``     mot.txt         MOTChallenge text: the box of each object in each frame, for TrackEval and motmetrics
+``mot``     mot.txt         a tracker's result in MOTChallenge text, for TrackEval and motmetrics; no ground truth
 ``csv``     objects.csv     time, box, centroid, area, confidence and name of each object in each frame
 ``cutout``  cutout.mov      the objects on transparency: ProRes 4444 with alpha, for video editors
 ``green``   green.mp4       the objects on a green screen, for any player or editor
@@ -39,7 +39,8 @@ from tasks.prediction import FRAMES_AHEAD
 from tasks.segmentation.objects import OBJECT_FOLDER, FoundObject, read_ids
 from tasks.segmentation.results._regions import Region, regions_in
 from tasks.segmentation.results._tables import CsvWriter, MotWriter
-from tasks.segmentation.results._write import ClipSummary, open_video
+from tasks.segmentation.results._videos import open_video
+from tasks.segmentation.results._write import ClipSummary
 from tasks.visualisation.pictures import Picture
 from tasks.visualisation.video import Codec, VideoWriter
 

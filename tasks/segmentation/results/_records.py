@@ -44,6 +44,8 @@ def record_of(summary: ClipSummary, model: LoadedModel) -> dict[str, Any]:
         "num_empty_frames": summary.num_empty_frames,
         "files": summary.files,
         "damaged_frames": list(summary.damaged),
+        "assumed_frame_rate": summary.assumed_frame_rate,
+        "notices": list(summary.notices),
         "foreground": {"segments": list(summary.foreground), "rule": summary.rule, "label_free": True},
         "pieces": [
             {"first_frame": first, "segments": list(choice.segments), "rule": choice.rule}

@@ -22,6 +22,9 @@ class MotWriter:
     """Writes ``frame,id,left,top,width,height,confidence,-1,-1,-1``, where frames and pixels count from 1.
 
     The last three columns are world coordinates, which 2D tracking leaves at -1. An unknown confidence is 1.
+
+    This is the layout of a tracker's result, also after ``gwm review``. It cannot serve as ground truth: in a
+    ``gt.txt``, TrackEval reads column 7 as a flag, which drops rows below 1, and column 8 as a class, which -1 is not.
     """
 
     def __init__(self, file: TextIO, objects: Mapping[int, FoundObject]) -> None:

@@ -6,7 +6,7 @@ One thread draws the overlays a few frames ahead, while the caller's thread enco
 from __future__ import annotations
 
 from collections.abc import Callable, Iterable, Iterator, Mapping
-from contextlib import ExitStack, closing, contextmanager
+from contextlib import ExitStack
 from dataclasses import dataclass, field, replace
 from pathlib import Path
 
@@ -17,14 +17,15 @@ from torch import Tensor
 from model.foreground import Grouping
 from model.video import FramePrediction
 from tasks.compute import prefetched
-from tasks.decoding import MAX_AUDIO_TRACKS, VideoInfo
-from tasks.footage import DecodeOptions, FootageItem, FootageKind, Frame, iterate_audio, probe
+from tasks.footage import DecodeOptions, FootageItem, FootageKind, Frame, probe
+from tasks.limits import DecodeLimits
 from tasks.prediction import FRAMES_AHEAD
 from tasks.segmentation.measures import FrameMeasures
 from tasks.segmentation.objects import OBJECT_FOLDER, FoundObject, ObjectTally
 from tasks.segmentation.provenance import MaskModel, MaskProvenance
 from tasks.segmentation.results._object_cards import ObjectCard, ObjectCards
 from tasks.segmentation.results._png import png_bytes
+from tasks.segmentation.results._videos import open_video
 from tasks.training.adaptation import AdaptationRecord
 from tasks.visualisation.pages import curve, jpeg_data_uri, render
 from tasks.visualisation.pictures import (
@@ -38,10 +39,8 @@ from tasks.visualisation.pictures import (
     resized,
     segments_picture,
 )
-from tasks.visualisation.video import Codec, VideoWriter, convert_timecode
 
 MASK_FOLDER = "masks"
-_FRAME_RATES = (24.0, 1000.0)  # the default for footage without a frame rate, and the maximum of VideoWriter
 _MIN_PAGE_ROWS = 6  # the page of a long clip shows between this and twice as many frames
 _PICTURE_HEIGHT = 200
 
@@ -91,6 +90,8 @@ class ClipSummary:
         cards: The largest objects with thumbnails, used only for the page.
         counts: Number of objects in each frame, used only for the page.
         formats: The export formats besides PNG, each with the ids of the objects that it shows; empty means all.
+        assumed_frame_rate: The rate by which the frames were timed, if the footage has none.
+        notices: What the user should know about the frame rate and the audio of the output videos.
     """
 
     name: str
@@ -111,6 +112,8 @@ class ClipSummary:
     cards: tuple[ObjectCard, ...] = ()
     counts: tuple[int, ...] = ()
     formats: Mapping[str, tuple[int, ...]] = field(default_factory=dict)
+    assumed_frame_rate: float | None = None
+    notices: tuple[str, ...] = ()
 
     @property
     def foreground(self) -> tuple[int, ...]:
@@ -190,8 +193,10 @@ def write_drawn(
     shares, pieces, files, damaged = list[float](), list[tuple[int, Grouping]](), list[str](), list[int]()
     rows, masks, size = _PageRows(), _MaskFiles(folder, provenance), (0, 0)
     with ExitStack() as stack:
-        opened = open_video(folder / "overlay.mp4", item, decode, fast=fast)
-        video = None if item.kind == "image" else stack.enter_context(opened)
+        header = None if item.kind == "image" else probe(item, decode.limits())
+        video = header and stack.enter_context(
+            open_video(folder / "overlay.mp4", item, decode, header=header, fast=fast)
+        )
         measures = stack.enter_context(FrameMeasures(folder))
         for each, mask, ids, picture in stack.enter_context(prefetched(frames, FRAMES_AHEAD)):
             frame, size = each.frame, mask.shape
@@ -208,7 +213,7 @@ def write_drawn(
             rows.offer(each, picture)
             if on_frame:
                 on_frame(len(shares))
-    return ClipSummary(
+    summary = ClipSummary(
         name=item.clip,
         source=item.uri,
         kind=item.kind,
@@ -222,7 +227,15 @@ def write_drawn(
         objects=masks.objects,
         cards=masks.cards,
         counts=tuple(masks.counts),
+        notices=video.audio_notices if video else (),
     )
+    return _with_assumed_rate(summary, decode.limits()) if header and header.is_rate_assumed else summary
+
+
+def _with_assumed_rate(summary: ClipSummary, limits: DecodeLimits) -> ClipSummary:
+    """Return the summary of footage that has no frame rate."""
+    notices = filter(None, (limits.frame_rate_notice(), *summary.notices))
+    return replace(summary, assumed_frame_rate=limits.assumed_frame_rate, notices=tuple(notices))
 
 
 class _MaskFiles:
@@ -308,33 +321,3 @@ def _page_row(each: SegmentedFrame, picture: Picture) -> PageRow:
     tiles = {"frame": small, "segments": soft, "foreground": picture}
     uris = {name: jpeg_data_uri(tile, height=_PICTURE_HEIGHT) for name, tile in tiles.items()}
     return PageRow(frame=frame.index, seconds=frame.time_seconds, tiles=uris)
-
-
-@contextmanager
-def open_video(
-    path: Path,
-    item: FootageItem,
-    decode: DecodeOptions,
-    codec: Codec = "h264",
-    *,
-    keep_timecode: bool = False,
-    fast: bool = False,
-) -> Iterator[VideoWriter]:
-    """Open an output video with the frame rate, pixel aspect ratio and audio of the footage."""
-    header = probe(item)
-    fps = frame_rate(header, decode)
-    timecode = convert_timecode(header.timecode, header.frame_rate or fps, fps) if keep_timecode else None
-    with ExitStack() as stack:
-        tracks = range(min(header.num_audio_tracks, MAX_AUDIO_TRACKS))
-        audio = [stack.enter_context(closing(iterate_audio(item, track))) for track in tracks]
-        yield stack.enter_context(
-            VideoWriter(
-                path, fps=fps, codec=codec, pixel_aspect=header.pixel_aspect, audio=audio, timecode=timecode, fast=fast
-            )
-        )
-
-
-def frame_rate(header: VideoInfo, decode: DecodeOptions) -> float:
-    """Return the nominal frame rate of an output video. Every frame still keeps its own timestamp."""
-    default, highest = _FRAME_RATES
-    return min(decode.fps or header.frame_rate or default, highest)

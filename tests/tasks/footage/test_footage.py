@@ -68,10 +68,10 @@ def test_folder_of_videos_is_searched_recursively_in_natural_order(tmp_path: Pat
 
 
 def test_files_that_are_not_footage_by_their_names_are_counted(tmp_path: Path) -> None:
-    touch(tmp_path, "a.mp4", "thumbnail.jpg", "raw/1.264", "raw/2.264", "raw/notes", "frames/0.png", ".hidden.264")
+    touch(tmp_path, "a.mp4", "thumbnail.jpg", "raw/1.idx", "raw/2.idx", "raw/notes", "frames/0.png", ".hidden.264")
     discovery = discover([str(tmp_path), f"{tmp_path}/raw/*", f"{tmp_path}/a.mp4"])
     assert [item.clip for item in discovery.items] == ["a", "frames"]
-    assert discovery.ignored_files == {".264": 2, ".jpg": 1, "without an extension": 1}
+    assert discovery.ignored_files == {".idx": 2, ".jpg": 1, "without an extension": 1}
 
 
 def test_single_files_globs_and_repeats(tmp_path: Path) -> None:

@@ -10,7 +10,7 @@ import numpy as np
 import pytest
 
 from tasks.footage import DecodeOptions, discover, iterate_frames
-from tasks.segmentation.results._write import open_video
+from tasks.segmentation.results._videos import open_video
 from tasks.visualisation.video import convert_timecode
 
 FPS, NUM_FRAMES, BEEP_SECONDS = 25, 25, 0.6
@@ -112,3 +112,61 @@ def test_drop_frame_is_kept_where_it_exists() -> None:
     assert convert_timecode("01:00:00;15", 29.97, 29.97) == "01:00:00;15"
     assert convert_timecode("01:00:00;15", 29.97, 10) == "01:00:00:05"
     assert convert_timecode("soon", 25, 25) is None
+
+
+def write_clicks(path: Path, layout: str) -> Path:
+    """Write PCM in which channel n sounds only in the n-th 50 ms: at 1 kHz, or at 80 Hz if it is the LFE channel."""
+    names = [channel.name for channel in av.AudioLayout(layout).channels]
+    samples = np.zeros((48_000, len(names)), np.int16)
+    for channel, name in enumerate(names):
+        wave = np.sin(2 * np.pi * (80 if name == "LFE" else 1000) * np.arange(2400) / 48_000) * np.hanning(2400)
+        samples[2400 * channel : 2400 * (channel + 1), channel] = 0.6 * 2**15 * wave
+    with av.open(str(path), "w") as container:
+        video = container.add_stream("mpeg4", rate=FPS, width=64, height=48)
+        track = container.add_stream("pcm_s16le", rate=48_000, layout=layout)
+        for _ in range(NUM_FRAMES):
+            container.mux(video.encode(av.VideoFrame.from_ndarray(np.zeros((48, 64, 3), np.uint8))))
+        sound = av.AudioFrame.from_ndarray(samples.reshape(1, -1), "s16", layout)
+        sound.sample_rate, sound.pts = 48_000, 0
+        container.mux([*video.encode(), *track.encode(sound), *track.encode()])
+    return path
+
+
+def read_channels(path: Path) -> tuple[list[str], np.ndarray]:
+    """Return the layout of each track, and the peak of every channel in every 50 ms, [channels, 20]."""
+    with av.open(str(path)) as container:
+        layouts = [track.layout.name for track in container.streams.audio]
+    tracks = []
+    for track in range(len(layouts)):
+        with av.open(str(path)) as container:
+            resampler = av.AudioResampler("flt")
+            frames = [out for frame in container.decode(audio=track) for out in resampler.resample(frame)]
+        tracks.append(np.concatenate([frame.to_ndarray().reshape(frame.samples, -1) for frame in frames])[:48_000])
+    return layouts, np.abs(np.hstack(tracks)).reshape(20, 2400, -1).max(axis=1).T
+
+
+@pytest.mark.parametrize("target", ["out.mp4", "out.mov"])
+@pytest.mark.parametrize(
+    "layout", ["quad", "2.1", "5.1", "6.1", "3 channels", "8 channels", "10 channels", "5.1.4", "16 channels"]
+)
+def test_every_channel_keeps_its_own_sound(tmp_path: Path, layout: str, target: str) -> None:
+    layouts, peaks = read_channels(rewrite(write_clicks(tmp_path / "a.mov", layout), tmp_path / target))
+    assert peaks == pytest.approx(0.6 * np.eye(av.AudioLayout(layout).nb_channels, 20), abs=0.06)
+    if target == "out.mov" or layout in ("quad", "2.1", "5.1"):
+        assert layouts == [layout]
+
+
+@pytest.mark.parametrize(
+    ("layout", "notice"),
+    [
+        ("quad", ""),
+        ("8 channels", ""),
+        ("6.1", "the MP4 videos keep all audio channels, but not the speaker positions of 6.1"),
+        ("10 channels", "the MP4 videos split the 10 audio channels into 2 tracks, of which players play the first"),
+    ],
+)
+def test_what_aac_cannot_hold_is_reported(tmp_path: Path, layout: str, notice: str) -> None:
+    (item,) = discover([str(write_clicks(tmp_path / "a.mov", layout))]).items
+    with open_video(tmp_path / "out.mp4", item, DecodeOptions()) as writer:
+        writer.write(np.zeros((48, 64, 3), np.uint8))
+    assert "".join(writer.audio_notices).partition(";")[0] == notice
