@@ -25,12 +25,22 @@ RUN uv pip install --no-deps --no-build-isolation -e .
 
 RUN useradd --create-home gwm && mkdir /data && chown gwm /data
 USER gwm
+# Even with usage statistics disabled, a Ray head queries cloud metadata addresses unless this file exists, and sends one
+# report to RAY_USAGE_STATS_REPORT_URL unless that is no URL.
+RUN echo {} > ~gwm/ray_bootstrap_config.yaml
+# LD_LIBRARY_PATH: GKE mounts the GPU driver there, and does not tell the loader.
 ENV GWM_HOME=/data/home \
     DO_NOT_TRACK=1 \
     PREFECT_SERVER_ANALYTICS_ENABLED=false \
     PREFECT_UI_STATIC_DIRECTORY=/data/prefect_ui \
     MLFLOW_DISABLE_TELEMETRY=true \
+    LD_LIBRARY_PATH=/usr/local/nvidia/lib64 \
     RAY_USAGE_STATS_ENABLED=0 \
+    RAY_USAGE_STATS_REPORT_URL=off \
+    RAY_DASHBOARD_STARTUP_TIMEOUT_S=600 \
+    RAY_worker_niceness=0 \
+    RAY_agent_register_timeout_ms=600000 \
+    RAY_worker_register_timeout_seconds=600 \
     AWS_REQUEST_CHECKSUM_CALCULATION=when_required
 ENTRYPOINT []
 CMD ["gwm", "doctor"]

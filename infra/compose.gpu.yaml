@@ -7,8 +7,12 @@ x-gpus: &gpus
 services:
   ray-worker: # do not scale this service: each replica would claim all GPUs
     deploy: *gpus
+    environment: &device
+      GWM_DEVICE: ${GWM_DEVICE:-auto}
 
   worker:
     deploy: *gpus
-    environment:
-      GWM_EXPERIMENT: ${GWM_EXPERIMENT:-gwm_unet}
+    environment: *device
+
+  ray-head: # for Ray jobs, which start there
+    environment: *device

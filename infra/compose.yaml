@@ -21,11 +21,13 @@ x-gwm: &gwm
     GWM_DATASET: ${GWM_DATASET:-/data/dataset}
     GWM_FOOTAGE: ${GWM_FOOTAGE:-/data/footage}
     GWM_MASKS: ${GWM_MASKS:-/data/masks}
-    GWM_EXPERIMENT: ${GWM_EXPERIMENT:-gwm_unet_davis16} # trains in about an hour on a CPU
+    GWM_EXPERIMENT: ${GWM_EXPERIMENT:-auto}
+    GWM_DEVICE: ${GWM_DEVICE:-cpu} # no container has a GPU, so `auto` chooses a preset for CPUs
     PREFECT_API_URL: http://prefect:4200/api
     RAY_AUTH_MODE: token
     RAY_AUTH_TOKEN_PATH: /run/secrets/ray_token
-    # Passed through only if set: S3 clients reject an empty endpoint.
+    # Passed through only if set, because an empty value is not valid.
+    GWM_TRAIN_WORKERS: # by default one per GPU
     AWS_ENDPOINT_URL:
     AWS_REGION:
     AWS_ACCESS_KEY_ID:
@@ -38,6 +40,7 @@ services:
     environment:
       <<: *environment
       PREFECT_HOME: /data/prefect
+      PREFECT_UI_API_URL: http://127.0.0.1:4200/api # for the browser, which cannot resolve the host `prefect`
       # By default leases are kept in memory, so after a restart their locks would never be released.
       PREFECT_SERVER_CONCURRENCY_LEASE_STORAGE: prefect.server.concurrency.lease_storage.filesystem
       PREFECT_SERVER_LOGS_STREAM_OUT_ENABLED: "true" # with the next, lets `--watch` show a run's log
@@ -47,7 +50,7 @@ services:
       test: [CMD, wget, --quiet, --output-document=-, "http://127.0.0.1:4200/api/health"]
       interval: 5s
       timeout: 5s
-      retries: 24
+      retries: 120
 
   mlflow:
     <<: *gwm
@@ -60,22 +63,26 @@ services:
       test: [CMD, wget, --quiet, --output-document=-, "http://127.0.0.1:5000/health"]
       interval: 5s
       timeout: 5s
-      retries: 24
+      retries: 120
 
   ray-head:
     <<: *gwm
-    command: ray start --head --port 6379 --num-cpus 0 --dashboard-host 0.0.0.0 --disable-usage-stats --block
+    # start_node is `ray start` with time for a busy machine.
+    # The image keeps the head from querying cloud metadata addresses; see the Dockerfile.
+    command: >
+      python -m tasks.compute.start_node --head --port 6379 --num-cpus 0 --include-dashboard=true --dashboard-host 0.0.0.0
+      --disable-usage-stats --block
     shm_size: 2gb
     ports: ["127.0.0.1:8265:8265"]
     healthcheck: # workers can join only after the head's own node is up
       test: [CMD, wget, --quiet, --output-document=-, "http://127.0.0.1:52365/api/local_raylet_healthz"]
       interval: 5s
       timeout: 5s
-      retries: 24
+      retries: 120
 
   ray-worker: # to add workers: docker compose up --scale ray-worker=4
     <<: *gwm
-    command: ray start --address ray-head:6379 --disable-usage-stats --block
+    command: python -m tasks.compute.start_node --address ray-head:6379 --disable-usage-stats --block
     shm_size: 2gb
     depends_on:
       ray-head: {condition: service_healthy}
@@ -85,7 +92,7 @@ services:
     # Joins Ray with no CPUs or GPUs, because a Ray driver must run on a node of its cluster. Deploys the flows at every
     # start, so that the deployments match the image's code and paths.
     command: >
-      sh -c "ray start --address ray-head:6379 --num-cpus 0 --num-gpus 0 --disable-usage-stats
+      sh -c "python -m tasks.compute.start_node --address ray-head:6379 --num-cpus 0 --num-gpus 0 --disable-usage-stats
       && prefect work-pool create local-process --type process --overwrite
       && (prefect work-queue create ingest --pool local-process --limit 1;
       prefect work-queue create retrain --pool local-process --limit 1;

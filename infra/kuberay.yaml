@@ -2,11 +2,13 @@
 #   kubectl apply -f infra/kuberay.yaml
 # Push the image to a registry that the cluster can pull from, and enter its name below. The operator creates the token's
 # Secret (gwm-ray) and sets RAY_AUTH_MODE and RAY_AUTH_TOKEN in the pods. Give the Prefect worker's pod the same image,
-# the same token and GWM_RAY_ADDRESS=gwm-ray-head-svc:6379. A Ray driver must run on a node of its cluster, so that pod
-# has to join first: ray start --address gwm-ray-head-svc:6379 --num-cpus 0
+# the same token and variables, and GWM_RAY_ADDRESS=gwm-ray-head-svc:6379. A Ray driver must run on a node of its cluster,
+# so that pod has to join first: ray start --address gwm-ray-head-svc:6379 --num-cpus 0
 # Commands that use the whole cluster can also be started on the head:
 #   kubectl exec svc/gwm-ray-head-svc -- gwm segment s3://bucket/raw --out s3://bucket/masks
 #   kubectl exec svc/gwm-ray-head-svc -- gwm ingest s3://bucket/raw --dataset s3://bucket/dataset
+#   kubectl exec svc/gwm-ray-head-svc -- gwm train --experiment gwm_unet --dataset s3://bucket/dataset
+# The image keeps the head from querying cloud metadata addresses, as long as the pod runs as the image's user.
 apiVersion: ray.io/v1
 kind: RayCluster
 metadata:
@@ -27,6 +29,12 @@ spec:
             image: gwm:0.2.0
             env: &env
               - {name: GWM_RAY_ADDRESS, value: auto} # for commands in the pod
+              # Pods share no disk. Enter a bucket for the checkpoints: training stops if a worker cannot reach them.
+              - {name: GWM_RUNS_URI, value: "s3://YOUR_BUCKET/runs"}
+              # Enter an MLflow server, such as http://mlflow:5000. Without one, the runs and the model registry are on
+              # the head's disk and are lost with its pod, and a run's metrics appear only when it has finished.
+              - {name: GWM_MLFLOW_TRACKING_URI, value: ""}
+              - {name: GWM_TRAIN_WORKERS, value: "16"} # the most GPUs that a training asks the autoscaler for
               - {name: AWS_REQUEST_CHECKSUM_CALCULATION, value: when_required} # the raylet writes to S3 as well
             envFrom: &credentials
               - secretRef: {name: gwm-s3, optional: true} # AWS_ENDPOINT_URL, AWS_ACCESS_KEY_ID, ...

@@ -30,34 +30,55 @@ class Settings(BaseSettings):
         env_prefix="GWM_", frozen=True, extra="forbid", env_nested_delimiter="_", env_nested_max_split=1
     )
 
-    home: Path = Field(default=Path("~/.gwm"), description="Default folder for databases, checkpoints and caches.")
+    home: Path = Field(
+        default=Path("~/.gwm"),
+        description="Folder for Prefect's and MLflow's databases, checkpoints and caches. Each node uses its own.",
+    )
     ray_address: str | None = Field(
-        default=None, description="Address of a Ray cluster; by default each command starts a local Ray."
+        default=None,
+        description="Address of a Ray cluster: `HEAD:6379`, or `auto` on one of its nodes. By default each command "
+        "that needs Ray starts a local one.",
     )
     ray_cpus: int | None = Field(
-        default=None, ge=1, description="CPUs of the local Ray; by default all that this process may use."
+        default=None,
+        ge=1,
+        description="Number of CPUs of the local Ray. By default all that the process may use, given its CPU affinity, "
+        "cgroup limits and Slurm allocation.",
     )
-    ray_object_store_mb: int = Field(default=256, ge=80, description="Object store of the local Ray, in MB.")
+    ray_object_store_mb: int = Field(
+        default=256, ge=80, description="Size of the object store of the local Ray and of each Slurm node, in MiB."
+    )
     device: Literal["auto", "cpu", "cuda"] = Field(
-        default="auto", description="Torch device; auto uses a GPU if one works, and cpu never initialises CUDA."
+        default="auto",
+        description="Where networks run. auto: on the GPUs that work, and on the remaining CPUs. cpu: CUDA is never "
+        "initialised. cuda: only on GPUs, and a missing or unusable GPU is an error.",
     )
     mlflow_tracking_uri: str | None = Field(
-        default=None, description="MLflow's tracking URI; by default SQLite in the home folder."
+        default=None,
+        description="MLflow's tracking and registry URI, such as `http://mlflow:5000`. By default an SQLite file in "
+        "`GWM_HOME`.",
     )
-    mlflow_experiment: str = Field(default="gwm", description="MLflow experiment that runs are logged to.")
+    mlflow_experiment: str = Field(default="gwm", description="Name of the MLflow experiment that runs are logged to.")
     mlflow_artifacts_uri: str | None = Field(
         default=None,
-        description="Where the embedded MLflow stores models and images; by default the home folder.",
+        description="Folder or URI where MLflow stores models and images; by default in `GWM_HOME`. Ignored if "
+        "`GWM_MLFLOW_TRACKING_URI` is set.",
     )
     runs_uri: str | None = Field(
         default=None,
-        description="Where checkpoints are written; by default the home folder.",
+        description="Folder or URI for the checkpoints and models of trainings; by default `runs` in `GWM_HOME`. On a "
+        "cluster, every node must reach it.",
     )
-    train_workers: int = Field(
-        default=1, ge=0, description="Ray Train workers; 0 trains in the calling process, for tests and debugging."
+    train_workers: int | None = Field(
+        default=None,
+        ge=0,
+        description="Number of Ray Train workers, which share the global batch; at most its size. By default one per "
+        "GPU, or one without a GPU. 0 trains in the calling process, for tests and debugging.",
     )
     train_threads: int | None = Field(
-        default=None, ge=1, description="CPU threads per training worker; by default the CPUs divided by the workers."
+        default=None,
+        ge=1,
+        description="CPU threads per training worker; by default the node's CPUs divided by its workers.",
     )
     train_stop_seconds: float = Field(
         default=6.0, gt=0, description="Seconds that training may take to write a final checkpoint after SIGTERM."
@@ -65,8 +86,8 @@ class Settings(BaseSettings):
     ingest_actors: int | None = Field(
         default=None,
         ge=0,
-        description="Ray actors that ingest, segment or evaluate; by default as many as the CPUs, memory and GPUs "
-        "allow. 0 does the work in the calling process, for tests and debugging.",
+        description="Number of Ray actors that ingest, segment, label or evaluate. By default as many as the CPUs, "
+        "memory and GPUs allow, and none for a small job. 0 does the work in the calling process.",
     )
     decode: DecodeLimits = Field(
         default=DecodeLimits(), description="Limits on input footage; each is a variable GWM_DECODE_<FIELD>."
@@ -82,8 +103,21 @@ class Settings(BaseSettings):
         "downloaded on first use. label-free: much less accurate, but uses no labels; implied by `GWM_FEATURES=none`.",
     )
     weights_dir: Path | None = Field(
-        default=None, description="Cache of downloaded weights; by default in the home folder."
+        default=None,
+        description="Folder for downloaded weights; by default `weights` in `GWM_HOME`. Each node uses its own.",
     )
+
+    def on_this_node(self) -> Settings:
+        """Return a driver's settings with the home and weights folders of this process, for use in a worker.
+
+        The MLflow store stays the driver's. A node that names no folder uses the driver's if it sees them.
+        """
+        own, home = Settings(), self.home.expanduser().resolve()
+        is_shared = all(os.access(folder.expanduser(), os.R_OK) for folder in (home, self.weights_dir or home))
+        if is_shared and not {"home", "weights_dir"} & own.model_fields_set:
+            return self
+        store = self.mlflow_tracking_uri or f"sqlite:///{home / 'mlflow.db'}"
+        return self.model_copy(update={"home": own.home, "weights_dir": own.weights_dir, "mlflow_tracking_uri": store})
 
     @property
     def home_path(self) -> Path:
@@ -114,6 +148,19 @@ class Settings(BaseSettings):
         """Cache of downloaded weights."""
         return (self.weights_dir or self.home_path / "weights").expanduser()
 
+
+START_SECONDS = 600
+"""Time that a process may take to start. Seconds are enough on an idle machine, but a busy one needs minutes."""
+
+RAY_DEFAULTS = {
+    "RAY_USAGE_STATS_ENABLED": "0",
+    # A submitted Ray job has its own variables, and Ray rejects setting them again, even to the same value.
+    "RAY_OVERRIDE_JOB_RUNTIME_ENV": "1",
+    "RAY_worker_niceness": "0",  # at Ray's default of 15, any other job on the machine starves the workers
+    "RAY_agent_register_timeout_ms": str(1000 * START_SECONDS),
+    "RAY_worker_register_timeout_seconds": str(START_SECONDS),
+}
+"""Default environment variables of a process that starts or joins Ray."""
 
 _LOOPBACK_HOSTS = ("localhost", "127.0.0.1", "::1")
 _DEFAULT_REGION = "us-east-1"  # what servers other than Amazon's expect
@@ -174,8 +221,12 @@ def job_environment(environment: Mapping[str, str] | None = None) -> dict[str, s
 
 
 def prepare_process() -> None:
-    """Prepare this process's environment for S3 and proxies. Call it before creating a client or starting Ray."""
-    for name, value in job_environment().items():
+    """Prepare this process's environment for S3, Ray and proxies. Call it before creating a client or starting Ray.
+
+    Changing the environment can crash a thread that reads it, so the first call belongs at the start of the process.
+    Later calls change nothing.
+    """
+    for name, value in (job_environment() | RAY_DEFAULTS).items():
         os.environ.setdefault(name, value)
     bypass_proxy_for_loopback()
 
@@ -193,4 +244,6 @@ def bypass_proxy_for_loopback() -> None:
             os.environ[name] = proxy.replace("socks://", "socks5://", 1)
         for variable, other in (("no_proxy", "NO_PROXY"), ("NO_PROXY", "no_proxy")):
             hosts = (os.environ.get(variable) or os.environ.get(other, "")).replace(",", " ").split()
-            os.environ[variable] = "*" if "*" in hosts else ",".join(dict.fromkeys([*hosts, *_LOOPBACK_HOSTS]))
+            wanted = "*" if "*" in hosts else ",".join(dict.fromkeys([*hosts, *_LOOPBACK_HOSTS]))
+            if os.environ.get(variable) != wanted:
+                os.environ[variable] = wanted

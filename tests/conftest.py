@@ -6,7 +6,6 @@ processes half of their time.
 
 from __future__ import annotations
 
-import atexit
 import os
 import random
 import sqlite3
@@ -23,6 +22,7 @@ import pytest
 import torch
 from xdist.scheduler import LoadScopeScheduling
 
+from tasks.settings import RAY_DEFAULTS
 from tests import s3_server
 
 pytest_plugins = ["tests.crashes"]
@@ -30,8 +30,8 @@ pytest_plugins = ["tests.crashes"]
 s3_server.prepare_environment()
 os.environ.setdefault("DO_NOT_TRACK", "1")
 os.environ.setdefault("RAY_AUTH_MODE", "disabled")
-os.environ.setdefault("RAY_agent_register_timeout_ms", "600000")
-os.environ.setdefault("RAY_worker_niceness", "0")  # else workers starve beside other processes, and tests time out
+os.environ.setdefault("AWS_EC2_METADATA_DISABLED", "true")  # S3 clients without credentials would ask for some
+os.environ.update({name: value for name, value in RAY_DEFAULTS.items() if name not in os.environ})
 os.environ.setdefault("RAY_TRAIN_ENABLE_STATE_TRACKING", "0")
 os.environ.setdefault("RAY_TRAIN_ENABLE_PREEMPTION_WATCHER", "0")  # a process less for each group of workers
 os.environ.setdefault("RAY_TRAIN_HEALTH_CHECK_INTERVAL_S", "0.5")  # how late the end of a training is seen
@@ -39,7 +39,6 @@ os.environ.setdefault("MLFLOW_DISABLE_TELEMETRY", "true")
 os.environ.setdefault("PREFECT_SERVER_ANALYTICS_ENABLED", "false")
 os.environ.setdefault("GWM_FEATURES", "none")  # tests that need the weights ask for them
 
-_RAY_AGENTS = ("METRICS_AGENT", "METRICS_EXPORT", "DASHBOARD_AGENT_LISTEN", "RUNTIME_ENV_AGENT")
 torch.set_num_threads(1)  # small tensors gain nothing from more, and on a busy machine lose twentyfold by waiting
 
 _SHARED_SERVERS = ("ray_cluster", "s3_store", "s3_bucket", "s3_root")  # fixtures of the session
@@ -119,54 +118,30 @@ def _quick_mlflow(tmp_path_factory: pytest.TempPathFactory) -> None:
 
 
 @pytest.fixture(scope="session", autouse=True)
-def _no_cloud_probes() -> Iterator[None]:
-    """Keep the Ray nodes that tests start in this process from querying cloud metadata addresses."""
-    from tasks.compute.cluster import without_usage_stats_process
+def _ray_starts_as_in_the_product() -> Iterator[None]:
+    """Start the Ray nodes of this process without queries of cloud metadata addresses, and with a long timeout."""
+    from tasks.compute._ray_start import long_start_timeout, without_usage_stats_process
 
-    with without_usage_stats_process():
+    with without_usage_stats_process(), long_start_timeout():
         yield
 
 
 @pytest.fixture(scope="session")
-def ray_cluster() -> Iterator[None]:
+def ray_cluster(_ray_starts_as_in_the_product: None) -> Iterator[None]:
     """One local Ray without a dashboard for all tests that need one."""
     import ray
 
-    with pytest.MonkeyPatch.context() as patched:
-        tell_ports_beforehand(patched)
-        ray.init(
-            num_cpus=4,
-            include_dashboard=False,
-            object_store_memory=200 * 2**20,
-            logging_level="ERROR",
-            log_to_driver=False,
-            runtime_env={"env_vars": {"PYTHONPATH": str(Path(__file__).resolve().parents[1])}},
-        )
+    ray.init(
+        address="local",
+        num_cpus=4,
+        include_dashboard=False,
+        object_store_memory=200 * 2**20,
+        logging_level="ERROR",
+        log_to_driver=False,
+        runtime_env={"env_vars": {"PYTHONPATH": str(Path(__file__).resolve().parents[1])}},
+    )
     yield
     ray.shutdown()
-
-
-def tell_ports_beforehand(patched: pytest.MonkeyPatch) -> None:
-    """Choose the ports of Ray's agents: its node ends itself when they take longer than 15 s to choose some.
-
-    The ports stay reserved, because the agents bind them seconds later. If another server has been given one of them by
-    then, the node exits, and ``ray.init`` aborts the calling process.
-    """
-    from ray import _raylet
-    from ray._private.node import Node
-
-    start_raylet = Node.start_raylet
-
-    def start_with_ports(node: Any, *arguments: Any, **options: Any) -> None:
-        for agent in _RAY_AGENTS:
-            holder = s3_server.reserve_port("")
-            atexit.register(holder.close)
-            name, port = getattr(_raylet, f"{agent}_PORT_NAME"), holder.getsockname()[1]
-            setattr(node._ray_params, name, port)
-            _raylet.persist_port(node._session_dir, node._node_id, name, port)
-        start_raylet(node, *arguments, **options)
-
-    patched.setattr(Node, "start_raylet", start_with_ports)
 
 
 @pytest.fixture(scope="session")

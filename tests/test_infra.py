@@ -5,14 +5,17 @@ No container engine is needed: see ``containers.py``.
 
 from __future__ import annotations
 
+import asyncio
 import json
 import os
 import re
 import shlex
+import subprocess
 import sys
 from collections.abc import Mapping
 from pathlib import Path
 from typing import Any
+from unittest.mock import Mock
 
 import pytest
 import yaml
@@ -20,8 +23,10 @@ from jsonschema.validators import validator_for
 from referencing import Registry
 from referencing.jsonschema import DRAFT202012
 
+from pipelines.runtime._preset import default_preset
 from tasks.footage.rendering import render_footage
 from tasks.release import RELEASE
+from tasks.settings import Settings
 from tests.architecture import ROOT
 from tests.containers import Containers, Started, can_isolate
 
@@ -37,7 +42,7 @@ HERE = {
     # Stands for the Python of the image, and for what `make setup` does on a machine.
     "PATH": f"{ROOT}/.venv/bin:{os.environ['PATH']}",
     "VIRTUAL_ENV": f"{ROOT}/.venv",
-    "RAY_agent_register_timeout_ms": "600000",  # half a minute is too short for a busy machine
+    "AWS_EC2_METADATA_DISABLED": "true",
 }
 
 
@@ -76,24 +81,82 @@ def test_versions_are_those_of_the_lock_and_the_project() -> None:
     assert {container["image"] for container in [*containers, *COMPOSE["services"].values()]} == {IMAGE}
 
 
-def test_compose_trains_a_preset_for_gpus_only_where_it_reserves_them() -> None:
-    def preset(services: Mapping[str, Any]) -> str:
-        return filled(services["worker"]["environment"], {})["GWM_EXPERIMENT"]
-
+def test_compose_chooses_the_preset_and_the_workers_by_the_gpus_that_it_reserves() -> None:
     plain, with_gpus = COMPOSE["services"], COMPOSE_GPU["services"]
     assert not any("deploy" in it for it in plain.values())
-    assert preset(plain) == "gwm_unet_davis16"
     (gpus,) = with_gpus["ray-worker"]["deploy"]["resources"]["reservations"]["devices"]
     assert gpus["capabilities"] == ["gpu"]
-    assert preset(with_gpus) == "gwm_unet"
+    for added, preset in (({}, "gwm_unet_davis16"), (with_gpus["worker"]["environment"], "gwm_unet")):
+        variables = filled(plain["worker"]["environment"] | added, {})
+        assert variables["GWM_EXPERIMENT"] == "auto"  # lets retraining choose `realtime`
+        assert default_preset(Settings(ray_address="head:6379", device=variables["GWM_DEVICE"])) == preset
+    assert plain["worker"]["environment"]["GWM_TRAIN_WORKERS"] is None  # passed through
+
+
+def test_the_browser_gets_an_api_address_that_compose_publishes(monkeypatch: pytest.MonkeyPatch) -> None:
+    from prefect.settings import Settings as PrefectSettings
+
+    service = COMPOSE["services"]["prefect"]
+    for name, value in filled(service["environment"], {}).items():
+        if name.endswith("_URL"):
+            monkeypatch.setenv(name, value)
+    (published,) = service["ports"]
+    assert PrefectSettings().server.ui.api_url == f"http://{published.rpartition(':')[0]}/api"
+
+
+def test_pods_have_what_a_training_on_all_gpus_needs(monkeypatch: pytest.MonkeyPatch) -> None:
+    for variable in KUBERAY["spec"]["headGroupSpec"]["template"]["spec"]["containers"][0]["env"]:
+        monkeypatch.setenv(variable["name"], variable["value"])
+    assert Settings().runs_root.startswith("s3://")
+    assert "GWM_MLFLOW_TRACKING_URI" in os.environ
+    assert Settings().train_workers == KUBERAY["spec"]["workerGroupSpecs"][0]["maxReplicas"]
+    assert image_variables()["LD_LIBRARY_PATH"] == "/usr/local/nvidia/lib64"  # where GKE mounts the driver
+
+
+def instructions() -> list[tuple[str, str]]:
+    """The Dockerfile's instructions, each with its arguments."""
+    text = re.sub(r"^#.*\n|\\\n", "", (INFRA / "Dockerfile").read_text(), flags=re.MULTILINE)
+    return [line.partition(" ")[::2] for line in filter(None, text.splitlines())]
+
+
+def image_variables() -> dict[str, str]:
+    return dict(part.split("=", 1) for name, rest in instructions() if name == "ENV" for part in shlex.split(rest))
+
+
+@pytest.mark.parametrize("head", ["image", "ssh"])
+def test_heads_with_a_dashboard_send_no_request(head: str, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    """Ray's own usage statistics module, with the home folder and the variables of a head, and without a network."""
+    from ray._common.usage import usage_lib
+    from ray.autoscaler._private.util import prepare_config
+    from ray.dashboard.modules.usage_stats.usage_stats_head import UsageStatsHead
+
+    if head == "image":  # of Compose and KubeRay
+        variables = image_variables()
+        (step,) = [rest for name, rest in instructions() if name == "RUN" and "~gwm/" in rest]
+        subprocess.run(["sh", "-c", step.replace("~gwm", str(tmp_path))], check=True)
+    else:
+        words = shlex.split(SSH["head_start_ray_commands"][-1])
+        variables = dict(word.split("=", 1) for word in words if word.startswith("RAY_"))
+        variables["RAY_USAGE_STATS_ENABLED"] = "0" if "--disable-usage-stats" in words else "1"
+        (tmp_path / "ray_bootstrap_config.yaml").write_text(json.dumps(prepare_config(SSH)))  # as `ray up` does
+    for name, value in {**variables, "HOME": str(tmp_path)}.items():
+        if name == "HOME" or name.startswith("RAY_USAGE"):
+            monkeypatch.setenv(name, value)
+    sent: list[object] = []
+    monkeypatch.setattr("requests.Session.send", lambda _, request, **__: sent.append(request.url))
+    monkeypatch.setattr(usage_lib, "get_cloud_from_metadata_requests", lambda: sent.append("metadata"))
+    monkeypatch.setattr(usage_lib, "is_ray_init_cluster", lambda _: False)
+    monkeypatch.setattr(UsageStatsHead, "gcs_client", None)
+    module = UsageStatsHead(Mock(http_host="127.0.0.1", http_port=0))
+    assert not module.usage_stats_enabled
+    asyncio.run(module.run())
+    assert sent == []
 
 
 def build_image(containers: Containers) -> None:
     """Do what the Dockerfile says, but for the system's packages: this machine and its environment are its base."""
     host, folder = containers.hosts[0], "/"
-    text = re.sub(r"^#.*\n|\\\n", "", (INFRA / "Dockerfile").read_text(), flags=re.MULTILINE)
-    for line in filter(None, text.splitlines()):
-        instruction, _, rest = line.partition(" ")
+    for instruction, rest in instructions():
         if instruction == "ENV":
             containers.environment |= dict(part.split("=", 1) for part in shlex.split(rest))
             containers.environment["UV_SYSTEM_PYTHON"] = "0"
@@ -236,16 +299,18 @@ def start_command(group: Mapping[str, Any]) -> list[str]:
 
 @needs_namespaces
 @pytest.mark.minutes
-@pytest.mark.timeout(600)
+@pytest.mark.timeout(900)
 def test_kuberay_containers_make_a_cluster(tmp_path: Path) -> None:
     groups = {HEAD_SERVICE: KUBERAY["spec"]["headGroupSpec"], "gpu": KUBERAY["spec"]["workerGroupSpecs"][0]}
     probe = "wget -T 4 -q -O- http://localhost:52365/api/local_raylet_healthz | grep success"  # the operator's own
     with Containers(tmp_path / "containers", groups, {**HERE, "RAY_AUTH_MODE": "token"}) as containers:
+        build_image(containers)
         # The operator runs a login shell, which sets PATH anew.
         containers.run("gpu", ["sh", "-c", f"echo 'export PATH={HERE['PATH']}' >> /etc/profile"])
         for host, group in groups.items():
             variables = {it["name"]: it["value"] for it in group["template"]["spec"]["containers"][0]["env"]}
-            started = containers.start(host, start_command(group), restarts=True, RAY_AUTH_TOKEN=TOKEN, **variables)
+            variables |= {**AS_GWM, "RAY_AUTH_TOKEN": TOKEN}
+            started = containers.start(host, start_command(group), restarts=True, **variables)
             containers.wait_until(host, ["sh", "-c", probe], started)
         status = ["ray", "status", f"--address={HEAD_SERVICE}:6379"]
         for resource in ("/8.0 CPU", "/1.0 GPU"):  # Ray tells of new nodes after some seconds

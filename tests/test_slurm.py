@@ -30,22 +30,42 @@ def test_slurm_script_has_no_complaints() -> None:
     subprocess.run([Path(sys.executable).with_name("shellcheck"), INFRA / "slurm.sh"], check=True)
 
 
-@pytest.mark.parametrize("memory", [{"SLURM_MEM_PER_NODE": "4096"}, {"SLURM_MEM_PER_CPU": "512"}])
-def test_slurm_script_gives_ray_the_allocation_on_every_node(tmp_path: Path, memory: dict[str, str]) -> None:
+def run_with_stubs(folder: Path, **variables: str) -> list[str]:
+    """Run the script on two nodes. Return the options of each start of a node, and lastly the number of workers."""
     programs = {
-        "ray": 'echo "$@" >> ray.log',
-        "srun": 'while [[ $1 == --* ]]; do shift; done; "$@"',
+        "python": """[[ $2 == tasks.compute.start_node ]] || exit 1
+[[ $3 == --wait-for ]] || { echo "${@:3}" >> log; exit; }
+until (($(wc -l < log) == $4)); do sleep 0.05; done""",
+        "ray": "exit 1",  # its head would query cloud metadata addresses
+        "srun": 'while [[ $1 == --* ]]; do shift; done; sleep 0.1; "$@"',
         "scontrol": "echo first",
-        "gwm": "until (($(wc -l < ray.log) == 2)); do sleep 0.05; done",
+        "gwm": 'echo "$GWM_TRAIN_WORKERS" >> log',
     }
     for name, script in programs.items():
-        (tmp_path / name).write_text(f"#!/bin/bash\n{script}\n")
-        (tmp_path / name).chmod(0o755)
+        (folder / name).write_text(f"#!/bin/bash\n{script}\n")
+        (folder / name).chmod(0o755)
     job = {"SLURM_JOB_ID": "7", "SLURM_JOB_NUM_NODES": "2", "SLURM_JOB_NODELIST": "all", "SLURM_CPUS_PER_TASK": "8"}
-    job |= {"SLURM_SUBMIT_DIR": str(tmp_path), "PATH": f"{tmp_path}:{os.environ['PATH']}", **memory}
+    job |= {"SLURM_SUBMIT_DIR": str(folder), "PATH": f"{folder}:{os.environ['PATH']}", **variables}
     subprocess.run(["bash", INFRA / "slurm.sh", "status"], env=job, check=True, timeout=60)
+    return (folder / "log").read_text().splitlines()
+
+
+@pytest.mark.parametrize("memory", [{"SLURM_MEM_PER_NODE": "4096"}, {"SLURM_MEM_PER_CPU": "512"}])
+def test_slurm_script_gives_ray_the_allocation_on_every_node(tmp_path: Path, memory: dict[str, str]) -> None:
+    head, other, _ = run_with_stubs(tmp_path, **memory)
     allocation = f"--num-cpus=8 --memory={3840 * 2**20} --object-store-memory={256 * 2**20}"
-    assert (tmp_path / "ray.log").read_text().count(allocation) == 2
+    assert allocation in head
+    assert allocation in other
+
+
+@pytest.mark.parametrize(
+    ("variables", "workers"),
+    [({}, "2"), ({"SLURM_GPUS_ON_NODE": "4"}, "8"), ({"SLURM_GPUS_ON_NODE": "4", "GWM_TRAIN_WORKERS": "3"}, "3")],
+)
+def test_slurm_script_trains_on_every_gpu_once_all_nodes_have_joined(
+    tmp_path: Path, variables: dict[str, str], workers: str
+) -> None:
+    assert run_with_stubs(tmp_path, **variables)[2] == workers
 
 
 def slurm_job(tmp_path: Path) -> Containers:

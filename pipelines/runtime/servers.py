@@ -26,14 +26,13 @@ from pipelines.runtime._preset import AUTO
 from pipelines.runtime._temporary_server import require_readable_database
 from tasks.errors import ServiceError
 from tasks.release import stamped, unstamped
-from tasks.settings import Settings
+from tasks.settings import START_SECONDS, Settings
 
 PREFECT_PORT = 4200  # Prefect's default
 MLFLOW_PORT = 5000  # MLflow's default
 WORK_POOL = "local-process"
 SERIAL_QUEUES = ("ingest", "retrain", "segment")  # work queues with a concurrency limit of 1, used in prefect.yaml
 SILENT_RUNS = "crash-silent-runs"  # the automation of silent_runs.yaml
-START_SECONDS = 240.0  # creating Prefect's database takes 8 s on an idle machine, and minutes on a busy one
 WORKER_RETRIES = "8"  # the worker stops its flow runs after 12 failed requests; this makes that 100 minutes, not 20
 _REQUESTS = 30  # tries, one second apart
 TERMINATE_SECONDS = 10.0  # between SIGTERM and SIGKILL; a Prefect worker would wait for its flow runs

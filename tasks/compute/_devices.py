@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import logging
+import socket
 import warnings
 from functools import cache
 
@@ -38,6 +39,14 @@ def usable(device: str) -> str:
 @cache
 def _warn_once(fault: str) -> None:
     _logger.warning("%s; networks run on the CPU", fault)
+
+
+def gpu_problem_of_worker() -> str | None:
+    """Like ``gpu_problem``, for a node on which Ray counts a GPU. The reason names the node, for the driver's log."""
+    problem = gpu_problem()
+    if problem == _NO_GPU:
+        problem = "torch sees none (check the driver, and LD_LIBRARY_PATH in a container)"
+    return problem and f"Ray counts a GPU on {socket.gethostname()}, but {problem}"
 
 
 def gpu_problem() -> str | None:

@@ -11,26 +11,28 @@ import logging
 import os
 from collections.abc import Callable, Iterable, Iterator, Mapping
 from contextlib import ExitStack, contextmanager, suppress
-from functools import partial
 from pathlib import Path
 from typing import Any
 
 import psutil
 import ray
-from ray._private.node import Node as RayNode
 
 from tasks.compute._allocation import available_memory, num_cpus
-from tasks.compute._devices import select_device
+from tasks.compute._devices import gpu_problem_of_worker, select_device
+from tasks.compute._ray_start import long_start_timeout, without_usage_stats_process
 from tasks.compute.shares import HERE, Needs, Node, PoolResources, size_pool
 from tasks.errors import ServiceError
 from tasks.release import VERSION, VERSION_VARIABLE
-from tasks.settings import Settings, job_environment, prepare_process
+from tasks.settings import START_SECONDS, Settings, job_environment, prepare_process
 
 PROJECT_ROOT = Path(__file__).resolve().parents[2]
 _SHIPPED_PACKAGES = ("model", "tasks")
 WORKER_START = "tasks.compute._worker_start.load_packages"
 _MEBIBYTE = 1 << 20
-_STARTUP_TIMEOUT = "timed out during startup"  # part of Ray's error message
+_WORKER_TIMEOUTS = dict.fromkeys(
+    ("RAY_TRAIN_WORKER_GROUP_START_TIMEOUT_S", "RAY_WORKER_PROCESS_SETUP_HOOK_LOAD_TIMEOUT"), str(START_SECONDS)
+)
+"""Both are 60 s by default. On a cluster the first stays so, because it is how training notices a lost node."""
 
 logger = logging.getLogger(__name__)
 
@@ -48,11 +50,12 @@ def ray_session(settings: Settings) -> Iterator[None]:
     if ray.is_initialized():
         yield
         return
+    prepare_process()  # the processes of a local Ray inherit it
     try:
         if settings.ray_address:
             _connect(settings)
         else:
-            _start_with_retries(partial(_start_local, settings))
+            _start_local(settings)
     except Exception as error:  # Ray raises a plain Exception when its start times out
         where = f"connect to Ray at {settings.ray_address}" if settings.ray_address else "start a local Ray"
         reason = str(error).strip().splitlines()[:1] or [type(error).__name__]
@@ -100,7 +103,15 @@ def running_nodes(settings: Settings) -> list[Node]:
         ConfigError: ``GWM_DEVICE=cuda`` is set and this node has a GPU that torch cannot use.
     """
     here = ray.get_runtime_context().get_node_id()
-    return usable_nodes(ray.nodes(), here, lambda: select_device(settings) == "cuda")
+    return usable_nodes(ray.nodes(), here, lambda: _computes_on_gpu(settings))
+
+
+def _computes_on_gpu(settings: Settings) -> bool:
+    """Return whether this node's GPU is to be used, and warn if it should be but does not work."""
+    if settings.device == "auto" and (problem := gpu_problem_of_worker()):
+        logger.warning("%s; that node computes on its CPUs", problem)
+        return False
+    return select_device(settings) == "cuda"
 
 
 def usable_nodes(nodes: Iterable[Mapping[str, Any]], here: str, computes_on_gpu: Callable[[], bool]) -> list[Node]:
@@ -112,30 +123,23 @@ def usable_nodes(nodes: Iterable[Mapping[str, Any]], here: str, computes_on_gpu:
 
 
 def _connect(settings: Settings) -> None:
-    # A submitted Ray job has its own variables, and Ray rejects setting them again, even to the same value.
-    os.environ.setdefault("RAY_OVERRIDE_JOB_RUNTIME_ENV", "1")
     packages = [str(PROJECT_ROOT / name) for name in _SHIPPED_PACKAGES]
     variables = {**job_environment(), **_worker_environment(settings)}
     ray.init(address=settings.ray_address, runtime_env={"py_modules": packages, "env_vars": variables}, **_quiet())
 
 
-def _start_with_retries(start: Callable[[], None]) -> None:
-    """Try up to three times to start a local Ray; its fixed 30 s timeout is too short for a busy machine."""
-    for tries_left in (2, 1, 0):
-        before = {process.pid for process in _own_ray_processes()}
-        try:
-            start()
-        except Exception as error:  # Ray has no exception class for the timeout
-            for process in _own_ray_processes():  # Ray leaves them running, which would add to the load
-                if process.pid not in before:
-                    with suppress(psutil.NoSuchProcess):
-                        process.kill()
-            if tries_left == 0 or _STARTUP_TIMEOUT not in str(error):
-                raise
-            logger.warning("Ray did not start within 30 seconds, probably because the machine is busy; retrying")
-            ray.shutdown()
-        else:
-            return
+@contextmanager
+def _killed_on_failure() -> Iterator[None]:
+    """If the block fails, kill the Ray processes that it started; Ray leaves them running."""
+    before = {process.pid for process in _own_ray_processes()}
+    try:
+        yield
+    except Exception:
+        for process in _own_ray_processes():
+            if process.pid not in before:
+                with suppress(psutil.NoSuchProcess):
+                    process.kill()
+        raise
 
 
 def _own_ray_processes() -> list[psutil.Process]:
@@ -149,12 +153,9 @@ def _own_ray_processes() -> list[psutil.Process]:
 
 
 def _start_local(settings: Settings) -> None:
-    os.environ.setdefault("RAY_USAGE_STATS_ENABLED", "0")
-    os.environ.setdefault("RAY_ACCEL_ENV_VAR_OVERRIDE_ON_ZERO", "0")  # Ray's future default; it warns if this is unset
-    prepare_process()  # all of Ray's processes inherit it
-    variables = {"PYTHONPATH": _python_path(), **_worker_environment(settings)}
+    variables = {"PYTHONPATH": _python_path(), **_WORKER_TIMEOUTS, **_worker_environment(settings)}
     object_store = settings.ray_object_store_mb * _MEBIBYTE
-    with without_usage_stats_process():
+    with _killed_on_failure(), without_usage_stats_process(), long_start_timeout():
         ray.init(
             address="local",  # without it Ray connects to any cluster that somebody started on this machine
             num_cpus=settings.ray_cpus or num_cpus(),
@@ -165,21 +166,6 @@ def _start_local(settings: Settings) -> None:
             runtime_env={"env_vars": variables, "worker_process_setup_hook": WORKER_START},
             **_quiet(),
         )
-
-
-@contextmanager
-def without_usage_stats_process() -> Iterator[None]:
-    """Keep a ``ray.init`` inside the block from starting Ray's API server.
-
-    Without the dashboard, that process runs only the usage statistics module, which queries the metadata addresses of
-    three cloud providers even when statistics are disabled. Ray 2.60 has no option to turn it off.
-    """
-    start = RayNode.start_api_server
-    RayNode.start_api_server = lambda *_, **__: None
-    try:
-        yield
-    finally:
-        RayNode.start_api_server = start
 
 
 def _worker_environment(settings: Settings) -> dict[str, str]:

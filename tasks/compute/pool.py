@@ -7,8 +7,9 @@ even if it is still starting, which frees its GPU. All actors stop with the pool
 
 from __future__ import annotations
 
+import logging
 from collections import deque
-from collections.abc import Callable, Generator, Iterable, Iterator
+from collections.abc import Callable, Generator, Iterable, Iterator, Mapping, Sequence
 from contextlib import contextmanager, suppress
 from dataclasses import dataclass
 from itertools import islice
@@ -18,12 +19,20 @@ import ray
 from ray.actor import ActorHandle
 from ray.exceptions import RayError, RayTaskError
 
+from tasks.compute._devices import gpu_problem_of_worker
+from tasks.compute._threads import limited_threads
 from tasks.compute.cluster import ray_session
+from tasks.compute.shared_paths import SharedPath, marked_folders, read_paths, require_visible
 from tasks.compute.shares import PoolResources
-from tasks.errors import ServiceError
+from tasks.errors import ConfigError, ServiceError
 from tasks.settings import Settings
 
 Item = TypeVar("Item")
+
+logger = logging.getLogger(__name__)
+
+_WITHOUT_GPU = {"num_gpus": 0, "runtime_env": {"env_vars": {"CUDA_VISIBLE_DEVICES": ""}}}
+"""Options of an actor. Ray does not hide a node's GPUs from an actor that reserves none."""
 
 
 class Worker(Protocol):
@@ -57,6 +66,8 @@ def run_pool(
     resources: PoolResources,
     max_attempts: int = 2,
     on_result: Callable[[PoolResult[Item]], None],
+    reads: Mapping[str, Iterable[str]] | None = None,
+    writes: Mapping[str, str] | None = None,
 ) -> None:
     """Construct ``worker_class(*arguments)`` in each actor, and call its ``run`` once per item.
 
@@ -67,44 +78,53 @@ def run_pool(
         resources: The pool's size. With ``num_actors=0`` this process does the work, without crash isolation.
         max_attempts: Tries per item if its process crashes.
         on_result: Called in this process once per item, in order of completion. If it raises, the pool stops.
+        reads: URIs that the workers read, by their name in a message, such as ``the footage``.
+        writes: Folders that they write to, likewise.
 
     Raises:
+        ConfigError: An actor of a cluster does not see ``reads`` or ``writes``, or cannot use a required GPU.
         ServiceError: An actor died before its first item.
     """
     if resources.num_actors == 0:
         _run_here(worker_class, arguments, items, on_result)
         return
-    later = iter(items)
+    with _actor_group(worker_class, arguments, resources, max_attempts, reads or {}, writes or {}) as actors:
+        _run_on(actors, iter(items), resources, max_attempts, on_result)
+
+
+def _run_on(
+    actors: _ActorGroup,
+    later: Iterator[Item],
+    resources: PoolResources,
+    max_attempts: int,
+    on_result: Callable[[PoolResult[Item]], None],
+) -> None:
     waiting = deque(islice(later, resources.num_actors + resources.num_waiting))
-    actors = _ActorGroup(worker_class, arguments, resources, max_attempts)
     busy: dict[ray.ObjectRef, tuple[ActorHandle, Item]] = {}
-    try:
-        actors.add(len(waiting))
-        while actors.starting or busy:
-            for done in _wait_for_any([*busy, *actors.starting]):
-                result = None
-                if done in actors.starting:
-                    actor = actors.starting.pop(done)
-                    _require_start(done)
-                elif done in busy:
-                    actor, item = busy.pop(done)
-                    result = _result(done, item, max_attempts)
-                else:
-                    continue  # an actor that finished starting after it had been cancelled
-                if waiting:
-                    item = waiting.popleft()
-                    waiting.extend(islice(later, 1))
-                    busy[actor.run.remote(actors.job, item)] = actor, item
-                else:
-                    ray.kill(actor)
-                if waiting:
-                    actors.add(min(resources.num_waiting, len(waiting)) - len(actors.starting))
-                else:
-                    actors.stop_starting()
-                if result is not None:
-                    on_result(result)
-    finally:
-        actors.stop()
+    actors.add(len(waiting))
+    while actors.starting or busy:
+        for done in _wait_for_any([*busy, *actors.starting]):
+            result = None
+            if done in actors.starting:
+                actor = actors.starting.pop(done)
+                actors.require_start(done)
+            elif done in busy:
+                actor, item = busy.pop(done)
+                result = _result(done, item, max_attempts)
+            else:
+                continue  # an actor that finished starting after it had been cancelled
+            if waiting:
+                item = waiting.popleft()
+                waiting.extend(islice(later, 1))
+                busy[actor.run.remote(actors.job, item)] = actor, item
+            else:
+                ray.kill(actor)
+            if waiting:
+                actors.add(min(resources.num_waiting, len(waiting)) - len(actors.starting))
+            else:
+                actors.stop_starting()
+            if result is not None:
+                on_result(result)
 
 
 def _wait_for_any(calls: list[ray.ObjectRef]) -> list[ray.ObjectRef]:
@@ -114,18 +134,23 @@ def _wait_for_any(calls: list[ray.ObjectRef]) -> list[ray.ObjectRef]:
 
 
 def run_in_order(
-    worker_class: Callable[..., Worker], arguments: tuple[Any, ...], *, resources: PoolResources, max_attempts: int = 2
+    worker_class: Callable[..., Worker],
+    arguments: tuple[Any, ...],
+    *,
+    resources: PoolResources,
+    max_attempts: int = 2,
+    reads: Mapping[str, Iterable[str]] | None = None,
 ) -> Generator[PoolResult[int]]:
     """Yield the results of ``run(0)``, ``run(1)``, ... in order, until one returns None.
 
     This is for work whose length is not known in advance. Each actor receives increasing indices, and at most two
     results per actor are buffered. Close the generator to stop the actors early.
     """
-    actors, free = _ActorGroup(worker_class, arguments, resources, max_attempts), deque[ActorHandle]()
+    free = deque[ActorHandle]()
     busy: dict[ray.ObjectRef, ActorHandle] = {}
     asked: deque[tuple[int, ray.ObjectRef]] = deque()
     number = 0
-    try:
+    with _actor_group(worker_class, arguments, resources, max_attempts, reads or {}, {}) as actors:
         actors.add(resources.num_actors)
         while True:
             while free and len(asked) < 2 * resources.num_actors:
@@ -142,11 +167,35 @@ def run_in_order(
             (done,), _ = ray.wait([*busy, *actors.starting], num_returns=1)
             if done in actors.starting:
                 free.append(actors.starting.pop(done))
-                _require_start(done)
+                actors.require_start(done)
             else:
                 free.append(busy.pop(done))
-    finally:
-        actors.stop()
+
+
+@contextmanager
+def _actor_group(
+    worker_class: Callable[..., Worker],
+    arguments: tuple[Any, ...],
+    resources: PoolResources,
+    max_attempts: int,
+    reads: Mapping[str, Iterable[str]],
+    writes: Mapping[str, str],
+) -> Iterator[_ActorGroup]:
+    """Provide an empty group whose actors check the paths before they construct a worker, and stop it afterwards."""
+    if not resources.is_cluster:
+        reads, writes = {}, {}
+    with marked_folders(writes) as marked:
+        paths = [*marked, *(path for role, uris in reads.items() for path in read_paths(role, uris))]
+        actors = _ActorGroup(_checked_worker, (paths, worker_class, arguments), resources, max_attempts)
+        try:
+            yield actors
+        finally:
+            actors.stop()
+
+
+def _checked_worker(paths: Sequence[SharedPath], new: Callable[..., Worker], arguments: tuple[Any, ...]) -> Worker:
+    require_visible(paths)
+    return new(*arguments)
 
 
 class _ActorGroup:
@@ -158,21 +207,35 @@ class _ActorGroup:
         # Passed with every call, because Ray warns about stored constructor arguments of a restartable actor. The list
         # keeps Ray from fetching the object for each call.
         self.job = [ray.put((worker_class, arguments))]
-        self._new = lambda: (
-            ray.remote(_Actor)
-            .options(
-                num_cpus=share.num_cpus,
-                num_gpus=share.num_gpus,
-                memory=share.memory or None,
-                scheduling_strategy="SPREAD",  # Ray's default fills half of a node before it takes the next
-                max_restarts=-1,
-                max_task_retries=max_attempts - 1,
-                enable_task_events=False,  # Ray's head would keep 3 kB for each item
-            )
-            .remote()
-        )
+        self._share, self._max_attempts = share, max_attempts
+        self._reported: set[str] = set()
         self._actors: list[ActorHandle] = []
         self.starting: dict[ray.ObjectRef, ActorHandle] = {}
+
+    def _new(self) -> ActorHandle:
+        """Create an actor. Those with a GPU come first, so that the others cannot take the CPUs beside the GPUs."""
+        share = self._share
+        is_without_gpu = share.num_actors - share.num_without_gpu <= len(self._actors) < share.num_actors
+        options = {
+            "num_cpus": share.num_cpus,
+            "num_gpus": share.num_gpus,
+            "memory": share.memory or None,
+            "scheduling_strategy": "SPREAD",  # Ray's default fills half of a node before it takes the next
+            "max_restarts": -1,
+            "max_task_retries": self._max_attempts - 1,
+            "enable_task_events": False,  # Ray's head would keep 3 kB for each item
+        }
+        actor: ActorHandle = ray.remote(_Actor).options(**options | (_WITHOUT_GPU if is_without_gpu else {})).remote()
+        return actor
+
+    def require_start(self, reference: ray.ObjectRef) -> None:
+        """Raise the error of a ``start`` call, or report the actor's unusable GPU; the driver shows no actor's log."""
+        problem = _start_result(reference)
+        if problem and self._share.requires_gpu:
+            raise ConfigError(f"GWM_DEVICE=cuda, but {problem}; use auto or cpu")
+        if problem and problem not in self._reported:
+            self._reported.add(problem)
+            logger.warning("%s; that node computes on its CPUs", problem)
 
     def add(self, number: int) -> None:
         """Create ``number`` more actors, or none if it is below 1."""
@@ -195,11 +258,9 @@ class _ActorGroup:
 
 @contextmanager
 def pool_session(settings: Settings) -> Iterator[None]:
-    """Like ``ray_session``, but do nothing if ``ingest_actors=0`` keeps the work in this process."""
-    if settings.ingest_actors == 0:
-        yield
-        return
-    with ray_session(settings):
+    """Like ``ray_session``, but start no Ray if ``ingest_actors=0`` keeps the work in this process."""
+    # A worker sets the number of threads, which must not outlast the block in this process.
+    with limited_threads(1) if settings.ingest_actors == 0 else ray_session(settings):
         yield
 
 
@@ -208,20 +269,24 @@ class _Actor:
 
     _worker: Worker | None = None
 
-    def start(self, job: list[ray.ObjectRef]) -> None:
+    def start(self, job: list[ray.ObjectRef]) -> str | None:
+        """Construct the worker, and return why it cannot use the GPU that it was given."""
+        self._construct(job)
+        return gpu_problem_of_worker() if ray.get_gpu_ids() else None
+
+    def run(self, job: list[ray.ObjectRef], item: object) -> object:
+        return self._construct(job).run(item)  # constructs the worker again if Ray has restarted the process
+
+    def _construct(self, job: list[ray.ObjectRef]) -> Worker:
         if self._worker is None:
             worker_class, arguments = ray.get(job[0])
             self._worker = worker_class(*arguments)
-
-    def run(self, job: list[ray.ObjectRef], item: object) -> object:
-        self.start(job)  # constructs the worker again if Ray has restarted the process
-        assert self._worker is not None
-        return self._worker.run(item)
+        return self._worker
 
 
-def _require_start(reference: ray.ObjectRef) -> None:
+def _start_result(reference: ray.ObjectRef) -> str | None:
     try:
-        ray.get(reference)
+        problem: str | None = ray.get(reference)
     except RayTaskError as error:
         raise _cause(error) from error
     except RayError as error:
@@ -230,6 +295,7 @@ def _require_start(reference: ray.ObjectRef) -> None:
             f"processes died before their first item ({reason}); check for a lack of memory, and see Ray's logs in "
             "/tmp/ray/session_latest/logs"
         ) from error
+    return problem
 
 
 def _result(reference: ray.ObjectRef, item: Item, max_attempts: int) -> PoolResult[Item]:

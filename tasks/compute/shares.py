@@ -42,7 +42,9 @@ class PoolResources:
     """The size of an actor pool, and the CPUs, GPUs and bytes of memory that each actor reserves.
 
     With ``num_actors=0`` the calling process does the work. Up to ``num_waiting`` additional actors are kept pending in
-    Ray's queue, and join the pool when the cluster has capacity for them.
+    Ray's queue, and join the pool when the cluster has capacity for them. In a pool with GPUs, ``num_without_gpu`` of
+    the ``num_actors`` see no GPU and use the remaining CPUs. ``requires_gpu`` makes an unusable GPU an error, and
+    ``is_cluster`` says that actors may run on other machines.
     """
 
     num_actors: int
@@ -50,10 +52,13 @@ class PoolResources:
     num_gpus: float
     memory: int = 0
     num_waiting: int = 0
+    num_without_gpu: int = 0
+    requires_gpu: bool = False
+    is_cluster: bool = False
 
     @property
     def device(self) -> str:
-        """Torch device of an actor."""
+        """Torch device of an actor; ``usable`` turns it into ``cpu`` in an actor without a GPU."""
         return "cuda" if self.num_gpus else "cpu"
 
     @property
@@ -69,8 +74,12 @@ HERE = PoolResources(num_actors=0, num_cpus=0, num_gpus=0)
 def size_pool(needs: Needs, nodes: Sequence[Node], num_items: int, settings: Settings) -> PoolResources:
     """Choose the number of actors for ``num_items`` items, and divide the nodes' CPUs among them.
 
-    Work that benefits from a GPU runs on the nodes that have one. On a cluster, additional actors are left pending so
-    that the autoscaler can add nodes. ``settings.ingest_actors`` overrides the number of actors.
+    Work that benefits from a GPU fills the GPUs first. If it needs only a fraction of one, it is mostly CPU work, and
+    the remaining CPUs get actors without a GPU, unless ``GWM_DEVICE=cuda``. Work that needs a whole GPU gets none,
+    because the job would wait for their items long after the GPUs had finished.
+
+    On a cluster, additional actors are left pending so that the autoscaler can add nodes. ``settings.ingest_actors``
+    overrides the number of actors, which then all share the GPUs.
 
     Raises:
         ConfigError: The settings require CUDA and the work could use it, but no node has a GPU.
@@ -82,22 +91,40 @@ def size_pool(needs: Needs, nodes: Sequence[Node], num_items: int, settings: Set
     if needs.gpu and settings.device == "cuda" and not with_gpu:
         raise ConfigError("GWM_DEVICE=cuda, but Ray sees no GPU; use auto or cpu, or start Ray with GPUs")
     gpu = needs.gpu if with_gpu and settings.device != "cpu" else 0.0
-    workers = (with_gpu if gpu else workers) or [{"CPU": 1}]  # a cluster may scale up from no worker nodes
-    capacities = [_capacity(node, needs.memory, gpu) for node in workers]
-    number = max(1, min(num_items, settings.ingest_actors or sum(capacities)))
-    per_node = [math.ceil(number * capacity / sum(capacities)) for capacity in capacities]  # if equally loaded
-    shares = list(zip(workers, per_node, strict=True))
-    is_cluster = settings.ray_address is not None
+    if 0 < gpu < 1 and settings.device == "auto" and not settings.ingest_actors:
+        spare = [_capacity(node, needs.memory, 0) - _gpu_capacity(node, needs) for node in workers]
+    else:
+        workers = (with_gpu if gpu else workers) or [{"CPU": 1}]  # a cluster may scale up from no worker nodes
+        spare = [0] * len(workers)
+    capacities = [_gpu_capacity(node, needs) if gpu else _capacity(node, needs.memory, 0) for node in workers]
+    first = max(1, min(num_items, settings.ingest_actors or sum(capacities)))
+    without_gpu = max(0, min(num_items - first, sum(spare)))
+    loads = list(zip(workers, _spread(first, capacities), _spread(without_gpu, spare), strict=True))
+    counts = [(node, count + others) for node, count, others in loads if count + others]
+    number, is_cluster = first + without_gpu, settings.ray_address is not None
     return PoolResources(
         num_actors=number,
         num_cpus=min(
-            MAX_ACTOR_CPUS if is_cluster else math.inf, *(_share(node["CPU"], count) for node, count in shares)
+            MAX_ACTOR_CPUS if is_cluster else math.inf, *(_share(node["CPU"], count) for node, count in counts)
         ),
         # Several actors may share a GPU, but no actor spans two.
-        num_gpus=min(_share(1, math.ceil(count / node["GPU"])) for node, count in shares) if gpu else 0,
-        memory=int(min(needs.memory, *(node.get("memory", math.inf) / count for node, count in shares))),
+        num_gpus=min(_share(1, math.ceil(count / node["GPU"])) for node, count, _ in loads if count) if gpu else 0,
+        memory=int(min(needs.memory, *(node.get("memory", math.inf) / count for node, count in counts))),
         num_waiting=min(num_items - number, MAX_PENDING_ACTORS) if is_cluster and not settings.ingest_actors else 0,
+        num_without_gpu=without_gpu,
+        requires_gpu=bool(gpu) and settings.device == "cuda",
+        is_cluster=is_cluster,
     )
+
+
+def _spread(number: int, capacities: Sequence[int]) -> list[int]:
+    """Return the most actors that each node gets if all are equally loaded."""
+    return [math.ceil(number * capacity / sum(capacities)) if capacity else 0 for capacity in capacities]
+
+
+def _gpu_capacity(node: Node, needs: Needs) -> int:
+    """Return how many actors with a GPU fit on a node."""
+    return _capacity(node, needs.memory, needs.gpu) if node.get("GPU", 0) >= 1 else 0
 
 
 def _capacity(node: Node, memory: float, gpu: float) -> int:

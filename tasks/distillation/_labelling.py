@@ -118,7 +118,8 @@ def _label(
     if should_parallelise(len(missing), needs, settings):
         with ray_session(settings):
             shares = resources(needs, len(missing), settings)
-            run_pool(LabelWorker, (preset, shares), missing, resources=shares, on_result=take)
+            reads = {"the dataset": {window.dataset.uri for window in missing}}
+            run_pool(LabelWorker, (preset, shares), missing, resources=shares, on_result=take, reads=reads)
     else:
         here = replace(HERE, num_gpus=select_device(settings) == "cuda")
         run_pool(LabelWorker, (preset, here), missing, resources=here, on_result=take)

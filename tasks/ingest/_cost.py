@@ -25,7 +25,7 @@ from tasks.errors import FootageError, InputError
 from tasks.footage import DecodeOptions, FootageItem, probe
 from tasks.ingest._plan import IngestPlan, PlannedVideo
 from tasks.ingest._reuse import StaleRowsError, copied_gaps, find_stored
-from tasks.ingest._worker import IngestJob, IngestWorker, ingest_pool
+from tasks.ingest._worker import IngestJob, IngestWorker, ingest_pool, is_small_job
 from tasks.settings import Settings
 
 SAMPLE_PERCENT = 1.0
@@ -35,6 +35,8 @@ MIN_SAMPLES, MAX_SAMPLES = 3, 8
 SAMPLE_FRAMES = 48
 """Frames processed per sampled video, about two seconds of footage."""
 
+_MAX_SMALL_VIDEOS = 32  # the headers of more are not read before Ray starts
+_AS_RECORDED = DecodeOptions()
 _THREADS = 4  # reading headers is I/O-bound
 _PER_VIDEO_ERRORS = (FootageError, InputError, StaleRowsError)
 
@@ -157,6 +159,17 @@ def rows_of(info: VideoInfo, recipe: Recipe | DecodeOptions) -> Footage:
     return Footage(num_frames=num_frames, num_pixels=height * width, seconds=seconds)
 
 
+def settings_for(videos: Sequence[Clip], recipe: Recipe, settings: Settings) -> Settings:
+    """Return ``settings``, changed to ingest without Ray if the headers of the videos announce little work."""
+
+    def work(video: Clip) -> tuple[Recipe, float]:
+        found = _read(video, _AS_RECORDED)  # all frames are decoded at their full size, whatever the recipe keeps
+        return recipe, math.inf if found.num_frames is None and not found.problem else found.work
+
+    is_small = len(videos) <= _MAX_SMALL_VIDEOS and is_small_job(map(work, videos), settings)
+    return settings.model_copy(update={"ingest_actors": 0}) if is_small else settings
+
+
 class SampleWorker:
     """An actor that ingests the first frames of a video to measure the cost."""
 
@@ -219,8 +232,10 @@ def estimate_cost(
 
     if not chosen:
         return None
+    settings = settings_for(plan.to_ingest, plan.recipe, settings)
     with ingest_pool(plan, len(plan.to_ingest), dataset_uri, settings, weights) as (job, share):
-        run_pool(SampleWorker, (job,), chosen, resources=share, on_result=take)
+        reads = {"the footage": [video.source for video in chosen]}
+        run_pool(SampleWorker, (job,), chosen, resources=share, on_result=take, reads=reads)
     return total_cost(kinds.values(), footage, samples, max(1, share.num_actors), problems) if samples else None
 
 

@@ -22,6 +22,7 @@ from tasks.compute.shares import PoolResources
 from tasks.dataset import SCHEMA_VERSION, Recipe, dataset_exists, open_dataset, present_videos, remove_videos
 from tasks.dataset.rejections import forget_rejected, read_rejected, record_rejected
 from tasks.errors import DatasetError, InputError, describe_unavailable
+from tasks.ingest._cost import settings_for
 from tasks.ingest._find import HashProgress, find_footage, missing_sources
 from tasks.ingest._outcome import IngestSummary, OnVideo, VideoOutcome, outcomes_of_plan
 from tasks.ingest._plan import IngestPlan, plan_ingest
@@ -131,6 +132,7 @@ def run_ingest(
     publisher = Publisher(plan, dataset_uri, on_video)
     with_retries(publisher.skip_finished)
     if publisher.pending:
+        settings = settings_for(publisher.pending, plan.recipe, settings)
         with ingest_pool(plan, len(publisher.pending), dataset_uri, settings, weights) as (job, share):
             _ingest_pending(publisher, job, share)
     version = with_retries(lambda: _finalize(plan, dataset_uri))
@@ -145,7 +147,9 @@ def _ingest_pending(publisher: Publisher, job: IngestJob, share: PoolResources) 
 
     def process_pending() -> int:
         num_before = len(publisher.pending)
-        run_pool(IngestWorker, (job,), publisher.pending, resources=share, on_result=publisher.take)
+        videos, writes = publisher.pending, {"the dataset": job.dataset_uri}
+        reads = {"the footage": (video.source for video in videos)}
+        run_pool(IngestWorker, (job,), videos, resources=share, on_result=publisher.take, reads=reads, writes=writes)
         return num_before - len(publisher.pending)
 
     def describe_stall(num_done: int) -> str | None:

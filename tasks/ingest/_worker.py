@@ -54,6 +54,9 @@ FLOWS_AHEAD = 2
 
 _MEMORY = 1.3e9  # bytes per actor, enough for an hour of 1080p video
 
+# Rough CPU times; only their ratios matter, so they also hold on a slower or busier machine.
+_SECONDS_PER_PIXEL, _FLOW_SECONDS_PER_PIXEL, _RAY_START_SECONDS = 5e-8, 1.5e-7, 20.0
+
 Clip = tuple[VideoLabel, Iterator[FrameRow], ClipObserver | None]
 """A shot's label, its rows, and the observer that collects its statistics (None if the clips table has them)."""
 
@@ -111,6 +114,21 @@ class WorkDone:
 def needs_of(recipes: Iterable[Recipe]) -> Needs:
     """Return the resources that one actor needs for these recipes; a flow network takes a whole GPU."""
     return Needs(memory=_MEMORY, gpu=any(recipe.gaps and uses_device(recipe.flow_estimator) for recipe in recipes))
+
+
+def is_small_job(videos: Iterable[tuple[Recipe, float]], settings: Settings) -> bool:
+    """Return whether this process finishes before a local Ray would have started its actors.
+
+    ``videos`` yields the recipe and the total number of pixels of each video, and is read only as far as necessary.
+    """
+    if settings.ray_address or settings.ingest_actors is not None:
+        return False
+    seconds = 0.0
+    for recipe, num_pixels in videos:
+        seconds += num_pixels * (_SECONDS_PER_PIXEL + len(recipe.gaps) * _FLOW_SECONDS_PER_PIXEL)
+        if seconds > _RAY_START_SECONDS or needs_of([recipe]).gpu:  # a flow network is much slower
+            return False
+    return True
 
 
 class IngestWorker:

@@ -25,7 +25,7 @@ from tasks.dataset import DatasetSnapshot, StoredVideo
 from tasks.dataset.clips import read_clips
 from tasks.dataset.masks import read_masks
 from tasks.errors import GwmError, InputError
-from tasks.ingest import needs_of
+from tasks.ingest import is_small_job, needs_of
 from tasks.inspection._rebuild import RebuildJob, RebuildWorker, VideoCheck, VideoToRebuild
 from tasks.inspection._shards import Problem, check_shards
 from tasks.inspection._visit import Progress, no_progress, visit
@@ -157,6 +157,8 @@ def _rebuild(
     if videos:
         left_out = left_out_shots(snapshot.uri, videos)
         items = [VideoToRebuild(video=video, left_out=left_out[video.video_id]) for video in videos]
+        if is_small_job(((video.recipe, video.num_frames * video.width * video.height) for video in videos), settings):
+            settings = settings.model_copy(update={"ingest_actors": 0})
         with pool_session(settings):
             share = resources(needs_of(video.recipe for video in videos), len(videos), settings)
             job = RebuildJob(
@@ -166,7 +168,8 @@ def _rebuild(
                 num_threads=share.num_threads,
                 limits=settings.decode,
             )
-            run_pool(RebuildWorker, (job,), items, resources=share, on_result=on_result)
+            reads = {"the dataset": [snapshot.uri], "the footage": [video.source for video in videos]}
+            run_pool(RebuildWorker, (job,), items, resources=share, on_result=on_result, reads=reads)
     return checks
 
 

@@ -239,7 +239,8 @@ class _Work:
         if should_parallelise(len(clips), needs, self.settings):
             with ray_session(self.settings):
                 shares = resources(needs, len(clips), self.settings)
-                run_pool(MaskWorker, (self.job, shares), clips, resources=shares, on_result=take)
+                writes = {"the dataset": self.job.dataset.uri}
+                run_pool(MaskWorker, (self.job, shares), clips, resources=shares, on_result=take, writes=writes)
             return
         here = replace(HERE, num_gpus=select_device(self.settings) == "cuda")
         run_pool(MaskWorker, (self.job, here), clips, resources=here, on_result=take)

@@ -148,17 +148,22 @@ def _with_foregrounds(
 ) -> Iterator[tuple[int, Sample]]:
     """Add to each sample the foreground segments of its clip, as chosen by the model of the first stage."""
     device = str(worker.device)
-    first_stage = load_model(str(resolve_model(str(job.initial_model), job.settings)), device=device)
+    first_stage = load_model(_initial_model(job), device=device)
     find = foreground_finder(first_stage, reader, device=device)
     for step, batch in batches:
         yield step, {**batch, FOREGROUND: torch.stack([find(key.clip) for key in loader.keys(step)])}
+
+
+def _initial_model(job: TrainingJob) -> str:
+    """Return a local folder with the initial model, which is downloaded into this node's home if necessary."""
+    return str(resolve_model(str(job.initial_model), job.settings.on_this_node()))
 
 
 def _seconds_before(job: TrainingJob) -> float:
     """Return the training time of the preceding stage if this is a refinement stage, otherwise 0."""
     if job.initial_model is None or not job.recorded.refinement.enabled:
         return 0.0
-    first = read_description(location(str(resolve_model(job.initial_model, job.settings))))
+    first = read_description(location(_initial_model(job)))
     return first["provenance"].get("training_seconds") or 0.0
 
 
@@ -166,7 +171,7 @@ def _build(job: TrainingJob, worker: WorkerContext, *, begins: bool) -> Method:
     """Build the method. In a new run, its weights depend only on the seed and on the initial weights."""
     torch.manual_seed(job.experiment.optimisation.seed)
     method = build_method(job.experiment.method)
-    fetch = partial(fetch_backbone, cache=job.settings.weights_path)
+    fetch = partial(fetch_backbone, cache=job.settings.on_this_node().weights_path)
     method.attach_backbone(fetch)
     if begins:
         _load_starting_weights(method, job, fetch)
@@ -182,7 +187,7 @@ def _load_starting_weights(method: Method, job: TrainingJob, fetch: FetchBackbon
     elif job.initial_model is None:
         method.load_pretrained(fetch)
     else:
-        loaded = load_model(str(resolve_model(job.initial_model, job.settings)))
+        loaded = load_model(_initial_model(job))
         fit_state_dict(method, loaded.method.state_dict(), source=job.initial_model)
 
 

@@ -6,10 +6,11 @@ Checkpoints are this project's (``_checkpoint.py``), not Ray's: each worker resu
 
 from __future__ import annotations
 
+import logging
 import signal
 import threading
 import time
-from collections.abc import Iterator
+from collections.abc import Iterator, Sequence
 from contextlib import contextmanager, suppress
 from typing import Any
 
@@ -17,13 +18,17 @@ import ray
 import ray.train
 import ray.train.torch
 from ray.train import FailureConfig, RunConfig, ScalingConfig
+from torch import distributed as dist
 
-from tasks.compute.cluster import running_nodes
+from tasks.compute.shared_paths import SharedPath, marked_folders, require_visible
 from tasks.errors import ConfigError, GwmError, StorageError, TrainingError
 from tasks.settings import Settings
 from tasks.training._job import TrainingJob
 from tasks.training._loop import ProgressCallback, WorkerContext, run_training
+from tasks.training._nodes import check_paths, inputs_of, live_nodes, nodes_with_unusable_gpus
 from tasks.training._run_folder import ProgressWatcher, RunFolder, TrainingProgress
+
+logger = logging.getLogger(__name__)
 
 MAX_WORKER_FAILURES = 5
 """Restarts of the workers before training gives up; preemptions of machines are not counted (Ray Train's rule)."""
@@ -40,16 +45,20 @@ to zero every page again for the next array; that slows CPU training noticeably.
 _PROGRESS_EVERY_SECONDS = 1.0
 
 
-def train_worker(config: dict[str, Any]) -> None:
+def train_worker(config: dict[str, Any]) -> str | None:
     """Run the training loop in a Ray Train worker; ``config["job"]`` is a TrainingJob.
 
     A GwmError would recur after a restart, so the worker records it in the run's folder for the driver. A single worker
     then returns. One of several workers also raises it, so that Ray Train stops the others, which are waiting for it;
     after the restart they all find the record and return.
+
+    A worker that does not see one of ``config["paths"]`` has nowhere to record that, so all return the message instead.
     """
     job: TrainingJob = config["job"]
+    if unseen := _unseen_by_any_worker(config["paths"]):
+        return unseen
     if job.run.failure_of(job.attempt) is not None:
-        return
+        return None
     context = ray.train.get_context()
     worker = WorkerContext(
         device=ray.train.torch.get_device(),
@@ -63,6 +72,20 @@ def train_worker(config: dict[str, Any]) -> None:
         job.run.record_failure(job.attempt, error)
         if worker.world_size > 1:
             raise
+    return None
+
+
+def _unseen_by_any_worker(paths: Sequence[SharedPath]) -> str | None:
+    """Return the message of the first worker that lacks a path. A node may have joined since the driver's check."""
+    own = None
+    try:
+        require_visible(paths)
+    except ConfigError as error:
+        own = str(error)
+    messages = [own] * ray.train.get_context().get_world_size()
+    if len(messages) > 1:
+        dist.all_gather_object(messages, own)
+    return next(filter(None, messages), None)
 
 
 class ProgressWriter:
@@ -88,14 +111,31 @@ def train_on_ray(job: TrainingJob, on_progress: ProgressCallback | None) -> None
 
     Raises:
         TrainingError: if the workers died too often.
-        ConfigError: if Ray has too few CPUs or GPUs for them.
+        ConfigError: if Ray has too few CPUs or GPUs for them, or they do not see the run's folder or its inputs.
     """
-    nodes = running_nodes(job.settings)
-    cluster = {name: sum(node.get(name, 0) for node in nodes) for name in ("CPU", "GPU")}
-    scaling = worker_scaling(job.settings, cluster)
+    nodes, settings = live_nodes(), job.settings
+    unusable = nodes_with_unusable_gpus(nodes, settings)
+    cluster = {
+        "CPU": sum(has.get("CPU", 0) for has in nodes.values()),
+        "GPU": sum(has.get("GPU", 0) for name, has in nodes.items() if name not in unusable),
+    }
+    scaling = worker_scaling(settings, cluster, job.experiment.optimisation.global_batch_size, unusable)
+    with marked_folders({"the run folder (GWM_RUNS_URI)": job.run_uri}) as marked:
+        paths = [*marked, *inputs_of(job)]
+        if settings.ray_address:
+            unit, excluded = ("GPU", unusable) if scaling.use_gpu else ("CPU", [])
+            check_paths(
+                [name for name, has in nodes.items() if has.get(unit) and name not in excluded], paths, settings
+            )
+        _fit(job, scaling, paths, on_progress)
+
+
+def _fit(
+    job: TrainingJob, scaling: ScalingConfig, paths: Sequence[SharedPath], on_progress: ProgressCallback | None
+) -> None:
     trainer = ray.train.torch.TorchTrainer(
         train_worker,
-        train_loop_config={"job": job},
+        train_loop_config={"job": job, "paths": paths},
         scaling_config=scaling,
         run_config=RunConfig(
             # A new name for each attempt; otherwise Ray would resume from its own state instead of our checkpoint.
@@ -108,7 +148,7 @@ def train_on_ray(job: TrainingJob, on_progress: ProgressCallback | None) -> None
     )
     try:
         with ProgressWatcher(job.run, on_progress), _own_interrupt_handler():
-            trainer.fit()
+            unseen = trainer.fit().return_value
     except ray.train.TrainingFailedError as error:
         raise TrainingError(
             f"the workers of training {job.training_id!r} failed {MAX_WORKER_FAILURES + 1} times, the last time with: "
@@ -116,17 +156,34 @@ def train_on_ray(job: TrainingJob, on_progress: ProgressCallback | None) -> None
         ) from error
     finally:
         (job.run.root / "ray_train" / job.attempt).delete()
+    if unseen:
+        raise ConfigError(unseen)
 
 
-def worker_scaling(settings: Settings, cluster: dict[str, float]) -> ScalingConfig:
+def worker_scaling(
+    settings: Settings, cluster: dict[str, float], batch_size: int, unusable: Sequence[str] = ()
+) -> ScalingConfig:
     """Return the workers' resource request: one GPU each if there are GPUs, otherwise one CPU each.
+
+    By default every GPU gets a worker, as far as the global batch of ``batch_size`` has a sample for each. GPU workers
+    avoid the nodes whose ids are in ``unusable``.
 
     On a cluster, where nodes come and go, training is elastic and uses as many workers as fit, at least one. On a
     single machine, too few resources raise ConfigError, because Ray would wait for them for ever.
     """
     gpus, cpus = int(cluster.get("GPU", 0)), int(cluster.get("CPU", 0))
     use_gpu = settings.device == "cuda" or (settings.device == "auto" and gpus > 0)
-    wanted, unit, there = settings.train_workers, "GPUs" if use_gpu else "CPUs", gpus if use_gpu else cpus
+    unit, there = ("GPUs", gpus) if use_gpu else ("CPUs", cpus)
+    wanted = settings.train_workers or (max(1, gpus) if use_gpu else 1)
+    if use_gpu and unusable:  # Ray Train counts the avoided GPUs too, and would wait for workers that it cannot place
+        wanted = min(wanted, gpus)
+    if wanted > batch_size:
+        logger.warning(
+            "training uses at most %d of %d %s, because each needs a sample of the global batch; to use all, raise "
+            "optimisation.global_batch_size",
+            *(batch_size, wanted, unit),
+        )
+        wanted = batch_size
     least = 1 if settings.ray_address else wanted
     if there < least:
         raise ConfigError(
@@ -137,6 +194,7 @@ def worker_scaling(settings: Settings, cluster: dict[str, float]) -> ScalingConf
         num_workers=wanted if least == wanted else (least, wanted),
         use_gpu=use_gpu,
         resources_per_worker={"GPU": 1} if use_gpu else {"CPU": 1},
+        label_selector={"ray.io/node-id": f"!in({','.join(unusable)})"} if use_gpu and unusable else None,
     )
 
 

@@ -71,7 +71,8 @@ class ChunkWorkers:
                 yield None
                 return
             allocation = resources(self.needs, MAX_WORKERS, self.settings)
-            with closing(run_in_order(ChunkWorker, (self, clip, allocation), resources=allocation)) as results:
+            arguments, reads = (self, clip, allocation), {"the footage": [clip.item.uri]}
+            with closing(run_in_order(ChunkWorker, arguments, resources=allocation, reads=reads)) as results:
                 yield map(unpack, results)
 
 

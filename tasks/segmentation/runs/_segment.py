@@ -226,4 +226,4 @@ def workers_for(job: SegmentJob, settings: Settings) -> ClipWorkers[ClipCard]:
     """Return the workers with which ``segment`` processes clips or chunks in parallel."""
     job = job.for_workers()
     chunks = ChunkWorkers(build=job.predictor, needs=job.needs, settings=settings)
-    return ClipWorkers(start=job.start, needs=job.needs, settings=settings, chunks=chunks)
+    return ClipWorkers(start=job.start, needs=job.needs, settings=settings, chunks=chunks, out=str(job.out))

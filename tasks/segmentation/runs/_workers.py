@@ -70,13 +70,15 @@ class ClipWorkers(Generic[Done]):
     """A pool that processes clips in parallel.
 
     ``start`` is called once per worker with its device and returns the function that processes a clip. ``needs`` are
-    the resources of one worker. ``chunks`` is the pool for the chunks of a few long clips.
+    the resources of one worker. ``chunks`` is the pool for the chunks of a few long clips. ``out`` is the folder
+    that the workers write to.
     """
 
     start: Callable[[str], Callable[[ClipTask], Done | Rejection]]
     needs: Needs
     settings: Settings
     chunks: ChunkWorkers | None = None
+    out: str | None = None
 
     def should_parallelise(self, num_clips: int) -> bool:
         """Return whether the pool would finish sooner than the current process."""
@@ -111,7 +113,9 @@ class ClipWorkers(Generic[Done]):
             if not has_started:
                 return self.run_here(tasks, on_outcome)
             shares = resources(self.needs, shared_by or len(tasks), self.settings)
-            run_pool(ClipWorker, (self, shares), tasks, resources=shares, on_result=collect)
+            reads = {"the footage": (task.source for task in tasks)}
+            writes = {"the output folder": self.out} if self.out else {}
+            run_pool(ClipWorker, (self, shares), tasks, resources=shares, on_result=collect, reads=reads, writes=writes)
             return shares.num_actors
 
     def run_here(self, tasks: Sequence[ClipTask], on_outcome: Callable[[ClipTask, Done | Rejection], None]) -> int:

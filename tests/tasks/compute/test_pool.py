@@ -195,7 +195,6 @@ def test_a_ray_that_starts_too_slowly_is_an_error(monkeypatch: pytest.MonkeyPatc
 
     monkeypatch.setattr("ray.is_initialized", lambda: False)
     monkeypatch.setattr("ray.init", too_slow)
-    monkeypatch.setattr("ray.shutdown", lambda: None)  # a retry would otherwise stop the Ray that other tests share
     with (
         pytest.raises(ServiceError, match="cannot start a local Ray: The current node timed out"),
         ray_session(Settings()),

@@ -39,7 +39,7 @@ def test_a_gpu_makes_nothing_slower() -> None:
         (DIS, MACHINE, 4, (4, 4, 0)),  # few videos: each has the threads of four CPUs
         (RAFT, WITH_GPU, 1000, (1, 16, 1)),
         (RAFT, {**MACHINE, "GPU": 2.0}, 1000, (2, 8, 1)),
-        (CLIP, WITH_GPU, 1000, (4, 4, 0.25)),  # all CPUs refine masks and read video beside one GPU
+        (CLIP, WITH_GPU, 4, (4, 4, 0.25)),  # all CPUs refine masks and read video beside one GPU
         (CLIP, WITH_GPU, 2, (2, 8, 0.5)),
         (CLIP, {**MACHINE, "GPU": 8.0}, 1000, (16, 1, 0.5)),  # quarters would leave half of the GPUs idle
         (CLIP, {"CPU": 16.0, "memory": 12 * GB}, 1000, (3, 5, 0)),  # a minute of 1080p takes 3.5 GB
@@ -96,8 +96,25 @@ def test_requests_fit_every_node_that_does_the_work() -> None:
     small, large = {"CPU": 2.0, "memory": 8 * GB}, {"CPU": 16.0, "memory": 64 * GB}
     assert (shared(CLIP, small, large).num_actors, shared(CLIP, small, large).num_cpus) == (18, 1)
     assert (shared(CLIP, small, large, items=9).num_actors, shared(CLIP, small, large, items=9).num_cpus) == (9, 2)
-    mixed = shared(CLIP, large, {**large, "GPU": 1.0})
-    assert (mixed.num_actors, mixed.num_cpus, mixed.num_gpus) == (4, 4, 0.25)  # where the GPU is
+
+
+@pytest.mark.parametrize(
+    ("needs", "cpu_nodes", "items", "device", "expected"),
+    [
+        (CLIP, 0, 1000, "auto", (4, 12, 1)),
+        (CLIP, 10, 1000, "auto", (4, 92, 1)),
+        (CLIP, 10, 10, "auto", (4, 6, 3)),  # the GPU is filled first
+        (CLIP, 10, 3, "auto", (3, 0, 5)),
+        (CLIP, 10, 1000, "cuda", (4, 0, 4)),
+        (RAFT, 10, 1000, "auto", (1, 0, 16)),
+    ],
+)
+def test_cpus_are_not_idle_beside_one_gpu(
+    needs: Needs, cpu_nodes: int, items: int, device: str, expected: tuple[int, int, int]
+) -> None:
+    """Expected: actors with the GPU, actors without it, and the CPUs of each."""
+    share = shared(needs, WITH_GPU, *[{"CPU": 8.0, "memory": 32 * GB}] * cpu_nodes, items=items, device=device)
+    assert (share.num_actors - share.num_without_gpu, share.num_without_gpu, share.num_cpus) == expected
 
 
 def test_few_clips_have_a_machine_for_themselves_but_no_node_of_a_cluster() -> None:

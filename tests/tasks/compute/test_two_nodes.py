@@ -8,6 +8,7 @@ import sys
 from pathlib import Path
 
 import pytest
+import torch
 from ray.cluster_utils import Cluster
 
 from tests.architecture import ROOT
@@ -48,3 +49,46 @@ def test_two_items_are_worked_on_by_two_nodes(tmp_path: Path) -> None:
     finally:
         cluster.shutdown()
     assert {*done.stdout.split()} == {node.node_id for node in nodes}, done.stderr
+
+
+MIXED = """
+import os, sys, time
+from pathlib import Path
+import ray
+from tasks.compute.cluster import ray_session, resources
+from tasks.compute.pool import run_pool
+from tasks.compute.shares import Needs
+from tasks.settings import Settings
+
+class Meeting:
+    "Ends its item once four have begun."
+    def run(self, item):
+        Path(item).touch()
+        while len(list(Path(item).parent.iterdir())) < 4:
+            time.sleep(0.1)
+        return f"{ray.get_runtime_context().get_node_id()}:{os.environ['CUDA_VISIBLE_DEVICES']}"
+
+items = [f"{sys.argv[1]}/{number}" for number in range(4)]
+with ray_session(Settings()):
+    share = resources(Needs(memory=1e8, gpu=0.5), len(items), Settings())
+    assert share.num_actors == 4
+    run_pool(Meeting, (), items, resources=share, on_result=lambda result: print(result.value))
+"""
+
+
+@pytest.mark.minutes
+@pytest.mark.timeout(600)
+def test_all_cpus_work_beside_a_gpu_and_the_driver_learns_that_it_is_unusable(tmp_path: Path) -> None:
+    """The GPU exists only as a resource of Ray."""
+    cluster = Cluster(initialize_head=True, head_node_args={"num_cpus": 0, "include_dashboard": False})
+    try:
+        with_gpu, without = cluster.add_node(num_cpus=3, num_gpus=1).node_id, cluster.add_node(num_cpus=1).node_id
+        cluster.wait_for_nodes()
+        environment = {**os.environ, "GWM_RAY_ADDRESS": cluster.address, "GWM_DEVICE": "auto"}
+        command = [sys.executable, "-c", MIXED, str(tmp_path)]
+        done = subprocess.run(command, env=environment, cwd=ROOT, capture_output=True, text=True)
+    finally:
+        cluster.shutdown()
+    expected = [f"{with_gpu}:0", f"{with_gpu}:0", f"{with_gpu}:", f"{without}:"]
+    assert sorted(done.stdout.split()) == sorted(expected), done.stderr
+    assert done.stderr.count("but torch sees none") == (not torch.cuda.is_available())

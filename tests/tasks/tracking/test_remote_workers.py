@@ -13,16 +13,17 @@ from pathlib import Path
 import cv2
 import psutil
 import pytest
+import torch
 from ray.cluster_utils import Cluster
 
 import gwm
+from tasks.compute.start_node import wait_for_nodes
 from tasks.errors import ConfigError
 from tasks.segmentation import SegmentJob, SegmentOptions, workers_for
 from tasks.settings import Settings
 from tasks.storage import location
 from tasks.tracking import find_or_create_run, log_model, register_model
 from tests.architecture import ROOT
-from tests.conftest import tell_ports_beforehand
 from tests.tasks.support.moving_square import square_clip, write_davis
 from tests.tasks.support.tiny_models import saved_model
 from tests.tasks.support.training_data import write_dataset
@@ -46,17 +47,22 @@ def test_a_job_carries_its_model_and_names_an_output_folder_that_the_worker_lack
 
 
 @pytest.fixture
-def cluster_address(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[str]:
-    """A cluster whose only CPUs are on a node that has its own home and sees the driver's as an empty folder."""
+def cluster_address(tmp_path: Path) -> Iterator[str]:
+    """A cluster whose only CPUs are on a node that has its own home and sees the driver's as an empty folder.
+
+    That node also has a GPU, which exists only as a resource of Ray.
+    """
     if subprocess.run([*PRIVATE_MOUNTS, "true"], check=False).returncode:
         pytest.skip("needs user namespaces to hide a folder from one node")
-    tell_ports_beforehand(monkeypatch)
     cluster = Cluster(initialize_head=True, head_node_args={"num_cpus": 0, "include_dashboard": False})
-    ray_start = [sys.executable, "-m", "ray.scripts.scripts", "start", "--block", "--num-cpus=1", "--address"]
+    ray_start = [sys.executable, "-m", "tasks.compute.start_node", "--block", "--num-cpus=1", "--num-gpus=1"]
     hide = ["sh", "-c", 'mount -t tmpfs none "$0" && exec "$@"', os.environ["GWM_HOME"]]
     environment = {**os.environ, "GWM_HOME": str(tmp_path / "worker_home")}
-    with psutil.Popen([*PRIVATE_MOUNTS, *hide, *ray_start, cluster.address], env=environment) as node:
+    with psutil.Popen(
+        [*PRIVATE_MOUNTS, *hide, *ray_start, f"--address={cluster.address}"], env=environment, cwd=ROOT
+    ) as node:
         try:
+            wait_for_nodes(cluster.address, 2)
             yield cluster.address
         finally:
             for process in (*node.children(recursive=True), node):
@@ -88,3 +94,52 @@ def test_commands_use_a_registered_model_on_a_node_with_its_own_home(cluster_add
         assert done.returncode == 0, f"{command}: {done.stderr}"
     assert len(list((tmp_path / "out").glob("*/masks/*.png"))) == 9
     assert [frame["has_objects"] for frame in gwm.load_dataset(dataset)] == [True] * 21
+
+
+UNSHARED = """
+import sys
+from unittest.mock import patch
+from tasks.compute.cluster import ray_session
+from tasks.compute.start_node import wait_for_nodes
+from tasks.errors import ConfigError
+from tasks.ingest import make_recipe, prepare_ingest, run_ingest
+from tasks.settings import Settings
+from tasks.training import train
+from tests.tasks.support.training_data import kill_experiment
+
+dataset, footage, shared = sys.argv[1:]
+settings, experiment = Settings(), kill_experiment()
+
+def refused(work):
+    try:
+        work()
+    except ConfigError as error:
+        print(error)
+
+with ray_session(settings):
+    hidden = str(settings.home_path)  # the worker has an empty folder of that name
+    refused(lambda: run_ingest(prepare_ingest([footage], hidden, make_recipe()), hidden, settings))
+    on_cpu = settings.model_copy(update={"device": "cpu"})
+    refused(lambda: train(experiment, dataset, None, on_cpu))
+    with patch("tasks.training._ray_train.check_paths"):  # as for a node that joins later
+        refused(lambda: train(experiment, dataset, None, on_cpu))
+    print(train(experiment, dataset, None, settings.model_copy(update={"runs_uri": shared})).unsent)
+"""
+
+
+@pytest.mark.minutes
+@pytest.mark.timeout(1800)
+def test_folders_that_a_node_lacks_are_named_before_any_work(cluster_address: str, tmp_path: Path) -> None:
+    davis = write_davis(tmp_path / "davis", {"bear": square_clip(4)})
+    places = [write_dataset(tmp_path / "dataset"), f"{davis}/JPEGImages/480p/bear", str(tmp_path / "runs")]
+    environment = {name: value for name, value in os.environ.items() if name != "GWM_INGEST_ACTORS"}
+    environment |= {"GWM_RAY_ADDRESS": cluster_address, "GWM_TRAIN_WORKERS": "1"}
+    command = [sys.executable, "-c", UNSHARED, *places]
+    done = subprocess.run(command, env=environment, cwd=ROOT, capture_output=True, text=True, check=False)
+    assert done.returncode == 0, done.stderr
+    ingest, before_start, in_worker, unsent = done.stdout.splitlines()
+    assert f"does not see the dataset {Settings().home_path}:" in ingest
+    assert "does not see the run folder (GWM_RUNS_URI)" in before_start
+    assert (in_worker, unsent) == (before_start, "None")
+    assert "not every node sees the MLflow store" in done.stderr
+    assert ("training does not use that node's GPUs" in done.stderr) == (not torch.cuda.is_available())

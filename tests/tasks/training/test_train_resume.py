@@ -135,14 +135,14 @@ def test_two_workers_train_together_and_fail_together(ray_cluster: None, tmp_pat
 def test_more_workers_than_ray_has_capacity_for_are_refused(tmp_path: Path) -> None:
     settings = local_settings(tmp_path, workers=3)
     with pytest.raises(ConfigError, match="3 training workers need 3 CPUs, Ray has 2: lower GWM_TRAIN_WORKERS to 2"):
-        worker_scaling(settings, {"CPU": 2.0, "GPU": 4.0})
+        worker_scaling(settings, {"CPU": 2.0, "GPU": 4.0}, 8)
     on_gpus = settings.model_copy(update={"device": "auto"})
-    scaling = worker_scaling(on_gpus, {"CPU": 2.0, "GPU": 4.0})
+    scaling = worker_scaling(on_gpus, {"CPU": 2.0, "GPU": 4.0}, 8)
     assert (scaling.num_workers, scaling.use_gpu, scaling.resources_per_worker) == (3, True, {"GPU": 1.0})
     with pytest.raises(ConfigError, match="need 3 GPUs, Ray has 0"):
-        worker_scaling(settings.model_copy(update={"device": "cuda"}), {"CPU": 8.0})
-    assert not worker_scaling(on_gpus, {"CPU": 8.0}).use_gpu
+        worker_scaling(settings.model_copy(update={"device": "cuda"}), {"CPU": 8.0}, 8)
+    assert not worker_scaling(on_gpus, {"CPU": 8.0}, 8).use_gpu
     on_a_cluster = settings.model_copy(update={"ray_address": "head:6379"})
-    assert worker_scaling(on_a_cluster, {"CPU": 1.0}).num_workers == (1, 3)
+    assert worker_scaling(on_a_cluster, {"CPU": 1.0}, 8).num_workers == (1, 3)
     with pytest.raises(ConfigError, match="Ray has 0"):
-        worker_scaling(on_a_cluster, {})
+        worker_scaling(on_a_cluster, {}, 8)

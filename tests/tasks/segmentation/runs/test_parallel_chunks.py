@@ -25,7 +25,7 @@ SHARE = PoolResources(num_actors=2, num_cpus=1, num_gpus=0)
 def in_turn(workers: list[int]) -> Any:
     """Stand in for Ray: two processes take the chunks in turn."""
 
-    def run(worker_class: Any, arguments: tuple[Any, ...], *, resources: object) -> Iterator[PoolResult[int]]:
+    def run(worker_class: Any, arguments: tuple[Any, ...], **_: object) -> Iterator[PoolResult[int]]:
         crew = [worker_class(*arguments) for _ in range(2)]
         for number in count():
             value = pickle.loads(pickle.dumps(crew[number % 2].run(number)))

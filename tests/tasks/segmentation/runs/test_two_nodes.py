@@ -11,7 +11,6 @@ import pytest
 from ray.cluster_utils import Cluster
 
 from tests.architecture import ROOT
-from tests.conftest import tell_ports_beforehand
 from tests.tasks.segmentation.runs.test_segment import write_video
 
 DRIVER = """
@@ -37,8 +36,7 @@ print(*places)
 
 
 @pytest.mark.minutes
-def test_both_nodes_segment(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    tell_ports_beforehand(monkeypatch)
+def test_both_nodes_segment(tmp_path: Path) -> None:
     for number in range(8):
         write_video(tmp_path / f"footage/clip{number}.mp4", 6)
     cluster = Cluster(initialize_head=True, head_node_args={"num_cpus": 0, "include_dashboard": False})

@@ -1,0 +1,48 @@
+"""``ray start`` without the dashboard and its queries of cloud metadata addresses, and with time for a busy machine.
+
+::
+
+    python -m tasks.compute.start_node --head --port 6379     takes all options of `ray start`
+    python -m tasks.compute.start_node --wait-for 4           waits until GWM_RAY_ADDRESS has four nodes
+
+``--include-dashboard=true`` keeps the dashboard; ``infra/Dockerfile`` shows how to prevent the queries then.
+"""
+
+from __future__ import annotations
+
+import sys
+import time
+from contextlib import nullcontext
+
+from ray._raylet import GcsClient
+from ray.scripts.scripts import start
+
+from tasks.compute._ray_start import long_start_timeout, without_usage_stats_process
+from tasks.settings import START_SECONDS, Settings, prepare_process
+
+
+def wait_for_nodes(address: str, number: int, seconds: float = START_SECONDS) -> None:
+    """Wait until ``number`` nodes have joined, since a pool is sized by the nodes that exist when it starts."""
+    head, deadline = GcsClient(address=address), time.monotonic() + seconds
+    while (joined := len(head.get_all_node_info())) < number:
+        if time.monotonic() > deadline:
+            sys.stderr.write(f"only {joined} of {number} Ray nodes have joined after {seconds:.0f} s; continuing\n")
+            return
+        time.sleep(0.5)
+
+
+def main(arguments: list[str]) -> None:
+    """Start a node, or wait for the others."""
+    prepare_process()
+    if arguments[:1] != ["--wait-for"]:
+        has_dashboard = "--include-dashboard=true" in arguments
+        with nullcontext() if has_dashboard else without_usage_stats_process(), long_start_timeout():
+            start.main(arguments)  # exits
+    address = Settings().ray_address
+    if not address or len(arguments) != 2 or not arguments[1].isdecimal():
+        sys.exit("--wait-for: expected a number of nodes, and the head's HOST:PORT in GWM_RAY_ADDRESS")
+    wait_for_nodes(address, int(arguments[1]))
+
+
+if __name__ == "__main__":
+    main(sys.argv[1:])

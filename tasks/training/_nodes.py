@@ -1,0 +1,92 @@
+"""Checks of the nodes before a training starts: whether their GPUs work, and whether they see its folders."""
+
+from __future__ import annotations
+
+import logging
+from collections.abc import Callable, Mapping, Sequence
+from pathlib import Path
+from typing import Any, TypeVar
+from urllib.parse import urlsplit
+
+import ray
+from ray.util.scheduling_strategies import NodeAffinitySchedulingStrategy
+
+from tasks.compute import gpu_problem_of_worker
+from tasks.compute.shared_paths import SharedPath, read_paths, require_visible
+from tasks.errors import ConfigError
+from tasks.settings import Settings
+from tasks.training._job import TrainingJob
+
+logger = logging.getLogger(__name__)
+
+Nodes = Mapping[str, Mapping[str, float]]
+"""The resources of live nodes, by their id."""
+
+Answer = TypeVar("Answer")
+
+
+def live_nodes() -> Nodes:
+    """Return the nodes of the running Ray."""
+    return {node["NodeID"]: node["Resources"] for node in ray.nodes() if node["Alive"]}
+
+
+def nodes_with_unusable_gpus(nodes: Nodes, settings: Settings) -> list[str]:
+    """Run a kernel on every node that has a GPU, warn about those where it fails, and return their ids.
+
+    Raises:
+        ConfigError: It fails on one, and ``GWM_DEVICE=cuda`` is set.
+    """
+    with_gpu = [name for name, has in nodes.items() if has.get("GPU") and settings.device != "cpu"]
+    problems = {name: problem for name, problem in _ask(with_gpu, gpu_problem_of_worker).items() if problem}
+    for problem in dict.fromkeys(problems.values()):
+        if settings.device == "cuda":
+            raise ConfigError(f"GWM_DEVICE=cuda, but {problem}; use auto or cpu")
+        logger.warning("%s; training does not use that node's GPUs", problem)
+    return list(problems)
+
+
+def inputs_of(job: TrainingJob) -> list[SharedPath]:
+    """Return the local paths that workers read."""
+    paths = [path for pin in job.datasets for path in read_paths("the dataset", [pin.uri])]
+    if (model := job.initial_model) and model.startswith(("models:/", "runs:/")):
+        return paths + _mlflow_file(job.settings, "the MLflow store of the initial model (GWM_MLFLOW_TRACKING_URI)")
+    return paths + read_paths("the initial model", [model] if model else [])
+
+
+def check_paths(nodes: Sequence[str], paths: Sequence[SharedPath], settings: Settings) -> None:
+    """Raise ConfigError if one of the ``nodes`` does not see ``paths``, and warn if it does not see MLflow's file."""
+    store = _mlflow_file(settings, "the MLflow store")
+    if (paths or store) and not all(_ask(nodes, _sees, paths, store).values()):
+        logger.warning(
+            "not every node sees the MLflow store %s, so metrics may appear only when the training has finished; set "
+            "GWM_MLFLOW_TRACKING_URI to an MLflow server",
+            store[0].path,
+        )
+
+
+def _sees(required: Sequence[SharedPath], optional: Sequence[SharedPath]) -> bool:
+    require_visible(required)
+    return all(path.is_visible() for path in optional)
+
+
+def _mlflow_file(settings: Settings, role: str) -> list[SharedPath]:
+    parts = urlsplit(settings.tracking_uri)
+    return read_paths(role, [str(Path(parts.path[1:]).absolute())] if parts.scheme == "sqlite" else [])
+
+
+def _ask(nodes: Sequence[str], question: Callable[..., Answer], *arguments: Any) -> dict[str, Answer]:
+    """Call a function on each node and return its answers, leaving out the nodes that are lost meanwhile."""
+    task = ray.remote(num_cpus=0, max_calls=1)(question)  # the process exits afterwards, which frees its CUDA context
+    calls = {
+        name: task.options(scheduling_strategy=NodeAffinitySchedulingStrategy(name, soft=False)).remote(*arguments)
+        for name in nodes
+    }
+    answers = {}
+    for name, call in calls.items():
+        try:
+            answers[name] = ray.get(call)
+        except ray.exceptions.RayTaskError as error:
+            raise error.cause from None
+        except ray.exceptions.RayError as error:
+            logger.info("node %s did not answer: %s", name, error)
+    return answers

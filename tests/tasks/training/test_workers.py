@@ -1,0 +1,80 @@
+"""How many workers train, and which folders they use."""
+
+from __future__ import annotations
+
+from pathlib import Path
+from types import SimpleNamespace
+
+import pytest
+import torch
+
+from model.methods import build_method
+from tasks.errors import ConfigError
+from tasks.settings import Settings
+from tasks.training import _nodes
+from tasks.training._loop import WorkerContext, _build
+from tasks.training._ray_train import worker_scaling
+from tests.tasks.support.training_data import kill_experiment
+
+
+@pytest.mark.parametrize(
+    ("given", "gpus", "expected"),
+    [
+        ({}, 0, 1),
+        ({}, 3, 3),  # a batch need not divide evenly
+        ({"device": "cpu"}, 4, 1),
+        ({"train_workers": 2}, 4, 2),
+        ({"ray_address": "auto"}, 8, (1, 8)),
+        ({}, 16, 8),
+        ({"ray_address": "auto", "train_workers": 16}, 1, (1, 8)),
+    ],
+)
+def test_every_gpu_trains_that_the_batch_has_a_sample_for(
+    given: dict[str, object],
+    gpus: int,
+    expected: object,
+    monkeypatch: pytest.MonkeyPatch,
+    caplog: pytest.LogCaptureFixture,
+) -> None:
+    monkeypatch.delenv("GWM_TRAIN_WORKERS", raising=False)
+    scaling = worker_scaling(Settings.model_validate(given), {"CPU": 32, "GPU": gpus}, 8)
+    assert scaling.num_workers == expected
+    assert ("at most 8 of 16 GPUs" in caplog.text) == (16 in (gpus, given.get("train_workers")))
+
+
+def test_a_node_whose_gpu_fails_is_reported_and_avoided(
+    monkeypatch: pytest.MonkeyPatch, caplog: pytest.LogCaptureFixture
+) -> None:
+    monkeypatch.setattr(
+        _nodes, "_ask", lambda names, _: {name: {"good": None, "old": "too old"}[name] for name in names}
+    )
+    nodes = {"good": {"GPU": 2.0}, "old": {"GPU": 2.0}, "head": {"CPU": 1.0}}
+    unusable = _nodes.nodes_with_unusable_gpus(nodes, Settings(device="auto"))
+    assert caplog.messages == ["too old; training does not use that node's GPUs"]
+    scaling = worker_scaling(Settings(ray_address="auto", train_workers=4), {"GPU": 2}, 8, unusable)
+    assert (scaling.num_workers, scaling.label_selector) == ((1, 2), {"ray.io/node-id": "!in(old)"})
+    with pytest.raises(ConfigError, match="GWM_DEVICE=cuda, but too old"):
+        _nodes.nodes_with_unusable_gpus(nodes, Settings(device="cuda"))
+
+
+def test_a_worker_fetches_a_backbone_from_its_own_folder(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    job = SimpleNamespace(experiment=kill_experiment(), settings=Settings(home=tmp_path / "driver", weights_dir=None))
+    monkeypatch.setenv("GWM_WEIGHTS_DIR", str(tmp_path / "worker"))
+    folders = []
+    monkeypatch.setattr("tasks.training._loop.fetch_backbone", lambda cache: folders.append(cache))
+    monkeypatch.setattr(type(build_method(job.experiment.method)), "attach_backbone", lambda _, fetch: fetch())
+    _build(job, WorkerContext(device=torch.device("cpu")), begins=False)
+    assert folders == [tmp_path / "worker"]
+    assert not (tmp_path / "driver").exists()
+
+
+def test_a_worker_keeps_the_drivers_mlflow_store_and_falls_back_to_folders_that_it_sees(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    driver = Settings(home=tmp_path, weights_dir=None)
+    assert driver.on_this_node().home_path == Settings().home_path
+    assert driver.on_this_node().tracking_uri == driver.tracking_uri
+    monkeypatch.delenv("GWM_HOME")
+    monkeypatch.delenv("GWM_WEIGHTS_DIR", raising=False)
+    assert driver.on_this_node().weights_path == tmp_path / "weights"
+    assert Settings(home=tmp_path / "elsewhere").on_this_node().home == Path("~/.gwm")
