@@ -12,7 +12,7 @@ from dataclasses import dataclass
 from typing import ClassVar, Literal
 
 import torch
-from jaxtyping import Float, Num, UInt8
+from jaxtyping import Bool, Float, Num, UInt8
 from torch import Tensor
 from torch.nn import functional as F
 
@@ -91,16 +91,21 @@ class Student(Method):
         """Return cross entropy plus soft IoU loss on one random crop per sample."""
         self.thumbnails.copy_(torch.cat([batch["thumbnail"], self.thumbnails])[:_NUM_THUMBNAILS])
         sizes = batch["size"].tolist()
-        frames = [planes[:, : h * w].view(-1, h, w) for planes, (h, w) in zip(batch["planes"], sizes, strict=True)]
-        crops = torch.stack([self._crop(planes) for planes in frames])
+        on_objects = (batch["planes"][:, -1] > 127).cpu()  # one copy for the batch, because each waits for a GPU
+        crops = torch.stack(
+            [
+                self._crop(planes[:, : h * w].view(-1, h, w), on_object[: h * w].view(h, w))
+                for planes, on_object, (h, w) in zip(batch["planes"], on_objects, sizes, strict=True)
+            ]
+        )
         logits, labels = self.network(crops[:, :NUM_CHANNELS]).float(), crops[:, -1].float() / 255
         cross_entropy = F.binary_cross_entropy_with_logits(logits, labels)
         overlap = ((1 - soft_iou(logits.sigmoid(), (labels > 0.5).float())) * (labels > 0.5).flatten(1).any(1)).mean()
         parts = {"cross_entropy": cross_entropy.detach(), "soft_iou_loss": overlap.detach()}
         return LossTerms(total=_CROSS_ENTROPY_WEIGHT * cross_entropy + overlap, parts=parts)
 
-    def _crop(self, planes: UInt8[Tensor, "11 H W"]) -> UInt8[Tensor, "11 h w"]:
-        crop = _random_crop(planes, self.config.crop_size)
+    def _crop(self, planes: UInt8[Tensor, "11 H W"], on_object: Bool[Tensor, "H W"]) -> UInt8[Tensor, "11 h w"]:
+        crop = _random_crop(planes, on_object, self.config.crop_size)
         if _chance(self.config.context_dropout):
             crop[:NUM_CHANNELS] = without_context(crop[None, FRAME])[0]
         return crop
@@ -131,9 +136,11 @@ def _chance(probability: float) -> bool:
     return float(torch.rand(())) < probability
 
 
-def _random_crop(planes: UInt8[Tensor, "11 H W"], size: tuple[int, int]) -> UInt8[Tensor, "11 h w"]:
-    """Return a copy of a random crop. A frame that is too small is tiled."""
-    foreground = (planes[-1, ::2, ::2] > 127).nonzero().cpu()
+def _random_crop(
+    planes: UInt8[Tensor, "11 H W"], on_object: Bool[Tensor, "H W"], size: tuple[int, int]
+) -> UInt8[Tensor, "11 h w"]:
+    """Return a copy of a random crop. ``on_object`` is on the CPU. A frame that is too small is tiled."""
+    foreground = on_object[::2, ::2].nonzero()
     if len(foreground) and _chance(_ON_OBJECT):
         centre = 2 * foreground[torch.randint(len(foreground), ())]
     else:

@@ -1,14 +1,15 @@
 """Post-training quantisation of the student: 8-bit inference on an x86 CPU, with the oneDNN kernels inside torch.
 
-Activations have one scale per tensor, calibrated by their range, and weights one per output channel. Batch
-normalisation is folded into the convolutions.
+Weights have one scale per output channel, and activations one per tensor. Batch normalisation is folded into the
+convolutions. Activation ranges are calibrated on fixed synthetic images with the highest possible contrasts, so they
+depend on the weights alone. Ranges from a plain or empty scene would span only its noise, and clip every object.
 """
 
 from __future__ import annotations
 
 import platform
-from collections.abc import Iterable
 from copy import deepcopy
+from itertools import product
 from typing import Any
 
 import cv2
@@ -102,13 +103,12 @@ class Int8Student:
 
     Args:
         network: in evaluation mode.
-        calibration: inputs [10, h, w]. Activations that exceed theirs are clipped, so they must contain objects.
     """
 
     @torch.no_grad()
-    def __init__(self, network: StudentNetwork, calibration: Iterable[UInt8[np.ndarray, "10 h w"]]) -> None:
+    def __init__(self, network: StudentNetwork) -> None:
         network = deepcopy(network)  # its layers are replaced
-        inputs, outputs = _calibrate(network, calibration)
+        inputs, outputs = _calibrate(network)
         self._context = _with_int8_blocks(network.context, inputs)
         self._deepest = _FromFloat(network.reduce[-1], inputs[network.reduce[-1]], outputs[network.reduce[-1]])
         self._encoder: list[_Convolution] = []
@@ -140,9 +140,18 @@ class Int8Student:
         return F.pixel_shuffle(x.contiguous(), 2)[0, 0, : inputs.shape[1], : inputs.shape[2]]
 
 
-def _calibrate(
-    network: StudentNetwork, calibration: Iterable[np.ndarray]
-) -> tuple[dict[nn.Module, _Grid], dict[nn.Module, _Grid]]:
+def _colour_chart(grey_level: int) -> UInt8[np.ndarray, "10 96 160"]:
+    """Return an input in which squares in the eight corner colours of the RGB cube move over a noiseless plate."""
+    plate = np.full((3, 96, 160), grey_level, np.uint8)
+    frame = plate.copy()
+    for (top, left), colour in zip(product((8, 56), (4, 44, 84, 124)), product((0, 255), repeat=3), strict=True):
+        frame[:, top : top + 28, left : left + 28] = np.reshape(colour, (3, 1, 1))
+    changes = [cv2.absdiff(frame, np.roll(frame, shift, 2)).max(0) for shift in (-12, 12)]
+    spread, support = np.ones_like(plate[0]), np.full_like(plate[0], 255)
+    return np.stack([*frame, *plate, spread, *changes, support])
+
+
+def _calibrate(network: StudentNetwork) -> tuple[dict[nn.Module, _Grid], dict[nn.Module, _Grid]]:
     """Return the grids that span the input and the output of every convolution."""
     ranges: tuple[dict[nn.Module, tuple[float, float]], ...] = ({}, {})
 
@@ -152,8 +161,8 @@ def _calibrate(
             seen[layer] = min(low, float(values.amin())), max(high, float(values.amax()))
 
     hooks = [layer.register_forward_hook(record) for layer in network.modules() if _is_convolution(layer)]
-    for inputs in calibration:
-        network(torch.from_numpy(inputs)[None])
+    for grey_level in (0, 128, 255):
+        network(torch.from_numpy(_colour_chart(grey_level))[None])
     for hook in hooks:
         hook.remove()
     first, second = (

@@ -7,7 +7,7 @@
     has_static_cameras       whether a dataset is the kind of footage on which a student wins
 """
 
-from tasks.distillation._agreement import agreement, comparison_windows, window_masks
+from tasks.distillation._agreement import agreement, comparison_windows, judged_preset, window_masks
 from tasks.distillation._labelling import is_student, label_datasets
 from tasks.distillation._report import StudentReport, compare_with_teacher
 from tasks.distillation._suitability import has_static_cameras, is_teacher_available
@@ -20,6 +20,7 @@ __all__ = [
     "has_static_cameras",
     "is_student",
     "is_teacher_available",
+    "judged_preset",
     "label_datasets",
     "window_masks",
 ]

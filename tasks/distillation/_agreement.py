@@ -6,15 +6,26 @@ import numpy as np
 from jaxtyping import Bool
 
 from model.methods import StudentConfig
+from model.methods.base import MethodConfig
 from model.resizing import resize_fast
-from model.video import VideoPredictor
+from model.video import PredictorConfig, VideoPredictor
+from model.video.stages.student import with_min_long_frames
 from tasks.dataset import DatasetPin
 from tasks.dataset.pseudo_labels import Window
 from tasks.distillation._labelling import predict_window
+from tasks.prediction import preset_of_method
 from tasks.tracking import LoadedModel
 from tasks.training import student_windows
 
 _MAX_WINDOWS = 8
+
+
+def judged_preset(method: MethodConfig) -> PredictorConfig:
+    """Return the preset by which a model is judged: a student treats short windows as it treats long videos.
+
+    It then runs in 8 bits and skips frames, so that an error of either shortcut lowers its score.
+    """
+    return with_min_long_frames(preset_of_method(method), 0)
 
 
 def comparison_windows(student: LoadedModel) -> tuple[tuple[Window, ...], bool]:

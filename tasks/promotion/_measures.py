@@ -27,8 +27,8 @@ from model.losses.soft_iou import soft_iou
 from model.video import VideoPredictor
 from tasks.dataset import open_dataset
 from tasks.dataset.frames import FrameReader
-from tasks.distillation import is_student
-from tasks.prediction import build_predictor, predict_clip, preset_of_method, stored_clip
+from tasks.distillation import is_student, judged_preset
+from tasks.prediction import build_predictor, predict_clip, stored_clip
 from tasks.promotion._decide import MAX_AREA, MIN_CLIPS, Evidence, MaskMeasures, MeasuredClip
 from tasks.promotion._student import student_evidence
 from tasks.tracking import LoadedModel, load_model, load_motion_model
@@ -137,7 +137,7 @@ def segment_clips(
 
 
 def _predictor(model: LoadedModel, device: str) -> VideoPredictor:
-    config = preset_of_method(model.experiment.method)
+    config = judged_preset(model.experiment.method)
     return build_predictor(config, model, build_estimator(config.flow.estimator, device=device), device)
 
 

@@ -2,29 +2,28 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterable, Iterator, Sequence
+from collections.abc import Callable, Iterator, Sequence
 from dataclasses import dataclass
 from itertools import chain, pairwise
-from typing import TypeVar
 
 import cv2
 import numpy as np
-import torch
 from jaxtyping import Float
 from torch import Tensor
 
-from model.threads import mapped
+from model.video._batching import batches, in_parallel
 from model.video._masks import Image
 from model.video.background import difference
 
 _BLOCK = (4, 4)  # changes are averaged over this many pixels, which suppresses noise
-Item = TypeVar("Item")
-Result = TypeVar("Result")
+
+MasksOf = Callable[[Sequence[int]], list[Float[Tensor, "h w"]]]
+"""Returns the soft masks of a batch of frames, given by their indices. It is called from several threads."""
 
 
-def in_parallel(function: Callable[[Item], Result], items: Iterable[Item]) -> Iterator[Result]:
-    """Map with one item per core, which for a small network is faster than several cores per item."""
-    return mapped(function, items, torch.get_num_threads(), serial_torch=True)
+def every_mask(masks_of: MasksOf, indices: Sequence[int], batch_size: int) -> Iterator[Float[Tensor, "h w"]]:
+    """Yield the mask of each of these frames."""
+    return chain.from_iterable(in_parallel(masks_of, batches(indices, batch_size)))
 
 
 @dataclass(frozen=True, kw_only=True)
@@ -42,20 +41,26 @@ class FrameSkipping:
     max_own_change: int = 60
     """... and unless it differs from both by this much elsewhere, as with an object that only it shows."""
 
-    def masks(self, frames: Sequence[Image], mask_of: Callable[[int], Tensor]) -> Iterator[Float[Tensor, "h w"]]:
-        """Yield a soft mask for every frame. ``mask_of`` computes that of one index, and is called from threads."""
+    def masks(self, frames: Sequence[Image], masks_of: MasksOf, batch_size: int = 1) -> Iterator[Float[Tensor, "h w"]]:
+        """Yield a soft mask for every frame. The result does not depend on ``batch_size``."""
         indices = self._changed(frames)
 
-        def with_next(item: tuple[int, tuple[Tensor | None, Tensor | None]]) -> list[Tensor]:
-            pair, (before, after) = item
-            assert before is not None
-            three = indices[2 * pair : 2 * pair + 3]
-            if after is not None and self._lies_between(before, after, [frames[index] for index in three]):
-                return [before, (before + after) / 2]
-            return [before, *map(mask_of, three[1:2])]
+        def with_those_between(batch: list[tuple[int, tuple[Tensor | None, Tensor | None]]]) -> list[Tensor]:
+            found: dict[int, Tensor] = {}
+            needed: list[int] = []
+            for pair, (before, after) in batch:
+                assert before is not None
+                three = indices[2 * pair : 2 * pair + 3]
+                found[three[0]] = before
+                if after is not None and self._lies_between(before, after, [frames[index] for index in three]):
+                    found[three[1]] = (before + after) / 2
+                else:
+                    needed += three[1:2]
+            found.update(zip(needed, masks_of(needed), strict=True))
+            return [found[index] for index in sorted(found)]
 
-        keys = chain(in_parallel(mask_of, indices[::2]), [None])
-        masks = chain.from_iterable(in_parallel(with_next, enumerate(pairwise(keys))))
+        keys = chain(every_mask(masks_of, indices[::2], batch_size), [None])
+        masks = chain.from_iterable(in_parallel(with_those_between, batches(enumerate(pairwise(keys)), batch_size)))
         for mask, (start, end) in zip(masks, pairwise([*indices, len(frames)]), strict=True):
             yield from [mask] * (end - start)
 

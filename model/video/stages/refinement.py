@@ -18,8 +18,8 @@ from model.video._batching import in_parallel, run_batch
 from model.video._masks import Image, as_tensor, resize_mask
 
 _Box = tuple[slice, slice]
-_Crop = tuple[_Box, UInt8[Tensor, "3 h w"], Float[Tensor, "h w"]]
-"""A box in a frame, and the scaled image and mask in it."""
+_Crop = tuple[_Box, UInt8[Tensor, "3 _h _w"], Float[Tensor, "_h _w"]]
+"""A box in a frame, and the scaled image and mask in it. Their size differs from frame to frame."""
 
 
 @dataclass(frozen=True, kw_only=True)

@@ -8,12 +8,12 @@ from typing import ClassVar
 
 import torch
 from jaxtyping import Float
-from torch import Tensor, nn
+from torch import Tensor
 
 from model.fitting import fit, mask_loss, seeded
 from model.methods import ObjectnessHead
-from model.threads import mapped
-from model.video._chunk import Chunk, Keyframes, Stage, decode_jpeg
+from model.video._batching import batch_size, batches, in_parallel, uses_batches
+from model.video._chunk import Chunk, Keyframes, Networks, Stage, decode_jpeg
 from model.video._masks import Cue, logit_mean, resize_mask
 from model.video._roi import crop_mask, paste_masks
 from model.video.stages._diffusion import FeatureDiffusion
@@ -74,7 +74,7 @@ class SelfTraining(Stage):
 
         fused = [crop_mask(mask, roi, features.shape[-2:]) for mask, roi in zip(logit_mean(priors), rois, strict=True)]
         first = learned((torch.stack(fused) > self.first_threshold).float())
-        labels = self._refined_labels(keyframes, logit_mean([*priors, first]), chunk.networks.refiner)
+        labels = self._refined_labels(keyframes, logit_mean([*priors, first]), chunk.networks)
         keyframes.cues["self-training"] = learned(labels)
         keyframes.cues["diffusion"] = cue(self.diffusion.diffuse(labels, features))
         chunk.on_progress(1.0)
@@ -98,13 +98,21 @@ class SelfTraining(Stage):
         return head.eval()
 
     def _refined_labels(
-        self, keyframes: Keyframes, masks: Float[Tensor, "n h w"], refiner: nn.Module | None
+        self, keyframes: Keyframes, masks: Float[Tensor, "n h w"], networks: Networks
     ) -> Float[Tensor, "n rows columns"]:
         """Refine the masks, and average their ROIs onto the patch grid."""
+        refinement, refiner = self.refinement, networks.refiner
 
-        def label(number: int) -> Tensor:
+        def refine(number: int) -> Tensor:
             image = decode_jpeg(keyframes.jpegs[number])
-            refined = self.refinement.refine(image, resize_mask(masks[number], image.shape[:2]), refiner)
+            return refinement.refine(image, resize_mask(masks[number], image.shape[:2]), refiner)
+
+        def label(number: int, refined: Tensor) -> Tensor:
             return crop_mask(refined, keyframes.rois[number], keyframes.features.shape[-2:])
 
-        return torch.stack(list(mapped(label, range(len(masks)), torch.get_num_threads(), serial_torch=True)))
+        if isinstance(refinement, LearnedRefinement) and refiner is not None and uses_batches(networks.device):
+            frames = zip(map(decode_jpeg, keyframes.jpegs), masks, strict=True)
+            groups = batches(frames, lambda frame: batch_size(networks.device, frame[0].shape, max_pixels=2**23))
+            refined = (mask for group in groups for mask in refinement.refine_batch(group, refiner))
+            return torch.stack([label(*each) for each in enumerate(refined)])
+        return torch.stack(list(in_parallel(lambda number: label(number, refine(number)), range(len(masks)))))

@@ -3,62 +3,30 @@
 from __future__ import annotations
 
 import pickle
-from dataclasses import replace
 
 import cv2
 import numpy as np
 import pytest
 import torch
 
-from benchmarks.long_recording import traffic
-from model.methods import Student, StudentConfig
-from model.networks.student_int8 import supports_int8
 from model.resizing import resize_fast
 from model.threads import mapped
 from model.video import ProbabilitySpool
 from model.video._identities import label_mask, upsample_ids
 from model.video._spool import RunLengthIds
 from model.video.stages._frame_skipping import FrameSkipping
-from model.video.stages.student import StudentSegmentation
-from model.weights import load_state_dict
-from tasks.weights import CHANGE_NETWORK
-from tests.model.video.support import chunk_of, run_stages
 
 
-@pytest.fixture(scope="module")
-def student() -> Student:
-    method = Student(StudentConfig(max_pixels=100 * 178)).eval()
-    method.network.start_from(load_state_dict(CHANGE_NETWORK))
-    torch.nn.init.normal_(method.network.context.out.weight, std=0.1, generator=torch.Generator().manual_seed(0))
-    return method
-
-
-def masks_of(student: Student, frames, **settings) -> torch.Tensor:
-    chunk = chunk_of(torch.zeros(len(frames), 8, 8))
-    chunk.networks = replace(chunk.networks, segmenter=student)
-    return run_stages(chunk, frames, StudentSegmentation(**settings))
-
-
-@pytest.mark.skipif(not supports_int8(), reason="needs an x86 CPU")
-def test_8_bits_give_the_masks_of_float32(student: Student) -> None:
-    frames = [frame for frame, _ in traffic(24, 6, speed_px=16)]
-    exact, rounded = (
-        masks_of(student, frames),
-        masks_of(student, frames, min_long_frames=0, skipping=FrameSkipping(min_change=0, max_own_change=0)),
-    )
-    assert (exact > 0.5).float().mean() > 0.01
-    assert not torch.equal(exact, rounded)
-    assert ((exact > 0.5) & (rounded > 0.5)).sum() > 0.95 * ((exact > 0.5) | (rounded > 0.5)).sum()
-
-
-def skipping_on(lefts: list[int | None], **settings) -> tuple[list[int], torch.Tensor, torch.Tensor]:
+def skipping_on(
+    lefts: list[int | None], batch_size: int = 1, **settings
+) -> tuple[list[int], torch.Tensor, torch.Tensor]:
     """Show a square at these columns in noise; return the frames that were segmented, the masks and the truth."""
     truth, asked = torch.zeros(len(lefts), 40, 120), list[int]()
     for mask, left in zip(truth, lefts, strict=True):
         mask[10:30, left or 0 : 0 if left is None else left + 20] = 1
     noise = np.random.default_rng(0).normal(60, 3, (*truth.shape, 3))
     frames = list((noise + 120 * truth.numpy()[..., None]).astype(np.uint8))
-    masks = FrameSkipping(**settings).masks(frames, lambda index: asked.append(index) or truth[index])
+    masks = FrameSkipping(**settings).masks(frames, lambda batch: asked.extend(batch) or list(truth[batch]), batch_size)
     masks = torch.stack(list(masks))
     return sorted(asked), masks, truth
 
@@ -82,6 +50,14 @@ def test_a_slow_object_is_interpolated_in_every_second_frame() -> None:
     asked, masks, truth = skipping_on([10, 11, 12, 13, 14, 15])
     assert asked == [0, 2, 4, 5]
     assert torch.equal(masks[3], (truth[2] + truth[4]) / 2)
+
+
+@pytest.mark.parametrize("batch_size", [2, 16])
+def test_skipping_does_not_depend_on_the_batch_size(batch_size: int) -> None:
+    lefts = [10, 11, 12, 13, 14, 14, 14, 30, 50, None, 70, None, None, 80, 81, 82, 99]
+    (asked, masks, _), (expected_asked, expected, _) = skipping_on(lefts, batch_size), skipping_on(lefts)
+    assert asked == expected_asked
+    assert torch.equal(masks, expected)
 
 
 def test_serial_threads_leave_the_threads_of_others_alone() -> None:

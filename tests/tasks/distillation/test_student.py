@@ -13,15 +13,18 @@ import gwm
 from model.methods import StudentConfig
 from model.networks.change_network import ChangeNetwork
 from model.networks.student import StudentNetwork
+from model.networks.student_int8 import Int8Student, supports_int8
 from model.weights import load_state_dict
 from tasks.dataset import open_dataset, publish
 from tasks.distillation import compare_with_teacher, has_static_cameras, label_datasets
+from tasks.distillation._report import _compare
 from tasks.errors import DatasetError, WeightsError
 from tasks.experiment import resolve_experiment
 from tasks.prediction import preset_of_method
 from tasks.promotion import GateRule, decide, gather_evidence
+from tasks.storage import location
 from tasks.tracking import open_run
-from tasks.training import train
+from tasks.training import RunFolder, train
 from tasks.weights import CHANGE_NETWORK
 from tests.tasks.support import training_data
 from tests.tasks.support.training_data import HEIGHT, WIDTH, local_settings, square_of, write_clip, write_dataset
@@ -91,6 +94,16 @@ def test_the_gate_scores_a_student_against_its_teacher(trained):
     assert (evidence.reference, evidence.held_out, len(evidence.clips)) == ("teacher", False, 2)
     assert all(clip.challenger == clip.champion and clip.likeness == 1 for clip in evidence.clips)
     assert "too few to compare" in decide(evidence, GateRule()).reason
+
+
+@pytest.mark.skipif(not supports_int8(), reason="needs an x86 CPU")
+def test_the_verdict_and_the_gate_run_the_8_bit_network_of_long_videos(trained, monkeypatch):
+    calls, call = [], Int8Student.__call__
+    monkeypatch.setattr(Int8Student, "__call__", lambda self, inputs: calls.append(1) or call(self, inputs))
+    _compare(RunFolder(root=location(trained.result.model_uri).parent), "cpu")
+    by_verdict = len(calls)
+    gather_evidence([trained.result.model_uri], trained.dataset, 1, percent=10)
+    assert len(calls) == 2 * by_verdict > 2 * NUM_FRAMES
 
 
 def test_missing_pseudo_labels_and_a_missing_teacher_are_explained(trained):

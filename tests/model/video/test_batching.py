@@ -1,0 +1,118 @@
+"""Networks in batches, as on a GPU, against one frame per call, as on a CPU."""
+
+from __future__ import annotations
+
+import os
+import subprocess
+import sys
+from dataclasses import replace
+
+import numpy as np
+import pytest
+import torch
+
+from benchmarks.long_recording import traffic
+from model.networks.change_network import ChangeNetwork
+from model.networks.mask_refiner import MaskRefiner
+from model.video import Networks, VideoPredictor, _batching, _predictor, presets
+from model.video._batching import batch_size, run_batch
+from model.video.stages.background_subtraction import BackgroundSubtraction
+from model.video.stages.student import StudentSegmentation
+from model.weights import load_state_dict
+from tasks.weights import CHANGE_NETWORK, MASK_REFINER
+from tests.architecture import ROOT
+from tests.model.video.support import chunk_of, run_stages
+from tests.shared import SHARED, shared_or_skip
+from tests.tasks.support.trained_student import bundled_student
+
+CPU, GPU = torch.device("cpu"), torch.device("cuda")
+FRAMES = [frame[:64, :128].copy() for frame, _ in traffic(20, 8, speed_px=24)]
+
+
+def loaded(network: torch.nn.Module, weights, device: torch.device, calls: list[int]) -> torch.nn.Module:
+    network.load_state_dict(load_state_dict(weights))
+    return counting(network.to(device).eval(), calls)
+
+
+def counting(network: torch.nn.Module, calls: list[int]) -> torch.nn.Module:
+    network.register_forward_pre_hook(lambda _, inputs: calls.append(len(inputs[0])))
+    return network
+
+
+def by_student(device: torch.device, calls: list[int]) -> torch.Tensor:
+    student, chunk = bundled_student(64 * 128).to(device), chunk_of(torch.zeros(len(FRAMES), 8, 8))
+    counting(student.network, calls)
+    chunk.networks = replace(chunk.networks, segmenter=student, device=device)
+    return run_stages(chunk, FRAMES, StudentSegmentation())
+
+
+def by_change_network(device: torch.device, calls: list[int]) -> torch.Tensor:
+    change = loaded(ChangeNetwork(), CHANGE_NETWORK, device, calls)
+    chunk = chunk_of(torch.zeros(len(FRAMES), 8, 8), change=change, device=device)
+    return run_stages(chunk, FRAMES, BackgroundSubtraction(max_enlargement=1.0))
+
+
+def by_refiner(device: torch.device, calls: list[int]) -> torch.Tensor:
+    """The middle chunk is refined already, and the crops of the others vary in size."""
+    networks = Networks(segmenter=bundled_student(64 * 128))
+    chunk = VideoPredictor(presets.REALTIME, networks).segment_chunk(FRAMES[:10])
+    networks = replace(networks, refiner=loaded(MaskRefiner(), MASK_REFINER, device, calls), device=device)
+    config = replace(presets.REALTIME, refinement=replace(presets.REALTIME.refinement, max_side_px=128))
+    chunks = [replace(chunk, is_refined=is_refined) for is_refined in (False, True, False)]
+    return torch.stack([each.soft_mask for each in VideoPredictor(config, networks).render(chunks, FRAMES[:10] * 3)])
+
+
+PATHS = (by_student, by_change_network, by_refiner)
+
+
+@pytest.mark.parametrize("masks_of", PATHS)
+def test_batches_give_the_masks_of_single_frames(masks_of, monkeypatch) -> None:
+    single, batched = [], []
+    expected = masks_of(CPU, single)
+    for module in (_batching, _predictor):
+        monkeypatch.setattr(module, "uses_batches", lambda device: True)
+    torch.testing.assert_close(masks_of(CPU, batched), expected, atol=1e-3, rtol=0)
+    assert (expected > 0.5).float().mean() > 0.005
+    assert set(single) == {1}
+    assert sum(batched) == sum(single) > 1.5 * len(batched)
+
+
+def test_samples_of_one_shape_share_a_call_and_keep_their_order() -> None:
+    samples, calls = [[torch.rand(rows, 3)] for rows in (2, 5, 2, 2, 5, 1)], []
+    found = run_batch(lambda inputs: calls.append(len(inputs)) or 2 * inputs, samples, CPU)
+    assert calls == [3, 2, 1]
+    assert all(torch.equal(result, 2 * sample) for result, (sample,) in zip(found, samples, strict=True))
+
+
+def test_large_frames_make_small_batches() -> None:
+    assert [batch_size(GPU, shape) for shape in ((192, 320), (240, 426), (2160, 3840))] == [16, 10, 1]
+    assert batch_size(GPU, (2160, 3840, 3), _predictor._MAX_BATCH_PIXELS) == 4
+    assert batch_size(CPU, (192, 320)) == 1
+
+
+def check_on_pretend_gpu() -> None:
+    """Runs in a process of its own, because the pretend GPU patches torch."""
+    from pretend_gpu import CUDA, Mode, syncs
+
+    for masks_of in PATHS:
+        expected = masks_of(CPU, [])
+        syncs.clear()
+        with Mode():
+            torch.testing.assert_close(masks_of(CUDA, []), expected, atol=1e-3, rtol=0)
+        assert 0 < syncs.total() <= 6, syncs
+    student = bundled_student(64 * 128).train()
+    planes = torch.from_numpy(np.random.default_rng(0).integers(0, 256, (4, 11, 64 * 128), np.uint8))
+    batch = {"planes": planes, "size": torch.tensor([[64, 128]] * 4), "thumbnail": student.thumbnails[:4].clone()}
+    syncs.clear()
+    with Mode():
+        student.to(CUDA).training_loss({name: value.to(CUDA) for name, value in batch.items()})
+    assert syncs.total() == 2, syncs  # the sizes and the labels
+
+
+@pytest.mark.shared
+@pytest.mark.slow
+def test_a_gpu_is_waited_for_once_per_batch() -> None:
+    tools = shared_or_skip(SHARED / "tools" / "pretend_gpu.py").parent
+    code = f"from {__name__} import check_on_pretend_gpu; check_on_pretend_gpu()"
+    environment = {**os.environ, "PYTHONPATH": os.pathsep.join([str(tools), str(ROOT)])}
+    subprocess.run([sys.executable, "-c", code], cwd=ROOT, env=environment, check=True)
