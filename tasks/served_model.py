@@ -11,17 +11,18 @@ from typing import Any
 
 import numpy as np
 import torch
+from jaxtyping import Float
 from numpy.typing import NDArray
+from torch import Tensor
 
+from model.video.stages.image_segmentation import ImageSegmentation
 from tasks.errors import InputError
 from tasks.prediction import build_predictor, preset_of_method
 from tasks.tracking import LoadedModel, load_model
 
-_BATCH_SIZE = 8
-
 
 class ServedModel:
-    """Segments single images exactly as ``gwm segment IMAGE --model MODEL`` does."""
+    """Segments single images exactly as ``gwm segment IMAGE --model MODEL`` does, always on the CPU."""
 
     def __init__(self, loaded: LoadedModel) -> None:
         self.loaded = loaded
@@ -37,11 +38,22 @@ class ServedModel:
             raise InputError(f"predict({type(images).__name__}): expected a numpy array of uint8, RGB [n, H, W, 3]")
         if images.ndim != 4 or images.shape[-1] != 3 or not images.size:
             raise InputError(f"predict(images of shape {images.shape}): expected [n >= 1, H, W, 3]")
-        masks = [each.mask for image in images for each in self._predictor.predict([image])]
-        with torch.no_grad():
-            batches = torch.from_numpy(images.copy()).permute(0, 3, 1, 2).split(_BATCH_SIZE)
-            probabilities = torch.cat([self.loaded.method.segment(batch.float()).probabilities for batch in batches])
-        return {"masks": np.stack(masks), "probabilities": probabilities.numpy()}
+        masks, probabilities = zip(*map(self._segment, images), strict=True)
+        return {"masks": np.stack(masks), "probabilities": torch.cat(probabilities).numpy()}
+
+    @torch.no_grad()
+    def _network_output(self, image: NDArray[np.uint8]) -> Float[Tensor, "1 k h w"]:
+        return self.loaded.method.segment(
+            torch.from_numpy(image[None].copy()).permute(0, 3, 1, 2).float()
+        ).probabilities
+
+    def _segment(self, image: NDArray[np.uint8]) -> tuple[NDArray[np.bool_], Float[Tensor, "1 k h w"]]:
+        outputs: list[Tensor] = []
+        chunk = self._predictor.segment_chunk([image], on_batch=lambda _, found: outputs.append(found.probabilities))
+        (prediction,) = self._predictor.render([chunk], [image])
+        # Other first stages run another network, or the model's own on another input.
+        is_reusable = isinstance(self._predictor.config.stages[0], ImageSegmentation)
+        return prediction.mask, outputs[0] if is_reusable else self._network_output(image)
 
 
 def _load_pyfunc(path: str) -> ServedModel:

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import torch
-from jaxtyping import Float, UInt8
+from jaxtyping import Float, Num
 from torch import Tensor
 from torch.nn import functional as F
 
@@ -22,10 +22,12 @@ class ChangeNetwork(SmallUNet):
     def __init__(self) -> None:
         super().__init__(_NUM_FEATURES)
 
-    def forward(self, inputs: UInt8[Tensor, "b 11 h w"]) -> Float[Tensor, "b h w"]:
-        """Return foreground logits for inputs of any size."""
+    def forward(self, inputs: Num[Tensor, "b 11 h w"]) -> Float[Tensor, "b h w"]:
+        """Return foreground logits for inputs in 0..255 of any size."""
         height, width = inputs.shape[-2:]
-        padded = F.pad(inputs.float(), (0, -width % SIZE_MULTIPLE, 0, -height % SIZE_MULTIPLE), mode="replicate")
+        # Not by the remainder: that would be exported as the ONNX operator Mod, which older TensorRT releases lack.
+        below, right = ((side + SIZE_MULTIPLE - 1) // SIZE_MULTIPLE * SIZE_MULTIPLE - side for side in (height, width))
+        padded = F.pad(inputs.float(), (0, right, 0, below), mode="replicate")
         return self.logits(_features(padded))[:, :height, :width]
 
 

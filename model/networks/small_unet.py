@@ -25,6 +25,7 @@ class SmallUNet(nn.Module):
     def __init__(self, num_features: int) -> None:
         super().__init__()
         first, last = WIDTHS[0], WIDTHS[-1]
+        self.unshuffle: nn.Module = nn.PixelUnshuffle(2)
         self.stem = nn.Sequential(convolution(4 * num_features, first, 1), convolution(first, first))
         self.down = nn.ModuleList(
             nn.Sequential(convolution(fine, coarse, stride=2), convolution(coarse, coarse))
@@ -37,7 +38,7 @@ class SmallUNet(nn.Module):
 
     def logits(self, features: Float[Tensor, "b c h w"]) -> Float[Tensor, "b h w"]:
         """Return one logit per pixel. The sides are multiples of ``SIZE_MULTIPLE``."""
-        skips = [self.stem(F.pixel_unshuffle(features, 2).contiguous(memory_format=torch.channels_last))]
+        skips = [self.stem(self.unshuffle(features).contiguous(memory_format=torch.channels_last))]
         for block in self.down:
             skips.append(block(skips[-1]))
         x = skips.pop()

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import torch
-from jaxtyping import Float, UInt8
+from jaxtyping import Float, Num, UInt8
 from torch import Tensor, nn
 from torch.nn import functional as F
 
@@ -40,8 +40,8 @@ class StudentNetwork(ChangeNetwork):
         super().__init__()
         self.context = _WideContext(self.context, WIDTHS[-1])
 
-    def forward(self, inputs: UInt8[Tensor, "b 10 h w"]) -> Float[Tensor, "b h w"]:
-        """Return foreground logits for inputs of any size."""
+    def forward(self, inputs: Num[Tensor, "b 10 h w"]) -> Float[Tensor, "b h w"]:
+        """Return foreground logits for inputs in 0..255 of any size."""
         support = inputs[:, SUPPORT]
         return super().forward(torch.cat([inputs[:, : SUPPORT.start], torch.zeros_like(support), support], 1))
 

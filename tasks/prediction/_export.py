@@ -4,12 +4,14 @@ from __future__ import annotations
 
 import io
 import warnings
+from copy import deepcopy
 
 import torch
-from torch import nn
+from jaxtyping import Float, UInt8
+from torch import Tensor, nn
 
 from model.methods import Student
-from model.networks.student import NUM_CHANNELS
+from model.networks.student import NUM_CHANNELS, StudentNetwork
 from tasks.errors import InputError
 from tasks.release import VERSION
 from tasks.storage import Location
@@ -17,6 +19,24 @@ from tasks.tracking import LoadedModel
 
 _OPSET = 17
 _AXES = {"inputs": {0: "batch", 2: "height", 3: "width"}, "probability": {0: "batch", 1: "height", 2: "width"}}
+
+
+class _Portable(nn.Module):
+    """Computes the student's probabilities without the two constructs that common ONNX runtimes mishandle.
+
+    TensorRT refuses intermediate tensors of type uint8, so the input is cast first. OpenCV 5.0 silently miscomputes the
+    ``Reshape`` nodes of a pixel unshuffle, so that and the following 1 x 1 convolution become one of stride 2.
+    """
+
+    def __init__(self, network: StudentNetwork) -> None:
+        super().__init__()
+        self.network = deepcopy(network).cpu()
+        self.network.unshuffle = nn.Identity()
+        first = next(layer for layer in self.network.stem.modules() if isinstance(layer, nn.Conv2d))
+        first.weight, first.stride = nn.Parameter(first.weight.reshape(first.out_channels, -1, 2, 2)), (2, 2)
+
+    def forward(self, inputs: UInt8[Tensor, "b 10 h w"]) -> Float[Tensor, "b h w"]:
+        return self.network(inputs.float()).sigmoid()
 
 
 def export_onnx(model: LoadedModel, target: Location) -> dict[str, str]:
@@ -39,7 +59,7 @@ def export_onnx(model: LoadedModel, target: Location) -> dict[str, str]:
         # The tracing exporter is deprecated. Its successor takes ten times as long, and needs two more packages.
         warnings.simplefilter("ignore")
         torch.onnx.export(
-            nn.Sequential(student.network, nn.Sigmoid()).eval(),
+            _Portable(student.network).eval(),
             (example,),
             stream,  # type: ignore[arg-type]
             dynamo=False,

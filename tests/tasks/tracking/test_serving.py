@@ -156,3 +156,11 @@ def test_mlflow_serves_the_documented_request_without_our_package(
         finally:
             for process in (*server.children(recursive=True), server):
                 process.kill()
+
+
+def test_a_served_image_passes_through_the_network_once(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    loaded, sizes = load_model(saved_model(tmp_path / "model")), []
+    segment = loaded.method.segment
+    monkeypatch.setattr(loaded.method, "segment", lambda images, *flow: sizes.append(len(images)) or segment(images))
+    ServedModel(loaded).predict(IMAGES)
+    assert sum(sizes) == len(IMAGES)
