@@ -83,7 +83,7 @@ class Embedding:
         return [each for each in found if each.stability > _MIN_STABILITY and each.mask[point[::-1]]]
 
     def refine(self, mask: Mask, clicks: Mapping[Pixel, bool], *, mask_logit: float, may_grow: bool) -> Candidate:
-        """Prompt SAM 2 with a mask and points.
+        """Prompt SAM 2 with a mask and points, and return its single-mask output, even if that is unstable.
 
         Args:
             mask: The mask prompt.

@@ -71,6 +71,7 @@ def _bank(
     pointers = torch.stack([each.pointer for each in (*recent, *given)]).unflatten(1, (4, 64))
     slots = layers["memory_temporal_positional_encoding"][[*range(len(recent)), *[-1] * len(given)], 0]
     placed = cells.flatten(1, 2) + _position_encoding(*cells.shape[1:], cells.device) + slots
+    # By position in the bank, whereas the authors use the distance in frames.
     ages = torch.arange(1, len(cells) + 1, device=cells.device) / _OLDEST_POINTER
     angles = ages[:, None] * _frequencies(64, cells.device).repeat_interleave(2)
     dates = layers.linear("temporal_positional_encoding_projection_layer", torch.cat([angles.sin(), angles.cos()], 1))

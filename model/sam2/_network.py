@@ -43,7 +43,7 @@ class Sam2:
         """Encode an object's mask in 0..1 as a memory. Pass ``pointer`` if the mask came from ``Outlines``."""
         if pointer is None:
             found = decode(self._layers, features, (), self._layers.conv("mask_downsample", mask[..., None], 4)[..., 0])
-            pointer = found.pointers[1 + found.quality[1:].argmax()]
+            pointer = found.pointers[0]  # a mask prompt is unambiguous, so SAM 2 takes its single-mask token
         return Memory(memorise(self._layers, features.coarse, mask), pointer)
 
     def find(self, features: Features, given: Sequence[Memory], recent: Sequence[Memory] = ()) -> Outlines:

@@ -2,9 +2,12 @@
 
 import numpy as np
 import pytest
+import torch
 from torch.nn import functional as F
 
 from model.sam2 import Point, Sam2
+from model.sam2._decoder import decode
+from model.sam2._layers import Layers
 from model.weights import load_state_dict
 from tests.resources.record_sam2 import CLICK, RECORDING, SIDE, STEP, picture
 
@@ -31,3 +34,13 @@ def test_a_click_its_correction_and_the_next_frames_are_those_of_transformers(sa
         if not time:
             again, _ = best_of(network.outline(features, click, logits))
             np.testing.assert_allclose(again[::STEP, ::STEP], corrected, atol=0.05)
+
+
+def test_the_pointer_of_a_mask_prompt_is_that_of_the_single_mask_token(sam2_weights):
+    """As in ``_use_mask_as_output`` of the authors' ``sam2_base.py``, which decodes with ``multimask_output=False``."""
+    state, image = load_state_dict(sam2_weights), picture(0)[::4, ::4]
+    network, layers, mask = Sam2(state), Layers(state, lambda: None), (image[..., 0] > 200).float()
+    features = network.encode(image)
+    pointers = decode(layers, features, (), layers.conv("mask_downsample", mask[..., None], 4)[..., 0]).pointers
+    pointer = network.remember(features, mask).pointer
+    assert [torch.allclose(pointer, each, atol=1e-4) for each in pointers] == [True, False, False, False]
