@@ -21,6 +21,7 @@ from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
 from gwm._clip import Clip, ClipObject
+from gwm._entry import entry_point
 from gwm._masks import Masks
 from gwm._temporary import TemporaryFolder
 from gwm.clashes import require_own_packages
@@ -55,6 +56,7 @@ def __getattr__(name: str) -> Any:
     return getattr(errors, name)
 
 
+@entry_point()
 def segment(
     source: str | Path | ArrayLike | Image | Iterable[ArrayLike | Image],
     *,
@@ -109,7 +111,6 @@ def segment(
         FootageError: If the footage cannot be decoded or exceeds a limit; its ``reason`` attribute says why.
         ImportError: If a module of yours named ``model``, ``tasks`` or ``pipelines`` shadows a package of gwm.
     """
-    require_own_packages()
     from gwm import _arguments as check
     from tasks.footage.arrays import MemoryFootage
     from tasks.object_options import ObjectOptions
@@ -174,6 +175,7 @@ def _load_pipeline(
     return run
 
 
+@entry_point()
 def load_dataset(uri: str | Path, version: int | None = None, masks: str | None = None) -> FrameDataset:
     """Open a dataset written by ``gwm ingest`` as a sequence of frames, which also works with torch's ``DataLoader``.
 
@@ -208,7 +210,6 @@ def load_dataset(uri: str | Path, version: int | None = None, masks: str | None 
         InputError: If an argument has the wrong type.
         DatasetError: If the dataset or the version does not exist, or the dataset has no masks from that method.
     """
-    require_own_packages()
     from gwm import _arguments as check
 
     place = check.as_path("uri", uri, "the folder or URI of a dataset")

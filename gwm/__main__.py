@@ -4,20 +4,22 @@ from __future__ import annotations
 
 import sys
 
+from gwm._system import UnsupportedSystemError, require_supported_system
 from gwm.clashes import PackageClashError, overwritten, require_own_packages
 
 
 def main() -> None:
     """Run the command line; the entry point of the ``gwm`` script."""
     try:
+        require_supported_system()
         require_own_packages()
         from pipelines.interrupt import interruptible
 
-        with interruptible():
+        with interruptible(deferred=True) as start_watchdog:
             from pipelines.cli import main as run
 
-            run()
-    except PackageClashError as error:
+            run(start_watchdog)
+    except (PackageClashError, UnsupportedSystemError) as error:
         sys.exit(f"error: {error}")
     except ImportError as error:
         if clash := overwritten(error):

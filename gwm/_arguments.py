@@ -10,6 +10,7 @@ from typing import Any
 
 import numpy as np
 
+from tasks.credentials import conceal, map_strings
 from tasks.errors import InputError
 from tasks.text import plural
 
@@ -19,7 +20,7 @@ _MAX_NAMES = 5  # of clips in one error message
 def require(is_valid: bool, name: str, value: object, expected: str) -> None:
     """Raise an error that shows an abbreviated ``value`` unless it is valid."""
     if not is_valid:
-        raise InputError(f"{name}={reprlib.repr(value)}: expected {expected}")
+        raise InputError(f"{name}={reprlib.repr(map_strings(value, conceal))}: expected {expected}")
 
 
 def is_path(value: object) -> bool:

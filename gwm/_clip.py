@@ -12,7 +12,9 @@ from typing import TYPE_CHECKING, Any
 import numpy as np
 from numpy.typing import NDArray
 
+from gwm._entry import entry_point
 from gwm._masks import Masks
+from gwm._system import require_supported_system
 from gwm._temporary import TemporaryFolder
 
 if TYPE_CHECKING:
@@ -96,7 +98,9 @@ class Clip:
             self._folder = self._temporary.path / self._folder.name
 
     def __repr__(self) -> str:
-        return f"Clip(source={self.source!r}, folder={str(self._folder)!r})"
+        from tasks.credentials import conceal
+
+        return f"Clip(source={conceal(str(self.source))!r}, folder={str(self._folder)!r})"
 
     @property
     def folder(self) -> Path:
@@ -116,6 +120,7 @@ class Clip:
     @property
     def objects(self) -> list[ClipObject]:
         """The tracked objects, ordered by id."""
+        require_supported_system()
         from tasks.segmentation.objects import read_objects
 
         place, found = self._folder / "objects", read_objects(self._folder)
@@ -127,10 +132,11 @@ class Clip:
     @property
     def frames(self) -> Iterator[NDArray[np.uint8]]:
         """An iterator over the frames as RGB ``uint8`` arrays ``[h, w, 3]``, decoded one at a time from the source."""
-        from tasks.footage import discover, iterate_frames
+        with entry_point():
+            from tasks.footage import discover, iterate_frames
 
-        for frame in iterate_frames(discover([self._uri or self.source]).items[0]):
-            yield frame.image
+            for frame in iterate_frames(discover([self._uri or self.source]).items[0]):
+                yield frame.image
 
     def save(self, folder: str | Path) -> Path:
         """Copy the overlay, the masks, the page and all other files of the result into a new folder.

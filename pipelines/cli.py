@@ -27,14 +27,28 @@ from pipelines.commands import (
     tune,
     weights,
 )
+from tasks.credentials import conceal_argument, map_strings, redacted_errors, reveal
 from tasks.errors import printable
 
 
 class _Command(TyperCommand):
-    """A subcommand whose flags are listed without a value."""
+    """A subcommand whose flags are listed without a value, and which gets URIs with their secrets concealed."""
 
     def get_params(self, ctx: Any) -> Any:
         return _hide_flag_types(super().get_params(ctx))
+
+    def parse_args(self, ctx: Any, args: list[str]) -> Any:
+        return super().parse_args(ctx, [conceal_argument(argument) for argument in args])
+
+    def invoke(self, ctx: Any) -> Any:
+        from tasks.environment import settle_environment
+
+        if weights := ctx.params.get("weights"):  # a Ray worker downloads them itself; only their hash is recorded
+            ctx.params["weights"] = map_strings(weights, reveal)
+        settle_environment()
+        if ctx.obj:
+            ctx.obj()
+        return super().invoke(ctx)
 
 
 def _hide_flag_types(parameters: list[Any]) -> list[Any]:
@@ -53,7 +67,8 @@ class _Group(TyperGroup):
 
     def invoke(self, ctx: Any) -> Any:
         try:
-            return super().invoke(ctx)
+            with redacted_errors():
+                return super().invoke(ctx)
         except (GwmError, OSError) as error:
             if ctx.params.get("debug"):
                 raise
@@ -84,15 +99,19 @@ def _print_version(wanted: bool) -> None:
 
 @app.callback()
 def _root(
+    context: typer.Context,
     debug: Annotated[bool, typer.Option("--debug", help="Show tracebacks and Prefect's log.")] = False,
     version: Annotated[
         bool, typer.Option("--version", callback=_print_version, is_eager=True, help="Show the version.")
     ] = False,
 ) -> None:
     """Label-free video object segmentation: masks and tracks for moving objects, and training on your own footage."""
-    from pipelines.runtime import load_settings, prepare_environment, show_warnings
+    from pipelines.runtime import load_settings, prepare_environment, prepare_ray_driver, show_warnings
 
-    prepare_environment(load_settings(), debug=debug)
+    settings = load_settings()
+    prepare_environment(settings, debug=debug)
+    if context.invoked_subcommand != "up":
+        prepare_ray_driver(settings)
     if not debug:  # with --debug, warnings appear in Prefect's log
         show_warnings()
 
@@ -159,9 +178,9 @@ _register(former.adapt, "gwm adapt holiday.mp4 --model models:/gwm@champion", hi
 _register(machine.repair_models, "gwm repair-models", hidden=True)
 
 
-def main() -> None:
-    """Run the command line, as the ``gwm`` script does."""
-    app()
+def main(on_ready: Callable[[], None] | None = None) -> None:
+    """Run the command line, as the ``gwm`` script does. ``on_ready`` is called once threads may start."""
+    app(obj=on_ready)
 
 
 if __name__ == "__main__":

@@ -90,7 +90,7 @@ def choose_recipe(request: RecipeRequest, dataset: str) -> Recipe:
     return make_recipe(request, dataset)
 
 
-@task(**retried(5, 30))
+@task(persist_result=False, **retried(5, 30))  # a pickled plan holds the secrets of its URIs
 def plan_videos(
     sources: list[str], dataset: str, recipe: Recipe, policy: IngestPolicy, allow_empty: bool
 ) -> IngestPlan:

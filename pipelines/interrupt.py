@@ -15,7 +15,7 @@ import signal
 import sys
 import threading
 import time
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from contextlib import contextmanager, suppress
 
 import psutil
@@ -29,16 +29,18 @@ _PR_SET_CHILD_SUBREAPER = 36  # from linux/prctl.h
 
 
 @contextmanager
-def interruptible() -> Iterator[None]:
+def interruptible(*, deferred: bool = False) -> Iterator[Callable[[], None]]:
     """Run a command-line program in the block, on the main thread; after Ctrl-C it exits with status 130.
 
-    The watchdog stays active until the process exits, because exit handlers can hang too.
+    The watchdog stays active until the process exits, because exit handlers can hang too. With ``deferred``, its
+    thread starts only when the block calls the yielded function, after it has set its environment variables.
     """
     reader, writer = os.pipe()
     os.set_blocking(writer, False)
     signal.set_wakeup_fd(writer, warn_on_full_buffer=False)  # gets each signal's number, whichever handler is installed
     watchdog = _Watchdog(reader)
-    watchdog.start()
+    if not deferred:
+        watchdog.start()
 
     @atexit.register  # registered first, so it runs after the exit handlers of Ray and Prefect
     def stop_watchdog() -> None:
@@ -49,7 +51,7 @@ def interruptible() -> Iterator[None]:
             watchdog.join()
 
     try:
-        yield
+        yield watchdog.start
     except SystemExit as stop:
         if not stop.code:  # Ctrl-C is the regular way to end `gwm review`
             watchdog.exit_status = 0

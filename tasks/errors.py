@@ -30,6 +30,7 @@ from typing import Any, Literal, get_args
 from model.errors import GwmError as GwmError
 from model.errors import InputError as InputError
 from model.errors import WeightsError as WeightsError
+from tasks.credentials import map_strings, redact
 from tasks.text import plural
 
 RejectionReason = Literal[
@@ -99,7 +100,14 @@ def describe_unavailable(rejections: Iterable[Rejection]) -> str | None:
     return f"{plural(len(details), 'source')} temporarily unavailable ({details[0]})" if details else None
 
 
-class ConfigError(GwmError, ValueError):
+class _RedactingError(GwmError):
+    """An error whose message may quote a URI or a library's error; secrets are removed from it."""
+
+    def __init__(self, *args: Any) -> None:
+        super().__init__(*map_strings(args, redact))
+
+
+class ConfigError(_RedactingError, ValueError):
     """An experiment or a setting is misspelt, out of range or contradicts another."""
 
 
@@ -107,7 +115,7 @@ class NewerReleaseError(InputError):
     """The data was written by a newer release, in a format that this release cannot read."""
 
 
-class StorageError(GwmError):
+class StorageError(_RedactingError):
     """A location cannot be read or written."""
 
 
@@ -115,19 +123,19 @@ class TransientStorageError(StorageError):
     """A transient storage failure: the same call may succeed later."""
 
 
-class DatasetError(GwmError):
+class DatasetError(_RedactingError):
     """A dataset does not exist, has no such version, or was made with another recipe."""
 
 
-class ModelNotFoundError(GwmError):
+class ModelNotFoundError(_RedactingError):
     """A model reference cannot be resolved."""
 
 
-class TrainingError(GwmError):
+class TrainingError(_RedactingError):
     """Training diverged, or its workers died too often."""
 
 
-class ServiceError(GwmError):
+class ServiceError(_RedactingError):
     """A local server did not start, or its port is in use."""
 
 
@@ -153,7 +161,7 @@ class AblationError(GwmError):
         return str(self.args[0])
 
 
-class FootageError(GwmError):
+class FootageError(_RedactingError):
     """One video, image or folder of frames is unusable, for example an audio file with the extension ``.mp4``.
 
     Commands that process many sources record it as a rejection and continue with the others.
@@ -166,7 +174,7 @@ class FootageError(GwmError):
     def __init__(self, reason: RejectionReason, detail: str) -> None:
         super().__init__(reason, detail)
         self.reason: RejectionReason = reason
-        self.detail = printable(detail)
+        self.detail = printable(self.args[1])
 
     def __str__(self) -> str:
         return f"{self.reason}: {self.detail}"

@@ -14,7 +14,6 @@ from dataclasses import replace
 from pathlib import Path
 from typing import Annotated, Any, Literal
 
-import yaml
 from pydantic import (
     BaseModel,
     ConfigDict,
@@ -28,6 +27,8 @@ from pydantic import (
 
 from model.methods import METHODS, MethodConfig
 from model.refinement import RefinementConfig
+from tasks.credentials import conceal, map_strings, reveal_all
+from tasks.documents import load_yaml
 from tasks.errors import ConfigError, InputError
 from tasks.former import LEGACY_SETTINGS, legacy_settings, notify_ignored, without_settings
 from tasks.text import decode_text
@@ -144,6 +145,15 @@ class ExperimentConfig(_Frozen):
     def _drop_legacy_settings(cls, tree: Any) -> Any:
         return without_settings(tree) if isinstance(tree, Mapping) else tree
 
+    @model_validator(mode="before")
+    @classmethod
+    def _conceal_uris(cls, tree: Any) -> Any:
+        return map_strings(tree, conceal)  # the config is recorded, and weights may be named by a URI
+
+    def __getstate__(self) -> dict[Any, Any]:
+        """Pickle the concealed URIs too, which gives a Ray worker their secrets."""
+        return {**super().__getstate__(), "uris": map_strings(self.model_dump(), conceal)}
+
     def stages(self) -> tuple[ExperimentConfig, ...]:
         """Return the config of each training stage in order: first without refinement, then the refinement stages."""
         first = self.model_copy(update={"refinement": RefinementConfig()})
@@ -178,7 +188,7 @@ class ExperimentConfig(_Frozen):
         tree = self.model_dump(mode="json")
         if self.optimisation.optimiser == "adamw":  # trainings from before this setting keep their ids
             del tree["optimisation"]["optimiser"]
-        canonical = json.dumps(tree, sort_keys=True)
+        canonical = reveal_all(json.dumps(tree, sort_keys=True))
         return hashlib.sha256(canonical.encode()).hexdigest()[:12]
 
 
@@ -205,15 +215,9 @@ def load_experiment(name: str, folder: Path, overrides: Sequence[str] = ()) -> E
 def _read_preset(path: Path) -> dict[str, Any]:
     """Return the tree of a preset; raises ConfigError that names the file and the cause."""
     try:
-        tree = yaml.safe_load(decode_text(path.read_bytes(), str(path)))
+        tree = load_yaml(decode_text(path.read_bytes(), str(path)), str(path))
     except InputError as error:
         raise ConfigError(str(error)) from error
-    except yaml.MarkedYAMLError as error:
-        line = error.problem_mark.line + 1 if error.problem_mark else 1
-        hint = "; indent with spaces, since YAML takes no tabs" if "'\\t'" in str(error.problem) else ""
-        raise ConfigError(f"{path}, line {line}: {error.problem}{hint}") from error
-    except yaml.YAMLError as error:
-        raise ConfigError(f"{path} is not YAML: {' '.join(str(error).split())}") from error
     if tree is None:  # probably a failed copy; training with the defaults would take days
         raise ConfigError(f"{path} is empty: write settings into it, or 'method: {{}}' for the defaults")
     if not isinstance(tree, dict) or not all(isinstance(key, str) for key in tree):
@@ -244,9 +248,9 @@ def _apply_override(tree: dict[str, Any], override: str) -> None:
         if not isinstance(tree, dict):
             raise ConfigError(f"--set {override!r}: {key!r} is a value, not a group of keys")
     try:
-        tree[leaf] = yaml.safe_load(value)
-    except yaml.YAMLError as error:
-        raise ConfigError(f"--set {override!r}: {value!r} is not YAML; expected such as 500 or [1, -1]") from error
+        tree[leaf] = load_yaml(value, f"--set {override!r}")
+    except InputError as error:
+        raise ConfigError(f"{error}. The value is not YAML such as 500 or [1, -1]") from error
 
 
 def _keys_beside(path: Sequence[int | str], tree: Mapping[str, Any]) -> str:

@@ -50,7 +50,7 @@ INNER_ROOMS = {
 
 LEAVES = (
     *("errors", "release", "former", "text", "limits", "settings", "experiment", "served_model"),
-    *("ingest_options", "object_options"),
+    *("ingest_options", "object_options", "credentials", "documents", "environment"),
 )
 """What lies loose in tasks/, for all rooms."""
 

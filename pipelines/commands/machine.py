@@ -9,6 +9,7 @@ from typing import Annotated
 import typer
 
 from pipelines.commands.tables import print_json, print_table
+from tasks.credentials import SECRET_URIS, conceal, is_concealed, redact
 
 
 def up(
@@ -25,12 +26,15 @@ def up(
     from pipelines.runtime import PROJECT_ROOT, load_settings, servers
 
     settings = load_settings()
+    if is_concealed(footage := conceal(os.environ.get("GWM_FOOTAGE", ""))):  # Prefect stores it as a parameter
+        os.environ[SECRET_URIS] = f"{os.environ.get(SECRET_URIS, '')} {os.environ['GWM_FOOTAGE']}"
+        os.environ["GWM_FOOTAGE"] = footage
     places = servers.deployment_variables(settings)
     api, mlflow = servers.up(
         settings, project_root=PROJECT_ROOT, prefect_port=prefect_port, mlflow_port=mlflow_port, tell=typer.echo
     )
     no_proxy = f" no_proxy={shlex.quote(os.environ['no_proxy'])}" if os.environ.get("no_proxy") else ""
-    typer.echo(
+    summary = (
         f"Prefect: {api.removesuffix('/api')}\n"
         f"MLflow:  {mlflow}\n"
         f"footage: {places['GWM_FOOTAGE']} (GWM_FOOTAGE; ingested every six hours)\n"
@@ -42,6 +46,7 @@ def up(
         "  prefect deployment run ingest-footage/ingest-footage --watch\n"
         "  prefect deployment run train-gwm/train-gwm --watch"
     )
+    typer.echo(redact(summary))
 
 
 def down() -> None:

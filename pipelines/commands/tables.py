@@ -10,6 +10,7 @@ from datetime import datetime
 from itertools import chain
 from typing import Any
 
+from tasks.credentials import map_strings, redact
 from tasks.errors import printable
 
 _UNITS = ("bytes", "kB", "MB", "GB", "TB", "PB")
@@ -53,7 +54,8 @@ def print_ignored_files(counts: Mapping[str, int]) -> None:
 
 def print_json(value: Any) -> None:
     """Print a dataclass or plain values as JSON, with times in ISO 8601."""
-    print(json.dumps(value, indent=2, default=_plain))  # noqa: T201
+    plain = json.loads(json.dumps(value, default=_plain))
+    print(json.dumps(map_strings(plain, _without_secrets), indent=2))  # noqa: T201
 
 
 def readable_bytes(number: float) -> str:
@@ -64,6 +66,10 @@ def readable_bytes(number: float) -> str:
     while number >= 999.5 and unit < len(_UNITS) - 1:
         number, unit = number / 1000, unit + 1
     return f"{number:.0f} {_UNITS[unit]}" if unit == 0 or number >= 99.5 else f"{number:.3g} {_UNITS[unit]}"
+
+
+def _without_secrets(text: str) -> str:
+    return redact(text) if ":/" in text or "@" in text else text  # a table may have a million cells
 
 
 def _plain(value: Any) -> Any:
@@ -79,4 +85,4 @@ def _text(column: str, value: Any) -> str:
         return ""
     if column == "bytes":
         return readable_bytes(value)
-    return f"{value:.3f}" if isinstance(value, float) else printable(str(value))
+    return f"{value:.3f}" if isinstance(value, float) else printable(_without_secrets(str(value)))

@@ -9,6 +9,7 @@ from pipelines.runtime._environment import (
     environment_defaults,
     load_settings,
     prepare_environment,
+    prepare_ray_driver,
     project_version,
     show_warnings,
 )
@@ -16,7 +17,10 @@ from pipelines.runtime._lock import dataset_lock
 from pipelines.runtime._preset import AUTO, default_preset
 from pipelines.runtime._progress import ConsoleProgress, Progress, log_step, publish_facts, publish_table
 from pipelines.runtime._retries import RETRY_TRANSIENT, retried
+from pipelines.runtime._secrets import guard_secrets
 from pipelines.runtime._unseen import read_pending_sources
+
+guard_secrets()  # on import, because a Prefect worker runs a flow without the command line
 
 __all__ = [
     "AUTO",
@@ -31,6 +35,7 @@ __all__ = [
     "load_settings",
     "log_step",
     "prepare_environment",
+    "prepare_ray_driver",
     "project_version",
     "publish_facts",
     "publish_table",

@@ -101,6 +101,13 @@ def prepare_environment(settings: Settings, *, debug: bool = False) -> None:
         warnings.filterwarnings("ignore", "CUDA initialization")
 
 
+def prepare_ray_driver(settings: Settings) -> None:
+    """Set what ``ray.init`` would set while Prefect's threads are running. A server must not inherit these."""
+    os.environ.setdefault("PYTHONBREAKPOINT", "ray.util.rpdb._driver_set_trace")
+    if not settings.ray_address:
+        os.environ.setdefault("RAY_AUTH_MODE", "token")
+
+
 class _Terminal(logging.Handler):
     """Writes plain messages to the current ``sys.stderr``, which a progress bar replaces while it is shown."""
 

@@ -21,6 +21,7 @@ from prefect.client.schemas.sorting import DeploymentSort, FlowRunSort
 from prefect.settings import PREFECT_API_URL, PREFECT_UI_URL
 
 from pipelines.runtime.servers import running_url
+from tasks.credentials import conceal, redact
 from tasks.dataset import list_versions
 from tasks.dataset.rejections import read_rejected
 from tasks.errors import GwmError
@@ -118,7 +119,7 @@ def _in_state(*types: StateType) -> FlowRunFilter:
 
 
 def _run_row(run: FlowRun, flow: str) -> Row:
-    message = (run.state.message if run.state else None) or ""
+    message = redact((run.state.message if run.state else None) or "")  # before it is truncated
     return {
         "flow": flow,
         "state": (run.state_name or "").lower(),
@@ -156,7 +157,8 @@ def _champion_row(model: RegisteredModel, settings: Settings) -> Row:
 def _ray(settings: Settings) -> Row:
     if settings.ray_address is None:
         return {"server": "Ray", "state": "each command starts its own", "page": None}
-    host = urlsplit(settings.ray_address if "//" in settings.ray_address else f"//{settings.ray_address}").hostname
+    address = settings.ray_address if "://" in settings.ray_address else f"ray://{settings.ray_address}"
+    host = urlsplit(conceal(address)).hostname
     page = f"http://{host}:{RAY_DASHBOARD_PORT}"
     return {"server": "Ray", "state": f"cluster at {settings.ray_address}", "page": page}
 

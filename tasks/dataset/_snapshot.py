@@ -13,6 +13,7 @@ from typing import Any
 import pyarrow as pa
 from pydantic import ValidationError
 
+from tasks.credentials import conceal
 from tasks.dataset._recipe import Recipe
 from tasks.dataset._tables import FRAMES_TABLE, MASKS_TABLE
 from tasks.errors import DatasetError
@@ -239,7 +240,7 @@ def _video(key: tuple[str, str], rows: list[dict[str, Any]], recipe: Recipe) -> 
         recipe_hash=key[1],
         recipe=recipe,
         clip=rows[0]["min.clip"],
-        source=rows[0]["min.source"],
+        source=conceal(rows[0]["min.source"]),  # earlier releases stored the secrets of a URI
         width=rows[0]["min.width"],
         height=rows[0]["min.height"],
         shards=shards,

@@ -19,6 +19,7 @@ import pyarrow as pa
 import pyarrow.compute as pc
 from numpy.typing import NDArray
 
+from tasks.credentials import conceal
 from tasks.dataset._catalog import present_ids
 from tasks.dataset._fingerprint import NUM_BYTES, FingerprintBuilder, near_duplicates
 from tasks.dataset._snapshot import ClipKey
@@ -195,7 +196,7 @@ class ClipHistory:
         clips = clips.filter(pc.equal(pc.binary_length(clips["fingerprint"]), NUM_BYTES))
         fingerprints, *facts = (column.to_pylist() for column in clips.columns)
         self._fingerprints = _matrix(fingerprints)
-        self._clips = list(zip(*facts, strict=True))
+        self._clips = [(video, shot, conceal(at), kept) for video, shot, at, kept in zip(*facts, strict=True)]
         self._uri = uri
         self._judged: set[str] = set()  # videos with a clip that is kept
 

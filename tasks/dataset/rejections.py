@@ -12,6 +12,7 @@ from typing import Any
 
 import pyarrow as pa
 
+from tasks.credentials import conceal, is_concealed, redact, reveal
 from tasks.dataset._tables import REJECTED_TABLE, find_table, merge_rows, table_exists, table_uri
 from tasks.errors import Rejection
 
@@ -52,7 +53,7 @@ def read_rejected(uri: str) -> tuple[RecordedRejection, ...]:
     """Return all rejections of a dataset, newest first."""
     table = find_table(table_uri(uri, REJECTED_TABLE))
     rows = [] if table is None else pa.table(table.scan().read_all()).to_pylist()
-    rejections = (RecordedRejection(**row) for row in rows)
+    rejections = (RecordedRejection(**_concealed(row)) for row in rows)
     return tuple(sorted(rejections, key=lambda rejection: (rejection.last_seen, rejection.source), reverse=True))
 
 
@@ -79,9 +80,16 @@ def forget_rejected(uri: str, sources: Sequence[str], *, unread_only: bool = Fal
     """
     table = table_uri(uri, REJECTED_TABLE)
     if sources and table_exists(table):
-        rows = pa.Table.from_pylist([{"source": source} for source in sorted(set(sources))], schema=SCHEMA)
+        spellings = {*sources, *map(reveal, sources)}
+        rows = pa.Table.from_pylist([{"source": source} for source in sorted(spellings)], schema=SCHEMA)
         same = "old.source = new.source" + (" and old.video_id is null" if unread_only else "")
         merge_rows(table, rows, same, lambda merger: merger.when_matched_delete())
+
+
+def _concealed(row: dict[str, Any]) -> dict[str, Any]:
+    """Return a row without the secrets of its source, which earlier releases stored."""
+    source = conceal(row["source"])
+    return row | {"source": source, "detail": redact(row["detail"])} if is_concealed(source) else row
 
 
 def _row(rejection: Rejection, now: datetime) -> dict[str, Any]:

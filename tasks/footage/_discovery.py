@@ -19,12 +19,14 @@ from __future__ import annotations
 
 import logging
 import os
+import re
 from collections import Counter
 from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import dataclass, field, replace
-from typing import Literal
+from typing import Any, Literal
 
-from tasks.errors import FootageError, InputError, Rejection, TransientStorageError, describe_unavailable
+from tasks.credentials import STREAM_SCHEMES, conceal, password_of
+from tasks.errors import FootageError, InputError, Rejection, StorageError, TransientStorageError, describe_unavailable
 from tasks.footage._files import (
     IMAGE_EXTENSIONS,
     VIDEO_EXTENSIONS,
@@ -61,6 +63,10 @@ _EXPECTED = (
     "videos (.3gp, .avi, .mkv, .mov, .mp4, .mts, .webm and others), folders of videos, folders of frames "
     f"({', '.join(sorted(IMAGE_EXTENSIONS))}), a DAVIS root, a glob or an fsspec URI"
 )
+_STREAM_ADVICE = (
+    "which is not supported yet. Record it to a file first, and name that file. With the stream's address in the "
+    'variable URL, this records one minute: ffmpeg -i "$URL" -t 60 -c copy recording.mkv'
+)
 
 
 @dataclass(frozen=True, kw_only=True)
@@ -68,7 +74,7 @@ class FootageItem:
     """One clip to be decoded.
 
     Attributes:
-        uri: Absolute path or URI of a video file, an image file or a frame folder.
+        uri: Absolute path or URI of a video file, an image file or a frame folder; its secrets are concealed.
         clip: A name that is unique within one discovery and safe as a file name.
         annotation_uri: Folder of masks named like the frames, if there is one.
         within: Symbolic links inside the clip must resolve to this folder; None allows any target.
@@ -79,6 +85,9 @@ class FootageItem:
     kind: FootageKind
     annotation_uri: str | None = None
     within: str | None = None
+
+    def __post_init__(self) -> None:
+        object.__setattr__(self, "uri", conceal(self.uri))
 
 
 @dataclass(frozen=True, kw_only=True)
@@ -117,11 +126,11 @@ def discover(sources: Sequence[str], *, follow_links: bool | None = None) -> Dis
     if not sources:
         raise InputError("no sources given: expected videos, folders, globs or URIs")
     search = _Search(follow_links)
-    for source in sources:
+    for source in (conceal(str(each)) for each in sources):
         try:
-            search.scan(str(source))
+            search.scan(source)
         except FootageError as error:
-            search.reject(str(source), error)
+            search.reject(source, error)
     rejections, ignored_files = tuple(search.rejections), count_extensions(sorted(search.ignored_files))
     if search.own_results:
         ignored_files |= {OWN_RESULTS: len(search.own_results)}
@@ -130,7 +139,8 @@ def discover(sources: Sequence[str], *, follow_links: bool | None = None) -> Dis
         more = f"; and {len(rejections) - _MAX_REASONS} more" if len(rejections) > _MAX_REASONS else ""
         if describe_unavailable(rejections):
             raise TransientStorageError(f"no footage found: {details}{more}")
-        raise InputError(f"no footage found: {details}{more}. Expected {_EXPECTED}")
+        are_streams = rejections and all(_is_stream(rejection.source) for rejection in rejections)
+        raise InputError(f"no footage found: {details}{more}{'' if are_streams else f'. Expected {_EXPECTED}'}")
     names = clip_names(search.items)
     images = [(uri, item.within) for uri, item in search.items.items() if item.kind == "image"]
     stacks = find_stacks(images)  # multi-frame image files are treated as videos
@@ -156,8 +166,18 @@ def _hint(images: Sequence[tuple[str, str | None]]) -> str | None:
 
 def source_uri(source: str) -> str:
     """Return the canonical absolute URI of a source, so that duplicates are recognised. Raises StorageError."""
+    source = conceal(source)
+    if is_web(source) and (password := password_of(source)) is not None:
+        if re.search(r"[/?#]", password):
+            raise StorageError("its password has a reserved character: write / as %2F, ? as %3F and # as %23")
+        return source
     uri = location(source).uri if "::" not in source else source
     return uri if is_web(uri) else child_uri(uri, fsspec_view(uri)[1])
+
+
+def _is_stream(source: str) -> bool:
+    scheme, separator, _ = source.partition("://")
+    return bool(separator and STREAM_SCHEMES.fullmatch(scheme.lower()))
 
 
 def count_extensions(uris: Iterable[str]) -> dict[str, int]:
@@ -181,6 +201,8 @@ class _Search:
         """Add the clips of one source. Raises FootageError when it has none."""
         if source != storable(source):
             raise FootageError("forbidden", f"the name {source} is not valid UTF-8; rename it")
+        if _is_stream(source):
+            raise FootageError("not_video", f"{source} is a live stream, {_STREAM_ADVICE}")
         try:
             self._scan_uri(source_uri(source), source)
         except FootageError:
@@ -197,7 +219,7 @@ class _Search:
         filesystem.invalidate_cache()  # a long-lived process must see files that were added since its last listing
         self._within = None
         if is_web(uri):
-            filesystem.info(path)  # FileNotFoundError when the server has no such page
+            _require_page(filesystem, path)
             self._add_file(uri)
         elif filesystem.exists(path):
             if filesystem.isdir(path):
@@ -299,6 +321,16 @@ class _Search:
             return None
         listing = list_folder(candidate, self._within)
         return candidate if listing.images or listing.rejected else None  # reading them raises the rejection
+
+
+def _require_page(filesystem: Any, url: str) -> None:
+    """Raise FileNotFoundError with the server's answer unless it has the page; fsspec's error only repeats the URL."""
+    try:
+        filesystem.info(url)
+    except FileNotFoundError as error:
+        status = getattr(error.__cause__, "status", None)
+        advice = "; check its credentials, which may have expired" if status in (401, 403) else ""
+        raise FileNotFoundError(f"HTTP status {status}{advice}" if status else "the server does not answer") from error
 
 
 def _dataset_root(uri: str) -> str:

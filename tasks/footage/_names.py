@@ -9,6 +9,7 @@ from collections import Counter
 from collections.abc import Callable, Iterable, Mapping
 from pathlib import PurePosixPath
 
+from tasks.credentials import reveal
 from tasks.footage._files import IMAGE_EXTENSIONS, VIDEO_EXTENSIONS, base_name, extension
 
 MAX_CLIP_NAME_BYTES = 120
@@ -56,7 +57,7 @@ def _stem(uri: str) -> str:
 
 
 def _hashed_name(uri: str) -> str:
-    return f"{_safe(_stem(uri))}-{hashlib.sha256(uri.encode()).hexdigest()[:8]}"
+    return f"{_safe(_stem(uri))}-{hashlib.sha256(reveal(uri).encode()).hexdigest()[:8]}"
 
 
 def _safe(name: str) -> str:

@@ -12,10 +12,11 @@ The record has no timestamp of its own, so the same footage and model give byte-
 from __future__ import annotations
 
 import json
-from typing import Literal
+from typing import Annotated, Literal
 
-from pydantic import BaseModel, ConfigDict, Field, ValidationError
+from pydantic import AfterValidator, BaseModel, ConfigDict, Field, ValidationError
 
+from tasks.credentials import conceal
 from tasks.decoding.images import load_picture
 from tasks.errors import InputError
 from tasks.footage import FootageItem, video_id
@@ -24,6 +25,8 @@ from tasks.tracking import LoadedModel, Provenance, code_version
 
 PROVENANCE_FILE = "provenance.json"
 CHUNK = "gwm"
+
+_Uri = Annotated[str, AfterValidator(conceal)]  # also in the records of earlier releases
 
 
 class MaskModel(BaseModel):
@@ -34,7 +37,7 @@ class MaskModel(BaseModel):
 
     model_config = ConfigDict(frozen=True, extra="forbid")
 
-    reference: str
+    reference: _Uri
     uri: str
     weights_sha256: str
     experiment: str
@@ -59,7 +62,7 @@ class MaskProvenance(BaseModel):
     format: Literal[1, 2, 3] = 1
     project_version: str
     clip: str
-    source: str
+    source: _Uri
     source_sha256: str
     model: MaskModel
     adapted_steps: int | None = None

@@ -8,10 +8,12 @@ from collections.abc import Callable, Iterator
 from contextlib import contextmanager, suppress
 from pathlib import Path
 from typing import IO
+from urllib.parse import urlsplit
 from uuid import uuid4
 
+from tasks.credentials import conceal, redacted_errors
 from tasks.errors import WeightsError
-from tasks.storage._filesystems import fsspec_view
+from tasks.storage._filesystems import fsspec_view, with_secrets
 from tasks.storage._location import write_local
 
 OnBytes = Callable[[int, int | None], None]
@@ -34,7 +36,8 @@ def download(uri: str, path: Path, check: Callable[[Path], str], *, hint: str, o
     Raises:
         WeightsError: The source cannot be read completely, the file cannot be written, or ``check`` rejects it.
     """
-    with partial_of(path) as partial:
+    uri = conceal(uri)
+    with redacted_errors(), partial_of(path) as partial:
         try:
             path.parent.mkdir(parents=True, exist_ok=True)
             with _opened(uri) as (source, size), partial.open("wb") as target:
@@ -88,9 +91,9 @@ def partial_of(path: Path) -> Iterator[Path]:
 @contextmanager
 def _opened(uri: str) -> Iterator[tuple[IO[bytes], int | None]]:
     """Open a source; yield it with its size, or None where that is unknown."""
-    if uri.startswith(("http://", "https://")):
+    if uri.startswith(("http://", "https://")) and "@" not in urlsplit(uri).netloc:  # urllib sends no user name
         try:
-            answer = urllib.request.urlopen(uri, timeout=_TIMEOUT_SECONDS)
+            answer = urllib.request.urlopen(with_secrets(uri), timeout=_TIMEOUT_SECONDS)
         except urllib.error.HTTPError as error:
             error.close()  # it holds the connection
             raise

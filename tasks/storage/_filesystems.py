@@ -18,6 +18,7 @@ from urllib.parse import urlsplit
 import fsspec
 import pyarrow.fs as pafs
 
+from tasks.credentials import SECRET_URIS, is_concealed, reveal
 from tasks.errors import StorageError, TransientStorageError
 from tasks.settings import S3Setting, prepare_process, s3_setting
 from tasks.storage._transient import error_code, is_transient
@@ -63,9 +64,11 @@ def arrow_view(uri: str) -> tuple[pafs.FileSystem, str]:
 def fsspec_view(uri: str | Path) -> tuple[fsspec.AbstractFileSystem, str]:
     """The fsspec file system of ``uri`` and the path in it.
 
+    The path has the secrets of a concealed URI: use it only to access the file.
+
     Raises StorageError when the scheme is unknown, its driver is not installed, or the bucket is unreachable.
     """
-    text, arguments = str(uri), {}
+    text, arguments = with_secrets(str(uri)), {}
     if scheme_of(text) == "s3":
         _require_bucket(text)
         setting = s3_setting()
@@ -80,6 +83,13 @@ def fsspec_view(uri: str | Path) -> tuple[fsspec.AbstractFileSystem, str]:
         known = "a path, file://, s3://, gs://, https:// or another scheme of fsspec"
         raise StorageError(f"{text}: no driver for this URI ({error}); expected {known}") from error
     return filesystem, str(path)
+
+
+def with_secrets(uri: str) -> str:
+    """Reveal a URI in order to open it; raises StorageError if this process does not know its secrets."""
+    if is_concealed(complete := reveal(uri)):
+        raise StorageError(f"the secret of {uri} is not stored: set {SECRET_URIS} to the complete URI")
+    return complete
 
 
 def storage_options(uri: str | Path) -> dict[str, str]:
@@ -105,6 +115,8 @@ def _require_bucket(uri: str) -> None:
 
 @lru_cache(maxsize=64)  # exceptions are not cached, so a failed probe is repeated
 def _probe_bucket(setting: S3Setting, bucket: str) -> None:
+    if "@" in bucket or "?" in bucket:
+        raise StorageError(f"s3://{bucket} is not a bucket: expected s3://bucket/folder, and {_CREDENTIALS}")
     if not bucket:
         raise StorageError("s3:// without a bucket: expected a URI such as s3://bucket/folder")
     try:

@@ -20,6 +20,7 @@ import fsspec
 import pyarrow as pa
 import pyarrow.fs as pafs
 
+from tasks.credentials import conceal, password_of
 from tasks.errors import StorageError
 from tasks.storage._filesystems import arrow_view, fsspec_view, scheme_of
 from tasks.storage._transient import error_code
@@ -84,7 +85,7 @@ class Location:
         """Join a relative path; raises StorageError when it would lead out of this folder."""
         if any(part in ("", ".", "..") for part in relative.split("/")):
             raise StorageError(f"{self.uri} / {relative!r}: expected a relative path without '..' or empty parts")
-        return Location(uri=f"{self.uri.rstrip('/')}/{relative}")
+        return Location(uri=conceal(f"{self.uri.rstrip('/')}/{relative}"))
 
     def exists(self) -> bool:
         """Return whether a file or folder exists here."""
@@ -212,7 +213,7 @@ class Location:
 
 
 def location(uri: str | Path) -> Location:
-    """Create a Location from a path or URI. A local path is made absolute.
+    """Create a Location from a path or URI. A local path is made absolute, and the secrets of a URI are concealed.
 
     Raises StorageError if the URI is empty, contains a password or has an unknown scheme.
     """
@@ -226,9 +227,9 @@ def location(uri: str | Path) -> Location:
         except RuntimeError as error:
             raise StorageError(f"{text}: there is no such user; expected a path, or ./{text} for a folder") from error
         return Location(uri=str(Path(os.path.abspath(expanded))))  # noqa: PTH100 - resolve() would follow links
-    if urlsplit(text).password is not None:
-        raise StorageError(f"a {scheme_of(text)}:// URI holds a password: put credentials into the environment instead")
-    place = Location(uri=text.rstrip("/"))
+    if password_of(text) is not None:
+        raise StorageError(f"{conceal(text)} holds a password: put credentials into the environment instead")
+    place = Location(uri=conceal(text.rstrip("/")))
     if scheme_of(text) != "s3":  # a bucket is checked at first use
         place.fsspec()  # raises for an unknown scheme now, not at first use
     return place

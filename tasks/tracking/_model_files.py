@@ -30,6 +30,7 @@ from model.foreground import SegmentRoles
 from model.methods import Method, Things, build_method
 from model.weights import fit_state_dict
 from tasks.dataset import DatasetPin
+from tasks.documents import load_json
 from tasks.errors import ModelNotFoundError, WeightsError
 from tasks.experiment import ExperimentConfig
 from tasks.former import LEGACY_PROVENANCE_KEYS, without_keys
@@ -225,7 +226,7 @@ def read_description(folder: Location) -> dict[str, Any]:
             f"no model at {folder.uri}: expected a folder with {DESCRIPTION_FILE} and {WEIGHTS_FILE}, "
             "as a training run leaves it"
         )
-    description = json.loads((folder / DESCRIPTION_FILE).read_bytes())
+    description = load_json((folder / DESCRIPTION_FILE).read_bytes(), (folder / DESCRIPTION_FILE).uri)
     if not isinstance(description, dict) or "format" not in description:
         raise ModelNotFoundError(
             f"{(folder / DESCRIPTION_FILE).uri} does not describe a model of gwm: expected a file that training wrote"

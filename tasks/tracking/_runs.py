@@ -24,6 +24,7 @@ from pathlib import Path
 from typing import Any, Literal
 from urllib.parse import urlsplit
 
+from tasks.credentials import conceal, map_strings
 from tasks.dataset import DatasetPin
 from tasks.errors import ConfigError, StorageError
 from tasks.settings import Settings, bypass_proxy_for_loopback
@@ -122,7 +123,7 @@ class TrackedRun:
         with self._request("set tags"):
             for key, value in tags.items():
                 if value is not None:
-                    self._client.set_tag(self.run_id, key, str(value))
+                    self._client.set_tag(self.run_id, key, str(map_strings(value, conceal)))
 
     def tags(self) -> dict[str, str]:
         """Return the run's tags."""
@@ -273,7 +274,7 @@ def mlflow_client(settings: Settings) -> Any:
 
 def require_reachable(tracking_uri: str) -> None:
     """Raise StorageError for an unreachable server or a missing folder, which MLflow would retry for minutes."""
-    parts = urlsplit(tracking_uri)
+    parts = urlsplit(conceal(tracking_uri))  # a password with a slash would be taken for the port
     if parts.scheme in ("http", "https") and parts.hostname:
         port = parts.port or (443 if parts.scheme == "https" else 80)
         try:
@@ -323,7 +324,7 @@ def _experiment_id(client: Any, settings: Settings) -> str:
 def _log_params(client: Any, run_id: str, params: Mapping[str, object]) -> None:
     from mlflow.entities import Param
 
-    rows = [Param(key, str(value)) for key, value in params.items()]
+    rows = [Param(key, str(map_strings(value, conceal))) for key, value in params.items()]
     with mlflow_errors("log parameters"):
         for start in range(0, len(rows), _PARAMS_LIMIT):
             client.log_batch(run_id, params=rows[start : start + _PARAMS_LIMIT])

@@ -19,6 +19,7 @@ from pathlib import Path, PurePosixPath
 from urllib.parse import unquote, urlsplit
 
 from model.weights import saved_source, sha256_of
+from tasks.credentials import conceal
 from tasks.errors import WeightsError
 from tasks.settings import Settings
 from tasks.storage import OnBytes, download, require_weights_bytes
@@ -60,7 +61,7 @@ def fetch_weights(
     Raises:
         WeightsError: The reference is unknown or for another architecture, the hash is wrong, or the download failed.
     """
-    cache = cache or Settings().weights_path
+    reference, cache = conceal(reference), cache or Settings().weights_path
     wanted = _require_hash(sha256)
     entry = NAMED_WEIGHTS.get(reference)
     if entry is not None:

@@ -10,6 +10,7 @@ from torch import Tensor
 
 from model.foreground.features import FEATURE_NAMES as FEATURE_NAMES
 from model.foreground.features import FeatureSource, feature_source
+from tasks.credentials import conceal
 
 _DINO_NETWORKS = ("dino-vit-s8", "dino-vit-b8")  # GWM uses the first for videos and the second for images
 
@@ -26,6 +27,9 @@ class MergingFeatures:
     name: str = "decoder"
     weights: str | None = None
     sha256: str | None = None
+
+    def __post_init__(self) -> None:
+        object.__setattr__(self, "weights", self.weights and conceal(self.weights))
 
 
 def build_features(wanted: MergingFeatures, *, device: str = "cpu") -> FeatureSource:

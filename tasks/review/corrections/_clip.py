@@ -19,6 +19,7 @@ from typing import Any
 import numpy as np
 
 from model.masks import Ids, Mask
+from tasks.credentials import conceal
 from tasks.errors import InputError, StorageError
 from tasks.review.corrections._corrections import (
     Confirm,
@@ -65,7 +66,7 @@ class ClipReview:
     def __init__(self, folder: Path) -> None:
         self.folder, self.name = folder, folder.name
         record = json.loads((folder / RESULT_FILE).read_bytes())
-        self.num_frames, self.source = int(record["num_frames"]), str(record["source"])
+        self.num_frames, self.source = int(record["num_frames"]), conceal(str(record["source"]))
         self._lock = threading.RLock()
         self.is_reviewed = "review" in record  # saved at least once, with or without corrections
         self._saved_ids = tuple(record.get("review", {}).get("corrections", ()))

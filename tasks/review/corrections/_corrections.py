@@ -16,6 +16,7 @@ import numpy as np
 from pydantic import BaseModel, ConfigDict, Field, TypeAdapter, ValidationError
 
 from model.masks import Ids, Mask, Pixel, component_at
+from tasks.documents import load_json
 from tasks.errors import InputError
 from tasks.release import stamped, unstamped
 from tasks.review.pixels import Effect, Region
@@ -147,7 +148,7 @@ def corrections_json(corrections: Sequence[Correction], segmentation: str) -> by
 def read_corrections(data: bytes, name: str) -> tuple[tuple[Correction, ...], str]:
     """Parse the output of ``corrections_json``; raises InputError that names the file, or NewerReleaseError."""
     try:
-        record = unstamped(json.loads(data), name, known=_NEWEST_FORMAT)
+        record = unstamped(load_json(data, name), name, known=_NEWEST_FORMAT)
         return _CORRECTIONS.validate_python(record["corrections"]), str(record["segmentation"])
     except ValidationError as error:
         detail = _first_error(error)

@@ -10,6 +10,7 @@ from pathlib import Path
 
 from pydantic import TypeAdapter
 
+from tasks.credentials import conceal, reveal_all
 from tasks.errors import NewerReleaseError, StorageError
 from tasks.release import stamped, unstamped
 from tasks.segmentation.objects import OBJECT_FOLDER, WIDE_IDS_FORMAT
@@ -25,7 +26,7 @@ _Summary = TypeAdapter(ClipSummary)
 
 def cache_key(*parts: object) -> str:
     """Return a cache key: the hash of everything that a result depends on."""
-    return hashlib.sha256(repr(parts).encode()).hexdigest()
+    return hashlib.sha256(reveal_all(repr(parts)).encode()).hexdigest()
 
 
 def write_summary(folder: Path, request: str, summary: ClipSummary) -> None:
@@ -75,7 +76,8 @@ def _read(result: Location) -> tuple[str, ClipSummary] | None:
         if isinstance(record, list):  # legacy format
             record = dict(zip(("request", "summary"), record, strict=True))
         record = unstamped(record, file.uri, known=WIDE_IDS_FORMAT)
-        return str(record["request"]), _Summary.validate_json(json.dumps(record["summary"]))
+        summary = _Summary.validate_json(json.dumps(record["summary"]))
+        return str(record["request"]), replace(summary, source=conceal(summary.source))
     except NewerReleaseError:
         raise
     except (StorageError, ValueError, KeyError, AttributeError):  # missing or damaged
@@ -104,7 +106,7 @@ def read_card(result: Location, written: float) -> ClipCard | None:
         record = json.loads((result / RESULT_FILE).read_bytes())
         return ClipCard(
             name=result.name,
-            source=str(record["source"]),
+            source=conceal(str(record["source"])),
             num_frames=int(record["num_frames"]),
             num_empty_frames=int(record["num_empty_frames"]),
             written=written,

@@ -9,7 +9,7 @@ from __future__ import annotations
 import json
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from contextlib import suppress
-from dataclasses import asdict
+from dataclasses import asdict, replace
 from itertools import takewhile
 from typing import Any
 
@@ -17,6 +17,7 @@ from markupsafe import Markup
 from pydantic import TypeAdapter, ValidationError
 
 from tasks.compute import mapped
+from tasks.credentials import conceal, map_strings, redact
 from tasks.errors import Rejection, StorageError
 from tasks.footage import natural_key
 from tasks.segmentation.results._cards import ClipCard
@@ -79,7 +80,7 @@ def refresh_gallery(results: ResultFolder) -> None:
     page = results.place / PAGE_FILE
     if page.exists():
         listed = page.read_bytes().decode(errors="replace").partition(_REJECTIONS)[2].partition("</script>")[0]
-        write_gallery(results, (), [Rejection(**each) for each in json.loads(listed or "[]")])
+        write_gallery(results, (), [Rejection(**map_strings(each, redact)) for each in json.loads(listed or "[]")])
 
 
 def _lines(records: Iterable[Mapping[str, Any]]) -> Iterator[Markup]:
@@ -95,5 +96,5 @@ def read_page(page: Location) -> dict[str, ClipCard]:
         if _FIRST_LINE in lines:  # advances the iterator past that line
             for line in takewhile(lambda line: line != "]</script>", lines):
                 card = _Card.validate_json(line.rstrip(","))
-                known[card.name] = card
+                known[card.name] = replace(card, source=conceal(card.source))
     return known

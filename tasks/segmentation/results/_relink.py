@@ -8,15 +8,16 @@ from __future__ import annotations
 
 import json
 import os
-from collections.abc import Iterator
+from collections.abc import Iterable, Iterator
 from contextlib import suppress
 from dataclasses import replace
 from functools import lru_cache
 from itertools import chain, islice
 from pathlib import Path
 
+from tasks.credentials import SECRET_URIS, is_concealed, reveal
 from tasks.errors import FootageError, InputError
-from tasks.footage import FootageItem, discover, stamp_of, video_id
+from tasks.footage import FootageItem, base_name, discover, stamp_of, video_id
 from tasks.segmentation.provenance import PROVENANCE_FILE, parse_provenance
 from tasks.segmentation.results._finished import read_any_summary
 from tasks.segmentation.results._result_folder import RESULT_FILE
@@ -34,6 +35,15 @@ def footage_of(result: Path) -> FootageItem:
     """
     summary = read_any_summary(result)[1]  # early releases wrote none
     source = summary.source if summary else str(json.loads((result / RESULT_FILE).read_bytes())["source"])
+    if is_concealed(reveal(source)):
+        copy = result.resolve().parent.parent / base_name(source)
+        if _exists(file := result / PROVENANCE_FILE) and (found := _find_copy(_search(copy, copy.parent), file)):
+            return replace(found, clip=result.name)
+        raise FootageError(
+            "not_found",
+            f"the footage of {result.name} is at {source}, whose secret is not stored; set {SECRET_URIS} to the "
+            f"complete URI, or download the footage to {copy}",
+        )
     if "://" not in source and (moved := _find_moved(Path(source), result.resolve())):
         return replace(moved, clip=result.name)
     if "://" not in source and not _exists(source):
@@ -55,8 +65,14 @@ def _find_moved(source: Path, result: Path) -> FootageItem | None:
     is_there, file = _exists(source), result / PROVENANCE_FILE
     if (is_there and not relative) or not file.exists():
         return None  # the usual case needs no hashing
-    expected = parse_provenance(file.read_bytes(), str(file)).source_sha256
-    for path in [source, *relative] if is_there else chain(relative, _search(source, result.parent.parent)):
+    paths = [source, *relative] if is_there else chain(relative, _search(source, result.parent.parent))
+    return _find_copy(paths, file)
+
+
+def _find_copy(paths: Iterable[Path], provenance: Path) -> FootageItem | None:
+    """Return the first of ``paths`` that has the hash in the provenance file."""
+    expected = parse_provenance(provenance.read_bytes(), str(provenance)).source_sha256
+    for path in paths:
         with suppress(InputError, FootageError):
             found = discover([str(path)]).items[0]
             for item in (found, replace(found, annotation_uri=None)):  # a folder's hash covers its annotations

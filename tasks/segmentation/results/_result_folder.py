@@ -27,6 +27,7 @@ from itertools import chain
 from pathlib import Path
 
 from tasks.compute import mapped
+from tasks.credentials import conceal
 from tasks.errors import StorageError
 from tasks.footage import natural_key
 from tasks.storage import Location, is_transient, prove_writable
@@ -195,7 +196,7 @@ class ResultFolder:
         folder = self.place / name
         if (record := _read_if_exists(folder / RESULT_FILE)) is not None:
             return _source_of(record)
-        return (_read_if_exists(folder / UNFINISHED_FILE) or b"").decode(errors="replace") or None
+        return conceal((_read_if_exists(folder / UNFINISHED_FILE) or b"").decode(errors="replace")) or None
 
     def _claim(self, name: str, source: str) -> bool:
         self.require_free(name)
@@ -230,7 +231,7 @@ def _read_if_exists(file: Location) -> bytes | None:
 def _source_of(record: bytes) -> str:
     """Return the footage that a RESULT_FILE names."""
     try:
-        return str(json.loads(record)["source"])
+        return conceal(str(json.loads(record)["source"]))
     except (ValueError, KeyError, TypeError):
         return "unknown"
 
