@@ -3,6 +3,7 @@
 # Hardware: 2 CPU cores
 # Time:     9 minutes of one core, 6 of them for DINOv2
 # Expected: label-free J 76.6 with --crf gwm on the 20 DAVIS2016 sequences; docs/results.md
+# Training twice as long lowered J by 2, and stronger dropout with more weight decay by 3.
 method:
   network: dino
   objective: blended

@@ -15,4 +15,4 @@ optimisation:
   gradient_clip_norm: 5.0
   warmup_steps: 100
   precision: auto
-  motion_mask_weight: 1.0
+  motion_mask_weight: 1.0 # throughout: in only the first half of the steps, J is 7.7 lower

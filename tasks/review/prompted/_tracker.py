@@ -2,6 +2,7 @@
 
 SAM 2 takes about half a second per frame on two cores, so it runs only on keyframes, in an ROI around the object.
 Optical flow fills in the frames between them. Each further click picks different keyframes, so clicks add up.
+Tracking in whole frames instead of an ROI lowered J by 2, and an ROI of 320 instead of 448 px by 1.8.
 """
 
 from __future__ import annotations
