@@ -1,35 +1,42 @@
-"""Generates docs/api.md from the docstrings: ``python docs/api.py``. A test checks that the page is current."""
+"""``python docs/api.py`` generates api.md, commands.md and settings.md. A test checks that they are current."""
 
 from __future__ import annotations
 
 import ast
 import dataclasses
 import inspect
+import pkgutil
 import re
+import runpy
 import textwrap
-from collections.abc import Iterator
+from collections.abc import Iterable, Iterator
+from importlib import import_module
 from itertools import pairwise
 from pathlib import Path
-from typing import Any
+from typing import Any, get_args, get_type_hints
 
 import gwm
 from model import video
-from model.video.stages.sam2_tracking import Sam2Tracking
+from model.video import stages
 
 PAGE = Path(__file__).with_suffix(".md")
 _FACTORY = re.compile(r"^field\(default_factory=(?:lambda: (.*)|(.*))\)$")
 PREDICTOR = ("VideoPredictor", "PredictorConfig", "Networks", "FramePrediction", "Stage", "Chunk", "Cue")
 
 
+def pages() -> dict[Path, str]:
+    """Return the text of every generated page."""
+    reference = runpy.run_path(str(PAGE.with_name("reference.py")))
+    others = {PAGE.with_stem(name): reference[f"render_{name}"]() for name in ("commands", "settings")}
+    return {PAGE: render(), **others}
+
+
 def render() -> str:
-    """Return the page."""
-    presets = (video.presets.DEFAULT, video.presets.NO_FEATURES, video.presets.TRAINED_METHOD)
-    all_stages = (*(stage for preset in presets for stage in preset.stages), Sam2Tracking(), video.CrfRefinement())
-    stages = dict.fromkeys(_config_classes(all_stages))
+    """Return the API page."""
     sections = {
         "import gwm": [getattr(gwm, name) for name in sorted(gwm.__all__, key=_functions_first)],
         "The predictor: model.video": [getattr(video, name) for name in PREDICTOR],
-        "Stages": [*stages, video.FlowConfig, video.TrackFilter],
+        "Stages": list(dict.fromkeys([*_stage_classes(), video.FlowConfig, video.TrackFilter])),
     }
     blocks = ["# API reference", "Generated from the docstrings by `python docs/api.py`."]
     for title, members in sections.items():
@@ -41,10 +48,23 @@ def _functions_first(name: str) -> tuple[bool, bool, bool]:
     return name.endswith("Error"), name[0].isupper(), name != "segment"
 
 
-def _config_classes(values: Any) -> Iterator[type]:
-    for value in filter(dataclasses.is_dataclass, values):
-        yield type(value)
-        yield from _config_classes(vars(value).values())
+def _stage_classes() -> list[type]:
+    """Return the stages of the default preset in order, then all other stages, each with the configs in its fields."""
+    modules = [import_module(each.name) for each in pkgutil.iter_modules(stages.__path__, f"{stages.__name__}.")]
+    classes = (each for module in modules for _, each in inspect.getmembers(module, inspect.isclass))
+    found = [each for each in classes if issubclass(each, video.Stage) and not inspect.isabstract(each)]
+    public = [each for each in found if each is not video.Stage and each.__name__[0] != "_"]
+    return list(dict.fromkeys(_config_classes([*map(type, video.presets.DEFAULT.stages), *public])))
+
+
+def _config_classes(kinds: Iterable[Any]) -> Iterator[type]:
+    for kind in kinds:
+        if isinstance(kind, type) and dataclasses.is_dataclass(kind):
+            yield kind
+            hints = get_type_hints(kind)
+            yield from _config_classes(hints[field.name] for field in dataclasses.fields(kind))
+        else:
+            yield from _config_classes(get_args(kind))
 
 
 def _describe(member: Any) -> Iterator[str]:
@@ -73,7 +93,9 @@ def _signature(node: ast.FunctionDef) -> str:
 
 def _field_rows(node: ast.ClassDef) -> Iterator[str]:
     for field, following in pairwise([*node.body, None]):
-        if isinstance(field, ast.AnnAssign) and "ClassVar" not in (kind := ast.unparse(field.annotation)):
+        if not isinstance(field, ast.AnnAssign) or ast.unparse(field.target).startswith("_"):
+            continue
+        if "ClassVar" not in (kind := ast.unparse(field.annotation)):
             default = ast.unparse(field.value) if field.value else ""
             default = _FACTORY.sub(lambda match: match[1] or f"{match[2]}()", default)
             text = ast.literal_eval(following.value) if isinstance(following, ast.Expr) else ""
@@ -96,4 +118,5 @@ def _markdown(docstring: str | None) -> str:
 
 
 if __name__ == "__main__":
-    PAGE.write_text(render())
+    for page, text in pages().items():
+        page.write_text(text)

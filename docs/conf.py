@@ -31,6 +31,8 @@ docs/serving
 docs/object-storage
 docs/transcript-s3
 infra/README
+docs/commands
+docs/settings
 docs/api
 docs/results
 docs/development
