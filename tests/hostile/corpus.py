@@ -17,7 +17,6 @@ import numpy as np
 from PIL import Image
 
 from tasks.errors import RejectionReason
-from tests import raw_streams
 from tests.hostile import bytes_of
 from tests.hostile.files import (
     NUM_FRAMES,
@@ -34,6 +33,7 @@ from tests.hostile.files import (
     save,
     with_attachment,
 )
+from tests.hostile.recordings import recordings
 from tests.video_files import (
     cut_off,
     damage,
@@ -166,31 +166,8 @@ def _strange_videos(root: Path, canary: Path, port: int) -> list[Case]:
 
 
 def _recordings(root: Path, canary: Path, port: int) -> list[Case]:
-    folder, junk = new_folder(root, "recordings"), np.random.default_rng(1).bytes(20_000)
-    h264, hevc = (raw_streams.access_units(different_frames(130), codec) for codec in ("h264", "hevc"))
-    jpegs = [raw_streams.jpeg(frame) for frame in different_frames(131)]
-    dav, size = raw_streams.dav_frames(h264), jpegs[0].index(b"\xff\xc0") + 5
-    playlist = bytes_of.playlists(str(canary), port)["ffconcat.mp4"]
-    files: dict[str, tuple[bytes, RejectionReason | int]] = {
-        "noise.h264": (junk, "not_video"),
-        "start_codes.h265": (b"\0\0\1" * 20_000, "not_video"),
-        "no_keyframe.264": (b"".join(h264[1:]), "not_video"),
-        "playlist.mjpeg": (playlist + b"\n", "not_video"),
-        "one_picture.mjpeg": (jpegs[0], "not_video"),
-        "only_a_file_header.dav": (b"DAHUA" + bytes(1019), "not_video"),
-        "only_a_head.h264": (h264[0][:12] + junk, "corrupt"),
-        "only_a_head.hevc": (hevc[0][:12] + junk, "corrupt"),
-        "only_heads.mjpg": (jpegs[0][:40] * 500, "not_video"),
-        "only_a_head.dav": (dav[0][:40] + junk, "corrupt"),
-        "no_length.dav": (dav[0][:12] + bytes(4) + b"".join(dav)[16:], "corrupt"),
-        "endless_frame.dav": (dav[0][:12] + b"\xff\xff\xff\x7f" + b"".join(dav)[16:], "too_short"),
-        "huge_frames.mjpeg": ((jpegs[0][:size] + b"\x2e\xe0" * 2 + jpegs[0][size + 4 :]) * 2, "too_large"),
-        "many_frames.h264": (b"".join(h264) * MAX_FRAMES, "too_large"),
-        "playlist_first.h264": (playlist + b"".join(h264), NUM_FRAMES),
-        "noise_between.dav": (junk.join(dav), NUM_FRAMES),
-        "wrong_lengths.mjpeg": (raw_streams.multipart(jpegs).replace(b"Length: ", b"Length: 99999"), NUM_FRAMES),
-    }
-    return [Case(source=save(folder / name, data), ends=ends) for name, (data, ends) in files.items()]
+    files = recordings(canary, port, MAX_FRAMES)
+    return [Case(source=save(root / "recordings" / name, data), ends=ends) for name, (data, ends) in files.items()]
 
 
 def _too_much(root: Path, canary: Path, port: int) -> list[Case]:

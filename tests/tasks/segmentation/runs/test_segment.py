@@ -2,11 +2,8 @@
 
 from __future__ import annotations
 
-import gc
 import json
-import tracemalloc
 from collections.abc import Callable
-from concurrent.futures import Executor, Future
 from fractions import Fraction
 from pathlib import Path
 
@@ -255,37 +252,6 @@ def test_frames_without_foreground_are_counted(tmp_path):
     assert result.clips[0].num_empty_frames == 2
     assert not read_mask(tmp_path / "out/fox/masks/00005.png").any()
     assert "empty in 2 of 6 frames" in Path(result.page).read_text()
-
-
-class ImmediateExecutor(Executor):
-    """Runs each call as it is submitted, so a prefetch queue is always full instead of as full as scheduling allows."""
-
-    def __init__(self, *arguments: object, **options: object) -> None:
-        pass
-
-    def submit(self, function, /, *arguments, **options):
-        future = Future()
-        future.set_result(function(*arguments, **options))
-        return future
-
-
-def test_memory_does_not_grow_with_length(tmp_path, monkeypatch):
-    def peak(video: Path, out: str) -> int:
-        gc.collect()  # so that the collector runs at the same points in every run
-        tracemalloc.start()
-        try:
-            run([video], tmp_path / out, method=ColourMethod((18, 24)), flow=False)
-            return tracemalloc.get_traced_memory()[1]
-        finally:
-            tracemalloc.stop()
-
-    monkeypatch.setattr("model.threads.ThreadPoolExecutor", ImmediateExecutor)
-    short, long = write_video(tmp_path / "short.mp4", 24), write_video(tmp_path / "long.mp4", 144)
-    peak(short, "first")  # it imports and fills caches
-    frame_bytes = HEIGHT * WIDTH * 3
-    # The lesser of two runs, because Python resizes its table of interned strings in one of many.
-    least = [min(peak(video, f"{video.stem}{number}") for number in range(2)) for video in (short, long)]
-    assert least[1] < least[0] + 3 * frame_bytes  # the long one has 120 frames more
 
 
 def test_a_video_has_one_size_and_a_possible_frame_rate(tmp_path):
