@@ -75,7 +75,7 @@ class RegionFusion:
     def select(self, maps: CellMaps, *, is_stills: bool = False) -> tuple[Bool[np.ndarray, "t h w"], float]:
         """Return which cells take the prior, and the fraction of the prior that is a close-up.
 
-        In stills an object does not overlap itself from frame to frame, so it is not required to travel.
+        In stills an object does not overlap itself from frame to frame, so it cannot be told from a ripple, and stays.
         """
         labels = ndimage.label(maps.change | maps.prior, _IN_SPACE)[0]
         parts = _measure(labels, maps)
@@ -87,11 +87,11 @@ class RegionFusion:
             is_close_up[region] = parts.hidden_prior[large].sum() > self.max_hidden * parts.prior[region].sum()
             is_smoke = subject[parts.frame[region]].any() and self._is_smoke(parts, region)
             takes_prior[region] = is_close_up[region] | is_smoke
-        for region in [] if is_stills else _regions(labels, parts.prior < self.subject_area):
+        for region in _regions(labels, parts.prior < self.subject_area):
             area, beside = parts.change[region].mean(), subject[parts.frame[region]].mean()
             is_missed = parts.both[region].mean() < _MISSED * area
             is_minor = is_missed and beside > self.subject_area and area < self.minor_area * beside
-            if is_minor or (beside == 0 and self._is_faint(parts, region)):
+            if is_minor or (beside == 0 and not is_stills and self._is_faint(parts, region)):
                 takes_prior[region] |= not self._travels(parts, region)
         return np.r_[False, takes_prior][labels], float(parts.prior[is_close_up].sum() / max(parts.prior.sum(), 1e-9))
 
