@@ -32,7 +32,7 @@ def recordings(canary: Path, port: int, max_frames: int) -> dict[str, tuple[byte
         "only_a_head.dav": (dav[0][:40] + junk, "corrupt"),
         "no_length.dav": (dav[0][:12] + bytes(4) + b"".join(dav)[16:], "corrupt"),
         "endless_frame.dav": (dav[0][:12] + b"\xff\xff\xff\x7f" + b"".join(dav)[16:], "too_short"),
-        "huge_frames.mjpeg": ((jpegs[0][:size] + b"\x2e\xe0" * 2 + jpegs[0][size + 4 :]) * 2, "too_large"),
+        "huge_frames.mjpeg": ((jpegs[0][:size] + b"\x2e\xe0" * 2 + jpegs[0][size + 4 :]) * 2, "corrupt"),
         "many_frames.h264": (b"".join(h264) * max_frames, "too_large"),
         "playlist_first.h264": (playlist + b"".join(h264), NUM_FRAMES),
         "noise_between.dav": (junk.join(dav), NUM_FRAMES),
