@@ -61,7 +61,7 @@ def _choose_agent_ports(node: Node) -> None:
         name = getattr(_raylet, f"{agent}_PORT_NAME")
         port = getattr(node._ray_params, name) or _reserve_port(node)
         setattr(node._ray_params, name, port)
-        _raylet.persist_port(node._session_dir, node._node_id, name, port)
+        _raylet.persist_port(node._session_dir, node._node_id, name, port)  # type: ignore[attr-defined]
 
 
 def _reserve_port(node: Node) -> int:

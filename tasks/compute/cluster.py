@@ -170,7 +170,8 @@ def _start_local(settings: Settings) -> None:
 
 def _worker_environment(settings: Settings) -> dict[str, str]:
     """Return the variables that give workers the driver's version, and hide the GPUs if ``GWM_DEVICE=cpu``."""
-    return {VERSION_VARIABLE: VERSION, **({"CUDA_VISIBLE_DEVICES": ""} if settings.device == "cpu" else {})}
+    rate = {"GWM_DECODE_FRAME_RATE": str(settings.decode.frame_rate)} if settings.decode.frame_rate else {}
+    return {VERSION_VARIABLE: VERSION, **rate, **({"CUDA_VISIBLE_DEVICES": ""} if settings.device == "cpu" else {})}
 
 
 def _quiet() -> dict[str, Any]:

@@ -14,7 +14,7 @@ import sys
 import time
 from contextlib import nullcontext
 
-from ray._raylet import GcsClient
+from ray._raylet import GcsClient  # type: ignore[attr-defined]
 from ray.scripts.scripts import start
 
 from tasks.compute._ray_start import long_start_timeout, without_usage_stats_process
