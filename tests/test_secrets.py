@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import hashlib
 import logging
 import traceback
 from collections.abc import Iterator
@@ -13,6 +14,8 @@ from typer.testing import CliRunner
 
 import gwm
 from pipelines.cli import app
+from tasks.credentials import conceal
+from tasks.segmentation.results._finished import cache_key
 from tasks.segmentation.results._relink import footage_of
 from tests.tasks.support.local_server import local_server
 
@@ -64,3 +67,7 @@ def test_logs_and_flow_parameters_have_no_secret(url: str, caplog: pytest.LogCap
     logging.getLogger("some.library").error("%s failed", url, exc_info=OSError(url))
     assert caplog.text.count("sig=REDACTED") == 2
     assert "sig=REDACTED" in segment_footage.serialize_parameters({"inputs": [url]})["inputs"][0]
+
+
+def test_a_result_keeps_the_cache_key_of_releases_that_stored_the_secret(url: str) -> None:
+    assert cache_key(conceal(url), 1) == hashlib.sha256(repr((url, 1)).encode()).hexdigest()
