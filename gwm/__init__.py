@@ -15,6 +15,7 @@ pickled.
 
 from __future__ import annotations
 
+import logging
 from collections.abc import Callable, Iterable, Sequence
 from dataclasses import replace
 from pathlib import Path
@@ -170,6 +171,8 @@ def _load_pipeline(
             on_progress(now.share or 0.0)
 
         result = segment([source], loaded, out, estimator=flow, options=options, device=device, on_progress=report)
+        if warning := result.clips[0].doubt:
+            logging.getLogger(__name__).warning("%s: %s", result.clips[0].name, warning)
         return result.clips[0].name
 
     return run

@@ -34,7 +34,8 @@ def segment(
         list[str] | None,
         typer.Option(
             "--format",
-            help="Also write coco or ytvis (JSON), mot (MOTChallenge text), csv (a row per object and frame), cutout "
+            help="Also write coco or ytvis (JSON), mot (MOTChallenge tracker results, not ground truth), "
+            "csv (a row per object and frame), cutout "
             "(video with alpha), green (green-screen video) or rgba (PNG frames with alpha); repeatable. PNG masks are "
             "always written.",
         ),

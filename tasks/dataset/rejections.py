@@ -45,7 +45,9 @@ class RecordedRejection(Rejection):
 
     @property
     def is_obsolete(self) -> bool:
-        """Whether an earlier release rejected a video for a change of resolution, which is now scaled."""
+        """Whether an earlier release rejected a video that may open now: a raw stream, or one whose size changes."""
+        if self.reason == "not_video":  # the message lists the formats that the release could read
+            return "; expected " in self.detail and " mp4, mov, " in self.detail and "H.264" not in self.detail
         return self.reason == "mixed_sizes" and " changes from " in self.detail and self.detail.endswith(" s")
 
 

@@ -125,7 +125,7 @@ class Publisher:
         self._finish(
             video,
             _success(video),
-            _explain(video, clips, work.num_clamped),
+            "; ".join(filter(None, (_explain(video, clips, work.num_clamped), work.notice))),
             num_frames=sum(shard.num_rows for shard in shards),
             num_bytes=sum(shard.num_bytes for shard in shards),
             seconds=work.seconds,

@@ -35,6 +35,7 @@ from tasks.footage import (
     FootageKind,
     Frame,
     iterate_frames,
+    probe,
     require_unchanged,
     split_into_shots,
     stamp_of,
@@ -109,6 +110,7 @@ class WorkDone:
     seconds: float
     clips: tuple[ClipFacts, ...] = ()
     num_clamped: int = 0
+    notice: str | None = None
 
 
 def needs_of(recipes: Iterable[Recipe]) -> Needs:
@@ -173,6 +175,7 @@ class IngestWorker:
             require_length(sum(shard.num_rows for shard in shards))
             if observers:  # otherwise all rows were copied and the footage was not read
                 _require_unchanged(video)
+            notice = self._frame_rate_notice(video) if observers else None
             outbox.flush()
         return WorkDone(
             shards=tuple(shards),
@@ -180,7 +183,14 @@ class IngestWorker:
             rejection=None,
             seconds=0,
             num_clamped=sum(observer.num_clamped for observer in observers),
+            notice=notice,
         )
+
+    def _frame_rate_notice(self, video: PlannedVideo) -> str | None:
+        item, limits = video.wanted.item, self._job.limits
+        notice = limits.frame_rate_notice()
+        is_assumed = notice and item.kind == "video" and probe(item, limits).is_rate_assumed
+        return f"{notice}, and ingest it into a new dataset" if is_assumed else None
 
     def clips(self, video: PlannedVideo, stored: StoredVideo | None = None) -> Iterator[Clip]:
         """Yield each shot with its rows, which the caller must consume before advancing to the next shot.

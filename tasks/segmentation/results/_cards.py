@@ -55,7 +55,7 @@ def card_of(summary: ClipSummary, written: float) -> ClipCard:
         size=summary.size,
         mean_share=round(summary.mean_share, 5),
         rule=summary.rule,
-        doubt=summary.doubt,
+        doubt="; ".join(filter(None, (summary.doubt, *summary.notices))) or None,
         signs=mask_warnings(summary),
         adapted=summary.adaptation.sentence if summary.adaptation else None,
         seconds=round(summary.seconds, 2),

@@ -17,6 +17,7 @@ from tasks.segmentation.objects import OBJECT_FOLDER, WIDE_IDS_FORMAT
 from tasks.segmentation.results._cards import ClipCard, card_of
 from tasks.segmentation.results._result_folder import POSTER_FILE, RESULT_FILE
 from tasks.segmentation.results._write import MASK_FOLDER, ClipSummary
+from tasks.settings import Settings
 from tasks.storage import Location, location
 from tasks.visualisation.pages import jpeg_of
 
@@ -49,6 +50,8 @@ def read_summary(result: Location, request: str) -> ClipSummary | None:
     if not (result / RESULT_FILE).exists() or (found := _read(result)) is None:
         return None
     made_for, summary = found
+    if summary.assumed_frame_rate and summary.assumed_frame_rate != Settings().decode.assumed_frame_rate:
+        return None
     is_complete = all(len((result / name).list()) == summary.num_frames for name in (MASK_FOLDER, OBJECT_FOLDER))
     return summary if made_for == request and is_complete else None
 

@@ -92,6 +92,7 @@ class ClipSummary:
         formats: The export formats besides PNG, each with the ids of the objects that it shows; empty means all.
         assumed_frame_rate: The rate by which the frames were timed, if the footage has none.
         notices: What the user should know about the frame rate and the audio of the output videos.
+        removals: What the track filter removed, if that was too little for a warning; used only for the page.
     """
 
     name: str
@@ -114,6 +115,7 @@ class ClipSummary:
     formats: Mapping[str, tuple[int, ...]] = field(default_factory=dict)
     assumed_frame_rate: float | None = None
     notices: tuple[str, ...] = ()
+    removals: tuple[str, ...] = ()
 
     @property
     def foreground(self) -> tuple[int, ...]:

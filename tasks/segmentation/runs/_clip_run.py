@@ -173,7 +173,7 @@ class ClipRun:
             minor = [
                 each for each in removal_notices(findings.removed, config.track_filter) if each not in (warning or "")
             ]
-            summary = replace(summary, notices=(*summary.notices, *minor))
+            summary = replace(summary, removals=tuple(minor))
             summary = self._export(item, folder, summary, progress)
             seconds = time.monotonic() - started
             summary = replace(summary, seconds=seconds, adaptation=record, doubt=warning, crf=config.crf)
