@@ -19,6 +19,7 @@ _INDUCTOR = "TORCHINDUCTOR_CACHE_DIR"
 _DEFAULTS = {
     "KMP_DUPLICATE_LIB_OK": "True",  # scikit-learn and threadpoolctl
     "KMP_INIT_AT_FORK": "FALSE",  # scikit-learn
+    "MLFLOW_DISABLE_TELEMETRY": "true",  # otherwise its import sets a session id
     "MLFLOW_ENABLE_ARTIFACTS_PROGRESS_BAR": "false",  # its bars would break ours
     "RAY_CLIENT_MODE": "0",
 }

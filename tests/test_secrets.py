@@ -61,11 +61,12 @@ def test_a_live_stream_gets_advice_to_record_it() -> None:
     assert SECRET not in str(caught.value)
 
 
-def test_logs_and_flow_parameters_have_no_secret(url: str, caplog: pytest.LogCaptureFixture) -> None:
+def test_logs_and_flow_parameters_have_no_secret(url: str) -> None:
     from pipelines.segment import segment_footage
 
-    logging.getLogger("some.library").error("%s failed", url, exc_info=OSError(url))
-    assert caplog.text.count("sig=REDACTED") == 2
+    error = (OSError, OSError(url), None)
+    record = logging.getLogger().makeRecord("library", logging.ERROR, "", 0, "%s failed", (url,), error)
+    assert logging.Formatter().format(record).count("sig=REDACTED") == 2
     assert "sig=REDACTED" in segment_footage.serialize_parameters({"inputs": [url]})["inputs"][0]
 
 
