@@ -88,7 +88,7 @@ def _signature(node: ast.FunctionDef) -> str:
     returns = ast.unparse(node.returns) if node.returns else "None"
     if any(ast.unparse(decorator).endswith("property") for decorator in node.decorator_list):
         return f"{node.name}: {returns}"
-    return f"{node.name}({re.sub(r'^self(, )?', '', ast.unparse(node.args))}) -> {returns}"
+    return f"{node.name}({re.sub(r'^(self|cls)(, )?', '', ast.unparse(node.args))}) -> {returns}"
 
 
 def _field_rows(node: ast.ClassDef) -> Iterator[str]:

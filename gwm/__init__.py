@@ -9,22 +9,21 @@ clip.objects[0].masks[10]          # the first object alone
 clip.save("holiday_masks")         # overlay video, PNG masks and an HTML page
 ```
 
-It needs no training, prompts or labels. Errors caused by arguments or data derive from ``gwm.GwmError`` and can be
-pickled.
+``gwm.Predictor`` loads the networks once for many clips, and also returns masks as arrays without writing files.
+Neither needs training, prompts or labels. Errors caused by arguments or data derive from ``gwm.GwmError`` and can
+be pickled.
 """
 
 from __future__ import annotations
 
-import logging
 from collections.abc import Callable, Iterable, Sequence
-from dataclasses import replace
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
 from gwm._clip import Clip, ClipObject
 from gwm._entry import entry_point
 from gwm._masks import Masks
-from gwm._temporary import TemporaryFolder
+from gwm._predictor import Prediction, Predictor, describe
 from gwm.clashes import require_own_packages
 
 if TYPE_CHECKING:
@@ -42,6 +41,8 @@ __all__ = [
     "GwmError",
     "InputError",
     "Masks",
+    "Prediction",
+    "Predictor",
     "load_dataset",
     "segment",
 ]
@@ -76,7 +77,7 @@ def segment(
     """Segment and track the moving objects of one clip, with the same result as the command ``gwm segment``.
 
     A single image has no motion, so it gets the mask of the objectness prior. All arguments are validated before the
-    work starts; the frames of an iterator are validated as they are read.
+    work starts; the frames of an iterator are validated as they are read. Warnings go to the logger ``gwm``.
 
     Frames in memory must be RGB (reverse OpenCV's BGR with ``frame[..., ::-1]``) and all of one size. Their values are
     integers from 0 to 255, or floats from 0 to 1, which are rounded to 8 bits. A frame has the shape ``[h, w, 3]``,
@@ -113,69 +114,13 @@ def segment(
         ImportError: If a module of yours named ``model``, ``tasks`` or ``pipelines`` shadows a package of gwm.
     """
     from gwm import _arguments as check
-    from tasks.footage.arrays import MemoryFootage
-    from tasks.object_options import ObjectOptions
-    from tasks.storage import location, prove_writable
+    from gwm._request import clip_request
 
-    options: dict[str, Any] = {
-        "quick": check.as_flag("quick", quick),
-        "resting": check.as_flag("resting", resting),
-        "sam2": check.as_flag("sam2", sam2),
-        "objects": ObjectOptions(**check.as_numbers(min_size=min_size, min_seconds=min_seconds)),
-        "formats": check.as_formats(formats),
-        "chosen": check.as_object_ids(objects),
-    }
-    check.require(on_progress is None or callable(on_progress), "on_progress", on_progress, "a function or None")
+    flags = check.as_flags(quick=quick, resting=resting, sam2=sam2)
     is_default = model is None or (isinstance(model, str) and not model)
-    reference = None if is_default else check.as_path("model", model, "models:/NAME@alias, runs:/ID or a folder")
-    folder = None if out is None else location(check.as_path("out", out, "a local folder")).local_path
-    frames, path, uri = None, "", None
-    if check.is_path(source):
-        check.require(fps is None, "fps", fps, "None with a path, because only frames in memory need a frame rate")
-        path = check.as_path("source", source, "a path or URI")
-        uri = check.single_clip(path)
-    else:
-        frames = MemoryFootage(source, **check.as_numbers(fps=fps))
-    check.known_formats(options["formats"], options["chosen"])
-    temporary = None
-    if folder is None:
-        temporary = TemporaryFolder()
-        folder = temporary.path
-    prove_writable(location(folder))
-
-    run = _load_pipeline(reference, on_progress or (lambda fraction: None), **options)
-    if frames is not None:
-        path = str(frames.write(folder))
-    return Clip(source=path, folder=folder / run(path, folder), _temporary=temporary, _uri=uri)
-
-
-def _load_pipeline(
-    model: str | None, on_progress: Callable[[float], None], *, quick: bool, resting: bool, sam2: bool, **output: Any
-) -> Callable[[str, Path], str]:
-    """Load the networks, and return a function that segments a source into a folder and returns the clip's name."""
-    from tasks.compute import select_device
-    from tasks.segmentation import SegmentJob, segment, segment_options
-    from tasks.settings import Settings
-    from tasks.tracking import find_version, resolve_model
-
-    if model and model.startswith("models:/"):  # the provenance records the version, because an alias can move
-        model = find_version(model, Settings()).reference
-    model_folder = str(resolve_model(model, Settings())) if model else None
-    options = segment_options(model_folder, quick=quick, resting=resting, sam2=sam2)
-    options = replace(options, model_reference=model, **output)
-    device = select_device(Settings())
-    loaded, flow = SegmentJob(folder=model_folder, out="", estimator=options.estimator, options=options).load(device)
-
-    def run(source: str, out: Path) -> str:
-        def report(now: Any) -> None:
-            on_progress(now.share or 0.0)
-
-        result = segment([source], loaded, out, estimator=flow, options=options, device=device, on_progress=report)
-        if warning := result.clips[0].doubt:
-            logging.getLogger(__name__).warning("%s: %s", result.clips[0].name, warning)
-        return result.clips[0].name
-
-    return run
+    reference = None if is_default else check.as_path("model", model, check.MODEL)
+    request = clip_request(source, out, formats, objects, min_size, min_seconds, fps, on_progress)
+    return Predictor(describe(reference, **flags))._segment(request)
 
 
 @entry_point()

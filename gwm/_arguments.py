@@ -14,6 +14,7 @@ from tasks.credentials import conceal, map_strings
 from tasks.errors import InputError
 from tasks.text import plural
 
+MODEL = "models:/NAME@alias, runs:/ID or a folder"
 _MAX_NAMES = 5  # of clips in one error message
 
 
@@ -39,10 +40,11 @@ def as_path(name: str, value: Any, expected: str) -> str:
     return str(value) if hasattr(value, "as_uri") else os.fsdecode(value)
 
 
-def as_flag(name: str, value: object) -> bool:
-    """Return a flag as a bool. Strings are refused, because ``"no"`` would be true."""
-    require(isinstance(value, Integral | np.bool_ | None), name, value, "True or False")
-    return bool(value)
+def as_flags(**values: object) -> dict[str, bool]:
+    """Return flags as bools. Strings are refused, because ``"no"`` would be true."""
+    for name, value in values.items():
+        require(isinstance(value, Integral | np.bool_ | None), name, value, "True or False")
+    return {name: bool(value) for name, value in values.items()}
 
 
 def as_numbers(**values: Any) -> dict[str, float]:

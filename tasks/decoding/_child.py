@@ -33,13 +33,13 @@ from numpy.typing import NDArray
 from PIL import Image
 
 from tasks.decoding._channel import Channel, ChannelError, SharedBlock
-from tasks.decoding._checkerboard import Checkerboard
 from tasks.decoding._confinement import confine
 from tasks.decoding._containers import HEAD_BYTES
 from tasks.decoding._interlaced import deinterlacer
 from tasks.decoding._stacks import StackReader, is_stack
 from tasks.decoding._video import VideoReader
 from tasks.decoding.annotations import decode_annotation
+from tasks.decoding.checkerboard import Checkerboard
 from tasks.decoding.images import (
     FORMATS,
     STACK_FORMATS,

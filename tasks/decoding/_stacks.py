@@ -11,8 +11,8 @@ from numpy.typing import NDArray
 from PIL import Image
 
 from tasks.decoding._channel import VideoInfo
-from tasks.decoding._checkerboard import Checkerboard
 from tasks.decoding._resampling import resample
+from tasks.decoding.checkerboard import Checkerboard
 from tasks.decoding.images import (
     STACK_FORMATS,
     Levels,

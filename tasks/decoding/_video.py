@@ -19,11 +19,11 @@ from numpy.typing import NDArray
 
 from tasks.decoding._audio import audio_streams, decode_audio
 from tasks.decoding._channel import AudioChunk, VideoInfo
-from tasks.decoding._checkerboard import Checkerboard
 from tasks.decoding._decoded import DecodedFrame, decoded_frames, with_damaged_end
 from tasks.decoding._demuxer import Demuxer
 from tasks.decoding._interlaced import deinterlaced
 from tasks.decoding._resampling import resample
+from tasks.decoding.checkerboard import Checkerboard
 from tasks.decoding.colours import RgbConverter
 from tasks.decoding.images import Levels, common_levels, grey_to_rgb, levels_of_values
 from tasks.errors import FootageError

@@ -18,7 +18,7 @@ import numpy as np
 from numpy.typing import NDArray
 from PIL import Image, ImageOps, ImageSequence
 
-from tasks.decoding._checkerboard import Checkerboard
+from tasks.decoding.checkerboard import Checkerboard
 from tasks.errors import FootageError
 from tasks.limits import DecodeLimits
 

@@ -22,6 +22,7 @@ import numpy as np
 from numpy.typing import NDArray
 from PIL import Image, ImageSequence
 
+from tasks.decoding.checkerboard import Checkerboard
 from tasks.errors import InputError
 from tasks.footage._frames import FOLDER_FRAME_RATE
 from tasks.settings import Settings
@@ -35,7 +36,7 @@ _EXPECTED = "a path or URI, an array [t, h, w, 3], an image, or a sequence of ar
 
 
 class MemoryFootage:
-    """Frames in memory that can be written to a file, once.
+    """Frames in memory that can be written to a file or returned as images, once.
 
     Arrays, lists and tuples are validated completely by the constructor. Of an iterator only the first two frames are;
     ``write`` validates the others as they arrive.
@@ -45,8 +46,8 @@ class MemoryFootage:
     """
 
     def __init__(self, source: Any, fps: float | None = None) -> None:
-        self._fps = FOLDER_FRAME_RATE if fps is None else fps
-        if not 0.01 <= self._fps <= 1000:
+        self.fps = FOLDER_FRAME_RATE if fps is None else fps
+        if not 0.01 <= self.fps <= 1000:
             raise InputError(f"fps={fps}: expected frames per second from 0.01 to 1000")
         if isinstance(source, list | tuple | np.ndarray) or _is_tensor(source):
             deque(self._validated(source), maxlen=0)
@@ -54,6 +55,14 @@ class MemoryFootage:
         self._first = [frame.copy() for frame in islice(self._rest, 2)]  # an iterator may reuse its buffer
         if not self._first:
             raise InputError(f"source has no frames: expected {_EXPECTED}")
+
+    def images(self) -> list[Pixels]:
+        """Return copies of all frames as RGB, with transparency composited as in a decoded file."""
+        board = Checkerboard()
+        return [
+            board.composite(frame[..., :3].copy(), frame[..., 3].copy()) if frame.shape[2] == 4 else frame.copy()
+            for frame in chain(self._first, self._rest)
+        ]
 
     def write(self, folder: Path) -> Path:
         """Write the frames into ``folder`` under a name derived from their content, and return the file."""
@@ -72,7 +81,7 @@ class MemoryFootage:
         """Encode as FFVHuff, a fast lossless RGB and RGBA codec. FFmpeg's Ut Video encoder corrupts noisy frames."""
         height, width, channels = self._first[0].shape
         with av.open(str(file), "w") as container:
-            rate = Fraction(self._fps).limit_denominator(1001)
+            rate = Fraction(self.fps).limit_denominator(1001)
             stream = container.add_stream("ffvhuff", rate=rate, options={"context": "1"})  # Huffman tables per frame
             assert isinstance(stream, av.VideoStream)
             stream.width, stream.height, stream.pix_fmt = width, height, "gbrap" if channels == 4 else "gbrp"
@@ -97,7 +106,7 @@ class MemoryFootage:
             if pixels.shape[2] < channels:
                 pixels = np.pad(pixels, ((0, 0), (0, 0), (0, 1)), constant_values=255)
             limits.check_frame_size(width, height, name)
-            limits.check_length(index + 1, index / self._fps, "source")
+            limits.check_length(index + 1, index / self.fps, "source")
             yield np.ascontiguousarray(pixels[..., :channels])
 
 

@@ -8,9 +8,10 @@ full-resolution frames. Duplicate frames are not segmented; they get the result 
 from __future__ import annotations
 
 from collections import deque
-from collections.abc import Callable, Generator, Iterable, Iterator
+from collections.abc import Callable, Generator, Iterable, Iterator, Sequence
 from contextlib import closing
 from dataclasses import dataclass
+from functools import partial
 from itertools import chain, islice
 
 import numpy as np
@@ -61,20 +62,27 @@ def footage_clip(item: FootageItem, decode: DecodeOptions | None = None) -> Clip
     )
 
 
+def memory_clip(images: Sequence[Image], frame_rate: float) -> Clip:
+    """Wrap RGB frames of one size."""
+    return Clip(read=partial(_frames, lambda: images, frame_rate), num_frames=len(images), frame_rate=frame_rate)
+
+
 def stored_clip(reader: FrameReader, number: int, indices: range | None = None) -> Clip:
     """Open a clip of a dataset by its number in ``reader``, or only the frames ``indices`` of it."""
     frames = indices or range(reader.clips[number].num_frames)
     duration = reader.read_seconds(number, frames[-1]) - reader.read_seconds(number, frames[0])
     rate = (len(frames) - 1) / duration if duration > 0 else None
 
-    def read(max_side: int | None) -> Iterator[Frame]:
-        for position, index in enumerate(frames):
-            image = np.ascontiguousarray(reader.read_image(number, index).permute(1, 2, 0).numpy())
-            size = scaled_size(image.shape[0], image.shape[1], max_side)
-            seconds = position / (rate or FRAME_RATE)
-            yield Frame(index=position, time_seconds=seconds, image=resize_image(image, size), source_name="")
+    def images() -> Iterator[Image]:
+        return (np.ascontiguousarray(reader.read_image(number, index).permute(1, 2, 0).numpy()) for index in frames)
 
-    return Clip(read=read, num_frames=len(frames), frame_rate=rate)
+    return Clip(read=partial(_frames, images, rate or FRAME_RATE), num_frames=len(frames), frame_rate=rate)
+
+
+def _frames(images: Callable[[], Iterable[Image]], frame_rate: float, max_side: int | None) -> Iterator[Frame]:
+    for index, image in enumerate(images()):
+        size = scaled_size(image.shape[0], image.shape[1], max_side)
+        yield Frame(index=index, time_seconds=index / frame_rate, image=resize_image(image, size), source_name="")
 
 
 def plan_clip(predictor: VideoPredictor, clip: Clip) -> ClipPlan:

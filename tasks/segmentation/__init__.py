@@ -21,6 +21,7 @@ from tasks.segmentation.results import (
 )
 from tasks.segmentation.runs import (
     ClipWorkers,
+    Findings,
     SegmentJob,
     SegmentOptions,
     SegmentProgress,
@@ -42,6 +43,7 @@ __all__ = [
     "ClipCard",
     "ClipWorkers",
     "CorrectedClip",
+    "Findings",
     "ResultFolder",
     "SegmentJob",
     "SegmentOptions",

@@ -196,9 +196,9 @@ def write_drawn(
     rows, masks, size = _PageRows(), _MaskFiles(folder, provenance), (0, 0)
     with ExitStack() as stack:
         header = None if item.kind == "image" else probe(item, decode.limits())
-        video = header and stack.enter_context(
-            open_video(folder / "overlay.mp4", item, decode, header=header, fast=fast)
-        )
+        video = None
+        if header:
+            video = stack.enter_context(open_video(folder / "overlay.mp4", item, decode, header=header, fast=fast))
         measures = stack.enter_context(FrameMeasures(folder))
         for each, mask, ids, picture in stack.enter_context(prefetched(frames, FRAMES_AHEAD)):
             frame, size = each.frame, mask.shape

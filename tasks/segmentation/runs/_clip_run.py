@@ -42,7 +42,7 @@ from tasks.segmentation.runs._warnings import (
     UNCORRECTED,
     Findings,
     absent_objects_warning,
-    clip_warning,
+    empty_result_warning,
     removal_notices,
     removal_record,
 )
@@ -168,7 +168,8 @@ class ClipRun:
             seen, on_frame = findings.collect(frames), counter.written
             summary = write_clip(item, seen, folder, decode, provenance=origin, on_frame=on_frame, fast=is_realtime)
             is_corrected = self.results.keep_corrections(item.clip, folder)
-            warning = clip_warning(findings, summary, plan.duplicates.median_change, self.options)
+            change = plan.duplicates.median_change
+            warning = findings.warning(config.track_filter) or empty_result_warning(summary, change, self.options)
             warning = UNCORRECTED if is_corrected else warning
             minor = [
                 each for each in removal_notices(findings.removed, config.track_filter) if each not in (warning or "")

@@ -38,13 +38,11 @@ class Findings:
             self.removed = prediction.removed
             yield frame, prediction
 
-
-def clip_warning(findings: Findings, summary: ClipSummary, frame_change: float, options: SegmentOptions) -> str | None:
-    """Return the warnings of a clip as one text, or None. ``frame_change`` is the median between frames, of 255."""
-    warnings, removed = list(findings.warnings), findings.removed
-    if removed.small_area + removed.short_area > _MAX_UNREMARKED_FRACTION * removed.found_area:
-        warnings += removal_notices(removed, options.config.track_filter)
-    return "; ".join(warnings) or empty_result_warning(summary, frame_change, options)
+    def warning(self, limits: TrackFilter) -> str | None:
+        """Return all warnings as one text, with what ``limits`` removed if that is much; None if there is none."""
+        removed = self.removed
+        is_much = removed.small_area + removed.short_area > _MAX_UNREMARKED_FRACTION * removed.found_area
+        return "; ".join([*self.warnings, *(removal_notices(removed, limits) if is_much else ())]) or None
 
 
 def removal_notices(removed: RemovedTracks, limits: TrackFilter) -> list[str]:

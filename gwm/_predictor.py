@@ -1,0 +1,199 @@
+"""A predictor whose networks are loaded once, for any number of clips."""
+
+from __future__ import annotations
+
+import logging
+from collections.abc import Callable, Iterable, Iterator, Sequence
+from dataclasses import dataclass, replace
+from pathlib import Path
+from typing import TYPE_CHECKING, Any
+
+import numpy as np
+from numpy.typing import ArrayLike, NDArray
+
+from gwm._clip import Clip
+from gwm._entry import entry_point
+
+if TYPE_CHECKING:
+    from PIL.Image import Image
+
+    from gwm._request import ClipRequest
+    from tasks.prediction import Clip as Footage
+    from tasks.segmentation import SegmentJob, SegmentOptions
+
+logger = logging.getLogger("gwm")
+
+_PRESETS = ("default", "quick")
+
+
+@dataclass(frozen=True, kw_only=True, eq=False)
+class Prediction:
+    """The objects in one frame, as yielded by `Predictor.predict`.
+
+    Attributes:
+        index: The frame's position in the clip, from 0.
+        mask: The foreground, ``bool [h, w]``.
+        ids: The id of each pixel's object, with 0 for the background; ``uint8 [h, w]``, or ``uint16`` once the clip
+            has more than 255 objects.
+        boxes: By id, ``(left, top, width, height)`` in pixels of each object that is visible in this frame.
+        confidence: By id, the confidence from 0 to 1 in each of these objects, where there is an estimate.
+    """
+
+    index: int
+    mask: NDArray[np.bool_]
+    ids: NDArray[np.uint8] | NDArray[np.uint16]
+    boxes: dict[int, tuple[int, int, int, int]]
+    confidence: dict[int, float]
+
+
+class Predictor:
+    """Segments and tracks moving objects with a preset or a trained model. Create it with `from_pretrained`.
+
+    ```python
+    predictor = gwm.Predictor.from_pretrained("default")
+    clip = predictor.segment("holiday.mp4")
+    for frame in predictor.predict(frames, fps=25):
+        frame.mask, frame.ids, frame.boxes
+    ```
+
+    A predictor is pickled as its description, and loads its networks again in the process that receives it.
+    """
+
+    def __init__(self, _job: SegmentJob) -> None:
+        with entry_point():
+            from tasks.compute import select_device
+            from tasks.settings import Settings
+
+            self._job, self._device = _job, select_device(Settings())
+            self._model, self._estimator = _job.load(self._device)
+
+    def __reduce__(self) -> tuple[Any, ...]:
+        return Predictor, (self._job,)
+
+    def __repr__(self) -> str:
+        options = self._job.options
+        return f"Predictor(preset={options.preset.name!r}, model={options.model_reference!r})"
+
+    @classmethod
+    @entry_point()
+    def from_pretrained(
+        cls, name: str | Path = "default", *, quick: bool = False, resting: bool = False, sam2: bool = False
+    ) -> Predictor:
+        """Load a preset or a trained model. Pretrained weights are downloaded on first use.
+
+        Args:
+            name: ``"default"``, ``"quick"``, or a model: ``models:/NAME@alias``, ``models:/NAME/3``, ``runs:/ID`` or a
+                folder. An alias is resolved now. A folder with the name of a preset needs a ``Path`` or ``./``.
+            quick: Use the faster preset, also with a model of the training preset ``things``.
+            resting: Also segment stationary objects, such as people and animals that do not move.
+            sam2: Let SAM 2 track the objects: more accurate and slower, but not label-free.
+
+        Raises:
+            InputError: If an argument is invalid, or a flag does not apply to the model.
+            GwmError: If the model or the pretrained weights cannot be loaded.
+        """
+        from gwm import _arguments as check
+
+        flags = check.as_flags(quick=quick, resting=resting, sam2=sam2)
+        if isinstance(name, str) and name in _PRESETS:
+            return cls(describe(None, **(flags | {"quick": flags["quick"] or name == "quick"})))
+        return cls(describe(check.as_path("name", name, f"default, quick, {check.MODEL}"), **flags))
+
+    @entry_point()
+    def segment(
+        self,
+        source: str | Path | ArrayLike | Image | Iterable[ArrayLike | Image],
+        *,
+        out: str | Path | None = None,
+        formats: str | Sequence[str] = (),
+        objects: int | Sequence[int] = (),
+        min_size: float | None = None,
+        min_seconds: float | None = None,
+        fps: float | None = None,
+        on_progress: Callable[[float], None] | None = None,
+    ) -> Clip:
+        """Segment one clip into a result folder. The arguments, the result and the errors are those of `segment`."""
+        from gwm._request import clip_request
+
+        return self._segment(clip_request(source, out, formats, objects, min_size, min_seconds, fps, on_progress))
+
+    @entry_point()
+    def predict(
+        self,
+        frames: ArrayLike | Image | Iterable[ArrayLike | Image],
+        *,
+        fps: float | None = None,
+        min_size: float | None = None,
+        min_seconds: float | None = None,
+    ) -> Iterator[Prediction]:
+        """Return an iterator over the predictions for frames in memory. No result folder is written.
+
+        The pipeline looks at a whole shot before it yields the shot's first frame, so this is not for live input, and
+        all frames are held in memory. Warnings go to the logger ``gwm``.
+
+        Args:
+            frames: The RGB frames of one clip, in any form that `segment` takes from memory.
+            fps: Their frame rate; None means 24.
+            min_size: Drop objects that cover less than this fraction of the frame. None means 0.0002.
+            min_seconds: Drop objects that are visible for less than this many seconds. None means 0.25.
+
+        Raises:
+            InputError: If an argument or a frame is invalid.
+        """
+        from gwm import _arguments as check
+        from tasks.footage.arrays import MemoryFootage
+        from tasks.object_options import ObjectOptions
+        from tasks.prediction import memory_clip
+
+        check.require(not check.is_path(frames), "frames", frames, "images in memory; pass a path to segment instead")
+        limits = ObjectOptions(**check.as_numbers(min_size=min_size, min_seconds=min_seconds))
+        footage = MemoryFootage(frames, **check.as_numbers(fps=fps))
+        return self._predict(memory_clip(footage.images(), footage.fps), replace(self._job.options, objects=limits))
+
+    def _predict(self, clip: Footage, options: SegmentOptions) -> Iterator[Prediction]:
+        from tasks.prediction import build_predictor, predict_clip
+        from tasks.segmentation import Findings
+        from tasks.visualisation.pictures import object_extents
+
+        predictor, findings = build_predictor(options.config, self._model, self._estimator, self._device), Findings()
+        for frame, found in findings.collect(predict_clip(predictor, clip)):
+            extents = object_extents(found.ids)
+            yield Prediction(
+                index=frame.index,
+                mask=found.mask,
+                ids=found.ids,
+                boxes={n: (e.left, e.top, e.right - e.left, e.bottom - e.top) for n, e in extents.items()},
+                confidence={number: found.confidence[number] for number in extents if number in found.confidence},
+            )
+        if warning := findings.warning(predictor.config.track_filter):
+            logger.warning("%s", warning)
+
+    def _segment(self, request: ClipRequest) -> Clip:
+        from tasks.segmentation import segment
+
+        path = request.footage if isinstance(request.footage, str) else str(request.footage.write(request.folder))
+        (card,) = segment(
+            [path],
+            self._model,
+            request.folder,
+            estimator=self._estimator,
+            options=replace(self._job.options, objects=request.limits, formats=request.formats, chosen=request.chosen),
+            device=self._device,
+            on_progress=lambda now: request.on_progress(now.share or 0.0),
+        ).clips
+        if card.doubt:
+            logger.warning("%s: %s", card.name, card.doubt)
+        return Clip(source=path, folder=request.folder / card.name, _temporary=request.temporary, _uri=request.uri)
+
+
+def describe(model: str | None, *, quick: bool, resting: bool, sam2: bool) -> SegmentJob:
+    """Return the picklable description of a predictor; ``model`` is None for the default pipeline."""
+    from tasks.segmentation import SegmentJob, segment_options
+    from tasks.settings import Settings
+    from tasks.tracking import find_version, resolve_model
+
+    if model and model.startswith("models:/"):  # the provenance records the version, because an alias can move
+        model = find_version(model, Settings()).reference
+    folder = str(resolve_model(model, Settings())) if model else None
+    preset = segment_options(folder, quick=quick, resting=resting, sam2=sam2)
+    return SegmentJob(folder=folder, out="", estimator=preset.estimator, options=replace(preset, model_reference=model))
