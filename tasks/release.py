@@ -56,7 +56,7 @@ def _git_log(root: Path) -> list[str]:
     command = ["git", "-C", str(root), "log", "--no-show-signature", "--decorate=short", "--format=%H %D"]
     if (root / ".git").exists():  # otherwise git would describe some other repository further up
         with suppress(OSError, subprocess.SubprocessError):
-            return subprocess.run(command, capture_output=True, text=True, timeout=30, check=True).stdout.splitlines()
+            return subprocess.run(command, capture_output=True, text=True, timeout=120, check=True).stdout.splitlines()
     return []
 
 

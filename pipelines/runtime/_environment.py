@@ -19,7 +19,7 @@ from pipelines.runtime._temporary_server import guard_temporary_server
 from pipelines.runtime.servers import running_url
 from tasks.errors import ConfigError, InputError
 from tasks.release import VERSION
-from tasks.settings import Settings, bypass_proxy_for_loopback, job_environment
+from tasks.settings import RAY_DEFAULTS, START_SECONDS, Settings, bypass_proxy_for_loopback, job_environment
 
 PROJECT_ROOT = Path(__file__).resolve().parents[2]
 """The checkout, or site-packages for an installed wheel. Deployments run in this folder."""
@@ -70,10 +70,10 @@ def environment_defaults(settings: Settings, *, debug: bool = False) -> dict[str
         # By default Prefect keeps leases in memory, so after a restart of the server their locks are never released.
         "PREFECT_SERVER_CONCURRENCY_LEASE_STORAGE": "prefect.server.concurrency.lease_storage.filesystem",
         # Creating the database takes 10 s on an idle machine; the default of 20 s is too short for a busy one.
-        "PREFECT_SERVER_EPHEMERAL_STARTUP_TIMEOUT_SECONDS": "240",
+        "PREFECT_SERVER_EPHEMERAL_STARTUP_TIMEOUT_SECONDS": str(START_SECONDS),
         "PREFECT_SERVER_UI_SHOW_PROMOTIONAL_CONTENT": "false",
         "RAY_TRAIN_ENABLE_STATE_TRACKING": "0",
-        "RAY_USAGE_STATS_ENABLED": "0",
+        **RAY_DEFAULTS,
         **job_environment(),
     }
     if not debug:

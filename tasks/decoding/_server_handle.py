@@ -15,7 +15,7 @@ from typing import cast
 from tasks.decoding._channel import Channel, ChannelError
 from tasks.errors import ServiceError
 
-_START_SECONDS = 120.0  # enough for all imports on a slow disk
+_START_SECONDS = 600.0  # enough for all imports on a slow disk of a busy machine
 _MEMORY = {"MALLOC_MMAP_THRESHOLD_": str(32 << 20), "MALLOC_TRIM_THRESHOLD_": str(256 << 20)}
 """Makes glibc reuse a frame's memory for the next frame instead of returning it to the kernel."""
 

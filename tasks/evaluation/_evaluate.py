@@ -209,7 +209,8 @@ def _score_all(
             job = replace(job, device=shares.device)
         files = None if job.baseline else read_model_files(job.model_uri)
         arguments = (job, benchmark.family.of_images, shares.num_threads if shares.num_actors else None, files)
-        run_pool(SequenceWorker, arguments, left, resources=shares, on_result=collect)
+        reads = {"the benchmark": [each.footage.uri for each in left]}
+        run_pool(SequenceWorker, arguments, left, resources=shares, on_result=collect, reads=reads)
     return [found[sequence.name] for sequence in benchmark.sequences]
 
 

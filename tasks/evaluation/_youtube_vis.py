@@ -6,7 +6,6 @@ AP is averaged over ten thresholds, as in COCO.
 
 from __future__ import annotations
 
-import json
 from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import dataclass
 from pathlib import Path
@@ -16,6 +15,7 @@ import numpy as np
 from jaxtyping import Bool, Float
 
 from tasks.decoding.annotations import decode_coco_mask
+from tasks.documents import load_json
 from tasks.errors import DatasetError
 from tasks.evaluation._object_benchmark import ObjectSummary, choose_sequences
 from tasks.evaluation.benchmarks._check import frame_size, require_size
@@ -70,7 +70,7 @@ class YouTubeVis:
         if file is None:
             raise DatasetError(f"no annotations at {' or '.join(place.uri for place in places)}")
         try:
-            document = json.loads(file.read_bytes())
+            document = load_json(file.read_bytes(), file.uri)
             videos = {video["file_names"][0].rpartition("/")[0]: video for video in document["videos"]}
             tracks: dict[Any, list[Any]] = {video["id"]: [] for video in document["videos"]}
             for track in document.get("annotations") or ():
