@@ -117,7 +117,8 @@ class BackgroundSubtraction(Stage):
             [warp_affine(frames[index], back) for index, back in zip(samples, to_reference, strict=True)]
         )
         priors = found = [chunk.foreground(index) for index in samples]
-        kernel = np.ones((2 * self.exclusion_margin_px + 1,) * 2, np.uint8)
+        margin = 0 if chunk.spacing.is_burst else self.exclusion_margin_px  # a burst has no samples to spare
+        kernel = np.ones((2 * margin + 1,) * 2, np.uint8)
         for remaining in reversed(range(self.num_passes)):
             masks = (((prior > 0.5) | (mask > 0.5)).byte().numpy() for prior, mask in zip(priors, found, strict=True))
             excluded = [

@@ -92,3 +92,4 @@ def test_a_real_burst_has_masks_on_the_walker_and_none_where_he_was(resting, mon
     torsos = [(397, 212), (342, 205), (298, 190)]
     covered = np.array([[mask[y - 5 : y + 5, x - 2 : x + 2].mean() for x, y in torsos] for mask in masks])
     assert np.array_equal(covered.round(1), np.eye(3))
+    assert resting or not masks[0, 160:260, 420:470].any()  # where two others walk in the later stills
