@@ -48,7 +48,7 @@ class BackgroundSubtraction(Stage):
     num_samples: int = 24
     """Evenly spaced frames from which the background is estimated."""
     num_passes: int = 2
-    """How often it is estimated."""
+    """How often it is estimated. Four passes were 4 J worse than two."""
     max_shake: float = 0.025
     """The camera is static if 80 % of the samples are displaced by less than this fraction of the frame width."""
     max_drift_px: float = 2.0

@@ -10,7 +10,10 @@ from model.video._masks import logit_mean, recentre
 
 @dataclass(frozen=True, kw_only=True)
 class Fusion(Stage):
-    """Sets the foreground to the weighted mean of ``chunk.cues`` in logit space."""
+    """Sets the foreground to the weighted mean of ``chunk.cues`` in logit space.
+
+    A learned fusion of the same cues was 1.9 J worse.
+    """
 
     threshold: float = 0.4
     """The mean that becomes probability 0.5. It is below 0.5 because thin and stationary parts score lower."""
