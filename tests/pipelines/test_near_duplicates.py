@@ -26,10 +26,10 @@ def test_copies_that_are_left_out_are_reported_and_not_missing(tmp_path: Path) -
     first, second, third = scene(1, 8), scene(2, 7), scene(3, 8)
     write_video(footage / "original.mp4", [*first, *second])
     ingest = ["ingest", str(footage), "--dataset", dataset, "--near-duplicates", "skip", "--gaps"]
-    (footage / "raw.264").write_bytes(b"")
+    (footage / "raw.r3d").write_bytes(b"")
     told = gwm(*ingest, "1,-1")
     assert "ingested 1, skipped 0, rejected 0: " in told
-    assert "ignored files that have no video or image extension: 1 .264" in told
+    assert "ignored files that have no video or image extension: 1 .r3d" in told
 
     write_video(footage / "copy.mp4", half([*first, *second]), codec_options={"crf": "28"})
     write_video(footage / "partly.mp4", [*half(third), *half(second)])
