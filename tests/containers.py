@@ -26,7 +26,8 @@ mkdir upper work root
 mount -t overlay -o lowerdir=/,upperdir=upper,workdir=work containers root
 for place in dev sys; do mount --rbind "/$place" "root/$place"; done
 mount -t proc proc root/proc
-rm -rf root/tmp/runner_storage  # a Prefect worker of this machine left it, and another user can not write there
+# A new container has neither folder. Prefect and Ray on this machine leave files there that only their user can replace.
+for place in root/tmp/runner_storage root/tmp/ray; do mkdir -p "$place"; mount -t tmpfs fresh "$place"; done
 exec chroot root bash -c "$2" bash "${@:3}"
 """
 _NETWORK = """
