@@ -10,7 +10,7 @@ import sys
 from model.video import presets
 from tasks.footage.rendering import random_scene
 from tasks.prediction import build_predictor
-from tasks.tracking import load_motion_model
+from tasks.registry import load_motion_model
 from tasks.weights.optical_flow import build_estimator
 
 FIRST_SEED, SIZE, NUM_FRAMES = 9000, (144, 256), 16

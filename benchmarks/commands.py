@@ -14,8 +14,8 @@ import psutil
 from model.methods import build_method
 from model.weights import load_state_dict
 from tasks.experiment import resolve_experiment
+from tasks.registry import Provenance, save_model
 from tasks.storage import location
-from tasks.tracking import Provenance, save_model
 from tasks.weights import CHANGE_NETWORK
 
 

@@ -35,8 +35,8 @@ from tasks.footage.rendering import Scene
 from tasks.footage.rendering.clips import CLIPS, demo_scene
 from tasks.prediction import choose_preset
 from tasks.promotion import REJECTED_KEPT, promote, read_decisions, roll_back
+from tasks.registry import CHAMPION, WEIGHTS_FILE, find_alias, list_models, resolve_model
 from tasks.settings import Settings
-from tasks.tracking import CHAMPION, WEIGHTS_FILE, find_alias, list_models, resolve_model
 from tasks.visualisation.video import VideoWriter
 
 MODEL = "month"

@@ -27,7 +27,7 @@ from tasks.dataset import open_dataset
 from tasks.dataset.frames import FrameReader
 from tasks.promotion import Evidence, GateRule, MaskMeasures, MeasuredClip, decide
 from tasks.promotion._measures import centre_rectangle, measure_masks, segment_clips
-from tasks.tracking import load_model
+from tasks.registry import load_model
 
 CLEAR_DIFFERENCE = 2.0
 """Points of J: with one seed, a smaller difference is chance."""

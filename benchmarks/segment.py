@@ -20,8 +20,8 @@ from benchmarks.timing import best_seconds, print_ratios
 from model.methods import build_method
 from model.optical_flow.dis import DisEstimator
 from tasks.experiment import resolve_experiment
+from tasks.registry import LoadedModel, Provenance
 from tasks.segmentation import segment
-from tasks.tracking import LoadedModel, Provenance
 
 PEER = "one stage after the other (peer)"
 NUM_FRAMES, SIZE, WIDTH_OF_NETWORK = 48, (480, 854), 16

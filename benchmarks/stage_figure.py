@@ -16,7 +16,7 @@ from PIL import Image, ImageDraw, ImageFont
 from model.video import Chunk, Stage, presets
 from tasks.footage import discover, iterate_frames
 from tasks.prediction import build_predictor
-from tasks.tracking import load_motion_model
+from tasks.registry import load_motion_model
 from tasks.visualisation.pictures import flow_picture, objects_overlay
 from tasks.weights.optical_flow import build_estimator
 

@@ -24,8 +24,8 @@ from model.methods.gwm import Gwm
 from tasks.experiment import ExperimentConfig, load_experiment
 from tasks.footage.rendering import render_footage
 from tasks.ingest import make_recipe, prepare_ingest, run_ingest
+from tasks.registry._runs import mlflow_client
 from tasks.settings import Settings
-from tasks.tracking._runs import mlflow_client
 from tasks.training import train
 from tasks.training._job import TrainingJob
 from tasks.training._loader import TrainingLoader

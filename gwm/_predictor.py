@@ -188,9 +188,9 @@ class Predictor:
 
 def describe(model: str | None, *, quick: bool, resting: bool, sam2: bool) -> SegmentJob:
     """Return the picklable description of a predictor; ``model`` is None for the default pipeline."""
+    from tasks.registry import find_version, resolve_model
     from tasks.segmentation import SegmentJob, segment_options
     from tasks.settings import Settings
-    from tasks.tracking import find_version, resolve_model
 
     if model and model.startswith("models:/"):  # the provenance records the version, because an alias can move
         model = find_version(model, Settings()).reference

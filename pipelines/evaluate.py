@@ -28,9 +28,9 @@ from tasks.evaluation import (
 from tasks.evaluation.benchmarks import BENCHMARKS, Benchmark, check_annotations, open_benchmark
 from tasks.evaluation.objects import OBJECT_BENCHMARKS
 from tasks.prediction import baseline_preset, choose_preset
+from tasks.registry import MOTION_MODEL, resolve_model
 from tasks.settings import Settings
 from tasks.storage import location, prove_writable
-from tasks.tracking import MOTION_MODEL, resolve_model
 from tasks.training.adaptation import AdaptationOptions
 from tasks.weights.features import FEATURE_NAMES, MergingFeatures
 

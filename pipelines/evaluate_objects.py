@@ -15,9 +15,9 @@ from pipelines.runtime import RETRY_TRANSIENT, Progress, load_settings
 from tasks.compute import select_device
 from tasks.evaluation import with_nulls
 from tasks.evaluation.objects import evaluate_objects
+from tasks.registry import load_model
 from tasks.segmentation import SegmentJob, workers_for
 from tasks.storage import location
-from tasks.tracking import load_model
 from tasks.weights.optical_flow import build_estimator
 
 logger = logging.getLogger(__name__)

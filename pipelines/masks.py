@@ -17,9 +17,9 @@ from pipelines.runtime import ConsoleProgress, load_settings
 from tasks.compute import select_device
 from tasks.errors import ConfigError
 from tasks.object_options import ObjectOptions
+from tasks.registry import find_version
 from tasks.segmentation import SegmentJob, SegmentOptions, SegmentProgress, segment, segment_options, workers_for
 from tasks.storage import location
-from tasks.tracking import find_version
 from tasks.training.adaptation import AdaptationOptions
 
 _DOWNLOAD = "Downloading DINOv2 ViT-S/14 (88 MB, first run only)"

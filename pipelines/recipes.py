@@ -25,8 +25,8 @@ from tasks.recipes.data import verify_clips
 from tasks.recipes.mask_refiner import train_mask_refiner
 from tasks.recipes.motion_model import SHORT_STAGES, STAGES, train_motion_model
 from tasks.recipes.object_features import train_object_features
+from tasks.registry import code_version, load_things_model, publish_copy
 from tasks.storage import location, prove_writable
-from tasks.tracking import code_version, load_things_model, publish_copy
 from tasks.training import TrainingResult, train
 from tasks.weights import CHANGE_NETWORK, CLICK_NETWORK, MASK_REFINER, MOTION_MODEL, OBJECT_FEATURES, THINGS_MODEL
 

@@ -47,8 +47,8 @@ from tasks.promotion import (
     new_share,
     read_decisions,
 )
+from tasks.registry import CHAMPION, find_alias, read_experiment, resolve_model, same_architecture
 from tasks.storage import location
-from tasks.tracking import CHAMPION, find_alias, read_experiment, resolve_model, same_architecture
 from tasks.training import (
     default_training_id,
     discard_idle_trainings,

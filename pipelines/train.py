@@ -31,8 +31,8 @@ from tasks.distillation import compare_with_teacher, is_student, label_datasets
 from tasks.errors import ConfigError, StorageError
 from tasks.experiment import load_experiment
 from tasks.promotion import DecisionRecord, Evidence, measure_collapse, promote_if_first
+from tasks.registry import resolve_model
 from tasks.text import plural
-from tasks.tracking import resolve_model
 from tasks.training import TrainingProgress, TrainingResult, config_as_started, pin_dataset, refine, train
 
 MODEL_NAME = re.compile(r"\w[\w .\-]*")

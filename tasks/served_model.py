@@ -18,7 +18,7 @@ from torch import Tensor
 from model.video.stages.image_segmentation import ImageSegmentation
 from tasks.errors import InputError
 from tasks.prediction import build_predictor, preset_of_method
-from tasks.tracking import LoadedModel, load_model
+from tasks.registry import LoadedModel, load_model
 
 
 class ServedModel:

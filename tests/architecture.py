@@ -28,7 +28,7 @@ ROOMS = (
     "footage",
     "dataset",
     "weights",
-    "tracking",
+    "registry",
     "ingest",
     "training",
     "prediction",
@@ -50,7 +50,7 @@ INNER_ROOMS = {
 
 LEAVES = (
     *("errors", "release", "former", "text", "limits", "settings", "experiment", "served_model"),
-    *("ingest_options", "object_options", "credentials", "documents", "environment"),
+    *("ingest_options", "object_options", "credentials", "documents", "environment", "tracking"),
 )
 """What lies loose in tasks/, for all rooms."""
 

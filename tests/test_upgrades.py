@@ -32,11 +32,11 @@ from tasks.experiment import load_experiment
 from tasks.inspection import trace
 from tasks.inspection.describe import describe_dataset
 from tasks.promotion import read_decisions
+from tasks.registry import find_alias, load_model, resolve_model
 from tasks.release import RELEASE, VERSION
 from tasks.segmentation.provenance import read_chunk
 from tasks.segmentation.results import cache_key
 from tasks.settings import Settings
-from tasks.tracking import find_alias, load_model, resolve_model
 from tasks.training import TrainingResult, config_as_started, train
 from tests.releases import NAMES, unpack
 from tests.resources.make_release import HALF, TRAIN

@@ -19,7 +19,7 @@ PREDICTOR = (
     "tasks/object_options.py",
     "tasks/prediction",
     "tasks/segmentation",
-    "tasks/tracking/_model_files.py",
+    "tasks/registry/_model_files.py",
     "tasks/weights",
 )
 """The code and the bundled weights between a file and its masks."""

@@ -17,9 +17,9 @@ from benchmarks.scoreboard.alterations import ALTERATIONS
 from benchmarks.scoreboard.cache import PREDICTOR, UNRELATED, code_digest, digest
 from benchmarks.scoreboard.clips import FOLDER_FPS, Clip
 from tasks.compute import select_device
+from tasks.registry import resolve_model
 from tasks.segmentation import segment_options
 from tasks.settings import Settings
-from tasks.tracking import resolve_model
 
 _CPU_FILE = "cpu_seconds.txt"
 

@@ -104,7 +104,7 @@ def adapt(
     """Deprecated: use `gwm segment --adapt`. Fine-tunes a model on each clip before segmenting it."""
     from pipelines.masks import build_job, choose_options, resolve_alias, write_masks
     from pipelines.runtime import ConsoleProgress, load_settings
-    from tasks.tracking import resolve_model
+    from tasks.registry import resolve_model
 
     tell(f"gwm adapt is deprecated: use gwm segment --adapt {steps}")
     if rate is not None:

@@ -85,9 +85,9 @@ def repair_models() -> None:
     Their requirements name `gwm`, which on PyPI is an unrelated package. Weights, versions and aliases do not change.
     """
     from pipelines.runtime import load_settings
-    from tasks import tracking
+    from tasks import registry
 
-    repaired = [model.reference for model in tracking.repair_models(load_settings())]
+    repaired = [model.reference for model in registry.repair_models(load_settings())]
     typer.echo(f"repaired {', '.join(repaired)}" if repaired else "no registered model needs a repair")
 
 

@@ -71,7 +71,7 @@ def segment(
     with _loading_libraries():
         from pipelines.masks import build_job, choose_options, resolve_alias, write_masks
         from pipelines.runtime import ConsoleProgress, load_settings
-        from tasks.tracking import resolve_model
+        from tasks.registry import resolve_model
 
         reference = resolve_alias(model) if model else None
         folder = str(resolve_model(reference, load_settings())) if reference else None

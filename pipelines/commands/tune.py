@@ -71,7 +71,7 @@ def fine_tune(
     from pipelines.runtime import ConsoleProgress, load_settings
     from tasks.compute import select_device
     from tasks.evaluation.pascal_voc import FineTuning, fine_tune_on_voc
-    from tasks.tracking import resolve_model
+    from tasks.registry import resolve_model
 
     settings, options = load_settings(), FineTuning(num_steps=steps, batch_size=batch)
     folder = str(resolve_model(model, settings))

@@ -63,7 +63,7 @@ def import_checkpoint(
     from pipelines.runtime import load_settings
     from pipelines.train import require_model_name
     from tasks.promotion import promote_if_first
-    from tasks.tracking.imports import ImportRequest, import_checkpoint
+    from tasks.registry.imports import ImportRequest, import_checkpoint
 
     require_model_name(register)
     request = ImportRequest(
@@ -92,8 +92,8 @@ def export_model(
     """
     from pipelines.runtime import load_settings
     from tasks.prediction import export_onnx
+    from tasks.registry import load_model, resolve_model
     from tasks.storage import location
-    from tasks.tracking import load_model, resolve_model
 
     target = location(out)
     metadata = export_onnx(load_model(str(resolve_model(model, load_settings()))), target)

@@ -26,8 +26,8 @@ from tasks.dataset import list_versions
 from tasks.dataset.rejections import read_rejected
 from tasks.errors import GwmError
 from tasks.promotion import read_decisions
+from tasks.registry import CHAMPION, RegisteredModel, list_models, open_run, warn_if_unsafe
 from tasks.settings import Settings
-from tasks.tracking import CHAMPION, RegisteredModel, list_models, open_run, warn_if_unsafe
 
 MAX_RUNS = 8
 """Flow runs shown for each state, so that the output fits on one screen."""

@@ -14,7 +14,7 @@ from tasks.dataset import DatasetPin
 from tasks.dataset.pseudo_labels import Window
 from tasks.distillation._labelling import predict_window
 from tasks.prediction import preset_of_method
-from tasks.tracking import LoadedModel
+from tasks.registry import LoadedModel
 from tasks.training import student_windows
 
 _MAX_WINDOWS = 8

@@ -19,10 +19,10 @@ from tasks.errors import DatasetError, WeightsError
 from tasks.experiment import ExperimentConfig
 from tasks.footage import Frame
 from tasks.prediction import build_predictor, choose_preset, predict_clip, stored_clip
+from tasks.registry import load_motion_model
 from tasks.segmentation.runs import needs_of_clip, should_parallelise
 from tasks.settings import Settings
 from tasks.storage import prove_writable, with_retries
-from tasks.tracking import load_motion_model
 from tasks.training import student_windows
 from tasks.weights.optical_flow import build_estimator
 

@@ -17,9 +17,9 @@ from tasks.distillation._agreement import agreement, comparison_windows, judged_
 from tasks.distillation._labelling import predict_window, teacher_predictor, teacher_preset
 from tasks.errors import ConfigError, StorageError
 from tasks.prediction import build_predictor, preset_of_method
+from tasks.registry import MetricPoint, load_model, open_run
 from tasks.settings import Settings
 from tasks.storage import location
-from tasks.tracking import MetricPoint, load_model, open_run
 from tasks.training import RunFolder, TrainingResult
 from tasks.visualisation.pages import jpeg_data_uri, render
 from tasks.visualisation.pictures import contact_sheet, overlay

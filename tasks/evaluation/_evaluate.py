@@ -34,10 +34,7 @@ from tasks.evaluation._sequence import SequenceResult, evaluate_sequence
 from tasks.evaluation._stills import at_network_size, choose_network_size
 from tasks.evaluation.benchmarks import Benchmark, BenchmarkSequence, check_annotations
 from tasks.prediction import build_predictor
-from tasks.segmentation import needs_of_clip
-from tasks.settings import Settings
-from tasks.storage import location
-from tasks.tracking import (
+from tasks.registry import (
     MetricPoint,
     ModelFiles,
     find_run,
@@ -46,6 +43,9 @@ from tasks.tracking import (
     read_experiment,
     read_model_files,
 )
+from tasks.segmentation import needs_of_clip
+from tasks.settings import Settings
+from tasks.storage import location
 from tasks.training.adaptation import AdaptationRecord, ClipAdapter
 from tasks.visualisation.pages import data_uri
 from tasks.weights.features import build_features

@@ -17,10 +17,10 @@ from tasks.evaluation._mot import MotChallenge
 from tasks.evaluation._object_benchmark import ObjectBenchmark, ObjectSummary
 from tasks.evaluation._report import supervision_notes, with_nulls
 from tasks.evaluation._youtube_vis import YouTubeVis
+from tasks.registry import LoadedModel
 from tasks.release import stamped
 from tasks.segmentation import POSTER_FILE, ClipCard, ClipWorkers, SegmentOptions, SegmentProgress, segment
 from tasks.storage import Location, location
-from tasks.tracking import LoadedModel
 from tasks.visualisation.pages import data_uri, render
 
 OBJECT_BENCHMARKS: dict[str, Callable[[str, Sequence[str] | None], ObjectBenchmark]] = {

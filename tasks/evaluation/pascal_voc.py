@@ -30,9 +30,9 @@ from tasks.decoding.images import decode_image
 from tasks.errors import DatasetError, FootageError, InputError
 from tasks.evaluation.benchmarks._check import require_size
 from tasks.former import tell
+from tasks.registry import load_model, read_description
 from tasks.storage import Location, location
 from tasks.text import decode_text
-from tasks.tracking import load_model, read_description
 
 NUM_CLASSES, NOT_ANNOTATED = 21, 255
 CHECKPOINT_EVERY_STEPS = 500

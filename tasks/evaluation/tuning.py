@@ -35,8 +35,8 @@ from model.foreground.merging import MergingName
 from model.metrics.video import region_similarity
 from tasks.dataset import open_dataset
 from tasks.dataset.frames import FrameReader
+from tasks.registry import LoadedModel, load_model, publish_copy
 from tasks.storage import location
-from tasks.tracking import LoadedModel, load_model, publish_copy
 from tasks.training import ClipProbe, probe_clips
 from tasks.weights.features import MergingFeatures, build_features
 

@@ -30,9 +30,9 @@ from tasks.dataset.rows import read_shard_rows
 from tasks.errors import DatasetError
 from tasks.inspection._visit import no_progress, visit
 from tasks.inspection.preview import spread
+from tasks.registry import CHAMPION, LoadedModel, list_models, load_model, open_run, resolve_model
 from tasks.settings import Settings
 from tasks.storage import Location, location
-from tasks.tracking import CHAMPION, LoadedModel, list_models, load_model, open_run, resolve_model
 from tasks.training import foreground_of, probe_clips
 from tasks.visualisation.pages import data_uri, dots, render
 from tasks.visualisation.pictures import Picture, contact_sheet, jpeg_bytes, resized

@@ -25,11 +25,11 @@ from tasks.dataset import DatasetPin, DatasetSnapshot, StoredClip, dataset_exist
 from tasks.dataset.rows import read_rows
 from tasks.errors import DatasetError, GwmError, InputError, ModelNotFoundError, StorageError
 from tasks.footage import check_source
+from tasks.registry import ARTIFACT_NAME, Provenance, is_model, read_description, resolve_model, versions_of_run
 from tasks.segmentation.provenance import PROVENANCE_FILE, MaskProvenance, parse_provenance, read_chunk
 from tasks.settings import Settings
 from tasks.storage import Location, location
 from tasks.text import plural
-from tasks.tracking import ARTIFACT_NAME, Provenance, is_model, read_description, resolve_model, versions_of_run
 from tasks.weights import model_location
 
 LinkKind = Literal["mask", "frame", "footage", "model", "run", "dataset", "shard", "video", "source"]

@@ -13,9 +13,9 @@ from torch import Tensor, nn
 from model.methods import Student
 from model.networks.student import NUM_CHANNELS, StudentNetwork
 from tasks.errors import InputError
+from tasks.registry import LoadedModel
 from tasks.release import VERSION
 from tasks.storage import Location
-from tasks.tracking import LoadedModel
 
 _OPSET = 17
 _AXES = {"inputs": {0: "batch", 2: "height", 3: "width"}, "probability": {0: "batch", 1: "height", 2: "width"}}

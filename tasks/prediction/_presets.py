@@ -22,9 +22,9 @@ from model.video.stages.sam2_tracking import Sam2Tracking
 from model.video.stages.student import StudentSegmentation
 from model.weights import load_state_dict
 from tasks.errors import ConfigError, WeightsError
+from tasks.registry import LoadedModel, load_motion_model, load_things_model, read_experiment
 from tasks.settings import Settings
 from tasks.storage import OnBytes, location
-from tasks.tracking import LoadedModel, load_motion_model, load_things_model, read_experiment
 from tasks.weights import CHANGE_NETWORK, CLICK_WEIGHTS, MASK_REFINER, OBJECT_FEATURES, THINGS_FEATURES, fetch_weights
 from tasks.weights.sam2 import read_sam2
 

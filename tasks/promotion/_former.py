@@ -3,9 +3,9 @@
 from __future__ import annotations
 
 from tasks.promotion._record import DecisionRecord
+from tasks.registry import TrackedRun, find_runs
 from tasks.settings import Settings
 from tasks.storage import location
-from tasks.tracking import TrackedRun, find_runs
 
 _DECISION_TAG = "gwm.promotion"
 """``promoted: why`` or ``champion kept: why``."""

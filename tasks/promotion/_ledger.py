@@ -14,9 +14,7 @@ from tasks.errors import InputError
 from tasks.promotion._decide import Decision, Evidence, GateRule, decide
 from tasks.promotion._former import former_decisions
 from tasks.promotion._record import DecisionRecord, Kind
-from tasks.release import stamped, unstamped
-from tasks.settings import Settings
-from tasks.tracking import (
+from tasks.registry import (
     CHAMPION,
     PREVIOUS,
     RegisteredModel,
@@ -29,6 +27,8 @@ from tasks.tracking import (
     list_models,
     set_alias,
 )
+from tasks.release import stamped, unstamped
+from tasks.settings import Settings
 
 RECORD_FILE = "decision.json"
 KEY_TAG = "gwm.decision"

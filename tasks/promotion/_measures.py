@@ -31,7 +31,7 @@ from tasks.distillation import is_student, judged_preset
 from tasks.prediction import build_predictor, predict_clip, stored_clip
 from tasks.promotion._decide import MAX_AREA, MIN_CLIPS, Evidence, MaskMeasures, MeasuredClip
 from tasks.promotion._student import student_evidence
-from tasks.tracking import LoadedModel, load_model, load_motion_model
+from tasks.registry import LoadedModel, load_model, load_motion_model
 from tasks.training import ClipProbe, held_out, probe_clip, probe_clips
 from tasks.weights.optical_flow import build_estimator
 

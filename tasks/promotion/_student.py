@@ -17,7 +17,7 @@ from model.video import VideoPredictor
 from tasks.dataset.pseudo_labels import Window, read_pseudo_labels
 from tasks.distillation import agreement, comparison_windows, window_masks
 from tasks.promotion._decide import MAX_AREA, Evidence, MaskMeasures, MeasuredClip
-from tasks.tracking import LoadedModel
+from tasks.registry import LoadedModel
 
 
 def student_evidence(

@@ -6,9 +6,9 @@ from collections.abc import Sequence
 from dataclasses import dataclass
 
 from tasks.experiment import ExperimentConfig, resolve_experiment
+from tasks.registry import load_model, save_model
 from tasks.settings import Settings
 from tasks.storage import Location
-from tasks.tracking import load_model, save_model
 from tasks.training import TrainingResult, train
 
 

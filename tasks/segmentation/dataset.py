@@ -30,11 +30,11 @@ from tasks.dataset.masks import (
 )
 from tasks.errors import DatasetError, GwmError, WeightsError
 from tasks.prediction import build_predictor, predict_clip, stored_clip
+from tasks.registry import ModelFiles, load_model, read_description, read_model_files
 from tasks.release import RELEASE
 from tasks.segmentation.runs import SegmentOptions, needs_of_clip, should_parallelise
 from tasks.settings import Settings
 from tasks.storage import is_transient, location, prove_writable, with_retries
-from tasks.tracking import ModelFiles, load_model, read_description, read_model_files
 from tasks.weights.optical_flow import build_estimator
 
 PUBLISH_SECONDS = 30.0

@@ -20,8 +20,8 @@ from tasks.credentials import conceal
 from tasks.decoding.images import load_picture
 from tasks.errors import InputError
 from tasks.footage import FootageItem, video_id
+from tasks.registry import LoadedModel, Provenance, code_version
 from tasks.release import refuse_newer
-from tasks.tracking import LoadedModel, Provenance, code_version
 
 PROVENANCE_FILE = "provenance.json"
 CHUNK = "gwm"

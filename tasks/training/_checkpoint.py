@@ -3,7 +3,7 @@
 ::
 
     <run>/checkpoints/step-000500/
-        model.safetensors, model.json    a usable model in itself (tasks/tracking)
+        model.safetensors, model.json    a usable model in itself (tasks/registry)
         optimiser.pt                     the optimiser's moments, read back with weights_only
         teacher.safetensors              refinement stages only: the teacher that produces the pseudo-labels
         checkpoint.json                  step, hashes of the above, the run's state; written LAST
@@ -30,9 +30,9 @@ from model.methods import Method
 from model.weights import fit_state_dict
 from tasks.errors import StorageError
 from tasks.experiment import ExperimentConfig
+from tasks.registry import WEIGHTS_FILE, Provenance, pack_model, pack_weights, unpack_weights
 from tasks.release import stamped, unstamped
 from tasks.storage import Location
-from tasks.tracking import WEIGHTS_FILE, Provenance, pack_model, pack_weights, unpack_weights
 
 OPTIMISER_FILE = "optimiser.pt"
 TEACHER_FILE = "teacher.safetensors"

@@ -6,9 +6,9 @@ from dataclasses import dataclass
 
 from tasks.dataset import DatasetPin
 from tasks.experiment import ExperimentConfig
+from tasks.registry import Provenance, code_version
 from tasks.settings import Settings
 from tasks.storage import Location
-from tasks.tracking import Provenance, code_version
 from tasks.training._run_folder import RunFolder
 
 

@@ -28,8 +28,8 @@ from model.refinement import FOREGROUND, Refinement, RefinementConfig
 from model.weights import fit_state_dict, load_state_dict
 from tasks.compute import num_cpus
 from tasks.errors import ConfigError
+from tasks.registry import load_model, load_motion_model, read_description, resolve_model
 from tasks.storage import location
-from tasks.tracking import load_model, load_motion_model, read_description, resolve_model
 from tasks.training._checkpoint import (
     Checkpoint,
     latest_checkpoint,

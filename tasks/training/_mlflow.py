@@ -18,8 +18,7 @@ from typing import Any, TypeVar
 from PIL import Image
 
 from tasks.errors import ConfigError, StorageError
-from tasks.storage import Location
-from tasks.tracking import (
+from tasks.registry import (
     MetricPoint,
     PendingPoints,
     TrackedRun,
@@ -28,6 +27,7 @@ from tasks.tracking import (
     flatten,
     open_run,
 )
+from tasks.storage import Location
 from tasks.training._job import TrainingJob
 from tasks.training._run_folder import RunFolder
 from tasks.visualisation.pictures import Picture

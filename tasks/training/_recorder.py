@@ -12,7 +12,7 @@ import torch
 
 from model.methods import Method
 from tasks.experiment import ExperimentConfig
-from tasks.tracking import PendingPoints
+from tasks.registry import PendingPoints
 from tasks.training._job import TrainingJob
 from tasks.training._loader import PairReader
 from tasks.training._mlflow import MlflowUploader

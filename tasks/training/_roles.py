@@ -30,7 +30,7 @@ from model.types import FramePair, PairPart, Segmentation
 from tasks.dataset import DatasetPin, open_dataset
 from tasks.dataset.frames import ClipIndex, FrameReader
 from tasks.experiment import DataConfig
-from tasks.tracking import LoadedModel
+from tasks.registry import LoadedModel
 from tasks.training._loader import PairReader
 from tasks.training._selection import training_clips
 

@@ -19,10 +19,7 @@ from tasks.compute import select_device
 from tasks.dataset import DatasetPin
 from tasks.errors import ConfigError, StorageError, TrainingError
 from tasks.experiment import ExperimentConfig, resolve_experiment
-from tasks.settings import Settings
-from tasks.storage import location, prove_writable
-from tasks.text import plural
-from tasks.tracking import (
+from tasks.registry import (
     PendingPoints,
     absolute_reference,
     is_model,
@@ -35,6 +32,9 @@ from tasks.tracking import (
     register_model,
     resolve_model,
 )
+from tasks.settings import Settings
+from tasks.storage import location, prove_writable
+from tasks.text import plural
 from tasks.training._checkpoint import Checkpoint, latest_checkpoint
 from tasks.training._job import TrainingJob
 from tasks.training._loop import ProgressCallback, WorkerContext, run_training

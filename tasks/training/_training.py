@@ -8,8 +8,8 @@ from typing import Any, TypeVar
 
 from tasks.dataset import DatasetPin
 from tasks.experiment import ExperimentConfig
+from tasks.registry import flatten
 from tasks.storage import location
-from tasks.tracking import flatten
 
 Record = TypeVar("Record")
 

@@ -24,8 +24,8 @@ from model.types import FramePair
 from tasks.errors import DatasetError, InputError
 from tasks.experiment import OptimisationConfig
 from tasks.footage import DecodeOptions, FootageItem, iterate_frames, probe
+from tasks.registry import LoadedModel
 from tasks.text import plural
-from tasks.tracking import LoadedModel
 from tasks.training._clip_samples import choose_pairs, clip_samples
 from tasks.training._step import build_optimiser, learning_rate_at, train_step
 

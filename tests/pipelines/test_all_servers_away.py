@@ -14,9 +14,9 @@ import pytest
 from pipelines.runtime import EXPERIMENTS, environment_defaults, load_settings, servers
 from tasks.dataset import open_dataset
 from tasks.experiment import load_experiment
+from tasks.registry._runs import mlflow_client
 from tasks.settings import Settings
 from tasks.storage import location
-from tasks.tracking._runs import mlflow_client
 from tasks.training import train
 from tests.architecture import ROOT
 from tests.pipelines.test_servers import free_port

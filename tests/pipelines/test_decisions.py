@@ -8,7 +8,7 @@ from typer.testing import CliRunner
 
 from pipelines.cli import app
 from pipelines.runtime import load_settings
-from tasks.tracking import find_or_create_run, register_model
+from tasks.registry import find_or_create_run, register_model
 
 
 def run(*arguments: str) -> str:

@@ -22,8 +22,8 @@ from model.video import TrackFilter, presets
 from model.video.scene_context import SceneContext
 from pipelines.cli import app
 from tasks.prediction import build_predictor, export_onnx
+from tasks.registry import load_model
 from tasks.storage import location
-from tasks.tracking import load_model
 from tests.architecture import LAYERS, ROOT
 from tests.tasks.support.tiny_models import saved_model
 from tests.tasks.support.trained_student import bundled_student

@@ -12,7 +12,7 @@ from model.video.stages.objectness import ObjectnessPrior
 from pipelines.commands.output import notable, segment
 from pipelines.masks import choose_options
 from tasks.errors import ConfigError, InputError
-from tasks.tracking import MOTION_MODEL, THINGS_MODEL
+from tasks.registry import MOTION_MODEL, THINGS_MODEL
 
 
 @pytest.mark.parametrize(

@@ -23,8 +23,8 @@ from tasks.dataset import open_dataset
 from tasks.experiment import load_experiment
 from tasks.ingest_options import RecipeRequest
 from tasks.inspection import trace
+from tasks.registry import WEIGHTS_FILE, find_version, read_description
 from tasks.storage import Location, location
-from tasks.tracking import WEIGHTS_FILE, find_version, read_description
 from tasks.training import TrainingProgress, train
 from tasks.weights import fetch_weights
 

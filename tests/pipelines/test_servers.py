@@ -18,8 +18,8 @@ import pytest
 
 from pipelines.runtime import PROJECT_ROOT, default_preset, environment_defaults, load_settings, servers
 from tasks.errors import ServiceError
+from tasks.registry import resolve_model
 from tasks.settings import Settings
-from tasks.tracking import resolve_model
 from tests.tasks.support.training_data import write_dataset
 
 SLEEP = [sys.executable, "-c", "import time; time.sleep(600)"]

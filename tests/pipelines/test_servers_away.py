@@ -13,7 +13,7 @@ import pytest
 
 from pipelines.runtime import environment_defaults, load_settings, servers
 from tasks.dataset import open_dataset
-from tasks.tracking._runs import mlflow_client
+from tasks.registry._runs import mlflow_client
 from tasks.training import TrainingProgress, _mlflow, train
 from tests.architecture import ROOT
 from tests.pipelines.test_servers import free_port

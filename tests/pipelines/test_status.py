@@ -15,7 +15,7 @@ from pipelines.cli import app
 from pipelines.runtime import load_settings
 from pipelines.runtime.status import read_status
 from tasks.promotion import promote
-from tasks.tracking import find_or_create_run, register_model
+from tasks.registry import find_or_create_run, register_model
 from tests.tasks.support.training_data import write_dataset
 
 

@@ -9,7 +9,7 @@ import pytest
 
 from pipelines.tune import require_known, tune_model
 from tasks.errors import ConfigError
-from tasks.tracking import load_model
+from tasks.registry import load_model
 from tests.tasks.support.training_data import write_dataset
 
 

@@ -14,7 +14,7 @@ from model.weights import save_state_dict
 from pipelines.cli import app
 from pipelines.runtime import load_settings
 from tasks.promotion import read_decisions
-from tasks.tracking import MOTION_MODEL
+from tasks.registry import MOTION_MODEL
 from tasks.weights import NAMED_WEIGHTS, fetch_weights
 from tests.tasks.support.checkpoints import dino_full, dino_state
 from tests.tasks.support.local_server import local_server

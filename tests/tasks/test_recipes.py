@@ -24,10 +24,10 @@ from tasks.recipes.data import verify_clips
 from tasks.recipes.mask_refiner import train_mask_refiner
 from tasks.recipes.motion_model import Stage, train_motion_model
 from tasks.recipes.object_features import composite, train_object_features
+from tasks.registry import load_model
 from tasks.review.local_edits import build_network
 from tasks.settings import Settings
 from tasks.storage import location
-from tasks.tracking import load_model
 from tasks.weights import CHANGE_NETWORK, CLICK_NETWORK, MASK_REFINER, OBJECT_FEATURES, THINGS_MODEL
 from tasks.weights.features import fetch_backbone
 from tests.shared import SHARED, shared_or_skip

@@ -15,10 +15,10 @@ from torch import Tensor
 from model.errors import WeightsError
 from model.masks import CLICK_RADIUS, Ids, Mask, Pixel, Roi, click_disc, component_at
 from model.methods import Things
+from tasks.registry import load_things_model
 from tasks.review.local_edits._click_network import load_network, network_inputs
 from tasks.review.pixels import click_input, click_position, click_roi, resize_image
 from tasks.settings import Settings
-from tasks.tracking import load_things_model
 from tasks.visualisation.pictures import Picture
 
 _logger = logging.getLogger(__name__)

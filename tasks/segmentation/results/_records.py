@@ -8,13 +8,13 @@ from dataclasses import asdict
 from pathlib import Path
 from typing import Any
 
+from tasks.registry import LoadedModel
 from tasks.release import VERSION
 from tasks.segmentation.objects import WIDE_IDS_FORMAT
 from tasks.segmentation.provenance import PROVENANCE_FILE, MaskProvenance
 from tasks.segmentation.results._finished import write_summary
 from tasks.segmentation.results._result_folder import PAGE_FILE, RESULT_FILE
 from tasks.segmentation.results._write import ClipSummary
-from tasks.tracking import LoadedModel
 from tasks.visualisation.pictures import MAX_8_BIT_ID
 
 

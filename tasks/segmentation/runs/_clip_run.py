@@ -17,6 +17,7 @@ from tasks.compute import prefetched
 from tasks.errors import FootageError, Rejection
 from tasks.footage import FootageItem
 from tasks.prediction import build_predictor, footage_clip, plan_clip, predict_clip
+from tasks.registry import LoadedModel
 from tasks.release import RELEASE
 from tasks.segmentation.provenance import MaskProvenance, provenance_of
 from tasks.segmentation.results import (
@@ -48,7 +49,6 @@ from tasks.segmentation.runs._warnings import (
 )
 from tasks.segmentation.runs._workers import ClipTask
 from tasks.storage import location
-from tasks.tracking import LoadedModel
 from tasks.training.adaptation import AdaptationOptions, AdaptationRecord, ClipAdapter
 from tasks.visualisation.pictures import overlay
 

@@ -28,6 +28,7 @@ from model.video import VideoPredictor
 from tasks.compute.shares import Needs
 from tasks.errors import ConfigError, FootageError, Rejection, StorageError, describe_unavailable
 from tasks.footage import FootageItem, discover, possible_names
+from tasks.registry import LoadedModel, ModelFiles, load_model, read_model_files
 from tasks.segmentation.results import ClipCard, ResultFolder, require_formats, write_gallery
 from tasks.segmentation.runs._clip_run import ClipRun
 from tasks.segmentation.runs._options import SegmentOptions
@@ -36,7 +37,6 @@ from tasks.segmentation.runs._progress import SegmentProgress
 from tasks.segmentation.runs._workers import MIN_CLIPS, ClipTask, ClipWorkers, max_workers_for, needs_of_clip
 from tasks.settings import Settings
 from tasks.storage import location, with_retries
-from tasks.tracking import LoadedModel, ModelFiles, load_model, read_model_files
 from tasks.training.adaptation import AdaptationOptions
 from tasks.weights.optical_flow import build_estimator
 

@@ -11,7 +11,7 @@ from model.foreground import ClipEvidence
 from model.optical_flow.dis import DisEstimator
 from model.video import Chunk, FlowConfig, FrameBatch, Networks, VideoPredictor, presets
 from model.video._flow import ChunkFlow
-from tasks.tracking import load_motion_model
+from tasks.registry import load_motion_model
 from tests.tasks.support.moving_square import ColourMethod
 
 SIZE = (64, 112)

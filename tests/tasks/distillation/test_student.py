@@ -22,8 +22,8 @@ from tasks.errors import DatasetError, WeightsError
 from tasks.experiment import resolve_experiment
 from tasks.prediction import preset_of_method
 from tasks.promotion import GateRule, decide, gather_evidence
+from tasks.registry import open_run
 from tasks.storage import location
-from tasks.tracking import open_run
 from tasks.training import RunFolder, train
 from tasks.weights import CHANGE_NETWORK
 from tests.tasks.support import training_data

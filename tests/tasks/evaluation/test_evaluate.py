@@ -29,9 +29,9 @@ from tasks.evaluation._scores import (
 )
 from tasks.evaluation._sequence import SequenceResult
 from tasks.evaluation.benchmarks import Benchmark, BenchmarkSequence, open_benchmark
+from tasks.registry import find_or_create_run
+from tasks.registry._runs import mlflow_client
 from tasks.settings import Settings
-from tasks.tracking import find_or_create_run
-from tasks.tracking._runs import mlflow_client
 from tasks.training.adaptation import AdaptationOptions
 from tasks.weights.features import MergingFeatures
 from tests.tasks.support.moving_square import square_clip, write_davis

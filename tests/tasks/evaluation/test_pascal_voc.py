@@ -13,8 +13,8 @@ from tasks.errors import DatasetError, FootageError, InputError
 from tasks.evaluation import pascal_voc
 from tasks.evaluation.pascal_voc import FineTuning, VocSplit, fine_tune_on_voc
 from tasks.experiment import resolve_experiment
+from tasks.registry import Provenance, save_model
 from tasks.storage import location
-from tasks.tracking import Provenance, save_model
 from tests.tasks.support.tiny_models import saved_model
 
 DOG = 12

@@ -12,8 +12,8 @@ import pytest
 from model.foreground import SegmentRoles
 from tasks.evaluation import tuning
 from tasks.evaluation.tuning import TunedOption, best_option, correlation, options_of_segments, tuned_roles
+from tasks.registry import load_model
 from tasks.storage import location
-from tasks.tracking import load_model
 from tasks.weights.features import MergingFeatures
 from tests.tasks.support.moving_square import ColourMethod, loaded, square_clip, write_davis
 from tests.tasks.support.small_footage import ingest_here

@@ -28,8 +28,8 @@ from tasks.evaluation._scores import GROUND_TRUTH_PER_FRAME
 from tasks.evaluation.benchmarks import open_benchmark
 from tasks.footage._frames import iterate_frames
 from tasks.ingest import IngestJob, IngestWorker, frame_rows, make_recipe, prepare_ingest
+from tasks.registry import load_model
 from tasks.segmentation import segment
-from tasks.tracking import load_model
 from tasks.training._loader import TrainingLoader
 from tasks.training._step import build_optimiser, train_step
 from tasks.training.adaptation import AdaptationOptions

@@ -13,8 +13,8 @@ from tasks.dataset import StoredVideo, open_dataset
 from tasks.footage.rendering import random_scene
 from tasks.inspection import drift
 from tasks.inspection.drift import EMPTY_MASKS, MAX_VIDEOS, NEWEST, choose_videos, compare_samples, footage_drift, look
+from tasks.registry import CHAMPION, set_alias
 from tasks.storage import location
-from tasks.tracking import CHAMPION, set_alias
 from tasks.training import train
 from tasks.visualisation.pictures import Picture
 from tests.tasks.evaluation.test_report import Links

@@ -14,12 +14,12 @@ from PIL import Image
 from tasks.dataset import open_dataset
 from tasks.errors import DatasetError, InputError, ModelNotFoundError
 from tasks.inspection.trace import Link, Trace, trace
+from tasks.registry import Provenance
 from tasks.segmentation import SegmentOptions, segment
 from tasks.segmentation.provenance import read_chunk
 from tasks.segmentation.results._png import png_bytes
 from tasks.settings import Settings
 from tasks.storage import hash_bytes
-from tasks.tracking import Provenance
 from tests.tasks.segmentation.runs.test_segment import write_video
 from tests.tasks.support.moving_square import ColourMethod, loaded
 from tests.tasks.support.small_footage import ingest_here

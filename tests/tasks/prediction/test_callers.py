@@ -17,10 +17,10 @@ from tasks.evaluation import LABEL_FREE, EvaluationJob, evaluate
 from tasks.evaluation.benchmarks import open_benchmark
 from tasks.footage.rendering import random_scene
 from tasks.promotion._measures import segment_clips
+from tasks.registry import load_model
 from tasks.segmentation import segment_options
 from tasks.segmentation.dataset import segment_dataset
 from tasks.served_model import ServedModel
-from tasks.tracking import load_model
 from tasks.weights import MOTION_MODEL, THINGS_MODEL
 from tests.tasks.segmentation.test_dataset import HERE, ingest_here
 from tests.tasks.support.moving_square import write_davis

@@ -19,15 +19,15 @@ from tasks.promotion import (
     roll_back,
 )
 from tasks.promotion import _ledger as ledger
+from tasks.registry import CHAMPION, PREVIOUS, list_models
 from tasks.settings import Settings
-from tasks.tracking import CHAMPION, PREVIOUS, list_models
 from tests.tasks.support.training_data import local_settings
 
 
 @pytest.fixture
 def settings(tmp_path: Path) -> Settings:
     """An MLflow with three versions of a model, without files, and no champion."""
-    from tasks.tracking._runs import mlflow_client
+    from tasks.registry._runs import mlflow_client
 
     settings = local_settings(tmp_path)
     client = mlflow_client(settings)

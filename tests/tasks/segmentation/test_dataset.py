@@ -16,12 +16,12 @@ from model.video import presets
 from tasks.dataset import StoredClip
 from tasks.dataset.masks import ClipMasks, MaskMethod, read_masks
 from tasks.errors import DatasetError, StorageError, TransientStorageError, WeightsError
+from tasks.registry import load_motion_model
 from tasks.segmentation import SegmentOptions, segment, segment_options
 from tasks.segmentation import dataset as segmenting
 from tasks.segmentation.dataset import mask_method, plan_masks, segment_dataset
 from tasks.segmentation.objects import read_clip_ids
 from tasks.settings import Settings
-from tasks.tracking import load_motion_model
 from tasks.weights.optical_flow import build_estimator
 from tests.tasks.segmentation.runs.test_without_model import MOVING, NUM_FRAMES, scene
 from tests.tasks.support.small_footage import ingest_here

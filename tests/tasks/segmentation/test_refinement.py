@@ -16,10 +16,10 @@ from tasks.evaluation._scores import LABEL_FREE
 from tasks.evaluation._sequence import evaluate_sequence
 from tasks.evaluation.benchmarks import Benchmark, open_benchmark
 from tasks.prediction import choose_preset
+from tasks.registry import find_or_create_run
+from tasks.registry._runs import mlflow_client
 from tasks.segmentation import SegmentOptions, segment
 from tasks.settings import Settings
-from tasks.tracking import find_or_create_run
-from tasks.tracking._runs import mlflow_client
 from tests.model.video.support import predictor_of
 from tests.tasks.segmentation.runs.test_segment import write_frames
 from tests.tasks.support.moving_square import ColourMethod, loaded, overlap, square_clip, write_davis

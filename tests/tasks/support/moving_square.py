@@ -16,7 +16,7 @@ from torch.nn import functional as F
 from model.methods.base import Method
 from model.types import Segmentation
 from tasks.experiment import resolve_experiment
-from tasks.tracking import LoadedModel, Provenance
+from tasks.registry import LoadedModel, Provenance
 
 HEIGHT, WIDTH, SIDE, STEP_PX = 72, 96, 24, 2
 

@@ -6,8 +6,8 @@ from pathlib import Path
 
 from model.methods import build_method
 from tasks.experiment import resolve_experiment
+from tasks.registry import Provenance, save_model
 from tasks.storage import location
-from tasks.tracking import Provenance, save_model
 
 
 def saved_model(folder: Path, run_id: str | None = None) -> str:

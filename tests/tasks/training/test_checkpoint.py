@@ -10,8 +10,8 @@ from torch import nn
 from model.methods import build_method
 from tasks.errors import ModelNotFoundError, NewerReleaseError, StorageError, WeightsError
 from tasks.experiment import ExperimentConfig
+from tasks.registry import Provenance, load_model, save_model
 from tasks.storage import Location, location
-from tasks.tracking import Provenance, load_model, save_model
 from tasks.training._checkpoint import (
     latest_checkpoint,
     list_checkpoint_steps,

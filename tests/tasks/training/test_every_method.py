@@ -14,8 +14,8 @@ from model.optical_flow.dis import DisEstimator
 from tasks.evaluation import LABEL_FREE, EvaluationJob, evaluate
 from tasks.evaluation.benchmarks import open_benchmark
 from tasks.experiment import resolve_experiment
+from tasks.registry import load_model
 from tasks.segmentation import segment
-from tasks.tracking import load_model
 from tasks.training import train
 from tests.tasks.support import training_data
 from tests.tasks.support.moving_square import HEIGHT, WIDTH, square_clip, write_davis

@@ -17,9 +17,9 @@ from typing import Any
 import pytest
 
 from tasks.errors import StorageError
+from tasks.registry._runs import mlflow_client
 from tasks.settings import Settings
 from tasks.storage import _location
-from tasks.tracking._runs import mlflow_client
 from tasks.training import TrainingProgress, TrainingResult, _mlflow, _preemption, train
 from tasks.training._checkpoint import list_checkpoint_steps
 from tests.tasks.support.training_data import tiny_experiment

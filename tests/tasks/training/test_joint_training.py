@@ -15,9 +15,9 @@ from tasks.dataset import DatasetPin, open_dataset, publish
 from tasks.dataset.frames import FrameReader
 from tasks.errors import ConfigError, DatasetError
 from tasks.evaluation._evaluate import describe_model
+from tasks.registry import load_model
+from tasks.registry._runs import mlflow_client
 from tasks.settings import Settings
-from tasks.tracking import load_model
-from tasks.tracking._runs import mlflow_client
 from tasks.training._loader import TrainingLoader
 from tasks.training._train import TrainingResult, default_training_id, train
 from tests.tasks.support.training_data import (

@@ -9,7 +9,7 @@ from pathlib import Path
 import pytest
 from ray.cluster_utils import Cluster
 
-from tasks.tracking._runs import mlflow_client
+from tasks.registry._runs import mlflow_client
 from tasks.training import train
 from tests.architecture import ROOT
 from tests.tasks.support.training_data import kill_experiment, local_settings, write_dataset

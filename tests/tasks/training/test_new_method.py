@@ -24,8 +24,8 @@ from tasks.errors import ConfigError, DatasetError
 from tasks.evaluation import EvaluationJob, evaluate
 from tasks.evaluation.benchmarks import open_benchmark
 from tasks.experiment import ExperimentConfig, resolve_experiment
+from tasks.registry import load_model
 from tasks.segmentation import segment
-from tasks.tracking import load_model
 from tasks.training import train
 from tasks.training.adaptation import AdaptationOptions
 from tasks.weights.features import MergingFeatures

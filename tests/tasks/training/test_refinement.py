@@ -14,7 +14,7 @@ from model.weights import save_state_dict
 from tasks.dataset import open_dataset
 from tasks.dataset.frames import FrameReader
 from tasks.experiment import ExperimentConfig
-from tasks.tracking import load_model
+from tasks.registry import load_model
 from tasks.training import TrainingProgress, discard_training, refine, train
 from tasks.training._roles import foreground_finder
 from tests.tasks.support.moving_square import ColourMethod, loaded, square_clip, write_davis

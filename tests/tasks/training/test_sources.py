@@ -12,8 +12,8 @@ from torch.nn import functional as F
 from tasks.errors import ConfigError, DatasetError
 from tasks.experiment import DataConfig, resolve_experiment
 from tasks.footage.rendering import random_scene
+from tasks.registry import load_model
 from tasks.settings import Settings
-from tasks.tracking import load_model
 from tasks.training import pin_dataset, train
 from tasks.training._sources import SceneReader, open_pairs
 

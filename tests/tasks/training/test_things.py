@@ -10,9 +10,9 @@ import torch
 
 from tasks.errors import ConfigError, InputError, WeightsError
 from tasks.experiment import ExperimentConfig, resolve_experiment
+from tasks.registry import load_model, read_description
 from tasks.settings import Settings
 from tasks.storage import location
-from tasks.tracking import load_model, read_description
 from tasks.training import refine, train
 from tasks.training.adaptation import ClipAdapter
 from tests.tasks.support.checkpoints import save_small_vit

@@ -13,11 +13,11 @@ import pytest
 
 from tasks.errors import ConfigError, DatasetError, ModelNotFoundError, TrainingError
 from tasks.experiment import ExperimentConfig
+from tasks.registry import list_models, load_model, resolve_model
+from tasks.registry._runs import mlflow_client
 from tasks.release import VERSION
 from tasks.settings import Settings
 from tasks.storage import location
-from tasks.tracking import list_models, load_model, resolve_model
-from tasks.tracking._runs import mlflow_client
 from tasks.training._checkpoint import list_checkpoint_steps
 from tasks.training._run_folder import ProgressWatcher, RunFolder, TrainingProgress, discard_idle_trainings
 from tasks.training._train import TrainingResult, default_training_id, train

@@ -14,8 +14,8 @@ from model.types import FramePair
 from model.weights import save_state_dict
 from tasks.errors import InputError, WeightsError
 from tasks.experiment import ExperimentConfig, OptimisationConfig, load_experiment
+from tasks.registry import load_model
 from tasks.settings import Settings
-from tasks.tracking import load_model
 from tasks.training._step import build_optimiser, train_step
 from tasks.training._train import train
 from tests.tasks.test_experiment import PRESETS

@@ -19,9 +19,9 @@ import pytest
 import ray
 
 from tasks.errors import ConfigError, DatasetError
+from tasks.registry._runs import mlflow_client
 from tasks.settings import Settings
 from tasks.storage import location
-from tasks.tracking._runs import mlflow_client
 from tasks.training._checkpoint import list_checkpoint_steps
 from tasks.training._ray_train import worker_scaling
 from tasks.training._run_folder import RunFolder, TrainingProgress

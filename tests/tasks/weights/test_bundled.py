@@ -8,8 +8,8 @@ from pathlib import Path
 import pytest
 
 from tasks.errors import ModelNotFoundError
+from tasks.registry import load_model, resolve_model
 from tasks.settings import Settings
-from tasks.tracking import load_model, resolve_model
 from tasks.weights import MOTION_MODEL, THINGS_MODEL
 
 

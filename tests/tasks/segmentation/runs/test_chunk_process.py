@@ -16,9 +16,9 @@ from benchmarks.long_recording import traffic
 from model.video import ProbabilitySpool, VideoPredictor, presets
 from tasks.footage import discover
 from tasks.prediction import build_predictor, footage_clip, predict_clip
+from tasks.registry import load_model
 from tasks.segmentation import SegmentOptions, segment
 from tasks.segmentation.objects import read_clip_ids
-from tasks.tracking import load_model
 from tasks.visualisation.video import VideoWriter
 
 OPTIONS = SegmentOptions(preset=presets.REALTIME)

@@ -20,8 +20,8 @@ from model.video import presets
 from model.video.stages.colour_self_training import ColourSelfTraining
 from tasks.errors import InputError
 from tasks.footage.rendering import Scene, random_scene
+from tasks.registry import load_motion_model
 from tasks.segmentation import SegmentResult, segment, segment_options
-from tasks.tracking import load_motion_model
 from tasks.visualisation.video import VideoWriter
 from tasks.weights.optical_flow import build_estimator
 

@@ -12,6 +12,7 @@ import torch
 
 import gwm
 from tasks.compute.shares import PoolResources
+from tasks.registry import load_motion_model
 from tasks.segmentation import (
     SegmentJob,
     SegmentProgress,
@@ -23,7 +24,6 @@ from tasks.segmentation import (
 )
 from tasks.segmentation.runs._workers import ClipWorker, ClipWorkers
 from tasks.settings import Settings
-from tasks.tracking import load_motion_model
 from tasks.weights.optical_flow import build_estimator
 from tests.tasks.segmentation.runs.test_without_model import MOVING, NUM_FRAMES, scene, write
 

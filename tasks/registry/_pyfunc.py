@@ -21,10 +21,10 @@ from pathlib import Path
 
 import numpy as np
 
+from tasks.registry import gwm_model_loader
+from tasks.registry._model_files import copy_model, read_experiment
+from tasks.registry._runs import TrackedRun, mlflow_errors
 from tasks.storage import Location
-from tasks.tracking import gwm_model_loader
-from tasks.tracking._model_files import copy_model, read_experiment
-from tasks.tracking._runs import TrackedRun, mlflow_errors
 from tasks.weights import MOTION_MODEL
 
 ARTIFACT_NAME = "model"

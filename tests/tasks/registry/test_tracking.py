@@ -8,14 +8,14 @@ from pathlib import Path
 import pytest
 
 from tasks.errors import ConfigError, StorageError
-from tasks.settings import Settings
-from tasks.tracking._runs import (
+from tasks.registry._runs import (
     MetricPoint,
     PendingPoints,
     TrackedRun,
     find_or_create_run,
     mlflow_client,
 )
+from tasks.settings import Settings
 from tests.tasks.support.training_data import local_settings
 
 POINTS = [

@@ -10,11 +10,8 @@ import torch
 
 from model.methods import build_method
 from tasks.errors import InputError, ModelNotFoundError
-from tasks.served_model import ServedModel
-from tasks.settings import Settings
-from tasks.storage import location
-from tasks.tracking._model_files import Provenance, load_model, save_model
-from tasks.tracking._registry import (
+from tasks.registry._model_files import Provenance, load_model, save_model
+from tasks.registry._registry import (
     MODELS_KEPT,
     delete_version,
     find_alias,
@@ -23,7 +20,10 @@ from tasks.tracking._registry import (
     resolve_model,
     set_alias,
 )
-from tasks.tracking._runs import find_or_create_run, open_run
+from tasks.registry._runs import find_or_create_run, open_run
+from tasks.served_model import ServedModel
+from tasks.settings import Settings
+from tasks.storage import location
 from tests.tasks.support.tiny_models import saved_model
 from tests.tasks.support.training_data import frame_of, local_settings, tiny_experiment
 

@@ -19,10 +19,10 @@ from ray.cluster_utils import Cluster
 import gwm
 from tasks.compute.start_node import wait_for_nodes
 from tasks.errors import ConfigError
+from tasks.registry import find_or_create_run, log_model, register_model
 from tasks.segmentation import SegmentJob, SegmentOptions, workers_for
 from tasks.settings import Settings
 from tasks.storage import location
-from tasks.tracking import find_or_create_run, log_model, register_model
 from tests.architecture import ROOT
 from tests.tasks.support.moving_square import square_clip, write_davis
 from tests.tasks.support.tiny_models import saved_model

@@ -8,8 +8,8 @@ import pytest
 import torch
 
 from tasks.errors import WeightsError
-from tasks.tracking import load_model
-from tasks.tracking.imports import ImportRequest, import_checkpoint
+from tasks.registry import load_model
+from tasks.registry.imports import ImportRequest, import_checkpoint
 from tests.shared import GOLDEN, shared_or_skip
 from tests.tasks.support.checkpoints import released_segmenter
 from tests.tasks.support.training_data import local_settings

@@ -19,11 +19,11 @@ from model.networks.maskformer import MaskFormerConfig
 from model.weights import sha256_of
 from tasks.errors import GwmError, InputError, ModelNotFoundError
 from tasks.experiment import resolve_experiment
+from tasks.registry._model_files import load_model
+from tasks.registry._registry import list_models, resolve_model
+from tasks.registry._runs import mlflow_client
+from tasks.registry.imports import ImportedCheckpoint, ImportRequest, import_checkpoint
 from tasks.settings import Settings
-from tasks.tracking._model_files import load_model
-from tasks.tracking._registry import list_models, resolve_model
-from tasks.tracking._runs import mlflow_client
-from tasks.tracking.imports import ImportedCheckpoint, ImportRequest, import_checkpoint
 from tasks.weights.backbones import load_backbone
 from tests.shared import GOLDEN, shared_or_skip
 from tests.tasks.support.checkpoints import (

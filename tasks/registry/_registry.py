@@ -23,11 +23,11 @@ from pathlib import Path
 from typing import Any
 
 from tasks.errors import ModelNotFoundError, StorageError
+from tasks.registry._model_files import DESCRIPTION_FILE, copy_model, is_model
+from tasks.registry._pyfunc import ARTIFACT_NAME, log_model
+from tasks.registry._runs import mlflow_client, mlflow_errors, open_run
 from tasks.settings import Settings
 from tasks.storage import location
-from tasks.tracking._model_files import DESCRIPTION_FILE, copy_model, is_model
-from tasks.tracking._pyfunc import ARTIFACT_NAME, log_model
-from tasks.tracking._runs import mlflow_client, mlflow_errors, open_run
 from tasks.weights import model_location
 
 logger = logging.getLogger(__name__)

@@ -30,13 +30,13 @@ from model.networks.pretrained import convert_backbone, recognise_backbone
 from model.weights import fit_state_dict, load_state_dict, save_state_dict, sha256_of
 from tasks.errors import ConfigError, InputError, WeightsError
 from tasks.experiment import ExperimentConfig, resolve_experiment
+from tasks.registry._code_version import code_version
+from tasks.registry._model_files import LoadedModel, Provenance, load_model, pack_weights, save_model
+from tasks.registry._pyfunc import log_model
+from tasks.registry._registry import register_model, resolve_model
+from tasks.registry._runs import find_or_create_run, flatten
 from tasks.settings import Settings
 from tasks.storage import Location, location, partial_of
-from tasks.tracking._code_version import code_version
-from tasks.tracking._model_files import LoadedModel, Provenance, load_model, pack_weights, save_model
-from tasks.tracking._pyfunc import log_model
-from tasks.tracking._registry import register_model, resolve_model
-from tasks.tracking._runs import find_or_create_run, flatten
 from tasks.weights import IMPORTED_NAME, NAMED_WEIGHTS, LocalWeights, fetch_weights, imported_path
 from tasks.weights.backbones import Backbone, load_backbone
 

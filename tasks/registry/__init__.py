@@ -3,8 +3,8 @@
 ``imports`` is imported by name, since it loads timm and torch.
 """
 
-from tasks.tracking._code_version import code_version
-from tasks.tracking._model_files import (
+from tasks.registry._code_version import code_version
+from tasks.registry._model_files import (
     WEIGHTS_FILE,
     LoadedModel,
     ModelFiles,
@@ -23,8 +23,8 @@ from tasks.tracking._model_files import (
     save_model,
     unpack_weights,
 )
-from tasks.tracking._pyfunc import ARTIFACT_NAME, log_model
-from tasks.tracking._registry import (
+from tasks.registry._pyfunc import ARTIFACT_NAME, log_model
+from tasks.registry._registry import (
     CHAMPION,
     PREVIOUS,
     RegisteredModel,
@@ -40,7 +40,7 @@ from tasks.tracking._registry import (
     versions_of_run,
     warn_if_unsafe,
 )
-from tasks.tracking._runs import (
+from tasks.registry._runs import (
     MetricPoint,
     PendingPoints,
     TrackedRun,

@@ -25,10 +25,7 @@ from packaging.requirements import Requirement
 
 from pipelines.runtime.servers import answer
 from tasks.dataset import DatasetPin
-from tasks.served_model import ServedModel
-from tasks.settings import Settings
-from tasks.storage import location
-from tasks.tracking import (
+from tasks.registry import (
     RegisteredModel,
     find_or_create_run,
     load_model,
@@ -37,8 +34,11 @@ from tasks.tracking import (
     repair_models,
     resolve_model,
 )
-from tasks.tracking._pyfunc import REQUIREMENTS
-from tasks.tracking._runs import mlflow_client
+from tasks.registry._pyfunc import REQUIREMENTS
+from tasks.registry._runs import mlflow_client
+from tasks.served_model import ServedModel
+from tasks.settings import Settings
+from tasks.storage import location
 from tests.architecture import ROOT
 from tests.pipelines.test_servers import free_port
 from tests.tasks.support.tiny_models import saved_model
