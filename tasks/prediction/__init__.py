@@ -21,6 +21,7 @@ from tasks.prediction._clips import (
 )
 from tasks.prediction._export import export_onnx
 from tasks.prediction._presets import baseline_preset, build_predictor, choose_preset, preset_of_method
+from tasks.prediction._spec import values_of
 
 __all__ = [
     "FRAMES_AHEAD",
@@ -38,4 +39,5 @@ __all__ = [
     "preset_of_method",
     "read_chunks",
     "stored_clip",
+    "values_of",
 ]

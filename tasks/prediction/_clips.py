@@ -16,10 +16,10 @@ from itertools import chain, islice
 
 import numpy as np
 
-from model.video import FRAME_RATE, ChunkResult, FramePrediction, Image, MissingFramesError, VideoPredictor
+from model.masks import Image, resize_area, scaled_size
+from model.video import FRAME_RATE, ChunkResult, FramePrediction, MissingFramesError, VideoPredictor
 from tasks.compute import prefetched
 from tasks.dataset.frames import FrameReader
-from tasks.decoding.images import resize_image, scaled_size
 from tasks.errors import FootageError
 from tasks.footage import DecodeOptions, FootageItem, Frame, iterate_frames, probe, split_into_shots
 from tasks.prediction._duplicates import THUMBNAIL_SIDE, Duplicates, scan_for_duplicates
@@ -82,7 +82,7 @@ def stored_clip(reader: FrameReader, number: int, indices: range | None = None) 
 def _frames(images: Callable[[], Iterable[Image]], frame_rate: float, max_side: int | None) -> Iterator[Frame]:
     for index, image in enumerate(images()):
         size = scaled_size(image.shape[0], image.shape[1], max_side)
-        yield Frame(index=index, time_seconds=index / frame_rate, image=resize_image(image, size), source_name="")
+        yield Frame(index=index, time_seconds=index / frame_rate, image=resize_area(image, size), source_name="")
 
 
 def plan_clip(predictor: VideoPredictor, clip: Clip) -> ClipPlan:

@@ -14,7 +14,7 @@ import numpy as np
 from numpy.lib.stride_tricks import sliding_window_view
 from numpy.typing import NDArray
 
-from model.video import Image
+from model.masks import Image
 
 THUMBNAIL_SIDE = 128
 """Longer side of the frames that are compared. Downscaling averages out noise, but not moving objects."""

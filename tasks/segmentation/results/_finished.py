@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import hashlib
 import json
+from collections.abc import Collection
 from contextlib import suppress
 from dataclasses import replace
 from pathlib import Path
@@ -26,7 +27,7 @@ _Summary = TypeAdapter(ClipSummary)
 
 
 def cache_key(*parts: object) -> str:
-    """Return a cache key: the hash of everything that a result depends on."""
+    """Return a cache key: the hash of everything that a result depends on, given as plain values."""
     return hashlib.sha256(reveal_all(repr(parts)).encode()).hexdigest()
 
 
@@ -42,8 +43,8 @@ def write_summary(folder: Path, request: str, summary: ClipSummary) -> None:
     (folder / POSTER_FILE).write_bytes(jpeg_of(summary.poster))
 
 
-def read_summary(result: Location, request: str) -> ClipSummary | None:
-    """Return the summary of a complete result with this cache key; None if the clip has to be segmented.
+def read_summary(result: Location, keys: Collection[str]) -> tuple[str, ClipSummary] | None:
+    """Return the key and the summary of a complete result with one of ``keys``; None if the clip has to be segmented.
 
     Raises NewerReleaseError for a result in a newer format, which must not be overwritten.
     """
@@ -53,7 +54,7 @@ def read_summary(result: Location, request: str) -> ClipSummary | None:
     if summary.assumed_frame_rate and summary.assumed_frame_rate != Settings().decode.assumed_frame_rate:
         return None
     is_complete = all(len((result / name).list()) == summary.num_frames for name in (MASK_FOLDER, OBJECT_FOLDER))
-    return summary if made_for == request and is_complete else None
+    return found if made_for in keys and is_complete else None
 
 
 def read_any_summary(result: Path) -> tuple[str, ClipSummary | None]:

@@ -2,21 +2,26 @@
 
 from __future__ import annotations
 
+import json
 import time
-from collections.abc import Callable, Iterable, Iterator
+from collections.abc import Callable, Iterable, Iterator, Mapping
 from contextlib import ExitStack, closing
 from dataclasses import dataclass, replace
 from functools import partial
 from pathlib import Path
+from typing import Any
 
 from model.foreground import group_mask
+from model.masks import Image
+from model.masks.soft import resize_mask
 from model.optical_flow import OpticalFlowEstimator
 from model.types import Segmentation
-from model.video import ChunkResult, FrameBatch, Image, VideoPredictor, presets, resize_mask
+from model.video import ChunkResult, FrameBatch, VideoPredictor, presets
 from tasks.compute import prefetched
 from tasks.errors import FootageError, Rejection
 from tasks.footage import FootageItem
-from tasks.prediction import build_predictor, footage_clip, plan_clip, predict_clip
+from tasks.object_options import ObjectOptions
+from tasks.prediction import build_predictor, footage_clip, plan_clip, predict_clip, values_of
 from tasks.registry import LoadedModel
 from tasks.release import RELEASE
 from tasks.segmentation.provenance import MaskProvenance, provenance_of
@@ -36,6 +41,7 @@ from tasks.segmentation.results import (
     write_summary,
 )
 from tasks.segmentation.runs._chunk_process import chunks_from, chunks_with_child, should_use_child
+from tasks.segmentation.runs._former import former_key
 from tasks.segmentation.runs._options import SegmentOptions
 from tasks.segmentation.runs._parallel_chunks import MIN_FRAMES, ChunkWorkers, LongClip
 from tasks.segmentation.runs._progress import ProgressCounter, SegmentProgress
@@ -107,14 +113,20 @@ class ClipRun:
             crf=options.preset.crf,
             supervised_model=options.preset.supervised_model,
         )
-        request = cache_key(
-            origin.model_copy(update={"project_version": RELEASE}),  # a new commit alone recomputes nothing
-            options.config,
-            options.decode,
-            estimator and (estimator.name, estimator.weights_sha256),
-            self.adapter and self.adapter.options,
-        )
-        finished = read_summary(self.results.place / item.clip, request)
+        limits, tuning = options.objects or ObjectOptions(), self.adapter and self.adapter.options
+        asked = {
+            "preset": options.preset.name,
+            "changed_preset": None if options.preset == options.shipped else values_of(options.config),
+            "crf": options.preset.crf,
+            "min_size": limits.min_size,
+            "min_seconds": limits.min_seconds,
+            "estimator": estimator and (estimator.name, estimator.weights_sha256),
+            "adaptation": tuning and (tuning.num_steps, tuning.learning_rate, tuning.max_pairs, tuning.max_side),
+            "fps": options.decode.fps,
+            "max_side": options.decode.max_side,
+        }
+        keys = result_keys(origin, asked)
+        request, finished = read_summary(self.results.place / item.clip, keys) or (keys[0], None)
         if finished is None:
             finished = self._segment(item, progress, origin, request)
         elif missing_formats(finished, options.formats, options.chosen):
@@ -215,6 +227,16 @@ class ClipRun:
             return self.predictor, None
         method, record = self.adapter.adapt(item, self.options.decode)
         return self.predictor.with_segmenter(method), record
+
+
+def result_keys(origin: MaskProvenance, asked: Mapping[str, Any]) -> list[str]:
+    """Return the key of a result with this provenance and these options, and then its key in earlier releases."""
+    origin = origin.model_copy(update={"project_version": RELEASE})  # a new commit alone recomputes nothing
+    record = origin.model_dump(mode="json", exclude_defaults=True)
+    return [
+        cache_key(json.dumps([record, asked], sort_keys=True, default=repr)),
+        *filter(None, [former_key(origin, asked)]),
+    ]
 
 
 def _overlapped_chunks(

@@ -17,6 +17,8 @@ class SegmentOptions:
     """How footage is decoded, segmented and written."""
 
     preset: PredictorConfig = presets.TRAINED_METHOD
+    shipped: PredictorConfig | None = None
+    """The preset as ``segment_options`` chose it. Only while ``preset`` equals it does the name identify it."""
     decode: DecodeOptions = field(default_factory=DecodeOptions)
     objects: ObjectOptions | None = None
     """The user's limits for small and short tracks; None keeps the preset's."""
@@ -52,4 +54,4 @@ def segment_options(
 ) -> SegmentOptions:
     """Return the default options for a model, or for the default pipeline; see ``choose_preset``."""
     preset = choose_preset(folder, quick=quick, resting=resting, crf=crf, sam2=sam2, on_bytes=on_bytes)
-    return SegmentOptions(preset=preset)
+    return SegmentOptions(preset=preset, shipped=preset)

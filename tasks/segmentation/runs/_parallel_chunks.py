@@ -11,7 +11,8 @@ from collections.abc import Callable, Generator, Iterator
 from contextlib import closing, contextmanager, suppress
 from dataclasses import dataclass
 
-from model.video import ChunkResult, Image, VideoPredictor
+from model.masks import Image
+from model.video import ChunkResult, VideoPredictor
 from tasks.compute import usable, use_threads
 from tasks.compute.shares import Needs, PoolResources
 from tasks.errors import FootageError
