@@ -151,9 +151,9 @@ class Predictor:
         return self._predict(memory_clip(footage.images(), footage.fps), replace(self._job.options, objects=limits))
 
     def _predict(self, clip: Footage, options: SegmentOptions) -> Iterator[Prediction]:
+        from model.masks import object_extents
         from tasks.prediction import build_predictor, predict_clip
         from tasks.segmentation import Findings
-        from tasks.visualisation.pictures import object_extents
 
         predictor, findings = build_predictor(options.config, self._model, self._estimator, self._device), Findings()
         for frame, found in findings.collect(predict_clip(predictor, clip)):

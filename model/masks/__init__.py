@@ -1,12 +1,30 @@
-"""Binary masks as NumPy arrays: their geometry, regions of interest around them, and propagation by optical flow."""
+"""The geometry of images, masks and id maps as NumPy arrays: regions, regions of interest, run lengths and resizing.
 
-from model.masks._propagation import Keyframe, interpolate_ids, interpolate_mask, propagate_mask, update_keyframe
-from model.masks._roi import Array, Roi, padded_roi
+The package does not import torch. Two modules that do are imported by name: ``soft`` for soft masks as tensors, and
+``propagation`` for carrying masks along optical flow.
+"""
+
+from model.masks._ids import (
+    MAX_8_BIT_ID,
+    MAX_ID,
+    Extent,
+    ids_in,
+    label_mask,
+    narrowed,
+    nearest_id,
+    object_extents,
+    upsample_ids,
+)
+from model.masks._regions import PackedRegion, Region, components, regions_in
+from model.masks._resize import downscale, resize_area, resize_fast, resize_linear, resize_nearest, scaled_size
+from model.masks._roi import Roi, padded_roi, scaled_roi
+from model.masks._run_length import RunLengthIds, coco_run_lengths, run_lengths
 from model.masks._shapes import (
     CLICK_RADIUS,
+    Array,
     Ids,
+    Image,
     Mask,
-    Picture,
     Pixel,
     area,
     click_disc,
@@ -20,24 +38,42 @@ from model.masks._shapes import (
 
 __all__ = [
     "CLICK_RADIUS",
+    "MAX_8_BIT_ID",
+    "MAX_ID",
     "Array",
+    "Extent",
     "Ids",
-    "Keyframe",
+    "Image",
     "Mask",
-    "Picture",
+    "PackedRegion",
     "Pixel",
+    "Region",
     "Roi",
+    "RunLengthIds",
     "area",
     "click_disc",
+    "coco_run_lengths",
     "component_at",
+    "components",
+    "downscale",
+    "ids_in",
     "inner_distance",
-    "interpolate_ids",
-    "interpolate_mask",
     "iou",
+    "label_mask",
+    "narrowed",
+    "nearest_id",
     "nearest_object",
+    "object_extents",
     "padded_roi",
-    "propagate_mask",
+    "regions_in",
+    "resize_area",
+    "resize_fast",
+    "resize_linear",
+    "resize_nearest",
+    "run_lengths",
+    "scaled_roi",
+    "scaled_size",
     "select_components",
     "touching_object",
-    "update_keyframe",
+    "upsample_ids",
 ]

@@ -3,15 +3,12 @@
 from __future__ import annotations
 
 from dataclasses import dataclass
-from typing import Any
 
 import cv2
 import numpy as np
 from jaxtyping import Float
 
-from model.masks._shapes import Mask, Pixel
-
-Array = np.ndarray[Any, np.dtype[Any]]
+from model.masks._shapes import Array, Mask, Pixel
 
 _MIN_SIDE_FRACTION = 0.3  # of the frame
 _TRUNCATED_FRACTION = 0.05  # a mask that covers this much of an ROI's side probably continues beyond it
@@ -23,6 +20,12 @@ class Roi:
 
     rows: slice
     columns: slice
+
+    @classmethod
+    def covering(cls, left: float, top: float, right: float, bottom: float, size: tuple[int, ...]) -> Roi:
+        """Return the pixels of a box that lie in a frame of ``size``; at least one row and one column."""
+        spans = ((top, bottom, size[0]), (left, right, size[1]))
+        return cls(*(slice(max(0, int(low)), min(end, max(int(low) + 1, round(high)))) for low, high, end in spans))
 
     @property
     def area(self) -> int:
@@ -93,3 +96,11 @@ def padded_roi(mask: Mask, margin: float = 0.4) -> Roi:
         return slice(first, first + side)
 
     return Roi(span(top, height, mask.shape[0]), span(left, width, mask.shape[1]))
+
+
+def scaled_roi(mask: Mask, scale: float = 1.5) -> Roi:
+    """Return a non-empty mask's bounding box, enlarged about its centre by ``scale`` and clipped to the frame."""
+    left, top, width, height = cv2.boundingRect(mask.view(np.uint8))
+    x, half_width = left + width / 2, max(scale * width, _MIN_SIDE_FRACTION * mask.shape[1]) / 2
+    y, half_height = top + height / 2, max(scale * height, _MIN_SIDE_FRACTION * mask.shape[0]) / 2
+    return Roi.covering(x - half_width, y - half_height, x + half_width, y + half_height, mask.shape)

@@ -1,19 +1,22 @@
-"""Geometry of binary masks and id maps."""
+"""The array types of this package, and the geometry of binary masks."""
 
 from __future__ import annotations
 
 from collections.abc import Callable
+from typing import Any
 
 import cv2
 import numpy as np
-from jaxtyping import Bool, Float, Int, UInt
+from jaxtyping import Bool, Float, Int, Integer
 from numpy.typing import NDArray
 
-Picture = NDArray[np.uint8]
+Array = np.ndarray[Any, np.dtype[Any]]
+
+Image = NDArray[np.uint8]
 """An RGB image [H, W, 3]."""
 
-Ids = UInt[np.ndarray, "_ _"]
-"""An id map: the object id of each pixel, 0 for the background."""
+Ids = Integer[np.ndarray, "..."]
+"""An id map [H, W] of 8 or 16 bits: the object id of each pixel, 0 for the background."""
 
 Mask = Bool[np.ndarray, "H W"]
 Pixel = tuple[int, int]

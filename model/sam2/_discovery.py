@@ -13,7 +13,7 @@ import cv2
 import numpy as np
 from jaxtyping import Float
 
-from model.masks import Array, Ids, Mask, Picture, Roi, area, inner_distance, iou, select_components
+from model.masks import Array, Ids, Image, Mask, Roi, area, inner_distance, iou, select_components
 from model.sam2._embedding import Candidate, Embedding
 
 _SQUARE = np.ones((3, 3), np.uint8)
@@ -60,7 +60,7 @@ class ObjectDiscovery:
     box_trust: float = 0.85
     """Factor on the trust in a frame with a mask from a box, which may have cut a part off."""
 
-    def propose(self, embedding: Embedding, image: Picture, ids: Ids) -> Proposals:
+    def propose(self, embedding: Embedding, image: Image, ids: Ids) -> Proposals:
         """Return the objects of a frame, given its label-free id map."""
         ids = embedding.roi.paste(embedding.roi.crop(ids), embedding.size)
         foreground, least = ids > 0, self.min_area_fraction * embedding.roi.area
@@ -182,7 +182,7 @@ def _groups(ids: Ids, least: float) -> list[Mask]:
     return sorted(groups.values(), key=area, reverse=True)
 
 
-def _edge_strength(image: Picture, roi: Roi) -> Float[np.ndarray, "H W"]:
+def _edge_strength(image: Image, roi: Roi) -> Float[np.ndarray, "H W"]:
     """Return the magnitude of the colour gradient inside the ROI, at a scale relative to its size."""
     crop = roi.resized(image, (224, 224)).astype(np.float32)
     squares = np.square(cv2.Sobel(crop, -1, 1, 0)) + np.square(cv2.Sobel(crop, -1, 0, 1))

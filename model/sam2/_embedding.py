@@ -11,7 +11,7 @@ from jaxtyping import Float
 from torch import Tensor
 from torch.nn import functional as F
 
-from model.masks import Mask, Picture, Pixel, Roi
+from model.masks import Image, Mask, Pixel, Roi
 from model.sam2._decoder import Outlines, Point
 from model.sam2._encoder import Features
 from model.sam2._memory import Memory
@@ -71,7 +71,7 @@ class Embedding:
     size: tuple[int, int]
 
     @classmethod
-    def of(cls, network: Sam2, image: Picture, roi: Roi) -> Embedding:
+    def of(cls, network: Sam2, image: Image, roi: Roi) -> Embedding:
         """Run the image encoder, which takes ten times as long as any other method here."""
         features = network.encode(torch.from_numpy(roi.resized(image, _INPUT_SIZE)).to(network.device))
         return cls(network, roi, features, (image.shape[0], image.shape[1]))

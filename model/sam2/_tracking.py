@@ -7,7 +7,7 @@ from dataclasses import dataclass, field
 
 import numpy as np
 
-from model.masks import Ids, Mask, Picture, Roi, area, padded_roi
+from model.masks import Ids, Image, Mask, Roi, area, padded_roi
 from model.sam2._embedding import Candidate, Embedding
 from model.sam2._memory import Memory
 from model.sam2._network import Sam2
@@ -50,7 +50,7 @@ class KeyframeTracker:
     """
 
     network: Sam2
-    image: Callable[[int], Picture]
+    image: Callable[[int], Image]
     roi: Callable[[int], Roi]
     ids: dict[int, Ids] = field(default_factory=dict)
     num_searches: int = 0

@@ -13,7 +13,6 @@ from model.video._chunk import Chunk, ChunkResult, Cue, FrameBatch, Networks, On
 from model.video._config import PredictorConfig
 from model.video._flow import FlowConfig
 from model.video._identities import ChunkTracks, RemovedTracks, TrackFilter
-from model.video._masks import Image, downscale, resize_mask
 from model.video._predictor import FRAME_RATE, FramePrediction, MissingFramesError, VideoPredictor
 from model.video._spool import ProbabilitySpool
 from model.video.stages.refinement import CrfRefinement, LearnedRefinement
@@ -29,7 +28,6 @@ __all__ = [
     "FlowConfig",
     "FrameBatch",
     "FramePrediction",
-    "Image",
     "InstanceEmbedding",
     "LearnedRefinement",
     "MissingFramesError",
@@ -41,7 +39,5 @@ __all__ = [
     "Stage",
     "TrackFilter",
     "VideoPredictor",
-    "downscale",
     "presets",
-    "resize_mask",
 ]

@@ -15,6 +15,7 @@ from jaxtyping import Float
 from torch import Tensor, nn
 
 from model.foreground import ClipEvidence, Grouping, SegmentRoles
+from model.masks import Image
 from model.methods import Things
 from model.methods.base import Method, Segmenter
 from model.optical_flow import OpticalFlowEstimator
@@ -24,7 +25,6 @@ from model.video._flow import ChunkFlow, FlowConfig
 from model.video._flow import FrameBatch as FrameBatch
 from model.video._identities import ChunkTracks
 from model.video._masks import Cue as Cue
-from model.video._masks import Image
 from model.video._spacing import FrameSpacing
 from model.video._spool import ProbabilitySpool
 

@@ -16,10 +16,11 @@ from torch import Tensor
 from torch.nn import functional as F
 
 from model.images import resize_flow, similar_size
+from model.masks import Image, downscale
 from model.memory import return_free_memory
 from model.optical_flow import OpticalFlowEstimator, clip_flows
 from model.optical_flow.warp import occluded, warp_mask
-from model.video._masks import Image, as_tensor, downscale
+from model.video._masks import as_tensor
 from model.video.registration import displacement_px, register
 
 FlowByGap = Mapping[int, Tensor | None]

@@ -9,21 +9,13 @@ import cv2
 import numpy as np
 import torch
 from jaxtyping import Bool, Float
-from numpy.typing import NDArray
 from torch import Tensor
 
-from model.video._spool import RunLengthIds
-
-MAX_ID = 65535
-"""Id maps are uint16. Later objects of a clip all get this id."""
-
-_MAX_INTERPOLATED = 8  # objects in a frame; more would each cost a resize of the whole frame
+from model.masks import MAX_ID, Ids, RunLengthIds, ids_in, nearest_id
 
 _STILLS_PER_SECOND = 2.0  # assumed at most, whatever the rate at which the stills are played
 
 _NEIGHBOURS = np.ones((3, 3), np.uint8)
-
-Ids = NDArray[np.uint8] | NDArray[np.uint16]
 
 
 @dataclass(frozen=True, kw_only=True)
@@ -85,7 +77,7 @@ class ClipIdentities:
     """Maps the local ids of each chunk to the ids of the clip. Pass the chunks to ``add_chunk`` in order.
 
     Ids count from 1 in order of appearance, larger objects first. An object that passed the filter in one chunk stays
-    an object in later ones. Only the last frame and the embeddings are remembered.
+    an object in later ones. Only the last frame and the embeddings are remembered. Objects past ``MAX_ID`` share it.
 
     Attributes:
         removed: what the filter has removed from the frames that were passed to ``renumber``.
@@ -167,8 +159,8 @@ class ClipIdentities:
         if last is None:
             return {}
         last = last if last.shape == first.shape else cv2.resize(last, first.shape[::-1], None, 0, 0, cv2.INTER_NEAREST)
-        new = list(tracks.embeddings) or _present(first)
-        known = list(self._embeddings) if tracks.embeddings else _present(last)
+        new = list(tracks.embeddings) or ids_in(first)
+        known = list(self._embeddings) if tracks.embeddings else ids_in(last)
         if not new or not known:
             return {}
         below = np.stack([np.bincount(last[first == local], minlength=self._count + 1) for local in new])
@@ -179,43 +171,3 @@ class ClipIdentities:
         else:
             scores = scores * (scores >= tracks.min_overlap)
         return {new[row]: known[column] for row, column in assign(scores).items()}
-
-
-def _present(ids: Ids) -> list[int]:
-    return (np.flatnonzero(np.bincount(ids.ravel())[1:]) + 1).tolist()
-
-
-def upsample_ids(mask: Bool[np.ndarray, "H W"], ids: Ids) -> Ids:
-    """Do what ``label_mask`` does, much faster, for a mask that was merely upsampled from the area of ``ids``."""
-    grown = ids + cv2.dilate(ids, _NEIGHBOURS) * (ids == 0)
-    labelled = np.asarray(cv2.resize(grown, mask.shape[::-1], interpolation=cv2.INTER_NEAREST_EXACT) * mask)
-    return labelled if np.count_nonzero(labelled) == np.count_nonzero(mask) else label_mask(mask, ids)
-
-
-def label_mask(mask: Bool[np.ndarray, "H W"], ids: Ids) -> Ids:
-    """Give every pixel of a full-resolution mask the id of the nearest object in a low-resolution id map."""
-    present = _present(ids)
-    labelled = np.asarray(mask * ids.dtype.type(present[0] if present else 0))
-    if len(present) < 2 or not mask.any():
-        return labelled
-    nearest, size = nearest_id(ids), mask.shape[::-1]
-    if len(present) > _MAX_INTERPOLATED or ids.shape == mask.shape:
-        return mask * cv2.resize(nearest, size, interpolation=cv2.INTER_NEAREST_EXACT)
-    left, top, width, height = cv2.boundingRect(mask.view(np.uint8))
-    box, best = np.s_[top : top + height, left : left + width], np.zeros((height, width), np.uint8)
-    for number in present:  # interpolating each object's cell keeps the borders between objects smooth
-        cell = cv2.resize((nearest == number) * np.uint8(255), size, interpolation=cv2.INTER_LINEAR)
-        score = np.ascontiguousarray(cell[box])
-        labelled[box][(score > best) & mask[box]] = number
-        best = cv2.max(best, score)
-    return labelled
-
-
-def nearest_id(ids: Ids) -> Ids:
-    """Return the nearest non-zero id at every pixel."""
-    _, sources = cv2.distanceTransformWithLabels(
-        (ids == 0).astype(np.uint8), cv2.DIST_L2, cv2.DIST_MASK_5, labelType=cv2.DIST_LABEL_PIXEL
-    )
-    id_of_source = np.zeros(sources.max() + 1, ids.dtype)
-    id_of_source[sources[ids > 0]] = ids[ids > 0]
-    return id_of_source[sources]

@@ -6,15 +6,12 @@ import math
 from collections.abc import Iterable
 from typing import NamedTuple
 
-import cv2
 import numpy as np
 import torch
 from jaxtyping import Float
-from numpy.typing import NDArray
 from torch import Tensor
 
-Image = NDArray[np.uint8]
-"""An RGB frame [H, W, 3]."""
+from model.masks import Image
 
 _HISTOGRAM_BINS = 256
 _EPSILON = 1e-6
@@ -68,20 +65,6 @@ def recentre(soft: Float[Tensor, "*n"], threshold: float) -> Float[Tensor, "*n"]
     """Rescale probabilities piecewise linearly so that ``threshold`` maps to 0.5, while 0 and 1 stay."""
     below, above = 0.5 * soft / threshold, 0.5 + 0.5 * (soft - threshold) / (1 - threshold)
     return torch.where(soft < threshold, below, above)
-
-
-def resize_mask(soft: Float[Tensor, "h w"], size: tuple[int, ...]) -> Float[Tensor, "H W"]:
-    """Resize a soft mask bilinearly to ``size`` (rows, columns). OpenCV is six times as fast as torch at 1080p."""
-    return torch.from_numpy(cv2.resize(soft.numpy(), size[::-1], interpolation=cv2.INTER_LINEAR))
-
-
-def downscale(image: Image, max_side_px: int | None) -> Image:
-    """Return the image with a longer side of at most ``max_side_px``, by area averaging."""
-    longest = max(image.shape[:2])
-    if max_side_px is None or longest <= max_side_px:
-        return image
-    rows, columns = (max(1, round(side * max_side_px / longest)) for side in image.shape[:2])
-    return np.asarray(cv2.resize(image, (columns, rows), interpolation=cv2.INTER_AREA), np.uint8)
 
 
 def as_tensor(image: Image) -> Tensor:

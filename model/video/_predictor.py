@@ -12,14 +12,15 @@ from torch import Tensor
 
 from model.errors import InputError
 from model.foreground import ClipEvidence
+from model.masks import Ids, Image, downscale, label_mask, upsample_ids
+from model.masks.soft import resize_mask
 from model.methods.base import Segmenter
 from model.threads import prefetched
 from model.video._batching import batch_size, batches, in_parallel, uses_batches
 from model.video._chunk import Chunk, ChunkResult, Networks, OnBatch
 from model.video._config import PredictorConfig
 from model.video._flow import ChunkFlow, batches_with_flow
-from model.video._identities import ClipIdentities, Ids, RemovedTracks, label_mask, upsample_ids
-from model.video._masks import Image, downscale, resize_mask
+from model.video._identities import ClipIdentities, RemovedTracks
 from model.video.stages.refinement import LearnedRefinement
 
 FRAME_RATE = 24.0

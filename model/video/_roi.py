@@ -7,12 +7,11 @@ from __future__ import annotations
 
 from dataclasses import dataclass
 
-import cv2
 import torch
 from jaxtyping import Float
 from torch import Tensor
 
-WHOLE_FRAME = torch.tensor([0.0, 0.0, 1.0, 1.0])
+from model.masks.soft import WHOLE_FRAME
 
 
 @dataclass(frozen=True, kw_only=True)
@@ -51,28 +50,3 @@ class RoiSelection:
         mass = profile.cumsum(1) / profile.sum(1, keepdim=True)
         begins, ends = (mass < self.outlier_fraction).sum(1), (mass < 1 - self.outlier_fraction).sum(1) + 1
         return begins / profile.shape[1], ends / profile.shape[1]
-
-
-def roi_slices(size: tuple[int, ...], roi: Float[Tensor, " 4"]) -> tuple[slice, slice]:
-    """Return the rows and columns of a ROI in a frame of ``size``; at least one of each."""
-    left, top, right, bottom = roi.tolist()
-    rows = slice(int(top * size[0]), max(int(top * size[0]) + 1, round(bottom * size[0])))
-    return rows, slice(int(left * size[1]), max(int(left * size[1]) + 1, round(right * size[1])))
-
-
-def crop_mask(mask: Float[Tensor, "H W"], roi: Float[Tensor, " 4"], size: tuple[int, ...]) -> Float[Tensor, "h w"]:
-    """Return the ROI of a soft mask, area-averaged to ``size`` (rows, columns)."""
-    crop = mask[roi_slices(mask.shape, roi)].contiguous().numpy()
-    return torch.from_numpy(cv2.resize(crop, size[::-1], interpolation=cv2.INTER_AREA))
-
-
-def paste_masks(
-    crops: Float[Tensor, "n h w"], rois: Float[Tensor, "n 4"], size: tuple[int, ...]
-) -> Float[Tensor, "n H W"]:
-    """Resize the masks of ROIs into whole frames of ``size`` (rows, columns), which are 0 elsewhere."""
-    frames = torch.zeros(len(crops), *size)
-    for frame, crop, roi in zip(frames, crops.cpu(), rois, strict=True):
-        rows, columns = roi_slices(size, roi)
-        inner = (columns.stop - columns.start, rows.stop - rows.start)
-        frame[rows, columns] = torch.from_numpy(cv2.resize(crop.numpy(), inner, interpolation=cv2.INTER_LINEAR))
-    return frames

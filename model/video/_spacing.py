@@ -16,9 +16,10 @@ from jaxtyping import Float
 from torch import Tensor
 
 from model.images import resize_flow
+from model.masks import Image, downscale
 from model.optical_flow.warp import warp
 from model.video._flow import FrameBatch
-from model.video._masks import Image, as_tensor, downscale
+from model.video._masks import as_tensor
 from model.video.background import difference, match_exposure
 
 MAX_BURST_FRAMES = 10

@@ -1,4 +1,4 @@
-"""Compact storage for the results of a chunk: probabilities in a temporary file, id maps as runs."""
+"""Compact storage for the probabilities of a chunk, in a temporary file."""
 
 from __future__ import annotations
 
@@ -98,44 +98,3 @@ class ProbabilitySpool:
         self._stored_shape, self._length, content = state
         self._file.write(zlib.decompress(content))
         self._file.flush()
-
-
-class RunLengthIds:
-    """A list of id maps [h, w] of one size, run-length encoded: a frame takes a few kilobytes."""
-
-    def __init__(self, frames: Iterable[NDArray[np.uint8] | NDArray[np.uint16]] = ()) -> None:
-        self._runs: list[tuple[NDArray[np.uint16], NDArray[np.int32]]] = []
-        self.frame_shape: tuple[int, ...] = (0, 0)
-        for ids in frames:
-            self.append(ids)
-
-    def append(self, ids: NDArray[np.uint8] | NDArray[np.uint16]) -> None:
-        """Add the next frame."""
-        self._runs.append(_encode(ids))
-        self.frame_shape = ids.shape
-
-    def __setitem__(self, frame: int, ids: NDArray[np.uint16]) -> None:
-        self._runs[frame] = _encode(ids)
-
-    def renumber(self, numbers: NDArray[np.uint16]) -> None:
-        """Replace every id n by ``numbers[n]``."""
-        self._runs = [(numbers[values], lengths) for values, lengths in self._runs]
-
-    def areas(self) -> Iterator[NDArray[np.float64]]:
-        """Yield the number of pixels of each id from 0 to the frame's highest, for every frame."""
-        return (np.bincount(values, lengths).astype(np.float64) for values, lengths in self._runs)
-
-    def __len__(self) -> int:
-        return len(self._runs)
-
-    def __getitem__(self, frame: int) -> NDArray[np.uint16]:
-        return np.repeat(*self._runs[frame]).reshape(self.frame_shape)
-
-    def __iter__(self) -> Iterator[NDArray[np.uint16]]:
-        return map(self.__getitem__, range(len(self)))
-
-
-def _encode(ids: NDArray[np.uint8] | NDArray[np.uint16]) -> tuple[NDArray[np.uint16], NDArray[np.int32]]:
-    flat = ids.ravel()
-    bounds = np.concatenate([[0], np.flatnonzero(flat[1:] != flat[:-1]) + 1, [flat.size]], dtype=np.int32)
-    return flat[bounds[:-1]].astype(np.uint16), np.diff(bounds)

@@ -8,7 +8,7 @@ import cv2
 import numpy as np
 from jaxtyping import Bool, Float
 
-from model.video._masks import Image
+from model.masks import Image
 
 _NUM_CORNERS, _CORNER_QUALITY = 200, 0.01
 _MIN_CORNERS = 8

@@ -9,7 +9,7 @@ import cv2
 import numpy as np
 from jaxtyping import Bool, Float, UInt8
 
-from model.video._masks import Image
+from model.masks import Image
 from model.video.background import (
     Background,
     difference,

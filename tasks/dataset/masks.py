@@ -29,6 +29,7 @@ import pyarrow as pa
 import pyarrow.parquet as pq
 from deltalake.transaction import AddAction
 
+from model.masks import MAX_8_BIT_ID, Ids, narrowed
 from tasks.dataset._entries import (
     add_action,
     commit_shards,
@@ -45,7 +46,6 @@ from tasks.dataset.rows import read_rows
 from tasks.errors import DatasetError
 from tasks.storage import Location, hash_bytes, location, with_retries
 from tasks.text import plural
-from tasks.visualisation.pictures import MAX_8_BIT_ID, LabelMap, narrowed
 
 MASKS_SCHEMA = pa.schema(
     [
@@ -162,7 +162,7 @@ def with_masks(snapshot: DatasetSnapshot, method: str | None = None) -> DatasetS
 
 def read_objects(
     snapshot: DatasetSnapshot, clip: StoredClip, *, frames: Collection[int] | None = None
-) -> Iterator[LabelMap]:
+) -> Iterator[Ids]:
     """Yield the label map of each frame of a clip, or only of ``frames``; nothing if the clip has no masks.
 
     Raises the errors of ``rows.why_unreadable``.
@@ -171,7 +171,7 @@ def read_objects(
         yield from map(decode_objects, read_rows(snapshot.mask_folder, masks, MASK_COLUMNS, frames=frames))
 
 
-def write_masks(uri: str, clip: StoredClip, method: MaskMethod, masks: Iterable[LabelMap]) -> WrittenMasks:
+def write_masks(uri: str, clip: StoredClip, method: MaskMethod, masks: Iterable[Ids]) -> WrittenMasks:
     """Write the masks of all frames of a clip, in order. They become visible with ``publish_masks``.
 
     Raises StorageError, and DatasetError if the number of masks differs from the number of frames.
@@ -219,7 +219,7 @@ def plan_commit(
     return new, [masks for masks in present if (masks.clip, masks.method.name) in replaced]
 
 
-def _rows(clip: ClipKey, method: MaskMethod, masks: Iterable[LabelMap]) -> Iterator[dict[str, Any]]:
+def _rows(clip: ClipKey, method: MaskMethod, masks: Iterable[Ids]) -> Iterator[dict[str, Any]]:
     """Yield the row of each frame, in the oldest format that holds all ids so far."""
     row_format = 1
     for number, mask in enumerate(masks):
@@ -227,7 +227,7 @@ def _rows(clip: ClipKey, method: MaskMethod, masks: Iterable[LabelMap]) -> Itera
         yield {**_constant_columns(clip, method, row_format), "frame_index": number, **encode_objects(mask)}
 
 
-def encode_objects(mask: LabelMap) -> dict[str, Any]:
+def encode_objects(mask: Ids) -> dict[str, Any]:
     """Run-length encode a label map into the columns MASK_COLUMNS."""
     flat = mask.ravel(order="F")
     starts = np.concatenate([[0], np.flatnonzero(flat[1:] != flat[:-1]) + 1])
@@ -236,7 +236,7 @@ def encode_objects(mask: LabelMap) -> dict[str, Any]:
     return {"width": width, "height": height, "objects": flat[starts].astype(np.int16), "run_lengths": lengths}
 
 
-def decode_objects(row: Mapping[str, Any]) -> LabelMap:
+def decode_objects(row: Mapping[str, Any]) -> Ids:
     """Decode the label map of a row: uint8 if its ids fit, otherwise uint16."""
     flat = np.repeat(narrowed(np.asarray(row["objects"], np.int16).view(np.uint16)), row["run_lengths"])
     return np.ascontiguousarray(flat.reshape(row["width"], row["height"]).T)

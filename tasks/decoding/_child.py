@@ -32,6 +32,7 @@ import numpy as np
 from numpy.typing import NDArray
 from PIL import Image
 
+from model.masks import downscale, resize_nearest, scaled_size
 from tasks.decoding._channel import Channel, ChannelError, SharedBlock
 from tasks.decoding._confinement import confine
 from tasks.decoding._containers import HEAD_BYTES
@@ -40,17 +41,7 @@ from tasks.decoding._stacks import StackReader, is_stack
 from tasks.decoding._video import VideoReader
 from tasks.decoding.annotations import decode_annotation
 from tasks.decoding.checkerboard import Checkerboard
-from tasks.decoding.images import (
-    FORMATS,
-    STACK_FORMATS,
-    count_pictures,
-    decode_image,
-    levels_of,
-    load_picture,
-    resize_annotation,
-    resize_image,
-    scaled_size,
-)
+from tasks.decoding.images import FORMATS, STACK_FORMATS, count_pictures, decode_image, levels_of, load_picture
 from tasks.errors import FootageError
 from tasks.limits import DecodeLimits
 
@@ -220,7 +211,7 @@ def _probe(job: dict[str, Any], limits: DecodeLimits, link: _Link) -> None:
 def _video(job: dict[str, Any], limits: DecodeLimits, link: _Link) -> None:
     with _reader(job, limits, link) as video:
         for seconds, image, is_damaged in video.frames(job["fps"], on_decoded=_heartbeat(link.channel)):
-            shrunk = resize_image(image, scaled_size(image.shape[0], image.shape[1], job["max_side"]))
+            shrunk = downscale(image, job["max_side"])
             link.send_picture(shrunk, {"seconds": seconds, "is_damaged": is_damaged})
     link.channel.send({"end": True})
 
@@ -261,14 +252,14 @@ def _picture(request: dict[str, Any], limits: DecodeLimits, link: _Link) -> None
         held = f"{name}, alone in its folder, holds {decoded.num_pictures} pictures"
         raise FootageError("not_video", f"{held}: name the file itself to have them as a clip")
     height, width = decoded.image.shape[:2]
-    shrunk = resize_image(decoded.image, scaled_size(height, width, request["max_side"]))
+    shrunk = downscale(decoded.image, request["max_side"])
     link.send_picture(shrunk, {"size": (height, width), "is_plain_jpeg": decoded.is_plain_jpeg})
 
 
 def _mask(request: dict[str, Any], limits: DecodeLimits, link: _Link) -> None:
     mask = decode_annotation(_opened(request, link).read(), request["name"], limits)
     height, width = mask.shape
-    shrunk = resize_annotation(mask, scaled_size(height, width, request["max_side"]))
+    shrunk = resize_nearest(mask, scaled_size(height, width, request["max_side"]))
     link.send_picture(shrunk, {"size": (height, width)})
 
 

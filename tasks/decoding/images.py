@@ -1,4 +1,4 @@
-"""Decodes and scales image files: frames to RGB, masks to booleans.
+"""Decodes image files: frames to RGB, masks to booleans.
 
 Pillow is used because it reports truncated files, which OpenCV returns half grey, and keeps the indices of palette
 PNGs.
@@ -13,7 +13,6 @@ from dataclasses import dataclass
 from importlib.util import find_spec
 from typing import Any, BinaryIO
 
-import cv2
 import numpy as np
 from numpy.typing import NDArray
 from PIL import Image, ImageOps, ImageSequence
@@ -138,31 +137,6 @@ def grey_to_rgb(values: NDArray[Any], levels: Levels) -> NDArray[np.uint8]:
 
 def _is_deep(picture: Image.Image) -> bool:
     return picture.mode in ("I", "F") or picture.mode.startswith("I;16")
-
-
-def scaled_size(height: int, width: int, max_side: int | None) -> tuple[int, int]:
-    """Return (height, width) shrunk so that the longer side is at most ``max_side``."""
-    longest = max(height, width)
-    if max_side is None or longest <= max_side:
-        return height, width
-    return max(1, round(height * max_side / longest)), max(1, round(width * max_side / longest))
-
-
-def resize_image(image: NDArray[np.uint8], size: tuple[int, int]) -> NDArray[np.uint8]:
-    """Shrink an image [H, W, 3] to (height, width) by averaging; return the same array if it has that size."""
-    if image.shape[:2] == size:
-        return image
-    resized = cv2.resize(image, (size[1], size[0]), interpolation=cv2.INTER_AREA)
-    return np.asarray(resized, dtype=np.uint8)
-
-
-def resize_annotation(mask: NDArray[np.bool_], size: tuple[int, int]) -> NDArray[np.bool_]:
-    """Resize a mask [H, W] to (height, width) by nearest neighbour."""
-    if mask.shape == size:
-        return mask
-    # INTER_NEAREST would shift the mask by half a pixel.
-    resized = cv2.resize(mask.astype(np.uint8), (size[1], size[0]), interpolation=cv2.INTER_NEAREST_EXACT)
-    return np.asarray(resized, dtype=np.bool_)
 
 
 def load_picture(

@@ -5,9 +5,9 @@ from __future__ import annotations
 import numpy as np
 from jaxtyping import Bool
 
+from model.masks import resize_fast
 from model.methods import StudentConfig
 from model.methods.base import MethodConfig
-from model.resizing import resize_fast
 from model.video import PredictorConfig, VideoPredictor
 from model.video.stages.student import with_min_long_frames
 from tasks.dataset import DatasetPin

@@ -8,8 +8,9 @@ from dataclasses import replace
 
 import numpy as np
 
+from model.masks import downscale
 from model.methods import StudentConfig
-from model.video import FramePrediction, PredictorConfig, VideoPredictor, downscale, presets
+from model.video import FramePrediction, PredictorConfig, VideoPredictor, presets
 from tasks.compute import select_device, usable, use_threads
 from tasks.compute.shares import HERE, PoolResources
 from tasks.dataset import DatasetPin

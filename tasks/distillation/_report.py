@@ -7,8 +7,8 @@ import time
 from dataclasses import asdict, dataclass, replace
 from statistics import fmean
 
+from model.masks import resize_fast
 from model.methods import StudentConfig
-from model.resizing import resize_fast
 from model.video import VideoPredictor
 from tasks.compute import select_device
 from tasks.dataset.frames import FrameReader

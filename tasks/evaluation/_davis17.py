@@ -19,6 +19,7 @@ import torch
 from jaxtyping import Bool, Int, Integer, UInt8
 from scipy.optimize import linear_sum_assignment
 
+from model.masks import MAX_ID
 from model.metrics.video import SequenceStatistics, boundary_accuracy, region_similarity, statistics
 from tasks.decoding.annotations import COLOUR_IDS, WHITE, Labels, decode_labels
 from tasks.errors import DatasetError, InputError
@@ -30,7 +31,6 @@ from tasks.footage import open_footage
 from tasks.segmentation.objects import read_clip_ids, read_objects
 from tasks.storage import location
 from tasks.text import decode_text, plural
-from tasks.visualisation.pictures import MAX_ID
 
 MAX_PROPOSALS = 20
 """Predicted objects per sequence; if there are more, the most confident ones are scored."""

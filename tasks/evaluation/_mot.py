@@ -17,6 +17,7 @@ from pathlib import Path
 import numpy as np
 from jaxtyping import Bool, Float, Int
 
+from model.masks import Ids, object_extents
 from model.metrics.tracking import FrameOverlaps, TrackingCounts, box_iou, count_tracking, match_boxes
 from tasks.errors import DatasetError
 from tasks.evaluation._object_benchmark import ObjectSummary, choose_sequences
@@ -26,7 +27,6 @@ from tasks.footage import DecodeOptions, FootageItem, base_name, iterate_frames,
 from tasks.segmentation.objects import read_clip_ids
 from tasks.storage import Location, location
 from tasks.text import decode_text, plural
-from tasks.visualisation.pictures import LabelMap, object_extents
 
 _LAYOUT = "<sequence>/gt/gt.txt with <sequence>/img1/*.jpg, or <sequence>/gt.txt with one video"
 _COLUMNS = "frame,id,left,top,width,height,mark"
@@ -81,7 +81,7 @@ class MotChallenge:
         )
 
 
-def frame_overlaps(annotated: AnnotatedBoxes, label_maps: Iterable[LabelMap]) -> Iterator[FrameOverlaps]:
+def frame_overlaps(annotated: AnnotatedBoxes, label_maps: Iterable[Ids]) -> Iterator[FrameOverlaps]:
     """Yield the scored boxes of each frame, without the predictions that match a distractor."""
     for frame, label_map in enumerate(label_maps):
         extents, rows = object_extents(label_map), np.flatnonzero(annotated.frames == frame)

@@ -11,19 +11,12 @@ import torch
 from numpy.typing import NDArray
 
 from model.images import resize_flow
+from model.masks import Image
 from model.methods.base import FlowExplainer
 from model.video import ProbabilitySpool, VideoPredictor
 from tasks.evaluation._scores import LABEL_FREE, SequenceScores
 from tasks.evaluation.benchmarks import BenchmarkSequence
-from tasks.visualisation.pictures import (
-    Picture,
-    flow_picture,
-    jpeg_bytes,
-    mask_picture,
-    overlay,
-    resized,
-    segments_picture,
-)
+from tasks.visualisation.pictures import flow_picture, jpeg_bytes, mask_picture, overlay, resized, segments_picture
 
 PICTURE_HEIGHT = 168
 _SATURATED_PERCENTILE = 99  # of the flow's magnitude; scaling by the maximum would let one outlier wash out the rest
@@ -84,7 +77,7 @@ def worst_frames(scores: Sequence[float], count: int) -> list[int]:
     return picked if best in picked else [*picked, best]
 
 
-def _flow_pictures(predictor: VideoPredictor, frame: Picture, following: Picture) -> dict[str, Picture]:
+def _flow_pictures(predictor: VideoPredictor, frame: Image, following: Image) -> dict[str, Image]:
     """Draw the optical flow and the method's reconstruction of it on one scale; nothing without an estimator."""
     networks, estimator = predictor.networks, predictor.networks.flow_estimator
     if estimator is None:

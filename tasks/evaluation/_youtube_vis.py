@@ -14,6 +14,7 @@ from typing import Any
 import numpy as np
 from jaxtyping import Bool, Float
 
+from model.masks import Ids
 from tasks.decoding.annotations import decode_coco_mask
 from tasks.documents import load_json
 from tasks.errors import DatasetError
@@ -24,7 +25,6 @@ from tasks.footage import FootageItem, base_name, list_folder
 from tasks.segmentation.objects import read_clip_ids, read_objects
 from tasks.storage import location
 from tasks.text import plural
-from tasks.visualisation.pictures import LabelMap
 
 THRESHOLDS = tuple(np.linspace(0.5, 0.95, 10).round(2).tolist())
 _RECALLS = np.linspace(0, 1, 101)
@@ -144,7 +144,7 @@ class TrackOverlaps:
 
 
 def compare_tracks(
-    found: Iterable[LabelMap],
+    found: Iterable[Ids],
     annotated: Iterable[Bool[np.ndarray, "m h w"]],
     confidence: Mapping[int, float],
 ) -> TrackOverlaps:

@@ -26,7 +26,7 @@ import cv2
 import numpy as np
 from numpy.typing import NDArray
 
-from model.resizing import resize_fast
+from model.masks import Image, resize_fast
 from tasks.footage._frames import Frame
 
 MAX_FLASH_FRAMES = 8
@@ -46,15 +46,13 @@ _FLASH_FRACTION = 0.9  # of the pixels, which a flash changes in the same direct
 _EDGE_FLASH_FRAMES = 2  # at the start or end of a video, where the scene cannot be seen on both sides of a flash
 _BLANK_RANGE = 12  # of 255: the largest contrast of a blank frame, and the brightest value of a black one
 
-_Image = NDArray[np.uint8]
-
 
 @dataclass(frozen=True, eq=False)
 class _Thumbnail:
     """A frame, its RGB thumbnail, and its mean HSV difference to the previous frame."""
 
     frame: Frame
-    image: _Image
+    image: Image
     change: float
 
     @property
@@ -76,7 +74,7 @@ class _CutDetector:
         self._source = _thumbnails(frames)
         self._queue: deque[_Thumbnail] = deque()  # frames that were read ahead
         self._past_changes: deque[float] = deque(maxlen=MAX_FLASH_FRAMES)
-        self._reference: _Image | None = None  # the last frame of this shot that is not blank
+        self._reference: Image | None = None  # the last frame of this shot that is not blank
         self._follows_blank = False
         self._in_blank_shot = False
         self._flash_frames_left = 0
@@ -139,14 +137,14 @@ def _thumbnails(frames: Iterable[Frame]) -> Iterator[_Thumbnail]:
         previous = hsv
 
 
-def _is_flash(before: _Image, after: _Image) -> bool:
+def _is_flash(before: Image, after: Image) -> bool:
     """Return whether nearly all pixels that changed became brighter, or nearly all darker."""
     difference = after.mean(-1) - before.mean(-1)
     brighter, darker = (difference > 1).sum(), (difference < -1).sum()
     return bool(max(brighter, darker) >= _FLASH_FRACTION * (brighter + darker))
 
 
-def _same_scene(first: _Image, second: _Image, *, is_fast: bool) -> bool:
+def _same_scene(first: Image, second: Image, *, is_fast: bool) -> bool:
     first, second = _without_bars(first, second)
     is_grey = max(np.ptp(image, axis=-1).mean() for image in (first, second)) < 2
     if is_fast and _colour_overlap(first, second) >= (_MIN_GREY_OVERLAP if is_grey else _MIN_COLOUR_OVERLAP):
@@ -156,13 +154,13 @@ def _same_scene(first: _Image, second: _Image, *, is_fast: bool) -> bool:
     return _aligned_correlation(first, second) >= chance + _MIN_CORRELATION * (1 - chance)
 
 
-def _colour_overlap(first: _Image, second: _Image) -> float:
+def _colour_overlap(first: Image, second: Image) -> float:
     """Return 1 minus the Hellinger distance between the RGB histograms of two frames."""
     one, other = (cv2.calcHist([image], [0, 1, 2], None, [12] * 3, [0, 256] * 3) for image in (first, second))
     return 1 - cv2.compareHist(one, other, cv2.HISTCMP_BHATTACHARYYA)
 
 
-def _without_bars(first: _Image, second: _Image) -> tuple[_Image, _Image]:
+def _without_bars(first: Image, second: Image) -> tuple[Image, Image]:
     """Crop letterbox and pillarbox bars, whose edges would make any two frames correlate."""
     x, y, width, height = cv2.boundingRect((np.maximum(first, second).max(-1) > _BLANK_RANGE).astype(np.uint8))
     if min(width, height) < 8 or (width, height) == _THUMBNAIL_SIZE:
@@ -172,7 +170,7 @@ def _without_bars(first: _Image, second: _Image) -> tuple[_Image, _Image]:
     return one, other
 
 
-def _aligned_correlation(first: _Image, second: _Image) -> float:
+def _aligned_correlation(first: Image, second: Image) -> float:
     """Return the correlation of the local contrast of two frames, after matching exposure and warping by DIS flow."""
     greys = (np.asarray(cv2.cvtColor(image, cv2.COLOR_RGB2GRAY), np.uint8) for image in (first, second))
     source, target = sorted(greys, key=lambda grey: int(((grey < 8) | (grey > 247)).sum()))
@@ -187,6 +185,6 @@ def _aligned_correlation(first: _Image, second: _Image) -> float:
     return float((one * other).sum() / np.sqrt((one**2).sum() * (other**2).sum() + 1e-3))
 
 
-def _local_contrast(grey: _Image) -> NDArray[np.float32]:
+def _local_contrast(grey: NDArray[np.uint8]) -> NDArray[np.float32]:
     detail = grey - cv2.GaussianBlur(grey.astype(np.float32), (0, 0), 1.2)
     return np.asarray(detail / np.sqrt(cv2.GaussianBlur(detail**2, (0, 0), 3) + 4), np.float32)  # 4: sensor noise

@@ -15,12 +15,12 @@ from dataclasses import dataclass
 from itertools import islice
 from typing import Protocol, TypeVar
 
+from model.masks import scaled_size
 from tasks.compute import mapped
 from tasks.compute.pool import PoolResult, run_pool
 from tasks.dataset import Recipe
 from tasks.dataset.writer import FrameRow, Outbox, write_video
 from tasks.decoding import VideoInfo
-from tasks.decoding.images import scaled_size
 from tasks.errors import FootageError, InputError
 from tasks.footage import DecodeOptions, FootageItem, probe
 from tasks.ingest._plan import IngestPlan, PlannedVideo

@@ -22,6 +22,7 @@ import numpy as np
 from scipy.stats import ks_2samp
 
 from model.foreground import group_mask
+from model.masks import Image
 from tasks.compute import select_device
 from tasks.dataset import DatasetSnapshot, StoredVideo, open_dataset
 from tasks.dataset.clips import mean_motion
@@ -35,7 +36,7 @@ from tasks.settings import Settings
 from tasks.storage import Location, location
 from tasks.training import foreground_of, probe_clips
 from tasks.visualisation.pages import data_uri, dots, render
-from tasks.visualisation.pictures import Picture, contact_sheet, jpeg_bytes, resized
+from tasks.visualisation.pictures import contact_sheet, jpeg_bytes, resized
 
 MAX_VIDEOS = 32
 """Videos measured per group: enough for every shift of MIN_DISTANCE to be significant."""
@@ -235,7 +236,7 @@ def choose_videos(
     return tuple(spread(seen, MAX_VIDEOS)), tuple(latest), tuple(new)
 
 
-def look(frame: Picture) -> tuple[float, float]:
+def look(frame: Image) -> tuple[float, float]:
     """Return brightness, 0..255, and sharpness of a frame.
 
     Sharpness is the standard deviation of the Laplacian (Pech-Pacheco et al., ICPR 2000) divided by that of the frame,
@@ -264,7 +265,7 @@ def _champion_of(dataset: str, settings: Settings) -> _Champion | None:
     return max(found, key=lambda champion: champion.dataset_version, default=None)
 
 
-def _measure(snapshot: DatasetSnapshot, model: LoadedModel | None, device: str) -> tuple[Sample, list[Picture]]:
+def _measure(snapshot: DatasetSnapshot, model: LoadedModel | None, device: str) -> tuple[Sample, list[Image]]:
     """Measure all videos of a snapshot; return one frame of each as well."""
     motion = mean_motion(snapshot.uri)
     values: dict[str, list[float]] = {measure.name: [] for measure in MEASURES}
@@ -283,14 +284,14 @@ def _measure(snapshot: DatasetSnapshot, model: LoadedModel | None, device: str) 
     return values, shown
 
 
-def _small_frames(folder: Location, video: StoredVideo) -> list[Picture]:
+def _small_frames(folder: Location, video: StoredVideo) -> list[Image]:
     """Read NUM_FRAMES evenly spaced frames of a video, reduced to at most ``_SIDE`` pixels."""
     wanted = {(2 * number + 1) * video.num_frames // (2 * NUM_FRAMES) for number in range(NUM_FRAMES)}
     frames, first = [], 0
     for shard in video.shards:
         inside = {number - first for number in wanted if first <= number < first + shard.num_rows}
         for row in read_shard_rows(folder / shard.path, ("jpeg",), inside) if inside else ():
-            picture: Picture | None = cv2.imdecode(np.frombuffer(row["jpeg"], np.uint8), cv2.IMREAD_COLOR_RGB)
+            picture: Image | None = cv2.imdecode(np.frombuffer(row["jpeg"], np.uint8), cv2.IMREAD_COLOR_RGB)
             if picture is None:
                 raise DatasetError(f"{folder.uri}/{shard.path} holds a damaged image; run gwm verify to find it")
             frames.append(resized(picture, height=round(picture.shape[0] * min(1, _SIDE / max(picture.shape)))))
@@ -311,7 +312,7 @@ def _empty_masks(snapshot: DatasetSnapshot, model: LoadedModel, device: str) -> 
     return shares
 
 
-def _write_page(report: DriftReport, frames: Sequence[Sequence[Picture]]) -> None:
+def _write_page(report: DriftReport, frames: Sequence[Sequence[Image]]) -> None:
     sheet = contact_sheet([spread(row, _NUM_TILES) for row in frames], height=_TILE_HEIGHT)
     known = "trained on" if report.champion else "older"
     html = render(

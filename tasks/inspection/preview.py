@@ -11,6 +11,7 @@ import cv2
 import numpy as np
 from numpy.typing import NDArray
 
+from model.masks import Image
 from tasks.dataset import DatasetSnapshot, StoredClip, flow_column
 from tasks.dataset.flow_codec import decode_flow
 from tasks.dataset.masks import read_objects, with_masks
@@ -19,15 +20,7 @@ from tasks.errors import DatasetError
 from tasks.inspection._visit import Progress, no_progress, visit
 from tasks.storage import Location
 from tasks.visualisation.pages import data_uri, render
-from tasks.visualisation.pictures import (
-    Picture,
-    contact_sheet,
-    flow_picture,
-    flow_wheel,
-    jpeg_bytes,
-    objects_overlay,
-    overlay,
-)
+from tasks.visualisation.pictures import contact_sheet, flow_picture, flow_wheel, jpeg_bytes, objects_overlay, overlay
 
 Item = TypeVar("Item")
 
@@ -120,11 +113,11 @@ def _preview(snapshot: DatasetSnapshot, clip: StoredClip) -> ClipPreview:
     )
 
 
-def _flow_tile(picture: Picture, flow: NDArray[np.float32] | None, scale: float) -> Picture:
+def _flow_tile(picture: Image, flow: NDArray[np.float32] | None, scale: float) -> Image:
     return np.full_like(picture, 128) if flow is None else flow_picture(flow, max_px=scale)
 
 
-def _mask_tile(picture: Picture, mask: NDArray[np.uint8] | None) -> Picture:
+def _mask_tile(picture: Image, mask: NDArray[np.uint8] | None) -> Image:
     """Draw the mask over its frame; a frame without a mask is dark, so that it is not taken for an empty mask."""
     return picture // 3 if mask is None or mask.shape != picture.shape[:2] else overlay(picture, mask)
 

@@ -23,13 +23,14 @@ from torch.nn import functional as F
 
 from model.clustering import k_means
 from model.losses.soft_iou import soft_iou
+from model.masks import scaled_roi
 from model.methods import Things
 from tasks.errors import InputError
 from tasks.recipes._small_networks import save_network, train_network
 from tasks.recipes.data import pseudo_labelled_clips
 from tasks.registry import load_things_model
 from tasks.review.local_edits import build_network, network_inputs, roi_features
-from tasks.review.pixels import CLICK_INPUT_SIZE, click_input, click_roi
+from tasks.review.pixels import CLICK_INPUT_SIZE, click_input
 
 _FRAMES_PER_CLIP, _CLUSTERINGS_PER_FRAME = 3, 6
 _MIN_MASK_PIXELS, _MAX_MASK_FRACTION = 150, 0.8  # of the ROI
@@ -82,7 +83,7 @@ def train_click_network(
 
 def _read_examples(results: Path, things: Things, random: np.random.Generator) -> Iterator[_Example]:
     for image, ids in chain.from_iterable(pseudo_labelled_clips(results, _FRAMES_PER_CLIP)):
-        roi = click_roi(ids > 0)
+        roi = scaled_roi(ids > 0)
         inside = click_input(roi, ids, cv2.INTER_NEAREST)
         if _MIN_MASK_PIXELS < np.count_nonzero(inside) < _MAX_MASK_FRACTION * inside.size:
             features, objectness = roi_features(things, image, roi)

@@ -19,13 +19,13 @@ from sklearn.metrics import roc_auc_score
 from torch import Tensor
 from torch.nn import functional as F
 
+from model.masks import scaled_roi
 from model.methods import Things
 from model.video import InstanceEmbedding
 from tasks.errors import InputError
 from tasks.recipes._small_networks import save_network, train_network
 from tasks.recipes.data import LabelledFrame, pseudo_labelled_clips
 from tasks.review.local_edits import roi_features
-from tasks.review.pixels import click_roi
 
 _FRAMES_PER_CLIP = 4
 _PATCHES_PER_EXAMPLE = 128
@@ -94,7 +94,7 @@ def _sample_patches(frames: Sequence[LabelledFrame], things: Things) -> Patches:
     """Draw patches that lie on objects. Features come from the ROI around the objects, as in inference."""
     features, labels = [], []
     for image, ids in frames:
-        roi = click_roi(ids > 0)
+        roi = scaled_roi(ids > 0)
         grid, _ = roi_features(things, image, roi)
         one_hot = F.one_hot(torch.from_numpy(roi.crop(ids)).long()).movedim(-1, 0).float()
         coverage, label = F.adaptive_avg_pool2d(one_hot[1:], (grid.shape[1], grid.shape[2])).max(0)

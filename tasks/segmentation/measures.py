@@ -13,9 +13,9 @@ from pathlib import Path
 import cv2
 import numpy as np
 
+from model.masks import Ids, object_extents
 from tasks.errors import NewerReleaseError
 from tasks.release import stamped, unstamped
-from tasks.visualisation.pictures import LabelMap, object_extents
 
 _FRAMES_FILE = ".frames.jsonl"
 """One line per frame: its timestamp, then the id and statistics of each object."""
@@ -40,13 +40,13 @@ class Seen:
     at_border: bool
 
 
-def small(ids: LabelMap) -> LabelMap:
+def small(ids: Ids) -> Ids:
     """Downsample an id map by striding."""
     step = -(-max(ids.shape) // _SIDE)
     return np.ascontiguousarray(ids[step // 2 :: step, step // 2 :: step])
 
 
-def measure(ids: LabelMap, before: LabelMap | None) -> dict[int, Seen]:
+def measure(ids: Ids, before: Ids | None) -> dict[int, Seen]:
     """Measure every object in a downsampled id map; ``before`` is the previous frame's map."""
     before = np.zeros_like(ids) if before is None else before
     seen = {}
@@ -73,7 +73,7 @@ class FrameMeasures:
 
     def __init__(self, folder: Path) -> None:
         self._path = folder / _FRAMES_FILE
-        self._before: LabelMap | None = None
+        self._before: Ids | None = None
 
     def __enter__(self) -> FrameMeasures:
         self._file = self._path.open("w", encoding="utf-8")
@@ -83,7 +83,7 @@ class FrameMeasures:
     def __exit__(self, *error: object) -> None:
         self._file.close()
 
-    def add(self, seconds: float, ids: LabelMap) -> None:
+    def add(self, seconds: float, ids: Ids) -> None:
         """Measure the next frame, whose timestamp is ``seconds``."""
         reduced = small(ids)
         seen = measure(reduced, self._before)

@@ -15,8 +15,9 @@ from pathlib import Path
 import numpy as np
 from PIL import Image
 
+from model.masks import Extent, Ids, object_extents
 from tasks.release import refuse_newer
-from tasks.visualisation.pictures import Extent, LabelMap, object_extents, palette_colour
+from tasks.visualisation.pictures import palette_colour
 
 OBJECT_FOLDER = "objects"
 
@@ -56,7 +57,7 @@ class ObjectTally:
     def __init__(self) -> None:
         self._seen: dict[int, tuple[int, int, int, float]] = {}  # first and last frame, frame count, sum of areas
 
-    def add(self, frame: int, ids: LabelMap, extents: Mapping[int, Extent] | None = None) -> Mapping[int, Extent]:
+    def add(self, frame: int, ids: Ids, extents: Mapping[int, Extent] | None = None) -> Mapping[int, Extent]:
         """Add the next frame, and return the extent of each object in it, which the caller may know already."""
         extents = object_extents(ids) if extents is None else extents
         for number, extent in extents.items():
@@ -94,13 +95,13 @@ def read_objects(result: Path) -> tuple[FoundObject, ...]:
     return tally.objects({})
 
 
-def read_clip_ids(result: Path) -> Iterator[LabelMap]:
+def read_clip_ids(result: Path) -> Iterator[Ids]:
     """Yield the label map of each frame of a result folder."""
     folder = place if (place := result / OBJECT_FOLDER).exists() else result / "masks"
     return map(read_ids, sorted(folder.iterdir(), key=lambda path: int(path.stem)))
 
 
-def read_ids(path: Path) -> LabelMap:
+def read_ids(path: Path) -> Ids:
     """Read a label map. A binary mask gives id 1 for the foreground."""
     with Image.open(path) as image:
         ids = np.asarray(image)

@@ -12,15 +12,14 @@ import numpy as np
 import torch
 from torch import Tensor
 
+from model.masks import Image, downscale
 from model.methods import Method
 from model.optical_flow import OpticalFlowEstimator
 from model.types import FramePair, PairPart
 from tasks.dataset.frames import ClipIndex
-from tasks.decoding.images import resize_image, scaled_size
 from tasks.experiment import ExperimentConfig
 from tasks.training._loader import mirrored
 from tasks.training._sampling import SampleKey, distinct_samples, plan_sampling
-from tasks.visualisation.pictures import Picture
 
 
 def choose_pairs(num_frames: int, config: ExperimentConfig, max_pairs: int) -> tuple[SampleKey, ...]:
@@ -39,7 +38,7 @@ def choose_pairs(num_frames: int, config: ExperimentConfig, max_pairs: int) -> t
 
 
 def clip_samples(
-    frames: Iterable[Picture],
+    frames: Iterable[Image],
     pairs: Iterable[SampleKey],
     method: Method,
     estimator: OpticalFlowEstimator | None,
@@ -62,7 +61,7 @@ def clip_samples(
 
 
 def _frame_pairs(
-    frames: Iterable[Picture],
+    frames: Iterable[Image],
     pairs: Iterable[SampleKey],
     estimator: OpticalFlowEstimator | None,
     max_side: int,
@@ -98,7 +97,7 @@ def _ends(key: SampleKey) -> tuple[int, int]:
     return key.frame, key.frame + key.gap
 
 
-def _tensor(frame: Picture, max_side: int) -> Tensor:
-    reduced = resize_image(frame, scaled_size(frame.shape[0], frame.shape[1], max_side))
+def _tensor(frame: Image, max_side: int) -> Tensor:
+    reduced = downscale(frame, max_side)
     # decoded frames may be read-only views, which torch warns about
     return torch.from_numpy(np.require(reduced, requirements=["C", "W"])).permute(2, 0, 1).contiguous()

@@ -15,8 +15,9 @@ from dataclasses import replace
 from io import BytesIO
 from typing import Any, TypeVar
 
-from PIL import Image
+import PIL.Image
 
+from model.masks import Image
 from tasks.errors import ConfigError, StorageError
 from tasks.registry import (
     MetricPoint,
@@ -30,7 +31,6 @@ from tasks.registry import (
 from tasks.storage import Location
 from tasks.training._job import TrainingJob
 from tasks.training._run_folder import RunFolder
-from tasks.visualisation.pictures import Picture
 
 logger = logging.getLogger(__name__)
 
@@ -108,10 +108,10 @@ def open_mlflow_run(job: TrainingJob) -> TrackedRun:
     return run
 
 
-def store_picture(run: RunFolder, name: str, picture: Picture) -> None:
+def store_picture(run: RunFolder, name: str, picture: Image) -> None:
     """Store an image for the next upload; a failure only logs a warning."""
     png = BytesIO()
-    Image.fromarray(picture).save(png, "PNG")
+    PIL.Image.fromarray(picture).save(png, "PNG")
     try:
         (_unsent(run) / name).write_bytes(png.getvalue())
     except StorageError as error:

@@ -8,10 +8,9 @@ from dataclasses import dataclass
 import numpy as np
 import torch
 
+from model.masks import Image, resize_fast
 from model.methods import StudentConfig
-from model.resizing import resize_fast
 from model.types import FramePair, PairPart
-from model.video import Image
 from model.video.background import Background
 from model.video.scene_context import SceneContext
 from tasks.dataset import DatasetPin, open_dataset

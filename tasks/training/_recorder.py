@@ -10,6 +10,7 @@ from typing import Any
 
 import torch
 
+from model.masks import Image
 from model.methods import Method
 from tasks.experiment import ExperimentConfig
 from tasks.registry import PendingPoints
@@ -19,7 +20,7 @@ from tasks.training._mlflow import MlflowUploader
 from tasks.training._roles import spread
 from tasks.training._run_folder import TrainingProgress
 from tasks.training._step import SkipCounter, StepOutcome
-from tasks.visualisation.pictures import Picture, contact_sheet, flow_picture, segments_picture
+from tasks.visualisation.pictures import contact_sheet, flow_picture, segments_picture
 
 _NUM_PICTURED, _PICTURE_HEIGHT = 4, 128
 
@@ -120,7 +121,7 @@ class Recorder:
             )
 
 
-def training_picture(method: Method, reader: PairReader) -> Picture | None:
+def training_picture(method: Method, reader: PairReader) -> Image | None:
     """Draw the frame, optical flow and soft segments of a few fixed training frames.
 
     Clips without optical flow are drawn without it. Returns None if no clip is longer than its smallest frame gap.
@@ -133,13 +134,13 @@ def training_picture(method: Method, reader: PairReader) -> Picture | None:
     return contact_sheet(rows, height=_PICTURE_HEIGHT) if rows else None
 
 
-def _row(method: Method, reader: PairReader, clip: int, gap: int) -> list[Picture]:
+def _row(method: Method, reader: PairReader, clip: int, gap: int) -> list[Image]:
     frame = max(0, -gap) + (reader.clips[clip].num_frames - abs(gap)) // 2
     pair = reader.read_pair(clip, frame, gap or 1, ("image", "flow") if gap else ("image",))
     device = next(method.parameters()).device
     with torch.no_grad():
         segmentation = method.segment(pair.image[None].float().to(device), pair.flow[None].to(device) if gap else None)
     probabilities = segmentation.probabilities[0].cpu().numpy()
-    image: Picture = pair.image.permute(1, 2, 0).contiguous().numpy()
+    image: Image = pair.image.permute(1, 2, 0).contiguous().numpy()
     drawn_flow = [flow_picture(pair.flow.numpy())] if gap else []
     return [image, *drawn_flow, segments_picture(probabilities, frame=image)]

@@ -17,7 +17,8 @@ from typing import Any
 import jinja2
 from markupsafe import Markup
 
-from tasks.visualisation.pictures import Picture, jpeg_bytes, resized
+from model.masks import Image
+from tasks.visualisation.pictures import jpeg_bytes, resized
 
 TEMPLATES = Path(__file__).parent / "templates"
 
@@ -46,7 +47,7 @@ def jpeg_of(uri: str) -> bytes:
     return base64.b64decode(uri.partition(",")[2])
 
 
-def jpeg_data_uri(picture: Picture, *, height: int) -> str:
+def jpeg_data_uri(picture: Image, *, height: int) -> str:
     """Return a picture, scaled to ``height`` pixels, as a data URI."""
     return data_uri(jpeg_bytes(resized(picture, height=height)))
 

@@ -6,21 +6,14 @@ Training, reports and overlay videos share them, so a mask looks the same everyw
 from __future__ import annotations
 
 from collections.abc import Mapping, Sequence
-from typing import Any, NamedTuple
+from typing import Any
 
 import cv2
 import numpy as np
 from numpy.typing import NDArray
 
+from model.masks import MAX_8_BIT_ID, Extent, Ids, Image, object_extents
 from tasks.errors import InputError
-
-Picture = NDArray[np.uint8]
-"""RGB, shape [H, W, 3]."""
-
-LabelMap = NDArray[np.uint8 | np.uint16]
-"""The object id of each pixel, shape [H, W]; 0 is the background."""
-
-MAX_8_BIT_ID, MAX_ID = 255, 65_535
 
 FOREGROUND_COLOUR = (255, 72, 58)
 """Coral red: rare in natural backgrounds, and distinct from green, blue and grey."""
@@ -64,53 +57,7 @@ def object_colour(number: int) -> tuple[int, int, int]:
     return red, green, blue
 
 
-def narrowed(ids: NDArray[np.integer[Any]]) -> LabelMap:
-    """Return a label map as uint8 if its ids fit, otherwise as uint16."""
-    return ids.astype(np.uint8 if ids.max() <= MAX_8_BIT_ID else np.uint16, copy=False)
-
-
-class Extent(NamedTuple):
-    """The area and the bounding box of an object, in pixels. ``bottom`` and ``right`` are exclusive."""
-
-    area: int
-    top: int
-    left: int
-    bottom: int
-    right: int
-
-    def box(self, margin: int = 0) -> tuple[slice, slice]:
-        """Return the row and column slices of the bounding box, enlarged by ``margin`` on every side."""
-        rows = slice(max(0, self.top - margin), self.bottom + margin)
-        return rows, slice(max(0, self.left - margin), self.right + margin)
-
-
-def object_extents(ids: LabelMap) -> dict[int, Extent]:
-    """Measure all objects of a label map, sorted by id, from its horizontal runs: one pass serves any number."""
-    flat, width = ids.ravel(), ids.shape[1]
-    is_start = np.ones(flat.size + 1, bool)
-    np.not_equal(flat[1:], flat[:-1], out=is_start[1:-1])
-    is_start[::width] = True  # so that every run ends within its row
-    bounds = np.flatnonzero(is_start)
-    values = flat[bounds[:-1]]
-    runs = np.argsort(values, kind="stable")[np.count_nonzero(values == 0) :]
-    if not len(runs):
-        return {}
-    numbers, first = np.unique(values[runs], return_index=True)
-    (rows, starts), lengths = np.divmod(bounds[runs], width), bounds[runs + 1] - bounds[runs]
-    lowest = (np.minimum.reduceat(each, first) for each in (rows, starts))
-    highest = (np.maximum.reduceat(each, first) for each in (rows + 1, starts + lengths))
-    measures = np.stack([np.add.reduceat(lengths, first), *lowest, *highest], 1).tolist()
-    return {number: Extent(*each) for number, each in zip(numbers.tolist(), measures, strict=True)}
-
-
-def ids_in(ids: LabelMap) -> list[int]:
-    """Return the sorted object ids that occur in a label map."""
-    return list(object_extents(ids))
-
-
-def objects_overlay(
-    frame: Picture, ids: LabelMap, *, numbered: bool, extents: Mapping[int, Extent] | None = None
-) -> Picture:
+def objects_overlay(frame: Image, ids: Ids, *, numbered: bool, extents: Mapping[int, Extent] | None = None) -> Image:
     """Draw each object of the label map ``ids`` [H, W] in its own colour, and with its id if ``numbered``.
 
     A caller that has ``object_extents(ids)`` passes them as ``extents``.
@@ -125,11 +72,11 @@ def objects_overlay(
     return picture
 
 
-def _outline_width(frame: Picture) -> int:
+def _outline_width(frame: Image) -> int:
     return max(1, round(min(frame.shape[:2]) / 240))
 
 
-def _write_number(picture: Picture, mask: NDArray[np.uint8], extent: Extent, number: int) -> None:
+def _write_number(picture: Image, mask: NDArray[np.uint8], extent: Extent, number: int) -> None:
     """Draw an id at the point of the mask, cropped to ``extent``, that is farthest from its boundary."""
     height = max(8, round(_LABEL_HEIGHT * min(picture.shape[:2])))
     step = 1 + min(mask.shape) // _LABEL_GRID  # a large object is searched on a coarser grid
@@ -145,8 +92,8 @@ def _write_number(picture: Picture, mask: NDArray[np.uint8], extent: Extent, num
 
 
 def overlay(
-    frame: Picture, mask: NDArray[Any], *, opacity: float = _OPACITY, colour: tuple[int, int, int] = FOREGROUND_COLOUR
-) -> Picture:
+    frame: Image, mask: NDArray[Any], *, opacity: float = _OPACITY, colour: tuple[int, int, int] = FOREGROUND_COLOUR
+) -> Image:
     """Draw a mask [H, W] (bool, or 0 and not 0) over a frame: translucent fill and a solid outline inside the mask."""
     _require_picture("overlay(frame)", frame)
     if mask.shape != frame.shape[:2]:
@@ -159,9 +106,7 @@ def overlay(
     return picture
 
 
-def _mark(
-    picture: Picture, mask: NDArray[np.uint8], colour: tuple[int, int, int], opacity: float, outline: int
-) -> None:
+def _mark(picture: Image, mask: NDArray[np.uint8], colour: tuple[int, int, int], opacity: float, outline: int) -> None:
     """Draw a mask of 0 and 1 into the picture, with an outline of ``outline`` pixels."""
     left, top, width, height = cv2.boundingRect(mask)
     if not width:
@@ -176,7 +121,7 @@ def _mark(
     cv2.copyTo(solid, border, region)
 
 
-def flow_picture(flow: NDArray[np.floating[Any]], *, max_px: float | None = None) -> Picture:
+def flow_picture(flow: NDArray[np.floating[Any]], *, max_px: float | None = None) -> Image:
     """Colour-code optical flow [2, H, W] in pixels: hue is direction, saturation is magnitude.
 
     Motion to the right is red, down is yellow to green, left is cyan, up is violet; no or unknown motion is white.
@@ -192,7 +137,7 @@ def flow_picture(flow: NDArray[np.floating[Any]], *, max_px: float | None = None
     return np.asarray(np.rint(255 * colours), np.uint8)
 
 
-def flow_wheel(side: int) -> Picture:
+def flow_wheel(side: int) -> Image:
     """Draw the colour wheel that is the legend of ``flow_picture``, on a white square."""
     centred = (np.arange(side) + 0.5) / side * 2 - 1
     towards = np.stack(np.meshgrid(centred, centred))
@@ -200,8 +145,8 @@ def flow_wheel(side: int) -> Picture:
 
 
 def segments_picture(
-    probabilities: NDArray[np.floating[Any]], *, frame: Picture | None = None, opacity: float = 0.8
-) -> Picture:
+    probabilities: NDArray[np.floating[Any]], *, frame: Image | None = None, opacity: float = 0.8
+) -> Image:
     """Blend one colour per segment by the soft segments [k, h, w]; over ``frame``, at its size, if given."""
     if probabilities.ndim != 3:
         raise InputError(f"segments_picture(probabilities={probabilities.shape}): expected [k, h, w]")
@@ -215,21 +160,21 @@ def segments_picture(
     return np.asarray(np.clip(np.rint(blended), 0, 255), np.uint8)
 
 
-def mask_picture(mask: NDArray[Any]) -> Picture:
+def mask_picture(mask: NDArray[Any]) -> Image:
     """Show a mask [H, W] in white on black."""
     return np.repeat(np.where(mask != 0, np.uint8(255), np.uint8(0))[..., None], 3, axis=2)
 
 
-def resized(picture: Picture, *, height: int) -> Picture:
+def resized(picture: Image, *, height: int) -> Image:
     """Scale an image to ``height`` pixels, keeping its aspect ratio. Downscaling uses area averaging."""
     _require_picture("resized(picture)", picture)
     width = max(1, round(picture.shape[1] * height / picture.shape[0]))
     method = cv2.INTER_AREA if height < picture.shape[0] else cv2.INTER_LINEAR
-    result: Picture = cv2.resize(picture, (width, height), interpolation=method)
+    result: Image = cv2.resize(picture, (width, height), interpolation=method)
     return result
 
 
-def jpeg_bytes(picture: Picture, *, quality: int = 82) -> bytes:
+def jpeg_bytes(picture: Image, *, quality: int = 82) -> bytes:
     """Encode a picture as JPEG; 82 keeps outlines crisp at half the size of 95."""
     _require_picture("jpeg_bytes(picture)", picture)
     encoded, data = cv2.imencode(".jpg", cv2.cvtColor(picture, cv2.COLOR_RGB2BGR), [cv2.IMWRITE_JPEG_QUALITY, quality])
@@ -238,7 +183,7 @@ def jpeg_bytes(picture: Picture, *, quality: int = 82) -> bytes:
     return bytes(data)
 
 
-def contact_sheet(rows: Sequence[Sequence[Picture]], *, height: int = 180, gap_px: int = 4) -> Picture:
+def contact_sheet(rows: Sequence[Sequence[Image]], *, height: int = 180, gap_px: int = 4) -> Image:
     """Tile rows of images at one height, separated by white gaps."""
     if not rows or not all(rows):
         raise InputError(f"contact_sheet of {[len(row) for row in rows]} pictures: expected at least one in each row")
@@ -252,10 +197,10 @@ def contact_sheet(rows: Sequence[Sequence[Picture]], *, height: int = 180, gap_p
     return np.ascontiguousarray(sheet[: sheet.shape[0] - gap_px, : sheet.shape[1] - gap_px])
 
 
-def _with_margin(picture: Picture, *, bottom: int = 0, right: int = 0) -> Picture:
+def _with_margin(picture: Image, *, bottom: int = 0, right: int = 0) -> Image:
     return np.pad(picture, ((0, bottom), (0, right), (0, 0)), constant_values=255)
 
 
-def _require_picture(what: str, picture: Picture) -> None:
+def _require_picture(what: str, picture: Image) -> None:
     if picture.ndim != 3 or picture.shape[2] != 3 or picture.dtype != np.uint8:
         raise InputError(f"{what}: got {picture.dtype} {picture.shape}, expected uint8 [H, W, 3] RGB")

@@ -14,11 +14,11 @@ import cv2
 import numpy as np
 from av.video.reformatter import ColorRange, Colorspace, VideoReformatter
 
+from model.masks import Image
 from tasks.decoding import AudioChunk
 from tasks.decoding.colours import assumed_colours
 from tasks.errors import InputError
 from tasks.visualisation._audio_track import AudioTrack
-from tasks.visualisation.pictures import Picture
 
 _TIME_BASE = Fraction(1, 120_000)  # whole ticks at 24, 25, 30, 50 and 60 frames per second, and at 1000/1001 of them
 _NTSC = Fraction(1000, 1001)
@@ -88,7 +88,7 @@ class VideoWriter:
         """What AAC could not keep of the channel layouts; known after the first frame."""
         return tuple(dict.fromkeys(track.notice for track in self._tracks if track.notice))
 
-    def write(self, picture: Picture, time_seconds: float | None = None) -> None:
+    def write(self, picture: Image, time_seconds: float | None = None) -> None:
         """Append a frame at ``time_seconds``; by default one frame interval after the previous one."""
         if self._size not in (None, picture.shape[:2]):
             raise InputError(f"frame {self.num_frames} is {picture.shape[:2]}, expected {self._size}")
@@ -121,7 +121,7 @@ class VideoWriter:
         error = min(Fraction(_CLOCK_ERROR_SECONDS), 1 / (8 * self._rate))
         return steady if abs(steady - Fraction(seconds)) <= error else Fraction(seconds)
 
-    def _converted(self, picture: Picture, stream: av.VideoStream) -> av.VideoFrame:
+    def _converted(self, picture: Image, stream: av.VideoStream) -> av.VideoFrame:
         """Convert a frame to the pixel format and colour matrix of the stream."""
         matrix = assumed_colours(stream.width, stream.height)
         if self._fast and self._codec == "h264" and matrix == Colorspace.ITU601:  # OpenCV has only this matrix

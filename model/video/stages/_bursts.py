@@ -10,7 +10,7 @@ import torch
 from jaxtyping import Float
 from torch import Tensor
 
-from model.video._masks import Image
+from model.masks import Image
 from model.video._spacing import VISIBLE_CHANGE
 from model.video.background import difference, match_exposure
 

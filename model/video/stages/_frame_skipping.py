@@ -11,8 +11,8 @@ import numpy as np
 from jaxtyping import Float
 from torch import Tensor
 
+from model.masks import Image
 from model.video._batching import batches, in_parallel
-from model.video._masks import Image
 from model.video.background import difference
 
 _BLOCK = (4, 4)  # changes are averaged over this many pixels, which suppresses noise

@@ -16,9 +16,8 @@ import cv2
 import numpy as np
 from numpy.typing import NDArray
 
-from model.video._identities import MAX_ID, assign
-from model.video._masks import Image
-from model.video.stages._regions import Region, components
+from model.masks import MAX_ID, Image, Region, components
+from model.video._identities import assign
 
 _FLOW_POINTS = 16  # per track
 _MAX_FLOW_ERROR = 25.0  # mean grey level difference of a tracked window

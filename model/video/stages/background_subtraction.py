@@ -13,10 +13,11 @@ import torch
 from jaxtyping import Float, Int, UInt8
 from torch import Tensor
 
+from model.masks import Image
+from model.masks.soft import resize_mask
 from model.video._batching import batch_size, batches, run_batch
 from model.video._chunk import Chunk, Stage
 from model.video._flow import FrameBatch
-from model.video._masks import Image, resize_mask
 from model.video._spool import ProbabilitySpool
 from model.video.background import Background, estimate_background, is_featureless, network_input, warp_affine
 from model.video.registration import displacement_px, register, relative

@@ -16,12 +16,14 @@ from torch.nn import functional as F
 from model.errors import InputError
 from model.fitting import fit, mask_loss, seeded
 from model.images import IMAGENET_MEAN, IMAGENET_STD, similar_size
+from model.masks import Image, downscale
+from model.masks.soft import resize_mask
 from model.networks.unet import BlockUNet
 from model.precision import computes_bfloat16
 from model.threads import mapped
 from model.video._chunk import Chunk, Stage
 from model.video._flow import FrameBatch
-from model.video._masks import Image, downscale, mask_area, motion_reliability, otsu_threshold, recentre, resize_mask
+from model.video._masks import mask_area, motion_reliability, otsu_threshold, recentre
 from model.video.stages.refinement import CrfRefinement
 
 _INPUTS, _TRAINING_FRAMES = "colour inputs", "colour training frames"

@@ -8,9 +8,10 @@ import torch
 from jaxtyping import Float
 from torch import Tensor
 
+from model.masks import downscale
 from model.video._chunk import Chunk, Stage
 from model.video._flow import ChunkFlow, FrameBatch, batches_with_flow
-from model.video._masks import downscale, mask_area
+from model.video._masks import mask_area
 from model.video.stages.motion_segmentation import MotionSegmentation, interpolate_frames
 
 _TIME_LAPSE = "time lapse"

@@ -8,10 +8,9 @@ from dataclasses import dataclass, field
 import numpy as np
 from torch import Tensor
 
+from model.masks import MAX_ID, Image, RunLengthIds
 from model.video._chunk import Chunk, Stage
-from model.video._identities import MAX_ID, ChunkTracks
-from model.video._masks import Image
-from model.video._spool import RunLengthIds
+from model.video._identities import ChunkTracks
 from model.video.stages._tracker import Tracker, TrackerConfig
 
 

@@ -15,18 +15,12 @@ from torch import Tensor
 
 from model.errors import InputError
 from model.images import similar_size
+from model.masks import Image
+from model.masks.soft import WHOLE_FRAME, crop_mask, paste_masks, roi_slices
 from model.video._chunk import Chunk, Keyframes, Stage, decode_jpeg
 from model.video._flow import FrameBatch
-from model.video._masks import (
-    Cue,
-    Image,
-    logit_mean,
-    mask_area,
-    motion_reliability,
-    otsu_threshold,
-    recentre,
-)
-from model.video._roi import WHOLE_FRAME, RoiSelection, crop_mask, paste_masks, roi_slices
+from model.video._masks import Cue, logit_mean, mask_area, motion_reliability, otsu_threshold, recentre
+from model.video._roi import RoiSelection
 from model.video.stages._bursts import changed_objects
 from model.video.stages._diffusion import FeatureDiffusion
 from model.video.stages.propagation import propagate_keyframes

@@ -13,9 +13,11 @@ from jaxtyping import Float, UInt8
 from torch import Tensor, nn
 
 from model.dense_crf import DenseCrf, crf_preset
+from model.masks import Image
+from model.masks.soft import resize_mask
 from model.networks.small_unet import SIZE_MULTIPLE
 from model.video._batching import in_parallel, run_batch
-from model.video._masks import Image, as_tensor, resize_mask
+from model.video._masks import as_tensor
 
 _Box = tuple[slice, slice]
 _Crop = tuple[_Box, UInt8[Tensor, "3 _h _w"], Float[Tensor, "_h _w"]]

@@ -19,16 +19,16 @@ from jaxtyping import Float, UInt
 from torch import Tensor
 
 from model.errors import InputError
-from model.masks import Ids, Roi, area, interpolate_ids, select_components
+from model.masks import Ids, Image, Roi, RunLengthIds, area, downscale, label_mask, resize_nearest, select_components
+from model.masks.propagation import interpolate_ids
+from model.masks.soft import resize_mask, roi_slices
 from model.matting import MattingConfig, VideoMatting
 from model.sam2 import KeyframeTracker, ObjectDiscovery, Proposals, Track
 from model.threads import mapped
 from model.video._chunk import Chunk, Stage, decode_jpeg
 from model.video._flow import FrameBatch
-from model.video._identities import ChunkTracks, label_mask
-from model.video._masks import Image, downscale, resize_mask
-from model.video._roi import RoiSelection, roi_slices
-from model.video._spool import RunLengthIds
+from model.video._identities import ChunkTracks
+from model.video._roi import RoiSelection
 
 _FRAMES = "sam2"
 _JPEG_QUALITY = 95  # frames wait in memory until the foreground is known
@@ -192,7 +192,7 @@ class Sam2Tracking(Stage):
             new[kept] = old[kept] + offset
             alpha = matting.cut_out(image(frame), new > 0)[..., 3]
             soft = downscale(np.ascontiguousarray(alpha), self.output_side_px) / np.float32(255)
-            ids.append(_resize_ids(new, soft.shape))
+            ids.append(resize_nearest(new, soft.shape).astype(np.uint16))
             return torch.from_numpy(soft)
 
         chunk.set_foreground(map(merged, range(chunk.num_frames)))
@@ -228,15 +228,11 @@ def _all_frames(keyframes: Iterator[tuple[int, Ids]], image: Callable[[int], Ima
         start, first = end, last
 
 
-def _resize_ids(ids: Ids, size: tuple[int, ...]) -> Ids:
-    return np.asarray(cv2.resize(ids, size[::-1], interpolation=cv2.INTER_NEAREST_EXACT), np.uint16)
-
-
 def _overlaps(new: RunLengthIds, old: UInt[np.ndarray, "t h w"] | RunLengthIds) -> Float[np.ndarray, "n m"]:
     """Return the number of pixels for each pair of ids in two sequences of id maps."""
     rows, columns = (max(int(ids.max()) for ids in each) + 1 for each in (new, old))
     table = np.zeros(rows * columns)
     for first, second in zip(new, old, strict=True):
-        pairs = _resize_ids(first, second.shape).astype(np.int64) * columns + second
+        pairs = resize_nearest(first, second.shape).astype(np.int64) * columns + second
         table += np.bincount(pairs.ravel(), minlength=len(table))
     return table.reshape(rows, columns)

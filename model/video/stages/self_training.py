@@ -11,11 +11,11 @@ from jaxtyping import Float
 from torch import Tensor
 
 from model.fitting import fit, mask_loss, seeded
+from model.masks.soft import crop_mask, paste_masks, resize_mask
 from model.methods import ObjectnessHead
 from model.video._batching import batch_size, batches, in_parallel, uses_batches
 from model.video._chunk import Chunk, Keyframes, Networks, Stage, decode_jpeg
-from model.video._masks import Cue, logit_mean, resize_mask
-from model.video._roi import crop_mask, paste_masks
+from model.video._masks import Cue, logit_mean
 from model.video.stages._diffusion import FeatureDiffusion
 from model.video.stages.refinement import LearnedRefinement, Refinement
 

@@ -15,14 +15,13 @@ from jaxtyping import Float, UInt8
 from torch import Tensor
 
 from model.errors import InputError
+from model.masks import Image, resize_fast
 from model.methods import Student
 from model.networks.student_int8 import Int8Student, supports_int8
-from model.resizing import resize_fast
 from model.video._batching import batch_size, in_parallel, run_batch
 from model.video._chunk import Chunk, Stage
 from model.video._config import PredictorConfig
 from model.video._flow import FrameBatch
-from model.video._masks import Image
 from model.video.background import Background
 from model.video.scene_context import SceneContext
 from model.video.stages._frame_skipping import FrameSkipping, every_mask

@@ -10,10 +10,10 @@ from torch import Tensor, nn
 from torch.nn import functional as F
 
 from model.clustering import k_means
+from model.masks.soft import crop_mask, paste_masks
 from model.video._chunk import Chunk, Keyframes, Stage
 from model.video._flow import ChunkFlow
 from model.video._identities import ChunkTracks
-from model.video._roi import crop_mask, paste_masks
 from model.video.stages._association import ComponentTracker
 
 

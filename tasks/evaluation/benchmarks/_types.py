@@ -12,11 +12,11 @@ from typing import Any
 import numpy as np
 from numpy.typing import NDArray
 
+from model.masks import Image
 from tasks.decoding.annotations import decode_annotation
 from tasks.decoding.images import decode_image
 from tasks.errors import FootageError
 from tasks.footage import FootageItem, iterate_frames, open_footage
-from tasks.visualisation.pictures import Picture
 
 MaskDecoder = Callable[[bytes, str], NDArray[np.bool_]]
 """Turns the bytes of a file, and its name for messages, into a mask [H, W], true for foreground."""
@@ -67,7 +67,7 @@ class BenchmarkSequence:
     central_square: bool = False
     category: str | None = None
 
-    def frames(self) -> Generator[Picture, None, None]:
+    def frames(self) -> Generator[Image, None, None]:
         """Yield the frames in order, uint8 RGB [H, W, 3]."""
         if self.footage.kind == "image":  # decoded here, since a sandbox per image would be slow
             with open_footage(self.footage.uri) as file:

@@ -18,7 +18,7 @@ from typing import Any
 
 import numpy as np
 
-from model.masks import Ids, Mask
+from model.masks import Ids, Mask, PackedRegion
 from tasks.credentials import conceal
 from tasks.errors import InputError, StorageError
 from tasks.review.corrections._corrections import (
@@ -37,7 +37,7 @@ from tasks.review.corrections._corrections import (
     unused_id,
 )
 from tasks.review.corrections._match_ids import match_objects, remap_ids
-from tasks.review.pixels import Effect, Region
+from tasks.review.pixels import Effect
 from tasks.segmentation import (
     CORRECTIONS_FILE,
     CORRECTIONS_FOLDER,
@@ -146,7 +146,7 @@ class ClipReview:
 
     def paint(self, edit: PixelEdit, mask: Mask) -> bool:
         """Record a click or a stroke with its mask in the edited frame; return False if it changes nothing."""
-        region = Region.of(mask if isinstance(edit, Prompt) else mask & (self.ids(edit.frame) != edit.object))
+        region = PackedRegion.of(mask if isinstance(edit, Prompt) else mask & (self.ids(edit.frame) != edit.object))
         if region is not None:
             predicted = small(self.predicted_ids(edit.frame))
             self._append(edit, Effect(regions={edit.frame: region}, predicted_ids=predicted))
@@ -195,7 +195,7 @@ class ClipReview:
         return effect.regions[edit.frame].mask(self.size) if effect else np.zeros(self.size, bool)
 
     def add_propagated(
-        self, edit: PixelEdit, regions: Mapping[int, Region], *, is_complete: bool, keyframes: Iterable[int] = ()
+        self, edit: PixelEdit, regions: Mapping[int, PackedRegion], *, is_complete: bool, keyframes: Iterable[int] = ()
     ) -> bool:
         """Record an edit's masks in other frames; return False if it was undone in the meantime."""
         with self._lock:

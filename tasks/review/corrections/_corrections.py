@@ -15,12 +15,11 @@ from typing import Annotated, Literal
 import numpy as np
 from pydantic import BaseModel, ConfigDict, Field, TypeAdapter, ValidationError
 
-from model.masks import Ids, Mask, Pixel, component_at
+from model.masks import MAX_8_BIT_ID, MAX_ID, Ids, Mask, PackedRegion, Pixel, component_at
 from tasks.documents import load_json
 from tasks.errors import InputError
 from tasks.release import stamped, unstamped
-from tasks.review.pixels import Effect, Region
-from tasks.visualisation.pictures import MAX_8_BIT_ID, MAX_ID
+from tasks.review.pixels import Effect
 
 ObjectId = Annotated[int, Field(ge=1, le=MAX_ID)]
 ObjectOrBackground = Annotated[int, Field(ge=0, le=MAX_ID)]
@@ -192,7 +191,7 @@ def apply_corrections(
     return ids
 
 
-def _paint(ids: Ids, user_set: Mask, edit: PixelEdit, region: Region, *, is_edited_frame: bool) -> None:
+def _paint(ids: Ids, user_set: Mask, edit: PixelEdit, region: PackedRegion, *, is_edited_frame: bool) -> None:
     """Apply an edit in place to ``ids`` and to ``user_set``, the pixels that the user has set directly."""
     inside, box = region.inside(), region.box
     if isinstance(edit, Prompt):

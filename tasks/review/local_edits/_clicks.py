@@ -13,13 +13,12 @@ from jaxtyping import Float
 from torch import Tensor
 
 from model.errors import WeightsError
-from model.masks import CLICK_RADIUS, Ids, Mask, Pixel, Roi, click_disc, component_at
+from model.masks import CLICK_RADIUS, Ids, Image, Mask, Pixel, Roi, click_disc, component_at, resize_linear, scaled_roi
 from model.methods import Things
 from tasks.registry import load_things_model
 from tasks.review.local_edits._click_network import load_network, network_inputs
-from tasks.review.pixels import click_input, click_position, click_roi, resize_image
+from tasks.review.pixels import click_input, click_position
 from tasks.settings import Settings
-from tasks.visualisation.pictures import Picture
 
 _logger = logging.getLogger(__name__)
 
@@ -47,12 +46,12 @@ class LabelFreeClicks:
         model.config = replace(model.config, segment_cells=_NUM_PATCHES)
         return model
 
-    def region(self, image: Picture, ids: Ids, point: Pixel, target: int) -> Mask:
+    def region(self, image: Image, ids: Ids, point: Pixel, target: int) -> Mask:
         """Return the pixels that a click assigns to the object ``target``, or to the background if that is 0.
 
         All of them currently have the id under the click. ``image`` is the frame, at any resolution.
         """
-        image = np.require(resize_image(image, ids.shape), requirements=["C", "W"])  # OpenCV needs a writable array
+        image = np.require(resize_linear(image, ids.shape), requirements=["C", "W"])  # OpenCV needs a writable array
         clicked = int(ids[point[::-1]])
         if clicked == target:
             return np.zeros(ids.shape, bool)
@@ -61,13 +60,13 @@ class LabelFreeClicks:
             return component
         roi = _initial_roi(ids, point)
         region = self._predict(image, editable, point, roi, adds=clicked == 0)
-        fitted = click_roi(region)
+        fitted = scaled_roi(region)
         low, high = (factor * roi.area for factor in _ROI_AREA_RANGE)
         if not low < fitted.area < high:
             region = self._predict(image, editable, point, fitted, adds=clicked == 0)
         return _fill_uniform_area(image, region, editable, point)
 
-    def _predict(self, image: Picture, editable: Mask, point: Pixel, roi: Roi, *, adds: bool) -> Mask:
+    def _predict(self, image: Image, editable: Mask, point: Pixel, roi: Roi, *, adds: bool) -> Mask:
         model, crop = self._objectness_model, torch.from_numpy(click_input(roi, image)).permute(2, 0, 1).float()
         features, objectness = (None, None) if model is None else roi_features(model, image, roi)
         editable_crop = torch.from_numpy(click_input(roi, editable.astype(np.float32)) > 0.5)
@@ -77,7 +76,7 @@ class LabelFreeClicks:
         return _threshold(roi.paste(logits[0, 0].sigmoid().numpy(), editable.shape), editable, point)
 
 
-def roi_features(model: Things, image: Picture, roi: Roi) -> tuple[Float[Tensor, "c r k"], Float[Tensor, "r k"]]:
+def roi_features(model: Things, image: Image, roi: Roi) -> tuple[Float[Tensor, "c r k"], Float[Tensor, "r k"]]:
     """Return the patch features and the objectness of an ROI."""
     output = model.segment(torch.from_numpy(roi.crop(image)).permute(2, 0, 1)[None])
     assert output.features is not None, "the objectness model always returns features"
@@ -94,13 +93,13 @@ def _minor_component(mask: Mask, point: Pixel) -> Mask | None:
 def _initial_roi(ids: Ids, point: Pixel) -> Roi:
     """Return the clicked object's ROI, else the smallest object ROI that contains the click, else the whole frame."""
     if clicked := ids[point[::-1]]:
-        return click_roi(ids == clicked)
-    rois = (click_roi(ids == object_id) for object_id in np.unique(ids[ids > 0]))
+        return scaled_roi(ids == clicked)
+    rois = (scaled_roi(ids == object_id) for object_id in np.unique(ids[ids > 0]))
     frame = Roi(slice(0, ids.shape[0]), slice(0, ids.shape[1]))
     return min((roi for roi in rois if roi.contains(point)), key=lambda roi: roi.area, default=frame)
 
 
-def _fill_uniform_area(image: Picture, region: Mask, editable: Mask, point: Pixel) -> Mask:
+def _fill_uniform_area(image: Image, region: Mask, editable: Mask, point: Pixel) -> Mask:
     """Grow a region to the uniformly coloured area that contains it, as in drawings, unless the flood fill leaks."""
     filled = np.pad((~editable).astype(np.uint8), 1)
     flags = 4 | cv2.FLOODFILL_MASK_ONLY | (2 << 8)

@@ -4,7 +4,8 @@ from __future__ import annotations
 
 from collections.abc import Callable, Collection, Iterator
 
-from model.masks import Ids, Mask, area, iou, propagate_mask, select_components
+from model.masks import Ids, Mask, area, iou, select_components
+from model.masks.propagation import propagate_mask
 from tasks.review.pixels import FrameStore
 
 _SOURCE_INTERVAL = 4  # frames warped from the same source: warping frame by frame would round slow motion to zero

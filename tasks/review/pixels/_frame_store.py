@@ -9,9 +9,10 @@ import weakref
 import cv2
 import numpy as np
 
+from model.masks import Image, resize_linear
 from tasks.errors import InputError
 from tasks.text import plural
-from tasks.visualisation.pictures import Picture, jpeg_bytes
+from tasks.visualisation.pictures import jpeg_bytes
 
 _JPEG_QUALITY = 92
 
@@ -27,13 +28,13 @@ class FrameStore:
     def __len__(self) -> int:
         return len(self._offsets) - 1
 
-    def append(self, image: Picture) -> None:
+    def append(self, image: Image) -> None:
         """Store the next frame."""
         self._file.write(jpeg_bytes(image, quality=_JPEG_QUALITY))
         self._file.flush()
         self._offsets.append(self._file.tell())
 
-    def read(self, frame: int, size: tuple[int, int] | None = None) -> Picture:
+    def read(self, frame: int, size: tuple[int, int] | None = None) -> Image:
         """Return a frame, resized to ``size`` (height, width) if that is given."""
         if frame >= len(self):
             raise InputError(
@@ -42,9 +43,4 @@ class FrameStore:
         start, end = self._offsets[frame : frame + 2]
         encoded = np.frombuffer(os.pread(self._file.fileno(), end - start, start), np.uint8)
         image = np.asarray(cv2.imdecode(encoded, cv2.IMREAD_COLOR_RGB))
-        return resize_image(image, size) if size else image
-
-
-def resize_image(image: Picture, size: tuple[int, int]) -> Picture:
-    """Resize an image to ``size`` (height, width); no copy is made if it has that size."""
-    return image if image.shape[:2] == size else cv2.resize(image, size[::-1])
+        return resize_linear(image, size) if size else image

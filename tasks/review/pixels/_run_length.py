@@ -4,8 +4,7 @@ from __future__ import annotations
 
 import numpy as np
 
-from model.masks import Ids
-from tasks.visualisation.pictures import narrowed
+from model.masks import Ids, narrowed, run_lengths
 
 _WIDE_IDS = 1 << 31  # flag in the run count
 _MAX_DISPLAY_SIDE = 1280  # a browser without a GPU has to paint an id map in a few milliseconds
@@ -22,8 +21,7 @@ def encode_runs(ids: Ids) -> bytes:
     The ids are uint8, or uint16 if the highest bit of the run count is set.
     """
     stride = display_stride((ids.shape[0], ids.shape[1]))
-    flat = np.ascontiguousarray(ids[::stride, ::stride]).ravel()
-    starts = np.concatenate([[0], np.flatnonzero(flat[1:] != flat[:-1]) + 1]).astype("<u4")
-    values = narrowed(flat[starts])
+    values, lengths = run_lengths(ids[::stride, ::stride])
+    values, starts = narrowed(values), (lengths.cumsum() - lengths).astype("<u4")
     header = np.array([len(starts) | (_WIDE_IDS if values.itemsize == 2 else 0)], "<u4")
     return header.tobytes() + starts.tobytes() + values.tobytes() + bytes(-values.nbytes % 4)

@@ -7,18 +7,16 @@ from collections.abc import Callable, Iterator
 import cv2
 import numpy as np
 
-from model.masks import Mask
+from model.masks import Image, Mask, PackedRegion
 from model.sam2 import Sam2
 from tasks.review.corrections import ClipReview, Prompt, edited_frames, prompt_points, prompts_for
-from tasks.review.pixels import Region
 from tasks.review.prompted._tracker import Tracker, shot_around
 from tasks.segmentation import cuts_of
-from tasks.visualisation.pictures import Picture
 
 
 def propagate_prompt(
-    clip: ClipReview, prompt: Prompt, network: Sam2, image: Callable[[int], Picture]
-) -> Iterator[tuple[int, dict[int, Region], float]]:
+    clip: ClipReview, prompt: Prompt, network: Sam2, image: Callable[[int], Image]
+) -> Iterator[tuple[int, dict[int, PackedRegion], float]]:
     """Yield each keyframe, the new masks of the frames that lead up to it, and the progress in 0..1.
 
     Other objects keep their pixels, unless the user has clicked on them to move pixels to this object.
@@ -39,8 +37,8 @@ def propagate_prompt(
         locked=edited_frames(earlier)["confirmed_frames"],
     )
 
-    def region_of(frame: int, mask: Mask) -> Region | None:
-        return Region.of(_resize(mask, clip.size) & np.isin(clip.ids(frame, prompt), editable, kind="sort"))
+    def region_of(frame: int, mask: Mask) -> PackedRegion | None:
+        return PackedRegion.of(_resize(mask, clip.size) & np.isin(clip.ids(frame, prompt), editable, kind="sort"))
 
     shot = shot_around(prompt.frame, clip.num_frames, cuts_of(clip.folder), image)
     prompted = _resize(clip.edit_mask(prompt), (height, width))

@@ -13,6 +13,7 @@ from collections.abc import Callable, Mapping
 import numpy as np
 
 from model.masks import (
+    Image,
     Mask,
     Pixel,
     Roi,
@@ -26,7 +27,6 @@ from model.masks import (
     touching_object,
 )
 from model.sam2 import Embedding, Sam2
-from tasks.visualisation.pictures import Picture
 
 _CACHED_EMBEDDINGS = 4  # 3 MB each
 _MAX_BORDER_FRACTION = 0.25  # a mask that covers more of the frame's border is the sky or the ground
@@ -50,7 +50,7 @@ class _EncoderBudgetError(Exception):
 class FrameSegmenter:
     """Segments objects in one frame. Embeddings are cached, so a click near an earlier or prefetched one is fast."""
 
-    def __init__(self, network: Sam2, image: Picture) -> None:
+    def __init__(self, network: Sam2, image: Image) -> None:
         self._network, self._image = network, image
         self._size = (image.shape[0], image.shape[1])
         self._embeddings: deque[Embedding] = deque(maxlen=_CACHED_EMBEDDINGS)

@@ -15,22 +15,10 @@ from itertools import zip_longest
 import cv2
 import numpy as np
 
-from model.masks import (
-    Keyframe,
-    Mask,
-    Pixel,
-    area,
-    component_at,
-    inner_distance,
-    interpolate_mask,
-    padded_roi,
-    propagate_mask,
-    select_components,
-    update_keyframe,
-)
+from model.masks import Image, Mask, Pixel, area, component_at, inner_distance, padded_roi, select_components
+from model.masks.propagation import Keyframe, interpolate_mask, propagate_mask, update_keyframe
 from model.sam2 import Embedding, Memory, Sam2, TrackMemory
 from tasks.compute import mapped
-from tasks.visualisation.pictures import Picture
 
 _NUM_KEYFRAMES = 10  # in a short shot
 _MAX_KEYFRAME_GAP = 10  # frames, in a long shot
@@ -57,7 +45,7 @@ def choose_keyframes(start: int, end: int, gap: float, avoid: Collection[int], r
     return sorted(chosen - {start}, reverse=end < start)
 
 
-def shot_around(frame: int, num_frames: int, chunk_starts: Collection[int], image: Callable[[int], Picture]) -> range:
+def shot_around(frame: int, num_frames: int, chunk_starts: Collection[int], image: Callable[[int], Image]) -> range:
     """Return the shot that contains a frame. Chunks start at cuts, but also inside long shots."""
 
     def is_cut(first: int) -> bool:
@@ -81,7 +69,7 @@ class Tracker:
     """
 
     network: Sam2
-    image: Callable[[int], Picture]
+    image: Callable[[int], Image]
     original: Callable[[int], Mask]
     earlier_clicks: Mapping[int, Mapping[Pixel, bool]]
     earlier_keyframes: Collection[int]
@@ -131,7 +119,7 @@ class Tracker:
         return select_components(original, expected, lambda size, overlap: overlap > 0)
 
     def _search(
-        self, frame: int, image: Picture, expected: Mask, original: Mask, memory: TrackMemory
+        self, frame: int, image: Image, expected: Mask, original: Mask, memory: TrackMemory
     ) -> tuple[Embedding, Mask | None]:
         """Search where the object is expected, then in a wider ROI if it is absent or truncated there."""
         logit = _REFINED_LOGIT if is_refined(frame, self.earlier_keyframes) and original.any() else 0.0

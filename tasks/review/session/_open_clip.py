@@ -12,7 +12,7 @@ from typing import Any, TypeVar
 import cv2
 import numpy as np
 
-from model.masks import Mask, Pixel, touching_object
+from model.masks import Image, Mask, Pixel, touching_object
 from tasks.errors import InputError
 from tasks.review.corrections import (
     Click,
@@ -34,7 +34,6 @@ from tasks.review.session._proxy_video import frame_times
 from tasks.review.session._worker import EditWorker
 from tasks.segmentation import cuts_of
 from tasks.segmentation.measures import read_measures
-from tasks.visualisation.pictures import Picture
 
 _Edit = TypeVar("_Edit", bound=PixelEdit)
 
@@ -103,7 +102,7 @@ class OpenClip:
         ids = {*self.monitor.overview.spans, *painted} - removed_objects(self.clip.corrections) - {0}
         return [(object_id, names.get(object_id, "")) for object_id in sorted(ids)]
 
-    def click(self, frame: int, point: Pixel, target: int | None, image: Picture | bytes) -> Click | Prompt | None:
+    def click(self, frame: int, point: Pixel, target: int | None, image: Image | bytes) -> Click | Prompt | None:
         """Apply a click and return its correction, or None if it changes nothing.
 
         Args:
@@ -115,7 +114,7 @@ class OpenClip:
         with PRIORITY.held(_REDRAW_SECONDS), self._click_lock:  # each click builds on the previous one
             return self._paint(*self.start_worker().interpret(self._context(frame, point, target), image))
 
-    def prefetch_click(self, frame: int, point: Pixel, target: int | None, image: Picture | bytes) -> bool:
+    def prefetch_click(self, frame: int, point: Pixel, target: int | None, image: Image | bytes) -> bool:
         """Precompute part of a click while the pointer hovers there; return False if more remains to be done."""
         with PRIORITY.held():
             return self.start_worker().prefetch(self._context(frame, point, target), image)

@@ -9,7 +9,7 @@ from functools import partial
 from itertools import islice
 
 from model.errors import GwmError
-from model.masks import Mask
+from model.masks import Image, Mask, PackedRegion, resize_linear
 from model.sam2 import Sam2
 from tasks.compute import return_free_memory
 from tasks.decoding.images import decode_image
@@ -17,11 +17,10 @@ from tasks.errors import InputError
 from tasks.footage import DecodeOptions, iterate_frames
 from tasks.review.corrections import Click, ClipReview, PixelEdit, Prompt
 from tasks.review.local_edits import LabelFreeClicks, propagate_edit
-from tasks.review.pixels import FrameStore, Region, resize_image
+from tasks.review.pixels import FrameStore
 from tasks.review.prompted import ClickContext, FrameSegmenter, load_sam2, propagate_prompt
 from tasks.review.session._priority import PRIORITY, lower_thread_priority
 from tasks.segmentation import footage_of
-from tasks.visualisation.pictures import Picture
 
 _logger = logging.getLogger(__name__)
 
@@ -48,7 +47,7 @@ class EditWorker:
         self._frames: FrameStore | None = None
         self._label_free = LabelFreeClicks()
         self._network = _CLICK_THREAD.submit(self._load_network)
-        self._current: tuple[int, Picture, FrameSegmenter | None] | None = None
+        self._current: tuple[int, Image, FrameSegmenter | None] | None = None
         self._has_work, self._is_closing = threading.Event(), threading.Event()
         self._lock, self._has_ended, self._is_stopped = threading.Lock(), False, False
         self._thread = threading.Thread(target=self._run, name=f"review {clip.name}", daemon=True)
@@ -59,11 +58,11 @@ class EditWorker:
         """Whether an edit is waiting for propagation or being propagated."""
         return not self.error and self.clip.next_to_propagate() is not None
 
-    def interpret(self, click: ClickContext, image: Picture | bytes) -> tuple[Click | Prompt, Mask]:
+    def interpret(self, click: ClickContext, image: Image | bytes) -> tuple[Click | Prompt, Mask]:
         """Return the correction for a click and its mask. ``image`` is the frame at any size, decoded or encoded."""
         return _CLICK_THREAD.submit(self._interpret, click, image).result()
 
-    def prefetch(self, click: ClickContext, image: Picture | bytes) -> bool:
+    def prefetch(self, click: ClickContext, image: Image | bytes) -> bool:
         """Run one slow step of ``interpret`` in advance; return whether it was the last."""
 
         def step() -> bool:
@@ -94,20 +93,20 @@ class EditWorker:
         self.close_when_idle()
         self._thread.join()
 
-    def _interpret(self, click: ClickContext, image: Picture | bytes) -> tuple[Click | Prompt, Mask]:
+    def _interpret(self, click: ClickContext, image: Image | bytes) -> tuple[Click | Prompt, Mask]:
         decoded, segmenter = self._select_frame(click.frame, image)
         if segmenter:
             return click.as_prompt(segmenter)
         return click.as_local_edit(partial(self._label_free.region, decoded, click.ids, click.point))
 
-    def _select_frame(self, frame: int, image: Picture | bytes) -> tuple[Picture, FrameSegmenter | None]:
+    def _select_frame(self, frame: int, image: Image | bytes) -> tuple[Image, FrameSegmenter | None]:
         current = self._current
         if current is None or current[0] != frame:
             current = self._current = None  # free the old embeddings before computing new ones
             return_free_memory()
             if isinstance(image, bytes):
                 image = decode_image(image, "the frame image").image
-            image, network = resize_image(image, self.clip.size), self._network.result()
+            image, network = resize_linear(image, self.clip.size), self._network.result()
             current = self._current = (frame, image, FrameSegmenter(network, image) if network else None)
         return current[1:]
 
@@ -170,7 +169,7 @@ class EditWorker:
         if (network := self._network.result()) is None:
             raise InputError("a click needs SAM 2, which is unavailable: restart gwm review with it, or undo the click")
 
-        def image(frame: int) -> Picture:
+        def image(frame: int) -> Image:
             self._pause()
             return frames.read(frame)
 
@@ -183,11 +182,11 @@ class EditWorker:
         self.clip.add_propagated(prompt, {}, is_complete=True)
 
     def _propagate_local_edit(self, edit: PixelEdit, frames: FrameStore) -> None:
-        clip, batch = self.clip, dict[int, Region]()
+        clip, batch = self.clip, dict[int, PackedRegion]()
         ids = partial(clip.ids, before=edit)
         masks = propagate_edit(frames, edit.frame, clip.edit_mask(edit), edit.object, ids, clip.locked_frames)
         for count, (frame, mask) in enumerate(masks, 1):
-            if region := Region.of(mask):
+            if region := PackedRegion.of(mask):
                 batch[frame] = region
             if len(batch) == _PUBLISH_BATCH:
                 if not clip.add_propagated(edit, batch, is_complete=False):

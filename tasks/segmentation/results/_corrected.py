@@ -12,6 +12,7 @@ import numpy as np
 import torch
 
 from model.foreground import Grouping
+from model.masks import Ids, ids_in
 from tasks.errors import FootageError
 from tasks.footage import DecodeOptions, FootageItem, iterate_frames
 from tasks.segmentation.provenance import PROVENANCE_FILE, parse_provenance
@@ -21,7 +22,7 @@ from tasks.segmentation.results._records import objects_of, write_records
 from tasks.segmentation.results._relink import footage_of
 from tasks.segmentation.results._result_folder import RESULT_FILE
 from tasks.segmentation.results._write import ClipSummary, DrawnFrame, SegmentedFrame, write_drawn
-from tasks.visualisation.pictures import LabelMap, ids_in, objects_overlay
+from tasks.visualisation.pictures import objects_overlay
 
 _SEGMENTS_STRIDE = 4  # downsampling of the segments shown on the page
 _MANUAL_CONFIDENCE = 1.0  # of an object that was added by hand
@@ -40,7 +41,7 @@ class CorrectedClip:
 
     num_frames: int
     size: tuple[int, int]
-    ids: Callable[[int], LabelMap]
+    ids: Callable[[int], Ids]
     names: Mapping[int, str]
     record: Mapping[str, Any]
 

@@ -29,19 +29,17 @@ from typing import Any, Protocol
 
 import cv2
 import numpy as np
-from numpy.typing import NDArray
 
+from model.masks import Ids, Image, Region, coco_run_lengths, regions_in
 from model.matting import VideoMatting, over_colour
 from tasks.compute import prefetched
 from tasks.errors import InputError
 from tasks.footage import DecodeOptions, FootageItem, Frame, base_name, iterate_frames
 from tasks.prediction import FRAMES_AHEAD
 from tasks.segmentation.objects import OBJECT_FOLDER, FoundObject, read_ids
-from tasks.segmentation.results._regions import Region, regions_in
 from tasks.segmentation.results._tables import CsvWriter, MotWriter
 from tasks.segmentation.results._videos import open_video
 from tasks.segmentation.results._write import ClipSummary
-from tasks.visualisation.pictures import Picture
 from tasks.visualisation.video import Codec, VideoWriter
 
 IMAGE_FORMATS = ("cutout", "green", "rgba")
@@ -49,7 +47,6 @@ IMAGE_FORMATS = ("cutout", "green", "rgba")
 
 MASK_FORMATS = ("png", "coco", "ytvis", "mot", "csv", *IMAGE_FORMATS)
 
-_Ids = NDArray[np.integer[Any]]  # a label map [H, W] of 8 or 16 bits
 
 _CATEGORY = {"id": 1, "name": "foreground", "supercategory": "object"}
 _VIDEOS: dict[str, tuple[str, Codec]] = {"green": ("green.mp4", "h264"), "cutout": ("cutout.mov", "prores")}
@@ -122,28 +119,28 @@ def add_formats(
 
 
 class _Writer(Protocol):
-    def write(self, frame: Frame, ids: _Ids) -> None: ...
+    def write(self, frame: Frame, ids: Ids) -> None: ...
 
 
 class _CutOutWriter:
     """Mattes the chosen objects once per frame, and passes the RGBA image to each of ``outputs``."""
 
     def __init__(self, chosen: Collection[int]) -> None:
-        self.outputs: list[Callable[[Frame, Picture], None]] = []
+        self.outputs: list[Callable[[Frame, Image], None]] = []
         self._chosen, self._matting = list(chosen), VideoMatting()
 
-    def write(self, frame: Frame, ids: _Ids) -> None:
+    def write(self, frame: Frame, ids: Ids) -> None:
         rgba = self._matting.cut_out(frame.image, np.isin(ids, self._chosen) if self._chosen else ids > 0)
         for output in self.outputs:
             output(frame, rgba)
 
 
-def _write_video(video: VideoWriter, name: str, frame: Frame, rgba: Picture) -> None:
+def _write_video(video: VideoWriter, name: str, frame: Frame, rgba: Image) -> None:
     """Append the objects on a transparent or green background."""
     video.write(over_colour(rgba, _GREEN) if name == "green" else rgba, frame.time_seconds)
 
 
-def _write_picture(folder: Path, frame: Frame, rgba: Picture) -> None:
+def _write_picture(folder: Path, frame: Frame, rgba: Image) -> None:
     """Write the objects as a PNG file with straight (not premultiplied) alpha."""
     picture = cv2.copyTo(cv2.cvtColor(rgba, cv2.COLOR_RGBA2BGRA), rgba[..., 3].copy())  # zeroed pixels compress well
     encoded = cv2.imencode(".png", picture, [cv2.IMWRITE_PNG_COMPRESSION, 1])[1]
@@ -159,9 +156,10 @@ class _JsonWriter:
         self._names: list[str] = []
         self._masks: list[tuple[int, int, dict[str, Any]]] = []  # frame index, object id, mask
 
-    def write(self, frame: Frame, ids: _Ids) -> None:
+    def write(self, frame: Frame, ids: Ids) -> None:
         self._size = {"height": ids.shape[0], "width": ids.shape[1]}
-        self._masks.extend((len(self._names), region.id, _describe(region)) for region in regions_in(ids))
+        for number, region in regions_in(ids).items():
+            self._masks.append((len(self._names), number, _describe(region, ids.shape)))
         self._names.append(_file_name(self._item, frame))
 
     def finish(self, objects: Mapping[int, FoundObject]) -> None:
@@ -221,7 +219,7 @@ def _file_name(item: FootageItem, frame: Frame) -> str:
     return f"{base_name(item.uri)}/{frame.source_name}" if item.kind == "frames" else frame.source_name
 
 
-def _describe(region: Region) -> dict[str, Any]:
+def _describe(region: Region, size: tuple[int, ...]) -> dict[str, Any]:
     """Return the fields of a COCO annotation that describe the mask."""
-    segmentation = {"size": region.size, "counts": region.run_lengths()}
-    return {"segmentation": segmentation, "bbox": region.box(), "area": region.area}
+    segmentation = {"size": size, "counts": coco_run_lengths(region, size)}
+    return {"segmentation": segmentation, "bbox": region.xywh, "area": region.area}

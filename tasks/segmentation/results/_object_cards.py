@@ -5,9 +5,10 @@ from __future__ import annotations
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
 
+from model.masks import Extent, Image
 from tasks.segmentation.objects import FoundObject
 from tasks.visualisation.pages import jpeg_data_uri
-from tasks.visualisation.pictures import Extent, Picture, object_colour, resized
+from tasks.visualisation.pictures import object_colour, resized
 
 _MAX_CARDS = 24  # bounds the memory and the size of the page
 _HEIGHT = 120
@@ -31,9 +32,9 @@ class ObjectCards:
 
     def __init__(self) -> None:
         self._times: dict[int, tuple[float, float]] = {}
-        self._pictures: dict[int, tuple[int, Picture]] = {}
+        self._pictures: dict[int, tuple[int, Image]] = {}
 
-    def offer(self, seconds: float, extents: Mapping[int, Extent], picture: Picture) -> None:
+    def offer(self, seconds: float, extents: Mapping[int, Extent], picture: Image) -> None:
         """Update with the objects of one frame. ``picture`` is the overlay."""
         for number, extent in extents.items():
             begin, _ = self._times.get(number, (seconds, seconds))
@@ -60,6 +61,6 @@ class ObjectCards:
         )
 
 
-def _cut_out(picture: Picture, extent: Extent) -> Picture:
+def _cut_out(picture: Image, extent: Extent) -> Image:
     margin = round(_MARGIN * max(extent.right - extent.left, extent.bottom - extent.top))
     return resized(picture[extent.box(margin)], height=_HEIGHT)

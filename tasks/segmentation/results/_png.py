@@ -12,12 +12,12 @@ import zlib
 from functools import lru_cache
 
 import numpy as np
+import PIL.Image
 from numpy.typing import NDArray
-from PIL import Image
 from PIL.PngImagePlugin import PngInfo
 
+from model.masks import Ids, Image
 from tasks.segmentation.provenance import CHUNK
-from tasks.visualisation.pictures import LabelMap, Picture
 
 _SIGNATURE = b"\x89PNG\r\n\x1a\n"
 _GREY, _INDEXED = 0, 3  # colour types
@@ -25,7 +25,7 @@ _ZLIB_HEADER, _FINAL_BLOCK = b"\x78\x01", b"\x03\x00"  # RFC 1950; an empty bloc
 _BAND = 16  # rows
 
 
-def png_bytes(picture: Picture | LabelMap, text: str | None = None, palette: NDArray[np.uint8] | None = None) -> bytes:
+def png_bytes(picture: Image | Ids, text: str | None = None, palette: NDArray[np.uint8] | None = None) -> bytes:
     """Encode a grey [H, W] or RGB [H, W, 3] image as PNG, with ASCII ``text`` in the provenance chunk.
 
     With a ``palette`` [256, 3], a uint8 image [H, W] is stored as an indexed PNG.
@@ -34,7 +34,7 @@ def png_bytes(picture: Picture | LabelMap, text: str | None = None, palette: NDA
         info, stream = PngInfo(), io.BytesIO()
         if text is not None:
             info.add_text(CHUNK, text)
-        Image.fromarray(picture).save(stream, "PNG", compress_level=1, compress_type=zlib.Z_RLE, pnginfo=info)
+        PIL.Image.fromarray(picture).save(stream, "PNG", compress_level=1, compress_type=zlib.Z_RLE, pnginfo=info)
         return stream.getvalue()
     (height, width), colour_type = picture.shape, _GREY if palette is None else _INDEXED
     rows = np.zeros((height, 1 + width * picture.itemsize), np.uint8)  # each begins with its filter type, none

@@ -8,6 +8,7 @@ from dataclasses import asdict
 from pathlib import Path
 from typing import Any
 
+from model.masks import MAX_8_BIT_ID
 from tasks.registry import LoadedModel
 from tasks.release import VERSION
 from tasks.segmentation.objects import WIDE_IDS_FORMAT
@@ -15,7 +16,6 @@ from tasks.segmentation.provenance import PROVENANCE_FILE, MaskProvenance
 from tasks.segmentation.results._finished import write_summary
 from tasks.segmentation.results._result_folder import PAGE_FILE, RESULT_FILE
 from tasks.segmentation.results._write import ClipSummary
-from tasks.visualisation.pictures import MAX_8_BIT_ID
 
 
 def write_records(

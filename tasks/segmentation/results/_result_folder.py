@@ -26,12 +26,13 @@ from functools import cached_property
 from itertools import chain
 from pathlib import Path
 
+from model.masks import Image
 from tasks.compute import mapped
 from tasks.credentials import conceal
 from tasks.errors import StorageError
 from tasks.footage import natural_key
 from tasks.storage import Location, is_transient, prove_writable
-from tasks.visualisation.pictures import Picture, jpeg_bytes
+from tasks.visualisation.pictures import jpeg_bytes
 
 RESULT_FILE, PAGE_FILE, POSTER_FILE = "result.json", "index.html", "poster.jpg"
 PREVIEW_FILE = ".preview.jpg"  # hidden, so that one left by a killed run is not discovered as footage
@@ -171,7 +172,7 @@ class ResultFolder:
         else:
             _copy(folder, target)
 
-    def write_preview(self, picture: Picture) -> str:
+    def write_preview(self, picture: Image) -> str:
         """Write a preview image of the masks in progress and return its URI."""
         preview = self.place / PREVIEW_FILE
         preview.write_bytes(jpeg_bytes(picture))

@@ -5,14 +5,11 @@ from __future__ import annotations
 import csv
 import re
 from collections.abc import Mapping
-from typing import Any, TextIO
+from typing import TextIO
 
-import numpy as np
-from numpy.typing import NDArray
-
+from model.masks import Ids, regions_in
 from tasks.footage import Frame
 from tasks.segmentation.objects import FoundObject
-from tasks.segmentation.results._regions import regions_in
 
 _COLUMNS = "frame,time_seconds,id,left,top,width,height,centroid_x,centroid_y,area,confidence,name"
 _FORMULA_AFTER_SEPARATOR = re.compile(r'(?<=[;\t\r\n])(?=\s*["=+@-])')
@@ -30,13 +27,13 @@ class MotWriter:
     def __init__(self, file: TextIO, objects: Mapping[int, FoundObject]) -> None:
         self._file, self._objects = file, objects
 
-    def write(self, frame: Frame, ids: NDArray[np.integer[Any]]) -> None:
+    def write(self, frame: Frame, ids: Ids) -> None:
         """Append the rows of a frame."""
-        for region in regions_in(ids):
-            left, top, width, height = region.box()
-            confidence = self._objects[region.id].confidence
+        for number, region in regions_in(ids).items():
+            left, top, width, height = region.xywh
+            confidence = self._objects[number].confidence
             score = 1 if confidence is None else round(confidence, 4)
-            self._file.write(f"{frame.index + 1},{region.id},{left + 1},{top + 1},{width},{height},{score},-1,-1,-1\n")
+            self._file.write(f"{frame.index + 1},{number},{left + 1},{top + 1},{width},{height},{score},-1,-1,-1\n")
 
 
 class CsvWriter:
@@ -47,14 +44,14 @@ class CsvWriter:
         self._rows, self._objects = csv.writer(file), objects
         self._rows.writerow(_COLUMNS.split(","))
 
-    def write(self, frame: Frame, ids: NDArray[np.integer[Any]]) -> None:
+    def write(self, frame: Frame, ids: Ids) -> None:
         """Append the rows of a frame."""
-        for region in regions_in(ids):
-            found = self._objects[region.id]
-            geometry = (*region.box(), *(round(value, 2) for value in region.centroid()), region.area)
+        for number, region in regions_in(ids).items():
+            found = self._objects[number]
+            geometry = (*region.xywh, *(round(float(axis.mean()), 2) for axis in region.pixels()), region.area)
             confidence = "" if found.confidence is None else round(found.confidence, 4)
             name = spreadsheet_text(found.name) if found.name else ""
-            self._rows.writerow([frame.index, round(frame.time_seconds, 4), region.id, *geometry, confidence, name])
+            self._rows.writerow([frame.index, round(frame.time_seconds, 4), number, *geometry, confidence, name])
 
 
 def spreadsheet_text(name: str) -> str:

@@ -15,6 +15,7 @@ from numpy.typing import NDArray
 from torch import Tensor
 
 from model.foreground import Grouping
+from model.masks import Extent, Ids, Image, narrowed, object_extents
 from model.video import FramePrediction
 from tasks.compute import prefetched
 from tasks.footage import DecodeOptions, FootageItem, FootageKind, Frame, probe
@@ -28,17 +29,7 @@ from tasks.segmentation.results._png import png_bytes
 from tasks.segmentation.results._videos import open_video
 from tasks.training.adaptation import AdaptationRecord
 from tasks.visualisation.pages import curve, jpeg_data_uri, render
-from tasks.visualisation.pictures import (
-    OBJECT_PALETTE,
-    Extent,
-    LabelMap,
-    Picture,
-    narrowed,
-    object_extents,
-    objects_overlay,
-    resized,
-    segments_picture,
-)
+from tasks.visualisation.pictures import OBJECT_PALETTE, objects_overlay, resized, segments_picture
 
 MASK_FOLDER = "masks"
 _MIN_PAGE_ROWS = 6  # the page of a long clip shows between this and twice as many frames
@@ -61,7 +52,7 @@ class SegmentedFrame:
     """Those of its objects, if they were measured for the overlay."""
 
 
-DrawnFrame = tuple[SegmentedFrame, NDArray[np.bool_], LabelMap, Picture]
+DrawnFrame = tuple[SegmentedFrame, NDArray[np.bool_], Ids, Image]
 """A frame with its foreground mask, its object label map and its overlay."""
 
 
@@ -261,7 +252,7 @@ class _MaskFiles:
         """The objects' cards for the page; empty if the foreground was not split into instances."""
         return self._cards.cards(self.objects) if self._confidence else ()
 
-    def write(self, each: SegmentedFrame, mask: NDArray[np.bool_], ids: LabelMap, picture: Picture) -> None:
+    def write(self, each: SegmentedFrame, mask: NDArray[np.bool_], ids: Ids, picture: Image) -> None:
         """Write the PNG files of a frame. ``picture`` is its overlay."""
         number = each.frame.index
         text = self._provenance.of_frame(number) if self._provenance else None
@@ -306,7 +297,7 @@ class _PageRows:
         """The rows in the order of their frames."""
         return tuple(self._rows.values())
 
-    def offer(self, each: SegmentedFrame, picture: Picture) -> None:
+    def offer(self, each: SegmentedFrame, picture: Image) -> None:
         """Keep the frame if its index is a multiple of the stride, which doubles when there are too many rows."""
         if each.frame.index % self._stride:
             return
@@ -316,7 +307,7 @@ class _PageRows:
             self._rows = {index: row for index, row in self._rows.items() if index % self._stride == 0}
 
 
-def _page_row(each: SegmentedFrame, picture: Picture) -> PageRow:
+def _page_row(each: SegmentedFrame, picture: Image) -> PageRow:
     frame = each.frame
     small = resized(frame.image, height=_PICTURE_HEIGHT)
     soft = segments_picture(each.probabilities.numpy(), frame=small)

@@ -9,11 +9,9 @@ import numpy as np
 import pytest
 import torch
 
-from model.resizing import resize_fast
+from model.masks import RunLengthIds, label_mask, resize_fast, upsample_ids
 from model.threads import mapped
 from model.video import ProbabilitySpool
-from model.video._identities import label_mask, upsample_ids
-from model.video._spool import RunLengthIds
 from model.video.stages._frame_skipping import FrameSkipping
 
 

@@ -9,9 +9,10 @@ import pytest
 import torch
 from torch.nn import functional as F
 
+from model.masks import label_mask
 from model.video import ChunkTracks, InstanceEmbedding, TrackFilter
 from model.video._chunk import Keyframes
-from model.video._identities import ClipIdentities, assign, label_mask
+from model.video._identities import ClipIdentities, assign
 from model.video.stages.tracking import InstanceTracking
 from tests.model.video.support import SIZE, chunk_of
 

@@ -7,10 +7,11 @@ import pytest
 import torch
 from torch.nn import functional as F
 
+from model.masks.soft import crop_mask, paste_masks, roi_slices
 from model.methods import Things
 from model.methods.things import ThingsConfig
 from model.types import Segmentation
-from model.video._roi import RoiSelection, crop_mask, paste_masks, roi_slices
+from model.video._roi import RoiSelection
 from model.video.stages._diffusion import FeatureDiffusion
 from model.video.stages.fusion import Fusion
 from model.video.stages.objectness import ObjectnessPrior

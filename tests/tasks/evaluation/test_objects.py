@@ -17,13 +17,13 @@ from pycocotools import mask as coco_mask
 from pycocotools.coco import COCO
 from pycocotools.cocoeval import COCOeval
 
+from model.masks import Region, coco_run_lengths
 from tasks.decoding.annotations import WHITE
 from tasks.errors import ConfigError, DatasetError, FootageError, InputError
 from tasks.evaluation._davis17 import Davis17, score_objects
 from tasks.evaluation._youtube_vis import THRESHOLDS, YouTubeVis, average_precision, compare_tracks
 from tasks.evaluation.objects import ObjectReport, evaluate_objects
 from tasks.segmentation import SegmentOptions
-from tasks.segmentation.results._regions import regions_in
 from tests.tasks.support.known_ids import ANNOTATED, FEW, FOUND
 from tests.tasks.support.moving_square import SIDE, ColourMethod, loaded, square_clip
 from tests.tasks.support.two_halves import TWO_HALVES
@@ -176,7 +176,10 @@ def videos(tmp_path: Path) -> Path:
     names = [f"0a1b/{index:05d}.png" for index in range(NUM_FRAMES)]
     size = {"height": masks[0].shape[0], "width": masks[0].shape[1]}
     tracks = [
-        [{"size": list(mask.shape), "counts": regions_in(halves(mask) == number)[0].run_lengths()} for mask in masks]
+        [
+            {"size": list(mask.shape), "counts": coco_run_lengths(Region(0, 0, halves(mask) == number), mask.shape)}
+            for mask in masks
+        ]
         for number in (1, 2)
     ]
     document = {

@@ -9,6 +9,7 @@ import cv2
 import numpy as np
 import pytest
 
+from model.masks import Image
 from tasks.dataset import StoredVideo, open_dataset
 from tasks.footage.rendering import random_scene
 from tasks.inspection import drift
@@ -16,7 +17,6 @@ from tasks.inspection.drift import EMPTY_MASKS, MAX_VIDEOS, NEWEST, choose_video
 from tasks.registry import CHAMPION, set_alias
 from tasks.storage import location
 from tasks.training import train
-from tasks.visualisation.pictures import Picture
 from tests.tasks.evaluation.test_report import Links
 from tests.tasks.support.small_footage import ingest_here, write_clip
 from tests.tasks.support.training_data import local_settings, tiny_experiment
@@ -25,11 +25,11 @@ NUM_SCENES, NUM_KNOWN = 30, 18
 
 
 @pytest.fixture(scope="module")
-def frames() -> list[Picture]:
+def frames() -> list[Image]:
     return [random_scene(seed, (64, 112), num_frames=2, draft=True).frame(0) for seed in range(NUM_SCENES)]
 
 
-def sample_of(frames: Sequence[Picture], *, speed: float = 1.0, size: float = 1.0) -> dict[str, list[float]]:
+def sample_of(frames: Sequence[Image], *, speed: float = 1.0, size: float = 1.0) -> dict[str, list[float]]:
     """What ``footage_drift`` measures of videos with these frames, whose motion and sizes are spread as widely."""
     brightness, sharpness = zip(*map(look, frames), strict=True)
     spread = [1 + number % 7 for number in range(len(frames))]
@@ -41,7 +41,7 @@ def sample_of(frames: Sequence[Picture], *, speed: float = 1.0, size: float = 1.
     }
 
 
-def test_footage_of_one_source_hardly_ever_drifts(frames: list[Picture]) -> None:
+def test_footage_of_one_source_hardly_ever_drifts(frames: list[Image]) -> None:
     sample = {name: np.array(values) for name, values in sample_of(frames).items()}
     num_alarms = 0
     for seed in range(200):
@@ -62,7 +62,7 @@ def test_footage_of_one_source_hardly_ever_drifts(frames: list[Picture]) -> None
     ],
 )
 def test_each_change_is_named_and_no_other(
-    frames: list[Picture], change: Callable[[Picture], Picture], options: dict[str, float], measure: str, sentence: str
+    frames: list[Image], change: Callable[[Image], Image], options: dict[str, float], measure: str, sentence: str
 ) -> None:
     compared = compare_samples(
         sample_of(frames[:NUM_KNOWN]), sample_of([change(frame) for frame in frames[NUM_KNOWN:]], **options)

@@ -9,12 +9,12 @@ import numpy as np
 import pytest
 
 import gwm
+from model.masks import PackedRegion
 from tasks.errors import FootageError, InputError
 from tasks.inspection import trace
 from tasks.object_options import ObjectOptions
 from tasks.review.corrections._clip import ClipReview
 from tasks.review.corrections._corrections import Click, Delete, Join, Name, new_id
-from tasks.review.pixels._regions import Region
 from tasks.settings import Settings
 from tests.tasks.support.two_squares import pictures, segmented, write_video
 
@@ -31,7 +31,9 @@ def mark_blue(clip: ClipReview, frame: int = 2) -> Click:
     _, _, blue = pictures(NUM_FRAMES)
     done = Click(id=new_id(), frame=frame, x=170, y=30, object=2)
     assert clip.paint(done, blue[frame])
-    clip.add_propagated(done, {at: Region.of(mask) for at, mask in enumerate(blue) if at != frame}, is_complete=True)
+    clip.add_propagated(
+        done, {at: PackedRegion.of(mask) for at, mask in enumerate(blue) if at != frame}, is_complete=True
+    )
     return done
 
 

@@ -5,6 +5,7 @@ from __future__ import annotations
 import numpy as np
 import pytest
 
+from model.masks import PackedRegion
 from tasks.errors import InputError, NewerReleaseError
 from tasks.review.corrections._corrections import (
     Click,
@@ -23,7 +24,7 @@ from tasks.review.corrections._corrections import (
     unused_id,
 )
 from tasks.review.corrections._match_ids import match_objects, remap_ids
-from tasks.review.pixels._regions import Effect, Region
+from tasks.review.pixels import Effect
 
 FOUND = np.array([[1, 1, 0, 0, 2, 2]] * 3, np.uint8)
 
@@ -40,7 +41,7 @@ def row(columns: list[int]) -> np.ndarray:
 
 def effect(**columns: list[int]) -> Effect:
     """Regions by frame: ``f3=[0, 1]`` has two columns in frame 3."""
-    regions = {int(frame[1:]): Region.of(row(each)) for frame, each in columns.items()}
+    regions = {int(frame[1:]): PackedRegion.of(row(each)) for frame, each in columns.items()}
     return Effect(regions=regions, predicted_ids=FOUND)
 
 
@@ -53,10 +54,10 @@ def test_a_region_comes_back_as_it_was() -> None:
     for shape in ((1, 1), (7, 9), (64, 33)):
         mask = random.random(shape) < 0.2
         mask[shape[0] // 2, shape[1] // 2] = True
-        region = Region.of(mask)
+        region = PackedRegion.of(mask)
         assert region is not None
         np.testing.assert_array_equal(region.mask(shape), mask)
-    assert Region.of(np.zeros((4, 4), bool)) is None
+    assert PackedRegion.of(np.zeros((4, 4), bool)) is None
 
 
 def test_an_effect_is_read_as_it_was_written() -> None:

@@ -11,7 +11,8 @@ from PIL import Image
 
 from benchmarks.clicks import deepest
 from model.errors import WeightsError
-from model.masks import Keyframe, interpolate_mask, update_keyframe
+from model.masks import PackedRegion
+from model.masks.propagation import Keyframe, interpolate_mask, update_keyframe
 from model.sam2 import Embedding
 from tasks.review import OpenClip
 from tasks.review.corrections._corrections import (
@@ -24,7 +25,7 @@ from tasks.review.corrections._corrections import (
     new_id,
     read_corrections,
 )
-from tasks.review.pixels._regions import Effect, Region
+from tasks.review.pixels import Effect
 from tasks.review.prompted import load_sam2
 from tasks.review.prompted._tracker import choose_keyframes, shot_around
 from tests.shared import SHARED, shared_or_skip
@@ -49,7 +50,8 @@ def after(found, *steps):
     """The only row of frame 0 after corrections, each with its pixels there."""
     ids = np.array([list(map(int, found))], np.uint8)
     effects = {
-        done.id: Effect(regions={0: Region.of(np.array([list(row)]) == "x")}, predicted_ids=ids) for done, row in steps
+        done.id: Effect(regions={0: PackedRegion.of(np.array([list(row)]) == "x")}, predicted_ids=ids)
+        for done, row in steps
     }
     return "".join(map(str, apply_corrections(ids, 0, [done for done, _ in steps], effects)[0]))
 

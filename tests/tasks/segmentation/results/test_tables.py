@@ -12,11 +12,11 @@ import numpy as np
 import pytest
 from pycocotools import mask as coco_mask
 
+from model.masks import coco_run_lengths, regions_in
 from tasks.footage import DecodeOptions
 from tasks.segmentation.objects import FoundObject
 from tasks.segmentation.results import CorrectedClip, _formats, add_formats, write_corrected
 from tasks.segmentation.results._finished import read_any_summary
-from tasks.segmentation.results._regions import regions_in
 from tasks.segmentation.results._relink import footage_of
 from tasks.segmentation.results._tables import spreadsheet_text
 from tests.tasks.support.two_squares import HEIGHT, WIDTH, segmented, write_video
@@ -78,11 +78,11 @@ def test_regions_equal_those_of_pycocotools() -> None:
     ids = np.random.default_rng(0).choice(np.array([0, 1, 257, 65535], np.uint16), (20, 3, 4))
     for frame in (*ids, np.ones((3, 4), np.uint8)):
         regions = regions_in(frame)
-        assert [region.id for region in regions] == np.unique(frame[frame > 0]).tolist()
-        for region in regions:
-            expected = coco_mask.encode(np.asfortranarray(frame == region.id).astype(np.uint8))
-            assert coco_mask.frPyObjects({"size": [3, 4], "counts": region.run_lengths()}, 3, 4) == expected
-            assert list(region.box()) == coco_mask.toBbox(expected).tolist()
+        assert list(regions) == np.unique(frame[frame > 0]).tolist()
+        for number, region in regions.items():
+            expected = coco_mask.encode(np.asfortranarray(frame == number).astype(np.uint8))
+            assert coco_mask.frPyObjects({"size": [3, 4], "counts": coco_run_lengths(region, (3, 4))}, 3, 4) == expected
+            assert list(region.xywh) == coco_mask.toBbox(expected).tolist()
 
 
 def test_names_stay_text() -> None:

@@ -1,56 +1,16 @@
-"""Compressed masks: a single correction can have a mask in every frame of a long clip."""
+"""The stored masks of a correction, which can have one in every frame of a long clip."""
 
 from __future__ import annotations
 
 import io
 import zipfile
-import zlib
 from collections.abc import Mapping
 from dataclasses import dataclass
 
-import cv2
 import numpy as np
-from jaxtyping import Bool
 
+from model.masks import Ids, PackedRegion
 from tasks.errors import InputError
-from tasks.visualisation.pictures import LabelMap
-
-
-@dataclass(frozen=True, kw_only=True)
-class Region:
-    """A mask cropped to its bounding box. ``bits`` holds eight pixels per byte, compressed with zlib."""
-
-    top: int
-    left: int
-    height: int
-    width: int
-    bits: bytes
-
-    @classmethod
-    def of(cls, mask: Bool[np.ndarray, "H W"]) -> Region | None:
-        """Compress a mask; return None if it is empty."""
-        left, top, width, height = cv2.boundingRect(mask.view(np.uint8))
-        if not width:
-            return None
-        inside = mask[top : top + height, left : left + width]
-        bits = zlib.compress(np.packbits(inside, axis=1).tobytes(), 1)
-        return cls(top=top, left=left, height=height, width=width, bits=bits)
-
-    @property
-    def box(self) -> tuple[slice, slice]:
-        """Row and column slices of the bounding box."""
-        return slice(self.top, self.top + self.height), slice(self.left, self.left + self.width)
-
-    def inside(self) -> Bool[np.ndarray, "h w"]:
-        """Return the mask inside the bounding box."""
-        rows = np.frombuffer(zlib.decompress(self.bits), np.uint8).reshape(self.height, -1)
-        return np.unpackbits(rows, axis=1, count=self.width).astype(bool)
-
-    def mask(self, size: tuple[int, int]) -> Bool[np.ndarray, "H W"]:
-        """Return the mask in a full frame of ``size``."""
-        frame = np.zeros(size, bool)
-        frame[self.box] = self.inside()
-        return frame
 
 
 @dataclass(frozen=True, kw_only=True, eq=False)
@@ -64,8 +24,8 @@ class Effect:
         keyframes: The frames that SAM 2 segmented during propagation.
     """
 
-    regions: Mapping[int, Region]
-    predicted_ids: LabelMap
+    regions: Mapping[int, PackedRegion]
+    predicted_ids: Ids
     is_propagated: bool = False
     keyframes: tuple[int, ...] = ()
 
@@ -96,7 +56,7 @@ class Effect:
             regions, start = {}, 0
             for frame, top, left, height, width, length in boxes.tolist():
                 packed = bits[start : start + length]
-                regions[frame] = Region(top=top, left=left, height=height, width=width, bits=packed)
+                regions[frame] = PackedRegion(top=top, left=left, height=height, width=width, bits=packed)
                 start += length
         except (ValueError, KeyError, OSError, EOFError, zipfile.BadZipFile) as error:
             raise InputError(f"{name} is damaged ({error}): restore it, or undo that correction") from error

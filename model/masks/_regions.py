@@ -1,7 +1,8 @@
-"""Sets of pixels as boxes with a mask, so that the tracker's work is proportional to the area of the objects."""
+"""Sets of pixels as boxes with a mask, so that the work on an object is proportional to its area."""
 
 from __future__ import annotations
 
+import zlib
 from collections.abc import Sequence
 from dataclasses import dataclass
 from functools import cached_property
@@ -10,7 +11,8 @@ import cv2
 import numpy as np
 from jaxtyping import Bool, Float, Int
 
-from model.video._masks import Image
+from model.masks._ids import object_extents
+from model.masks._shapes import Ids, Image
 
 _COLOUR_LEVELS = 6  # per channel
 
@@ -34,6 +36,11 @@ class Region:
         """Its rows and columns in the frame."""
         return slice(self.top, self.top + self.mask.shape[0]), slice(self.left, self.left + self.mask.shape[1])
 
+    @property
+    def xywh(self) -> tuple[int, int, int, int]:
+        """Left, top, width and height of its box."""
+        return self.left, self.top, self.mask.shape[1], self.mask.shape[0]
+
     @cached_property
     def area(self) -> int:
         """Number of pixels."""
@@ -44,6 +51,11 @@ class Region:
         """Column and row of the centroid."""
         moments = cv2.moments(self.mask.view(np.uint8))
         return np.array([self.left + moments["m10"] / self.area, self.top + moments["m01"] / self.area])
+
+    def pixels(self) -> tuple[Int[np.ndarray, " n"], Int[np.ndarray, " n"]]:
+        """Return the columns and the rows of all its pixels in the frame, column by column."""
+        columns, rows = np.nonzero(self.mask.T)
+        return columns + self.left, rows + self.top
 
     def points(self, count: int) -> Int[np.ndarray, "n 2"]:
         """Return columns and rows of pixels that are spread evenly over the region."""
@@ -85,6 +97,49 @@ class Region:
             distances.append(cv2.distanceTransform(outside, cv2.DIST_L2, 3)[inside] - 1e-4 * seed.box[0].stop)
         nearest = np.argmin(distances, 0)
         return [Region.around(self.left, self.top, self.mask & (nearest == number)) for number in range(len(seeds))]
+
+
+@dataclass(frozen=True, kw_only=True)
+class PackedRegion:
+    """A region in the form that corrections store: ``bits`` holds eight pixels per byte, compressed with zlib."""
+
+    top: int
+    left: int
+    height: int
+    width: int
+    bits: bytes
+
+    @classmethod
+    def of(cls, mask: Bool[np.ndarray, "H W"]) -> PackedRegion | None:
+        """Compress a mask; return None if it is empty."""
+        left, top, width, height = cv2.boundingRect(mask.view(np.uint8))
+        if not width:
+            return None
+        inside = mask[top : top + height, left : left + width]
+        bits = zlib.compress(np.packbits(inside, axis=1).tobytes(), 1)
+        return cls(top=top, left=left, height=height, width=width, bits=bits)
+
+    @property
+    def box(self) -> tuple[slice, slice]:
+        """Row and column slices of the bounding box."""
+        return slice(self.top, self.top + self.height), slice(self.left, self.left + self.width)
+
+    def inside(self) -> Bool[np.ndarray, "h w"]:
+        """Return the mask inside the bounding box."""
+        rows = np.frombuffer(zlib.decompress(self.bits), np.uint8).reshape(self.height, -1)
+        return np.unpackbits(rows, axis=1, count=self.width).astype(bool)
+
+    def mask(self, size: tuple[int, int]) -> Bool[np.ndarray, "H W"]:
+        """Return the mask in a full frame of ``size``."""
+        frame = np.zeros(size, bool)
+        frame[self.box] = self.inside()
+        return frame
+
+
+def regions_in(ids: Ids) -> dict[int, Region]:
+    """Return the objects of an id map, sorted by id."""
+    extents = object_extents(ids).items()
+    return {number: Region(each.left, each.top, ids[each.box()] == number) for number, each in extents}
 
 
 def components(

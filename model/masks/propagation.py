@@ -9,8 +9,8 @@ import cv2
 import numpy as np
 from jaxtyping import Float
 
-from model.masks._roi import Array, padded_roi
-from model.masks._shapes import Ids, Mask, Picture
+from model.masks._roi import padded_roi
+from model.masks._shapes import Array, Ids, Image, Mask
 from model.optical_flow.dis import DisEstimator
 from model.optical_flow.warp import warp_mask
 
@@ -29,12 +29,12 @@ class Keyframe:
     """A frame that SAM 2 has segmented. ``original`` is the object's mask before the click."""
 
     frame: int
-    image: Picture
+    image: Image
     mask: Mask
     original: Mask
 
 
-def propagate_mask(mask: Mask, source: Picture, target: Picture) -> Mask:
+def propagate_mask(mask: Mask, source: Image, target: Image) -> Mask:
     """Warp a mask from one image to another, dropping pixels with a large photometric error."""
     roi = padded_roi(mask, _SEARCH_MARGIN)
     flow, confidence = _backward_flow(roi.resized(target, _FLOW_SIZE), roi.resized(source, _FLOW_SIZE))
@@ -42,7 +42,7 @@ def propagate_mask(mask: Mask, source: Picture, target: Picture) -> Mask:
     return roi.paste_mask(warped - 0.5, mask.shape)
 
 
-def interpolate_mask(keys: Sequence[Keyframe], frame: int, image: Picture, original: Mask, weight: float) -> Mask:
+def interpolate_mask(keys: Sequence[Keyframe], frame: int, image: Image, original: Mask, weight: float) -> Mask:
     """Return the mask of a frame between two keyframes, by a per-pixel vote of their warped masks and its original one.
 
     A keyframe's vote is its temporal proximity times its flow confidence, at most 1. The original mask votes with
@@ -51,7 +51,7 @@ def interpolate_mask(keys: Sequence[Keyframe], frame: int, image: Picture, origi
     return _vote(keys, frame, image, original, lambda votes, changed: weight * (1 - 1.5 * changed.max(0)))
 
 
-def update_keyframe(keys: Sequence[Keyframe], frame: int, image: Picture, original: Mask) -> Mask:
+def update_keyframe(keys: Sequence[Keyframe], frame: int, image: Image, original: Mask) -> Mask:
     """Apply the changes in two new keyframes to a keyframe of an earlier click that lies between them.
 
     Its mask is as reliable as theirs, so a change must occur in both of them, or confidently in the nearer one.
@@ -63,7 +63,7 @@ def update_keyframe(keys: Sequence[Keyframe], frame: int, image: Picture, origin
     return _vote(keys, frame, image, original, weight)
 
 
-def interpolate_ids(keys: Sequence[tuple[Picture, Ids, float]], image: Picture) -> Ids:
+def interpolate_ids(keys: Sequence[tuple[Image, Ids, float]], image: Image) -> Ids:
     """Return the id map of a frame, by a per-pixel vote of warped keyframes: image, id map and temporal proximity."""
     roi = padded_roi(np.any([ids > 0 for _, ids, _ in keys], 0), 0.2)
     numbers = np.unique(np.concatenate([[0], *(ids[ids > 0] for _, ids, _ in keys)])).astype(keys[0][1].dtype)
@@ -81,7 +81,7 @@ def interpolate_ids(keys: Sequence[tuple[Picture, Ids, float]], image: Picture) 
 def _vote(
     keys: Sequence[Keyframe],
     frame: int,
-    image: Picture,
+    image: Image,
     original: Mask,
     weight: Callable[[_PerKeyframe, _PerKeyframe], Array],
 ) -> Mask:
@@ -98,7 +98,7 @@ def _vote(
     return roi.paste_mask((votes * (2 * warped - 1)).sum(0) + original_vote, original.shape)
 
 
-def _backward_flow(target: Picture, source: Picture) -> tuple[Float[np.ndarray, "2 h w"], Float[np.ndarray, "h w"]]:
+def _backward_flow(target: Image, source: Image) -> tuple[Float[np.ndarray, "2 h w"], Float[np.ndarray, "h w"]]:
     """Return the flow from ``target`` to ``source``, and its confidence in 0..1 from the photometric error."""
     pair = cv2.cvtColor(target, cv2.COLOR_RGB2GRAY), cv2.cvtColor(source, cv2.COLOR_RGB2GRAY)
     flow = _FLOW.flow([pair])[0].numpy()
