@@ -27,13 +27,13 @@ from tasks.ingest import make_recipe, prepare_ingest, run_ingest
 from tasks.registry._runs import mlflow_client
 from tasks.settings import Settings
 from tasks.training import train
-from tasks.training._job import TrainingJob
-from tasks.training._loader import TrainingLoader
-from tasks.training._loop import WorkerContext, run_training
+from tasks.training.data._loader import TrainingLoader
+from tasks.training.loop._loop import WorkerContext, training_loop
+from tasks.training.state._job import TrainingJob
 
 PRESETS = Path(__file__).parents[1] / "pipelines" / "experiments"
 NUM_STEPS, WARM_UP = 40, 10
-LAUNCH = "tasks.training._train._launch"
+LAUNCH = "tasks.training.driver._train._launch"
 
 
 def experiment() -> ExperimentConfig:
@@ -56,7 +56,7 @@ def run_bare(rank: int, num_workers: int, job: TrainingJob, meeting: str) -> Non
     """Run one worker of a process group without Ray."""
     dist.init_process_group("gloo", init_method=meeting, rank=rank, world_size=num_workers)
     cpu = torch.device("cpu")
-    run_training(job, WorkerContext(device=cpu, rank=rank, world_size=num_workers, local_world_size=num_workers))
+    training_loop(job, WorkerContext(device=cpu, rank=rank, world_size=num_workers, local_world_size=num_workers))
     dist.barrier()
 
 

@@ -1,20 +1,22 @@
-"""Train a model on a dataset: sampling, data loading, the training loop, and checkpoints to resume from.
+"""Train a model on a dataset. Each part may import those above it::
 
-``adaptation`` fine-tunes a trained model on a single clip at test time.
+data/           the split of the clips, sources of frame pairs, sampling and loading
+state/          the run's folder, checkpoints, stop requests and the MLflow run
+loop/           the training loop of one worker
+driver/         starts or resumes a training, locally or on Ray Train, and publishes the model
+adaptation.py   fine-tunes a trained model on a single clip at test time
 """
 
-from tasks.training._pseudo_labelled import student_windows, window_context
-from tasks.training._roles import ClipProbe, foreground_of, probe_clip, probe_clips
-from tasks.training._run_folder import (
+from tasks.training.data import held_out, percent_to_hold_out, pin_dataset, scenes_for, student_windows, window_context
+from tasks.training.driver import TrainingResult, default_training_id, refine, train
+from tasks.training.loop import ClipProbe, foreground_of, probe_clip, probe_clips
+from tasks.training.state import (
     RunFolder,
     TrainingProgress,
     config_as_started,
     discard_idle_trainings,
     discard_training,
 )
-from tasks.training._selection import held_out, percent_to_hold_out
-from tasks.training._sources import pin_dataset, scenes_for
-from tasks.training._train import TrainingResult, default_training_id, refine, train
 
 __all__ = [
     "ClipProbe",

@@ -26,8 +26,8 @@ from tasks.experiment import OptimisationConfig
 from tasks.footage import DecodeOptions, FootageItem, iterate_frames, probe
 from tasks.registry import LoadedModel
 from tasks.text import plural
-from tasks.training._clip_samples import choose_pairs, clip_samples
-from tasks.training._step import build_optimiser, learning_rate_at, train_step
+from tasks.training.data import choose_pairs, clip_samples
+from tasks.training.loop import build_optimiser, learning_rate_at, train_step
 
 NO_MOTION_PX = 0.1
 """Optical flow below this is estimator noise; in pixels of the downscaled frame."""

@@ -11,7 +11,7 @@ from typer.testing import CliRunner
 from pipelines import train as train_flow
 from pipelines.cli import app
 from tasks.errors import ConfigError, DatasetError
-from tasks.training._train import TrainingResult
+from tasks.training.driver._train import TrainingResult
 from tests.tasks.support.training_data import write_dataset
 
 

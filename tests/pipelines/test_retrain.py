@@ -21,7 +21,7 @@ from tasks.ingest import make_recipe
 from tasks.ingest_options import RecipeRequest
 from tasks.promotion import Decision, read_decisions
 from tasks.registry import find_alias, find_version, open_run
-from tasks.training._train import _TRAINING_ID
+from tasks.training.driver._train import _TRAINING_ID
 from tests.architecture import ROOT
 from tests.tasks.distillation.test_student import frame_of
 from tests.tasks.support.local_server import LocalServer, local_server

@@ -14,7 +14,8 @@ import pytest
 from pipelines.runtime import environment_defaults, load_settings, servers
 from tasks.dataset import open_dataset
 from tasks.registry._runs import mlflow_client
-from tasks.training import TrainingProgress, _mlflow, train
+from tasks.training import TrainingProgress, train
+from tasks.training.state import _mlflow
 from tests.architecture import ROOT
 from tests.pipelines.test_servers import free_port
 from tests.tasks.support.small_footage import write_clip

@@ -21,7 +21,7 @@ from tasks.dataset.clips import JudgedClip, read_clips, record_clips
 from tasks.dataset.frames import FrameReader
 from tasks.dataset.rejections import read_rejected, record_rejected
 from tasks.ingest import IngestJob, IngestWorker, prepare_ingest
-from tasks.training._loader import TrainingLoader
+from tasks.training.data._loader import TrainingLoader
 from tests.resources import make_dataset as made
 from tests.tasks.dataset.test_clips import facts
 from tests.tasks.support.small_footage import RECIPE, write_clip

@@ -30,9 +30,9 @@ from tasks.footage._frames import iterate_frames
 from tasks.ingest import IngestJob, IngestWorker, frame_rows, make_recipe, prepare_ingest
 from tasks.registry import load_model
 from tasks.segmentation import segment
-from tasks.training._loader import TrainingLoader
-from tasks.training._step import build_optimiser, train_step
 from tasks.training.adaptation import AdaptationOptions
+from tasks.training.data._loader import TrainingLoader
+from tasks.training.loop._step import build_optimiser, train_step
 from tests.model.video.support import predictor_of
 from tests.tasks.support.moving_square import square_clip, write_davis
 from tests.tasks.support.small_images import write_images

@@ -121,7 +121,7 @@ with ray_session(settings):
     refused(lambda: run_ingest(prepare_ingest([footage], hidden, make_recipe()), hidden, settings))
     on_cpu = settings.model_copy(update={"device": "cpu"})
     refused(lambda: train(experiment, dataset, None, on_cpu))
-    with patch("tasks.training._ray_train.check_paths"):  # as for a node that joins later
+    with patch("tasks.training.driver._ray_train.check_paths"):  # as for a node that joins later
         refused(lambda: train(experiment, dataset, None, on_cpu))
     print(train(experiment, dataset, None, settings.model_copy(update={"runs_uri": shared})).unsent)
 """

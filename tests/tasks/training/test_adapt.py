@@ -20,14 +20,14 @@ from model.types import FramePair
 from tasks.errors import DatasetError, InputError
 from tasks.experiment import ExperimentConfig
 from tasks.footage import FootageItem
-from tasks.training._clip_samples import choose_pairs, clip_samples
-from tasks.training._step import learning_rate_at
 from tasks.training.adaptation import (
     AdaptationOptions,
     ClipAdapter,
     adapt_method,
     adaptation_rate,
 )
+from tasks.training.data._clip_samples import choose_pairs, clip_samples
+from tasks.training.loop._step import learning_rate_at
 from tests.tasks.support.moving_square import loaded, square_clip
 from tests.tasks.support.training_data import tiny_experiment
 

@@ -12,7 +12,8 @@ from tasks.errors import ModelNotFoundError, NewerReleaseError, StorageError, We
 from tasks.experiment import ExperimentConfig
 from tasks.registry import Provenance, load_model, save_model
 from tasks.storage import Location, location
-from tasks.training._checkpoint import (
+from tasks.training.loop._step import build_optimiser
+from tasks.training.state._checkpoint import (
     latest_checkpoint,
     list_checkpoint_steps,
     pack_checkpoint,
@@ -21,7 +22,6 @@ from tasks.training._checkpoint import (
     step_folder,
     write_checkpoint,
 )
-from tasks.training._step import build_optimiser
 from tests.tasks.support.training_data import tiny_experiment
 
 EXPERIMENT = tiny_experiment()

@@ -20,8 +20,9 @@ from tasks.errors import StorageError
 from tasks.registry._runs import mlflow_client
 from tasks.settings import Settings
 from tasks.storage import _location
-from tasks.training import TrainingProgress, TrainingResult, _mlflow, _preemption, train
-from tasks.training._checkpoint import list_checkpoint_steps
+from tasks.training import TrainingProgress, TrainingResult, train
+from tasks.training.state import _mlflow, _preemption
+from tasks.training.state._checkpoint import list_checkpoint_steps
 from tests.tasks.support.training_data import tiny_experiment
 from tests.tasks.training.test_train import curves, run_of, weights
 

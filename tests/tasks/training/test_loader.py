@@ -15,8 +15,8 @@ from tasks.dataset import open_dataset
 from tasks.dataset.frames import FrameReader
 from tasks.errors import ConfigError, DatasetError
 from tasks.experiment import ExperimentConfig
-from tasks.training._loader import SampleCache, TrainingLoader, mirrored
-from tasks.training._sampling import SampleKey
+from tasks.training.data._loader import SampleCache, TrainingLoader, mirrored
+from tasks.training.data._sampling import SampleKey
 from tests.tasks.support.training_data import flow_of, frame_of, tiny_experiment, write_dataset
 
 
@@ -142,7 +142,8 @@ def test_a_failing_read_reaches_the_training_loop(tmp_path: Path) -> None:
 
 
 def test_stopping_early_leaves_no_thread(reader: FrameReader) -> None:
-    batches = loader_of(reader).iterate(0, 1000)
+    batches, before = loader_of(reader).iterate(0, 1000), set(threading.enumerate())
     next(batches)
+    assert set(threading.enumerate()) - before
     batches.close()
-    assert not [thread for thread in threading.enumerate() if thread.name.startswith("loader")]
+    assert not set(threading.enumerate()) - before

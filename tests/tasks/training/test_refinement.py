@@ -16,7 +16,7 @@ from tasks.dataset.frames import FrameReader
 from tasks.experiment import ExperimentConfig
 from tasks.registry import load_model
 from tasks.training import TrainingProgress, discard_training, refine, train
-from tasks.training._roles import foreground_finder
+from tasks.training.loop._roles import foreground_finder
 from tests.tasks.support.moving_square import ColourMethod, loaded, square_clip, write_davis
 from tests.tasks.support.small_footage import ingest_here
 from tests.tasks.support.training_data import local_settings, tiny_experiment, write_dataset

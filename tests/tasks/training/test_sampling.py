@@ -8,7 +8,7 @@ from hypothesis import strategies as st
 
 from tasks.dataset.frames import ClipIndex
 from tasks.errors import DatasetError
-from tasks.training._sampling import (
+from tasks.training.data._sampling import (
     SamplingPlan,
     batch_for,
     gap_weights,

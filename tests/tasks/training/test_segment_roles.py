@@ -10,7 +10,7 @@ from tasks.ingest import make_recipe
 from tasks.ingest_options import EstimatorName, RecipeRequest
 from tasks.registry import load_model, publish_copy
 from tasks.storage import location
-from tasks.training._roles import find_roles, spread
+from tasks.training.loop._roles import find_roles, spread
 from tests.tasks.support.moving_square import ColourMethod, square_clip, write_davis
 from tests.tasks.support.small_footage import ingest_here
 from tests.tasks.support.tiny_models import saved_model

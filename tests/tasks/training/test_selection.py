@@ -12,7 +12,7 @@ from tasks.dataset.clips import ClipFacts, JudgedClip, record_clips
 from tasks.errors import DatasetError
 from tasks.experiment import DataConfig
 from tasks.storage import hash_bytes
-from tasks.training._selection import held_out, is_held_out, percent_to_hold_out, training_clips
+from tasks.training.data._selection import held_out, is_held_out, percent_to_hold_out, training_clips
 from tests.tasks.support.training_data import write_dataset
 
 

@@ -15,7 +15,7 @@ from tasks.footage.rendering import random_scene
 from tasks.registry import load_model
 from tasks.settings import Settings
 from tasks.training import pin_dataset, train
-from tasks.training._sources import SceneReader, open_pairs
+from tasks.training.data._sources import SceneReader, open_pairs
 
 
 def test_pairs_hold_the_scenes_own_masks_and_estimated_flow() -> None:

@@ -16,8 +16,8 @@ from tasks.errors import InputError, WeightsError
 from tasks.experiment import ExperimentConfig, OptimisationConfig, load_experiment
 from tasks.registry import load_model
 from tasks.settings import Settings
-from tasks.training._step import build_optimiser, train_step
-from tasks.training._train import train
+from tasks.training.driver._train import train
+from tasks.training.loop._step import build_optimiser, train_step
 from tests.tasks.test_experiment import PRESETS
 from tests.tasks.training.test_train import Interrupt
 

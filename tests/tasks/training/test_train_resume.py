@@ -22,10 +22,10 @@ from tasks.errors import ConfigError, DatasetError
 from tasks.registry._runs import mlflow_client
 from tasks.settings import Settings
 from tasks.storage import location
-from tasks.training._checkpoint import list_checkpoint_steps
-from tasks.training._ray_train import worker_scaling
-from tasks.training._run_folder import RunFolder, TrainingProgress
-from tasks.training._train import train
+from tasks.training.driver._ray_train import worker_scaling
+from tasks.training.driver._train import train
+from tasks.training.state._checkpoint import list_checkpoint_steps
+from tasks.training.state._run_folder import RunFolder, TrainingProgress
 from tests.tasks.support.training_data import kill_experiment, local_settings, tiny_experiment, write_dataset
 from tests.tasks.training.test_train import curves, weights
 

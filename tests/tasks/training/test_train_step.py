@@ -20,8 +20,8 @@ from model.types import LossTerms
 from tasks.dataset.frames import ClipIndex
 from tasks.errors import TrainingError
 from tasks.experiment import OptimisationConfig
-from tasks.training._sampling import batch_for, plan_sampling
-from tasks.training._step import (
+from tasks.training.data._sampling import batch_for, plan_sampling
+from tasks.training.loop._step import (
     MAX_SKIPS_IN_A_ROW,
     SkipCounter,
     StepOutcome,

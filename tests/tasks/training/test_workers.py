@@ -11,9 +11,9 @@ import torch
 from model.methods import build_method
 from tasks.errors import ConfigError
 from tasks.settings import Settings
-from tasks.training import _nodes
-from tasks.training._loop import WorkerContext, _build
-from tasks.training._ray_train import worker_scaling
+from tasks.training.driver import _nodes
+from tasks.training.driver._ray_train import worker_scaling
+from tasks.training.loop._loop import WorkerContext, _build
 from tests.tasks.support.training_data import kill_experiment
 
 
@@ -61,7 +61,7 @@ def test_a_worker_fetches_a_backbone_from_its_own_folder(tmp_path: Path, monkeyp
     job = SimpleNamespace(experiment=kill_experiment(), settings=Settings(home=tmp_path / "driver", weights_dir=None))
     monkeypatch.setenv("GWM_WEIGHTS_DIR", str(tmp_path / "worker"))
     folders = []
-    monkeypatch.setattr("tasks.training._loop.fetch_backbone", lambda cache: folders.append(cache))
+    monkeypatch.setattr("tasks.training.loop._loop.fetch_backbone", lambda cache: folders.append(cache))
     monkeypatch.setattr(type(build_method(job.experiment.method)), "attach_backbone", lambda _, fetch: fetch())
     _build(job, WorkerContext(device=torch.device("cpu")), begins=False)
     assert folders == [tmp_path / "worker"]

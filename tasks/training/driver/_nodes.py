@@ -15,7 +15,7 @@ from tasks.compute import gpu_problem_of_worker
 from tasks.compute.shared_paths import SharedPath, read_paths, require_visible
 from tasks.errors import ConfigError
 from tasks.settings import Settings
-from tasks.training._job import TrainingJob
+from tasks.training.state import TrainingJob
 
 logger = logging.getLogger(__name__)
 

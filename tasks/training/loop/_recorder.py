@@ -14,12 +14,10 @@ from model.masks import Image
 from model.methods import Method
 from tasks.experiment import ExperimentConfig
 from tasks.registry import PendingPoints
-from tasks.training._job import TrainingJob
-from tasks.training._loader import PairReader
-from tasks.training._mlflow import MlflowUploader
-from tasks.training._roles import spread
-from tasks.training._run_folder import TrainingProgress
-from tasks.training._step import SkipCounter, StepOutcome
+from tasks.training.data import PairReader
+from tasks.training.loop._roles import spread
+from tasks.training.loop._step import SkipCounter, StepOutcome
+from tasks.training.state import MlflowUploader, TrainingJob, TrainingProgress
 from tasks.visualisation.pictures import contact_sheet, flow_picture, segments_picture
 
 _NUM_PICTURED, _PICTURE_HEIGHT = 4, 128

@@ -18,25 +18,84 @@ from __future__ import annotations
 import json
 import re
 import threading
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Mapping, Sequence
 from contextlib import suppress
-from dataclasses import asdict, dataclass
+from dataclasses import asdict, dataclass, fields
 from datetime import UTC, datetime, timedelta
-from typing import Any
+from typing import Any, TypeVar
 
 from pydantic import ValidationError
 
 from tasks import errors
+from tasks.dataset import DatasetPin
 from tasks.errors import ConfigError, FootageError, GwmError, StorageError, TrainingError
 from tasks.experiment import ExperimentConfig, resolve_experiment
+from tasks.registry import flatten
 from tasks.release import VERSION, stamped, unstamped
 from tasks.storage import Location, location
-from tasks.training._training import Training, known_fields
 
 SECOND_STAGE = "-refined-"
 """Separator in a refinement stage's id, between the first stage's id and a digest of the settings."""
 
 _GENERATED_ID = re.compile(r"(.*-)[0-9a-f]{12}")
+
+Record = TypeVar("Record")
+
+_AUTO = "auto"
+
+
+@dataclass(frozen=True, kw_only=True)
+class Training:
+    """The identity of a run, as stored in ``training.json``: everything that determines its outcome.
+
+    That is an experiment, pinned dataset versions, and the reference of the model to fine-tune, if any.
+    """
+
+    experiment: ExperimentConfig
+    datasets: tuple[DatasetPin, ...]
+    initial_model: str | None = None
+
+    def record(self) -> dict[str, Any]:
+        """Return the content of ``training.json``."""
+        first, *joint = self.datasets
+        return {
+            "experiment": self.experiment.model_dump(mode="json"),
+            "dataset_uri": first.uri,
+            "dataset_version": first.version,
+            "initial_model": self.initial_model,
+            **({"joint_datasets": [asdict(pin) for pin in joint]} if joint else {}),
+        }
+
+    @classmethod
+    def of_record(cls, record: Mapping[str, Any]) -> Training:
+        """Read a record of this release or an earlier one; missing settings get their defaults."""
+        pins = [(record["dataset_uri"], record["dataset_version"])]
+        pins += [(pin["uri"], pin["version"]) for pin in record.get("joint_datasets", ())]
+        return cls(
+            experiment=ExperimentConfig.model_validate(record["experiment"]),
+            datasets=tuple(DatasetPin(uri=_absolute(uri), version=version) for uri, version in pins),
+            initial_model=record["initial_model"],
+        )
+
+    def differences(self, other: Training) -> list[str]:
+        """Describe each setting that differs. ``auto`` on either side matches any value."""
+        before, now = flatten(self.record()), flatten(other.record())
+        return [
+            f"{key} was {before.get(key)!r}, now {now.get(key)!r}"
+            for key in sorted({*before, *now})
+            if before.get(key) != now.get(key) and _AUTO not in (before.get(key), now.get(key))
+        ]
+
+
+def _absolute(uri: str) -> str:
+    """The first release recorded paths as they were given, relative to where its command was called."""
+    return uri if ":" in uri else location(uri).uri
+
+
+def known_fields(kind: type[Record], record: Mapping[str, Any]) -> Record:
+    """Build a dataclass from a record, ignoring fields that only another release knows."""
+    names = {field.name for field in fields(kind)}  # type: ignore[arg-type]  # it is a dataclass
+    return kind(**{name: value for name, value in record.items() if name in names})
 
 
 @dataclass(frozen=True, kw_only=True)

@@ -17,7 +17,7 @@ from model.precision import computes_bfloat16
 from model.types import LossTerms
 from tasks.errors import TrainingError
 from tasks.experiment import OptimisationConfig
-from tasks.training._sampling import random_seed_for
+from tasks.training.data import random_seed_for
 
 MAX_SKIPS_IN_A_ROW = 25
 """Isolated overflows are normal, especially in bf16. Training fails after this many consecutive ones."""

@@ -16,7 +16,7 @@ from concurrent.futures import Future, ThreadPoolExecutor
 from contextlib import contextmanager, suppress
 
 from tasks.errors import StorageError
-from tasks.training._run_folder import RunFolder
+from tasks.training.state._run_folder import RunFolder
 
 POLL_SECONDS = 1.0
 _STOP_FILE = "stop"

@@ -18,8 +18,8 @@ from model.optical_flow import OpticalFlowEstimator
 from model.types import FramePair, PairPart
 from tasks.dataset.frames import ClipIndex
 from tasks.experiment import ExperimentConfig
-from tasks.training._loader import mirrored
-from tasks.training._sampling import SampleKey, distinct_samples, plan_sampling
+from tasks.training.data._loader import mirrored
+from tasks.training.data._sampling import SampleKey, distinct_samples, plan_sampling
 
 
 def choose_pairs(num_frames: int, config: ExperimentConfig, max_pairs: int) -> tuple[SampleKey, ...]:

@@ -31,8 +31,7 @@ from tasks.dataset import DatasetPin, open_dataset
 from tasks.dataset.frames import ClipIndex, FrameReader
 from tasks.experiment import DataConfig
 from tasks.registry import LoadedModel
-from tasks.training._loader import PairReader
-from tasks.training._selection import training_clips
+from tasks.training.data import PairReader, training_clips
 
 MAX_CLIPS = 64
 """Clips sampled, evenly spaced. With 64, a segment's foreground frequency has a standard error of about 6 %."""

@@ -9,7 +9,7 @@ from tasks.experiment import ExperimentConfig
 from tasks.registry import Provenance, code_version
 from tasks.settings import Settings
 from tasks.storage import Location
-from tasks.training._run_folder import RunFolder
+from tasks.training.state._run_folder import RunFolder
 
 
 @dataclass(frozen=True, kw_only=True)

@@ -11,13 +11,10 @@ import torch
 from model.methods import Method
 from tasks.errors import StorageError, TrainingError
 from tasks.text import plural
-from tasks.training._checkpoint import pack_checkpoint, write_checkpoint
-from tasks.training._job import TrainingJob
-from tasks.training._loader import PairReader
-from tasks.training._mlflow import store_picture
-from tasks.training._preemption import StopRequest
-from tasks.training._recorder import Recorder, training_picture
-from tasks.training._step import SkipCounter
+from tasks.training.data import PairReader
+from tasks.training.loop._recorder import Recorder, training_picture
+from tasks.training.loop._step import SkipCounter
+from tasks.training.state import StopRequest, TrainingJob, pack_checkpoint, store_picture, write_checkpoint
 
 logger = logging.getLogger(__name__)
 

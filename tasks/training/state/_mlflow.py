@@ -29,8 +29,8 @@ from tasks.registry import (
     open_run,
 )
 from tasks.storage import Location
-from tasks.training._job import TrainingJob
-from tasks.training._run_folder import RunFolder
+from tasks.training.state._job import TrainingJob
+from tasks.training.state._run_folder import RunFolder
 
 logger = logging.getLogger(__name__)
 

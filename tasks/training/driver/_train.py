@@ -35,15 +35,24 @@ from tasks.registry import (
 from tasks.settings import Settings
 from tasks.storage import location, prove_writable
 from tasks.text import plural
-from tasks.training._checkpoint import Checkpoint, latest_checkpoint
-from tasks.training._job import TrainingJob
-from tasks.training._loop import ProgressCallback, WorkerContext, run_training
-from tasks.training._mlflow import open_mlflow_run, report_with_retries, send_pictures, with_mlflow_run
-from tasks.training._preemption import checkpoint_before_sigterm
-from tasks.training._roles import find_roles
-from tasks.training._run_folder import SECOND_STAGE, RunFolder, TrainingProgress, find_run_folder
-from tasks.training._sources import pin_dataset
-from tasks.training._training import Training, known_fields
+from tasks.training.data import pin_dataset
+from tasks.training.loop import ProgressCallback, WorkerContext, find_roles, training_loop
+from tasks.training.state import (
+    SECOND_STAGE,
+    Checkpoint,
+    RunFolder,
+    Training,
+    TrainingJob,
+    TrainingProgress,
+    checkpoint_before_sigterm,
+    find_run_folder,
+    known_fields,
+    latest_checkpoint,
+    open_mlflow_run,
+    report_with_retries,
+    send_pictures,
+    with_mlflow_run,
+)
 from tasks.weights import fetch_weights
 
 _TRAINING_ID = re.compile(r"^[A-Za-z0-9][A-Za-z0-9_.\-]{0,127}$")
@@ -99,7 +108,7 @@ def train(
     returned. The first stage is the same experiment without refinement, and is reused if it was trained before.
 
     Args:
-        joint: further datasets and versions to train on together with the first (see ``_sampling.py``).
+        joint: further datasets and versions to train on together with the first (see ``data/_sampling.py``).
         training_id: names the run; by default it is derived from the experiment, the data and the initial model.
         initial_model: reference of a model to fine-tune.
         register_as: name in MLflow's registry.
@@ -288,10 +297,10 @@ def _launch(job: TrainingJob, on_progress: ProgressCallback | None) -> None:
     before_sigterm = checkpoint_before_sigterm(job.run, job.attempt, job.settings.train_stop_seconds)
     if job.settings.train_workers == 0:
         with before_sigterm:
-            run_training(job, WorkerContext(device=torch.device(select_device(job.settings))), on_progress)
+            training_loop(job, WorkerContext(device=torch.device(select_device(job.settings))), on_progress)
         return
     from tasks.compute.cluster import ray_session  # Ray takes seconds to import, and is not needed to use a model
-    from tasks.training._ray_train import train_on_ray
+    from tasks.training.driver._ray_train import train_on_ray
 
     with ray_session(job.settings), before_sigterm:  # Ray sets a handler of its own
         train_on_ray(job, on_progress)

@@ -18,7 +18,7 @@ from tasks.dataset.frames import ClipIndex, FrameReader
 from tasks.dataset.pseudo_labels import Window, WindowSample, read_pseudo_labels, sample_windows
 from tasks.errors import ConfigError
 from tasks.experiment import DataConfig
-from tasks.training._selection import training_clips
+from tasks.training.data._selection import training_clips
 
 _PLAIN_EVERY = 3  # every third frame sees the plain median, as in the first pass at inference
 

@@ -30,21 +30,19 @@ from tasks.compute import num_cpus
 from tasks.errors import ConfigError
 from tasks.registry import load_model, load_motion_model, read_description, resolve_model
 from tasks.storage import location
-from tasks.training._checkpoint import (
+from tasks.training.data import PairReader, PseudoLabelReader, Sample, TrainingLoader, open_pairs, student_windows
+from tasks.training.loop._checkpoint_writer import CheckpointWriter
+from tasks.training.loop._recorder import Recorder
+from tasks.training.loop._roles import foreground_finder
+from tasks.training.loop._step import SkipCounter, build_optimiser, train_step
+from tasks.training.state import (
     Checkpoint,
+    TrainingJob,
+    TrainingProgress,
     latest_checkpoint,
     read_checkpoint,
     restore_checkpoint,
 )
-from tasks.training._checkpoint_writer import CheckpointWriter
-from tasks.training._job import TrainingJob
-from tasks.training._loader import PairReader, Sample, TrainingLoader
-from tasks.training._pseudo_labelled import PseudoLabelReader, student_windows
-from tasks.training._recorder import Recorder
-from tasks.training._roles import foreground_finder
-from tasks.training._run_folder import TrainingProgress
-from tasks.training._sources import open_pairs
-from tasks.training._step import SkipCounter, build_optimiser, train_step
 from tasks.weights import CHANGE_NETWORK
 from tasks.weights.features import MergingFeatures, build_features, fetch_backbone
 
@@ -62,7 +60,7 @@ class WorkerContext:
 ProgressCallback = Callable[[TrainingProgress], None]
 
 
-def run_training(job: TrainingJob, worker: WorkerContext, on_progress: ProgressCallback | None = None) -> None:
+def training_loop(job: TrainingJob, worker: WorkerContext, on_progress: ProgressCallback | None = None) -> None:
     """Train from the latest checkpoint, or from the start, to the last step. Rank 0 writes the checkpoints."""
     config = job.experiment.optimisation
     torch.set_num_threads(job.settings.train_threads or max(1, num_cpus() // worker.local_world_size))

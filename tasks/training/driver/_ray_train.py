@@ -1,7 +1,7 @@
 """Training on Ray Train workers: one on a laptop, many on a cluster.
 
 Ray Train starts the workers, joins them in a process group (gloo on CPU, NCCL on GPUs) and replaces those that die.
-Checkpoints are this project's (``_checkpoint.py``), not Ray's: each worker resumes from the latest one when it starts.
+Checkpoints are this project's (``state/``), not Ray's: each worker resumes from the latest one when it starts.
 """
 
 from __future__ import annotations
@@ -23,10 +23,9 @@ from torch import distributed as dist
 from tasks.compute.shared_paths import SharedPath, marked_folders, require_visible
 from tasks.errors import ConfigError, GwmError, StorageError, TrainingError
 from tasks.settings import Settings
-from tasks.training._job import TrainingJob
-from tasks.training._loop import ProgressCallback, WorkerContext, run_training
-from tasks.training._nodes import check_paths, inputs_of, live_nodes, nodes_with_unusable_gpus
-from tasks.training._run_folder import ProgressWatcher, RunFolder, TrainingProgress
+from tasks.training.driver._nodes import check_paths, inputs_of, live_nodes, nodes_with_unusable_gpus
+from tasks.training.loop import ProgressCallback, WorkerContext, training_loop
+from tasks.training.state import ProgressWatcher, RunFolder, TrainingJob, TrainingProgress
 
 logger = logging.getLogger(__name__)
 
@@ -67,7 +66,7 @@ def train_worker(config: dict[str, Any]) -> str | None:
         local_world_size=context.get_local_world_size(),
     )
     try:
-        run_training(job, worker, ProgressWriter(job.run) if worker.rank == 0 else None)
+        training_loop(job, worker, ProgressWriter(job.run) if worker.rank == 0 else None)
     except GwmError as error:
         job.run.record_failure(job.attempt, error)
         if worker.world_size > 1:

@@ -25,8 +25,8 @@ from tasks.dataset.frames import ClipIndex, FrameReader
 from tasks.errors import ConfigError
 from tasks.experiment import DataConfig, ExperimentConfig
 from tasks.footage.rendering import Scene, random_scene, recorded
-from tasks.training._loader import PairReader
-from tasks.training._selection import training_clips
+from tasks.training.data._loader import PairReader
+from tasks.training.data._selection import training_clips
 
 _SCENES = re.compile(r"scenes:(\d+)")
 _RENDERER_VERSION = 3

@@ -7,19 +7,18 @@ and stack them. Threads are enough because the work is in OpenCV, zstd, numba an
 from __future__ import annotations
 
 import threading
-from collections import deque
 from collections.abc import Generator, Sequence
-from concurrent.futures import Future, ThreadPoolExecutor
 from typing import Protocol
 
 import torch
 from torch import Tensor
 
+from model.threads import mapped
 from model.types import FramePair, PairPart
 from tasks.dataset.frames import ClipIndex
 from tasks.errors import ConfigError
 from tasks.experiment import ExperimentConfig
-from tasks.training._sampling import SampleKey, batch_for, plan_sampling
+from tasks.training.data._sampling import SampleKey, batch_for, plan_sampling
 
 Sample = dict[str, Tensor]
 
@@ -142,17 +141,8 @@ class TrainingLoader:
 
         Close the generator when leaving the loop early; its threads keep reading until then.
         """
-        with ThreadPoolExecutor(self._num_threads, thread_name_prefix="loader") as pool:
-            ahead: deque[tuple[int, Future[Sample]]] = deque()
-            try:
-                for step in range(start_step, stop_step + self._num_threads):
-                    if step < stop_step:
-                        ahead.append((step, pool.submit(self.batch, step)))
-                    if ahead and (len(ahead) > self._num_threads or step >= stop_step):
-                        ready, future = ahead.popleft()
-                        yield ready, future.result()
-            finally:
-                pool.shutdown(wait=True, cancel_futures=True)
+        steps = range(start_step, stop_step)
+        yield from mapped(lambda step: (step, self.batch(step)), steps, self._num_threads + 1)  # one is being consumed
 
     def _sample(self, key: SampleKey) -> Sample:
         kept = self._cache.get(key)

@@ -1,0 +1,26 @@
+"""What a training reads: the split into training and held-out clips, sources of frame pairs, sampling and loading."""
+
+from tasks.training.data._clip_samples import choose_pairs, clip_samples
+from tasks.training.data._loader import PairReader, Sample, TrainingLoader
+from tasks.training.data._pseudo_labelled import PseudoLabelReader, student_windows, window_context
+from tasks.training.data._sampling import random_seed_for
+from tasks.training.data._selection import held_out, percent_to_hold_out, training_clips
+from tasks.training.data._sources import open_pairs, pin_dataset, scenes_for
+
+__all__ = [
+    "PairReader",
+    "PseudoLabelReader",
+    "Sample",
+    "TrainingLoader",
+    "choose_pairs",
+    "clip_samples",
+    "held_out",
+    "open_pairs",
+    "percent_to_hold_out",
+    "pin_dataset",
+    "random_seed_for",
+    "scenes_for",
+    "student_windows",
+    "training_clips",
+    "window_context",
+]

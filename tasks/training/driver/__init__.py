@@ -1,0 +1,5 @@
+"""Starts or resumes a training, in this process or on Ray Train workers, and publishes its model."""
+
+from tasks.training.driver._train import TrainingResult, default_training_id, refine, train
+
+__all__ = ["TrainingResult", "default_training_id", "refine", "train"]
