@@ -91,9 +91,9 @@ app = typer.Typer(
 
 def _print_version(wanted: bool) -> None:
     if wanted:
-        from pipelines.runtime import project_version
+        from tasks.release import VERSION
 
-        typer.echo(f"gwm {project_version()}")
+        typer.echo(f"gwm {VERSION}")
         raise typer.Exit
 
 

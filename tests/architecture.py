@@ -45,7 +45,7 @@ ROOMS = (
 INNER_ROOMS = {
     "training": ("data", "state", "loop", "driver", "adaptation"),
     "segmentation": ("objects", "provenance", "measures", "results", "runs", "dataset"),
-    "review": ("pixels", "corrections", "local_edits", "prompted", "session", "learn_clicks"),
+    "review": ("corrections", "local_edits", "prompted", "session", "learn_clicks"),
 }
 """The rooms and files in large rooms: each may import those before it."""
 

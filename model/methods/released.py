@@ -14,9 +14,9 @@ from typing import Any
 from torch import Tensor
 
 from model.errors import WeightsError
-from model.networks import FLOW_NETWORK, HEAD_PREFIX, convert_released_head, convert_released_segmenter
 from model.networks.backbones import DINO_HEADS
 from model.networks.dino_vit import HEAD_CHANNELS
+from model.networks.released_names import FLOW_NETWORK, HEAD_PREFIX, convert_released_head, convert_released_segmenter
 
 State = Mapping[str, Tensor]
 

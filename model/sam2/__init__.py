@@ -14,14 +14,13 @@ It differs from the authors' video predictor in three ways, whose effect on the 
 
 from model.sam2._decoder import Outlines, Point
 from model.sam2._discovery import ObjectDiscovery, Proposals
-from model.sam2._embedding import Candidate, Embedding, TrackMemory
+from model.sam2._embedding import Embedding, Track
 from model.sam2._encoder import Features
 from model.sam2._memory import Memory
 from model.sam2._network import Sam2
-from model.sam2._tracking import KeyframeTracker, Track
+from model.sam2._tracking import KeyframeTracker
 
 __all__ = [
-    "Candidate",
     "Embedding",
     "Features",
     "KeyframeTracker",
@@ -32,5 +31,4 @@ __all__ = [
     "Proposals",
     "Sam2",
     "Track",
-    "TrackMemory",
 ]

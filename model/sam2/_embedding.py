@@ -23,19 +23,27 @@ _MIN_STABILITY, _HIGH_STABILITY = 0.5, 0.8  # objects have a stable boundary; pa
 _CONFIDENT_LOGIT = 2.0
 
 
-@dataclass(frozen=True, eq=False)
-class TrackMemory:
-    """SAM 2's memory of an object.
+@dataclass(kw_only=True, eq=False)
+class Track:
+    """An object on its way through the keyframes, in one direction of time.
 
     Attributes:
-        prompted: Memory of the clicked frame.
-        recent: Memory of the last keyframe in which the object was found.
+        number: Its id, if it is one of several.
+        prompted: Memory of the frame in which it was discovered or clicked.
+        recent: Memory of the last keyframe in which it was found.
+        mask: Its mask there.
+        is_cut_off: Whether that mask probably continues beyond the ROI.
+        misses: Keyframes since then.
         is_thin: Whether the object is only a few pixels wide at SAM 2's mask resolution.
     """
 
-    prompted: Sequence[Memory]
-    recent: Sequence[Memory]
-    is_thin: bool
+    number: int = 0
+    prompted: Memory
+    recent: Sequence[Memory] = ()
+    mask: Mask
+    is_cut_off: bool = False
+    misses: int = 0
+    is_thin: bool = False
 
 
 @dataclass(frozen=True, eq=False)
@@ -107,17 +115,17 @@ class Embedding:
         soft = F.interpolate(found.logits[None, None], _INPUT_SIZE, mode="bilinear")[0, 0].sigmoid()
         return self.network.remember(self.features, soft * (1 - self._soft_mask(hidden, _INPUT_SIZE)), found.pointer)
 
-    def find(self, prompted: Sequence[Memory], recent: Sequence[Memory]) -> Candidate | None:
-        """Return the object that the memories describe; None if it is absent."""
-        output = self.network.find(self.features, prompted, recent)
+    def find(self, track: Track) -> Candidate | None:
+        """Search for a tracked object by its memories; return None if it is absent."""
+        output = self.network.find(self.features, [track.prompted], track.recent)
         return self._candidate(output, 1 + int(output.quality[1:].argmax())) if output.presence > 0 else None
 
-    def track(self, memory: TrackMemory, prior: Mask, prior_logit: float) -> Mask | None:
+    def find_mask(self, track: Track, prior: Mask, prior_logit: float) -> Mask | None:
         """Return the mask of a tracked object, biased by ``prior_logit`` towards ``prior``; None if it is absent."""
-        if (found := self.find(memory.prompted, memory.recent)) is None:
+        if (found := self.find(track)) is None:
             return None
         mask = self._mask(found.logits + self._logits(prior, prior_logit))
-        if memory.is_thin and found.stability < _HIGH_STABILITY:  # else it bleeds into the background over time
+        if track.is_thin and found.stability < _HIGH_STABILITY:  # else it bleeds into the background over time
             mask &= (prior | self._mask(found.logits - _CONFIDENT_LOGIT)) & (found.stability > _MIN_STABILITY)
         return mask if mask.any() else None
 

@@ -8,34 +8,12 @@ from dataclasses import dataclass, field
 import numpy as np
 
 from model.masks import Ids, Image, Mask, Roi, area, padded_roi
-from model.sam2._embedding import Candidate, Embedding
-from model.sam2._memory import Memory
+from model.sam2._embedding import Candidate, Embedding, Track
 from model.sam2._network import Sam2
 
 _MAX_MISSES = 5  # consecutive keyframes without the object, after which its track ends
 _MIN_WIDENING = 1.1  # factor on the area of a ROI that is worth a second embedding
 _MIN_IN_ROI = 0.8  # fraction of the last masks that a keyframe's ROI must contain, or it is widened
-
-
-@dataclass(kw_only=True, eq=False)
-class Track:
-    """An object on its way through the keyframes, in one direction of time.
-
-    Attributes:
-        number: Its id.
-        prompted: Memory of the frame in which it was discovered.
-        recent: Memory of the last keyframe in which it was found.
-        mask: Its mask there.
-        is_cut_off: Whether that mask probably continues beyond the ROI.
-        misses: Keyframes since then.
-    """
-
-    number: int
-    prompted: Memory
-    recent: Sequence[Memory] = ()
-    mask: Mask
-    is_cut_off: bool = False
-    misses: int = 0
 
 
 @dataclass(kw_only=True, eq=False)
@@ -83,7 +61,7 @@ class KeyframeTracker:
             if not alive:
                 break
             embedding = self.embedding(frame, alive)
-            found = [(track, embedding.find([track.prompted], track.recent)) for track in alive]
+            found = [(track, embedding.find(track)) for track in alive]
             self.num_searches += len(alive)
             for track, each in sorted(found, key=lambda pair: -pair[1].quality if pair[1] else 0):
                 track.misses += 1

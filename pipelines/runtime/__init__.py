@@ -10,15 +10,13 @@ from pipelines.runtime._environment import (
     load_settings,
     prepare_environment,
     prepare_ray_driver,
-    project_version,
     show_warnings,
 )
 from pipelines.runtime._lock import dataset_lock
 from pipelines.runtime._preset import AUTO, default_preset
 from pipelines.runtime._progress import ConsoleProgress, Progress, log_step, publish_facts, publish_table
-from pipelines.runtime._retries import RETRY_TRANSIENT, retried
+from pipelines.runtime._retries import RETRY_TRANSIENT, read_pending_sources, retried
 from pipelines.runtime._secrets import guard_secrets
-from pipelines.runtime._unseen import read_pending_sources
 
 guard_secrets()  # on import, because a Prefect worker runs a flow without the command line
 
@@ -36,7 +34,6 @@ __all__ = [
     "log_step",
     "prepare_environment",
     "prepare_ray_driver",
-    "project_version",
     "publish_facts",
     "publish_table",
     "read_pending_sources",

@@ -18,7 +18,6 @@ from pydantic_core import ErrorDetails
 from pipelines.runtime._temporary_server import guard_temporary_server
 from pipelines.runtime.servers import running_url
 from tasks.errors import ConfigError, InputError
-from tasks.release import VERSION
 from tasks.settings import RAY_DEFAULTS, START_SECONDS, Settings, bypass_proxy_for_loopback, job_environment
 
 PROJECT_ROOT = Path(__file__).resolve().parents[2]
@@ -26,11 +25,6 @@ PROJECT_ROOT = Path(__file__).resolve().parents[2]
 
 EXPERIMENTS = Path(__file__).resolve().parents[1] / "experiments"
 """Folder of the presets."""
-
-
-def project_version() -> str:
-    """Return the version that ``gwm --version`` prints."""
-    return VERSION
 
 
 def load_settings() -> Settings:

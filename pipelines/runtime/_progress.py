@@ -3,20 +3,27 @@
 from __future__ import annotations
 
 import contextvars
+import logging
 import sys
+import threading
 import time
-from collections.abc import Mapping, Sequence
+from collections.abc import Callable, Mapping, Sequence
+from concurrent.futures import Future, wait
 from contextlib import suppress
 from functools import partial
 from types import TracebackType
 from typing import Any
 from uuid import UUID
 
-from pipelines.runtime._reports import report, revive_if_crashed, wait_for
-
 LINE_SECONDS = 10.0  # between two lines in a log or a pipe
 REPORT_SECONDS = 30.0  # between two progress reports to Prefect; `--watch` prints an event and a log line for each
 LOGGED_ROWS = 10  # of a table; the artifact has all rows
+
+WAIT_SECONDS = 5.0
+"""The longest that ``wait_for`` blocks."""
+
+logger = logging.getLogger(__name__)
+_is_unreachable = threading.Event()
 
 
 def log_step(message: str) -> None:
@@ -154,3 +161,48 @@ def _attach(table: list[dict[str, Any]], key: str, description: str) -> None:
     from prefect.artifacts import create_table_artifact
 
     wait_for(report(partial(create_table_artifact, table, key=key, description=description)))
+
+
+def report(send: Callable[[], object]) -> Future[None]:
+    """Send a request to Prefect in a thread, without retries. It never fails a flow; an outage is logged once."""
+    done: Future[None] = Future()
+    context = contextvars.copy_context()  # identifies the server and the flow run
+    threading.Thread(target=lambda: done.set_result(context.run(_try, send)), name="report", daemon=True).start()
+    return done
+
+
+def wait_for(sending: Future[None]) -> None:
+    """Wait for a request to finish, at most ``WAIT_SECONDS``."""
+    wait([sending], WAIT_SECONDS)
+
+
+def revive_if_crashed() -> None:
+    """Return the current flow run to Running if Prefect has marked it as crashed.
+
+    The automation in infra/silent_runs.yaml does that when heartbeats are missing, which also happens during a server
+    outage or while a laptop sleeps.
+    """
+    from prefect.client.orchestration import get_client
+    from prefect.runtime import flow_run
+    from prefect.states import Running
+
+    if flow_run.id is None:
+        return
+    with get_client(sync_client=True) as client:
+        state = client.read_flow_run(UUID(flow_run.id)).state
+        if state is not None and state.is_crashed():
+            running: Any = Running(message="still running after missed heartbeats")
+            client.set_flow_run_state(UUID(flow_run.id), running, force=True)
+
+
+def _try(send: Callable[[], object]) -> None:
+    from prefect.settings import PREFECT_CLIENT_MAX_RETRIES, temporary_settings
+
+    try:
+        with temporary_settings({PREFECT_CLIENT_MAX_RETRIES: 0}):
+            send()
+        _is_unreachable.clear()
+    except Exception as error:  # no failure to report progress justifies ending the flow
+        if not _is_unreachable.is_set():
+            logger.warning("continuing without progress reports, since the Prefect server is unreachable: %r", error)
+        _is_unreachable.set()

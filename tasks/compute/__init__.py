@@ -5,9 +5,8 @@ Import ``cluster`` and ``pool`` as submodules; they are not re-exported because 
 
 from model.memory import return_free_memory, use_single_arena
 from model.threads import mapped, prefetched
-from tasks.compute._allocation import available_memory, num_cpus, total_memory
+from tasks.compute._allocation import available_memory, limited_threads, num_cpus, total_memory, use_threads
 from tasks.compute._devices import gpu_problem, gpu_problem_of_worker, select_device, usable
-from tasks.compute._threads import limited_threads, use_threads
 
 __all__ = [
     "available_memory",

@@ -1,4 +1,4 @@
-"""The CPUs and memory that this process may use, which can be a small part of the machine.
+"""The CPUs and memory that this process may use, which can be a small part of the machine, and its threads.
 
 CPU affinity (``taskset``), cgroup limits (containers, systemd, Slurm) and Slurm's environment variables all count.
 Ray's own detection ignores affinity and reads only the root cgroup, so a Slurm job would claim the whole node.
@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import os
 from collections.abc import Iterator
+from contextlib import contextmanager
 from pathlib import Path
 
 import psutil
@@ -26,6 +27,30 @@ def num_cpus() -> int:
         if len(quota) == 2 and quota[0].isdigit():  # "max" and "-1" mean no limit
             limits.append(int(quota[0]) // int(quota[1]))
     return max(1, min(limits))
+
+
+def use_threads(number: int) -> None:
+    """Let torch and OpenCV use this many threads in this process."""
+    import cv2
+    import torch  # takes seconds
+
+    torch.set_num_threads(number)
+    cv2.setNumThreads(number)
+
+
+@contextmanager
+def limited_threads(number: int) -> Iterator[None]:
+    """Like ``use_threads``, for the duration of the block."""
+    import cv2
+    import torch
+
+    of_torch, of_opencv = torch.get_num_threads(), cv2.getNumThreads()
+    use_threads(number)
+    try:
+        yield
+    finally:
+        torch.set_num_threads(of_torch)
+        cv2.setNumThreads(of_opencv)
 
 
 def total_memory() -> int:

@@ -19,8 +19,8 @@ import ray
 from ray.actor import ActorHandle
 from ray.exceptions import RayError, RayTaskError
 
+from tasks.compute._allocation import limited_threads
 from tasks.compute._devices import gpu_problem_of_worker
-from tasks.compute._threads import limited_threads
 from tasks.compute.cluster import ray_session
 from tasks.compute.shared_paths import SharedPath, marked_folders, read_paths, require_visible
 from tasks.compute.shares import PoolResources

@@ -29,7 +29,7 @@ import pyarrow as pa
 import pyarrow.parquet as pq
 from deltalake.transaction import AddAction
 
-from model.masks import MAX_8_BIT_ID, Ids, narrowed
+from model.masks import MAX_8_BIT_ID, Ids, narrowed, run_lengths
 from tasks.dataset._entries import (
     add_action,
     commit_shards,
@@ -229,11 +229,8 @@ def _rows(clip: ClipKey, method: MaskMethod, masks: Iterable[Ids]) -> Iterator[d
 
 def encode_objects(mask: Ids) -> dict[str, Any]:
     """Run-length encode a label map into the columns MASK_COLUMNS."""
-    flat = mask.ravel(order="F")
-    starts = np.concatenate([[0], np.flatnonzero(flat[1:] != flat[:-1]) + 1])
-    height, width = mask.shape
-    lengths = np.diff(starts, append=flat.size)
-    return {"width": width, "height": height, "objects": flat[starts].astype(np.int16), "run_lengths": lengths}
+    (height, width), (objects, lengths) = mask.shape, run_lengths(mask.T)
+    return {"width": width, "height": height, "objects": objects.astype(np.int16), "run_lengths": lengths}
 
 
 def decode_objects(row: Mapping[str, Any]) -> Ids:

@@ -29,8 +29,7 @@ from tasks.errors import InputError
 from tasks.recipes._small_networks import save_network, train_network
 from tasks.recipes.data import pseudo_labelled_clips
 from tasks.registry import load_things_model
-from tasks.review.local_edits import build_network, network_inputs, roi_features
-from tasks.review.pixels import CLICK_INPUT_SIZE, click_input
+from tasks.review.local_edits import CLICK_INPUT_SIZE, build_network, click_input, network_inputs, roi_features
 
 _FRAMES_PER_CLIP, _CLUSTERINGS_PER_FRAME = 3, 6
 _MIN_MASK_PIXELS, _MAX_MASK_FRACTION = 150, 0.8  # of the ROI

@@ -8,7 +8,6 @@ The corrected masks are a pure function of the predicted masks and the correctio
 
 Subpackages, each of which may import those above it::
 
-    pixels/        mask geometry, ROIs, packed masks, propagation by optical flow
     corrections/   corrections as data, their storage, and how they apply to a frame
     local_edits/   brush strokes and label-free clicks, which change only nearby pixels
     prompted/      clicks that prompt SAM 2, and tracking of the prompted mask
@@ -16,7 +15,6 @@ Subpackages, each of which may import those above it::
 """
 
 from tasks.review.corrections import edited_frames
-from tasks.review.pixels import display_stride, encode_runs
-from tasks.review.session import Job, OpenClip, ReviewSession
+from tasks.review.session import Job, OpenClip, ReviewSession, display_stride, encode_runs
 
 __all__ = ["Job", "OpenClip", "ReviewSession", "display_stride", "edited_frames", "encode_runs"]

@@ -80,6 +80,11 @@ class ObjectTally:
         )
 
 
+def object_boxes(ids: Ids) -> dict[int, tuple[int, int, int, int]]:
+    """Return left, top, width and height of each object of an id map, sorted by id."""
+    return {n: (e.left, e.top, e.right - e.left, e.bottom - e.top) for n, e in object_extents(ids).items()}
+
+
 def read_objects(result: Path) -> tuple[FoundObject, ...]:
     """Return the objects of a result folder. In results of early releases, the whole foreground is one object."""
     record = json.loads((result / "result.json").read_bytes())

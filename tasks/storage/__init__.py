@@ -8,8 +8,7 @@ from tasks.storage._downloads import OnBytes, download, partial_of, publish, req
 from tasks.storage._filesystems import fsspec_view, storage_options
 from tasks.storage._hashing import hash_bytes, hash_file, read_digest
 from tasks.storage._location import PART_BYTES, TEMPORARY_SUFFIX, Location, location
-from tasks.storage._retries import with_retries
-from tasks.storage._transient import is_folder_missing, is_transient
+from tasks.storage._retries import is_folder_missing, is_transient, with_retries
 
 __all__ = [
     "PART_BYTES",

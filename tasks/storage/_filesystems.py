@@ -21,7 +21,7 @@ import pyarrow.fs as pafs
 from tasks.credentials import SECRET_URIS, is_concealed, reveal
 from tasks.errors import StorageError, TransientStorageError
 from tasks.settings import S3Setting, prepare_process, s3_setting
-from tasks.storage._transient import error_code, is_transient
+from tasks.storage._retries import error_code, is_transient
 
 _CONNECT_SECONDS = 5.0
 _READ_SECONDS = 60.0

@@ -23,7 +23,7 @@ import pyarrow.fs as pafs
 from tasks.credentials import conceal, password_of
 from tasks.errors import StorageError
 from tasks.storage._filesystems import arrow_view, fsspec_view, scheme_of
-from tasks.storage._transient import error_code
+from tasks.storage._retries import error_code
 
 TEMPORARY_SUFFIX = ".partial"
 """Suffix of a local file that is still being written. Such files are hidden, and ``Location.list`` omits them."""

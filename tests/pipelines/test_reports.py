@@ -18,8 +18,8 @@ from prefect.states import Cancelled, Completed, Crashed, Failed, State
 
 from pipelines.ingest import add_unseen, ingest_footage
 from pipelines.runtime import Progress, dataset_lock, publish_table, read_pending_sources, retried
-from pipelines.runtime._reports import report, revive_if_crashed, wait_for
-from pipelines.runtime._unseen import unseen_sources
+from pipelines.runtime._progress import report, revive_if_crashed, wait_for
+from pipelines.runtime._retries import unseen_sources
 from tasks.errors import ConfigError, StorageError
 
 

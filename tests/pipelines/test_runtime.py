@@ -23,11 +23,11 @@ from pipelines.runtime import (
     environment_defaults,
     load_settings,
     prepare_environment,
-    project_version,
     servers,
 )
 from tasks.compute import select_device
 from tasks.errors import ConfigError, StorageError
+from tasks.release import VERSION
 from tasks.settings import Settings
 from tests.architecture import ROOT
 
@@ -110,7 +110,7 @@ def test_invalid_settings_are_named(monkeypatch: pytest.MonkeyPatch) -> None:
 
 def test_the_package_has_the_version_that_the_command_prints() -> None:
     metadata = ProjectMetadata(str(ROOT), PluginManager())
-    assert metadata.version == project_version() == CliRunner().invoke(app, ["--version"]).stdout.split()[1]
+    assert metadata.version == VERSION == CliRunner().invoke(app, ["--version"]).stdout.split()[1]
 
 
 def test_a_demanded_gpu_must_exist(monkeypatch: pytest.MonkeyPatch) -> None:

@@ -13,10 +13,9 @@ from tasks.evaluation.benchmarks._cdnet import CDNET
 from tasks.evaluation.benchmarks._check import check_annotations
 from tasks.evaluation.benchmarks._fbms59 import FBMS59
 from tasks.evaluation.benchmarks._files import missing_numbers, shortened
-from tasks.evaluation.benchmarks._reviewed import REVIEWED
 from tasks.evaluation.benchmarks._stills import STILLS
 from tasks.evaluation.benchmarks._types import Benchmark, BenchmarkFamily, BenchmarkSequence, MaskFiles
-from tasks.evaluation.benchmarks._videos import DAVIS16, RENDERED, SEGTRACKV2
+from tasks.evaluation.benchmarks._videos import DAVIS16, RENDERED, REVIEWED, SEGTRACKV2
 from tasks.footage import list_folder
 from tasks.storage import location
 from tasks.text import plural

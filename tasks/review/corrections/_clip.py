@@ -36,8 +36,8 @@ from tasks.review.corrections._corrections import (
     read_corrections,
     unused_id,
 )
+from tasks.review.corrections._effect import Effect
 from tasks.review.corrections._match_ids import match_objects, remap_ids
-from tasks.review.pixels import Effect
 from tasks.segmentation import (
     CORRECTIONS_FILE,
     CORRECTIONS_FOLDER,

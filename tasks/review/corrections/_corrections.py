@@ -19,7 +19,7 @@ from model.masks import MAX_8_BIT_ID, MAX_ID, Ids, Mask, PackedRegion, Pixel, co
 from tasks.documents import load_json
 from tasks.errors import InputError
 from tasks.release import stamped, unstamped
-from tasks.review.pixels import Effect
+from tasks.review.corrections._effect import Effect
 
 ObjectId = Annotated[int, Field(ge=1, le=MAX_ID)]
 ObjectOrBackground = Annotated[int, Field(ge=0, le=MAX_ID)]

@@ -9,19 +9,22 @@ from __future__ import annotations
 
 from functools import cache
 
+import cv2
 import torch
 from jaxtyping import Bool, Float
 from torch import Tensor
 from torch.nn import functional as F
 
+from model.masks import Array, Pixel, Roi
 from model.networks.unet import BlockUNet
 from model.weights import load_state_dict
-from tasks.review.pixels import CLICK_INPUT_SIZE
 from tasks.weights import CLICK_NETWORK
 
 _IN_CHANNELS, _BASE_CHANNELS = 8, 12
 _CLICK_SIGMA = 10.0  # of the Gaussian that encodes the click, in pixels
 _IMAGE_MEAN, _IMAGE_STD = 118.0, 60.0
+
+CLICK_INPUT_SIZE = (128, 224)  # input height and width of the label-free click network
 
 
 def build_network() -> BlockUNet:
@@ -35,6 +38,17 @@ def load_network() -> BlockUNet:
     network = build_network()
     network.load_state_dict({name: value.float() for name, value in load_state_dict(CLICK_NETWORK).items()})
     return network.eval()
+
+
+def click_input(roi: Roi, frame: Array, interpolation: int = cv2.INTER_AREA) -> Array:
+    """Return the ROI resized to ``CLICK_INPUT_SIZE``."""
+    return cv2.resize(frame[roi.rows, roi.columns], CLICK_INPUT_SIZE[::-1], interpolation=interpolation)
+
+
+def click_position(roi: Roi, point: Pixel) -> tuple[float, float]:
+    """Return a point in the pixel coordinates of ``click_input``."""
+    x, y = roi.normalise(point)
+    return x * CLICK_INPUT_SIZE[1] - 0.5, y * CLICK_INPUT_SIZE[0] - 0.5
 
 
 def network_inputs(

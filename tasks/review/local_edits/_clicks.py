@@ -16,8 +16,7 @@ from model.errors import WeightsError
 from model.masks import CLICK_RADIUS, Ids, Image, Mask, Pixel, Roi, click_disc, component_at, resize_linear, scaled_roi
 from model.methods import Things
 from tasks.registry import load_things_model
-from tasks.review.local_edits._click_network import load_network, network_inputs
-from tasks.review.pixels import click_input, click_position
+from tasks.review.local_edits._click_network import click_input, click_position, load_network, network_inputs
 from tasks.settings import Settings
 
 _logger = logging.getLogger(__name__)

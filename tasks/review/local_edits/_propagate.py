@@ -4,9 +4,8 @@ from __future__ import annotations
 
 from collections.abc import Callable, Collection, Iterator
 
-from model.masks import Ids, Mask, area, iou, select_components
+from model.masks import Ids, Image, Mask, area, iou, select_components
 from model.masks.propagation import propagate_mask
-from tasks.review.pixels import FrameStore
 
 _SOURCE_INTERVAL = 4  # frames warped from the same source: warping frame by frame would round slow motion to zero
 _MIN_SNAP_OVERLAP = 0.5
@@ -14,12 +13,19 @@ _MIN_AREA_FRACTION = 0.2  # of the edited region; below this it counts as lost
 
 
 def propagate_edit(
-    frames: FrameStore, frame: int, region: Mask, target: int, ids: Callable[[int], Ids], locked: Collection[int] = ()
+    read: Callable[[int], Image],
+    num_frames: int,
+    frame: int,
+    region: Mask,
+    target: int,
+    ids: Callable[[int], Ids],
+    locked: Collection[int] = (),
 ) -> Iterator[tuple[int, Mask]]:
     """Yield other frames with the pixels that change to ``target`` in them.
 
     Args:
-        frames: All frames of the clip.
+        read: Returns a frame at the size of the masks.
+        num_frames: The length of the clip.
         frame: The edited frame.
         region: The pixels that the user assigned to ``target`` there.
         target: An object id, or 0 for the background.
@@ -27,10 +33,10 @@ def propagate_edit(
         locked: Frames at which propagation stops.
     """
     min_area = _MIN_AREA_FRACTION * area(region)
-    for direction in (range(frame + 1, len(frames)), range(frame - 1, -1, -1)):
-        source, source_mask = frames.read(frame, region.shape), region
+    for direction in (range(frame + 1, num_frames), range(frame - 1, -1, -1)):
+        source, source_mask = read(frame), region
         for other in direction:
-            image = frames.read(other, region.shape)
+            image = read(other)
             mask = propagate_mask(source_mask, source, image)
             if other in locked or area(mask) <= min_area:
                 break

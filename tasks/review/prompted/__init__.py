@@ -1,9 +1,7 @@
 """Clicks as SAM 2 prompts: segment the object in the clicked frame, then track it through the shot."""
 
 from tasks.review.prompted._click import ClickContext
-from tasks.review.prompted._load import load_sam2
-from tasks.review.prompted._propagate import propagate_prompt
 from tasks.review.prompted._segmenter import FrameSegmenter
-from tasks.review.prompted._tracker import is_refined
+from tasks.review.prompted._tracker import is_refined, propagate_prompt
 
-__all__ = ["ClickContext", "FrameSegmenter", "is_refined", "load_sam2", "propagate_prompt"]
+__all__ = ["ClickContext", "FrameSegmenter", "is_refined", "propagate_prompt"]

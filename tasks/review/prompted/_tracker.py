@@ -15,10 +15,24 @@ from itertools import zip_longest
 import cv2
 import numpy as np
 
-from model.masks import Image, Mask, Pixel, area, component_at, inner_distance, padded_roi, select_components
+from model.masks import (
+    Image,
+    Mask,
+    PackedRegion,
+    Pixel,
+    area,
+    component_at,
+    inner_distance,
+    padded_roi,
+    resize_area,
+    resize_linear,
+    select_components,
+)
 from model.masks.propagation import Keyframe, interpolate_mask, propagate_mask, update_keyframe
-from model.sam2 import Embedding, Memory, Sam2, TrackMemory
+from model.sam2 import Embedding, Memory, Sam2, Track
 from tasks.compute import mapped
+from tasks.review.corrections import ClipReview, Prompt, edited_frames, prompt_points, prompts_for
+from tasks.segmentation import cuts_of
 
 _NUM_KEYFRAMES = 10  # in a short shot
 _MAX_KEYFRAME_GAP = 10  # frames, in a long shot
@@ -49,7 +63,7 @@ def shot_around(frame: int, num_frames: int, chunk_starts: Collection[int], imag
     """Return the shot that contains a frame. Chunks start at cuts, but also inside long shots."""
 
     def is_cut(first: int) -> bool:
-        pair = (cv2.resize(image(at), (32, 18), interpolation=cv2.INTER_AREA) for at in (first - 1, first))
+        pair = (resize_area(image(at), (18, 32)) for at in (first - 1, first))
         return bool(cv2.absdiff(*pair).mean() > _CUT_DIFFERENCE)
 
     start = next((at for at in sorted(chunk_starts, reverse=True) if at <= frame and is_cut(at)), 0)
@@ -91,24 +105,22 @@ class Tracker:
         self, last: Keyframe, prompted: Memory, frames: list[int]
     ) -> Iterator[tuple[Keyframe, Keyframe]]:
         """Segment the keyframes in one direction, and yield consecutive pairs."""
-        recent: list[Memory] = []
-        last_seen, misses = last.mask, 0
-        is_thin = bool(inner_distance(last_seen).max() < _THIN_DEPTH * padded_roi(last_seen).area ** 0.5)
+        is_thin = bool(inner_distance(last.mask).max() < _THIN_DEPTH * padded_roi(last.mask).area ** 0.5)
+        track = Track(prompted=prompted, mask=last.mask, is_thin=is_thin)
         for frame in frames:
             image, original = self.image(frame), self.original(frame)
-            mask, misses = original, misses + 1
-            if misses <= _MAX_MISSES or original.any():
-                expected = propagate_mask(last_seen, last.image, image) | last_seen if misses == 1 else original
+            mask, track.misses = original, track.misses + 1
+            if track.misses <= _MAX_MISSES or original.any():
+                expected = propagate_mask(track.mask, last.image, image) | track.mask if track.misses == 1 else original
                 expected = expected | self._related_components(frame, original, expected)
-                memory = TrackMemory([prompted], recent, is_thin)
-                embedding, found = self._search(frame, image, expected, original, memory)
+                embedding, found = self._search(frame, image, expected, original, track)
                 if frame in self.locked:
                     found = original
                 elif found is not None:
                     found = _respect_clicks(found, original, self.earlier_clicks.get(frame, {}))
                 if found is not None and found.any():
-                    recent = [] if frame == frames[-1] else [embedding.encode_memory(found)]
-                    last_seen, misses = found, 0
+                    track.recent = [] if frame == frames[-1] else [embedding.encode_memory(found)]
+                    track.mask, track.misses = found, 0
                     mask = found | _unrelated_components(original, found)
             yield last, (last := Keyframe(frame, image, mask, original))
 
@@ -119,16 +131,16 @@ class Tracker:
         return select_components(original, expected, lambda size, overlap: overlap > 0)
 
     def _search(
-        self, frame: int, image: Image, expected: Mask, original: Mask, memory: TrackMemory
+        self, frame: int, image: Image, expected: Mask, original: Mask, track: Track
     ) -> tuple[Embedding, Mask | None]:
         """Search where the object is expected, then in a wider ROI if it is absent or truncated there."""
         logit = _REFINED_LOGIT if is_refined(frame, self.earlier_keyframes) and original.any() else 0.0
         embedding = Embedding.of(self.network, image, padded_roi(expected, 0.3))
-        found = embedding.track(memory, original, logit)
+        found = embedding.find_mask(track, original, logit)
         if embedding.roi.area < expected.size and (found is None or embedding.roi.truncates(found)):
             wider = padded_roi(expected, 3.0) if found is None else padded_roi(found, 1.0)
             embedding = Embedding.of(self.network, image, wider)
-            found = embedding.track(memory, original, logit)
+            found = embedding.find_mask(track, original, logit)
         return embedding, found
 
     def _interpolate(self, first: Keyframe, last: Keyframe) -> dict[int, Mask]:
@@ -175,3 +187,40 @@ def _unrelated_components(original: Mask, tracked: Mask) -> Mask:
 
 def _distance(frame: int, others: Collection[int]) -> float:
     return min((abs(frame - other) for other in others), default=math.inf)
+
+
+def propagate_prompt(
+    clip: ClipReview, prompt: Prompt, network: Sam2, image: Callable[[int], Image]
+) -> Iterator[tuple[int, dict[int, PackedRegion], float]]:
+    """Yield each keyframe, the new masks of the frames that lead up to it, and the progress in 0..1.
+
+    ``image`` may return frames that are smaller than the masks.
+    Other objects keep their pixels, unless the user has clicked on them to move pixels to this object.
+    """
+    earlier, (height, width, _) = clip.before(prompt), image(prompt.frame).shape
+    earlier_prompts = prompts_for(prompt.object, earlier)
+    claims = [each for each in (*earlier_prompts, prompt) if each.frame == prompt.frame or not prompt.merges]
+    editable = list({0, prompt.object, *(int(clip.ids(each.frame, each)[each.y, each.x]) for each in claims)})
+    tracker = Tracker(
+        network=network,
+        image=image,
+        original=lambda frame: _resize(clip.ids(frame, prompt) == prompt.object, (height, width)),
+        earlier_clicks={
+            frame: {(x * width // clip.size[1], y * height // clip.size[0]): label for (x, y), label in points.items()}
+            for frame, points in prompt_points(prompt.object, earlier).items()
+        },
+        earlier_keyframes=clip.keyframes(earlier_prompts),
+        locked=edited_frames(earlier)["confirmed_frames"],
+    )
+
+    def region_of(frame: int, mask: Mask) -> PackedRegion | None:
+        return PackedRegion.of(_resize(mask, clip.size) & np.isin(clip.ids(frame, prompt), editable, kind="sort"))
+
+    shot = shot_around(prompt.frame, clip.num_frames, cuts_of(clip.folder), image)
+    prompted = _resize(clip.edit_mask(prompt), (height, width))
+    for keyframe, masks, progress in tracker.track(prompt.frame, prompted, shot):
+        yield keyframe, {frame: region for frame, mask in masks.items() if (region := region_of(frame, mask))}, progress
+
+
+def _resize(mask: Mask, size: tuple[int, int]) -> Mask:
+    return mask if mask.shape == size else resize_linear(mask.view(np.uint8) * np.uint8(255), size) > 127

@@ -28,9 +28,9 @@ from tasks.review.corrections import (
     removed_objects,
 )
 from tasks.review.prompted import ClickContext, is_refined
+from tasks.review.session._browser import frame_times
 from tasks.review.session._monitor import MaskMonitor
 from tasks.review.session._priority import PRIORITY
-from tasks.review.session._proxy_video import frame_times
 from tasks.review.session._worker import EditWorker
 from tasks.segmentation import cuts_of
 from tasks.segmentation.measures import read_measures

@@ -14,9 +14,9 @@ from pathlib import Path
 from model.errors import GwmError
 from tasks.errors import InputError
 from tasks.footage import natural_key
+from tasks.review.session._browser import write_proxy_video
 from tasks.review.session._open_clip import Job, OpenClip
 from tasks.review.session._priority import lower_thread_priority
-from tasks.review.session._proxy_video import write_proxy_video
 from tasks.segmentation import ResultFolder
 from tasks.storage import location
 

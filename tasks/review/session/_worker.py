@@ -3,10 +3,16 @@
 from __future__ import annotations
 
 import logging
+import os
+import tempfile
 import threading
+import weakref
 from concurrent.futures import ThreadPoolExecutor
 from functools import partial
 from itertools import islice
+
+import cv2
+import numpy as np
 
 from model.errors import GwmError
 from model.masks import Image, Mask, PackedRegion, resize_linear
@@ -17,10 +23,12 @@ from tasks.errors import InputError
 from tasks.footage import DecodeOptions, iterate_frames
 from tasks.review.corrections import Click, ClipReview, PixelEdit, Prompt
 from tasks.review.local_edits import LabelFreeClicks, propagate_edit
-from tasks.review.pixels import FrameStore
-from tasks.review.prompted import ClickContext, FrameSegmenter, load_sam2, propagate_prompt
+from tasks.review.prompted import ClickContext, FrameSegmenter, propagate_prompt
 from tasks.review.session._priority import PRIORITY, lower_thread_priority
 from tasks.segmentation import footage_of
+from tasks.text import plural
+from tasks.visualisation.pictures import jpeg_bytes
+from tasks.weights.sam2 import load_sam2
 
 _logger = logging.getLogger(__name__)
 
@@ -28,6 +36,36 @@ _MAX_SIDE = 960  # of the frames used for propagation
 _MAX_PRELOADED_FRAMES = 250  # longer clips are decoded only after the first edit, since decoding makes playback stutter
 _PUBLISH_BATCH = 12  # propagated frames per revision; the page fetches masks again after each revision
 _CLICK_THREAD = ThreadPoolExecutor(1, "review click")  # only one, as every computing thread keeps memory of its own
+_JPEG_QUALITY = 92
+
+
+class FrameStore:
+    """An append-only list of frames, as JPEG in a temporary file. One thread may append while others read."""
+
+    def __init__(self) -> None:
+        self._file = tempfile.TemporaryFile(prefix="gwm_review_")  # noqa: SIM115
+        weakref.finalize(self, self._file.close)
+        self._offsets = [0]
+
+    def __len__(self) -> int:
+        return len(self._offsets) - 1
+
+    def append(self, image: Image) -> None:
+        """Store the next frame."""
+        self._file.write(jpeg_bytes(image, quality=_JPEG_QUALITY))
+        self._file.flush()
+        self._offsets.append(self._file.tell())
+
+    def read(self, frame: int, size: tuple[int, int] | None = None) -> Image:
+        """Return a frame, resized to ``size`` (height, width) if that is given."""
+        if frame >= len(self):
+            raise InputError(
+                f"the footage has {plural(len(self), 'frame')}, but there are more masks: segment it again"
+            )
+        start, end = self._offsets[frame : frame + 2]
+        encoded = np.frombuffer(os.pread(self._file.fileno(), end - start, start), np.uint8)
+        image = np.asarray(cv2.imdecode(encoded, cv2.IMREAD_COLOR_RGB))
+        return resize_linear(image, size) if size else image
 
 
 class EditWorker:
@@ -183,8 +221,10 @@ class EditWorker:
 
     def _propagate_local_edit(self, edit: PixelEdit, frames: FrameStore) -> None:
         clip, batch = self.clip, dict[int, PackedRegion]()
-        ids = partial(clip.ids, before=edit)
-        masks = propagate_edit(frames, edit.frame, clip.edit_mask(edit), edit.object, ids, clip.locked_frames)
+        ids, read = partial(clip.ids, before=edit), partial(frames.read, size=clip.size)
+        masks = propagate_edit(
+            read, len(frames), edit.frame, clip.edit_mask(edit), edit.object, ids, clip.locked_frames
+        )
         for count, (frame, mask) in enumerate(masks, 1):
             if region := PackedRegion.of(mask):
                 batch[frame] = region

@@ -17,7 +17,7 @@ import torch
 
 from tasks.compute import select_device
 from tasks.dataset import DatasetPin
-from tasks.errors import ConfigError, StorageError, TrainingError
+from tasks.errors import ConfigError, StorageError
 from tasks.experiment import ExperimentConfig, resolve_experiment
 from tasks.registry import (
     PendingPoints,
@@ -34,7 +34,6 @@ from tasks.registry import (
 )
 from tasks.settings import Settings
 from tasks.storage import location, prove_writable
-from tasks.text import plural
 from tasks.training.data import pin_dataset
 from tasks.training.loop import ProgressCallback, WorkerContext, find_roles, training_loop
 from tasks.training.state import (
@@ -263,7 +262,7 @@ def _train(job: TrainingJob, on_progress: ProgressCallback | None) -> TrainingRe
     num_steps = job.experiment.optimisation.num_steps
     if before is None or before.step < num_steps:
         _launch(job, on_progress)
-    last = _last_checkpoint(job)
+    last = job.last_checkpoint()
     _publish_model(job, last)
     return TrainingResult(
         training_id=job.training_id,
@@ -283,7 +282,7 @@ def _log_result(job: TrainingJob, result: TrainingResult) -> TrainingResult:
     """Upload what MLflow does not have yet, then write ``result.json``, which marks the run as complete."""
     record = open_mlflow_run(job)
     send_pictures(job.run, record)
-    record.send(PendingPoints.from_json(_last_checkpoint(job).state["outbox"]).points)
+    record.send(PendingPoints.from_json(job.last_checkpoint().state["outbox"]).points)
     logged_model = log_model(record, job.run.model)
     record.set_tags({"gwm.weights_sha256": read_description(job.run.model)["weights_sha256"]})
     record.set_status("FINISHED")
@@ -304,20 +303,6 @@ def _launch(job: TrainingJob, on_progress: ProgressCallback | None) -> None:
 
     with ray_session(job.settings), before_sigterm:  # Ray sets a handler of its own
         train_on_ray(job, on_progress)
-
-
-def _last_checkpoint(job: TrainingJob) -> Checkpoint:
-    failure = job.run.failure_of(job.attempt)
-    if failure is not None:
-        raise failure
-    last = latest_checkpoint(job.run.checkpoints)
-    num_steps = job.experiment.optimisation.num_steps
-    if last is None or last.step < num_steps:
-        raise TrainingError(
-            f"training {job.training_id!r} stopped after {last.step if last else 0} of {plural(num_steps, 'step')}; "
-            "run the same command to continue"
-        )
-    return last
 
 
 def _publish_model(job: TrainingJob, last: Checkpoint) -> None:

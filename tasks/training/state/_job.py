@@ -5,10 +5,13 @@ from __future__ import annotations
 from dataclasses import dataclass
 
 from tasks.dataset import DatasetPin
+from tasks.errors import TrainingError
 from tasks.experiment import ExperimentConfig
 from tasks.registry import Provenance, code_version
 from tasks.settings import Settings
 from tasks.storage import Location
+from tasks.text import plural
+from tasks.training.state._checkpoint import Checkpoint, latest_checkpoint
 from tasks.training.state._run_folder import RunFolder
 
 
@@ -53,3 +56,17 @@ class TrainingJob:
             mlflow_run_id=self.mlflow_run_id,
             code_version=code_version(),
         )
+
+    def last_checkpoint(self) -> Checkpoint:
+        """Return the checkpoint of the last step; raise the error that ended this attempt if there is none."""
+        failure = self.run.failure_of(self.attempt)
+        if failure is not None:
+            raise failure
+        last = latest_checkpoint(self.run.checkpoints)
+        num_steps = self.experiment.optimisation.num_steps
+        if last is None or last.step < num_steps:
+            raise TrainingError(
+                f"training {self.training_id!r} stopped after {last.step if last else 0} of "
+                f"{plural(num_steps, 'step')}; run the same command to continue"
+            )
+        return last

@@ -12,8 +12,14 @@ from torch import Tensor
 
 from model.errors import InputError, WeightsError
 from model.optical_flow._estimator import clip_flows
-from model.optical_flow._raft_checkpoints import convert_princeton_checkpoint, is_princeton_checkpoint
-from model.optical_flow.raft import VARIANTS, RaftEstimator, crop_padding, padding_to_multiple
+from model.optical_flow.raft import (
+    VARIANTS,
+    RaftEstimator,
+    convert_princeton_checkpoint,
+    crop_padding,
+    is_princeton_checkpoint,
+    padding_to_multiple,
+)
 from model.weights import load_state_dict
 from tests.shared import GOLDEN, shared_or_skip
 

@@ -6,7 +6,7 @@ import numpy as np
 import pytest
 
 from model.metrics.video import average
-from tasks.evaluation._published import PublishedScores, published_scores
+from tasks.evaluation._page import PublishedScores, published_scores
 from tasks.evaluation.benchmarks import BENCHMARKS
 
 

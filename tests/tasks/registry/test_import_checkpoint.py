@@ -14,8 +14,8 @@ from timm.models.resnet import Bottleneck, ResNet
 
 from model.methods import build_method
 from model.methods.released import read_released
-from model.networks import convert_released_head
 from model.networks.maskformer import MaskFormerConfig
+from model.networks.released_names import convert_released_head
 from model.weights import sha256_of
 from tasks.errors import GwmError, InputError, ModelNotFoundError
 from tasks.experiment import resolve_experiment

@@ -23,8 +23,8 @@ from tasks.review.corrections._corrections import (
     read_corrections,
     unused_id,
 )
+from tasks.review.corrections._effect import Effect
 from tasks.review.corrections._match_ids import match_objects, remap_ids
-from tasks.review.pixels import Effect
 
 FOUND = np.array([[1, 1, 0, 0, 2, 2]] * 3, np.uint8)
 

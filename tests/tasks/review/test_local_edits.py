@@ -3,7 +3,7 @@ import pytest
 
 from model.masks import iou
 from tasks.review.local_edits import LabelFreeClicks, propagate_edit
-from tasks.review.pixels import FrameStore
+from tasks.review.session._worker import FrameStore
 
 NUM_FRAMES, SIDE = 6, 24
 
@@ -44,10 +44,10 @@ def test_a_change_reaches_the_other_frames_but_not_those_that_are_confirmed(fram
     store = FrameStore()
     for frame in frames:
         store.append(frame)
-    found = dict(propagate_edit(store, 2, square, 1, ids.__getitem__))
+    found = dict(propagate_edit(store.read, len(store), 2, square, 1, ids.__getitem__))
     assert sorted(found) == [0, 1, 3, 4, 5]
     for frame, mask in found.items():
         truth = np.zeros_like(square)
         truth[place(frame)] = True
         assert iou(mask, truth) > 0.7
-    assert sorted(dict(propagate_edit(store, 2, square, 1, ids.__getitem__, locked=[4]))) == [0, 1, 3]
+    assert sorted(dict(propagate_edit(store.read, len(store), 2, square, 1, ids.__getitem__, locked=[4]))) == [0, 1, 3]

@@ -25,9 +25,9 @@ from tasks.review.corrections._corrections import (
     new_id,
     read_corrections,
 )
-from tasks.review.pixels import Effect
-from tasks.review.prompted import load_sam2
+from tasks.review.corrections._effect import Effect
 from tasks.review.prompted._tracker import choose_keyframes, shot_around
+from tasks.weights.sam2 import load_sam2
 from tests.shared import SHARED, shared_or_skip
 from tests.tasks.review.test_session import wait
 from tests.tasks.support.moving_square import overlap
@@ -123,7 +123,7 @@ def test_sam2_is_skipped_when_disabled_or_unavailable(monkeypatch, caplog):
     def unreachable(*_, **__):
         raise WeightsError("no network")
 
-    monkeypatch.setattr("tasks.review.prompted._load.fetch_weights", unreachable)
+    monkeypatch.setattr("tasks.weights.sam2.fetch_weights", unreachable)
     monkeypatch.setenv("GWM_FEATURES", "auto")
     for clicks, warns in (("label-free", False), ("sam2", True)):
         monkeypatch.setenv("GWM_CLICKS", clicks)

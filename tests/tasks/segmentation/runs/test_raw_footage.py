@@ -9,7 +9,7 @@ import pytest
 
 from tasks.dataset.rejections import RecordedRejection
 from tasks.ingest import IngestJob, IngestWorker, prepare_ingest
-from tasks.review.session._proxy_video import write_proxy_video
+from tasks.review.session._browser import write_proxy_video
 from tests.raw_streams import jpeg
 from tests.tasks.segmentation.runs.test_segment import read_video, run
 from tests.tasks.support.moving_square import square_clip

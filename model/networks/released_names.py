@@ -1,4 +1,4 @@
-"""Maps the keys of GWM's released checkpoints (detectron2's layout) to those of ``MaskFormer``."""
+"""Maps the keys of released checkpoints to ours: GWM's (detectron2's layout), and AMD's and RCF's (mmseg's)."""
 
 from __future__ import annotations
 
@@ -9,6 +9,7 @@ import torch
 from torch import Tensor
 
 from model.errors import WeightsError
+from model.optical_flow import convert_arflow_checkpoint
 
 HEAD_PREFIX = "sem_seg_head."
 
@@ -17,7 +18,7 @@ _UNUSED = re.compile(r"predictor\.mask_querie_comb\.")  # a stack that the relea
 _ATTENTION = r"\.(in_proj_weight|in_proj_bias|out_proj\.weight|out_proj\.bias)"
 _LAYER = r"predictor\.transformer\.decoder\.layers\.(\d+)\."
 
-_NAMES: tuple[tuple[str, str], ...] = (
+_GWM_NAMES: tuple[tuple[str, str], ...] = (
     *(
         (rf"pixel_decoder\.{theirs}_{level + 1}\.{part}", rf"pixel_decoder.{ours}.{level}.{target}")
         for theirs, ours in (("adapter", "laterals"), ("layer", "outputs"))
@@ -45,6 +46,24 @@ _NAMES: tuple[tuple[str, str], ...] = (
     (r"predictor\.mask_embed\.layers\.2\.(\w+)", r"query_decoder.mask_embedding.4.\1"),
 )
 
+FLOW_NETWORK = "decode_head.flownet."
+"""Prefix of the names of AMD's motion network; RCF has none."""
+
+_SEGMENTER_NAMES = (
+    (r"backbone2\.", "network.backbone.resnet."),
+    (r"decode_head2\.", "network.head."),
+    (r"decode_head3\.", "residual."),
+    (r"decode_head\.flow_feat_before_agg\.0\.", "motion.features.0.0."),
+    (r"decode_head\.flow_feat_before_agg\.2\.", "motion.features.1.0."),
+    (r"decode_head\.flow_feat_after_agg\.0\.", "motion.head.0.0."),
+    (r"decode_head\.flow_feat_after_agg\.2\.", "motion.head.1."),
+)
+_SEGMENTER_HEAD_NAMES = (
+    (r"\.convs\.(\d)\.conv\.", r".\1.0."),
+    (r"\.convs\.(\d)\.bn\.", r".\1.1."),
+    (r"\.conv_seg\.", ".3."),
+)
+
 
 def convert_released_head(state: Mapping[str, Tensor]) -> dict[str, Tensor]:
     """Return pixel and query decoder of a released GWM checkpoint under the names they have in ``MaskFormer``.
@@ -57,7 +76,7 @@ def convert_released_head(state: Mapping[str, Tensor]) -> dict[str, Tensor]:
     for name, tensor in state.items():
         if not name.startswith(HEAD_PREFIX) or _UNUSED.match(name, len(HEAD_PREFIX)):
             continue
-        ours = _our_name(name)
+        ours = _gwm_name(name)
         if ours in converted and not torch.equal(converted[ours], tensor):
             raise WeightsError(
                 f"{name} differs from the other norms of the mask branch: expected one norm under five names, as the "
@@ -72,11 +91,36 @@ def convert_released_head(state: Mapping[str, Tensor]) -> dict[str, Tensor]:
     return converted
 
 
-def _our_name(name: str) -> str:
+def _gwm_name(name: str) -> str:
     inner = name.removeprefix(HEAD_PREFIX)
     if match := _SHARED_NORM.fullmatch(inner):
         return f"pixel_decoder.shared_norm.{match[1]}"
-    for pattern, ours in _NAMES:
+    for pattern, ours in _GWM_NAMES:
         if match := re.fullmatch(pattern, inner):
             return match.expand(ours)
     raise WeightsError(f"{name} is no part of the released head: expected pixel_decoder.* and predictor.* of GWM")
+
+
+def convert_released_segmenter(state: Mapping[str, Tensor]) -> dict[str, Tensor]:
+    """Rename a checkpoint of rt219/The-Emergence-of-Objectness or TonyLianLong/RCF-UnsupVideoSeg.
+
+    The EMA teacher of RCF's second stage is dropped. Unknown keys are kept.
+    """
+    plain = {re.sub(r"^(model\.|module\.)+", "", name): tensor for name, tensor in state.items()}
+    flow_network = {name.removeprefix(FLOW_NETWORK): t for name, t in plain.items() if name.startswith(FLOW_NETWORK)}
+    converted = {f"motion.{name}": tensor for name, tensor in convert_arflow_checkpoint(flow_network).items()}
+    for name, tensor in plain.items():
+        if not name.startswith((FLOW_NETWORK, "backbone2_ema.", "decode_head2_ema.")):
+            one_dimensional = "flow_feat_after_agg" in name and tensor.ndim == 3
+            converted[_segmenter_name(name)] = tensor[..., None] if one_dimensional else tensor
+    return converted
+
+
+def _segmenter_name(name: str) -> str:
+    for pattern, ours in _SEGMENTER_NAMES:
+        if re.match(pattern, name):
+            name = re.sub(pattern, ours, name, count=1)
+            break
+    for pattern, ours in _SEGMENTER_HEAD_NAMES:
+        name = re.sub(pattern, ours, name)
+    return name
