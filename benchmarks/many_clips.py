@@ -19,7 +19,6 @@ import time
 from collections.abc import Callable, Iterator
 from concurrent.futures import ProcessPoolExecutor
 from contextlib import contextmanager, nullcontext, redirect_stdout
-from dataclasses import dataclass
 from functools import partial
 from pathlib import Path
 from types import SimpleNamespace
@@ -32,11 +31,12 @@ from benchmarks.million_videos import RECIPE, peak_megabytes
 from pipelines.commands.output import segment
 from tasks.compute import pool
 from tasks.compute.cluster import ray_session
-from tasks.dataset import StoredClip, WrittenShard, publish
-from tasks.dataset.masks import WrittenMasks
-from tasks.segmentation import ClipCard, ClipWorkers, SegmentOptions, dataset, needs_of_clip
+from tasks.dataset import DatasetPin, StoredClip, WrittenShard, publish
+from tasks.dataset.masks import MaskMethod, WrittenMasks
+from tasks.prediction import PredictorSpec
+from tasks.segmentation import ClipCard, dataset
 from tasks.segmentation.results._result_folder import PAGE_FILE, RESULT_FILE
-from tasks.segmentation.runs._workers import ClipTask
+from tasks.segmentation.runs._clip_run import ClipTask
 from tasks.settings import Settings
 from tasks.storage import location
 
@@ -45,47 +45,28 @@ NUM_FRAMES, WARM_UP_CLIPS = 250, 200
 CLIPS_PER_COMMIT = 400  # what 1024 workers finish in half a minute at 0.3 s per frame
 
 
-@dataclass(frozen=True)
-class FakeSegmenting:
-    """Stands in for ``SegmentJob``."""
-
-    out: str
-
-    def start(self, device: str) -> Callable[[ClipTask], ClipCard]:
-        def write(task: ClipTask) -> ClipCard:
-            folder = Path(self.out) / task.item.clip
-            if not folder.exists():
-                folder.mkdir()
-                record = {"source": task.source, "num_frames": NUM_FRAMES, "num_empty_frames": 0}
-                (folder / RESULT_FILE).write_text(json.dumps(record))
-            return ClipCard(
-                name=task.item.clip,
-                source=task.source,
-                num_frames=NUM_FRAMES,
-                size=(480, 854),
-                mean_share=0.1,
-                written=location(folder / RESULT_FILE).modified().timestamp(),
-            )
-
-        return write
+def fake_segment_task(out: str, options: object, loaded: object, task: ClipTask) -> ClipCard:
+    """Stand in for ``segment_task``."""
+    folder = Path(out) / task.item.clip
+    if not folder.exists():
+        folder.mkdir()
+        record = {"source": task.source, "num_frames": NUM_FRAMES, "num_empty_frames": 0}
+        (folder / RESULT_FILE).write_text(json.dumps(record))
+    return ClipCard(
+        name=task.item.clip,
+        source=task.source,
+        num_frames=NUM_FRAMES,
+        size=(480, 854),
+        mean_share=0.1,
+        written=location(folder / RESULT_FILE).modified().timestamp(),
+    )
 
 
-class FakeMaskWorker:
-    """Stands in for ``MaskWorker``."""
-
-    def __init__(self, job: dataset.MaskJob, shares: object) -> None:
-        self._job = job
-
-    def run(self, clip: StoredClip) -> WrittenMasks:
-        Path(self._job.dataset.uri, "masks", clip.shards[0].path).touch()
-        return WrittenMasks(
-            clip=clip.key,
-            method=self._job.method,
-            shards=clip.shards,
-            width=854,
-            height=480,
-            formats=(1,) * len(clip.shards),
-        )
+def fake_mask_clip(pin: DatasetPin, method: MaskMethod, loaded: object, clip: StoredClip) -> tuple[WrittenMasks, None]:
+    """Stand in for ``mask_clip``."""
+    Path(pin.uri, "masks", clip.shards[0].path).touch()
+    formats = (1,) * len(clip.shards)
+    return WrittenMasks(clip=clip.key, method=method, shards=clip.shards, width=854, height=480, formats=formats), None
 
 
 class SimulatedActors(pool._ActorGroup):
@@ -136,12 +117,11 @@ def simulated_cluster(num_nodes: int) -> Iterator[None]:
 def segment_footage(folder: Path, num_nodes: int, pattern: str = "") -> tuple[int, int]:
     """Run ``gwm segment``; return the number of clips that it reports, and the size of its overview page."""
     out, printed = folder / "out", folder / "printed"
-    workers = ClipWorkers(
-        start=FakeSegmenting(str(out)).start, needs=needs_of_clip("dis"), settings=Settings(ray_address="simulated")
-    )
+    settings = Settings(ray_address="simulated") if num_nodes else Settings(ingest_actors=0)
     with (
-        patch("pipelines.masks.workers_for", lambda job, settings: workers),
-        patch.object(ClipWorkers, "run", ClipWorkers.run if num_nodes else ClipWorkers.run_here),
+        patch("pipelines.masks.load_settings", lambda: settings),
+        patch("tasks.segmentation.runs._segment.should_parallelise", lambda *_: True),
+        patch("tasks.segmentation.runs._segment.segment_task", fake_segment_task),
         printed.open("w") as file,
         redirect_stdout(file),
     ):
@@ -157,8 +137,8 @@ def segment_dataset(folder: Path, num_nodes: int) -> tuple[int, int]:
     def tell(clip: StoredClip, done: int, total: int) -> None:
         dataset.PUBLISH_SECONDS = float("inf") if done % CLIPS_PER_COMMIT else 0.0
 
-    with patch.object(dataset, "MaskWorker", FakeMaskWorker), patch.object(dataset, "PUBLISH_SECONDS", 0.0):
-        found = dataset.segment_dataset(str(folder), SegmentOptions(), settings, on_clip=tell)
+    with patch.object(dataset, "mask_clip", fake_mask_clip), patch.object(dataset, "PUBLISH_SECONDS", 0.0):
+        found = dataset.segment_dataset(str(folder), PredictorSpec(), settings, on_clip=tell)
     return found.num_made + found.num_there, sum(file.stat().st_size for file in folder.glob("masks/_delta_log/*"))
 
 

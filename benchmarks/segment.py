@@ -18,8 +18,8 @@ import torch
 
 from benchmarks.timing import best_seconds, print_ratios
 from model.methods import build_method
-from model.optical_flow.dis import DisEstimator
 from tasks.experiment import resolve_experiment
+from tasks.prediction import PredictorSpec
 from tasks.registry import LoadedModel, Provenance
 from tasks.segmentation import segment
 
@@ -66,7 +66,7 @@ def main() -> None:
         write_footage(footage)
 
         def run(out: Path) -> None:
-            segment([str(footage)], model, out, estimator=DisEstimator())
+            segment([str(footage)], PredictorSpec(estimator="dis").load(model=model), out)
 
         def run_in_turn() -> None:
             with ExitStack() as stack:

@@ -12,13 +12,17 @@ import argparse
 import os
 import tempfile
 import time
+from functools import partial
 from pathlib import Path
 
 import numpy as np
 
 from benchmarks.ingest import write_video
 from tasks.footage import discover
-from tasks.segmentation import SegmentJob, clip_tasks, segment, segment_options, workers_for
+from tasks.prediction import PredictorSpec, map_items
+from tasks.segmentation import SegmentOptions, clip_tasks, segment
+from tasks.segmentation.runs._clip_run import ClipTask, segment_task
+from tasks.segmentation.runs._segment import reject_crash
 from tasks.settings import Settings
 from tasks.visualisation.video import VideoWriter
 
@@ -37,21 +41,21 @@ def write_short(path: Path, seed: int) -> None:
             writer.write(frame)
 
 
-def job_into(out: Path) -> SegmentJob:
-    """Return the job that segments each clip into ``out``."""
-    options = segment_options(quick=True)
-    return SegmentJob(folder=None, out=out, estimator=options.estimator, options=options)
-
-
 def rate(footage: Path, out: Path, num_processes: int, num_cores: int) -> float:
     """Return clips per second for workers that share ``num_cores`` cores with Ray and this process."""
     ends: list[float] = []
-    workers = workers_for(job_into(out), Settings(ingest_actors=num_processes, ray_cpus=num_processes))
+    settings = Settings(ingest_actors=num_processes, ray_cpus=num_processes)
+    spec, work = PredictorSpec.choose(quick=True), partial(segment_task, str(out), SegmentOptions())
     clips = clip_tasks(discover([str(footage)]).items)
+
+    def take(clip: ClipTask, outcome: object) -> None:
+        reject_crash(clip, outcome)
+        ends.append(time.perf_counter())
+
     cores = os.sched_getaffinity(0)
     os.sched_setaffinity(0, sorted(cores)[:num_cores])  # Ray's processes inherit it
     try:
-        workers.run(clips, lambda clip, outcome: ends.append(time.perf_counter()))
+        map_items(spec, clips, work, take, settings, limit=len(clips))
     finally:
         os.sched_setaffinity(0, cores)
     steady = ends[FIRST_CLIPS - 1 : -LAST_CLIPS]
@@ -60,10 +64,10 @@ def rate(footage: Path, out: Path, num_processes: int, num_cores: int) -> float:
 
 def whole_seconds(footage: Path, out: Path, *, by_pool: bool) -> float:
     """Return how long ``segment`` takes, from its call to the page."""
-    job, started = job_into(out), time.perf_counter()
-    model, flow = job.load("cpu")
-    workers = workers_for(job, Settings()) if by_pool else None
-    found = segment([str(footage)], model, out, estimator=flow, options=job.options, workers=workers)
+    started = time.perf_counter()
+    found = segment(
+        [str(footage)], PredictorSpec.choose(quick=True).load(), out, settings=Settings() if by_pool else None
+    )
     if found.rejections:
         raise AssertionError(f"{len(found.rejections)} clips were rejected, such as {found.rejections[0]}")
     return time.perf_counter() - started

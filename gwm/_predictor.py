@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import logging
 from collections.abc import Callable, Iterable, Iterator, Sequence
-from dataclasses import dataclass, replace
+from dataclasses import dataclass
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
@@ -19,7 +19,7 @@ if TYPE_CHECKING:
 
     from gwm._request import ClipRequest
     from tasks.prediction import Clip as Footage
-    from tasks.segmentation import SegmentJob, SegmentOptions
+    from tasks.prediction import LoadedPredictor, PredictorSpec
 
 logger = logging.getLogger("gwm")
 
@@ -59,20 +59,19 @@ class Predictor:
     A predictor is pickled as its description, and loads its networks again in the process that receives it.
     """
 
-    def __init__(self, _job: SegmentJob) -> None:
+    def __init__(self, _spec: PredictorSpec) -> None:
         with entry_point():
             from tasks.compute import select_device
             from tasks.settings import Settings
 
-            self._job, self._device = _job, select_device(Settings())
-            self._model, self._estimator = _job.load(self._device)
+            self._loaded = _spec.load(select_device(Settings()))
 
     def __reduce__(self) -> tuple[Any, ...]:
-        return Predictor, (self._job,)
+        return Predictor, (self._loaded.spec,)
 
     def __repr__(self) -> str:
-        options = self._job.options
-        return f"Predictor(preset={options.preset.name!r}, model={options.model_reference!r})"
+        spec = self._loaded.spec
+        return f"Predictor(preset={spec.preset.name!r}, model={spec.reference!r})"
 
     @classmethod
     @entry_point()
@@ -148,37 +147,35 @@ class Predictor:
         check.require(not check.is_path(frames), "frames", frames, "images in memory; pass a path to segment instead")
         limits = ObjectOptions(**check.as_numbers(min_size=min_size, min_seconds=min_seconds))
         footage = MemoryFootage(frames, **check.as_numbers(fps=fps))
-        return self._predict(memory_clip(footage.images(), footage.fps), replace(self._job.options, objects=limits))
+        return self._predict(memory_clip(footage.images(), footage.fps), self._loaded.with_limits(limits))
 
-    def _predict(self, clip: Footage, options: SegmentOptions) -> Iterator[Prediction]:
-        from model.masks import object_extents
-        from tasks.prediction import build_predictor, predict_clip
+    def _predict(self, clip: Footage, loaded: LoadedPredictor) -> Iterator[Prediction]:
+        from tasks.prediction import predict_clip
         from tasks.segmentation import Findings
+        from tasks.segmentation.objects import object_boxes
 
-        predictor, findings = build_predictor(options.config, self._model, self._estimator, self._device), Findings()
+        predictor, findings = loaded.predictor, Findings()
         for frame, found in findings.collect(predict_clip(predictor, clip)):
-            extents = object_extents(found.ids)
+            boxes = object_boxes(found.ids)
             yield Prediction(
                 index=frame.index,
                 mask=found.mask,
                 ids=found.ids,
-                boxes={n: (e.left, e.top, e.right - e.left, e.bottom - e.top) for n, e in extents.items()},
-                confidence={number: found.confidence[number] for number in extents if number in found.confidence},
+                boxes=boxes,
+                confidence={number: found.confidence[number] for number in boxes if number in found.confidence},
             )
         if warning := findings.warning(predictor.config.track_filter):
             logger.warning("%s", warning)
 
     def _segment(self, request: ClipRequest) -> Clip:
-        from tasks.segmentation import segment
+        from tasks.segmentation import SegmentOptions, segment
 
         path = request.footage if isinstance(request.footage, str) else str(request.footage.write(request.folder))
         (card,) = segment(
             [path],
-            self._model,
+            self._loaded.with_limits(request.limits),
             request.folder,
-            estimator=self._estimator,
-            options=replace(self._job.options, objects=request.limits, formats=request.formats, chosen=request.chosen),
-            device=self._device,
+            SegmentOptions(formats=request.formats, chosen=request.chosen),
             on_progress=lambda now: request.on_progress(now.share or 0.0),
         ).clips
         if card.doubt:
@@ -186,14 +183,12 @@ class Predictor:
         return Clip(source=path, folder=request.folder / card.name, _temporary=request.temporary, _uri=request.uri)
 
 
-def describe(model: str | None, *, quick: bool, resting: bool, sam2: bool) -> SegmentJob:
+def describe(model: str | None, **flags: bool) -> PredictorSpec:
     """Return the picklable description of a predictor; ``model`` is None for the default pipeline."""
+    from tasks.prediction import PredictorSpec
     from tasks.registry import find_version, resolve_model
-    from tasks.segmentation import SegmentJob, segment_options
     from tasks.settings import Settings
 
     if model and model.startswith("models:/"):  # the provenance records the version, because an alias can move
         model = find_version(model, Settings()).reference
-    folder = str(resolve_model(model, Settings())) if model else None
-    preset = segment_options(folder, quick=quick, resting=resting, sam2=sam2)
-    return SegmentJob(folder=folder, out="", estimator=preset.estimator, options=replace(preset, model_reference=model))
+    return PredictorSpec.choose(str(resolve_model(model, Settings())) if model else None, model, **flags)

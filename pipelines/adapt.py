@@ -2,13 +2,14 @@
 
 from __future__ import annotations
 
+from dataclasses import replace
 from typing import Any
 
 from prefect import flow
 
 from pipelines.evaluate import find_model
 from pipelines.former import idle
-from pipelines.masks import build_job, choose_options
+from pipelines.masks import choose_predictor
 from pipelines.segment import pin_model_version, publish_clips, segment_clips
 
 
@@ -27,10 +28,7 @@ def adapt_footage(
     """Fine-tune a model on each clip for a few steps, without labels, and segment the clip with it."""
     reference = pin_model_version(model)
     folder = find_model(reference)
-    options = choose_options(folder, quick=False, adapt_steps=steps, formats=None, crf=crf)
-    job = build_job(
-        folder, out, options, adapt_steps=steps, estimator=estimator, weights=weights, learning_rate=learning_rate
-    )
-    result = segment_clips(inputs, job)
+    spec = choose_predictor(folder, adapt_steps=steps, learning_rate=learning_rate, crf=crf)
+    result = segment_clips(inputs, replace(spec, estimator=estimator, weights=weights), out)
     publish_clips(result)
     return result

@@ -143,26 +143,23 @@ def score_sequences(
     baseline: ClusteringBaseline | None = None,
     adaptation: AdaptationOptions | None = None,
     crf: str | None = None,
-    quick: bool = False,
-    resting: bool = False,
-    sam2: bool = False,
     network_size: str = "auto",
     add_to: str | None = None,
     pictures_file: str | None = None,
+    **flags: Any,
 ) -> dict[str, Any]:
     """Score every sequence or image, write the requested files, and log to MLflow.
 
     A ``baseline`` is scored instead of the model in ``folder``. ``add_to`` is the JSON of the unadapted model, to which
     these scores are added under ``adapted``. ``pictures_file`` gets the middle frame of each sequence as data URIs, and
-    is written before the scores.
+    is written before the scores. ``flags`` go to ``choose_preset``.
     """
     settings = load_settings()
     opened = open_benchmark(benchmark, root, sequences)
     require_writable(json_file, report)
-    flags: dict[str, Any] = {"quick": quick, "resting": resting, "crf": crf, "sam2": sam2}
     job = EvaluationJob(
         model_uri=folder or str(MOTION_MODEL),
-        preset=baseline_preset(crf) if baseline else choose_preset(folder, **flags),
+        preset=baseline_preset(crf) if baseline else choose_preset(folder, crf=crf, **flags),
         device=select_device(settings),
         merging=merging or MergingFeatures(),
         baseline=baseline,

@@ -10,15 +10,12 @@ from typing import Any
 
 from prefect import task
 
-from pipelines.masks import choose_options, progress_position
+from pipelines.masks import choose_predictor, progress_position
 from pipelines.runtime import RETRY_TRANSIENT, Progress, load_settings
 from tasks.compute import select_device
 from tasks.evaluation import with_nulls
 from tasks.evaluation.objects import evaluate_objects
-from tasks.registry import load_model
-from tasks.segmentation import SegmentJob, workers_for
 from tasks.storage import location
-from tasks.weights.optical_flow import build_estimator
 
 logger = logging.getLogger(__name__)
 
@@ -32,23 +29,17 @@ def score_objects(
     sequences: list[str] | None,
     json_file: str | None,
     report: str | None,
-    crf: str | None = None,
-    quick: bool = False,
-    resting: bool = False,
-    sam2: bool = False,
+    **flags: Any,
 ) -> dict[str, Any]:
     """Segment every sequence as ``gwm segment`` does, score each object, and write the requested files.
 
-    ``folder`` holds the model; None uses the default pipeline.
+    ``folder`` holds the model; None uses the default pipeline. ``flags`` go to ``choose_predictor``.
     """
     settings, began = load_settings(), time.monotonic()
-    device = select_device(settings)
-    options = choose_options(folder, quick=quick, resting=resting, sam2=sam2, adapt_steps=0, formats=None, crf=crf)
-    model = load_model(folder, device=device)
-    asked = (benchmark, root, sequences, model.weights_sha256, options)
+    loaded = choose_predictor(folder, **flags).load(select_device(settings))
+    asked = (benchmark, root, sequences, loaded.model.weights_sha256, loaded.spec.identity)
     key = hashlib.sha256(repr(asked).encode()).hexdigest()[:20]
     work = (location(settings.runs_uri or settings.home_path) / "evaluations" / key).uri  # workers write masks here
-    job = SegmentJob(folder=folder, out=work, estimator=options.estimator, options=options)
     in_driver = settings.ray_address and not settings.runs_uri
     if in_driver:
         logger.warning(
@@ -59,14 +50,11 @@ def score_objects(
             benchmark,
             root,
             sequences,
-            model,
+            loaded,
             work,
             reference=reference,
-            estimator=build_estimator(options.estimator, device=device),
-            options=options,
-            device=device,
             on_progress=lambda now: progress(*progress_position(now, time.monotonic() - began)),
-            workers=None if in_driver else workers_for(job, settings),
+            settings=None if in_driver else settings,
         )
     if json_file:
         location(json_file).write_bytes(json.dumps(found.document(), indent=1).encode())

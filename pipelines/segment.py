@@ -2,18 +2,20 @@
 
 from __future__ import annotations
 
+from dataclasses import replace
 from typing import Annotated, Any
 
 from prefect import flow, get_run_logger, task
 
 from pipelines.evaluate import find_model
-from pipelines.masks import build_job, choose_options, resolve_alias, write_masks
+from pipelines.masks import choose_predictor, resolve_alias, write_masks
 from pipelines.runtime import RETRY_TRANSIENT, Progress, publish_table
 from pipelines.runtime.parameters import CrfName, Natural, Seconds, Share, one_of
 from tasks.errors import InputError
 from tasks.footage import discover
 from tasks.object_options import ObjectOptions
-from tasks.segmentation import MASK_FORMATS, SegmentJob
+from tasks.prediction import PredictorSpec
+from tasks.segmentation import MASK_FORMATS, SegmentOptions
 from tasks.weights.optical_flow import ESTIMATORS
 
 _MAX_ROWS = 1000  # of the table artifact, which Prefect's database keeps for every run
@@ -63,20 +65,12 @@ def segment_footage(
         return {"clips": [], "page": None, "num_rejected": 0, "ignored_files": {}, "hint": None}
     reference = pin_model_version(model) if model else None
     folder = find_model(reference) if reference else None
-    options = choose_options(
-        folder,
-        reference=reference,
-        quick=quick,
-        adapt_steps=adapt_steps,
-        formats=formats,
-        crf=crf,
-        resting=resting,
-        sam2=sam2,
-        objects=ObjectOptions(min_size=min_size, min_seconds=min_seconds),
-        chosen=objects,
+    spec = choose_predictor(
+        folder, reference, adapt_steps=adapt_steps, quick=quick, resting=resting, sam2=sam2, crf=crf
     )
-    job = build_job(folder, out, options, adapt_steps=adapt_steps, estimator=estimator, weights=weights)
-    result = segment_clips(inputs, job)
+    limits = ObjectOptions(min_size=min_size, min_seconds=min_seconds)
+    options = SegmentOptions(formats=tuple(formats or ()), chosen=tuple(objects or ()))
+    result = segment_clips(inputs, replace(spec, limits=limits, estimator=estimator, weights=weights), out, options)
     publish_clips(result)
     return result
 
@@ -98,9 +92,11 @@ def pin_model_version(model: str) -> str:
 
 
 @task(retries=1, retry_delay_seconds=10, persist_result=False, **RETRY_TRANSIENT)
-def segment_clips(inputs: list[str], job: SegmentJob) -> dict[str, Any]:
+def segment_clips(
+    inputs: list[str], spec: PredictorSpec, out: str, options: SegmentOptions | None = None
+) -> dict[str, Any]:
     """Segment all clips."""
-    return write_masks(inputs, job, Progress("segment", key="segment"))
+    return write_masks(inputs, spec, out, Progress("segment", key="segment"), options)
 
 
 @task(persist_result=False)  # Prefect would hash and store all rows

@@ -9,11 +9,11 @@ from typing import Any
 from prefect import flow, get_run_logger, task
 
 from pipelines.evaluate import find_model
-from pipelines.masks import choose_options
+from pipelines.masks import choose_predictor
 from pipelines.runtime import Progress, load_settings, publish_facts, retried
 from pipelines.segment import pin_model_version
 from tasks.dataset import StoredClip, dataset_exists
-from tasks.segmentation import SegmentOptions
+from tasks.prediction import PredictorSpec
 from tasks.segmentation.dataset import segment_dataset
 
 
@@ -39,16 +39,14 @@ def segment_stored(
         sam2: Let SAM 2 track the objects: more accurate and slower, but not label-free.
 
     Returns:
-        The number of clips that were segmented and that already had masks, and the error of each failed clip.
+        The number of clips that were segmented and that already had masks, the error of each failed clip, and the
+        warning of each doubtful one.
     """
     if allow_empty and not has_dataset(dataset):
-        return {"num_made": 0, "num_there": 0, "failed": {}}
+        return {"num_made": 0, "num_there": 0, "failed": {}, "warnings": {}}
     reference = pin_model_version(model) if model else None
     folder = find_model(reference) if reference else None
-    options = choose_options(
-        folder, reference=reference, quick=quick, adapt_steps=0, formats=None, crf=None, resting=resting, sam2=sam2
-    )
-    result = segment_clips(dataset, folder, options, redo)
+    result = segment_clips(dataset, choose_predictor(folder, reference, quick=quick, resting=resting, sam2=sam2), redo)
     publish_masks(result)
     return result
 
@@ -63,8 +61,8 @@ def has_dataset(dataset: str) -> bool:
 
 
 @task(**retried(10))
-def segment_clips(dataset: str, folder: str | None, options: SegmentOptions, redo: bool) -> dict[str, Any]:
-    """Segment the clips without masks, with the model in ``folder`` if any. A retry does only the remainder."""
+def segment_clips(dataset: str, spec: PredictorSpec, redo: bool) -> dict[str, Any]:
+    """Segment the clips without masks. A retry does only the remainder."""
     began, num_frames = time.monotonic(), 0
     with Progress("segment", key="segment") as progress:
 
@@ -74,7 +72,7 @@ def segment_clips(dataset: str, folder: str | None, options: SegmentOptions, red
             left = timedelta(seconds=round(seconds / done * (total - done)))
             progress(done, total, f"clips, {num_frames / seconds:.1f} frames/s, {left} left, {clip.clip}")
 
-        found = segment_dataset(dataset, options, load_settings(), folder=folder, redo=redo, on_clip=report)
+        found = segment_dataset(dataset, spec, load_settings(), redo=redo, on_clip=report)
     return {**vars(found), "method": str(found.method)}
 
 

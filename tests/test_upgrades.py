@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import json
 import re
-import tarfile
 import time
 import urllib.request
 from collections.abc import Callable
@@ -33,11 +32,10 @@ from tasks.inspection.describe import describe_dataset
 from tasks.promotion import read_decisions
 from tasks.registry import find_alias, load_model, resolve_model
 from tasks.release import RELEASE, VERSION
-from tasks.segmentation.provenance import parse_provenance, read_chunk
-from tasks.segmentation.runs._clip_run import result_keys
+from tasks.segmentation.provenance import read_chunk
 from tasks.settings import Settings
 from tasks.training import TrainingResult, config_as_started, train
-from tests.releases import NAMES, RELEASES, unpack
+from tests.releases import NAMES, unpack
 from tests.resources.make_release import HALF, TRAIN
 
 FIRST, SECOND, THIRD, FOURTH = "fa3348c", "9380715", "4379383", "b47bc6c"
@@ -237,29 +235,6 @@ def test_a_result_of_sam2_opens_and_says_that_it_is_not_label_free(then: Path, s
     origin = read_chunk(Path("sam2_masks/camera/masks/00003.png").read_bytes(), "mask")
     assert (origin.format, origin.supervised_model) == (3, "SAM 2")
     assert "footage/camera" in {link.kind: link for link in trace(str(clip.folder), settings).links}["footage"].name
-
-
-@pytest.mark.parametrize(
-    ("options", "stored"),
-    [
-        ({"preset": "default", "estimator": ("dis", None)}, "d10ef22263710b73"),
-        (
-            {"preset": "quick-resting-sam2", "estimator": ("dis-light", None), "min_size": 0.01, "min_seconds": 2.0},
-            "4df2cc21caff9659",
-        ),
-        ({"preset": "trained-method", "crf": "rcf", "fps": 5.0, "adaptation": (3, None, 96, 854)}, "1aae2f2e59891080"),
-    ],
-)
-def test_finished_results_keep_their_key(options: dict[str, Any], stored: str, monkeypatch: pytest.MonkeyPatch) -> None:
-    """b47bc6c computed these keys. The provenance is read from the archive, because unpacking changes its paths."""
-    monkeypatch.setattr("tasks.segmentation.runs._clip_run.RELEASE", "0.2.0")
-    with tarfile.open(RELEASES / f"{FOURTH}.tar.xz") as packed:
-        origin = parse_provenance(packed.extractfile("./student_masks/camera/provenance.json").read(), "sample")
-    asked = dict.fromkeys(("changed_preset", "crf", "estimator", "adaptation", "fps", "max_side"))
-    asked |= {"min_size": 0.0002, "min_seconds": 0.25, **options}
-    assert result_keys(origin, asked)[1].startswith(stored)
-    for other in ({"min_size": 0.1}, {"preset": "quick"}, {"changed_preset": (1,)}, {"max_side": 64}):
-        assert not set(result_keys(origin, asked)) & set(result_keys(origin, asked | other))
 
 
 def test_scores_are_read(then: Path) -> None:

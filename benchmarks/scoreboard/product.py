@@ -17,8 +17,8 @@ from benchmarks.scoreboard.alterations import ALTERATIONS
 from benchmarks.scoreboard.cache import PREDICTOR, UNRELATED, code_digest, digest
 from benchmarks.scoreboard.clips import FOLDER_FPS, Clip
 from tasks.compute import select_device
+from tasks.prediction import PredictorSpec
 from tasks.registry import resolve_model
-from tasks.segmentation import segment_options
 from tasks.settings import Settings
 
 _CPU_FILE = "cpu_seconds.txt"
@@ -35,10 +35,14 @@ class Product:
     @classmethod
     def open(cls, cache: Path, model: str | None, **flags: bool) -> Product:
         folder = str(resolve_model(model, Settings())) if model else None
-        config = segment_options(folder, **flags).config
+        spec = PredictorSpec.choose(folder, None, **flags)
         weights = [file.read_bytes() for file in sorted(Path(folder).glob("model.*"))] if folder else []
-        key = digest([code_digest(PREDICTOR, without=UNRELATED), repr(config), select_device(Settings()), *weights])
-        return cls(options={"model": folder, **flags}, preset=config.name, cache=cache / f"{config.name}-{key}")
+        key = digest(
+            [code_digest(PREDICTOR, without=UNRELATED), str(spec.identity), select_device(Settings()), *weights]
+        )
+        return cls(
+            options={"model": folder, **flags}, preset=spec.preset.name, cache=cache / f"{spec.preset.name}-{key}"
+        )
 
     def folder(self, clip: Clip) -> Path:
         """Return where the result folder of a clip is, or will be."""

@@ -11,19 +11,20 @@ from pipelines.commands.tables import print_ignored_files, print_table, readable
 from pipelines.runtime import ConsoleProgress, load_settings
 from tasks.footage import discover
 from tasks.ingest import Cost, read_headers
-from tasks.segmentation import SegmentJob, clip_tasks, estimate_masks
+from tasks.prediction import PredictorSpec
+from tasks.segmentation import SegmentOptions, clip_tasks, estimate_masks
 from tasks.storage import with_retries
 from tasks.text import plural
 
 
-def plan_masks(inputs: list[str], job: SegmentJob) -> dict[str, Any]:
+def plan_masks(inputs: list[str], spec: PredictorSpec, options: SegmentOptions) -> dict[str, Any]:
     """Print the estimated cost of segmenting the inputs, and return it as JSON-ready values. Nothing is written."""
     found = with_retries(lambda: discover(inputs))
     clips = clip_tasks(found.items)
     with ConsoleProgress("read headers") as progress:
-        footage = read_headers(clips, job.options.decode, progress)
+        footage = read_headers(clips, options.decode, progress)
     with ConsoleProgress("segment a sample"):
-        cost = estimate_masks(clips, footage, job, load_settings())
+        cost = estimate_masks(clips, footage, spec, options, load_settings())
     rejected = {item.source: f"{item.reason}: {item.detail}" for item in found.rejections}
     rejected |= {source: each.problem for source, each in footage.items() if each.problem}
     total = {

@@ -46,10 +46,10 @@ def plan(
     from pipelines.commands.plan import plan_footage
 
     if masks:
-        from pipelines.masks import build_job, choose_options
+        from pipelines.masks import choose_predictor
+        from tasks.segmentation import SegmentOptions
 
-        options = choose_options(None, quick=False, adapt_steps=0, formats=None, crf=None)
-        _write_json(json_file, plan_masks(sources, build_job(None, "segmented", options)))
+        _write_json(json_file, plan_masks(sources, choose_predictor(None), SegmentOptions()))
         return
     if dataset is None:
         raise typer.BadParameter("pass --dataset to plan an ingest, or --segment to plan segmentation")
@@ -106,6 +106,8 @@ def segment_dataset(
 
     found = segment_stored(dataset, model=model, quick=quick, resting=resting, sam2=sam2)
     print_table([{"clip": clip, "reason": reason} for clip, reason in found["failed"].items()], title="not segmented")
+    warned = [{"clip": clip, "warning": warning} for clip, warning in found["warnings"].items()]
+    print_table(warned, title="warnings (they name options of gwm segment)")
     counts = f"segmented {plural(found['num_made'], 'clip')} with {found['method']}, {found['num_there']} already done"
     typer.echo(f"{counts}; to see the masks: gwm preview {dataset} --out ./preview")
 

@@ -5,6 +5,7 @@ from __future__ import annotations
 import functools
 import inspect
 from collections.abc import Callable, Mapping
+from dataclasses import replace
 from typing import TYPE_CHECKING, Annotated, Any
 
 import typer
@@ -102,7 +103,7 @@ def adapt(
     crf: str | None = None,
 ) -> None:
     """Deprecated: use `gwm segment --adapt`. Fine-tunes a model on each clip before segmenting it."""
-    from pipelines.masks import build_job, choose_options, resolve_alias, write_masks
+    from pipelines.masks import choose_predictor, resolve_alias, write_masks
     from pipelines.runtime import ConsoleProgress, load_settings
     from tasks.registry import resolve_model
 
@@ -111,9 +112,6 @@ def adapt(
         notify_ignored("--rate", _FINAL_RATE)
     reference = resolve_alias(model)
     folder = str(resolve_model(reference, load_settings()))
-    options = choose_options(folder, reference=reference, quick=False, adapt_steps=steps, formats=None, crf=crf)
-    job = build_job(
-        folder, out, options, adapt_steps=steps, estimator=estimator, weights=weights, learning_rate=learning_rate
-    )
-    result = write_masks(inputs, job, ConsoleProgress("adapt"))
+    spec = choose_predictor(folder, reference, adapt_steps=steps, learning_rate=learning_rate, crf=crf)
+    result = write_masks(inputs, replace(spec, estimator=estimator, weights=weights), out, ConsoleProgress("adapt"))
     print_table(result["clips"], title="adapted and segmented")

@@ -7,6 +7,7 @@ import shlex
 import sys
 from collections.abc import Iterator, Mapping, Sequence
 from contextlib import contextmanager
+from dataclasses import replace
 from typing import Annotated, Any, Literal
 
 import typer
@@ -69,31 +70,22 @@ def segment(
     prior. Running the command again with another --format only adds that format.
     """
     with _loading_libraries():
-        from pipelines.masks import build_job, choose_options, resolve_alias, write_masks
+        from pipelines.masks import choose_predictor, resolve_alias, write_masks
         from pipelines.runtime import ConsoleProgress, load_settings
         from tasks.registry import resolve_model
+        from tasks.segmentation import SegmentOptions
 
         reference = resolve_alias(model) if model else None
         folder = str(resolve_model(reference, load_settings())) if reference else None
-    options = choose_options(
-        folder,
-        reference=reference,
-        quick=quick,
-        adapt_steps=adapt,
-        formats=formats,
-        crf=crf,
-        resting=resting,
-        sam2=sam2,
-        objects=ObjectOptions(min_size=min_size, min_seconds=min_seconds),
-        chosen=objects,
-    )
-    job = build_job(folder, out, options, adapt_steps=adapt)
+    spec = choose_predictor(folder, reference, adapt_steps=adapt, quick=quick, resting=resting, sam2=sam2, crf=crf)
+    spec = replace(spec, limits=ObjectOptions(min_size=min_size, min_seconds=min_seconds))
+    options = SegmentOptions(formats=tuple(formats or ()), chosen=tuple(objects or ()))
     if plan:
         from pipelines.commands.cost import plan_masks
 
-        plan_masks(inputs, job)
+        plan_masks(inputs, spec, options)
         return
-    result = write_masks(inputs, job, ConsoleProgress("segment"))
+    result = write_masks(inputs, spec, out, ConsoleProgress("segment"), options)
     rows = notable(result["clips"]) if sys.stdout.isatty() else result["clips"]
     print_table(rows, title="segmented")
     if num_hidden := len(result["clips"]) - len(rows):

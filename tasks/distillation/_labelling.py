@@ -4,28 +4,30 @@ from __future__ import annotations
 
 from collections.abc import Callable, Iterator, Sequence
 from contextlib import closing
-from dataclasses import replace
 
 import numpy as np
 
 from model.masks import downscale
 from model.methods import StudentConfig
 from model.video import FramePrediction, PredictorConfig, VideoPredictor, presets
-from tasks.compute import select_device, usable, use_threads
-from tasks.compute.shares import HERE, PoolResources
 from tasks.dataset import DatasetPin
 from tasks.dataset.frames import FrameReader
 from tasks.dataset.pseudo_labels import Window, write_pseudo_labels
 from tasks.errors import DatasetError, WeightsError
 from tasks.experiment import ExperimentConfig
 from tasks.footage import Frame
-from tasks.prediction import build_predictor, choose_preset, predict_clip, stored_clip
-from tasks.registry import load_motion_model
-from tasks.segmentation.runs import needs_of_clip, should_parallelise
+from tasks.prediction import (
+    LoadedPredictor,
+    PredictorSpec,
+    WorkerDiedError,
+    choose_preset,
+    map_items,
+    predict_clip,
+    stored_clip,
+)
 from tasks.settings import Settings
 from tasks.storage import prove_writable, with_retries
 from tasks.training import student_windows
-from tasks.weights.optical_flow import build_estimator
 
 _LABEL_SIDE_PX = 512  # more than a student sees
 
@@ -37,25 +39,11 @@ def predict_window(predictor: VideoPredictor, window: Window) -> Iterator[tuple[
         yield from predictions
 
 
-def teacher_predictor(preset: PredictorConfig, device: str) -> VideoPredictor:
-    """Return a pipeline that needs no trained model."""
-    estimator = build_estimator(preset.flow.estimator, device=device)
-    return build_predictor(preset, load_motion_model(device), estimator, device)
-
-
-class LabelWorker:
-    """Labels windows, in a Ray actor or in the driver process."""
-
-    def __init__(self, preset: PredictorConfig, shares: PoolResources) -> None:
-        if shares.num_actors:  # the driver process keeps its own thread count
-            use_threads(shares.num_threads)
-        self._predictor = teacher_predictor(preset, usable(shares.device))
-
-    def run(self, window: Window) -> None:
-        """Segment a window and store its soft masks."""
-        masks = ((255 * found.soft_mask).round().byte().numpy() for _, found in predict_window(self._predictor, window))
-        stacked = np.stack([downscale(mask, _LABEL_SIDE_PX) for mask in masks])
-        write_pseudo_labels(window, self._predictor.config.name, stacked)
+def _label_window(teacher: LoadedPredictor, window: Window) -> None:
+    """Segment a window and store its soft masks."""
+    masks = ((255 * found.soft_mask).round().byte().numpy() for _, found in predict_window(teacher.predictor, window))
+    stacked = np.stack([downscale(mask, _LABEL_SIDE_PX) for mask in masks])
+    write_pseudo_labels(window, teacher.spec.preset.name, stacked)
 
 
 def is_student(experiment: ExperimentConfig) -> bool:
@@ -105,28 +93,18 @@ def label_datasets(
 def _label(
     missing: Sequence[Window], preset: PredictorConfig, settings: Settings, on_progress: Callable[[int, int], None]
 ) -> None:
-    from tasks.compute.cluster import ray_session, resources  # Ray takes seconds to import
-    from tasks.compute.pool import PoolResult, run_pool
+    total, done, errors = sum(len(window.frames) for window in missing), 0, list[BaseException]()
 
-    total, ended = sum(len(window.frames) for window in missing), list[PoolResult[Window]]()
-
-    def take(result: PoolResult[Window]) -> None:
-        ended.append(result)
-        on_progress(sum(len(each.item.frames) for each in ended), total)
+    def take(window: Window, error: BaseException | None) -> None:
+        nonlocal done
+        if isinstance(error, WorkerDiedError):
+            error = DatasetError(f"the teacher failed on {window}: {error}; ingest the footage with --max-side 854")
+        errors.extend([error] if error else [])
+        done += len(window.frames)
+        on_progress(done, total)
 
     on_progress(0, total)
-    needs = needs_of_clip(preset.flow.estimator)
-    if should_parallelise(len(missing), needs, settings):
-        with ray_session(settings):
-            shares = resources(needs, len(missing), settings)
-            reads = {"the dataset": {window.dataset.uri for window in missing}}
-            run_pool(LabelWorker, (preset, shares), missing, resources=shares, on_result=take, reads=reads)
-    else:
-        here = replace(HERE, num_gpus=select_device(settings) == "cuda")
-        run_pool(LabelWorker, (preset, here), missing, resources=here, on_result=take)
-    for result in ended:
-        if result.status != "done":
-            raise result.error or DatasetError(
-                f"the teacher died {result.attempts} times on {result.item}, possibly out of memory: ingest the "
-                "footage with --max-side 854"
-            )
+    reads = {"the dataset": {window.dataset.uri for window in missing}}
+    map_items(PredictorSpec(preset=preset), missing, _label_window, take, settings, reads=reads)
+    if errors:
+        raise errors[0]

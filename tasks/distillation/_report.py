@@ -14,9 +14,9 @@ from tasks.compute import select_device
 from tasks.dataset.frames import FrameReader
 from tasks.dataset.pseudo_labels import Window, read_pseudo_labels
 from tasks.distillation._agreement import agreement, comparison_windows, judged_preset, window_masks
-from tasks.distillation._labelling import predict_window, teacher_predictor, teacher_preset
+from tasks.distillation._labelling import predict_window, teacher_preset
 from tasks.errors import ConfigError, StorageError
-from tasks.prediction import build_predictor, preset_of_method
+from tasks.prediction import PredictorSpec, build_predictor, preset_of_method
 from tasks.registry import MetricPoint, load_model, open_run
 from tasks.settings import Settings
 from tasks.storage import location
@@ -105,13 +105,14 @@ def _compare(run: RunFolder, device: str) -> StudentReport:
     timed = replace(windows[0], frames=windows[0].frames[:_TIMED_FRAMES])
     # On so few frames, the preparation of 8 bits would dominate the time.
     in_float32 = build_predictor(preset_of_method(config), model, None, device)
+    teacher = PredictorSpec(preset=teacher_preset(config.teacher)).load(device).predictor
     report = StudentReport(
         teacher=config.teacher,
         agreement=fmean(each.agreement for each in compared),
         num_windows=len(windows),
         held_out=held_out,
         student_fps=_frames_per_second(in_float32, timed),
-        teacher_fps=_frames_per_second(teacher_predictor(teacher_preset(config.teacher), device), timed),
+        teacher_fps=_frames_per_second(teacher, timed),
         page=(run.root / _PAGE).uri,
     )
     page = render("student.html", title="Student and teacher", report=report, windows=compared, timed=len(timed.frames))

@@ -10,19 +10,14 @@ import json
 import tempfile
 import time
 from collections.abc import Callable
-from contextlib import nullcontext
 from dataclasses import dataclass, field, replace
 from datetime import UTC, datetime
 from pathlib import Path
 
-import torch
-
+from model.foreground.features import FeatureSource
 from model.methods.dino_clustering import KeyClustering
 from model.video import Networks, VideoPredictor
-from tasks.compute import usable, use_threads
-from tasks.compute.cluster import ray_session, resources
-from tasks.compute.pool import PoolResult, run_pool
-from tasks.compute.shares import HERE
+from tasks.compute import usable
 from tasks.errors import GwmError
 from tasks.evaluation._finished import FinishedSequences
 from tasks.evaluation._job import EvaluationJob
@@ -33,23 +28,18 @@ from tasks.evaluation._scores import LABEL_FREE
 from tasks.evaluation._sequence import SequenceResult, evaluate_sequence
 from tasks.evaluation._stills import at_network_size, choose_network_size
 from tasks.evaluation.benchmarks import Benchmark, BenchmarkSequence, check_annotations
-from tasks.prediction import build_predictor
+from tasks.prediction import LoadedPredictor, WorkerDiedError, map_items
 from tasks.registry import (
     MetricPoint,
-    ModelFiles,
     find_run,
-    load_model,
     read_description,
     read_experiment,
-    read_model_files,
 )
-from tasks.segmentation import needs_of_clip
 from tasks.settings import Settings
 from tasks.storage import location
-from tasks.training.adaptation import AdaptationRecord, ClipAdapter
+from tasks.training.adaptation import AdaptationRecord
 from tasks.visualisation.pages import data_uri
 from tasks.weights.features import build_features
-from tasks.weights.optical_flow import build_estimator
 
 _IMAGES_DRAWN, _BEST_DRAWN = 48, 3  # on a page of still images: the worst, and a few of the best
 
@@ -81,47 +71,29 @@ class Evaluation:
         }
 
 
-class SequenceWorker:
-    """Loads model and estimator once, then scores one sequence or still image per call.
+class SequenceScorer:
+    """Scores one sequence or still image per call. The first call loads the features or the baseline."""
 
-    num_threads: that it may keep busy; None leaves them as they are.
-    files: the model, for a worker that can not read the driver's ``job.model_uri``.
-    """
+    def __init__(self, job: EvaluationJob, of_images: bool = False) -> None:
+        self._job, self._of_images = job, of_images
+        self._prepared: tuple[LoadedPredictor, FeatureSource | None] | None = None
 
-    def __init__(
-        self,
-        job: EvaluationJob,
-        of_images: bool = False,
-        num_threads: int | None = None,
-        files: ModelFiles | None = None,
-    ) -> None:
-        if num_threads is not None:
-            use_threads(num_threads)
-        device, config, self._num_pictured = usable(job.device), job.preset, job.num_pictured
-        estimator = None if of_images else build_estimator(job.optical_flow, device=device)
-        self._features = None if job.baseline else build_features(job.merging, device=device)
-        self._adapter = None
-        if of_images:
-            config, self._features = at_network_size(job.network_size, config, self._features)
-        if job.baseline is None:
-            model = load_model(files or job.model_uri, device=device)
-            self._predictor = build_predictor(config, model, estimator, device)
-            if job.adaptation is not None and not of_images:
-                self._adapter = ClipAdapter(model, estimator, job.adaptation, device=device)
-        else:  # a baseline returns the features that it clusters
-            keys = build_features(replace(job.merging, name="dino"), device=device)
-            method = KeyClustering(keys, algorithm=job.baseline.algorithm, num_segments=job.baseline.num_segments)
-            networks = Networks(segmenter=method, flow_estimator=estimator, device=torch.device(device))
-            self._predictor = VideoPredictor(config, networks)
-
-    def run(self, sequence: BenchmarkSequence) -> SequenceResult:
+    def __call__(self, loaded: LoadedPredictor, sequence: BenchmarkSequence) -> SequenceResult:
         """Score one sequence, after adapting the model to it if the job asks for that."""
-        predictor, record = self._predictor, None
-        if self._adapter is not None:
-            method, record = self._adapter.adapt(sequence.footage)
-            predictor = predictor.with_segmenter(method)
-        result = evaluate_sequence(predictor, sequence, features=self._features, num_pictured=self._num_pictured)
+        loaded, features = self._prepared = self._prepared or self._prepare(loaded)
+        predictor, record = loaded.for_clip(sequence.footage)
+        result = evaluate_sequence(predictor, sequence, features=features, num_pictured=self._job.num_pictured)
         return replace(result, adaptation=record)
+
+    def _prepare(self, loaded: LoadedPredictor) -> tuple[LoadedPredictor, FeatureSource | None]:
+        job, own = self._job, loaded.predictor.networks
+        if job.baseline is None:
+            features = build_features(job.merging, device=str(own.device))
+            return loaded, at_network_size(job.network_size, job.preset, features)[1] if self._of_images else features
+        keys = build_features(replace(job.merging, name="dino"), device=str(own.device))
+        method = KeyClustering(keys, algorithm=job.baseline.algorithm, num_segments=job.baseline.num_segments)
+        networks = Networks(segmenter=method, flow_estimator=own.flow_estimator, device=own.device)
+        return replace(loaded, predictor=VideoPredictor(loaded.spec.config, networks)), None  # it returns its features
 
 
 def evaluate(
@@ -153,7 +125,8 @@ def evaluate(
         job, network_size=choose_network_size(job.network_size, evaluates_at_full_size=evaluates_at_full_size)
     )
     settings = settings or Settings()
-    finished = FinishedSequences(settings.home_path, job, model.weights_sha256, benchmark.name, benchmark.root)
+    inputs = (job, job.spec().identity, model.weights_sha256, benchmark.name, benchmark.root)
+    finished = FinishedSequences(settings.home_path, *inputs)
     results = _score_all(job, benchmark, settings, parallel, finished, on_progress)
     finished.forget()
     report = EvaluationReport(
@@ -184,33 +157,22 @@ def _score_all(
     found = {result.scores.name: result for result in known if result is not None}
     left = [sequence for sequence in benchmark.sequences if sequence.name not in found]
 
-    def collect(result: PoolResult[BenchmarkSequence]) -> None:
-        name, protocol = result.item.name, benchmark.family.headline_protocol
-        if isinstance(result.error, GwmError):
-            raise result.error
-        if result.status != "done":
-            raise GwmError(f"{name} could not be scored after {result.attempts} attempts: {result.error}") from (
-                result.error
-            )
-        found[name] = result.value
-        j = result.value.scores.mean("J", protocol, LABEL_FREE)
-        finished.keep(result.value)
+    def collect(sequence: BenchmarkSequence, result: SequenceResult | BaseException) -> None:
+        name, protocol = sequence.name, benchmark.family.headline_protocol
+        if isinstance(result, GwmError) and not isinstance(result, WorkerDiedError):
+            raise result
+        if isinstance(result, BaseException):
+            raise GwmError(f"{name} could not be scored: {result}") from result
+        found[name] = result
+        j = result.scores.mean("J", protocol, LABEL_FREE)
+        finished.keep(result)
         if benchmark.family.of_images:
             _drop_middling_pictures(found)
         on_progress(len(found), len(benchmark.sequences), f"{name} J {j:.3f}")
 
-    shares = HERE
-    with ray_session(settings) if parallel else nullcontext():
-        if parallel:
-            estimator = None if benchmark.family.of_images else job.optical_flow
-            needs = needs_of_clip(estimator, trains=job.adaptation is not None)
-            shares = resources(needs, min(parallel, len(left)), settings)
-        if shares.num_actors:
-            job = replace(job, device=shares.device)
-        files = None if job.baseline else read_model_files(job.model_uri)
-        arguments = (job, benchmark.family.of_images, shares.num_threads if shares.num_actors else None, files)
-        reads = {"the benchmark": [each.footage.uri for each in left]}
-        run_pool(SequenceWorker, arguments, left, resources=shares, on_result=collect, reads=reads)
+    of_images, reads = benchmark.family.of_images, {"the benchmark": [each.footage.uri for each in left]}
+    spec, scorer, limit = job.spec(of_images=of_images), SequenceScorer(job, of_images), min(parallel or 0, len(left))
+    map_items(spec, left, scorer, collect, settings, limit=limit, device=usable(job.device), reads=reads)
     return [found[sequence.name] for sequence in benchmark.sequences]
 
 

@@ -6,7 +6,8 @@ from dataclasses import dataclass, field
 
 from model.methods.dino_clustering import ClusteringAlgorithm
 from model.video import PredictorConfig, presets
-from tasks.evaluation._stills import choose_network_size
+from tasks.evaluation._stills import at_network_size, choose_network_size
+from tasks.prediction import PredictorSpec
 from tasks.training.adaptation import AdaptationOptions
 from tasks.weights.features import MergingFeatures
 
@@ -30,7 +31,7 @@ class EvaluationJob:
 
     model_uri: str
     """Folder of a saved model."""
-    preset: PredictorConfig = presets.TRAINED_METHOD
+    preset: PredictorConfig = field(default=presets.TRAINED_METHOD, repr=False)  # the repr is part of a cache key
     """From ``tasks.prediction.choose_preset``."""
     baseline: ClusteringBaseline | None = None
     """Evaluated instead of the model, on the DINO weights that ``merging`` names."""
@@ -55,4 +56,12 @@ class EvaluationJob:
     @property
     def optical_flow(self) -> str:
         """Name of the optical flow estimator for videos."""
-        return self.preset.flow.estimator
+        return str(self.spec().estimator_name)
+
+    def spec(self, *, of_images: bool = False) -> PredictorSpec:
+        """Describe the predictor, for videos or for still images. A baseline replaces its networks later."""
+        folder = None if self.baseline else self.model_uri
+        if of_images:
+            preset, _ = at_network_size(self.network_size, self.preset, None)
+            return PredictorSpec(preset=preset, folder=folder, estimator=None)
+        return PredictorSpec(preset=self.preset, folder=folder, adaptation=None if self.baseline else self.adaptation)

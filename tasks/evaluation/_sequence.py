@@ -13,7 +13,6 @@ from __future__ import annotations
 import time
 from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass, replace
-from functools import partial
 from itertools import groupby, repeat
 from typing import get_args
 
@@ -51,7 +50,7 @@ from tasks.evaluation._scores import (
 )
 from tasks.evaluation._stills import choices_in_still
 from tasks.evaluation.benchmarks import BenchmarkSequence
-from tasks.prediction import footage_clip, predict_clip
+from tasks.prediction import footage_clip, predict_clip, segment_chunks
 from tasks.training.adaptation import AdaptationRecord
 
 
@@ -114,12 +113,12 @@ class _FirstPass:
         self.frames, self.chunks, self.segments = list[int](), list[ChunkResult](), ProbabilitySpool()
         self.scores, self.table = list[FrameScores](), list[NDArray[np.float64]]()
         self._masks, self._merged = list[NDArray[np.uint8]](), list[tuple[int, int]]()
-        segment_chunk = partial(predictor.segment_chunk, on_batch=self._merge)
         if self.is_still:  # decoded in this process: a confined process per image would take longer than the network
             images = list(sequence.frames())
-            predictions = predictor.render([segment_chunk(images)], images)
+            predictions = predictor.render([predictor.segment_chunk(images, on_batch=self._merge)], images)
         else:
-            pairs = predict_clip(predictor, footage_clip(sequence.footage), segment_chunk=segment_chunk)
+            clip = footage_clip(sequence.footage)
+            pairs = predict_clip(predictor, clip, segment_chunks(predictor, clip, on_batch=self._merge))
             predictions = (prediction for _, prediction in pairs)
         for index, prediction in enumerate(predictions):
             self.num_frames, self.size = index + 1, (prediction.mask.shape[0], prediction.mask.shape[1])

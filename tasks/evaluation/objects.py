@@ -10,16 +10,16 @@ from datetime import UTC, datetime
 from pathlib import Path
 from typing import Any
 
-from model.optical_flow import OpticalFlowEstimator
 from tasks.errors import FootageError
 from tasks.evaluation._davis17 import Davis17
 from tasks.evaluation._mot import MotChallenge
 from tasks.evaluation._object_benchmark import ObjectBenchmark, ObjectSummary
 from tasks.evaluation._report import supervision_notes, with_nulls
 from tasks.evaluation._youtube_vis import YouTubeVis
-from tasks.registry import LoadedModel
+from tasks.prediction import LoadedPredictor
 from tasks.release import stamped
-from tasks.segmentation import POSTER_FILE, ClipCard, ClipWorkers, SegmentOptions, SegmentProgress, segment
+from tasks.segmentation import POSTER_FILE, SegmentProgress, segment
+from tasks.settings import Settings
 from tasks.storage import Location, location
 from tasks.visualisation.pages import data_uri, render
 
@@ -74,15 +74,12 @@ def evaluate_objects(
     benchmark: str,
     root: str,
     names: Sequence[str] | None,
-    model: LoadedModel,
+    loaded: LoadedPredictor,
     work: str | Path,
     *,
     reference: str,
-    estimator: OpticalFlowEstimator | None,
-    options: SegmentOptions,
-    device: str = "cpu",
     on_progress: Callable[[SegmentProgress], None] = lambda now: None,
-    workers: ClipWorkers[ClipCard] | None = None,
+    settings: Settings | None = None,
 ) -> ObjectReport:
     """Segment the sequences of a benchmark, and score each object.
 
@@ -95,16 +92,7 @@ def evaluate_objects(
     """
     opened = OBJECT_BENCHMARKS[benchmark](location(root).uri, names)
     sources = {item.uri: name for name, item in opened.footage.items()}
-    found = segment(
-        list(sources),
-        model,
-        work,
-        estimator=estimator,
-        options=options,
-        device=device,
-        on_progress=on_progress,
-        workers=workers,
-    )
+    found = segment(list(sources), loaded, work, on_progress=on_progress, settings=settings)
     if found.rejections:
         first = found.rejections[0]
         raise FootageError(first.reason, f"{first.source} can not be scored: {first.detail}")
@@ -121,7 +109,7 @@ def evaluate_objects(
         reference=reference,
         summary=opened.summarise(compared),
         posters=posters,
-        supervised_model=options.preset.supervised_model,
+        supervised_model=loaded.spec.preset.supervised_model,
     )
 
 

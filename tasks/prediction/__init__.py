@@ -1,9 +1,9 @@
-"""Connects the video predictor (``model/video``) to models and footage.
+"""Connects the video predictor (``model/video``) to models, footage and workers.
 
-``segment``, ``segment-dataset``, ``evaluate``, the promotion gate and MLflow serving all get their masks here::
+``segment``, ``segment-dataset``, ``evaluate``, pseudo-labelling, the promotion gate and serving get their masks here::
 
-    predictor = build_predictor(choose_preset(folder), load_model(folder), estimator)
-    for frame, prediction in predict_clip(predictor, footage_clip(item)):
+    loaded = PredictorSpec.choose(folder, quick=True).load("cpu")
+    for frame, prediction in predict_clip(loaded.predictor, footage_clip(item)):
         ...
 """
 
@@ -11,33 +11,46 @@ from tasks.prediction._clips import (
     FRAMES_AHEAD,
     MAX_CHUNK_FRAMES,
     Clip,
-    ClipPlan,
+    ClipChunk,
     footage_clip,
     memory_clip,
-    plan_clip,
     predict_clip,
-    read_chunks,
+    segment_chunks,
     stored_clip,
 )
 from tasks.prediction._export import export_onnx
 from tasks.prediction._presets import baseline_preset, build_predictor, choose_preset, preset_of_method
-from tasks.prediction._spec import values_of
+from tasks.prediction._spec import LoadedPredictor, PredictorSpec
+from tasks.prediction._workers import (
+    MIN_ITEMS,
+    WorkerDiedError,
+    map_in_order,
+    map_items,
+    max_workers,
+    should_parallelise,
+)
 
 __all__ = [
     "FRAMES_AHEAD",
     "MAX_CHUNK_FRAMES",
+    "MIN_ITEMS",
     "Clip",
-    "ClipPlan",
+    "ClipChunk",
+    "LoadedPredictor",
+    "PredictorSpec",
+    "WorkerDiedError",
     "baseline_preset",
     "build_predictor",
     "choose_preset",
     "export_onnx",
     "footage_clip",
+    "map_in_order",
+    "map_items",
+    "max_workers",
     "memory_clip",
-    "plan_clip",
     "predict_clip",
     "preset_of_method",
-    "read_chunks",
+    "segment_chunks",
+    "should_parallelise",
     "stored_clip",
-    "values_of",
 ]

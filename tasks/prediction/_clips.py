@@ -12,17 +12,17 @@ from collections.abc import Callable, Generator, Iterable, Iterator, Sequence
 from contextlib import closing
 from dataclasses import dataclass
 from functools import partial
-from itertools import chain, islice
+from itertools import chain, count, islice
 
 import numpy as np
 
 from model.masks import Image, resize_area, scaled_size
-from model.video import FRAME_RATE, ChunkResult, FramePrediction, MissingFramesError, VideoPredictor
+from model.video import FRAME_RATE, ChunkResult, FramePrediction, MissingFramesError, OnBatch, VideoPredictor
 from tasks.compute import prefetched
 from tasks.dataset.frames import FrameReader
 from tasks.errors import FootageError
 from tasks.footage import DecodeOptions, FootageItem, Frame, iterate_frames, probe, split_into_shots
-from tasks.prediction._duplicates import THUMBNAIL_SIDE, Duplicates, scan_for_duplicates
+from tasks.prediction._duplicates import DuplicateScan
 
 MAX_CHUNK_FRAMES = 1500
 """Distinct frames per chunk: one minute at 25 frames per second."""
@@ -43,23 +43,32 @@ class Clip:
 
 
 @dataclass(frozen=True, kw_only=True)
-class ClipPlan:
-    """Which frames of a clip are segmented. Count and rate are those of the distinct frames."""
+class ClipChunk:
+    """A segmented chunk, with what ``predict_clip`` needs to place it in its clip."""
 
-    duplicates: Duplicates
-    num_frames: int
+    result: ChunkResult
+    end: int
+    """Index of the next chunk's first frame, or the number of frames of the clip."""
+    duplicates: frozenset[int]
+    """Frames from the chunk's first to ``end`` that were skipped."""
     frame_rate: float
-    stride: int
+    """Of the distinct frames."""
+    median_change: float
+    """Between distinct frames, 0 to 255."""
 
 
 def footage_clip(item: FootageItem, decode: DecodeOptions | None = None) -> Clip:
-    """Open a video, a folder of frames or an image."""
+    """Open a video, a folder of frames or an image. The result can be pickled."""
     options, header = decode or DecodeOptions(), probe(item)
     return Clip(
-        read=lambda max_side: iterate_frames(item, options.at_most(max_side)),
+        read=partial(_decoded, item, options),
         num_frames=header.num_frames,
         frame_rate=options.fps or header.frame_rate,
     )
+
+
+def _decoded(item: FootageItem, options: DecodeOptions, max_side: int | None) -> Iterator[Frame]:
+    return iterate_frames(item, options.at_most(max_side))
 
 
 def memory_clip(images: Sequence[Image], frame_rate: float) -> Clip:
@@ -85,57 +94,92 @@ def _frames(images: Callable[[], Iterable[Image]], frame_rate: float, max_side: 
         yield Frame(index=index, time_seconds=index / frame_rate, image=resize_area(image, size), source_name="")
 
 
-def plan_clip(predictor: VideoPredictor, clip: Clip) -> ClipPlan:
-    """Scan a clip for duplicate frames, and choose the stride of its optical flow."""
-    with prefetched(clip.read(THUMBNAIL_SIDE), FRAMES_AHEAD) as frames:
-        duplicates = scan_for_duplicates(frame.image for frame in frames)
-    count = round((clip.num_frames or 0) * duplicates.distinct_fraction)
-    rate = (clip.frame_rate or FRAME_RATE) * duplicates.distinct_fraction
-    stride = predictor.config.flow.stride_for(count, rate)
-    return ClipPlan(duplicates=duplicates, num_frames=count, frame_rate=rate, stride=stride)
+def segment_chunks(
+    predictor: VideoPredictor,
+    clip: Clip,
+    is_wanted: Callable[[int], bool] = lambda number: True,
+    *,
+    on_batch: OnBatch | None = None,
+    on_read: Callable[[int], None] = lambda done: None,
+    on_fitted: Callable[[int], None] = lambda done: None,
+) -> Generator[ClipChunk]:
+    """Decode a clip once, and segment its chunks in order.
 
+    Args:
+        predictor: from ``PredictorSpec.load``.
+        clip: the footage.
+        is_wanted: receives the number of each chunk before it is read. Unwanted chunks are decoded and skipped.
+        on_batch: as in ``VideoPredictor.segment_chunk``.
+        on_read: receives the number of frames of the clip that the first stage has passed.
+        on_fitted: likewise for the stages that follow the reading of a chunk.
+    """
+    scan, indices, nominal_rate = DuplicateScan(), list[int](), clip.frame_rate or FRAME_RATE
 
-def read_chunks(predictor: VideoPredictor, clip: Clip, plan: ClipPlan) -> Generator[Iterator[Image], None, None]:
-    """Yield the distinct frames of each chunk, at the size that the stages need. Exhaust one before taking the next."""
+    def images(first: Frame, shot: Iterator[Frame]) -> Iterator[Image]:
+        indices.clear()
+        for frame in chain([first], islice(shot, MAX_CHUNK_FRAMES - 1)):
+            indices.append(frame.index)
+            yield frame.image
+
     with prefetched(clip.read(predictor.config.max_side_px), FRAMES_AHEAD) as frames:
-        for shot in split_into_shots(frame for frame in frames if frame.index not in plan.duplicates.indices):
-            for first in shot:
-                yield (frame.image for frame in chain([first], islice(shot, MAX_CHUNK_FRAMES - 1)))
+        starts = ((first, shot) for shot in split_into_shots(scan.distinct(frames)) for first in shot)
+        start = next(starts, None)
+        for number in count():
+            if start is None:
+                return
+            if not is_wanted(number):
+                deque(images(*start), maxlen=0)
+                start = next(starts, None)
+                continue
+            num_distinct = round((clip.num_frames or 0) * scan.distinct_fraction)
+            result = predictor.segment_chunk(
+                images(*start),
+                stride=predictor.config.flow.stride_for(num_distinct, nominal_rate * scan.distinct_fraction),
+                on_batch=on_batch,
+                on_frames=lambda done: on_read(indices[done - 1] + 1),
+                on_progress=lambda fraction: on_fitted(indices[0] + round(fraction * (indices[-1] + 1 - indices[0]))),
+            )
+            start = next(starts, None)  # reads past the duplicates of the chunk's last frame
+            end = start[0].index if start else scan.num_frames
+            yield ClipChunk(
+                result=result,
+                end=end,
+                duplicates=frozenset(range(indices[0], end)).difference(indices),
+                frame_rate=nominal_rate * scan.distinct_fraction,
+                median_change=scan.median_change,
+            )
+            del result
 
 
 def predict_clip(
-    predictor: VideoPredictor,
-    clip: Clip,
-    plan: ClipPlan | None = None,
-    *,
-    segment_chunk: Callable[..., ChunkResult] | None = None,
-    chunks: Iterable[ChunkResult] | None = None,
-) -> Generator[tuple[Frame, FramePrediction], None, None]:
+    predictor: VideoPredictor, clip: Clip, chunks: Iterator[ClipChunk] | None = None
+) -> Generator[tuple[Frame, FramePrediction]]:
     """Yield every frame of a clip with its prediction.
 
-    Args:
-        predictor: from ``build_predictor``.
-        clip: the footage.
-        plan: from ``plan_clip``, if the caller has it already.
-        segment_chunk: a wrapper of ``predictor.segment_chunk`` that adds callbacks.
-        chunks: the results of ``read_chunks``, if other processes segment them.
+    ``chunks`` are those of ``segment_chunks``, if the caller adds callbacks or other processes segment them.
 
     Raises:
         FootageError: if the footage cannot be decoded, or changes between the two passes.
     """
-    plan, segment_chunk = plan or plan_clip(predictor, clip), segment_chunk or predictor.segment_chunk
-    waiting: deque[Frame] = deque()
+    waiting, duplicates = deque[Frame](), set[int]()
 
     def images(frames: Iterable[Frame]) -> Iterator[Image]:
         for frame in frames:
             waiting.append(frame)
             yield frame.image
 
-    with closing(read_chunks(predictor, clip, plan)) as inputs, prefetched(clip.read(None), FRAMES_AHEAD) as frames:
-        chunks = (segment_chunk(each, stride=plan.stride) for each in inputs) if chunks is None else chunks
-        duplicates = plan.duplicates.indices
+    def result_of(chunk: ClipChunk) -> ChunkResult:
+        duplicates.update(chunk.duplicates)
+        return chunk.result
+
+    with closing(segment_chunks(predictor, clip)) as own, prefetched(clip.read(None), FRAMES_AHEAD) as frames:
+        chunks = chunks or own
+        if (first := next(chunks, None)) is None:
+            return
+        results, frame_rate = map(result_of, chain(iter([first]), chunks)), first.frame_rate
+        del first  # frees it once its frames are done
         try:
-            for found in predictor.render(chunks, images(frames), frame_rate=plan.frame_rate, duplicates=duplicates):
+            for found in predictor.render(results, images(frames), frame_rate=frame_rate, duplicates=duplicates):
                 yield waiting.popleft(), found
         except MissingFramesError as error:
             raise FootageError("changed", "the footage has fewer frames than when it was first read") from error

@@ -7,52 +7,79 @@ scene looks similar, so duplicates are recognised by their cadence: they come in
 
 from __future__ import annotations
 
+from collections import deque
 from collections.abc import Iterable, Iterator
-from dataclasses import dataclass
+from itertools import compress
 
 import numpy as np
 from numpy.lib.stride_tricks import sliding_window_view
 from numpy.typing import NDArray
 
-from model.masks import Image
+from model.masks import Image, resize_area, scaled_size
+from tasks.footage import Frame
 
-THUMBNAIL_SIDE = 128
-"""Longer side of the frames that are compared. Downscaling averages out noise, but not moving objects."""
-
+_THUMBNAIL_SIDE = 128  # of the frames that are compared; downscaling averages out noise, but not moving objects
 _CHANGED_FRACTION = 0.002  # a frame's change is the mean over its most changed pixels, so a small object counts fully
 _DUPLICATE_RATIO = 0.3  # a duplicate changes less than this fraction of the largest change nearby
 _NEARBY_FRAMES = 20  # before and after
 _MIN_REFERENCE_CHANGE = 50.0  # floor of that largest change, of 255: codec keyframes change a static scene by up to 15
 _MIN_RUNS = 4  # needed to recognise a cadence
 _DISTINCT_RUN = 50  # this many distinct frames in a row show that the video has no duplicates
+_HISTORY_FRAMES = 6000  # whose changes give the cadence
+_MIN_WAITING_FRAMES, _MAX_WAITING_FRAMES = 16, 250  # that are read before the first of them is classified
+_WAITING_BYTES = 320_000_000  # 250 frames of 480p, or 51 of 1080p
 
 
-@dataclass(frozen=True, kw_only=True)
-class Duplicates:
-    """The duplicate frames of a clip."""
+class DuplicateScan:
+    """Drops the duplicates from a stream of frames, with a bounded look-ahead.
 
-    indices: frozenset[int]
-    """Frames that repeat the previous one."""
-    distinct_fraction: float
-    """Fraction of the frames that do not."""
-    median_change: float
-    """Median of ``frame_changes`` over the distinct frames, 0 to 255."""
+    Attributes:
+        num_frames: how many frames were read, including duplicates.
+        distinct_fraction: fraction of the recent frames that are no duplicates.
+        median_change: median of ``frame_changes`` over these, 0 to 255.
+    """
 
+    def __init__(self) -> None:
+        self.num_frames, self.distinct_fraction, self.median_change = 0, 1.0, 0.0
+        self._changes = deque[float](maxlen=_HISTORY_FRAMES)
 
-def scan_for_duplicates(thumbnails: Iterable[Image]) -> Duplicates:
-    """Compare consecutive thumbnails. The scan stops early for a video without duplicates, which saves decoding it."""
-    changes: list[float] = []
-    for change in frame_changes(thumbnails):
-        changes.append(change)
-        if len(changes) % _DISTINCT_RUN == 0 and _are_distinct(np.array(changes[-_DISTINCT_RUN:], np.float32)).all():
-            break
-    indices = find_duplicates(np.array(changes, np.float32))
-    distinct = [change for index, change in enumerate(changes) if index and index not in indices]
-    return Duplicates(
-        indices=indices,
-        distinct_fraction=1 - len(indices) / max(1, len(changes)),
-        median_change=float(np.median(distinct)) if distinct else 0.0,
-    )
+    def distinct(self, frames: Iterable[Frame]) -> Iterator[Frame]:
+        """Yield the distinct frames. Comparing and waiting end as soon as the video proves to have no duplicates."""
+        frames, waiting, is_distinct = iter(frames), deque[Frame](), deque[bool]()
+
+        def thumbnails() -> Iterator[Image]:
+            for frame in frames:
+                waiting.append(frame)
+                self.num_frames += 1
+                height, width = frame.image.shape[:2]
+                yield resize_area(frame.image, scaled_size(height, width, _THUMBNAIL_SIDE))
+
+        for change in frame_changes(thumbnails()):
+            self._changes.append(change)
+            if self.num_frames % _DISTINCT_RUN == 0 and _are_distinct(self._history()[-_DISTINCT_RUN:]).all():
+                break
+            fitting = _WAITING_BYTES // waiting[0].image.size
+            if len(waiting) > min(_MAX_WAITING_FRAMES, max(_MIN_WAITING_FRAMES, fitting)):
+                is_distinct = is_distinct or self._classify(len(waiting), len(waiting) // 2)
+                yield from compress([waiting.popleft()], [is_distinct.popleft()])
+        if rest := len(waiting) - len(is_distinct):
+            is_distinct += self._classify(rest, rest)
+        yield from compress((waiting.popleft() for _ in is_distinct), is_distinct)
+        for frame in frames:
+            self.num_frames += 1
+            yield frame
+
+    def _history(self) -> NDArray[np.float32]:
+        return np.array(self._changes, np.float32)
+
+    def _classify(self, num_latest: int, count: int) -> deque[bool]:
+        """Return whether the first ``count`` of the ``num_latest`` frames are distinct, and update the statistics."""
+        changes = self._history()
+        found, start = find_duplicates(changes), len(changes) - num_latest
+        distinct = np.delete(changes, [0, *found])
+        self.median_change = float(np.median(distinct)) if len(distinct) else 0.0
+        self.distinct_fraction = 1 - len(found) / len(changes)
+        return deque(index not in found for index in range(start, start + count))
 
 
 def frame_changes(frames: Iterable[Image]) -> Iterator[float]:

@@ -1,14 +1,131 @@
-"""Describes a predictor by plain values."""
+"""The picklable description of a predictor, from which every caller and every worker loads its networks."""
 
 from __future__ import annotations
 
-from dataclasses import fields, is_dataclass
+from dataclasses import dataclass, fields, is_dataclass, replace
+from typing import Any
+
+from model.video import PredictorConfig, TrackFilter, VideoPredictor, presets
+from tasks.compute.shares import Needs
+from tasks.footage import DecodeOptions, FootageItem
+from tasks.object_options import ObjectOptions
+from tasks.prediction._presets import build_predictor, choose_preset
+from tasks.registry import LoadedModel, ModelFiles, load_model, read_model_files
+from tasks.training.adaptation import AdaptationOptions, AdaptationRecord, ClipAdapter
+from tasks.weights.optical_flow import build_estimator, uses_device
+
+_MEMORY = 3.5e9  # peak bytes for a minute of 1080p
+_GPU_FRACTION = 0.25  # decoding, DIS, the dense CRF and writing run on the CPU, so several clips can share a GPU
 
 
-def values_of(config: object) -> object:
+@dataclass(frozen=True, kw_only=True)
+class PredictorSpec:
+    """A preset, a model and the user's options.
+
+    Attributes:
+        shipped: the preset as ``choose`` returned it. Only while ``preset`` equals it does the name identify it.
+        folder: of the model; None selects the bundled motion network.
+        reference: the model's name in the provenance of masks; its folder if None.
+        limits: for small and short tracks; None keeps the preset's.
+        estimator: name of the optical flow estimator; ``auto`` is the preset's, and None computes no flow.
+        weights: of the estimator, in place of its default ones.
+        adaptation: fine-tunes a fresh copy of the model on each clip.
+        files: the contents of ``folder``; see ``for_workers``.
+    """
+
+    preset: PredictorConfig = presets.TRAINED_METHOD
+    shipped: PredictorConfig | None = None
+    folder: str | None = None
+    reference: str | None = None
+    limits: ObjectOptions | None = None
+    estimator: str | None = "auto"
+    weights: str | None = None
+    adaptation: AdaptationOptions | None = None
+    files: ModelFiles | None = None
+
+    @classmethod
+    def choose(cls, folder: str | None = None, reference: str | None = None, **flags: Any) -> PredictorSpec:
+        """Describe the model in ``folder``, or the default pipeline. ``flags`` are the options of ``choose_preset``."""
+        preset = choose_preset(folder, **flags)
+        return cls(preset=preset, shipped=preset, folder=folder, reference=reference)
+
+    @property
+    def config(self) -> PredictorConfig:
+        """The preset with the user's limits."""
+        if self.limits is None:
+            return self.preset
+        limits = TrackFilter(min_area_fraction=self.limits.min_size, min_seconds=self.limits.min_seconds)
+        return replace(self.preset, track_filter=limits)
+
+    @property
+    def identity(self) -> dict[str, Any]:
+        """What decides the masks besides the weights, for cache keys. Renaming a key here outdates all results."""
+        limits, tuning = self.limits or ObjectOptions(), self.adaptation
+        return {
+            "preset": self.preset.name,
+            "changed_preset": None if self.preset == self.shipped else _values(self.config),
+            "crf": self.preset.crf,
+            "min_size": limits.min_size,
+            "min_seconds": limits.min_seconds,
+            "estimator": self.estimator_name,
+            "adaptation": tuning and (tuning.num_steps, tuning.learning_rate, tuning.max_pairs, tuning.max_side),
+        }
+
+    @property
+    def estimator_name(self) -> str | None:
+        """Name of the optical flow estimator that ``load`` builds."""
+        return self.preset.flow.estimator if self.estimator == "auto" else self.estimator
+
+    @property
+    def needs(self) -> Needs:
+        """The resources of one worker. A neural flow estimator or fine-tuning needs a whole GPU."""
+        fills_gpu = self.adaptation is not None or uses_device(self.estimator_name or "dis")
+        return Needs(memory=_MEMORY, gpu=1 if fills_gpu else _GPU_FRACTION)
+
+    def for_workers(self) -> PredictorSpec:
+        """Return the description with the model's files, since Ray workers may share no disk with the driver."""
+        return replace(self, files=self.files or read_model_files(self.folder))
+
+    def load(self, device: str = "cpu", model: LoadedModel | None = None) -> LoadedPredictor:
+        """Load the networks onto a device. A ``model`` that is in memory already takes the place of ``folder``."""
+        model, name = model or load_model(self.files or self.folder, device=device), self.estimator_name
+        estimator = build_estimator(name, self.weights, device=device) if name else None
+        return LoadedPredictor(
+            spec=self,
+            model=model,
+            predictor=build_predictor(self.config, model, estimator, device),
+            adapter=ClipAdapter(model, estimator, self.adaptation, device=device) if self.adaptation else None,
+        )
+
+
+@dataclass(frozen=True, kw_only=True)
+class LoadedPredictor:
+    """The networks of a ``PredictorSpec`` in this process."""
+
+    spec: PredictorSpec
+    model: LoadedModel
+    predictor: VideoPredictor
+    adapter: ClipAdapter | None = None
+
+    def with_limits(self, limits: ObjectOptions) -> LoadedPredictor:
+        """Return the same networks with other limits for small and short tracks."""
+        spec = replace(self.spec, limits=limits)
+        return replace(self, spec=spec, predictor=VideoPredictor(spec.config, self.predictor.networks))
+
+    def for_clip(
+        self, item: FootageItem, decode: DecodeOptions | None = None
+    ) -> tuple[VideoPredictor, AdaptationRecord | None]:
+        """Return the predictor for a clip, and the record of its adaptation if the description asks for one."""
+        if self.adapter is None:
+            return self.predictor, None
+        method, record = self.adapter.adapt(item, decode)
+        return self.predictor.with_segmenter(method), record
+
+
+def _values(config: object) -> object:
     """Return the values of nested dataclasses in their order, without the names of their fields."""
     if is_dataclass(config):
-        return (type(config).__name__, *(values_of(getattr(config, each.name)) for each in fields(config)))
+        return (type(config).__name__, *(_values(getattr(config, each.name)) for each in fields(config)))
     if isinstance(config, tuple | list):
-        return tuple(map(values_of, config))
+        return tuple(map(_values, config))
     return getattr(config, "__qualname__", config)  # the repr of a function holds its address

@@ -28,12 +28,11 @@ from model.video import VideoPredictor
 from tasks.dataset import open_dataset
 from tasks.dataset.frames import FrameReader
 from tasks.distillation import is_student, judged_preset
-from tasks.prediction import build_predictor, predict_clip, stored_clip
+from tasks.prediction import PredictorSpec, predict_clip, stored_clip
 from tasks.promotion._decide import MAX_AREA, MIN_CLIPS, Evidence, MaskMeasures, MeasuredClip
 from tasks.promotion._student import student_evidence
 from tasks.registry import LoadedModel, load_model, load_motion_model
 from tasks.training import ClipProbe, held_out, probe_clip, probe_clips
-from tasks.weights.optical_flow import build_estimator
 
 MIN_AREA = 0.002
 """A mask that covers a smaller fraction of the frame counts as empty."""
@@ -137,8 +136,7 @@ def segment_clips(
 
 
 def _predictor(model: LoadedModel, device: str) -> VideoPredictor:
-    config = judged_preset(model.experiment.method)
-    return build_predictor(config, model, build_estimator(config.flow.estimator, device=device), device)
+    return PredictorSpec(preset=judged_preset(model.experiment.method)).load(device, model).predictor
 
 
 def _windows(reader: FrameReader, device: str, **limit: int) -> Iterator[tuple[ClipProbe, range]]:

@@ -20,18 +20,13 @@ from tasks.segmentation.results import (
     write_corrected,
 )
 from tasks.segmentation.runs import (
-    ClipWorkers,
     Findings,
-    SegmentJob,
     SegmentOptions,
     SegmentProgress,
     SegmentResult,
     clip_tasks,
     estimate_masks,
-    needs_of_clip,
     segment,
-    segment_options,
-    workers_for,
 )
 
 __all__ = [
@@ -41,11 +36,9 @@ __all__ = [
     "POSTER_FILE",
     "RESULT_FILE",
     "ClipCard",
-    "ClipWorkers",
     "CorrectedClip",
     "Findings",
     "ResultFolder",
-    "SegmentJob",
     "SegmentOptions",
     "SegmentProgress",
     "SegmentResult",
@@ -54,10 +47,7 @@ __all__ = [
     "cuts_of",
     "estimate_masks",
     "footage_of",
-    "needs_of_clip",
     "refresh_gallery",
     "segment",
-    "segment_options",
-    "workers_for",
     "write_corrected",
 ]

@@ -10,13 +10,10 @@ from __future__ import annotations
 import time
 from collections.abc import Callable, Iterable, Sequence
 from contextlib import closing
-from dataclasses import dataclass, field, replace
+from dataclasses import dataclass, field
+from functools import partial
 
 from model.video import presets
-from tasks.compute import select_device, usable, use_threads
-from tasks.compute.cluster import ray_session, resources
-from tasks.compute.pool import PoolResult, run_pool
-from tasks.compute.shares import HERE, PoolResources
 from tasks.dataset import DatasetPin, StoredClip, open_dataset
 from tasks.dataset.frames import FrameReader
 from tasks.dataset.masks import (
@@ -29,13 +26,12 @@ from tasks.dataset.masks import (
     write_masks,
 )
 from tasks.errors import DatasetError, GwmError, WeightsError
-from tasks.prediction import build_predictor, predict_clip, stored_clip
-from tasks.registry import ModelFiles, load_model, read_description, read_model_files
+from tasks.prediction import LoadedPredictor, PredictorSpec, map_items, predict_clip, stored_clip
+from tasks.registry import read_description
 from tasks.release import RELEASE
-from tasks.segmentation.runs import SegmentOptions, needs_of_clip, should_parallelise
+from tasks.segmentation.runs import Findings
 from tasks.settings import Settings
 from tasks.storage import is_transient, location, prove_writable, with_retries
-from tasks.weights.optical_flow import build_estimator
 
 PUBLISH_SECONDS = 30.0
 _HASH_DIGITS = 12
@@ -62,6 +58,7 @@ class SegmentedDataset:
         num_frames: frames in those clips.
         num_there: clips that already had masks.
         failed: the error message of each clip that could not be segmented, by clip name.
+        warnings: why the masks of a clip may be wrong, such as tracks that were filtered out, by clip name.
     """
 
     uri: str
@@ -71,22 +68,23 @@ class SegmentedDataset:
     num_frames: int
     num_there: int
     failed: dict[str, str] = field(default_factory=dict)
+    warnings: dict[str, str] = field(default_factory=dict)
 
 
-def mask_method(options: SegmentOptions, folder: str | None) -> MaskMethod:
-    """Return the method name and version under which the masks of these options are stored.
+def mask_method(spec: PredictorSpec) -> MaskMethod:
+    """Return the method name and version under which the masks of a predictor are stored.
 
     The name is the model's, followed by the flags that change the result. Its version is the registry version, or else
-    a prefix of the SHA-256 of its weights. For the default pipeline (``folder`` is None) the name is ``things``, or
+    a prefix of the SHA-256 of its weights. For the default pipeline the name is ``things``, or
     ``motion`` if the objectness prior is off, and the version is the release.
     """
-    preset = options.preset.name.removesuffix("-sam2")
+    preset = spec.preset.name.removesuffix("-sam2")
     pipeline, flags = _STORED_NAMES.get(preset, (preset, ""))
-    flags += " --sam2" if options.preset.supervised_model else ""
+    flags += " --sam2" if spec.preset.supervised_model else ""
     name, version = pipeline, RELEASE
-    if folder is not None:
-        name = options.model_reference or folder
-        version = str(read_description(location(folder))["weights_sha256"])[:_HASH_DIGITS]
+    if spec.folder is not None:
+        name = spec.reference or spec.folder
+        version = str(read_description(location(spec.folder))["weights_sha256"])[:_HASH_DIGITS]
         if name.startswith("models:/"):
             name, _, version = name.rpartition("/")
     return MaskMethod(name=f"{name}{flags}", version=version)
@@ -106,31 +104,29 @@ def plan_masks(
 
 def segment_dataset(
     uri: str,
-    options: SegmentOptions,
+    spec: PredictorSpec,
     settings: Settings,
     *,
-    folder: str | None = None,
     redo: bool = True,
     on_clip: OnClip = lambda clip, done, total: None,
 ) -> SegmentedDataset:
     """Segment all clips of a dataset that have no masks by this method. Finished clips are kept if it fails.
 
-    ``folder`` is that of a trained model, or None for the default pipeline. For ``redo``, see ``plan_masks``.
+    For ``redo``, see ``plan_masks``.
 
     Raises:
         DatasetError: there is no dataset, or no clip could be segmented.
         WeightsError: the default pipeline needs DINOv2, and its weights are unavailable.
         StorageError: the dataset can not be read or written.
     """
-    if folder is None and settings.features == "auto" and options.preset.name.startswith(presets.NO_FEATURES.name):
+    if spec.folder is None and settings.features == "auto" and spec.preset.name.startswith(presets.NO_FEATURES.name):
         raise WeightsError(
             "the DINOv2 weights for the objectness prior are unavailable, and masks made without it would be coarser: "
             "run this again when they can be downloaded, or set GWM_FEATURES=none to use motion alone"
         )
     snapshot = with_retries(lambda: open_dataset(uri))
-    dataset, clips, method = snapshot.pin, snapshot.clips, mask_method(options, folder)
-    job = MaskJob(dataset=dataset, method=method, options=options, model=read_model_files(folder))
-    work = _Work(clips=clips, job=job, settings=settings, redo=redo, on_clip=on_clip)
+    dataset, clips, method = snapshot.pin, snapshot.clips, mask_method(spec)
+    work = _Work(dataset=dataset, clips=clips, spec=spec, method=method, settings=settings, redo=redo, on_clip=on_clip)
     with_retries(work.do_rest)
     num_there = len(clips) - work.num_made - len(work.failed)
     if work.failed and not work.num_made + num_there:
@@ -144,85 +140,69 @@ def segment_dataset(
         num_frames=work.num_frames,
         num_there=num_there,
         failed=work.failed,
+        warnings=work.warnings,
     )
 
 
-@dataclass(frozen=True, kw_only=True)
-class MaskJob:
-    """The configuration that every worker receives."""
-
-    dataset: DatasetPin
-    method: MaskMethod
-    options: SegmentOptions
-    model: ModelFiles
-
-
-class MaskWorker:
-    """Segments clips, in a Ray actor or in the driver process."""
-
-    def __init__(self, job: MaskJob, shares: PoolResources) -> None:
-        if shares.num_actors:  # the driver process keeps its own thread count
-            use_threads(shares.num_threads)
-        options, device = job.options, usable(shares.device)
-        model = load_model(job.model, device=device)
-        self._job = job
-        self._predictor = build_predictor(
-            options.config, model, build_estimator(options.estimator, device=device), device
-        )
-
-    def run(self, clip: StoredClip) -> WrittenMasks:
-        """Segment one clip and write its masks, without publishing them."""
-        reader = FrameReader.of_clip(self._job.dataset, clip)  # a shared reader would cache every shard's footer
-        with closing(predict_clip(self._predictor, stored_clip(reader, reader.number_of(clip.key)))) as frames:
-            return write_masks(self._job.dataset.uri, clip, self._job.method, (found.ids for _, found in frames))
+def mask_clip(
+    dataset: DatasetPin, method: MaskMethod, loaded: LoadedPredictor, clip: StoredClip
+) -> tuple[WrittenMasks, str | None]:
+    """Segment one clip and write its masks without publishing them; return them with the warning, if there is one."""
+    reader, findings = FrameReader.of_clip(dataset, clip), Findings()  # a shared reader would cache every footer
+    with closing(predict_clip(loaded.predictor, stored_clip(reader, reader.number_of(clip.key)))) as frames:
+        masks = write_masks(dataset.uri, clip, method, (found.ids for _, found in findings.collect(frames)))
+    return masks, findings.warning(loaded.predictor.config.track_filter)
 
 
 @dataclass(kw_only=True)
 class _Work:
     """Segments the clips that still lack masks, and keeps the counts across retries."""
 
+    dataset: DatasetPin
     clips: Sequence[StoredClip]
-    job: MaskJob
+    spec: PredictorSpec
+    method: MaskMethod
     settings: Settings
     redo: bool
     on_clip: OnClip
     num_made: int = 0
     num_frames: int = 0
     failed: dict[str, str] = field(default_factory=dict)
+    warnings: dict[str, str] = field(default_factory=dict)
     _finished: list[WrittenMasks] = field(default_factory=list)
     _published_at: float = field(default_factory=time.monotonic)
 
     def do_rest(self) -> None:
         """Segment all remaining clips. A transient error of one clip is raised after the others have finished."""
         self._publish()
-        uri = self.job.dataset.uri
+        uri = self.dataset.uri
         whole = complete_masks(uri, self.clips)  # the user may have deleted a damaged file
-        planned = plan_masks(self.clips, whole, self.job.method, redo=self.redo)
+        planned = plan_masks(self.clips, whole, self.method, redo=self.redo)
         left = [clip for clip in planned if clip.clip not in self.failed]
         total = self.num_made + len(self.failed) + len(left)
         transient: list[BaseException] = []
 
-        def take(result: PoolResult[StoredClip]) -> None:
-            error = result.error
-            if result.status == "done":
-                self._finish(result.value)
-            elif result.status == "raised" and error is not None and is_transient(error):
-                transient[:] = transient or [error]
+        def take(clip: StoredClip, outcome: tuple[WrittenMasks, str | None] | BaseException) -> None:
+            if not isinstance(outcome, BaseException):
+                self._finish(clip, *outcome)
+            elif is_transient(outcome):
+                transient[:] = transient or [outcome]
                 return
-            elif result.status == "died":
-                self.failed[result.item.clip] = f"its process died {result.attempts} times, possibly out of memory"
             else:
-                self.failed[result.item.clip] = str(error) if isinstance(error, GwmError) else repr(error)
-            self.on_clip(result.item, self.num_made + len(self.failed), total)
+                self.failed[clip.clip] = str(outcome) if isinstance(outcome, GwmError) else repr(outcome)
+            self.on_clip(clip, self.num_made + len(self.failed), total)
 
         if left:
             prove_writable(mask_folder(uri))  # fail now, not after an hour of work
-            self._segment(left, take)
+            work = partial(mask_clip, self.dataset, self.method)
+            map_items(self.spec, left, work, take, self.settings, writes={"the dataset": uri})
         self._publish()
         if transient:
             raise transient[0]
 
-    def _finish(self, masks: WrittenMasks) -> None:
+    def _finish(self, clip: StoredClip, masks: WrittenMasks, warning: str | None) -> None:
+        if warning:
+            self.warnings[clip.clip] = warning
         self._finished.append(masks)
         self.num_made += 1
         self.num_frames += masks.num_frames
@@ -230,17 +210,5 @@ class _Work:
             self._publish()
 
     def _publish(self) -> None:
-        with_retries(lambda: publish_masks(self.job.dataset.uri, self._finished))
+        with_retries(lambda: publish_masks(self.dataset.uri, self._finished))
         self._finished, self._published_at = [], time.monotonic()
-
-    def _segment(self, clips: Sequence[StoredClip], take: Callable[[PoolResult[StoredClip]], None]) -> None:
-        """Segment clips in Ray actors if there are enough of them to pay for the start-up, otherwise in process."""
-        needs = needs_of_clip(self.job.options.estimator)
-        if should_parallelise(len(clips), needs, self.settings):
-            with ray_session(self.settings):
-                shares = resources(needs, len(clips), self.settings)
-                writes = {"the dataset": self.job.dataset.uri}
-                run_pool(MaskWorker, (self.job, shares), clips, resources=shares, on_result=take, writes=writes)
-            return
-        here = replace(HERE, num_gpus=select_device(self.settings) == "cuda")
-        run_pool(MaskWorker, (self.job, here), clips, resources=here, on_result=take)

@@ -10,7 +10,7 @@ from PIL import Image
 import gwm
 from model.video.stages.objectness import ObjectnessPrior
 from pipelines.commands.output import notable, segment
-from pipelines.masks import choose_options
+from pipelines.masks import choose_predictor
 from tasks.errors import ConfigError, InputError
 from tasks.registry import MOTION_MODEL, THINGS_MODEL
 
@@ -24,16 +24,15 @@ from tasks.registry import MOTION_MODEL, THINGS_MODEL
     ],
 )
 def test_options_that_do_not_go_together(model: str | None, given: dict[str, Any], message: str) -> None:
-    options = {"quick": False, "adapt_steps": 0, "formats": None, "crf": None}
-    choose_options(model, **options)
+    choose_predictor(model)
     with pytest.raises((ConfigError, InputError), match=message):
-        choose_options(model, **{**options, **given})
+        choose_predictor(model, **given)
 
 
 def test_a_model_that_learned_things_is_looked_through_as_closely_as_wanted() -> None:
-    options = choose_options(str(THINGS_MODEL), quick=True, adapt_steps=0, formats=None, crf="rcf", resting=True)
-    assert ObjectnessPrior(keyframe_stride=6, include_stationary=True) in options.preset.stages
-    assert options.preset.crf == "rcf"
+    spec = choose_predictor(str(THINGS_MODEL), quick=True, crf="rcf", resting=True)
+    assert ObjectnessPrior(keyframe_stride=6, include_stationary=True) in spec.preset.stages
+    assert spec.preset.crf == "rcf"
 
 
 def test_python_refuses_them_too() -> None:

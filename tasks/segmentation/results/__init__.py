@@ -10,7 +10,13 @@ from tasks.segmentation.results._finished import (
     review_status,
     write_summary,
 )
-from tasks.segmentation.results._formats import MASK_FORMATS, add_formats, missing_formats, require_formats
+from tasks.segmentation.results._formats import (
+    MASK_FORMATS,
+    FormatWriter,
+    add_formats,
+    missing_formats,
+    require_formats,
+)
 from tasks.segmentation.results._gallery import refresh_gallery, write_gallery
 from tasks.segmentation.results._records import record_of, write_records
 from tasks.segmentation.results._relink import footage_of
@@ -33,6 +39,7 @@ __all__ = [
     "ClipCard",
     "ClipSummary",
     "CorrectedClip",
+    "FormatWriter",
     "ResultFolder",
     "add_formats",
     "cache_key",

@@ -20,18 +20,19 @@ Exports need only the footage and ``objects/``, so a format can be added to a fi
 from __future__ import annotations
 
 import json
-from collections.abc import Callable, Collection, Iterator, Mapping, Sequence
+from collections.abc import Callable, Collection, Iterable, Iterator, Mapping, Sequence
 from contextlib import ExitStack
 from dataclasses import replace
 from functools import partial
 from pathlib import Path
-from typing import Any, Protocol
+from typing import Any
 
 import cv2
 import numpy as np
 
 from model.masks import Ids, Image, Region, coco_run_lengths, regions_in
 from model.matting import VideoMatting, over_colour
+from model.video import FramePrediction
 from tasks.compute import prefetched
 from tasks.errors import InputError
 from tasks.footage import DecodeOptions, FootageItem, Frame, base_name, iterate_frames
@@ -55,6 +56,7 @@ _TABLES: dict[str, tuple[str, type[MotWriter | CsvWriter]]] = {
     "csv": ("objects.csv", CsvWriter),
 }
 _GREEN = (0, 177, 64)  # chroma key green
+_NO_IMAGE = np.zeros((0, 0, 3), np.uint8)
 
 
 def require_formats(formats: Sequence[str], chosen: Sequence[int]) -> None:
@@ -67,11 +69,13 @@ def require_formats(formats: Sequence[str], chosen: Sequence[int]) -> None:
         raise InputError(f"object {names} is chosen, but no format shows it: add cutout, green or rgba")
 
 
-def missing_formats(summary: ClipSummary, formats: Sequence[str], chosen: Sequence[int]) -> dict[str, tuple[int, ...]]:
-    """Return the formats that a clip still lacks, each with the ids of the objects to show; empty means all."""
+def missing_formats(
+    present: Mapping[str, tuple[int, ...]], formats: Sequence[str], chosen: Sequence[int]
+) -> dict[str, tuple[int, ...]]:
+    """Return the formats that are not ``present``, each with the ids of the objects to show; empty means all."""
     objects = tuple(sorted(set(chosen)))
     wanted = {name: objects if name in IMAGE_FORMATS else () for name in formats if name != "png"}
-    return {name: shown for name, shown in wanted.items() if summary.formats.get(name) != shown}
+    return {name: shown for name, shown in wanted.items() if present.get(name) != shown}
 
 
 def add_formats(
@@ -88,38 +92,78 @@ def add_formats(
     """
     if not missing:
         return summary
-    objects = {each.id: each for each in summary.objects}
     with ExitStack() as stack:
-        cut_outs = {chosen: _CutOutWriter(chosen) for name, chosen in missing.items() if name in IMAGE_FORMATS}
-        writers: list[_Writer] = [*cut_outs.values()]
-        for name, chosen in missing.items():
-            if name in _TABLES:
-                file_name, table = _TABLES[name]
-                file = stack.enter_context((folder / file_name).open("w", encoding="utf-8", newline=""))
-                writers.append(table(file, objects))
-            elif name not in IMAGE_FORMATS:
-                writers.append(_JsonWriter(folder / f"{name}.json", item, name))
-            elif name == "rgba":
+        writer = FormatWriter(item, folder, decode, missing, stack)
+        for frame in stack.enter_context(prefetched(iterate_frames(item, decode), FRAMES_AHEAD)):
+            writer.write(frame)
+            on_frame(frame.index + 1)
+    return writer.finish(summary)
+
+
+class FormatWriter:
+    """Writes formats without decoding the footage itself.
+
+    Cut-outs are written while the frames pass, and ``stack`` closes them. Tables need the final confidence of each
+    object, so ``finish`` writes them from the stored label maps and the timestamps of the frames.
+    """
+
+    def __init__(
+        self,
+        item: FootageItem,
+        folder: Path,
+        decode: DecodeOptions,
+        formats: dict[str, tuple[int, ...]],
+        stack: ExitStack,
+    ) -> None:
+        self._item, self._folder, self._formats = item, folder, formats
+        self._tables, self._frames = [name for name in formats if name not in IMAGE_FORMATS], list[Frame]()
+        self._cut_outs = {chosen: _CutOutWriter(chosen) for name, chosen in formats.items() if name in IMAGE_FORMATS}
+        for name, chosen in formats.items():
+            if name == "rgba":
                 (folder / name).mkdir(exist_ok=True)
-                cut_outs[chosen].outputs.append(partial(_write_picture, folder / name))
-            else:
+                self._cut_outs[chosen].outputs.append(partial(_write_picture, folder / name))
+            elif name in _VIDEOS:
                 file_name, codec = _VIDEOS[name]
                 video = open_video(folder / file_name, item, decode, codec, keep_timecode=True)
-                cut_outs[chosen].outputs.append(partial(_write_video, stack.enter_context(video), name))
-        frames = stack.enter_context(prefetched(iterate_frames(item, decode), FRAMES_AHEAD))
-        for done, frame in enumerate(frames, 1):
-            ids = read_ids(folder / OBJECT_FOLDER / f"{frame.index:05d}.png")
-            for writer in writers:
-                writer.write(frame, ids)
-            on_frame(done)
-        for writer in writers:
-            if isinstance(writer, _JsonWriter):
-                writer.finish(objects)
-    return replace(summary, formats={**summary.formats, **missing})
+                self._cut_outs[chosen].outputs.append(partial(_write_video, stack.enter_context(video), name))
 
+    def collect(self, frames: Iterable[tuple[Frame, FramePrediction]]) -> Iterator[tuple[Frame, FramePrediction]]:
+        """Write the frames while yielding them unchanged."""
+        for frame, prediction in frames:
+            self.write(frame, prediction.ids)
+            yield frame, prediction
 
-class _Writer(Protocol):
-    def write(self, frame: Frame, ids: Ids) -> None: ...
+    def write(self, frame: Frame, ids: Ids | None = None) -> None:
+        """Add the next frame. Its label map is read from the folder if it is needed and not given."""
+        for cut_out in self._cut_outs.values():
+            cut_out.write(frame, self._stored_ids(frame) if ids is None else ids)
+        if self._tables:
+            self._frames.append(replace(frame, image=_NO_IMAGE, jpeg=None, annotation=None))
+
+    def finish(self, summary: ClipSummary, on_frame: Callable[[int], None] = lambda done: None) -> ClipSummary:
+        """Write the tables, and return the summary with all formats. ``on_frame`` receives the frames done so far."""
+        objects = {each.id: each for each in summary.objects}
+        with ExitStack() as stack:
+            documents = [
+                _JsonWriter(self._folder / f"{name}.json", self._item, name)
+                for name in self._tables
+                if name not in _TABLES
+            ]
+            writers: list[_JsonWriter | MotWriter | CsvWriter] = [*documents]
+            for file_name, table in (_TABLES[name] for name in self._tables if name in _TABLES):
+                file = stack.enter_context((self._folder / file_name).open("w", encoding="utf-8", newline=""))
+                writers.append(table(file, objects))
+            for frame in self._frames:
+                ids = self._stored_ids(frame)
+                for writer in writers:
+                    writer.write(frame, ids)
+                on_frame(frame.index + 1)
+        for document in documents:
+            document.finish(objects)
+        return replace(summary, formats={**summary.formats, **self._formats})
+
+    def _stored_ids(self, frame: Frame) -> Ids:
+        return read_ids(self._folder / OBJECT_FOLDER / f"{frame.index:05d}.png")
 
 
 class _CutOutWriter:

@@ -13,7 +13,6 @@ import subprocess
 import sys
 import tempfile
 import threading
-from collections import deque
 from collections.abc import Callable, Generator, Iterator
 from contextlib import closing, contextmanager, suppress
 from dataclasses import replace
@@ -22,56 +21,45 @@ from itertools import islice
 
 import torch
 
-from model.video import ChunkResult, ProbabilitySpool, VideoPredictor
+from model.video import ProbabilitySpool, VideoPredictor
 from tasks.compute import limited_threads, prefetched, use_threads
-from tasks.prediction import MAX_CHUNK_FRAMES, footage_clip, read_chunks
-from tasks.segmentation.runs._parallel_chunks import LongClip
+from tasks.prediction import MAX_CHUNK_FRAMES, Clip, ClipChunk, segment_chunks
 
 MIN_FRAMES = MAX_CHUNK_FRAMES + 500
-"""Minimum number of distinct frames. For fewer, the child's start costs more than it saves."""
+"""Minimum number of frames. For fewer, the child's start costs more than it saves."""
 
 logger = logging.getLogger(__name__)
 
 
-def should_use_child(predictor: VideoPredictor, clip: LongClip) -> bool:
+def should_use_child(predictor: VideoPredictor, clip: Clip) -> bool:
     """Return whether the clip is long enough for a child process, and a CPU core is free for it."""
-    return (
-        clip.plan.num_frames >= MIN_FRAMES and predictor.networks.device.type == "cpu" and torch.get_num_threads() > 1
-    )
+    is_long = (clip.num_frames or 0) >= MIN_FRAMES
+    return is_long and predictor.networks.device.type == "cpu" and torch.get_num_threads() > 1
 
 
 @contextmanager
 def chunks_with_child(
-    predictor: VideoPredictor,
-    clip: LongClip,
-    segment_here: Callable[..., ChunkResult],
-    on_received: Callable[[ChunkResult], ChunkResult],
-) -> Iterator[Iterator[ChunkResult]]:
-    """Provide the results of all chunks in order. Within the block, each process has half of the threads.
+    predictor: VideoPredictor, clip: Clip, segment_here: Callable[..., Generator[ClipChunk]]
+) -> Iterator[Iterator[ClipChunk]]:
+    """Provide all chunks in order. Within the block, each process has half of the threads.
 
     If the child fails, this process segments the remaining chunks, so an error of the footage is raised as usual.
-
-    Args:
-        predictor: is pickled for the child.
-        clip: the footage and its plan.
-        segment_here: a wrapper of ``predictor.segment_chunk`` for the chunks of this process.
-        on_received: is applied to the chunks of the child.
+    ``segment_here`` is ``segment_chunks`` for this predictor and clip, with the caller's callbacks.
     """
     num_threads, has_ended = max(1, torch.get_num_threads() // 2), threading.Event()
 
-    def chunks(pipe: BufferedIOBase) -> Iterator[ChunkResult]:
-        with closing(chunks_from(predictor, clip, segment_here)) as own:
+    def chunks(pipe: BufferedIOBase) -> Iterator[ClipChunk]:
+        with closing(segment_here()) as own:
             yield from islice(own, 1)
         count = 1
         with suppress(EOFError, pickle.UnpicklingError):
             while (chunk := pickle.load(pipe)) is not None:
-                received = replace(chunk, segments=ProbabilitySpool.load(pipe))
+                yield _with_segments(chunk, ProbabilitySpool.load(pipe))
                 count += 1
-                yield on_received(received)
             return
         if not has_ended.is_set():
-            logger.info("the child process ended before chunk %d of %s; continuing without it", count, clip.item.uri)
-            yield from chunks_from(predictor, clip, segment_here, count)
+            logger.info("the child process ended before chunk %d; continuing without it", count)
+            yield from segment_here(lambda number: number >= count)
 
     with (
         limited_threads(num_threads),
@@ -111,20 +99,12 @@ def _serve(descriptor: int) -> None:
     predictor, clip, num_threads = pickle.load(sys.stdin.buffer)
     use_threads(num_threads)
     with os.fdopen(descriptor, "wb") as pipe:
-        for chunk in chunks_from(predictor, clip, predictor.segment_chunk, 1):
-            pickle.dump(replace(chunk, segments=ProbabilitySpool()), pipe)
-            chunk.segments.dump(pipe)
+        for chunk in segment_chunks(predictor, clip, lambda number: number > 0):
+            pickle.dump(_with_segments(chunk, ProbabilitySpool()), pipe)
+            chunk.result.segments.dump(pipe)
             pipe.flush()
         pickle.dump(None, pipe)
 
 
-def chunks_from(
-    predictor: VideoPredictor, clip: LongClip, segment_chunk: Callable[..., ChunkResult], first: int = 0
-) -> Generator[ChunkResult]:
-    """Segment the chunks of a clip in this process, from the number ``first`` on."""
-    with closing(read_chunks(predictor, footage_clip(clip.item, clip.decode), clip.plan)) as inputs:
-        for number, frames in enumerate(inputs):
-            if number < first:
-                deque(frames, maxlen=0)
-            else:
-                yield segment_chunk(frames, stride=clip.plan.stride)
+def _with_segments(chunk: ClipChunk, segments: ProbabilitySpool) -> ClipChunk:
+    return replace(chunk, result=replace(chunk.result, segments=segments))

@@ -7,7 +7,7 @@ long clip is sampled, so per-clip costs such as self-training are overcounted an
 from __future__ import annotations
 
 import tempfile
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Mapping, Sequence
 from dataclasses import replace
 from functools import partial
 from itertools import islice
@@ -16,10 +16,10 @@ from typing import TYPE_CHECKING
 
 from tasks.errors import FootageError, Rejection
 from tasks.footage import DecodeOptions, FootageItem, iterate_frames, probe
+from tasks.prediction import LoadedPredictor, PredictorSpec, map_items, should_parallelise
 from tasks.segmentation.results import frame_rate
-from tasks.segmentation.runs._clip_run import ClipRun
-from tasks.segmentation.runs._segment import SegmentJob
-from tasks.segmentation.runs._workers import ClipTask, ClipWorkers
+from tasks.segmentation.runs._clip_run import ClipTask, SegmentOptions, segment_task
+from tasks.segmentation.runs._segment import reject_crash
 from tasks.settings import Settings
 from tasks.visualisation.video import VideoWriter
 
@@ -31,7 +31,11 @@ SAMPLE_FRAMES = 144
 
 
 def estimate_masks(
-    clips: Sequence[ClipTask], footage: Mapping[str, Footage], job: SegmentJob, settings: Settings
+    clips: Sequence[ClipTask],
+    footage: Mapping[str, Footage],
+    spec: PredictorSpec,
+    options: SegmentOptions,
+    settings: Settings,
 ) -> Cost | None:
     """Segment a sample in the same processes as ``segment``, and extrapolate to all clips; nothing else is written.
 
@@ -41,49 +45,41 @@ def estimate_masks(
 
     kinds = [[clip for clip in clips if (clip.item.kind == "image") == is_image] for is_image in (False, True)]
     chosen = [clip for kind in kinds for clip in choose_samples(kind, footage)]
-    workers = ClipWorkers(start=partial(_sampler, job.for_workers()), needs=job.needs, settings=settings)
     samples: dict[str, Sample] = {}
     problems: list[str] = []
 
-    def take(clip: ClipTask, outcome: Sample | Rejection) -> None:
+    def take(clip: ClipTask, found: Sample | Rejection | BaseException) -> None:
+        outcome: Sample | Rejection = reject_crash(clip, found)
         if isinstance(outcome, Rejection):
             problems.append(f"{clip.source}: {outcome.reason}, {outcome.detail}")
         else:
             samples[clip.source] = outcome
 
-    if workers.should_parallelise(len(clips)):
-        num_workers = workers.run(chosen, take, shared_by=len(clips))
-    else:
-        num_workers = workers.run_here(chosen, take)
+    limit = len(clips) if should_parallelise(spec, len(clips), settings) else 0  # the pool of the real run
+    reads = {"the footage": [clip.source for clip in chosen]}
+    num_workers = map_items(spec, chosen, partial(_sample, options), take, settings, limit=limit, reads=reads)
     return total_cost(kinds, footage, samples, num_workers, problems, by_frames=True) if samples else None
 
 
-def _sampler(job: SegmentJob, device: str) -> Callable[[ClipTask], Sample | Rejection]:
-    """Return a function that segments the start of a clip into a temporary folder."""
+def _sample(options: SegmentOptions, loaded: LoadedPredictor, clip: ClipTask) -> Sample | Rejection:
+    """Segment the start of a clip into a temporary folder."""
     from tasks.ingest import Sample
 
-    model, flow = job.load(device)
-
-    def sample(clip: ClipTask) -> Sample | Rejection:
-        with tempfile.TemporaryDirectory(prefix="gwm-plan-") as name:
-            folder, out = Path(name), Path(name) / "out"
-            run = ClipRun.build(model, out, flow, job.options, job.adaptation, device, lambda now: None)
-            try:
-                start = replace(clip, item=start_of(clip.item, folder))
-            except FootageError as error:
-                return Rejection(source=clip.source, reason=error.reason, detail=error.detail)
-            found = run.segment_or_reject(start)
-            if isinstance(found, Rejection):
-                return found
-            height, width = found.size or (0, 0)
-            return Sample(
-                num_frames=found.num_frames,
-                num_pixels=found.num_frames * height * width,
-                seconds=found.seconds,
-                num_bytes=sum(file.stat().st_size for file in (out / found.name).rglob("*") if file.is_file()),
-            )
-
-    return sample
+    with tempfile.TemporaryDirectory(prefix="gwm-plan-") as name:
+        out = Path(name) / "out"
+        try:
+            found = segment_task(str(out), options, loaded, replace(clip, item=start_of(clip.item, Path(name))))
+        except FootageError as error:
+            return Rejection(source=clip.source, reason=error.reason, detail=error.detail)
+        if isinstance(found, Rejection):
+            return found
+        height, width = found.size or (0, 0)
+        return Sample(
+            num_frames=found.num_frames,
+            num_pixels=found.num_frames * height * width,
+            seconds=found.seconds,
+            num_bytes=sum(file.stat().st_size for file in (out / found.name).rglob("*") if file.is_file()),
+        )
 
 
 def start_of(item: FootageItem, folder: Path) -> FootageItem:

@@ -8,8 +8,6 @@ from contextlib import contextmanager
 from dataclasses import dataclass, replace
 from typing import Literal
 
-from model.video import ChunkResult
-
 Phase = Literal["segmenting", "fitting", "writing", "exporting", "done"]
 
 
@@ -37,12 +35,11 @@ class SegmentProgress:
 
 
 class ProgressCounter:
-    """Converts the progress within chunks into reports for the whole clip.
+    """Combines the phases of a clip into reports for the whole clip.
 
     Args:
         clip: the report that later ones are derived from.
         total: frames of the clip, if known.
-        distinct_fraction: fraction of them that is segmented; the others are duplicates.
         has_fitting: whether the predictor has slow stages after reading a chunk.
         on_progress: receives the reports.
     """
@@ -51,13 +48,11 @@ class ProgressCounter:
         self,
         clip: SegmentProgress,
         total: int | None,
-        distinct_fraction: float,
         has_fitting: bool,
         on_progress: Callable[[SegmentProgress], None],
     ) -> None:
-        self._clip, self._total, self._distinct, self._on_progress = clip, total, distinct_fraction, on_progress
+        self._clip, self._total, self._on_progress = clip, total, on_progress
         self._done: dict[Phase, int] = {"segmenting": 0, **({"fitting": 0} if has_fitting else {}), "writing": 0}
-        self._earlier = self._current = 0  # distinct frames of the finished chunks, and of the current one
         self._is_overlapping = self._has_ended = False
         self.preview: str | None = None
 
@@ -70,31 +65,12 @@ class ProgressCounter:
         finally:
             self._has_ended = True
 
-    def segmented(self, num_frames: int) -> None:
-        """Record how many frames of the current chunk were read."""
-        self._current = num_frames
-        self._report("segmenting", round((self._earlier + num_frames) / self._distinct))
-
-    def fitted(self, fraction: float) -> None:
-        """Record the finished fraction of the current chunk's slow stages."""
-        if "fitting" in self._done:
-            self._report("fitting", round((self._earlier + fraction * self._current) / self._distinct))
-
-    def finished(self, chunk: ChunkResult) -> ChunkResult:
-        """Record a finished chunk, whichever process segmented it, and return it."""
-        if self._current != len(chunk.segments):
-            self.segmented(len(chunk.segments))
-        self.fitted(1.0)
-        self._earlier, self._current = self._earlier + self._current, 0
-        return chunk
-
-    def written(self, num_frames: int) -> None:
-        """Record how many frames of the clip were written."""
-        self._report("writing", num_frames)
-
-    def _report(self, phase: Phase, done: int) -> None:
+    def report(self, phase: Phase, done: int) -> None:
+        """Record how many frames of the clip have passed a phase."""
         if self._has_ended:
             raise CancelledError
+        if phase not in self._done or done < self._done[phase]:
+            return
         self._done[phase] = done
         if self._is_overlapping and self._done["writing"]:  # the display would alternate between two phases
             phase, done = "writing", self._done["writing"]

@@ -11,39 +11,36 @@
     out/<clip>/provenance.json   model, training, footage and its hash; also embedded in every mask
     out/<clip>/.summary.json     lets a later run skip the finished clip
 
-Frames are decoded twice, in small batches and chunk by chunk, so memory does not grow with the length of a clip.
+Frames are decoded twice, whatever the formats, in small batches and chunk by chunk, so memory does not grow with the
+length of a clip.
 """
 
 from __future__ import annotations
 
-import socket
 import time
 from collections.abc import Callable, Mapping, Sequence
 from contextlib import suppress
 from dataclasses import dataclass, field, replace
+from functools import partial
 from pathlib import Path
+from typing import TypeVar
 
-from model.optical_flow import OpticalFlowEstimator
-from model.video import VideoPredictor
-from tasks.compute.shares import Needs
-from tasks.errors import ConfigError, FootageError, Rejection, StorageError, describe_unavailable
+from tasks.errors import FootageError, Rejection, StorageError, describe_unavailable
 from tasks.footage import FootageItem, discover, possible_names
-from tasks.registry import LoadedModel, ModelFiles, load_model, read_model_files
+from tasks.prediction import MIN_ITEMS, LoadedPredictor, WorkerDiedError, map_items, should_parallelise
 from tasks.segmentation.results import ClipCard, ResultFolder, require_formats, write_gallery
-from tasks.segmentation.runs._clip_run import ClipRun
-from tasks.segmentation.runs._options import SegmentOptions
-from tasks.segmentation.runs._parallel_chunks import MAX_WORKERS, MIN_WORKERS, ChunkWorkers, is_long
+from tasks.segmentation.runs._clip_run import ClipRun, ClipTask, SegmentOptions, segment_task
+from tasks.segmentation.runs._parallel_chunks import is_long
 from tasks.segmentation.runs._progress import SegmentProgress
-from tasks.segmentation.runs._workers import MIN_CLIPS, ClipTask, ClipWorkers, max_workers_for, needs_of_clip
 from tasks.settings import Settings
 from tasks.storage import location, with_retries
-from tasks.training.adaptation import AdaptationOptions
-from tasks.weights.optical_flow import build_estimator
 
 _PAGE_SECONDS, _PAGE_TIME_FRACTION = 60.0, 0.02
 """Minimum interval between updates of the index page, and the maximum fraction of the run time spent on them."""
 
 _MAX_DETAILS = 5  # rejections named in an error message
+
+Done = TypeVar("Done")
 
 
 @dataclass(frozen=True, kw_only=True)
@@ -62,20 +59,16 @@ class SegmentResult:
 
 def segment(
     inputs: Sequence[str],
-    model: LoadedModel,
+    loaded: LoadedPredictor,
     out: str | Path,
-    *,
-    estimator: OpticalFlowEstimator | None,
     options: SegmentOptions | None = None,
-    device: str = "cpu",
-    adaptation: AdaptationOptions | None = None,
+    *,
     on_progress: Callable[[SegmentProgress], None] = lambda now: None,
-    workers: ClipWorkers[ClipCard] | None = None,
+    settings: Settings | None = None,
 ) -> SegmentResult:
     """Segment videos, folders of frames, globs and images into ``out``; rejected inputs do not stop the others.
 
-    ``estimator`` computes optical flow; without it the foreground is chosen by appearance. ``adaptation`` fine-tunes a
-    fresh copy of the model on each clip. ``workers`` (see ``workers_for``) segments clips in parallel.
+    With ``settings``, Ray workers load ``loaded.spec`` and share the clips, or the chunks of long ones, if that pays.
 
     Raises:
         InputError: No footage was found.
@@ -85,16 +78,17 @@ def segment(
     options = options or SegmentOptions()
     require_formats(options.formats, options.chosen)
     found = with_retries(lambda: discover(inputs))
-    run = ClipRun.build(model, out, estimator, options, adaptation, device, on_progress)
-    if workers and max_workers_for(MAX_WORKERS, workers.needs, workers.settings) >= MIN_WORKERS:
-        run = replace(run, chunk_workers=workers.chunks)
+    run = ClipRun(loaded, options, ResultFolder(location(out)), on_progress, settings)
     tasks, outcomes = clip_tasks(found.items), _Outcomes(run.results, found.rejections, on_progress)
 
     def segment_rest() -> Sequence[Rejection]:
         """Segment the clips that are untried or were temporarily unavailable."""
         left = [task for task in tasks if outcomes.is_pending(task)]
-        if workers and workers.should_parallelise(len(left)) and not _are_few_and_long(left):
-            workers.run(left, outcomes.report)
+        if settings and should_parallelise(loaded.spec, len(left), settings) and not _are_few_and_long(left):
+            uri = run.results.place.uri
+            reads, writes = {"the footage": (task.source for task in left)}, {"the output folder": uri}
+            work = partial(segment_task, uri, options)
+            map_items(loaded.spec, left, work, outcomes.report, settings, reads=reads, writes=writes)
         else:
             for task in left:
                 outcomes.record(task, run.segment_or_reject(task))
@@ -114,9 +108,18 @@ def segment(
     )
 
 
+def reject_crash(task: ClipTask, outcome: Done | BaseException) -> Done | Rejection:
+    """Return a worker's value, or a rejection if its process crashed; raise any other exception."""
+    if isinstance(outcome, WorkerDiedError):
+        return Rejection(source=task.source, reason="crashed", detail=str(outcome))
+    if isinstance(outcome, BaseException):
+        raise outcome
+    return outcome
+
+
 def _are_few_and_long(clips: Sequence[ClipTask]) -> bool:
     """Return whether to parallelise over the chunks of each clip instead of over clips."""
-    return len(clips) < MIN_CLIPS and any(is_long(clip.item) for clip in clips)
+    return len(clips) < MIN_ITEMS and any(is_long(clip.item) for clip in clips)
 
 
 class _Outcomes:
@@ -155,9 +158,9 @@ class _Outcomes:
             else:
                 self._num_frames += outcome.num_frames
 
-    def report(self, task: ClipTask, outcome: ClipCard | Rejection) -> None:
+    def report(self, task: ClipTask, outcome: ClipCard | Rejection | BaseException) -> None:
         """Record an outcome from a worker, report progress, and update the index page if it is due."""
-        self.record(task, outcome)
+        self.record(task, reject_crash(task, outcome))
         done = SegmentProgress(task.item.clip, len(self._by_number), task.count, "done", self._num_frames)
         self._on_progress(replace(done, num_earlier=self._num_earlier))
         if (now := time.monotonic()) >= self._next_page:
@@ -171,59 +174,3 @@ def clip_tasks(items: Sequence[FootageItem]) -> Sequence[ClipTask]:
     """Return one task per clip."""
     names = possible_names(item.uri for item in items)
     return [ClipTask(item, names(item.uri), number, len(items)) for number, item in enumerate(items)]
-
-
-@dataclass(frozen=True, kw_only=True)
-class SegmentJob:
-    """The serialisable arguments of ``segment``, from which a worker loads its networks.
-
-    ``folder`` holds the model; None selects the motion network. ``estimator`` and ``weights`` name the optical flow
-    estimator. ``files`` holds the model's contents (see ``for_workers``).
-    """
-
-    folder: str | None
-    out: str | Path
-    estimator: str | None
-    options: SegmentOptions
-    weights: str | None = None
-    adaptation: AdaptationOptions | None = None
-    files: ModelFiles | None = None
-
-    def for_workers(self) -> SegmentJob:
-        """Return the job for Ray workers, which share neither the driver's home nor its working directory."""
-        return replace(self, files=read_model_files(self.folder), out=location(self.out).uri)
-
-    @property
-    def needs(self) -> Needs:
-        """The resources that one worker needs."""
-        return needs_of_clip(self.estimator, trains=self.adaptation is not None)
-
-    def load(self, device: str) -> tuple[LoadedModel, OpticalFlowEstimator | None]:
-        """Load the model and the optical flow estimator."""
-        model = load_model(self.files or self.folder, device=device)
-        return model, build_estimator(self.estimator, self.weights, device=device) if self.estimator else None
-
-    def start(self, device: str) -> Callable[[ClipTask], ClipCard | Rejection]:
-        """Load the networks and return a function that segments one clip."""
-        out = location(self.out)
-        if self.files and out.is_local and not out.is_folder():  # the driver has created it
-            raise ConfigError(
-                f"the Ray worker on {socket.gethostname()} does not see the output folder {out.uri}: expected a folder "
-                "that all nodes share; write to a shared file system or to s3://"
-            )
-        return self._run(device).segment_or_reject
-
-    def predictor(self, device: str) -> VideoPredictor:
-        """Load the networks and return their predictor."""
-        return self._run(device).predictor
-
-    def _run(self, device: str) -> ClipRun:
-        model, flow = self.load(device)
-        return ClipRun.build(model, self.out, flow, self.options, self.adaptation, device, lambda now: None)
-
-
-def workers_for(job: SegmentJob, settings: Settings) -> ClipWorkers[ClipCard]:
-    """Return the workers with which ``segment`` processes clips or chunks in parallel."""
-    job = job.for_workers()
-    chunks = ChunkWorkers(build=job.predictor, needs=job.needs, settings=settings)
-    return ClipWorkers(start=job.start, needs=job.needs, settings=settings, chunks=chunks, out=str(job.out))

@@ -7,8 +7,8 @@ from dataclasses import dataclass, field
 
 from model.video import FramePrediction, RemovedTracks, TrackFilter, presets
 from tasks.footage import Frame
+from tasks.prediction import PredictorSpec
 from tasks.segmentation.results import ClipSummary
-from tasks.segmentation.runs._options import SegmentOptions
 
 _MAX_LISTED_IDS = 20  # in a warning
 _VISIBLE_CHANGE = 25.0  # of 255, between frames; compression alone changes a static scene by up to 15
@@ -29,6 +29,8 @@ class Findings:
 
     warnings: list[str] = field(default_factory=list)
     removed: RemovedTracks = field(default_factory=RemovedTracks)
+    median_change: float = 0.0
+    """Of the latest ``ClipChunk``."""
 
     def collect(self, frames: Iterable[tuple[Frame, FramePrediction]]) -> Iterator[tuple[Frame, FramePrediction]]:
         """Yield the frames unchanged."""
@@ -76,12 +78,12 @@ def absent_objects_warning(summary: ClipSummary, absent: Collection[int]) -> str
     return f"no object {', '.join(map(str, sorted(absent)))} to show: this clip has {present}"
 
 
-def empty_result_warning(summary: ClipSummary, frame_change: float, options: SegmentOptions) -> str | None:
+def empty_result_warning(summary: ClipSummary, frame_change: float, spec: PredictorSpec) -> str | None:
     """Return what to try if all masks are empty although the frames change by ``frame_change`` of 255; else None."""
-    if summary.mean_share == 0 and summary.kind == "image" and options.model_reference is None:
+    if summary.mean_share == 0 and summary.kind == "image" and spec.reference is None:
         folder = summary.source.rpartition("/")[0]
         return f"a single image shows no motion: if it is a frame of a video, name the folder of its frames, {folder}"
     if summary.mean_share > 0 or frame_change < _VISIBLE_CHANGE:
         return None
-    preset = options.preset.name.removesuffix("-sam2")
+    preset = spec.preset.name.removesuffix("-sam2")
     return _EMPTY + _ADVICE.get(preset, "train a model on such footage and name it with --model")

@@ -16,10 +16,11 @@ from model.video._flow import batches_with_flow
 from model.video._spacing import FrameSpacing
 from model.video.stages._bursts import changed_objects
 from tasks.object_options import ObjectOptions
-from tasks.segmentation import SegmentOptions, segment
+from tasks.segmentation import segment
 from tasks.visualisation.video import VideoWriter
 from tests.shared import SHARED, shared_or_skip
 from tests.tasks.support.moving_square import ColourMethod, loaded
+from tests.tasks.support.predictors import in_memory
 
 SCENE = cv2.resize(np.random.default_rng(0).integers(90, 200, (18, 32, 3), np.uint8), (256, 144), None, 0, 0, 2)
 
@@ -74,8 +75,8 @@ def test_what_the_filter_removes_is_reported(limits, key, text, tmp_path):
     with VideoWriter(tmp_path / "bird.mp4", fps=24) as writer:
         for frame in frames:
             writer.write(frame)
-    options = SegmentOptions(objects=ObjectOptions(**limits))
-    segment([str(tmp_path / "bird.mp4")], loaded(ColourMethod()), tmp_path / "out", estimator=None, options=options)
+    predictor = in_memory(loaded(ColourMethod()), limits=ObjectOptions(**limits))
+    segment([str(tmp_path / "bird.mp4")], predictor, tmp_path / "out")
     record = json.loads((tmp_path / "out/bird/result.json").read_text())
     assert not record["objects"]
     assert record["removed"][key] == {"objects": 1, "fraction": pytest.approx(1, abs=0.01)}

@@ -8,7 +8,7 @@ from tasks.compute.shares import HERE, MAX_ACTOR_CPUS, MAX_PENDING_ACTORS, Needs
 from tasks.dataset import SCHEMA_VERSION, Recipe
 from tasks.errors import ConfigError
 from tasks.ingest import needs_of
-from tasks.segmentation import needs_of_clip
+from tasks.prediction import PredictorSpec
 from tasks.settings import Settings
 
 GB = 1e9
@@ -17,7 +17,7 @@ WITH_GPU = {**MACHINE, "GPU": 1.0}
 RECIPE = Recipe(schema_version=SCHEMA_VERSION, gaps=(1,), flow_estimator="dis")
 RAFT_RECIPE = RECIPE.model_copy(update={"flow_estimator": "raft-large"})
 DIS, RAFT = needs_of([RECIPE]), needs_of([RECIPE, RAFT_RECIPE])
-CLIP = needs_of_clip("dis")
+CLIP = PredictorSpec().needs
 
 
 def shared(needs: Needs, *nodes: Node, items: int = 1000, **settings: object) -> PoolResources:

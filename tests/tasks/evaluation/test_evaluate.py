@@ -16,7 +16,7 @@ from model.metrics.video import PROTOCOLS
 from model.networks.dino_vit import DinoKeys
 from tasks.errors import FootageError, GwmError, InputError, ModelNotFoundError
 from tasks.evaluation import ClusteringBaseline, EvaluationJob, evaluate, log_evaluation
-from tasks.evaluation._evaluate import SequenceWorker
+from tasks.evaluation._evaluate import SequenceScorer
 from tasks.evaluation._scores import (
     BORDER_RULE,
     FOREGROUND_CHOICES,
@@ -198,8 +198,8 @@ def test_sequences_are_scored_by_models_of_their_own(tmp_path: Path, model_uri: 
     assert adapted.adaptations["moving"].skipped is None
     assert "flat colour" in str(adapted.adaptations["black"].skipped)
     # each sequence from the same start: alone it comes out as among others
-    worker = SequenceWorker(job)
-    alone = {sequence.name: worker.run(sequence).scores for sequence in reversed(benchmark.sequences)}
+    scorer, predictor = SequenceScorer(job), job.spec().load()
+    alone = {sequence.name: scorer(predictor, sequence).scores for sequence in reversed(benchmark.sequences)}
     assert alone == {scores.name: scores for scores in adapted.report.sequences}
 
 
@@ -208,15 +208,15 @@ def test_an_evaluation_that_was_cut_short_goes_on(
 ) -> None:
     job, settings = EvaluationJob(model_uri=model_uri), Settings(home=tmp_path / "home")
     unbroken = evaluate(job, benchmark_of_two, settings=settings)
-    score, scored = SequenceWorker.run, []
+    score, scored = SequenceScorer.__call__, []
 
-    def run(worker: SequenceWorker, sequence: BenchmarkSequence) -> SequenceResult:
+    def run(scorer: SequenceScorer, predictor: object, sequence: BenchmarkSequence) -> SequenceResult:
         scored.append(sequence.name)
         if scored == ["dog", "libby"]:
             raise GwmError("the disk is full")
-        return score(worker, sequence)
+        return score(scorer, predictor, sequence)
 
-    monkeypatch.setattr(SequenceWorker, "run", run)
+    monkeypatch.setattr(SequenceScorer, "__call__", run)
     with pytest.raises(GwmError, match="disk is full"):
         evaluate(job, benchmark_of_two, settings=settings)
     after = evaluate(job, benchmark_of_two, settings=settings)

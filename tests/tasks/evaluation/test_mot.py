@@ -17,6 +17,7 @@ from tasks.evaluation.objects import evaluate_objects
 from tasks.segmentation import SegmentOptions, segment
 from tests.shared import SHARED, shared_or_skip
 from tests.tasks.support.moving_square import ColourMethod, loaded, square_clip
+from tests.tasks.support.predictors import in_memory
 from tests.tasks.support.two_halves import TWO_HALVES
 
 NUM_FRAMES, SIDE = 30, 48
@@ -96,13 +97,11 @@ def test_the_evaluation_equals_trackeval_on_the_exported_file(tmp_path: Path) ->
     rows = [f"{t},1,{x + 1},{y + 1},{w * 0.6},{h},1,1,1" for t, (x, y, w, h) in enumerate(boxes, 1)]
     sequence, model = write_sequence(tmp_path / "train/square", frames, rows), loaded(ColourMethod())
     reverse = write_sequence(tmp_path / "train/reverse", frames[::-1], rows)  # its frames are in img1 too
-    options = SegmentOptions(preset=TWO_HALVES, formats=("mot",))
-    report = evaluate_objects(
-        "mot", str(tmp_path), None, model, tmp_path / "work", reference="halves", estimator=None, options=options
-    )
+    predictor, options = in_memory(model, preset=TWO_HALVES), SegmentOptions(formats=("mot",))
+    report = evaluate_objects("mot", str(tmp_path), None, predictor, tmp_path / "work", reference="halves")
     (exported := tmp_path / "trackers/gwm/data").mkdir(parents=True)
     for folder in (sequence, reverse):
-        segment([str(folder / "img1")], model, tmp_path / folder.name, estimator=None, options=options)
+        segment([str(folder / "img1")], predictor, tmp_path / folder.name, options)
         next((tmp_path / folder.name).glob("*/mot.txt")).rename(exported / f"{folder.name}.txt")
     expected = by_trackeval(tmp_path / "train", tmp_path / "trackers", "MOT17")["all"]
     assert report.summary.averages == pytest.approx(expected, abs=1e-12)

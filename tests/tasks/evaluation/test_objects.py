@@ -23,9 +23,9 @@ from tasks.errors import ConfigError, DatasetError, FootageError, InputError
 from tasks.evaluation._davis17 import Davis17, score_objects
 from tasks.evaluation._youtube_vis import THRESHOLDS, YouTubeVis, average_precision, compare_tracks
 from tasks.evaluation.objects import ObjectReport, evaluate_objects
-from tasks.segmentation import SegmentOptions
 from tests.tasks.support.known_ids import ANNOTATED, FEW, FOUND
 from tests.tasks.support.moving_square import SIDE, ColourMethod, loaded, square_clip
+from tests.tasks.support.predictors import in_memory
 from tests.tasks.support.two_halves import TWO_HALVES
 
 NUM_FRAMES = 5
@@ -194,10 +194,8 @@ def videos(tmp_path: Path) -> Path:
 
 
 def report_on(benchmark: str, root: Path, work: Path, monkeypatch: pytest.MonkeyPatch) -> ObjectReport:
-    model, options = loaded(ColourMethod()), SegmentOptions(preset=TWO_HALVES)
-    return evaluate_objects(
-        benchmark, str(root), None, model, work, reference="halves", estimator=None, options=options
-    )
+    predictor = in_memory(loaded(ColourMethod()), preset=TWO_HALVES)
+    return evaluate_objects(benchmark, str(root), None, predictor, work, reference="halves")
 
 
 def test_davis17_scores_what_segment_finds(davis: Path, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:

@@ -8,6 +8,7 @@ from __future__ import annotations
 import math
 import re
 from collections.abc import Callable, Sequence
+from dataclasses import replace
 from pathlib import Path
 
 import cv2
@@ -23,7 +24,7 @@ from tasks.dataset import open_dataset, publish
 from tasks.dataset.frames import FrameReader
 from tasks.errors import GwmError
 from tasks.evaluation import EvaluationJob, evaluate
-from tasks.evaluation._evaluate import SequenceWorker
+from tasks.evaluation._evaluate import SequenceScorer
 from tasks.evaluation._scores import GROUND_TRUTH_PER_FRAME
 from tasks.evaluation.benchmarks import open_benchmark
 from tasks.footage._frames import iterate_frames
@@ -35,6 +36,7 @@ from tasks.training.data._loader import TrainingLoader
 from tasks.training.loop._step import build_optimiser, train_step
 from tests.model.video.support import predictor_of
 from tests.tasks.support.moving_square import square_clip, write_davis
+from tests.tasks.support.predictors import in_memory
 from tests.tasks.support.small_images import write_images
 from tests.tasks.support.tiny_models import saved_model
 from tests.tasks.support.training_data import tiny_experiment
@@ -152,9 +154,8 @@ def score(kind: str, root: Path) -> str:
     if kind != "nan-flow":
         j = [evaluate(job, benchmark).report.headline.value]
     else:
-        worker = SequenceWorker(job)
-        worker._predictor = predictor_of(load_model(job.model_uri).method, estimator_for(kind))
-        result = worker.run(benchmark.sequences[0])
+        predictor = predictor_of(load_model(job.model_uri).method, estimator_for(kind))
+        result = SequenceScorer(job)(replace(job.spec().load(), predictor=predictor), benchmark.sequences[0])
         assert "optical flow" in result.rows[0].tiles  # pictured all the same
         j = [each for name in result.scores.choices for each in result.scores.values("J", name)]
         assert GROUND_TRUTH_PER_FRAME in result.scores.choices
@@ -163,7 +164,7 @@ def score(kind: str, root: Path) -> str:
 
 def cut(kind: str, root: Path, adaptation: AdaptationOptions | None = None) -> str:
     folder, model = write_clip(root, kind), load_model(saved_model(root / "model"))
-    result = segment([str(folder)], model, root / "out", estimator=estimator_for(kind), adaptation=adaptation)
+    result = segment([str(folder)], in_memory(model, estimator_for(kind), adaptation=adaptation), root / "out")
     (clip,) = result.clips
     masks = sorted((root / "out" / "clip" / "masks").glob("*.png"))
     assert len(masks) == clip.num_frames

@@ -15,13 +15,14 @@ from tasks.dataset import open_dataset
 from tasks.errors import DatasetError, InputError, ModelNotFoundError
 from tasks.inspection.trace import Link, Trace, trace
 from tasks.registry import Provenance
-from tasks.segmentation import SegmentOptions, segment
+from tasks.segmentation import segment
 from tasks.segmentation.provenance import read_chunk
 from tasks.segmentation.results._png import png_bytes
 from tasks.settings import Settings
 from tasks.storage import hash_bytes
 from tests.tasks.segmentation.runs.test_segment import write_video
 from tests.tasks.support.moving_square import ColourMethod, loaded
+from tests.tasks.support.predictors import in_memory
 from tests.tasks.support.small_footage import ingest_here
 from tests.tasks.support.tiny_models import saved_model
 from tests.tasks.support.training_data import local_settings
@@ -44,8 +45,7 @@ def place(tmp_path_factory: pytest.TempPathFactory) -> Path:
 
 def segment_with(root: Path, video: Path, provenance: Provenance) -> None:
     model = replace(loaded(ColourMethod()), provenance=provenance)
-    options = SegmentOptions(model_reference="models:/fox/3")
-    segment([str(video)], model, root / "masks", estimator=None, options=options)
+    segment([str(video)], in_memory(model, reference="models:/fox/3"), root / "masks")
 
 
 def links(found: Trace) -> dict[str, Link]:

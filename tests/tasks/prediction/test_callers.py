@@ -16,9 +16,9 @@ from tasks.dataset.frames import FrameReader
 from tasks.evaluation import LABEL_FREE, EvaluationJob, evaluate
 from tasks.evaluation.benchmarks import open_benchmark
 from tasks.footage.rendering import random_scene
+from tasks.prediction import PredictorSpec
 from tasks.promotion._measures import segment_clips
 from tasks.registry import load_model
-from tasks.segmentation import segment_options
 from tasks.segmentation.dataset import segment_dataset
 from tasks.served_model import ServedModel
 from tasks.weights import MOTION_MODEL, THINGS_MODEL
@@ -40,14 +40,14 @@ def test_all_callers_get_the_masks_that_segment_writes(model: str | None, tmp_pa
     scenes = [random_scene(seed, (72, 128), num_frames=5, num_objects=1) for seed in (7, 2)]
     frames = [scene.frame(time) for scene in scenes for time in range(5) for _ in range(2)]
     root = write_davis(tmp_path / "frames", {"fox": (frames, [None] * len(frames))})
-    footage, options = root / "JPEGImages/480p/fox", segment_options(model, quick=model is None)
+    footage, spec = root / "JPEGImages/480p/fox", PredictorSpec.choose(model, quick=model is None)
     clip = gwm.segment(footage, model=model, quick=model is None)
     masks, record = np.asarray(clip.masks), json.loads((clip.folder / "result.json").read_text())
     assert masks.any()
-    assert (record["preset"], len(record["pieces"])) == (options.preset.name, 2)
+    assert (record["preset"], len(record["pieces"])) == (spec.preset.name, 2)
 
     benchmark = open_benchmark("davis16", str(write_davis(tmp_path / "davis", {"fox": (frames, list(masks))})))
-    job = EvaluationJob(model_uri=model or str(MOTION_MODEL), preset=options.preset, num_pictured=0)
+    job = EvaluationJob(model_uri=model or str(MOTION_MODEL), preset=spec.preset, num_pictured=0)
     (scores,) = evaluate(job, benchmark).report.sequences
     assert scores.values("J", LABEL_FREE) == [1.0] * len(frames)
 
@@ -61,7 +61,7 @@ def test_dataset_and_gate_get_the_masks_of_the_stored_frames(model: str | None, 
     scene = random_scene(7, (128, 224), num_frames=6, num_objects=1)
     root = write_davis(tmp_path / "frames", {"fox": ([scene.frame(time) for time in range(6)], [None] * 6)})
     uri = ingest_here(root / "JPEGImages/480p/fox", str(tmp_path / "dataset"))
-    segment_dataset(uri, segment_options(model, quick=model is None), HERE, folder=model)
+    segment_dataset(uri, PredictorSpec.choose(model, quick=model is None), HERE)
     stored = list(gwm.load_dataset(uri))
     images = [np.asarray(frame["image"]).transpose(1, 2, 0) for frame in stored]
     root = write_davis(tmp_path / "stored", {"fox": (images, [None] * 6)})

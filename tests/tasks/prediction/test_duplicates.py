@@ -10,7 +10,8 @@ import numpy as np
 import pytest
 from numpy.typing import NDArray
 
-from tasks.prediction._duplicates import find_duplicates, frame_changes, scan_for_duplicates
+from tasks.prediction import memory_clip
+from tasks.prediction._duplicates import DuplicateScan, find_duplicates, frame_changes
 from tasks.segmentation.results._result_folder import RESULT_FILE
 from tests.shared import SHARED, shared_or_skip
 from tests.tasks.segmentation.runs.test_without_model import read_masks, run
@@ -50,16 +51,30 @@ def test_changes_are_counted_where_they_are_strongest() -> None:
     assert list(frame_changes(frames)) == [0, 0, 80]
 
 
-def test_a_long_video_is_read_only_until_it_is_clear_that_it_has_no_duplicates() -> None:
-    random = np.random.default_rng(0)
-    noise = random.integers(0, 255, (7, 12, 16, 3), np.uint8)
-    moving = (noise[number % 7] for number in range(1000))
-    assert not scan_for_duplicates(moving).indices
-    assert len(list(moving)) == 950
-    copied = (noise[number // 3 % 7] for number in range(1000))
-    assert scan_for_duplicates(copied).distinct_fraction == pytest.approx(1 / 3, abs=0.001)
-    rests_first = (noise[max(0, number - 150) // 2 % 7] for number in range(1000))
-    assert scan_for_duplicates(rests_first).distinct_fraction == pytest.approx(1 / 2, abs=0.01)
+def scanned(pictures: Sequence[int]) -> tuple[DuplicateScan, list[int], list[int]]:
+    """Show these noise pictures in turn; return the scan, the frames that it keeps, and how far it had read ahead."""
+    noise, scan = np.random.default_rng(0).integers(0, 255, (7, 12, 16, 3), np.uint8), DuplicateScan()
+    frames = memory_clip([noise[number % 7] for number in pictures], 30).read(None)
+    kept, ahead = zip(*((each.index, scan.num_frames - each.index - 1) for each in scan.distinct(frames)), strict=True)
+    return scan, list(kept), list(ahead)
+
+
+def test_frames_wait_only_until_it_is_clear_that_a_video_has_no_duplicates() -> None:
+    _, kept, ahead = scanned(range(1000))
+    assert kept == list(range(1000))
+    assert (ahead[0], max(ahead[50:])) == (49, 0)
+
+
+def test_a_long_video_loses_its_duplicates_with_a_bounded_look_ahead() -> None:
+    scan, kept, ahead = scanned([number // 3 for number in range(6999)])  # longer than the history
+    assert (kept, max(ahead)) == (list(range(0, 6999, 3)), 250)
+    assert scan.distinct_fraction == pytest.approx(1 / 3, abs=0.001)
+    scan, kept, _ = scanned([max(0, number - 150) // 2 for number in range(1000)])  # rests first
+    assert [index for index in kept if index > 150] == list(range(152, 1000, 2))
+    assert len(kept) == pytest.approx(500, abs=1)
+    scan, kept, _ = scanned([max(0, number - 600) // 2 for number in range(1000)])  # for longer than the look-ahead
+    assert [index for index in kept if index > 600] == list(range(602, 1000, 2))
+    assert scan.distinct_fraction == pytest.approx(1 / 2, abs=0.01)
 
 
 def test_masks_do_not_depend_on_duplicates(tmp_path: Path) -> None:

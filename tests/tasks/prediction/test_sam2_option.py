@@ -13,8 +13,7 @@ from model.errors import InputError
 from tasks.evaluation import EvaluationJob, evaluate
 from tasks.evaluation.benchmarks import open_benchmark
 from tasks.footage.rendering import random_scene
-from tasks.prediction import choose_preset
-from tasks.segmentation import segment_options
+from tasks.prediction import PredictorSpec, choose_preset
 from tasks.segmentation.dataset import mask_method
 from tasks.segmentation.provenance import read_chunk
 from tasks.segmentation.results import CorrectedClip, write_corrected
@@ -32,7 +31,7 @@ def _without_download(monkeypatch):
 def test_presets_and_stored_names():
     assert choose_preset().supervised_model is None
     assert choose_preset(sam2=True).stages[:-1] == choose_preset().stages
-    assert mask_method(segment_options(quick=True, sam2=True), None).name == "motion --quick --sam2"
+    assert mask_method(PredictorSpec.choose(quick=True, sam2=True)).name == "motion --quick --sam2"
     with pytest.raises(InputError, match="crf=gwm with sam2"):
         choose_preset(str(MOTION_MODEL), crf="gwm", sam2=True)
 

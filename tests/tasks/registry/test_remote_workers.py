@@ -18,9 +18,8 @@ from ray.cluster_utils import Cluster
 
 import gwm
 from tasks.compute.start_node import wait_for_nodes
-from tasks.errors import ConfigError
+from tasks.prediction import PredictorSpec
 from tasks.registry import find_or_create_run, log_model, register_model
-from tasks.segmentation import SegmentJob, SegmentOptions, workers_for
 from tasks.settings import Settings
 from tasks.storage import location
 from tests.architecture import ROOT
@@ -31,19 +30,11 @@ from tests.tasks.support.training_data import write_dataset
 PRIVATE_MOUNTS = ["unshare", "--user", "--map-root-user", "--mount"]
 
 
-def test_a_job_carries_its_model_and_names_an_output_folder_that_the_worker_lacks(
-    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
-) -> None:
-    monkeypatch.chdir(tmp_path)
-    job = SegmentJob(folder=saved_model(tmp_path / "model"), out="out", estimator=None, options=SegmentOptions())
-    expected = job.load("cpu")[0].weights_sha256
-    start = pickle.loads(pickle.dumps(workers_for(job, Settings()).start))
+def test_a_description_carries_its_model_to_a_worker(tmp_path: Path) -> None:
+    spec = PredictorSpec(folder=saved_model(tmp_path / "model"))
+    expected, sent = spec.load().model.weights_sha256, pickle.dumps(spec.for_workers())
     shutil.rmtree(tmp_path / "model")
-    monkeypatch.chdir(tmp_path.parent)
-    with pytest.raises(ConfigError, match=f"does not see the output folder {tmp_path}/out"):
-        start("cpu")
-    (tmp_path / "out").mkdir()
-    assert start("cpu").__self__.model.weights_sha256 == expected
+    assert pickle.loads(sent).load().model.weights_sha256 == expected
 
 
 @pytest.fixture

@@ -150,7 +150,7 @@ def test_corrections_are_repeated_after_a_new_segmentation(result: Path) -> None
     mark_blue(clip)
     clip.correct(Name(id=new_id(), object=1, name="Fox"))
     clip.save()
-    segmented([result.parents[1] / "fox.mp4"], result.parent, objects=ObjectOptions(min_seconds=0.1))
+    segmented([result.parents[1] / "fox.mp4"], result.parent, limits=ObjectOptions(min_seconds=0.1))
     record = json.loads((result / "result.json").read_text())
     assert record["doubt"].startswith("segmented again without the earlier corrections")
     assert (result / "objects/00002.png").exists()

@@ -13,16 +13,16 @@ import torch
 
 import gwm
 from model.video import presets
-from tasks.dataset import StoredClip
+from tasks.dataset import DatasetPin, StoredClip
 from tasks.dataset.masks import ClipMasks, MaskMethod, read_masks
 from tasks.errors import DatasetError, StorageError, TransientStorageError, WeightsError
-from tasks.registry import load_motion_model
-from tasks.segmentation import SegmentOptions, segment, segment_options
+from tasks.object_options import ObjectOptions
+from tasks.prediction import PredictorSpec
 from tasks.segmentation import dataset as segmenting
+from tasks.segmentation import segment
 from tasks.segmentation.dataset import mask_method, plan_masks, segment_dataset
 from tasks.segmentation.objects import read_clip_ids
 from tasks.settings import Settings
-from tasks.weights.optical_flow import build_estimator
 from tests.tasks.segmentation.runs.test_without_model import MOVING, NUM_FRAMES, scene
 from tests.tasks.support.small_footage import ingest_here
 from tests.tasks.support.tiny_models import saved_model
@@ -45,19 +45,16 @@ def footage(tmp_path_factory: pytest.TempPathFactory) -> Path:
 def test_masks_are_those_of_segment_and_a_repeated_run_does_nothing(
     footage: Path, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    uri, options = ingest_here(footage, str(tmp_path / "dataset")), segment_options(quick=True)
+    uri, spec = ingest_here(footage, str(tmp_path / "dataset")), PredictorSpec.choose(quick=True)
     done: list[tuple[str, int, int]] = []
 
     def run() -> segmenting.SegmentedDataset:
-        return segment_dataset(
-            uri, options, HERE, on_clip=lambda clip, now, total: done.append((clip.clip, now, total))
-        )
+        return segment_dataset(uri, spec, HERE, on_clip=lambda clip, now, total: done.append((clip.clip, now, total)))
 
     first = run()
     assert (first.num_made, first.num_there, first.num_frames, first.failed) == (2, 0, 2 * NUM_FRAMES, {})
     assert done == [("fox", 1, 2), ("geese", 2, 2)]
-    estimator = build_estimator(options.estimator)
-    segment([str(footage)], load_motion_model(), tmp_path / "out", estimator=estimator, options=options)
+    segment([str(footage)], spec.load(), tmp_path / "out")
     expected = {name: list(read_clip_ids(tmp_path / "out" / name)) for name in ("fox", "geese")}
     frames = list(gwm.load_dataset(uri))
     assert len(frames) == 2 * NUM_FRAMES
@@ -71,19 +68,25 @@ def test_masks_are_those_of_segment_and_a_repeated_run_does_nothing(
     lost.unlink()
     assert run().num_made == 1
     assert lost.read_bytes() == content
-    monkeypatch.setattr(segmenting, "MaskWorker", None)  # nobody may want one
+    monkeypatch.setattr(PredictorSpec, "load", None)  # nobody may load a predictor
     again = run()
     assert (again.num_made, again.num_there) == (0, 2)
+
+
+def test_tracks_that_were_filtered_out_are_reported(footage: Path, tmp_path: Path) -> None:
+    uri = ingest_here(footage / "fox", str(tmp_path / "dataset"))
+    found = segment_dataset(uri, replace(PredictorSpec.choose(quick=True), limits=ObjectOptions(min_size=0.9)), HERE)
+    assert "--min-size 0.9 removed" in found.warnings["fox"]
 
 
 def test_another_model_and_another_release_make_masks_anew(
     footage: Path, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     uri, model = ingest_here(footage, str(tmp_path / "dataset")), saved_model(tmp_path / "model")
-    quick, own = segment_options(quick=True), segment_options(model)
+    quick, own = PredictorSpec.choose(quick=True), PredictorSpec.choose(model)
     assert segment_dataset(uri, quick, HERE).num_made == 2
-    assert segment_dataset(uri, own, HERE, folder=model).num_made == 2
-    assert segment_dataset(uri, own, HERE, folder=model).num_made == 0
+    assert segment_dataset(uri, own, HERE).num_made == 2
+    assert segment_dataset(uri, own, HERE).num_made == 0
     monkeypatch.setattr(segmenting, "RELEASE", "9.0")
     assert segment_dataset(uri, quick, HERE, redo=False).num_made == 0
     assert segment_dataset(uri, quick, HERE).num_made == 2
@@ -91,20 +94,15 @@ def test_another_model_and_another_release_make_masks_anew(
     assert {masks.method.version for masks in read_masks(uri) if masks.method.name != model} == {"9.0"}
 
 
-class _Worker:
-    """Fails for one clip for good, and for another one once."""
-
-    def __init__(self, job: segmenting.MaskJob, shares: object) -> None:
-        self._job = job
-
-    def run(self, clip: StoredClip) -> ClipMasks:
-        if clip.clip == "fox":
-            raise DatasetError("shard x can not be read, since it is damaged")
-        if not _has_failed:
-            _has_failed.append(True)
-            raise TransientStorageError("the store does not answer")
-        empty = (np.zeros((clip.height, clip.width), np.uint8) for _ in range(clip.num_frames))
-        return segmenting.write_masks(self._job.dataset.uri, clip, self._job.method, empty)
+def _failing(dataset: DatasetPin, method: MaskMethod, loaded: object, clip: StoredClip) -> tuple[ClipMasks, None]:
+    """Fail for one clip for good, and for another one once."""
+    if clip.clip == "fox":
+        raise DatasetError("shard x can not be read, since it is damaged")
+    if not _has_failed:
+        _has_failed.append(True)
+        raise TransientStorageError("the store does not answer")
+    empty = (np.zeros((clip.height, clip.width), np.uint8) for _ in range(clip.num_frames))
+    return segmenting.write_masks(dataset.uri, clip, method, empty), None
 
 
 _has_failed: list[bool] = []
@@ -114,13 +112,13 @@ def test_one_bad_clip_does_not_stop_the_others_and_a_store_that_was_away_is_aske
     footage: Path, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     uri = ingest_here(footage, str(tmp_path / "dataset"))
-    monkeypatch.setattr(segmenting, "MaskWorker", _Worker)
+    monkeypatch.setattr(segmenting, "mask_clip", _failing)
     monkeypatch.setattr("tasks.storage._retries.time.sleep", lambda _: None)
-    found = segment_dataset(uri, segment_options(quick=True), HERE)
+    found = segment_dataset(uri, PredictorSpec.choose(quick=True), HERE)
     assert (found.num_made, found.num_there) == (1, 0)
     assert found.failed == {"fox": "shard x can not be read, since it is damaged"}
     assert _has_failed
-    again = segment_dataset(uri, segment_options(quick=True), HERE)
+    again = segment_dataset(uri, PredictorSpec.choose(quick=True), HERE)
     assert (again.num_made, again.num_there, list(again.failed)) == (0, 1, ["fox"])
 
 
@@ -129,10 +127,10 @@ def test_a_place_that_can_not_be_written_is_found_before_the_work(
 ) -> None:
     uri = ingest_here(footage, str(tmp_path / "dataset"))
     (tmp_path / "dataset/masks").write_text("in the way")
-    monkeypatch.setattr(segmenting, "MaskWorker", None)  # nobody may want one
+    monkeypatch.setattr(PredictorSpec, "load", None)  # nobody may load a predictor
     monkeypatch.setattr("tasks.storage._retries.PAUSES_SECONDS", (None,))  # nor wait for it to pass
     with pytest.raises(StorageError, match="dataset/masks"):
-        segment_dataset(uri, segment_options(quick=True), HERE)
+        segment_dataset(uri, PredictorSpec.choose(quick=True), HERE)
 
 
 def clip_of(name: str) -> StoredClip:
@@ -156,16 +154,16 @@ def test_what_has_no_masks_comes_first(redo: bool, expected: Sequence[str]) -> N
 
 def test_masks_bear_the_name_of_what_made_them(tmp_path: Path) -> None:
     model = saved_model(tmp_path / "model")
-    registered = replace(segment_options(model), model_reference="models:/birds/4")
-    assert str(mask_method(registered, model)) == "models:/birds 4"
-    assert mask_method(segment_options(model), model).name == model
-    assert len(mask_method(segment_options(model), model).version) == 12
+    registered = replace(PredictorSpec.choose(model), reference="models:/birds/4")
+    assert str(mask_method(registered)) == "models:/birds 4"
+    assert mask_method(PredictorSpec.choose(model)).name == model
+    assert len(mask_method(PredictorSpec.choose(model)).version) == 12
     for preset, name in ((presets.DEFAULT, "things --resting"), (presets.QUICK, "things --quick --resting")):
-        assert mask_method(SegmentOptions(preset=presets.with_stationary_objects(preset)), None).name == name
-    assert mask_method(SegmentOptions(preset=presets.QUICK), None).name == "things --quick"
-    assert mask_method(segment_options(quick=True), None).name == "motion --quick"
+        assert mask_method(PredictorSpec(preset=presets.with_stationary_objects(preset))).name == name
+    assert mask_method(PredictorSpec(preset=presets.QUICK)).name == "things --quick"
+    assert mask_method(PredictorSpec.choose(quick=True)).name == "motion --quick"
 
 
 def test_masks_get_no_coarser_while_features_can_not_be_had() -> None:
     with pytest.raises(WeightsError, match="set GWM_FEATURES=none"):
-        segment_dataset("nowhere", segment_options(), Settings(features="auto"))
+        segment_dataset("nowhere", PredictorSpec.choose(), Settings(features="auto"))

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from dataclasses import replace
 from pathlib import Path
 
 import numpy as np
@@ -65,11 +66,11 @@ def test_every_clip_has_its_masks_once_whatever_is_killed(
     assert last["num_made"] + last["num_there"] == num_clips
     assert tormentor.kills.total() >= 3
     assert sorted(masks.clip for masks in read_masks(dataset)) == sorted(clip.key for clip in snapshot.clips)
-    again = segment_dataset(dataset, QUICK, HERE, folder=model)
+    again = segment_dataset(dataset, replace(QUICK, folder=model), HERE)
     assert (again.num_made, again.num_there) == (0, num_clips)
 
     write_dataset(few, NUM_DIFFERENT)
-    segment_dataset(few, QUICK, HERE, folder=model)  # undisturbed
+    segment_dataset(few, replace(QUICK, folder=model), HERE)  # undisturbed
     expected = objects_of(few)
     assert any(objects.any() for objects in expected)
     for number, objects in enumerate(objects_of(dataset)):

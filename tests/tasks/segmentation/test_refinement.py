@@ -18,11 +18,12 @@ from tasks.evaluation.benchmarks import Benchmark, open_benchmark
 from tasks.prediction import choose_preset
 from tasks.registry import find_or_create_run
 from tasks.registry._runs import mlflow_client
-from tasks.segmentation import SegmentOptions, segment
+from tasks.segmentation import segment
 from tasks.settings import Settings
 from tests.model.video.support import predictor_of
 from tests.tasks.segmentation.runs.test_segment import write_frames
 from tests.tasks.support.moving_square import ColourMethod, loaded, overlap, square_clip, write_davis
+from tests.tasks.support.predictors import in_memory
 from tests.tasks.support.tiny_models import saved_model
 
 COARSE = (18, 24)  # a quarter of the frames' size, as networks see them
@@ -78,11 +79,8 @@ def test_every_number_names_the_crf(benchmark: Benchmark, tmp_path: Path) -> Non
 def test_segment_writes_refined_masks(tmp_path: Path) -> None:
     footage, truth, fits = write_frames(tmp_path / "fox", 4), square_clip(4)[1], {}
     for crf in (None, "gwm"):
-        out, options = (
-            tmp_path / f"out_{crf}",
-            SegmentOptions(preset=predictor_of(refinement=crf and CrfRefinement()).config),
-        )
-        segment([str(footage)], loaded(ColourMethod(COARSE)), out, estimator=None, options=options)
+        out, preset = tmp_path / f"out_{crf}", predictor_of(refinement=crf and CrfRefinement()).config
+        segment([str(footage)], in_memory(loaded(ColourMethod(COARSE)), preset=preset), out)
         assert json.loads((out / "fox/result.json").read_text())["crf"] == crf
         assert ("refined by a dense CRF, gwm" in (out / "fox/index.html").read_text()) is (crf is not None)
         written = [cv2.imread(str(path), cv2.IMREAD_UNCHANGED) > 0 for path in sorted((out / "fox/masks").iterdir())]

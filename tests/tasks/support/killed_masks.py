@@ -11,31 +11,30 @@ import sys
 from dataclasses import asdict, replace
 
 from model.video import FlowConfig, presets
-from tasks.segmentation import SegmentJob, SegmentOptions, dataset, segment, workers_for
+from tasks.prediction import PredictorSpec
+from tasks.segmentation import dataset, segment
 from tasks.settings import Settings
 from tasks.storage import _retries
 
-QUICK = SegmentOptions(preset=replace(presets.TRAINED_METHOD, flow=FlowConfig(side_px=64)))
+QUICK = PredictorSpec(preset=replace(presets.TRAINED_METHOD, flow=FlowConfig(side_px=64)))
 
 
 def of_dataset(settings: Settings, model: str, uri: str) -> dict[str, object]:
     found = dataset.segment_dataset(
-        uri, QUICK, settings, folder=model, on_clip=lambda clip, done, total: print(clip.clip, flush=True)
+        uri, replace(QUICK, folder=model), settings, on_clip=lambda clip, done, total: print(clip.clip, flush=True)
     )
     return asdict(found)
 
 
 def of_footage(settings: Settings, model: str, footage: str, out: str) -> dict[str, object]:
-    job, told = SegmentJob(folder=model, out=out, estimator=QUICK.estimator, options=QUICK), {0}
+    told = {0}
 
     def tell(now):
         if now.stage == "done" and now.frames_done not in told:  # not what an earlier run has made
             told.add(now.frames_done)
             print(now.clip, flush=True)
 
-    loaded, flow = job.load("cpu")
-    workers = workers_for(job, settings)
-    found = segment([footage], loaded, out, estimator=flow, options=QUICK, on_progress=tell, workers=workers)
+    found = segment([footage], replace(QUICK, folder=model).load(), out, on_progress=tell, settings=settings)
     return {"num_clips": len(found.clips), "failed": [each.source for each in found.rejections]}
 
 

@@ -12,6 +12,7 @@ from numpy.typing import NDArray
 from tasks.segmentation import SegmentOptions, segment
 from tasks.visualisation.video import VideoWriter
 from tests.tasks.support.moving_square import ColourMethod, loaded, square_clip
+from tests.tasks.support.predictors import in_memory
 
 HEIGHT, WIDTH, BLUE_SIDE = 144, 256, 40
 
@@ -45,6 +46,7 @@ def write_video(path: Path, num_frames: int) -> Path:
 
 def segmented(videos: list[Path], out: Path, *formats: str, **options: Any) -> Path:
     """Segment videos by colour, which finds what is red."""
-    method, chosen = ColourMethod((HEIGHT, WIDTH)), SegmentOptions(formats=formats, **options)
-    segment([str(path) for path in videos], loaded(method), out, estimator=None, options=chosen)
+    fields = {name: options.pop(name) for name in ("preset", "limits") if name in options}
+    predictor = in_memory(loaded(ColourMethod((HEIGHT, WIDTH))), **fields)
+    segment([str(path) for path in videos], predictor, out, SegmentOptions(formats=formats, **options))
     return out

@@ -19,6 +19,7 @@ from tasks.segmentation import segment
 from tasks.training import train
 from tests.tasks.support import training_data
 from tests.tasks.support.moving_square import HEIGHT, WIDTH, square_clip, write_davis
+from tests.tasks.support.predictors import in_memory
 from tests.tasks.support.small_images import write_images
 from tests.tasks.support.training_data import local_settings, write_dataset
 from tests.tasks.training.test_train import Interrupt, curves, run_of, weights
@@ -74,6 +75,6 @@ def test_a_method_trains_resumes_is_scored_and_segments(
     saliency = evaluate(EvaluationJob(model_uri=whole.model_uri), open_benchmark("duts", str(tmp_path))).report
     assert all(0 <= saliency.score(measure, "images", LABEL_FREE).value <= 1 for measure in ("F_beta", "MAE"))
     footage, model = [str(davis / "JPEGImages/480p/dog")], load_model(whole.model_uri)
-    segment(footage, model, tmp_path / "out", estimator=DisEstimator("ultrafast"))
+    segment(footage, in_memory(model, DisEstimator("ultrafast")), tmp_path / "out")
     masks = [cv2.imread(str(path), cv2.IMREAD_UNCHANGED) for path in (tmp_path / "out/dog/masks").iterdir()]
     assert [mask.shape for mask in masks] == [(HEIGHT, WIDTH)] * 4

@@ -30,6 +30,7 @@ from tasks.training import train
 from tasks.training.adaptation import AdaptationOptions
 from tasks.weights.features import MergingFeatures
 from tests.tasks.support.moving_square import square_clip, write_davis
+from tests.tasks.support.predictors import in_memory
 from tests.tasks.support.training_data import local_settings, write_dataset
 
 
@@ -123,7 +124,7 @@ def test_a_new_method_trains_evaluates_and_segments(name: str, tmp_path: Path) -
     report = evaluate(job, open_benchmark("davis16", str(davis))).report
     assert report.headline.value > 0.7
     footage = [str(davis / "JPEGImages/480p/dog")]
-    segmented = segment(footage, model, tmp_path / "out", estimator=DisEstimator("ultrafast"))
+    segmented = segment(footage, in_memory(model, DisEstimator("ultrafast")), tmp_path / "out")
     assert segmented.clips[0].num_frames == 6
 
 
@@ -135,11 +136,11 @@ def test_flow_that_a_method_does_not_read_is_not_needed(tmp_path: Path) -> None:
     model = load_model(train(experiment("change", over_three), dataset, None, settings).model_uri)
     footage = [str(write_davis(tmp_path / "davis", {"dog": square_clip(6)}) / "JPEGImages/480p/dog")]
     options = AdaptationOptions(num_steps=2)
-    (adapted,) = segment(footage, model, tmp_path / "out", estimator=None, adaptation=options).clips
+    (adapted,) = segment(footage, in_memory(model, adaptation=options), tmp_path / "out").clips
     assert json.loads((tmp_path / "out" / adapted.name / "result.json").read_text())["adaptation"]["num_steps"] == 2
     colour = load_model(train(experiment("colour", "data.gaps=[1]"), dataset, None, settings).model_uri)
     with pytest.raises(InputError, match="adaptation needs optical flow"):
-        segment(footage, colour, tmp_path / "out", estimator=None, adaptation=options)
+        segment(footage, in_memory(colour, adaptation=options), tmp_path / "out")
 
 
 def test_wrong_settings_are_explained_by_the_method_that_is_named() -> None:

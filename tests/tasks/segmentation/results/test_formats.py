@@ -23,6 +23,7 @@ from tasks.storage import location
 from tests.tasks.segmentation.results.test_audio import BEEP_SECONDS, beep_seconds, write_footage
 from tests.tasks.segmentation.runs.test_segment import write_frames
 from tests.tasks.support.moving_square import ColourMethod, loaded
+from tests.tasks.support.predictors import in_memory
 from tests.tasks.support.two_halves import TWO_HALVES
 
 NUM_FRAMES = 5
@@ -39,11 +40,9 @@ def export(
     def watch(now: SegmentProgress) -> None:
         stages.add(now.stage)
 
-    options = SegmentOptions(preset=TWO_HALVES, formats=formats, chosen=chosen)
-    model = loaded(ColourMethod())
-    return segment(
-        [str(footage)], model, out or folder / "out", estimator=None, options=options, on_progress=watch
-    ), stages
+    options = SegmentOptions(formats=formats, chosen=chosen)
+    predictor = in_memory(loaded(ColourMethod()), preset=TWO_HALVES)
+    return segment([str(footage)], predictor, out or folder / "out", options, on_progress=watch), stages
 
 
 def ids_in(folder: Path) -> NDArray[np.uint8]:
@@ -106,7 +105,7 @@ def test_one_object_is_cut_out_after_a_look_at_all(tmp_path: Path) -> None:
 
 def test_all_videos_of_a_result_keep_the_audio(tmp_path: Path) -> None:
     footage, options = write_footage(tmp_path / "talk.mp4"), SegmentOptions(formats=("cutout", "green"))
-    segment([str(footage)], loaded(ColourMethod()), tmp_path / "out", estimator=None, options=options)
+    segment([str(footage)], in_memory(loaded(ColourMethod())), tmp_path / "out", options)
     result, corrected = tmp_path / "out/talk", tmp_path / "corrected"
     assert "Model <code>/" not in (result / "index.html").read_text()
     corrected.mkdir()

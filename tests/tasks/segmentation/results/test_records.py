@@ -10,9 +10,9 @@ import pytest
 
 import gwm
 from model.video import presets
+from tasks.prediction import PredictorSpec
 from tasks.segmentation.results._finished import read_any_summary
 from tasks.segmentation.results._result_folder import RESULT_FILE
-from tasks.segmentation.runs._options import SegmentOptions
 from tasks.segmentation.runs._warnings import empty_result_warning
 from tests.tasks.segmentation.runs.test_segment import run, write_frames, write_video
 
@@ -40,16 +40,16 @@ def test_an_empty_mask_where_much_moves_is_doubted(tmp_path: Path) -> None:
     _, found = read_any_summary(tmp_path / "out/fox")
     moving, resting = 150.0, 10.0
     empty = replace(found, shares=(0.0, 0.0))
-    assert empty_result_warning(found, moving, SegmentOptions()) is None
-    assert empty_result_warning(empty, resting, SegmentOptions()) is None
+    assert empty_result_warning(found, moving, PredictorSpec()) is None
+    assert empty_result_warning(empty, resting, PredictorSpec()) is None
     assert "without --quick" in str(
-        empty_result_warning(empty, moving, SegmentOptions(preset=presets.NO_FEATURES_QUICK))
+        empty_result_warning(empty, moving, PredictorSpec(preset=presets.NO_FEATURES_QUICK))
     )
-    assert "--resting" in str(empty_result_warning(empty, moving, SegmentOptions(preset=presets.DEFAULT)))
+    assert "--resting" in str(empty_result_warning(empty, moving, PredictorSpec(preset=presets.DEFAULT)))
     assert "name the folder of its frames, /a" in str(
-        empty_result_warning(replace(empty, kind="image", source="/a/0.png"), resting, SegmentOptions())
+        empty_result_warning(replace(empty, kind="image", source="/a/0.png"), resting, PredictorSpec())
     )
-    assert "--model" in str(empty_result_warning(empty, moving, SegmentOptions(model_reference="models:/birds/1")))
+    assert "--model" in str(empty_result_warning(empty, moving, PredictorSpec(reference="models:/birds/1")))
 
 
 def test_a_new_commit_alone_recomputes_nothing(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:

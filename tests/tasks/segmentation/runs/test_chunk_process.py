@@ -17,11 +17,10 @@ from model.video import ProbabilitySpool, VideoPredictor, presets
 from tasks.footage import discover
 from tasks.prediction import build_predictor, footage_clip, predict_clip
 from tasks.registry import load_model
-from tasks.segmentation import SegmentOptions, segment
+from tasks.segmentation import segment
 from tasks.segmentation.objects import read_clip_ids
 from tasks.visualisation.video import VideoWriter
-
-OPTIONS = SegmentOptions(preset=presets.REALTIME)
+from tests.tasks.support.predictors import in_memory
 
 
 @pytest.fixture
@@ -68,7 +67,7 @@ def test_the_ids_are_those_of_one_process(model, video, tmp_path, monkeypatch, i
         return segment_chunk(*arguments, **options)
 
     monkeypatch.setattr(VideoPredictor, "segment_chunk", counted)
-    segment([video], model, tmp_path / "out", estimator=None, options=OPTIONS, on_progress=told.append)
+    segment([video], in_memory(model, preset=presets.REALTIME), tmp_path / "out", on_progress=told.append)
     assert expected[:13].any()
     assert expected[-13:].any()
     assert np.array_equal(list(read_clip_ids(tmp_path / "out/road")), expected)
@@ -85,7 +84,7 @@ def test_an_error_of_the_writer_stops_the_child(model, video, tmp_path, monkeypa
     running, threads = [], set(threading.enumerate())
     monkeypatch.setattr("tasks.segmentation.results._write.png_bytes", fail)
     with pytest.raises(RuntimeError, match="the encoder broke"):
-        segment([video], model, tmp_path / "out", estimator=None, options=OPTIONS)
+        segment([video], in_memory(model, preset=presets.REALTIME), tmp_path / "out")
     assert [child.is_running() for child in running] == [False]
     assert set(threading.enumerate()) <= threads
 

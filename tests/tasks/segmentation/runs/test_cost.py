@@ -13,7 +13,9 @@ from model.video import CrfRefinement, presets
 from pipelines.cli import app
 from tasks.footage import discover, iterate_frames
 from tasks.ingest import read_headers
-from tasks.segmentation import SegmentJob, SegmentOptions, clip_tasks, estimate_masks
+from tasks.prediction import PredictorSpec
+from tasks.segmentation import SegmentOptions, clip_tasks, estimate_masks
+from tasks.segmentation import segment as segment_clips
 from tasks.segmentation.runs._cost import SAMPLE_FRAMES, start_of
 from tasks.settings import Settings
 from tests.tasks.segmentation.runs.test_segment import write_frames, write_video
@@ -40,10 +42,9 @@ def test_a_plan_tells_what_segmenting_takes(tmp_path: Path, monkeypatch: pytest.
 
 def test_the_estimate_is_that_of_the_results(tmp_path: Path) -> None:
     clips = clip_tasks(discover([str(write_video(tmp_path / "fox.mp4", 8))]).items)
-    options = SegmentOptions(preset=replace(presets.TRAINED_METHOD, refinement=CrfRefinement()))
-    job = SegmentJob(folder=None, out=tmp_path / "out", estimator="dis-light", options=options)
-    cost = estimate_masks(clips, read_headers(clips, options.decode), job, Settings(ingest_actors=0))
-    job.start("cpu")(clips[0])
+    spec, options = PredictorSpec(preset=replace(presets.TRAINED_METHOD, refinement=CrfRefinement())), SegmentOptions()
+    cost = estimate_masks(clips, read_headers(clips, options.decode), spec, options, Settings(ingest_actors=0))
+    segment_clips([clips[0].source], spec.load(), tmp_path / "out")
     written = sum(file.stat().st_size for file in (tmp_path / "out/fox").rglob("*.*"))
     assert cost is not None
     assert cost.stored_bytes.expected == pytest.approx(written, rel=0.05)

@@ -14,9 +14,10 @@ from model.video import presets
 from tasks.footage import discover
 from tasks.prediction import build_predictor, footage_clip, predict_clip
 from tasks.registry import load_model
-from tasks.segmentation import SegmentOptions, SegmentProgress, segment
+from tasks.segmentation import SegmentProgress, segment
 from tasks.segmentation.objects import read_clip_ids
 from tasks.visualisation.video import VideoWriter
+from tests.tasks.support.predictors import in_memory
 
 
 def test_the_ids_are_those_of_one_thread_and_an_error_stops_both(
@@ -27,8 +28,8 @@ def test_the_ids_are_those_of_one_thread_and_an_error_stops_both(
     with VideoWriter(Path(video), fps=10) as writer:
         for frame, _ in traffic(26, 3, speed_px=14):
             writer.write(frame)
-    options, told = SegmentOptions(preset=presets.REALTIME), list[SegmentProgress]()
-    segment([video], model, tmp_path / "out", estimator=None, options=options, on_progress=told.append)
+    predictor, told = in_memory(model, preset=presets.REALTIME), list[SegmentProgress]()
+    segment([video], predictor, tmp_path / "out", on_progress=told.append)
     alone = predict_clip(build_predictor(presets.REALTIME, model, None), footage_clip(discover([video]).items[0]))
     expected = np.stack([found.ids for _, found in alone])
     assert expected.any()
@@ -41,5 +42,5 @@ def test_the_ids_are_those_of_one_thread_and_an_error_stops_both(
     before = set(threading.enumerate())
     monkeypatch.setattr("tasks.segmentation.results._write.png_bytes", fail)
     with pytest.raises(RuntimeError, match="the encoder broke"):
-        segment([video], model, tmp_path / "full", estimator=None, options=options)
+        segment([video], predictor, tmp_path / "full")
     assert set(threading.enumerate()) <= before

@@ -14,7 +14,8 @@ import pytest
 import gwm
 from tasks.compute.pool import PoolResult
 from tasks.compute.shares import PoolResources
-from tasks.segmentation import SegmentJob, SegmentProgress, SegmentResult, segment, segment_options, workers_for
+from tasks.prediction import PredictorSpec
+from tasks.segmentation import SegmentProgress, SegmentResult, segment
 from tasks.segmentation.objects import read_clip_ids
 from tasks.settings import Settings
 from tests.tasks.segmentation.runs.test_without_model import MOVING, TRAVELLING, scene, write
@@ -26,7 +27,7 @@ def in_turn(workers: list[int]) -> Any:
     """Stand in for Ray: two processes take the chunks in turn."""
 
     def run(worker_class: Any, arguments: tuple[Any, ...], **_: object) -> Iterator[PoolResult[int]]:
-        crew = [worker_class(*arguments) for _ in range(2)]
+        crew = [worker_class(*pickle.loads(pickle.dumps(arguments))) for _ in range(2)]
         for number in count():
             value = pickle.loads(pickle.dumps(crew[number % 2].run(number)))
             if value is None:
@@ -43,11 +44,8 @@ def long_clip(path: Path) -> Path:
 
 
 def run(video: Path, out: Path, settings: Settings | None) -> tuple[SegmentResult, list[SegmentProgress]]:
-    options, told = segment_options(quick=True), list[SegmentProgress]()
-    job = SegmentJob(folder=None, out=out, estimator=options.estimator, options=options)
-    model, flow = job.load("cpu")
-    workers = workers_for(job, settings) if settings else None
-    found = segment([str(video)], model, out, estimator=flow, options=options, on_progress=told.append, workers=workers)
+    predictor, told = PredictorSpec.choose(quick=True).load(), list[SegmentProgress]()
+    found = segment([str(video)], predictor, out, on_progress=told.append, settings=settings)
     return found, told
 
 
@@ -60,9 +58,8 @@ def require_equal(one: Path, many: Path) -> None:
 
 @pytest.fixture
 def _every_clip_is_long(monkeypatch: pytest.MonkeyPatch) -> None:
-    for file in ("_clip_run", "_parallel_chunks"):
-        monkeypatch.setattr(f"tasks.segmentation.runs.{file}.MIN_FRAMES", 1)
-    monkeypatch.setattr("tasks.segmentation.runs._segment.MIN_WORKERS", 1)
+    for name in ("MIN_FRAMES", "MIN_WORKERS"):
+        monkeypatch.setattr(f"tasks.segmentation.runs._parallel_chunks.{name}", 1)
 
 
 @pytest.mark.usefixtures("_every_clip_is_long")

@@ -23,6 +23,7 @@ from tasks.storage import Location, location
 from tasks.visualisation.video import VideoWriter
 from tests.tasks.evaluation.test_report import Links
 from tests.tasks.support.moving_square import HEIGHT, WIDTH, ColourMethod, loaded, overlap, square_clip
+from tests.tasks.support.predictors import in_memory
 
 TIMES = [0.0, 0.1, 0.15, 0.5, 0.9, 1.0]
 
@@ -52,7 +53,7 @@ def run(
 ) -> SegmentResult:
     estimator = DisEstimator("ultrafast") if flow else None
     model = loaded(method or ColourMethod())
-    return segment([str(path) for path in inputs], model, out, estimator=estimator, on_progress=on_progress)
+    return segment([str(path) for path in inputs], in_memory(model, estimator), out, on_progress=on_progress)
 
 
 def read_mask(path: Path) -> np.ndarray:

@@ -17,20 +17,18 @@ DRIVER = """
 import sys
 from ray._private.state import actors
 from tasks.compute.cluster import ray_session
-from tasks.segmentation import SegmentJob, segment, segment_options, workers_for
+from tasks.prediction import PredictorSpec
+from tasks.segmentation import segment
 from tasks.settings import Settings
 
 footage, out = sys.argv[1:]
-options, places = segment_options(quick=True), set()
-job = SegmentJob(folder=None, out=out, estimator=options.estimator, options=options)
+spec, places = PredictorSpec.choose(quick=True), set()
 
 def watch(now):
     places.update(actor["Address"]["NodeID"] for actor in actors().values() if actor["State"] == "ALIVE")
 
 with ray_session(Settings()):
-    model, flow = job.load("cpu")
-    workers = workers_for(job, Settings())
-    segment([footage], model, out, estimator=flow, options=options, on_progress=watch, workers=workers)
+    segment([footage], spec.load(), out, on_progress=watch, settings=Settings())
 print(*places)
 """
 

@@ -20,10 +20,9 @@ from model.video import presets
 from model.video.stages.colour_self_training import ColourSelfTraining
 from tasks.errors import InputError
 from tasks.footage.rendering import Scene, random_scene
-from tasks.registry import load_motion_model
-from tasks.segmentation import SegmentResult, segment, segment_options
+from tasks.prediction import PredictorSpec
+from tasks.segmentation import SegmentOptions, SegmentResult, segment
 from tasks.visualisation.video import VideoWriter
-from tasks.weights.optical_flow import build_estimator
 
 SIZE, NUM_FRAMES = (144, 256), 10
 MOVING, TRAVELLING = 7, 2  # seeds of scenes
@@ -42,10 +41,9 @@ def write(path: Path, frames: Sequence[NDArray[np.uint8]]) -> Path:
 
 
 def run(videos: Sequence[Path], out: Path, *, formats: tuple[str, ...] = (), quick: bool = False) -> SegmentResult:
-    options = replace(segment_options(quick=quick), formats=formats)
-    options = options if quick else replace(options, preset=presets.NO_FEATURES.with_stage(SHORT_FIT))
-    estimator = build_estimator(options.estimator)
-    return segment(list(map(str, videos)), load_motion_model(), out, estimator=estimator, options=options)
+    spec = PredictorSpec.choose(quick=quick)
+    spec = spec if quick else replace(spec, preset=presets.NO_FEATURES.with_stage(SHORT_FIT))
+    return segment(list(map(str, videos)), spec.load(), out, SegmentOptions(formats=formats))
 
 
 def read_masks(folder: Path) -> NDArray[np.bool_]:

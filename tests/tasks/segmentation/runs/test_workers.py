@@ -12,19 +12,10 @@ import torch
 
 import gwm
 from tasks.compute.shares import PoolResources
-from tasks.registry import load_motion_model
-from tasks.segmentation import (
-    SegmentJob,
-    SegmentProgress,
-    SegmentResult,
-    needs_of_clip,
-    segment,
-    segment_options,
-    workers_for,
-)
-from tasks.segmentation.runs._workers import ClipWorker, ClipWorkers
+from tasks.prediction import LoadedPredictor, PredictorSpec, map_items, should_parallelise
+from tasks.prediction._workers import _Worker
+from tasks.segmentation import SegmentProgress, SegmentResult, segment
 from tasks.settings import Settings
-from tasks.weights.optical_flow import build_estimator
 from tests.tasks.segmentation.runs.test_without_model import MOVING, NUM_FRAMES, scene, write
 
 
@@ -43,19 +34,18 @@ def test_processes_start_where_they_are_worth_it(
     settings: Settings, num_clips: int, expected: bool, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr("psutil.virtual_memory", lambda: SimpleNamespace(available=8e9))
-    workers = ClipWorkers(start=print, needs=needs_of_clip("dis"), settings=settings)
-    assert workers.should_parallelise(num_clips) == expected
+    assert should_parallelise(PredictorSpec(), num_clips, settings) == expected
 
 
 @pytest.mark.parametrize("num_gpus", [0, 0.25])
 def test_a_process_uses_the_threads_that_it_reserved(num_gpus: float, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr("torch.cuda.is_available", lambda: False)  # whatever Ray says
-    used = ClipWorkers(
-        start=lambda device: lambda task: (device, torch.get_num_threads(), cv2.getNumThreads()),
-        needs=needs_of_clip("dis"),
-        settings=Settings(),
-    )
-    assert ClipWorker(used, PoolResources(num_actors=4, num_cpus=3, num_gpus=num_gpus)).run(None) == ("cpu", 3, 3)
+
+    def used(loaded: LoadedPredictor, item: None) -> tuple[str, int, int]:
+        return loaded.predictor.networks.device.type, torch.get_num_threads(), cv2.getNumThreads()
+
+    worker = _Worker(PredictorSpec(), used, PoolResources(num_actors=4, num_cpus=3, num_gpus=num_gpus))
+    assert worker.run(None) == ("cpu", 3, 3)
 
 
 def test_clips_are_worked_on_here_where_no_ray_starts(monkeypatch: pytest.MonkeyPatch) -> None:
@@ -65,8 +55,12 @@ def test_clips_are_worked_on_here_where_no_ray_starts(monkeypatch: pytest.Monkey
     monkeypatch.setattr("tasks.compute.cluster._start_local", too_slow)
     monkeypatch.setattr("ray.is_initialized", lambda: False)
     done = list[tuple[int, int]]()
-    workers = ClipWorkers(start=lambda device: lambda task: 2 * task, needs=needs_of_clip("dis"), settings=Settings())
-    assert workers.run([1, 2], lambda *outcome: done.append(outcome)) == 1
+    assert (
+        map_items(
+            PredictorSpec(), [1, 2], lambda _, item: 2 * item, lambda *both: done.append(both), Settings(), limit=2
+        )
+        == 1
+    )
     assert done == [(1, 2), (2, 4)]
 
 
@@ -78,19 +72,10 @@ def test_many_processes_write_what_one_does(tmp_path: Path) -> None:
         known = scene(MOVING + seed, num_objects=1)
         write(footage / f"clip{seed}.mp4", [known.frame(time) for time in range(NUM_FRAMES)])
     (footage / "damaged.mp4").write_text("no video")
-    options, told = segment_options(quick=True), list[SegmentProgress]()
+    predictor, told = PredictorSpec.choose(quick=True).load(), list[SegmentProgress]()
 
     def run(out: Path, settings: Settings | None) -> SegmentResult:
-        job = SegmentJob(folder=None, out=out, estimator=options.estimator, options=options)
-        return segment(
-            [str(footage)],
-            load_motion_model(),
-            out,
-            estimator=build_estimator(options.estimator),
-            options=options,
-            on_progress=told.append,
-            workers=settings and workers_for(job, settings),
-        )
+        return segment([str(footage)], predictor, out, on_progress=told.append, settings=settings)
 
     one = run(tmp_path / "one", None)
     told.clear()

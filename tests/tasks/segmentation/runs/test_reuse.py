@@ -1,0 +1,108 @@
+"""How often a video is decoded, and when a finished result is reused."""
+
+from __future__ import annotations
+
+import json
+import tarfile
+from dataclasses import make_dataclass, replace
+from pathlib import Path
+from typing import Any
+
+import numpy as np
+import pytest
+
+from model.video import presets
+from tasks.footage import _frames
+from tasks.object_options import ObjectOptions
+from tasks.prediction import PredictorSpec
+from tasks.prediction._spec import _values
+from tasks.segmentation import MASK_FORMATS, SegmentOptions, cache_key_of, segment
+from tasks.segmentation.objects import read_clip_ids
+from tasks.segmentation.provenance import parse_provenance
+from tasks.segmentation.runs import _clip_run
+from tasks.visualisation.video import VideoWriter
+from tests.releases import RELEASES
+from tests.tasks.segmentation.runs.test_segment import write_video
+from tests.tasks.support.moving_square import ColourMethod, loaded, overlap, square_clip
+
+SHIPPED = PredictorSpec(preset=presets.TRAINED_METHOD, shipped=presets.TRAINED_METHOD, estimator=None)
+
+
+@pytest.fixture
+def run(tmp_path: Path, monkeypatch: pytest.MonkeyPatch):
+    """Return a function that segments ``fox.mp4`` and returns how often it was decoded."""
+    decode, calls = _frames._video_frames, []
+    monkeypatch.setattr(_frames, "_video_frames", lambda *arguments: calls.append(1) or decode(*arguments))
+    write_video(tmp_path / "fox.mp4", 6)
+
+    def count(*formats: str, spec: PredictorSpec = SHIPPED, out: str = "out") -> int:
+        calls.clear()
+        predictor = spec.load(model=loaded(ColourMethod()))
+        segment([str(tmp_path / "fox.mp4")], predictor, tmp_path / out, SegmentOptions(formats=formats))
+        return len(calls)
+
+    return count
+
+
+def test_all_formats_take_two_decodes_and_equal_those_added_later(run, tmp_path: Path) -> None:
+    assert run(*MASK_FORMATS) == 2
+    assert (run(out="later"), run(*MASK_FORMATS, out="later")) == (2, 1)
+    for name in ("coco.json", "ytvis.json", "mot.txt", "objects.csv", "rgba/00005.png", "cutout.mov"):
+        assert (tmp_path / "out/fox" / name).read_bytes() == (tmp_path / "later/fox" / name).read_bytes()
+
+
+def test_duplicates_at_the_end_of_a_chunk_get_its_last_mask(run, tmp_path: Path, monkeypatch) -> None:
+    monkeypatch.setattr("tasks.prediction._clips.MAX_CHUNK_FRAMES", 4)
+    frames, masks = square_clip(9)
+    with VideoWriter(tmp_path / "fox.mp4", fps=30, crf=10) as writer:
+        for frame in np.repeat(frames, 3, 0):
+            writer.write(frame)
+    assert run() == 2
+    found = zip(read_clip_ids(tmp_path / "out/fox"), np.repeat(masks, 3, 0), strict=True)
+    assert min(overlap(ids > 0, mask) for ids, mask in found) > 0.85
+    pieces = json.loads((tmp_path / "out/fox/result.json").read_text())["pieces"]
+    assert [each["first_frame"] for each in pieces] == [0, 12, 24]
+
+
+def test_a_result_under_its_former_key_is_reused_and_keeps_that_key(run, tmp_path: Path, monkeypatch) -> None:
+    keys = _clip_run.result_keys
+    with monkeypatch.context() as former:
+        former.setattr(_clip_run, "result_keys", lambda *arguments: keys(*arguments)[1:])
+        run()
+    stored = cache_key_of(tmp_path / "out/fox")
+    assert (run(), run("csv")) == (0, 1)
+    assert cache_key_of(tmp_path / "out/fox") == stored  # corrections refer to it
+
+
+def test_other_limits_and_a_changed_preset_are_segmented_again(run) -> None:
+    changed = replace(SHIPPED, preset=replace(SHIPPED.preset, max_side_px=64))
+    limited = replace(SHIPPED, limits=ObjectOptions(min_size=0.01))
+    assert [run(spec=spec) for spec in (SHIPPED, SHIPPED, changed, changed, limited)] == [2, 0, 2, 0, 2]
+
+
+def test_a_changed_preset_is_identified_by_its_values_and_not_by_their_names() -> None:
+    before, renamed = (make_dataclass("Stage", names) for names in (("low", "high"), ("minimum", "maximum")))
+    assert _values(before(1, 2)) == _values(renamed(1, 2)) != _values(renamed(2, 1))
+
+
+@pytest.mark.parametrize(
+    ("options", "stored"),
+    [
+        ({"preset": "default", "estimator": ("dis", None)}, "d10ef22263710b73"),
+        (
+            {"preset": "quick-resting-sam2", "estimator": ("dis-light", None), "min_size": 0.01, "min_seconds": 2.0},
+            "4df2cc21caff9659",
+        ),
+        ({"preset": "trained-method", "crf": "rcf", "fps": 5.0, "adaptation": (3, None, 96, 854)}, "1aae2f2e59891080"),
+    ],
+)
+def test_finished_results_keep_their_key(options: dict[str, Any], stored: str, monkeypatch: pytest.MonkeyPatch) -> None:
+    """b47bc6c computed these keys. The provenance is read from the archive, because unpacking changes its paths."""
+    monkeypatch.setattr("tasks.segmentation.runs._clip_run.RELEASE", "0.2.0")
+    with tarfile.open(RELEASES / "b47bc6c.tar.xz") as packed:
+        origin = parse_provenance(packed.extractfile("./student_masks/camera/provenance.json").read(), "sample")
+    asked = dict.fromkeys(("changed_preset", "crf", "estimator", "adaptation", "fps", "max_side"))
+    asked |= {"min_size": 0.0002, "min_seconds": 0.25, **options}
+    assert _clip_run.result_keys(origin, asked)[1].startswith(stored)
+    for other in ({"min_size": 0.1}, {"preset": "quick"}, {"changed_preset": (1,)}, {"max_side": 64}):
+        assert not set(_clip_run.result_keys(origin, asked)) & set(_clip_run.result_keys(origin, asked | other))
