@@ -39,6 +39,7 @@ ROOMS = (
     "promotion",
     "inspection",
     "recipes",
+    *("tracking", "served_model", "gwm_model_loader"),  # files that earlier releases and registered models name
 )
 """The rooms of tasks/: each may import those before it."""
 
@@ -50,10 +51,10 @@ INNER_ROOMS = {
 """The rooms and files in large rooms: each may import those before it."""
 
 LEAVES = (
-    *("errors", "release", "former", "text", "limits", "settings", "experiment", "served_model"),
-    *("ingest_options", "object_options", "credentials", "documents", "environment", "tracking"),
+    *("errors", "release", "former", "text", "limits", "settings", "experiment"),
+    *("ingest_options", "object_options", "credentials", "documents", "environment"),
 )
-"""What lies loose in tasks/, for all rooms."""
+"""What lies loose in tasks/, for all rooms. These files import no room."""
 
 MODEL_MAY_IMPORT = {
     *("torch", "numpy", "timm", "torchvision", "jaxtyping", "safetensors", "numba"),
@@ -121,7 +122,17 @@ def _import_statements(source: str) -> tuple[tuple[ast.Import | ast.ImportFrom, 
     """All import statements, each with whether it runs when the module is loaded."""
     tree = ast.parse(source)
     top_level = set(_module_level_nodes(tree))
-    return tuple((node, node in top_level) for node in ast.walk(tree) if isinstance(node, ast.Import | ast.ImportFrom))
+    return tuple((statement, node in top_level) for node in ast.walk(tree) if (statement := _as_import(node)))
+
+
+def _as_import(node: ast.AST) -> ast.Import | ast.ImportFrom | None:
+    """Return an import statement itself, and the statement that ``import_module("name")`` stands for."""
+    match node:
+        case ast.Import() | ast.ImportFrom():
+            return node
+        case ast.Call(ast.Attribute(attr="import_module") | ast.Name("import_module"), [ast.Constant(str(name))]):
+            return ast.Import([ast.alias(name)])
+    return None
 
 
 def _module_level_nodes(tree: ast.Module) -> Iterator[ast.AST]:
@@ -184,6 +195,8 @@ def _why_not_from_there(module: str, name: str) -> str | None:
         return None
     if any(part.startswith("_") for part in name.split(".")):
         return f"private; take it from {'.'.join(other)}"
+    if own[0] == other[0] == "tasks" and own[-1] in LEAVES and other[-1] in ROOMS and depth == 2:
+        return f"every room may import {own[-1]}, so it may import none"
     if own[:-1] == other[:-1] and {own[-1], other[-1]} <= set(rooms):
         return f"{other[-1]} comes after {own[-1]}" if rooms.index(other[-1]) > rooms.index(own[-1]) else None
     return None

@@ -208,6 +208,17 @@ def test_a_cycle_through_a_function_is_found() -> None:
     assert "tasks.a tasks.b tasks.c" in " ".join(cycle * 2)
 
 
+def test_a_cycle_through_a_loose_file_or_a_dynamic_import_is_found() -> None:
+    modules = {
+        "tasks.registry.loader": "def load():\n    return importlib.import_module('tasks.served_model')",
+        "tasks.served_model": "import tasks.prediction",
+        "tasks.prediction": "import tasks.registry.loader",
+    }
+    assert find_cycle(import_graph(modules, module_level_only=False)) is not None
+    assert ["served_model comes after registry" in each for each in room_complaints(modules)] == [True]
+    assert room_complaints({"tasks.settings": "import tasks.storage"})
+
+
 def test_imports_for_type_checking_are_not_module_level() -> None:
     source = "from typing import TYPE_CHECKING\nif TYPE_CHECKING:\n    import tasks.a\nimport tasks.b"
     levels = {item.name: item.module_level for item in imports_of(source, {"tasks.a": "", "tasks.b": ""})}

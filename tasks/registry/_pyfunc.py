@@ -21,7 +21,6 @@ from pathlib import Path
 
 import numpy as np
 
-from tasks.registry import gwm_model_loader
 from tasks.registry._model_files import copy_model, read_experiment
 from tasks.registry._runs import TrackedRun, mlflow_errors
 from tasks.storage import Location
@@ -44,6 +43,8 @@ REQUIREMENTS = (
 )
 """What the archived source imports to serve a model: the project's dependencies except orchestration, S3 and CLI."""
 
+_LOADER = Path(__file__).parents[1] / "gwm_model_loader.py"  # copied, never imported: it leads to tasks.prediction
+_SOURCE_ARCHIVE = "gwm_source.zip"  # the name that the loader expects
 _MAX_SOURCE_BYTES = 1 << 20  # larger files are bundled networks, which only an objectness model needs for serving
 
 
@@ -63,13 +64,13 @@ def log_model(run: TrackedRun, package: Location) -> str:
     with tempfile.TemporaryDirectory(prefix="gwm-model-") as name:
         folder = Path(name)
         copy_model(package, folder / "package")
-        (folder / gwm_model_loader.SOURCE_ARCHIVE).write_bytes(_source_archive(with_motion_network=needs_motion))
+        (folder / _SOURCE_ARCHIVE).write_bytes(_source_archive(with_motion_network=needs_motion))
         with mlflow_errors("package the model"):
             mlflow.pyfunc.save_model(
                 str(folder / "pyfunc"),
-                loader_module="gwm_model_loader",
+                loader_module=_LOADER.stem,
                 data_path=str(folder / "package"),
-                code_paths=[gwm_model_loader.__file__, str(folder / gwm_model_loader.SOURCE_ARCHIVE)],
+                code_paths=[str(_LOADER), str(folder / _SOURCE_ARCHIVE)],
                 pip_requirements=[_pinned(requirement) for requirement in REQUIREMENTS],
                 signature=ModelSignature(  # makes MLflow convert JSON numbers to uint8
                     Schema([TensorSpec(np.dtype(np.uint8), (-1, -1, -1, 3))]), Schema([masks, probabilities])
