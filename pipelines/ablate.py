@@ -13,11 +13,12 @@ from typing import Annotated, Any
 
 from prefect import flow, get_run_logger, task
 
-from pipelines.evaluate import BenchmarkName, FeatureSourceName, require_writable, score_sequences
+from pipelines.evaluate import BenchmarkName, FeatureSourceName, score_sequences
 from pipelines.runtime import EXPERIMENTS, RETRY_TRANSIENT, load_settings, publish_table
 from pipelines.runtime.parameters import Preset, one_of
 from pipelines.train import run_training
 from tasks.errors import AblationError
+from tasks.evaluation import require_writable
 from tasks.evaluation.ablation import (
     AblationPlan,
     AblationRequest,

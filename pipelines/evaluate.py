@@ -3,15 +3,16 @@
 from __future__ import annotations
 
 import json
+import logging
+import time
 from collections.abc import Mapping, Sequence
 from dataclasses import asdict
-from math import isfinite
 from typing import Annotated, Any
 
 from prefect import flow, task
 
-from pipelines.evaluate_objects import score_objects
 from pipelines.former import idle
+from pipelines.masks import choose_predictor, progress_position
 from pipelines.runtime import RETRY_TRANSIENT, Progress, load_settings, publish_table
 from pipelines.runtime.parameters import CrfName, Natural, one_of
 from tasks.compute import num_cpus, select_device
@@ -23,16 +24,21 @@ from tasks.evaluation import (
     EvaluationReport,
     evaluate,
     log_evaluation,
+    require_writable,
     with_nulls,
+    work_folder,
+    write_scores,
 )
 from tasks.evaluation.benchmarks import BENCHMARKS, Benchmark, check_annotations, open_benchmark
-from tasks.evaluation.objects import OBJECT_BENCHMARKS
+from tasks.evaluation.objects import OBJECT_BENCHMARKS, evaluate_objects
 from tasks.prediction import baseline_preset, choose_preset
 from tasks.registry import MOTION_MODEL, resolve_model
 from tasks.settings import Settings
-from tasks.storage import location, prove_writable
+from tasks.storage import location
 from tasks.training.adaptation import AdaptationOptions
 from tasks.weights.features import FEATURE_NAMES, MergingFeatures
+
+logger = logging.getLogger(__name__)
 
 BenchmarkName = Annotated[str, one_of(BENCHMARKS)]
 AnyBenchmarkName = Annotated[str, one_of((*BENCHMARKS, *OBJECT_BENCHMARKS))]
@@ -173,37 +179,69 @@ def score_sequences(
     adaptations = {name: asdict(record) for name, record in evaluation.adaptations.items()}
     if pictures_file:
         location(pictures_file).write_bytes(json.dumps(evaluation.middle_frames()).encode())
-    if json_file:
-        location(json_file).write_bytes(evaluation.to_json().encode())
+    written = write_scores(evaluation.report.document(), evaluation.to_html, json_file, report)
     if add_to:
         document = json.loads(location(add_to).read_bytes())
         document["adapted"] = {**evaluation.report.document(), "adaptation": adaptations}
         location(add_to).write_bytes(json.dumps(document, indent=1).encode())
-    page = location(report) / "index.html" if report else None
-    if page:
-        page.write_bytes(evaluation.to_html().encode())
     return {
         "headline": evaluation.report.headline.value,
         "coverage": opened.coverage,
         "notes": list(evaluation.report.notes),
-        "by_name": _headline_by_name(evaluation.report),
+        "by_name": evaluation.report.headline_by_name(),
         "sequences": _sequence_rows(evaluation.report),
         "averages": _average_rows(evaluation.report),
         "categories": _category_rows(evaluation.report),
         "adaptations": adaptations,
-        "json": json_file,
-        "page": page.uri if page else None,
+        **written,
         "mlflow_run": log_evaluation(evaluation, settings),
     }
 
 
-def require_writable(json_file: str | None, report: str | None) -> None:
-    """Check before scoring that the results can be written; raises StorageError or ConfigError."""
-    if json_file is not None and location(json_file).is_folder():
-        raise ConfigError(f"scores can not be written to {json_file}, a folder: name a file, such as scores.json")
-    for folder in (location(json_file).parent if json_file else None, location(report) if report else None):
-        if folder is not None:
-            prove_writable(folder)
+@task(retries=1, retry_delay_seconds=10, **RETRY_TRANSIENT)
+def score_objects(
+    folder: str | None,
+    reference: str,
+    benchmark: str,
+    root: str,
+    sequences: list[str] | None,
+    json_file: str | None,
+    report: str | None,
+    **flags: Any,
+) -> dict[str, Any]:
+    """Segment every sequence as ``gwm segment`` does, score each object, and write the requested files.
+
+    ``folder`` holds the model; None uses the default pipeline. ``flags`` go to ``choose_predictor``.
+    """
+    settings, began = load_settings(), time.monotonic()
+    loaded = choose_predictor(folder, **flags).load(select_device(settings))
+    asked = (benchmark, root, sequences, loaded.model.weights_sha256, loaded.spec.identity)
+    work = work_folder(settings.runs_uri or settings.home_path, *asked).uri  # workers write masks here
+    in_driver = settings.ray_address and not settings.runs_uri
+    if in_driver:
+        logger.warning(
+            "segmenting in this process: to use the cluster, set GWM_RUNS_URI to storage that its nodes share"
+        )
+    with Progress(f"evaluate on {benchmark}", key="evaluate") as progress:
+        found = evaluate_objects(
+            benchmark,
+            root,
+            sequences,
+            loaded,
+            work,
+            reference=reference,
+            on_progress=lambda now: progress(*progress_position(now, time.monotonic() - began)),
+            settings=None if in_driver else settings,
+        )
+    return {
+        "headline": found.headline,
+        "coverage": found.coverage,
+        "notes": list(found.notes),
+        "sequences": with_nulls(found.summary.rows),
+        "averages": with_nulls([found.summary.averages]),
+        **write_scores(found.document(), found.to_html, json_file, report),
+        "mlflow_run": None,
+    }
 
 
 def scored_at_once(settings: Settings, benchmark: Benchmark) -> int | None:
@@ -254,13 +292,6 @@ def publish_scores(result: dict[str, Any]) -> None:
     if result.get("categories"):
         publish_table(result["categories"], key="categories", description="CDnet's F-measure by category")
     publish_table(result["sequences"], key="sequences", description=f"Per sequence, {result['coverage']}")
-
-
-def _headline_by_name(report: EvaluationReport) -> dict[str, float]:
-    """Return label-free J, 0..1, of every sequence or image in which the protocol counts a frame."""
-    protocol = report.headline_protocol
-    scores = {sequence.name: sequence.mean("J", protocol, LABEL_FREE) for sequence in report.sequences}
-    return {name: score for name, score in scores.items() if isfinite(score)}
 
 
 def _sequence_rows(report: EvaluationReport) -> list[dict[str, Any]]:

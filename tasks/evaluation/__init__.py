@@ -5,6 +5,7 @@ papers, and ``comparison`` renders them.
 """
 
 from tasks.evaluation._evaluate import Evaluation, describe_model, evaluate, log_evaluation
+from tasks.evaluation._files import require_writable, work_folder, write_scores
 from tasks.evaluation._job import ClusteringBaseline, EvaluationJob
 from tasks.evaluation._report import EvaluationReport, with_nulls
 from tasks.evaluation._scores import LABEL_FREE
@@ -18,5 +19,8 @@ __all__ = [
     "describe_model",
     "evaluate",
     "log_evaluation",
+    "require_writable",
     "with_nulls",
+    "work_folder",
+    "write_scores",
 ]

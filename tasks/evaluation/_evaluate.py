@@ -19,7 +19,7 @@ from model.methods.dino_clustering import KeyClustering
 from model.video import Networks, VideoPredictor
 from tasks.compute import usable
 from tasks.errors import GwmError
-from tasks.evaluation._finished import FinishedSequences
+from tasks.evaluation._files import FinishedSequences
 from tasks.evaluation._job import EvaluationJob
 from tasks.evaluation._page import render_report
 from tasks.evaluation._pictures import PictureRow

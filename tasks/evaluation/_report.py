@@ -194,6 +194,12 @@ class EvaluationReport:
                 for measure in self.measures:
                     yield self.score(measure, protocol, choice)
 
+    def headline_by_name(self) -> dict[str, float]:
+        """Return label-free J, 0..1, of every sequence or image in which the protocol counts a frame."""
+        protocol = self.headline_protocol
+        scores = {sequence.name: sequence.mean("J", protocol, LABEL_FREE) for sequence in self.sequences}
+        return {name: score for name, score in scores.items() if math.isfinite(score)}
+
     def worst_first(self) -> list[SequenceScores]:
         """Return the sequences by rising label-free J."""
         return sorted(

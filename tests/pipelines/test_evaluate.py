@@ -9,10 +9,11 @@ from pathlib import Path
 import cv2
 import pytest
 
-from pipelines.evaluate import evaluate_model, require_writable
+from pipelines.evaluate import evaluate_model
 from pipelines.segment import segment_footage
 from pipelines.train import require_model_name
 from tasks.errors import ConfigError, DatasetError, InputError, StorageError
+from tasks.evaluation import require_writable
 from tests.tasks.support.moving_square import square_clip, write_davis
 from tests.tasks.support.small_images import write_images
 from tests.tasks.support.tiny_models import saved_model
