@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import sys
 
-from gwm._system import UnsupportedSystemError, require_supported_system
+from gwm._entry import UnsupportedSystemError, require_supported_system
 from gwm.clashes import PackageClashError, overwritten, require_own_packages
 
 

@@ -12,9 +12,8 @@ from typing import TYPE_CHECKING, Any
 import numpy as np
 from numpy.typing import NDArray
 
-from gwm._entry import entry_point
+from gwm._entry import entry_point, require_supported_system
 from gwm._masks import Masks
-from gwm._system import require_supported_system
 from gwm._temporary import TemporaryFolder
 
 if TYPE_CHECKING:

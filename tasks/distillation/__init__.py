@@ -7,10 +7,15 @@
     has_static_cameras       whether a dataset is the kind of footage on which a student wins
 """
 
-from tasks.distillation._agreement import agreement, comparison_windows, judged_preset, window_masks
-from tasks.distillation._labelling import is_student, label_datasets
-from tasks.distillation._report import StudentReport, compare_with_teacher
-from tasks.distillation._suitability import has_static_cameras, is_teacher_available
+from tasks.distillation._labelling import has_static_cameras, is_student, is_teacher_available, label_datasets
+from tasks.distillation._report import (
+    StudentReport,
+    agreement,
+    compare_with_teacher,
+    comparison_windows,
+    judged_preset,
+    window_masks,
+)
 
 __all__ = [
     "StudentReport",

@@ -1,18 +1,19 @@
-"""Runs the teacher over the windows that have no pseudo-labels yet, in Ray actors if there are several."""
+"""Checks that a teacher and a dataset suit a student, and runs the teacher over the windows without pseudo-labels."""
 
 from __future__ import annotations
 
 from collections.abc import Callable, Iterator, Sequence
 from contextlib import closing
+from statistics import fmean
 
 import numpy as np
 
 from model.masks import downscale
 from model.methods import StudentConfig
 from model.video import FramePrediction, PredictorConfig, VideoPredictor, presets
-from tasks.dataset import DatasetPin
+from tasks.dataset import DatasetPin, DatasetSnapshot
 from tasks.dataset.frames import FrameReader
-from tasks.dataset.pseudo_labels import Window, write_pseudo_labels
+from tasks.dataset.pseudo_labels import WINDOW_FRAMES, Window, sample_windows, write_pseudo_labels
 from tasks.errors import DatasetError, WeightsError
 from tasks.experiment import ExperimentConfig
 from tasks.footage import Frame
@@ -27,8 +28,10 @@ from tasks.prediction import (
 )
 from tasks.settings import Settings
 from tasks.storage import prove_writable, with_retries
-from tasks.training import student_windows
+from tasks.training import student_windows, window_context
 
+_NUM_WINDOWS = 12  # on which the cameras are tested
+_MIN_STATIC_FRACTION = 0.75
 _LABEL_SIDE_PX = 512  # more than a student sees
 
 
@@ -108,3 +111,20 @@ def _label(
     map_items(PredictorSpec(preset=preset), missing, _label_window, take, settings, reads=reads)
     if errors:
         raise errors[0]
+
+
+def has_static_cameras(snapshot: DatasetSnapshot) -> bool:
+    """Return whether three quarters of a small sample of the footage come from static cameras."""
+    windows = sample_windows([snapshot], _NUM_WINDOWS * WINDOW_FRAMES).windows[:_NUM_WINDOWS]
+    is_static = [window_context(window, StudentConfig()).is_static for window in windows]
+    return bool(is_static) and fmean(is_static) >= _MIN_STATIC_FRACTION
+
+
+def is_teacher_available(experiment: ExperimentConfig) -> bool:
+    """Return whether the weights of a student's teacher are here or can be downloaded."""
+    assert isinstance(experiment.method, StudentConfig)
+    try:
+        teacher_preset(experiment.method.teacher)
+    except WeightsError:
+        return False
+    return True

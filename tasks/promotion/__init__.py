@@ -21,8 +21,7 @@ from tasks.promotion._ledger import (
     read_decisions,
     roll_back,
 )
-from tasks.promotion._measures import gather_evidence, measure_collapse
-from tasks.promotion._newness import new_share
+from tasks.promotion._measures import gather_evidence, measure_collapse, new_share
 from tasks.promotion._record import DecisionRecord
 
 __all__ = [

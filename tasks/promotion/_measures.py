@@ -14,6 +14,7 @@ does not grow with the dataset.
 from __future__ import annotations
 
 from collections.abc import Callable, Iterator, Sequence
+from contextlib import suppress
 from dataclasses import dataclass
 from statistics import fmean
 
@@ -25,9 +26,10 @@ from torch.nn import functional as F
 from model.dense_crf import DenseCrf, crf_preset
 from model.losses.soft_iou import soft_iou
 from model.video import VideoPredictor
-from tasks.dataset import open_dataset
+from tasks.dataset import DatasetSnapshot, open_dataset
 from tasks.dataset.frames import FrameReader
 from tasks.distillation import is_student, judged_preset
+from tasks.errors import DatasetError
 from tasks.prediction import PredictorSpec, predict_clip, stored_clip
 from tasks.promotion._decide import MAX_AREA, MIN_CLIPS, Evidence, MaskMeasures, MeasuredClip
 from tasks.promotion._student import student_evidence
@@ -197,3 +199,15 @@ def centre_rectangle(like: Bool[Tensor, "t h w"]) -> Bool[Tensor, "t h w"]:
     masks = torch.zeros_like(like)
     masks[:, rows : height - rows, columns : width - columns] = True
     return masks
+
+
+def new_share(now: DatasetSnapshot, seen_version: int | None) -> float:
+    """Return the fraction of frames in videos that version ``seen_version`` did not have.
+
+    All frames count as new if there is no such version or its log is gone: a redundant training is the lesser harm.
+    """
+    known = set()
+    if seen_version is not None:
+        with suppress(DatasetError):
+            known = {video.video_id for video in open_dataset(now.uri, seen_version).videos}
+    return sum(video.num_frames for video in now.videos if video.video_id not in known) / max(now.num_frames, 1)

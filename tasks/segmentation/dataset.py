@@ -49,7 +49,7 @@ OnClip = Callable[[StoredClip, int, int], None]
 """Progress callback: the clip that just ended, the number of clips done, and the total."""
 
 
-@dataclass(frozen=True, kw_only=True)
+@dataclass(kw_only=True)
 class SegmentedDataset:
     """The outcome of segmenting a dataset version.
 
@@ -64,9 +64,9 @@ class SegmentedDataset:
     uri: str
     version: int
     method: MaskMethod
-    num_made: int
-    num_frames: int
-    num_there: int
+    num_made: int = 0
+    num_frames: int = 0
+    num_there: int = 0
     failed: dict[str, str] = field(default_factory=dict)
     warnings: dict[str, str] = field(default_factory=dict)
 
@@ -126,22 +126,14 @@ def segment_dataset(
         )
     snapshot = with_retries(lambda: open_dataset(uri))
     dataset, clips, method = snapshot.pin, snapshot.clips, mask_method(spec)
-    work = _Work(dataset=dataset, clips=clips, spec=spec, method=method, settings=settings, redo=redo, on_clip=on_clip)
+    found = SegmentedDataset(uri=dataset.uri, version=dataset.version, method=method)
+    work = _Work(dataset=dataset, clips=clips, spec=spec, found=found, settings=settings, redo=redo, on_clip=on_clip)
     with_retries(work.do_rest)
-    num_there = len(clips) - work.num_made - len(work.failed)
-    if work.failed and not work.num_made + num_there:
-        reasons = "; ".join(f"{name}: {reason}" for name, reason in work.failed.items())
+    found.num_there = len(clips) - found.num_made - len(found.failed)
+    if found.failed and not found.num_made + found.num_there:
+        reasons = "; ".join(f"{name}: {reason}" for name, reason in found.failed.items())
         raise DatasetError(f"no clip of {uri} could be segmented: {reasons}")
-    return SegmentedDataset(
-        uri=dataset.uri,
-        version=dataset.version,
-        method=method,
-        num_made=work.num_made,
-        num_frames=work.num_frames,
-        num_there=num_there,
-        failed=work.failed,
-        warnings=work.warnings,
-    )
+    return found
 
 
 def mask_clip(
@@ -156,30 +148,26 @@ def mask_clip(
 
 @dataclass(kw_only=True)
 class _Work:
-    """Segments the clips that still lack masks, and keeps the counts across retries."""
+    """Segments the clips that still lack masks, and counts them in ``found`` across retries."""
 
     dataset: DatasetPin
     clips: Sequence[StoredClip]
     spec: PredictorSpec
-    method: MaskMethod
+    found: SegmentedDataset
     settings: Settings
     redo: bool
     on_clip: OnClip
-    num_made: int = 0
-    num_frames: int = 0
-    failed: dict[str, str] = field(default_factory=dict)
-    warnings: dict[str, str] = field(default_factory=dict)
     _finished: list[WrittenMasks] = field(default_factory=list)
     _published_at: float = field(default_factory=time.monotonic)
 
     def do_rest(self) -> None:
         """Segment all remaining clips. A transient error of one clip is raised after the others have finished."""
         self._publish()
-        uri = self.dataset.uri
+        uri, found = self.dataset.uri, self.found
         whole = complete_masks(uri, self.clips)  # the user may have deleted a damaged file
-        planned = plan_masks(self.clips, whole, self.method, redo=self.redo)
-        left = [clip for clip in planned if clip.clip not in self.failed]
-        total = self.num_made + len(self.failed) + len(left)
+        planned = plan_masks(self.clips, whole, found.method, redo=self.redo)
+        left = [clip for clip in planned if clip.clip not in found.failed]
+        total = found.num_made + len(found.failed) + len(left)
         transient: list[BaseException] = []
 
         def take(clip: StoredClip, outcome: tuple[WrittenMasks, str | None] | BaseException) -> None:
@@ -189,12 +177,12 @@ class _Work:
                 transient[:] = transient or [outcome]
                 return
             else:
-                self.failed[clip.clip] = str(outcome) if isinstance(outcome, GwmError) else repr(outcome)
-            self.on_clip(clip, self.num_made + len(self.failed), total)
+                found.failed[clip.clip] = str(outcome) if isinstance(outcome, GwmError) else repr(outcome)
+            self.on_clip(clip, found.num_made + len(found.failed), total)
 
         if left:
             prove_writable(mask_folder(uri))  # fail now, not after an hour of work
-            work = partial(mask_clip, self.dataset, self.method)
+            work = partial(mask_clip, self.dataset, found.method)
             map_items(self.spec, left, work, take, self.settings, writes={"the dataset": uri})
         self._publish()
         if transient:
@@ -202,10 +190,10 @@ class _Work:
 
     def _finish(self, clip: StoredClip, masks: WrittenMasks, warning: str | None) -> None:
         if warning:
-            self.warnings[clip.clip] = warning
+            self.found.warnings[clip.clip] = warning
         self._finished.append(masks)
-        self.num_made += 1
-        self.num_frames += masks.num_frames
+        self.found.num_made += 1
+        self.found.num_frames += masks.num_frames
         if time.monotonic() - self._published_at > PUBLISH_SECONDS:
             self._publish()
 
