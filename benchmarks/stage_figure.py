@@ -1,4 +1,4 @@
-"""Draws docs/stages.webp: one keyframe of a clip after each stage of the default pipeline.
+"""Draws docs/stages.webp: one keyframe of a clip after each step of the default pipeline.
 
 python -m benchmarks.stage_figure VIDEO FRAME
 """
@@ -6,14 +6,16 @@ python -m benchmarks.stage_figure VIDEO FRAME
 from __future__ import annotations
 
 import sys
-from dataclasses import dataclass, field, replace
 from pathlib import Path
+from unittest.mock import patch
 
 import cv2
 import numpy as np
 from PIL import Image, ImageDraw, ImageFont
 
-from model.video import Chunk, Stage, presets
+from model.video import presets
+from model.video._masks import logit_mean
+from model.video.cues.fusion import Fusion, propagate_keyframes
 from tasks.footage import discover, iterate_frames
 from tasks.prediction import build_predictor
 from tasks.registry import load_motion_model
@@ -23,20 +25,13 @@ from tasks.weights.optical_flow import build_estimator
 TILE = (384, 216)
 
 
-@dataclass(frozen=True, kw_only=True)
-class KeepChunk(Stage):
-    chunks: list[Chunk] = field(default_factory=list)
-
-    def run(self, chunk: Chunk) -> None:
-        self.chunks.append(chunk)
-
-
 def main(video: str, frame: int) -> None:
-    frames, keep = [each.image for each in iterate_frames(discover([video]).items[0])], KeepChunk()
-    config = replace(presets.DEFAULT, stages=(*presets.DEFAULT.stages, keep))
-    predictor = build_predictor(config, load_motion_model(), build_estimator(config.flow.estimator))
-    final, (chunk,), image = list(predictor.predict(frames))[frame], keep.chunks, frames[frame]
-    key = chunk.keyframes.indices.index(frame)
+    frames = [each.image for each in iterate_frames(discover([video]).items[0])]
+    predictor = build_predictor(presets.DEFAULT, load_motion_model(), build_estimator(presets.DEFAULT.flow.estimator))
+    with patch.object(Fusion, "fuse", autospec=True, side_effect=Fusion.fuse) as fuse:
+        final, image = list(predictor.predict(frames))[frame], frames[frame]
+    _, motion, cues, indices, flow = fuse.call_args.args
+    key, chunk = indices.index(frame), final.chunk
 
     def heat(soft: np.ndarray) -> np.ndarray:
         levels = cv2.resize((np.asarray(soft) * 255).astype(np.uint8), image.shape[1::-1])
@@ -45,13 +40,13 @@ def main(video: str, frame: int) -> None:
     tracks = cv2.resize(chunk.tracks.ids[frame], image.shape[1::-1], interpolation=cv2.INTER_NEAREST)
     tiles = {
         "frame": image,
-        "optical flow": flow_picture(chunk.flow.by_gap[1][frame].float().numpy()),
-        "1-3  motion segmentation": heat(chunk.cues["motion"].masks[frame]),
-        "4  objectness prior": heat(chunk.keyframes.cues["objectness"].masks[key]),
-        "5  self-training": heat(chunk.keyframes.cues["self-training"].masks[key]),
-        "6  propagation (next frame)": heat(chunk.cues["appearance"].masks[frame + 1]),
-        "7  fusion": heat(chunk.foreground(frame)),
-        "10  instance tracking": objects_overlay(image, tracks, numbered=True),
+        "optical flow": flow_picture(flow.by_gap[1][frame].float().numpy()),
+        "motion segmentation": heat(motion.masks[frame]),
+        "objectness prior": heat(cues[0].masks[key]),
+        "self-training": heat(cues[1].masks[key]),
+        "propagation (next frame)": heat(propagate_keyframes(logit_mean(cues), indices, flow)[frame + 1]),
+        "fusion": heat(chunk.segments.group(frame)),
+        "instance tracking": objects_overlay(image, tracks, numbered=True),
         "mask refinement": objects_overlay(image, final.ids, numbered=True),
     }
     sheet = Image.new("RGB", (3 * TILE[0] + 8, 3 * (TILE[1] + 28)), "white")

@@ -5,23 +5,25 @@ from __future__ import annotations
 import ast
 import dataclasses
 import inspect
-import pkgutil
 import re
 import runpy
 import textwrap
 from collections.abc import Iterable, Iterator
-from importlib import import_module
 from itertools import pairwise
 from pathlib import Path
 from typing import Any, get_args, get_type_hints
 
 import gwm
 from model import video
-from model.video import stages
 
+_SETTINGS = (
+    *(type(preset.pipeline) for preset in vars(video.presets).values() if isinstance(preset, video.PredictorConfig)),
+    video.Sam2Tracking,
+    video.TrackFilter,
+)
 PAGE = Path(__file__).with_suffix(".md")
 _FACTORY = re.compile(r"^field\(default_factory=(?:lambda: (.*)|(.*))\)$")
-PREDICTOR = ("VideoPredictor", "PredictorConfig", "Networks", "FramePrediction", "Stage", "Chunk", "Cue")
+PREDICTOR = ("VideoPredictor", "PredictorConfig", "Networks", "FramePrediction", "Pipeline", "ChunkResult")
 
 
 def pages() -> dict[Path, str]:
@@ -36,7 +38,7 @@ def render() -> str:
     sections = {
         "import gwm": [getattr(gwm, name) for name in sorted(gwm.__all__, key=_functions_first)],
         "The predictor: model.video": [getattr(video, name) for name in PREDICTOR],
-        "Stages": list(dict.fromkeys([*_stage_classes(), video.FlowConfig, video.TrackFilter])),
+        "Pipelines and their settings": list(dict.fromkeys(_config_classes(_SETTINGS))),
     }
     blocks = ["# API reference", "Generated from the docstrings by `python docs/api.py`."]
     for title, members in sections.items():
@@ -46,15 +48,6 @@ def render() -> str:
 
 def _functions_first(name: str) -> tuple[bool, bool, bool]:
     return name.endswith("Error"), name[0].isupper(), name != "segment"
-
-
-def _stage_classes() -> list[type]:
-    """Return the stages of the default preset in order, then all other stages, each with the configs in its fields."""
-    modules = [import_module(each.name) for each in pkgutil.iter_modules(stages.__path__, f"{stages.__name__}.")]
-    classes = (each for module in modules for _, each in inspect.getmembers(module, inspect.isclass))
-    found = [each for each in classes if issubclass(each, video.Stage) and not inspect.isabstract(each)]
-    public = [each for each in found if each is not video.Stage and each.__name__[0] != "_"]
-    return list(dict.fromkeys(_config_classes([*map(type, video.presets.DEFAULT.stages), *public])))
 
 
 def _config_classes(kinds: Iterable[Any]) -> Iterator[type]:
@@ -77,9 +70,8 @@ def _describe(member: Any) -> Iterator[str]:
     if isinstance(node, ast.ClassDef):
         if rows := list(_field_rows(node)):
             yield "\n".join(["| field | type | default | meaning |", "|---|---|---|---|", *rows])
-        inherited = ("observe", "run") if issubclass(member, video.Stage) and member is not video.Stage else ()
-        for method in node.body:
-            if isinstance(method, ast.FunctionDef) and method.name[0] != "_" and method.name not in inherited:
+        for method in node.body if node.name in (*gwm.__all__, *PREDICTOR) else ():
+            if isinstance(method, ast.FunctionDef) and method.name[0] != "_":
                 yield f"**`{_signature(method)}`**"
                 yield _markdown(ast.get_docstring(method))
 

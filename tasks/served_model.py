@@ -15,7 +15,7 @@ from jaxtyping import Float
 from numpy.typing import NDArray
 from torch import Tensor
 
-from model.video.stages.image_segmentation import ImageSegmentation
+from model.video.pipelines import TrainedMethod
 from tasks.errors import InputError
 from tasks.prediction import build_predictor, preset_of_method
 from tasks.registry import LoadedModel, load_model
@@ -51,8 +51,8 @@ class ServedModel:
         outputs: list[Tensor] = []
         chunk = self._predictor.segment_chunk([image], on_batch=lambda _, found: outputs.append(found.probabilities))
         (prediction,) = self._predictor.render([chunk], [image])
-        # Other first stages run another network, or the model's own on another input.
-        is_reusable = isinstance(self._predictor.config.stages[0], ImageSegmentation)
+        # Other pipelines run another network, or the model's own on another input.
+        is_reusable = isinstance(self._predictor.config.pipeline, TrainedMethod)
         return prediction.mask, outputs[0] if is_reusable else self._network_output(image)
 
 

@@ -26,7 +26,7 @@ mkdir upper work root
 mount -t overlay -o lowerdir=/,upperdir=upper,workdir=work containers root
 for place in dev sys; do mount --rbind "/$place" "root/$place"; done
 mount -t proc proc root/proc
-# A new container has neither folder. Prefect and Ray on this machine leave files there that only their user can replace.
+# A new container has neither folder. Prefect and Ray on this machine leave files there that belong to their user.
 for place in root/tmp/runner_storage root/tmp/ray; do mkdir -p "$place"; mount -t tmpfs fresh "$place"; done
 exec chroot root bash -c "$2" bash "${@:3}"
 """

@@ -4,14 +4,13 @@ from __future__ import annotations
 
 import re
 import runpy
-from dataclasses import replace
 
 import numpy as np
 
-from model.video import presets
+from model.video import VideoPredictor
 from tests.architecture import LAYERS, ROOT, tracked_files
-from tests.model.video.support import predictor_of
-from tests.tasks.support.moving_square import HEIGHT, square_clip
+from tests.model.video.support import networks_of
+from tests.tasks.support.moving_square import square_clip
 
 
 def test_the_generated_pages_are_current() -> None:
@@ -19,10 +18,10 @@ def test_the_generated_pages_are_current() -> None:
         assert page.read_text() == text, "run python docs/api.py"
 
 
-def test_the_api_page_has_every_stage_and_no_private_field() -> None:
+def test_the_api_page_has_every_step_and_no_private_field() -> None:
     page = (ROOT / "docs/api.md").read_text()
-    source = "".join(path.read_text() for path in (ROOT / "model/video/stages").glob("*.py"))
-    names = {*re.findall(r"^class ([A-Z]\w+)\(Stage\)", source, re.MULTILINE), "StudentSegmentation", "FrameSkipping"}
+    source = (ROOT / "model/video/pipelines.py").read_text()
+    names = {*re.findall(r"default_factory=(\w+)", source), "Default", "Realtime", "FrameSkipping", "Sam2Tracking"}
     assert names <= set(re.findall(r"^### (\w+)", page, re.MULTILINE))
     assert "| `_" not in page
 
@@ -36,12 +35,10 @@ def test_the_settings_page_has_every_variable_of_the_source() -> None:
     assert used <= set(re.findall(r"^\| `(\w+)`", (ROOT / "docs/settings.md").read_text(), re.MULTILINE))
 
 
-def test_the_example_stage_works_as_described(tmp_path) -> None:
+def test_the_example_pipeline_works_as_described(tmp_path) -> None:
     *_, example = re.findall(r"```python\n(.*?)```", (ROOT / "docs/how-it-works.md").read_text(), re.DOTALL)
-    (tmp_path / "horizon.py").write_text(example)
-    stage = replace(runpy.run_path(str(tmp_path / "horizon.py"))["Horizon"](), fraction=0.5)
-    first, last = presets.TRAINED_METHOD.stages
-    frames, masks = square_clip(4)
-    for found, mask in zip(predictor_of(stages=(first, stage, last)).predict(frames), masks, strict=True):
-        mask[: HEIGHT // 2] = False
-        assert np.array_equal(found.mask, mask)
+    (tmp_path / "example.py").write_text(example)
+    masks = np.stack(square_clip(4)[1])
+    frames = list(np.uint8(255) * masks[..., None].repeat(3, 3))
+    predictor = VideoPredictor(runpy.run_path(str(tmp_path / "example.py"))["config"], networks_of())
+    assert np.array_equal([each.ids for each in predictor.predict(frames)], masks)

@@ -142,19 +142,16 @@ def regions_in(ids: Ids) -> dict[int, Region]:
     return {number: Region(each.left, each.top, ids[each.box()] == number) for number, each in extents}
 
 
-def components(
-    mask: Bool[np.ndarray, "h w"], gap_px: int, min_area_px: int
-) -> tuple[Int[np.ndarray, "h w"], list[Region]]:
-    """Return the connected components after a dilation by ``gap_px``: a label image from 1, and their regions."""
-    dilated = cv2.dilate(mask.view(np.uint8), np.ones((2 * gap_px + 1,) * 2, np.uint8))
-    found, labels, regions = cv2.connectedComponents(dilated)[1], np.zeros(mask.shape, np.int32), list[Region]()
+def components(mask: Bool[np.ndarray, "h w"], min_area_px: int) -> tuple[Int[np.ndarray, "h w"], list[Region]]:
+    """Return the connected components of at least this area: a label image from 1, and their regions."""
+    pixels = mask.view(np.uint8)
+    found, labels, regions = cv2.connectedComponents(pixels)[1], np.zeros(mask.shape, np.int32), list[Region]()
     # Outer contours give the boxes several times as fast as connectedComponentsWithStats.
-    contours, hierarchy = cv2.findContours(dilated, cv2.RETR_CCOMP, cv2.CHAIN_APPROX_SIMPLE)
+    contours, hierarchy = cv2.findContours(pixels, cv2.RETR_CCOMP, cv2.CHAIN_APPROX_SIMPLE)
     outer = (contour for index, contour in enumerate(contours) if hierarchy[0, index, 3] < 0)
     boxes = {int(found[contour[0, 0, 1], contour[0, 0, 0]]): cv2.boundingRect(contour) for contour in outer}
     for label, (left, top, width, height) in sorted(boxes.items()):
-        box = np.s_[top : top + height, left : left + width]
-        region = Region.around(left, top, mask[box] & (found[box] == label))
+        region = Region(left, top, found[top : top + height, left : left + width] == label)
         if region.area >= min_area_px:
             regions.append(region)
             labels[region.box][region.mask] = len(regions)

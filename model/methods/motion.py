@@ -111,7 +111,7 @@ class Motion(Method):
             moves = torch.zeros(len(images), *size, device=images.device)
         else:
             reduced = torch.stack([resize_flow(field, size, "area") for field in flow.float()])
-            motion = describe_motion(reduced)
+            motion = describe_motion(reduced).contiguous(memory_format=torch.channels_last)
             moves = (1 - _SALIENCY_WEIGHT) * self._logits(motion).sigmoid() + _SALIENCY_WEIGHT * _saliency(motion)
             moves = torch.where(_may_be_parallax(reduced, motion, moves), moves.clamp_max(_PARALLAX_CAP), moves)
         return Segmentation(probabilities=torch.stack([1 - moves, moves], 1))

@@ -1,30 +1,29 @@
-"""Video object segmentation at inference time: one predictor, composed of stages.
+"""Video object segmentation at inference time.
 
-``presets.py`` lists the stages of every pipeline, and ``stages/`` has one file per stage. The package needs neither
-Ray, Prefect nor MLflow::
+``pipelines.py`` has the algorithms, and ``presets.py`` their named settings. The package needs neither Ray, Prefect nor
+MLflow::
 
     predictor = VideoPredictor(presets.DEFAULT, networks)
     for prediction in predictor.predict(frames):
         prediction.mask, prediction.ids
 """
 
-from model.video import presets
-from model.video._chunk import Chunk, ChunkResult, Cue, FrameBatch, Networks, OnBatch, Stage
+from model.video import pipelines, presets
+from model.video._chunk import ChunkResult, Networks, Observer, OnBatch, Pipeline
 from model.video._config import PredictorConfig
-from model.video._flow import FlowConfig
-from model.video._identities import ChunkTracks, RemovedTracks, TrackFilter
+from model.video._flow import FlowConfig, FrameBatch
 from model.video._predictor import FRAME_RATE, FramePrediction, MissingFramesError, VideoPredictor
 from model.video._spool import ProbabilitySpool
-from model.video.stages.refinement import CrfRefinement, LearnedRefinement
-from model.video.stages.tracking import InstanceEmbedding
+from model.video.refinement import CrfRefinement, LearnedRefinement
+from model.video.tracking.identities import ChunkTracks, RemovedTracks, TrackFilter
+from model.video.tracking.instances import InstanceEmbedding
+from model.video.tracking.sam2 import Sam2Tracking
 
 __all__ = [
     "FRAME_RATE",
-    "Chunk",
     "ChunkResult",
     "ChunkTracks",
     "CrfRefinement",
-    "Cue",
     "FlowConfig",
     "FrameBatch",
     "FramePrediction",
@@ -32,12 +31,15 @@ __all__ = [
     "LearnedRefinement",
     "MissingFramesError",
     "Networks",
+    "Observer",
     "OnBatch",
+    "Pipeline",
     "PredictorConfig",
     "ProbabilitySpool",
     "RemovedTracks",
-    "Stage",
+    "Sam2Tracking",
     "TrackFilter",
     "VideoPredictor",
+    "pipelines",
     "presets",
 ]

@@ -3,13 +3,13 @@
 from __future__ import annotations
 
 from dataclasses import dataclass, field, replace
+from typing import Any
 
-from model.errors import InputError
-from model.video._chunk import Stage
+from model.video._chunk import Pipeline
 from model.video._flow import FlowConfig
-from model.video._identities import TrackFilter
-from model.video.stages.refinement import CrfRefinement, Refinement
-from model.video.stages.sam2_tracking import Sam2Tracking
+from model.video.refinement import CrfRefinement, Refinement
+from model.video.tracking.identities import TrackFilter
+from model.video.tracking.sam2 import Sam2Tracking
 
 
 @dataclass(frozen=True, kw_only=True)
@@ -18,18 +18,29 @@ class PredictorConfig:
 
     name: str
     """Name of the preset, which results store."""
-    stages: tuple[Stage, ...]
-    """Applied to each chunk in this order, at the networks' resolution. The first one segments the frames."""
-    flow: FlowConfig = field(default_factory=FlowConfig)
-    """How the optical flow that all stages share is computed."""
+    pipeline: Pipeline
+    """Segments and tracks each chunk, at the networks' resolution."""
+    sam2: Sam2Tracking | None = None
+    """Lets SAM 2 track the objects that the pipeline has found."""
     track_filter: TrackFilter = field(default_factory=TrackFilter)
     """Which tracks are too small or too short to report."""
-    refinement: Refinement | None = None
-    """Applied last, to each frame at its full resolution. With None, masks are only upsampled."""
-    max_side_px: int | None = None
-    """The stages see frames downscaled to this longer side. With None, they see the full resolution."""
-    supervised_teacher: str | None = field(default=None, repr=False)  # the repr is in the cache key of results
+    supervised_teacher: str | None = None
     """Name of a network that was trained on human masks and whose output the segmenter learned from."""
+
+    @property
+    def flow(self) -> FlowConfig:
+        """The pipeline's optical flow."""
+        return self.pipeline.flow
+
+    @property
+    def refinement(self) -> Refinement | None:
+        """The pipeline's refinement."""
+        return self.pipeline.refinement
+
+    @property
+    def max_side_px(self) -> int | None:
+        """The longer side to which the pipeline's frames are downscaled; None if it needs the full resolution."""
+        return self.pipeline.max_side_px
 
     @property
     def crf(self) -> str | None:
@@ -39,11 +50,8 @@ class PredictorConfig:
     @property
     def supervised_model(self) -> str | None:
         """Name of the network that brings human masks into the result; None for a label-free preset."""
-        return "SAM 2" if any(isinstance(stage, Sam2Tracking) for stage in self.stages) else self.supervised_teacher
+        return "SAM 2" if self.sam2 else self.supervised_teacher
 
-    def with_stage(self, stage: Stage) -> PredictorConfig:
-        """Return a copy in which ``stage`` replaces the stage of its class, for example to change a threshold."""
-        if not any(type(each) is type(stage) for each in self.stages):
-            names = ", ".join(type(each).__name__ for each in self.stages)
-            raise InputError(f"preset {self.name} has no stage {type(stage).__name__}: expected one of {names}")
-        return replace(self, stages=tuple(stage if type(each) is type(stage) else each for each in self.stages))
+    def with_settings(self, **fields: Any) -> PredictorConfig:
+        """Return a copy whose pipeline has these fields replaced, such as ``fusion=Fusion(threshold=0.5)``."""
+        return replace(self, pipeline=replace(self.pipeline, **fields))

@@ -1,4 +1,4 @@
-"""Operations on images and soft masks that several stages share."""
+"""Operations on images and soft masks that several cues share."""
 
 from __future__ import annotations
 
@@ -22,6 +22,10 @@ class Cue(NamedTuple):
 
     masks: Tensor
     weight: Tensor | float = 1.0
+
+    def at(self, frames: list[int]) -> Cue:
+        """Return the cue of some frames, with one weight each."""
+        return Cue(self.masks[frames], torch.as_tensor(self.weight).expand(len(self.masks))[frames])
 
 
 def logit_mean(cues: Iterable[Cue], max_probability: float = 0.98) -> Float[Tensor, "t h w"]:

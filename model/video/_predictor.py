@@ -1,9 +1,11 @@
-"""The video predictor: runs the stages on each chunk, then turns their result into full-resolution masks."""
+"""The video predictor: runs a pipeline on each chunk, then turns its result into full-resolution masks."""
 
 from __future__ import annotations
 
+from collections import deque
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence, Set
 from dataclasses import dataclass, field, replace
+from itertools import groupby
 
 import numpy as np
 import torch
@@ -11,21 +13,18 @@ from jaxtyping import Bool, Float
 from torch import Tensor
 
 from model.errors import InputError
-from model.foreground import ClipEvidence
 from model.masks import Ids, Image, downscale, label_mask, upsample_ids
 from model.masks.soft import resize_mask
 from model.methods.base import Segmenter
-from model.threads import prefetched
-from model.video._batching import batch_size, batches, in_parallel, uses_batches
-from model.video._chunk import Chunk, ChunkResult, Networks, OnBatch
+from model.video._batching import in_parallel
+from model.video._chunk import ChunkResult, Networks, Observer, OnBatch, OnProgress
 from model.video._config import PredictorConfig
-from model.video._flow import ChunkFlow, batches_with_flow
-from model.video._identities import ClipIdentities, RemovedTracks
-from model.video.stages.refinement import LearnedRefinement
+from model.video._spool import FrameSpool
+from model.video.refinement import refine_all
+from model.video.tracking.identities import ClipIdentities, RemovedTracks
 
 FRAME_RATE = 24.0
 """Frames per second that are assumed for footage that states none."""
-_MAX_BATCH_PIXELS = 2**25  # of the frames that wait for the refiner on a GPU: 100 MB, or four frames of 4K
 
 
 class MissingFramesError(InputError):
@@ -59,6 +58,7 @@ class _CoarseFrame:
     chunk: ChunkResult
     segments: Tensor
     foreground: Tensor
+    is_sharp: bool
     ids: Ids
     confidence: Mapping[int, float]
     removed: RemovedTracks
@@ -71,8 +71,8 @@ class VideoPredictor:
     ``segment_chunk`` for each shot or minute, possibly in parallel, and then ``render`` over all frames.
 
     Args:
-        config: the stages and their thresholds, usually one of ``model.video.presets``.
-        networks: the trained networks that the stages use.
+        config: the pipeline and its settings, usually one of ``model.video.presets``.
+        networks: the trained networks that the pipeline uses.
     """
 
     def __init__(self, config: PredictorConfig, networks: Networks) -> None:
@@ -81,69 +81,50 @@ class VideoPredictor:
             networks.segmenter.to(networks.device).eval()
 
     def with_segmenter(self, segmenter: Segmenter) -> VideoPredictor:
-        """Return the same predictor with another network in its first stage, such as one adapted to a clip."""
+        """Return the same predictor with another ``Networks.segmenter``, such as one adapted to a clip."""
         return VideoPredictor(self.config, replace(self.networks, segmenter=segmenter))
 
     def predict(self, frames: Sequence[Image], frame_rate: float = FRAME_RATE) -> Iterator[FramePrediction]:
         """Yield the prediction for each RGB frame, uint8 [H, W, 3], of one shot. An image is a shot of one frame."""
-        chunk = self.segment_chunk(frames, stride=self.config.flow.stride_for(len(frames), frame_rate))
+        chunk = self.segment_chunk(frames, frame_rate=frame_rate)
         return self.render([chunk], frames, frame_rate=frame_rate)
 
     def segment_chunk(
         self,
         frames: Iterable[Image],
         *,
-        stride: int = 1,
-        on_batch: OnBatch | None = None,
+        frame_rate: float = FRAME_RATE,
+        on_batch: OnBatch = lambda batch, segmentation: None,
         on_frames: Callable[[int], None] = lambda count: None,
-        on_progress: Callable[[float], None] = lambda fraction: None,
+        on_progress: OnProgress = lambda fraction: None,
     ) -> ChunkResult:
-        """Run the stages on the frames of one chunk, which contains no cut. The frames are read once.
+        """Run the pipeline on the frames of one chunk, which contains no cut. The frames are read once.
 
         Args:
             frames: RGB, uint8 [H, W, 3], all of one size.
-            stride: from ``config.flow.stride_for``.
-            on_batch: receives each batch that the first stage has segmented, with the network's output.
-            on_frames: receives the number of frames read so far.
-            on_progress: receives the finished fraction of the work that follows the reading.
+            frame_rate: converts the settings' durations into frames.
+            on_batch: receives each batch that ``Networks.segmenter`` has segmented, with its output.
+            on_frames: receives the number of frames that have passed that network.
+            on_progress: receives the finished fraction of the work that follows.
 
         Raises:
             InputError: if there is no frame.
         """
-        config, networks = self.config, self.networks
-        chunk = Chunk(
-            networks=networks,
-            flow_config=config.flow,
-            flow=ChunkFlow(config.flow.static_camera_speed),
-            stride=stride if networks.flow_estimator else 1,
-            evidence=ClipEvidence(networks.segmenter.num_segments),
-            on_batch=on_batch,
-        )
-        small = (downscale(frame, config.max_side_px) for frame in frames)
-        with prefetched(batches_with_flow(small, networks.flow_estimator, config.flow, chunk.stride)) as source:
-            for batch in source:
-                chunk.flow.extend(batch.flows)
-                chunk.spacing.observe(batch)
-                for stage in config.stages:
-                    stage.observe(chunk, batch)
-                del batch  # frees its frames before the next ones are read
-                on_frames(chunk.num_frames)
-        if not chunk.num_frames:
-            raise InputError("the clip has no frames: expected at least one")
-        done, total = 0.0, sum(stage.relative_cost for stage in config.stages) or 1.0
-        for stage in config.stages:
-            chunk.on_progress = _rescaled(on_progress, done / total, stage.relative_cost / total)
-            stage.run(chunk)
-            done += stage.relative_cost
-        return ChunkResult(
-            segments=chunk.segments,
-            grouping=chunk.grouping,
-            evidence=chunk.evidence,
-            tracks=chunk.tracks,
-            is_refined=chunk.is_refined,
-            is_stills=chunk.spacing.is_stills,
-            warning=chunk.warning,
-        )
+        config, sam2, stored = self.config, self.config.sam2, FrameSpool(as_jpeg=True)
+
+        def images() -> Iterator[Image]:
+            frame = None
+            for frame in frames:
+                if sam2:
+                    stored.append(downscale(frame, sam2.max_side_px))
+                yield downscale(frame, config.max_side_px)
+            if frame is None:
+                raise InputError("the clip has no frames: expected at least one")
+
+        whole = Observer(on_batch=on_batch, on_frames=on_frames, on_progress=on_progress)
+        observer = replace(whole, on_progress=whole.between(0.0, 0.5)) if sam2 else whole
+        result = config.pipeline.segment(images(), frame_rate, self.networks, observer)
+        return sam2.track(result, stored, frame_rate, self.networks, whole.between(0.5, 1.0)) if sam2 else result
 
     def render(
         self,
@@ -165,12 +146,17 @@ class VideoPredictor:
             MissingFramesError: if ``frames`` ends before the chunks do.
         """
         pairs = _with_images(self._coarse_frames(chunks, frame_rate), frames, duplicates)
-        refinement, refiner = self.config.refinement, self.networks.refiner
-        if refinement is None:
-            return map(self._finish, pairs)
-        if isinstance(refinement, LearnedRefinement) and refiner is not None and uses_batches(self.networks.device):
-            return in_parallel(lambda each: _prediction(*each), self._refined_in_batches(pairs, refinement, refiner))
-        return in_parallel(self._finish, pairs)
+        refinement = self.config.refinement
+        for is_final, run in groupby(pairs, lambda pair: refinement is None or pair[0].is_sharp):
+            if is_final or refinement is None:
+                upsampled = map if refinement is None else in_parallel
+                yield from upsampled(
+                    lambda pair: _prediction(pair[0], resize_mask(pair[0].foreground, pair[1].shape[:2])), run
+                )
+                continue
+            waiting: deque[_CoarseFrame] = deque()
+            refined = refine_all(refinement, _masks_of(run, waiting), self.networks.refiner)
+            yield from in_parallel(lambda each: _prediction(*each), ((waiting.popleft(), soft) for soft in refined))
 
     def refine(self, image: Image, soft: Float[Tensor, "H W"]) -> Float[Tensor, "H W"]:
         """Return a soft mask of the image's size after the preset's refinement; unchanged if it has none."""
@@ -181,42 +167,33 @@ class VideoPredictor:
         identities = ClipIdentities(self.config.track_filter, frame_rate)
         latest_ids: Ids = np.ones((1, 1), np.uint8)  # foreground without a track joins the nearest earlier object
         for chunk in chunks:
-            confidence = identities.add_chunk(chunk.tracks, is_stills=chunk.is_stills) if chunk.tracks else {}
+            confidence = identities.add_chunk(chunk.tracks, is_stills=chunk.is_stills)
             for index, segments in enumerate(chunk.segments):
                 foreground = chunk.segments.group(index, chunk.grouping.segments)
-                if chunk.tracks and chunk.tracks.is_exact:
+                if chunk.tracks.is_exact:
                     ids, soft = identities.renumber(chunk.tracks.ids[index]), foreground.numpy()
                     foreground = torch.from_numpy(soft * ((ids > 0) | (soft <= 0.5)))
-                    latest_ids = ids if ids.any() else latest_ids
-                elif chunk.tracks:
+                else:
                     ids, keep = identities.relabel(chunk.tracks.ids[index])
                     foreground = foreground * torch.from_numpy(keep)
-                    latest_ids = ids if ids.any() else latest_ids
+                latest_ids = ids if ids.any() else latest_ids
                 yield _CoarseFrame(
                     chunk=chunk,
                     segments=segments,
                     foreground=foreground,
+                    is_sharp=index in chunk.sharp_frames,
                     ids=latest_ids,
                     confidence=confidence,
                     removed=identities.removed,
                 )
 
-    def _finish(self, pair: tuple[_CoarseFrame, Image]) -> FramePrediction:
-        coarse, image = pair
-        soft = resize_mask(coarse.foreground, image.shape[:2])
-        return _prediction(coarse, soft if coarse.chunk.is_refined else self.refine(image, soft))
 
-    def _refined_in_batches(
-        self, pairs: Iterable[tuple[_CoarseFrame, Image]], refinement: LearnedRefinement, refiner: torch.nn.Module
-    ) -> Iterator[tuple[_CoarseFrame, Float[Tensor, "H W"]]]:
-        for batch in batches(pairs, lambda pair: batch_size(self.networks.device, pair[1].shape, _MAX_BATCH_PIXELS)):
-            unrefined = [(image, coarse.foreground) for coarse, image in batch if not coarse.chunk.is_refined]
-            refined = refinement.refine_batch(unrefined, refiner)
-            for coarse, image in batch:
-                yield (
-                    coarse,
-                    resize_mask(coarse.foreground, image.shape[:2]) if coarse.chunk.is_refined else next(refined),
-                )
+def _masks_of(
+    pairs: Iterable[tuple[_CoarseFrame, Image]], waiting: deque[_CoarseFrame]
+) -> Iterator[tuple[Image, Tensor]]:
+    for coarse, image in pairs:
+        waiting.append(coarse)
+        yield image, coarse.foreground
 
 
 def _prediction(coarse: _CoarseFrame, soft: Float[Tensor, "H W"]) -> FramePrediction:
@@ -224,7 +201,7 @@ def _prediction(coarse: _CoarseFrame, soft: Float[Tensor, "H W"]) -> FramePredic
     return FramePrediction(
         soft_mask=soft,
         mask=mask,
-        ids=(upsample_ids if tracks and tracks.is_exact else label_mask)(mask, coarse.ids),
+        ids=(upsample_ids if tracks.is_exact else label_mask)(mask, coarse.ids),
         confidence=coarse.confidence,
         segments=coarse.segments,
         chunk=coarse.chunk,
@@ -243,7 +220,3 @@ def _with_images(
         yield coarse, image
     if next(coarse_frames, None) is not None:
         raise MissingFramesError("got fewer frames than were segmented: expected the same footage in both passes")
-
-
-def _rescaled(on_progress: Callable[[float], None], start: float, span: float) -> Callable[[float], None]:
-    return lambda fraction: on_progress(start + span * fraction)

@@ -26,10 +26,10 @@ class RoiSelection:
     """Factor on the box's sides, which adds context."""
     min_side_fraction: float = 0.3
     """Minimum side of the box, as a fraction of the frame's side."""
-    smoothing_frames: int = 6
-    """Frames before and after over which the box is smoothed."""
+    smoothing_seconds: float = 0.25
+    """Time before and after over which the box is smoothed."""
 
-    def select(self, motion: Float[Tensor, "t h w"]) -> Float[Tensor, "t 4"]:
+    def select(self, motion: Float[Tensor, "t h w"], frame_rate: float) -> Float[Tensor, "t 4"]:
         """Return the ROI of each frame; the whole frame if nothing moves in the clip."""
         confident = motion * (motion > 0.5)
         moving = (confident.mean((1, 2)) > self.min_area_fraction).nonzero()[:, 0]
@@ -38,8 +38,9 @@ class RoiSelection:
         (left, right), (top, bottom) = (self._extent(confident[moving].sum(axis)) for axis in (1, 2))
         nearest = (torch.arange(len(motion))[:, None] - moving).abs().argmin(1)
         boxes, smooth = torch.stack([left, top, right, bottom], 1)[nearest], []
+        radius = round(self.smoothing_seconds * frame_rate)
         for frame in range(len(boxes)):
-            near = boxes[max(0, frame - self.smoothing_frames) : frame + self.smoothing_frames + 1]
+            near = boxes[max(0, frame - radius) : frame + radius + 1]
             low, high = near[:, :2].quantile(0.2, 0), near[:, 2:].quantile(0.8, 0)
             centre, half = (low + high) / 2, ((high - low) * self.enlargement).clamp_min(self.min_side_fraction) / 2
             smooth.append(torch.cat([centre - half, centre + half]).clamp(0, 1))

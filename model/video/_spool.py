@@ -1,4 +1,4 @@
-"""Compact storage for the probabilities of a chunk, in a temporary file."""
+"""Lists of frames and of probabilities in temporary files, so that memory does not grow with a chunk."""
 
 from __future__ import annotations
 
@@ -8,10 +8,12 @@ import pickle
 import tempfile
 import weakref
 import zlib
-from collections.abc import Iterable, Iterator
+from collections.abc import Iterable, Iterator, Sequence
+from copy import copy
 from io import BufferedIOBase
-from typing import Any
+from typing import Any, overload
 
+import cv2
 import numpy as np
 import torch
 from jaxtyping import Float
@@ -19,8 +21,44 @@ from numpy.typing import NDArray
 from torch import Tensor
 
 from model.foreground import group_mask
+from model.masks import Image
 
+_JPEG = (cv2.IMWRITE_JPEG_QUALITY, 100)  # optical flow is sensitive to compression
 _LEVELS = 65535  # uint16 takes half the space of float32, with an error of 8e-6
+
+
+class FrameSpool(Sequence[Image]):
+    """A list of RGB frames of one size, stored exactly or as JPEG. A slice shares the file, and reads nothing."""
+
+    def __init__(self, *, as_jpeg: bool) -> None:
+        self._file = tempfile.TemporaryFile(prefix="gwm_frames_")  # noqa: SIM115 - closed by the finaliser
+        weakref.finalize(self, self._file.close)
+        self._as_jpeg, self._spans = as_jpeg, list[tuple[int, int]]()
+        self._shape: tuple[int, ...] = ()
+        self._whole: FrameSpool | None = None  # keeps the file of a slice open
+
+    def append(self, image: Image) -> None:
+        """Add the next frame."""
+        data = cv2.imencode(".jpg", cv2.cvtColor(image, cv2.COLOR_RGB2BGR), _JPEG)[1] if self._as_jpeg else image
+        self._spans.append((data.nbytes, self._file.tell()))
+        self._shape = image.shape
+        self._file.write(data.tobytes())
+        self._file.flush()
+
+    def __len__(self) -> int:
+        return len(self._spans)
+
+    @overload
+    def __getitem__(self, index: int) -> Image: ...
+    @overload
+    def __getitem__(self, index: slice) -> FrameSpool: ...
+    def __getitem__(self, index: int | slice) -> Image | FrameSpool:
+        if isinstance(index, slice):
+            part = copy(self)
+            part._spans, part._whole = self._spans[index], self
+            return part
+        data = np.frombuffer(os.pread(self._file.fileno(), *self._spans[index]), np.uint8)
+        return np.asarray(cv2.imdecode(data, cv2.IMREAD_COLOR_RGB) if self._as_jpeg else data.reshape(self._shape))
 
 
 class ProbabilitySpool:
@@ -59,11 +97,15 @@ class ProbabilitySpool:
         levels = np.array([_LEVELS - levels, levels]) if levels.ndim == 2 else levels
         return torch.from_numpy(levels.astype(np.float32) / _LEVELS)
 
-    def group(self, frame: int, segments: tuple[int, ...]) -> Float[Tensor, "h w"]:
+    def group(self, frame: int, segments: tuple[int, ...] = (1,)) -> Float[Tensor, "h w"]:
         """Return the probability of belonging to any of ``segments`` in one frame."""
         if len(self._stored_shape) == 2 and segments == (1,):
             return torch.from_numpy(self._read(frame).astype(np.float32) / _LEVELS)
         return group_mask(self[frame], segments)
+
+    def groups(self, segments: tuple[int, ...] = (1,)) -> Iterator[Float[Tensor, "h w"]]:
+        """Yield ``group`` of every frame."""
+        return (self.group(frame, segments) for frame in range(self._length))
 
     def _read(self, frame: int) -> NDArray[np.uint16]:
         num_bytes = 2 * math.prod(self._stored_shape)

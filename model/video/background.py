@@ -11,6 +11,13 @@ from jaxtyping import Bool, Float, UInt8
 
 from model.masks import Image
 
+IDENTITY = np.eye(2, 3)
+"""The affine transform of a camera that has not moved."""
+
+VISIBLE_CHANGE = 32
+"""Grey levels by which a pixel must differ between two frames; noise and compression cause less."""
+
+_NUM_SAMPLES = 24
 _SPREAD_QUANTILE = 0.8
 _EXCLUDED = 1 << 10  # sorts after every grey level
 _GAIN_STEP = 4  # the exposure is estimated on every fourth row and column
@@ -27,10 +34,16 @@ class Background:
     support: UInt8[np.ndarray, "h w"]
     """Fraction of the samples, of 255, in which it was not excluded. At 0, the plate may show an object."""
 
-    def warped(self, transform: Float[np.ndarray, "2 3"]) -> Background:
-        """Return the model as a camera sees it that has moved by an affine ``transform``."""
-        plate, spread, support = (warp_affine(part, transform) for part in (self.plate, self.spread, self.support))
-        return Background(plate=plate, spread=spread, support=support)
+    def warped(self, transform: Float[np.ndarray, "2 3"], frame: Image) -> Background:
+        """Return the model as ``frame`` sees it, whose camera has moved by an affine ``transform``."""
+        spread, support = (warp_affine(part, transform) for part in (self.spread, self.support))
+        return Background(plate=warp_affine(self.plate, transform, frame), spread=spread, support=support)
+
+
+def evenly_spaced(num_frames: int) -> list[int]:
+    """Return the indices of the frames from which the background is estimated."""
+    indices: list[int] = np.unique(np.linspace(0, num_frames - 1, _NUM_SAMPLES).round().astype(int)).tolist()
+    return indices
 
 
 def estimate_background(samples: UInt8[np.ndarray, "n h w 3"], excluded: Bool[np.ndarray, "n h w"]) -> Background:
@@ -73,11 +86,13 @@ def network_input(
     return np.stack([*colours, background.spread, *changes, (255 * prior).astype(np.uint8), background.support])
 
 
-def warp_affine(image: np.ndarray, transform: Float[np.ndarray, "2 3"]) -> np.ndarray:
-    """Move an image by an affine transform, with replicated borders."""
-    if np.abs(transform - np.eye(2, 3)).max() < 1e-6:
+def warp_affine(image: np.ndarray, transform: Float[np.ndarray, "2 3"], fill: Image | None = None) -> np.ndarray:
+    """Move an image by an affine transform. What it does not cover is taken from ``fill``, or else from its border."""
+    if np.abs(transform - IDENTITY).max() < 1e-6:
         return image
-    return cv2.warpAffine(image, transform, image.shape[1::-1], borderMode=cv2.BORDER_REPLICATE)
+    if fill is None:
+        return cv2.warpAffine(image, transform, image.shape[1::-1], borderMode=cv2.BORDER_REPLICATE)
+    return cv2.warpAffine(image, transform, image.shape[1::-1], fill.copy(), borderMode=cv2.BORDER_TRANSPARENT)
 
 
 def difference(first: Image, second: Image) -> UInt8[np.ndarray, "h w"]:

@@ -116,7 +116,7 @@ def _label(
 def has_static_cameras(snapshot: DatasetSnapshot) -> bool:
     """Return whether three quarters of a small sample of the footage come from static cameras."""
     windows = sample_windows([snapshot], _NUM_WINDOWS * WINDOW_FRAMES).windows[:_NUM_WINDOWS]
-    is_static = [window_context(window, StudentConfig()).is_static for window in windows]
+    is_static = [window_context(window, StudentConfig()).has_plate for window in windows]
     return bool(is_static) and fmean(is_static) >= _MIN_STATIC_FRACTION
 
 

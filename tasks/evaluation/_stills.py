@@ -14,7 +14,7 @@ from torch import Tensor
 from model.foreground import all_groupings, foreground_of_two, group_mask
 from model.foreground.features import DinoFeatures, FeatureSource
 from model.video import PredictorConfig
-from model.video.stages.image_segmentation import ImageSegmentation
+from model.video.pipelines import TrainedMethod
 from tasks.errors import InputError
 from tasks.evaluation._scores import (
     BORDER_RULE,
@@ -45,14 +45,14 @@ def at_network_size(
     """Return the preset and the merging features for a size from ``choose_network_size``."""
     if network_size == "model":
         return config, features
-    stage = next((stage for stage in config.stages if isinstance(stage, ImageSegmentation)), None)
-    if stage is None:
+    if not isinstance(config.pipeline, TrainedMethod):
         raise InputError(f"the preset {config.name} chooses its own image size: expected network size model")
     rows, _, columns = network_size.partition("x")
     size = (int(rows), int(columns)) if columns else None
     if isinstance(features, DinoFeatures):
         features = DinoFeatures(features.keys, image_size=size)
-    return config.with_stage(replace(stage, input_size=size or "native")), features
+    segmentation = replace(config.pipeline.segmentation, input_size=size or "native")
+    return config.with_settings(segmentation=segmentation), features
 
 
 def choices_in_still(

@@ -1,7 +1,7 @@
 """Runs the predictor over a clip of any length, in bounded memory.
 
 The clip is split into chunks: shots, because optical flow across a cut is noise, or minutes of a longer shot. Two
-decoders run through the footage. The first feeds the stages, and the second follows one chunk behind with the
+decoders run through the footage. The first feeds the pipeline, and the second follows one chunk behind with the
 full-resolution frames. Duplicate frames are not segmented; they get the result of the frame that they repeat.
 """
 
@@ -99,7 +99,7 @@ def segment_chunks(
     clip: Clip,
     is_wanted: Callable[[int], bool] = lambda number: True,
     *,
-    on_batch: OnBatch | None = None,
+    on_batch: OnBatch = lambda batch, segmentation: None,
     on_read: Callable[[int], None] = lambda done: None,
     on_fitted: Callable[[int], None] = lambda done: None,
 ) -> Generator[ClipChunk]:
@@ -110,8 +110,8 @@ def segment_chunks(
         clip: the footage.
         is_wanted: receives the number of each chunk before it is read. Unwanted chunks are decoded and skipped.
         on_batch: as in ``VideoPredictor.segment_chunk``.
-        on_read: receives the number of frames of the clip that the first stage has passed.
-        on_fitted: likewise for the stages that follow the reading of a chunk.
+        on_read: receives the number of frames of the clip that have passed the first network.
+        on_fitted: likewise for the work that follows it.
     """
     scan, indices, nominal_rate = DuplicateScan(), list[int](), clip.frame_rate or FRAME_RATE
 
@@ -131,10 +131,9 @@ def segment_chunks(
                 deque(images(*start), maxlen=0)
                 start = next(starts, None)
                 continue
-            num_distinct = round((clip.num_frames or 0) * scan.distinct_fraction)
             result = predictor.segment_chunk(
                 images(*start),
-                stride=predictor.config.flow.stride_for(num_distinct, nominal_rate * scan.distinct_fraction),
+                frame_rate=nominal_rate * scan.distinct_fraction,
                 on_batch=on_batch,
                 on_frames=lambda done: on_read(indices[done - 1] + 1),
                 on_progress=lambda fraction: on_fitted(indices[0] + round(fraction * (indices[-1] + 1 - indices[0]))),

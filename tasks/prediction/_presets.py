@@ -16,10 +16,15 @@ from model.methods import MethodConfig, StudentConfig, Things
 from model.networks.change_network import ChangeNetwork
 from model.networks.mask_refiner import MaskRefiner
 from model.optical_flow import OpticalFlowEstimator
-from model.video import CrfRefinement, InstanceEmbedding, Networks, PredictorConfig, VideoPredictor, presets
-from model.video.stages.objectness import ObjectnessPrior
-from model.video.stages.sam2_tracking import Sam2Tracking
-from model.video.stages.student import StudentSegmentation
+from model.video import (
+    CrfRefinement,
+    InstanceEmbedding,
+    Networks,
+    PredictorConfig,
+    Sam2Tracking,
+    VideoPredictor,
+    presets,
+)
 from model.weights import load_state_dict
 from tasks.errors import ConfigError, WeightsError
 from tasks.registry import LoadedModel, load_motion_model, load_things_model, read_experiment
@@ -62,8 +67,8 @@ def choose_preset(
             raise InputError(f"crf={crf} with sam2: the masks of SAM 2 skip the CRF, so leave one of the two out")
         preset = choose_preset(folder, quick=quick, resting=resting, on_bytes=on_bytes)
         fetch_weights(CLICK_WEIGHTS, on_bytes=on_bytes)
-        stage = Sam2Tracking(long_chunk_frames=0) if quick else Sam2Tracking()
-        return replace(preset, name=f"{preset.name}-sam2", stages=(*preset.stages, stage))
+        tracking = Sam2Tracking(long_chunk_seconds=0) if quick else Sam2Tracking()
+        return replace(preset, name=f"{preset.name}-sam2", sam2=tracking)
     if folder is not None:
         return preset_of_method(read_experiment(location(folder)).method, quick=quick, resting=resting, crf=crf)
     if Settings().features == "auto":
@@ -92,7 +97,7 @@ def preset_of_method(
         )
     elif isinstance(method, StudentConfig):
         preset = replace(presets.REALTIME, supervised_teacher="SAM 2" if method.teacher.endswith("-sam2") else None)
-        preset = preset.with_stage(StudentSegmentation(refine_static=True)) if crf else preset
+        preset = preset.with_settings(refines_static=True) if crf else preset
     else:
         preset = presets.MOTION_MODEL if method.takes_flow else presets.TRAINED_METHOD
     return _with_crf(preset, crf)
@@ -116,20 +121,19 @@ def build_predictor(
     """
     method = model.method
     objectness: Callable[[], Things] | None = None
-    if any(isinstance(stage, ObjectnessPrior) for stage in config.stages):
+    if config.pipeline.uses_objectness:
         if isinstance(head := method, Things):
             method, objectness = load_motion_model(device).method, lambda: head
         else:  # loading takes seconds, which overlap with the motion segmentation
             objectness = ThreadPoolExecutor(1, "objectness").submit(load_things_model, device).result
-    has_sam2 = any(isinstance(stage, Sam2Tracking) for stage in config.stages)
     networks = Networks(
         segmenter=method,
-        flow_estimator=estimator if config.flow.gaps else None,
+        flow_estimator=estimator if config.pipeline.uses_flow else None,
         objectness=objectness,
         instance_embedding=_instance_embedding(),
         change=_bundled(ChangeNetwork, CHANGE_NETWORK, device),
         refiner=_bundled(MaskRefiner, MASK_REFINER, device),
-        sam2=read_sam2(fetch_weights(CLICK_WEIGHTS).path, device) if has_sam2 else None,
+        sam2=read_sam2(fetch_weights(CLICK_WEIGHTS).path, device) if config.sam2 else None,
         roles=model.roles,
         device=torch.device(device),
     )
@@ -137,13 +141,14 @@ def build_predictor(
 
 
 def _with_objectness(*, quick: bool, resting: bool) -> PredictorConfig:
-    preset = presets.QUICK if quick else presets.DEFAULT
-    return presets.with_stationary_objects(preset) if resting else preset
+    if resting:
+        return presets.QUICK_RESTING if quick else presets.DEFAULT_RESTING
+    return presets.QUICK if quick else presets.DEFAULT
 
 
 def _with_crf(preset: PredictorConfig, crf: str | None) -> PredictorConfig:
     max_side_px = 640 if preset.max_side_px and preset.refinement else None  # other models use the full resolution
-    return replace(preset, refinement=CrfRefinement(preset=crf, max_side_px=max_side_px)) if crf else preset
+    return preset.with_settings(refinement=CrfRefinement(preset=crf, max_side_px=max_side_px)) if crf else preset
 
 
 @cache

@@ -12,7 +12,7 @@ import torch
 from model.errors import InputError
 from model.fitting import LightAdamW, seeded
 from model.video._masks import otsu_threshold, recentre
-from model.video.stages.colour_self_training import ColourNetwork, ColourSelfTraining
+from model.video.cues.colour import ColourNetwork, ColourSelfTraining
 
 
 def test_a_fitted_network_is_better_than_the_masks_it_learned_from() -> None:

@@ -19,6 +19,7 @@ from typer.testing import CliRunner
 from benchmarks.commands import untrained_student
 from benchmarks.long_recording import traffic
 from model.video import TrackFilter, presets
+from model.video.camera import CameraEstimation
 from model.video.scene_context import SceneContext
 from pipelines.cli import app
 from tasks.prediction import build_predictor, export_onnx
@@ -83,7 +84,9 @@ def test_onnx_runtime_and_opencv_agree_with_torch(exported: str, monkeypatch: py
     monkeypatch.setenv("ORT_DISABLE_TELEMETRY", "1")
     import onnxruntime
 
-    context = SceneContext([frame for frame, _ in traffic(24, 6, speed_px=16)])
+    context = SceneContext(
+        *CameraEstimation().estimate([frame for frame, _ in traffic(24, 6, speed_px=16)], 24).stretches
+    )
     background, network = context.background(), bundled_student().network
     frames = np.stack([context.inputs(index, background) for index in (10, 12, 14)])
     session, opencv = onnxruntime.InferenceSession(exported), cv2.dnn.readNetFromONNX(exported)

@@ -8,7 +8,7 @@ import pytest
 from PIL import Image
 
 import gwm
-from model.video.stages.objectness import ObjectnessPrior
+from model.video import presets
 from pipelines.commands.output import notable, segment
 from pipelines.masks import choose_predictor
 from tasks.errors import ConfigError, InputError
@@ -31,7 +31,7 @@ def test_options_that_do_not_go_together(model: str | None, given: dict[str, Any
 
 def test_a_model_that_learned_things_is_looked_through_as_closely_as_wanted() -> None:
     spec = choose_predictor(str(THINGS_MODEL), quick=True, crf="rcf", resting=True)
-    assert ObjectnessPrior(keyframe_stride=6, include_stationary=True) in spec.preset.stages
+    assert spec.preset.pipeline == presets.QUICK_RESTING.pipeline
     assert spec.preset.crf == "rcf"
 
 

@@ -151,7 +151,7 @@ class ClipRun:
             origin = origin.model_copy(update={"adapted_steps": record.num_steps})
         self.on_progress(progress)
         clip, findings, is_realtime = footage_clip(item, decode), Findings(), config.name == presets.REALTIME.name
-        has_fitting = any(stage.relative_cost for stage in config.stages)
+        has_fitting = config.pipeline.reports_progress
         counter = ProgressCounter(progress, clip.num_frames, has_fitting, self.on_progress)
         wanted = missing_formats({}, self.options.formats, self.options.chosen)
 

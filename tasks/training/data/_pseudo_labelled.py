@@ -11,7 +11,9 @@ import torch
 from model.masks import Image, resize_fast
 from model.methods import StudentConfig
 from model.types import FramePair, PairPart
+from model.video import FRAME_RATE
 from model.video.background import Background
+from model.video.camera import CameraEstimation, CameraMotion
 from model.video.scene_context import SceneContext
 from tasks.dataset import DatasetPin, open_dataset
 from tasks.dataset.frames import ClipIndex, FrameReader
@@ -59,15 +61,19 @@ class PseudoLabelReader:
 
 
 def window_context(window: Window, student: StudentConfig) -> SceneContext:
-    """Read the frames of a window at the student's resolution, and register them."""
+    """Read the frames of a window at the student's resolution, and register them. A partial pan counts as moving."""
     reader = FrameReader.of_clip(window.dataset, window.clip)
     images = (np.ascontiguousarray(reader.read_image(0, frame).permute(1, 2, 0).numpy()) for frame in window.frames)
-    return SceneContext([resize_fast(image, student.working_size(*image.shape[:2])) for image in images])
+    frames = [resize_fast(image, student.working_size(*image.shape[:2])) for image in images]
+    camera = CameraEstimation().estimate(frames, FRAME_RATE)
+    return SceneContext((camera if len(camera.stretches) == 1 else CameraMotion.moving(frames)).stretches[0])
 
 
 def _load(window: Window, student: StudentConfig) -> _LoadedWindow:
     context = window_context(window, student)
     rows, columns = context.frames[0].shape[:2]
     labels = [resize_fast(label, (rows, columns)) for label in read_pseudo_labels(window, student.teacher)]
+    if not context.has_plate:
+        return _LoadedWindow(context=context, labels=labels, plain=None, clean=None)
     clean = context.background([labels[index] > 127 for index in context.samples])
     return _LoadedWindow(context=context, labels=labels, plain=context.background(), clean=clean)

@@ -2,49 +2,90 @@
 
 from __future__ import annotations
 
-from dataclasses import replace
+from dataclasses import dataclass
 
+import cv2
 import numpy as np
 import torch
 
-from model.foreground import ClipEvidence
 from model.optical_flow.dis import DisEstimator
-from model.video import Chunk, FlowConfig, FrameBatch, Networks, VideoPredictor, presets
+from model.video import FlowConfig, Networks, Observer, VideoPredictor, presets
+from model.video._chunk import Chunk
 from model.video._flow import ChunkFlow
+from model.video.camera import CameraEstimation, CameraMotion
+from model.video.cues.change import BackgroundSubtraction
+from model.video.cues.motion import Motion
+from model.video.cues.student import StudentSegmentation
+from model.video.pipelines import Default
+from tasks.footage.rendering import random_scene
 from tasks.registry import load_motion_model
 from tests.tasks.support.moving_square import ColourMethod
 
-SIZE = (64, 112)
+SIZE, RATE = (64, 112), 24.0
 
 
-def predictor_of(method=None, estimator=None, *, roles=None, **config) -> VideoPredictor:
-    """Return the predictor of a trained method; ``config`` changes its preset."""
+def predictor_of(method=None, estimator=None, *, roles=None, **settings) -> VideoPredictor:
+    """Return the predictor of a trained method; ``settings`` change its pipeline."""
     networks = Networks(segmenter=method or ColourMethod(), flow_estimator=estimator, roles=roles)
-    return VideoPredictor(replace(presets.TRAINED_METHOD, **config), networks)
+    return VideoPredictor(presets.TRAINED_METHOD.with_settings(**settings), networks)
+
+
+def networks_of(**parts) -> Networks:
+    return Networks(**{"segmenter": ColourMethod(), **parts})
 
 
 def motion_masks(frames) -> np.ndarray:
-    """Return the masks of the three motion stages, with flow for every frame and without refinement."""
-    config = replace(presets.MOTION_MODEL, stages=presets.MOTION_MODEL.stages[:3], flow=FlowConfig(side_px=854))
+    """Return the masks of the motion network and of pause filling, with flow for every frame."""
+    config = presets.MOTION_MODEL.with_settings(flow=FlowConfig(side_px=854))
     networks = Networks(segmenter=load_motion_model().method, flow_estimator=DisEstimator("light"))
     return np.stack([each.mask for each in VideoPredictor(config, networks).predict(frames)])
 
 
-def chunk_of(masks, speed: float = 1.0, **networks) -> Chunk:
-    """Return a chunk with this foreground, in which the whole image moves to the right."""
+def chunk_of(frames, speed: float = 1.0, camera: CameraMotion | None = None) -> Chunk:
+    """Return a chunk whose optical flow says that the whole image moves to the right."""
+    frames = [np.asarray(frame, np.uint8) for frame in frames]
     field, flow = torch.zeros(2, *SIZE), ChunkFlow()
     field[0] = speed
-    flow.extend([{1: field, -1: -field}] * len(masks))
-    parts = Networks(segmenter=ColourMethod(), **networks)
-    chunk = Chunk(networks=parts, flow_config=FlowConfig(), flow=flow, evidence=ClipEvidence(2))
-    chunk.set_foreground(masks)
-    return chunk
+    flow.extend([{1: field, -1: -field}] * len(frames))
+    return Chunk(images=frames, frame_rate=RATE, camera=camera or CameraMotion.moving(frames), flow=flow)
 
 
-def run_stages(chunk: Chunk, frames, *stages) -> torch.Tensor:
-    """Return the foreground after the stages."""
-    for stage in stages:
-        stage.observe(chunk, FrameBatch(start=0, images=frames, flows=[{}] * len(frames)))
-    for stage in stages:
-        stage.run(chunk)
-    return torch.stack(list(chunk.foregrounds()))
+@dataclass(frozen=True, kw_only=True)
+class Measured(Default):
+    """The default pipeline after its first step, whose result is given."""
+
+    given: tuple[Chunk, Motion]
+
+    def _measure(self, *_):
+        return self.given
+
+
+def subtracted(frames, prior, networks: Networks, **settings):
+    """Return the result of background subtraction with an estimated camera; None if that moves."""
+    step = BackgroundSubtraction(**settings)
+    camera = CameraEstimation().estimate([step.resize(frame) for frame in frames], RATE)
+    prior = torch.zeros(len(frames), 8, 8) if prior is None else prior
+    return step.segment(chunk_of(frames, camera=camera), prior, False, networks, float) if camera.is_static else None
+
+
+def student_masks(frames, networks: Networks, **settings) -> torch.Tensor:
+    config = presets.REALTIME.with_settings(student=StudentSegmentation(**settings))
+    return torch.stack(list(config.pipeline.segment(frames, RATE, networks, Observer()).segments.groups()))
+
+
+def shifted(image, columns, rows=0.0):
+    shift = np.float32([[1, 0, columns], [0, 1, rows]])
+    return cv2.warpAffine(image, shift, image.shape[1::-1], borderMode=cv2.BORDER_REFLECT)
+
+
+GROUND, THING = (random_scene(seed, (120, 212), num_objects=0, draft=True).frame(0) for seed in (3, 5))
+
+
+def frame_and_mask(time: int, moved_px: float):
+    """Draw a disc of another material before the ground, and grain that changes with each frame."""
+    shift = np.array([[1, 0, moved_px], [0, 1, 0]], np.float32)
+    disc = cv2.circle(np.zeros(GROUND.shape[:2], np.float32), (90, 60), 28, 1.0, -1)
+    moved, mask = (cv2.warpAffine(picture, shift, GROUND.shape[1::-1]) for picture in (THING, disc))
+    grain = np.random.default_rng(time).normal(0, 3, GROUND.shape)
+    picture = GROUND + mask[..., None] * (moved.astype(np.float32) - GROUND) + grain
+    return picture.clip(0, 255).astype(np.uint8), mask > 0.5

@@ -14,14 +14,12 @@ import torch
 from benchmarks.long_recording import traffic
 from model.networks.change_network import ChangeNetwork
 from model.networks.mask_refiner import MaskRefiner
-from model.video import Networks, VideoPredictor, _batching, _predictor, presets
+from model.video import Networks, VideoPredictor, _batching, presets, refinement
 from model.video._batching import batch_size, run_batch
-from model.video.stages.background_subtraction import BackgroundSubtraction
-from model.video.stages.student import StudentSegmentation
 from model.weights import load_state_dict
 from tasks.weights import CHANGE_NETWORK, MASK_REFINER
 from tests.architecture import ROOT
-from tests.model.video.support import chunk_of, run_stages
+from tests.model.video.support import networks_of, student_masks, subtracted
 from tests.shared import SHARED, shared_or_skip
 from tests.tasks.support.trained_student import bundled_student
 
@@ -40,16 +38,14 @@ def counting(network: torch.nn.Module, calls: list[int]) -> torch.nn.Module:
 
 
 def by_student(device: torch.device, calls: list[int]) -> torch.Tensor:
-    student, chunk = bundled_student(64 * 128).to(device), chunk_of(torch.zeros(len(FRAMES), 8, 8))
+    student = bundled_student(64 * 128).to(device)
     counting(student.network, calls)
-    chunk.networks = replace(chunk.networks, segmenter=student, device=device)
-    return run_stages(chunk, FRAMES, StudentSegmentation())
+    return student_masks(FRAMES, networks_of(segmenter=student, device=device))
 
 
 def by_change_network(device: torch.device, calls: list[int]) -> torch.Tensor:
-    change = loaded(ChangeNetwork(), CHANGE_NETWORK, device, calls)
-    chunk = chunk_of(torch.zeros(len(FRAMES), 8, 8), change=change, device=device)
-    return run_stages(chunk, FRAMES, BackgroundSubtraction(max_enlargement=1.0))
+    networks = networks_of(change=loaded(ChangeNetwork(), CHANGE_NETWORK, device, calls), device=device)
+    return torch.stack(list(subtracted(FRAMES, None, networks, max_enlargement=1.0).masks.groups()))
 
 
 def by_refiner(device: torch.device, calls: list[int]) -> torch.Tensor:
@@ -57,8 +53,8 @@ def by_refiner(device: torch.device, calls: list[int]) -> torch.Tensor:
     networks = Networks(segmenter=bundled_student(64 * 128))
     chunk = VideoPredictor(presets.REALTIME, networks).segment_chunk(FRAMES[:10])
     networks = replace(networks, refiner=loaded(MaskRefiner(), MASK_REFINER, device, calls), device=device)
-    config = replace(presets.REALTIME, refinement=replace(presets.REALTIME.refinement, max_side_px=128))
-    chunks = [replace(chunk, is_refined=is_refined) for is_refined in (False, True, False)]
+    config = presets.REALTIME.with_settings(refinement=replace(presets.REALTIME.refinement, max_side_px=128))
+    chunks = [replace(chunk, sharp_frames=frames) for frames in ((), range(10), ())]
     return torch.stack([each.soft_mask for each in VideoPredictor(config, networks).render(chunks, FRAMES[:10] * 3)])
 
 
@@ -69,7 +65,7 @@ PATHS = (by_student, by_change_network, by_refiner)
 def test_batches_give_the_masks_of_single_frames(masks_of, monkeypatch) -> None:
     single, batched = [], []
     expected = masks_of(CPU, single)
-    for module in (_batching, _predictor):
+    for module in (_batching, refinement):
         monkeypatch.setattr(module, "uses_batches", lambda device: True)
     torch.testing.assert_close(masks_of(CPU, batched), expected, atol=1e-3, rtol=0)
     assert (expected > 0.5).float().mean() > 0.005
@@ -86,7 +82,7 @@ def test_samples_of_one_shape_share_a_call_and_keep_their_order() -> None:
 
 def test_large_frames_make_small_batches() -> None:
     assert [batch_size(GPU, shape) for shape in ((192, 320), (240, 426), (2160, 3840))] == [16, 10, 1]
-    assert batch_size(GPU, (2160, 3840, 3), _predictor._MAX_BATCH_PIXELS) == 4
+    assert batch_size(GPU, (2160, 3840, 3), refinement._MAX_BATCH_PIXELS) == 4
     assert batch_size(CPU, (192, 320)) == 1
 
 

@@ -11,10 +11,10 @@ from torch.nn import functional as F
 
 from model.masks import label_mask
 from model.video import ChunkTracks, InstanceEmbedding, TrackFilter
-from model.video._chunk import Keyframes
-from model.video._identities import ClipIdentities, assign
-from model.video.stages.tracking import InstanceTracking
-from tests.model.video.support import SIZE, chunk_of
+from model.video.cues.objectness import Keyframes
+from model.video.tracking.identities import ClipIdentities, assign
+from model.video.tracking.instances import InstanceTracking
+from tests.model.video.support import SIZE, chunk_of, networks_of
 
 LOOKS = torch.eye(64)[:4]
 
@@ -32,15 +32,15 @@ def tracked(identities: ClipIdentities, truth: torch.Tensor, looks: torch.Tensor
     """Track the next chunk, and return the clip ids that lie on each square. ``looks`` are the squares' features."""
     network = InstanceEmbedding(64, 64)
     network.load_state_dict({"layer.weight": torch.eye(64), "layer.bias": torch.zeros(64)})
-    chunk = chunk_of((truth > 0).float(), instance_embedding=network)
+    masks, keyframes = (truth > 0).float(), None
     if looks is not None:
         indices = list(range(0, len(truth), 3))
         features = F.interpolate(looks[truth[indices]].movedim(-1, 1), (32, 56))
         rois = torch.tensor([0.0, 0.0, 1.0, 1.0]).repeat(len(indices), 1)
-        chunk.keyframes = Keyframes(indices=indices, jpegs=[], rois=rois, features=features, cues={})
-    InstanceTracking().run(chunk)
-    assert all(0.9 < value <= 1 for value in identities.add_chunk(chunk.tracks).values())
-    ids = torch.from_numpy(np.stack([identities.relabel(local)[0] for local in chunk.tracks.ids]))
+        keyframes = Keyframes(indices=indices, rois=rois, features=features, objectness=features[:, 0], size=SIZE)
+    tracks = InstanceTracking().track(masks, chunk_of(masks).flow, keyframes, networks_of(instance_embedding=network))
+    assert all(0.9 < value <= 1 for value in identities.add_chunk(tracks).values())
+    ids = torch.from_numpy(np.stack([identities.relabel(local)[0] for local in tracks.ids]))
     return {number: set(ids[truth == number].tolist()) for number in truth.unique().tolist()}
 
 

@@ -2,8 +2,6 @@
 
 from __future__ import annotations
 
-from dataclasses import replace
-
 import cv2
 import numpy as np
 import pytest
@@ -11,9 +9,9 @@ import torch
 
 from benchmarks.long_recording import traffic
 from model.networks.student_int8 import Int8Student, supports_int8
-from model.video.stages import student as stage
-from model.video.stages._frame_skipping import FrameSkipping
-from tests.model.video.support import chunk_of, run_stages
+from model.video.cues import student as stage
+from model.video.cues._frame_skipping import FrameSkipping
+from tests.model.video.support import networks_of, student_masks
 from tests.tasks.support.trained_student import bundled_student
 
 pytestmark = pytest.mark.skipif(not supports_int8(), reason="needs an x86 CPU")
@@ -33,9 +31,7 @@ def student():
 
 
 def masks_of(student, frames, **settings) -> torch.Tensor:
-    chunk = chunk_of(torch.zeros(len(frames), 8, 8))
-    chunk.networks = replace(chunk.networks, segmenter=student)
-    return run_stages(chunk, frames, stage.StudentSegmentation(**settings))
+    return student_masks(frames, networks_of(segmenter=student), **settings)
 
 
 def iou(first: torch.Tensor, second: torch.Tensor) -> float:

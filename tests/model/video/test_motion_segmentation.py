@@ -2,12 +2,15 @@
 
 from __future__ import annotations
 
+import numpy as np
 import pytest
 import torch
 from torch import Tensor
 
 from model.video._flow import ChunkFlow
-from model.video.stages.motion_segmentation import MotionSegmentation, interpolate_frames
+from model.video.cues.motion import MotionSegmentation, interpolate_frames
+from tasks.footage.rendering import random_scene
+from tests.model.video.support import frame_and_mask, motion_masks
 
 NUM_FRAMES, SIZE = 6, (64, 112)
 NOISE, THING = (slice(8, 28), slice(10, 40)), (slice(36, 56), slice(60, 100))
@@ -37,12 +40,12 @@ def flows(*, scene: float = 0.0, copies: bool = False, stride: int = 1) -> Chunk
 
 @pytest.mark.parametrize(
     ("made", "noise_stays"),
-    [(flows(), False), (flows(stride=2), False), (flows(scene=3.0), True), (flows(copies=True), True)],
+    [(flows(), False), (flows(stride=2), False), (flows(scene=3.0), False), (flows(copies=True), True)],
 )
-def test_with_a_static_camera_noise_is_not_foreground(made: ChunkFlow, noise_stays: bool) -> None:
+def test_inconsistent_flow_is_not_foreground(made: ChunkFlow, noise_stays: bool) -> None:
     mask = torch.zeros(SIZE)
     mask[NOISE] = mask[THING] = 0.95
-    masks = torch.stack(list(MotionSegmentation().remove_noise([mask] * NUM_FRAMES, made))) > 0.5
+    masks = MotionSegmentation().remove_noise(mask.expand(NUM_FRAMES, -1, -1), made, 24) > 0.5
     assert masks[:, *THING].float().mean() > 0.9
     assert masks[:, *NOISE].float().mean() == pytest.approx(float(noise_stays), abs=0.05)
 
@@ -54,21 +57,24 @@ def test_skipped_frames_get_the_flow_of_their_neighbours() -> None:
     for time in range(1, NUM_FRAMES - 1):
         for gap in (1, -1):
             assert torch.equal(every.propagate(mask, time, gap), second.propagate(mask, time, gap))
-    for time, (seen, known) in enumerate(zip(*map(MotionSegmentation()._consistency, (every, second)), strict=True)):
+    both = (MotionSegmentation()._consistency(flow, NUM_FRAMES) for flow in (every, second))
+    for time, (seen, known) in enumerate(zip(*both, strict=True)):
         assert torch.allclose(known, seen * (time % 2 == 0))
 
 
-@pytest.mark.parametrize(
-    ("there", "back", "rests", "stays"), [(0.3, 0.3, True, True), (8.0, 8.0, False, True), (8.0, 4.0, False, False)]
-)
-def test_a_camera_is_static_shakes_or_travels(there: float, back: float, rests: bool, stays: bool) -> None:
-    made = ChunkFlow(static_camera_speed=0.004)
-    for time in range(4):
-        made.extend([{1: torch.full((2, *SIZE), -back if time % 2 else there), -1: None}])
-    assert (made.camera_is_static, made.camera_stays_in_place) == (rests, stays)
+def test_slow_motion_is_found() -> None:
+    clip = [frame_and_mask(time, 0.1 * time) for time in range(25)]
+    masks, truth = motion_masks([frame for frame, _ in clip]), np.stack([mask for _, mask in clip])
+    assert (masks & truth).sum() / (masks | truth).sum() > 0.6
+
+
+@pytest.mark.parametrize("seed", [9001, 9002])
+def test_a_scene_in_which_only_the_camera_moves_has_no_foreground(seed: int) -> None:
+    scene = random_scene(seed, (144, 256), num_frames=24, num_objects=0)
+    assert not motion_masks([scene.frame(time) for time in range(24)]).any()
 
 
 def test_masks_of_skipped_frames_are_interpolated() -> None:
     known = torch.tensor([0.0, 1.0, 0.4])[:, None, None].expand(3, 4, 5)
-    masks = [float(mask[0, 0]) for mask in interpolate_frames(known.__getitem__, 3, num_frames=8, stride=3)]
+    masks = [float(mask[0, 0]) for mask in interpolate_frames(list(known), num_frames=8, stride=3)]
     assert masks == pytest.approx([0, 1 / 3, 2 / 3, 1, 0.8, 0.6, 0.4, 0.4])

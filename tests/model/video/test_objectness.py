@@ -11,13 +11,15 @@ from model.masks.soft import crop_mask, paste_masks, roi_slices
 from model.methods import Things
 from model.methods.things import ThingsConfig
 from model.types import Segmentation
+from model.video import Observer
+from model.video._masks import Cue
 from model.video._roi import RoiSelection
-from model.video.stages._diffusion import FeatureDiffusion
-from model.video.stages.fusion import Fusion
-from model.video.stages.objectness import ObjectnessPrior
-from model.video.stages.propagation import Propagation, propagate_keyframes
-from model.video.stages.self_training import SelfTraining
-from tests.model.video.support import chunk_of, run_stages
+from model.video.cues.diffusion import FeatureDiffusion
+from model.video.cues.fusion import Fusion, propagate_keyframes
+from model.video.cues.motion import Motion
+from model.video.cues.objectness import ObjectnessPrior
+from model.video.refinement import LearnedRefinement
+from tests.model.video.support import RATE, Measured, chunk_of, networks_of
 
 SIZE = (64, 112)
 
@@ -32,17 +34,25 @@ def iou(masks: torch.Tensor, truth: torch.Tensor) -> float:
     return float(((masks & truth).sum((1, 2)) / (masks | truth).sum((1, 2))).min())
 
 
-def segmented(frames, motion: torch.Tensor, *, is_weak: bool = False, stride: int = 3) -> torch.Tensor:
-    chunk = chunk_of(torch.zeros_like(motion) if is_weak else motion, speed=2.0, objectness=Colours)
-    chunk.weak_motion = motion if is_weak else None
-    stages = (ObjectnessPrior(keyframe_stride=stride), SelfTraining(), Propagation(), Fusion())
-    return run_stages(chunk, frames, *stages) > 0.5
+def result_of(chunk, motion: torch.Tensor, network, *, is_weak: bool = False, stride: int = 3):
+    """Return the default pipeline's masks and warning, given the motion masks."""
+    pipeline = Measured(
+        given=(chunk, Motion(masks=motion, is_strong=not is_weak)),
+        objectness=ObjectnessPrior(keyframe_seconds=stride / RATE),
+        refinement=LearnedRefinement(),
+    )
+    result = pipeline.segment([], RATE, networks_of(objectness=network), Observer())
+    return torch.stack(list(result.segments.groups())) > 0.5, result.warning
+
+
+def segmented(frames, motion: torch.Tensor, **options) -> torch.Tensor:
+    return result_of(chunk_of(frames, speed=2.0), motion, Colours, **options)[0]
 
 
 def test_the_roi_holds_the_motion_and_ignores_specks() -> None:
     moving = torch.stack([square(30 + 2 * time) for time in range(12)])
     moving[:, 60, 100] = 1
-    boxes = RoiSelection().select(moving)
+    boxes = RoiSelection().select(moving, RATE)
     for mask, box in zip(moving, boxes, strict=True):
         left, top, right, bottom = box.tolist()
         inside = mask[int(top * 64) : int(bottom * 64) + 1, int(left * 112) : int(right * 112) + 1]
@@ -51,7 +61,7 @@ def test_the_roi_holds_the_motion_and_ignores_specks() -> None:
 
 
 def test_the_roi_is_the_whole_frame_if_nothing_moves() -> None:
-    assert RoiSelection().select(torch.zeros(3, *SIZE)).tolist() == [[0, 0, 1, 1]] * 3
+    assert RoiSelection().select(torch.zeros(3, *SIZE), RATE).tolist() == [[0, 0, 1, 1]] * 3
 
 
 def test_pasting_inverts_cropping() -> None:
@@ -129,11 +139,20 @@ class CentredColours(Colours):
 def test_faint_motion_on_an_object_gives_a_mask_or_a_warning(motion, speed, is_found, warning) -> None:
     frame, truth = np.full((128, 224, 3), 128, np.uint8), square(40, side=28).expand(7, -1, -1)
     frame[40:96, 80:136] = (230, 30, 30)
-    chunk = chunk_of(torch.zeros_like(truth), speed=0.0, objectness=CentredColours)
-    chunk.weak_motion, chunk.flow.by_gap[1] = motion * truth, [speed * truth[:2]] * 7
-    found = run_stages(chunk, [frame] * 7, ObjectnessPrior(), Propagation(), Fusion()) > 0.5
+    chunk = chunk_of([frame] * 7, speed=0.0)
+    chunk.flow.by_gap[1] = [speed * truth[:2]] * 7
+    found, text = result_of(chunk, motion * truth, CentredColours, is_weak=True)
     assert iou(found, truth > 0.5) > 0.65 if is_found else not found.any()
-    assert warning in chunk.warning if warning else chunk.warning is None
+    assert warning in text if warning else text is None
+
+
+@pytest.mark.parametrize(("probability", "stays"), [(0.97, True), (0.7, False)])
+def test_appearance_has_no_veto_over_clear_motion(probability: float, stays: bool) -> None:
+    """Appearance knows the left square, but not its shadow or the right square."""
+    known, shadow, unfamiliar = (each.expand(3, -1, -1) for each in (square(10), square(10, top=36), square(70)))
+    motion, flow = Cue(probability * (known + shadow + unfamiliar)), chunk_of(known, speed=0.0).flow
+    found = Fusion().fuse(motion, [Cue(known, 5.0)], [0, 1, 2], flow) > 0.5
+    assert torch.equal(found, known + stays * unfamiliar > 0)
 
 
 def test_diffusion_removes_what_resembles_the_background() -> None:

@@ -8,9 +8,8 @@ import torch
 from numpy.typing import NDArray
 
 from model.video._masks import motion_reliability
-from model.video.stages.pause_filling import PauseFilling
-from tests.model.video.support import motion_masks
-from tests.model.video.test_motion_verification import frame_and_mask
+from model.video.cues.pauses import PauseFilling
+from tests.model.video.support import frame_and_mask, motion_masks
 
 
 def segmented(places: list[float]) -> tuple[NDArray[np.bool_], NDArray[np.bool_]]:
@@ -42,14 +41,14 @@ def test_an_object_that_leaves_takes_its_mask_along() -> None:
 def test_frames_with_much_less_than_others_are_pauses(least: float, found: list[int]) -> None:
     area = torch.ones(20)
     area[5:7] = least
-    assert PauseFilling().find_pauses(area).nonzero().flatten().tolist() == found
+    assert PauseFilling().find_pauses(area, 24.0).nonzero().flatten().tolist() == found
 
 
 def test_an_approaching_object_does_not_pause() -> None:
     assert (
-        not PauseFilling().find_pauses(torch.linspace(-2, 0, 40).exp()).any()
+        not PauseFilling().find_pauses(torch.linspace(-2, 0, 40).exp(), 24.0).any()
     )  # from a seventh of its size, within 40 frames
-    assert PauseFilling().find_pauses(torch.cat([torch.zeros(9), torch.ones(31)])).sum() == 11
+    assert PauseFilling().find_pauses(torch.cat([torch.zeros(9), torch.ones(31)]), 24.0).sum() == 11
 
 
 def test_frames_in_which_an_object_pauses_have_a_low_weight() -> None:

@@ -7,7 +7,7 @@ import dataclasses
 import inspect
 import pickle
 import weakref
-from dataclasses import dataclass, replace
+from dataclasses import replace
 from itertools import pairwise
 
 import cv2
@@ -18,9 +18,9 @@ import torch
 from model.errors import InputError
 from model.foreground import SegmentRoles
 from model.optical_flow.dis import DisEstimator
-from model.video import Chunk, CrfRefinement, FlowConfig, MissingFramesError, ProbabilitySpool, Stage, presets
-from model.video.stages.fusion import Fusion
-from model.video.stages.image_segmentation import ImageSegmentation
+from model.video import CrfRefinement, FlowConfig, MissingFramesError, ProbabilitySpool, _flow, presets
+from model.video._spool import FrameSpool
+from model.video.cues.fusion import Fusion
 from tests.model.video.support import predictor_of
 from tests.tasks.support.moving_square import HEIGHT, WIDTH, ColourMethod, overlap, square_clip
 
@@ -40,30 +40,19 @@ def test_the_moving_object_is_the_foreground(num_frames, flow, rule):
         assert np.array_equal(found.ids, found.mask)
 
 
-def test_a_new_stage_is_one_class_and_one_entry_in_a_preset():
-    @dataclass(frozen=True, kw_only=True)
-    class IgnoreTop(Stage):
-        fraction: float = 0.5
+def numeric_settings(config) -> int:
+    parts = config if isinstance(config, tuple) else vars(config).values() if dataclasses.is_dataclass(config) else ()
+    return sum(map(numeric_settings, parts)) + (type(config) in (int, float))
 
-        def run(self, chunk: Chunk) -> None:
-            chunk.set_foreground(
-                mask * (torch.arange(len(mask)) >= self.fraction * len(mask))[:, None] for mask in chunk.foregrounds()
-            )
 
-    first, *rest = presets.TRAINED_METHOD.stages
-    frames, masks = square_clip(4)
-    for found, mask in zip(predictor_of(stages=(first, IgnoreTop(), *rest)).predict(frames), masks, strict=True):
-        mask[: HEIGHT // 2] = False
-        assert np.array_equal(found.mask, mask)
+def test_the_default_preset_has_at_most_80_numeric_settings():
+    assert numeric_settings(presets.DEFAULT) <= 80
 
 
 def test_a_threshold_is_changed_without_editing_the_source():
-    changed = presets.DEFAULT.with_stage(Fusion(threshold=0.3))
-    assert [new for old, new in zip(presets.DEFAULT.stages, changed.stages, strict=True) if new != old] == [
-        Fusion(threshold=0.3)
-    ]
-    with pytest.raises(InputError, match="has no stage ImageSegmentation: expected one of MotionSegmentation"):
-        presets.DEFAULT.with_stage(ImageSegmentation())
+    changed = presets.DEFAULT.with_settings(fusion=Fusion(threshold=0.3))
+    assert changed.pipeline.fusion.threshold == 0.3
+    assert changed.with_settings(fusion=Fusion()) == presets.DEFAULT
 
 
 def test_every_field_of_the_presets_is_documented():
@@ -78,16 +67,15 @@ def test_every_field_of_the_presets_is_documented():
     assert len(seen) > 12
     for kind in seen:
         for node, following in pairwise([*ast.parse(inspect.getsource(kind)).body[0].body, None]):
-            if isinstance(node, ast.AnnAssign) and node.target.id != "relative_cost":
+            if isinstance(node, ast.AnnAssign) and "ClassVar" not in ast.unparse(node.annotation):
                 assert isinstance(following, ast.Expr), f"{kind.__name__}.{node.target.id}"
 
 
 @pytest.mark.parametrize(
-    ("preset", "num_frames", "frame_rate", "stride"),
-    [("QUICK", 70, 24.0, 2), ("QUICK", 70, 10.0, 1), ("DEFAULT", 70, 24.0, 1), ("DEFAULT", 250, 25.0, 2)],
+    ("preset", "frame_rate", "stride"), [("QUICK", 24, 2), ("QUICK", 10, 1), ("DEFAULT", 30, 1), ("DEFAULT", 60, 2)]
 )
-def test_short_and_low_rate_clips_get_flow_for_every_frame(preset, num_frames, frame_rate, stride):
-    assert getattr(presets, preset).flow.stride_for(num_frames, frame_rate) == stride
+def test_only_high_frame_rates_skip_optical_flow(preset, frame_rate, stride):
+    assert getattr(presets, preset).flow.stride(float(frame_rate)) == stride
 
 
 @pytest.mark.parametrize(("merging", "expected"), [(None, (0,)), ("colour", (0, 2)), ("decoder", (0, 2))])
@@ -131,9 +119,11 @@ def test_a_cropped_crf_refines_only_around_the_mask(max_side):
 
 
 @pytest.mark.parametrize("batch_size", [1, 4])
-def test_the_batch_size_changes_nothing(batch_size):
+def test_the_batch_size_changes_nothing(batch_size, monkeypatch):
     frames, _ = square_clip(9)
-    expected, found = with_flow().segment_chunk(frames), with_flow(batch_size=batch_size).segment_chunk(frames)
+    expected = with_flow().segment_chunk(frames)
+    monkeypatch.setattr(_flow, "_BATCH_SIZE", batch_size)
+    found = with_flow().segment_chunk(frames)
     assert found.grouping == replace(expected.grouping, score=found.grouping.score)
     assert found.grouping.score == pytest.approx(expected.grouping.score, abs=1e-9)
     assert torch.equal(torch.stack(list(found.segments)), torch.stack(list(expected.segments)))
@@ -146,7 +136,7 @@ def test_large_frames_go_in_smaller_batches():
 
 
 def test_frames_without_optical_flow_still_count():
-    chunk = with_flow(gaps=(6, -6), batch_size=3).segment_chunk(square_clip(8)[0])
+    chunk = predictor_of().segment_chunk(square_clip(8)[0])
     assert (chunk.evidence.num_frames, chunk.grouping.segments) == (8, (1,))
 
 
@@ -158,12 +148,12 @@ def test_frames_too_small_for_the_estimator_are_enlarged():
 
 def test_callbacks_get_every_batch_once():
     batches, counts = [], []
-    with_flow(batch_size=3).segment_chunk(
-        square_clip(7)[0],
+    with_flow().segment_chunk(
+        square_clip(17)[0],
         on_batch=lambda batch, output: batches.append((batch.start, len(output.probabilities))),
         on_frames=counts.append,
     )
-    assert (batches, counts) == ([(0, 3), (3, 3), (6, 1)], [3, 6, 7])
+    assert (batches, counts) == ([(0, 8), (8, 8), (16, 1)], [8, 16, 17])
 
 
 def test_memory_holds_two_batches_and_the_frames_of_the_gaps():
@@ -176,8 +166,8 @@ def test_memory_holds_two_batches_and_the_frames_of_the_gaps():
             most = max(most, len(alive))
             yield own
 
-    with_flow(ColourMethod((16, 24)), batch_size=4).segment_chunk(stream())
-    assert most <= 4 + 4 + 3
+    with_flow(ColourMethod((16, 24))).segment_chunk(stream())
+    assert most <= 8 + 8 + 3
 
 
 def test_duplicate_frames_get_the_result_of_the_frame_that_they_repeat():
@@ -198,6 +188,15 @@ def test_the_spool_keeps_16_bits_and_can_be_pickled():
         assert (spool[index] - probabilities[index]).abs().max() <= 0.5 / 65535 + 1e-7
     with pytest.raises(IndexError):
         spool[5]
+
+
+@pytest.mark.parametrize(("as_jpeg", "tolerance"), [(False, 0), (True, 2)])
+def test_a_slice_of_stored_frames_outlives_the_whole(as_jpeg, tolerance):
+    frames, spool = [np.full((9, 14, 3), (40 * n, 200, 10), np.uint8) for n in range(6)], FrameSpool(as_jpeg=as_jpeg)
+    for frame in frames:
+        spool.append(frame)
+    spool = spool[1:][::2]
+    assert np.abs(np.stack(list(spool)).astype(int) - frames[1::2]).max() <= tolerance
 
 
 def test_errors_pass_through():

@@ -5,7 +5,7 @@ from __future__ import annotations
 import numpy as np
 import pytest
 
-from model.video.stages._region_fusion import CellMaps, RegionFusion
+from model.video.cues._region_fusion import CellMaps, RegionFusion
 
 SHAPE = (20, 40, 80)
 

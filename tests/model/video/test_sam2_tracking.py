@@ -1,4 +1,4 @@
-"""The SAM 2 stage: its bookkeeping with a network that segments by colour, and real SAM 2 on real footage."""
+"""SAM 2 tracking: its bookkeeping with a network that segments by colour, and real SAM 2 on real footage."""
 
 from __future__ import annotations
 
@@ -9,12 +9,10 @@ import torch
 from torch.nn import functional as F
 
 from model.errors import InputError
-from model.foreground import ClipEvidence
 from model.masks import iou
 from model.sam2 import Features, Memory, Outlines, Sam2
-from model.video import Chunk, ChunkTracks, FlowConfig, FrameBatch, Networks
-from model.video._flow import ChunkFlow
-from model.video.stages.sam2_tracking import Sam2Tracking
+from model.video import ChunkResult, ChunkTracks, Networks, ProbabilitySpool
+from model.video.tracking.sam2 import Sam2Tracking
 from tasks.weights.sam2 import read_sam2
 from tests.shared import SHARED, shared_or_skip
 from tests.tasks.support.moving_square import ColourMethod
@@ -52,16 +50,13 @@ class ColourSam2(Sam2):
 
 def run(stage, network, frames, rough, *, is_static=False):
     """Run the stage on the label-free id maps ``rough``; return the chunk and its id maps."""
-    flow = ChunkFlow()
-    flow.extend([{}] * len(frames))
-    networks = Networks(segmenter=ColourMethod(), sam2=network)
-    chunk = Chunk(networks=networks, flow_config=FlowConfig(), flow=flow, evidence=ClipEvidence(2))
-    chunk.set_foreground(torch.from_numpy(rough > 0).float())
     confidence = dict.fromkeys(range(1, int(rough.max()) + 1), 0.9)
-    chunk.tracks = ChunkTracks(ids=rough, confidence=confidence, embeddings={})
-    chunk.static_frames = list(frames) if is_static else None
-    stage.observe(chunk, FrameBatch(start=0, images=list(frames), flows=[]))
-    stage.run(chunk)
+    before = ChunkResult(
+        segments=ProbabilitySpool(torch.from_numpy(rough > 0).float()),
+        tracks=ChunkTracks(ids=rough, confidence=confidence, embeddings={}),
+        has_static_camera=is_static,
+    )
+    chunk = stage.track(before, list(frames), 24.0, Networks(segmenter=ColourMethod(), sam2=network), float)
     return chunk, np.stack(list(chunk.tracks.ids))
 
 
@@ -80,16 +75,16 @@ def with_shadow(truth):
 def test_objects_that_touch_are_separated_and_lose_their_shadow(num_frames):
     truth = touching_squares(num_frames)
     chunk, ids = run(Sam2Tracking(), ColourSam2(), COLOURS[truth], with_shadow(truth))
-    assert chunk.is_refined
+    assert chunk.sharp_frames
     assert set(chunk.tracks.confidence) == {1, 2}
     assert min(iou(found == n, true == n) for found, true in zip(ids, truth, strict=True) for n in (1, 2)) > 0.85
 
 
 def test_ids_continue_through_windows_and_a_late_object_gets_a_new_one(monkeypatch):
-    monkeypatch.setattr("model.video.stages.sam2_tracking._PROBES_PER_WINDOW", 2)
+    monkeypatch.setattr("model.video.tracking.sam2._PROBES_PER_WINDOW", 2)
     truth = touching_squares(10)
     truth[6:, 52:70, 90:120] = 3
-    _, ids = run(Sam2Tracking(probe_stride=3), ColourSam2(), COLOURS[truth], (truth > 0).astype(np.uint8))
+    _, ids = run(Sam2Tracking(probe_seconds=3 / 24), ColourSam2(), COLOURS[truth], (truth > 0).astype(np.uint8))
     assert min(iou(ids[t] == n, truth[t] == n) for n in (1, 2, 3) for t in (0, 3, 6, 9) if n in truth[t]) > 0.85
 
 
@@ -108,7 +103,7 @@ def test_small_objects_before_a_static_camera_stay_as_they_are_and_take_no_time(
         rough[:, 30:36, 10 * number : 10 * number + 6] = number + 1
     chunk, ids = run(Sam2Tracking(), network, COLOURS[rough.clip(max=1)], rough, is_static=True)
     assert np.array_equal(ids, rough)
-    assert (network.num_encoded, chunk.is_refined) == (0, False)
+    assert (network.num_encoded, chunk.sharp_frames) == (0, ())
 
 
 def test_a_subject_before_a_static_camera_is_tracked_despite_fragments_around_it():
@@ -117,13 +112,13 @@ def test_a_subject_before_a_static_camera_is_tracked_despite_fragments_around_it
     for number in range(10):
         rough[:, 66:68, 12 * number : 12 * number + 2] = number + 2
     chunk, ids = run(Sam2Tracking(), ColourSam2(), COLOURS[truth], rough, is_static=True)
-    assert chunk.is_refined
+    assert chunk.sharp_frames
     assert iou(ids[2] == 1, truth[2] > 0) > 0.9
 
 
 def test_a_missing_network_is_named():
     truth = touching_squares(1)
-    with pytest.raises(InputError, match=r"needs Networks\.sam2"):
+    with pytest.raises(InputError, match=r"set Networks\.sam2"):
         run(Sam2Tracking(), None, COLOURS[truth], truth)
 
 

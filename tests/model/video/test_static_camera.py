@@ -2,8 +2,6 @@
 
 from __future__ import annotations
 
-from dataclasses import replace
-
 import cv2
 import numpy as np
 import pytest
@@ -12,34 +10,29 @@ import torch
 from benchmarks.long_recording import traffic
 from model.networks.change_network import ChangeNetwork
 from model.optical_flow.dis import DisEstimator
-from model.video import ChunkResult, FlowConfig, PredictorConfig, VideoPredictor
-from model.video._flow import ChunkFlow, batches_with_flow
+from model.video import ChunkResult, FlowConfig, Networks, Observer, ProbabilitySpool
 from model.video.background import estimate_background
-from model.video.stages.background_subtraction import BackgroundSubtraction
-from model.video.stages.multi_object_tracking import MultiObjectTracking
+from model.video.camera import CameraEstimation
+from model.video.cues.motion import MotionSegmentation
+from model.video.tracking.multi_object import MultiObjectTracking
 from tasks.prediction._presets import _bundled
+from tasks.registry import load_motion_model
 from tasks.weights import CHANGE_NETWORK
-from tests.model.video.support import chunk_of, run_stages
+from tests.model.video.support import RATE, networks_of, predictor_of, subtracted
+from tests.model.video.support import shifted as moved
+from tests.model.video.test_camera import views
 
 
 def subtract(frames, prior=None):
-    """Return the masks of the stage, or None if it did nothing."""
-    chunk = chunk_of(
-        torch.zeros(len(frames), 8, 8) if prior is None else prior,
-        change=_bundled(ChangeNetwork, CHANGE_NETWORK, "cpu"),
+    """Return the masks of background subtraction, or None for a moving camera."""
+    change = subtracted(frames, prior, networks_of(change=_bundled(ChangeNetwork, CHANGE_NETWORK, "cpu")))
+    return (
+        change and np.stack([cv2.resize(each.numpy(), frames[0].shape[1::-1]) for each in change.masks.groups()]) > 0.5
     )
-    soft = run_stages(chunk, frames, BackgroundSubtraction()).numpy()
-    masks = np.stack([cv2.resize(each, frames[0].shape[1::-1]) for each in soft]) > 0.5
-    return None if chunk.static_frames is None else masks
 
 
 def iou(masks, truth) -> float:
     return (masks & truth).sum() / (masks | truth).sum()
-
-
-def moved(image, columns, rows=0.0):
-    shift = np.float32([[1, 0, columns], [0, 1, rows]])
-    return cv2.warpAffine(image, shift, image.shape[1::-1], borderMode=cv2.BORDER_REFLECT)
 
 
 def test_the_plate_is_the_median_of_what_is_not_excluded() -> None:
@@ -64,15 +57,6 @@ def test_noise_and_changing_light_are_not_foreground() -> None:
     assert subtract([frame for frame, _ in traffic(20, 0, speed_px=8)]).mean() < 1e-4
 
 
-def test_a_travelling_camera_is_left_to_the_other_stages() -> None:
-    assert subtract([moved(frame, 3 * index) for index, (frame, _) in enumerate(traffic(20, 0, speed_px=8))]) is None
-
-
-def test_a_drifting_camera_needs_a_prior() -> None:
-    frames = [moved(frame, 0.4 * index) for index, (frame, _) in enumerate(traffic(10, 0, speed_px=8))]
-    assert subtract(frames) is None
-
-
 def test_an_object_that_stops_is_not_absorbed() -> None:
     clip = list(traffic(40, 1, speed_px=12))
     frames, truth = zip(*[*clip[:12], *[clip[12]] * 30], strict=True)
@@ -89,21 +73,21 @@ def test_flat_ground_around_a_slow_object_is_removed() -> None:
         frame[mask] = np.random.default_rng(1).integers(0, 90, (24 * 24, 3))
     halo = np.stack([cv2.dilate(mask.view(np.uint8), np.ones((21, 21), np.uint8)) for mask in truth])
     assert iou(halo > 0, truth) < 0.35
-    chunk = chunk_of(torch.from_numpy(halo).float(), change=_bundled(ChangeNetwork, CHANGE_NETWORK, "cpu"))
-    soft = run_stages(chunk, list(frames), BackgroundSubtraction()).numpy()
-    assert iou(np.stack([cv2.resize(each, (160, 90)) for each in soft]) > 0.5, truth) > 0.65
+    assert iou(subtract(list(frames), torch.from_numpy(halo).float()), truth) > 0.65
 
 
 def test_flow_is_coarser_only_while_the_camera_is_static() -> None:
-    scene = cv2.GaussianBlur(np.random.default_rng(0).integers(0, 256, (90, 160, 3), np.uint8), (0, 0), 1)
-    frames = [moved(scene, 2 * max(0, time - 5)) for time in range(12)]
-    config, flow = FlowConfig(side_px=320, static_side_px=160, batch_size=4), ChunkFlow()
-    batches = list(batches_with_flow(frames, DisEstimator("light"), config))
-    assert [batch.flow_tensor(torch.device("cpu")).shape[-1] for batch in batches] == [160, 160, 320]
-    for batch in batches:
-        flow.extend(batch.flows)
-    speeds = [float(each[0].median()) * 160 / flow.size[1] for each in flow.by_gap[1][:-1]]
-    assert speeds == pytest.approx([0] * 5 + [2] * 6, abs=0.1)
+    frames, widths = views([3 * max(0, time - 9) for time in range(16)]), []
+    camera, config = CameraEstimation().estimate(frames, 8.0), FlowConfig(side_px=424, static_side_px=212)
+    networks = Networks(segmenter=load_motion_model().method, flow_estimator=DisEstimator("light"))
+    observer = Observer(
+        on_batch=lambda batch, _: widths.extend([batch.flows[0][1].shape[-1]] * len(batch.flows))
+    )
+    flow, motion = MotionSegmentation().segment(frames, 8.0, camera, config, networks, observer)
+    assert (widths[:8], widths[-6:]) == ([212] * 8, [424] * 6)
+    speeds = [-float(flow.by_gap[1][time][0].median()) * 212 / flow.size[1] for time in (3, 12)]
+    assert speeds == pytest.approx([0, 3], abs=0.1)
+    assert len(motion.masks) == 16
 
 
 def tracked(frames, truth, chunk_frames: int = 1000) -> np.ndarray:
@@ -111,15 +95,11 @@ def tracked(frames, truth, chunk_frames: int = 1000) -> np.ndarray:
 
     def chunks():
         for start in range(0, len(frames), chunk_frames):
-            chunk = chunk_of(torch.from_numpy(truth[start : start + chunk_frames] > 0).float())
-            chunk.static_frames = frames[start : start + chunk_frames]
-            MultiObjectTracking().run(chunk)
-            yield ChunkResult(
-                segments=chunk.segments, grouping=chunk.grouping, evidence=chunk.evidence, tracks=chunk.tracks
-            )
+            masks = ProbabilitySpool(torch.from_numpy(truth[start : start + chunk_frames] > 0).float())
+            camera = CameraEstimation().estimate(frames[start : start + chunk_frames], RATE)
+            yield ChunkResult(segments=masks, tracks=MultiObjectTracking().track(masks, camera, RATE))
 
-    predictor = VideoPredictor(PredictorConfig(name="", stages=()), replace(chunk_of(torch.zeros(1, 8, 8)).networks))
-    return np.stack([each.ids for each in predictor.render(chunks(), frames)])
+    return np.stack([each.ids for each in predictor_of().render(chunks(), frames)])
 
 
 def pairs(truth, ids) -> set[tuple[int, int]]:
@@ -163,6 +143,19 @@ def test_objects_that_enter_as_one_blob_are_divided_once_they_separate() -> None
     ids = tracked(frames, truth)
     assert ids.max() == 2
     assert all(iou(ids[:15] == ids[-1][truth[-1] == n][0], truth[:15] == n) > 0.7 for n in (1, 2))
+
+
+def test_ids_survive_a_pan_and_a_newcomer_gets_its_own() -> None:
+    """Two squares walk slowly. The pan takes the first out of the view, and brings in a third."""
+    lefts = np.cumsum([0] * 26 + [9] * 8 + [0] * 26)
+    frames, truth = views(lefts), np.zeros((60, 120, 212), np.uint8)
+    for time, (frame, ids) in enumerate(zip(frames, truth, strict=True)):
+        for number, start in enumerate((20, 120, 235), 1):
+            left = start + time // 3 - lefts[time]
+            place = np.s_[50:62, max(0, left) : max(0, left + 8)]
+            frame[place], ids[place] = 20, number
+    ids = tracked(frames, truth)
+    assert ids.max() == len(pairs(truth, ids)) == 3
 
 
 def test_fast_objects_without_texture_keep_their_ids() -> None:

@@ -12,9 +12,8 @@ import torch
 import gwm
 from model.optical_flow.dis import DisEstimator
 from model.video import FlowConfig
-from model.video._flow import batches_with_flow
-from model.video._spacing import FrameSpacing
-from model.video.stages._bursts import changed_objects
+from model.video._flow import ChunkFlow, batches_with_flow
+from model.video.cues.seeds import Seeds, changed_objects
 from tasks.object_options import ObjectOptions
 from tasks.segmentation import segment
 from tasks.visualisation.video import VideoWriter
@@ -41,17 +40,17 @@ def iou(masks, truth):
 
 @pytest.mark.parametrize(("positions", "expected"), [([(30 + 3 * t, 70) for t in range(16)], False), (jumps(16), True)])
 def test_the_images_tell_stills_from_video(positions, expected):
-    spacing = FrameSpacing()
+    flow = ChunkFlow()
     for batch in batches_with_flow(animal_at(positions)[0], DisEstimator("light"), FlowConfig()):
-        spacing.observe(batch)
-    assert spacing.is_stills == expected
+        flow.extend(batch.flows, batch.images)
+    assert flow.fails == expected
 
 
 def test_an_object_that_is_the_same_in_all_stills_is_dropped():
     frames, animal = animal_at(jumps(3))
     objects = torch.from_numpy(animal).float()
     objects[:, 120:140, 10:50] = 1  # parked
-    assert np.array_equal(changed_objects(objects, frames).numpy() > 0.5, animal)
+    assert np.array_equal(changed_objects(Seeds(masks=objects), frames).masks.numpy() > 0.5, animal)
 
 
 @pytest.mark.parametrize("count", [3, 5, 14])

@@ -6,8 +6,8 @@ import pytest
 import torch
 
 from model.video._flow import ChunkFlow
-from model.video.stages._association import ComponentTracker
-from model.video.stages.tracking import InstanceEmbedding, InstanceTracking
+from model.video.tracking._association import ComponentTracker
+from model.video.tracking.instances import InstanceEmbedding, InstanceTracking
 
 SIZE = (32, 64)
 
@@ -49,7 +49,7 @@ class ExactFlow(ChunkFlow):
 def objects_of(truth: torch.Tensor, motion: torch.Tensor, stride: int = 1) -> torch.Tensor:
     times = list(range(0, len(truth), stride))
     clusters = torch.zeros(len(times), *SIZE, dtype=torch.long)
-    return InstanceTracking().track(truth > 0, clusters, times, ExactFlow(truth, motion))[0].long()
+    return InstanceTracking().assign_ids(truth > 0, clusters, times, ExactFlow(truth, motion))[0].long()
 
 
 def pairs(ids: torch.Tensor, truth: torch.Tensor) -> set[tuple[int, int]]:

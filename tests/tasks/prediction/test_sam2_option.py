@@ -30,7 +30,7 @@ def _without_download(monkeypatch):
 
 def test_presets_and_stored_names():
     assert choose_preset().supervised_model is None
-    assert choose_preset(sam2=True).stages[:-1] == choose_preset().stages
+    assert choose_preset(sam2=True).pipeline == choose_preset().pipeline
     assert mask_method(PredictorSpec.choose(quick=True, sam2=True)).name == "motion --quick --sam2"
     with pytest.raises(InputError, match="crf=gwm with sam2"):
         choose_preset(str(MOTION_MODEL), crf="gwm", sam2=True)

@@ -10,8 +10,6 @@ import pytest
 from numpy.typing import NDArray
 from PIL import Image
 
-from model.video import Stage
-from model.video.stages.image_segmentation import ImageSegmentation
 from tasks.footage import DecodeOptions, FootageItem, discover
 from tasks.prediction import footage_clip, predict_clip
 from tasks.segmentation.objects import (
@@ -55,8 +53,8 @@ def item(tmp_path: Path) -> FootageItem:
     return discover([str(write_frames(tmp_path / "fox", NUM_FRAMES))]).items[0]
 
 
-def tracked(item: FootageItem, *stages: Stage):
-    return predict_clip(predictor_of(stages=(ImageSegmentation(), *stages)), footage_clip(item))
+def tracked(item: FootageItem, tracking=None):
+    return predict_clip(predictor_of(tracking=tracking) if tracking else predictor_of(), footage_clip(item))
 
 
 def read_ids(folder: Path) -> NDArray[np.uint8]:

@@ -16,7 +16,7 @@ from tasks.segmentation import dataset, segment
 from tasks.settings import Settings
 from tasks.storage import _retries
 
-QUICK = PredictorSpec(preset=replace(presets.TRAINED_METHOD, flow=FlowConfig(side_px=64)))
+QUICK = PredictorSpec(preset=presets.TRAINED_METHOD.with_settings(flow=FlowConfig(side_px=64)))
 
 
 def of_dataset(settings: Settings, model: str, uri: str) -> dict[str, object]:

@@ -2,24 +2,24 @@
 
 from __future__ import annotations
 
-from dataclasses import dataclass, replace
+from dataclasses import dataclass
 
 import numpy as np
 import torch
 
-from model.video import Chunk, ChunkTracks, Stage, presets
-from model.video.stages.image_segmentation import ImageSegmentation
+from model.video import ChunkTracks, presets
+from model.video.tracking.instances import InstanceTracking
 from tests.tasks.support.moving_square import SIDE
 
 
 @dataclass(frozen=True, kw_only=True)
-class TwoHalves(Stage):
+class TwoHalves(InstanceTracking):
     """Tracks the left half of the square as 5 and the right half as 4. One frame has an isolated speck, 6."""
 
     untracked_frames: tuple[int, ...] = ()
 
-    def run(self, chunk: Chunk) -> None:
-        ids = np.stack([mask.numpy() > 0.5 for mask in chunk.foregrounds()]).astype(np.uint8)
+    def track(self, masks, *_) -> ChunkTracks:
+        ids = np.stack([mask.numpy() > 0.5 for mask in masks]).astype(np.uint8)
         for each in ids:
             columns = np.flatnonzero(each.any(0))
             each[:, : columns[SIDE // 2]] *= 5
@@ -27,7 +27,7 @@ class TwoHalves(Stage):
         ids[3, :2, :2] = 6
         ids[list(self.untracked_frames)] = 0
         embeddings = dict(zip((4, 5, 6), torch.eye(3), strict=True))
-        chunk.tracks = ChunkTracks(ids=ids, confidence={4: 0.75, 5: 0.5, 6: 0.1}, embeddings=embeddings)
+        return ChunkTracks(ids=ids, confidence={4: 0.75, 5: 0.5, 6: 0.1}, embeddings=embeddings)
 
 
-TWO_HALVES = replace(presets.TRAINED_METHOD, stages=(ImageSegmentation(), TwoHalves()))
+TWO_HALVES = presets.TRAINED_METHOD.with_settings(tracking=TwoHalves())

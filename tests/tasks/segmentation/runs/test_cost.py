@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import json
-from dataclasses import replace
 from pathlib import Path
 
 import pytest
@@ -42,7 +41,10 @@ def test_a_plan_tells_what_segmenting_takes(tmp_path: Path, monkeypatch: pytest.
 
 def test_the_estimate_is_that_of_the_results(tmp_path: Path) -> None:
     clips = clip_tasks(discover([str(write_video(tmp_path / "fox.mp4", 8))]).items)
-    spec, options = PredictorSpec(preset=replace(presets.TRAINED_METHOD, refinement=CrfRefinement())), SegmentOptions()
+    spec, options = (
+        PredictorSpec(preset=presets.TRAINED_METHOD.with_settings(refinement=CrfRefinement())),
+        SegmentOptions(),
+    )
     cost = estimate_masks(clips, read_headers(clips, options.decode), spec, options, Settings(ingest_actors=0))
     segment_clips([clips[0].source], spec.load(), tmp_path / "out")
     written = sum(file.stat().st_size for file in (tmp_path / "out/fox").rglob("*.*"))

@@ -17,7 +17,7 @@ from pycocotools.coco import COCO
 
 import gwm
 from model.video import presets
-from model.video.stages.colour_self_training import ColourSelfTraining
+from model.video.cues.colour import ColourSelfTraining
 from tasks.errors import InputError
 from tasks.footage.rendering import Scene, random_scene
 from tasks.prediction import PredictorSpec
@@ -42,7 +42,7 @@ def write(path: Path, frames: Sequence[NDArray[np.uint8]]) -> Path:
 
 def run(videos: Sequence[Path], out: Path, *, formats: tuple[str, ...] = (), quick: bool = False) -> SegmentResult:
     spec = PredictorSpec.choose(quick=quick)
-    spec = spec if quick else replace(spec, preset=presets.NO_FEATURES.with_stage(SHORT_FIT))
+    spec = spec if quick else replace(spec, preset=presets.NO_FEATURES.with_settings(colour=SHORT_FIT))
     return segment(list(map(str, videos)), spec.load(), out, SegmentOptions(formats=formats))
 
 

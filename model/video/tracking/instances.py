@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from collections.abc import Iterable
 from dataclasses import dataclass, field
 
 import torch
@@ -10,11 +11,13 @@ from torch import Tensor, nn
 from torch.nn import functional as F
 
 from model.clustering import k_means
-from model.masks.soft import crop_mask, paste_masks
-from model.video._chunk import Chunk, Keyframes, Stage
+from model.masks import MAX_8_BIT_ID
+from model.masks.soft import paste_masks
+from model.video._chunk import Networks
 from model.video._flow import ChunkFlow
-from model.video._identities import ChunkTracks
-from model.video.stages._association import ComponentTracker
+from model.video.cues.objectness import Keyframes
+from model.video.tracking._association import ComponentTracker
+from model.video.tracking.identities import ChunkTracks
 
 
 class InstanceEmbedding(nn.Module):
@@ -31,40 +34,37 @@ class InstanceEmbedding(nn.Module):
 
 
 @dataclass(frozen=True, kw_only=True)
-class InstanceTracking(Stage):
+class InstanceTracking:
     """Clusters the foreground by appearance, then tracks the connected components of each cluster with optical flow.
 
     Appearance separates a dog from the person that it touches. Position and motion separate two similar dogs. Without
     keyframe features there is one cluster.
     """
 
-    max_objects: int = 255
-    """Maximum number of objects per chunk, which its uint8 id maps can hold."""
     min_patch_coverage: float = 0.7
     """Only patches with this foreground fraction are clustered; others also show the background."""
     num_fragments: int = 40
     """k-means over-segments the patches into this many fragments, which average linkage then merges."""
-    k_means_iterations: int = 12
-    """Maximum number of Lloyd iterations."""
     merge_similarity: float = 0.3
     """Fragments are merged while their mean cosine similarity is at least this."""
     min_cluster_fraction: float = 0.03
     """Clusters with a smaller fraction of the foreground are dropped."""
-    reidentification_similarity: float = 0.5
-    """Cosine similarity above which an object may be one of an earlier chunk."""
-    stride: int = 3
-    """Without keyframes, components are associated in every n-th frame."""
     tracker: ComponentTracker = field(default_factory=ComponentTracker)
     """Tracks the components of one cluster."""
 
-    def run(self, chunk: Chunk) -> None:
-        """Set ``chunk.tracks``. Tracking runs at the resolution of the stored optical flow."""
-        if chunk.tracks is not None:  # from MultiObjectTracking
-            return
-        size = chunk.flow.size
-        soft = torch.stack([F.interpolate(mask[None, None], size, mode="area")[0, 0] for mask in chunk.foregrounds()])
-        foreground, keyframes, network = soft > 0.5, chunk.keyframes, chunk.networks.instance_embedding
-        indices = list(range(0, len(soft), self.stride))
+    def track(
+        self,
+        masks: Iterable[Float[Tensor, "h w"]],
+        flow: ChunkFlow,
+        keyframes: Keyframes | None,
+        networks: Networks,
+    ) -> ChunkTracks:
+        """Return the objects in the foreground of every frame. Tracking runs at the resolution of the optical flow."""
+        size, soft = flow.size, torch.empty(len(flow), *flow.size)
+        for frame, mask in enumerate(masks):
+            soft[frame] = F.interpolate(mask[None, None], size, mode="area")[0, 0]
+        foreground, network = soft > 0.5, networks.instance_embedding
+        indices = list(range(len(soft)))
         clusters, centres = torch.zeros(len(indices), *size, dtype=torch.long), torch.ones(1, 1)
         if isinstance(network, InstanceEmbedding):
             centres = F.normalize(torch.ones(1, network.layer.out_features))
@@ -72,23 +72,22 @@ class InstanceTracking(Stage):
             if keyframes is not None and fits and foreground[keyframes.indices].any():
                 indices = keyframes.indices
                 clusters, centres = self._cluster_pixels(soft[indices], keyframes, network)
-        ids, cluster_of = self.track(foreground, clusters, indices, chunk.flow)
-        chunk.tracks = ChunkTracks(
-            ids=F.interpolate(ids[:, None], chunk.segments.frame_shape[1:], mode="nearest")[:, 0].numpy(),
+        ids, cluster_of = self.assign_ids(foreground, clusters, indices, flow)
+        return ChunkTracks(
+            ids=F.interpolate(ids[:, None], mask.shape, mode="nearest")[:, 0].numpy(),
             confidence={number: float(soft[ids == number].mean()) for number in ids.unique().tolist() if number},
             embeddings={number: centres[cluster] for number, cluster in cluster_of.items()},
-            min_similarity=self.reidentification_similarity,
         )
 
-    def track(
+    def assign_ids(
         self, foreground: Bool[Tensor, "t h w"], clusters: Int[Tensor, "n h w"], indices: list[int], flow: ChunkFlow
     ) -> tuple[UInt8[Tensor, "t h w"], dict[int, int]]:
         """Return the id of each foreground pixel, and the cluster of each id, given the clusters in some frames."""
         key_ids, cluster_of = torch.zeros_like(clusters), dict[int, int]()
         for cluster in range(int(clusters.max()) + 1):
             mask, known = (clusters == cluster) & foreground[indices], len(cluster_of)
-            if mask.any() and known < self.max_objects:
-                local = self.tracker.track(mask, indices, flow, self.max_objects - known)
+            if mask.any() and known < MAX_8_BIT_ID:
+                local = self.tracker.track(mask, indices, flow, MAX_8_BIT_ID - known)
                 key_ids += torch.where(local > 0, local + known, 0)
                 cluster_of |= dict.fromkeys(range(known + 1, known + int(local.max()) + 1), cluster)
         ids = torch.zeros(foreground.shape, dtype=torch.uint8)
@@ -108,7 +107,7 @@ class InstanceTracking(Stage):
         vectors, weights = embeddings.movedim(1, -1)[inside], coverage[inside]
         count = min(self.num_fragments, len(vectors))
         start = _farthest_point_labels(vectors, count)
-        fragment = k_means(vectors, count, initial_labels=start, max_iterations=self.k_means_iterations)
+        fragment = k_means(vectors, count, initial_labels=start)
         sums = torch.zeros(count, vectors.shape[1]).index_add_(0, fragment, vectors * weights[:, None])
         sizes = torch.zeros(count).index_add_(0, fragment, weights)
         sums, sizes = sums[sizes > 0], sizes[sizes > 0]
@@ -122,7 +121,7 @@ class InstanceTracking(Stage):
             sizes[first] += sizes[second]
             rest = torch.arange(len(sizes)) != second
             sums, sizes = sums[rest], sizes[rest]
-        order = sizes.argsort(descending=True)[: self.max_objects]
+        order = sizes.argsort(descending=True)[:MAX_8_BIT_ID]
         return F.normalize(sums[order[sizes[order] >= self.min_cluster_fraction * sizes.sum()]], dim=1)
 
     @torch.no_grad()
@@ -131,8 +130,7 @@ class InstanceTracking(Stage):
     ) -> tuple[Int[Tensor, "n h w"], Float[Tensor, "m d"]]:
         """Return the cluster of each pixel of the keyframes, and the cluster centres."""
         embeddings, rois = network(keyframes.features.cpu()), keyframes.rois
-        coverage = [crop_mask(mask, roi, embeddings.shape[-2:]) for mask, roi in zip(soft, rois, strict=True)]
-        centres = self.cluster_centres(embeddings, torch.stack(coverage))
+        centres = self.cluster_centres(embeddings, keyframes.to_patches(soft))
         scores = torch.einsum("ndrk,md->mnrk", embeddings, centres) + 2  # positive, unlike the 0 outside the ROI
         return torch.stack([paste_masks(score, rois, soft.shape[1:]) for score in scores]).argmax(0), centres
 

@@ -2,12 +2,9 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
 from dataclasses import dataclass, field
-from typing import ClassVar
 
-import cv2
-import numpy as np
 import torch
 from jaxtyping import Float, UInt8
 from torch import Tensor, nn
@@ -16,17 +13,15 @@ from torch.nn import functional as F
 from model.errors import InputError
 from model.fitting import fit, mask_loss, seeded
 from model.images import IMAGENET_MEAN, IMAGENET_STD, similar_size
-from model.masks import Image, downscale
+from model.masks import Image, downscale, resize_area
 from model.masks.soft import resize_mask
 from model.networks.unet import BlockUNet
 from model.precision import computes_bfloat16
 from model.threads import mapped
-from model.video._chunk import Chunk, Stage
-from model.video._flow import FrameBatch
+from model.video._chunk import OnProgress
 from model.video._masks import mask_area, motion_reliability, otsu_threshold, recentre
-from model.video.stages.refinement import CrfRefinement
+from model.video.refinement import CrfRefinement
 
-_INPUTS, _TRAINING_FRAMES = "colour inputs", "colour training frames"
 _SIZE_MULTIPLE = 32  # the U-Net downsamples five times
 _PREDICTION_BATCH_SIZE = 16
 
@@ -56,15 +51,13 @@ class ColourNetwork(nn.Module):
 
 
 @dataclass(frozen=True, kw_only=True)
-class ColourSelfTraining(Stage):
-    """Replaces the foreground with the mean of the motion masks and of a U-Net that is trained on them from scratch.
+class ColourSelfTraining:
+    """Takes the mean of the motion masks and of a U-Net that is trained on them from scratch.
 
     The errors of motion masks vary from frame to frame while the object's appearance does not, so a network that sees
     only colours learns the object and not the errors. The second of two rounds trains on the refined result of the
     first. The mean is cut at Otsu's threshold, because the network is often less sure of the object than of the rest.
     """
-
-    relative_cost: ClassVar[float] = 5.0
 
     input_size: tuple[int, int] = (128, 224)
     """Rows and columns at which the network sees a 16:9 frame. Other shapes get as many pixels."""
@@ -97,34 +90,23 @@ class ColourSelfTraining(Stage):
         if min(self.num_frames, self.first_steps, self.batch_size, self.base_channels) < 1 or self.second_steps < 0:
             raise InputError(f"{self}: expected counts of at least 1, and second_steps of at least 0")
 
-    def observe(self, chunk: Chunk, batch: FrameBatch) -> None:
-        """Keep every frame at the network's size, and evenly spaced ones at the size of the CRF."""
-        kept = chunk.kept[_TRAINING_FRAMES]
-        for index, image in batch.every(1):
-            size = similar_size(image.shape[0], image.shape[1], self.input_size)
-            chunk.kept[_INPUTS][index] = np.asarray(cv2.resize(image, size[::-1], interpolation=cv2.INTER_AREA))
-            stride = min(kept.keys() - {0}, default=1)
-            if index % stride == 0:
-                kept[index] = downscale(image, self.refinement.max_side_px)
-            if len(kept) > 2 * self.num_frames:
-                for dropped in list(kept)[1::2]:
-                    del kept[dropped]
-
-    def run(self, chunk: Chunk) -> None:
-        """Train the network and combine its masks with the motion masks."""
-        images = torch.stack([torch.from_numpy(image).permute(2, 0, 1) for image in chunk.kept.pop(_INPUTS).values()])
-        motion = torch.stack([resize_mask(mask, images.shape[-2:]) for mask in chunk.foregrounds()])
-        if not motion.any():
-            return
-        chosen, frames = list(chunk.kept[_TRAINING_FRAMES]), list(chunk.kept[_TRAINING_FRAMES].values())
-        reliability, device = motion_reliability(mask_area(motion)), chunk.networks.device
+    def complete(
+        self, large: Sequence[Image], masks: Float[Tensor, "t h w"], device: torch.device, on_progress: OnProgress
+    ) -> Float[Tensor, "t _h _w"]:
+        """Train the network on the frames and their motion masks, and combine its masks with those."""
+        size = similar_size(large[0].shape[0], large[0].shape[1], self.input_size)
+        images = torch.stack([torch.from_numpy(resize_area(image, size)).permute(2, 0, 1) for image in large])
+        motion = torch.stack([resize_mask(mask, size) for mask in masks])
+        chosen = list(range(0, len(images), max(1, len(images) // self.num_frames)))
+        frames = [downscale(large[index], self.refinement.max_side_px) for index in chosen]
+        reliability = motion_reliability(mask_area(motion))
         with seeded(self.seed):
             network = ColourNetwork(self.base_channels).to(memory_format=torch.channels_last).to(device)
         inputs, seeds, weights = images[chosen].to(device), motion[chosen], reliability[chosen]
         total = self.first_steps + self.second_steps
 
         def progress(done: int) -> Callable[[int, Tensor], None]:
-            return lambda step, _: chunk.on_progress((done + step + 1) / total)
+            return lambda step, _: on_progress((done + step + 1) / total)
 
         labels = ((seeds + self._refine(frames, seeds)) / 2).to(device)
         self.train(network, *_downscale(inputs, labels, self.first_scale), weights, self.first_steps, progress(0))
@@ -133,7 +115,7 @@ class ColourSelfTraining(Stage):
             self.train(network, inputs, labels, torch.ones(len(inputs)), self.second_steps, progress(self.first_steps))
         mixed = _mix(motion, network.predict(images), reliability)
         result = recentre(mixed, otsu_threshold(mixed))
-        chunk.set_foreground(result if (result > 0.5).sum() <= self.max_growth * (motion > 0.5).sum() else motion)
+        return result if (result > 0.5).sum() <= self.max_growth * (motion > 0.5).sum() else motion
 
     def train(
         self,

@@ -25,7 +25,7 @@ class CellMaps:
     """Mean gradient magnitude of the frames."""
     plate_edges: UInt8[np.ndarray, "h w"]
     hidden: Bool[np.ndarray, "h w"]
-    """Where the background was hardly ever seen."""
+    """Where the background was never seen."""
 
 
 @dataclass(frozen=True, kw_only=True, eq=False)
@@ -57,8 +57,6 @@ class RegionFusion:
     """The earlier stages judge components of this fraction of the frame well."""
     min_accepted: float = 0.7
     """A region is smoke or light around an object if the prior covers less than this of its large components ..."""
-    min_large_frames: float = 0.4
-    """... if it has such a component in this fraction of its frames ..."""
     max_edge_gain: float = 1.5
     """... and if the rest has less than this multiple of the background's edges. An object adds its outline."""
     subject_area: float = 0.04
@@ -97,16 +95,15 @@ class RegionFusion:
 
     def _is_smoke(self, parts: _Components, region: Int[np.ndarray, " m"]) -> bool:
         large = region[parts.change[region] > self.large_area]
-        is_common = len(set(parts.frame[large])) > self.min_large_frames * len(set(parts.frame[region]))
         is_rejected = parts.both[large].sum() < self.min_accepted * parts.change[large].sum()
-        return bool(is_common and is_rejected) and self._is_faint(parts, large)
+        return bool(is_rejected) and self._is_faint(parts, large)
 
     def _is_faint(self, parts: _Components, region: Int[np.ndarray, " m"]) -> bool:
         return bool(parts.edges[region].sum() < self.max_edge_gain * parts.plate_edges[region].sum())
 
     def _travels(self, parts: _Components, region: Int[np.ndarray, " m"]) -> bool:
         frames, weights = parts.frame[region] - parts.frame[region[0]], parts.change[region]
-        areas = np.bincount(frames, weights)
+        areas = np.bincount(frames, weights).clip(1e-9)  # a frame may have only the prior
         path = np.stack([np.bincount(frames, weights * axis) / areas for axis in parts.centre[region].T], 1)
         if len(path) < 2:
             return False

@@ -13,7 +13,7 @@ from torch import Tensor
 from torch.nn import functional as F
 
 from model.video._flow import ChunkFlow
-from model.video._identities import assign
+from model.video.tracking.identities import assign
 
 
 @dataclass(frozen=True, kw_only=True)
@@ -24,8 +24,8 @@ class ComponentTracker:
     the optical flow propagates their ids.
     """
 
-    gap_px: int = 1
-    """Masks are dilated by this much before their components are found, which joins parts of one object."""
+    gap: float = 0.009
+    """Masks are dilated by this fraction of the frame width before their components are found."""
     min_relative_area: float = 0.1
     """Components below this fraction of the median largest component do not count as objects."""
     min_separate_fraction: float = 0.2
@@ -37,7 +37,8 @@ class ComponentTracker:
         self, masks: Bool[Tensor, "n h w"], indices: Sequence[int], flow: ChunkFlow, max_objects: int
     ) -> Int[Tensor, "n h w"]:
         """Return the id, from 1, of each pixel of the masks, which are those of the frames ``indices``."""
-        dilated = F.max_pool2d(masks.float()[:, None], 2 * self.gap_px + 1, stride=1, padding=self.gap_px)[:, 0]
+        gap_px = max(1, round(self.gap * masks.shape[2]))
+        dilated = F.max_pool2d(masks.float()[:, None], 2 * gap_px + 1, stride=1, padding=gap_px)[:, 0]
         labelled = np.stack([cv2.connectedComponents(mask)[1] for mask in dilated.byte().numpy()])
         components = torch.from_numpy(labelled).long() * masks
         areas = torch.stack([each.flatten().bincount(minlength=int(labelled.max()) + 1)[1:] for each in components])

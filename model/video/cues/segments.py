@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import logging
-from collections.abc import Sequence
+from collections.abc import Iterable, Sequence
 from dataclasses import dataclass
 from typing import Literal
 
@@ -14,17 +14,20 @@ from torch import Tensor
 from torch.nn import functional as F
 
 from model.errors import InputError
-from model.foreground import ForegroundRule, Grouping, choose_grouping, count_merged, motion_saliency
+from model.foreground import ClipEvidence, ForegroundRule, Grouping, choose_grouping, count_merged, motion_saliency
+from model.masks import Image
 from model.methods.base import AnySizeSegmenter
+from model.threads import prefetched
 from model.types import Segmentation
-from model.video._chunk import Chunk, Stage
-from model.video._flow import FlowByGap, FrameBatch
+from model.video._chunk import Networks, Observer
+from model.video._flow import ChunkFlow, FlowByGap, FlowConfig, FrameBatch, batches_with_flow
+from model.video._spool import ProbabilitySpool
 
 logger = logging.getLogger(__name__)
 
 
 @dataclass(frozen=True, kw_only=True)
-class ImageSegmentation(Stage):
+class ImageSegmentation:
     """Splits every frame into K segments, and selects one set of them as the foreground of the whole chunk.
 
     The selection (``model/foreground``) compares every possible set with the motion saliency of the optical flow.
@@ -35,10 +38,29 @@ class ImageSegmentation(Stage):
     input_size: tuple[int, int] | Literal["native"] | None = None
     """Rows and columns at which the network sees a frame. With None, it uses the size that it was trained at."""
 
+    def segment(
+        self, images: Iterable[Image], config: FlowConfig, networks: Networks, observer: Observer
+    ) -> tuple[ChunkFlow, ProbabilitySpool, ClipEvidence]:
+        """Return the optical flow, the segments of every frame, and the evidence for selecting among them."""
+        flow, segments, evidence = ChunkFlow(), ProbabilitySpool(), ClipEvidence(networks.segmenter.num_segments)
+        with prefetched(batches_with_flow(images, networks.flow_estimator, config)) as batches:
+            for batch in batches:
+                flow.extend(batch.flows, batch.images)
+                segmentation = self._segment_batch(batch, evidence, networks)
+                observer.on_batch(batch, segmentation)
+                segments.extend(segmentation.probabilities)
+                del batch  # frees its frames before the next ones are read
+                observer.on_frames(len(flow))
+        return flow, segments, evidence
+
+    def foreground(self, evidence: ClipEvidence, networks: Networks) -> Grouping:
+        """Select the foreground segments, unless the method defines them."""
+        if fixed := networks.fixed_foreground:
+            return Grouping(segments=fixed, rule="method", score=1.0)
+        return choose_grouping(evidence, self.rule, networks.roles)
+
     @torch.no_grad()
-    def observe(self, chunk: Chunk, batch: FrameBatch) -> None:
-        """Segment a batch, and accumulate the evidence for the selection."""
-        networks = chunk.networks
+    def _segment_batch(self, batch: FrameBatch, evidence: ClipEvidence, networks: Networks) -> Segmentation:
         images, flow = batch.image_tensor(networks.device).float(), batch.flow_tensor(networks.device)
         if self.input_size is None:
             segmentation = networks.segmenter.segment(images, flow)
@@ -48,21 +70,12 @@ class ImageSegmentation(Stage):
         else:
             raise InputError("this model accepts only the image size that it was trained at: use network size model")
         if not networks.fixed_foreground:
-            _add_evidence(chunk, batch, segmentation)
-            count_merged(chunk.evidence, networks.roles, images, segmentation, flow)
-        if chunk.on_batch:
-            chunk.on_batch(batch, segmentation)
-        chunk.segments.extend(segmentation.probabilities)
-
-    def run(self, chunk: Chunk) -> None:
-        """Select the foreground, unless the method defines it."""
-        if fixed := chunk.networks.fixed_foreground:
-            chunk.grouping = Grouping(segments=fixed, rule="method", score=1.0)
-        else:
-            chunk.grouping = choose_grouping(chunk.evidence, self.rule, chunk.networks.roles)
+            _add_evidence(evidence, batch, segmentation)
+            count_merged(evidence, networks.roles, images, segmentation, flow)
+        return segmentation
 
 
-def _add_evidence(chunk: Chunk, batch: FrameBatch, segmentation: Segmentation) -> None:
+def _add_evidence(evidence: ClipEvidence, batch: FrameBatch, segmentation: Segmentation) -> None:
     probabilities = segmentation.probabilities
     size = (int(probabilities.shape[-2]), int(probabilities.shape[-1]))
     small = [cv2.resize(image, size[::-1], interpolation=cv2.INTER_AREA) for image in batch.images]
@@ -70,9 +83,9 @@ def _add_evidence(chunk: Chunk, batch: FrameBatch, segmentation: Segmentation) -
     maps = saliency_by_frame(batch.flows, size)
     if maps:
         saliency = torch.stack(list(maps.values())).to(probabilities.device)
-        chunk.evidence.update(probabilities[list(maps)], saliency, images[list(maps)])
+        evidence.update(probabilities[list(maps)], saliency, images[list(maps)])
     if without_flow := [index for index in range(len(images)) if index not in maps]:
-        chunk.evidence.update(probabilities[without_flow], None, images[without_flow])
+        evidence.update(probabilities[without_flow], None, images[without_flow])
 
 
 def saliency_by_frame(flows: Sequence[FlowByGap], size: tuple[int, int]) -> dict[int, Tensor]:

@@ -25,21 +25,28 @@ class FeatureDiffusion:
     """Steps of the walk."""
     gain: float = 3.0
     """Factor on the logits afterwards, because averaging draws all probabilities towards their mean."""
-    threshold: float = 0.5
-    """The mean that becomes probability 0.5."""
-    is_centred: bool = False
-    """Subtract the mean feature of all keyframes first, so that what the whole scene shares does not count."""
+    label_temperature: float = 0.17
+    """The temperature for pseudo-labels, whose features are centred so that what the whole scene shares is ignored."""
+    label_threshold: float = 0.33
+    """The mean of pseudo-labels that becomes probability 0.5."""
 
     def diffuse(
-        self, masks: Float[Tensor, "n rows columns"], features: Float[Tensor, "n c rows columns"]
+        self,
+        masks: Float[Tensor, "n rows columns"],
+        features: Float[Tensor, "n c rows columns"],
+        *,
+        are_labels: bool = False,
     ) -> Float[Tensor, "n rows columns"]:
-        """Return the diffused masks, on the CPU."""
-        results, mean = [], features.mean((0, 2, 3), dtype=torch.float32)[:, None] if self.is_centred else 0.0
+        """Return the diffused masks, on the CPU. Walking across neighbouring keyframes too gained nothing."""
+        results, mean = [], features.mean((0, 2, 3), dtype=torch.float32)[:, None] if are_labels else 0.0
+        temperature, threshold = (
+            (self.label_temperature, self.label_threshold) if are_labels else (self.temperature, 0.5)
+        )
         for mask, patches in zip(masks.flatten(1), features.flatten(2), strict=True):
             unit = F.normalize(patches.float() - mean, dim=0)
-            transitions, walked = torch.softmax(unit.T @ unit / self.temperature, 1), mask.to(unit.device)
+            transitions, walked = torch.softmax(unit.T @ unit / temperature, 1), mask.to(unit.device)
             for _ in range(self.num_steps):
                 walked = transitions @ walked
             results.append(walked.cpu())
-        logits = torch.logit(torch.stack(results), 1e-4) - math.log(self.threshold / (1 - self.threshold))
+        logits = torch.logit(torch.stack(results), 1e-4) - math.log(threshold / (1 - threshold))
         return torch.sigmoid(self.gain * logits).view_as(masks)

@@ -17,13 +17,14 @@ import numpy as np
 from numpy.typing import NDArray
 
 from model.masks import MAX_ID, Image, Region, components
-from model.video._identities import assign
+from model.video._chunk import frames_in
+from model.video.tracking.identities import assign
 
 _FLOW_POINTS = 16  # per track
 _MAX_FLOW_ERROR = 25.0  # mean grey level difference of a tracked window
 _GOOD_FIT, _FLOW_PREFERENCE = 0.7, 0.1  # IoU of a propagated mask with a component, and the bonus for optical flow
 _WHOLE = 0.9  # of the recent maximum area
-_AREA_DECAY = 0.98  # per frame
+_AREA_DECAY = 0.6  # per second
 _MOMENTUM = 0.7  # of velocity and appearance
 
 
@@ -31,24 +32,18 @@ _MOMENTUM = 0.7  # of velocity and appearance
 class TrackerConfig:
     """The thresholds of the multi-object tracker. Sizes are the square root of an area."""
 
-    gap_px: int = 1
-    """Masks are dilated by this much before their components are found, which joins parts of one object."""
-    min_area_px: int = 8
-    """Smaller components are ignored."""
+    min_area: float = 0.00008
+    """Components below this fraction of the frame are ignored."""
     max_distance: float = 1.0
     """Without overlap, a component matches a track within this many object sizes of its predicted centre."""
     min_coverage: float = 0.4
     """A track shares a component, or is its parent, if their overlap is this fraction of the smaller one."""
-    confirmation_frames: int = 6
-    """A track that was separate for fewer frames is a fragment: it is merged into the track that it joins."""
-    min_relative_area: float = 0.12
-    """So is a track that split from another one and rejoins it with less than this fraction of its area."""
+    confirmation_seconds: float = 0.25
+    """A track that was separate for less time is a fragment: it is merged into the track that it joins."""
     min_divergence: float = 0.2
     """A track that split from another one has diverged once they have moved apart by this many object sizes."""
-    max_heir_distance: float = 1.5
-    """A track that dwindles away is continued by a similar one that emerged meanwhile within this many object sizes."""
-    max_lost_frames: int = 30
-    """A track ends after this many frames without a component, or when it leaves the frame."""
+    max_lost_seconds: float = 1.25
+    """A track ends after this long without a component, or when it leaves the frame."""
     min_similarity: float = 0.7
     """Bhattacharyya coefficient of colour histograms above which a lost track is re-identified."""
 
@@ -88,7 +83,10 @@ class Split(NamedTuple):
 class Tracker:
     """Tracks the masks of one chunk. Its memory is proportional to the number of objects in view."""
 
-    def __init__(self, config: TrackerConfig) -> None:
+    def __init__(self, config: TrackerConfig, frame_rate: float) -> None:
+        self.confirmation_frames = 1 + frames_in(config.confirmation_seconds - 1 / frame_rate, frame_rate)
+        self.max_lost_frames = frames_in(config.max_lost_seconds, frame_rate)
+        self._area_decay = _AREA_DECAY ** (1 / frame_rate)
         self._config, self._previous = config, np.zeros((0, 0), np.uint8)
         self._frame = -1
         self.tracks: list[Track] = []
@@ -97,14 +95,15 @@ class Tracker:
         self.diverged: dict[int, Split] = {}
         """The tracks that split from another one and moved away from it, by number."""
 
-    def update(self, image: Image, mask: NDArray[np.bool_]) -> dict[int, Region]:
-        """Return the pixels of each track in the next frame, by its number."""
+    def update(self, image: Image, mask: NDArray[np.bool_], shift: NDArray[np.float64]) -> dict[int, Region]:
+        """Return the pixels of each track in the next frame, by its number. The camera has moved it by ``shift``."""
         config, grey = self._config, np.asarray(cv2.cvtColor(image, cv2.COLOR_RGB2GRAY), np.uint8)
-        flows, self._previous, self._frame = self._flows(grey), grey, self._frame + 1
-        labels, found = components(mask, config.gap_px, config.min_area_px)
+        flows, self._previous, self._frame = self._flows(grey, shift), grey, self._frame + 1
+        labels, found = components(mask, round(config.min_area * mask.size))
         looks, areas = [region.histogram(image) for region in found], np.array([region.area for region in found])
         predicted, overlap = list[Region](), np.zeros((len(self.tracks), len(found)))
         for row, track in enumerate(self.tracks):
+            track.offset = track.offset + shift
             region, overlap[row] = _advance(track, flows.get(track.number), labels, areas)
             predicted.append(region)
         owners = self._associate(predicted, found, looks, overlap)
@@ -120,11 +119,30 @@ class Tracker:
             parts = region.split([predicted[row] for row in owners[column]])
             for row, part in zip(owners[column], parts, strict=True):
                 shown[self.tracks[row].number] = part
-                _observe(self.tracks[row], part, looks[column] if len(parts) == 1 else None, mask.shape, self._frame)
+                self._observe(self.tracks[row], part, looks[column] if len(parts) == 1 else None, shift)
         self.tracks = [track for track, seen in zip(self.tracks, predicted, strict=True) if self._lives(track, seen)]
         self.tracks += born
         self._compare_with_parents(shown)
         return shown
+
+    def _observe(
+        self, track: Track, region: Region, appearance: NDArray[np.float64] | None, shift: NDArray[np.float64]
+    ) -> None:
+        """Update a track with its pixels. ``appearance`` is None if it shares a component, and may be occluded."""
+        step = track.flow
+        if step is None and appearance is not None and track.lost_frames == 1:
+            step = track.region.displacement(region, self._previous.shape) - shift
+        if step is not None and 2 * min(region.area, track.region.area) >= track.full_area:
+            momentum = min(_MOMENTUM, 1 - 1 / track.separate_frames)
+            track.velocity = momentum * track.velocity + (1 - momentum) * step
+        if appearance is not None:
+            mixed = _MOMENTUM * track.appearance + (1 - _MOMENTUM) * appearance
+            track.appearance, track.separate_frames = mixed / np.linalg.norm(mixed), track.separate_frames + 1
+            track.full_area = max(region.area, self._area_decay * track.full_area)
+            if region.area > _WHOLE * track.full_area:
+                track.whole_frame, track.whole_appearance = self._frame, track.appearance
+        if appearance is not None or 2 * region.area >= track.region.area:
+            track.region, track.offset, track.lost_frames = region, np.zeros(2), 0
 
     def _compare_with_parents(self, shown: dict[int, Region]) -> None:
         """Note the tracks that move away from their parent. Parts that a pole separates do not."""
@@ -137,20 +155,17 @@ class Tracker:
                 position = shown[track.number].centre - shown[parent.number].centre
                 track.from_parent = position if track.from_parent is None else track.from_parent
                 size = math.sqrt(max(track.full_area, parent.full_area))
-                is_object = (
-                    track.separate_frames >= config.confirmation_frames
-                    and track.full_area > config.min_relative_area * parent.full_area
-                )
+                is_object = track.separate_frames >= self.confirmation_frames
                 if is_object and math.dist(position, track.from_parent) > config.min_divergence * size:
                     self.diverged[track.number] = Split(track.first_frame, parent.number)
 
-    def _flows(self, grey: NDArray[np.uint8]) -> dict[int, NDArray[np.float64]]:
-        """Return the median optical flow of each visible track on which enough points can be followed."""
+    def _flows(self, grey: NDArray[np.uint8], shift: NDArray[np.float64]) -> dict[int, NDArray[np.float64]]:
+        """Return the median optical flow, without the camera's, of each visible track with enough traceable points."""
         visible = [track for track in self.tracks if not track.lost_frames]
         if not visible:
             return {}
         starts = np.array([track.region.points(_FLOW_POINTS) + track.offset for track in visible])
-        guesses = starts + np.array([track.velocity for track in visible])[:, None]
+        guesses = starts + shift + np.array([track.velocity for track in visible])[:, None]
         ends, found, errors = cv2.calcOpticalFlowPyrLK(
             self._previous,
             grey,
@@ -162,7 +177,7 @@ class Tracker:
         )
         is_good = ((found > 0) & (errors < _MAX_FLOW_ERROR)).reshape(len(visible), _FLOW_POINTS)
         medians = {}
-        for track, flow, good in zip(visible, ends.reshape(starts.shape) - starts, is_good, strict=True):
+        for track, flow, good in zip(visible, ends.reshape(starts.shape) - starts - shift, is_good, strict=True):
             ordered = np.sort(flow[good], 0)  # np.median takes ten times as long for so few values
             if len(ordered) >= _FLOW_POINTS / 4:
                 medians[track.number] = (ordered[len(ordered) // 2] + ordered[~(len(ordered) // 2)]) / 2
@@ -180,7 +195,7 @@ class Tracker:
         distance = np.linalg.norm(centres[:, None] - np.array([region.centre for region in found]), axis=2)
         lost = np.array([[track.lost_frames] for track in self.tracks])
         full_areas = np.array([[max(track.full_area, track.region.area)] for track in self.tracks])
-        distance /= np.sqrt(np.maximum(areas, full_areas)) * (1 + lost / config.max_lost_frames)
+        distance /= np.sqrt(np.maximum(areas, full_areas)) * (1 + lost / self.max_lost_frames)
         similarity = np.array([track.appearance for track in self.tracks]) @ np.array(looks).T
         ratio = np.minimum(areas, track_areas) / np.maximum(areas, track_areas)
         scores = overlap / (areas + track_areas - overlap) + 0.2 * similarity * ratio / (1 + distance)
@@ -201,13 +216,12 @@ class Tracker:
         """Merge the fragments among the owners of a component into its main owner."""
         if len(rows) < 2:
             return rows
-        config, tracks = self._config, self.tracks
+        tracks = self.tracks
         main = max(
-            rows, key=lambda row: (tracks[row].separate_frames >= config.confirmation_frames, tracks[row].region.area)
+            rows, key=lambda row: (tracks[row].separate_frames >= self.confirmation_frames, tracks[row].region.area)
         )
         for track in (tracks[row] for row in rows if row != main):
-            is_small = track.region.area < config.min_relative_area * tracks[main].region.area
-            if track.separate_frames < config.confirmation_frames or (is_small and track.parent == tracks[main].number):
+            if track.separate_frames < self.confirmation_frames:
                 self.merged_into[track.number] = tracks[main].number
         return [row for row in rows if self.merged_into[tracks[row].number] == tracks[row].number]
 
@@ -230,13 +244,13 @@ class Tracker:
             return True
         if self.merged_into[track.number] != track.number:
             return False
-        if track.separate_frames < self._config.confirmation_frames and track.parent is not None:
+        if track.separate_frames < self.confirmation_frames and track.parent is not None:
             self.merged_into[track.number] = track.parent
             return False
         if track.lost_frames == 1 and (heir := self._heir(track)):
             self.merged_into[track.number] = heir.number
             return False
-        patience = min(self._config.max_lost_frames, 2 * track.separate_frames)
+        patience = min(self.max_lost_frames, 2 * track.separate_frames)
         return track.lost_frames <= patience and 2 * predicted.area > track.region.area
 
     def _heir(self, track: Track) -> Track | None:
@@ -250,10 +264,8 @@ class Tracker:
             return None
         for other in self.tracks:
             is_new = other.first_frame > track.whole_frame and not other.lost_frames
-            is_near = (
-                math.dist(other.region.centre, track.region.centre) < config.max_heir_distance * track.full_area**0.5
-            )
-            has_grown = other.region.area > max(track.region.area, config.min_relative_area * track.full_area)
+            is_near = math.dist(other.region.centre, track.region.centre) < config.max_distance * track.full_area**0.5
+            has_grown = other.region.area > track.region.area
             if is_new and is_near and has_grown and other.appearance @ track.whole_appearance > config.min_similarity:
                 return other
         return None
@@ -277,23 +289,3 @@ def _advance(
     fit, step, region, overlap = max(trials, key=lambda trial: trial[0])
     track.offset, track.flow = track.offset + step, step if step is flow and fit >= _GOOD_FIT else None
     return region, overlap
-
-
-def _observe(
-    track: Track, region: Region, appearance: NDArray[np.float64] | None, size: tuple[int, ...], frame: int
-) -> None:
-    """Update a track with its pixels. ``appearance`` is None if it shares a component, and may be occluded."""
-    step = track.flow
-    if step is None and appearance is not None and track.lost_frames == 1:
-        step = track.region.displacement(region, size)
-    if step is not None and 2 * min(region.area, track.region.area) >= track.full_area:
-        momentum = min(_MOMENTUM, 1 - 1 / track.separate_frames)
-        track.velocity = momentum * track.velocity + (1 - momentum) * step
-    if appearance is not None:
-        mixed = _MOMENTUM * track.appearance + (1 - _MOMENTUM) * appearance
-        track.appearance, track.separate_frames = mixed / np.linalg.norm(mixed), track.separate_frames + 1
-        track.full_area = max(region.area, _AREA_DECAY * track.full_area)
-        if region.area > _WHOLE * track.full_area:
-            track.whole_frame, track.whole_appearance = frame, track.appearance
-    if appearance is not None or 2 * region.area >= track.region.area:
-        track.region, track.offset, track.lost_frames = region, np.zeros(2), 0

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Sequence
+from collections.abc import Iterable, Iterator, Sequence
 from dataclasses import dataclass
 from functools import cache
 
@@ -16,8 +16,10 @@ from model.dense_crf import DenseCrf, crf_preset
 from model.masks import Image
 from model.masks.soft import resize_mask
 from model.networks.small_unet import SIZE_MULTIPLE
-from model.video._batching import in_parallel, run_batch
+from model.video._batching import batch_size, batches, in_parallel, run_batch, uses_batches
 from model.video._masks import as_tensor
+
+_MAX_BATCH_PIXELS = 2**25  # of the frames that wait for the refiner on a GPU: 100 MB, or four frames of 4K
 
 _Box = tuple[slice, slice]
 _Crop = tuple[_Box, UInt8[Tensor, "3 _h _w"], Float[Tensor, "_h _w"]]
@@ -45,19 +47,6 @@ class LearnedRefinement:
             return CrfRefinement(max_side_px=640).refine(image, soft)
         crop = self._crop_around(image, soft)
         return _pasted(soft.shape, crop, _logits(network, [crop])[0])
-
-    def refine_batch(
-        self, frames: Sequence[tuple[Image, Float[Tensor, "h w"]]], network: nn.Module
-    ) -> Iterator[Float[Tensor, "H W"]]:
-        """Yield what ``refine`` returns for each image and its mask, which is first resized to the image.
-
-        Crops of equal size share a call of the network. Masks at full resolution are computed as they are taken.
-        """
-        crops = list(
-            in_parallel(lambda each: self._crop_around(each[0], resize_mask(each[1], each[0].shape[:2])), frames)
-        )
-        sizes = [image.shape[:2] for image, _ in frames]
-        return in_parallel(lambda each: _pasted(*each), zip(sizes, crops, _logits(network, crops), strict=True))
 
     def _crop_around(self, image: Image, soft: Float[Tensor, "H W"]) -> _Crop | None:
         """Return the network's input, or None for an empty mask."""
@@ -103,6 +92,27 @@ class CrfRefinement:
 
 
 Refinement = LearnedRefinement | CrfRefinement
+
+
+def refine_all(
+    refinement: Refinement | None, frames: Iterable[tuple[Image, Float[Tensor, "_h _w"]]], network: nn.Module | None
+) -> Iterator[Float[Tensor, "H W"]]:
+    """Resize each mask to its image and refine it: one frame per core, or on a GPU in batches of equal crop size."""
+
+    def resized(frame: tuple[Image, Tensor]) -> tuple[Image, Tensor]:
+        return frame[0], resize_mask(frame[1], frame[0].shape[:2])
+
+    if refinement is None:
+        yield from (resized(frame)[1] for frame in frames)
+        return
+    device = torch.device("cpu") if network is None else next(network.parameters()).device
+    if network is None or not uses_batches(device) or not isinstance(refinement, LearnedRefinement):
+        yield from in_parallel(lambda frame: refinement.refine(*resized(frame), network), frames)
+        return
+    for batch in batches(frames, lambda frame: batch_size(device, frame[0].shape, _MAX_BATCH_PIXELS)):
+        crops = list(in_parallel(lambda frame: refinement._crop_around(*resized(frame)), batch))
+        sizes = [image.shape[:2] for image, _ in batch]
+        yield from in_parallel(lambda each: _pasted(*each), zip(sizes, crops, _logits(network, crops), strict=True))
 
 
 def _logits(network: nn.Module, crops: Sequence[_Crop | None]) -> list[Float[Tensor, "h w"] | None]:

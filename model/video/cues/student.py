@@ -3,10 +3,9 @@
 from __future__ import annotations
 
 import logging
-from collections.abc import Callable, Iterator, Sequence
-from dataclasses import dataclass, field, replace
+from collections.abc import Callable, Iterable, Iterator, Sequence
+from dataclasses import dataclass, field
 from functools import cache
-from typing import ClassVar
 
 import cv2
 import numpy as np
@@ -19,21 +18,21 @@ from model.masks import Image, resize_fast
 from model.methods import Student
 from model.networks.student_int8 import Int8Student, supports_int8
 from model.video._batching import batch_size, in_parallel, run_batch
-from model.video._chunk import Chunk, Stage
-from model.video._config import PredictorConfig
-from model.video._flow import FrameBatch
-from model.video.background import Background
+from model.video._chunk import Networks, OnProgress
+from model.video._spool import ProbabilitySpool
+from model.video.background import Background, evenly_spaced
+from model.video.camera import CameraMotion
+from model.video.cues._frame_skipping import FrameSkipping, every_mask
 from model.video.scene_context import SceneContext
-from model.video.stages._frame_skipping import FrameSkipping, every_mask
 
 logger = logging.getLogger(__name__)
 
-_FRAMES = "student frames"
 UNFAMILIAR = (
     "this footage is unlike any that the model was trained on, so objects may be missing: segment it without --model, "
     "or add it to the dataset and run gwm retrain"
 )
 
+_REPORT_INTERVAL = 8  # frames
 _NUM_CHECKED_FRAMES = 4
 _CLEAR_DIFFERENCE = 0.25  # of probability; rounding alone flips only pixels that are close to 0.5
 _MAX_WRONG_FRACTION, _MAX_WRONG_PIXELS = 0.1, 8
@@ -43,14 +42,12 @@ _Network = Callable[[Sequence[UInt8[np.ndarray, "10 h w"]]], list[Float[Tensor, 
 
 
 @dataclass(frozen=True, kw_only=True)
-class StudentSegmentation(Stage):
-    """Segments every frame with a ``Student``, and warns about footage that it does not know.
+class StudentSegmentation:
+    """Segments every frame with a ``Student``.
 
     With a static camera, the network first runs on a few frames against their plain temporal median. The objects that
     it finds are then left out of the background model.
     """
-
-    relative_cost: ClassVar[float] = 1.0
 
     min_familiarity: float = 0.5
     """A chunk gets a warning if the median of ``Student.familiarity`` is lower."""
@@ -60,53 +57,56 @@ class StudentSegmentation(Stage):
     frames runs in float32."""
     skipping: FrameSkipping = field(default_factory=FrameSkipping)
     """Which frames of a long chunk need no network pass."""
-    refine_static: bool = False
-    """Whether the preset's refinement also applies with a static camera, where the plate already gives sharp edges."""
 
-    def observe(self, chunk: Chunk, batch: FrameBatch) -> None:
-        """Keep every frame at the working resolution."""
-        config = _student(chunk).config
-        for index, image in batch.every(1):
-            chunk.kept[_FRAMES][index] = resize_fast(image, config.working_size(*image.shape[:2]))
+    def read(self, images: Iterable[Image], networks: Networks, on_frames: Callable[[int], None]) -> list[Image]:
+        """Return every frame at the student's resolution."""
+        config, frames = _student(networks).config, list[Image]()
+        for image in images:
+            frames.append(resize_fast(image, config.working_size(*image.shape[:2])))
+            if len(frames) % _REPORT_INTERVAL == 0:
+                on_frames(len(frames))
+        on_frames(len(frames))
+        return frames
 
-    def run(self, chunk: Chunk) -> None:
-        """Set the foreground, and ``chunk.static_frames`` for the tracker."""
-        frames = list(chunk.kept.pop(_FRAMES).values())
-        context = SceneContext(frames)
-        background = context.background()
-        is_long = len(frames) >= self.min_long_frames
-        network, size = _float32(chunk), batch_size(chunk.networks.device, frames[0].shape)
-        if is_long and chunk.networks.device.type == "cpu" and supports_int8():
+    def segment(
+        self, camera: CameraMotion, networks: Networks, on_progress: OnProgress
+    ) -> tuple[ProbabilitySpool, set[int]]:
+        """Return the foreground probability of every frame, and the frames that were compared with a plate."""
+        masks, with_plate, count = ProbabilitySpool(), set[int](), camera.stretches[-1].frames.stop
+        for stretch in camera.stretches:
+            context = SceneContext(stretch)
+            with_plate.update(stretch.frames if context.has_plate else ())
+            for mask in self._masks(context, networks, is_long=count >= self.min_long_frames):
+                masks.extend([mask])
+                on_progress(len(masks) / count)
+        return masks, with_plate
+
+    def warning(self, frames: Sequence[Image], networks: Networks) -> str | None:
+        """Return a warning if the frames are unlike the student's training footage."""
+        sampled = torch.from_numpy(np.stack([frames[index] for index in evenly_spaced(len(frames))]))
+        familiarity = _student(networks).familiarity(sampled.permute(0, 3, 1, 2))
+        return UNFAMILIAR if float(familiarity.median()) < self.min_familiarity else None
+
+    def _masks(self, context: SceneContext, networks: Networks, *, is_long: bool) -> Iterator[Float[Tensor, "h w"]]:
+        frames, background = context.frames, context.background() if context.has_plate else None
+        network, size = _float32(networks), batch_size(networks.device, frames[0].shape)
+        if is_long and networks.device.type == "cpu" and supports_int8():
             checked = [context.inputs(index, background) for index in _most_changed(frames, background)]
-            network = _int8_if_accurate(_student(chunk), network, checked)
+            network = _int8_if_accurate(_student(networks), network, checked)
 
         def masks_of(indices: Sequence[int]) -> list[Tensor]:
             return network([context.inputs(index, background) for index in indices])
 
         if background is not None:
-            background = context.background(
-                [mask.numpy() > 0.5 for mask in every_mask(masks_of, context.samples, size)]
-            )
-        masks = (
+            found = every_mask(masks_of, context.samples, size)
+            background = context.background([mask.numpy() > 0.5 for mask in found])
+        return (
             self.skipping.masks(frames, masks_of, size) if is_long else every_mask(masks_of, range(len(frames)), size)
         )
-        chunk.set_foreground(_reported(chunk, masks))
-        chunk.static_frames, chunk.is_refined = frames, context.is_static and not self.refine_static
-        sampled = torch.from_numpy(np.stack([frames[index] for index in context.samples])).permute(0, 3, 1, 2)
-        if float(_student(chunk).familiarity(sampled).median()) < self.min_familiarity:
-            chunk.warning = UNFAMILIAR
 
 
-def with_min_long_frames(config: PredictorConfig, min_long_frames: int) -> PredictorConfig:
-    """Return a preset whose student, if it has one, treats chunks of at least this many frames as long."""
-    for stage in config.stages:
-        if isinstance(stage, StudentSegmentation):
-            return config.with_stage(replace(stage, min_long_frames=min_long_frames))
-    return config
-
-
-def _float32(chunk: Chunk) -> _Network:
-    network, device = _student(chunk).network, chunk.networks.device
+def _float32(networks: Networks) -> _Network:
+    network, device = _student(networks).network, networks.device
     return lambda batch: run_batch(
         lambda inputs: network(inputs).sigmoid(), [[torch.from_numpy(each)] for each in batch], device
     )
@@ -144,13 +144,7 @@ def _warn_once(message: str) -> None:
     logger.warning(message)
 
 
-def _reported(chunk: Chunk, masks: Iterator[Tensor]) -> Iterator[Float[Tensor, "h w"]]:
-    for count, mask in enumerate(masks, 1):
-        chunk.on_progress(count / chunk.num_frames)
-        yield mask
-
-
-def _student(chunk: Chunk) -> Student:
-    if not isinstance(segmenter := chunk.networks.segmenter, Student):
-        raise InputError(f"the stage StudentSegmentation got {type(segmenter).__name__}: expected a realtime model")
-    return segmenter
+def _student(networks: Networks) -> Student:
+    if not isinstance(networks.segmenter, Student):
+        raise InputError(f"the preset realtime got {type(networks.segmenter).__name__}: expected a realtime model")
+    return networks.segmenter

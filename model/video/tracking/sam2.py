@@ -1,6 +1,6 @@
 """SAM 2 tracking: the label-free foreground prompts SAM 2, whose memory then follows each object through the clip.
 
-SAM 2 was trained on human masks, so a preset with this stage is not label-free.
+SAM 2 was trained on human masks, so a preset with it is not label-free.
 """
 
 from __future__ import annotations
@@ -10,9 +10,7 @@ from collections.abc import Callable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field, replace
 from functools import lru_cache, partial
 from itertools import count, pairwise
-from typing import ClassVar
 
-import cv2
 import numpy as np
 import torch
 from jaxtyping import Float, UInt
@@ -25,18 +23,16 @@ from model.masks.soft import resize_mask, roi_slices
 from model.matting import MattingConfig, VideoMatting
 from model.sam2 import KeyframeTracker, ObjectDiscovery, Proposals, Track
 from model.threads import mapped
-from model.video._chunk import Chunk, Stage, decode_jpeg
-from model.video._flow import FrameBatch
-from model.video._identities import ChunkTracks
+from model.video._chunk import ChunkResult, Networks, OnProgress, frames_in
 from model.video._roi import RoiSelection
+from model.video._spool import ProbabilitySpool
+from model.video.tracking.identities import ChunkTracks
 
-_FRAMES = "sam2"
-_JPEG_QUALITY = 95  # frames wait in memory until the foreground is known
 _PROBES_PER_WINDOW = 10  # the embeddings and id maps of a window take up to 250 MB
 
 
 @dataclass(frozen=True, kw_only=True)
-class Sam2Tracking(Stage):
+class Sam2Tracking:
     """Replaces the masks and tracks of the large objects with SAM 2's. It runs after the label-free tracking.
 
     Objects are proposed in a few probe frames, and tracked in both directions from the frame that can be trusted most.
@@ -44,21 +40,19 @@ class Sam2Tracking(Stage):
     Objects that SAM 2 does not take keep their label-free masks.
     """
 
-    relative_cost: ClassVar[float] = 6.0
-
-    probe_stride: int = 12
-    """Objects are proposed in every n-th frame."""
-    schedules: tuple[tuple[int, int], ...] = ((2, 3), (4, 4), (7, 6))
-    """Pairs of a number of objects and the keyframe stride at which they can be tracked in about the same time.
+    probe_seconds: float = 0.5
+    """Objects are proposed in frames this far apart."""
+    schedules: tuple[tuple[int, float], ...] = ((2, 1 / 8), (4, 1 / 6), (7, 1 / 4))
+    """Pairs of a number of objects and the seconds between keyframes at which tracking them takes about equally long.
     The first pair that leaves room for one more object than the probes show is used."""
-    long_chunk_frames: int = 128
-    """Chunks with more frames use twice these strides."""
+    long_chunk_seconds: float = 5.3
+    """In longer chunks, probes and keyframes are twice as far apart."""
     max_side_px: int = 854
     """Frames are downscaled to this longer side."""
     output_side_px: int = 480
     """Longer side of the stored soft masks."""
     min_static_area: float = 0.04
-    """With a static camera, the stage runs only if the objects are few, and each covers this fraction of the frame on
+    """With a static camera, SAM 2 runs only if the objects are few, and each covers this fraction of the frame on
     average. Background subtraction sees every frame, which small and fast objects need."""
     subject_fraction: float = 0.9
     """One track with this fraction of all foreground needs only half that area, whatever fragments lie around it."""
@@ -71,40 +65,39 @@ class Sam2Tracking(Stage):
     """Chooses the prompts."""
     matting: MattingConfig = field(default_factory=lambda: MattingConfig(smoothing_px=1.2, history_weight=0.0))
     """Moves the boundary onto colour edges, which SAM 2's coarse output and the optical flow miss by a few pixels."""
-    roi: RoiSelection = field(default_factory=lambda: RoiSelection(outlier_fraction=0.01, smoothing_frames=3))
+    roi: RoiSelection = field(default_factory=lambda: RoiSelection(outlier_fraction=0.01, smoothing_seconds=0.125))
     """Selects the part of each frame that SAM 2 sees."""
 
-    def observe(self, chunk: Chunk, batch: FrameBatch) -> None:
-        """Keep every frame as JPEG."""
-        for index, image in batch.every(1):
-            jpeg = cv2.imencode(".jpg", downscale(image, self.max_side_px), [cv2.IMWRITE_JPEG_QUALITY, _JPEG_QUALITY])
-            chunk.kept[_FRAMES][index] = np.asarray(jpeg[1])
-
     @torch.no_grad()
-    def run(self, chunk: Chunk) -> None:
-        """Set the foreground and ``chunk.tracks``, unless there is nothing for SAM 2 to track."""
-        if chunk.networks.sam2 is None or chunk.tracks is None:
-            raise InputError("the stage Sam2Tracking needs Networks.sam2, and a tracking stage before it")
-        jpegs, before = chunk.kept.pop(_FRAMES), chunk.tracks
-        if not before.confidence or (chunk.static_frames is not None and not self._has_few_large_objects(before)):
-            return
-        image = lru_cache(8)(lambda frame: decode_jpeg(jpegs[frame]))
+    def track(
+        self,
+        result: ChunkResult,
+        images: Sequence[Image],
+        frame_rate: float,
+        networks: Networks,
+        on_progress: OnProgress,
+    ) -> ChunkResult:
+        """Return the label-free ``result`` of these frames with SAM 2's objects in the place of those that it takes."""
+        if networks.sam2 is None:
+            raise InputError("Sam2Tracking got no network: set Networks.sam2, or choose another preset")
+        before, foreground = result.tracks, result.grouping.segments
+        if not before.confidence or (result.has_static_camera and not self._has_few_large_objects(before)):
+            return result
+        image = lru_cache(8)(lambda frame: images[frame])
         size = image(0).shape[:2]
 
         def label_free(frame: int) -> Ids:
-            soft, ids = chunk.foreground(frame), before.ids[frame]
+            soft, ids = result.segments.group(frame, foreground), before.ids[frame]
             soft = soft * torch.from_numpy((ids > 0) | (soft.numpy() <= 0.5)) if before.is_exact else soft
             return label_mask(resize_mask(soft, size).numpy() > 0.5, ids)
 
-        rois = self.roi.select(torch.stack([resize_mask(mask, (128, 224)) for mask in chunk.foregrounds()]))
+        coarse = torch.stack([resize_mask(mask, (128, 224)) for mask in result.segments.groups(foreground)])
+        rois = self.roi.select(coarse, frame_rate)
         new_tracker = partial(
-            KeyframeTracker,
-            network=chunk.networks.sam2,
-            image=image,
-            roi=lambda frame: Roi(*roi_slices(size, rois[frame])),
+            KeyframeTracker, network=networks.sam2, image=image, roi=lambda frame: Roi(*roi_slices(size, rois[frame]))
         )
-        keyframes = self._track(new_tracker, label_free, chunk)
-        self._merge(chunk, before, RunLengthIds(_all_frames(keyframes, image)), label_free, image)
+        keyframes = self._track(new_tracker, label_free, result, frame_rate, on_progress)
+        return self._merge(result, RunLengthIds(_all_frames(keyframes, image)), label_free, image)
 
     def _has_few_large_objects(self, tracks: ChunkTracks) -> bool:
         areas = np.stack([np.bincount(ids.ravel(), minlength=max(tracks.confidence) + 1) for ids in tracks.ids])
@@ -115,12 +108,17 @@ class Sam2Tracking(Stage):
         return len(tracks.confidence) <= self.schedules[-1][0] and bool(areas[areas > 0].mean() >= self.min_static_area)
 
     def _track(
-        self, new_tracker: Callable[[], KeyframeTracker], label_free: Callable[[int], Ids], chunk: Chunk
+        self,
+        new_tracker: Callable[[], KeyframeTracker],
+        label_free: Callable[[int], Ids],
+        result: ChunkResult,
+        frame_rate: float,
+        on_progress: OnProgress,
     ) -> Iterator[tuple[int, Ids]]:
         """Yield each keyframe's index and id map in order. Tracks continue from one window of probes into the next."""
-        num_frames = chunk.num_frames
-        factor = 2 if num_frames > self.long_chunk_frames else 1
-        all_probes = sorted({*range(0, num_frames, factor * self.probe_stride), num_frames - 1})
+        num_frames = len(result.segments)
+        factor = 2 if num_frames > self.long_chunk_seconds * frame_rate else 1
+        all_probes = sorted({*range(0, num_frames, factor * frames_in(self.probe_seconds, frame_rate)), num_frames - 1})
         windows = np.array_split(all_probes, math.ceil(len(all_probes) / _PROBES_PER_WINDOW))
         alive, numbers, last = list[Track](), count(1), list[int]()
         for probes in (window.tolist() for window in windows):
@@ -130,14 +128,14 @@ class Sam2Tracking(Stage):
                 for frame in probes
             }
             wanted = max(len(self.discovery.choose(proposals, {})[1]), len(alive))
-            capacity, stride = next((each for each in self.schedules if each[0] > wanted), self.schedules[-1])
-            stride = 1 if chunk.spacing.is_stills else factor * stride
+            capacity, seconds = next((each for each in self.schedules if each[0] > wanted), self.schedules[-1])
+            stride = 1 if result.is_stills else factor * frames_in(seconds, frame_rate)
             frames = [frame for frame in _keyframes([*last, *probes], stride) if frame not in last]
             alive = tracker.follow(alive[:capacity], frames)
             alive += self._start_tracks(tracker, proposals, frames, capacity, numbers)
             for frame in frames:
                 yield frame, tracker.ids.get(frame, np.zeros_like(tracker.ids[probes[0]]))
-                chunk.on_progress((frame + 1) / num_frames)
+                on_progress((frame + 1) / num_frames)
             last = probes[-1:]
 
     def _start_tracks(
@@ -168,16 +166,12 @@ class Sam2Tracking(Stage):
         return alive
 
     def _merge(
-        self,
-        chunk: Chunk,
-        before: ChunkTracks,
-        found: RunLengthIds,
-        label_free: Callable[[int], Ids],
-        image: Callable[[int], Image],
-    ) -> None:
-        """Replace the chunk's result with SAM 2's id maps, plus the label-free objects that those do not explain."""
+        self, result: ChunkResult, found: RunLengthIds, label_free: Callable[[int], Ids], image: Callable[[int], Image]
+    ) -> ChunkResult:
+        """Return SAM 2's id maps as a result, plus the label-free objects that those do not explain."""
+        before = result.tracks
         if not (offset := max(len(areas) for areas in found.areas()) - 1):
-            return
+            return result
         shared = _overlaps(found, before.ids)
         is_explained, ids = shared[1:].sum(0) >= self.min_explained * shared.sum(0), RunLengthIds()
         matting = VideoMatting(self.matting)
@@ -195,17 +189,18 @@ class Sam2Tracking(Stage):
             ids.append(resize_nearest(new, soft.shape).astype(np.uint16))
             return torch.from_numpy(soft)
 
-        chunk.set_foreground(map(merged, range(chunk.num_frames)))
+        masks = ProbabilitySpool(map(merged, range(len(found))))
         present = {int(number) for areas in ids.areas() for number in np.flatnonzero(areas[1:]) + 1}
         origin = {new: new - offset if new > offset else int(shared[new, 1:].argmax()) + 1 for new in sorted(present)}
-        chunk.is_refined = True
-        chunk.tracks = replace(
+        tracks = replace(
             before,
             ids=ids,
             is_exact=False,
             confidence={new: before.confidence.get(old, 0.5) for new, old in origin.items()},
             embeddings={new: before.embeddings[old] for new, old in origin.items() if old in before.embeddings},
         )
+        grouping = replace(result.grouping, segments=(1,))
+        return replace(result, segments=masks, grouping=grouping, tracks=tracks, sharp_frames=range(len(masks)))
 
 
 def _keyframes(probes: Sequence[int], stride: int) -> list[int]:

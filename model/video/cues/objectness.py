@@ -1,0 +1,146 @@
+"""Objectness prior: a small head on frozen DINOv2 features scores how likely each patch shows a movable object."""
+
+from __future__ import annotations
+
+import math
+from dataclasses import dataclass, field
+
+import cv2
+import numpy as np
+import torch
+from jaxtyping import Float
+from torch import Tensor
+
+from model.errors import InputError
+from model.images import similar_size
+from model.masks import Image
+from model.masks.soft import WHOLE_FRAME, crop_mask, paste_masks, roi_slices
+from model.video._batching import batch_size, batches
+from model.video._chunk import Chunk, Networks, OnProgress, frames_in
+from model.video._masks import Cue, logit_mean
+from model.video._roi import RoiSelection
+from model.video.cues.diffusion import FeatureDiffusion
+
+_PATCH_PX = 14
+_MAX_KEYFRAMES = 500  # the features of one take 1 MB
+_TOO_MANY_STILLS = (
+    "the frames are too far apart for optical flow, so most masks are displaced: segment them in parts of at most "
+    f"{_MAX_KEYFRAMES} frames, in which each frame is segmented on its own"
+)
+
+
+@dataclass(frozen=True, kw_only=True, eq=False)
+class Keyframes:
+    """The frames on which DINOv2 ran, each cropped to a region of interest (ROI)."""
+
+    indices: list[int]
+    rois: Float[Tensor, "n 4"]
+    """Left, top, right and bottom, as fractions of the frame."""
+    features: Float[Tensor, "n c rows columns"]
+    objectness: Float[Tensor, "n rows columns"]
+    size: tuple[int, int]
+    """Rows and columns of the chunk's masks."""
+    warning: str | None = None
+
+    def to_patches(self, masks: Float[Tensor, "n h w"]) -> Float[Tensor, "n rows columns"]:
+        """Average the ROIs of the keyframes' masks onto the patch grid."""
+        grid = self.features.shape[-2:]
+        return torch.stack([crop_mask(mask, roi, grid) for mask, roi in zip(masks, self.rois, strict=True)])
+
+    def to_masks(self, patches: Float[Tensor, "n rows columns"]) -> Float[Tensor, "n h w"]:
+        """Paste the values of patches into masks of the whole keyframes."""
+        return paste_masks(patches, self.rois, self.size)
+
+
+@dataclass(frozen=True, kw_only=True)
+class ObjectnessPrior:
+    """Runs DINOv2 and the objectness head on keyframes.
+
+    Motion masks miss the parts of an object that stand still, and include its shadow, smoke and spray. The head
+    (``model/methods/things.py``) learned from motion masks of other footage what movable objects look like, but does
+    not know which of them move here.
+    """
+
+    keyframe_seconds: float = 1 / 6
+    """Time between keyframes while the camera moves. Every frame of a burst or a time lapse is a keyframe."""
+    static_keyframe_seconds: float = 0.4
+    """The same while it is static, where background subtraction supplies the detail."""
+    roi: RoiSelection = field(default_factory=RoiSelection)
+    """How the ROI is selected."""
+    num_patches: int = 576
+    """Patches that DINOv2 spends on a ROI; 18 x 32 if its shape is 16:9."""
+    single_image_patches: int = 1296
+    """The same for a chunk of one frame."""
+    min_stationary_threshold: float = 0.2
+    """Without motion, objectness is cut at Otsu's threshold, which is kept between this value and 0.5."""
+    diffusion: FeatureDiffusion = field(default_factory=FeatureDiffusion)
+    """Removes reflections, smoke and shadows from the objectness."""
+    diffusion_weight: float = 2.0
+    """Weight of the diffused cue."""
+
+    def keyframes(self, chunk: Chunk) -> list[int]:
+        """Return the indices of the keyframes. Each stretch of the camera begins with one."""
+        indices: list[int] = []
+        for stretch in chunk.camera.stretches:
+            seconds = self.static_keyframe_seconds if stretch.is_static else self.keyframe_seconds
+            stride = 1 if chunk.is_stills else frames_in(seconds, chunk.frame_rate)
+            indices += stretch.frames[:: max(stride, math.ceil(len(chunk) / _MAX_KEYFRAMES))]
+        return indices
+
+    def around(
+        self, chunk: Chunk, seeds: Float[Tensor, "t h w"], networks: Networks, on_progress: OnProgress
+    ) -> Keyframes:
+        """Describe a ROI around the seeds in each keyframe."""
+        indices, size = self.keyframes(chunk), (seeds.shape[1], seeds.shape[2])
+        rois = self.roi.select(seeds, chunk.frame_rate)[indices]
+        return self._describe(chunk, indices, rois, size, networks, on_progress)
+
+    def whole_frames(self, chunk: Chunk, indices: list[int], size: tuple[int, int], networks: Networks) -> Keyframes:
+        """Describe these frames without cropping them."""
+        return self._describe(chunk, indices, WHOLE_FRAME.repeat(len(indices), 1), size, networks, lambda _: None)
+
+    def cue(self, keyframes: Keyframes, motion: Cue, *, is_diffused: bool) -> Cue:
+        """Return the objectness of the keyframes."""
+        cue = Cue(keyframes.to_masks(keyframes.objectness))
+        if not is_diffused:
+            return cue
+        fused = keyframes.to_patches(logit_mean([cue, motion.at(keyframes.indices)]))
+        return Cue(keyframes.to_masks(self.diffusion.diffuse(fused, keyframes.features)), self.diffusion_weight)
+
+    def _describe(
+        self,
+        chunk: Chunk,
+        indices: list[int],
+        rois: Float[Tensor, "n 4"],
+        size: tuple[int, int],
+        networks: Networks,
+        on_progress: OnProgress,
+    ) -> Keyframes:
+        """Compute the patch features and the objectness of each ROI. All ROIs are resized to their median shape."""
+        if networks.objectness is None:
+            raise InputError("the objectness prior got no network: set Networks.objectness, or choose another preset")
+        network, outputs = networks.objectness(), []
+        height, width = chunk.images[0].shape[:2]
+        sides = (rois[:, 2:] - rois[:, :2]).median(0).values
+        rows, columns = round(float(sides[1]) * height) or 1, round(float(sides[0]) * width) or 1
+        num_patches = self.num_patches if len(chunk) > 1 else self.single_image_patches
+        shape = similar_size(rows, columns, (_PATCH_PX, _PATCH_PX * num_patches), _PATCH_PX)
+        count = batch_size(networks.device, shape)
+        for batch in batches(zip(indices, rois, strict=True), count):
+            crops = np.stack([_crop(chunk.images[index], roi, shape) for index, roi in batch])
+            outputs.append(network.segment(torch.from_numpy(crops).permute(0, 3, 1, 2)))
+            on_progress(min(1.0, len(outputs) * count / len(indices)))
+        return Keyframes(
+            indices=indices,
+            rois=rois,
+            features=torch.cat([output.features for output in outputs if output.features is not None]),
+            objectness=torch.cat([output.probabilities[:, 1] for output in outputs]).cpu(),
+            size=size,
+            warning=_TOO_MANY_STILLS if chunk.flow.fails and len(chunk) > _MAX_KEYFRAMES else None,
+        )
+
+
+def _crop(image: Image, roi: Float[Tensor, " 4"], size: tuple[int, int]) -> Image:
+    crop = image[roi_slices(image.shape, roi)]
+    interpolation = cv2.INTER_AREA if crop.shape[0] > size[0] else cv2.INTER_CUBIC
+    return np.asarray(cv2.resize(crop, size[::-1], interpolation=interpolation), np.uint8)

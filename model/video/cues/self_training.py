@@ -1,0 +1,100 @@
+"""Per-clip self-training: fine-tunes the objectness head on pseudo-labels of the clip itself."""
+
+from __future__ import annotations
+
+from copy import deepcopy
+from dataclasses import dataclass
+
+import torch
+from jaxtyping import Float
+from torch import Tensor, nn
+
+from model.fitting import fit, mask_loss, seeded
+from model.masks.soft import crop_mask
+from model.methods import ObjectnessHead
+from model.video._chunk import Chunk, Networks
+from model.video._masks import Cue, logit_mean
+from model.video.cues.diffusion import FeatureDiffusion
+from model.video.cues.objectness import Keyframes
+from model.video.refinement import Refinement, refine_all
+
+
+class _SharedDropout(nn.Dropout):
+    """Dropout with one mask for the whole batch. Drawing one per keyframe would take half of the training time."""
+
+    def forward(self, inputs: Tensor) -> Tensor:
+        return inputs * super().forward(torch.ones_like(inputs[:1]))
+
+
+@dataclass(frozen=True, kw_only=True)
+class SelfTraining:
+    """Scores how much each patch of a keyframe resembles what moves in the chunk.
+
+    A copy of the objectness head, about 13 000 parameters, is trained twice. It is too small to memorise errors that
+    vary from frame to frame. The first round learns the fusion of motion and objectness, and so rejects stationary
+    objects nearby. The second learns the fusion with the first round's output after edge refinement, which adds thin
+    parts and removes shadows. The same refined pseudo-labels are also diffused within each keyframe.
+    """
+
+    first_threshold: float = 0.45
+    """Patches whose fused probability exceeds this are the foreground of the first round."""
+    weight: float = 2.0
+    """Weight of each cue; objectness has 1."""
+    num_steps: int = 40
+    """Number of AdamW updates in each round."""
+    batch_size: int = 6
+    """Keyframes per update."""
+    learning_rate: float = 2e-3
+    """Initial rate of the cosine schedule."""
+
+    def cues(
+        self,
+        chunk: Chunk,
+        keyframes: Keyframes,
+        objectness: Cue,
+        motion: Cue,
+        diffusion: FeatureDiffusion,
+        refinement: Refinement | None,
+        networks: Networks,
+    ) -> list[Cue]:
+        """Return two cues of the keyframes: the trained head's output, and the diffused pseudo-labels.
+
+        The refined masks themselves, as a third cue, cost 0.5 J.
+        """
+        assert networks.objectness is not None  # it computed the keyframes
+        pretrained, features = networks.objectness().head, keyframes.features
+        priors = [objectness, motion.at(keyframes.indices)]
+
+        def learned(labels: Tensor) -> Cue:
+            head = self.fine_tune(pretrained, features, labels, torch.as_tensor(priors[1].weight))
+            with torch.no_grad():
+                return Cue(keyframes.to_masks(head(features).sigmoid()), self.weight)
+
+        first = learned((keyframes.to_patches(logit_mean(priors)) > self.first_threshold).float())
+        frames = zip((chunk.images[index] for index in keyframes.indices), logit_mean([*priors, first]), strict=True)
+        refined = zip(refine_all(refinement, frames, networks.refiner), keyframes.rois, strict=True)
+        labels = torch.stack([crop_mask(mask, roi, features.shape[-2:]) for mask, roi in refined])
+        return [
+            learned(labels),
+            Cue(keyframes.to_masks(diffusion.diffuse(labels, features, are_labels=True)), self.weight),
+        ]
+
+    def fine_tune(
+        self,
+        pretrained: ObjectnessHead,
+        features: Float[Tensor, "n c rows columns"],
+        labels: Float[Tensor, "n rows columns"],
+        weights: Float[Tensor, " n"],
+    ) -> ObjectnessHead:
+        """Return a fine-tuned copy of the head. Keyframes are sampled in proportion to ``weights``."""
+        head = deepcopy(pretrained).requires_grad_(True)
+        head.layers = nn.Sequential(*(_SharedDropout(x.p) if isinstance(x, nn.Dropout) else x for x in head.layers))
+        head.train()
+
+        def loss_at_step(_: int) -> Tensor:
+            batch = torch.multinomial(weights, self.batch_size, replacement=True)
+            return mask_loss(head(features[batch]).float().sigmoid(), labels[batch].to(features.device))
+
+        with seeded(0, features.device):
+            fit(head.parameters(), loss_at_step, num_steps=self.num_steps, learning_rate=self.learning_rate)
+        return head.eval()

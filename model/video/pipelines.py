@@ -1,0 +1,220 @@
+"""The algorithms that turn the frames of a chunk into masks and tracks. ``Default`` is the one of ``gwm segment``.
+
+Each field holds the settings of one step, whose code is in ``cues/`` or ``tracking/``. ``VideoPredictor`` then links
+the tracks of consecutive chunks, and refines the masks at full resolution.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterable
+from dataclasses import dataclass, field, replace
+from typing import ClassVar
+
+from jaxtyping import Float
+from torch import Tensor
+
+from model.masks import Image
+from model.video._chunk import MAX_BURST_FRAMES, Chunk, ChunkResult, Networks, Observer, OnProgress, Pipeline
+from model.video._spool import FrameSpool, ProbabilitySpool
+from model.video.camera import CameraEstimation, CameraMotion
+from model.video.cues.change import BackgroundSubtraction
+from model.video.cues.colour import ColourSelfTraining
+from model.video.cues.fusion import Fusion
+from model.video.cues.motion import Motion, MotionSegmentation
+from model.video.cues.objectness import Keyframes, ObjectnessPrior
+from model.video.cues.pauses import PauseFilling
+from model.video.cues.seeds import Seeds, WeakMotion, changed_objects, stationary_objects
+from model.video.cues.segments import ImageSegmentation
+from model.video.cues.self_training import SelfTraining
+from model.video.cues.student import StudentSegmentation
+from model.video.tracking.instances import InstanceTracking
+from model.video.tracking.multi_object import MultiObjectTracking
+
+
+@dataclass(frozen=True, kw_only=True)
+class _FromMotion(Pipeline):
+    """The first and the last step of the pipelines that start from the motion network."""
+
+    camera: CameraEstimation | None = field(default_factory=CameraEstimation)
+    """Finds the static stretches. With None, the camera always counts as moving."""
+    motion: MotionSegmentation = field(default_factory=MotionSegmentation)
+    """Finds what moves independently of the camera."""
+    change: BackgroundSubtraction = field(default_factory=BackgroundSubtraction)
+    """Compares the frames of a static camera with the empty scene."""
+    subtracts_background: bool = True
+    """Whether it does. The masks of a user's motion network are left as they are."""
+    static_tracking: MultiObjectTracking = field(default_factory=MultiObjectTracking)
+    """Tracks the many objects that pass a static camera."""
+    tracking: InstanceTracking = field(default_factory=InstanceTracking)
+    """Tracks the few objects that a camera follows."""
+
+    @property
+    def max_side_px(self) -> int:
+        """No step needs more detail than the optical flow."""
+        return self.flow.side_px
+
+    def _measure(
+        self, images: Iterable[Image], frame_rate: float, networks: Networks, observer: Observer
+    ) -> tuple[Chunk, Motion]:
+        """Store the frames, estimate the camera's motion, compute optical flow, and segment it."""
+        large, small = FrameSpool(as_jpeg=True), FrameSpool(as_jpeg=False)
+        for image in images:
+            large.append(image)
+            small.append(self.change.resize(image))
+        camera = self.camera.estimate(small, frame_rate) if self.camera else CameraMotion.moving(small)
+        flow, motion = self.motion.segment(large, frame_rate, camera, self.flow, networks, observer)
+        return Chunk(images=large, frame_rate=frame_rate, camera=camera, flow=flow), motion
+
+    def _finish(
+        self,
+        chunk: Chunk,
+        foreground: Float[Tensor, "t h w"],
+        keyframes: Keyframes | None,
+        networks: Networks,
+        on_progress: OnProgress,
+    ) -> ChunkResult:
+        """Sharpen the foreground of a static camera by background subtraction, and assign ids."""
+        masks = ProbabilitySpool(foreground)
+        if chunk.camera.is_static and self.subtracts_background:
+            change = self.change.segment(chunk, foreground, keyframes is not None, networks, on_progress)
+            masks = change.masks
+            if change.sharp_frames:
+                tracks = self.static_tracking.track(masks, chunk.camera, chunk.frame_rate)
+                return ChunkResult(
+                    segments=masks,
+                    tracks=tracks,
+                    sharp_frames=change.sharp_frames,
+                    has_static_camera=True,
+                    is_stills=chunk.is_stills,
+                )
+        tracks = self.tracking.track(masks.groups(), chunk.flow, keyframes, networks)
+        return ChunkResult(segments=masks, tracks=tracks, is_stills=chunk.is_stills)
+
+
+@dataclass(frozen=True, kw_only=True)
+class Default(_FromMotion):
+    """Motion tells which objects matter, and DINOv2 features tell their whole extent."""
+
+    uses_objectness: ClassVar[bool] = True
+
+    objectness: ObjectnessPrior = field(default_factory=ObjectnessPrior)
+    """Scores how likely each patch of a keyframe shows a movable object."""
+    weak_motion: WeakMotion = field(default_factory=WeakMotion)
+    """Accepts weak motion that lies on such an object."""
+    self_training: SelfTraining = field(default_factory=SelfTraining)
+    """Learns what the moving objects of this chunk look like."""
+    fusion: Fusion = field(default_factory=Fusion)
+    """Combines motion and appearance."""
+
+    def segment(
+        self, images: Iterable[Image], frame_rate: float, networks: Networks, observer: Observer
+    ) -> ChunkResult:
+        """Segment the motion, complete it by appearance, and finish according to the camera."""
+        chunk, motion = self._measure(images, frame_rate, networks, observer)
+        seeds = self._seeds(chunk, motion, networks)
+        foreground, keyframes = seeds.masks, None
+        if seeds.masks.any():
+            keyframes = self.objectness.around(chunk, seeds.masks, networks, observer.between(0.0, 0.7))
+            prior = self.objectness.cue(keyframes, seeds.cue, is_diffused=chunk.camera.is_static or seeds.is_weak)
+            learned = self.self_training.cues(
+                chunk, keyframes, prior, seeds.cue, self.objectness.diffusion, self.refinement, networks
+            )
+            foreground = self.fusion.fuse(seeds.cue, [prior, *learned], keyframes.indices, chunk.flow)
+        result = self._finish(chunk, foreground, keyframes, networks, observer.between(0.8, 1.0))
+        warning = seeds.warning or (keyframes.warning if keyframes else None)
+        return result if result.has_static_camera else replace(result, warning=warning)
+
+    def _seeds(self, chunk: Chunk, motion: Motion, networks: Networks) -> Seeds:
+        """Return rough masks of the objects to segment, from the best evidence that the chunk has."""
+        if len(chunk) == 1:
+            return stationary_objects(chunk, motion.size, self.objectness, networks)
+        if chunk.is_burst and chunk.camera.is_static:
+            return changed_objects(stationary_objects(chunk, motion.size, self.objectness, networks), chunk.images)
+        if motion.is_strong:
+            return Seeds(masks=motion.masks)
+        return self.weak_motion.confirm(chunk, motion.masks, self.objectness, networks)
+
+
+@dataclass(frozen=True, kw_only=True)
+class Resting(Default):
+    """Segments every object, whether it moves or not."""
+
+    camera: CameraEstimation | None = None
+    """None, because background subtraction would remove the stationary objects."""
+
+    def _seeds(self, chunk: Chunk, motion: Motion, networks: Networks) -> Seeds:
+        return stationary_objects(chunk, motion.size, self.objectness, networks)
+
+
+@dataclass(frozen=True, kw_only=True)
+class WithoutFeatures(_FromMotion):
+    """Needs no pretrained features, and so no download."""
+
+    pauses: PauseFilling = field(default_factory=PauseFilling)
+    """Keeps the mask of an object that stands still for a while."""
+    colour: ColourSelfTraining | None = None
+    """Completes the motion masks by a network that learns their colours."""
+
+    def segment(
+        self, images: Iterable[Image], frame_rate: float, networks: Networks, observer: Observer
+    ) -> ChunkResult:
+        """Segment the motion, fill its pauses, complete it by colour, and finish according to the camera."""
+        chunk, motion = self._measure(images, frame_rate, networks, observer)
+        foreground = self.pauses.fill(chunk, motion.masks) if motion.is_strong else 0 * motion.masks
+        if self.colour and foreground.any():
+            foreground = self.colour.complete(chunk.images, foreground, networks.device, observer.between(0.0, 0.8))
+        return self._finish(chunk, foreground, None, networks, observer.between(0.8 if self.colour else 0.0, 1.0))
+
+
+@dataclass(frozen=True, kw_only=True)
+class TrainedMethod(Pipeline):
+    """A model of GWM, AMD or IMAS segments every frame, and motion selects the foreground segments."""
+
+    reports_progress: ClassVar[bool] = False
+
+    segmentation: ImageSegmentation = field(default_factory=ImageSegmentation)
+    """Runs the model and selects the foreground."""
+    tracking: InstanceTracking = field(default_factory=InstanceTracking)
+    """Splits the foreground into objects."""
+
+    def segment(
+        self, images: Iterable[Image], frame_rate: float, networks: Networks, observer: Observer
+    ) -> ChunkResult:
+        """Segment the frames as they arrive; none is kept."""
+        flow, segments, evidence = self.segmentation.segment(images, self.flow, networks, observer)
+        grouping = self.segmentation.foreground(evidence, networks)
+        tracks = self.tracking.track(segments.groups(grouping.segments), flow, None, networks)
+        is_stills = len(flow) <= MAX_BURST_FRAMES or flow.fails
+        return ChunkResult(segments=segments, grouping=grouping, evidence=evidence, tracks=tracks, is_stills=is_stills)
+
+
+@dataclass(frozen=True, kw_only=True)
+class Realtime(Pipeline):
+    """A student of the default pipeline: one small network and the tracker, without optical flow or DINOv2."""
+
+    uses_flow: ClassVar[bool] = False
+
+    camera: CameraEstimation = field(default_factory=CameraEstimation)
+    """Finds the static stretches, which get a background plate."""
+    student: StudentSegmentation = field(default_factory=StudentSegmentation)
+    """Runs the network."""
+    tracking: MultiObjectTracking = field(default_factory=MultiObjectTracking)
+    """Assigns the ids."""
+    refines_static: bool = False
+    """Whether the preset's refinement also applies with a static camera, where the plate already gives sharp edges."""
+
+    def segment(
+        self, images: Iterable[Image], frame_rate: float, networks: Networks, observer: Observer
+    ) -> ChunkResult:
+        """Segment each stretch against its plate, or against neighbouring frames while the camera moves."""
+        frames = self.student.read(images, networks, observer.on_frames)
+        camera = self.camera.estimate(frames, frame_rate)
+        masks, with_plate = self.student.segment(camera, networks, observer.on_progress)
+        return ChunkResult(
+            segments=masks,
+            tracks=self.tracking.track(masks, camera, frame_rate),
+            sharp_frames=() if self.refines_static else with_plate,
+            has_static_camera=bool(with_plate),
+            is_stills=len(frames) <= MAX_BURST_FRAMES,
+            warning=self.student.warning(frames, networks),
+        )

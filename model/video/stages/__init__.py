@@ -1,1 +1,0 @@
-"""The stages of the video predictor, one per file. ``model/video/presets.py`` shows their order."""
