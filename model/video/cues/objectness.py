@@ -63,7 +63,7 @@ class ObjectnessPrior:
 
     keyframe_seconds: float = 1 / 6
     """Time between keyframes while the camera moves. Every frame of a burst or a time lapse is a keyframe."""
-    static_keyframe_seconds: float = 0.4
+    static_keyframe_seconds: float = 0.25
     """The same while it is static, where background subtraction supplies the detail."""
     roi: RoiSelection = field(default_factory=RoiSelection)
     """How the ROI is selected."""
