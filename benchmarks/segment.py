@@ -25,7 +25,7 @@ from tasks.segmentation import segment
 
 PEER = "one stage after the other (peer)"
 NUM_FRAMES, SIZE, WIDTH_OF_NETWORK = 48, (480, 854), 16
-STAGES = ("tasks.prediction._clips", "model.video._predictor", "tasks.segmentation.results._write")
+STAGES = ("tasks.prediction._clips", "model.video.cues.segments", "tasks.segmentation.results._write")
 
 
 def write_footage(folder: Path) -> None:

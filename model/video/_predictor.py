@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections import deque
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence, Set
 from dataclasses import dataclass, field, replace
-from itertools import groupby
+from itertools import chain, groupby
 
 import numpy as np
 import torch
@@ -146,22 +146,26 @@ class VideoPredictor:
             MissingFramesError: if ``frames`` ends before the chunks do.
         """
         pairs = _with_images(self._coarse_frames(chunks, frame_rate), frames, duplicates)
-        refinement = self.config.refinement
-        for is_final, run in groupby(pairs, lambda pair: refinement is None or pair[0].is_sharp):
-            if is_final or refinement is None:
-                upsampled = map if refinement is None else in_parallel
-                yield from upsampled(
-                    lambda pair: _prediction(pair[0], resize_mask(pair[0].foreground, pair[1].shape[:2])), run
-                )
-                continue
-            waiting: deque[_CoarseFrame] = deque()
-            refined = refine_all(refinement, _masks_of(run, waiting), self.networks.refiner)
-            yield from in_parallel(lambda each: _prediction(*each), ((waiting.popleft(), soft) for soft in refined))
+        if self.config.refinement is None:
+            return map(_upsampled, pairs)
+        runs = groupby(pairs, lambda pair: pair[0].is_sharp)
+        return chain.from_iterable(in_parallel(_upsampled, run) if sharp else self._refined(run) for sharp, run in runs)
 
     def refine(self, image: Image, soft: Float[Tensor, "H W"]) -> Float[Tensor, "H W"]:
         """Return a soft mask of the image's size after the preset's refinement; unchanged if it has none."""
         refinement = self.config.refinement
         return soft if refinement is None else refinement.refine(image, soft, self.networks.refiner)
+
+    def _refined(self, pairs: Iterable[tuple[_CoarseFrame, Image]]) -> Iterator[FramePrediction]:
+        waiting: deque[_CoarseFrame] = deque()
+
+        def masks() -> Iterator[tuple[Image, Tensor]]:
+            for coarse, image in pairs:
+                waiting.append(coarse)
+                yield image, coarse.foreground
+
+        refined = refine_all(self.config.refinement, masks(), self.networks.refiner)
+        return in_parallel(lambda each: _prediction(*each), ((waiting.popleft(), soft) for soft in refined))
 
     def _coarse_frames(self, chunks: Iterable[ChunkResult], frame_rate: float) -> Iterator[_CoarseFrame]:
         identities = ClipIdentities(self.config.track_filter, frame_rate)
@@ -188,12 +192,9 @@ class VideoPredictor:
                 )
 
 
-def _masks_of(
-    pairs: Iterable[tuple[_CoarseFrame, Image]], waiting: deque[_CoarseFrame]
-) -> Iterator[tuple[Image, Tensor]]:
-    for coarse, image in pairs:
-        waiting.append(coarse)
-        yield image, coarse.foreground
+def _upsampled(pair: tuple[_CoarseFrame, Image]) -> FramePrediction:
+    coarse, image = pair
+    return _prediction(coarse, resize_mask(coarse.foreground, image.shape[:2]))
 
 
 def _prediction(coarse: _CoarseFrame, soft: Float[Tensor, "H W"]) -> FramePrediction:

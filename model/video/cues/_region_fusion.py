@@ -1,4 +1,4 @@
-"""Decides for each region in space and time whether background subtraction or the earlier stages describe it better."""
+"""Decides for each region in space and time whether background subtraction or the other cues describe it better."""
 
 from __future__ import annotations
 
@@ -20,7 +20,7 @@ class CellMaps:
     change: UInt8[np.ndarray, "t h w"]
     """The fraction of each cell, of 255, that the mask of background subtraction covers."""
     prior: UInt8[np.ndarray, "t h w"]
-    """The same for the mask of the earlier stages."""
+    """The same for the mask of the other cues."""
     edges: UInt8[np.ndarray, "t h w"]
     """Mean gradient magnitude of the frames."""
     plate_edges: UInt8[np.ndarray, "h w"]
@@ -46,7 +46,7 @@ class _Components:
 
 @dataclass(frozen=True, kw_only=True)
 class RegionFusion:
-    """Chooses between the *change*, the mask of background subtraction, and the *prior*, that of the earlier stages.
+    """Chooses between the *change*, the mask of background subtraction, and the *prior*, that of the other cues.
 
     A region is a connected component of both masks in space and time. It takes the change unless it is smoke, a
     close-up, fidgeting beside a large subject, or a ripple: a region without a prior in its frames that neither adds
@@ -54,7 +54,7 @@ class RegionFusion:
     """
 
     large_area: float = 0.02
-    """The earlier stages judge components of this fraction of the frame well."""
+    """The other cues judge components of this fraction of the frame well."""
     min_accepted: float = 0.7
     """A region is smoke or light around an object if the prior covers less than this of its large components ..."""
     max_edge_gain: float = 1.5

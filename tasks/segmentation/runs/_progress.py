@@ -40,7 +40,7 @@ class ProgressCounter:
     Args:
         clip: the report that later ones are derived from.
         total: frames of the clip, if known.
-        has_fitting: whether the predictor has slow stages after reading a chunk.
+        has_fitting: whether the predictor has noticeable work after its first network.
         on_progress: receives the reports.
     """
 
