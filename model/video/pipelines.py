@@ -14,7 +14,7 @@ from jaxtyping import Float
 from torch import Tensor
 
 from model.masks import Image
-from model.video._chunk import MAX_BURST_FRAMES, Chunk, ChunkResult, Networks, Observer, OnProgress, Pipeline
+from model.video._chunk import MAX_BURST_FRAMES, Chunk, ChunkResult, Networks, Observer, OnProgress, Pipeline, frames_in
 from model.video._spool import FrameSpool, ProbabilitySpool
 from model.video.camera import CameraEstimation, CameraMotion
 from model.video.cues.change import BackgroundSubtraction
@@ -176,6 +176,8 @@ class TrainedMethod(Pipeline):
     """Runs the model and selects the foreground."""
     tracking: InstanceTracking = field(default_factory=InstanceTracking)
     """Splits the foreground into objects."""
+    tracking_seconds: float = 0.125
+    """Time between the frames in which it associates them."""
 
     def segment(
         self, images: Iterable[Image], frame_rate: float, networks: Networks, observer: Observer
@@ -183,7 +185,8 @@ class TrainedMethod(Pipeline):
         """Segment the frames as they arrive; none is kept."""
         flow, segments, evidence = self.segmentation.segment(images, self.flow, networks, observer)
         grouping = self.segmentation.foreground(evidence, networks)
-        tracks = self.tracking.track(segments.groups(grouping.segments), flow, None, networks)
+        stride = frames_in(self.tracking_seconds, frame_rate)
+        tracks = self.tracking.track(segments.groups(grouping.segments), flow, None, networks, stride)
         is_stills = len(flow) <= MAX_BURST_FRAMES or flow.fails
         return ChunkResult(segments=segments, grouping=grouping, evidence=evidence, tracks=tracks, is_stills=is_stills)
 

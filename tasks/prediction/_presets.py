@@ -67,7 +67,7 @@ def choose_preset(
             raise InputError(f"crf={crf} with sam2: the masks of SAM 2 skip the CRF, so leave one of the two out")
         preset = choose_preset(folder, quick=quick, resting=resting, on_bytes=on_bytes)
         fetch_weights(CLICK_WEIGHTS, on_bytes=on_bytes)
-        tracking = Sam2Tracking(long_chunk_seconds=0) if quick else Sam2Tracking()
+        tracking = Sam2Tracking(long_chunk_seconds=0.0) if quick else Sam2Tracking()
         return replace(preset, name=f"{preset.name}-sam2", sam2=tracking)
     if folder is not None:
         return preset_of_method(read_experiment(location(folder)).method, quick=quick, resting=resting, crf=crf)

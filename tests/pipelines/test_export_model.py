@@ -85,7 +85,7 @@ def test_onnx_runtime_and_opencv_agree_with_torch(exported: str, monkeypatch: py
     import onnxruntime
 
     context = SceneContext(
-        *CameraEstimation().estimate([frame for frame, _ in traffic(24, 6, speed_px=16)], 24).stretches
+        *CameraEstimation().estimate([frame for frame, _ in traffic(24, 6, speed_px=16)], 24.0).stretches
     )
     background, network = context.background(), bundled_student().network
     frames = np.stack([context.inputs(index, background) for index in (10, 12, 14)])

@@ -31,7 +31,7 @@ def test_options_that_do_not_go_together(model: str | None, given: dict[str, Any
 
 def test_a_model_that_learned_things_is_looked_through_as_closely_as_wanted() -> None:
     spec = choose_predictor(str(THINGS_MODEL), quick=True, crf="rcf", resting=True)
-    assert spec.preset.pipeline == presets.QUICK_RESTING.pipeline
+    assert spec.preset == presets.QUICK_RESTING.with_settings(refinement=spec.preset.refinement)
     assert spec.preset.crf == "rcf"
 
 

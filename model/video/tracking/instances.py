@@ -58,13 +58,17 @@ class InstanceTracking:
         flow: ChunkFlow,
         keyframes: Keyframes | None,
         networks: Networks,
+        stride: int = 1,
     ) -> ChunkTracks:
-        """Return the objects in the foreground of every frame. Tracking runs at the resolution of the optical flow."""
+        """Return the objects in the foreground of every frame. Tracking runs at the resolution of the optical flow.
+
+        Components are associated in the keyframes, or without any in every ``stride``-th frame.
+        """
         size, soft = flow.size, torch.empty(len(flow), *flow.size)
         for frame, mask in enumerate(masks):
             soft[frame] = F.interpolate(mask[None, None], size, mode="area")[0, 0]
         foreground, network = soft > 0.5, networks.instance_embedding
-        indices = list(range(len(soft)))
+        indices = list(range(0, len(soft), stride))
         clusters, centres = torch.zeros(len(indices), *size, dtype=torch.long), torch.ones(1, 1)
         if isinstance(network, InstanceEmbedding):
             centres = F.normalize(torch.ones(1, network.layer.out_features))

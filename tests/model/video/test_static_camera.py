@@ -77,15 +77,15 @@ def test_flat_ground_around_a_slow_object_is_removed() -> None:
 
 
 def test_flow_is_coarser_only_while_the_camera_is_static() -> None:
-    frames, widths = views([3 * max(0, time - 9) for time in range(16)]), []
+    frames, widths = views([3 * max(0, time - 15) for time in range(22)]), []
     camera, config = CameraEstimation().estimate(frames, 8.0), FlowConfig(side_px=424, static_side_px=212)
     networks = Networks(segmenter=load_motion_model().method, flow_estimator=DisEstimator("light"))
     observer = Observer(on_batch=lambda batch, _: widths.extend([batch.flows[0][1].shape[-1]] * len(batch.flows)))
     flow, motion = MotionSegmentation().segment(frames, 8.0, camera, config, networks, observer)
     assert (widths[:8], widths[-6:]) == ([212] * 8, [424] * 6)
-    speeds = [-float(flow.by_gap[1][time][0].median()) * 212 / flow.size[1] for time in (3, 12)]
+    speeds = [-float(flow.by_gap[1][time][0].median()) * 212 / flow.size[1] for time in (3, 18)]
     assert speeds == pytest.approx([0, 3], abs=0.1)
-    assert len(motion.masks) == 16
+    assert len(motion.masks) == 22
 
 
 def tracked(frames, truth, chunk_frames: int = 1000) -> np.ndarray:

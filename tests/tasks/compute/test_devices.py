@@ -56,7 +56,7 @@ def test_an_old_driver_is_explained_in_one_line(
 
 def test_a_clip_is_segmented_despite_an_old_driver(monkeypatch: pytest.MonkeyPatch) -> None:
     break_cuda_driver(monkeypatch)
-    scene = random_scene(7, (72, 128), num_frames=4, num_objects=1)
+    scene = random_scene(7, (144, 256), num_frames=4, num_objects=1)
     assert np.asarray(gwm.segment([scene.frame(time) for time in range(4)], quick=True).masks).any()
 
 

@@ -158,8 +158,11 @@ def test_masks_bear_the_name_of_what_made_them(tmp_path: Path) -> None:
     assert str(mask_method(registered)) == "models:/birds 4"
     assert mask_method(PredictorSpec.choose(model)).name == model
     assert len(mask_method(PredictorSpec.choose(model)).version) == 12
-    for preset, name in ((presets.DEFAULT, "things --resting"), (presets.QUICK, "things --quick --resting")):
-        assert mask_method(PredictorSpec(preset=presets.with_stationary_objects(preset))).name == name
+    for preset, name in (
+        (presets.DEFAULT_RESTING, "things --resting"),
+        (presets.QUICK_RESTING, "things --quick --resting"),
+    ):
+        assert mask_method(PredictorSpec(preset=preset)).name == name
     assert mask_method(PredictorSpec(preset=presets.QUICK)).name == "things --quick"
     assert mask_method(PredictorSpec.choose(quick=True)).name == "motion --quick"
 

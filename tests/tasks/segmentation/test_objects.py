@@ -86,11 +86,18 @@ def test_a_frame_that_was_not_divided_goes_to_the_objects_of_the_one_before(item
     assert set(np.unique(ids[5])) == {0, 1, 2}
 
 
-def test_a_foreground_that_was_not_divided_is_one_object(item: FootageItem, tmp_path: Path) -> None:
+def test_a_connected_foreground_is_one_object(item: FootageItem, tmp_path: Path) -> None:
     frames = tracked(item)
     (found,) = write_clip(item, frames, tmp_path, DecodeOptions()).objects
     share = (read_ids(tmp_path) == 1).mean()
-    assert found == FoundObject(id=1, first_frame=0, last_frame=7, num_frames=8, mean_share=pytest.approx(share))
+    assert found == FoundObject(
+        id=1,
+        first_frame=0,
+        last_frame=7,
+        num_frames=8,
+        mean_share=pytest.approx(share),
+        confidence=pytest.approx(1, abs=1e-3),
+    )
 
 
 def test_the_record_of_a_clip_lists_its_objects(tmp_path: Path) -> None:

@@ -75,7 +75,7 @@ def test_a_result_under_its_former_key_is_reused_and_keeps_that_key(run, tmp_pat
 
 
 def test_other_limits_and_a_changed_preset_are_segmented_again(run) -> None:
-    changed = replace(SHIPPED, preset=replace(SHIPPED.preset, max_side_px=64))
+    changed = replace(SHIPPED, preset=SHIPPED.preset.with_settings(tracking_seconds=0.5))
     limited = replace(SHIPPED, limits=ObjectOptions(min_size=0.01))
     assert [run(spec=spec) for spec in (SHIPPED, SHIPPED, changed, changed, limited)] == [2, 0, 2, 0, 2]
 
