@@ -117,7 +117,7 @@ class Default(_FromMotion):
             keyframes = self.objectness.around(chunk, seeds.masks, networks, observer.between(0.0, 0.7))
             prior = self.objectness.cue(keyframes, seeds.cue, is_diffused=chunk.camera.is_static or seeds.is_weak)
             learned = self.self_training.cues(
-                chunk, keyframes, prior, seeds.cue, self.objectness.diffusion, self.refinement, networks
+                chunk, keyframes, prior, seeds.cue, self.objectness, self.refinement, networks
             )
             foreground = self.fusion.fuse(seeds.cue, [prior, *learned], keyframes.indices, chunk.flow)
         result = self._finish(chunk, foreground, keyframes, networks, observer.between(0.8, 1.0))

@@ -16,7 +16,7 @@ _FLOW = FlowConfig(estimator="dis", side_px=854, static_side_px=427, max_frame_r
 _COARSE = LearnedRefinement(object_side_px=110, min_side_px=0)
 _FULL: dict[str, Any] = {"flow": _FLOW, "refinement": LearnedRefinement()}
 _QUICK: dict[str, Any] = {"flow": replace(_FLOW, estimator="dis-light", max_frame_rate=18.0), "refinement": _COARSE}
-_FEWER_KEYFRAMES = ObjectnessPrior(keyframe_seconds=0.25)
+_FEWER_KEYFRAMES = ObjectnessPrior(short_chunk_seconds=0.0)
 
 DEFAULT = PredictorConfig(name="default", pipeline=Default(**_FULL))
 """Motion, an objectness prior and per-clip self-training."""

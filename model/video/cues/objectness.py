@@ -61,10 +61,12 @@ class ObjectnessPrior:
     not know which of them move here.
     """
 
-    keyframe_seconds: float = 1 / 6
-    """Time between keyframes while the camera moves. Every frame of a burst or a time lapse is a keyframe."""
-    static_keyframe_seconds: float = 0.25
-    """The same while it is static, where background subtraction supplies the detail."""
+    keyframe_seconds: float = 0.25
+    """Time between keyframes. Every frame of a burst or a time lapse is one."""
+    short_keyframe_seconds: float = 1 / 6
+    """The same for a moving camera in a short chunk. In all chunks it would cost a tenth more time."""
+    short_chunk_seconds: float = 4.5
+    """Maximum duration of a short chunk."""
     roi: RoiSelection = field(default_factory=RoiSelection)
     """How the ROI is selected."""
     num_patches: int = 576
@@ -75,14 +77,14 @@ class ObjectnessPrior:
     """Without motion, objectness is cut at Otsu's threshold, which is kept between this value and 0.5."""
     diffusion: FeatureDiffusion = field(default_factory=FeatureDiffusion)
     """Removes reflections, smoke and shadows from the objectness."""
-    diffusion_weight: float = 2.0
-    """Weight of the diffused cue."""
+    weight: float = 2.0
+    """Weight of a cue that is diffused or self-trained; the plain objectness has 1."""
 
     def keyframes(self, chunk: Chunk) -> list[int]:
         """Return the indices of the keyframes. Each stretch of the camera begins with one."""
-        indices: list[int] = []
+        indices, is_short = list[int](), len(chunk) <= self.short_chunk_seconds * chunk.frame_rate
         for stretch in chunk.camera.stretches:
-            seconds = self.static_keyframe_seconds if stretch.is_static else self.keyframe_seconds
+            seconds = self.short_keyframe_seconds if is_short and not stretch.is_static else self.keyframe_seconds
             stride = 1 if chunk.is_stills else frames_in(seconds, chunk.frame_rate)
             indices += stretch.frames[:: max(stride, math.ceil(len(chunk) / _MAX_KEYFRAMES))]
         return indices
@@ -105,7 +107,7 @@ class ObjectnessPrior:
         if not is_diffused:
             return cue
         fused = keyframes.to_patches(logit_mean([cue, motion.at(keyframes.indices)]))
-        return Cue(keyframes.to_masks(self.diffusion.diffuse(fused, keyframes.features)), self.diffusion_weight)
+        return Cue(keyframes.to_masks(self.diffusion.diffuse(fused, keyframes.features)), self.weight)
 
     def _describe(
         self,

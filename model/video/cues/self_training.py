@@ -14,8 +14,7 @@ from model.masks.soft import crop_mask
 from model.methods import ObjectnessHead
 from model.video._chunk import Chunk, Networks
 from model.video._masks import Cue, logit_mean
-from model.video.cues.diffusion import FeatureDiffusion
-from model.video.cues.objectness import Keyframes
+from model.video.cues.objectness import Keyframes, ObjectnessPrior
 from model.video.refinement import Refinement, refine_all
 
 
@@ -38,8 +37,6 @@ class SelfTraining:
 
     first_threshold: float = 0.45
     """Patches whose fused probability exceeds this are the foreground of the first round."""
-    weight: float = 2.0
-    """Weight of each cue; objectness has 1."""
     num_steps: int = 40
     """Number of AdamW updates in each round."""
     batch_size: int = 6
@@ -53,7 +50,7 @@ class SelfTraining:
         keyframes: Keyframes,
         objectness: Cue,
         motion: Cue,
-        diffusion: FeatureDiffusion,
+        prior: ObjectnessPrior,
         refinement: Refinement | None,
         networks: Networks,
     ) -> list[Cue]:
@@ -68,7 +65,7 @@ class SelfTraining:
         def learned(labels: Tensor) -> Cue:
             head = self.fine_tune(pretrained, features, labels, torch.as_tensor(priors[1].weight))
             with torch.no_grad():
-                return Cue(keyframes.to_masks(head(features).sigmoid()), self.weight)
+                return Cue(keyframes.to_masks(head(features).sigmoid()), prior.weight)
 
         first = learned((keyframes.to_patches(logit_mean(priors)) > self.first_threshold).float())
         frames = zip((chunk.images[index] for index in keyframes.indices), logit_mean([*priors, first]), strict=True)
@@ -76,7 +73,7 @@ class SelfTraining:
         labels = torch.stack([crop_mask(mask, roi, features.shape[-2:]) for mask, roi in refined])
         return [
             learned(labels),
-            Cue(keyframes.to_masks(diffusion.diffuse(labels, features, are_labels=True)), self.weight),
+            Cue(keyframes.to_masks(prior.diffusion.diffuse(labels, features, are_labels=True)), prior.weight),
         ]
 
     def fine_tune(

@@ -38,7 +38,7 @@ def result_of(chunk, motion: torch.Tensor, network, *, is_weak: bool = False, st
     """Return the default pipeline's masks and warning, given the motion masks."""
     pipeline = Measured(
         given=(chunk, Motion(masks=motion, is_strong=not is_weak)),
-        objectness=ObjectnessPrior(keyframe_seconds=stride / RATE),
+        objectness=ObjectnessPrior(short_keyframe_seconds=stride / RATE),
         refinement=LearnedRefinement(),
     )
     result = pipeline.segment([], RATE, networks_of(objectness=network), Observer())
