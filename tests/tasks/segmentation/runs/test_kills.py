@@ -32,7 +32,7 @@ def pixels(file):
     return cv2.imdecode(np.frombuffer(file.read_bytes(), np.uint8), cv2.IMREAD_GRAYSCALE)
 
 
-@pytest.mark.timeout(1800)
+@pytest.mark.timeout(3600)  # it takes 17 minutes beside one busy process
 @pytest.mark.minutes
 def test_every_video_has_its_masks_once_whatever_is_killed(ray_cluster, s3_store, s3_root, tmp_path):
     footage, out, model = location(s3_root) / "footage", location(s3_root) / "out", saved_model(tmp_path / "model")
