@@ -147,9 +147,9 @@ class CameraEstimation:
         return transform if support >= (self.min_displaced_support if is_displaced else self.min_support) else None
 
     def _rests(self, samples: dict[int, Transform], size: tuple[int, ...]) -> Iterator[list[int]]:
-        """Yield the runs of samples between which the camera does not travel; none if it mostly does.
+        """Yield the runs of samples between which the camera does not move; none if it mostly does.
 
-        A camera travels in a window of ``min_seconds`` if its net displacement exceeds half of its path, unlike shake.
+        The camera moves in a window of ``min_seconds`` if its net displacement exceeds half of its path, unlike shake.
         """
         indices, transforms, count = list(samples), list(samples.values()), _SAMPLES_PER_WINDOW
         steps = [displacement_px(relative(*pair), size) for pair in pairwise(transforms)]
