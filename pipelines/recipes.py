@@ -9,6 +9,7 @@ from __future__ import annotations
 import argparse
 import hashlib
 import json
+import logging
 import subprocess
 import sys
 from dataclasses import asdict
@@ -19,26 +20,26 @@ from model.errors import GwmError
 from pipelines.runtime import EXPERIMENTS, load_settings, prepare_environment
 from tasks.errors import InputError
 from tasks.experiment import load_experiment
-from tasks.recipes.change_network import train_change_network
 from tasks.recipes.click_network import train_click_network
-from tasks.recipes.data import verify_clips
+from tasks.recipes.data import uses_of_clips, verify_clips
+from tasks.recipes.foreground_network import NUM_STEPS, read_material, train_foreground_network
 from tasks.recipes.mask_refiner import train_mask_refiner
 from tasks.recipes.motion_model import SHORT_STAGES, STAGES, train_motion_model
 from tasks.recipes.object_features import train_object_features
 from tasks.registry import code_version, load_things_model, publish_copy
 from tasks.storage import location, prove_writable
 from tasks.training import TrainingResult, train
-from tasks.weights import CHANGE_NETWORK, CLICK_NETWORK, MASK_REFINER, MOTION_MODEL, OBJECT_FEATURES, THINGS_MODEL
+from tasks.weights import CLICK_NETWORK, FOREGROUND_NETWORK, MASK_REFINER, MOTION_MODEL, OBJECT_FEATURES, THINGS_MODEL
 
-_ON_SYNTHETIC_SCENES = {CHANGE_NETWORK: train_change_network, MASK_REFINER: train_mask_refiner}
 _BUNDLED = {
-    path.stem: path for path in (MOTION_MODEL, THINGS_MODEL, OBJECT_FEATURES, CLICK_NETWORK, *_ON_SYNTHETIC_SCENES)
+    path.stem: path
+    for path in (MOTION_MODEL, THINGS_MODEL, OBJECT_FEATURES, CLICK_NETWORK, MASK_REFINER, FOREGROUND_NETWORK)
 }
-_MANIFEST = THINGS_MODEL / "CREDITS.csv"
+_FORMER_NAME = "change_network"  # of what foreground_network has replaced
 _SHORT_CLIPS, _SHORT_STEPS, _SHORT_COMPOSITES = 4, 40, 20
 
 
-def run_recipe(name: str, out: Path, footage: Path | None, manifest: Path, *, short: bool) -> dict[str, Any]:
+def run_recipe(name: str, out: Path, footage: Path | None, manifest: Path | None, *, short: bool) -> dict[str, Any]:
     """Train the checkpoint ``name`` into the folder ``out`` and return its metrics."""
     target, settings = out / _BUNDLED[name].name, load_settings()
     recipe: dict[str, Any] = {"recipe": name, "short": short, "code_version": code_version()}
@@ -47,15 +48,21 @@ def run_recipe(name: str, out: Path, footage: Path | None, manifest: Path, *, sh
         stages, preset = SHORT_STAGES if short else STAGES, load_experiment("motion", EXPERIMENTS)
         results = train_motion_model(preset, stages, location(str(target)), settings)
         return _record(target, {**recipe, "stages": [asdict(stage) for stage in stages]}, results)
+    is_foreground = name == FOREGROUND_NETWORK.stem
+    manifest = manifest or (FOREGROUND_NETWORK.with_suffix(".csv") if is_foreground else THINGS_MODEL / "CREDITS.csv")
     if footage is None:
         raise InputError(f"{name} is trained on footage: give the folder of the clips in {manifest} with --footage")
     recipe["clips"] = clips = verify_clips(manifest, footage, _SHORT_CLIPS if short else None)
     files = [str(footage.absolute() / file) for file in clips]
-    if train_on_scenes := _ON_SYNTHETIC_SCENES.get(_BUNDLED[name]):
-        return train_on_scenes(files, target, recipe, *((_SHORT_COMPOSITES, _SHORT_STEPS) if short else ()))
+    if name == MASK_REFINER.stem:
+        return train_mask_refiner(files, target, recipe, *((_SHORT_COMPOSITES, _SHORT_STEPS) if short else ()))
+    work = out / "work" / hashlib.sha256(json.dumps(clips).encode()).hexdigest()[:12]
+    if is_foreground:
+        uses, num_steps = uses_of_clips(manifest), _SHORT_STEPS if short else NUM_STEPS
+        material = read_material(dict(zip(files, map(uses.__getitem__, clips), strict=True)), work / "labels")
+        return train_foreground_network(material, target, work / f"{name}-{num_steps}.pt", recipe, num_steps)
     things = load_things_model()  # fails early if DINOv2 is not available
     recipe["features_sha256"] = things.config.features_sha256
-    work = out / "work" / hashlib.sha256(json.dumps(clips).encode()).hexdigest()[:12]
     if name == THINGS_MODEL.name:
         _gwm("ingest", *files, "--dataset", str(work / "dataset"))
         fewer = [f"optimisation.num_steps={_SHORT_STEPS}", "method.num_frames=24"] if short else []
@@ -86,12 +93,17 @@ def _record(model: Path, recipe: dict[str, Any], results: list[TrainingResult]) 
 def main(arguments: list[str] | None = None) -> None:
     """Train one of the bundled checkpoints again, from data verified by SHA-256."""
     parser = argparse.ArgumentParser(prog="python -m pipelines.recipes", description=main.__doc__)
-    parser.add_argument("name", choices=_BUNDLED)
+    parser.add_argument("name", choices=[*_BUNDLED, _FORMER_NAME])
     parser.add_argument("--out", type=Path, required=True, help="local folder for the checkpoint")
     parser.add_argument("--footage", type=Path, help="local folder of the clips; motion_model needs none")
-    parser.add_argument("--manifest", type=Path, default=_MANIFEST, help="CSV of your own clips: file, sha256")
+    parser.add_argument("--manifest", type=Path, help="CSV of your own clips: file, sha256")
     parser.add_argument("--short", action="store_true", help="smoke test on little data; the result is not usable")
     options = parser.parse_args(arguments)
+    if options.name == _FORMER_NAME:
+        options.name = FOREGROUND_NETWORK.stem
+        sys.stderr.write(f"{options.name} has replaced {_FORMER_NAME}, and is trained instead\n")
+    logging.basicConfig(format="%(message)s")
+    logging.getLogger("tasks.recipes").setLevel(logging.INFO)
     try:
         prepare_environment(load_settings())
         metrics = run_recipe(options.name, options.out, options.footage, options.manifest, short=options.short)

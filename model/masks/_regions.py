@@ -84,6 +84,15 @@ class Region:
         )
         return np.sqrt(counts.ravel() / self.area, dtype=np.float64)
 
+    def joined(self, other: Region) -> Region:
+        """Return the pixels of both regions."""
+        left, top = min(self.left, other.left), min(self.top, other.top)
+        bottom, right = (max(first.stop, second.stop) for first, second in zip(self.box, other.box, strict=True))
+        mask = np.zeros((bottom - top, right - left), bool)
+        for part in (self, other):
+            mask[Region(part.left - left, part.top - top, part.mask).box] |= part.mask
+        return Region(left, top, mask)
+
     def split(self, seeds: Sequence[Region]) -> list[Region]:
         """Give each pixel to the nearest seed. Where seeds overlap, the lowest one in the frame is in front."""
         if len(seeds) == 1:

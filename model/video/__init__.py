@@ -15,6 +15,7 @@ from model.video._flow import FlowConfig, FrameBatch
 from model.video._predictor import FRAME_RATE, FramePrediction, MissingFramesError, VideoPredictor
 from model.video._spool import ProbabilitySpool
 from model.video.refinement import CrfRefinement, LearnedRefinement
+from model.video.stream import Stream, StreamConfig, StreamFrame
 from model.video.tracking.identities import ChunkTracks, RemovedTracks, TrackFilter
 from model.video.tracking.instances import InstanceEmbedding
 from model.video.tracking.sam2 import Sam2Tracking
@@ -38,6 +39,9 @@ __all__ = [
     "ProbabilitySpool",
     "RemovedTracks",
     "Sam2Tracking",
+    "Stream",
+    "StreamConfig",
+    "StreamFrame",
     "TrackFilter",
     "VideoPredictor",
     "pipelines",

@@ -14,6 +14,7 @@ from model.foreground import ClipEvidence, Grouping, SegmentRoles
 from model.masks import Image
 from model.methods import Things
 from model.methods.base import Method, Segmenter
+from model.networks.foreground_network import ForegroundNetwork
 from model.optical_flow import OpticalFlowEstimator
 from model.sam2 import Sam2
 from model.types import Segmentation
@@ -47,6 +48,8 @@ class Networks:
     """An ``InstanceEmbedding``. With None, objects are separated by position and motion alone."""
     change: nn.Module | None = None
     """A ``ChangeNetwork`` on ``device``. With None, there is no background subtraction."""
+    foreground: ForegroundNetwork | None = None
+    """Folded, on ``device``. With None, there is no background subtraction."""
     refiner: nn.Module | None = None
     """A ``MaskRefiner`` on ``device``. With None, a dense CRF refines the masks instead."""
     sam2: Sam2 | None = None

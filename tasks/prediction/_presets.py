@@ -14,6 +14,7 @@ import torch
 from model.errors import InputError
 from model.methods import MethodConfig, StudentConfig, Things
 from model.networks.change_network import ChangeNetwork
+from model.networks.foreground_network import ForegroundNetwork
 from model.networks.mask_refiner import MaskRefiner
 from model.optical_flow import OpticalFlowEstimator
 from model.video import (
@@ -30,7 +31,15 @@ from tasks.errors import ConfigError, WeightsError
 from tasks.registry import LoadedModel, load_motion_model, load_things_model, read_experiment
 from tasks.settings import Settings
 from tasks.storage import OnBytes, location
-from tasks.weights import CHANGE_NETWORK, CLICK_WEIGHTS, MASK_REFINER, OBJECT_FEATURES, THINGS_FEATURES, fetch_weights
+from tasks.weights import (
+    CHANGE_NETWORK,
+    CLICK_WEIGHTS,
+    FOREGROUND_NETWORK,
+    MASK_REFINER,
+    OBJECT_FEATURES,
+    THINGS_FEATURES,
+    fetch_weights,
+)
 from tasks.weights.sam2 import read_sam2
 
 logger = logging.getLogger(__name__)
@@ -132,6 +141,7 @@ def build_predictor(
         objectness=objectness,
         instance_embedding=_instance_embedding(),
         change=_bundled(ChangeNetwork, CHANGE_NETWORK, device),
+        foreground=bundled_foreground(device),
         refiner=_bundled(MaskRefiner, MASK_REFINER, device),
         sam2=read_sam2(fetch_weights(CLICK_WEIGHTS).path, device) if config.sam2 else None,
         roles=model.roles,
@@ -156,6 +166,14 @@ def _bundled(architecture: Callable[[], torch.nn.Module], weights: Path, device:
     network = architecture()
     network.load_state_dict(load_state_dict(weights))
     return network.to(memory_format=torch.channels_last).to(device).eval()
+
+
+@cache
+def bundled_foreground(device: str = "cpu") -> ForegroundNetwork:
+    """Return the bundled network of static cameras, ready for inference."""
+    network = ForegroundNetwork()
+    network.load_state_dict(load_state_dict(FOREGROUND_NETWORK))
+    return network.folded().to(device)
 
 
 @cache

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import csv
-from collections.abc import Iterator
+from collections.abc import Iterator, Sequence
 from pathlib import Path
 
 import numpy as np
@@ -11,13 +11,14 @@ from jaxtyping import UInt8
 
 from model.weights import sha256_of
 from tasks.errors import InputError
-from tasks.footage import iterate_frames
+from tasks.footage import discover, iterate_frames
 from tasks.segmentation import footage_of
 from tasks.segmentation.objects import read_clip_ids
 
 LabelledFrame = tuple[UInt8[np.ndarray, "H W 3"], UInt8[np.ndarray, "H W"]]
 """An RGB frame and its object ids; 0 is the background."""
 
+_PHOTO_STRIDE = 24  # frames
 _LEFT_OUT = "left out of recipes because"  # an optional column of a manifest
 
 
@@ -49,6 +50,18 @@ def verify_clips(manifest: Path, footage: Path, limit: int | None = None) -> dic
             "Give the folder of these clips with --footage, or list your own clips with --manifest"
         )
     return clips
+
+
+def uses_of_clips(manifest: Path) -> dict[str, str]:
+    """Return the optional column ``use`` of a verified manifest by file name; see ``read_material``."""
+    with manifest.open(newline="", encoding="utf-8-sig") as file:
+        return {row["file"]: row.get("use", "video cut-outs") for row in csv.DictReader(file, restval="")}
+
+
+def read_photos(files: Sequence[str]) -> list[UInt8[np.ndarray, "H W 3"]]:
+    """Return every 24th frame of the clips."""
+    frames = (frame for item in discover(files).items for frame in iterate_frames(item))
+    return [frame.image for frame in frames if frame.index % _PHOTO_STRIDE == 0]
 
 
 def pseudo_labelled_clips(results: Path, num_frames: int) -> Iterator[list[LabelledFrame]]:

@@ -22,7 +22,7 @@ from model.losses.soft_iou import soft_iou
 from model.networks.mask_refiner import MaskRefiner
 from tasks.footage.rendering.close_ups import SIDE_PX, CloseUp, distort, render_close_up, smooth_noise
 from tasks.recipes._small_networks import save_network, train_network
-from tasks.recipes.change_network import read_photos
+from tasks.recipes.data import read_photos
 
 NUM_SCENES, NUM_STEPS = 10000, 6000
 _BATCH_SIZE, _LEARNING_RATE = 8, 4e-3

@@ -18,9 +18,9 @@ from pipelines.recipes import main
 from pipelines.runtime import EXPERIMENTS
 from tasks.errors import InputError
 from tasks.experiment import load_experiment
-from tasks.recipes.change_network import train_change_network
 from tasks.recipes.click_network import train_click_network
 from tasks.recipes.data import verify_clips
+from tasks.recipes.foreground_network import read_material, train_foreground_network
 from tasks.recipes.mask_refiner import train_mask_refiner
 from tasks.recipes.motion_model import Stage, train_motion_model
 from tasks.recipes.object_features import composite, train_object_features
@@ -28,7 +28,7 @@ from tasks.registry import load_model
 from tasks.review.local_edits import build_network
 from tasks.settings import Settings
 from tasks.storage import location
-from tasks.weights import CHANGE_NETWORK, CLICK_NETWORK, MASK_REFINER, OBJECT_FEATURES, THINGS_MODEL
+from tasks.weights import CLICK_NETWORK, FOREGROUND_NETWORK, MASK_REFINER, OBJECT_FEATURES, THINGS_MODEL
 from tasks.weights.features import fetch_backbone
 from tests.shared import SHARED, shared_or_skip
 from tests.tasks.support.checkpoints import save_small_vit
@@ -129,11 +129,19 @@ def test_the_motion_model_is_the_mean_of_its_last_two_stages(tmp_path: Path) -> 
         torch.testing.assert_close(found, (first + second) / 2)
 
 
-@pytest.mark.parametrize(
-    ("train", "bundled"), [(train_change_network, CHANGE_NETWORK), (train_mask_refiner, MASK_REFINER)]
-)
-def test_a_network_learns_from_synthetic_scenes(results: Path, tmp_path: Path, train, bundled: Path) -> None:
-    out = tmp_path / bundled.name
-    metrics = train([str(tmp_path / "red")], out, {}, num_scenes=4, num_steps=40)
+def test_the_refiner_learns_from_synthetic_scenes(results: Path, tmp_path: Path) -> None:
+    out = tmp_path / MASK_REFINER.name
+    metrics = train_mask_refiner([str(tmp_path / "red")], out, {}, num_scenes=4, num_steps=40)
     assert metrics["last_loss"] < metrics["first_loss"]
-    assert load_state_dict(out).keys() == load_state_dict(bundled).keys()
+    assert load_state_dict(out).keys() == load_state_dict(MASK_REFINER).keys()
+
+
+def test_the_foreground_network_learns_and_resumes(results: Path, tmp_path: Path, monkeypatch) -> None:
+    for name, value in {"_BATCH_SIZE": 4, "_NUM_EPISODES": 4, "_WARMUP_STEPS": 1, "_CHECKPOINT_STEPS": 20}.items():
+        monkeypatch.setattr(f"tasks.recipes.foreground_network.{name}", value)
+    material = read_material({str(tmp_path / "red"): "", str(tmp_path / "blue"): "scenery"}, tmp_path / "labels")
+    out, checkpoint = tmp_path / FOREGROUND_NETWORK.name, tmp_path / "checkpoint.pt"
+    metrics = train_foreground_network(material, out, checkpoint, {}, 20)
+    assert metrics["last_loss"] < metrics["first_loss"]
+    assert load_state_dict(out).keys() == load_state_dict(FOREGROUND_NETWORK).keys()
+    assert train_foreground_network(material, out, checkpoint, {}, 21)["first_loss"] == metrics["first_loss"]

@@ -16,8 +16,9 @@ import cv2
 import numpy as np
 from numpy.typing import NDArray
 
-from model.masks import MAX_ID, Image, Region, components
+from model.masks import Image, Region, components
 from model.video._chunk import frames_in
+from model.video.tracking._boxes import BoxVoting
 from model.video.tracking.identities import assign
 
 _FLOW_POINTS = 16  # per track
@@ -46,6 +47,8 @@ class TrackerConfig:
     """A track ends after this long without a component, or when it leaves the frame."""
     min_similarity: float = 0.7
     """Bhattacharyya coefficient of colour histograms above which a lost track is re-identified."""
+    voting: BoxVoting = field(default_factory=BoxVoting)
+    """Separates the objects of a connected component."""
 
 
 @dataclass(kw_only=True, eq=False)
@@ -88,18 +91,56 @@ class Tracker:
         self.max_lost_frames = frames_in(config.max_lost_seconds, frame_rate)
         self._area_decay = _AREA_DECAY ** (1 / frame_rate)
         self._config, self._previous = config, np.zeros((0, 0), np.uint8)
-        self._frame = -1
+        self._frame, self._steps = -1, 1.0
         self.tracks: list[Track] = []
-        self.merged_into: list[int] = [0]
-        """For each track number, the track of which it turned out to be a fragment, or itself."""
+        self.num_tracks = 0
+        self.merged_into: dict[int, int] = {}
+        """The tracks that turned out in the last frame to be fragments, with the track that each belongs to."""
         self.diverged: dict[int, Split] = {}
-        """The tracks that split from another one and moved away from it, by number."""
+        """The tracks that split from another one and had moved away from it in the last frame, by number."""
 
-    def update(self, image: Image, mask: NDArray[np.bool_], shift: NDArray[np.float64]) -> dict[int, Region]:
-        """Return the pixels of each track in the next frame, by its number. The camera has moved it by ``shift``."""
+    @property
+    def numbers(self) -> set[int]:
+        """Of the tracks that have not ended."""
+        return {track.number for track in self.tracks}
+
+    def confirmed(self, shown: dict[int, Region]) -> dict[int, Region]:
+        """Return the result of ``update`` with each new part of a track still counted as that track."""
+        shown = dict(shown)
+        for track in reversed(self.tracks):
+            if track.separate_frames < self.confirmation_frames and {track.number, track.parent} <= shown.keys():
+                assert track.parent is not None
+                shown[track.parent] = shown[track.parent].joined(shown.pop(track.number))
+        return shown
+
+    def update(
+        self,
+        image: Image,
+        mask: NDArray[np.bool_],
+        shift: NDArray[np.float64],
+        distances_px: NDArray[np.float32] | None = None,
+        steps: float = 1.0,
+    ) -> dict[int, Region]:
+        """Return the pixels of each track in the next frame, by its number.
+
+        Args:
+            image: RGB.
+            mask: its foreground.
+            shift: how far the camera has moved the image.
+            distances_px: the boxes of ``Detection``; with None, each connected component is one object.
+            steps: the number of frame periods since the last frame.
+        """
         config, grey = self._config, np.asarray(cv2.cvtColor(image, cv2.COLOR_RGB2GRAY), np.uint8)
+        self.merged_into, self.diverged = {}, {}
+        for track in self.tracks:
+            track.velocity = track.velocity * (steps / self._steps)
+        self._steps = steps
         flows, self._previous, self._frame = self._flows(grey, shift), grey, self._frame + 1
         labels, found = components(mask, round(config.min_area * mask.size))
+        if distances_px is not None:
+            found = [part for region in found for part in config.voting.split(region, distances_px)]
+            for label, region in enumerate(found, 1):
+                labels[region.box][region.mask] = label
         looks, areas = [region.histogram(image) for region in found], np.array([region.area for region in found])
         predicted, overlap = list[Region](), np.zeros((len(self.tracks), len(found)))
         for row, track in enumerate(self.tracks):
@@ -109,12 +150,11 @@ class Tracker:
         owners = self._associate(predicted, found, looks, overlap)
         shown, born = dict[int, Region](), []
         for track in self.tracks:
-            track.lost_frames += 1
+            track.lost_frames += max(1, round(steps)) if track.lost_frames else 1
         for column, region in enumerate(found):
             if not owners[column]:
-                if len(self.merged_into) <= MAX_ID:
-                    born.append(self._start(region, looks[column], overlap[:, column]))
-                    shown[born[-1].number] = region
+                born.append(self._start(region, looks[column], overlap[:, column]))
+                shown[born[-1].number] = region
                 continue
             parts = region.split([predicted[row] for row in owners[column]])
             for row, part in zip(owners[column], parts, strict=True):
@@ -148,7 +188,7 @@ class Tracker:
         """Note the tracks that move away from their parent. Parts that a pole separates do not."""
         config, by_number = self._config, {track.number: track for track in self.tracks}
         for track in self.tracks:
-            if track.parent not in by_number or track.number in self.diverged or track.number not in shown:
+            if track.parent not in by_number or track.number not in shown:
                 continue
             parent = by_number[track.parent]
             if parent.number in shown:
@@ -158,6 +198,7 @@ class Tracker:
                 is_object = track.separate_frames >= self.confirmation_frames
                 if is_object and math.dist(position, track.from_parent) > config.min_divergence * size:
                     self.diverged[track.number] = Split(track.first_frame, parent.number)
+                    track.parent = None
 
     def _flows(self, grey: NDArray[np.uint8], shift: NDArray[np.float64]) -> dict[int, NDArray[np.float64]]:
         """Return the median optical flow, without the camera's, of each visible track with enough traceable points."""
@@ -223,17 +264,17 @@ class Tracker:
         for track in (tracks[row] for row in rows if row != main):
             if track.separate_frames < self.confirmation_frames:
                 self.merged_into[track.number] = tracks[main].number
-        return [row for row in rows if self.merged_into[tracks[row].number] == tracks[row].number]
+        return [row for row in rows if tracks[row].number not in self.merged_into]
 
     def _start(self, region: Region, appearance: NDArray[np.float64], overlap: np.ndarray) -> Track:
+        self.num_tracks += 1
         track = Track(
-            number=len(self.merged_into),
+            number=self.num_tracks,
             region=region,
             appearance=appearance,
             first_frame=self._frame,
             whole_appearance=appearance,
         )
-        self.merged_into.append(track.number)
         if len(overlap) and overlap.max() >= self._config.min_coverage * region.area:
             parent = self.tracks[int(overlap.argmax())]
             track.parent, track.velocity = parent.number, parent.velocity
@@ -242,7 +283,7 @@ class Tracker:
     def _lives(self, track: Track, predicted: Region) -> bool:
         if not track.lost_frames:
             return True
-        if self.merged_into[track.number] != track.number:
+        if track.number in self.merged_into:
             return False
         if track.separate_frames < self.confirmation_frames and track.parent is not None:
             self.merged_into[track.number] = track.parent

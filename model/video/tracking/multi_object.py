@@ -11,7 +11,7 @@ from jaxtyping import Float
 from model.masks import MAX_ID, Image, RunLengthIds
 from model.video._spool import ProbabilitySpool
 from model.video.camera import CameraMotion
-from model.video.tracking._tracker import Tracker, TrackerConfig
+from model.video.tracking._tracker import Split, Tracker, TrackerConfig
 from model.video.tracking.identities import ChunkTracks
 
 
@@ -22,28 +22,42 @@ class MultiObjectTracking:
     tracker: TrackerConfig = field(default_factory=TrackerConfig)
     """The tracker's thresholds."""
 
-    def track(self, masks: ProbabilitySpool, camera: CameraMotion, frame_rate: float) -> ChunkTracks:
-        """Return the objects in masks of the size of the camera's images. Specks without a track have the id 0."""
+    def track(
+        self,
+        masks: ProbabilitySpool,
+        camera: CameraMotion,
+        frame_rate: float,
+        distances_px: Callable[[int], Float[np.ndarray, "4 h w"] | None] = lambda frame: None,
+    ) -> ChunkTracks:
+        """Return the objects in masks of the size of the camera's images. Specks without a track have the id 0.
+
+        ``distances_px`` returns the boxes of a frame's ``Detection``, if it has one.
+        """
         places = [(stretch.images, index) for stretch in camera.stretches for index in range(len(stretch.frames))]
         shifts = [*camera.shifts(), np.zeros(2)]
         tracker, ids, (sums, areas) = Tracker(self.tracker, frame_rate), RunLengthIds(), np.zeros((2, MAX_ID + 1))
+        roots, diverged = np.arange(MAX_ID + 1), dict[int, Split]()
 
         def image(frame: int) -> Image:
             return places[frame][0][places[frame][1]]
 
         for frame, soft in enumerate(mask.numpy() for mask in masks.groups()):
             frame_ids = np.zeros(soft.shape, np.uint16)
-            for number, region in tracker.update(image(frame), soft > 0.5, shifts[frame]).items():
+            shown = tracker.update(image(frame), soft > 0.5, shifts[frame], distances_px(frame))
+            for number, region in ((number, region) for number, region in shown.items() if number <= MAX_ID):
                 frame_ids[region.box][region.mask] = number
                 sums[number] += soft[region.box][region.mask].sum()
                 areas[number] += region.area
             ids.append(frame_ids)
-        roots = np.array(tracker.merged_into)
+            if tracker.num_tracks <= MAX_ID:
+                roots[list(tracker.merged_into)] = list(tracker.merged_into.values())
+                diverged |= tracker.diverged
+        roots = roots[: tracker.num_tracks + 1]
         for _ in range(len(roots).bit_length()):  # a fragment may have joined another fragment
             roots = roots[roots]
         numbers = np.unique(roots, return_inverse=True)[1].astype(np.uint16)
         ids.renumber(numbers)
-        for child, (frame, parent) in sorted(tracker.diverged.items(), reverse=True):
+        for child, (frame, parent) in sorted(diverged.items(), reverse=True):
             if roots[child] == child != roots[parent]:
                 self._split_backwards(ids, image, shifts, frame_rate, frame, int(numbers[child]), int(numbers[parent]))
         total, area = (np.bincount(numbers, each[: len(numbers)]) for each in (sums, areas))

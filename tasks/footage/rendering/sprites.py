@@ -1,11 +1,9 @@
-"""Simple animated figures for ``static_scenes``: pedestrians, vehicles and animals, with their shadows."""
+"""The outlines of simple animated figures: pedestrians, vehicles, animals and boats."""
 
 from __future__ import annotations
 
 from collections.abc import Callable
-from dataclasses import dataclass
 
-import cv2
 import numpy as np
 from numpy.typing import NDArray
 
@@ -13,8 +11,6 @@ Array = NDArray[np.float32]
 Parts = list[tuple[Array, int]]
 """Polygons [n, 2], each with the index of its colour. The figure stands on the origin, and is about 1 tall or long."""
 
-_SUBPIXEL_BITS = 4
-_NUM_COLOURS = 5
 _CIRCLE = np.stack([np.cos(np.arange(12) * np.pi / 6), np.sin(np.arange(12) * np.pi / 6)], 1).astype(np.float32)
 
 
@@ -28,16 +24,42 @@ def _limb(x: float, y: float, angle: float, length: float, half_width: float) ->
     return np.array([(x, y) + a * length * along + b * half_width * across for a, b in corners], np.float32)
 
 
+def _jointed(x: float, y: float, angles: tuple[float, float], length: float, half_width: float) -> list[Array]:
+    """Return the two halves of an arm or a leg, and its hand or foot."""
+    ends = np.cumsum([(x, y), *((length * np.sin(angle), length * np.cos(angle)) for angle in angles)], 0)
+    upper = _limb(x, y, angles[0], 1.1 * length, half_width)
+    lower = _limb(ends[1, 0], ends[1, 1], angles[1], length, 0.75 * half_width)
+    return [upper, lower, _ellipse(ends[2, 0], ends[2, 1], 0.8 * half_width, 0.028)]
+
+
 def _pedestrian(rng: np.random.Generator) -> Callable[[float], Parts]:
-    width, stride, coat = rng.uniform(0.08, 0.15), rng.uniform(0.03, 0.5), rng.uniform(0.19, 0.28)
-    bag = [(_ellipse(rng.choice([-1, 1]) * width, -rng.uniform(0.35, 0.7), 0.07, 0.1), 4)] if rng.random() < 0.3 else []
+    profile = rng.uniform(0, 1)  # 0 from the front, 1 from the side
+    width, stride = rng.uniform(0.095, 0.135) * (1 - 0.3 * profile), rng.uniform(0.3, 0.5) * (0.1 + profile)
+    hem, flare, head, reach = (
+        -rng.uniform(0.3, 0.55),
+        rng.uniform(0.85, 1.15),
+        rng.uniform(0.05, 0.07),
+        rng.normal(0, 0.3),
+    )
+    side = np.array(
+        [(0.03, -0.87), (0.9 * width, -0.82), (1.05 * width, -0.74), (0.9 * width, -0.6), (flare * width, hem)]
+    )
+    torso = np.concatenate([side, side[::-1] * (-1, 1)]).astype(np.float32)
+    bag = (
+        [(_ellipse(rng.choice([-1, 1]) * width, -rng.uniform(0.35, 0.7), 0.06, 0.09), 4)] if rng.random() < 0.25 else []
+    )
+    shins, sleeves, hair = int(rng.choice([1, 1, 1, 2])), int(rng.choice([0, 0, 2])), rng.uniform(0.03, 0.07)
 
     def pose(phase: float) -> Parts:
-        swing = stride * np.sin(phase)
-        legs = [(_limb(side * width / 2.2, -0.5, side * swing, 0.5, width / 2), 1) for side in (-1, 1)]
-        arms = [(_limb(side * width, -0.8, side * (0.1 - 0.7 * swing), 0.36, 0.032), 0) for side in (-1, 1)]
-        head = [(_ellipse(0, -0.91, 0.055, 0.08), 2), (_ellipse(0, -0.95, 0.055, 0.05), 3)]
-        return [*legs, (_ellipse(0, -0.85 + coat, 1.15 * width, coat + 0.02), 0), *arms, *head, *bag]
+        legs, arms = Parts(), Parts()
+        for sign in (-1, 1):
+            swing, knee = sign * stride * np.sin(phase), 1.4 * stride * max(0, sign * np.cos(phase))
+            hip, shoulder = sign * width * (1 - 0.8 * profile) / 2, sign * width * (1 - 0.8 * profile)
+            legs += zip(_jointed(hip, -0.51, (swing, swing - knee), 0.245, 0.058), (1, shins, 3), strict=True)
+            angle = sign * 0.15 * (1 - profile) - 0.7 * swing
+            arms += zip(_jointed(shoulder, -0.81, (angle, angle + reach), 0.17, 0.036), (0, sleeves, 2), strict=True)
+        face = [(_ellipse(0, -0.92, head, 0.075), 2), (_ellipse(-0.01 * profile, hair - 1, head, hair), 3)]
+        return [*legs, (torso, 0), *arms, *face, *bag]
 
     return pose
 
@@ -78,60 +100,25 @@ def _animal(rng: np.random.Generator) -> Callable[[float], Parts]:
     return pose
 
 
+def _boat(rng: np.random.Generator) -> Callable[[float], Parts]:
+    depth = rng.uniform(0.06, 0.25)
+    hull = np.array([(-0.42, 0), (rng.uniform(0.3, 0.45), 0), (0.5, -1.2 * depth), (0, -depth), (-0.5, -1.1 * depth)])
+    parts = Parts()
+    for _ in range(rng.integers(6)):  # passengers, a cabin or a sail
+        x, half_width, height = rng.uniform(-0.35, 0.35), rng.uniform(0.02, 0.12), rng.exponential(0.12) + 0.05
+        parts += [(_limb(x, 0, np.pi + rng.normal(0, 0.1), depth + height, half_width), int(rng.integers(1, 5)))]
+        parts += [(_ellipse(x, -depth - height, 0.025, 0.03), 2)]
+    return lambda phase: [*parts, (hull.astype(np.float32), 0)]
+
+
+def _lump(rng: np.random.Generator) -> Callable[[float], Parts]:
+    corners = _CIRCLE[:: rng.choice([1, 1, 3])]
+    turn = rng.uniform(0, np.pi)
+    outline = corners * (0.5 + rng.normal(0, rng.uniform(0, 0.15), (len(corners), 1))) * (1, rng.uniform(0.3, 1))
+    outline = outline @ np.array([[np.cos(turn), np.sin(turn)], [-np.sin(turn), np.cos(turn)]])
+    return lambda phase: [((outline - (0, outline[:, 1].max())).astype(np.float32), 0)]
+
+
 def random_pose(rng: np.random.Generator, kind: int) -> Callable[[float], Parts]:
-    """Return the parts of a pedestrian (kind 0), a vehicle (1) or an animal (2) for each phase of its gait."""
-    return (_pedestrian, _vehicle, _animal)[kind](rng)
-
-
-@dataclass(frozen=True, kw_only=True, eq=False)
-class Sprite:
-    """A figure that moves along a straight line, and may pause. Time runs from 0 to 1 over the scene."""
-
-    pose: Callable[[float], Parts]
-    colours: Array
-    texture: Array
-    """Added to the colours, [h, w, 3]."""
-    size_px: float
-    growth: float
-    position: Array
-    """Column and row at time 0.5."""
-    velocity: Array
-    pause: tuple[float, float]
-
-    def place(self, time: float) -> tuple[Array, float, float]:
-        """Return the position of the figure's base, its size and the phase of its gait."""
-        start, end = self.pause
-        moved = time - min(max(time, start), end) - (0.5 - min(max(0.5, start), end))
-        return self.position + moved * self.velocity, self.size_px * float(np.exp(self.growth * moved)), 40 * moved
-
-    def polygons(self, time: float, projection: Array | None = None) -> list[tuple[NDArray[np.int32], int]]:
-        """Return the parts in OpenCV's fixed-point pixels, after an optional linear ``projection`` [2, 2]."""
-        base, size, phase = self.place(time)
-        scale = size * (np.eye(2) if projection is None else projection).T
-        return [(((points @ scale + base) * 2**_SUBPIXEL_BITS).astype(np.int32), n) for points, n in self.pose(phase)]
-
-
-def fill(canvas: NDArray[np.uint8], polygon: NDArray[np.int32], colour: tuple[float, ...]) -> None:
-    """Draw a polygon from ``Sprite.polygons``."""
-    cv2.fillPoly(canvas, [polygon], colour, cv2.LINE_8, _SUBPIXEL_BITS)
-
-
-def random_sprite(rng: np.random.Generator, side_px: int, size_px: float, photo: Array, *, kind: int) -> Sprite:
-    """Return a pedestrian (kind 0), a vehicle (1) or an animal (2). Its texture is the detail of ``photo``."""
-    greys = 255 * rng.beta(0.8, 1.1, (_NUM_COLOURS, 1))
-    colours = greys + rng.normal(0, rng.choice([4, 15, 50]), (_NUM_COLOURS, 3))
-    colours[3] = rng.uniform(5, 60)
-    if rng.random() < 0.25:
-        colours = colours[0] + 0.25 * (colours - colours[0])
-    speed, direction = max(size_px, 20) * 10 ** rng.uniform(-0.8, 1.1), rng.uniform(0, 2 * np.pi)
-    start = rng.uniform(-0.3, 0.9)
-    return Sprite(
-        pose=random_pose(rng, kind),
-        colours=colours.clip(0, 255).astype(np.float32),
-        texture=(photo - photo.mean((0, 1))) * np.float32(rng.uniform(0.1, 1.1)),
-        size_px=size_px,
-        growth=rng.normal(0, 0.4),
-        position=(rng.uniform(0, side_px, 2) + np.array([0, size_px / 2])).astype(np.float32),
-        velocity=(speed * np.array([np.cos(direction), 0.6 * np.sin(direction)])).astype(np.float32),
-        pause=(start, start + rng.uniform(0.2, 0.8)) if rng.random() < 0.2 else (0.0, 0.0),
-    )
+    """Return the parts at each phase of the gait: of a pedestrian (kind 0), vehicle, animal, boat or polygon (4)."""
+    return (_pedestrian, _vehicle, _animal, _boat, _lump)[kind](rng)

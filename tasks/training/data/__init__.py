@@ -1,6 +1,7 @@
 """What a training reads: the split into training and held-out clips, sources of frame pairs, sampling and loading."""
 
 from tasks.training.data._clip_samples import choose_pairs, clip_samples
+from tasks.training.data._episodes import Episode, play_frame
 from tasks.training.data._loader import PairReader, Sample, TrainingLoader
 from tasks.training.data._pseudo_labelled import PseudoLabelReader, student_windows, window_context
 from tasks.training.data._sampling import random_seed_for
@@ -8,6 +9,7 @@ from tasks.training.data._selection import held_out, percent_to_hold_out, traini
 from tasks.training.data._sources import open_pairs, pin_dataset, scenes_for
 
 __all__ = [
+    "Episode",
     "PairReader",
     "PseudoLabelReader",
     "Sample",
@@ -18,6 +20,7 @@ __all__ = [
     "open_pairs",
     "percent_to_hold_out",
     "pin_dataset",
+    "play_frame",
     "random_seed_for",
     "scenes_for",
     "student_windows",

@@ -18,6 +18,9 @@ OBJECT_FEATURES = Path(__file__).with_name("object_features.safetensors")
 CHANGE_NETWORK = Path(__file__).with_name("change_network.safetensors")
 """U-Net that segments a frame of a static camera against its background model."""
 
+FOREGROUND_NETWORK = Path(__file__).with_name("foreground_network.safetensors")
+"""U-Net that segments a frame of a static camera against a running plate: the model ``realtime``."""
+
 MASK_REFINER = Path(__file__).with_name("mask_refiner.safetensors")
 """U-Net that aligns a coarse mask with the edges of its image."""
 

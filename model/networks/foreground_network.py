@@ -1,0 +1,86 @@
+"""The network that segments a frame of a static camera against a running background model."""
+
+from __future__ import annotations
+
+from copy import deepcopy
+from itertools import pairwise
+from typing import NamedTuple
+
+import torch
+from jaxtyping import Float
+from torch import Tensor, nn
+from torch.nn import functional as F
+from torch.nn.utils.fusion import fuse_conv_bn_eval
+
+from model.networks.small_unet import convolution
+
+NUM_FEATURES = 15
+"""Input planes; ``model.video.plate.RunningPlate.features`` computes them."""
+CELL_PX = 4
+"""Side of the cells for which the stale plate and the boxes are predicted."""
+SIZE_MULTIPLE = 16
+
+_STEM = 16  # channels at 1/2 of the resolution
+_WIDTHS = (24, 48, 64, 96)  # at 1/4 to 1/32
+_BOX_UNIT_PX = 12.0
+
+
+class Foreground(NamedTuple):
+    """The output of ``ForegroundNetwork`` for frames of H x W pixels, or h x w cells."""
+
+    logits: Float[Tensor, "b H W"]
+    """Whether a pixel belongs to an object that moves, or that has moved and now rests."""
+    stale_logits: Float[Tensor, "b h w"]
+    """Whether the plate shows an object that has left, which background subtraction calls a ghost."""
+    distances_px: Float[Tensor, "b 4 h w"]
+    """From a cell's centre to the left, top, right and bottom of its object's box, as in FCOS (Tian et al., 2019)."""
+
+
+class ForegroundNetwork(nn.Module):
+    """A U-Net of 400 000 parameters that works mostly at a quarter of the resolution and below.
+
+    ``tasks/recipes/foreground_network.py`` trains it.
+    """
+
+    def __init__(self) -> None:
+        super().__init__()
+        first = _WIDTHS[0]
+        self.stem = nn.Sequential(
+            nn.Conv2d(NUM_FEATURES, _STEM, 2, 2, bias=False), nn.BatchNorm2d(_STEM), nn.ReLU(inplace=True)
+        )
+        self.down = nn.ModuleList(
+            nn.Sequential(convolution(fine, coarse, stride=2), convolution(coarse, coarse))
+            for fine, coarse in pairwise((_STEM, *_WIDTHS))
+        )
+        self.context = convolution(_WIDTHS[-1], _WIDTHS[-1])
+        self.reduce = nn.ModuleList(nn.Conv2d(coarse, fine, 1) for fine, coarse in pairwise(_WIDTHS))
+        self.up = nn.ModuleList(convolution(fine, fine) for fine in _WIDTHS[:-1])
+        self.cell_head = nn.Conv2d(first, 5, 1)
+        self.to_stem = nn.Conv2d(first, _STEM, 1)
+        self.pixel_head = nn.Sequential(nn.Conv2d(_STEM, _STEM, 1), nn.ReLU(inplace=True), nn.Conv2d(_STEM, 4, 1))
+
+    def forward(self, features: Float[Tensor, "b H W c"]) -> Foreground:
+        """Segment frames whose sides are multiples of ``SIZE_MULTIPLE``."""
+        skips = [self.stem(features.permute(0, 3, 1, 2)).contiguous(memory_format=torch.channels_last)]
+        for block in self.down:
+            skips.append(block(skips[-1]))
+        stem, *skips, x = skips
+        x = x + self.context(x)
+        for level in reversed(range(len(skips))):
+            x = self.up[level](skips[level] + _upsampled(self.reduce[level](x), skips[level])) + skips[level]
+        logits = F.pixel_shuffle(self.pixel_head(stem + _upsampled(self.to_stem(x), stem)), 2)[:, 0]
+        cells = self.cell_head(x)
+        return Foreground(logits, cells[:, 0], _BOX_UNIT_PX * (cells[:, 1:] / 2).clamp(max=4).exp())
+
+    def folded(self) -> ForegroundNetwork:
+        """Return a faster copy for inference, with the batch normalisations folded into the convolutions."""
+        network = deepcopy(self).eval().requires_grad_(False)
+        for block in network.modules():
+            if isinstance(block, nn.Sequential) and isinstance(block[1], nn.BatchNorm2d):
+                block[0] = fuse_conv_bn_eval(block[0], block[1])  # type: ignore[type-var]
+                del block[1]
+        return network.to(memory_format=torch.channels_last)
+
+
+def _upsampled(coarse: Float[Tensor, "b c h w"], fine: Float[Tensor, "b c H W"]) -> Float[Tensor, "b c H W"]:
+    return F.interpolate(coarse, fine.shape[-2:], mode="bilinear")

@@ -1,0 +1,181 @@
+"""Causal foreground detection for a static or shaking camera: a running plate, and one network pass per frame."""
+
+from __future__ import annotations
+
+from dataclasses import dataclass
+
+import cv2
+import numpy as np
+import torch
+from jaxtyping import Bool, Float
+
+from model.masks import Image, resize_fast, resize_linear
+from model.networks.foreground_network import CELL_PX, SIZE_MULTIPLE, ForegroundNetwork
+from model.video._stabiliser import Stabiliser
+from model.video.background import IDENTITY, warp_affine
+from model.video.camera import CameraEstimation, Transform, displacement_px, relative
+from model.video.plate import RunningPlate, Window
+
+_MARGIN_TILES = np.ones((5, 5), np.uint8)  # the context that the network gets around a change
+_WINDOW_STEP_PX = 64  # few distinct sizes, because the convolution library prepares its kernels for each
+_PASS_OVERHEAD_PX = 10_000  # a network pass takes as long as this many more pixels
+
+
+@dataclass(frozen=True, kw_only=True, eq=False)
+class Detection:
+    """The foreground of one frame, at the working resolution."""
+
+    probability: Float[np.ndarray, "H W"]
+    distances_px: Float[np.ndarray, "4 h w"]
+    """From the centre of each cell to the left, top, right and bottom of its object's box."""
+    shift_px: Float[np.ndarray, " 2"]
+    """How far the camera has displaced the image since the last frame, in columns and rows."""
+    is_camera_moving: bool = False
+    """Whether the camera has recently left its position, so that the plate is unreliable."""
+
+
+@dataclass(frozen=True, kw_only=True)
+class ForegroundDetection:
+    """The settings of ``ForegroundDetector``."""
+
+    max_pixels: int = 224 * 400
+    """Frames are resized to about this many pixels."""
+    max_enlargement: float = 1.5
+    """Smaller frames are enlarged by at most this factor."""
+    min_change: float = 2.5
+    """The network skips the parts of a frame that differ from the plate by less than this multiple of their spread."""
+    max_rest_seconds: float = 120.0
+    """An object that covers a place for this long becomes part of the background, like a parked car."""
+
+    def working_size(self, height: int, width: int) -> tuple[int, int]:
+        """Return the rows and columns at which the network sees a frame."""
+        scale = min(self.max_enlargement, (self.max_pixels / (height * width)) ** 0.5)
+        rows, columns = (max(2, round(side * scale / SIZE_MULTIPLE)) * SIZE_MULTIPLE for side in (height, width))
+        return rows, columns
+
+    def resize(self, image: Image) -> Image:
+        """Return a frame at the working size."""
+        return resize_fast(image, self.working_size(*image.shape[:2]))
+
+
+class ForegroundDetector:
+    """Segments the frames of one camera in order, without delay and in constant memory.
+
+    Args:
+        network: from ``ForegroundNetwork.folded``.
+        settings: the thresholds.
+        camera: how far the camera may shake.
+    """
+
+    def __init__(self, network: ForegroundNetwork, settings: ForegroundDetection, camera: CameraEstimation) -> None:
+        self.network, self._settings, self._camera = network, settings, camera
+        self._plate: RunningPlate | None = None
+        self._seconds_in_place = float("inf")
+
+    def update(self, image: Image, seconds: float, prior: Float[np.ndarray, "H W"] | None = None) -> Detection:
+        """Segment the next frame, which has the working size and was taken ``seconds`` after the last one.
+
+        The first frame has no foreground. ``prior`` is the foreground according to other cues.
+        """
+        if self._plate is None or self._plate.weight.shape != image.shape[:2]:
+            return self._start(image, seconds)
+        plate, (transform, shift) = self._plate, self._follow_camera(self._plate, image, seconds)
+        back = relative(transform, IDENTITY)
+        plate.observe(warp_affine(image, back, self._stabiliser.reference))
+        if plate.is_unrelated:  # a cut, or the switch to infrared
+            return self._start(image, seconds)
+        probability, stale, distances = self._run_network(plate, None if prior is None else warp_affine(prior, back))
+        plate.update(probability, stale, seconds)
+        self._maintain(plate, seconds)
+        if transform is not IDENTITY:
+            cells = transform / (1, 1, CELL_PX)
+            distances = np.stack([warp_affine(plane, cells) for plane in distances])
+        return Detection(
+            probability=warp_affine(probability, transform),
+            distances_px=distances,
+            shift_px=shift,
+            is_camera_moving=self._seconds_in_place < self._camera.min_seconds,
+        )
+
+    def _start(self, image: Image, seconds: float) -> Detection:
+        self._plate, self._stabiliser = RunningPlate(image), Stabiliser(image, self._camera)
+        nothing, self._covered_seconds = np.zeros((2, *image.shape[:2]), np.float32)
+        self._plate.update(nothing, nothing, seconds)
+        self._mean_transform, self._unchecked_seconds = IDENTITY, 0.0
+        return Detection(probability=nothing, distances_px=_no_distances(image.shape), shift_px=np.zeros(2))
+
+    def _follow_camera(
+        self, plate: RunningPlate, image: Image, seconds: float
+    ) -> tuple[Transform, Float[np.ndarray, " 2"]]:
+        """Return the transform from the plate to the frame, and the frame's shift. The plate follows a pan."""
+        before, transform, camera = self._stabiliser.transform, self._stabiliser.update(image), self._camera
+        rows, columns = image.shape[:2]
+        shift = (transform - before) @ (columns / 2, rows / 2, 1)
+        self._mean_transform = self._mean_transform + min(0.3, seconds / camera.min_seconds) * (
+            transform - self._mean_transform
+        )
+        self._seconds_in_place += seconds
+        has_drifted = displacement_px(self._mean_transform, image.shape) > 2 * camera.max_drift * columns
+        if has_drifted or displacement_px(transform, image.shape) > camera.max_shake * columns:
+            plate.move(transform, image)
+            self._covered_seconds = warp_affine(self._covered_seconds, transform)
+            self._stabiliser, self._seconds_in_place = Stabiliser(plate.image(), camera), 0.0
+            self._mean_transform = transform = IDENTITY
+        return transform, shift
+
+    def _maintain(self, plate: RunningPlate, seconds: float) -> None:
+        """Once per second, absorb what has rested for too long, and renew the reference of the registration."""
+        self._unchecked_seconds += seconds
+        if self._unchecked_seconds >= self._camera.min_seconds:
+            self._covered_seconds = (self._covered_seconds + np.float32(self._unchecked_seconds)) * (
+                plate.probability > 0.5
+            )
+            if (is_parked := self._covered_seconds > self._settings.max_rest_seconds).any():
+                plate.absorb(is_parked)
+            self._stabiliser.set_reference(plate.image())
+            self._unchecked_seconds = 0.0
+
+    @torch.inference_mode()
+    def _run_network(
+        self, plate: RunningPlate, prior: Float[np.ndarray, "H W"] | None
+    ) -> tuple[Float[np.ndarray, "H W"], Float[np.ndarray, "H W"], Float[np.ndarray, "4 h w"]]:
+        """Return the foreground, the ghosts and the boxes. They are 0 where nothing has changed."""
+        size, device = plate.weight.shape, self.network.cell_head.weight.device
+        probability, distances = np.zeros(size, np.float32), _no_distances(size)
+        stale = np.zeros_like(distances[0])
+        for window in windows_around(plate.changed_tiles(self._settings.min_change, prior)):
+            found = self.network(torch.from_numpy(plate.features(prior, window))[None].to(device))
+            cells = tuple(slice(span.start // CELL_PX, span.stop // CELL_PX) for span in window)
+            probability[window] = found.logits[0].sigmoid().cpu().numpy()
+            stale[cells] = found.stale_logits[0].sigmoid().cpu().numpy()
+            distances[:, *cells] = found.distances_px[0].cpu().numpy()
+        return probability, resize_linear(stale, size), distances
+
+
+def _no_distances(size: tuple[int, ...]) -> Float[np.ndarray, "4 h w"]:
+    return np.ones((4, size[0] // CELL_PX, size[1] // CELL_PX), np.float32)
+
+
+def windows_around(tiles: Bool[np.ndarray, "rows columns"]) -> list[Window]:
+    """Return disjoint windows, in pixels, that cover these tiles of ``SIZE_MULTIPLE`` pixels with a margin."""
+    covered = cv2.dilate(tiles.view(np.uint8), _MARGIN_TILES)
+    step = _WINDOW_STEP_PX // SIZE_MULTIPLE
+    while True:
+        boxes = []
+        for left, top, width, height, _ in cv2.connectedComponentsWithStats(covered, connectivity=4)[2][1:].tolist():
+            spans = zip((top, left), (height, width), tiles.shape, strict=True)
+            lengths = [(start, min(side, -(-length // step) * step), side) for start, length, side in spans]
+            boxes.append(
+                [slice(min(start, side - length), min(start + length, side)) for start, length, side in lengths]
+            )
+        if all(covered[tuple(box)].all() for box in boxes):
+            break
+        for box in boxes:
+            covered[tuple(box)] = 1
+    if (
+        len(boxes) > 1
+        and (np.count_nonzero(covered) - tiles.size) * SIZE_MULTIPLE**2 + (len(boxes) - 1) * _PASS_OVERHEAD_PX > 0
+    ):
+        boxes = [[slice(0, side) for side in tiles.shape]]
+    scaled = [[slice(span.start * SIZE_MULTIPLE, span.stop * SIZE_MULTIPLE) for span in box] for box in boxes]
+    return [(rows, columns) for rows, columns in scaled]

@@ -1,0 +1,172 @@
+"""A causal background model in constant memory, and the input that ``ForegroundNetwork`` gets from it.
+
+All levels are logarithms of the pixel values. A change of exposure is then an offset, and a shadow differs from the
+plate by the same amount on dark and on bright ground.
+"""
+
+from __future__ import annotations
+
+import math
+
+import cv2
+import numpy as np
+from jaxtyping import Bool, Float
+
+from model.masks import Image, resize_area
+from model.networks.foreground_network import CELL_PX, NUM_FEATURES, SIZE_MULTIPLE
+from model.video.background import warp_affine
+
+Window = tuple[slice, slice]
+"""Rows and columns of a frame."""
+
+WHOLE: Window = (slice(None), slice(None))
+
+# The network was trained with these values, so they belong to its weights and are no settings.
+_LEVELS = np.log((np.arange(256) + 24) / 128).astype(np.float32)  # the offset limits the noise of dark pixels
+_MEMORY_SECONDS, _MEMORY_FRAMES = 4.0, (12.0, 100.0)
+_RECENT_SECONDS = 0.3
+_CONTRAST, _GAIN = 0.4, (0.8, 4.0)  # the standard deviation to which a frame is stretched, and the factor's limits
+_NOISE = 0.01
+_SPARSE = (..., slice(3, None, 8), slice(3, None, 8))  # the pixels from which exposure and contrast are estimated
+_MARGIN = np.ones((3, 3), np.uint8)
+
+
+class RunningPlate:
+    """A selective running average of the background, with the statistics that tell objects from moving scenery.
+
+    For each frame, call ``observe``, run the network on ``features``, and pass its output to ``update``. The network
+    thus decides what the plate learns: nothing under an object, and quickly where the plate shows a ghost.
+
+    Attributes:
+        plate: the background's levels, [3, h, w].
+        spread: the mean deviation of the background from the plate, which is large on water and foliage.
+        activity: the mean deviation of the frames from their recent average, whether objects caused it or not.
+        weight: the number of frames that support the plate, up to a few seconds' worth.
+        probability: the foreground of the last frame.
+        levels: the current frame, [3, h, w].
+        difference: ``levels`` minus ``plate``.
+        deviation: its largest magnitude among the three colours.
+        gain: the factor that gives the scene a standard contrast, which undoes haze.
+    """
+
+    def __init__(self, image: Image) -> None:
+        self.levels = _levels(image)
+        self.state = np.zeros((9, *image.shape[:2]), np.float32)
+        """All planes that persist between frames, for moving them together."""
+        self.plate = self.state[:3]
+        self._previous, self._recent, self.spread, self.activity, self.weight, self.probability = self.state[3:]
+        self.plate[:], self.state[3:5] = self.levels, _grey(self.levels)
+        self.num_frames = 0.0
+        self.observe(image)
+
+    def observe(self, image: Image) -> None:
+        """Take the next frame, which is aligned with the plate, and match the model's exposure to it."""
+        self.levels = _levels(image)
+        self._grey = _grey(self.levels)
+        is_background = self.probability[_SPARSE] < 0.5
+        if 4 * np.count_nonzero(is_background) > is_background.size:
+            changes = np.sort((self.levels[_SPARSE] - self.plate[_SPARSE])[:, is_background])
+            exposure = changes[:, changes.shape[1] // 2]
+            self.plate += exposure[:, None, None]
+            self.state[3:5] += exposure.mean()
+        sample = _grey(self.plate[_SPARSE]) if is_background.size else self._grey
+        self._mean, self.gain = float(sample.mean()), float(np.clip(_CONTRAST / (sample.std() + 1e-3), *_GAIN))
+        self.difference = self.levels - self.plate
+        self.deviation = np.abs(self.difference).max(0)
+
+    def features(
+        self, prior: Float[np.ndarray, "h w"] | None = None, window: Window = WHOLE
+    ) -> Float[np.ndarray, "rows columns c"]:
+        """Return the network's input within ``window``. ``prior`` is the foreground according to other cues."""
+        planes, grey, gain = (..., *window), self._grey[window], self.gain
+        out = np.empty((NUM_FEATURES, *grey.shape), np.float32)
+        colours, signed, magnitudes = out[:4], out[4:9], out[9:12]
+        colours[:3], colours[3] = self.levels[planes], _grey(self.plate[planes])
+        colours -= self._mean
+        colours *= gain / _CONTRAST
+        signed[:3] = self.difference[planes]
+        np.subtract(grey, self.state[3:5][planes], out=signed[3:])
+        scale = np.abs(signed)  # a signed square root keeps faint and strong differences in range
+        scale += 0.05 / gain
+        scale *= 0.1 / gain
+        signed /= np.sqrt(scale, out=scale)
+        np.divide(self.deviation[window], 4 * (self.spread[window] + _NOISE), out=magnitudes[0])
+        np.multiply(self.state[5:7][planes], 16 * gain, out=magnitudes[1:])
+        np.sqrt(magnitudes, out=magnitudes)
+        magnitudes -= 0.5
+        out[12] = 1 - 16 / (self.weight[window] + 8)
+        np.multiply(self.probability[window], 1.5, out=out[13])
+        out[14] = 0 if prior is None else 2 * prior[window] - 1
+        # Channels last is the faster layout for convolutions, and OpenCV transposes several times as fast as torch.
+        return np.asarray(cv2.transpose(out.reshape(NUM_FEATURES, -1))).reshape(*grey.shape, NUM_FEATURES)
+
+    def update(
+        self, probability: Float[np.ndarray, "h w"], stale: Float[np.ndarray, "h w"], seconds: float
+    ) -> Float[np.ndarray, "h w"]:
+        """Learn from the observed frame, ``seconds`` after the last; return how far each pixel moved towards it."""
+        memory = min(max(_MEMORY_SECONDS / seconds, _MEMORY_FRAMES[0]), _MEMORY_FRAMES[1])
+        self.probability[:] = probability
+        visible = np.square(1 - cv2.dilate(probability, _MARGIN))
+        trusted = 1 - np.square(stale) * visible
+        np.minimum(self.weight * trusted + visible, memory, out=self.weight)
+        rate = visible / (self.weight + (1e-3 if self.num_frames else 1.0))
+        self.plate += rate * self.difference
+        motion = self._grey - self._recent
+        if self.num_frames:
+            pace = 1 / min(self.num_frames, memory)
+            self.spread += (self.deviation - self.spread) * (visible * trusted * pace)
+            self.activity += (np.abs(motion) - self.activity) * pace
+        self._recent += motion * min(0.5, -math.expm1(-seconds / _RECENT_SECONDS))
+        self._previous[:] = self._grey
+        self.num_frames += 1
+        return np.asarray(rate, np.float32)
+
+    @property
+    def is_unrelated(self) -> bool:
+        """Whether the observed frame shows another scene than the plate."""
+        deviation, spread = self.deviation[_SPARSE], self.spread[_SPARSE]
+        is_changed = (deviation > 3 * spread + 10 * _NOISE / self.gain) & (self.probability[_SPARSE] < 0.5)
+        return bool(is_changed.mean() > 0.7)
+
+    def changed_tiles(self, min_change: float, prior: Float[np.ndarray, "h w"] | None) -> Bool[np.ndarray, "_ _"]:
+        """Return the tiles that hold an object, or a cell that deviates by ``min_change`` times its spread."""
+        excess = self.deviation - min_change * np.minimum(self.spread, 4 * _NOISE)
+        excess += self.probability if prior is None else self.probability + (prior > 0.5)
+        cells = resize_area(excess, tuple(side // CELL_PX for side in excess.shape)) > 2 * _NOISE / self.gain
+        tiles = resize_area(cells * np.uint8(255), tuple(side // SIZE_MULTIPLE for side in excess.shape))
+        return tiles > 0
+
+    def image(self) -> Image:
+        """Return the plate as an RGB image."""
+        return np.asarray(cv2.convertScaleAbs(cv2.merge(list(np.maximum(128 * np.exp(self.plate) - 24, 0)))), np.uint8)
+
+    def absorb(self, pixels: Bool[np.ndarray, "h w"]) -> None:
+        """Make these pixels of the observed frame the background."""
+        np.copyto(self.plate, self.levels, where=pixels)
+        self.probability[pixels] = 0
+
+    def move(self, transform: Float[np.ndarray, "2 3"], image: Image) -> None:
+        """Move the model to a frame of a camera that has turned. What has come into view is taken from that frame."""
+        self.state[:] = [warp_affine(plane, transform) for plane in self.state]
+        is_new = cv2.warpAffine(np.ones_like(self.weight), transform, image.shape[1::-1]) < 1
+        self.levels = _levels(image)
+        self.absorb(is_new)
+        np.copyto(self.state[3:5], _grey(self.levels), where=is_new)
+        self.weight[is_new] = 1
+
+    def resume_at(self, image: Image) -> None:
+        """Forget the last frames but keep the background, before a frame that does not follow them."""
+        self.probability[:] = 0
+        self.observe(image)
+        self.state[3:5] = self._grey
+
+
+def _levels(image: Image) -> Float[np.ndarray, "3 h w"]:
+    levels = np.empty((3, *image.shape[:2]), np.float32)
+    for channel, plane in zip(cv2.split(image), levels, strict=True):
+        cv2.LUT(channel, _LEVELS, plane)
+    return levels
+
+
+def _grey(levels: Float[np.ndarray, "3 h w"]) -> Float[np.ndarray, "h w"]:
+    return np.asarray((levels[0] + levels[1] + levels[2]) * np.float32(1 / 3))

@@ -1,0 +1,97 @@
+"""Segments and tracks the frames of a static camera as they arrive, without delay and in constant memory."""
+
+from __future__ import annotations
+
+from dataclasses import dataclass, field
+
+import numpy as np
+from jaxtyping import Float
+
+from model.masks import Image, Region
+from model.networks.foreground_network import ForegroundNetwork
+from model.video.camera import CameraEstimation
+from model.video.foreground import ForegroundDetection, ForegroundDetector
+from model.video.tracking._tracker import Tracker, TrackerConfig
+
+
+@dataclass(frozen=True, kw_only=True)
+class StreamConfig:
+    """The settings of a ``Stream``."""
+
+    detection: ForegroundDetection = field(default_factory=ForegroundDetection)
+    """The working resolution, and which parts of a frame the network skips."""
+    camera: CameraEstimation = field(default_factory=CameraEstimation)
+    """How far the camera may shake."""
+    tracker: TrackerConfig = field(default_factory=TrackerConfig)
+    """Separates the objects and assigns their ids."""
+
+
+@dataclass(frozen=True, kw_only=True, eq=False)
+class StreamFrame:
+    """The objects in one frame, at the working resolution of h x w pixels."""
+
+    probability: Float[np.ndarray, "h w"]
+    """Of the foreground. It also exceeds 0.5 on specks that are no object."""
+    objects: dict[int, Region]
+    """The visible objects by id. Ids count from 1 without limit, and are never reused."""
+    confidence: dict[int, float]
+    """The mean probability of each of these objects in this frame."""
+    alive: frozenset[int]
+    """The ids that may appear in later frames: the visible objects, and those that are briefly hidden."""
+    is_camera_moving: bool
+    """Whether the camera has left its position within the last second, so that the masks are unreliable."""
+
+
+class Stream:
+    """The state of one camera. Pass its frames to ``update`` in order.
+
+    Args:
+        network: from ``ForegroundNetwork.folded``; streams may share it.
+        frame_rate: the usual number of frames per second.
+        config: the settings.
+        min_area_fraction: an object is reported from the frame on in which it covers this fraction of the frame.
+    """
+
+    def __init__(
+        self,
+        network: ForegroundNetwork,
+        frame_rate: float,
+        config: StreamConfig | None = None,
+        min_area_fraction: float = 0.0,
+    ) -> None:
+        self._config, self._frame_rate, self._min_area = config or StreamConfig(), frame_rate, min_area_fraction
+        self._detector = ForegroundDetector(network, self._config.detection, self._config.camera)
+        self._tracker, self._size = Tracker(self._config.tracker, frame_rate), (0, 0)
+        self._id_of_track: dict[int, int] = {}
+        self._num_ids = 0
+
+    def switch_to(self, network: ForegroundNetwork) -> None:
+        """Use other weights from the next frame on. The plate and the tracks stay."""
+        self._detector.network = network
+
+    def update(self, image: Image, seconds: float | None = None) -> StreamFrame:
+        """Return the objects in the next RGB frame. The first frame has none.
+
+        Args:
+            image: of any size. If the working size changes, the plate starts again and all tracks end.
+            seconds: the time since the last frame, above 0, if frames were dropped; by default one frame period.
+        """
+        small, seconds = self._config.detection.resize(image), seconds or 1 / self._frame_rate
+        if small.shape[:2] != self._size:
+            self._tracker, self._size = Tracker(self._config.tracker, self._frame_rate), small.shape[:2]
+            self._id_of_track = {}
+        found = self._detector.update(small, seconds)
+        mask, steps = found.probability > 0.5, seconds * self._frame_rate
+        regions = self._tracker.confirmed(self._tracker.update(small, mask, found.shift_px, found.distances_px, steps))
+        known = self._id_of_track = {n: self._id_of_track[n] for n in self._tracker.numbers & self._id_of_track.keys()}
+        for number, region in sorted(regions.items(), key=lambda item: -item[1].area):
+            if number not in known and region.area >= self._min_area * mask.size:
+                known[number] = self._num_ids = self._num_ids + 1
+        objects = {known[number]: region for number, region in regions.items() if number in known}
+        return StreamFrame(
+            probability=found.probability,
+            objects=objects,
+            confidence={n: float(found.probability[each.box][each.mask].mean()) for n, each in objects.items()},
+            alive=frozenset(known.values()),
+            is_camera_moving=found.is_camera_moving,
+        )

@@ -1,0 +1,64 @@
+"""Splits the foreground into objects by the boxes that its cells vote for, so that objects may touch."""
+
+from __future__ import annotations
+
+from dataclasses import dataclass
+
+import numpy as np
+from jaxtyping import Float
+
+from model.masks import Region, nearest_id
+from model.networks.foreground_network import CELL_PX
+
+_MAX_VOTERS = 64  # per connected component
+_MIN_CELLS = 3
+
+
+@dataclass(frozen=True, kw_only=True)
+class BoxVoting:
+    """Clusters the votes greedily, the best supported box first, as non-maximum suppression does."""
+
+    min_agreement: float = 0.55
+    """Two cells agree if their boxes have this IoU."""
+    min_filled: float = 0.3
+    """A box is an object if the cells that agree with it fill this fraction of it."""
+
+    def split(self, region: Region, distances_px: Float[np.ndarray, "4 h w"]) -> list[Region]:
+        """Return the objects of a connected component."""
+        first = (CELL_PX // 2 - np.array([region.top, region.left])) % CELL_PX
+        rows, columns = np.nonzero(region.mask[first[0] :: CELL_PX, first[1] :: CELL_PX])
+        if len(rows) < 2 * _MIN_CELLS:
+            return [region]
+        rows, columns = CELL_PX * rows + first[0], CELL_PX * columns + first[1]
+        y, x = rows + region.top, columns + region.left
+        left, top, right, bottom = distances_px[:, y // CELL_PX, x // CELL_PX]
+        votes = np.stack([x - left, y - top, x + right, y + bottom], 1)
+        if len(boxes := self._clusters(votes)) < 2:
+            return [region]
+        seeds = np.zeros(region.mask.shape, np.uint8)
+        seeds[rows, columns] = 1 + box_iou(votes, np.array(boxes)).argmax(1)
+        owners = nearest_id(seeds) * region.mask
+        parts = (Region.around(region.left, region.top, owners == number + 1) for number in range(len(boxes)))
+        return [part for part in parts if part.area]
+
+    def _clusters(self, votes: Float[np.ndarray, "n 4"]) -> list[Float[np.ndarray, " 4"]]:
+        step = len(votes) // _MAX_VOTERS + 1
+        votes, boxes = votes[::step], []
+        agrees, is_free = box_iou(votes, votes) > self.min_agreement, np.ones(len(votes), bool)
+        while True:
+            members = is_free & agrees[(agrees[:, is_free].sum(1) * is_free).argmax()]
+            if (num_cells := step * members.sum()) < _MIN_CELLS or not is_free.any():
+                return boxes
+            box = votes[members].mean(0)
+            is_new = not boxes or box_iou(box[None], np.array(boxes)).max() < self.min_agreement
+            if is_new and num_cells * CELL_PX**2 >= self.min_filled * np.prod(box[2:] - box[:2]):
+                boxes.append(box)
+            is_free &= ~members
+
+
+def box_iou(first: Float[np.ndarray, "n 4"], second: Float[np.ndarray, "m 4"]) -> Float[np.ndarray, "n m"]:
+    """Return the IoU of all pairs of boxes (left, top, right, bottom)."""
+    a, b = first.T[:, :, None], second.T[:, None]
+    width, height = np.maximum(np.minimum(a[2:], b[2:]) - np.maximum(a[:2], b[:2]), 0)
+    shared = width * height
+    return np.asarray(shared / ((a[2] - a[0]) * (a[3] - a[1]) + (b[2] - b[0]) * (b[3] - b[1]) - shared))

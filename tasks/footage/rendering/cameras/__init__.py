@@ -1,0 +1,12 @@
+"""Synthetic recordings of static cameras, with exact object ids: the training data of the real-time model.
+
+Drawn figures and real cut-outs move over photographs and real videos. The recordings contain what misleads background
+subtraction and is not foreground: shadows, reflections, foliage, water, smoke, precipitation, insects, clouds, lamps,
+haze, camera shake, sensor noise and compression.
+"""
+
+from tasks.footage.rendering.cameras._material import LabelledVideo, Material, cut_outs
+from tasks.footage.rendering.cameras._noise import SIZE, MovingNoise
+from tasks.footage.rendering.cameras._scene import FILMED, CameraScene, SceneFrame
+
+__all__ = ["FILMED", "SIZE", "CameraScene", "LabelledVideo", "Material", "MovingNoise", "SceneFrame", "cut_outs"]

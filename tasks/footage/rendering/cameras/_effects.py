@@ -1,0 +1,219 @@
+"""What changes in a scene without being an object. Each function draws an effect, or None if the scene lacks it."""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+
+import cv2
+import numpy as np
+
+from tasks.footage.rendering.cameras._material import Material
+from tasks.footage.rendering.cameras._noise import (
+    COLUMNS,
+    GRID,
+    ROWS,
+    SIZE,
+    MovingNoise,
+    coloured,
+    log_uniform,
+    random_region,
+)
+from tasks.footage.rendering.sprites import Array
+
+Effect = Callable[[Array, float], Array]
+"""Changes an image [h, w, 3] at a time in seconds. It does not write into its argument."""
+
+
+def _remapped(image: Array, columns: Array, rows: Array) -> Array:
+    grid = GRID + cv2.merge([np.asarray(columns, np.float32), np.asarray(rows, np.float32)])
+    return np.asarray(cv2.remap(image, grid, None, cv2.INTER_LINEAR, None, cv2.BORDER_REFLECT), np.float32)
+
+
+def _wind(rng: np.random.Generator, region: Array) -> Effect:
+    """Branches swing together, and their leaves flutter."""
+    flutter_px, swing_px = log_uniform(rng, 0.3, 3), log_uniform(rng, 1, 18, 0.7)
+    flutter = [MovingNoise(rng, int(rng.integers(3, 6)), log_uniform(rng, 10, 90)) for _ in range(2)]
+    bend = [region * (MovingNoise(rng, 6)() * 0.5 + rng.normal()) * swing_px * 0.7 for _ in range(2)]
+    pulses, phase = rng.uniform(1.5, 9, 2), rng.uniform(0, 7)
+
+    def draw(image: Array, seconds: float) -> Array:
+        first, second = np.sin(pulses * seconds + phase).tolist()
+        columns, rows = (noise(seconds) * region * flutter_px for noise in flutter)
+        return _remapped(image, columns + first * bend[0], rows + 0.5 * second * bend[1])
+
+    return draw
+
+
+def sway(rng: np.random.Generator) -> Effect | None:
+    """Wind deforms a part of the photograph."""
+    return _wind(rng, cv2.GaussianBlur(random_region(rng), (0, 0), 5) * 0.6) if rng.random() < 0.15 else None
+
+
+def foliage(rng: np.random.Generator, material: Material) -> Effect | None:
+    """A tree swings in front of the photograph, or of the sky."""
+    if rng.random() > 0.17:
+        return None
+    region = random_region(rng)
+    density = MovingNoise(rng, int(rng.integers(1, 4)))() + 0.7 * MovingNoise(rng, 4)() + rng.normal(0.5, 0.8)
+    alpha = np.clip(3 * (density - 4 * (1 - region)), 0, 1)[..., None]
+    tint = rng.uniform(20, 140) * np.array([rng.uniform(0.6, 1.3), 1, rng.uniform(0.3, 1)])
+    shades = MovingNoise(rng, int(rng.integers(1, 3)))() + rng.random() * MovingNoise(rng, int(rng.integers(3, 5)))()
+    colours = tint * np.exp(rng.uniform(0.1, 0.5) * shades)[..., None]
+    colours += rng.uniform(0, 0.4) * (material.random_crop(rng) - colours)
+    leaves = np.dstack([colours * alpha, 1 - alpha]).astype(np.float32)
+    sky = coloured(np.clip(cv2.GaussianBlur(region, (0, 0), 8) * 3, 0, 1) * (rng.random() < 0.4))
+    brightness, wind = (
+        sky * (rng.uniform(170, 255) * np.array([rng.uniform(0.6, 1), 0.95, 1])).astype(np.float32),
+        _wind(rng, np.ones(SIZE, np.float32)),
+    )
+
+    def draw(image: Array, seconds: float) -> Array:
+        moved = wind(leaves, seconds)
+        return (image * (1 - sky) + brightness) * coloured(moved[..., 3]) + cv2.cvtColor(moved, cv2.COLOR_RGBA2RGB)
+
+    return draw
+
+
+def water(rng: np.random.Generator) -> Effect | None:
+    """Ripples, swell, glitter and surf, on water of one colour or on a reflection of the photograph."""
+    if rng.random() > 0.22:
+        return None
+    region, height, speed = random_region(rng), log_uniform(rng, 4, 50), log_uniform(rng, 15, 150)
+    ripples, swell = (
+        MovingNoise(rng, int(rng.integers(*scales)), speed, int(rng.integers(1, 5)), speed * rng.uniform(0, 0.7))
+        for scales in ((1, 4), (3, 7))
+    )
+    share, glitter, surf = rng.random(), log_uniform(rng, 1, 4, 0.35), log_uniform(rng, 30, 130, 0.3)
+    calm = coloured(region * (rng.uniform(0.7, 1) if rng.random() < 0.7 else 0))
+    colour = calm * (rng.uniform(40, 190) * np.array([rng.uniform(0.6, 1), 1, rng.uniform(0.9, 1.3)])).astype(
+        np.float32
+    )
+
+    def draw(image: Array, seconds: float) -> Array:
+        fine, coarse = ripples(seconds), swell(seconds)
+        waves = (1 - share) * fine + share * coarse
+        waves = height * (0.5 * waves + glitter * np.maximum(waves - 0.8, 0) if glitter else waves)
+        if surf:
+            waves += surf * np.clip(2 * coarse + 0.7 * fine - 1.2, 0, 1)
+        return _remapped(image, 2 * fine * region, coarse * region) * (1 - calm) + colour + coloured(waves * region)
+
+    return draw
+
+
+def smoke(rng: np.random.Generator) -> Effect | None:
+    """Clouds, smoke, spray or steam drift through a part of the view."""
+    if rng.random() > 0.1:
+        return None
+    region, drift, level = random_region(rng), log_uniform(rng, 3, 60), rng.uniform(-0.3, 1.2)
+    seed, sharpness, opacity = int(rng.integers(1 << 30)), log_uniform(rng, 0.4, 2.5), rng.uniform(0.4, 1)
+    coarse, fine = (
+        MovingNoise(np.random.default_rng(seed), n, drift / 4, 1 + seed % 2, drift)
+        for n in (5 + seed % 2, 3 + seed // 2 % 2)
+    )
+    sky = coloured(region * (rng.random() < 0.5))
+    blue, white = sky * (np.array([110, 150, 210], np.float32) * rng.uniform(0.7, 1.2)), rng.uniform(150, 255)
+
+    def draw(image: Array, seconds: float) -> Array:
+        image, detail = image * (1 - sky) + blue, fine(seconds)
+        density = np.clip(sharpness * (coarse(seconds) + 0.3 * detail - level), 0, opacity) * region
+        return image + coloured(density) * (coloured(white + 8 * detail) - image)
+
+    return draw
+
+
+def cloud_shadow(rng: np.random.Generator) -> Effect | None:
+    """Patches of shade travel over the scene."""
+    depth, sharpness = log_uniform(rng, 0.04, 0.65, 0.3), log_uniform(rng, 0.3, 2.5)
+    field = MovingNoise(rng, 6, 5, drift_px=log_uniform(rng, 10, 150))
+    front, speed = (GRID @ rng.normal(0, 0.03, 2)).astype(np.float32), rng.normal(0, 3)
+    front -= front.mean() + speed * rng.uniform(0, 2)
+    is_front = rng.random() < 0.4
+
+    def draw(image: Array, seconds: float) -> Array:
+        shade = front + speed * seconds if is_front else field(seconds)
+        return image * coloured(1 - depth * np.clip(sharpness * shade + 0.3, 0, 1))
+
+    return draw if depth else None
+
+
+def lamp(rng: np.random.Generator, duration_seconds: float) -> Effect | None:
+    """A lamp is switched, or the exposure changes, at once or gradually."""
+    if rng.random() > 0.25:
+        return None
+    distance = np.linalg.norm(GRID - rng.uniform(-30, (COLUMNS + 30, ROWS + 30)), axis=2)
+    light = np.clip((log_uniform(rng, 30, 300) - distance) / log_uniform(rng, 15, 200), 0, 1)
+    strength = rng.choice([-1, 1]) * log_uniform(rng, 0.1, 0.9) * rng.normal(1, 0.12, 3)
+    change = (np.exp(light[..., None] * strength) - 1).astype(np.float32)
+    start, ramp = rng.uniform(0, 0.8 * duration_seconds), log_uniform(rng, 0.005, 1) * duration_seconds
+    return lambda image, seconds: image + image * change * min(1.0, max(0.0, (seconds - start) / ramp))
+
+
+def particles(rng: np.random.Generator) -> Effect | None:
+    """Snow, rain, or insects near the lens, which are bright and out of focus."""
+    if rng.random() > 0.2:
+        return None
+    is_rain, is_insect = np.eye(3, dtype=bool)[rng.integers(3), :2]
+    count = int(log_uniform(rng, 1, 4) if is_insect else log_uniform(rng, 4, 90))
+    speed = log_uniform(rng, *((300, 2000) if is_rain else (80, 700) if is_insect else (20, 300)))
+    velocities = speed * (
+        rng.normal(0, 0.7, (count, 2))
+        if is_insect
+        else rng.normal((rng.normal(0, 0.3), 1), 0.05 if is_rain else 0.2, (count, 2))
+    )
+    starts, wobble = rng.uniform(0, 1000, (count, 2)), rng.uniform(0, 40) if is_insect else 0 if is_rain else 3
+    widths = rng.integers(
+        *((1, 3) if is_rain else (3, int(rng.integers(6, 14))) if is_insect else (1, int(rng.integers(3, 8)))), count
+    )
+    shutter, opacity = log_uniform(rng, 0.008, 0.04), rng.uniform(0.2, 0.6) if is_rain else rng.uniform(0.4, 1)
+    blur_px, white = (
+        rng.uniform(1.2, 3) if is_insect else rng.uniform(0.5, 0.8 if is_rain else 1.5),
+        rng.uniform(200, 290),
+    )
+    levels = rng.integers(130, 256, count).tolist()
+
+    def draw(image: Array, seconds: float) -> Array:
+        heads = (starts + seconds * velocities + wobble * np.sin(9 * seconds + starts)) % (COLUMNS + 40, ROWS + 40) - 20
+        canvas, ends = np.zeros(SIZE, np.uint8), np.stack([heads, heads - shutter * velocities], 1).astype(int).tolist()
+        for (head, tail), width, level in zip(ends, widths.tolist(), levels, strict=True):
+            cv2.line(canvas, head, tail, (level,), width)
+        return image + coloured(cv2.GaussianBlur(canvas * np.float32(opacity / 255), (0, 0), blur_px)) * (white - image)
+
+    return draw
+
+
+class Sensor:
+    """Haze, night, optics, noise and compression."""
+
+    def __init__(self, rng: np.random.Generator, *, is_real: bool) -> None:
+        self._rng, amount = rng, 0.5 if is_real else 1.0  # a real video has all of this already
+        contrast = 1 - log_uniform(rng, 0.2, 0.88, 0.3 * amount)
+        depth = GRID[..., 1] / ROWS * rng.choice([0, 1]) * rng.uniform(0, 0.6) * (1 - contrast)
+        exposure = log_uniform(rng, 0.15, 0.6, 0.1) or rng.lognormal(0, 0.15)
+        self._gain = coloured((contrast + depth) * exposure)
+        self._offset = (exposure - self._gain) * rng.uniform(120, 220)
+        self._blur_px = (rng.uniform(0.3, 1.1) + log_uniform(rng, 0.2, 0.8, 0.3)) * amount
+        self._sharpening, self._flicker = log_uniform(rng, 0.3, 1.5, 0.3 * amount), log_uniform(rng, 0.003, 0.04, 0.2)
+        self._noise = log_uniform(rng, 0.3, 7, 0.85 * amount) * max(0.4, contrast)
+        self._grain, self._is_grey = int(rng.integers(3)), rng.random() < 0.25
+        self._chroma_px, self._quality = (
+            int(log_uniform(rng, 3, 8, 0.3 * amount)),
+            int(log_uniform(rng, 20, 98, 0.75 * amount)),
+        )
+
+    def record(self, image: Array) -> np.ndarray:
+        """Return the RGB frame, uint8 [h, w, 3], that the camera stores."""
+        image = cv2.GaussianBlur(image * self._gain + self._offset, (5, 5), self._blur_px)
+        if self._sharpening:  # many cameras do this, which puts a halo around objects
+            image = cv2.addWeighted(image, 1 + self._sharpening, cv2.blur(image, (5, 5)), -self._sharpening, 0)
+        noise = coloured(MovingNoise(self._rng, self._grain)())
+        levels = cv2.addWeighted(image, self._rng.normal(1, self._flicker), noise, self._noise, 0, dtype=cv2.CV_8U)
+        if self._is_grey:
+            levels = cv2.cvtColor(levels, cv2.COLOR_RGB2GRAY)
+        elif self._chroma_px:  # analogue video smears colours along the rows
+            smeared = cv2.cvtColor(cv2.blur(levels, (self._chroma_px, 2)), cv2.COLOR_RGB2YCrCb)
+            smeared[..., 0] = cv2.cvtColor(levels, cv2.COLOR_RGB2GRAY)
+            levels = cv2.cvtColor(smeared, cv2.COLOR_YCrCb2RGB)
+        if self._quality:
+            jpeg = cv2.imencode(".jpg", levels, [cv2.IMWRITE_JPEG_QUALITY, self._quality])[1]
+            return np.asarray(cv2.imdecode(jpeg, cv2.IMREAD_COLOR))
+        return np.asarray(cv2.cvtColor(levels, cv2.COLOR_GRAY2RGB) if self._is_grey else levels)

@@ -1,0 +1,204 @@
+"""A random recording: a background, figures with their shadows and reflections, effects, and a sensor."""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from dataclasses import dataclass
+
+import cv2
+import numpy as np
+from jaxtyping import Bool, Float, UInt8
+
+from model.masks import Image
+from tasks.footage.rendering.cameras import _effects as effects
+from tasks.footage.rendering.cameras._figures import Figure, random_figures
+from tasks.footage.rendering.cameras._material import LabelledVideo, Material, random_view, sampled
+from tasks.footage.rendering.cameras._noise import COLUMNS, ROWS, SIZE, MovingNoise, coloured, log_uniform
+from tasks.footage.rendering.sprites import Array
+
+FILMED = 255
+"""The id of all objects of a real video, whose pseudo-labels do not tell them apart reliably."""
+
+_FRAME_RATES = (1, 2, 5, 10, 10, 12, 15, 20, 25, 25, 25, 30, 30, 30, 60)
+_MARGIN_PX = 16
+
+_Backdrop = Callable[[int, Float[np.ndarray, " 2"]], tuple[Image, UInt8[np.ndarray, "h w"]]]
+"""Returns the background and its ids, given the frame's index and the camera's displacement."""
+
+
+@dataclass(frozen=True, kw_only=True, eq=False)
+class SceneFrame:
+    """One frame with its truth."""
+
+    image: Image
+    ids: UInt8[np.ndarray, "h w"]
+    """Each figure's number from 1, or ``FILMED``."""
+    is_waiting: Bool[np.ndarray, "h w"]
+    """The figures that have not moved yet. Nothing in the past tells them from the background."""
+    shadows: Bool[np.ndarray, "h w"]
+
+
+class CameraScene:
+    """A recording of ``num_frames`` frames of ``SIZE``, which depends on the seed and the material alone.
+
+    Args:
+        seed: of all random choices.
+        material: the real footage that it is made of.
+        video_fraction: the probability that a real video with its pseudo-labels is the background.
+    """
+
+    def __init__(self, seed: int, material: Material, video_fraction: float = 0.3) -> None:
+        rng = self._rng = np.random.default_rng(seed)
+        self.num_frames, self.frame_rate = int(rng.integers(16, 56)), float(rng.choice(_FRAME_RATES))
+        is_real = bool(material.videos) and rng.random() < video_fraction
+        self._backdrop = (
+            self._filmed(material.videos[int(rng.integers(len(material.videos)))]) if is_real else self._photo(material)
+        )
+        is_empty = rng.random() < (0.55 if is_real else 0.06)
+        self.figures = [] if is_empty else random_figures(rng, material, self.num_frames, self.frame_rate)
+        water = None if is_real else effects.water(rng)
+        scenery = [] if is_real else [effects.sway(rng), water, effects.foliage(rng, material), effects.smoke(rng)]
+        air = [effects.cloud_shadow(rng), effects.lamp(rng, self.num_frames / self.frame_rate), effects.particles(rng)]
+        self._behind, self._before = [*filter(None, scenery)], [*filter(None, air)]
+        self._sensor = effects.Sensor(rng, is_real=is_real)
+        self._jitter_px = log_uniform(rng, 0.05, 1.2, 0.35)  # what registration leaves of the shake
+        self._drift_px = rng.normal(0, 1, 2) * log_uniform(rng, 0.01, 0.25, 0.1)
+        self._darkness = rng.uniform(0.1, 0.85) * (rng.random() < 0.8)
+        if rng.random() < 0.04:  # headlights
+            self._darkness = -rng.uniform(0.3, 1.2)
+        self._penumbra_px, self._skylight = log_uniform(rng, 0.4, 4), rng.uniform(0, 0.15)
+        length = log_uniform(rng, 0.1, 1.4)
+        self._sun = np.array([[rng.uniform(1, 1.2), length * rng.normal()], [0, length * rng.normal(0, 0.5)]])
+        self._shadow_offset = rng.normal(0, (0.1, 0.03)) * rng.integers(2)
+        if rng.random() < 0.25:  # seen from above, or cast on a wall
+            self._sun, self._shadow_offset = np.eye(2) * rng.uniform(0.7, 1.05), rng.normal(0, (0.25, 0.1))
+        self._reflection = log_uniform(rng, 0.08, 0.55, 0.6 if water else 0.2)
+        self._wake = log_uniform(rng, 30, 140, 0.5 if water else 0.0)
+        self._blur = rng.uniform(0.2, 0.7) * (rng.random() < 0.3)  # the fraction of a frame that the shutter is open
+        self._occluder = self._random_occluder() if rng.random() < 0.2 else None
+
+    def _photo(self, material: Material) -> _Backdrop:
+        rng, photo = self._rng, material.random_crop(self._rng, _MARGIN_PX)
+        if rng.random() < 0.3:  # a floor, a road or a wall
+            plain = cv2.blur(photo, (int(rng.integers(20, 150)), int(rng.integers(5, 50))))
+            top, detail = int(rng.integers(-60, ROWS)), rng.uniform(0, 0.25)
+            photo[max(0, top) :] = cv2.addWeighted(plain, 1 - detail, photo, detail, rng.uniform(-10, 70))[
+                max(0, top) :
+            ]
+
+        def backdrop(index: int, shift: Float[np.ndarray, " 2"]) -> tuple[Image, UInt8[np.ndarray, "h w"]]:
+            return sampled(photo, np.c_[np.eye(2), shift + _MARGIN_PX], (COLUMNS, ROWS)), np.zeros(SIZE, np.uint8)
+
+        return backdrop
+
+    def _filmed(self, video: LabelledVideo) -> _Backdrop:
+        """Play a part of a video forwards and backwards, mostly with an object in view."""
+        rng, count = self._rng, len(video.images)
+        step, start = int(rng.choice([1, 1, 2, 3])), int(rng.integers(count))
+        self.frame_rate = video.frame_rate / step
+        rows, columns = np.nonzero(video.labels[start][::4, ::4])
+        chosen = rng.integers(len(rows)) if len(rows) and rng.random() < 0.8 else None
+        centre = None if chosen is None else (4.0 * columns[chosen], 4.0 * rows[chosen])
+        view, lead = (
+            random_view(rng, video.images[0].shape, (COLUMNS, ROWS), centre),
+            int(rng.integers(self.num_frames)),
+        )
+        step *= int(rng.choice([-1, 1, 1]))
+
+        def backdrop(index: int, shift: Float[np.ndarray, " 2"]) -> tuple[Image, UInt8[np.ndarray, "h w"]]:
+            frame = abs((start + step * (index - lead) + count - 1) % max(1, 2 * count - 2) - count + 1)
+            moved = view + np.c_[np.zeros((2, 2)), view[:, :2] @ shift]
+            labels = sampled(np.sign(video.labels[frame]) * np.uint8(FILMED), moved, (COLUMNS, ROWS))
+            return sampled(video.images[frame], moved, (COLUMNS, ROWS)), (labels > 127) * np.uint8(FILMED)
+
+        return backdrop
+
+    def _random_occluder(self) -> Bool[np.ndarray, "h w"]:
+        """Return where the background is in front of the figures: poles, or patches."""
+        if self._rng.random() < 0.4:
+            return MovingNoise(self._rng, int(self._rng.integers(3, 7)))() > 1.0
+        poles = np.zeros(SIZE, np.uint8)
+        for left, lean, width in self._rng.integers(
+            (0, -20, 1), (COLUMNS, 20, 10), (self._rng.integers(1, 4), 3)
+        ).tolist():
+            cv2.line(poles, (left, 0), (left + lean, ROWS), (1,), width)
+        return poles > 0
+
+    def frame(self, index: int) -> SceneFrame:
+        """Render a frame. A negative index gives the scene's past, in which only the waiting figures are present."""
+        seconds = index / self.frame_rate
+        backdrop, ids = self._backdrop(index, self._rng.normal(0, self._jitter_px, 2) + max(0, index) * self._drift_px)
+        image = backdrop.astype(np.float32)
+        for effect in self._behind:
+            image = effect(image, seconds)
+        present = [(n, each) for n, each in enumerate(self.figures, 1) if index >= 0 or not each.has_moved[2]]
+        present.sort(key=lambda item: item[1].feet[max(0, index), 1])
+        shadows = np.zeros(SIZE, np.bool_)
+        if present:
+            image, shadows = self._draw_side_effects(image, [figure for _, figure in present], max(0, index))
+            self._draw_figures(image, ids, present, max(0, index))
+        for effect in self._before:
+            image = effect(image, seconds)
+        is_waiting = np.zeros(FILMED + 1, np.bool_)
+        is_waiting[[n for n, figure in present if not figure.has_moved[max(0, index)]]] = True
+        return SceneFrame(image=self._sensor.record(image), ids=ids, is_waiting=is_waiting[ids], shadows=shadows)
+
+    def _draw_figures(
+        self, image: Array, ids: UInt8[np.ndarray, "h w"], figures: list[tuple[int, Figure]], index: int
+    ) -> None:
+        for number, figure in figures:
+            if (placed := _placed(figure, index)) is None:
+                continue
+            box, pixels = placed
+            smear = np.abs(figure.feet[index] - figure.feet[max(0, index - 1)]) * self._blur
+            if 1.5 < smear.max() < min(pixels.shape[:2]) / 2:
+                pixels = np.asarray(cv2.blur(pixels, (smear.astype(int) | 1).tolist()), np.uint8)
+            if self._occluder is not None:
+                pixels[self._occluder[box]] = 0
+            image[box] = image[box] * coloured(1 - pixels[..., 3] / np.float32(255)) + pixels[..., :3]
+            ids[box][pixels[..., 3] > 110] = number
+
+    def _draw_side_effects(
+        self, image: Array, figures: list[Figure], index: int
+    ) -> tuple[Array, Bool[np.ndarray, "h w"]]:
+        """Add shadows, reflections and wakes, and return where the shadows are."""
+        shadow, wake = np.zeros((2, *SIZE), np.uint8)
+        for figure in figures:
+            if self._darkness and (placed := _placed(figure, index, self._sun, self._shadow_offset)):
+                np.maximum(shadow[placed[0]], placed[1][..., 3], out=shadow[placed[0]])
+            if self._reflection and (placed := _placed(figure, index, np.diag([1, -0.9]))):
+                faint = np.asarray(cv2.blur(placed[1], (3, 7)), np.float32) * self._reflection
+                faint *= np.linspace(1, 0.3, len(faint), dtype=np.float32)[:, None, None]
+                image[placed[0]] += faint[..., :3] - image[placed[0]] * coloured(faint[..., 3] / 255)
+            if self._wake:
+                bow, stern = figure.feet[[index, max(0, index - 15)]].astype(int).tolist()
+                cv2.line(wake, bow, stern, (255,), 1 + figure.look(0).shape[0] // 8)
+        if self._wake:
+            foam = cv2.blur(wake, (5, 5)) * (1 + 0.6 * MovingNoise(self._rng, 2, flatness=2)())
+            image = image + coloured(foam * (self._wake / 255))
+        if self._darkness:
+            soft = cv2.GaussianBlur(shadow, (0, 0), self._penumbra_px) * np.float32(self._darkness / 255)
+            image = image * cv2.merge([1 - soft, 1 - soft * (1 - self._skylight / 2), 1 - soft * (1 - self._skylight)])
+        return image, shadow > 127
+
+
+def _placed(
+    figure: Figure,
+    index: int,
+    projection: Float[np.ndarray, "2 2"] | None = None,
+    offset: Float[np.ndarray, " 2"] | None = None,
+) -> tuple[tuple[slice, slice], UInt8[np.ndarray, "h w 4"]] | None:
+    """Return the box and the pixels of a figure in a frame, or None if it is outside. ``offset`` is in its heights."""
+    pixels = figure.look(float(figure.cycles[index]))
+    (rows, columns), feet = pixels.shape[:2], figure.feet[index]
+    matrix = figure.shapes[index] if projection is None else projection @ figure.shapes[index]
+    origin = feet - matrix @ (columns / 2, rows) + (0 if offset is None else offset * rows)
+    corners = matrix @ np.array([[0, columns, 0, columns], [0, 0, rows, rows]]) + origin[:, None]
+    left, top = np.maximum(corners.min(1) - 3, 0).astype(int).tolist()
+    right, bottom = np.minimum(corners.max(1) + 3, (COLUMNS, ROWS)).astype(int).tolist()
+    if left >= right or top >= bottom:
+        return None
+    transform = np.column_stack([matrix, origin - (left, top)])
+    return np.s_[top:bottom, left:right], np.asarray(
+        cv2.warpAffine(pixels, transform, (right - left, bottom - top)), np.uint8
+    )

@@ -1,0 +1,102 @@
+"""Train ``ForegroundNetwork`` on rendered scenes and on pseudo-labelled videos. An interrupted run resumes."""
+
+from __future__ import annotations
+
+import logging
+from collections.abc import Mapping
+from functools import cache
+from itertools import count, islice
+from pathlib import Path
+from typing import Any
+
+import numpy as np
+import torch
+
+from model.fitting import seeded
+from model.masks import Image, downscale
+from model.muon import MuonAdamW
+from model.networks.foreground_network import ForegroundNetwork
+from model.video import VideoPredictor
+from tasks.footage import DecodeOptions, discover, iterate_frames, probe
+from tasks.footage.rendering.cameras import CameraScene, LabelledVideo, Material, cut_outs
+from tasks.prediction import PredictorSpec
+from tasks.recipes._small_networks import save_network
+from tasks.training.data import Episode, play_frame
+
+logger = logging.getLogger(__name__)
+
+NUM_STEPS = 20_000
+_BATCH_SIZE, _NUM_EPISODES = 12, 240
+_LEARNING_RATE, _WEIGHT_DECAY, _WARMUP_STEPS, _DECAY_FRACTION = 5e-3, 0.03, 100, 0.5
+_CHECKPOINT_STEPS = 250
+_MAX_FRAMES, _MAX_SIDE_PX, _PHOTO_STRIDE = 400, 480, 24
+
+
+def read_material(uses: Mapping[str, str], folder: Path) -> Material:
+    """Read the clips, and keep their pseudo-labels from ``gwm segment --quick`` in the folder ``folder``.
+
+    ``uses`` tells by file what a clip provides besides photographs: ``video``, ``cut-outs``, both, or ``scenery``, a
+    video in which nothing is an object.
+    """
+    folder.mkdir(parents=True, exist_ok=True)
+    photos, videos, figures = list[Image](), list[LabelledVideo](), []
+    for file, use in uses.items():
+        (item,) = discover([file]).items
+        frames = islice(iterate_frames(item, DecodeOptions()), _MAX_FRAMES if use else 2 * _PHOTO_STRIDE)
+        images, rate = [downscale(frame.image, _MAX_SIDE_PX) for frame in frames], probe(item).frame_rate or 25.0
+        photos += images[:: max(_PHOTO_STRIDE, len(images) // 2)]
+        if use == "scenery":
+            videos.append(LabelledVideo(images=images, labels=[0 * images[0][..., 0]] * len(images), frame_rate=rate))
+        elif use:
+            if not (labels := folder / f"{Path(file).stem}.npy").exists():
+                np.save(folder / "partial.npy", np.stack([each.ids for each in _teacher().predict(images, rate)]))
+                (folder / "partial.npy").replace(labels)
+            ids = list(np.load(labels).clip(0, 255).astype(np.uint8))
+            videos += [LabelledVideo(images=images, labels=ids, frame_rate=rate)] if "video" in use else []
+            found = list(cut_outs(images, ids)) if "cut-outs" in use else []
+            figures += found[:: len(found) // 12 + 1]  # a crowded clip must not outweigh the others
+    return Material(photos=photos, videos=videos, cut_outs=figures)
+
+
+@cache
+def _teacher() -> VideoPredictor:
+    return PredictorSpec.choose(quick=True).load().predictor
+
+
+def train_foreground_network(
+    material: Material, path: Path, checkpoint: Path, recipe: Mapping[str, Any], num_steps: int = NUM_STEPS
+) -> dict[str, float]:
+    """Train from the last ``checkpoint``, if there is one, and save the network to ``path``."""
+    with seeded(0):
+        network = ForegroundNetwork().to(memory_format=torch.channels_last)
+    optimiser, losses = MuonAdamW(network.parameters(), weight_decay=_WEIGHT_DECAY), list[float]()
+    if checkpoint.exists():
+        state = torch.load(checkpoint, weights_only=True)
+        network.load_state_dict(state["network"])
+        optimiser.load_state_dict(state["optimiser"])
+        losses = state["losses"]
+    rng, seeds = np.random.default_rng(len(losses)), count(len(losses) << 16)
+    episodes: list[Episode | None] = [None] * _NUM_EPISODES
+    for step in range(len(losses), num_steps):
+        batch = []
+        for slot in rng.choice(_NUM_EPISODES, _BATCH_SIZE, replace=False):
+            if (episode := episodes[slot]) is None or episode.is_finished:
+                episode = episodes[slot] = Episode(CameraScene(next(seeds), material), rng)
+            batch.append(episode)
+        loss = play_frame(network, batch, as_mosaics=step % 2 == 1).total
+        optimiser.zero_grad()
+        loss.backward()
+        torch.nn.utils.clip_grad_norm_(network.parameters(), 2.0)
+        factor = min(1.0, (step + 1) / _WARMUP_STEPS, (1 - step / num_steps) / _DECAY_FRACTION)
+        optimiser.param_groups[0]["lr"] = _LEARNING_RATE * factor
+        optimiser.step()
+        losses.append(loss.item())
+        if len(losses) % _CHECKPOINT_STEPS == 0:
+            logger.info("step %d of %d: loss %.3f", len(losses), num_steps, np.mean(losses[-_CHECKPOINT_STEPS:]))
+            state = {"network": network.state_dict(), "optimiser": optimiser.state_dict(), "losses": losses}
+            torch.save(state, checkpoint.with_suffix(".partial"))
+            checkpoint.with_suffix(".partial").replace(checkpoint)
+    quarter = max(1, len(losses) // 4)
+    metrics = {"first_loss": float(np.mean(losses[:quarter])), "last_loss": float(np.mean(losses[-quarter:]))}
+    save_network(network.eval(), path, {**recipe, "num_steps": num_steps, **metrics})
+    return metrics

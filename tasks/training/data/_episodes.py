@@ -1,0 +1,127 @@
+"""Training samples for ``ForegroundNetwork`` whose background model the network itself has built.
+
+The network decides what the plate learns, and sees its own last mask. Trained on plates and masks that come from the
+truth, it would never meet its own errors. So every training step also advances the scenes of its batch by one frame,
+with the network's output: on-policy training, as in DAgger (Ross et al., 2011).
+"""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+
+import cv2
+import numpy as np
+import torch
+from jaxtyping import Bool, Float
+
+from model.losses.foreground import box_targets, foreground_loss
+from model.masks import resize_area, resize_linear
+from model.networks.foreground_network import CELL_PX, Foreground, ForegroundNetwork
+from model.types import LossTerms
+from model.video.plate import RunningPlate
+from tasks.footage.rendering.cameras import FILMED, SIZE, CameraScene, MovingNoise, SceneFrame
+
+_CELLS = (SIZE[0] // CELL_PX, SIZE[1] // CELL_PX)
+_WITH_PAST, _WITH_PRIOR = 0.45, 0.25  # fractions of the scenes; the others start like a new stream, and have no prior
+_PAST_FRAMES = 6
+
+
+class Episode:
+    """A scene that is played frame by frame: ``sample`` and ``advance`` take turns until ``is_finished``."""
+
+    def __init__(self, scene: CameraScene, rng: np.random.Generator) -> None:
+        self._scene, self._index = scene, 0
+        self._prior = _PriorSimulation(scene, rng) if rng.random() < _WITH_PRIOR else None
+        step = int(rng.integers(2, 30))
+        past = range(-_PAST_FRAMES * step, 0, step) if rng.random() < _WITH_PAST else range(1)
+        for index in past:
+            frame = scene.frame(index)
+            if index == past[0]:
+                self._plate, self._ghosts = RunningPlate(frame.image), _covered(frame).astype(np.float32)
+            self._observe(frame)
+            known = (frame.ids == FILMED) & (index < 0)
+            self._update(known.astype(np.float32), self._stale(), step / scene.frame_rate)
+        if past[0]:
+            age = rng.uniform(2, 16)  # each sample stands for several frames
+            self._plate.weight *= age
+            self._plate.num_frames *= age
+            self._plate.resume_at(scene.frame(0).image)
+
+    @property
+    def is_finished(self) -> bool:
+        """Whether the last frame has been played."""
+        return self._index + 1 >= self._scene.num_frames
+
+    def sample(self) -> tuple[Float[np.ndarray, ...], ...]:
+        """Render the next frame; return the network's input, and the three targets of ``foreground_loss``."""
+        self._index += 1
+        self._observe(frame := self._scene.frame(self._index))
+        prior, is_unseen = None, frame.is_waiting
+        if self._prior:
+            prior = self._prior(frame, self._index / self._scene.frame_rate)
+            is_unseen = is_unseen & ~self._prior.found[frame.ids]
+        ids = frame.ids * ~is_unseen
+        boxes = box_targets(ids * (ids != FILMED))
+        return self._plate.features(prior), (ids > 0).astype(np.float32), resize_area(self._stale(), _CELLS), boxes
+
+    def advance(self, probability: Float[np.ndarray, "H W"], stale: Float[np.ndarray, "h w"]) -> None:
+        """Update the background model with the network's output for the last sample."""
+        self._update(probability, resize_linear(stale, SIZE), 1 / self._scene.frame_rate)
+
+    def _observe(self, frame: SceneFrame) -> None:
+        self._plate.observe(frame.image)
+        self._covered = _covered(frame)
+
+    def _stale(self) -> Float[np.ndarray, "H W"]:
+        return np.asarray(np.clip(4 * self._ghosts - 0.5, 0, 1) * ~self._covered)
+
+    def _update(self, probability: Float[np.ndarray, "H W"], stale: Float[np.ndarray, "H W"], seconds: float) -> None:
+        self._ghosts += self._plate.update(probability, stale, seconds) * (self._covered - self._ghosts)
+
+
+def _covered(frame: SceneFrame) -> Bool[np.ndarray, "H W"]:
+    return (frame.ids > 0) | frame.shadows
+
+
+def play_frame(network: ForegroundNetwork, episodes: Sequence[Episode], *, as_mosaics: bool = False) -> LossTerms:
+    """Return the loss on the next frame of each episode, and advance them.
+
+    With ``as_mosaics``, four frames form one image, so that the network learns not to rely on a nearby border.
+    """
+    device = next(network.parameters()).device
+    samples = zip(*(episode.sample() for episode in episodes), strict=True)
+    features, *targets = (torch.from_numpy(np.stack(each)).to(device) for each in samples)
+    if as_mosaics:
+        tiled = network(features.unflatten(0, (-1, 2, 2)).transpose(2, 3).flatten(3, 4).flatten(1, 2))
+        found = Foreground(*map(_untiled, tiled))
+    else:
+        found = network(features)
+    outputs = (each.detach().float().sigmoid().cpu().numpy() for each in found[:2])
+    for episode, probability, stale in zip(episodes, *outputs, strict=True):
+        episode.advance(probability, stale)
+    return foreground_loss(found, *targets)
+
+
+def _untiled(mosaics: Float[torch.Tensor, "n *c H W"]) -> Float[torch.Tensor, "b *c h w"]:
+    return mosaics.unflatten(-1, (2, -1)).unflatten(-3, (2, -1)).movedim((-4, -2), (1, 2)).flatten(0, 2)
+
+
+class _PriorSimulation:
+    """The true masks with the errors of the other cues: missed objects, shadows, blurred edges and false regions."""
+
+    def __init__(self, scene: CameraScene, rng: np.random.Generator) -> None:
+        self._rng, recall = rng, rng.choice([0.0, 0.6, 1.0], p=(0.15, 0.25, 0.6))
+        sizes = np.full(FILMED + 1, 30.0)
+        sizes[1 : len(scene.figures) + 1] = [np.sqrt(np.prod(each.look(0).shape[:2])) for each in scene.figures]
+        self.found = (rng.random(FILMED + 1) < recall * np.minimum(1, sizes / 30)) & (np.arange(FILMED + 1) > 0)
+        self._blur_px, self._level = rng.uniform(1.5, 5), rng.uniform(0.2, 0.55)
+        self._with_shadows, self._false_level = rng.random() < 0.3, rng.choice([9.0, 1.8, 1.0], p=(0.7, 0.2, 0.1))
+        self._false, self._edges = MovingNoise(rng, 5, 20), MovingNoise(rng, 4, 20)
+
+    def __call__(self, frame: SceneFrame, seconds: float) -> Float[np.ndarray, "H W"]:
+        mask = (self.found & (self._rng.random(len(self.found)) < 0.95))[frame.ids]
+        if self._with_shadows:
+            mask |= frame.shadows & (cv2.dilate(mask.view(np.uint8), np.ones((21, 21))) > 0)
+        soft = cv2.GaussianBlur(mask.astype(np.float32), (0, 0), self._blur_px) * (1 + 0.3 * self._edges(seconds))
+        soft += np.clip(self._false(seconds) - float(self._false_level), 0, 1)
+        return np.asarray(np.clip(0.5 + 2 * (soft - self._level), 0, 1) * (soft > 0.05), np.float32)
