@@ -18,6 +18,7 @@ from model.video._chunk import Chunk, Networks, OnProgress
 from model.video._spool import ProbabilitySpool
 from model.video.background import Background, network_input
 from model.video.cues._region_fusion import CellMaps, RegionFusion
+from model.video.foreground import ForegroundDetection
 from model.video.scene_context import SceneContext
 
 _CELL_PX = 4
@@ -42,6 +43,8 @@ class BackgroundSubtraction:
     found; doing so three times was 4 J worse. ``RegionFusion`` keeps the prior where that is more reliable.
     """
 
+    detection: ForegroundDetection = field(default_factory=ForegroundDetection)
+    """The working resolution."""
     max_pixels: int = 240 * 426
     """Frames are resized to this many pixels."""
     max_enlargement: float = 2.0

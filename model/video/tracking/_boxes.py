@@ -43,7 +43,7 @@ class BoxVoting:
 
     def _clusters(self, votes: Float[np.ndarray, "n 4"]) -> list[Float[np.ndarray, " 4"]]:
         step = len(votes) // _MAX_VOTERS + 1
-        votes, boxes = votes[::step], []
+        votes, boxes = votes[::step], list[np.ndarray]()
         agrees, is_free = box_iou(votes, votes) > self.min_agreement, np.ones(len(votes), bool)
         while True:
             members = is_free & agrees[(agrees[:, is_free].sum(1) * is_free).argmax()]

@@ -41,7 +41,7 @@ def random_figures(rng: np.random.Generator, material: Material, num_frames: int
     """Return objects of similar kind, size and speed. They often move in groups, so that they touch."""
     size_px = log_uniform(rng, 5, 190) if rng.random() < 0.45 else log_uniform(rng, 18, 110)
     kind, pace, heading = rng.choice(6, p=_KINDS), log_uniform(rng, 0.12, 3.5), rng.uniform(0, 2 * np.pi)
-    count = int(rng.integers(1, 2 + min(11, (400 if kind == _PEDESTRIAN else 220) // size_px)))
+    count = int(rng.integers(1, 2 + min(11, (400 if kind == _PEDESTRIAN else 220) // int(size_px))))
     figures, is_from_above = list[Figure](), kind in (_ANIMAL, _LUMP) and rng.random() < 0.5
     place, frame, angle, speed = np.zeros(2), 0, 0.0, 0.0
     for number in range(count):
