@@ -26,7 +26,6 @@ from model.video.cues.pauses import PauseFilling
 from model.video.cues.seeds import Seeds, WeakMotion, changed_objects, stationary_objects
 from model.video.cues.segments import ImageSegmentation
 from model.video.cues.self_training import SelfTraining
-from model.video.cues.student import StudentSegmentation
 from model.video.tracking.instances import InstanceTracking
 from model.video.tracking.multi_object import MultiObjectTracking
 
@@ -189,35 +188,3 @@ class TrainedMethod(Pipeline):
         tracks = self.tracking.track(segments.groups(grouping.segments), flow, None, networks, stride)
         is_stills = len(flow) <= MAX_BURST_FRAMES or flow.fails
         return ChunkResult(segments=segments, grouping=grouping, evidence=evidence, tracks=tracks, is_stills=is_stills)
-
-
-@dataclass(frozen=True, kw_only=True)
-class Realtime(Pipeline):
-    """A student of the default pipeline: one small network and the tracker, without optical flow or DINOv2."""
-
-    uses_flow: ClassVar[bool] = False
-
-    camera: CameraEstimation = field(default_factory=CameraEstimation)
-    """Finds the static stretches, which get a background plate."""
-    student: StudentSegmentation = field(default_factory=StudentSegmentation)
-    """Runs the network."""
-    tracking: MultiObjectTracking = field(default_factory=MultiObjectTracking)
-    """Assigns the ids."""
-    refines_static: bool = False
-    """Whether the preset's refinement also applies with a static camera, where the plate already gives sharp edges."""
-
-    def segment(
-        self, images: Iterable[Image], frame_rate: float, networks: Networks, observer: Observer
-    ) -> ChunkResult:
-        """Segment each stretch against its plate, or against neighbouring frames while the camera moves."""
-        frames = self.student.read(images, networks, observer.on_frames)
-        camera = self.camera.estimate(frames, frame_rate)
-        masks, with_plate = self.student.segment(camera, networks, observer.on_progress)
-        return ChunkResult(
-            segments=masks,
-            tracks=self.tracking.track(masks, camera, frame_rate),
-            sharp_frames=() if self.refines_static else with_plate,
-            has_static_camera=bool(with_plate),
-            is_stills=len(frames) <= MAX_BURST_FRAMES,
-            warning=self.student.warning(frames, networks),
-        )

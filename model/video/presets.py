@@ -9,7 +9,8 @@ from model.video._config import PredictorConfig
 from model.video._flow import FlowConfig
 from model.video.cues.colour import ColourSelfTraining
 from model.video.cues.objectness import ObjectnessPrior
-from model.video.pipelines import Default, Realtime, Resting, TrainedMethod, WithoutFeatures
+from model.video.former import Realtime
+from model.video.pipelines import Default, Resting, TrainedMethod, WithoutFeatures
 from model.video.refinement import LearnedRefinement
 
 _FLOW = FlowConfig(estimator="dis", side_px=854, static_side_px=427, max_frame_rate=40.0)
