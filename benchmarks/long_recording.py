@@ -2,7 +2,7 @@
 
 python -m benchmarks long_recording --minutes 60 --fps 2 --objects 1000 --out ./recording
 
-To be affordable, the frames are 256 x 144, and an untrained ``realtime`` model sees them at that size.
+To be affordable, the frames are 256 x 144, and the ``realtime`` model sees them at that size.
 Shorter recordings of the same traffic, a minute and one chunk, are segmented first to compare the memory.
 """
 
@@ -17,7 +17,7 @@ import cv2
 import numpy as np
 from numpy.typing import NDArray
 
-from benchmarks.commands import segment, untrained_student
+from benchmarks.commands import segment
 from tasks.prediction import MAX_CHUNK_FRAMES
 from tasks.visualisation.video import VideoWriter
 
@@ -49,9 +49,8 @@ def main(options: Sequence[str] = ()) -> None:
     parser.add_argument("--fps", type=float, default=2)
     parser.add_argument("--objects", type=int, default=1000)
     parser.add_argument("--out", type=Path, required=True, help="folder for the recording and its result")
-    parser.add_argument("--model", help="instead of the untrained one")
+    parser.add_argument("--model", default="realtime")
     given = parser.parse_args(options)
-    model = given.model or untrained_student(given.out / "model", max_pixels=HEIGHT * WIDTH)
     total = round(60 * given.minutes * given.fps)
     for num_frames in sorted({min(total, count) for count in (round(60 * given.fps), MAX_CHUNK_FRAMES, total)}):
         video, expected = given.out / f"traffic{num_frames}.mp4", round(given.objects * num_frames / total)
@@ -59,6 +58,6 @@ def main(options: Sequence[str] = ()) -> None:
         with VideoWriter(video, fps=given.fps) as writer:
             for image, _ in traffic(num_frames, expected, speed_px=24 / given.fps):
                 writer.write(image)
-        cost = segment(video, given.out / "segmented", "--model", model)
+        cost = segment(video, given.out / "segmented", "--model", given.model, "--max-pixels", str(HEIGHT * WIDTH))
         found = len(json.loads((given.out / "segmented" / video.stem / "result.json").read_text())["objects"])
         print(f"{found} of {expected} in {num_frames} frames, {cost.cpu_seconds:.0f} s of CPU, {cost.peak_mb:.0f} MB")

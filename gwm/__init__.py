@@ -9,7 +9,8 @@ clip.objects[0].masks[10]          # the first object alone
 clip.save("holiday_masks")         # overlay video, PNG masks and an HTML page
 ```
 
-``gwm.Predictor`` loads the networks once for many clips, and also returns masks as arrays without writing files.
+``gwm.Predictor`` loads the networks once for many clips, and also returns masks as arrays without writing files,
+for a whole clip or live, frame by frame.
 Neither needs training, prompts or labels. Errors caused by arguments or data derive from ``gwm.GwmError`` and can
 be pickled.
 """
@@ -23,7 +24,8 @@ from typing import TYPE_CHECKING, Any
 from gwm._clip import Clip, ClipObject
 from gwm._entry import entry_point
 from gwm._masks import Masks
-from gwm._predictor import Prediction, Predictor, describe
+from gwm._predictor import Predictor, describe
+from gwm._stream import Prediction, Stream
 from gwm.clashes import require_own_packages
 
 if TYPE_CHECKING:
@@ -43,6 +45,7 @@ __all__ = [
     "Masks",
     "Prediction",
     "Predictor",
+    "Stream",
     "load_dataset",
     "segment",
 ]
@@ -73,6 +76,7 @@ def segment(
     min_seconds: float | None = None,
     fps: float | None = None,
     on_progress: Callable[[float], None] | None = None,
+    max_pixels: int | None = None,
 ) -> Clip:
     """Segment and track the moving objects of one clip, with the same result as the command ``gwm segment``.
 
@@ -90,8 +94,8 @@ def segment(
             iterator of such images.
         out: Local folder in which the clip gets a subfolder. A finished result with the same footage and options is
             reused. None uses a temporary folder, which is removed once the clip and its masks are no longer referenced.
-        model: A trained model: ``models:/NAME@alias``, ``models:/NAME/3``, ``runs:/ID`` or a folder. None uses the
-            default pipeline.
+        model: ``"realtime"``, the bundled model for static cameras, or a trained model: ``models:/NAME@alias``,
+            ``models:/NAME/3``, ``runs:/ID`` or a folder. None uses the default pipeline.
         quick: Use the faster preset, which gives coarser masks.
         resting: Also segment stationary objects, such as people and animals that do not move.
         sam2: Let SAM 2 track the objects: more accurate and slower, but not label-free.
@@ -103,6 +107,8 @@ def segment(
         min_seconds: Drop objects that are visible for less than this many seconds. None means 0.25.
         fps: Frame rate of frames in memory; None means 24. Not allowed with a path.
         on_progress: Called repeatedly with the fraction of the work that is done, from 0 to 1.
+        max_pixels: Analyse a static camera at about this many pixels per frame, such as ``640 * 360``. More pixels
+            find smaller objects, and take longer. None lets the pipeline or the model decide.
 
     Returns:
         The segmented clip, with its masks, objects and files.
@@ -119,8 +125,9 @@ def segment(
     flags = check.as_flags(quick=quick, resting=resting, sam2=sam2)
     is_default = model is None or (isinstance(model, str) and not model)
     reference = None if is_default else check.as_path("model", model, check.MODEL)
+    pixels = check.as_max_pixels(max_pixels)
     request = clip_request(source, out, formats, objects, min_size, min_seconds, fps, on_progress)
-    return Predictor(describe(reference, **flags))._segment(request)
+    return Predictor(describe(reference, pixels, **flags))._segment(request)
 
 
 @entry_point()

@@ -12,9 +12,10 @@ import numpy as np
 
 from tasks.credentials import conceal, map_strings
 from tasks.errors import InputError
+from tasks.object_options import check_max_pixels
 from tasks.text import plural
 
-MODEL = "models:/NAME@alias, runs:/ID or a folder"
+MODEL = "realtime, models:/NAME@alias, runs:/ID or a folder"
 _MAX_NAMES = 5  # of clips in one error message
 
 
@@ -52,6 +53,12 @@ def as_numbers(**values: Any) -> dict[str, float]:
     for name, value in values.items():
         require(isinstance(value, Real | None) and not isinstance(value, bool), name, value, "a number or None")
     return {name: float(value) for name, value in values.items() if value is not None}
+
+
+def as_max_pixels(value: Any) -> int | None:
+    """Return the analysis resolution as an int, or None."""
+    require(value is None or is_integer(value), "max_pixels", value, "an integer such as 640 * 360, or None")
+    return None if value is None else check_max_pixels(int(value))
 
 
 def as_formats(formats: object) -> tuple[str, ...]:

@@ -4,15 +4,14 @@ from __future__ import annotations
 
 import logging
 from collections.abc import Callable, Iterable, Iterator, Sequence
-from dataclasses import dataclass
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
-import numpy as np
-from numpy.typing import ArrayLike, NDArray
+from numpy.typing import ArrayLike
 
 from gwm._clip import Clip
 from gwm._entry import entry_point
+from gwm._stream import Prediction, Stream
 
 if TYPE_CHECKING:
     from PIL.Image import Image
@@ -24,26 +23,6 @@ if TYPE_CHECKING:
 logger = logging.getLogger("gwm")
 
 _PRESETS = ("default", "quick")
-
-
-@dataclass(frozen=True, kw_only=True, eq=False)
-class Prediction:
-    """The objects in one frame, as yielded by `Predictor.predict`.
-
-    Attributes:
-        index: The frame's position in the clip, from 0.
-        mask: The foreground, ``bool [h, w]``.
-        ids: The id of each pixel's object, with 0 for the background; ``uint8 [h, w]``, or ``uint16`` once the clip
-            has more than 255 objects.
-        boxes: By id, ``(left, top, width, height)`` in pixels of each object that is visible in this frame.
-        confidence: By id, the confidence from 0 to 1 in each of these objects, where there is an estimate.
-    """
-
-    index: int
-    mask: NDArray[np.bool_]
-    ids: NDArray[np.uint8] | NDArray[np.uint16]
-    boxes: dict[int, tuple[int, int, int, int]]
-    confidence: dict[int, float]
 
 
 class Predictor:
@@ -76,16 +55,24 @@ class Predictor:
     @classmethod
     @entry_point()
     def from_pretrained(
-        cls, name: str | Path = "default", *, quick: bool = False, resting: bool = False, sam2: bool = False
+        cls,
+        name: str | Path = "default",
+        *,
+        quick: bool = False,
+        resting: bool = False,
+        sam2: bool = False,
+        max_pixels: int | None = None,
     ) -> Predictor:
         """Load a preset or a trained model. Pretrained weights are downloaded on first use.
 
         Args:
-            name: ``"default"``, ``"quick"``, or a model: ``models:/NAME@alias``, ``models:/NAME/3``, ``runs:/ID`` or a
-                folder. An alias is resolved now. A folder with the name of a preset needs a ``Path`` or ``./``.
+            name: ``"default"``, ``"quick"``, the bundled model ``"realtime"``, or a trained model:
+                ``models:/NAME@alias``, ``models:/NAME/3``, ``runs:/ID`` or a folder. An alias is resolved now. A folder
+                with the name of a preset needs a ``Path`` or ``./``.
             quick: Use the faster preset, also with a model of the training preset ``things``.
             resting: Also segment stationary objects, such as people and animals that do not move.
             sam2: Let SAM 2 track the objects: more accurate and slower, but not label-free.
+            max_pixels: As in `segment`.
 
         Raises:
             InputError: If an argument is invalid, or a flag does not apply to the model.
@@ -94,9 +81,10 @@ class Predictor:
         from gwm import _arguments as check
 
         flags = check.as_flags(quick=quick, resting=resting, sam2=sam2)
+        pixels = check.as_max_pixels(max_pixels)
         if isinstance(name, str) and name in _PRESETS:
-            return cls(describe(None, **(flags | {"quick": flags["quick"] or name == "quick"})))
-        return cls(describe(check.as_path("name", name, f"default, quick, {check.MODEL}"), **flags))
+            return cls(describe(None, pixels, **(flags | {"quick": flags["quick"] or name == "quick"})))
+        return cls(describe(check.as_path("name", name, f"default, quick, {check.MODEL}"), pixels, **flags))
 
     @entry_point()
     def segment(
@@ -127,8 +115,8 @@ class Predictor:
     ) -> Iterator[Prediction]:
         """Return an iterator over the predictions for frames in memory. No result folder is written.
 
-        The pipeline looks at a whole shot before it yields the shot's first frame, so this is not for live input, and
-        all frames are held in memory. Warnings go to the logger ``gwm``.
+        The pipeline looks at a whole shot before it yields the shot's first frame, and all frames are held in memory;
+        for live input use `stream`. Warnings go to the logger ``gwm``.
 
         Args:
             frames: The RGB frames of one clip, in any form that `segment` takes from memory.
@@ -148,6 +136,25 @@ class Predictor:
         limits = ObjectOptions(**check.as_numbers(min_size=min_size, min_seconds=min_seconds))
         footage = MemoryFootage(frames, **check.as_numbers(fps=fps))
         return self._predict(memory_clip(footage.images(), footage.fps), self._loaded.with_limits(limits))
+
+    @entry_point()
+    def stream(self, fps: float = 25.0, *, min_size: float | None = None) -> Stream:
+        """Return a new `Stream` for the live frames of one static camera. Only a ``realtime`` model can stream.
+
+        Args:
+            fps: The camera's usual frame rate.
+            min_size: Report an object once it has covered this fraction of the frame. None means 0.0002.
+
+        Raises:
+            InputError: If an argument is invalid, or the predictor needs later frames.
+        """
+        from gwm import _arguments as check
+        from tasks.object_options import ObjectOptions
+        from tasks.prediction import LiveSegmenter
+
+        check.require(fps is not None, "fps", fps, "the camera's frames per second")
+        loaded = self._loaded.with_limits(ObjectOptions(**check.as_numbers(min_size=min_size)))
+        return Stream(LiveSegmenter(loaded.predictor, check.as_numbers(fps=fps)["fps"]))
 
     def _predict(self, clip: Footage, loaded: LoadedPredictor) -> Iterator[Prediction]:
         from tasks.prediction import predict_clip
@@ -183,7 +190,7 @@ class Predictor:
         return Clip(source=path, folder=request.folder / card.name, _temporary=request.temporary, _uri=request.uri)
 
 
-def describe(model: str | None, **flags: bool) -> PredictorSpec:
+def describe(model: str | None, max_pixels: int | None = None, **flags: bool) -> PredictorSpec:
     """Return the picklable description of a predictor; ``model`` is None for the default pipeline."""
     from tasks.prediction import PredictorSpec
     from tasks.registry import find_version, resolve_model
@@ -191,4 +198,6 @@ def describe(model: str | None, **flags: bool) -> PredictorSpec:
 
     if model and model.startswith("models:/"):  # the provenance records the version, because an alias can move
         model = find_version(model, Settings()).reference
-    return PredictorSpec.choose(str(resolve_model(model, Settings())) if model else None, model, **flags)
+    return PredictorSpec.choose(
+        str(resolve_model(model, Settings())) if model else None, model, max_pixels=max_pixels, **flags
+    )

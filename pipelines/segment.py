@@ -38,12 +38,13 @@ def segment_footage(
     objects: list[Natural] | None = None,
     allow_empty: bool = False,
     sam2: bool = False,
+    max_pixels: Natural | None = None,
 ) -> dict[str, Any]:
     """Segment videos, folders of frames, globs and images.
 
     Args:
         inputs: Paths, globs or URIs of the footage.
-        model: Reference of a trained model; by default the default pipeline, which finds moving objects.
+        model: ``realtime`` or the reference of a trained model; by default the default pipeline.
         out: Path or URI of the output folder.
         quick: Faster, with coarser masks.
         adapt_steps: Fine-tune the model on each clip for this many steps first, without labels (GWM, Table 4: 20).
@@ -57,6 +58,7 @@ def segment_footage(
         objects: Ids of the objects that the formats cutout, green and rgba show; by default all.
         allow_empty: Do not fail if there is no footage; for schedules that watch a folder.
         sam2: Let SAM 2 track the objects: more accurate and slower, but not label-free.
+        max_pixels: Analyse a static camera at about this many pixels per frame, such as 230400 for 640 x 360.
 
     Returns:
         A row for each clip and each rejected input, and the URI of the overview page.
@@ -66,7 +68,14 @@ def segment_footage(
     reference = pin_model_version(model) if model else None
     folder = find_model(reference) if reference else None
     spec = choose_predictor(
-        folder, reference, adapt_steps=adapt_steps, quick=quick, resting=resting, sam2=sam2, crf=crf
+        folder,
+        reference,
+        adapt_steps=adapt_steps,
+        quick=quick,
+        resting=resting,
+        sam2=sam2,
+        crf=crf,
+        max_pixels=max_pixels,
     )
     limits = ObjectOptions(min_size=min_size, min_seconds=min_seconds)
     options = SegmentOptions(formats=tuple(formats or ()), chosen=tuple(objects or ()))

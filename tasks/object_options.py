@@ -27,3 +27,12 @@ class ObjectOptions:
             raise InputError(f"min_size={self.min_size}: expected a fraction of the frame from 0 to 1, such as 0.01")
         if not self.min_seconds >= 0:
             raise InputError(f"min_seconds={self.min_seconds}: expected seconds, 0 or more")
+
+
+def check_max_pixels(max_pixels: int) -> int:
+    """Return an analysis resolution that the user gave. Raises InputError for what is more likely a side's length."""
+    if max_pixels < 4096:
+        raise InputError(
+            f"max_pixels={max_pixels}: expected width times height, at least 4096, such as 230400 for 640 x 360"
+        )
+    return max_pixels

@@ -22,14 +22,17 @@ from tasks.registry import LoadedModel, load_model
 
 
 class ServedModel:
-    """Segments single images exactly as ``gwm segment IMAGE --model MODEL`` does, always on the CPU."""
+    """Segments single images exactly as ``gwm segment IMAGE --model MODEL`` does, always on the CPU.
+
+    A causal model finds nothing in a single image, so it takes the images of a request as one clip.
+    """
 
     def __init__(self, loaded: LoadedModel) -> None:
         self.loaded = loaded
         self._predictor = build_predictor(preset_of_method(loaded.experiment.method), loaded, estimator=None)
 
     def predict(self, images: NDArray[np.uint8], params: Mapping[str, Any] | None = None) -> dict[str, NDArray[Any]]:
-        """Segment RGB images, uint8 [n, H, W, 3], independently of each other.
+        """Segment RGB images, uint8 [n, H, W, 3]: independently, or for a causal model as consecutive frames.
 
         Returns ``masks``, bool [n, H, W], and the raw ``probabilities`` of the model's own network, float32
         [n, k, h, w]. ``params`` is part of MLflow's interface and is not used.
@@ -38,8 +41,14 @@ class ServedModel:
             raise InputError(f"predict({type(images).__name__}): expected a numpy array of uint8, RGB [n, H, W, 3]")
         if images.ndim != 4 or images.shape[-1] != 3 or not images.size:
             raise InputError(f"predict(images of shape {images.shape}): expected [n >= 1, H, W, 3]")
-        masks, probabilities = zip(*map(self._segment, images), strict=True)
+        is_clip = self._predictor.config.pipeline.is_causal
+        masks, probabilities = zip(
+            *(self._segment_clip(images) if is_clip else map(self._segment, images)), strict=True
+        )
         return {"masks": np.stack(masks), "probabilities": torch.cat(probabilities).numpy()}
+
+    def _segment_clip(self, frames: NDArray[np.uint8]) -> list[tuple[NDArray[np.bool_], Float[Tensor, "1 k h w"]]]:
+        return [(each.mask, each.segments[None]) for each in self._predictor.predict(list(frames))]
 
     @torch.no_grad()
     def _network_output(self, image: NDArray[np.uint8]) -> Float[Tensor, "1 k h w"]:

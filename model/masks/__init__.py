@@ -35,6 +35,7 @@ from model.masks._shapes import (
     select_components,
     touching_object,
 )
+from model.masks._upsampling import paint_regions, upsample_regions
 
 __all__ = [
     "CLICK_RADIUS",
@@ -65,6 +66,7 @@ __all__ = [
     "nearest_object",
     "object_extents",
     "padded_roi",
+    "paint_regions",
     "regions_in",
     "resize_area",
     "resize_fast",
@@ -76,4 +78,5 @@ __all__ = [
     "select_components",
     "touching_object",
     "upsample_ids",
+    "upsample_regions",
 ]

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Callable
 
+from model.methods._former import LegacyStudent
 from model.methods.amd import Amd, AmdConfig
 from model.methods.base import Method, MethodConfig
 from model.methods.gwm import Gwm, GwmConfig
@@ -20,7 +21,7 @@ METHODS: dict[str, tuple[type[MethodConfig], Callable[..., Method]]] = {
     "imas_dino": (ImasDinoConfig, ImasDino),
     "motion_network": (MotionConfig, Motion),
     "things": (ThingsConfig, Things),
-    "realtime": (StudentConfig, Student),
+    "realtime": (StudentConfig, lambda config: (Student if config.is_causal else LegacyStudent)(config)),
 }
 """Config class and network class of each method, by name. The first is the default."""
 
@@ -30,4 +31,14 @@ def build_method(config: MethodConfig) -> Method:
     return METHODS[config.name][1](config)
 
 
-__all__ = ["METHODS", "Method", "MethodConfig", "ObjectnessHead", "Student", "StudentConfig", "Things", "build_method"]
+__all__ = [
+    "METHODS",
+    "LegacyStudent",
+    "Method",
+    "MethodConfig",
+    "ObjectnessHead",
+    "Student",
+    "StudentConfig",
+    "Things",
+    "build_method",
+]

@@ -44,6 +44,11 @@ class MethodConfig:
         return False
 
     @property
+    def is_causal(self) -> bool:
+        """Whether the network segments a frame against the frames before it, so that it can run on live input."""
+        return False
+
+    @property
     def evaluates_at_full_size(self) -> bool:
         """Whether still images are evaluated at their own resolution instead of the training resolution."""
         return False

@@ -1,8 +1,7 @@
-"""The real-time student (method ``realtime``): a small U-Net, distilled from the default pipeline on a user's footage.
+"""The real-time student (method ``realtime``): ``ForegroundNetwork``, fine-tuned on the default pipeline's masks.
 
-The student sees a frame, a background plate and the differences to neighbouring frames, and needs neither optical flow
-nor DINOv2. It starts from the bundled change network and learns the teacher's soft masks on random crops. It can
-surpass its teacher because the teacher's errors vary from frame to frame, whereas the scene stays the same.
+The bundled model ``realtime`` is such a student before fine-tuning. A student can surpass its teacher because the
+teacher's errors vary from frame to frame, whereas the scene stays the same.
 """
 
 from __future__ import annotations
@@ -12,20 +11,15 @@ from dataclasses import dataclass
 from typing import ClassVar, Literal
 
 import torch
-from jaxtyping import Bool, Float, Num, UInt8
+from jaxtyping import Num
 from torch import Tensor
-from torch.nn import functional as F
 
 from model.errors import InputError
-from model.losses.soft_iou import soft_iou
 from model.methods.base import Method, MethodConfig
-from model.networks.student import FRAME, NUM_CHANNELS, StudentNetwork, without_context
-from model.types import FramePair, LossTerms, PairPart, Segmentation
+from model.networks.foreground_network import ForegroundNetwork
+from model.types import FramePair, LossTerms, Segmentation
 
-_MAX_ENLARGEMENT = 1.5
-_NUM_THUMBNAILS, _THUMBNAIL_SIZE = 256, (12, 16)
-_ON_OBJECT = 0.6  # fraction of the crops that contain a randomly chosen foreground pixel
-_CROSS_ENTROPY_WEIGHT = 4.0
+_NO_PAIRS = "a realtime model learns from runs of frames, not from frame pairs: use gwm train --experiment realtime"
 
 
 @dataclass(frozen=True, kw_only=True)
@@ -35,118 +29,67 @@ class StudentConfig(MethodConfig):
     name: Literal["realtime"] = "realtime"
     num_segments: int = 2
     """Always 2: background and objects."""
+    network: Literal["causal", "legacy"] = "legacy"
+    """``causal`` is ``ForegroundNetwork``. The records of earlier releases lack this key, and mean ``legacy``."""
     teacher: Literal["default", "quick", "no-features", "no-features-quick", "default-sam2"] = "default"
     """The preset of ``gwm segment`` that computes the pseudo-labels. ``default-sam2`` is not label-free."""
     labelled_frames: int = 2400
     """Size of the sample of the dataset that gets pseudo-labels."""
-    max_pixels: int = 192 * 320
-    """Frames are resized to this many pixels. The network's time is proportional to it."""
+    max_pixels: int | None = None
+    """Frames are resized to about this many pixels, in training and afterwards; None keeps the network's default."""
+    video_fraction: float = 0.6
+    """Fraction of the episodes that play a pseudo-labelled video. The others are rendered scenes with exact masks."""
+    episode_frames: int = 6
+    """Consecutive frames of an episode that contribute to the loss."""
     crop_size: tuple[int, int] = (128, 160)
-    """Rows and columns of the training crops."""
+    """Legacy network only: rows and columns of the training crops."""
     context_dropout: float = 0.05
-    """How often a crop loses its plate and its frame differences, so that objects must be found by appearance."""
+    """Legacy network only: how often a crop loses its plate and its frame differences."""
 
     def __post_init__(self) -> None:
         if self.num_segments != 2:
             raise InputError(f"num_segments={self.num_segments}: expected 2, background and objects")
-        if self.labelled_frames < 1 or self.max_pixels < 32 * 32 or min(self.crop_size) < 64:
+        is_too_coarse = self.max_pixels is not None and self.max_pixels < 32 * 32
+        if self.labelled_frames < 1 or is_too_coarse or min(self.crop_size) < 64:
             raise InputError(
                 f"labelled_frames={self.labelled_frames}, max_pixels={self.max_pixels}, crop_size={self.crop_size}: "
                 "expected at least 1 frame, 1024 pixels and crops of 64 x 64"
             )
-        if not 0 <= self.context_dropout <= 1:
-            raise InputError(f"context_dropout={self.context_dropout}: expected a probability from 0 to 1")
+        if not 1 <= self.episode_frames <= 12:
+            raise InputError(f"episode_frames={self.episode_frames}: expected 1 to 12, which the shortest scene has")
+        for name in ("video_fraction", "context_dropout"):
+            if not 0 <= getattr(self, name) <= 1:
+                raise InputError(f"{name}={getattr(self, name)}: expected a probability from 0 to 1")
 
-    def working_size(self, height: int, width: int) -> tuple[int, int]:
-        """Return the rows and columns at which the network sees a frame; their product is at most ``max_pixels``."""
-        scale = min(_MAX_ENLARGEMENT, (self.max_pixels / (height * width)) ** 0.5)
-        rows = min(self.max_pixels, max(1, int(height * scale)))
-        return rows, max(1, min(int(width * scale), self.max_pixels // rows))
+    @property
+    def is_causal(self) -> bool:
+        """Whether the network is ``ForegroundNetwork``."""
+        return self.network == "causal"
 
 
 class Student(Method):
-    """The network, and thumbnails of its latest training frames, by which it recognises unfamiliar footage."""
+    """Stores a ``ForegroundNetwork`` as a model.
 
-    reads: ClassVar[tuple[PairPart, ...]] = ("image", "context", "pseudo_label")
+    The network's input depends on its own output for earlier frames. So ``model.video.Stream`` runs it, and
+    ``tasks.training.data.FineTuning`` supplies its samples and its loss.
+    """
+
     foreground: ClassVar[tuple[int, ...]] = (1,)
     has_own_loss: ClassVar[bool] = False
-    thumbnails: Tensor
 
     def __init__(self, config: StudentConfig) -> None:
         super().__init__(config)
-        self.config = config
-        self.network = StudentNetwork()
-        self.register_buffer("thumbnails", torch.zeros(_NUM_THUMBNAILS, 3, *_THUMBNAIL_SIZE, dtype=torch.uint8))
+        self.config, self.network = config, ForegroundNetwork()
 
     def prepare(self, pair: FramePair) -> dict[str, Tensor]:
-        """Return input and label flattened and padded, so that frames of any shape can be batched, and their size."""
-        planes = torch.cat([pair.image, pair.context, pair.pseudo_label[None]]).flatten(1)
-        return {
-            "planes": F.pad(planes, (0, self.config.max_pixels - planes.shape[1])),
-            "size": torch.tensor(pair.image.shape[1:]),
-            "thumbnail": _thumbnails(pair.image[None])[0],
-        }
+        """Raise InputError."""
+        raise InputError(_NO_PAIRS)
 
     def training_loss(self, batch: Mapping[str, Tensor], progress: float = 1.0) -> LossTerms:
-        """Return cross entropy plus soft IoU loss on one random crop per sample."""
-        self.thumbnails.copy_(torch.cat([batch["thumbnail"], self.thumbnails])[:_NUM_THUMBNAILS])
-        sizes = batch["size"].tolist()
-        on_objects = (batch["planes"][:, -1] > 127).cpu()  # one copy for the batch, because each waits for a GPU
-        crops = torch.stack(
-            [
-                self._crop(planes[:, : h * w].view(-1, h, w), on_object[: h * w].view(h, w))
-                for planes, on_object, (h, w) in zip(batch["planes"], on_objects, sizes, strict=True)
-            ]
-        )
-        logits, labels = self.network(crops[:, :NUM_CHANNELS]).float(), crops[:, -1].float() / 255
-        cross_entropy = F.binary_cross_entropy_with_logits(logits, labels)
-        overlap = ((1 - soft_iou(logits.sigmoid(), (labels > 0.5).float())) * (labels > 0.5).flatten(1).any(1)).mean()
-        parts = {"cross_entropy": cross_entropy.detach(), "soft_iou_loss": overlap.detach()}
-        return LossTerms(total=_CROSS_ENTROPY_WEIGHT * cross_entropy + overlap, parts=parts)
+        """Raise InputError."""
+        raise InputError(_NO_PAIRS)
 
-    def _crop(self, planes: UInt8[Tensor, "11 H W"], on_object: Bool[Tensor, "H W"]) -> UInt8[Tensor, "11 h w"]:
-        crop = _random_crop(planes, on_object, self.config.crop_size)
-        if _chance(self.config.context_dropout):
-            crop[:NUM_CHANNELS] = without_context(crop[None, FRAME])[0]
-        return crop
-
-    @torch.no_grad()
     def segment(self, images: Num[Tensor, "b 3 H W"], flow: Num[Tensor, "b 2 Hf Wf"] | None = None) -> Segmentation:
-        """Segment single images by appearance alone. Videos go through the stage ``StudentSegmentation``."""
-        small = F.interpolate(images.float(), self.config.working_size(*images.shape[-2:]), mode="area")
-        objects = self.network(without_context(small.round().byte())).float().sigmoid()
+        """Return only background: each image is the first frame of a stream, and so its own plate."""
+        objects = torch.zeros_like(images[:, 0], dtype=torch.float32)
         return Segmentation(probabilities=torch.stack([1 - objects, objects], 1))
-
-    def familiarity(self, images: UInt8[Tensor, "b 3 h w"]) -> Float[Tensor, " b"]:
-        """Return each image's highest correlation, -1 to 1, with a training frame; 1 is the same view."""
-        return (_layout(_thumbnails(images)) @ _layout(self.thumbnails.cpu()).T).amax(1)
-
-
-def _thumbnails(images: UInt8[Tensor, "b 3 h w"]) -> UInt8[Tensor, "b 3 12 16"]:
-    return F.adaptive_avg_pool2d(images[..., ::2, ::2].float(), _THUMBNAIL_SIZE).round().byte()
-
-
-def _layout(thumbnails: UInt8[Tensor, "b 3 h w"]) -> Float[Tensor, "b d"]:
-    """Return unit vectors of the compressed image gradients, which hardly depend on exposure and on single objects."""
-    gradients = torch.cat([thumbnails.float().diff(dim=axis).flatten(1) for axis in (2, 3)], 1)
-    return F.normalize(gradients.sign() * gradients.abs().sqrt())
-
-
-def _chance(probability: float) -> bool:
-    return float(torch.rand(())) < probability
-
-
-def _random_crop(
-    planes: UInt8[Tensor, "11 H W"], on_object: Bool[Tensor, "H W"], size: tuple[int, int]
-) -> UInt8[Tensor, "11 h w"]:
-    """Return a copy of a random crop. ``on_object`` is on the CPU. A frame that is too small is tiled."""
-    foreground = on_object[::2, ::2].nonzero()
-    if len(foreground) and _chance(_ON_OBJECT):
-        centre = 2 * foreground[torch.randint(len(foreground), ())]
-    else:
-        centre = torch.rand(2) * torch.tensor(planes.shape[1:])
-    corner = (centre - torch.rand(2) * torch.tensor(size)).long().tolist()
-    top, left = (max(0, min(at, side - crop)) for at, side, crop in zip(corner, planes.shape[1:], size, strict=True))
-    crop = planes[:, top : top + size[0], left : left + size[1]]
-    repeats = [-(-wanted // side) for wanted, side in zip(size, crop.shape[1:], strict=True)]
-    return crop.repeat(1, *repeats)[:, : size[0], : size[1]]

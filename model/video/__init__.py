@@ -13,7 +13,8 @@ from model.video._chunk import ChunkResult, Networks, Observer, OnBatch, Pipelin
 from model.video._config import PredictorConfig
 from model.video._flow import FlowConfig, FrameBatch
 from model.video._predictor import FRAME_RATE, FramePrediction, MissingFramesError, VideoPredictor
-from model.video._spool import ProbabilitySpool
+from model.video._spool import FrameSpool, ProbabilitySpool
+from model.video.realtime import Realtime
 from model.video.refinement import CrfRefinement, LearnedRefinement
 from model.video.stream import Stream, StreamConfig, StreamFrame
 from model.video.tracking.identities import ChunkTracks, RemovedTracks, TrackFilter
@@ -28,6 +29,7 @@ __all__ = [
     "FlowConfig",
     "FrameBatch",
     "FramePrediction",
+    "FrameSpool",
     "InstanceEmbedding",
     "LearnedRefinement",
     "MissingFramesError",
@@ -37,6 +39,7 @@ __all__ = [
     "Pipeline",
     "PredictorConfig",
     "ProbabilitySpool",
+    "Realtime",
     "RemovedTracks",
     "Sam2Tracking",
     "Stream",

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from abc import ABC, abstractmethod
-from collections.abc import Callable, Container, Iterable, Sequence
+from collections.abc import Callable, Container, Iterable, Mapping, Sequence
 from dataclasses import dataclass, field
 from typing import ClassVar
 
@@ -49,7 +49,7 @@ class Networks:
     change: nn.Module | None = None
     """A ``ChangeNetwork`` on ``device``. With None, there is no background subtraction."""
     foreground: ForegroundNetwork | None = None
-    """Folded, on ``device``. With None, there is no background subtraction."""
+    """Folded, on ``device``: the bundled one, or a student's own. With None, there is no background subtraction."""
     refiner: nn.Module | None = None
     """A ``MaskRefiner`` on ``device``. With None, a dense CRF refines the masks instead."""
     sam2: Sam2 | None = None
@@ -127,6 +127,12 @@ class ChunkResult:
     """Whether the frames are a burst or a time lapse, in which an object may appear only once."""
     warning: str | None = None
     """Tells the user why the result may be wrong, and what to try."""
+    flagged_frames: Mapping[str, int] = field(default_factory=dict)
+    """Further warnings, each with the number of frames that it concerns. A clip gets those that concern much of it."""
+
+
+SegmentChunk = Callable[[Iterable[Image], float, Networks, Observer], ChunkResult]
+"""A function like ``Pipeline.segment``."""
 
 
 @dataclass(frozen=True, kw_only=True)
@@ -137,6 +143,8 @@ class Pipeline(ABC):
     uses_objectness: ClassVar[bool] = False
     reports_progress: ClassVar[bool] = True
     """Whether noticeable work follows the first network."""
+    is_causal: ClassVar[bool] = False
+    """Whether a chunk continues from the previous one of its shot, so that chunks must be segmented in order."""
 
     flow: FlowConfig = field(default_factory=FlowConfig)
     """The optical flow that all cues share."""
@@ -147,6 +155,10 @@ class Pipeline(ABC):
     def max_side_px(self) -> int | None:
         """The longer side to which frames are downscaled before ``segment`` gets them; None for the full resolution."""
         return None
+
+    def start_shot(self) -> SegmentChunk:
+        """Return the function that segments the chunks of one shot in order. It may keep state between them."""
+        return self.segment
 
     @abstractmethod
     def segment(

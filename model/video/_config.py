@@ -5,8 +5,11 @@ from __future__ import annotations
 from dataclasses import dataclass, field, replace
 from typing import Any
 
+from model.errors import InputError
 from model.video._chunk import Pipeline
 from model.video._flow import FlowConfig
+from model.video.pipelines import Default, WithoutFeatures
+from model.video.realtime import Realtime
 from model.video.refinement import CrfRefinement, Refinement
 from model.video.tracking.identities import TrackFilter
 from model.video.tracking.sam2 import Sam2Tracking
@@ -55,3 +58,21 @@ class PredictorConfig:
     def with_settings(self, **fields: Any) -> PredictorConfig:
         """Return a copy whose pipeline has these fields replaced, such as ``fusion=Fusion(threshold=0.5)``."""
         return replace(self, pipeline=replace(self.pipeline, **fields))
+
+    def with_max_pixels(self, max_pixels: int) -> PredictorConfig:
+        """Return a copy that analyses the frames of a static camera at about this many pixels, whatever they show.
+
+        Raises:
+            InputError: if the pipeline does not use ``ForegroundNetwork``.
+        """
+        pipeline, fixed = self.pipeline, dict[str, Any](max_pixels=max_pixels, max_zoom=1.0)
+        if isinstance(pipeline, Realtime):
+            stream = pipeline.stream
+            return self.with_settings(stream=replace(stream, detection=replace(stream.detection, **fixed)))
+        if isinstance(pipeline, Default | WithoutFeatures) and pipeline.camera and pipeline.subtracts_background:
+            change = pipeline.change
+            return self.with_settings(change=replace(change, detection=replace(change.detection, **fixed)))
+        raise InputError(
+            f"max_pixels={max_pixels} does not apply to this model or to resting: expected the default pipeline, the "
+            "model realtime or one that was fine-tuned from it; leave it out"
+        )

@@ -13,15 +13,16 @@ from jaxtyping import Bool, Float
 from torch import Tensor
 
 from model.errors import InputError
-from model.masks import Ids, Image, downscale, label_mask, upsample_ids
+from model.masks import Ids, Image, downscale, label_mask, paint_regions, regions_in, upsample_ids, upsample_regions
 from model.masks.soft import resize_mask
 from model.methods.base import Segmenter
 from model.video._batching import in_parallel
-from model.video._chunk import ChunkResult, Networks, Observer, OnBatch, OnProgress
+from model.video._chunk import ChunkResult, Networks, Observer, OnBatch, OnProgress, SegmentChunk
 from model.video._config import PredictorConfig
 from model.video._spool import FrameSpool
+from model.video.realtime import StreamIdentities, StreamTracks
 from model.video.refinement import refine_all
-from model.video.tracking.identities import ClipIdentities, RemovedTracks
+from model.video.tracking.identities import RemovedTracks
 
 FRAME_RATE = 24.0
 """Frames per second that are assumed for footage that states none."""
@@ -59,7 +60,9 @@ class _CoarseFrame:
     segments: Tensor
     foreground: Tensor
     is_sharp: bool
+    own_ids: Ids
     ids: Ids
+    """Those of the latest frame that has any."""
     confidence: Mapping[int, float]
     removed: RemovedTracks
 
@@ -94,6 +97,7 @@ class VideoPredictor:
         frames: Iterable[Image],
         *,
         frame_rate: float = FRAME_RATE,
+        shot: SegmentChunk | None = None,
         on_batch: OnBatch = lambda batch, segmentation: None,
         on_frames: Callable[[int], None] = lambda count: None,
         on_progress: OnProgress = lambda fraction: None,
@@ -103,6 +107,7 @@ class VideoPredictor:
         Args:
             frames: RGB, uint8 [H, W, 3], all of one size.
             frame_rate: converts the settings' durations into frames.
+            shot: from ``Pipeline.start_shot``, the same for all chunks of a shot; None if the chunk stands alone.
             on_batch: receives each batch that ``Networks.segmenter`` has segmented, with its output.
             on_frames: receives the number of frames that have passed that network.
             on_progress: receives the finished fraction of the work that follows.
@@ -123,7 +128,7 @@ class VideoPredictor:
 
         whole = Observer(on_batch=on_batch, on_frames=on_frames, on_progress=on_progress)
         observer = replace(whole, on_progress=whole.between(0.0, 0.5)) if sam2 else whole
-        result = config.pipeline.segment(images(), frame_rate, self.networks, observer)
+        result = (shot or config.pipeline.segment)(images(), frame_rate, self.networks, observer)
         return sam2.track(result, stored, frame_rate, self.networks, whole.between(0.5, 1.0)) if sam2 else result
 
     def render(
@@ -168,7 +173,7 @@ class VideoPredictor:
         return in_parallel(lambda each: _prediction(*each), ((waiting.popleft(), soft) for soft in refined))
 
     def _coarse_frames(self, chunks: Iterable[ChunkResult], frame_rate: float) -> Iterator[_CoarseFrame]:
-        identities = ClipIdentities(self.config.track_filter, frame_rate)
+        identities = StreamIdentities(self.config.track_filter, frame_rate)
         latest_ids: Ids = np.ones((1, 1), np.uint8)  # foreground without a track joins the nearest earlier object
         for chunk in chunks:
             confidence = identities.add_chunk(chunk.tracks, is_stills=chunk.is_stills)
@@ -186,6 +191,7 @@ class VideoPredictor:
                     segments=segments,
                     foreground=foreground,
                     is_sharp=index in chunk.sharp_frames,
+                    own_ids=ids,
                     ids=latest_ids,
                     confidence=confidence,
                     removed=identities.removed,
@@ -194,15 +200,24 @@ class VideoPredictor:
 
 def _upsampled(pair: tuple[_CoarseFrame, Image]) -> FramePrediction:
     coarse, image = pair
-    return _prediction(coarse, resize_mask(coarse.foreground, image.shape[:2]))
+    soft = resize_mask(coarse.foreground, image.shape[:2])
+    if not isinstance(coarse.chunk.tracks, StreamTracks):
+        return _prediction(coarse, soft)
+    ids = np.zeros(image.shape[:2], coarse.own_ids.dtype)
+    objects = upsample_regions(regions_in(coarse.own_ids), coarse.foreground.numpy(), ids.shape)  # as for live input
+    return _prediction(coarse, soft, (paint_regions(objects, ids), ids))
 
 
-def _prediction(coarse: _CoarseFrame, soft: Float[Tensor, "H W"]) -> FramePrediction:
-    mask, tracks = soft.numpy() > 0.5, coarse.chunk.tracks
+def _prediction(
+    coarse: _CoarseFrame, soft: Float[Tensor, "H W"], painted: tuple[Bool[np.ndarray, "H W"], Ids] | None = None
+) -> FramePrediction:
+    if painted is None:
+        mask = soft.numpy() > 0.5
+        painted = mask, (upsample_ids if coarse.chunk.tracks.is_exact else label_mask)(mask, coarse.ids)
     return FramePrediction(
         soft_mask=soft,
-        mask=mask,
-        ids=(upsample_ids if tracks.is_exact else label_mask)(mask, coarse.ids),
+        mask=painted[0],
+        ids=painted[1],
         confidence=coarse.confidence,
         segments=coarse.segments,
         chunk=coarse.chunk,

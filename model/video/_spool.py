@@ -4,13 +4,11 @@ from __future__ import annotations
 
 import math
 import os
-import pickle
 import tempfile
 import weakref
 import zlib
 from collections.abc import Iterable, Iterator, Sequence
 from copy import copy
-from io import BufferedIOBase
 from typing import Any, overload
 
 import cv2
@@ -114,23 +112,6 @@ class ProbabilitySpool:
 
     def __iter__(self) -> Iterator[Tensor]:
         return map(self.__getitem__, range(self._length))
-
-    def dump(self, stream: BufferedIOBase) -> None:
-        """Write the spool uncompressed, for a process on the same machine. Pickling compresses it, which is slow."""
-        pickle.dump((self._stored_shape, self._length), stream)
-        stream.writelines(self._read(frame).data for frame in range(self._length))
-
-    @classmethod
-    def load(cls, stream: BufferedIOBase) -> ProbabilitySpool:
-        """Read what ``dump`` has written. Raises EOFError if the stream ends early."""
-        spool = cls()
-        spool._stored_shape, spool._length = pickle.load(stream)
-        num_bytes = 2 * math.prod(spool._stored_shape)
-        for _ in range(spool._length):
-            if spool._file.write(stream.read(num_bytes)) < num_bytes:
-                raise EOFError
-        spool._file.flush()
-        return spool
 
     def __reduce__(self) -> tuple[Any, ...]:
         self._file.seek(0)

@@ -9,8 +9,9 @@ from model.video._config import PredictorConfig
 from model.video._flow import FlowConfig
 from model.video.cues.colour import ColourSelfTraining
 from model.video.cues.objectness import ObjectnessPrior
-from model.video.former import Realtime
+from model.video.former import LegacyRealtime
 from model.video.pipelines import Default, Resting, TrainedMethod, WithoutFeatures
+from model.video.realtime import Realtime
 from model.video.refinement import LearnedRefinement
 
 _FLOW = FlowConfig(estimator="dis", side_px=854, static_side_px=427, max_frame_rate=40.0)
@@ -46,5 +47,8 @@ MOTION_MODEL = PredictorConfig(
 TRAINED_METHOD = PredictorConfig(name="trained-method", pipeline=TrainedMethod())
 """A model of GWM, AMD or IMAS."""
 
-REALTIME = PredictorConfig(name="realtime", pipeline=Realtime(refinement=_COARSE))
-"""A student. Its masks are refined only while the camera moves."""
+REALTIME = PredictorConfig(name="realtime", pipeline=Realtime())
+"""The bundled real-time model, or one that was fine-tuned from it."""
+
+LEGACY_REALTIME = PredictorConfig(name="realtime", pipeline=LegacyRealtime(refinement=_COARSE))
+"""A legacy student. Its masks are refined only while the camera moves."""

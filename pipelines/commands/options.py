@@ -21,8 +21,8 @@ Sam2 = Annotated[
 OptionalModel = Annotated[
     str | None,
     typer.Option(
-        help="A trained model: models:/NAME@alias, models:/NAME/3, runs:/ID or a folder. "
-        "Without it, the default pipeline is used."
+        help="realtime (bundled, for static cameras), or a trained model: models:/NAME@alias, models:/NAME/3, "
+        "runs:/ID or a folder. Without it, the default pipeline is used."
     ),
 ]
 

@@ -52,6 +52,14 @@ def segment(
         float, typer.Option(min=0, help="Drop objects that are visible for less than this many seconds.")
     ] = ObjectOptions.min_seconds,
     model: OptionalModel = None,
+    max_pixels: Annotated[
+        int | None,
+        typer.Option(
+            help="Analyse a static camera at about this many pixels per frame, such as 230400 for 640 x 360. More "
+            "pixels find smaller objects, and take longer.",
+            show_default=False,
+        ),
+    ] = None,
     adapt: Annotated[
         int, typer.Option(min=0, help="With --model: steps of test-time adaptation per clip (GWM, Table 4, uses 20).")
     ] = 0,
@@ -78,7 +86,7 @@ def segment(
         reference = resolve_alias(model) if model else None
         folder = str(resolve_model(reference, load_settings())) if reference else None
     spec = choose_predictor(folder, reference, adapt_steps=adapt, quick=quick, resting=resting, sam2=sam2, crf=crf)
-    spec = replace(spec, limits=ObjectOptions(min_size=min_size, min_seconds=min_seconds))
+    spec = replace(spec, limits=ObjectOptions(min_size=min_size, min_seconds=min_seconds), max_pixels=max_pixels)
     options = SegmentOptions(formats=tuple(formats or ()), chosen=tuple(objects or ()))
     if plan:
         from pipelines.commands.cost import plan_masks

@@ -82,7 +82,8 @@ def import_checkpoint(
 
 def export_model(
     model: Annotated[
-        str, typer.Argument(help="models:/NAME@alias, models:/NAME/3, runs:/ID, or a folder.", show_default=False)
+        str,
+        typer.Argument(help="realtime, models:/NAME@alias, models:/NAME/3, runs:/ID, or a folder.", show_default=False),
     ],
     out: Annotated[str, typer.Option(help="Path or URI of the ONNX file.")] = "model.onnx",
 ) -> None:

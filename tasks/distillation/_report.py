@@ -14,7 +14,7 @@ from model.masks import resize_fast
 from model.methods import StudentConfig
 from model.methods.base import MethodConfig
 from model.video import PredictorConfig, VideoPredictor
-from model.video.cues.student import StudentSegmentation
+from model.video.former import StudentSegmentation
 from tasks.compute import select_device
 from tasks.dataset import DatasetPin
 from tasks.dataset.frames import FrameReader
@@ -154,7 +154,7 @@ def judged_preset(method: MethodConfig) -> PredictorConfig:
 
     It then runs in 8 bits and skips frames, so that an error of either shortcut lowers its score.
     """
-    preset, is_student = preset_of_method(method), isinstance(method, StudentConfig)
+    preset, is_student = preset_of_method(method), isinstance(method, StudentConfig) and not method.is_causal
     return preset.with_settings(student=StudentSegmentation(min_long_frames=0)) if is_student else preset
 
 

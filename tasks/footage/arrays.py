@@ -18,6 +18,7 @@ from pathlib import Path
 from typing import Any
 
 import av
+import cv2
 import numpy as np
 from numpy.typing import NDArray
 from PIL import Image, ImageSequence
@@ -47,8 +48,7 @@ class MemoryFootage:
 
     def __init__(self, source: Any, fps: float | None = None) -> None:
         self.fps = FOLDER_FRAME_RATE if fps is None else fps
-        if not 0.01 <= self.fps <= 1000:
-            raise InputError(f"fps={fps}: expected frames per second from 0.01 to 1000")
+        check_frame_rate(self.fps)
         if isinstance(source, list | tuple | np.ndarray) or _is_tensor(source):
             deque(self._validated(source), maxlen=0)
         self._rest = self._validated(source)
@@ -108,6 +108,22 @@ class MemoryFootage:
             limits.check_frame_size(width, height, name)
             limits.check_length(index + 1, index / self.fps, "source")
             yield np.ascontiguousarray(pixels[..., :channels])
+
+
+def check_frame_rate(fps: float) -> None:
+    """Raise InputError unless ``fps`` is a usable frame rate."""
+    if not 0.01 <= fps <= 1000:
+        raise InputError(f"fps={fps}: expected frames per second from 0.01 to 1000")
+
+
+def rgb_frame(frame: Any, name: str) -> Pixels:
+    """Return one frame in any form that ``MemoryFootage`` takes as contiguous RGB, which may share its memory."""
+    pixels = _to_uint8(_channels_last(_to_array(frame, name), name), name)
+    if pixels.shape[2] == 4:
+        return Checkerboard().composite(pixels[..., :3].copy(), pixels[..., 3].copy())
+    if pixels.strides[2] < 0:  # a reversed BGR frame, which NumPy would copy byte by byte
+        return np.asarray(cv2.cvtColor(pixels[..., ::-1], cv2.COLOR_BGR2RGB), np.uint8)
+    return np.ascontiguousarray(pixels)
 
 
 def _is_tensor(value: object) -> bool:

@@ -19,6 +19,7 @@ from tasks.prediction._clips import (
     stored_clip,
 )
 from tasks.prediction._export import export_onnx
+from tasks.prediction._live import LiveObjects, LiveSegmenter
 from tasks.prediction._presets import baseline_preset, build_predictor, choose_preset, preset_of_method
 from tasks.prediction._spec import LoadedPredictor, PredictorSpec
 from tasks.prediction._workers import (
@@ -36,6 +37,8 @@ __all__ = [
     "MIN_ITEMS",
     "Clip",
     "ClipChunk",
+    "LiveObjects",
+    "LiveSegmenter",
     "LoadedPredictor",
     "PredictorSpec",
     "WorkerDiedError",

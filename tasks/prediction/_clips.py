@@ -2,7 +2,8 @@
 
 The clip is split into chunks: shots, because optical flow across a cut is noise, or minutes of a longer shot. Two
 decoders run through the footage. The first feeds the pipeline, and the second follows one chunk behind with the
-full-resolution frames. Duplicate frames are not segmented; they get the result of the frame that they repeat.
+full-resolution frames. Duplicate frames are not segmented; they get the result of the frame that they repeat. Only
+a causal pipeline gets every frame, as it would from live input.
 """
 
 from __future__ import annotations
@@ -108,12 +109,14 @@ def segment_chunks(
     Args:
         predictor: from ``PredictorSpec.load``.
         clip: the footage.
-        is_wanted: receives the number of each chunk before it is read. Unwanted chunks are decoded and skipped.
+        is_wanted: receives the number of each chunk before it is read. Unwanted chunks are decoded and skipped,
+            which a causal pipeline does not allow.
         on_batch: as in ``VideoPredictor.segment_chunk``.
         on_read: receives the number of frames of the clip that have passed the first network.
         on_fitted: likewise for the work that follows it.
     """
     scan, indices, nominal_rate = DuplicateScan(), list[int](), clip.frame_rate or FRAME_RATE
+    pipeline = predictor.config.pipeline
 
     def images(first: Frame, shot: Iterator[Frame]) -> Iterator[Image]:
         indices.clear()
@@ -122,18 +125,21 @@ def segment_chunks(
             yield frame.image
 
     with prefetched(clip.read(predictor.config.max_side_px), FRAMES_AHEAD) as frames:
-        starts = ((first, shot) for shot in split_into_shots(scan.distinct(frames)) for first in shot)
+        distinct = scan.counted(frames) if pipeline.is_causal else scan.distinct(frames)
+        shots = ((shot, pipeline.start_shot()) for shot in split_into_shots(distinct))
+        starts = ((first, shot, segment) for shot, segment in shots for first in shot)
         start = next(starts, None)
         for number in count():
             if start is None:
                 return
             if not is_wanted(number):
-                deque(images(*start), maxlen=0)
+                deque(images(*start[:2]), maxlen=0)
                 start = next(starts, None)
                 continue
             result = predictor.segment_chunk(
-                images(*start),
+                images(*start[:2]),
                 frame_rate=nominal_rate * scan.distinct_fraction,
+                shot=start[2],
                 on_batch=on_batch,
                 on_frames=lambda done: on_read(indices[done - 1] + 1),
                 on_progress=lambda fraction: on_fitted(indices[0] + round(fraction * (indices[-1] + 1 - indices[0]))),

@@ -65,6 +65,10 @@ class DuplicateScan:
         if rest := len(waiting) - len(is_distinct):
             is_distinct += self._classify(rest, rest)
         yield from compress((waiting.popleft() for _ in is_distinct), is_distinct)
+        yield from self.counted(frames)
+
+    def counted(self, frames: Iterable[Frame]) -> Iterator[Frame]:
+        """Yield all frames, and only count them."""
         for frame in frames:
             self.num_frames += 1
             yield frame

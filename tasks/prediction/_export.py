@@ -10,7 +10,7 @@ import torch
 from jaxtyping import Float, UInt8
 from torch import Tensor, nn
 
-from model.methods import Student
+from model.methods import LegacyStudent
 from model.networks.student import NUM_CHANNELS, StudentNetwork
 from tasks.errors import InputError
 from tasks.registry import LoadedModel
@@ -47,7 +47,7 @@ def export_onnx(model: LoadedModel, target: Location) -> dict[str, str]:
     """
     import onnx  # only this command needs it
 
-    if not isinstance(student := model.method, Student):
+    if not isinstance(student := model.method, LegacyStudent):
         raise InputError(
             f"got a model of the method {model.experiment.method.name}, whose masks need more than one network pass: "
             "expected a realtime model. Train one with gwm train --experiment realtime, or serve this one with MLflow"
@@ -70,7 +70,7 @@ def export_onnx(model: LoadedModel, target: Location) -> dict[str, str]:
         )
     graph = onnx.load_from_string(stream.getvalue())
     metadata = {
-        "max_pixels": str(student.config.max_pixels),
+        "max_pixels": str(student.max_pixels),
         "weights_sha256": model.weights_sha256,
         "gwm_version": VERSION,
     }

@@ -12,7 +12,7 @@ from pathlib import Path
 import torch
 
 from model.errors import InputError
-from model.methods import MethodConfig, StudentConfig, Things
+from model.methods import LegacyStudent, MethodConfig, Student, StudentConfig, Things
 from model.networks.change_network import ChangeNetwork
 from model.networks.foreground_network import ForegroundNetwork
 from model.networks.mask_refiner import MaskRefiner
@@ -105,8 +105,11 @@ def preset_of_method(
             "model of the preset things, or no model; leave one of the two out"
         )
     elif isinstance(method, StudentConfig):
-        preset = replace(presets.REALTIME, supervised_teacher="SAM 2" if method.teacher.endswith("-sam2") else None)
-        preset = preset.with_settings(refines_static=True) if crf else preset
+        if not method.is_causal:
+            preset = presets.LEGACY_REALTIME.with_settings(refines_static=bool(crf))
+        else:
+            preset = presets.REALTIME.with_max_pixels(method.max_pixels) if method.max_pixels else presets.REALTIME
+        preset = replace(preset, supervised_teacher="SAM 2" if method.teacher.endswith("-sam2") else None)
     else:
         preset = presets.MOTION_MODEL if method.takes_flow else presets.TRAINED_METHOD
     return _with_crf(preset, crf)
@@ -135,13 +138,17 @@ def build_predictor(
             method, objectness = load_motion_model(device).method, lambda: head
         else:  # loading takes seconds, which overlap with the motion segmentation
             objectness = ThreadPoolExecutor(1, "objectness").submit(load_things_model, device).result
+    if isinstance(method, Student):
+        foreground = method.network.folded().to(device)
+    else:
+        foreground = None if isinstance(method, LegacyStudent) else bundled_foreground(device)
     networks = Networks(
         segmenter=method,
         flow_estimator=estimator if config.pipeline.uses_flow else None,
         objectness=objectness,
         instance_embedding=_instance_embedding(),
         change=_bundled(ChangeNetwork, CHANGE_NETWORK, device),
-        foreground=bundled_foreground(device),
+        foreground=foreground,
         refiner=_bundled(MaskRefiner, MASK_REFINER, device),
         sam2=read_sam2(fetch_weights(CLICK_WEIGHTS).path, device) if config.sam2 else None,
         roles=model.roles,

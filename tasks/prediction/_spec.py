@@ -8,7 +8,7 @@ from typing import Any
 from model.video import PredictorConfig, TrackFilter, VideoPredictor, presets
 from tasks.compute.shares import Needs
 from tasks.footage import DecodeOptions, FootageItem
-from tasks.object_options import ObjectOptions
+from tasks.object_options import ObjectOptions, check_max_pixels
 from tasks.prediction._presets import build_predictor, choose_preset
 from tasks.registry import LoadedModel, ModelFiles, load_model, read_model_files
 from tasks.training.adaptation import AdaptationOptions, AdaptationRecord, ClipAdapter
@@ -27,6 +27,7 @@ class PredictorSpec:
         folder: of the model; None selects the bundled motion network.
         reference: the model's name in the provenance of masks; its folder if None.
         limits: for small and short tracks; None keeps the preset's.
+        max_pixels: the resolution at which a static camera is analysed; None keeps the preset's.
         estimator: name of the optical flow estimator; ``auto`` is the preset's, and None computes no flow.
         weights: of the estimator, in place of its default ones.
         adaptation: fine-tunes a fresh copy of the model on each clip.
@@ -38,24 +39,32 @@ class PredictorSpec:
     folder: str | None = None
     reference: str | None = None
     limits: ObjectOptions | None = None
+    max_pixels: int | None = None
     estimator: str | None = "auto"
     weights: str | None = None
     adaptation: AdaptationOptions | None = None
     files: ModelFiles | None = None
 
+    def __post_init__(self) -> None:
+        if self.max_pixels is not None:
+            self.preset.with_max_pixels(check_max_pixels(self.max_pixels))
+
     @classmethod
-    def choose(cls, folder: str | None = None, reference: str | None = None, **flags: Any) -> PredictorSpec:
+    def choose(
+        cls, folder: str | None = None, reference: str | None = None, *, max_pixels: int | None = None, **flags: Any
+    ) -> PredictorSpec:
         """Describe the model in ``folder``, or the default pipeline. ``flags`` are the options of ``choose_preset``."""
         preset = choose_preset(folder, **flags)
-        return cls(preset=preset, shipped=preset, folder=folder, reference=reference)
+        return cls(preset=preset, shipped=preset, folder=folder, reference=reference, max_pixels=max_pixels)
 
     @property
     def config(self) -> PredictorConfig:
-        """The preset with the user's limits."""
+        """The preset with the user's limits and resolution."""
+        preset = self.preset.with_max_pixels(self.max_pixels) if self.max_pixels else self.preset
         if self.limits is None:
-            return self.preset
+            return preset
         limits = TrackFilter(min_area_fraction=self.limits.min_size, min_seconds=self.limits.min_seconds)
-        return replace(self.preset, track_filter=limits)
+        return replace(preset, track_filter=limits)
 
     @property
     def identity(self) -> dict[str, Any]:
@@ -69,6 +78,7 @@ class PredictorSpec:
             "min_seconds": limits.min_seconds,
             "estimator": self.estimator_name,
             "adaptation": tuning and (tuning.num_steps, tuning.learning_rate, tuning.max_pairs, tuning.max_side),
+            **({"max_pixels": self.max_pixels} if self.max_pixels else {}),
         }
 
     @property

@@ -3,6 +3,7 @@
 ``imports`` is imported by name, since it loads timm and torch.
 """
 
+from tasks.registry._bundled import is_bundled
 from tasks.registry._code_version import code_version
 from tasks.registry._model_files import (
     WEIGHTS_FILE,
@@ -75,6 +76,7 @@ __all__ = [
     "find_runs",
     "find_version",
     "flatten",
+    "is_bundled",
     "is_model",
     "list_models",
     "load_model",

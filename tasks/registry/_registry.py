@@ -2,6 +2,7 @@
 
 A model reference is one of::
 
+    realtime                 the bundled real-time model
     models:/gwm@champion     the version that has an alias
     models:/gwm/3            a version
     runs:/0123abcd           the model of an MLflow run
@@ -15,7 +16,7 @@ import logging
 import re
 import shutil
 import tempfile
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Iterator, Mapping
 from contextlib import suppress
 from dataclasses import dataclass
 from functools import cache, partial
@@ -23,6 +24,7 @@ from pathlib import Path
 from typing import Any
 
 from tasks.errors import ModelNotFoundError, StorageError
+from tasks.registry._bundled import REALTIME, bundled_files, is_bundled
 from tasks.registry._model_files import DESCRIPTION_FILE, copy_model, is_model
 from tasks.registry._pyfunc import ARTIFACT_NAME, log_model
 from tasks.registry._runs import mlflow_client, mlflow_errors, open_run
@@ -166,7 +168,9 @@ def versions_of_run(settings: Settings, run_id: str) -> tuple[RegisteredModel, .
 
 def absolute_reference(reference: str) -> str:
     """Make a relative path in a reference absolute, for processes that have another working directory."""
-    return reference if reference.startswith(("models:/", "runs:/")) else location(reference).uri
+    return (
+        reference if is_bundled(reference) or reference.startswith(("models:/", "runs:/")) else location(reference).uri
+    )
 
 
 def resolve_model(reference: str, settings: Settings) -> Path:
@@ -175,6 +179,11 @@ def resolve_model(reference: str, settings: Settings) -> Path:
     Other machines may not see that folder: send them ``read_model_files(folder)``.
     Raises ModelNotFoundError, which lists the existing models.
     """
+    if is_bundled(reference):
+        files = bundled_files()
+        return _cached(files[DESCRIPTION_FILE], settings, partial(_write_files, files))
+    if reference == REALTIME:
+        logger.warning("using the model in the folder ./realtime; rename it to use the bundled model of that name")
     if reference.startswith("models:/"):
         return _fetch_from_mlflow(find_version(reference, settings).artifact_uri, reference, settings)
     if run := _RUN_REFERENCE.match(reference):
@@ -192,9 +201,14 @@ def resolve_model(reference: str, settings: Settings) -> Path:
             key = (folder / DESCRIPTION_FILE).read_bytes()
             return _cached(key, settings, partial(copy_model, folder))
     raise ModelNotFoundError(
-        f"no model at {place.uri}: expected a folder with {DESCRIPTION_FILE}, the folder of a finished training run, "
-        f"or one of {_existing(settings)}"
+        f"no model at {place.uri}: expected {REALTIME}, a folder with {DESCRIPTION_FILE}, the folder of a finished "
+        f"training run, or one of {_existing(settings)}"
     )
+
+
+def _write_files(files: Mapping[str, bytes], folder: Path) -> None:
+    for name, content in files.items():
+        (folder / name).write_bytes(content)
 
 
 def _fetch_from_mlflow(uri: str, reference: str, settings: Settings) -> Path:

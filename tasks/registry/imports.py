@@ -30,6 +30,7 @@ from model.networks.pretrained import convert_backbone, recognise_backbone
 from model.weights import fit_state_dict, load_state_dict, save_state_dict, sha256_of
 from tasks.errors import ConfigError, InputError, WeightsError
 from tasks.experiment import ExperimentConfig, resolve_experiment
+from tasks.registry._bundled import is_bundled
 from tasks.registry._code_version import code_version
 from tasks.registry._model_files import LoadedModel, Provenance, load_model, pack_weights, save_model
 from tasks.registry._pyfunc import log_model
@@ -79,7 +80,8 @@ def import_checkpoint(request: ImportRequest, settings: Settings) -> ImportedChe
         WeightsError: The file is unreadable, of an unknown kind, or does not match its network exactly.
         ModelNotFoundError: The folder holds no model.
     """
-    if request.source.startswith(("models:/", "runs:/")) or location(request.source).is_folder():
+    source = request.source
+    if is_bundled(source) or source.startswith(("models:/", "runs:/")) or location(source).is_folder():
         return _import_model(request, settings)
     file = fetch_weights(request.source, request.sha256, cache=settings.weights_path)
     state = load_state_dict(file.path)

@@ -67,7 +67,7 @@ def test_the_documented_code_gives_the_same_masks_in_onnx_runtime(student: str, 
         [sys.executable, "-I", "-c", WITHOUT_PROJECT + code + RUN], cwd=tmp_path, env=environment, check=True
     )
     theirs = np.load(tmp_path / "masks.npy")
-    unfiltered = replace(presets.REALTIME, track_filter=TrackFilter(min_area_fraction=0.0, min_seconds=0.0))
+    unfiltered = replace(presets.LEGACY_REALTIME, track_filter=TrackFilter(min_area_fraction=0.0, min_seconds=0.0))
     ours = np.stack([each.mask for each in build_predictor(unfiltered, load_model(student), None).predict(frames)])
     assert ours.mean() > 0.01
     assert (ours & theirs).sum() > 0.995 * (ours | theirs).sum()  # the predictor also drops specks

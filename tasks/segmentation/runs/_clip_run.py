@@ -36,7 +36,6 @@ from tasks.segmentation.results import (
     write_records,
     write_summary,
 )
-from tasks.segmentation.runs._chunk_process import chunks_with_child, should_use_child
 from tasks.segmentation.runs._former import former_key
 from tasks.segmentation.runs._parallel_chunks import parallel_chunks
 from tasks.segmentation.runs._progress import ProgressCounter, SegmentProgress
@@ -207,8 +206,7 @@ class ClipRun:
         here = partial(segment_chunks, predictor, clip, on_batch=preview, on_read=on_read, on_fitted=on_fitted)
         if not overlap:
             return stack.enter_context(closing(here()))
-        ahead = chunks_with_child(predictor, clip, here) if should_use_child(predictor, clip) else prefetched(here())
-        chunks = stack.enter_context(ahead)
+        chunks = stack.enter_context(prefetched(here()))
         stack.enter_context(counter.overlapping())
         return chunks
 

@@ -22,7 +22,7 @@ _ADAPTATION = "AdaptationOptions(num_steps={!r}, learning_rate={!r}, max_pairs={
 def former_key(origin: MaskProvenance, asked: Mapping[str, Any]) -> str | None:
     """Return the former key of the options ``asked``; None for a preset that b47bc6c did not ship."""
     preset = _presets().get(asked["preset"] + (" crf" if asked["crf"] else ""))
-    if preset is None or asked["changed_preset"]:
+    if preset is None or asked["changed_preset"] or "max_pixels" in asked:
         return None
     config = preset.format(name=asked["preset"], **asked)
     adaptation = asked["adaptation"] and _ADAPTATION.format(*asked["adaptation"])

@@ -46,7 +46,8 @@ def parallel_chunks(
     spec: PredictorSpec, clip: Clip, uri: str, settings: Settings
 ) -> Iterator[Iterator[ClipChunk] | None]:
     """Provide all chunks of the footage at ``uri`` in order, or None if this process should segment them."""
-    if spec.adaptation or (clip.num_frames or 0) < MIN_FRAMES or max_workers(spec, MAX_WORKERS, settings) < MIN_WORKERS:
+    is_sequential = spec.adaptation or spec.preset.pipeline.is_causal
+    if is_sequential or (clip.num_frames or 0) < MIN_FRAMES or max_workers(spec, MAX_WORKERS, settings) < MIN_WORKERS:
         yield None
         return
     with map_in_order(spec, _ChunkByNumber(clip), settings, limit=MAX_WORKERS, reads={"the footage": [uri]}) as chunks:

@@ -84,7 +84,7 @@ def segment(
     def segment_rest() -> Sequence[Rejection]:
         """Segment the clips that are untried or were temporarily unavailable."""
         left = [task for task in tasks if outcomes.is_pending(task)]
-        if settings and should_parallelise(loaded.spec, len(left), settings) and not _are_few_and_long(left):
+        if settings and should_parallelise(loaded.spec, len(left), settings) and not _by_chunks(loaded, left):
             uri = run.results.place.uri
             reads, writes = {"the footage": (task.source for task in left)}, {"the output folder": uri}
             work = partial(segment_task, uri, options)
@@ -117,9 +117,10 @@ def reject_crash(task: ClipTask, outcome: Done | BaseException) -> Done | Reject
     return outcome
 
 
-def _are_few_and_long(clips: Sequence[ClipTask]) -> bool:
+def _by_chunks(loaded: LoadedPredictor, clips: Sequence[ClipTask]) -> bool:
     """Return whether to parallelise over the chunks of each clip instead of over clips."""
-    return len(clips) < MIN_ITEMS and any(is_long(clip.item) for clip in clips)
+    is_divisible = not loaded.spec.preset.pipeline.is_causal
+    return is_divisible and len(clips) < MIN_ITEMS and any(is_long(clip.item) for clip in clips)
 
 
 class _Outcomes:

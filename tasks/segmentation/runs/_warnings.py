@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from collections import Counter
 from collections.abc import Collection, Iterable, Iterator
 from dataclasses import dataclass, field
 
@@ -13,12 +14,14 @@ from tasks.segmentation.results import ClipSummary
 _MAX_LISTED_IDS = 20  # in a warning
 _VISIBLE_CHANGE = 25.0  # of 255, between frames; compression alone changes a static scene by up to 15
 _MAX_UNREMARKED_FRACTION = 0.1  # of the foreground, that the track filter may remove without a warning
+_MAX_FLAGGED_FRACTION = 0.2  # of the frames, that ``ChunkResult.flagged_frames`` may count without a warning
 
 _EMPTY = "no object was found although the image changes: if more than the camera moves, "
 _ADVICE = {
     presets.NO_FEATURES_QUICK.name: "run it again without --quick",
     presets.DEFAULT.name: "run it again with --resting, which also segments stationary objects",
     presets.QUICK.name: "run it again with --resting, which also segments stationary objects",
+    presets.REALTIME.name: "run it again without --model",
 }
 UNCORRECTED = "segmented again without the earlier corrections: open and save it in gwm review to reapply them"
 
@@ -31,12 +34,18 @@ class Findings:
     removed: RemovedTracks = field(default_factory=RemovedTracks)
     median_change: float = 0.0
     """Of the latest ``ClipChunk``."""
+    flagged_frames: Counter[str] = field(default_factory=Counter)
+    num_segmented: int = 0
 
     def collect(self, frames: Iterable[tuple[Frame, FramePrediction]]) -> Iterator[tuple[Frame, FramePrediction]]:
         """Yield the frames unchanged."""
+        chunk = None
         for frame, prediction in frames:
-            if (warning := prediction.chunk.warning) and warning not in self.warnings:
-                self.warnings.append(warning)
+            if prediction.chunk is not chunk:
+                chunk = prediction.chunk
+                self.warnings += [chunk.warning] if chunk.warning and chunk.warning not in self.warnings else []
+                self.flagged_frames.update(chunk.flagged_frames)
+                self.num_segmented += len(chunk.segments)
             self.removed = prediction.removed
             yield frame, prediction
 
@@ -44,7 +53,8 @@ class Findings:
         """Return all warnings as one text, with what ``limits`` removed if that is much; None if there is none."""
         removed = self.removed
         is_much = removed.small_area + removed.short_area > _MAX_UNREMARKED_FRACTION * removed.found_area
-        return "; ".join([*self.warnings, *(removal_notices(removed, limits) if is_much else ())]) or None
+        flagged = [text for text, n in self.flagged_frames.items() if n > _MAX_FLAGGED_FRACTION * self.num_segmented]
+        return "; ".join([*self.warnings, *flagged, *(removal_notices(removed, limits) if is_much else ())]) or None
 
 
 def removal_notices(removed: RemovedTracks, limits: TrackFilter) -> list[str]:

@@ -9,7 +9,7 @@ import numpy as np
 import torch
 
 from model.masks import Image, resize_fast
-from model.methods import StudentConfig
+from model.methods import LegacyStudent, StudentConfig
 from model.types import FramePair, PairPart
 from model.video import FRAME_RATE
 from model.video.background import Background
@@ -63,8 +63,9 @@ class PseudoLabelReader:
 def window_context(window: Window, student: StudentConfig) -> SceneContext:
     """Read the frames of a window at the student's resolution, and register them. A partial pan counts as moving."""
     reader = FrameReader.of_clip(window.dataset, window.clip)
+    size = LegacyStudent(student).working_size
     images = (np.ascontiguousarray(reader.read_image(0, frame).permute(1, 2, 0).numpy()) for frame in window.frames)
-    frames = [resize_fast(image, student.working_size(*image.shape[:2])) for image in images]
+    frames = [resize_fast(image, size(*image.shape[:2])) for image in images]
     camera = CameraEstimation().estimate(frames, FRAME_RATE)
     return SceneContext((camera if len(camera.stretches) == 1 else CameraMotion.moving(frames)).stretches[0])
 

@@ -21,7 +21,7 @@ import torch
 from torch import distributed as dist
 from torch import nn
 
-from model.methods import Method, Student, build_method
+from model.methods import LegacyStudent, Method, build_method
 from model.methods.base import FetchBackbone
 from model.motion_guide import MotionGuided
 from model.refinement import FOREGROUND, Refinement, RefinementConfig
@@ -109,7 +109,7 @@ def training_loop(job: TrainingJob, worker: WorkerContext, on_progress: Progress
 
 
 def _open_reader(job: TrainingJob, method: Method) -> PairReader:
-    if isinstance(method, Student):
+    if isinstance(method, LegacyStudent):
         windows = student_windows(job.datasets, job.experiment.data, method.config)
         return PseudoLabelReader(windows.training, method.config)
     return open_pairs(job.datasets, job.experiment.data)
@@ -125,7 +125,7 @@ def _refinement(method: Method, config: RefinementConfig, worker: WorkerContext)
 
 def _guided(method: Method, weight: float) -> Method | MotionGuided:
     """Wrap the method so that it also trains on motion pseudo-labels, if ``weight`` is above 0."""
-    if isinstance(method, Student):
+    if isinstance(method, LegacyStudent):
         if weight:
             raise ConfigError(f"optimisation.motion_mask_weight={weight}: expected 0, since a student has its teacher")
         return method
@@ -180,7 +180,7 @@ def _build(job: TrainingJob, worker: WorkerContext, *, begins: bool) -> Method:
 
 def _load_starting_weights(method: Method, job: TrainingJob, fetch: FetchBackbone) -> None:
     """Load the weights of the initial model, or else the pretrained backbone that the method names."""
-    if job.initial_model is None and isinstance(method, Student):
+    if job.initial_model is None and isinstance(method, LegacyStudent):
         method.network.start_from(load_state_dict(CHANGE_NETWORK))
     elif job.initial_model is None:
         method.load_pretrained(fetch)

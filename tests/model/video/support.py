@@ -15,7 +15,7 @@ from model.video._flow import ChunkFlow
 from model.video.camera import CameraEstimation, CameraMotion
 from model.video.cues.change import BackgroundSubtraction
 from model.video.cues.motion import Motion
-from model.video.cues.student import StudentSegmentation
+from model.video.former import StudentSegmentation
 from model.video.pipelines import Default
 from tasks.footage.rendering import random_scene
 from tasks.registry import load_motion_model
@@ -69,7 +69,7 @@ def subtracted(frames, prior, networks: Networks, **settings):
 
 
 def student_masks(frames, networks: Networks, **settings) -> torch.Tensor:
-    config = presets.REALTIME.with_settings(student=StudentSegmentation(**settings))
+    config = presets.LEGACY_REALTIME.with_settings(student=StudentSegmentation(**settings))
     return torch.stack(list(config.pipeline.segment(frames, RATE, networks, Observer()).segments.groups()))
 
 

@@ -51,9 +51,11 @@ def by_change_network(device: torch.device, calls: list[int]) -> torch.Tensor:
 def by_refiner(device: torch.device, calls: list[int]) -> torch.Tensor:
     """The middle chunk is refined already, and the crops of the others vary in size."""
     networks = Networks(segmenter=bundled_student(64 * 128))
-    chunk = VideoPredictor(presets.REALTIME, networks).segment_chunk(FRAMES[:10])
+    chunk = VideoPredictor(presets.LEGACY_REALTIME, networks).segment_chunk(FRAMES[:10])
     networks = replace(networks, refiner=loaded(MaskRefiner(), MASK_REFINER, device, calls), device=device)
-    config = presets.REALTIME.with_settings(refinement=replace(presets.REALTIME.refinement, max_side_px=128))
+    config = presets.LEGACY_REALTIME.with_settings(
+        refinement=replace(presets.LEGACY_REALTIME.refinement, max_side_px=128)
+    )
     chunks = [replace(chunk, sharp_frames=frames) for frames in ((), range(10), ())]
     return torch.stack([each.soft_mask for each in VideoPredictor(config, networks).render(chunks, FRAMES[:10] * 3)])
 

@@ -12,7 +12,7 @@ import torch
 from model.masks import RunLengthIds, label_mask, resize_fast, upsample_ids
 from model.threads import mapped
 from model.video import ProbabilitySpool
-from model.video.cues._frame_skipping import FrameSkipping
+from model.video.former._frame_skipping import FrameSkipping
 
 
 def skipping_on(

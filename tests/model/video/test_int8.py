@@ -10,7 +10,7 @@ import torch
 from benchmarks.long_recording import traffic
 from model.networks.student_int8 import Int8Student, supports_int8
 from model.video.cues import student as stage
-from model.video.cues._frame_skipping import FrameSkipping
+from model.video.former._frame_skipping import FrameSkipping
 from tests.model.video.support import networks_of, student_masks
 from tests.tasks.support.trained_student import bundled_student
 

@@ -8,14 +8,14 @@ from pathlib import Path
 import numpy as np
 import pytest
 
-from benchmarks.commands import untrained_student
 from benchmarks.long_recording import traffic
 from model.video import presets
 from tasks.footage import discover
-from tasks.prediction import build_predictor, footage_clip, predict_clip
-from tasks.registry import load_model
+from tasks.prediction import footage_clip, predict_clip
+from tasks.registry import load_model, resolve_model
 from tasks.segmentation import SegmentProgress, segment
 from tasks.segmentation.objects import read_clip_ids
+from tasks.settings import Settings
 from tasks.visualisation.video import VideoWriter
 from tests.tasks.support.predictors import in_memory
 
@@ -24,13 +24,13 @@ def test_the_ids_are_those_of_one_thread_and_an_error_stops_both(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr("tasks.prediction._clips.MAX_CHUNK_FRAMES", 10)
-    model, video = load_model(untrained_student(tmp_path / "model", max_pixels=64 * 112)), str(tmp_path / "road.mp4")
+    model, video = load_model(str(resolve_model("realtime", Settings()))), str(tmp_path / "road.mp4")
     with VideoWriter(Path(video), fps=10) as writer:
         for frame, _ in traffic(26, 3, speed_px=14):
             writer.write(frame)
-    predictor, told = in_memory(model, preset=presets.REALTIME), list[SegmentProgress]()
+    predictor, told = in_memory(model, preset=presets.REALTIME, max_pixels=64 * 112), list[SegmentProgress]()
     segment([video], predictor, tmp_path / "out", on_progress=told.append)
-    alone = predict_clip(build_predictor(presets.REALTIME, model, None), footage_clip(discover([video]).items[0]))
+    alone = predict_clip(predictor.predictor, footage_clip(discover([video]).items[0]))
     expected = np.stack([found.ids for _, found in alone])
     assert expected.any()
     assert np.array_equal(list(read_clip_ids(tmp_path / "out/road")), expected)

@@ -1,4 +1,4 @@
-"""Segmentation by the real-time student (``model/methods/realtime.py``)."""
+"""Segmentation by a legacy student (``model/methods/_former.py``)."""
 
 from __future__ import annotations
 
@@ -15,14 +15,14 @@ from torch import Tensor
 
 from model.errors import InputError
 from model.masks import Image, resize_fast
-from model.methods import Student
+from model.methods import LegacyStudent
 from model.networks.student_int8 import Int8Student, supports_int8
 from model.video._batching import batch_size, in_parallel, run_batch
 from model.video._chunk import Networks, OnProgress
 from model.video._spool import ProbabilitySpool
 from model.video.background import Background, evenly_spaced
 from model.video.camera import CameraMotion
-from model.video.cues._frame_skipping import FrameSkipping, every_mask
+from model.video.former._frame_skipping import FrameSkipping, every_mask
 from model.video.scene_context import SceneContext
 
 logger = logging.getLogger(__name__)
@@ -43,14 +43,14 @@ _Network = Callable[[Sequence[UInt8[np.ndarray, "10 h w"]]], list[Float[Tensor, 
 
 @dataclass(frozen=True, kw_only=True)
 class StudentSegmentation:
-    """Segments every frame with a ``Student``.
+    """Segments every frame with a ``LegacyStudent``.
 
     With a static camera, the network first runs on a few frames against their plain temporal median. The objects that
     it finds are then left out of the background model.
     """
 
     min_familiarity: float = 0.5
-    """A chunk gets a warning if the median of ``Student.familiarity`` is lower."""
+    """A chunk gets a warning if the median of ``LegacyStudent.familiarity`` is lower."""
     min_long_frames: int = 100
     """Chunks of at least this many frames skip frames, and run the network in 8 bits on an x86 CPU. Shorter ones would
     save less time than the command takes to start. A chunk in which 8 bits fail a comparison with float32 on four
@@ -60,9 +60,9 @@ class StudentSegmentation:
 
     def read(self, images: Iterable[Image], networks: Networks, on_frames: Callable[[int], None]) -> list[Image]:
         """Return every frame at the student's resolution."""
-        config, frames = _student(networks).config, list[Image]()
+        student, frames = _student(networks), list[Image]()
         for image in images:
-            frames.append(resize_fast(image, config.working_size(*image.shape[:2])))
+            frames.append(resize_fast(image, student.working_size(*image.shape[:2])))
             if len(frames) % _REPORT_INTERVAL == 0:
                 on_frames(len(frames))
         on_frames(len(frames))
@@ -112,7 +112,9 @@ def _float32(networks: Networks) -> _Network:
     )
 
 
-def _int8_if_accurate(student: Student, float32: _Network, checked: Sequence[UInt8[np.ndarray, "10 h w"]]) -> _Network:
+def _int8_if_accurate(
+    student: LegacyStudent, float32: _Network, checked: Sequence[UInt8[np.ndarray, "10 h w"]]
+) -> _Network:
     """Return the network in 8 bits if that works and agrees with ``float32`` on these inputs, else ``float32``."""
     try:
         int8 = Int8Student(student.network)
@@ -144,7 +146,7 @@ def _warn_once(message: str) -> None:
     logger.warning(message)
 
 
-def _student(networks: Networks) -> Student:
-    if not isinstance(networks.segmenter, Student):
+def _student(networks: Networks) -> LegacyStudent:
+    if not isinstance(networks.segmenter, LegacyStudent):
         raise InputError(f"the preset realtime got {type(networks.segmenter).__name__}: expected a realtime model")
     return networks.segmenter

@@ -1,4 +1,4 @@
-"""The pipeline of legacy students: the ``realtime`` models that were trained before ``ForegroundNetwork`` existed."""
+"""The pipeline of a legacy student."""
 
 from __future__ import annotations
 
@@ -9,13 +9,13 @@ from typing import ClassVar
 from model.masks import Image
 from model.video._chunk import MAX_BURST_FRAMES, ChunkResult, Networks, Observer, Pipeline
 from model.video.camera import CameraEstimation
-from model.video.cues.student import StudentSegmentation
+from model.video.former._segmentation import StudentSegmentation
 from model.video.tracking.multi_object import MultiObjectTracking
 
 
 @dataclass(frozen=True, kw_only=True)
-class Realtime(Pipeline):
-    """A student of the default pipeline: one small network and the tracker, without optical flow or DINOv2."""
+class LegacyRealtime(Pipeline):
+    """A legacy student and the tracker. It compares each frame with a plate of the whole chunk."""
 
     uses_flow: ClassVar[bool] = False
 

@@ -1,0 +1,37 @@
+"""The bundled real-time model, which the model reference ``realtime`` names."""
+
+from __future__ import annotations
+
+import hashlib
+import json
+
+from safetensors.torch import load as load_safetensors
+from safetensors.torch import save as save_safetensors
+
+from model.methods import StudentConfig
+from tasks.experiment import ExperimentConfig
+from tasks.registry._model_files import DESCRIPTION_FILE, WEIGHTS_FILE, is_model
+from tasks.registry._pyfunc import ARTIFACT_NAME
+from tasks.storage import location
+from tasks.weights import FOREGROUND_NETWORK
+
+REALTIME = "realtime"
+
+
+def is_bundled(reference: str) -> bool:
+    """Return whether a reference names the bundled model. A model in the folder ``./realtime`` takes precedence."""
+    return reference == REALTIME and not any(map(is_model, (location(REALTIME), location(REALTIME) / ARTIFACT_NAME)))
+
+
+def bundled_files() -> dict[str, bytes]:
+    """Return the two files of the bundled model. They depend only on its weights, so its results can be reused."""
+    state = load_safetensors(FOREGROUND_NETWORK.read_bytes())
+    weights = save_safetensors({f"network.{name}": value for name, value in state.items()})
+    experiment = ExperimentConfig(name=REALTIME, method=StudentConfig(network="causal"))
+    description = {
+        "format": 1,
+        "experiment": experiment.model_dump(mode="json", include={"name", "method"}),
+        "provenance": {},
+        "weights_sha256": hashlib.sha256(weights).hexdigest(),
+    }
+    return {WEIGHTS_FILE: weights, DESCRIPTION_FILE: json.dumps(description, indent=2).encode()}
