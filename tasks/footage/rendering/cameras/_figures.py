@@ -19,6 +19,7 @@ Look = Callable[[float], UInt8[np.ndarray, "h w 4"]]
 
 _PEDESTRIAN, _VEHICLE, _ANIMAL, _BOAT, _LUMP, _CUT_OUT = range(6)
 _KINDS = (0.36, 0.17, 0.09, 0.06, 0.05, 0.27)
+_SIZES_PX = ((5, 18), (18, 90), (90, 230))
 _NUM_PHASES, _NUM_COLOURS, _DARK = 16, 5, 3
 _SUBPIXEL_BITS = 4
 
@@ -39,8 +40,8 @@ class Figure:
 
 def random_figures(rng: np.random.Generator, material: Material, num_frames: int, frame_rate: float) -> list[Figure]:
     """Return objects of similar kind, size and speed. They often move in groups, so that they touch."""
-    size_px = log_uniform(rng, 5, 190) if rng.random() < 0.45 else log_uniform(rng, 18, 110)
-    kind, pace, heading = rng.choice(6, p=_KINDS), log_uniform(rng, 0.12, 3.5), rng.uniform(0, 2 * np.pi)
+    size_px = log_uniform(rng, *rng.choice(_SIZES_PX, p=(0.17, 0.65, 0.18)))
+    kind, pace, heading = rng.choice(6, p=_KINDS), log_uniform(rng, 0.1, 3.5), rng.uniform(0, 2 * np.pi)
     count = int(rng.integers(1, 2 + min(11, (400 if kind == _PEDESTRIAN else 220) // int(size_px))))
     figures, is_from_above = list[Figure](), kind in (_ANIMAL, _LUMP) and rng.random() < 0.5
     place, frame, angle, speed = np.zeros(2), 0, 0.0, 0.0

@@ -37,9 +37,10 @@ class Material:
 
     def random_crop(self, rng: np.random.Generator, margin_px: int = 0) -> Image:
         """Return part of a photograph at the size of a scene plus a margin, in its own or in swapped colours."""
-        photo = self.photos[int(rng.integers(len(self.photos)))]
+        photos = (self.photos[index] for index in rng.integers(len(self.photos), size=2).tolist())
         size = (COLUMNS + 2 * margin_px, ROWS + 2 * margin_px)
-        crop = sampled(photo, random_view(rng, photo.shape, size), size)
+        crops = (sampled(photo, random_view(rng, photo.shape, size), size) for photo in photos)
+        crop = max(crops, key=lambda each: cv2.norm(each[2:], each[:-2], cv2.NORM_L1))  # many are out of focus
         return np.ascontiguousarray(crop[..., rng.permutation(3)]) if rng.random() < 0.2 else crop
 
 

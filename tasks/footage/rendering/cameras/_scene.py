@@ -14,6 +14,7 @@ from tasks.footage.rendering.cameras import _effects as effects
 from tasks.footage.rendering.cameras._figures import Figure, random_figures
 from tasks.footage.rendering.cameras._material import LabelledVideo, Material, random_view, sampled
 from tasks.footage.rendering.cameras._noise import COLUMNS, ROWS, SIZE, MovingNoise, coloured, log_uniform
+from tasks.footage.rendering.cameras._sensor import Sensor
 from tasks.footage.rendering.sprites import Array
 
 FILMED = 255
@@ -47,20 +48,20 @@ class CameraScene:
         video_fraction: the probability that a real video with its pseudo-labels is the background.
     """
 
-    def __init__(self, seed: int, material: Material, video_fraction: float = 0.3) -> None:
+    def __init__(self, seed: int, material: Material, video_fraction: float = 0.25) -> None:
         rng = self._rng = np.random.default_rng(seed)
         self.num_frames, self.frame_rate = int(rng.integers(16, 56)), float(rng.choice(_FRAME_RATES))
         is_real = bool(material.videos) and rng.random() < video_fraction
         self._backdrop = (
             self._filmed(material.videos[int(rng.integers(len(material.videos)))]) if is_real else self._photo(material)
         )
-        is_empty = rng.random() < (0.55 if is_real else 0.06)
+        is_empty = rng.random() < (0.5 if is_real else 0.08)
         self.figures = [] if is_empty else random_figures(rng, material, self.num_frames, self.frame_rate)
         water = None if is_real else effects.water(rng)
         scenery = [] if is_real else [effects.sway(rng), water, effects.foliage(rng, material), effects.smoke(rng)]
         air = [effects.cloud_shadow(rng), effects.lamp(rng, self.num_frames / self.frame_rate), effects.particles(rng)]
         self._behind, self._before = [*filter(None, scenery)], [*filter(None, air)]
-        self._sensor = effects.Sensor(rng, is_real=is_real)
+        self._sensor = Sensor(rng, is_real=is_real)
         self._jitter_px = log_uniform(rng, 0.05, 1.2, 0.35)  # what registration leaves of the shake
         self._drift_px = rng.normal(0, 1, 2) * log_uniform(rng, 0.01, 0.25, 0.1)
         self._darkness = rng.uniform(0.1, 0.85) * (rng.random() < 0.8)
@@ -85,6 +86,8 @@ class CameraScene:
             photo[max(0, top) :] = cv2.addWeighted(plain, 1 - detail, photo, detail, rng.uniform(-10, 70))[
                 max(0, top) :
             ]
+
+        _add_clutter(rng, photo, material)
 
         def backdrop(index: int, shift: Float[np.ndarray, " 2"]) -> tuple[Image, UInt8[np.ndarray, "h w"]]:
             return sampled(photo, np.c_[np.eye(2), shift + _MARGIN_PX], (COLUMNS, ROWS)), np.zeros(SIZE, np.uint8)
@@ -180,6 +183,22 @@ class CameraScene:
             soft = cv2.GaussianBlur(shadow, (0, 0), self._penumbra_px) * np.float32(self._darkness / 255)
             image = image * cv2.merge([1 - soft, 1 - soft * (1 - self._skylight / 2), 1 - soft * (1 - self._skylight)])
         return image, shadow > 127
+
+
+def _add_clutter(rng: np.random.Generator, photo: Image, material: Material) -> None:
+    """Draw doors, posts, furniture and figures that never move, so that a sharp shape alone does not mean an object."""
+    for _ in range(int(log_uniform(rng, 2, 30, 0.55))):
+        size, upright = (log_uniform(rng, 1.5, 35), log_uniform(rng, 8, 110)), rng.random() < 0.7
+        angle = rng.normal(0, 2) if upright else rng.uniform(0, 180)
+        corners = cv2.boxPoints((rng.uniform(0, photo.shape[1::-1]).tolist(), size, angle))
+        colour = 255 * rng.beta(0.6, 0.9) + rng.normal(0, 12, 3)
+        drawn = cv2.fillConvexPoly(photo.copy(), (16 * corners).astype(np.int32), colour.tolist(), cv2.LINE_AA, 4)
+        cv2.addWeighted(drawn, opacity := rng.uniform(0.6, 1), photo, 1 - opacity, 0, photo)
+    inner = photo[_MARGIN_PX:, _MARGIN_PX:]
+    for figure in random_figures(rng, material, 4, 25.0)[:4] if rng.random() < 0.25 else ():
+        if placed := _placed(figure, 0):
+            box, pixels = placed
+            inner[box] = np.minimum(inner[box] * (1 - pixels[..., 3:] / 255) + pixels[..., :3], 255)
 
 
 def _placed(
