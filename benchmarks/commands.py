@@ -11,13 +11,6 @@ from typing import NamedTuple
 
 import psutil
 
-from model.methods import build_method
-from model.weights import load_state_dict
-from tasks.experiment import resolve_experiment
-from tasks.registry import Provenance, save_model
-from tasks.storage import location
-from tasks.weights import CHANGE_NETWORK
-
 
 class Cost(NamedTuple):
     seconds: float
@@ -38,12 +31,3 @@ def segment(video: Path, out: Path, *options: str) -> Cost:
     if process.returncode:
         sys.exit(f"{' '.join(command)} failed")
     return Cost(time.monotonic() - started, sum(os.times()[2:4]) - sum(before[2:4]), peak / 1e6)
-
-
-def untrained_student(folder: Path, **settings: object) -> str:
-    """Save the ``realtime`` model that a training starts from, which is as fast as a trained one; return its folder."""
-    experiment = resolve_experiment({"name": "untrained", "method": {"name": "realtime", **settings}})
-    method = build_method(experiment.method).eval()
-    method.network.start_from(load_state_dict(CHANGE_NETWORK))
-    save_model(location(folder), method, experiment=experiment, provenance=Provenance(step=0))
-    return str(folder)

@@ -109,7 +109,11 @@ def retrain_on_new_footage(
     if version is None or not (is_due or force):
         return publish({"outcome": "nothing new", "reason": cause, "dataset_version": version, "champion": champion})
     experiment = named or choose_experiment(champion, dataset, version, overrides or [])
-    initial = None if anew or champion is None else choose_initial_model(champion, experiment, overrides or [])
+    initial = (
+        None
+        if anew or champion is None
+        else choose_initial_model(champion, experiment, overrides or [], dataset, version)
+    )
     trained = train_challenger(model, experiment, overrides or [], dataset, version, initial, force)
     decision = judge(model, trained["registered"], dataset, version, benchmark, root)
     clean_up(model, trained["model"])
@@ -157,10 +161,19 @@ def find_champion(model: str) -> str | None:
 
 
 @task(**retried(2, 10))
-def choose_initial_model(champion: str, experiment: str, overrides: list[str]) -> str | None:
-    """Return the champion to fine-tune; None if the preset has another architecture and must start from scratch."""
+def choose_initial_model(
+    champion: str, experiment: str, overrides: list[str], dataset: str, version: int
+) -> str | None:
+    """Return the champion to fine-tune; None if the preset has another architecture and must start from scratch.
+
+    A legacy student of moving cameras is fine-tuned all the same, because today's student needs static ones.
+    """
     trained = read_experiment(location(resolve_model(champion, load_settings())))
-    return champion if same_architecture(trained, load_experiment(experiment, EXPERIMENTS, overrides)) else None
+    wanted = load_experiment(experiment, EXPERIMENTS, overrides)
+    if same_architecture(trained, wanted):
+        return champion
+    is_legacy = is_student(wanted) and is_student(trained) and not trained.method.is_causal
+    return champion if is_legacy and not has_static_cameras(open_dataset(dataset, version)) else None
 
 
 @task(**retried(2, 10))

@@ -27,13 +27,22 @@ from pipelines.runtime import (
 from pipelines.runtime.parameters import Natural, PresetOrAuto
 from pipelines.segment import pin_model_version
 from tasks.compute import select_device
-from tasks.distillation import compare_with_teacher, is_student, label_datasets
+from tasks.dataset import DatasetPin
+from tasks.distillation import compare_with_teacher, is_student, label_datasets, student_warning
 from tasks.errors import ConfigError, StorageError
-from tasks.experiment import load_experiment
+from tasks.experiment import ExperimentConfig, load_experiment
 from tasks.promotion import DecisionRecord, Evidence, measure_collapse, promote_if_first
 from tasks.registry import resolve_model
 from tasks.text import plural
-from tasks.training import TrainingProgress, TrainingResult, config_as_started, pin_dataset, refine, train
+from tasks.training import (
+    TrainingProgress,
+    TrainingResult,
+    config_as_started,
+    legacy_overrides,
+    pin_dataset,
+    refine,
+    train,
+)
 
 MODEL_NAME = re.compile(r"\w[\w .\-]*")
 """Names that MLflow accepts: slashes and colons are part of its references, and quotes break its search queries."""
@@ -147,15 +156,15 @@ def run_training(
     Args:
         must_register: Raise StorageError if MLflow was unreachable, so that a retry registers the model.
     """
-    config = load_experiment(experiment, EXPERIMENTS, overrides)
+    require_model_name(register_as)
+    pins = [pin_dataset(*each) for each in [(dataset, version), *(joint or [])]]
+    restored = legacy_overrides(
+        load_experiment(experiment, EXPERIMENTS), overrides, pins, initial_model, load_settings()
+    )
+    config = load_experiment(experiment, EXPERIMENTS, restored)
     if training_id is not None:
         config = config_as_started(training_id, config, overrides, load_settings().runs_root)
-    require_model_name(register_as)
-    if is_student(config):
-        pins = [pin_dataset(*each) for each in [(dataset, version), *(joint or [])]]
-        with Progress("pseudo-label frames", key="pseudo-labels") as progress:
-            num_labelled = label_datasets(config, pins, load_settings(), progress)
-        log_step(f"the teacher labelled {plural(num_labelled, 'new frame')}")
+    warning = _prepare_student(config, pins) if is_student(config) else None
     with Progress(f"train {experiment}", key="train") as progress:
         result = train(
             config,
@@ -174,7 +183,22 @@ def run_training(
         return _summarise(result)
     report = compare_with_teacher(result, load_settings())
     log_step(report.sentence)
-    return {**_summarise(result), "verdict": report.sentence, "page": report.page}
+    return {
+        **_summarise(result),
+        "verdict": report.sentence,
+        "page": report.page,
+        **({"warning": warning} if warning else {}),
+    }
+
+
+def _prepare_student(config: ExperimentConfig, pins: list[DatasetPin]) -> str | None:
+    """Compute the missing pseudo-labels. Before that, log and return a warning if the training will gain little."""
+    if warning := student_warning(config, pins):
+        get_run_logger().warning(warning)
+    with Progress("pseudo-label frames", key="pseudo-labels") as progress:
+        num_labelled = label_datasets(config, pins, load_settings(), progress)
+    log_step(f"the teacher labelled {plural(num_labelled, 'new frame')}")
+    return warning
 
 
 @task(**retried(5, 60))

@@ -30,7 +30,7 @@ from model.refinement import RefinementConfig
 from tasks.credentials import conceal, map_strings, reveal_all
 from tasks.documents import load_yaml
 from tasks.errors import ConfigError, InputError
-from tasks.former import LEGACY_SETTINGS, legacy_settings, notify_ignored, without_settings
+from tasks.former import LEGACY_SETTINGS, LEGACY_STUDENT_SETTINGS, legacy_settings, notify_ignored, without_settings
 from tasks.text import decode_text
 
 
@@ -233,9 +233,13 @@ def resolve_experiment(tree: Mapping[str, Any], overrides: Sequence[str] = ()) -
     for former in legacy_settings(merged):
         notify_ignored(former, LEGACY_SETTINGS[former])
     try:
-        return ExperimentConfig.model_validate(merged)
+        config = ExperimentConfig.model_validate(merged)
     except ValidationError as error:
         raise ConfigError(_explain(error, merged)) from error
+    for key in (override.partition("=")[0] for override in overrides):
+        if key in LEGACY_STUDENT_SETTINGS and config.method.is_causal:
+            notify_ignored(key, "the student is fine-tuned on whole episodes")
+    return config
 
 
 def _apply_override(tree: dict[str, Any], override: str) -> None:

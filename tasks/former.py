@@ -20,6 +20,9 @@ LEGACY_SETTINGS = {
 }
 """Experiment settings that no longer have an effect, each with the explanation for its notice."""
 
+LEGACY_STUDENT_SETTINGS = ("method.crop_size", "method.context_dropout")
+"""Settings of the method ``realtime`` that only its legacy network reads."""
+
 LEGACY_PROVENANCE_KEYS = ("candidates",)
 """Legacy keys of a model's provenance. ``candidates`` listed the checkpoints that the model was selected from."""
 

@@ -12,7 +12,7 @@ from typing import ClassVar, Literal
 
 import torch
 from jaxtyping import Num
-from torch import Tensor
+from torch import Tensor, nn
 
 from model.errors import InputError
 from model.methods.base import Method, MethodConfig
@@ -80,6 +80,14 @@ class Student(Method):
     def __init__(self, config: StudentConfig) -> None:
         super().__init__(config)
         self.config, self.network = config, ForegroundNetwork()
+
+    def train(self, mode: bool = True) -> Student:
+        """Keep the statistics of the batch normalisations frozen: a few episodes of a few cameras would skew them."""
+        super().train(mode)
+        for layer in self.modules():
+            if isinstance(layer, nn.modules.batchnorm._BatchNorm):
+                layer.eval()
+        return self
 
     def prepare(self, pair: FramePair) -> dict[str, Tensor]:
         """Raise InputError."""

@@ -1,4 +1,4 @@
-"""The network of the method ``realtime``."""
+"""The network of a legacy student (``model/methods/_former.py``)."""
 
 from __future__ import annotations
 
@@ -34,7 +34,7 @@ class _WideContext(nn.Module):
 
 
 class StudentNetwork(ChangeNetwork):
-    """``ChangeNetwork`` without a prior mask and with a larger receptive field, so it can start from its weights."""
+    """``ChangeNetwork`` without a prior mask and with a larger receptive field."""
 
     def __init__(self) -> None:
         super().__init__()
@@ -44,11 +44,6 @@ class StudentNetwork(ChangeNetwork):
         """Return foreground logits for inputs in 0..255 of any size."""
         support = inputs[:, SUPPORT]
         return super().forward(torch.cat([inputs[:, : SUPPORT.start], torch.zeros_like(support), support], 1))
-
-    def start_from(self, change_network: dict[str, Tensor]) -> None:
-        """Load the state of a ``ChangeNetwork``, which the student then equals."""
-        renamed = {name.replace("context.", "context.narrow."): value for name, value in change_network.items()}
-        self.load_state_dict({**self.state_dict(), **renamed})
 
 
 def without_context(images: UInt8[Tensor, "b 3 h w"]) -> UInt8[Tensor, "b 10 h w"]:

@@ -7,7 +7,13 @@
     has_static_cameras       whether a dataset is the kind of footage on which a student wins
 """
 
-from tasks.distillation._labelling import has_static_cameras, is_student, is_teacher_available, label_datasets
+from tasks.distillation._labelling import (
+    has_static_cameras,
+    is_student,
+    is_teacher_available,
+    label_datasets,
+    student_warning,
+)
 from tasks.distillation._report import (
     StudentReport,
     agreement,
@@ -27,5 +33,6 @@ __all__ = [
     "is_teacher_available",
     "judged_preset",
     "label_datasets",
+    "student_warning",
     "window_masks",
 ]

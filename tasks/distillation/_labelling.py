@@ -28,7 +28,8 @@ from tasks.prediction import (
 )
 from tasks.settings import Settings
 from tasks.storage import prove_writable, with_retries
-from tasks.training import student_windows, window_context
+from tasks.text import plural
+from tasks.training import is_static, student_windows
 
 _NUM_WINDOWS = 12  # on which the cameras are tested
 _MIN_STATIC_FRACTION = 0.75
@@ -116,8 +117,27 @@ def _label(
 def has_static_cameras(snapshot: DatasetSnapshot) -> bool:
     """Return whether three quarters of a small sample of the footage come from static cameras."""
     windows = sample_windows([snapshot], _NUM_WINDOWS * WINDOW_FRAMES).windows[:_NUM_WINDOWS]
-    is_static = [window_context(window, StudentConfig()).has_plate for window in windows]
-    return bool(is_static) and fmean(is_static) >= _MIN_STATIC_FRACTION
+    return bool(windows) and fmean(map(is_static, windows)) >= _MIN_STATIC_FRACTION
+
+
+def student_warning(experiment: ExperimentConfig, datasets: Sequence[DatasetPin]) -> str | None:
+    """Return why a student will gain little from its training, judged on a sample of its windows; else None."""
+    student = experiment.method
+    assert isinstance(student, StudentConfig)
+    if not student.is_causal:
+        return (
+            "this is the legacy student, which starts from random weights unless it continues a model or a checkpoint: "
+            "a new training with --experiment realtime fine-tunes the bundled model instead"
+        )
+    windows = student_windows(datasets, experiment.data, student).training
+    tested = windows[:: len(windows) // _NUM_WINDOWS + 1]
+    if (count := sum(map(is_static, tested))) >= _MIN_STATIC_FRACTION * len(tested):
+        return None
+    return (
+        f"{f'only {count}' if count else 'none'} of {plural(len(tested), 'sampled window')} had a static camera, and a "
+        "realtime model learns from the pseudo-labels of no others: add footage of static cameras, or use the default "
+        "pipeline or --experiment things for moving ones"
+    )
 
 
 def is_teacher_available(experiment: ExperimentConfig) -> bool:

@@ -4,7 +4,9 @@ from __future__ import annotations
 
 import logging
 import time
+from collections.abc import Sequence
 from dataclasses import asdict, dataclass, replace
+from itertools import islice
 from statistics import fmean
 
 import numpy as np
@@ -18,10 +20,10 @@ from model.video.former import StudentSegmentation
 from tasks.compute import select_device
 from tasks.dataset import DatasetPin
 from tasks.dataset.frames import FrameReader
-from tasks.dataset.pseudo_labels import Window, read_pseudo_labels
+from tasks.dataset.pseudo_labels import WINDOW_FRAMES, Window, read_pseudo_labels
 from tasks.distillation._labelling import predict_window, teacher_preset
 from tasks.errors import ConfigError, StorageError
-from tasks.prediction import PredictorSpec, build_predictor, preset_of_method
+from tasks.prediction import PredictorSpec, build_predictor, bundled_foreground, preset_of_method
 from tasks.registry import LoadedModel, MetricPoint, load_model, open_run
 from tasks.settings import Settings
 from tasks.storage import location
@@ -36,6 +38,7 @@ logger = logging.getLogger(__name__)
 MIN_AGREEMENT = 0.7
 """Below this IoU with the teacher, the student is not recommended."""
 
+_MIN_GAIN = 0.005  # of IoU, over the bundled model
 _RECORD, _PAGE = "student", "student.html"
 _TIMED_FRAMES = 32
 _PICTURE_HEIGHT = 200
@@ -50,6 +53,7 @@ class StudentReport:
         held_out: whether these windows were held out of training; a small dataset has none to spare.
         student_fps, teacher_fps: frames per second of both predictors on the same frames, without writing results.
         page: URI of the page that shows both side by side.
+        bundled_agreement: ``agreement`` of the bundled model, which the student started from; None for a legacy one.
     """
 
     teacher: str
@@ -59,6 +63,7 @@ class StudentReport:
     student_fps: float
     teacher_fps: float
     page: str
+    bundled_agreement: float | None = None
 
     @property
     def sentence(self) -> str:
@@ -68,6 +73,10 @@ class StudentReport:
             f"the student segments {self.student_fps:.0f} frames/s and its teacher {self.teacher_fps:.1f}; their masks "
             f"have an IoU of {self.agreement:.2f} on {self.num_windows} {where}"
         )
+        if self.bundled_agreement is not None:
+            facts += f", where the bundled model has {self.bundled_agreement:.2f}"
+            if self.agreement < self.bundled_agreement + _MIN_GAIN:
+                return f"training did not pay, so --model realtime will do: {facts}"
         if self.agreement >= MIN_AGREEMENT:
             return f"training paid: {facts}"
         return f"look at the page before using this model, and add footage or steps if it misses objects: {facts}"
@@ -84,9 +93,9 @@ def compare_with_teacher(result: TrainingResult, settings: Settings) -> StudentR
     """Compare a finished student with its teacher, once, and keep the report in its run folder and in MLflow."""
     run = RunFolder(root=location(result.model_uri).parent)
     stored = run.read(_RECORD)
-    report = _compare(run, select_device(settings)) if stored is None else StudentReport(**stored)
+    report = _compare(run, settings) if stored is None else StudentReport(**stored)
     if stored is None:
-        run.write(_RECORD, asdict(report))
+        run.write(_RECORD, {name: value for name, value in asdict(report).items() if value is not None})
     if result.run_id is not None:
         try:
             record, now_ms = open_run(settings, result.run_id), round(1000 * (run.root / _PAGE).modified().timestamp())
@@ -102,7 +111,8 @@ def compare_with_teacher(result: TrainingResult, settings: Settings) -> StudentR
     return report
 
 
-def _compare(run: RunFolder, device: str) -> StudentReport:
+def _compare(run: RunFolder, settings: Settings) -> StudentReport:
+    device = select_device(settings)
     model = load_model(run.model, device=device)
     config = model.experiment.method
     assert isinstance(config, StudentConfig)
@@ -110,7 +120,7 @@ def _compare(run: RunFolder, device: str) -> StudentReport:
     student = build_predictor(judged_preset(config), model, None, device)
     compared = sorted((_compare_window(student, each, config.teacher) for each in windows), key=lambda c: c.agreement)
     timed = replace(windows[0], frames=windows[0].frames[:_TIMED_FRAMES])
-    # On so few frames, the preparation of 8 bits would dominate the time.
+    # On so few frames, the preparation of a legacy student's 8 bits would dominate the time.
     in_float32 = build_predictor(preset_of_method(config), model, None, device)
     teacher = PredictorSpec(preset=teacher_preset(config.teacher)).load(device).predictor
     report = StudentReport(
@@ -121,6 +131,7 @@ def _compare(run: RunFolder, device: str) -> StudentReport:
         student_fps=_frames_per_second(in_float32, timed),
         teacher_fps=_frames_per_second(teacher, timed),
         page=(run.root / _PAGE).uri,
+        bundled_agreement=_bundled_agreement(student, windows, config.teacher) if config.is_causal else None,
     )
     page = render("student.html", title="Student and teacher", report=report, windows=compared, timed=len(timed.frames))
     (run.root / _PAGE).write_bytes(page.encode())
@@ -142,6 +153,12 @@ def _compare_window(student: VideoPredictor, window: Window, teacher: str) -> _C
     )
 
 
+def _bundled_agreement(student: VideoPredictor, windows: Sequence[Window], teacher: str) -> float:
+    networks = replace(student.networks, foreground=bundled_foreground(str(student.networks.device)))
+    bundled = VideoPredictor(student.config, networks)
+    return fmean(_compare_window(bundled, window, teacher).agreement for window in windows)
+
+
 def _frames_per_second(predictor: VideoPredictor, window: Window) -> float:
     if predictor.networks.objectness is not None:
         predictor.networks.objectness()  # waits until it is loaded
@@ -150,7 +167,7 @@ def _frames_per_second(predictor: VideoPredictor, window: Window) -> float:
 
 
 def judged_preset(method: MethodConfig) -> PredictorConfig:
-    """Return the preset by which a model is judged: a student treats short windows as it treats long videos.
+    """Return the preset by which a model is judged: a legacy student treats short windows as it treats long videos.
 
     It then runs in 8 bits and skips frames, so that an error of either shortcut lowers its score.
     """
@@ -168,8 +185,13 @@ def comparison_windows(student: LoadedModel) -> tuple[tuple[Window, ...], bool]:
 
 
 def window_masks(predictor: VideoPredictor, window: Window, size: tuple[int, int]) -> Bool[np.ndarray, "t h w"]:
-    """Segment a window, and return its masks at ``size`` (rows, columns)."""
-    predictions = predict_window(predictor, window)
+    """Segment a window, and return its masks at ``size`` (rows, columns).
+
+    A causal predictor first sees the frames before the window, as it would in a recording, to learn the background.
+    """
+    start, stop = window.frames.start, window.frames.stop
+    lead = min(start, WINDOW_FRAMES) if predictor.config.pipeline.is_causal else 0
+    predictions = islice(predict_window(predictor, replace(window, frames=range(start - lead, stop))), lead, None)
     return np.stack([resize_fast(255 * found.mask.view(np.uint8), size) > 127 for _, found in predictions])
 
 

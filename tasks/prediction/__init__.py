@@ -20,7 +20,13 @@ from tasks.prediction._clips import (
 )
 from tasks.prediction._export import export_onnx
 from tasks.prediction._live import LiveObjects, LiveSegmenter
-from tasks.prediction._presets import baseline_preset, build_predictor, choose_preset, preset_of_method
+from tasks.prediction._presets import (
+    baseline_preset,
+    build_predictor,
+    bundled_foreground,
+    choose_preset,
+    preset_of_method,
+)
 from tasks.prediction._spec import LoadedPredictor, PredictorSpec
 from tasks.prediction._workers import (
     MIN_ITEMS,
@@ -44,6 +50,7 @@ __all__ = [
     "WorkerDiedError",
     "baseline_preset",
     "build_predictor",
+    "bundled_foreground",
     "choose_preset",
     "export_onnx",
     "footage_clip",

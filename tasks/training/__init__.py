@@ -7,8 +7,8 @@ driver/         starts or resumes a training, locally or on Ray Train, and publi
 adaptation.py   fine-tunes a trained model on a single clip at test time
 """
 
-from tasks.training.data import held_out, percent_to_hold_out, pin_dataset, scenes_for, student_windows, window_context
-from tasks.training.driver import TrainingResult, default_training_id, refine, train
+from tasks.training.data import held_out, is_static, percent_to_hold_out, pin_dataset, scenes_for, student_windows
+from tasks.training.driver import TrainingResult, default_training_id, legacy_overrides, refine, train
 from tasks.training.loop import ClipProbe, foreground_of, probe_clip, probe_clips
 from tasks.training.state import (
     RunFolder,
@@ -29,6 +29,8 @@ __all__ = [
     "discard_training",
     "foreground_of",
     "held_out",
+    "is_static",
+    "legacy_overrides",
     "percent_to_hold_out",
     "pin_dataset",
     "probe_clip",
@@ -37,5 +39,4 @@ __all__ = [
     "scenes_for",
     "student_windows",
     "train",
-    "window_context",
 ]

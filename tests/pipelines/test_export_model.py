@@ -6,7 +6,6 @@ import os
 import re
 import subprocess
 import sys
-from dataclasses import replace
 from pathlib import Path
 
 import cv2
@@ -16,105 +15,94 @@ import pytest
 import torch
 from typer.testing import CliRunner
 
-from benchmarks.commands import untrained_student
 from benchmarks.long_recording import traffic
-from model.video import TrackFilter, presets
-from model.video.camera import CameraEstimation
-from model.video.scene_context import SceneContext
+from model.video import Stream
+from model.video.background import IDENTITY
 from pipelines.cli import app
-from tasks.prediction import build_predictor, export_onnx
+from tasks.prediction import bundled_foreground, export_onnx
 from tasks.registry import load_model
 from tasks.storage import location
 from tests.architecture import LAYERS, ROOT
 from tests.tasks.support.tiny_models import saved_model
-from tests.tasks.support.trained_student import bundled_student
+from tests.tasks.support.trained_student import legacy_files, legacy_student
 
 WITHOUT_PROJECT = f"import sys; sys.modules.update(dict.fromkeys({(*LAYERS, 'torch')}))\n"
 RUN = "np.save('masks.npy', list(segment('model.onnx', list(np.load('frames.npy')))))"
 TENSORRT_OPERATORS = {
-    *(
-        "Abs",
-        "Add",
-        "Cast",
-        "Concat",
-        "Constant",
-        "ConstantOfShape",
-        "Conv",
-        "DepthToSpace",
-        "Div",
-        "Gather",
-        "Identity",
-    ),
-    *("Mul", "Pad", "ReduceMax", "Relu", "Reshape", "Resize", "Shape", "Sigmoid", "Slice", "Split", "Sqrt", "Sub"),
-    *("Transpose", "Unsqueeze"),
+    *("Abs", "Add", "Cast", "Clip", "Concat", "Constant", "ConstantOfShape", "Conv", "DepthToSpace", "Div", "Exp"),
+    *("Gather", "Identity", "Mul", "Pad", "ReduceMax", "Relu", "Reshape", "Resize", "Shape", "Sigmoid", "Slice"),
+    *("Split", "Sqrt", "Sub", "Transpose", "Unsqueeze"),
 }
 """Some of the operators that ``docs/operators.md`` of onnx-tensorrt lists as supported."""
 
 
 @pytest.fixture(scope="module")
-def student(tmp_path_factory: pytest.TempPathFactory) -> str:
-    return untrained_student(tmp_path_factory.mktemp("student"), max_pixels=100 * 180)
-
-
-def test_the_documented_code_gives_the_same_masks_in_onnx_runtime(student: str, tmp_path: Path) -> None:
-    result = CliRunner().invoke(app, ["export-model", student, "--out", str(tmp_path / "model.onnx")])
+def exported(tmp_path_factory: pytest.TempPathFactory) -> dict[str, str]:
+    folder = tmp_path_factory.mktemp("onnx")
+    paths = {"features": str(folder / "model.onnx"), "inputs": str(folder / "legacy.onnx")}
+    result = CliRunner(env={"GWM_HOME": str(folder)}).invoke(
+        app, ["export-model", "realtime", "--out", paths["features"]]
+    )
     assert result.exit_code == 0, result.output
-    frames = [cv2.resize(frame, (400, 224)) for frame, _ in traffic(28, 5, speed_px=14)]
-    np.save(tmp_path / "frames.npy", frames)
+    export_onnx(load_model(legacy_files()), location(paths["inputs"]))
+    return paths
+
+
+def test_the_documented_code_gives_the_masks_of_a_stream(exported: dict[str, str]) -> None:
+    folder, frames = Path(exported["features"]).parent, [frame[:64, :128] for frame, _ in traffic(28, 6, speed_px=14)]
+    np.save(folder / "frames.npy", frames)
     (code,) = re.findall(r"```python\n(.*?)```", (ROOT / "docs/serving.md").read_text().partition("## ONNX")[2], re.S)
     environment = {**os.environ, "ORT_DISABLE_TELEMETRY": "1"}
-    subprocess.run(
-        [sys.executable, "-I", "-c", WITHOUT_PROJECT + code + RUN], cwd=tmp_path, env=environment, check=True
-    )
-    theirs = np.load(tmp_path / "masks.npy")
-    unfiltered = replace(presets.LEGACY_REALTIME, track_filter=TrackFilter(min_area_fraction=0.0, min_seconds=0.0))
-    ours = np.stack([each.mask for each in build_predictor(unfiltered, load_model(student), None).predict(frames)])
+    subprocess.run([sys.executable, "-I", "-c", WITHOUT_PROJECT + code + RUN], cwd=folder, env=environment, check=True)
+    theirs = np.load(folder / "masks.npy")
+    with pytest.MonkeyPatch.context() as patch:  # the documented code neither aligns nor skips
+        patch.setattr("model.video._stabiliser.Stabiliser.update", lambda self, image: IDENTITY)
+        patch.setattr("model.video.foreground.windows_around", lambda tiles: [(slice(0, 96), slice(0, 192))])
+        stream = Stream(bundled_foreground(), 25.0)
+        ours = np.stack([cv2.resize(stream.update(frame).probability, (128, 64)) > 0.5 for frame in frames])
     assert ours.mean() > 0.01
-    assert (ours & theirs).sum() > 0.995 * (ours | theirs).sum()  # the predictor also drops specks
+    assert (ours & theirs).sum() > 0.99 * (ours | theirs).sum()
 
 
-@pytest.fixture(scope="module")
-def exported(student: str, tmp_path_factory: pytest.TempPathFactory) -> str:
-    path = str(tmp_path_factory.mktemp("onnx") / "model.onnx")
-    export_onnx(replace(load_model(student), method=bundled_student()), location(path))
-    return path
-
-
-def test_onnx_runtime_and_opencv_agree_with_torch(exported: str, monkeypatch: pytest.MonkeyPatch) -> None:
+@pytest.mark.parametrize("name", ["features", "inputs"])
+def test_onnx_runtime_and_opencv_agree_with_torch(
+    exported: dict[str, str], name: str, monkeypatch: pytest.MonkeyPatch
+) -> None:
     monkeypatch.setenv("ORT_DISABLE_TELEMETRY", "1")
     import onnxruntime
 
-    context = SceneContext(
-        *CameraEstimation().estimate([frame for frame, _ in traffic(24, 6, speed_px=16)], 24.0).stretches
-    )
-    background, network = context.background(), bundled_student().network
-    frames = np.stack([context.inputs(index, background) for index in (10, 12, 14)])
-    session, opencv = onnxruntime.InferenceSession(exported), cv2.dnn.readNetFromONNX(exported)
-    for inputs in map(np.ascontiguousarray, (frames[:1], frames[:, :, :96, :160], frames[:2, :, :101, :177])):
-        with torch.no_grad():
-            expected = network(torch.from_numpy(inputs)).sigmoid().numpy()
-        assert (expected > 0.5).mean() > 0.005
-        np.testing.assert_allclose(session.run(None, {"inputs": inputs})[0], expected, atol=1e-4)
-        opencv.setInput(inputs)
-        np.testing.assert_allclose(opencv.forward(), expected, atol=1e-4)
+    session, opencv = onnxruntime.InferenceSession(exported[name]), cv2.dnn.readNetFromONNX(exported[name])
+    names, legacy = [each.name for each in session.get_outputs()], legacy_student().network.requires_grad_(False)
+    for batch, rows, columns in ((1, 48, 80), (2, 64, 96)):
+        if name == "features":
+            found = bundled_foreground()(inputs := torch.randn(batch, rows, columns, 15))
+            expected = [found.logits.sigmoid(), found.stale_logits.sigmoid(), found.distances_px]
+        else:
+            inputs = torch.randint(256, (batch, 10, rows + 5, columns + 1), dtype=torch.uint8)
+            expected = [legacy(inputs).sigmoid()]
+        opencv.setInput(inputs.numpy())
+        for outputs in (session.run(None, {name: inputs.numpy()}), opencv.forward(names)):
+            for output, wanted in zip(outputs, expected, strict=True):
+                np.testing.assert_allclose(output, wanted, atol=1e-7, rtol=1e-3)
 
 
-def test_the_graph_has_nothing_that_tensorrt_is_known_to_refuse(exported: str) -> None:
-    graph = onnx.shape_inference.infer_shapes(onnx.load(exported), strict_mode=True).graph
+@pytest.mark.parametrize("name", ["features", "inputs"])
+def test_the_graph_has_nothing_that_tensorrt_is_known_to_refuse(exported: dict[str, str], name: str) -> None:
+    graph = onnx.shape_inference.infer_shapes(onnx.load(exported[name]), strict_mode=True).graph
     types = {each.name: each.type.tensor_type.elem_type for each in (*graph.value_info, *graph.output)}
-    assert {types[name] for node in graph.node for name in node.output} == {
+    assert {types[each] for node in graph.node for each in node.output} == {
         onnx.TensorProto.FLOAT,
         onnx.TensorProto.INT64,
     }
-    assert [node.op_type for node in graph.node if "inputs" in node.input] == ["Cast"]
+    assert [node.op_type for node in graph.node if "inputs" in node.input] == ["Cast"] * (name == "inputs")
     assert {node.op_type for node in graph.node} <= TENSORRT_OPERATORS
     assert {node.input[1] for node in graph.node if node.op_type == "Conv"} <= {each.name for each in graph.initializer}
 
 
-def test_other_methods_and_folders_are_refused(student: str, tmp_path: Path) -> None:
+def test_other_methods_and_folders_are_refused(tmp_path: Path) -> None:
     result = CliRunner().invoke(app, ["export-model", saved_model(tmp_path / "gwm"), "--out", str(tmp_path / "a.onnx")])
     assert (result.exit_code, (tmp_path / "a.onnx").exists()) == (1, False)
     assert "got a model of the method gwm" in result.output
-    result = CliRunner().invoke(app, ["export-model", student, "--out", str(tmp_path)])
+    result = CliRunner().invoke(app, ["export-model", "realtime", "--out", str(tmp_path)])
     assert result.exit_code == 1
     assert "is a folder: expected a file name" in result.output

@@ -78,8 +78,8 @@ def test_little_new_footage_triggers_retraining_on_drift(tmp_path: Path, monkeyp
 def test_a_champion_of_another_architecture_is_not_fine_tuned(tmp_path: Path) -> None:
     champion = saved_model(tmp_path / "champion")  # a U-Net with two base channels
     choose = retrain.choose_initial_model.fn
-    assert choose(champion, "gwm_unet", ["method.base_channels=2"]) == champion
-    assert choose(champion, "gwm_unet", ["method.base_channels=4"]) is None
+    assert choose(champion, "gwm_unet", ["method.base_channels=2"], "unread", 0) == champion
+    assert choose(champion, "gwm_unet", ["method.base_channels=4"], "unread", 0) is None
 
 
 def test_a_student_is_chosen_for_static_cameras_unless_another_model_is_in_use(

@@ -23,8 +23,8 @@ class LegacyRealtime(Pipeline):
     """Finds the static stretches, which get a background plate."""
     student: StudentSegmentation = field(default_factory=StudentSegmentation)
     """Runs the network."""
-    tracking: MultiObjectTracking = field(default_factory=MultiObjectTracking)
-    """Assigns the ids."""
+    tracking: MultiObjectTracking = field(default_factory=lambda: MultiObjectTracking(linking=None))
+    """Assigns the ids. Linking would change which short tracks are removed, and so the masks."""
     refines_static: bool = False
     """Whether the preset's refinement also applies with a static camera, where the plate already gives sharp edges."""
 

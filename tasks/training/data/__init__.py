@@ -1,15 +1,19 @@
 """What a training reads: the split into training and held-out clips, sources of frame pairs, sampling and loading."""
 
 from tasks.training.data._clip_samples import choose_pairs, clip_samples
-from tasks.training.data._episodes import Episode, play_frame
+from tasks.training.data._episodes import DisturbedEpisode, Episode, play_frame
+from tasks.training.data._fine_tuning import FineTuning
+from tasks.training.data._former import PseudoLabelReader
 from tasks.training.data._loader import PairReader, Sample, TrainingLoader
-from tasks.training.data._pseudo_labelled import PseudoLabelReader, student_windows, window_context
+from tasks.training.data._pseudo_labelled import is_static, student_windows, window_material
 from tasks.training.data._sampling import random_seed_for
 from tasks.training.data._selection import held_out, percent_to_hold_out, training_clips
 from tasks.training.data._sources import open_pairs, pin_dataset, scenes_for
 
 __all__ = [
+    "DisturbedEpisode",
     "Episode",
+    "FineTuning",
     "PairReader",
     "PseudoLabelReader",
     "Sample",
@@ -17,6 +21,7 @@ __all__ = [
     "choose_pairs",
     "clip_samples",
     "held_out",
+    "is_static",
     "open_pairs",
     "percent_to_hold_out",
     "pin_dataset",
@@ -25,5 +30,5 @@ __all__ = [
     "scenes_for",
     "student_windows",
     "training_clips",
-    "window_context",
+    "window_material",
 ]

@@ -20,20 +20,32 @@ from model.networks.foreground_network import CELL_PX, Foreground, ForegroundNet
 from model.types import LossTerms
 from model.video.plate import RunningPlate
 from tasks.footage.rendering.cameras import FILMED, SIZE, CameraScene, MovingNoise, SceneFrame
+from tasks.training.data._disturbances import Disturbances
 
 _CELLS = (SIZE[0] // CELL_PX, SIZE[1] // CELL_PX)
-_WITH_PAST, _WITH_PRIOR = 0.45, 0.25  # fractions of the scenes; the others start like a new stream, and have no prior
 _PAST_FRAMES = 6
 
 
 class Episode:
-    """A scene that is played frame by frame: ``sample`` and ``advance`` take turns until ``is_finished``."""
+    """A scene that is played frame by frame: ``sample`` and ``advance`` take turns until ``is_finished``.
 
-    def __init__(self, scene: CameraScene, rng: np.random.Generator) -> None:
-        self._scene, self._index = scene, 0
-        self._prior = _PriorSimulation(scene, rng) if rng.random() < _WITH_PRIOR else None
+    Args:
+        scene: the recording.
+        rng: of all other random choices.
+        with_past: the probability that the plate has seen the scene before; otherwise it starts like a new stream.
+        with_prior: the probability that the network also gets the simulated mask of other cues.
+
+    Attributes:
+        stride: the number of frames by which ``sample`` moves on.
+    """
+
+    def __init__(
+        self, scene: CameraScene, rng: np.random.Generator, with_past: float = 0.45, with_prior: float = 0.25
+    ) -> None:
+        self._scene, self._index, self.stride = scene, 0, 1
+        self._prior = _PriorSimulation(scene, rng) if rng.random() < with_prior else None
         step = int(rng.integers(2, 30))
-        past = range(-_PAST_FRAMES * step, 0, step) if rng.random() < _WITH_PAST else range(1)
+        past = range(-_PAST_FRAMES * step, 0, step) if rng.random() < with_past else range(1)
         for index in past:
             frame = scene.frame(index)
             if index == past[0]:
@@ -50,11 +62,11 @@ class Episode:
     @property
     def is_finished(self) -> bool:
         """Whether the last frame has been played."""
-        return self._index + 1 >= self._scene.num_frames
+        return self._index + self.stride >= self._scene.num_frames
 
     def sample(self) -> tuple[Float[np.ndarray, ...], ...]:
         """Render the next frame; return the network's input, and the three targets of ``foreground_loss``."""
-        self._index += 1
+        self._index += self.stride
         self._observe(frame := self._scene.frame(self._index))
         prior, is_unseen = None, frame.is_waiting
         if self._prior:
@@ -66,7 +78,7 @@ class Episode:
 
     def advance(self, probability: Float[np.ndarray, "H W"], stale: Float[np.ndarray, "h w"]) -> None:
         """Update the background model with the network's output for the last sample."""
-        self._update(probability, resize_linear(stale, SIZE), 1 / self._scene.frame_rate)
+        self._update(probability, resize_linear(stale, SIZE), self.stride / self._scene.frame_rate)
 
     def _observe(self, frame: SceneFrame) -> None:
         self._plate.observe(frame.image)
@@ -77,6 +89,18 @@ class Episode:
 
     def _update(self, probability: Float[np.ndarray, "H W"], stale: Float[np.ndarray, "H W"], seconds: float) -> None:
         self._ghosts += self._plate.update(probability, stale, seconds) * (self._covered - self._ghosts)
+
+
+class DisturbedEpisode(Episode):
+    """An episode whose background model at times gets wrong masks in place of the network's."""
+
+    def __init__(self, scene: CameraScene, rng: np.random.Generator, **chances: float) -> None:
+        super().__init__(scene, rng, **chances)
+        self._disturb = Disturbances(rng)
+
+    def advance(self, probability: Float[np.ndarray, "H W"], stale: Float[np.ndarray, "h w"]) -> None:
+        """Update the background model with the disturbed output."""
+        super().advance(self._disturb(probability), stale)
 
 
 def _covered(frame: SceneFrame) -> Bool[np.ndarray, "H W"]:

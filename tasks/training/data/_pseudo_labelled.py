@@ -1,28 +1,31 @@
-"""The source of a student's samples: the pseudo-labelled windows of datasets, held in memory."""
+"""The footage that a student is fine-tuned on: the pseudo-labelled windows of datasets, as material for scenes."""
 
 from __future__ import annotations
 
+from collections import defaultdict
 from collections.abc import Sequence
-from dataclasses import dataclass
 
 import numpy as np
 import torch
 
 from model.masks import Image, resize_fast
-from model.methods import LegacyStudent, StudentConfig
-from model.types import FramePair, PairPart
-from model.video import FRAME_RATE
-from model.video.background import Background
-from model.video.camera import CameraEstimation, CameraMotion
-from model.video.scene_context import SceneContext
+from model.methods import StudentConfig
+from model.video import FRAME_RATE, FrameSpool, ProbabilitySpool
+from model.video.background import IDENTITY, warp_affine
+from model.video.camera import CameraEstimation, CameraMotion, relative
+from model.video.foreground import ForegroundDetection
+from model.video.tracking.multi_object import MultiObjectTracking
 from tasks.dataset import DatasetPin, open_dataset
-from tasks.dataset.frames import ClipIndex, FrameReader
+from tasks.dataset.frames import FrameReader
 from tasks.dataset.pseudo_labels import Window, WindowSample, read_pseudo_labels, sample_windows
 from tasks.errors import ConfigError
 from tasks.experiment import DataConfig
+from tasks.footage.rendering.cameras import LabelledVideo, Material, cut_outs
 from tasks.training.data._selection import training_clips
 
-_PLAIN_EVERY = 3  # every third frame sees the plain median, as in the first pass at inference
+_ENLARGEMENT = 1.3  # scenes show a video at 0.4 to 1.1 times its size, which then straddles the working resolution
+_MIN_FRAMES = 8  # the teacher has no background model for fewer
+_MAX_CUT_OUTS = 12  # per window, so that a crowd does not outweigh the other cameras
 
 
 def student_windows(pins: Sequence[DatasetPin], data: DataConfig, student: StudentConfig) -> WindowSample:
@@ -33,48 +36,52 @@ def student_windows(pins: Sequence[DatasetPin], data: DataConfig, student: Stude
     return sample_windows(snapshots, student.labelled_frames)
 
 
-@dataclass(frozen=True, kw_only=True, eq=False)
-class _LoadedWindow:
-    context: SceneContext
-    labels: list[Image]
-    plain: Background | None
-    clean: Background | None
-    """Without the teacher's objects."""
+def is_static(window: Window) -> bool:
+    """Return whether the camera is static, or shakes in place, throughout a window."""
+    return _static_camera(*_read(window, None)) is not None
 
 
-class PseudoLabelReader:
-    """Presents each window as a clip. At the student's resolution, 2500 frames take 0.6 GB."""
+def window_material(windows: Sequence[Window], student: StudentConfig) -> Material:
+    """Return photographs of all windows, and the videos and cut-outs of the static ones. The videos are on disk."""
+    photos, videos, figures = list[Image](), list[LabelledVideo](), list[Sequence[np.ndarray]]()
+    spools = defaultdict[tuple[int, ...], FrameSpool](lambda: FrameSpool(as_jpeg=False))
 
-    def __init__(self, windows: Sequence[Window], student: StudentConfig) -> None:
-        self.clips = tuple(ClipIndex(num_frames=len(window.frames)) for window in windows)
-        self._windows = [_load(window, student) for window in windows]
+    def stored(frames: Sequence[Image]) -> FrameSpool:
+        spool = spools[frames[0].shape]
+        for frame in frames:
+            spool.append(frame)
+        return spool[-len(frames) :]
 
-    def require_gaps(self, gaps: tuple[int, ...]) -> None:
-        """Do nothing, since a student reads no optical flow."""
-
-    def read_pair(self, clip: int, frame: int, gap: int, parts: Sequence[PairPart] = ()) -> FramePair:
-        """Return a frame with its context and its pseudo-label."""
-        window = self._windows[clip]
-        inputs = torch.from_numpy(window.context.inputs(frame, window.clean if frame % _PLAIN_EVERY else window.plain))
-        label = torch.from_numpy(window.labels[frame])
-        return FramePair(gap=gap, image=inputs[:3], context=inputs[3:], pseudo_label=label)
-
-
-def window_context(window: Window, student: StudentConfig) -> SceneContext:
-    """Read the frames of a window at the student's resolution, and register them. A partial pan counts as moving."""
-    reader = FrameReader.of_clip(window.dataset, window.clip)
-    size = LegacyStudent(student).working_size
-    images = (np.ascontiguousarray(reader.read_image(0, frame).permute(1, 2, 0).numpy()) for frame in window.frames)
-    frames = [resize_fast(image, size(*image.shape[:2])) for image in images]
-    camera = CameraEstimation().estimate(frames, FRAME_RATE)
-    return SceneContext((camera if len(camera.stretches) == 1 else CameraMotion.moving(frames)).stretches[0])
+    for window in windows:
+        images, rate = _read(window, student.max_pixels)
+        photos.append(images[len(images) // 2])
+        if (camera := _static_camera(images, rate)) is None:
+            continue
+        size = images[0].shape[0], images[0].shape[1]
+        soft = [resize_fast(label, size) for label in read_pseudo_labels(window, student.teacher)]
+        tracks = MultiObjectTracking().track(
+            ProbabilitySpool(torch.from_numpy(each) / 255 for each in soft), camera, rate
+        )
+        found = list(cut_outs(images, [ids.clip(0, 255).astype(np.uint8) for ids in tracks.ids]))
+        figures += found[:: len(found) // _MAX_CUT_OUTS + 1]
+        backs = [relative(transform, IDENTITY) for transform in camera.stretches[0].transforms]  # as a stream does
+        labels = [(warp_affine(label, back) > 127).view(np.uint8) for label, back in zip(soft, backs, strict=True)]
+        aligned = [warp_affine(image, back, photos[-1]) for image, back in zip(images, backs, strict=True)]
+        videos.append(LabelledVideo(images=stored(aligned), labels=stored(labels), frame_rate=rate))
+    return Material(photos=photos, videos=videos, cut_outs=figures)
 
 
-def _load(window: Window, student: StudentConfig) -> _LoadedWindow:
-    context = window_context(window, student)
-    rows, columns = context.frames[0].shape[:2]
-    labels = [resize_fast(label, (rows, columns)) for label in read_pseudo_labels(window, student.teacher)]
-    if not context.has_plate:
-        return _LoadedWindow(context=context, labels=labels, plain=None, clean=None)
-    clean = context.background([labels[index] > 127 for index in context.samples])
-    return _LoadedWindow(context=context, labels=labels, plain=context.background(), clean=clean)
+def _read(window: Window, max_pixels: int | None) -> tuple[list[Image], float]:
+    """Return the frames of a window at the size of the material, and their rate."""
+    reader, frames = FrameReader.of_clip(window.dataset, window.clip), window.frames
+    detection = ForegroundDetection(max_pixels=max_pixels) if max_pixels else ForegroundDetection()
+    rows, columns = (round(_ENLARGEMENT * n) for n in detection.working_size(window.clip.height, window.clip.width))
+    images = (np.ascontiguousarray(reader.read_image(0, frame).permute(1, 2, 0).numpy()) for frame in frames)
+    duration = reader.read_seconds(0, frames[-1]) - reader.read_seconds(0, frames[0])
+    rate = (len(frames) - 1) / duration if duration > 0 else FRAME_RATE
+    return [resize_fast(image, (rows, columns)) for image in images], rate
+
+
+def _static_camera(images: Sequence[Image], frame_rate: float) -> CameraMotion | None:
+    camera = CameraEstimation().estimate(images, frame_rate)
+    return camera if len(images) >= _MIN_FRAMES and len(camera.stretches) == 1 and camera.is_static else None

@@ -3,16 +3,17 @@
 from __future__ import annotations
 
 import logging
+from collections.abc import Callable
 from concurrent.futures import Future, ThreadPoolExecutor
 from dataclasses import dataclass, field, replace
 
 import torch
 
+from model.masks import Image
 from model.methods import Method
 from tasks.errors import StorageError, TrainingError
 from tasks.text import plural
-from tasks.training.data import PairReader
-from tasks.training.loop._recorder import Recorder, training_picture
+from tasks.training.loop._recorder import Recorder
 from tasks.training.loop._step import SkipCounter
 from tasks.training.state import StopRequest, TrainingJob, pack_checkpoint, store_picture, write_checkpoint
 
@@ -37,7 +38,7 @@ class CheckpointWriter:
     optimiser: torch.optim.Optimizer
     recorder: Recorder
     skips: SkipCounter
-    reader: PairReader
+    draw: Callable[[], Image | None]
     _last_failed: bool = field(default=False, init=False)
     _writing: tuple[int, Future[None]] | None = field(default=None, init=False)
 
@@ -53,7 +54,7 @@ class CheckpointWriter:
         recording, last = self.job.experiment.recording, done == self.job.experiment.optimisation.num_steps
         stop = self._stop.is_set()
         if done % recording.pictures_every_steps == 0 or last:
-            picture = training_picture(self.method, self.reader)
+            picture = self.draw()
             if picture is not None:
                 self._writer.submit(store_picture, self.job.run, f"step-{done:06d}.png", picture)
         if done % recording.checkpoint_every_steps == 0 or last or stop:

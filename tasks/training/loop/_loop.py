@@ -11,17 +11,19 @@ has no CPU kernel, so each CPU worker normalises its local batch, and the runnin
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterable, Iterator
+from collections.abc import Callable, Generator
 from contextlib import closing
 from dataclasses import dataclass
 from functools import partial
+from typing import NamedTuple
 
 import cv2
 import torch
 from torch import distributed as dist
 from torch import nn
 
-from model.methods import LegacyStudent, Method, build_method
+from model.masks import Image
+from model.methods import LegacyStudent, Method, Student, build_method
 from model.methods.base import FetchBackbone
 from model.motion_guide import MotionGuided
 from model.refinement import FOREGROUND, Refinement, RefinementConfig
@@ -30,9 +32,18 @@ from tasks.compute import num_cpus
 from tasks.errors import ConfigError
 from tasks.registry import load_model, load_motion_model, read_description, resolve_model
 from tasks.storage import location
-from tasks.training.data import PairReader, PseudoLabelReader, Sample, TrainingLoader, open_pairs, student_windows
+from tasks.training.data import (
+    FineTuning,
+    PairReader,
+    PseudoLabelReader,
+    Sample,
+    TrainingLoader,
+    open_pairs,
+    student_windows,
+    window_material,
+)
 from tasks.training.loop._checkpoint_writer import CheckpointWriter
-from tasks.training.loop._recorder import Recorder
+from tasks.training.loop._recorder import Recorder, training_picture
 from tasks.training.loop._roles import foreground_finder
 from tasks.training.loop._step import SkipCounter, build_optimiser, train_step
 from tasks.training.state import (
@@ -43,7 +54,7 @@ from tasks.training.state import (
     read_checkpoint,
     restore_checkpoint,
 )
-from tasks.weights import CHANGE_NETWORK
+from tasks.weights import FOREGROUND_NETWORK
 from tasks.weights.features import MergingFeatures, build_features, fetch_backbone
 
 
@@ -75,17 +86,7 @@ def training_loop(job: TrainingJob, worker: WorkerContext, on_progress: Progress
     start = checkpoint.step if checkpoint else 0
     if start >= config.num_steps:
         return
-    trained = _guided(method, config.motion_mask_weight)
-    reader = _open_reader(job, method)
-    loader = TrainingLoader(
-        reader,
-        trained,
-        job.experiment,
-        rank=worker.rank,
-        world_size=worker.world_size,
-        num_threads=_loader_threads(worker),
-        pin_memory=worker.device.type == "cuda",
-    )
+    feed = _feed(job, worker, method, refinement, start)
     recorder = Recorder(
         experiment=job.experiment,
         start_step=start,
@@ -96,16 +97,50 @@ def training_loop(job: TrainingJob, worker: WorkerContext, on_progress: Progress
     recorder.deliver(start)  # metrics that the previous attempt stored but may not have sent
     skips = SkipCounter(**(checkpoint.state["skips"] if checkpoint else {}))
     writer = CheckpointWriter(
-        job=job, method=method, teacher=teacher, optimiser=optimiser, recorder=recorder, skips=skips, reader=reader
+        job=job, method=method, teacher=teacher, optimiser=optimiser, recorder=recorder, skips=skips, draw=feed.draw
     )
-    network = _distributed(refinement or trained, worker)
-    with closing(loader.iterate(start, config.num_steps)) as batches:
-        for step, batch in _with_foregrounds(batches, loader, reader, job, worker) if refinement else batches:
+    network = _distributed(feed.network, worker)
+    with closing(feed.batches) as batches:
+        for step, batch in batches:
             outcome = train_step(network, batch, optimiser, config, step=step, rank=worker.rank, device=worker.device)
             skips.count(outcome, step)
             recorder.add(outcome, skips)
             if worker.rank == 0:
                 writer.after_step(step + 1)
+
+
+class _Feed(NamedTuple):
+    """The module that computes the loss, its batches by step, and a function that draws the current masks."""
+
+    network: nn.Module
+    batches: Generator[tuple[int, Sample]]
+    draw: Callable[[], Image | None]
+
+
+def _feed(job: TrainingJob, worker: WorkerContext, method: Method, refinement: Refinement | None, start: int) -> _Feed:
+    """Return episodes for a student, and frame pairs for all other methods."""
+    config = job.experiment.optimisation
+    trained = _guided(method, config.motion_mask_weight)
+    if isinstance(method, Student):
+        if refinement:
+            raise ConfigError("refinement.enabled=true: expected false, since a student has its teacher")
+        windows = student_windows(job.datasets, job.experiment.data, method.config).training
+        tuning = FineTuning(method, window_material(windows, method.config))
+        return _Feed(tuning, tuning.batches(config, start, worker.rank, worker.world_size), tuning.picture)
+    reader = _open_reader(job, method)
+    loader = TrainingLoader(
+        reader,
+        trained,
+        job.experiment,
+        rank=worker.rank,
+        world_size=worker.world_size,
+        num_threads=_loader_threads(worker),
+        pin_memory=worker.device.type == "cuda",
+    )
+    batches = loader.iterate(start, config.num_steps)
+    if refinement:
+        batches = _with_foregrounds(batches, loader, reader, job, worker)
+    return _Feed(refinement or trained, batches, partial(training_picture, method, reader))
 
 
 def _open_reader(job: TrainingJob, method: Method) -> PairReader:
@@ -125,7 +160,7 @@ def _refinement(method: Method, config: RefinementConfig, worker: WorkerContext)
 
 def _guided(method: Method, weight: float) -> Method | MotionGuided:
     """Wrap the method so that it also trains on motion pseudo-labels, if ``weight`` is above 0."""
-    if isinstance(method, LegacyStudent):
+    if isinstance(method, Student | LegacyStudent):
         if weight:
             raise ConfigError(f"optimisation.motion_mask_weight={weight}: expected 0, since a student has its teacher")
         return method
@@ -138,18 +173,19 @@ def _guided(method: Method, weight: float) -> Method | MotionGuided:
 
 
 def _with_foregrounds(
-    batches: Iterable[tuple[int, Sample]],
+    batches: Generator[tuple[int, Sample]],
     loader: TrainingLoader,
     reader: PairReader,
     job: TrainingJob,
     worker: WorkerContext,
-) -> Iterator[tuple[int, Sample]]:
+) -> Generator[tuple[int, Sample]]:
     """Add to each sample the foreground segments of its clip, as chosen by the model of the first stage."""
     device = str(worker.device)
     first_stage = load_model(_initial_model(job), device=device)
     find = foreground_finder(first_stage, reader, device=device)
-    for step, batch in batches:
-        yield step, {**batch, FOREGROUND: torch.stack([find(key.clip) for key in loader.keys(step)])}
+    with closing(batches):
+        for step, batch in batches:
+            yield step, {**batch, FOREGROUND: torch.stack([find(key.clip) for key in loader.keys(step)])}
 
 
 def _initial_model(job: TrainingJob) -> str:
@@ -179,9 +215,9 @@ def _build(job: TrainingJob, worker: WorkerContext, *, begins: bool) -> Method:
 
 
 def _load_starting_weights(method: Method, job: TrainingJob, fetch: FetchBackbone) -> None:
-    """Load the weights of the initial model, or else the pretrained backbone that the method names."""
-    if job.initial_model is None and isinstance(method, LegacyStudent):
-        method.network.start_from(load_state_dict(CHANGE_NETWORK))
+    """Load the weights of the initial model, or else the bundled network or the method's pretrained backbone."""
+    if job.initial_model is None and isinstance(method, Student):
+        method.network.load_state_dict(load_state_dict(FOREGROUND_NETWORK))
     elif job.initial_model is None:
         method.load_pretrained(fetch)
     else:

@@ -12,16 +12,15 @@ import pytest
 import torch
 
 from benchmarks.long_recording import traffic
-from model.networks.change_network import ChangeNetwork
 from model.networks.mask_refiner import MaskRefiner
 from model.video import Networks, VideoPredictor, _batching, presets, refinement
 from model.video._batching import batch_size, run_batch
 from model.weights import load_state_dict
-from tasks.weights import CHANGE_NETWORK, MASK_REFINER
+from tasks.weights import MASK_REFINER
 from tests.architecture import ROOT
-from tests.model.video.support import networks_of, student_masks, subtracted
+from tests.model.video.support import networks_of, student_masks
 from tests.shared import SHARED, shared_or_skip
-from tests.tasks.support.trained_student import bundled_student
+from tests.tasks.support.trained_student import legacy_student
 
 CPU, GPU = torch.device("cpu"), torch.device("cuda")
 FRAMES = [frame[:64, :128].copy() for frame, _ in traffic(20, 8, speed_px=24)]
@@ -38,19 +37,14 @@ def counting(network: torch.nn.Module, calls: list[int]) -> torch.nn.Module:
 
 
 def by_student(device: torch.device, calls: list[int]) -> torch.Tensor:
-    student = bundled_student(64 * 128).to(device)
+    student = legacy_student(64 * 128).to(device)
     counting(student.network, calls)
     return student_masks(FRAMES, networks_of(segmenter=student, device=device))
 
 
-def by_change_network(device: torch.device, calls: list[int]) -> torch.Tensor:
-    networks = networks_of(change=loaded(ChangeNetwork(), CHANGE_NETWORK, device, calls), device=device)
-    return torch.stack(list(subtracted(FRAMES, None, networks, max_enlargement=1.0).masks.groups()))
-
-
 def by_refiner(device: torch.device, calls: list[int]) -> torch.Tensor:
     """The middle chunk is refined already, and the crops of the others vary in size."""
-    networks = Networks(segmenter=bundled_student(64 * 128))
+    networks = Networks(segmenter=legacy_student(64 * 128))
     chunk = VideoPredictor(presets.LEGACY_REALTIME, networks).segment_chunk(FRAMES[:10])
     networks = replace(networks, refiner=loaded(MaskRefiner(), MASK_REFINER, device, calls), device=device)
     config = presets.LEGACY_REALTIME.with_settings(
@@ -60,7 +54,7 @@ def by_refiner(device: torch.device, calls: list[int]) -> torch.Tensor:
     return torch.stack([each.soft_mask for each in VideoPredictor(config, networks).render(chunks, FRAMES[:10] * 3)])
 
 
-PATHS = (by_student, by_change_network, by_refiner)
+PATHS = (by_student, by_refiner)
 
 
 @pytest.mark.parametrize("masks_of", PATHS)
@@ -98,7 +92,7 @@ def check_on_pretend_gpu() -> None:
         with Mode():
             torch.testing.assert_close(masks_of(CUDA, []), expected, atol=1e-3, rtol=0)
         assert 0 < syncs.total() <= 6, syncs
-    student = bundled_student(64 * 128).train()
+    student = legacy_student(64 * 128).train()
     planes = torch.from_numpy(np.random.default_rng(0).integers(0, 256, (4, 11, 64 * 128), np.uint8))
     batch = {"planes": planes, "size": torch.tensor([[64, 128]] * 4), "thumbnail": student.thumbnails[:4].clone()}
     syncs.clear()

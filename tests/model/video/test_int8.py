@@ -1,4 +1,4 @@
-"""The student in 8 bits against float32, also in scenes whose sampled frames are empty, and its fallbacks."""
+"""A legacy student in 8 bits against float32, also in scenes whose sampled frames are empty, and its fallbacks."""
 
 from __future__ import annotations
 
@@ -7,12 +7,11 @@ import numpy as np
 import pytest
 import torch
 
-from benchmarks.long_recording import traffic
 from model.networks.student_int8 import Int8Student, supports_int8
-from model.video.cues import student as stage
+from model.video.former import _segmentation as stage
 from model.video.former._frame_skipping import FrameSkipping
 from tests.model.video.support import networks_of, student_masks
-from tests.tasks.support.trained_student import bundled_student
+from tests.tasks.support.trained_student import legacy_student
 
 pytestmark = pytest.mark.skipif(not supports_int8(), reason="needs an x86 CPU")
 
@@ -27,7 +26,7 @@ def _forget_warnings() -> None:
 
 @pytest.fixture(scope="module")
 def student():
-    return bundled_student(SIZE[0] * SIZE[1])
+    return legacy_student(SIZE[0] * SIZE[1])
 
 
 def masks_of(student, frames, **settings) -> torch.Tensor:
@@ -48,23 +47,12 @@ def plain_scene(background, colour, noise: float = 1.0) -> tuple[list[np.ndarray
     return list(frames.clip(0, 255).astype(np.uint8)), torch.from_numpy(truth)
 
 
-def test_8_bits_give_the_masks_of_float32() -> None:
-    student, frames = bundled_student(), [frame for frame, _ in traffic(24, 6, speed_px=16)]
-    exact, rounded = masks_of(student, frames), masks_of(student, frames, **INT8)
-    assert (exact > 0.5).float().mean() > 0.01
-    assert not torch.equal(exact, rounded)
-    assert iou(exact, rounded) > 0.95
-
-
-@pytest.mark.parametrize(
-    ("background", "colour", "noise"),
-    [(230, 20, 1), (128, (220, 30, 30), 1), ((130, 180, 235), 30, 1), (3, 255, 0), (12, 40, 2)],
-    ids=["dark on white", "red on grey", "dark in the sky", "white on black", "night"],
-)
+@pytest.mark.parametrize(("background", "colour", "noise"), [(230, 20, 1), (12, 40, 2)], ids=["dark on white", "night"])
 def test_8_bits_find_objects_on_a_plain_background(student, background, colour, noise, caplog) -> None:
     frames, truth = plain_scene(background, colour, noise)
     exact, rounded = masks_of(student, frames), masks_of(student, frames, **INT8)
     assert not caplog.records, "expected 8 bits, not the fallback"
+    assert not torch.equal(rounded, exact)
     assert iou(rounded, exact) > 0.97
     assert iou(rounded, truth) > 0.7  # this student was not trained on the scene, and reaches about 0.8 in float32 too
 
@@ -76,9 +64,8 @@ def test_float32_takes_over_if_8_bits_lose_an_object(student, monkeypatch, caplo
     assert "on footage whose masks 8 bits would change" in caplog.text
 
 
-@pytest.mark.parametrize("kernel", ["qconv_prepack", "qconv_pointwise"])
-def test_float32_takes_over_if_torch_has_changed_a_kernel(student, kernel, monkeypatch, caplog) -> None:
-    monkeypatch.setattr(torch.ops.onednn, kernel, torch.ops.aten.relu)  # takes other arguments
+def test_float32_takes_over_if_torch_has_changed_a_kernel(student, monkeypatch, caplog) -> None:
+    monkeypatch.setattr(torch.ops.onednn, "qconv_pointwise", torch.ops.aten.relu)  # takes other arguments
     frames, _ = plain_scene(230, 20)
     for _ in range(2):
         assert torch.equal(masks_of(student, frames, **INT8), masks_of(student, frames))

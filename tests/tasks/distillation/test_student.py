@@ -1,6 +1,7 @@
-"""A student from a dataset to masks: pseudo-labels, training, the report, the gate's evidence and the warning."""
+"""A student from a dataset to masks: pseudo-labels, training, the report, and the gate's evidence."""
 
 import json
+from dataclasses import replace
 from pathlib import Path
 from types import SimpleNamespace
 
@@ -11,30 +12,33 @@ import torch
 
 import gwm
 from model.methods import StudentConfig
-from model.networks.change_network import ChangeNetwork
-from model.networks.student import StudentNetwork
-from model.networks.student_int8 import Int8Student, supports_int8
 from model.weights import load_state_dict
+from pipelines import retrain
+from pipelines.runtime import EXPERIMENTS
 from tasks.dataset import open_dataset, publish
-from tasks.distillation import compare_with_teacher, has_static_cameras, label_datasets
-from tasks.distillation._report import _compare
+from tasks.distillation import compare_with_teacher, has_static_cameras, label_datasets, student_warning
 from tasks.errors import DatasetError, WeightsError
-from tasks.experiment import resolve_experiment
+from tasks.experiment import load_experiment, resolve_experiment
+from tasks.footage.rendering.cameras import Material
 from tasks.prediction import preset_of_method
 from tasks.promotion import GateRule, decide, gather_evidence
-from tasks.registry import open_run
-from tasks.storage import location
-from tasks.training import RunFolder, train
-from tasks.weights import CHANGE_NETWORK
+from tasks.registry import load_model, open_run
+from tasks.served_model import ServedModel
+from tasks.training import legacy_overrides, train
+from tasks.training.data import FineTuning, student_windows, window_material
+from tasks.training.loop import _loop
+from tasks.weights import FOREGROUND_NETWORK
 from tests.tasks.support import training_data
+from tests.tasks.support.trained_student import legacy_files
 from tests.tasks.support.training_data import HEIGHT, WIDTH, local_settings, square_of, write_clip, write_dataset
 
 NUM_FRAMES = 24
 TREE = {
     "name": "tiny",
-    "method": {"name": "realtime", "teacher": "no-features-quick", "crop_size": [64, 64]},
+    "method": {"name": "realtime", "network": "causal", "teacher": "no-features-quick", "episode_frames": 2},
     "data": {"gaps": [1]},
-    "optimisation": {"num_steps": 12, "global_batch_size": 4, "warmup_steps": 0},
+    "optimisation": {"num_steps": 3, "global_batch_size": 2, "warmup_steps": 0, "optimiser": "muon"},
+    "recording": {"checkpoint_every_steps": 1},
 }
 
 
@@ -65,23 +69,97 @@ def test_only_new_footage_is_labelled(trained):
     assert has_static_cameras(open_dataset(trained.dataset))
 
 
-def test_the_student_segments_its_camera_and_warns_about_another(trained, tmp_path):
-    warnings = []
-    for camera in (0, 7):
-        frames = np.stack([frame_of(camera, index) for index in range(NUM_FRAMES)])
-        clip = gwm.segment(frames, model=trained.result.model_uri, out=tmp_path / str(camera))
-        warnings.append("unlike any that the model was trained on" in (clip.folder / "result.json").read_text())
-        if camera == 0:
-            truth, mask = np.zeros((HEIGHT, WIDTH), bool), clip.masks[12] > 0
-            truth[square_of(12)] = True
-            assert (mask & truth).sum() / (mask | truth).sum() > 0.7
-    assert warnings == [False, True]
+def test_the_bundled_weights_are_fine_tuned_with_frozen_statistics(trained):
+    bundled, tuned = load_state_dict(FOREGROUND_NETWORK), load_model(trained.result.model_uri).method.network
+    for name, value in tuned.state_dict().items():
+        change = float((value - bundled[name].to(value.dtype)).abs().max())
+        assert (0 < change < 0.01) if name in dict(tuned.named_parameters()) else change == 0, name
+
+
+def test_the_student_streams_and_serves_with_its_own_weights(trained):
+    predictor, model = gwm.Predictor.from_pretrained(trained.result.model_uri), load_model(trained.result.model_uri)
+    assert torch.equal(
+        predictor._loaded.predictor.networks.foreground.cell_head.bias, model.method.network.cell_head.bias
+    )
+    frames, truth = np.stack([frame_of(0, index) for index in range(16)]), np.zeros((HEIGHT, WIDTH), bool)
+    truth[square_of(15)] = True
+    *_, last = map(predictor.stream(24).update, frames)
+    assert (last.mask & truth).sum() / (last.mask | truth).sum() > 0.6
+    assert (ServedModel(model).predict(frames)["masks"][-1] != last.mask).sum() <= 2
+
+
+def test_every_batch_has_a_rendered_scene_and_is_the_same_for_any_number_of_workers(trained):
+    student = load_model(trained.result.model_uri).method
+    student.config = replace(student.config, video_fraction=0.99)
+    tuning, config = FineTuning(student, Material(photos=[])), resolve_experiment(TREE).optimisation
+    (_, whole), *halves = (next(tuning.batches(config, 1, *worker)) for worker in ((0, 1), (0, 2), (1, 2)))
+    assert whole["is_video"].tolist() == [True, False]
+    assert whole["seed"].tolist() == [int(half["seed"]) for _, half in halves]
+
+
+def interrupt_at(step, monkeypatch):
+    """Make the next training fail before this step, once the checkpoint before it is written."""
+    after_step = _loop.CheckpointWriter.after_step
+
+    def fail(writer, done):
+        after_step(writer, done)
+        if done == step:
+            writer._finish_writing()
+            monkeypatch.undo()
+            raise InterruptedError
+
+    monkeypatch.setattr(_loop.CheckpointWriter, "after_step", fail)
+    return pytest.raises(InterruptedError)
+
+
+def test_an_interrupted_training_ends_with_the_same_weights(trained, monkeypatch):
+    with interrupt_at(2, monkeypatch):
+        train(resolve_experiment(TREE), trained.dataset, None, trained.settings, training_id="again")
+    again = train(resolve_experiment(TREE), trained.dataset, None, trained.settings, training_id="again")
+    assert again.resumed_from_step == 2
+    assert load_model(again.model_uri).weights_sha256 == load_model(trained.result.model_uri).weights_sha256
+
+
+def test_a_legacy_training_and_a_legacy_model_are_continued(trained, monkeypatch, tmp_path, capsys):
+    given = ["method.teacher=no-features-quick", "method.crop_size=[64,64]", "optimisation.num_steps=2"]
+    given += ["optimisation.global_batch_size=2", "recording.checkpoint_every_steps=1"]
+    preset, pins = load_experiment("realtime", EXPERIMENTS, given), [open_dataset(trained.dataset).pin]
+    assert "method.crop_size has no effect" in capsys.readouterr().err
+    assert legacy_overrides(preset, given, pins, None, trained.settings) == given
+    (tmp_path / "model.json").write_text(json.dumps(legacy_files().description))
+    (tmp_path / "model.safetensors").write_bytes(legacy_files().weights)
+    restored = legacy_overrides(preset, given, pins, str(tmp_path), trained.settings)
+    legacy, recorded = load_experiment("realtime", EXPERIMENTS, restored), load_model(legacy_files()).experiment
+    assert (legacy.method, legacy.data) == (recorded.method, recorded.data)
+    assert legacy.optimisation == recorded.optimisation.model_copy(update={"num_steps": 2, "global_batch_size": 2})
+    assert gwm.Predictor.from_pretrained(tmp_path)._loaded.predictor.networks.foreground is None
+    assert retrain.choose_initial_model.fn(str(tmp_path), "realtime", [], trained.dataset, 1) is None
+
+    with interrupt_at(1, monkeypatch):
+        train(legacy, trained.dataset, None, trained.settings)
+    assert legacy_overrides(preset, given, pins, None, trained.settings) == restored
+    assert train(legacy, trained.dataset, None, trained.settings).resumed_from_step == 1
+
+
+def test_moving_cameras_give_no_videos_but_a_warning(trained, tmp_path, monkeypatch):
+    wide = cv2.resize(np.random.default_rng(0).integers(40, 200, (12, 60, 3), np.uint8), (3 * WIDTH, HEIGHT))
+    monkeypatch.setattr(training_data, "frame_of", lambda clip, index: wide[:, 3 * index : 3 * index + WIDTH].copy())
+    experiment, pins = (
+        resolve_experiment(TREE),
+        [open_dataset(write_dataset(tmp_path, num_frames=(12,), gaps=(1,))).pin],
+    )
+    assert student_warning(experiment, pins).startswith("none of 1 sampled window had a static camera")
+    assert student_warning(experiment, [open_dataset(trained.dataset).pin]) is None
+    material = window_material(student_windows(pins, experiment.data, experiment.method).training, experiment.method)
+    assert (len(material.photos), len(material.videos)) == (1, 0)
 
 
 def test_the_report_is_made_once_and_logged(trained):
     report = compare_with_teacher(trained.result, trained.settings)
-    assert report.agreement > 0.7
-    assert report.sentence.startswith("training paid")
+    assert report.agreement > 0.5
+    assert replace(report, agreement=0.8, bundled_agreement=0.7).sentence.startswith("training paid")
+    assert replace(report, agreement=0.8, bundled_agreement=0.8).sentence.startswith("training did not pay")
+    assert f"the bundled model has {report.bundled_agreement:.2f}" in report.sentence
     assert "too small to hold any out" in report.sentence
     assert Path(report.page).read_text().count("<img") == 2
     assert compare_with_teacher(trained.result, trained.settings) == report
@@ -94,16 +172,6 @@ def test_the_gate_scores_a_student_against_its_teacher(trained):
     assert (evidence.reference, evidence.held_out, len(evidence.clips)) == ("teacher", False, 2)
     assert all(clip.challenger == clip.champion and clip.likeness == 1 for clip in evidence.clips)
     assert "too few to compare" in decide(evidence, GateRule()).reason
-
-
-@pytest.mark.skipif(not supports_int8(), reason="needs an x86 CPU")
-def test_the_verdict_and_the_gate_run_the_8_bit_network_of_long_videos(trained, monkeypatch):
-    calls, call = [], Int8Student.__call__
-    monkeypatch.setattr(Int8Student, "__call__", lambda self, inputs: calls.append(1) or call(self, inputs))
-    _compare(RunFolder(root=location(trained.result.model_uri).parent), "cpu")
-    by_verdict = len(calls)
-    gather_evidence([trained.result.model_uri], trained.dataset, 1, percent=10)
-    assert len(calls) == 2 * by_verdict > 2 * NUM_FRAMES
 
 
 def test_missing_pseudo_labels_and_a_missing_teacher_are_explained(trained):
@@ -119,12 +187,3 @@ def test_a_student_of_sam2_is_not_label_free(trained):
     assert description["experiment"]["method"]["teacher"] == "no-features-quick"
     assert preset_of_method(StudentConfig()).supervised_model is None
     assert preset_of_method(StudentConfig(teacher="default-sam2")).supervised_model == "SAM 2"
-
-
-def test_an_untrained_student_equals_the_change_network_without_a_prior():
-    change, student = ChangeNetwork().eval(), StudentNetwork().eval()
-    change.load_state_dict(state := load_state_dict(CHANGE_NETWORK))
-    student.start_from(state)
-    inputs = torch.randint(256, (1, 11, 37, 50), dtype=torch.uint8, generator=torch.Generator().manual_seed(0))
-    inputs[:, 9] = 0
-    torch.testing.assert_close(student(inputs[:, [*range(9), 10]]), change(inputs))

@@ -1,19 +1,28 @@
-"""A student with trained weights that needs no training."""
+"""The legacy student that release b47bc6c trained."""
 
 from __future__ import annotations
 
-import torch
+import json
+import tarfile
+from functools import cache
 
 from model.methods import LegacyStudent, StudentConfig
-from model.weights import load_state_dict
-from tasks.weights import CHANGE_NETWORK
+from tasks.registry import ModelFiles, load_model
+from tasks.storage import location
+from tests.releases import RELEASES
+
+_FOLDER = "./home/mlflow_artifacts/6d9b8dd2dd89413b844757e95bba7cd6/artifacts/model/data/package"
 
 
-def bundled_student(max_pixels: int = 100 * 178) -> LegacyStudent:
-    """Return the bundled change network as a student. Its wide branch, which starts as a no-op, gets random weights."""
-    with torch.random.fork_rng():
-        torch.manual_seed(0)
-        student = LegacyStudent(StudentConfig(max_pixels=max_pixels)).eval()
-        student.network.start_from(load_state_dict(CHANGE_NETWORK))
-        torch.nn.init.normal_(student.network.context.out.weight, std=0.1)
-    return student
+@cache
+def legacy_files() -> ModelFiles:
+    with tarfile.open(RELEASES / "b47bc6c.tar.xz") as packed:
+        description, weights = (packed.extractfile(f"{_FOLDER}/model.{end}").read() for end in ("json", "safetensors"))
+    return ModelFiles(folder=location(RELEASES), description=json.loads(description), weights=weights)
+
+
+def legacy_student(max_pixels: int = 100 * 178) -> LegacyStudent:
+    """Return a new copy of it that works at this resolution."""
+    student = LegacyStudent(StudentConfig(max_pixels=max_pixels))
+    student.load_state_dict(load_model(legacy_files()).method.state_dict())
+    return student.eval()
