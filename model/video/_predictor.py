@@ -36,8 +36,8 @@ class MissingFramesError(InputError):
 class FramePrediction:
     """The result for one frame. H and W are the frame's size, h and w the networks' resolution."""
 
-    soft_mask: Float[Tensor, "H W"]
-    """Foreground probability after refinement."""
+    probability: Float[Tensor, "_ _"]
+    """Of the foreground after refinement, at any resolution; ``soft_mask`` has it at the frame's."""
     mask: Bool[np.ndarray, "H W"]
     """Where that probability exceeds 0.5."""
     ids: Ids
@@ -50,6 +50,12 @@ class FramePrediction:
     """The chunk that the frame belongs to."""
     removed: RemovedTracks = field(default_factory=RemovedTracks)
     """The tracks that were too small or too short, up to this frame; the last frame has the totals of the clip."""
+
+    @property
+    def soft_mask(self) -> Float[Tensor, "H W"]:
+        """The foreground probability of each pixel."""
+        size = self.mask.shape
+        return self.probability if self.probability.shape == size else resize_mask(self.probability, size)
 
 
 @dataclass(frozen=True, kw_only=True, eq=False)
@@ -200,22 +206,21 @@ class VideoPredictor:
 
 def _upsampled(pair: tuple[_CoarseFrame, Image]) -> FramePrediction:
     coarse, image = pair
-    soft = resize_mask(coarse.foreground, image.shape[:2])
     if not isinstance(coarse.chunk.tracks, StreamTracks):
-        return _prediction(coarse, soft)
+        return _prediction(coarse, resize_mask(coarse.foreground, image.shape[:2]))
     ids = np.zeros(image.shape[:2], coarse.own_ids.dtype)
     objects = upsample_regions(regions_in(coarse.own_ids), coarse.foreground.numpy(), ids.shape)  # as for live input
-    return _prediction(coarse, soft, (paint_regions(objects, ids), ids))
+    return _prediction(coarse, coarse.foreground, (paint_regions(objects, ids), ids))
 
 
 def _prediction(
-    coarse: _CoarseFrame, soft: Float[Tensor, "H W"], painted: tuple[Bool[np.ndarray, "H W"], Ids] | None = None
+    coarse: _CoarseFrame, soft: Float[Tensor, "h w"], painted: tuple[Bool[np.ndarray, "H W"], Ids] | None = None
 ) -> FramePrediction:
     if painted is None:
         mask = soft.numpy() > 0.5
         painted = mask, (upsample_ids if coarse.chunk.tracks.is_exact else label_mask)(mask, coarse.ids)
     return FramePrediction(
-        soft_mask=soft,
+        probability=soft,
         mask=painted[0],
         ids=painted[1],
         confidence=coarse.confidence,

@@ -27,6 +27,7 @@ from tasks.errors import ModelNotFoundError, StorageError
 from tasks.registry._bundled import REALTIME, bundled_files, is_bundled
 from tasks.registry._model_files import DESCRIPTION_FILE, copy_model, is_model
 from tasks.registry._pyfunc import ARTIFACT_NAME, log_model
+from tasks.registry._quick_lookup import quick_version
 from tasks.registry._runs import mlflow_client, mlflow_errors, open_run
 from tasks.settings import Settings
 from tasks.storage import location
@@ -99,8 +100,12 @@ def _requires_pypi_gwm(uri: str, settings: Settings) -> bool:
         file = mlflow.artifacts.download_artifacts(
             f"{uri}/requirements.txt", dst_path=folder, tracking_uri=settings.tracking_uri
         )
-        return re.search(r"^gwm(==|$)", Path(file).read_text(), re.MULTILINE) is not None
+        return _lists_gwm(Path(file))
     return False
+
+
+def _lists_gwm(requirements: Path) -> bool:
+    return re.search(r"^gwm(==|$)", requirements.read_text(), re.MULTILINE) is not None
 
 
 def warn_if_unsafe(reference: str, uri: str, settings: Settings) -> None:
@@ -154,6 +159,8 @@ def find_version(reference: str, settings: Settings) -> RegisteredModel:
 
     Raises ModelNotFoundError, which lists the existing models.
     """
+    if fields := quick_version(reference, settings.tracking_uri):
+        return RegisteredModel(**fields)
     name = re.split("[/@]", reference.removeprefix("models:/"))[0]
     for model in list_models(settings, name=name) if name and "'" not in name else ():
         if reference in (model.reference, *(f"models:/{name}@{alias}" for alias in model.aliases)):
@@ -213,7 +220,9 @@ def _write_files(files: Mapping[str, bytes], folder: Path) -> None:
 
 def _fetch_from_mlflow(uri: str, reference: str, settings: Settings) -> Path:
     folder = _download(uri, reference, settings)
-    warn_if_unsafe(reference, uri, settings)
+    copy = folder.parents[1] / "requirements.txt"
+    if not copy.is_file() or _lists_gwm(copy):  # a safe model stays safe, so MLflow need not be imported to ask
+        warn_if_unsafe(reference, uri, settings)
     return folder
 
 

@@ -36,14 +36,27 @@ def png_bytes(picture: Image | Ids, text: str | None = None, palette: NDArray[np
             info.add_text(CHUNK, text)
         PIL.Image.fromarray(picture).save(stream, "PNG", compress_level=1, compress_type=zlib.Z_RLE, pnginfo=info)
         return stream.getvalue()
-    (height, width), colour_type = picture.shape, _GREY if palette is None else _INDEXED
+    return plane_png_bytes(picture, compress_plane(picture), text, palette)
+
+
+def compress_plane(picture: Image | Ids) -> bytes:
+    """Return the PNG pixel data of an image [H, W]. Equal images can share it."""
+    height, width = picture.shape
     rows = np.zeros((height, 1 + width * picture.itemsize), np.uint8)  # each begins with its filter type, none
     rows[:, 1:] = np.ascontiguousarray(picture, picture.dtype.newbyteorder(">")).view(np.uint8)
+    return _compressed(rows)
+
+
+def plane_png_bytes(
+    picture: Image | Ids, pixels: bytes, text: str | None, palette: NDArray[np.uint8] | None = None
+) -> bytes:
+    """Do what ``png_bytes`` does for an image [H, W], given ``compress_plane(picture)``."""
+    (height, width), colour_type = picture.shape, _GREY if palette is None else _INDEXED
     chunks = {
         b"IHDR": struct.pack(">IIBB3x", width, height, 8 * picture.itemsize, colour_type),
         b"PLTE": None if palette is None else palette.tobytes(),
         b"tEXt": None if text is None else f"{CHUNK}\0{text}".encode("latin-1"),
-        b"IDAT": _compressed(rows),
+        b"IDAT": pixels,
         b"IEND": b"",
     }
     return _SIGNATURE + b"".join(_chunk(kind, content) for kind, content in chunks.items() if content is not None)

@@ -25,7 +25,7 @@ from tasks.segmentation.measures import FrameMeasures
 from tasks.segmentation.objects import OBJECT_FOLDER, FoundObject, ObjectTally
 from tasks.segmentation.provenance import MaskModel, MaskProvenance
 from tasks.segmentation.results._object_cards import ObjectCard, ObjectCards
-from tasks.segmentation.results._png import png_bytes
+from tasks.segmentation.results._png import compress_plane, plane_png_bytes, png_bytes
 from tasks.segmentation.results._videos import open_video
 from tasks.training.adaptation import AdaptationRecord
 from tasks.visualisation.pages import curve, jpeg_data_uri, render
@@ -50,6 +50,8 @@ class SegmentedFrame:
     confidence: Mapping[int, float]
     extents: Mapping[int, Extent] | None = None
     """Those of its objects, if they were measured for the overlay."""
+    repeats_last: bool = False
+    """Whether its mask and its label map are those of the previous frame, as in an empty scene."""
 
 
 DrawnFrame = tuple[SegmentedFrame, NDArray[np.bool_], Ids, Image]
@@ -238,6 +240,7 @@ class _MaskFiles:
         self._masks, self._objects, self._provenance = folder / MASK_FOLDER, folder / OBJECT_FOLDER, provenance
         self._tally, self._cards, self._confidence = ObjectTally(), ObjectCards(), dict[int, float]()
         self._latest: Mapping[int, float] = {}
+        self._pixels: tuple[bytes, bytes] | None = None
         self.counts: list[int] = []
         for place in (self._masks, self._objects):
             place.mkdir(exist_ok=True)
@@ -256,10 +259,12 @@ class _MaskFiles:
         """Write the PNG files of a frame. ``picture`` is its overlay."""
         number = each.frame.index
         text = self._provenance.of_frame(number) if self._provenance else None
-        (self._masks / f"{number:05d}.png").write_bytes(png_bytes(mask * np.uint8(255), text))
         ids = narrowed(ids)
+        if not (each.repeats_last and self._pixels):
+            self._pixels = compress_plane(mask * np.uint8(255)), compress_plane(ids)
+        (self._masks / f"{number:05d}.png").write_bytes(plane_png_bytes(mask.view(np.uint8), self._pixels[0], text))
         palette = OBJECT_PALETTE if ids.dtype == np.uint8 else None
-        (self._objects / f"{number:05d}.png").write_bytes(png_bytes(ids, text, palette))
+        (self._objects / f"{number:05d}.png").write_bytes(plane_png_bytes(ids, self._pixels[1], text, palette))
         extents = self._tally.add(number, ids, each.extents)
         self._cards.offer(each.frame.time_seconds, extents, picture)
         self.counts.append(len(extents))
@@ -270,15 +275,18 @@ class _MaskFiles:
 
 def _draw(frames: Iterable[tuple[Frame, FramePrediction]]) -> Iterator[DrawnFrame]:
     """Add the overlay to every frame."""
-    chunk = None
+    chunk, last, extents = None, None, dict[int, Extent]()
     for frame, found in frames:
+        repeats = last is not None and np.array_equal(last[0], found.mask) and np.array_equal(last[1], found.ids)
+        last, extents = (found.mask, found.ids), extents if repeats else object_extents(found.ids)
         each = SegmentedFrame(
             frame=frame,
             probabilities=found.segments,
             grouping=found.chunk.grouping,
             first=found.chunk is not chunk,
             confidence=found.confidence,
-            extents=object_extents(found.ids),
+            extents=extents,
+            repeats_last=repeats,
         )
         chunk, numbered = found.chunk, max(found.confidence, default=1) > 1
         picture = objects_overlay(frame.image, found.ids, numbered=numbered, extents=each.extents)

@@ -10,14 +10,24 @@ from dataclasses import dataclass, field, replace
 from functools import partial
 from typing import Any
 
+import torch
+
 from model.foreground import group_mask
 from model.masks.soft import resize_mask
 from model.types import Segmentation
 from model.video import FrameBatch, VideoPredictor, presets
-from tasks.compute import prefetched
+from tasks.compute import limited_threads, prefetched
 from tasks.errors import FootageError, Rejection
 from tasks.footage import DecodeOptions, FootageItem
-from tasks.prediction import Clip, ClipChunk, LoadedPredictor, footage_clip, predict_clip, segment_chunks
+from tasks.prediction import (
+    MAX_CHUNK_FRAMES,
+    Clip,
+    ClipChunk,
+    LoadedPredictor,
+    footage_clip,
+    predict_clip,
+    segment_chunks,
+)
 from tasks.release import RELEASE
 from tasks.segmentation.provenance import MaskProvenance, provenance_of
 from tasks.segmentation.results import (
@@ -206,6 +216,8 @@ class ClipRun:
         here = partial(segment_chunks, predictor, clip, on_batch=preview, on_read=on_read, on_fitted=on_fitted)
         if not overlap:
             return stack.enter_context(closing(here()))
+        if (clip.num_frames or 0) > MAX_CHUNK_FRAMES:  # the network's threads would wait for the writer's core
+            stack.enter_context(limited_threads(max(1, torch.get_num_threads() - 1)))
         chunks = stack.enter_context(prefetched(here()))
         stack.enter_context(counter.overlapping())
         return chunks

@@ -1,6 +1,7 @@
 from __future__ import annotations
 
 import os
+import sys
 from pathlib import Path
 
 import mlflow.pyfunc
@@ -11,10 +12,13 @@ import torch
 from model.methods import build_method
 from tasks.errors import InputError, ModelNotFoundError
 from tasks.registry._model_files import Provenance, load_model, save_model
+from tasks.registry._quick_lookup import quick_version
 from tasks.registry._registry import (
     MODELS_KEPT,
     delete_version,
     find_alias,
+    find_version,
+    list_models,
     log_model,
     register_model,
     resolve_model,
@@ -51,6 +55,18 @@ def versions(settings: Settings) -> dict[str, str]:
     assert register_model(settings, name="gwm", run_id=runs["second"]).version == 2
     set_alias(settings, name="gwm", alias="champion", version=2)
     return runs
+
+
+def test_a_model_that_was_used_before_needs_no_mlflow_client(
+    settings: Settings, versions: dict[str, str], monkeypatch: pytest.MonkeyPatch
+) -> None:
+    references, listed = ("models:/gwm/1", "models:/gwm@champion"), list_models(settings, name="gwm")
+    folders = [resolve_model(reference, settings) for reference in references]
+    monkeypatch.setitem(sys.modules, "mlflow", None)  # importing it now fails
+    assert tuple(find_version(reference, settings) for reference in references) == listed
+    assert [resolve_model(reference, settings) for reference in references] == folders
+    for unknown in ("models:/gwm/3", "models:/gwm@other", "models:/other/1"):
+        assert quick_version(unknown, settings.tracking_uri) is None
 
 
 def test_every_kind_of_reference_leads_to_its_model(settings: Settings, versions: dict[str, str]) -> None:
