@@ -4,16 +4,24 @@ The caller reads the file and sends its bytes; the process returns frames and au
 """
 
 from tasks.decoding._channel import MAX_AUDIO_TRACKS, AudioChunk, VideoInfo
+from tasks.decoding._feed_session import Feed, FeedFrame, mux_clip
+from tasks.decoding._packets import LIVE_PROTOCOLS, Packet, PacketFormat
 from tasks.decoding._raw_streams import RAW_EXTENSIONS
 from tasks.decoding._resampling import resample
 from tasks.decoding._session import DecodeSession, confinement
 
 __all__ = [
+    "LIVE_PROTOCOLS",
     "MAX_AUDIO_TRACKS",
     "RAW_EXTENSIONS",
     "AudioChunk",
     "DecodeSession",
+    "Feed",
+    "FeedFrame",
+    "Packet",
+    "PacketFormat",
     "VideoInfo",
     "confinement",
+    "mux_clip",
     "resample",
 ]

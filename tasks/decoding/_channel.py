@@ -78,9 +78,11 @@ class Channel:
             raise ChannelError(f"sent a {type(message).__name__}; expected an object")
         return message, fds[0] if fds else None
 
-    def has_message(self) -> bool:
-        """Return whether a message has arrived, or the other process has ended."""
-        return bool(select.select([self.socket], [], [], 0)[0])
+    def has_message(self, timeout: float | None = 0.0) -> bool:
+        """Return whether a message arrives, or the other process ends, within ``timeout`` seconds."""
+        poll = select.poll()
+        poll.register(self.socket, select.POLLIN)
+        return bool(poll.poll(None if timeout is None else 1000 * timeout))
 
     def close(self) -> None:
         """Close this end, which the other process notices."""

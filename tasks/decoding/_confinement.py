@@ -15,6 +15,9 @@ highest OOM score      Linux                                           the kerne
 The seccomp filter is an allow-list: the process may compute, start threads and use its open files. All other system
 calls (open, socket, connect, execve, fork, ptrace, kill, setrlimit, ...) fail with EPERM, so an exploited decoder
 reaches neither files nor the network.
+
+The decoder of a live stream needs the network to connect, so it has no namespace of its own. It installs the filter as
+soon as it is connected, before it decodes a frame, and from then on has only that connection.
 """
 
 from __future__ import annotations
@@ -60,8 +63,11 @@ def die_with_parent() -> None:
         ctypes.CDLL(None).prctl(_PR_SET_PDEATHSIG, signal.SIGKILL, 0, 0, 0)
 
 
-def confine(limits: DecodeLimits) -> bool:
-    """Sandbox this process irreversibly; return whether the seccomp filter is active."""
+def confine(limits: DecodeLimits, *, filters_calls: bool = True) -> bool:
+    """Sandbox this process irreversibly; return whether the seccomp filter is active.
+
+    Without ``filters_calls``, the caller has to ``install`` the filter itself.
+    """
     cpu_seconds = max(1, round(limits.cpu_seconds))
     _limit(resource.RLIMIT_CPU, cpu_seconds, cpu_seconds + 1)  # SIGXCPU identifies the cause; SIGKILL follows after 1 s
     _limit(resource.RLIMIT_AS, _address_space() + limits.memory_mb * _MEBIBYTE)
@@ -69,7 +75,7 @@ def confine(limits: DecodeLimits) -> bool:
     _limit(resource.RLIMIT_NOFILE, _MAX_OPEN_FILES)
     if sys.platform == "linux":
         ctypes.CDLL(None).prctl(_PR_SET_DUMPABLE, 0, 0, 0, 0)
-    return install()
+    return filters_calls and install()
 
 
 def _limit(kind: int, soft: int, hard: int | None = None) -> None:
@@ -143,16 +149,17 @@ _ALLOWED: dict[str, tuple[int | None, int | None]] = {  # arch/x86/entry/syscall
     "sysinfo": (99, 179),
     "uname": (63, 160),
 }
+_IOCTL = (16, 29)  # a V4L2 device returns its frames by it
 _CLONE = (56, 220)
 _CLONE3 = 435  # a filter cannot read its flags, so it fails with ENOSYS and the C library falls back to clone
 
 
-def install() -> bool:
+def install(*, allows_ioctl: bool = False) -> bool:
     """Filter the system calls of this process irreversibly; return whether that worked. Takes 0.1 ms."""
     machine = _MACHINES.get(platform.machine()) if sys.platform == "linux" else None
     if machine is None:
         return False
-    instructions = _program(*machine)
+    instructions = _program(*machine, allows_ioctl)
     code = ctypes.create_string_buffer(b"".join(instructions))
     program = ctypes.create_string_buffer(struct.pack("@HP", len(instructions), ctypes.addressof(code)))  # sock_fprog
     libc = ctypes.CDLL(None, use_errno=True)
@@ -161,9 +168,9 @@ def install() -> bool:
     return bool(libc.prctl(_PR_SET_SECCOMP, _SECCOMP_MODE_FILTER, program, 0, 0) == 0)
 
 
-def _program(column: int, audit_arch: int) -> list[bytes]:
+def _program(column: int, audit_arch: int, allows_ioctl: bool) -> list[bytes]:
     """Return the filter as classic BPF instructions. Jump offsets count from the next instruction."""
-    numbers = [pair[column] for pair in _ALLOWED.values()]
+    numbers = [pair[column] for pair in (*_ALLOWED.values(), *[_IOCTL] * allows_ioctl)]
     allowed = [number for number in numbers if number is not None]
     forbid = [_instruction(_RETURN, _FAIL | errno.EPERM)]
     return [

@@ -1,7 +1,8 @@
 """A fork server: each clip is decoded in a fresh process, so one clip cannot affect the decoding of another.
 
 ``python -m tasks.decoding._server FD`` imports all decoders once and keeps one spare child forked, so that a clip does
-not wait. The server never reads footage, has none of the caller's credentials, and exits with its caller.
+not wait. The server never reads footage, has none of the caller's credentials, and exits with its caller. With the
+further argument ``network`` it stays in the caller's network, for live streams.
 """
 
 from __future__ import annotations
@@ -28,7 +29,7 @@ def main() -> None:
     """Serve until the caller closes the connection."""
     caller = Channel(socket.socket(fileno=int(sys.argv[1])))
     harden_server()
-    has_no_network = leave_network()
+    has_no_network = "network" not in sys.argv[2:] and leave_network()
     warm_up()
     gc.collect()
     gc.freeze()  # otherwise garbage collection in a child would touch, and so copy, the shared pages

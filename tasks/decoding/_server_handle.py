@@ -25,12 +25,13 @@ _KEPT_ENVIRONMENT = ("PATH", "LD_LIBRARY_PATH", "LANG", "LC_ALL", "TMPDIR")
 class Server:
     """A running ``_server.py``. ``ready`` is its first message."""
 
-    def __init__(self) -> None:
+    def __init__(self, *, has_network: bool = False) -> None:
         self._lock = threading.Lock()
         ours, theirs = socket.socketpair()
+        arguments = [str(theirs.fileno()), *(["network"] if has_network else [])]
         with theirs:
             self._process = subprocess.Popen(
-                [sys.executable, "-P", "-m", "tasks.decoding._server", str(theirs.fileno())],
+                [sys.executable, "-P", "-m", "tasks.decoding._server", *arguments],
                 pass_fds=(theirs.fileno(),),
                 env=_bare_environment(),
                 stdin=subprocess.DEVNULL,
@@ -76,34 +77,35 @@ class Server:
             self._process.wait(_START_SECONDS)
 
 
-_servers: dict[int, Server] = {}  # by process id, since a forked process needs its own
+_servers: dict[tuple[int, bool], Server] = {}  # by process id, since a forked process needs its own, and by network
 _lock = threading.Lock()
 
 
-def start_child() -> tuple[Server, int, Channel]:
+def start_child(*, has_network: bool = False) -> tuple[Server, int, Channel]:
     """Return the server, process id and channel of a new child. Raises ServiceError when the server dies twice."""
     try:
-        return _start_child()
+        return _start_child(has_network)
     except (ChannelError, TimeoutError):
-        _close_server()
+        _close_server(has_network)
     try:
-        return _start_child()
+        return _start_child(has_network)
     except (ChannelError, TimeoutError) as error:
         raise ServiceError(f"the process that decodes footage ended twice ({error}); is memory short?") from error
 
 
-def _start_child() -> tuple[Server, int, Channel]:
+def _start_child(has_network: bool) -> tuple[Server, int, Channel]:
+    key = os.getpid(), has_network
     with _lock:
-        if os.getpid() not in _servers:
-            _servers[os.getpid()] = Server()
-            atexit.register(_close_server)
-        server = _servers[os.getpid()]
+        if key not in _servers:
+            _servers[key] = Server(has_network=has_network)
+            atexit.register(_close_server, has_network)
+        server = _servers[key]
     return server, *server.start()
 
 
-def _close_server() -> None:
+def _close_server(has_network: bool) -> None:
     with _lock:
-        server = _servers.pop(os.getpid(), None)
+        server = _servers.pop((os.getpid(), has_network), None)
     if server is not None:
         server.close()
 

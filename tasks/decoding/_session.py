@@ -7,10 +7,11 @@ from __future__ import annotations
 
 import os
 import signal
+import socket
 import time
 from contextlib import suppress
 from dataclasses import asdict, dataclass
-from typing import Any, BinaryIO
+from typing import Any, BinaryIO, Self
 
 import numpy as np
 from numpy.typing import NDArray
@@ -58,12 +59,12 @@ class DecodeSession:
         if source is not None:
             self._num_bytes = self._length_of(source)
             limits.check_bytes(self._num_bytes, self._name)
-        self.server, self._pid, self._channel = start_child()
+        self.server, self._pid, self._channel = start_child(has_network=job.get("live") == "url")
         self._window = SharedBlock.create(_WINDOW_BYTES)
         message = {**job, "limits": asdict(limits), "window_bytes": _WINDOW_BYTES, "num_bytes": self._num_bytes}
-        self._send(message, self._window.fd)
+        self.send(message, self._window.fd)
 
-    def __enter__(self) -> DecodeSession:
+    def __enter__(self) -> Self:
         return self
 
     def __exit__(self, *exception: object) -> None:
@@ -79,8 +80,18 @@ class DecodeSession:
     def ask(self, request: dict[str, Any], source: BinaryIO, num_bytes: int) -> dict[str, Any]:
         """Send a request about another file, and wait for its answer."""
         self._source, self._num_bytes = source, num_bytes
-        self._send({**request, "num_bytes": num_bytes})
+        self.send({**request, "num_bytes": num_bytes})
         return self.answer()
+
+    def send(self, message: dict[str, Any], fd: int | None = None) -> None:
+        """Send a message without waiting. If the child has ended, the next ``answer`` reports it."""
+        with suppress(ChannelError):
+            self._channel.send(message, fd)
+
+    def interrupt(self) -> None:
+        """Make ``answer`` raise FootageError at once. Any thread may call this."""
+        with suppress(OSError):
+            self._channel.socket.shutdown(socket.SHUT_RDWR)
 
     def answer(self) -> dict[str, Any]:
         """Serve the child until it sends a result, and return that. Raises FootageError for a rejection or a limit."""
@@ -114,7 +125,7 @@ class DecodeSession:
             picture = pixels.reshape(shape).copy()
         except (KeyError, TypeError, ValueError) as error:
             raise self.protocol_error(error) from error
-        self._send({"free": 1})
+        self.send({"free": 1})
         return picture
 
     def audio_chunk(self, message: dict[str, Any]) -> AudioChunk:
@@ -194,7 +205,7 @@ class DecodeSession:
         except Exception as error:  # see _length_of
             raise self._unreadable(error) from error
         self._window.memory[: len(data)] = data
-        self._send({"got": len(data)})
+        self.send({"got": len(data)})
 
     def _reserve(self, num_bytes: int) -> None:
         """Give the child a new ring of shared-memory slots of ``num_bytes`` each."""
@@ -205,11 +216,7 @@ class DecodeSession:
         num_slots = min(_MAX_SLOTS, max(_MIN_SLOTS, _AHEAD_BYTES // num_bytes))
         self._slot_bytes = num_bytes
         self._ring = SharedBlock.create(num_bytes * num_slots)
-        self._send({"slots": num_slots, "slot_bytes": num_bytes}, self._ring.fd)
-
-    def _send(self, message: dict[str, Any], fd: int | None = None) -> None:
-        with suppress(ChannelError):  # _receive reports the end of the child
-            self._channel.send(message, fd)
+        self.send({"slots": num_slots, "slot_bytes": num_bytes}, self._ring.fd)
 
 
 def _rejection(message: dict[str, Any]) -> FootageError:

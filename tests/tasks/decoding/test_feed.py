@@ -1,0 +1,158 @@
+"""Feeds of files, pipes and HTTP cameras, their clips, and their timing."""
+
+from __future__ import annotations
+
+import io
+import os
+import threading
+import time
+from collections.abc import Iterator
+from contextlib import contextmanager, suppress
+from http.server import BaseHTTPRequestHandler, HTTPServer
+from pathlib import Path
+
+import av
+import cv2
+import numpy as np
+import pytest
+
+from tasks.decoding import Feed, FeedFrame, mux_clip
+from tasks.decoding._pacing import ClockOffset, Sampler, Timeline, decoding_times
+from tasks.errors import FootageError
+from tasks.limits import DecodeLimits
+from tests.video_files import damage, frame_number, numbered_frames, red_corner, write_video
+
+LIMITS = DecodeLimits()
+
+
+def read_all(source, interval: float = 0.1) -> tuple[list[FeedFrame], bytes]:
+    """Return the sampled frames, and a clip of all packets."""
+    with Feed(source, "test", LIMITS, max_side=800, interval=interval) as feed:
+        feed.open()
+        frames = list(iter(lambda: feed.read(interval), None))
+    packets = [*(packet for frame in frames for packet in frame.packets), *feed.last_packets]
+    return frames, mux_clip(packets, frames[0].format, LIMITS)
+
+
+def decoded(data: bytes) -> list[tuple[float, bytes]]:
+    with av.open(io.BytesIO(data)) as container:
+        frames = list(container.decode(video=0))
+    return [(round(each.time - frames[0].time, 2), each.to_ndarray().tobytes()) for each in frames]
+
+
+@pytest.mark.parametrize("suffix", [".mp4", ".ts", ".mkv"])
+def test_frames_have_their_time_and_a_clip_is_a_copy(tmp_path: Path, suffix: str) -> None:
+    data = write_video(tmp_path / f"a{suffix}", numbered_frames(50), frame_rate=25).read_bytes()
+    frames, clip = read_all(io.BytesIO(data))
+    assert 15 <= len(frames) <= 21
+    assert [frame_number(each.image) for each in frames] == [round(25 * each.seconds) for each in frames]
+    assert decoded(clip) == decoded(data)
+
+
+@pytest.mark.parametrize(("name", "rotation"), [("a.webm", 0), ("a.avi", 0), ("a.mp4", 90)])
+def test_other_codecs_and_rotated_videos_get_an_upright_h264_clip(tmp_path: Path, name: str, rotation: int) -> None:
+    path = write_video(tmp_path / name, numbered_frames(20), frame_rate=10, rotation_degrees=rotation)
+    frames, clip = read_all(io.BytesIO(path.read_bytes()))
+    with av.open(io.BytesIO(clip)) as container:
+        assert container.streams.video[0].codec_context.name == "h264"
+        images = [each.to_ndarray(format="rgb24") for each in container.decode()]
+    assert [frame_number(image) for image in images] == pytest.approx(range(20), abs=1)
+    assert red_corner(images[0]) == red_corner(frames[0].image) == ("bottom left" if rotation else "top left")
+
+
+def test_damaged_packets_are_counted_and_the_feed_goes_on(tmp_path: Path) -> None:
+    noise = list(np.random.default_rng(0).integers(0, 255, (40, 48, 64, 3), np.uint8))
+    whole = write_video(tmp_path / "a.mkv", noise, frame_rate=10, codec_options={"g": "5"})
+    frames, _ = read_all(io.BytesIO(damage(whole, tmp_path / "b.mkv").read_bytes()))
+    assert sum(each.num_damaged for each in frames) > 0
+    assert frames[-1].seconds == pytest.approx(3.9)
+
+
+def test_a_pipe_that_is_faster_than_real_time_loses_no_frame(tmp_path: Path) -> None:
+    reader, writer = os.pipe()
+    os.write(writer, write_video(tmp_path / "a.ts", numbered_frames(30), frame_rate=1).read_bytes())
+    os.close(writer)
+    frames, _ = read_all(reader, interval=1.0)
+    os.close(reader)
+    assert [frame_number(each.image) for each in frames] == list(range(30))
+
+
+@contextmanager
+def http_camera() -> Iterator[tuple[str, list[str]]]:
+    """Serve MJPEG at /live, a playlist at /list and 401 elsewhere. Yields the address and the requested paths."""
+    paths = []
+
+    class Camera(BaseHTTPRequestHandler):
+        def do_GET(self) -> None:
+            paths.append(self.path)
+            self.send_response(200 if self.path in ("/live", "/list") else 401)
+            kind = "multipart/x-mixed-replace;boundary=x" if self.path == "/live" else "application/x-mpegurl"
+            self.send_header("Content-Type", kind)
+            self.end_headers()
+            if self.path == "/list":
+                self.wfile.write(b"#EXTM3U\n#EXT-X-TARGETDURATION:1\n#EXTINF:1,\n/other.ts\n#EXT-X-ENDLIST\n")
+            jpeg = cv2.imencode(".jpg", numbered_frames(1)[0])[1].tobytes()
+            with suppress(OSError):
+                while self.path == "/live":
+                    head = b"--x\r\nContent-Type: image/jpeg\r\nContent-Length: %d\r\n\r\n" % len(jpeg)
+                    self.wfile.write(head + jpeg + b"\r\n")
+                    time.sleep(0.02)
+
+        def log_message(self, *arguments: object) -> None:
+            pass
+
+    with HTTPServer(("127.0.0.1", 0), Camera) as server:
+        threading.Thread(target=server.serve_forever, args=(0.02,), daemon=True).start()
+        yield f"http://127.0.0.1:{server.server_port}", paths
+        server.shutdown()
+
+
+def test_a_live_feed_is_sandboxed_and_drops_the_frames_that_nobody_asks_for() -> None:
+    with http_camera() as (address, _), Feed(f"{address}/live", "test", LIMITS, max_side=800, interval=0.05) as feed:
+        feed.open()
+        first = feed.read(0.05)
+        assert "Seccomp:\t2" in Path(f"/proc/{feed._pid}/status").read_text()
+        time.sleep(1)
+        resumed, frames = time.time(), [feed.read(0.05) for _ in range(3)]
+    assert first.image.shape == (48, 64, 3)
+    assert sum(each.num_dropped for each in frames) > 0
+    assert frames[-1].clock > resumed - 0.5
+    assert frames[-1].seconds - first.seconds == pytest.approx(frames[-1].clock - first.clock, abs=0.1)
+
+
+@pytest.mark.parametrize(("path", "reason"), [("/list", "unavailable"), ("/private", "forbidden")])
+def test_a_playlist_is_not_followed_and_a_refusal_has_its_own_reason(path: str, reason: str) -> None:
+    with http_camera() as (address, paths), pytest.raises(FootageError) as caught:
+        read_all(address.replace("//", "//ann:secret@") + path)
+    assert (caught.value.reason, set(paths)) == (reason, {path})
+    assert "secret" not in str(caught.value)
+
+
+def test_the_timeline_keeps_reordering_and_pauses_but_removes_steps_of_the_clock() -> None:
+    timeline = Timeline(0.1)
+    packets = [(50.0, 0), (50.2, 0.1), (50.1, 0.1), (None, 0.1), (54.0, 3.7), (3654.1, 0.1), (3654.2, 0.1), (7, 0.1)]
+    times = [timeline.place(*packet) for packet in packets]
+    assert times[:5] == pytest.approx([0, 0.2, 0.1, 0.3, 4.0])
+    assert all(0 < step < 1 for step in np.diff(times[4:]))
+
+
+def test_the_clock_offset_ignores_jitter_and_follows_drift() -> None:
+    clock, random = ClockOffset(), np.random.default_rng(0)
+    for seconds in np.arange(0, 3600, 0.5):
+        sent = 100 + seconds * 1.001
+        offset = clock.update(seconds, sent + random.choice([0, 0.4]))
+        assert seconds < 20 or seconds + offset == pytest.approx(sent, abs=0.03)
+
+
+@pytest.mark.parametrize(("rate", "expected"), [(4, 40), (10, 100), (12.5, 100), (25, 100), (30, 100)])
+def test_the_sampler_keeps_its_rate_despite_jitter(rate: float, expected: int) -> None:
+    times = np.arange(0, 10, 1 / rate)
+    times += np.random.default_rng(0).uniform(-0.01, 0.01, len(times))
+    assert sum(map(Sampler(0.1).take, times)) == pytest.approx(expected, abs=1)
+
+
+@pytest.mark.parametrize("shown", [[0, 1, 2], [0, 30, 10, 20, 60, 40, 50], [0, 5, 5, 5, 6]])
+def test_decoding_times_rise_and_precede_the_presentation(shown: list[int]) -> None:
+    times = decoding_times(shown)
+    assert (np.diff(times) > 0).all()
+    assert max(np.subtract(times, shown)) == 0
