@@ -7,10 +7,11 @@ from pathlib import Path
 from typing import Annotated, Any
 
 from fastapi import APIRouter, Body, Depends, FastAPI, Query, Request, Response
-from fastapi.responses import FileResponse, JSONResponse
+from fastapi.responses import FileResponse
 from fastapi.staticfiles import StaticFiles
 
 from model.errors import GwmError
+from pipelines.loopback import error_response
 from pipelines.review._state import describe_clip, describe_clips, describe_state, is_video
 from tasks.errors import InputError
 from tasks.review import ReviewSession, encode_runs
@@ -44,15 +45,11 @@ FrameImage = Annotated[bytes, Depends(_read_body)]
 
 def build_app(session: ReviewSession, prefix: str) -> FastAPI:
     """Return the application, with all paths under ``prefix``."""
-    app = FastAPI(openapi_url=None, exception_handlers={GwmError: _error_response, OSError: _error_response})
+    app = FastAPI(openapi_url=None, exception_handlers={GwmError: error_response, OSError: error_response})
     app.include_router(_read_routes(session), prefix=prefix)
     app.include_router(_edit_routes(session), prefix=prefix)
     app.mount(prefix, StaticFiles(directory=_STATIC, html=True))
     return app
-
-
-async def _error_response(request: Request, error: Exception) -> JSONResponse:
-    return JSONResponse({"error": str(error)}, status_code=400 if isinstance(error, GwmError) else 500)
 
 
 def _read_routes(session: ReviewSession) -> APIRouter:

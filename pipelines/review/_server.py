@@ -2,23 +2,16 @@
 
 from __future__ import annotations
 
-import secrets
-import socket
-import threading
 from collections.abc import Iterator, Sequence
 from contextlib import contextmanager
 from dataclasses import dataclass
+from functools import partial
 from pathlib import Path
 
-import uvicorn
-
+from pipelines.loopback import serve
 from pipelines.review._app import build_app
-from pipelines.review._guard import Guard
 from tasks.compute import use_single_arena
-from tasks.errors import ServiceError
 from tasks.review import ReviewSession
-
-_LOOPBACK = "127.0.0.1"
 
 
 @dataclass(frozen=True)
@@ -43,25 +36,8 @@ def review_page(folder: Path, first: Sequence[str] = (), *, port: int = 0) -> It
         ServiceError: If the port is in use.
     """
     use_single_arena()
-    token = secrets.token_urlsafe(16)
-    with ReviewSession(folder, first) as session, _listen(port) as listener:
-        listener.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)  # else each short response is delayed by 40 ms
-        port = listener.getsockname()[1]
-        app = Guard(build_app(session, f"/{token}"), token=token)
-        server = uvicorn.Server(
-            uvicorn.Config(app, log_level="warning", access_log=False, lifespan="off", timeout_graceful_shutdown=1)
-        )
-        thread = threading.Thread(target=server.run, kwargs={"sockets": [listener]}, name="review server")
-        thread.start()
-        try:
-            yield ReviewPage(f"http://{_LOOPBACK}:{port}/{token}/", session)
-        finally:
-            server.should_exit = True
-            thread.join()
-
-
-def _listen(port: int) -> socket.socket:
-    try:
-        return socket.create_server((_LOOPBACK, port))
-    except OSError as error:
-        raise ServiceError(f"cannot use port {port} ({error.strerror}): choose another --port, or omit it") from error
+    with (
+        ReviewSession(folder, first) as session,
+        serve(partial(build_app, session), port=port, command="gwm review") as address,
+    ):
+        yield ReviewPage(address, session)
