@@ -6,6 +6,7 @@
 VENV := .venv
 BIN := $(VENV)/bin
 STAMP := $(VENV)/.installed
+MEDIAMTX := $(VENV)/mediamtx/bin/mediamtx
 DEMO_DIR ?= .demo
 PYTEST := $(BIN)/python -m pytest --dist=loadscope --no-loadscope-reorder
 # cpu: torch without CUDA, 1 GB instead of 7. Untested: it needs PyTorch's own package index.
@@ -44,16 +45,20 @@ endif
 	$(UV) pip install --quiet --python $(BIN)/python --no-deps --no-build-isolation -e .
 	@touch $@
 
+# The RTSP server that gwm watch is tested against. Without it those tests are skipped, and fail where CI=true.
+$(MEDIAMTX): | $(STAMP)
+	-micromamba create --quiet --yes --prefix $(abspath $(VENV))/mediamtx --override-channels --channel conda-forge mediamtx
+
 demo: $(STAMP) ## Render footage, then ingest, train, evaluate and segment it (3 minutes on two cores)
 	$(BIN)/python -m pipelines.demo $(DEMO_DIR)
 
 test: $(STAMP) ## Unit, integration and end-to-end tests (about 14 minutes on two cores)
 	$(PYTEST) --numprocesses=2 -m "not slow and not minutes" $(PYTEST_ARGS)
 
-test-slow: $(STAMP) ## Tests of real servers, and of processes that are killed (up to 17 minutes)
+test-slow: $(STAMP) $(MEDIAMTX) ## Tests of real servers, and of processes that are killed (up to 17 minutes)
 	$(PYTEST) --numprocesses=3 -m "slow and not minutes" $(PYTEST_ARGS)
 
-test-all: $(STAMP) ## All tests, also those that take minutes each, such as clusters of several nodes
+test-all: $(STAMP) $(MEDIAMTX) ## All tests, also those that take minutes each, such as clusters of several nodes
 	$(PYTEST) --numprocesses=3 $(PYTEST_ARGS)
 
 check: $(STAMP) docs ## Format, lint, strict types, architecture, links

@@ -18,6 +18,7 @@ be pickled.
 from __future__ import annotations
 
 from collections.abc import Callable, Iterable, Sequence
+from importlib import import_module
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
@@ -26,6 +27,7 @@ from gwm._entry import entry_point
 from gwm._masks import Masks
 from gwm._predictor import Predictor, describe
 from gwm._stream import Prediction, Stream
+from gwm._watch import watch
 from gwm.clashes import require_own_packages
 
 if TYPE_CHECKING:
@@ -34,11 +36,14 @@ if TYPE_CHECKING:
 
     from tasks.dataset.frames import FrameDataset
     from tasks.errors import DatasetError, FootageError, GwmError, InputError
+    from tasks.watch import Crossing, Event
 
 __all__ = [
     "Clip",
     "ClipObject",
+    "Crossing",
     "DatasetError",
+    "Event",
     "FootageError",
     "GwmError",
     "InputError",
@@ -48,17 +53,16 @@ __all__ = [
     "Stream",
     "load_dataset",
     "segment",
+    "watch",
 ]
 
 
 def __getattr__(name: str) -> Any:
-    """Import the exceptions on first use, so that ``import gwm`` works even if ``tasks`` is shadowed."""
+    """Import the classes of ``tasks`` on first use, so that ``import gwm`` works even if that is shadowed."""
     if name not in __all__:
         raise AttributeError(f"module 'gwm' has no attribute {name!r}")
     require_own_packages()
-    from tasks import errors
-
-    return getattr(errors, name)
+    return getattr(import_module("tasks.errors" if name.endswith("Error") else "tasks.watch"), name)
 
 
 @entry_point()

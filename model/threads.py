@@ -29,7 +29,7 @@ def mapped(
         yield from map(function, items)
         return
     running: deque[Future[Result]] = deque()
-    with ThreadPoolExecutor(num_threads, initializer=_serial_torch if serial_torch else None) as pool:
+    with ThreadPoolExecutor(num_threads, initializer=use_serial_torch if serial_torch else None) as pool:
         for item in items:
             running.append(pool.submit(function, item))
             if len(running) == num_threads:
@@ -38,7 +38,7 @@ def mapped(
             yield running.popleft().result()
 
 
-def _serial_torch() -> None:
+def use_serial_torch() -> None:
     """Limit OpenMP to one thread for the calling thread; ``torch.set_num_threads`` would affect new threads too."""
     import torch
 

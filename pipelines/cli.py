@@ -25,6 +25,7 @@ from pipelines.commands import (
     output,
     review,
     tune,
+    watch,
     weights,
 )
 from tasks.credentials import conceal_argument, map_strings, redacted_errors, reveal
@@ -120,6 +121,7 @@ _COMMANDS = {
     "Segment videos": (
         (output.segment, "gwm segment holiday.mp4"),
         (review.review, "gwm review ./segmented"),
+        (watch.watch, "gwm watch rtsp://gate.local/stream --out ./watch"),
     ),
     "Train on your footage": (
         (data.ingest, "gwm ingest ~/videos s3://bucket/raw --dataset ./dataset --max-side 854"),

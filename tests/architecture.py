@@ -35,6 +35,7 @@ ROOMS = (
     "segmentation",
     "distillation",
     "review",
+    "watch",
     "evaluation",
     "promotion",
     "inspection",

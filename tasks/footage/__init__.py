@@ -4,14 +4,24 @@
 """
 
 from tasks.footage._discovery import OWN_RESULTS, FootageItem, FootageKind, discover, source_uri
-from tasks.footage._files import base_name, child_uri, extension, list_folder, natural_key, open_footage
+from tasks.footage._files import (
+    VIDEO_EXTENSIONS,
+    base_name,
+    child_uri,
+    extension,
+    list_folder,
+    natural_key,
+    open_footage,
+)
 from tasks.footage._frames import DecodeOptions, Frame, iterate_audio, iterate_frames, probe
 from tasks.footage._identity import check_source, read_content, require_unchanged, stamp_of, video_id
 from tasks.footage._names import possible_names
+from tasks.footage._seekable import seekable
 from tasks.footage._shots import split_into_shots
 
 __all__ = [
     "OWN_RESULTS",
+    "VIDEO_EXTENSIONS",
     "DecodeOptions",
     "FootageItem",
     "FootageKind",
@@ -30,6 +40,7 @@ __all__ = [
     "probe",
     "read_content",
     "require_unchanged",
+    "seekable",
     "source_uri",
     "split_into_shots",
     "stamp_of",

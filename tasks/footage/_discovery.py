@@ -64,7 +64,7 @@ _EXPECTED = (
     f"({', '.join(sorted(IMAGE_EXTENSIONS))}), a DAVIS root, a glob or an fsspec URI"
 )
 _STREAM_ADVICE = (
-    "which is not supported yet. Record it to a file first, and name that file. With the stream's address in the "
+    "which only `gwm watch` reads. For other commands, record it to a file first. With the stream's address in the "
     'variable URL, this records one minute: ffmpeg -i "$URL" -t 60 -c copy recording.mkv'
 )
 

@@ -1,0 +1,164 @@
+"""The analysis of one uninterrupted sequence of frames: segmentation, events, their clips, and training samples."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterable
+from dataclasses import dataclass
+
+from model.masks import Image, Region
+from model.video.foreground import ForegroundDetection
+from model.video.stream import Stream, StreamConfig, StreamFrame
+from tasks.decoding import FeedFrame, Packet, PacketFormat, mux_clip
+from tasks.errors import GwmError
+from tasks.limits import DecodeLimits
+from tasks.watch._clips import PacketBuffer, preview, thumbnail
+from tasks.watch._models import WatchModel
+from tasks.watch._policies import SAMPLE_SECONDS, sample_path
+from tasks.watch._records import EventReport, Report, SampleReport
+from tasks.watch._regions import Regions
+from tasks.watch._sources import Camera
+from tasks.watch._tracks import EventDetector, Moment, Sighting, Track
+
+_ROLL_SECONDS = 3.0  # of a clip, before and after its event
+_MAX_LEAD_SECONDS = 12.0  # of a clip, before the event was confirmed; an object may stand for long before it moves
+_MAX_CLIP_SECONDS = 120.0
+_QUIET_FPS = 3.0
+_QUIET_AFTER_SECONDS = 2.0
+
+
+@dataclass(frozen=True, kw_only=True)
+class Outputs:
+    """What the cameras produce besides events. ``record_minutes`` is per camera and day; 0 records no samples."""
+
+    limits: DecodeLimits
+    has_media: bool
+    record_minutes: float = 0.0
+
+
+@dataclass(eq=False)
+class _OpenEvent:
+    track: Track
+    clip_start: float
+    clip: bytes | None = None
+    is_cut: bool = False
+    has_ended: bool = False
+
+    @property
+    def clip_end(self) -> float:
+        end = self.clip_start + _MAX_CLIP_SECONDS
+        return min(end, self.track.last_seconds + _ROLL_SECONDS) if self.has_ended else end
+
+
+class Analysis:
+    """Receives the frames of a connection or of consecutive files, and passes what it finds to ``report``."""
+
+    def __init__(self, camera: Camera, model: WatchModel, outputs: Outputs, report: Callable[[Report], None]) -> None:
+        self._camera, self._model, self._outputs, self._report = camera, model, outputs, report
+        max_pixels = camera.settings.max_pixels or model.max_pixels or ForegroundDetection.max_pixels
+        config = StreamConfig(detection=ForegroundDetection(max_pixels=max_pixels))
+        self._stream, self._detector = (
+            Stream(model.network, camera.settings.fps, config),
+            EventDetector(camera.settings),
+        )
+        self._buffer, self._events = PacketBuffer(), list[_OpenEvent]()
+        self._best: dict[int, tuple[Image, Region, tuple[int, ...]]] = {}  # the arguments of each track's thumbnail
+        self._seconds: float | None = None
+        self._began = self._last_object = self._last_event = 0.0
+        self._format: PacketFormat | None = None
+        self._sampled: dict[bool, str] = {}
+
+    @property
+    def interval(self) -> float:
+        """The time that should pass between frames; it is longer while no object is in view."""
+        is_quiet = (self._seconds or 0.0) - self._last_object > _QUIET_AFTER_SECONDS
+        return 1 / min(self._camera.settings.fps, _QUIET_FPS if is_quiet else float("inf"))
+
+    def update(self, frame: FeedFrame, moment: Moment, model: WatchModel, regions: Regions) -> StreamFrame:
+        """Analyse a frame. The model and the regions may differ from those of the previous frame."""
+        if model is not self._model:
+            self._model = model
+            self._stream.switch_to(model.network)
+        if self._seconds is None:
+            self._began = self._last_object = self._last_event = moment.seconds
+        step = None if self._seconds is None else max(1e-3, moment.seconds - self._seconds)
+        self._seconds, self._format = moment.seconds, frame.format
+        self.add_packets(frame.packets, moment.seconds - frame.seconds)
+        found = self._stream.update(frame.image, step)
+        size = found.probability.shape
+        sightings = {
+            n: _sighting(region, size, found.confidence[n]) for n, region in found.objects.items() if region.area
+        }
+        started, ended = self._detector.update(moment, sightings, found.alive, regions)
+        for number, track in self._detector.tracks.items():
+            self._last_object = max(self._last_object, track.last_seconds)
+            if track.best is sightings.get(number):
+                self._best[number] = frame.image, found.objects[number], size
+        for track in started:
+            start = max(track.first.seconds - _ROLL_SECONDS, moment.seconds - _MAX_LEAD_SECONDS)
+            self._events.append(_OpenEvent(track, start))
+            self._send(self._events[-1])
+        self._advance_events(ended, moment.seconds)
+        if self._outputs.record_minutes:
+            self._sample(moment)
+        return found
+
+    def add_packets(self, packets: Iterable[Packet], shift: float) -> None:
+        """Keep packets for clips; ``shift`` moves them onto the camera's timeline."""
+        if self._format and self._seconds is not None and (self._outputs.has_media or self._outputs.record_minutes):
+            starts = [self._seconds - _MAX_LEAD_SECONDS, *(each.clip_start for each in self._events if not each.is_cut)]
+            self._buffer.add(packets, self._format, shift=shift, keep_from=min(starts))
+
+    def preview(self, frame: FeedFrame, found: StreamFrame) -> bytes:
+        """Return the last frame with the masks of the objects that are not ignored, as JPEG."""
+        seen = [number for number, track in self._detector.tracks.items() if track.last_seconds == self._seconds]
+        return preview(frame.image, {n: found.objects[n] for n in seen if n in found.objects}, found.probability.shape)
+
+    def finish(self) -> None:
+        """End all events."""
+        self._advance_events(self._detector.end(list(self._detector.tracks)), float("inf"))
+
+    def _advance_events(self, ended: list[Track], seconds: float) -> None:
+        """Cut the clips that are complete, and report the events that have both ended and got their clip."""
+        for event in list(self._events):
+            event.has_ended = event.has_ended or event.track in ended
+            if not event.is_cut and seconds >= event.clip_end:
+                event.is_cut = True
+                event.clip = self._clip(event.clip_start, event.clip_end) if self._outputs.has_media else None
+            if event.has_ended and event.is_cut:
+                self._events.remove(event)
+                self._send(event)
+        needed = self._detector.tracks.keys() | {event.track.number for event in self._events}
+        self._best = {number: best for number, best in self._best.items() if number in needed}
+
+    def _send(self, event: _OpenEvent) -> None:
+        picture = thumbnail(*self._best[event.track.number]) if self._outputs.has_media else None
+        record = event.track.event(self._camera.name, self._model.name, has_ended=event.has_ended)
+        self._report(EventReport(record, picture, event.clip))
+
+    def _clip(self, start: float, end: float) -> bytes | None:
+        try:
+            cut = self._buffer.cut(start, end)
+            return cut and mux_clip(*cut, self._outputs.limits)
+        except GwmError as error:
+            self._report(f"{self._camera.name}: a clip could not be made: {error}")
+            return None
+
+    def _sample(self, moment: Moment) -> None:
+        """Report the last seconds as a training sample if they clearly have an event or clearly have none."""
+        start = moment.seconds - SAMPLE_SECONDS
+        self._last_event = moment.seconds if self._events else self._last_event
+        has_event = any(moment.seconds - each.clip_start >= 2 * _ROLL_SECONDS for each in self._events)
+        if start < self._began or (not has_event and start < self._last_event):
+            return
+        minutes = self._outputs.record_minutes
+        path = sample_path(self._camera.name, moment.clock, has_event=has_event, minutes_per_day=minutes)
+        if self._sampled.get(has_event) != path:
+            self._sampled[has_event] = path
+            if clip := self._clip(start, moment.seconds):
+                self._report(SampleReport(path, clip))
+
+
+def _sighting(region: Region, size: tuple[int, ...], confidence: float) -> Sighting:
+    (rows, columns), (left, top, width, height), (x, y) = size, region.xywh, region.centre.tolist()
+    box = left / columns, top / rows, width / columns, height / rows
+    return Sighting(box, ((x + 0.5) / columns, (y + 0.5) / rows), region.area / (rows * columns), confidence)

@@ -1,0 +1,191 @@
+"""The thread of one camera: it connects and reconnects, or opens one recording after another."""
+
+from __future__ import annotations
+
+import logging
+import math
+import threading
+import time
+from collections.abc import Callable, Iterator, Mapping
+from contextlib import contextmanager, suppress
+from dataclasses import dataclass, replace
+from typing import Any, BinaryIO
+
+from tasks.credentials import redact
+from tasks.decoding import Feed, FeedFrame
+from tasks.errors import FootageError, GwmError
+from tasks.footage import FootageItem, base_name, open_footage, seekable
+from tasks.storage import location
+from tasks.text import plural
+from tasks.watch._analysis import Analysis, Outputs
+from tasks.watch._models import WatchModel
+from tasks.watch._policies import retry_seconds
+from tasks.watch._recordings import recording_start
+from tasks.watch._records import Report, Status, StatusReport
+from tasks.watch._regions import Regions
+from tasks.watch._sources import STDIN, Camera
+from tasks.watch._tracks import Moment
+
+logger = logging.getLogger(__name__)
+
+_FRAME_SIDE = 800  # twice the usual working resolution, for previews and thumbnails
+_STATUS_SECONDS = 0.18
+_UNWATCHED_PREVIEW_SECONDS = 60.0
+_STABLE_SECONDS = 30.0  # a connection that lasted this long resets the backoff
+
+
+@dataclass(frozen=True, kw_only=True)
+class Orders:
+    """What the watcher may change while the cameras run. ``wants_previews`` says that the page is open."""
+
+    regions: Mapping[str, Regions]
+    wants_previews: bool = False
+    should_stop: bool = False
+
+
+class CameraRunner:
+    """Analyses a camera in ``run``. Other threads may assign ``model`` and ``orders``, and call ``stop``."""
+
+    def __init__(
+        self, camera: Camera, model: WatchModel, orders: Orders, outputs: Outputs, report: Callable[[Report], None]
+    ) -> None:
+        self.camera, self.model, self.orders, self._outputs, self._report = camera, model, orders, outputs, report
+        self._status, self._stopped = Status(camera=camera.name), threading.Event()
+        self._feed: Feed | None = None
+        self._analysis: Analysis | None = None
+        self._reported = self._previewed = -math.inf
+        self._period, self._analysed = 0.0, time.monotonic()
+
+    def stop(self) -> None:
+        """Make ``run`` end the open events and return."""
+        self._stopped.set()
+        if feed := self._feed:
+            feed.interrupt()
+
+    def run(self) -> None:
+        """Return at the end of the recordings or of stdin, or when stopped."""
+        if self.camera.address is None:
+            self._scan()
+        else:
+            self._watch(self.camera.address)
+
+    def _watch(self, address: str) -> None:
+        num_failures = 0
+        while not self._stopped.is_set():
+            began, problem = time.monotonic(), None
+            try:
+                with self._open(0 if address == STDIN else address, "the camera") as feed:
+                    feed.open()
+                    self._read(feed, lambda frame: Moment(frame.seconds, frame.clock or time.time()), "live")
+            except Exception as error:  # whatever the cause, the other cameras go on and this one is retried
+                problem = error
+            self._end_analysis()
+            reason = _describe(problem) if problem else "the stream ended"
+            if self._stopped.is_set() or address == STDIN:
+                has_failed = problem is not None and not self._stopped.is_set()
+                self._set_status(state="failed" if has_failed else "done", detail=reason if has_failed else "")
+                return
+            is_refused = isinstance(problem, FootageError) and problem.reason == "forbidden"
+            self._set_status(state="refused" if is_refused else "offline", detail=reason, fps=0.0, delay_seconds=None)
+            num_failures = 1 if time.monotonic() - began > _STABLE_SECONDS else num_failures + 1
+            self._stopped.wait(retry_seconds(num_failures, is_refused=is_refused))
+
+    def _scan(self) -> None:
+        seconds, end, items, problem = 0.0, None, self.camera.recordings, ""
+        for number, item in enumerate(items):
+            if self._stopped.is_set():
+                break
+            self._status = replace(self._status, detail=base_name(item.uri), progress=number / len(items))
+            num_damaged = self._status.num_damaged
+            try:
+                seconds, end = self._scan_file(item, seconds, end)
+            except Exception as error:  # one file must not end the scan
+                self._end_analysis()
+                if not self._stopped.is_set():
+                    self._report(problem := f"{item.uri} could not be scanned to its end: {_describe(error)}")
+            if num_damaged := self._status.num_damaged - num_damaged:
+                self._report(f"{item.uri}: {plural(num_damaged, 'damaged frame')} left out")
+        self._end_analysis()
+        has_failed = problem and not self._status.num_analysed
+        self._set_status(
+            state="failed" if has_failed else "done", detail="no recording is readable" if has_failed else ""
+        )
+
+    def _scan_file(self, item: FootageItem, shift: float, previous_end: float | None) -> tuple[float, float]:
+        """Scan a file from the time ``shift`` on. Returns its end on the camera's timeline, and as Unix time."""
+        name, modified = base_name(item.uri), time.time()
+        with suppress(GwmError, NotImplementedError):  # a web server need not tell
+            modified = location(item.uri).modified().timestamp()
+        with (
+            seekable(open_footage(item.uri, item.within), self._outputs.limits, name) as file,
+            self._open(file, name) as feed,
+        ):
+            duration, created = feed.open()
+            start, continues = recording_start(
+                item.uri, created=created, modified=modified, duration=duration or 0.0, previous_end=previous_end
+            )
+            if not continues:
+                self._end_analysis()
+            before = self._status.progress or 0.0
+
+            def moment_of(frame: FeedFrame) -> Moment:
+                fraction = min(1.0, frame.seconds / duration) if duration else 0.0
+                self._status = replace(self._status, progress=before + fraction / len(self.camera.recordings))
+                return Moment(shift + frame.seconds, start + frame.seconds, item.uri, frame.seconds)
+
+            self._read(feed, moment_of, "scanning")
+            if self._analysis:
+                self._analysis.add_packets(feed.last_packets, shift)
+        return shift + feed.duration_seconds, start + feed.duration_seconds
+
+    @contextmanager
+    def _open(self, source: BinaryIO | str | int, name: str) -> Iterator[Feed]:
+        settings = self.camera.settings
+        side = max(_FRAME_SIDE, round(math.sqrt(2 * (settings.max_pixels or self.model.max_pixels or 0))))
+        with Feed(source, name, self._outputs.limits, max_side=side, interval=1 / settings.fps) as feed:
+            self._feed = feed
+            if self._stopped.is_set():
+                feed.interrupt()
+            yield feed
+
+    def _read(self, feed: Feed, moment_of: Callable[[FeedFrame], Moment], state: str) -> None:
+        analysis = self._analysis = self._analysis or Analysis(self.camera, self.model, self._outputs, self._report)
+        while frame := feed.read(analysis.interval):
+            moment, old, model = moment_of(frame), self._status, self.model
+            found = analysis.update(frame, moment, model, self.orders.regions[self.camera.name])
+            now = time.monotonic()
+            self._period += (now - self._analysed - self._period) / 8 if old.state == state else -self._period
+            self._analysed = now
+            changes: dict[str, Any] = {
+                "state": state,
+                "detail": old.detail if moment.file else "",
+                "clock": moment.clock,
+                "delay_seconds": None if frame.clock is None else max(0.0, time.time() - frame.clock),
+                "fps": self._period and 1 / self._period,
+                "num_analysed": old.num_analysed + 1,
+                "num_dropped": old.num_dropped + frame.num_dropped,
+                "num_damaged": old.num_damaged + frame.num_damaged,
+                "is_camera_moving": found.is_camera_moving,
+                "model": model.name,
+            }
+            self._status = replace(old, **changes)
+            if old.state != state or now - self._reported >= _STATUS_SECONDS:
+                is_due = self.orders.wants_previews or now - self._previewed > _UNWATCHED_PREVIEW_SECONDS
+                self._reported, self._previewed = now, now if is_due else self._previewed
+                self._report(StatusReport(self._status, analysis.preview(frame, found) if is_due else None))
+
+    def _end_analysis(self) -> None:
+        analysis, self._analysis = self._analysis, None
+        if analysis:
+            analysis.finish()
+
+    def _set_status(self, **changes: Any) -> None:
+        self._status = replace(self._status, **changes)
+        self._report(StatusReport(self._status))
+
+
+def _describe(error: Exception) -> str:
+    if isinstance(error, FootageError):
+        return error.detail
+    logger.debug("unexpected error", exc_info=error)
+    return redact(str(error) if isinstance(error, GwmError) else f"{type(error).__name__}: {error}")

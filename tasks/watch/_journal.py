@@ -1,0 +1,96 @@
+"""A file of JSON lines that survives ``kill -9`` and a full disk."""
+
+from __future__ import annotations
+
+import json
+import os
+from collections import deque
+from collections.abc import Callable, Iterator
+from pathlib import Path
+from typing import Any
+
+from tasks.errors import InputError, NewerReleaseError
+from tasks.storage import TEMPORARY_SUFFIX
+from tasks.watch._records import FORMAT
+
+_MAX_UNWRITTEN = 50_000  # about 100 MB of events
+
+
+def parse_record(line: bytes, name: str) -> dict[str, Any]:
+    """Return a stored record. Raises InputError if it is none, and NewerReleaseError for a later format."""
+    try:
+        record = json.loads(line)
+        is_newer = record["format"] > FORMAT
+    except (ValueError, KeyError, TypeError) as error:
+        raise InputError(f"{name} is not a record of gwm watch: remove it, or choose another --out") from error
+    if is_newer:
+        raise NewerReleaseError(
+            f"{name} has format {record['format']}; this release reads format {FORMAT}: upgrade gwm"
+        )
+    return record
+
+
+class Journal:
+    """Appends whole lines. Lines that do not fit on the disk wait in memory for the next ``flush``."""
+
+    def __init__(self, path: Path) -> None:
+        self.path, self.num_bytes = path, 0
+        self._unwritten: deque[bytes] = deque(maxlen=_MAX_UNWRITTEN)
+        path.touch()
+
+    def load(self) -> Iterator[tuple[int, dict[str, Any]]]:
+        """Yield each record with its offset, and cut off a last line that a crash has left incomplete."""
+        self.num_bytes = 0
+        with self.path.open("rb") as file:
+            for number, line in enumerate(file, 1):
+                if not line.endswith(b"\n"):
+                    os.truncate(self.path, self.num_bytes)
+                    return
+                if line.strip():
+                    yield self.num_bytes, parse_record(line, f"line {number} of {self.path}")
+                self.num_bytes += len(line)
+
+    def read(self, offsets: list[int]) -> list[dict[str, Any]]:
+        """Return the records at these offsets."""
+        with self.path.open("rb") as file:
+            return [json.loads(file.readline()) for offset in offsets if file.seek(offset) == offset]
+
+    def append(self, line: str) -> None:
+        """Queue a line for ``flush``."""
+        self._unwritten.append(f"{line}\n".encode())
+
+    @property
+    def num_unwritten(self) -> int:
+        """The number of lines that wait for ``flush``."""
+        return len(self._unwritten)
+
+    def flush(self) -> Iterator[tuple[int, dict[str, Any]]]:
+        """Write the waiting lines, and yield each like ``load``. Raises OSError, and then leaves no part of a line."""
+        while self._unwritten:
+            with self.path.open("ab", buffering=0) as file:
+                offset, rest = file.seek(0, os.SEEK_END), self._unwritten[0]
+                try:
+                    while rest:
+                        rest = rest[file.write(rest) :]
+                    os.fsync(file.fileno())
+                except OSError:
+                    file.truncate(offset)
+                    raise
+                self.num_bytes = file.tell()
+            yield offset, json.loads(self._unwritten.popleft())
+
+    def rewrite(self, *, start: int = 0, keeps: Callable[[dict[str, Any]], bool] = bool) -> None:
+        """Atomically remove the records before the offset ``start``, and those that ``keeps`` rejects."""
+        temporary = self.path.with_name(f".{self.path.name}{TEMPORARY_SUFFIX}")
+        try:
+            with self.path.open("rb") as old, temporary.open("wb") as new:
+                offset = 0
+                for line in old:
+                    if offset >= start and line.strip() and keeps(json.loads(line)):
+                        new.write(line)
+                    offset += len(line)
+                new.flush()
+                os.fsync(new.fileno())
+            temporary.replace(self.path)
+        finally:
+            temporary.unlink(missing_ok=True)

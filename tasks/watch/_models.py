@@ -1,0 +1,72 @@
+"""The model that the cameras run, and how it follows an alias in the registry."""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Callable
+from dataclasses import dataclass
+
+from model.methods import Student
+from model.networks.foreground_network import ForegroundNetwork
+from tasks.errors import GwmError, InputError
+from tasks.prediction import bundled_foreground
+from tasks.registry import find_alias, load_model, resolve_model
+from tasks.settings import Settings
+
+BUNDLED = "realtime"
+_ALIAS = re.compile(r"models:/([^/@']+)@([^/@]+)")
+
+
+@dataclass(frozen=True, kw_only=True, eq=False)
+class WatchModel:
+    """A network that is ready for a stream. ``max_pixels`` is its working resolution, unless that is the default."""
+
+    name: str
+    network: ForegroundNetwork
+    max_pixels: int | None = None
+
+
+def load_watch_model(reference: str | None, settings: Settings) -> WatchModel:
+    """Load a model; None is the bundled one. Raises InputError if it cannot run on a stream."""
+    if reference is None or reference == BUNDLED:
+        return WatchModel(name=BUNDLED, network=bundled_foreground())
+    method = load_model(str(resolve_model(reference, settings))).method
+    if not isinstance(method, Student):
+        raise InputError(
+            f"{reference} cannot run on a live stream: expected a model that this release has trained with "
+            "`--experiment realtime`"
+        )
+    return WatchModel(name=reference, network=method.network.folded(), max_pixels=method.config.max_pixels)
+
+
+class ModelFollower:
+    """Holds the current model. For a reference to an alias it starts with the bundled one, until ``check`` finds it."""
+
+    def __init__(self, reference: str | None, settings: Settings, warn: Callable[[str], None]) -> None:
+        self._alias, self._settings, self._warn = _ALIAS.fullmatch(reference or ""), settings, warn
+        self.model = load_watch_model(None if self._alias else reference, settings)
+        self._unusable = self._problem = ""
+
+    @property
+    def follows_alias(self) -> bool:
+        """Whether ``check`` can change the model."""
+        return self._alias is not None
+
+    def check(self) -> None:
+        """Switch to the version that has the alias now. A problem is reported once, and the model stays."""
+        assert self._alias is not None
+        problem = wanted = ""
+        try:
+            version = find_alias(self._settings, name=self._alias[1], alias=self._alias[2])
+            if version is None:
+                problem = f"there is no {self._alias[0]} yet"
+            elif (wanted := version.reference) not in (self.model.name, self._unusable):
+                self.model = load_watch_model(wanted, self._settings)
+                self._warn(f"now using {wanted}")
+        except InputError as error:
+            problem, self._unusable = str(error), wanted
+        except Exception as error:  # MLflow passes on the errors of its databases and stores; the next check retries
+            problem = str(error) if isinstance(error, GwmError) else f"the registry failed with {type(error).__name__}"
+        if problem and problem != self._problem:
+            self._warn(f"{problem}; continuing with the model {self.model.name}")
+        self._problem = problem

@@ -1,0 +1,207 @@
+"""The output folder of a watcher. One process at a time may use it.
+
+=================  ========================================================================================
+``events.jsonl``   one line per event that has ended
+``gaps.jsonl``     one line per gap of a live camera
+``clips/DATE/``    thumbnails and clips; the oldest are deleted first
+``cameras/``       a recent picture of each camera
+``regions.json``   the regions that were drawn on the page
+``state.json``     the names of the cameras, and up to when each was watched
+=================  ========================================================================================
+"""
+
+from __future__ import annotations
+
+import errno
+import fcntl
+import json
+import shutil
+import threading
+from collections import deque
+from collections.abc import Callable, Collection
+from contextlib import suppress
+from dataclasses import replace
+from datetime import datetime
+from pathlib import Path
+from typing import Any
+
+from tasks.errors import StorageError
+from tasks.storage import TEMPORARY_SUFFIX, location, prove_writable
+from tasks.watch._index import Count, EventIndex
+from tasks.watch._journal import Journal, parse_record
+from tasks.watch._policies import bytes_to_delete
+from tasks.watch._records import FORMAT, Event, EventReport, Gap, file_name, record_line
+
+_JOURNAL_FRACTION = 0.1  # of the budget, for each journal; beyond it the older half of its lines is deleted
+_MAX_GAPS = 10_000  # that the page can show
+_MEDIA = "clips/????-??-??/????????T??????-*.*"
+
+
+class EventStore:
+    """Writes events within ``keep_bytes``, and answers the page's queries. All methods are thread-safe.
+
+    Raises:
+        StorageError: The folder is not writable, or another watcher uses it.
+        InputError: It has files that this release cannot read.
+    """
+
+    def __init__(self, folder: Path, keep_bytes: int, warn: Callable[[str], None]) -> None:
+        self.folder, self._keep_bytes, self._warn, self._lock = folder, keep_bytes, warn, threading.RLock()
+        if not (folder / ".lock").exists():  # a watcher must restart on a full disk too
+            prove_writable(location(folder))
+        self._lock_file, self._index = (folder / ".lock").open("a"), EventIndex()
+        try:
+            fcntl.flock(self._lock_file, fcntl.LOCK_EX | fcntl.LOCK_NB)
+            self._events, self._gaps = Journal(folder / "events.jsonl"), Journal(folder / "gaps.jsonl")
+            self._load()
+        except BaseException as error:
+            self._index.close()
+            self._lock_file.close()
+            if isinstance(error, BlockingIOError):
+                raise StorageError(f"another gwm watch is using {folder}: stop it, or choose another --out") from None
+            raise
+        for place in (".", "cameras", "clips/*"):
+            for leftover in folder.glob(f"{place}/.*{TEMPORARY_SUFFIX}"):
+                leftover.unlink()
+        files = sorted((path.stat().st_mtime, str(path), path.stat().st_size) for path in folder.glob(_MEDIA))
+        self._media = {path: size for _, path, size in files}  # the oldest first
+        self._media_bytes = sum(self._media.values())
+
+    def _load(self) -> None:
+        self._index.close()
+        self._index = EventIndex()
+        for offset, record in self._events.load():
+            self._index.add(offset, record)
+        self._recent_gaps = deque((record for _, record in self._gaps.load()), _MAX_GAPS)
+
+    def close(self) -> None:
+        """Write what is left, and release the folder."""
+        with self._lock:
+            self.flush()
+            if lost := self._events.num_unwritten:
+                self._warn(f"{lost} events are lost, because {self._events.path} could not be written")
+            self._index.close()
+            self._lock_file.close()
+
+    def add_event(self, report: EventReport) -> Event:
+        """Store an event's files, and its record if it has ended. Returns it with the paths of the files."""
+        event, stem = report.event, f"clips/{report.event.start:%Y-%m-%d}/{report.event.id}"
+        with self._lock:
+            clip = self._write_media(f"{stem}.mp4", report.clip)
+            event = replace(event, clip=clip, thumbnail=self._write_media(f"{stem}.jpg", report.thumbnail))
+            if event.end is not None:
+                self._events.append(event.to_json())
+                self.flush()
+        return event
+
+    def add_gap(self, gap: Gap) -> None:
+        """Store a gap."""
+        with self._lock:
+            self._gaps.append(record_line(gap))
+            self.flush()
+
+    def flush(self) -> None:
+        """Write the waiting records. On a full disk, old clips make room for them; if there are none, they wait."""
+        with self._lock:
+            while self._events.num_unwritten or self._gaps.num_unwritten:
+                try:
+                    self._flush()
+                except OSError as error:
+                    if not (error.errno in (errno.ENOSPC, errno.EDQUOT) and self._media):
+                        self._warn(f"cannot write to {self.folder} ({error.strerror}); events wait in memory")
+                        return
+                    self._delete_media(next(iter(self._media)))
+
+    def _flush(self) -> None:
+        for offset, record in self._events.flush():
+            self._index.add(offset, record)
+        self._recent_gaps.extend(record for _, record in self._gaps.flush())
+        for journal in (self._events, self._gaps):
+            if journal.num_bytes > (limit := _JOURNAL_FRACTION * self._keep_bytes):
+                journal.rewrite(start=journal.num_bytes - round(limit / 2))
+                self._load()
+                self._warn(f"{journal.path} reached a tenth of --keep, so its older lines were deleted")
+
+    def forget_recordings(self, uris: Collection[str]) -> None:
+        """Delete the events that earlier scans found in these files."""
+
+        def keeps(record: dict[str, Any]) -> bool:
+            if record["file"] not in uris:
+                return True
+            for path in {str(self.folder / (record[key] or "")) for key in ("clip", "thumbnail")} & self._media.keys():
+                self._delete_media(path)
+            return False
+
+        with self._lock:
+            self._events.rewrite(keeps=keeps)
+            self._load()
+
+    def _write_media(self, relative: str, data: bytes | None) -> str | None:
+        if data is None:
+            return None
+        path = str(self.folder / relative)
+        try:
+            if not self._make_room(len(data)):
+                raise StorageError("the disk is full, or --keep is too small")
+            location(path).write_bytes(data)
+        except (StorageError, OSError) as error:
+            self._warn(f"events are stored without clips: {getattr(error.__cause__, 'strerror', None) or error}")
+            return None
+        self._media_bytes += len(data) - self._media.pop(path, 0)
+        self._media[path] = len(data)
+        return relative
+
+    def _make_room(self, num_bytes: int) -> bool:
+        budget = self._keep_bytes - self._events.num_bytes - self._gaps.num_bytes
+        free = shutil.disk_usage(self.folder).free
+        excess = bytes_to_delete(num_bytes, stored=self._media_bytes, budget=budget, free=free)
+        target = self._media_bytes - (excess or 0)
+        while self._media_bytes > target:
+            self._delete_media(next(iter(self._media)))
+        return excess is not None
+
+    def _delete_media(self, path: str) -> None:
+        self._media_bytes -= self._media.pop(path)
+        with suppress(OSError):  # the user may have deleted it; the folder of a day goes with its last file
+            Path(path).unlink()
+            Path(path).parent.rmdir()
+
+    def read_document(self, name: str) -> dict[str, Any]:
+        """Return the entries by camera of ``regions`` or ``state``."""
+        path = self.folder / f"{name}.json"
+        return parse_record(path.read_bytes(), str(path))["cameras"] if path.exists() else {}
+
+    def write_document(self, name: str, cameras: dict[str, Any]) -> None:
+        """Replace ``regions`` or ``state`` atomically. Raises StorageError."""
+        location(self.folder / f"{name}.json").write_bytes(json.dumps({"format": FORMAT, "cameras": cameras}).encode())
+
+    def picture_path(self, camera: str) -> Path:
+        """Return where a recent picture of a camera is kept."""
+        return self.folder / "cameras" / f"{file_name(camera)}.jpg"
+
+    def find_events(self, **query: Any) -> list[dict[str, Any]]:
+        """Return the records that ``EventIndex.find`` selects."""
+        with self._lock:
+            return self._events.read(self._index.find(**query))
+
+    def counts(self, start: float, end: float) -> list[Count]:
+        """See ``EventIndex.counts``."""
+        with self._lock:
+            return self._index.counts(start, end)
+
+    def latest_hour(self, end: float) -> float | None:
+        """See ``EventIndex.latest_hour``."""
+        with self._lock:
+            return self._index.latest_hour(end)
+
+    def gaps(self, start: float, end: float) -> list[dict[str, Any]]:
+        """Return the records of the gaps that overlap a span of Unix time."""
+        with self._lock:
+            gaps = list(self._recent_gaps)
+        clock = datetime.fromisoformat
+        return [gap for gap in gaps if clock(gap["end"]).timestamp() > start and clock(gap["start"]).timestamp() < end]
+
+    @property
+    def revision(self) -> int:
+        """A number that changes with every stored record."""
+        return self._events.num_bytes + self._gaps.num_bytes

@@ -1,0 +1,68 @@
+"""A running watcher follows promotions and rollbacks."""
+
+from __future__ import annotations
+
+from pathlib import Path
+
+import pytest
+import torch
+
+from model.methods import build_method
+from model.weights import load_state_dict
+from tasks.errors import InputError
+from tasks.experiment import resolve_experiment
+from tasks.registry import CHAMPION, Provenance, find_or_create_run, log_model, register_model, save_model, set_alias
+from tasks.settings import Settings
+from tasks.storage import location
+from tasks.watch import Watcher, WatchOptions, find_cameras
+from tasks.weights import FOREGROUND_NETWORK
+from tests.rtsp_server import RtspServer
+from tests.tasks.support.passing_ball import frames, write, write_cameras
+from tests.tasks.support.tiny_models import saved_model
+from tests.tasks.watch.test_live import wait_for
+
+
+def saved_student(folder: Path, *, is_blind: bool) -> str:
+    """The bundled weights as a model of their own, or weights that find nothing."""
+    experiment = resolve_experiment({"name": "copy", "method": {"name": "realtime", "network": "causal"}})
+    student = build_method(experiment.method)
+    student.network.load_state_dict(load_state_dict(FOREGROUND_NETWORK))
+    for parameter in student.parameters() if is_blind else ():
+        torch.nn.init.zeros_(parameter)
+    save_model(location(folder), student, experiment=experiment, provenance=Provenance())
+    return str(folder)
+
+
+def test_a_named_model_that_cannot_stream_is_an_error(tmp_path: Path) -> None:
+    with pytest.raises(InputError, match="cannot run on a live stream"):
+        Watcher([], WatchOptions(model=saved_model(tmp_path)), Settings()).__enter__()
+
+
+@pytest.mark.slow
+def test_models_change_without_a_restart_or_a_lost_track(tmp_path: Path, monkeypatch, caplog) -> None:
+    monkeypatch.setattr("tasks.watch._watcher._MODEL_CHECK_SECONDS", 0.3)
+    settings, options = Settings(), WatchOptions(model="models:/yard@champion")
+    folders = [saved_student(tmp_path / "copy", is_blind=False), saved_model(tmp_path / "gwm")]
+    for folder in (*folders, saved_student(tmp_path / "blind", is_blind=True)):
+        run = find_or_create_run(settings, folder, tags={}, params={})
+        log_model(run, location(folder))
+        register_model(settings, name="yard", run_id=run.run_id)
+    restless = write(tmp_path / "ball.mp4", frames(6, [(0, 0.2), (3, 0.8), (6, 0.2)]))
+    with RtspServer(tmp_path) as server, server.camera("public", restless):
+        cameras = find_cameras([str(write_cameras(tmp_path / "cameras.yaml", {"yard": server.url("public")}))])
+        with Watcher(cameras, options, settings) as watcher:
+            events = watcher.events()
+            first = next(events)
+            assert first.model == "realtime"
+            set_alias(settings, name="yard", alias=CHAMPION, version=1)
+            wait_for(lambda: watcher.statuses["yard"].model == "models:/yard/1")
+            set_alias(settings, name="yard", alias=CHAMPION, version=2)
+            wait_for(lambda: "cannot run" in caplog.text)
+            num_analysed = watcher.statuses["yard"].num_analysed
+            wait_for(lambda: watcher.statuses["yard"].num_analysed > num_analysed + 20)
+            assert watcher.statuses["yard"].model == "models:/yard/1"
+            set_alias(settings, name="yard", alias=CHAMPION, version=3)
+            assert next(each for each in events if each.id == first.id).model == "models:/yard/3"
+            set_alias(settings, name="yard", alias=CHAMPION, version=1)
+            assert next(each for each in events if each.end is None).model == "models:/yard/1"
+    assert caplog.text.count("no models:/yard@champion yet") == caplog.text.count("yard/2 cannot run") == 1

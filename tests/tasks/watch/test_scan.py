@@ -1,0 +1,88 @@
+"""Recordings in, events out, by ``gwm.watch`` and by the command."""
+
+from __future__ import annotations
+
+import json
+from datetime import datetime
+from pathlib import Path
+
+import av
+import cv2
+import pytest
+from typer.testing import CliRunner
+
+import gwm
+from pipelines.cli import app
+from tasks.footage import discover
+from tests.tasks.support.passing_ball import FPS, frames, read_lines, write, write_cameras
+
+NOON = datetime(2024, 5, 6, 12).timestamp()
+
+
+def pixels(*videos: Path) -> list[bytes]:
+    found = []
+    for video in videos:
+        with av.open(str(video)) as container:
+            found += [frame.to_ndarray().tobytes() for frame in container.decode(video=0)]
+    return found
+
+
+def test_an_object_that_stops_between_two_files_is_one_event_with_one_copied_clip(tmp_path: Path, monkeypatch) -> None:
+    monkeypatch.setenv("GWM_FOOTAGE", str(tmp_path / "footage"))
+    images = frames(27, [(11.5, -0.07), (12.5, 0.35), (15.5, 0.35), (17, 1.07)])
+    files = [
+        write(tmp_path / f"nvr/ch1_202405061200{start:02d}.mp4", images[FPS * start : FPS * end], b_frames=2)
+        for start, end in ((0, 14), (14, 27))
+    ]
+    cameras, out = write_cameras(tmp_path / "cameras.yaml", {"../Yard": "nvr"}), tmp_path / "out"
+    start, event = gwm.watch(cameras, out=out, starts=True, record=True)
+    assert (start.id, start.end, start.clip) == (event.id, None, None)
+    assert (event.camera, event.file, event.offset_seconds) == ("../Yard", str(files[0]), pytest.approx(11.8, abs=0.4))
+    assert (event.start.timestamp() - NOON, event.end.timestamp() - NOON) == pytest.approx((11.8, 16.9), abs=0.4)
+    (crossing,) = event.crossings
+    assert (crossing.direction, crossing.time.timestamp() - NOON) == ("in", pytest.approx(15.81, abs=0.15))
+    assert read_lines(out / "events.jsonl") == [json.loads(event.to_json())]
+    clip, original = pixels(out / event.clip), pixels(*files)
+    assert 11 * FPS < len(clip) < 13 * FPS
+    assert sum(a != b for a, b in zip(clip, original[8 * FPS :], strict=False)) <= 2  # B-frames after the last packet
+    thumbnail = cv2.imread(str(out / event.thumbnail))
+    _, green, red = thumbnail[len(thumbnail) // 2, thumbnail.shape[1] // 2].tolist()
+    assert red > green + 50  # the ball
+    samples = [Path(item.uri) for item in discover([str(tmp_path / "footage")]).items]
+    assert [path.name.rpartition("-")[2] for path in samples] == ["event.mp4", "quiet.mp4"]
+    assert all(10 * FPS <= len(pixels(path)) <= 11.5 * FPS for path in samples)
+
+
+def test_the_command_skips_a_broken_file_and_a_second_scan_replaces_the_events(tmp_path: Path) -> None:
+    write(tmp_path / "gate_001.mp4", frames(3.5))
+    (tmp_path / "gate_002.mp4").write_bytes(b"not a video")
+    cameras, out = write_cameras(tmp_path / "cameras.yaml", {"gate": "."}), tmp_path / "out"
+    first = CliRunner().invoke(app, ["watch", str(cameras), "--out", str(out)])
+    assert (first.exit_code, first.stdout.count("\n")) == (0, 1)
+    assert "middle in" in first.stdout
+    assert "gate_002.mp4 could not be scanned" in first.stderr
+    second = CliRunner().invoke(app, ["watch", str(cameras), "--out", str(out), "--json"])
+    started, ended = map(json.loads, second.stdout.splitlines())
+    assert (started["end"], read_lines(out / "events.jsonl")) == (None, [ended])
+    assert sorted(map(str, out.glob("clips/*/*"))) == [str(out / ended["thumbnail"]), str(out / ended["clip"])]
+
+
+def test_a_scan_without_a_readable_file_fails(tmp_path: Path) -> None:
+    (tmp_path / "a.mp4").write_bytes(b"not a video")
+    with pytest.raises(gwm.FootageError, match="no recording is readable"):
+        list(gwm.watch(tmp_path / "a.mp4"))
+
+
+@pytest.mark.parametrize(
+    ("arguments", "message"),
+    [
+        ({"source": 3}, "source=3"),
+        ({"source": []}, "source="),
+        ({"keep": 5}, "keep=5"),
+        ({"record_minutes": 0}, "record_minutes=0"),
+        ({"starts": "no"}, "starts="),
+    ],
+)
+def test_arguments_are_checked_before_the_first_event(arguments: dict, message: str) -> None:
+    with pytest.raises(gwm.InputError, match=message):
+        gwm.watch(**{"source": "-"} | arguments)
