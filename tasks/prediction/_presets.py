@@ -12,7 +12,7 @@ from pathlib import Path
 import torch
 
 from model.errors import InputError
-from model.methods import LegacyStudent, MethodConfig, Student, StudentConfig, Things
+from model.methods import LegacyStudent, Method, MethodConfig, Student, StudentConfig, Things
 from model.networks.change_network import ChangeNetwork
 from model.networks.foreground_network import ForegroundNetwork
 from model.networks.mask_refiner import MaskRefiner
@@ -138,23 +138,25 @@ def build_predictor(
             method, objectness = load_motion_model(device).method, lambda: head
         else:  # loading takes seconds, which overlap with the motion segmentation
             objectness = ThreadPoolExecutor(1, "objectness").submit(load_things_model, device).result
-    if isinstance(method, Student):
-        foreground = method.network.folded().to(device)
-    else:
-        foreground = None if isinstance(method, LegacyStudent) else bundled_foreground(device)
     networks = Networks(
         segmenter=method,
         flow_estimator=estimator if config.pipeline.uses_flow else None,
         objectness=objectness,
         instance_embedding=_instance_embedding(),
         change=_bundled(ChangeNetwork, CHANGE_NETWORK, device),
-        foreground=foreground,
+        foreground=_foreground(method, device),
         refiner=_bundled(MaskRefiner, MASK_REFINER, device),
         sam2=read_sam2(fetch_weights(CLICK_WEIGHTS).path, device) if config.sam2 else None,
         roles=model.roles,
         device=torch.device(device),
     )
     return VideoPredictor(config, networks)
+
+
+def _foreground(method: Method, device: str) -> ForegroundNetwork | None:
+    if isinstance(method, Student):
+        return method.network.folded().to(device)
+    return None if isinstance(method, LegacyStudent) else bundled_foreground(device)
 
 
 def _with_objectness(*, quick: bool, resting: bool) -> PredictorConfig:
