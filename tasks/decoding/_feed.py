@@ -151,7 +151,7 @@ class _Sender:
         self._unsent: list[Packet] = []
         self._needs_keyframe, self._is_skipping = "live" in job, False
         self._num_dropped = self._num_damaged = 0
-        self._has_decoded, self._frameless_seconds = False, 0
+        self._is_requested, self._has_decoded, self._frameless_seconds = False, False, 0
         self._last_message = time.monotonic()
 
     def add(self, packet: Any, seconds: float, *, is_late: bool = False) -> None:
@@ -195,15 +195,17 @@ class _Sender:
 
     def _offer(self, frame: Any) -> None:
         seconds, self._has_decoded = frame.pts / TICKS, True
+        captured = None if self.clock_offset is None else self.clock_offset + seconds
+        if not self._is_requested:
+            interval = self._link.next_request(None if captured is None else max(0.0, captured - time.monotonic()))
+            self._is_requested, self._sampler.interval = interval is not None, interval or self._sampler.interval
         if not self._sampler.take(seconds):
             return
         self._frameless_seconds = 0
-        captured = None if self.clock_offset is None else self.clock_offset + seconds
-        interval = self._link.next_request(None if captured is None else max(0.0, captured - time.monotonic()))
-        if interval is None:
+        if not self._is_requested:
             self._num_dropped += 1
             return
-        self._sampler.interval, image = interval, self._scaler.to_rgb(frame, self._decoder)
+        self._is_requested, image = False, self._scaler.to_rgb(frame, self._decoder)
         if self._copier and not self._scaler.is_rotated:
             packet_format = PacketFormat(self._decoder.name, frame.width, frame.height)
         else:

@@ -70,7 +70,8 @@ class Feed(DecodeSession):
             super().__init__(job, replace(endless, stall_seconds=min(limits.stall_seconds, _STALL_SECONDS)))
         else:
             super().__init__(job, limits, source)
-        self.send({"next": interval})
+        self._is_requested = False
+        self.request(interval)
         self.duration_seconds = 0.0
         """After the last frame, the length of the timeline."""
         self.last_packets: list[Packet] = []
@@ -84,11 +85,16 @@ class Feed(DecodeSession):
         except (TypeError, ValueError) as error:
             raise self.protocol_error(error) from error
 
-    def read(self, interval: float) -> FeedFrame | None:
-        """Return the next frame, or None at the end.
+    def request(self, interval: float) -> None:
+        """Let the child prepare the frame ``interval`` seconds after the last one, unless one is requested already."""
+        if not self._is_requested:
+            self._is_requested = True
+            self.send({"next": interval})
 
-        The child decodes the following frame meanwhile. ``interval`` is the time from that one to the one after it.
-        """
+    def read(self, interval: float) -> FeedFrame | None:
+        """Like ``request``, but wait for the frame and return it; None at the end."""
+        self.request(interval)
+        self._is_requested = False
         data, message = _receive_bytes(self)
         try:
             packets = [each for each in unpack(data) if math.isfinite(each.seconds)]
@@ -96,7 +102,6 @@ class Feed(DecodeSession):
                 self.duration_seconds, self.last_packets = _finite(message["end"]), packets
                 return None
             image, (codec, width, height) = self.picture(message), message["format"]
-            self.send({"next": interval})
             return FeedFrame(
                 seconds=_finite(message["seconds"]),
                 clock=message["captured"] and _finite(message["captured"]) + time.time() - time.monotonic(),

@@ -68,10 +68,14 @@ class Analysis:
         self._sampled: dict[bool, str] = {}
 
     @property
+    def is_quiet(self) -> bool:
+        """Whether no object has been in view for a while."""
+        return (self._seconds or 0.0) - self._last_object > _QUIET_AFTER_SECONDS
+
+    @property
     def interval(self) -> float:
-        """The time that should pass between frames; it is longer while no object is in view."""
-        is_quiet = (self._seconds or 0.0) - self._last_object > _QUIET_AFTER_SECONDS
-        return 1 / min(self._camera.settings.fps, _QUIET_FPS if is_quiet else float("inf"))
+        """The time that should pass until the next frame."""
+        return 1 / min(self._camera.settings.fps, _QUIET_FPS if self.is_quiet else float("inf"))
 
     def update(self, frame: FeedFrame, moment: Moment, model: WatchModel, regions: Regions) -> StreamFrame:
         """Analyse a frame. The model and the regions may differ from those of the previous frame."""

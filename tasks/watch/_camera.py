@@ -151,6 +151,8 @@ class CameraRunner:
     def _read(self, feed: Feed, moment_of: Callable[[FeedFrame], Moment], state: str) -> None:
         analysis = self._analysis = self._analysis or Analysis(self.camera, self.model, self._outputs, self._report)
         while frame := feed.read(analysis.interval):
+            if not analysis.is_quiet:  # otherwise this frame may show an object, and the next one must follow sooner
+                feed.request(analysis.interval)
             moment, old, model = moment_of(frame), self._status, self.model
             found = analysis.update(frame, moment, model, self.orders.regions[self.camera.name])
             now = time.monotonic()

@@ -37,8 +37,8 @@ def test_an_object_that_stops_between_two_files_is_one_event_with_one_copied_cli
     cameras, out = write_cameras(tmp_path / "cameras.yaml", {"../Yard": "nvr"}), tmp_path / "out"
     start, event = gwm.watch(cameras, out=out, starts=True, record=True)
     assert (start.id, start.end, start.clip) == (event.id, None, None)
-    assert (event.camera, event.file, event.offset_seconds) == ("../Yard", str(files[0]), pytest.approx(11.8, abs=0.4))
-    assert (event.start.timestamp() - NOON, event.end.timestamp() - NOON) == pytest.approx((11.8, 16.9), abs=0.4)
+    assert (event.camera, event.file, event.offset_seconds) == ("../Yard", str(files[0]), pytest.approx(11.7, abs=0.3))
+    assert (event.start.timestamp() - NOON, event.end.timestamp() - NOON) == pytest.approx((11.7, 16.9), abs=0.3)
     (crossing,) = event.crossings
     assert (crossing.direction, crossing.time.timestamp() - NOON) == ("in", pytest.approx(15.81, abs=0.15))
     assert read_lines(out / "events.jsonl") == [json.loads(event.to_json())]
