@@ -10,31 +10,47 @@ from datetime import datetime
 from pathlib import PurePosixPath
 
 _MAX_SEAM_SECONDS = 5.0  # between consecutive files; names give whole seconds, and recorders cut at keyframes
+_MAX_SINGLES = 16
 _TIMESTAMP = re.compile(r"(?<!\d)((?:19|20)\d\d)[-_./]?(\d\d)[-_./]?(\d\d)[-_.T /]?(\d\d)[-_.:h/]?(\d\d)[-_.:m]?(\d\d)")
 _DIGITS = re.compile(r"[\d\-_. ]+")
 
 
-def camera_key(uri: str) -> tuple[str, ...]:
-    """Return the parts of a file's path without its date, time and running number. A camera's files agree in these."""
-    path, parts, is_dated = PurePosixPath(uri.partition("?")[0] if "://" in uri else uri), [], False
+def camera_keys(uris: Sequence[str]) -> list[tuple[str, ...]]:
+    """Return for each file the parts of its path that identify its camera.
+
+    These are the folders and the file's name, without dates, times and running numbers. If a folder has very many
+    names that occur once, they follow a scheme that is not known here, and the folder alone is the camera.
+    """
+    parts = [_split(uri) for uri in uris]
+    counts = Counter(parts)
+    singles = Counter(folders for (folders, _), count in counts.items() if count == 1)
+    return [
+        (*folders, stem) if stem and (counts[folders, stem] > 1 or singles[folders] <= _MAX_SINGLES) else folders
+        for folders, stem in parts
+    ]
+
+
+def _split(uri: str) -> tuple[tuple[str, ...], str]:
+    path, folders, is_dated = PurePosixPath(uri.partition("?")[0] if "://" in uri else uri), [], False
     for folder in path.parts[:-1]:
         is_dated = is_dated or bool(re.match(r"(19|20)\d\d", folder))
         if not (is_dated and _DIGITS.fullmatch(folder)):  # before a date, a number is a channel
-            parts.append(folder)
-    if stamp := _TIMESTAMP.search(path.stem):
-        stem = path.stem[: stamp.start()] or path.stem[stamp.end() :].lstrip("0123456789-_. ")
+            folders.append(folder)
+    stem = re.sub(r"\[.*\]$", "", path.stem)  # Dahua's flags
+    if stamp := _TIMESTAMP.search(stem):
+        stem = stem[: stamp.start()] or stem[stamp.end() :].lstrip("0123456789-_. ")
     else:
-        stem = "" if _DIGITS.fullmatch(path.stem) else re.sub(r"\d{3,}$", "", path.stem)
-    return (*parts, stem.strip("-_. ")) if stem.strip("-_. ") else tuple(parts)
+        stem = "" if _DIGITS.fullmatch(stem) else re.sub(r"\d{3,}$", "", stem)
+    return tuple(folders), stem.strip("-_. ")
 
 
 def short_names(keys: Sequence[tuple[str, ...]]) -> list[str]:
     """Name each key by as few of its last parts as tell it from the others. Equal keys get numbers."""
+    endings = Counter(key[start:] for key in set(keys) for start in range(len(key)))
     names, seen = [], Counter[str]()
     for key in keys:
-        others = [other for other in keys if other != key]
-        length = next((n for n in range(1, len(key)) if all(other[-n:] != key[-n:] for other in others)), len(key))
-        seen[name := "/".join(key[-length:])] += 1
+        name = "/".join(next((key[-n:] for n in range(1, len(key)) if endings[key[-n:]] == 1), key))
+        seen[name] += 1
         names.append(name if seen[name] == 1 else f"{name} ({seen[name]})")
     return names
 

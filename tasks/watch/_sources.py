@@ -21,7 +21,7 @@ from tasks.errors import InputError
 from tasks.footage import VIDEO_EXTENSIONS, FootageItem, discover, extension, natural_key
 from tasks.storage import location
 from tasks.text import decode_text, plural
-from tasks.watch._recordings import camera_key, short_names
+from tasks.watch._recordings import camera_keys, short_names
 from tasks.watch._regions import Name, Regions, validated
 from tasks.watch._tracks import EventRules
 
@@ -84,9 +84,9 @@ def find_cameras(sources: Sequence[str], *, out: Path | None = None) -> list[Cam
             addresses.append(address)
         else:
             paths.append(source)
-    files = defaultdict(list)
-    for item in _recordings(paths, out) if paths else ():
-        files[camera_key(item.uri)].append(item)
+    files, videos = defaultdict(list), _recordings(paths, out) if paths else ()
+    for video, key in zip(videos, camera_keys([each.uri for each in videos]), strict=True):
+        files[key].append(video)
     addresses = list(dict.fromkeys(addresses))
     names = short_names([*map(_address_key, addresses), *files])
     cameras += [Camera(name=name, address=address) for name, address in zip(names, addresses, strict=False)]

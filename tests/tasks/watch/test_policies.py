@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from collections import Counter
 from datetime import datetime
 
 import pytest
@@ -10,7 +11,7 @@ from tasks.errors import InputError
 from tasks.watch import Camera, Status
 from tasks.watch._notices import Notices
 from tasks.watch._policies import SAMPLE_SECONDS, GapFinder, parse_size, retry_seconds, sample_path
-from tasks.watch._recordings import camera_key, recording_start, short_names
+from tasks.watch._recordings import camera_keys, recording_start, short_names
 from tasks.watch._records import file_name
 from tasks.watch._workers import assign_cameras
 
@@ -93,11 +94,14 @@ def test_recordings_are_grouped_by_camera() -> None:
         "1": ["/zoneminder/1/2024-05-06/001.mp4"],
         "pond/IMG": ["/traps/pond/IMG_0001.MP4", "/traps/pond/IMG_0002.MP4"],
         "wood/IMG": ["/traps/wood/IMG_0001.MP4"],
+        "porch": ["/dvr/porch/2024-05-06/12/12.00.00-12.05.00[M][0@0][0].dav"],
+        "uploads": [f"/uploads/{number}f3a.mp4" for number in range(20)],
         "cam2": ["/clips/cam2.mp4"],
         "yard": ["s3://bucket/2024-05-06_12-00-00_yard.mkv"],
     }
-    keys = [{camera_key(uri) for uri in uris} for uris in cameras.values()]
-    assert short_names([key for each in keys for key in each]) == list(cameras)
+    keys = camera_keys([uri for uris in cameras.values() for uri in uris])
+    assert list(Counter(keys).values()) == [len(uris) for uris in cameras.values()]
+    assert short_names(list(dict.fromkeys(keys))) == list(cameras)
 
 
 @pytest.mark.parametrize(
