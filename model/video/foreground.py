@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from collections.abc import Iterable
 from dataclasses import dataclass
 
 import cv2
@@ -12,11 +13,15 @@ from jaxtyping import Bool, Float
 from model.masks import Image, resize_fast, resize_linear
 from model.networks.foreground_network import CELL_PX, SIZE_MULTIPLE, ForegroundNetwork
 from model.video._stabiliser import Stabiliser
-from model.video.background import IDENTITY, warp_affine
+from model.video.background import IDENTITY, Background, warp_affine
 from model.video.camera import CameraEstimation, Transform, displacement_px, relative
 from model.video.plate import RunningPlate, Window
 
 _MARGIN_TILES = np.ones((5, 5), np.uint8)  # the context that the network gets around a change
+_SETTLED_FRAMES, _SAMPLE_SECONDS = (
+    60,
+    0.05,
+)  # the weight of a plate of a whole clip, and the pace at which it is sampled
 _WINDOW_STEP_PX = 64  # few distinct sizes, because the convolution library prepares its kernels for each
 _PASS_OVERHEAD_PX = 10_000  # a network pass takes as long as this many more pixels
 
@@ -98,6 +103,23 @@ class ForegroundDetector:
             shift_px=shift,
             is_camera_moving=self._seconds_in_place < self._camera.min_seconds,
         )
+
+    def start_from(
+        self, background: Background, samples: Iterable[tuple[Image, Bool[np.ndarray, "H W"]]], first: Image
+    ) -> None:
+        """Begin with what a whole clip tells: its plate, and the statistics of aligned frames outside their objects.
+
+        ``first`` is the frame that ``update`` gets first.
+        """
+        self._start(background.plate, 1.0)
+        plate = self._plate
+        assert plate is not None
+        for image, objects in samples:
+            plate.weight[:] = _SETTLED_FRAMES
+            plate.observe(image)
+            plate.update(objects.astype(np.float32), np.zeros_like(plate.weight), _SAMPLE_SECONDS)
+        plate.weight[:] = 1 + background.support * np.float32(_SETTLED_FRAMES / 255)
+        plate.resume_at(warp_affine(first, relative(self._stabiliser.update(first), IDENTITY), background.plate))
 
     def _start(self, image: Image, seconds: float) -> Detection:
         self._plate, self._stabiliser = RunningPlate(image), Stabiliser(image, self._camera)

@@ -17,13 +17,13 @@ from model.masks import Image
 from model.video._chunk import MAX_BURST_FRAMES, Chunk, ChunkResult, Networks, Observer, OnProgress, Pipeline, frames_in
 from model.video._spool import FrameSpool, ProbabilitySpool
 from model.video.camera import CameraEstimation, CameraMotion
-from model.video.cues.change import BackgroundSubtraction
+from model.video.cues.change import BackgroundSubtraction, Change, confirmed_motion
 from model.video.cues.colour import ColourSelfTraining
 from model.video.cues.fusion import Fusion
 from model.video.cues.motion import Motion, MotionSegmentation
 from model.video.cues.objectness import Keyframes, ObjectnessPrior
 from model.video.cues.pauses import PauseFilling
-from model.video.cues.seeds import Seeds, WeakMotion, changed_objects, stationary_objects
+from model.video.cues.seeds import Seeds, WeakMotion, agreeing, changed_objects, stationary_objects
 from model.video.cues.segments import ImageSegmentation
 from model.video.cues.self_training import SelfTraining
 from model.video.tracking.instances import InstanceTracking
@@ -49,8 +49,8 @@ class _FromMotion(Pipeline):
 
     @property
     def max_side_px(self) -> int:
-        """No step needs more detail than the optical flow."""
-        return self.flow.side_px
+        """That of the optical flow, unless background subtraction is set to more."""
+        return max(self.flow.side_px, round((2 * self.change.detection.max_pixels) ** 0.5))
 
     def _measure(
         self, images: Iterable[Image], frame_rate: float, networks: Networks, observer: Observer
@@ -59,29 +59,34 @@ class _FromMotion(Pipeline):
         large, small = FrameSpool(as_jpeg=True), FrameSpool(as_jpeg=False)
         for image in images:
             large.append(image)
-            small.append(self.change.resize(image))
+            small.append(self.change.detection.resize(image))
         camera = self.camera.estimate(small, frame_rate) if self.camera else CameraMotion.moving(small)
         flow, motion = self.motion.segment(large, frame_rate, camera, self.flow, networks, observer)
         return Chunk(images=large, frame_rate=frame_rate, camera=camera, flow=flow), motion
+
+    def _subtract(self, chunk: Chunk, networks: Networks) -> Change | None:
+        """Return what background subtraction finds on its own; None if it does not apply."""
+        applies = chunk.camera.is_static and self.subtracts_background and len(chunk) > 2
+        return self.change.find(chunk, networks.foreground) if applies and networks.foreground else None
 
     def _finish(
         self,
         chunk: Chunk,
         foreground: Float[Tensor, "t h w"],
+        change: Change | None,
         keyframes: Keyframes | None,
         networks: Networks,
         on_progress: OnProgress,
     ) -> ChunkResult:
         """Sharpen the foreground of a static camera by background subtraction, and assign ids."""
         masks = ProbabilitySpool(foreground)
-        if chunk.camera.is_static and self.subtracts_background:
-            change = self.change.segment(chunk, foreground, keyframes is not None, networks, on_progress)
-            masks = change.masks
+        if change and networks.foreground:
+            change = self.change.complete(chunk, change, foreground, networks.foreground, on_progress)
             if change.sharp_frames:
-                tracks = self.static_tracking.track(masks, chunk.camera, chunk.frame_rate)
+                tracks = self.static_tracking.track(change.masks, change.camera, chunk.frame_rate, change.distances_px)
                 return ChunkResult(
-                    segments=masks,
-                    tracks=tracks,
+                    segments=change.masks,
+                    tracks=self.static_tracking.without_scenery(tracks, foreground, chunk.frame_rate),
                     sharp_frames=change.sharp_frames,
                     has_static_camera=True,
                     is_stills=chunk.is_stills,
@@ -110,7 +115,8 @@ class Default(_FromMotion):
     ) -> ChunkResult:
         """Segment the motion, complete it by appearance, and finish according to the camera."""
         chunk, motion = self._measure(images, frame_rate, networks, observer)
-        seeds = self._seeds(chunk, motion, networks)
+        change = self._subtract(chunk, networks)
+        seeds = self._seeds(chunk, motion, change, networks)
         foreground, keyframes = seeds.masks, None
         if seeds.masks.any():
             keyframes = self.objectness.around(chunk, seeds.masks, networks, observer.between(0.0, 0.7))
@@ -118,17 +124,19 @@ class Default(_FromMotion):
             learned = self.self_training.cues(
                 chunk, keyframes, prior, seeds.cue, self.objectness, self.refinement, networks
             )
-            foreground = self.fusion.fuse(seeds.cue, [prior, *learned], keyframes.indices, chunk.flow)
-        result = self._finish(chunk, foreground, keyframes, networks, observer.between(0.8, 1.0))
+            foreground = self.fusion.fuse(seeds.evidence, [prior, *learned], keyframes.indices, chunk.flow)
+        result = self._finish(chunk, foreground, change, keyframes, networks, observer.between(0.8, 1.0))
         warning = seeds.warning or (keyframes.warning if keyframes else None)
         return result if result.has_static_camera else replace(result, warning=warning)
 
-    def _seeds(self, chunk: Chunk, motion: Motion, networks: Networks) -> Seeds:
+    def _seeds(self, chunk: Chunk, motion: Motion, change: Change | None, networks: Networks) -> Seeds:
         """Return rough masks of the objects to segment, from the best evidence that the chunk has."""
         if len(chunk) == 1:
             return stationary_objects(chunk, motion.size, self.objectness, networks)
         if chunk.is_burst and chunk.camera.is_static:
             return changed_objects(stationary_objects(chunk, motion.size, self.objectness, networks), chunk.images)
+        if change:
+            return agreeing(*confirmed_motion(motion.masks, change))
         if motion.is_strong:
             return Seeds(masks=motion.masks)
         return self.weak_motion.confirm(chunk, motion.masks, self.objectness, networks)
@@ -141,7 +149,7 @@ class Resting(Default):
     camera: CameraEstimation | None = None
     """None, because background subtraction would remove the stationary objects."""
 
-    def _seeds(self, chunk: Chunk, motion: Motion, networks: Networks) -> Seeds:
+    def _seeds(self, chunk: Chunk, motion: Motion, change: Change | None, networks: Networks) -> Seeds:
         return stationary_objects(chunk, motion.size, self.objectness, networks)
 
 
@@ -159,10 +167,15 @@ class WithoutFeatures(_FromMotion):
     ) -> ChunkResult:
         """Segment the motion, fill its pauses, complete it by colour, and finish according to the camera."""
         chunk, motion = self._measure(images, frame_rate, networks, observer)
-        foreground = self.pauses.fill(chunk, motion.masks) if motion.is_strong else 0 * motion.masks
+        change = self._subtract(chunk, networks)
+        masks = confirmed_motion(motion.masks, change)[0] if change and not chunk.is_burst else motion.masks
+        foreground = (
+            self.pauses.fill(chunk, masks) if motion.is_strong and not (change and chunk.flow.fails) else 0 * masks
+        )
         if self.colour and foreground.any():
             foreground = self.colour.complete(chunk.images, foreground, networks.device, observer.between(0.0, 0.8))
-        return self._finish(chunk, foreground, None, networks, observer.between(0.8 if self.colour else 0.0, 1.0))
+        on_progress = observer.between(0.8 if self.colour else 0.0, 1.0)
+        return self._finish(chunk, foreground, change, None, networks, on_progress)
 
 
 @dataclass(frozen=True, kw_only=True)

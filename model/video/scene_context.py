@@ -40,12 +40,18 @@ class SceneContext:
 
     def background(self, objects: Sequence[Bool[np.ndarray, "h w"]] = (), *, has_margin: bool = True) -> Background:
         """Return the temporal median without ``objects``, one mask per sample, and without a margin around them."""
+        return estimate_background(*self.aligned_samples(objects, has_margin=has_margin))
+
+    def aligned_samples(
+        self, objects: Sequence[Bool[np.ndarray, "h w"]] = (), *, has_margin: bool = True
+    ) -> tuple[UInt8[np.ndarray, "n h w 3"], Bool[np.ndarray, "n h w"]]:
+        """Return the samples and their ``objects`` as the camera of the middle frame sees them."""
         backs = [relative(self._transforms[index], IDENTITY) for index in self.samples]
         aligned = np.stack([warp_affine(self.frames[i], back) for i, back in zip(self.samples, backs, strict=True)])
         excluded = np.zeros(aligned.shape[:3], bool)
         for number, mask in enumerate(each.view(np.uint8) for each in objects):
             excluded[number] = warp_affine(cv2.dilate(mask, _EXCLUSION) if has_margin else mask, backs[number]) > 0
-        return estimate_background(aligned, excluded)
+        return aligned, excluded
 
     def aligned(
         self, index: int, background: Background | None, *, is_stills: bool = False

@@ -1,177 +1,184 @@
-"""Background subtraction: with a static camera, a learned comparison with the empty scene finds small objects too."""
+"""Background subtraction: the network of the real-time model, with what only a whole clip allows."""
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Iterator, Sequence
-from dataclasses import dataclass, field
+from collections.abc import Iterator, Sequence
+from dataclasses import dataclass, field, replace
 
 import cv2
 import numpy as np
 import torch
-from jaxtyping import Float, Int, UInt8
+from jaxtyping import Float
 from torch import Tensor
 
-from model.masks import Image
+from model.masks import Image, components, resize_fast, resize_linear
 from model.masks.soft import resize_mask
-from model.video._batching import batch_size, batches, run_batch
-from model.video._chunk import Chunk, Networks, OnProgress
-from model.video._spool import ProbabilitySpool
-from model.video.background import Background, network_input
-from model.video.cues._region_fusion import CellMaps, RegionFusion
-from model.video.foreground import ForegroundDetection
+from model.networks.foreground_network import CELL_PX, ForegroundNetwork
+from model.video._chunk import Chunk, OnProgress, frames_in
+from model.video._spool import FrameSpool, ProbabilitySpool
+from model.video.background import estimate_background, evenly_spaced
+from model.video.camera import CameraEstimation, CameraMotion, Stretch
+from model.video.foreground import Detection, ForegroundDetection, ForegroundDetector
 from model.video.scene_context import SceneContext
 
-_CELL_PX = 4
+_STILL_SECONDS = 0.5  # the time that is assumed between stills
+_DISTANCE_UNIT_PX = 1024.0  # a spool stores values up to 1
 
 
 @dataclass(frozen=True, kw_only=True, eq=False)
 class Change:
-    """The foreground of a chunk after background subtraction."""
+    """The foreground of a chunk according to background subtraction."""
 
+    camera: CameraMotion
+    """The chunk's, with its images at the resolution of ``masks``."""
     masks: ProbabilitySpool
-    sharp_frames: set[int]
+    boxes: ProbabilitySpool = field(default_factory=ProbabilitySpool)
+    sharp_frames: frozenset[int] = frozenset()
     """The frames whose masks come from the plate. The others show a close-up or a moving camera, and need refining."""
+
+    def distances_px(self, frame: int) -> Float[np.ndarray, "4 h w"] | None:
+        """Return the boxes of a frame, as in ``Detection``, if its mask comes from the plate."""
+        return _DISTANCE_UNIT_PX * self.boxes[frame].numpy() if frame in self.sharp_frames else None
 
 
 @dataclass(frozen=True, kw_only=True)
 class BackgroundSubtraction:
-    """Compares the frames of each static stretch with the empty scene.
+    """Runs ``ForegroundDetector`` over each static stretch, first alone and then with the other cues as its prior.
 
-    The background model is a temporal median that leaves out the *prior*, the foreground of the other cues, so an
-    object that pauses is not absorbed. ``ChangeNetwork`` fuses the difference to it with the differences to
-    neighbouring frames and with the prior. The model is then estimated again without the objects that the network
-    found; doing so three times was 4 J worse. ``RegionFusion`` keeps the prior where that is more reliable.
+    The second run starts from the temporal median of the whole stretch without the objects found so far, and goes both
+    ways. The plain median was 8 J worse than no plate at all on static cameras, because it absorbs slow objects.
     """
 
     detection: ForegroundDetection = field(default_factory=ForegroundDetection)
-    """The working resolution."""
-    max_pixels: int = 240 * 426
-    """Frames are resized to this many pixels."""
-    max_enlargement: float = 2.0
-    """Smaller frames are enlarged by at most this factor."""
-    flat_gradient: int = 4
-    """An area is flat if its 3 x 3 neighbourhoods span at most this many grey levels after a slight blur."""
-    min_flat_inside: float = 0.3
-    """A flat area of which a mask covers less than this fraction is background."""
-    regions: RegionFusion = field(default_factory=RegionFusion)
-    """Decides where the prior stays."""
+    """The working resolution, and which parts of a frame the network skips."""
+    warm_up_seconds: float = 5.0
+    """The first run learns its plate from this much footage, played backwards."""
+    min_object_px: float = 8.0
+    """If the typical object is smaller than a square of this side at the working resolution, that is raised."""
+    close_up_area: float = 0.01
+    """A stretch keeps the prior if most of that, and this fraction of the frame, hides unseen background."""
 
-    def resize(self, image: Image) -> Image:
-        """Return a frame at the resolution that ``segment`` expects of the camera's stretches."""
-        scale = min(self.max_enlargement, (self.max_pixels / (image.shape[0] * image.shape[1])) ** 0.5)
-        size = [max(1, round(side * scale)) for side in image.shape[1::-1]]
-        return np.asarray(cv2.resize(image, size, interpolation=cv2.INTER_AREA if scale < 1 else cv2.INTER_CUBIC))
+    def find(self, chunk: Chunk, network: ForegroundNetwork) -> Change:
+        """Return what the network finds without a prior; nothing while the camera moves."""
+        change = self._find(chunk, chunk.camera, network)
+        size, images = chunk.camera.stretches[0].images[0].shape, chunk.images
+        zoom = min(self.detection.max_zoom, images[0].shape[1] / size[1])
+        if zoom < 1.4 or (typical := _typical_size_px(change.masks)) >= self.min_object_px:
+            return change
+        pixels = round(size[0] * size[1] * min(zoom, 2 * self.min_object_px / typical) ** 2)
+        larger = replace(self.detection, max_pixels=pixels).working_size(*images[0].shape[:2])
+        return self._find(chunk, _resized(chunk.camera, images, larger), network)
 
-    def segment(
-        self,
-        chunk: Chunk,
-        prior: Float[Tensor, "t h w"],
-        has_appearance: bool,
-        networks: Networks,
-        on_progress: OnProgress,
-    ) -> Change:
-        """Return the foreground of every frame. ``has_appearance`` tells whether the prior is more than motion."""
-        if networks.change is None or (chunk.is_burst and not has_appearance and _trusts_flow(chunk, prior)):
-            return Change(masks=ProbabilitySpool(prior), sharp_frames=set())
-        if chunk.is_burst and not has_appearance:  # failed flow also marks where an object was
-            prior = torch.zeros_like(prior)
-        masks, sharp = ProbabilitySpool(), set[int]()
-        for stretch in chunk.camera.stretches:
-            own = prior[stretch.frames.start : stretch.frames.stop]
-            resized = (resize_mask(mask, stretch.images[0].shape[:2]) for mask in own)
+    def _find(self, chunk: Chunk, camera: CameraMotion, network: ForegroundNetwork) -> Change:
+        masks, seconds = ProbabilitySpool(), _frame_seconds(chunk)
+        for stretch in camera.stretches:
+            images, detector = stretch.images, self._detector(network)
             if not stretch.is_static:
-                masks.extend(resized)
+                masks.extend([torch.zeros(images[0].shape[:2])] * len(images))
                 continue
-            context, changes = SceneContext(stretch), ProbabilitySpool()
-            priors = ProbabilitySpool(map(self._without_halo, resized, stretch.images))
-            background = _background(chunk, context, priors, networks)
-            found = _detect(chunk, context, priors, background, range(len(own)), networks)
-            for mask in map(self._without_halo, found, stretch.images):
-                changes.extend([mask])
-                on_progress((len(masks) + len(changes)) / len(chunk))
-            fused, close_up = self._fuse(priors, changes, stretch.images, background, is_stills=chunk.is_stills)
-            masks.extend(fused)
-            sharp.update(stretch.frames if close_up < 0.5 else ())
-        return Change(masks=masks, sharp_frames=sharp)
+            for image in images[1 : 1 + frames_in(self.warm_up_seconds, 1 / seconds)][::-1]:
+                detector.update(image, seconds)
+            masks.extend(torch.from_numpy(detector.update(image, seconds).probability) for image in images)
+        return Change(camera=camera, masks=masks)
 
-    def _fuse(
-        self,
-        priors: ProbabilitySpool,
-        changes: ProbabilitySpool,
-        frames: Sequence[Image],
-        background: Background,
-        *,
-        is_stills: bool,
-    ) -> tuple[Iterable[Float[Tensor, "h w"]], float]:
-        """Return the change or the prior, by region, and the fraction of the prior that is a close-up."""
-        maps = CellMaps(
-            change=np.stack([_cells(255 * (mask > 0.5).byte().numpy()) for mask in changes.groups()]),
-            prior=np.stack([_cells(255 * (mask > 0.5).byte().numpy()) for mask in priors.groups()]),
-            edges=np.stack([_cells(_gradient(frame)) for frame in frames]),
-            plate_edges=_cells(_gradient(background.plate)),
-            hidden=_cells(background.support) == 0,
+    def complete(
+        self, chunk: Chunk, first: Change, prior: Float[Tensor, "t h w"], network: ForegroundNetwork, done: OnProgress
+    ) -> Change:
+        """Return the foreground of every frame, given that of ``find`` and that of the other cues."""
+        masks, boxes, sharp = ProbabilitySpool(), ProbabilitySpool(), set[int]()
+        for stretch in first.camera.stretches:
+            size, own = stretch.images[0].shape[:2], prior[stretch.frames.start : stretch.frames.stop]
+            detections = self._both_ways(chunk, stretch, first, own, network) if stretch.is_static else None
+            for frame, mask in zip(stretch.frames, own, strict=True):
+                if detections is None:
+                    masks.extend([resize_mask(mask, size)])
+                    boxes.extend([torch.zeros(4, size[0] // CELL_PX, size[1] // CELL_PX)])
+                else:
+                    probability, distances = next(detections)
+                    masks.extend([probability])
+                    boxes.extend([distances])
+                    sharp.add(frame)
+                done(len(masks) / len(chunk))
+        return Change(camera=first.camera, masks=masks, boxes=boxes, sharp_frames=frozenset(sharp))
+
+    def _both_ways(
+        self, chunk: Chunk, stretch: Stretch, first: Change, prior: Float[Tensor, "t h w"], network: ForegroundNetwork
+    ) -> Iterator[tuple[Float[Tensor, "H W"], Float[Tensor, "4 h w"]]] | None:
+        """Return the mean masks and boxes of a backward and a forward run; None for a close-up."""
+        context, images = SceneContext(stretch), stretch.images
+
+        def prior_at(index: int) -> Float[np.ndarray, "H W"]:
+            return resize_linear(prior[index].numpy(), first.masks.frame_shape[1:])
+
+        known = [prior_at(index) > 0.5 for index in context.samples]
+        found = [first.masks.group(stretch.frames[index]).numpy() > 0.5 for index in context.samples]
+        samples, objects = context.aligned_samples(list(np.logical_or(known, found)), has_margin=not chunk.is_burst)
+        background = estimate_background(samples, objects)
+        if (np.array(known) & (background.support == 0)).mean() > max(self.close_up_area, np.mean(known) / 2):
+            return None
+
+        def run(indices: Sequence[int]) -> Iterator[Detection]:
+            detector, seconds = self._detector(network), _frame_seconds(chunk)
+            detector.start_from(background, zip(samples, objects, strict=True), images[indices[0]])
+            return (detector.update(images[index], seconds, prior_at(index)) for index in indices)
+
+        masks, boxes = ProbabilitySpool(), ProbabilitySpool()
+        for each in run(range(len(images))[::-1]):
+            masks.extend([torch.from_numpy(each.probability)])
+            boxes.extend([torch.from_numpy(each.distances_px / _DISTANCE_UNIT_PX)])
+        forward = enumerate(run(range(len(images))), 1)
+        return (_averaged(each, masks.group(-count), boxes[-count]) for count, each in forward)
+
+    def _detector(self, network: ForegroundNetwork) -> ForegroundDetector:
+        return ForegroundDetector(network, self.detection, CameraEstimation())
+
+
+def confirmed_motion(motion: Float[Tensor, "t h w"], change: Change) -> tuple[Tensor, Tensor]:
+    """Return the motion masks without the regions in which the network sees nothing, and its masks at their size.
+
+    Optical flow also marks foliage, rain and insects. It adds the parts of an object that the plate has absorbed.
+    """
+    kept, changes = motion.clone(), motion.clone()
+    for frame in (frame for stretch in change.camera.stretches if stretch.is_static for frame in stretch.frames):
+        changes[frame] = resize_mask(change.masks.group(frame), motion.shape[1:])
+        labels = cv2.connectedComponents((motion[frame] > 0.5).numpy().view(np.uint8))[1].ravel()
+        is_kept = 10 * np.bincount(labels, (changes[frame] > 0.5).numpy().ravel()) > np.bincount(labels)
+        is_kept[0] = True
+        kept[frame] *= torch.from_numpy(is_kept[labels]).view(motion.shape[1:])
+    return kept, changes
+
+
+def _averaged(
+    first: Detection, mask: Float[Tensor, "H W"], boxes: Float[Tensor, "4 h w"]
+) -> tuple[Float[Tensor, "H W"], Float[Tensor, "4 h w"]]:
+    own, cells = torch.from_numpy(first.probability), np.s_[CELL_PX // 2 :: CELL_PX, CELL_PX // 2 :: CELL_PX]
+    weight = (own[cells] + 1e-3) / (own[cells] + mask[cells] + 2e-3)
+    return (own + mask) / 2, torch.lerp(boxes, torch.from_numpy(first.distances_px / _DISTANCE_UNIT_PX), weight)
+
+
+def _frame_seconds(chunk: Chunk) -> float:
+    return max(1 / chunk.frame_rate, _STILL_SECONDS * chunk.is_burst)
+
+
+def _typical_size_px(masks: ProbabilitySpool) -> float:
+    """Return the side of a square with the area of the component that holds the median foreground pixel."""
+    regions = (components(masks.group(index).numpy() > 0.5, 4)[1] for index in evenly_spaced(len(masks)))
+    areas = np.sort([region.area for each in regions for region in each])
+    return float(areas[np.searchsorted(areas.cumsum(), areas.sum() / 2)] ** 0.5) if len(areas) else float("inf")
+
+
+def _resized(camera: CameraMotion, images: Sequence[Image], size: tuple[int, int]) -> CameraMotion:
+    frames, scale = FrameSpool(as_jpeg=False), np.divide(size, camera.stretches[0].images[0].shape[:2])[::-1]
+    for image in images:
+        frames.append(resize_fast(image, size))
+    factors = scale[:, None] / np.append(scale, 1)
+    return CameraMotion(
+        tuple(
+            Stretch(
+                frames=each.frames,
+                images=frames[each.frames.start : each.frames.stop],
+                samples=each.samples and {index: transform * factors for index, transform in each.samples.items()},
+            )
+            for each in camera.stretches
         )
-        takes_prior, close_up = self.regions.select(maps, is_stills=is_stills)
-        size = frames[0].shape[1::-1]
-        chosen = (cv2.resize(each.view(np.uint8), size, interpolation=cv2.INTER_NEAREST) > 0 for each in takes_prior)
-        return map(torch.where, map(torch.from_numpy, chosen), priors.groups(), changes.groups()), close_up
-
-    def _flat_areas(self, frame: Image) -> Int[np.ndarray, "h w"]:
-        """Label the connected areas without any edge; 0 elsewhere."""
-        is_flat = _gradient(np.asarray(cv2.GaussianBlur(frame, (0, 0), 1.0), np.uint8)) <= self.flat_gradient
-        return np.asarray(cv2.connectedComponents(is_flat.view(np.uint8), connectivity=4)[1])
-
-    def _without_halo(self, mask: Float[Tensor, "h w"], frame: Image) -> Float[Tensor, "h w"]:
-        """Remove the parts of a mask that no edge separates from a flat background, such as asphalt or sky."""
-        inside = (mask > 0.5).numpy()
-        if not inside.any():
-            return mask
-        areas = self._flat_areas(frame)
-        sizes = np.bincount(areas.ravel())
-        keep = np.bincount(areas[inside], minlength=len(sizes)) >= self.min_flat_inside * sizes
-        keep[0] = True
-        return mask * torch.from_numpy(keep[areas])
-
-
-def _trusts_flow(chunk: Chunk, motion: Float[Tensor, "t h w"]) -> bool:
-    """Return whether a burst keeps its motion masks: its median absorbs slow objects, and needs three frames."""
-    return len(chunk) < 3 or (bool((motion > 0.5).any()) and not chunk.flow.fails)
-
-
-def _background(chunk: Chunk, context: SceneContext, priors: ProbabilitySpool, networks: Networks) -> Background:
-    has_margin = not chunk.is_burst  # a burst has no samples to spare
-    known = [priors.group(index).numpy() > 0.5 for index in context.samples]
-    first = context.background(known, has_margin=has_margin)
-    found = _detect(chunk, context, priors, first, context.samples, networks)
-    return context.background([a | (b.numpy() > 0.5) for a, b in zip(known, found, strict=True)], has_margin=has_margin)
-
-
-def _detect(
-    chunk: Chunk,
-    context: SceneContext,
-    priors: ProbabilitySpool,
-    background: Background,
-    indices: Sequence[int],
-    networks: Networks,
-) -> Iterator[Float[Tensor, "h w"]]:
-    """Yield the change network's mask of each of these frames."""
-    network, is_stills = networks.change, chunk.is_stills
-    assert network is not None
-
-    def inputs_of(index: int) -> list[UInt8[Tensor, "11 h w"]]:
-        frame, neighbours, here = context.aligned(index, background, is_stills=is_stills)
-        assert here is not None
-        return [torch.from_numpy(network_input(frame, neighbours, here, priors.group(index).numpy()))]
-
-    for batch in batches(indices, batch_size(networks.device, context.frames[0].shape)):
-        yield from run_batch(lambda inputs: network(inputs).sigmoid(), list(map(inputs_of, batch)), networks.device)
-
-
-def _gradient(image: Image) -> UInt8[np.ndarray, "h w"]:
-    red, green, blue = cv2.split(cv2.morphologyEx(image, cv2.MORPH_GRADIENT, np.ones((3, 3), np.uint8)))
-    return np.asarray(cv2.max(cv2.max(red, green), blue), np.uint8)
-
-
-def _cells(image: UInt8[np.ndarray, "H W"]) -> UInt8[np.ndarray, "h w"]:
-    size = [max(1, side // _CELL_PX) for side in image.shape[::-1]]
-    return np.asarray(cv2.resize(image, size, interpolation=cv2.INTER_AREA), np.uint8)
+    )

@@ -31,6 +31,8 @@ class Seeds:
     """Soft masks for every frame; all zero if there is nothing to segment."""
 
     masks: Float[Tensor, "t h w"]
+    probability: Float[Tensor, "t h w"] | None = None
+    """How sure their sources are, if that is less than ``masks`` says."""
     is_weak: bool = False
     warning: str | None = None
 
@@ -38,6 +40,17 @@ class Seeds:
     def cue(self) -> Cue:
         """The masks, with a low weight in the frames in which an object pauses."""
         return Cue(self.masks, motion_reliability(mask_area(self.masks)))
+
+    @property
+    def evidence(self) -> Cue:
+        """What the seeds contribute to the fusion."""
+        return self.cue if self.probability is None else Cue(self.probability, self.cue.weight)
+
+
+def agreeing(first: Float[Tensor, "t h w"], second: Float[Tensor, "t h w"]) -> Seeds:
+    """Return the union of two sources as seeds. Where only one of them sees an object, appearance decides."""
+    masks = torch.maximum(first, second)
+    return Seeds(masks=masks * bool((masks > 0.5).any()), probability=(first + second) / 2)
 
 
 def stationary_objects(chunk: Chunk, size: tuple[int, int], prior: ObjectnessPrior, networks: Networks) -> Seeds:

@@ -12,6 +12,7 @@ from model.networks.foreground_network import CELL_PX
 
 _MAX_VOTERS = 64  # per connected component
 _MIN_CELLS = 3
+_MAX_BOX_PX = 80  # training scenes are 128 pixels tall; larger boxes are unreliable, and cut people in two
 
 
 @dataclass(frozen=True, kw_only=True)
@@ -51,7 +52,11 @@ class BoxVoting:
                 return boxes
             box = votes[members].mean(0)
             is_new = not boxes or box_iou(box[None], np.array(boxes)).max() < self.min_agreement
-            if is_new and num_cells * CELL_PX**2 >= self.min_filled * np.prod(box[2:] - box[:2]):
+            if (
+                is_new
+                and (box[2:] - box[:2]).max() < _MAX_BOX_PX
+                and num_cells * CELL_PX**2 >= self.min_filled * np.prod(box[2:] - box[:2])
+            ):
                 boxes.append(box)
             is_free &= ~members
 

@@ -2,16 +2,18 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable
-from dataclasses import dataclass, field
+from collections.abc import Callable, Sequence
+from dataclasses import dataclass, field, replace
 
 import numpy as np
 from jaxtyping import Float
+from torch import Tensor
 
-from model.masks import MAX_ID, Image, RunLengthIds
+from model.masks import MAX_ID, Image, RunLengthIds, regions_in, resize_linear
 from model.video._spool import ProbabilitySpool
 from model.video.camera import CameraMotion
 from model.video.tracking._tracker import Split, Tracker, TrackerConfig
+from model.video.tracking._tracklets import Sighting, TrackletLinking, sightings_in
 from model.video.tracking.identities import ChunkTracks
 
 
@@ -21,6 +23,12 @@ class MultiObjectTracking:
 
     tracker: TrackerConfig = field(default_factory=TrackerConfig)
     """The tracker's thresholds."""
+    linking: TrackletLinking | None = field(default_factory=TrackletLinking)
+    """Corrects its ids in hindsight."""
+    min_travel: float = 1.0
+    """A track that stays within this multiple of its size is scenery, unless the other cues take it for an object."""
+    travel_seconds: float = 3.0
+    """In a shorter chunk, it has to travel proportionally less."""
 
     def track(
         self,
@@ -35,7 +43,7 @@ class MultiObjectTracking:
         """
         places = [(stretch.images, index) for stretch in camera.stretches for index in range(len(stretch.frames))]
         shifts = [*camera.shifts(), np.zeros(2)]
-        tracker, ids, (sums, areas) = Tracker(self.tracker, frame_rate), RunLengthIds(), np.zeros((2, MAX_ID + 1))
+        tracker, ids = Tracker(self.tracker, frame_rate), RunLengthIds()
         roots, diverged = np.arange(MAX_ID + 1), dict[int, Split]()
 
         def image(frame: int) -> Image:
@@ -46,8 +54,6 @@ class MultiObjectTracking:
             shown = tracker.update(image(frame), soft > 0.5, shifts[frame], distances_px(frame))
             for number, region in ((number, region) for number, region in shown.items() if number <= MAX_ID):
                 frame_ids[region.box][region.mask] = number
-                sums[number] += soft[region.box][region.mask].sum()
-                areas[number] += region.area
             ids.append(frame_ids)
             if tracker.num_tracks <= MAX_ID:
                 roots[list(tracker.merged_into)] = list(tracker.merged_into.values())
@@ -60,9 +66,27 @@ class MultiObjectTracking:
         for child, (frame, parent) in sorted(diverged.items(), reverse=True):
             if roots[child] == child != roots[parent]:
                 self._split_backwards(ids, image, shifts, frame_rate, frame, int(numbers[child]), int(numbers[parent]))
-        total, area = (np.bincount(numbers, each[: len(numbers)]) for each in (sums, areas))
-        confidence = {int(number): float(total[number] / area[number]) for number in np.flatnonzero(area)}
-        return ChunkTracks(ids=ids, confidence=confidence, embeddings={}, is_exact=True)
+        if self.linking:
+            _relink(ids, self.linking, image, shifts, frame_rate)
+        return ChunkTracks(ids=ids, confidence=_mean_probabilities(ids, masks), embeddings={}, is_exact=True)
+
+    def without_scenery(self, tracks: ChunkTracks, prior: Float[Tensor, "t h w"], frame_rate: float) -> ChunkTracks:
+        """Remove the tracks that neither travel nor lie on ``prior``, such as a branch or a spectator's arm."""
+        seen = dict[int, list[tuple[float, ...]]]()
+        for labels, soft in zip(tracks.ids, prior, strict=True):
+            objects = regions_in(labels)
+            is_known = resize_linear(soft.numpy(), labels.shape) > 0.5
+            for number, each in objects.items():
+                seen.setdefault(number, []).append((*each.centre, each.area, is_known[each.box][each.mask].sum()))
+        numbers = np.zeros(max(seen, default=0) + 1, np.uint16)
+        min_travel = self.min_travel * min(1.0, len(prior) / frame_rate / self.travel_seconds)
+        for number, rows in seen.items():
+            x, y, area, known = np.array(rows).T
+            travel = np.hypot(*np.ptp(np.quantile([x, y], [0.1, 0.9], axis=1), axis=0)) / 0.8
+            travels = len(rows) < 3 or travel >= min_travel * area.mean() ** 0.5  # a still shows an object once
+            numbers[number] = number * (travels or 4 * known.sum() > area.sum())
+        confidence = {number: value for number, value in tracks.confidence.items() if numbers[number]}
+        return replace(tracks, ids=RunLengthIds(numbers[labels] for labels in tracks.ids), confidence=confidence)
 
     def _split_backwards(
         self,
@@ -88,3 +112,33 @@ class MultiObjectTracking:
             for number in own & shown.keys():
                 labels[shown[number].box][shown[number].mask] = child
             ids[frame] = labels
+
+
+def _relink(
+    ids: RunLengthIds,
+    linking: TrackletLinking,
+    image: Callable[[int], Image],
+    shifts: Sequence[Float[np.ndarray, " 2"]],
+    frame_rate: float,
+) -> None:
+    tracks, numbers_in = dict[int, list[Sighting]](), list[list[int]]()
+    for frame, (labels, camera_px) in enumerate(zip(ids, np.cumsum(shifts[:-1], 0), strict=True)):
+        numbers_in.append(list(objects := regions_in(labels)))
+        for number, sighting in sightings_in(frame, image(frame), objects, camera_px) if objects else ():
+            tracks.setdefault(number, []).append(sighting)
+    pieces, table = linking.link(tracks, frame_rate), np.zeros(max(tracks, default=0) + 1, np.uint16)
+    for frame, present in enumerate(numbers_in):
+        for number in present:
+            starts, numbers = pieces[number]
+            table[number] = min(MAX_ID, numbers[np.searchsorted(starts, frame, "right") - 1])
+        ids[frame] = table[ids[frame]]
+
+
+def _mean_probabilities(ids: RunLengthIds, masks: ProbabilitySpool) -> dict[int, float]:
+    sums, areas = np.zeros((2, MAX_ID + 1))
+    for labels, soft in zip(ids, masks.groups(), strict=True):
+        inside = labels > 0
+        for total, weights in ((sums, soft.numpy()[inside]), (areas, None)):
+            counts = np.bincount(labels[inside], weights)
+            total[: len(counts)] += counts
+    return {int(number): float(sums[number] / areas[number]) for number in np.flatnonzero(areas)}

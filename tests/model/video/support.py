@@ -60,12 +60,12 @@ class Measured(Default):
         return self.given
 
 
-def subtracted(frames, prior, networks: Networks, **settings):
+def subtracted(frames, prior, network):
     """Return the result of background subtraction with an estimated camera; None if that moves."""
-    step = BackgroundSubtraction(**settings)
-    camera = CameraEstimation().estimate([step.resize(frame) for frame in frames], RATE)
+    step = BackgroundSubtraction()
+    chunk = chunk_of(frames, camera=CameraEstimation().estimate([step.detection.resize(each) for each in frames], RATE))
     prior = torch.zeros(len(frames), 8, 8) if prior is None else prior
-    return step.segment(chunk_of(frames, camera=camera), prior, False, networks, float) if camera.is_static else None
+    return step.complete(chunk, step.find(chunk, network), prior, network, float) if chunk.camera.is_static else None
 
 
 def student_masks(frames, networks: Networks, **settings) -> torch.Tensor:

@@ -8,24 +8,22 @@ import pytest
 import torch
 
 from benchmarks.long_recording import traffic
-from model.networks.change_network import ChangeNetwork
 from model.optical_flow.dis import DisEstimator
 from model.video import ChunkResult, FlowConfig, Networks, Observer, ProbabilitySpool
 from model.video.background import estimate_background
 from model.video.camera import CameraEstimation
 from model.video.cues.motion import MotionSegmentation
 from model.video.tracking.multi_object import MultiObjectTracking
-from tasks.prediction._presets import _bundled
+from tasks.prediction._presets import bundled_foreground
 from tasks.registry import load_motion_model
-from tasks.weights import CHANGE_NETWORK
-from tests.model.video.support import RATE, networks_of, predictor_of, subtracted
+from tests.model.video.support import RATE, predictor_of, subtracted
 from tests.model.video.support import shifted as moved
 from tests.model.video.test_camera import views
 
 
 def subtract(frames, prior=None):
     """Return the masks of background subtraction, or None for a moving camera."""
-    change = subtracted(frames, prior, networks_of(change=_bundled(ChangeNetwork, CHANGE_NETWORK, "cpu")))
+    change = subtracted(frames, prior, bundled_foreground())
     return (
         change and np.stack([cv2.resize(each.numpy(), frames[0].shape[1::-1]) for each in change.masks.groups()]) > 0.5
     )
