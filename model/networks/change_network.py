@@ -1,4 +1,4 @@
-"""The network that segments a frame against a background model."""
+"""The base of a legacy student's network, which segments a frame against a background model."""
 
 from __future__ import annotations
 
@@ -13,11 +13,7 @@ _NUM_FEATURES = 15
 
 
 class ChangeNetwork(SmallUNet):
-    """Fuses background subtraction, frame differences and a prior mask.
-
-    It is trained on synthetic scenes (``tasks/recipes/change_network.py``), from which it learns to ignore shadows,
-    reflections, foliage, water, precipitation and noise. ``model.video.background.network_input`` builds its input.
-    """
+    """Fuses background subtraction, frame differences and a prior mask."""
 
     def __init__(self) -> None:
         super().__init__(_NUM_FEATURES)

@@ -46,8 +46,6 @@ class Networks:
     """Returns DINOv2 with its objectness head. It is a function so that the weights can load in the background."""
     instance_embedding: nn.Module | None = None
     """An ``InstanceEmbedding``. With None, objects are separated by position and motion alone."""
-    change: nn.Module | None = None
-    """A ``ChangeNetwork`` on ``device``. With None, there is no background subtraction."""
     foreground: ForegroundNetwork | None = None
     """Folded, on ``device``: the bundled one, or a student's own. With None, there is no background subtraction."""
     refiner: nn.Module | None = None

@@ -13,7 +13,6 @@ import torch
 
 from model.errors import InputError
 from model.methods import LegacyStudent, Method, MethodConfig, Student, StudentConfig, Things
-from model.networks.change_network import ChangeNetwork
 from model.networks.foreground_network import ForegroundNetwork
 from model.networks.mask_refiner import MaskRefiner
 from model.optical_flow import OpticalFlowEstimator
@@ -32,7 +31,6 @@ from tasks.registry import LoadedModel, load_motion_model, load_things_model, re
 from tasks.settings import Settings
 from tasks.storage import OnBytes, location
 from tasks.weights import (
-    CHANGE_NETWORK,
     CLICK_WEIGHTS,
     FOREGROUND_NETWORK,
     MASK_REFINER,
@@ -143,7 +141,6 @@ def build_predictor(
         flow_estimator=estimator if config.pipeline.uses_flow else None,
         objectness=objectness,
         instance_embedding=_instance_embedding(),
-        change=_bundled(ChangeNetwork, CHANGE_NETWORK, device),
         foreground=_foreground(method, device),
         refiner=_bundled(MaskRefiner, MASK_REFINER, device),
         sam2=read_sam2(fetch_weights(CLICK_WEIGHTS).path, device) if config.sam2 else None,

@@ -10,7 +10,6 @@ from tasks.weights._fetch import (
     weights_table,
 )
 from tasks.weights.bundled import (
-    CHANGE_NETWORK,
     CLICK_NETWORK,
     FOREGROUND_NETWORK,
     MASK_REFINER,
@@ -22,7 +21,6 @@ from tasks.weights.bundled import (
 from tasks.weights.optical_flow import parse_gaps
 
 __all__ = [
-    "CHANGE_NETWORK",
     "CLICK_NETWORK",
     "CLICK_WEIGHTS",
     "FOREGROUND_NETWORK",

@@ -15,9 +15,6 @@ THINGS_MODEL = Path(__file__).with_name("things_model")
 OBJECT_FEATURES = Path(__file__).with_name("object_features.safetensors")
 """Linear projection from DINOv2 features to the embeddings that separate object instances."""
 
-CHANGE_NETWORK = Path(__file__).with_name("change_network.safetensors")
-"""U-Net that segments a frame of a static camera against its background model."""
-
 FOREGROUND_NETWORK = Path(__file__).with_name("foreground_network.safetensors")
 """U-Net that segments a frame of a static camera against a running plate: the model ``realtime``."""
 
