@@ -12,6 +12,7 @@ import torch
 import benchmarks
 
 _HELPERS = {"__main__", "camera_only", "commands", "footage", "readme_film", "schedule", "stage_figure", "timing"}
+_HELPERS |= {"watch", "watch_footage"}  # `python -m benchmarks.watch` has parts of its own
 _NEED_OPTIONS = {"clicks", "long_recording", "scoreboard"}  # run only when named
 
 

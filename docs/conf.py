@@ -22,6 +22,7 @@ NAVIGATION = """
 docs/segment
 docs/how-it-works
 docs/review
+docs/watch
 docs/datasets
 docs/realtime
 docs/models

@@ -152,7 +152,7 @@ def test_the_command_analyses_at_the_given_resolution(tmp_path: Path) -> None:
     coarse = gwm.Predictor.from_pretrained("realtime", max_pixels=64 * 112)._loaded.predictor
     assert next(coarse.predict(list(FRAMES[:1]))).segments.shape == (2, 64, 112)
     detection = PredictorSpec(preset=presets.DEFAULT, max_pixels=8000).config.pipeline.change.detection
-    assert (detection.max_pixels, detection.max_zoom) == (8000, 1)
+    assert (detection.max_pixels, detection.zooms) == (8000, False)
 
 
 def test_a_model_in_a_folder_of_that_name_is_still_found(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:

@@ -47,8 +47,8 @@ class ForegroundDetection:
     """Frames are resized to about this many pixels."""
     max_enlargement: float = 1.5
     """Smaller frames are enlarged by at most this factor."""
-    max_zoom: float = 3.0
-    """A whole clip with small objects is analysed again at up to this multiple of that width."""
+    zooms: bool = True
+    """Whether the default pipeline analyses a clip with small objects again at a higher resolution."""
     min_change: float = 2.5
     """The network skips the parts of a frame that differ from the plate by less than this multiple of their spread."""
     max_rest_seconds: float = 120.0

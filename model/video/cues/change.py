@@ -62,7 +62,7 @@ class BackgroundSubtraction:
         """Return what the network finds without a prior; nothing while the camera moves."""
         change = self._find(chunk, chunk.camera, network)
         size, images = chunk.camera.stretches[0].images[0].shape, chunk.images
-        zoom = min(self.detection.max_zoom, images[0].shape[1] / size[1])
+        zoom = images[0].shape[1] / size[1] if self.detection.zooms else 1.0
         if zoom < 1.4 or (typical := _typical_size_px(change.masks)) >= self.min_object_px:
             return change
         pixels = round(size[0] * size[1] * min(zoom, 2 * self.min_object_px / typical) ** 2)

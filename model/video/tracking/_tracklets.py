@@ -61,7 +61,7 @@ def sightings_in(
                 box=box - np.tile(camera_px, 2),
                 area_px=region.area,
                 appearance=np.log(sums[:, 0, :3] / (sums[:, 0, 3:] + 1e-6) + 24).ravel(),
-                is_alone=count == 1,
+                is_alone=bool(count == 1),
                 is_at_border=bool((box[:2] < 2).any() or (box[2:] > np.array(image.shape[1::-1]) - 2).any()),
             ),
         )

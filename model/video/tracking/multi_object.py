@@ -25,10 +25,9 @@ class MultiObjectTracking:
     """The tracker's thresholds."""
     linking: TrackletLinking | None = field(default_factory=TrackletLinking)
     """Corrects its ids in hindsight."""
-    min_travel: float = 1.0
-    """A track that stays within this multiple of its size is scenery, unless the other cues take it for an object."""
     travel_seconds: float = 3.0
-    """In a shorter chunk, it has to travel proportionally less."""
+    """A track must travel by its own size, or by proportionally less in a chunk that is shorter than this. Otherwise it
+    is scenery, unless the other cues take it for an object."""
 
     def track(
         self,
@@ -79,7 +78,7 @@ class MultiObjectTracking:
             for number, each in objects.items():
                 seen.setdefault(number, []).append((*each.centre, each.area, is_known[each.box][each.mask].sum()))
         numbers = np.zeros(max(seen, default=0) + 1, np.uint16)
-        min_travel = self.min_travel * min(1.0, len(prior) / frame_rate / self.travel_seconds)
+        min_travel = min(1.0, len(prior) / frame_rate / self.travel_seconds)
         for number, rows in seen.items():
             x, y, area, known = np.array(rows).T
             travel = np.hypot(*np.ptp(np.quantile([x, y], [0.1, 0.9], axis=1), axis=0)) / 0.8

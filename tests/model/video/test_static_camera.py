@@ -8,11 +8,14 @@ import pytest
 import torch
 
 from benchmarks.long_recording import traffic
+from model.losses.foreground import box_targets
+from model.masks import Region
 from model.optical_flow.dis import DisEstimator
 from model.video import ChunkResult, FlowConfig, Networks, Observer, ProbabilitySpool
 from model.video.background import estimate_background
 from model.video.camera import CameraEstimation
 from model.video.cues.motion import MotionSegmentation
+from model.video.tracking._boxes import BoxVoting
 from model.video.tracking.multi_object import MultiObjectTracking
 from tasks.prediction._presets import bundled_foreground
 from tasks.registry import load_motion_model
@@ -63,15 +66,16 @@ def test_an_object_that_stops_is_not_absorbed() -> None:
     assert iou(masks[-10:], truth[-10:]) > 0.7
 
 
-def test_flat_ground_around_a_slow_object_is_removed() -> None:
+def test_a_close_up_is_left_to_the_refiner() -> None:
     frames, truth = np.full((12, 90, 160, 3), 128, np.uint8), np.zeros((12, 90, 160), bool)
     frames[:, :8] = np.random.default_rng(0).integers(0, 256, (8, 160, 1))  # corners for the registration
     for time, (frame, mask) in enumerate(zip(frames, truth, strict=True)):
         mask[40:64, 30 + time : 54 + time] = True
         frame[mask] = np.random.default_rng(1).integers(0, 90, (24 * 24, 3))
-    halo = np.stack([cv2.dilate(mask.view(np.uint8), np.ones((21, 21), np.uint8)) for mask in truth])
-    assert iou(halo > 0, truth) < 0.35
-    assert iou(subtract(list(frames), torch.from_numpy(halo).float()), truth) > 0.65
+    change = subtracted(list(frames), torch.from_numpy(truth).float(), bundled_foreground())
+    assert not change.sharp_frames
+    masks = np.stack([cv2.resize(each.numpy(), (160, 90)) for each in change.masks.groups()])
+    assert iou(masks > 0.5, truth) > 0.9
 
 
 def test_flow_is_coarser_only_while_the_camera_is_static() -> None:
@@ -164,3 +168,27 @@ def test_an_object_keeps_its_id_while_a_pole_cuts_it_in_two() -> None:
     frames, truth = two_squares([(30 + frame, 142) for frame in range(45)], hidden=slice(52, 58))
     ids = tracked(frames, truth)
     assert ids.max() == len(pairs(truth, ids)) == 2
+
+
+def test_linking_outlasts_the_online_tracker() -> None:
+    """The first square is hidden for 1.8 seconds."""
+    frames, truth = two_squares([(4 + frame, 142) for frame in range(118)], hidden=slice(40, 98))
+    ids = tracked(frames, truth)
+    assert ids.max() == len(pairs(truth, ids)) == 2
+
+
+def test_boxes_separate_objects_that_touch() -> None:
+    ids = np.zeros((64, 96), np.uint8)
+    ids[8:48, 16:32], ids[16:56, 32:48] = 1, 2
+    parts = BoxVoting().split(Region.around(0, 0, ids > 0), box_targets(ids)[:4])
+    assert sorted(ids[part.box][part.mask].mean().round(0) for part in parts) == [1, 2]
+    assert [part.area for part in parts] == pytest.approx([640, 640], rel=0.1)
+
+
+@pytest.mark.parametrize("is_known", [False, True])
+def test_a_track_that_stays_in_place_needs_the_other_cues(is_known: bool) -> None:
+    frames, truth = two_squares([(4 + 2 * frame, 142) for frame in range(30)])
+    tracking, masks = MultiObjectTracking(), ProbabilitySpool(torch.from_numpy(truth > 0).float())
+    tracks = tracking.track(masks, CameraEstimation().estimate(frames, RATE), RATE)
+    kept = tracking.without_scenery(tracks, torch.from_numpy((truth == 2) & is_known).float(), RATE)
+    assert np.array_equal(np.stack(list(kept.ids)) > 0, truth > 0 if is_known else truth == 1)
