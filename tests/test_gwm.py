@@ -129,7 +129,7 @@ def test_an_iterator_that_turns_bad_leaves_no_file(tmp_path: Path) -> None:
         ({"fps": 0}, "fps=0.0: expected frames per second"),
         ({"fps": "30"}, "fps='30': expected a number"),
         ({"out": 3}, "out=3: expected a local folder"),
-        ({"model": torch.nn.ReLU()}, r"model=ReLU\(\): expected models:/"),
+        ({"model": torch.nn.ReLU()}, r"model=ReLU\(\): expected realtime, models:/"),
         ({"quick": "no"}, "quick='no': expected True or False"),
         ({"resting": [1]}, r"resting=\[1\]: expected True or False"),
         ({"formats": "gif"}, "format gif: expected"),

@@ -14,7 +14,7 @@ from torch import Tensor
 from model.masks import Image, components, resize_fast, resize_linear
 from model.masks.soft import resize_mask
 from model.networks.foreground_network import CELL_PX, ForegroundNetwork
-from model.video._chunk import Chunk, OnProgress, frames_in
+from model.video._chunk import Chunk, OnProgress
 from model.video._spool import FrameSpool, ProbabilitySpool
 from model.video.background import estimate_background, evenly_spaced
 from model.video.camera import CameraEstimation, CameraMotion, Stretch
@@ -45,14 +45,13 @@ class Change:
 class BackgroundSubtraction:
     """Runs ``ForegroundDetector`` over each static stretch, first alone and then with the other cues as its prior.
 
-    The second run starts from the temporal median of the whole stretch without the objects found so far, and goes both
-    ways. The plain median was 8 J worse than no plate at all on static cameras, because it absorbs slow objects.
+    The first run unites a forward and a backward pass that each start without a plate, because an object that one pass
+    misses is learned as background. The second starts from the temporal median of the stretch without the objects found
+    so far, and also goes both ways. Starting from the plain median was 8 J worse, because it absorbs slow objects.
     """
 
     detection: ForegroundDetection = field(default_factory=ForegroundDetection)
     """The working resolution, and which parts of a frame the network skips."""
-    warm_up_seconds: float = 5.0
-    """The first run learns its plate from this much footage, played backwards."""
     min_object_px: float = 8.0
     """If the typical object is smaller than a square of this side at the working resolution, that is raised."""
     close_up_area: float = 0.01
@@ -72,14 +71,18 @@ class BackgroundSubtraction:
     def _find(self, chunk: Chunk, camera: CameraMotion, network: ForegroundNetwork) -> Change:
         masks, seconds = ProbabilitySpool(), _frame_seconds(chunk)
         for stretch in camera.stretches:
-            images, detector = stretch.images, self._detector(network)
+            images = stretch.images
             if not stretch.is_static:
                 masks.extend([torch.zeros(images[0].shape[:2])] * len(images))
                 continue
-            for image in images[1 : 1 + frames_in(self.warm_up_seconds, 1 / seconds)][::-1]:
-                detector.update(image, seconds)
-            masks.extend(torch.from_numpy(detector.update(image, seconds).probability) for image in images)
+            backward = ProbabilitySpool(self._masks(images[::-1], seconds, network))
+            forward = enumerate(self._masks(images, seconds, network), 1)
+            masks.extend(torch.maximum(mask, backward.group(-count)) for count, mask in forward)
         return Change(camera=camera, masks=masks)
+
+    def _masks(self, images: Sequence[Image], seconds: float, network: ForegroundNetwork) -> Iterator[Tensor]:
+        detector = self._detector(network)
+        return (torch.from_numpy(detector.update(image, seconds).probability) for image in images)
 
     def complete(
         self, chunk: Chunk, first: Change, prior: Float[Tensor, "t h w"], network: ForegroundNetwork, done: OnProgress
