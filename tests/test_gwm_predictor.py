@@ -42,7 +42,7 @@ def test_what_a_limit_removes_is_logged(caplog):
 @pytest.mark.parametrize(
     ("call", "message"),
     [
-        (lambda: gwm.Predictor.from_pretrained(None), "name=None: expected default, quick, models:/"),
+        (lambda: gwm.Predictor.from_pretrained(None), "name=None: expected default, quick, realtime, models:/"),
         (lambda: gwm.Predictor.from_pretrained(resting="no"), "resting='no': expected True or False"),
         (lambda: gwm.Predictor.from_pretrained().predict("a.mp4"), "pass a path to segment instead"),
         (lambda: gwm.Predictor.from_pretrained().predict(FRAMES, fps=0), "expected frames per second"),
