@@ -87,7 +87,7 @@ def _stacked(run: Sequence[tuple[Image, Region]]) -> CutOut:
     corners = np.rint(corners - corners.min(0)).astype(int)
     columns, rows = (corners + [region.xywh[2:] for _, region in run]).max(0)
     frames, scale = np.zeros((len(run), rows, columns, 4), np.uint8), min(1, _MAX_SIDE_PX / max(rows, columns))
-    for frame, (left, top), (image, region) in zip(frames, corners, run, strict=True):
+    for frame, (left, top), (image, region) in zip(frames, corners.tolist(), run, strict=True):
         pixels = np.dstack([image[region.box], np.full(region.mask.shape, 255, np.uint8)]) * region.mask[..., None]
         frame[Region(left, top, region.mask).box] = pixels
     return [np.asarray(cv2.resize(frame, None, None, scale, scale, cv2.INTER_AREA), np.uint8) for frame in frames]
