@@ -89,11 +89,11 @@ def false_events(folder: Path, options: argparse.Namespace) -> None:
 def speed(folder: Path, options: argparse.Namespace) -> None:
     """Frames per CPU second of the whole commands, with their start and all their child processes."""
     video, num_frames = footage.quiet_1080p(folder)
-    commands = {"gwm": [*_GWM, "watch", video, "--out", folder / "out"]}
-    if options.dvr_scan:
-        commands["DVR-Scan"] = [options.dvr_scan, "-i", video, "--scan-only", "--quiet"]
+    commands = {"gwm": ([*_GWM, "watch", video, "--out", folder / "out"], num_frames)}
+    if options.dvr_scan:  # it does the same work on every frame, and the whole video takes minutes
+        commands["DVR-Scan"] = [options.dvr_scan, "-i", video, "--scan-only", "--quiet", "--duration", "500"], 500
     ctypes.CDLL(None).prctl(_PR_SET_CHILD_SUBREAPER, 1, 0, 0, 0)  # or the time of orphaned decoders is lost
-    for tool, command in commands.items():
+    for tool, (command, num_frames) in commands.items():
         before = sum(os.times()[2:4])
         subprocess.run(command, check=True)
         with suppress(ChildProcessError):

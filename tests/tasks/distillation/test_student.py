@@ -43,10 +43,11 @@ TREE = {
 
 
 def frame_of(camera, index):
-    """A red square crosses the textured scene of a static camera."""
+    """A red square crosses the textured scene of a static camera. The first frame, a stream's plate, is empty."""
     scene = np.random.default_rng(camera).integers(40, 160, (HEIGHT // 4, WIDTH // 4, 3), np.uint8)
     image = cv2.resize(scene, (WIDTH, HEIGHT), interpolation=cv2.INTER_CUBIC)
-    image[square_of(index)] = (240, 20, 20)
+    if index:
+        image[square_of(index)] = (240, 20, 20)
     return image
 
 
