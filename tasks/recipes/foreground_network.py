@@ -11,7 +11,6 @@ from typing import Any
 
 import numpy as np
 import torch
-from jaxtyping import Float
 
 from model.fitting import seeded
 from model.masks import Image, downscale
@@ -21,9 +20,8 @@ from model.video import VideoPredictor
 from tasks.footage import DecodeOptions, discover, iterate_frames, probe
 from tasks.footage.rendering.cameras import CameraScene, LabelledVideo, Material, cut_outs
 from tasks.prediction import PredictorSpec
-from tasks.recipes._disturbances import Disturbances
 from tasks.recipes._small_networks import save_network
-from tasks.training.data import Episode, play_frame
+from tasks.training.data import DisturbedEpisode, Episode, play_frame
 
 logger = logging.getLogger(__name__)
 
@@ -32,15 +30,6 @@ _BATCH_SIZE, _NUM_EPISODES = 12, 240
 _LEARNING_RATE, _WEIGHT_DECAY, _WARMUP_STEPS, _DECAY_FRACTION = 4e-3, 0.03, 100, 0.8
 _CHECKPOINT_STEPS = 250
 _MAX_FRAMES, _MAX_SIDE_PX, _PHOTO_STRIDE = 400, 480, 24
-
-
-class _DisturbedEpisode(Episode):
-    def __init__(self, scene: CameraScene, rng: np.random.Generator) -> None:
-        super().__init__(scene, rng)
-        self._disturb = Disturbances(rng)
-
-    def advance(self, probability: Float[np.ndarray, "H W"], stale: Float[np.ndarray, "h w"]) -> None:
-        super().advance(self._disturb(probability), stale)
 
 
 def read_material(uses: Mapping[str, str], folder: Path) -> Material:
@@ -92,7 +81,7 @@ def train_foreground_network(
         batch = []
         for slot in rng.choice(_NUM_EPISODES, _BATCH_SIZE, replace=False):
             if (episode := episodes[slot]) is None or episode.is_finished:
-                episode = episodes[slot] = _DisturbedEpisode(CameraScene(next(seeds), material), rng)
+                episode = episodes[slot] = DisturbedEpisode(CameraScene(next(seeds), material), rng)
             batch.append(episode)
         loss = play_frame(network, batch, as_mosaics=step % 2 == 1).total
         optimiser.zero_grad()
