@@ -83,6 +83,7 @@ class Stream:
         found = self._detector.update(small, seconds)
         mask, steps = found.probability > 0.5, seconds * self._frame_rate
         regions = self._tracker.confirmed(self._tracker.update(small, mask, found.shift_px, found.distances_px, steps))
+        regions = {number: region for number, region in regions.items() if region.area}  # a hidden track has none
         known = self._id_of_track = {n: self._id_of_track[n] for n in self._tracker.numbers & self._id_of_track.keys()}
         for number, region in sorted(regions.items(), key=lambda item: -item[1].area):
             if number not in known and region.area >= self._min_area * mask.size:
