@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from copy import deepcopy
 from itertools import pairwise
-from typing import NamedTuple
+from typing import NamedTuple, cast
 
 import torch
 from jaxtyping import Float
@@ -60,17 +60,25 @@ class ForegroundNetwork(nn.Module):
         self.pixel_head = nn.Sequential(nn.Conv2d(_STEM, _STEM, 1), nn.ReLU(inplace=True), nn.Conv2d(_STEM, 4, 1))
 
     def forward(self, features: Float[Tensor, "b H W c"]) -> Foreground:
-        """Segment frames whose sides are multiples of ``SIZE_MULTIPLE``."""
-        skips = [self.stem(features.permute(0, 3, 1, 2)).contiguous(memory_format=torch.channels_last)]
+        """Segment frames whose sides are multiples of ``SIZE_MULTIPLE``. Channels of padding are ignored."""
+        skips = [self._stem(features.permute(0, 3, 1, 2)).contiguous(memory_format=torch.channels_last)]
         for block in self.down:
             skips.append(block(skips[-1]))
         stem, *skips, x = skips
         x = x + self.context(x)
         for level in reversed(range(len(skips))):
-            x = self.up[level](skips[level] + _upsampled(self.reduce[level](x), skips[level])) + skips[level]
-        logits = F.pixel_shuffle(self.pixel_head(stem + _upsampled(self.to_stem(x), stem)), 2)[:, 0]
-        cells = self.cell_head(x)
+            skip = skips[level]
+            x = self.up[level](_upsampled(_pointwise(self.reduce[level], x), skip).add_(skip)) + skip
+        fine = _pointwise(self.pixel_head[0], _upsampled(_pointwise(self.to_stem, x), stem).add_(stem)).relu_()
+        quads = _pointwise(self.pixel_head[2], fine)
+        logits, cells = _pixel_shuffle(quads), _pointwise(self.cell_head, x)
         return Foreground(logits, cells[:, 0], _BOX_UNIT_PX * (cells[:, 1:] / 2).clamp(max=4).exp())
+
+    def _stem(self, planes: Float[Tensor, "b c H W"]) -> Float[Tensor, "b d h w"]:
+        first = cast(nn.Conv2d, self.stem[0])
+        padding = int(planes.shape[1]) - NUM_FEATURES
+        weight = F.pad(first.weight, (0, 0, 0, 0, 0, padding)) if padding else first.weight
+        return cast(Tensor, self.stem[1:](F.conv2d(planes, weight, first.bias, first.stride)))
 
     def folded(self) -> ForegroundNetwork:
         """Return a faster copy for inference, with the batch normalisations folded into the convolutions."""
@@ -80,6 +88,20 @@ class ForegroundNetwork(nn.Module):
                 block[0] = fuse_conv_bn_eval(block[0], block[1])  # type: ignore[type-var]
                 del block[1]
         return network.to(memory_format=torch.channels_last)
+
+
+def _pointwise(layer: nn.Module, x: Float[Tensor, "b c h w"]) -> Float[Tensor, "b d h w"]:
+    """Apply a 1 x 1 convolution as a matrix product, which is twice as fast on a CPU."""
+    if torch.jit.is_tracing():  # type: ignore[attr-defined]  # an exported graph keeps the convolution
+        return cast(Tensor, layer(x))
+    assert isinstance(layer, nn.Conv2d)
+    return F.linear(x.permute(0, 2, 3, 1), layer.weight.flatten(1), layer.bias).permute(0, 3, 1, 2)
+
+
+def _pixel_shuffle(quads: Float[Tensor, "b 4 h w"]) -> Float[Tensor, "b H W"]:
+    """Compute ``F.pixel_shuffle``, which takes three times as long for channels last."""
+    batch, _, rows, columns = quads.shape
+    return quads.permute(0, 2, 3, 1).reshape(batch, rows, columns, 2, 2).transpose(2, 3).reshape(batch, 2 * rows, -1)
 
 
 def _upsampled(coarse: Float[Tensor, "b c h w"], fine: Float[Tensor, "b c H W"]) -> Float[Tensor, "b c H W"]:

@@ -18,10 +18,8 @@ from model.video.camera import CameraEstimation, Transform, displacement_px, rel
 from model.video.plate import RunningPlate, Window
 
 _MARGIN_TILES = np.ones((5, 5), np.uint8)  # the context that the network gets around a change
-_SETTLED_FRAMES, _SAMPLE_SECONDS = (
-    60,
-    0.05,
-)  # the weight of a plate of a whole clip, and the pace at which it is sampled
+_SETTLED_FRAMES = 60  # the weight of a plate that no longer needs every frame, such as that of a whole clip
+_SAMPLE_SECONDS = 0.05  # the time that is assumed between the samples of a whole clip
 _WINDOW_STEP_PX = 64  # few distinct sizes, because the convolution library prepares its kernels for each
 _PASS_OVERHEAD_PX = 10_000  # a network pass takes as long as this many more pixels
 
@@ -72,10 +70,17 @@ class ForegroundDetector:
         network: from ``ForegroundNetwork.folded``.
         settings: the thresholds.
         camera: how far the camera may shake.
+        search_seconds: see ``StreamConfig``; with 0, every frame is searched.
     """
 
-    def __init__(self, network: ForegroundNetwork, settings: ForegroundDetection, camera: CameraEstimation) -> None:
-        self.network, self._settings, self._camera = network, settings, camera
+    def __init__(
+        self,
+        network: ForegroundNetwork,
+        settings: ForegroundDetection,
+        camera: CameraEstimation,
+        search_seconds: float = 0.0,
+    ) -> None:
+        self.network, self._settings, self._camera, self._search_seconds = network, settings, camera, search_seconds
         self._plate: RunningPlate | None = None
         self._seconds_in_place = float("inf")
 
@@ -91,7 +96,8 @@ class ForegroundDetector:
         plate.observe(warp_affine(image, back, self._stabiliser.reference))
         if plate.is_unrelated:  # a cut, or the switch to infrared
             return self._start(image, seconds)
-        probability, stale, distances = self._run_network(plate, None if prior is None else warp_affine(prior, back))
+        prior = None if prior is None else warp_affine(prior, back)
+        probability, stale, distances = self._run_network(plate, prior, self._tiles(plate, prior, seconds))
         plate.update(probability, stale, seconds)
         self._maintain(plate, seconds)
         if transform is not IDENTITY:
@@ -125,7 +131,7 @@ class ForegroundDetector:
         self._plate, self._stabiliser = RunningPlate(image), Stabiliser(image, self._camera)
         nothing, self._covered_seconds = np.zeros((2, *image.shape[:2]), np.float32)
         self._plate.update(nothing, nothing, seconds)
-        self._mean_transform, self._unchecked_seconds = IDENTITY, 0.0
+        self._mean_transform, self._unchecked_seconds, self._unsearched_seconds = IDENTITY, 0.0, 0.0
         return Detection(probability=nothing, distances_px=_no_distances(image.shape), shift_px=np.zeros(2))
 
     def _follow_camera(
@@ -159,15 +165,25 @@ class ForegroundDetector:
             self._stabiliser.set_reference(plate.image())
             self._unchecked_seconds = 0.0
 
+    def _tiles(
+        self, plate: RunningPlate, prior: Float[np.ndarray, "H W"] | None, seconds: float
+    ) -> Bool[np.ndarray, "rows columns"]:
+        """Return where the network has to look. A young plate would absorb an object that is found a frame late."""
+        self._unsearched_seconds += seconds
+        if self._unsearched_seconds < self._search_seconds and plate.num_frames > _SETTLED_FRAMES:
+            return plate.occupied_tiles()
+        self._unsearched_seconds = 0.0
+        return plate.changed_tiles(self._settings.min_change, prior)
+
     @torch.inference_mode()
     def _run_network(
-        self, plate: RunningPlate, prior: Float[np.ndarray, "H W"] | None
+        self, plate: RunningPlate, prior: Float[np.ndarray, "H W"] | None, tiles: Bool[np.ndarray, "rows columns"]
     ) -> tuple[Float[np.ndarray, "H W"], Float[np.ndarray, "H W"], Float[np.ndarray, "4 h w"]]:
         """Return the foreground, the ghosts and the boxes. They are 0 where nothing has changed."""
         size, device = plate.weight.shape, self.network.cell_head.weight.device
         probability, distances = np.zeros(size, np.float32), _no_distances(size)
         stale = np.zeros_like(distances[0])
-        for window in windows_around(plate.changed_tiles(self._settings.min_change, prior)):
+        for window in windows_around(tiles):
             found = self.network(torch.from_numpy(plate.features(prior, window))[None].to(device))
             cells = tuple(slice(span.start // CELL_PX, span.stop // CELL_PX) for span in window)
             probability[window] = found.logits[0].sigmoid().cpu().numpy()

@@ -28,6 +28,8 @@ _RECENT_SECONDS = 0.3
 _CONTRAST, _GAIN = 0.4, (0.8, 4.0)  # the standard deviation to which a frame is stretched, and the factor's limits
 _NOISE = 0.01
 _SPARSE = (..., slice(3, None, 8), slice(3, None, 8))  # the pixels from which exposure and contrast are estimated
+_SUSPECTED = 0.1  # a probability that may grow into an object within the next frames
+_NUM_PLANES = 16  # the features and one of padding, with which the transposition is three times as fast
 _MARGIN = np.ones((3, 3), np.uint8)
 
 
@@ -79,7 +81,7 @@ class RunningPlate:
     ) -> Float[np.ndarray, "rows columns c"]:
         """Return the network's input within ``window``. ``prior`` is the foreground according to other cues."""
         planes, grey, gain = (..., *window), self._grey[window], self.gain
-        out = np.empty((NUM_FEATURES, *grey.shape), np.float32)
+        out = np.empty((_NUM_PLANES, *grey.shape), np.float32)
         colours, signed, magnitudes = out[:4], out[4:9], out[9:12]
         colours[:3], colours[3] = self.levels[planes], _grey(self.plate[planes])
         colours -= self._mean
@@ -97,8 +99,9 @@ class RunningPlate:
         out[12] = 1 - 16 / (self.weight[window] + 8)
         np.multiply(self.probability[window], 1.5, out=out[13])
         out[14] = 0 if prior is None else 2 * prior[window] - 1
+        out[NUM_FEATURES:] = 0
         # Channels last is the faster layout for convolutions, and OpenCV transposes several times as fast as torch.
-        return np.asarray(cv2.transpose(out.reshape(NUM_FEATURES, -1))).reshape(*grey.shape, NUM_FEATURES)
+        return np.asarray(cv2.transpose(out.reshape(_NUM_PLANES, -1))).reshape(*grey.shape, _NUM_PLANES)
 
     def update(
         self, probability: Float[np.ndarray, "h w"], stale: Float[np.ndarray, "h w"], seconds: float
@@ -135,6 +138,11 @@ class RunningPlate:
         cells = resize_area(excess, tuple(side // CELL_PX for side in excess.shape)) > 2 * _NOISE / self.gain
         tiles = resize_area(cells * np.uint8(255), tuple(side // SIZE_MULTIPLE for side in excess.shape))
         return tiles > 0
+
+    def occupied_tiles(self) -> Bool[np.ndarray, "_ _"]:
+        """Return the tiles in which the network suspected an object in the last frame."""
+        size = tuple(side // SIZE_MULTIPLE for side in self.weight.shape)
+        return resize_area((self.probability > _SUSPECTED) * np.uint8(255), size) > 0
 
     def image(self) -> Image:
         """Return the plate as an RGB image."""

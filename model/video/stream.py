@@ -24,6 +24,9 @@ class StreamConfig:
     """How far the camera may shake."""
     tracker: TrackerConfig = field(default_factory=TrackerConfig)
     """Separates the objects and assigns their ids."""
+    search_seconds: float = 0.09
+    """How often the network searches the changed parts of the view for new objects: in every third frame at 25 frames
+    per second. In the frames between, it only follows the objects that it knows."""
 
 
 @dataclass(frozen=True, kw_only=True, eq=False)
@@ -60,7 +63,9 @@ class Stream:
         min_area_fraction: float = 0.0,
     ) -> None:
         self._config, self._frame_rate, self._min_area = config or StreamConfig(), frame_rate, min_area_fraction
-        self._detector = ForegroundDetector(network, self._config.detection, self._config.camera)
+        self._detector = ForegroundDetector(
+            network, self._config.detection, self._config.camera, self._config.search_seconds
+        )
         self._tracker, self._size = Tracker(self._config.tracker, frame_rate), (0, 0)
         self._id_of_track: dict[int, int] = {}
         self._num_ids = 0
