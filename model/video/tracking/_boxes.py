@@ -23,6 +23,8 @@ class BoxVoting:
     """Two cells agree if their boxes have this IoU."""
     min_filled: float = 0.3
     """A box is an object if the cells that agree with it fill this fraction of it."""
+    min_explained: float = 0.75
+    """A component is split only if this fraction of its cells agree with a box. Those of a large object do not."""
 
     def split(self, region: Region, distances_px: Float[np.ndarray, "4 h w"]) -> list[Region]:
         """Return the objects of a connected component."""
@@ -36,8 +38,11 @@ class BoxVoting:
         votes = np.stack([x - left, y - top, x + right, y + bottom], 1)
         if len(boxes := self._clusters(votes)) < 2:
             return [region]
+        agreement = box_iou(votes, np.array(boxes))
+        if (agreement.max(1) > self.min_agreement).mean() < self.min_explained:
+            return [region]
         seeds = np.zeros(region.mask.shape, np.uint8)
-        seeds[rows, columns] = 1 + box_iou(votes, np.array(boxes)).argmax(1)
+        seeds[rows, columns] = 1 + agreement.argmax(1)
         owners = nearest_id(seeds) * region.mask
         parts = (Region.around(region.left, region.top, owners == number + 1) for number in range(len(boxes)))
         return [part for part in parts if part.area]

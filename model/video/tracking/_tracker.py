@@ -8,7 +8,6 @@ track start new ones.
 
 from __future__ import annotations
 
-import math
 from dataclasses import dataclass, field
 from typing import NamedTuple
 
@@ -24,7 +23,6 @@ from model.video.tracking.identities import assign
 _FLOW_POINTS = 16  # per track
 _MAX_FLOW_ERROR = 25.0  # mean grey level difference of a tracked window
 _GOOD_FIT, _FLOW_PREFERENCE = 0.7, 0.1  # IoU of a propagated mask with a component, and the bonus for optical flow
-_WHOLE = 0.9  # of the recent maximum area
 _AREA_DECAY = 0.6  # per second
 _MOMENTUM = 0.7  # of velocity and appearance
 
@@ -41,8 +39,6 @@ class TrackerConfig:
     """A track shares a component, or is its parent, if their overlap is this fraction of the smaller one."""
     confirmation_seconds: float = 0.25
     """A track that was separate for less time is a fragment: it is merged into the track that it joins."""
-    min_divergence: float = 0.2
-    """A track that split from another one has diverged once they have moved apart by this many object sizes."""
     max_lost_seconds: float = 1.25
     """A track ends after this long without a component, or when it leaves the frame."""
     min_similarity: float = 0.7
@@ -61,8 +57,6 @@ class Track:
     first_frame: int
     parent: int | None = None
     """The track from which it split."""
-    from_parent: NDArray[np.float64] | None = None
-    """Its position relative to the parent after the split."""
     velocity: NDArray[np.float64] = field(default_factory=lambda: np.zeros(2))
     offset: NDArray[np.float64] = field(default_factory=lambda: np.zeros(2))
     flow: NDArray[np.float64] | None = None
@@ -71,9 +65,6 @@ class Track:
     lost_frames: int = 0
     full_area: float = 0.0
     """Its recent maximum area. With much less it is partly hidden, and its flow is unreliable."""
-    whole_frame: int = 0
-    """The last frame in which it had nearly that area."""
-    whole_appearance: NDArray[np.float64]
 
 
 class Split(NamedTuple):
@@ -97,7 +88,7 @@ class Tracker:
         self.merged_into: dict[int, int] = {}
         """The tracks that turned out in the last frame to be fragments, with the track that each belongs to."""
         self.diverged: dict[int, Split] = {}
-        """The tracks that split from another one and had moved away from it in the last frame, by number."""
+        """The tracks that split from another one and were confirmed in the last frame, by number."""
 
     @property
     def numbers(self) -> set[int]:
@@ -162,7 +153,7 @@ class Tracker:
                 self._observe(self.tracks[row], part, looks[column] if len(parts) == 1 else None, shift)
         self.tracks = [track for track, seen in zip(self.tracks, predicted, strict=True) if self._lives(track, seen)]
         self.tracks += born
-        self._compare_with_parents(shown)
+        self._confirm_splits(shown)
         return shown
 
     def _observe(
@@ -179,26 +170,16 @@ class Tracker:
             mixed = _MOMENTUM * track.appearance + (1 - _MOMENTUM) * appearance
             track.appearance, track.separate_frames = mixed / np.linalg.norm(mixed), track.separate_frames + 1
             track.full_area = max(region.area, self._area_decay * track.full_area)
-            if region.area > _WHOLE * track.full_area:
-                track.whole_frame, track.whole_appearance = self._frame, track.appearance
         if appearance is not None or 2 * region.area >= track.region.area:
             track.region, track.offset, track.lost_frames = region, np.zeros(2), 0
 
-    def _compare_with_parents(self, shown: dict[int, Region]) -> None:
-        """Note the tracks that move away from their parent. Parts that a pole separates do not."""
-        config, by_number = self._config, {track.number: track for track in self.tracks}
+    def _confirm_splits(self, shown: dict[int, Region]) -> None:
+        """Note the tracks that have stayed separate from their parent for long enough to be objects."""
         for track in self.tracks:
-            if track.parent not in by_number or track.number not in shown:
-                continue
-            parent = by_number[track.parent]
-            if parent.number in shown:
-                position = shown[track.number].centre - shown[parent.number].centre
-                track.from_parent = position if track.from_parent is None else track.from_parent
-                size = math.sqrt(max(track.full_area, parent.full_area))
-                is_object = track.separate_frames >= self.confirmation_frames
-                if is_object and math.dist(position, track.from_parent) > config.min_divergence * size:
-                    self.diverged[track.number] = Split(track.first_frame, parent.number)
-                    track.parent = None
+            is_object = track.separate_frames >= self.confirmation_frames
+            if is_object and track.parent is not None and {track.number, track.parent} <= shown.keys():
+                self.diverged[track.number] = Split(track.first_frame, track.parent)
+                track.parent = None
 
     def _flows(self, grey: NDArray[np.uint8], shift: NDArray[np.float64]) -> dict[int, NDArray[np.float64]]:
         """Return the median optical flow, without the camera's, of each visible track with enough traceable points."""
@@ -268,13 +249,7 @@ class Tracker:
 
     def _start(self, region: Region, appearance: NDArray[np.float64], overlap: np.ndarray) -> Track:
         self.num_tracks += 1
-        track = Track(
-            number=self.num_tracks,
-            region=region,
-            appearance=appearance,
-            first_frame=self._frame,
-            whole_appearance=appearance,
-        )
+        track = Track(number=self.num_tracks, region=region, appearance=appearance, first_frame=self._frame)
         if len(overlap) and overlap.max() >= self._config.min_coverage * region.area:
             parent = self.tracks[int(overlap.argmax())]
             track.parent, track.velocity = parent.number, parent.velocity
@@ -288,28 +263,8 @@ class Tracker:
         if track.separate_frames < self.confirmation_frames and track.parent is not None:
             self.merged_into[track.number] = track.parent
             return False
-        if track.lost_frames == 1 and (heir := self._heir(track)):
-            self.merged_into[track.number] = heir.number
-            return False
         patience = min(self.max_lost_frames, 2 * track.separate_frames)
         return track.lost_frames <= patience and 2 * predicted.area > track.region.area
-
-    def _heir(self, track: Track) -> Track | None:
-        """Return the track that emerged close by while this one dwindled: the same object, beyond a pole or a tree."""
-        config = self._config
-        has_left = any(
-            span.start == 0 or span.stop == side
-            for span, side in zip(track.region.box, self._previous.shape, strict=True)
-        )
-        if has_left or 2 * track.region.area > track.full_area:
-            return None
-        for other in self.tracks:
-            is_new = other.first_frame > track.whole_frame and not other.lost_frames
-            is_near = math.dist(other.region.centre, track.region.centre) < config.max_distance * track.full_area**0.5
-            has_grown = other.region.area > track.region.area
-            if is_new and is_near and has_grown and other.appearance @ track.whole_appearance > config.min_similarity:
-                return other
-        return None
 
 
 def _advance(
