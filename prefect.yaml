@@ -77,17 +77,16 @@ deployments:
     entrypoint: pipelines/train.py:train_gwm
     parameters:
       dataset: "{{ $GWM_DATASET }}"
-      experiment: amd_davis16
+      method: amd
       register_as: amd
     work_pool: *pool
 
-  # Two stages; each resumes after an interruption and is skipped once finished. For RCF's last stage add
-  # refinement.constraint=cut and refinement.crf_first=true.
+  # With refinement; each stage resumes after an interruption and is skipped once finished.
   - name: train-imas
     entrypoint: pipelines/train.py:train_gwm
     parameters:
       dataset: "{{ $GWM_DATASET }}"
-      experiment: imas_davis16
+      method: imas
       overrides: [refinement.enabled=true]
       register_as: imas
     work_pool: *pool

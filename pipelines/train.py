@@ -1,6 +1,6 @@
 """Flows ``train-gwm`` and ``refine-model``: train a preset, or refine a model, on a dataset version.
 
-``train-gwm`` trains every method; the deployments ``train-amd`` and ``train-imas`` call it with other presets.
+``train-gwm`` trains every method; the deployments ``train-amd`` and ``train-imas`` call it with another ``method``.
 """
 
 from __future__ import annotations
@@ -17,6 +17,7 @@ from pipelines.evaluate import BenchmarkName, evaluate_model, require_benchmark
 from pipelines.runtime import (
     AUTO,
     EXPERIMENTS,
+    MethodName,
     Progress,
     default_preset,
     load_settings,
@@ -61,6 +62,7 @@ def train_gwm(
     joint_versions: list[Natural] | None = None,
     benchmark: BenchmarkName | None = None,
     root: str | None = None,
+    method: MethodName = "gwm",
 ) -> dict[str, Any]:
     """Train a preset on a dataset version, and register the model in MLflow if a name is given.
 
@@ -76,12 +78,13 @@ def train_gwm(
         joint_versions: Their versions; by default the latest.
         benchmark: Score the finished model on this benchmark, such as ``reviewed``. Training never sees its labels.
         root: Folder of the benchmark.
+        method: Whose preset is chosen if ``experiment`` names none.
 
     Returns:
         Ids, model references, the final metrics and, with a benchmark, the ``scores`` of ``evaluate_model``.
     """
     require_benchmark(benchmark, root)
-    experiment = default_preset(load_settings()) if not experiment or experiment == AUTO else experiment
+    experiment = default_preset(load_settings(), method) if not experiment or experiment == AUTO else experiment
     pinned = pin_version(dataset, version)
     others = [(uri, pin_version(uri, wanted)) for uri, wanted in paired(joint or [], joint_versions)]
     result = run_training(experiment, overrides or [], dataset, pinned, initial_model, register_as, training_id, others)

@@ -9,11 +9,10 @@ from model.foreground._choose import (
     count_roles,
     foreground_of_two,
     group_mask,
-    widest_grouping,
 )
 from model.foreground._evidence import ClipEvidence, all_groupings, border_strip, grouping_masks
 from model.foreground._saliency import global_motion, motion_saliency
-from model.foreground._statistics import SegmentStatistics, object_segment
+from model.foreground._statistics import SegmentStatistics, moving_segments, object_segment
 
 __all__ = [
     "ClipEvidence",
@@ -31,6 +30,6 @@ __all__ = [
     "group_mask",
     "grouping_masks",
     "motion_saliency",
+    "moving_segments",
     "object_segment",
-    "widest_grouping",
 ]

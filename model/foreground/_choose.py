@@ -24,7 +24,6 @@ ForegroundRule = Literal["motion", "appearance", "border", "fixed"]
 BORDER_PENALTY = 0.5  # weights of the motion rule; not tuned on the bundled models
 CONTRAST_REWARD = 0.5
 APPEARANCE_REWARD = 0.5  # results are insensitive to it between 0.5 and 1.5
-TIE_MARGIN = 0.05  # motion scores that differ by less are a tie
 
 # Weights of the prior from ``SegmentRoles``, chosen by leave-one-out validation on ten DAVIS sequences.
 ROLES_IN_CLIPS = 0.05  # too small to override clear motion
@@ -154,19 +153,6 @@ def choose_grouping(
     scores = scores.where(usual & (evidence.area > 0), -torch.inf)  # a grouping without a pixel is no foreground
     best = int(scores.argmax())
     return Grouping(segments=groupings[best], rule=rule, score=float(scores[best]))
-
-
-def widest_grouping(evidence: ClipEvidence) -> tuple[int, ...]:
-    """Return the largest grouping whose motion score ties with the best one; without motion, the best grouping.
-
-    A network may keep a segment for the uncertain rim and the thin parts of objects. Motion cannot tell whether it
-    belongs to the foreground, but a dense CRF trims a wide mask better than it completes a narrow one.
-    """
-    if not evidence.has_motion:
-        return choose_grouping(evidence).segments
-    scores = motion_scores(evidence).where(evidence.area > 0, -torch.inf)
-    areas = evidence.area.where(scores >= scores.max() - TIE_MARGIN, -1)
-    return all_groupings(evidence.num_segments)[int(areas.argmax())]
 
 
 def _prior_of(roles: SegmentRoles, evidence: ClipEvidence) -> Float[Tensor, " g"]:

@@ -14,6 +14,10 @@ from torch.nn import functional as F
 MIN_AREA_FRACTION = 0.005
 """A segment that covers a smaller fraction of the pixels counts as empty. Not tuned."""
 
+MIN_RELATIVE_SALIENCY = 0.75
+"""Of the most salient segment. In ten models, the parts of objects had 0.8 or more. A segment for what surrounds
+objects, such as spray or the ground beneath them, had 0.66 or less, and adding it cost up to 20 J."""
+
 LARGEST_IS_BEST = {"reconstruction error"}
 
 
@@ -58,6 +62,14 @@ class SegmentStatistics:
         """Return each statistic per segment, and under ``share`` the fraction of the pixels that it covers."""
         means = {name: tuple((total / weights).tolist()) for name, (total, weights) in self._sums.items()}
         return {"share": tuple((self.share / max(self.num_frames, 1)).tolist()), **means}
+
+
+def moving_segments(statistics: dict[str, tuple[float, ...]]) -> tuple[int, ...]:
+    """Return the segments that hold the objects in all footage, if the errors were motion saliency; none without it."""
+    is_used = torch.tensor(statistics["share"]) >= MIN_AREA_FRACTION
+    saliency = torch.tensor(statistics.get("reconstruction error", (0.0,))) * is_used
+    is_moving = saliency > MIN_RELATIVE_SALIENCY * saliency.max()
+    return tuple(is_moving.nonzero()[:, 0].tolist()) if (is_used & ~is_moving).any() else ()
 
 
 def object_segment(statistics: dict[str, tuple[float, ...]]) -> int | None:

@@ -14,7 +14,7 @@ from jaxtyping import Float
 from torch import Tensor
 from torch.nn import functional as F
 
-from model.optical_flow.warp import occluded, other_frames, warp
+from model.optical_flow.warp import occluded, other_frames, pixel_grid, warp
 
 NUM_SCALES = 4  # the finest four of five, equally weighted; all constants here are from the released code
 L1_WEIGHT, SSIM_WEIGHT = 0.15, 0.85
@@ -36,6 +36,16 @@ def photometric_loss(
         return 2 * ssim_distance(images, warp(other_frames(images), flows[0])).mean()
     visible = (~occluded(other_frames(flows[0]))).to(images.dtype)
     return torch.stack([_visible_difference(images, flow, visible) for flow in flows[:NUM_SCALES]]).sum()
+
+
+def photometric_errors(
+    first: Float[Tensor, "b 3 h w"], second: Float[Tensor, "b 3 h w"], flow: Float[Tensor, "b 2 h w"]
+) -> Float[Tensor, "b _ _"]:
+    """Return the L1 and SSIM error of each pixel but the outermost, at one scale; 0 where the flow leaves the image."""
+    warped = warp(second, flow)
+    errors = L1_WEIGHT * (first - warped).abs()[..., 1:-1, 1:-1] + SSIM_WEIGHT * ssim_distance(first, warped)
+    targets, last = pixel_grid(flow) + flow, flow.new_tensor([flow.shape[-1] - 1, flow.shape[-2] - 1])[:, None, None]
+    return errors.mean(1) * ((targets >= 0) & (targets <= last)).all(1)[:, 1:-1, 1:-1]
 
 
 def ssim_distance(first: Float[Tensor, "n c h w"], second: Float[Tensor, "n c h w"]) -> Float[Tensor, "n c _ _"]:

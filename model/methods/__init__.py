@@ -6,6 +6,7 @@ from collections.abc import Callable
 
 from model.methods._former import LegacyStudent
 from model.methods.amd import Amd, AmdConfig
+from model.methods.amd_dino import AmdDino, AmdDinoConfig
 from model.methods.base import Method, MethodConfig
 from model.methods.gwm import Gwm, GwmConfig
 from model.methods.imas import Imas, ImasConfig
@@ -17,6 +18,7 @@ from model.methods.things import ObjectnessHead, Things, ThingsConfig
 METHODS: dict[str, tuple[type[MethodConfig], Callable[..., Method]]] = {
     "gwm": (GwmConfig, Gwm),
     "amd": (AmdConfig, Amd),
+    "amd_dino": (AmdDinoConfig, AmdDino),
     "imas": (ImasConfig, Imas),
     "imas_dino": (ImasDinoConfig, ImasDino),
     "motion_network": (MotionConfig, Motion),

@@ -38,6 +38,9 @@ class AmdConfig(FramePairConfig):
     loss: PhotometricForm = "released"
     masks_of: Literal["later_frame", "own_frame"] = "later_frame"
     """The frame in whose segments the flow is constant. The paper uses the flow's target frame."""
+    normalise_features: bool = False
+    """Standardise the motion network's features before they are correlated. Without it, as in the released code, that
+    network learns nothing in the few hundred steps that a CPU allows."""
 
     def __post_init__(self) -> None:
         super().__post_init__()
@@ -61,7 +64,7 @@ class Amd(Method):
             merge_features=False,
             width_divisor=config.width_divisor,
         )
-        self.motion = SegmentFlow()
+        self.motion = SegmentFlow(normalises=config.normalise_features)
 
     def prepare(self, pair: FramePair) -> dict[str, Tensor]:
         """Return both frames at ``image_size``, uint8 [2, 3, h, w]."""

@@ -13,7 +13,7 @@ from __future__ import annotations
 import hashlib
 from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass, replace
-from typing import TYPE_CHECKING, Any, ClassVar
+from typing import TYPE_CHECKING, Any, ClassVar, Literal
 from weakref import WeakValueDictionary
 
 import torch
@@ -31,6 +31,7 @@ PATCH_PX = 8
 """Input pixels per patch along each side. The backbone itself sees the frame at its own patch size."""
 
 _GROUPS = 4  # of the group normalisation
+_INITIAL_GAIN = 0.05  # of the linear decoder, so that all segments start nearly equal
 
 
 @dataclass(frozen=True, kw_only=True)
@@ -47,8 +48,10 @@ class DinoConfig:
     """Feature dimension: 384 for a ViT-S, 768 for a ViT-B."""
     blocks: tuple[int, ...] = (6, 12)
     """Transformer blocks whose tokens are decoded, counted from 1."""
+    decoder: Literal["convolutional", "linear"] = "convolutional"
+    """linear: one layer on the tokens, which cannot see the image and so cannot fit the parallax of a scene."""
     hidden_channels: int = 48
-    """Width of the decoder at the patch grid; a multiple of 12."""
+    """Width of the convolutional decoder at the patch grid; a multiple of 12."""
     dropout: float = 0.1
     """Probability of dropping a whole feature channel in training."""
     num_frames: int = 320
@@ -86,6 +89,12 @@ class DinoSegmenter(nn.Module):
     def __init__(self, config: DinoConfig, num_segments: int) -> None:
         super().__init__()
         self.config = config
+        self._backbone = _SharedBackbone()
+        if config.decoder == "linear":
+            self.embed = nn.Linear(len(config.blocks) * config.channels, num_segments)
+            self.embed.weight.data *= _INITIAL_GAIN
+            self.embed.bias.data *= _INITIAL_GAIN
+            return
         wide, narrow = config.hidden_channels, config.hidden_channels // 3
         self.embed = nn.Linear(len(config.blocks) * config.channels, wide)
         self.context = nn.Sequential(nn.GroupNorm(_GROUPS, wide), nn.ReLU(), _block(wide, wide), _block(wide, wide))
@@ -93,7 +102,6 @@ class DinoSegmenter(nn.Module):
         self.reduce = nn.ModuleList([nn.Conv2d(wide, 2 * narrow, 1), nn.Conv2d(2 * narrow, narrow, 1)])
         self.fuse = nn.ModuleList([_block(2 * narrow, 2 * narrow), _block(narrow, narrow)])
         self.head = nn.Conv2d(narrow, num_segments, 1)
-        self._backbone = _SharedBackbone()
 
     def attach_backbone(self, state: Mapping[str, Tensor]) -> None:
         """Load the backbone from weights with timm's names. Raises WeightsError if it does not match the config."""
@@ -114,6 +122,9 @@ class DinoSegmenter(nn.Module):
     ) -> tuple[Float[Tensor, "b k h w"], Float[Tensor, "b hidden rows columns"]]:
         """Return the mask logits at ``mask_size``, and the decoder's features at the patch grid."""
         tokens = F.dropout2d(tokens.float().movedim(-1, 1), self.config.dropout, self.training).movedim(1, -1)
+        if self.config.decoder == "linear":
+            logits = self.embed(tokens).movedim(-1, 1).contiguous()
+            return F.interpolate(logits, scale_factor=4, mode="bilinear"), tokens.movedim(-1, 1)
         hidden = features = self.context(self.embed(tokens).movedim(-1, 1))
         rows, columns = (PATCH_PX * count for count in tokens.shape[1:3])
         fine = self.stem[0](

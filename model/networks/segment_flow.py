@@ -45,9 +45,10 @@ class MotionHead(nn.Sequential):
 class SegmentFlow(nn.Module):
     """Flow between two images that is constant in each segment, up to soft borders."""
 
-    def __init__(self) -> None:
+    def __init__(self, *, normalises: bool = False) -> None:
+        """``normalises``: see ``PwcLiteMatcher``."""
         super().__init__()
-        self.matcher = PwcLiteMatcher()
+        self.matcher = PwcLiteMatcher(normalises=normalises)
         self.head = MotionHead(MOTION_CHANNELS)
         self._initialise()
 

@@ -193,8 +193,10 @@ class PwcLiteMatcher(nn.Module):
     With AMD's segment head 1 721 714 parameters, as its released code has.
     """
 
-    def __init__(self) -> None:
+    def __init__(self, *, normalises: bool = False) -> None:
+        """``normalises``: standardise the features before they are correlated, which the released code does not."""
         super().__init__()
+        self._normalises = normalises
         self.pyramid = FeaturePyramid(LITE_PYRAMID_CHANNELS, num_convolutions=2)
         coarse_to_fine = LITE_PYRAMID_CHANNELS[: -NUM_FLOW_LEVELS - 1 : -1]
         self.reductions = nn.ModuleList(convolution(channels, REDUCED_CHANNELS, size=1) for channels in coarse_to_fine)
@@ -211,10 +213,18 @@ class PwcLiteMatcher(nn.Module):
 
         The coarsest level starts from zero flow and is not warped.
         """
-        warped = warp(second, flow) if level else second
-        similarities = F.leaky_relu(local_correlation(first, warped), LEAK)
+        compared = [first, warp(second, flow) if level else second]
+        if self._normalises:
+            compared = [_standardised(features) for features in compared]
+        similarities = F.leaky_relu(local_correlation(compared[0], compared[1]), LEAK)
         flow = flow.contiguous(memory_format=torch.channels_last)
         return self.estimator(torch.cat([similarities, self.reductions[level](first), flow], dim=1))
+
+
+def _standardised(features: Float[Tensor, "b c h w"]) -> Float[Tensor, "b c h w"]:
+    """Subtract each channel's mean and divide by each pixel's RMS, so that a correlation is a cosine similarity."""
+    centred = features - features.mean((2, 3), keepdim=True)
+    return centred * (centred.square().mean(1, keepdim=True) + 1e-6).rsqrt()
 
 
 class PwcLite(nn.Module):

@@ -2,8 +2,7 @@
 # Command:  gwm train --experiment amd_davis16 --dataset URI   (needs no optical flow: gwm ingest --estimator none)
 # Hardware: 1 CPU core
 # Time:     21 minutes
-# Expected: it learns nothing in this budget: label-free J 8.4 after 200 steps, below a centred rectangle; the paper
-#           trains for 400 000 steps on images alone.
+# Expected: not measured on DAVIS with normalise_features; the paper trains for 400 000 steps. Prefer amd_dinov2.
 #           --set optimisation.motion_mask_weight=1 adds pseudo-labels from the bundled motion network.
 method:
   name: amd
@@ -11,6 +10,7 @@ method:
   crop_size: [64, 112]
   flow_size: [64, 128]
   width_divisor: 4
+  normalise_features: true
 data:
   gaps: [1, 2]
 optimisation:

@@ -13,7 +13,7 @@ from pipelines.runtime._environment import (
     show_warnings,
 )
 from pipelines.runtime._lock import dataset_lock
-from pipelines.runtime._preset import AUTO, default_preset
+from pipelines.runtime._preset import AUTO, MethodName, default_preset
 from pipelines.runtime._progress import ConsoleProgress, Progress, log_step, publish_facts, publish_table
 from pipelines.runtime._retries import RETRY_TRANSIENT, read_pending_sources, retried
 from pipelines.runtime._secrets import guard_secrets
@@ -26,6 +26,7 @@ __all__ = [
     "PROJECT_ROOT",
     "RETRY_TRANSIENT",
     "ConsoleProgress",
+    "MethodName",
     "Progress",
     "dataset_lock",
     "default_preset",

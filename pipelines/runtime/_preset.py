@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from contextlib import suppress
+from typing import Literal, NamedTuple
 
 from tasks.errors import WeightsError
 from tasks.settings import Settings
@@ -11,20 +12,37 @@ AUTO = "auto"
 """In place of a preset's name: the flow chooses one."""
 
 
-def default_preset(settings: Settings) -> str:
-    """Return the preset to train when the user names none.
+MethodName = Literal["gwm", "amd", "imas"]
 
-    With a GPU or a cluster this is the paper's U-Net. On a CPU, and with ``GWM_DEVICE=cpu`` also on a cluster, it is
-    ``things``, which trains in minutes and needs the DINOv2 weights (downloaded here); without them it is a small
-    U-Net, which takes most of an hour.
+
+class _Presets(NamedTuple):
+    for_gpu: str
+    for_cpu: str
+    without_features: str
+
+
+_PRESETS = {
+    "gwm": _Presets("gwm_unet", "things", "gwm_unet_davis16"),
+    "amd": _Presets("amd", "amd_dinov2", "amd_davis16"),
+    "imas": _Presets("imas", "imas_dinov2", "imas_davis16"),
+}
+
+
+def default_preset(settings: Settings, method: MethodName = "gwm") -> str:
+    """Return the preset of a method to train when the user names none.
+
+    With a GPU or a cluster this is the paper's. On a CPU, and with ``GWM_DEVICE=cpu`` also on a cluster, it is one that
+    trains in minutes on the DINOv2 weights (downloaded here); without them it is a small network from scratch, which
+    takes longer and is less accurate.
     """
     from tasks.compute import select_device  # torch takes seconds to import
     from tasks.weights import THINGS_FEATURES, fetch_weights
 
+    presets = _PRESETS[method]
     if (settings.ray_address and settings.device != "cpu") or select_device(settings) == "cuda":
-        return "gwm_unet"
+        return presets.for_gpu
     if settings.features == "auto":
         with suppress(WeightsError):
             fetch_weights(THINGS_FEATURES, cache=settings.weights_path)
-            return "things"
-    return "gwm_unet_davis16"
+            return presets.for_cpu
+    return presets.without_features

@@ -87,18 +87,20 @@ class FrameReader:
         return self._stored[clip][1].clip
 
     def require_gaps(self, gaps: tuple[int, ...]) -> None:
-        """Raise DatasetError unless every clip has optical flow over all of ``gaps``."""
+        """Raise DatasetError unless every clip has optical flow, and over all of ``gaps``."""
         for snapshot in self._snapshots:
+            ingest = f"gwm ingest FOOTAGE --dataset {snapshot.uri}"
             if not any(video.recipe.gaps for video in snapshot.videos):
                 raise DatasetError(
-                    f"{snapshot.uri} has no optical flow, which this training reads: ingest the footage with an "
-                    "estimator such as --estimator dis, or train a method that needs none, such as AMD"
+                    f"{snapshot.uri} has no optical flow, which this training reads: add it with `{ingest} --estimator "
+                    "dis`, or train a preset that needs none, such as amd_dinov2"
                 )
             missing = [gap for gap in gaps if gap not in snapshot.gaps]
             if missing:
                 raise DatasetError(
                     f"{snapshot.uri} has optical flow over gaps {snapshot.gaps}, training wants {missing} too: "
-                    f"ingest with these gaps, train with --set data.gaps={list(snapshot.gaps)}, or with --set "
+                    f"add them with `{ingest} --gaps {','.join(map(str, (*snapshot.gaps, *missing)))}` and the other "
+                    f"options of its last ingest, train with --set data.gaps={list(snapshot.gaps)}, or with --set "
                     "data.gaps_from=recipe where clips were ingested with gaps of their own"
                 )
 

@@ -4,7 +4,7 @@ from tasks.training.data._clip_samples import choose_pairs, clip_samples
 from tasks.training.data._episodes import DisturbedEpisode, Episode, play_frame
 from tasks.training.data._fine_tuning import FineTuning
 from tasks.training.data._former import PseudoLabelReader
-from tasks.training.data._loader import PairReader, Sample, TrainingLoader
+from tasks.training.data._loader import PairReader, Sample, TrainingLoader, require_flow
 from tasks.training.data._pseudo_labelled import is_static, student_windows, window_material
 from tasks.training.data._sampling import random_seed_for
 from tasks.training.data._selection import held_out, percent_to_hold_out, training_clips
@@ -27,6 +27,7 @@ __all__ = [
     "pin_dataset",
     "play_frame",
     "random_seed_for",
+    "require_flow",
     "scenes_for",
     "student_windows",
     "training_clips",

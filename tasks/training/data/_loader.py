@@ -17,7 +17,7 @@ from model.threads import mapped
 from model.types import FramePair, PairPart
 from tasks.dataset.frames import ClipIndex
 from tasks.errors import ConfigError
-from tasks.experiment import ExperimentConfig
+from tasks.experiment import DataConfig, ExperimentConfig
 from tasks.training.data._sampling import SampleKey, batch_for, plan_sampling
 
 Sample = dict[str, Tensor]
@@ -99,10 +99,7 @@ class TrainingLoader:
                 f"global_batch_size={batch_size} can not be shared by {world_size} workers; expected a sample for each"
             )
         gaps = config.data.gaps if config.data.gaps_from == "experiment" else None
-        if gaps is not None and "flow" in method.reads:
-            reader.require_gaps(gaps)
-        if gaps is not None and "flow_back" in method.reads:
-            reader.require_gaps(tuple(-gap for gap in gaps))
+        require_flow(reader, method.reads, config.data)
         self._reader = reader
         self._method = method
         self._batch_size = batch_size
@@ -152,6 +149,15 @@ class TrainingLoader:
         sample = self._method.prepare(mirrored(pair) if key.flip else pair)
         self._cache.offer(key, sample)
         return sample
+
+
+def require_flow(reader: PairReader, reads: Sequence[PairPart], config: DataConfig) -> None:
+    """Raise DatasetError, with the command that adds it, if the data lacks optical flow that a method reads."""
+    gaps = config.gaps if config.gaps_from == "experiment" else ()
+    if "flow" in reads:
+        reader.require_gaps(gaps)
+    if "flow_back" in reads:
+        reader.require_gaps(tuple(-gap for gap in gaps))
 
 
 def mirrored(pair: FramePair) -> FramePair:

@@ -15,6 +15,7 @@ from dataclasses import dataclass, field, replace
 
 import torch
 
+from model.methods import build_method
 from tasks.compute import select_device
 from tasks.dataset import DatasetPin
 from tasks.errors import ConfigError, StorageError
@@ -34,7 +35,7 @@ from tasks.registry import (
 )
 from tasks.settings import Settings
 from tasks.storage import location, prove_writable
-from tasks.training.data import pin_dataset
+from tasks.training.data import open_pairs, pin_dataset, require_flow
 from tasks.training.loop import ProgressCallback, WorkerContext, find_roles, training_loop
 from tasks.training.state import (
     SECOND_STAGE,
@@ -293,6 +294,8 @@ def _log_result(job: TrainingJob, result: TrainingResult) -> TrainingResult:
 
 def _launch(job: TrainingJob, on_progress: ProgressCallback | None) -> None:
     """Run the training loop in this process, or on as many Ray workers as the settings ask for."""
+    if "flow" in (reads := build_method(job.experiment.method).reads):  # before a cluster starts any worker
+        require_flow(open_pairs(job.datasets, job.experiment.data), reads, job.experiment.data)
     before_sigterm = checkpoint_before_sigterm(job.run, job.attempt, job.settings.train_stop_seconds)
     if job.settings.train_workers == 0:
         with before_sigterm:

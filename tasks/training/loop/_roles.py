@@ -20,8 +20,8 @@ from model.foreground import (
     count_merged,
     count_roles,
     motion_saliency,
+    moving_segments,
     object_segment,
-    widest_grouping,
 )
 from model.images import resize_image
 from model.methods.base import FrameReconstructor, Method, Segmenter
@@ -69,7 +69,8 @@ def find_roles(
     """Estimate the role of each segment from a sample of the training clips.
 
     The foreground of each clip is chosen by motion (by appearance for single images), and how often each segment is
-    chosen is counted. The single object segment for all footage is chosen by the statistics of AMD's paper.
+    chosen is counted. If the roles are stable, one choice from the motion of all clips counts for each of them. The
+    single object segment for all footage is chosen by the statistics of AMD's paper.
     """
     reader = FrameReader(
         *(training_clips(open_dataset(pin.uri, pin.version), data or DataConfig()) for pin in datasets)
@@ -83,9 +84,9 @@ def find_roles(
         evidences.append(probe.evidence)
     decisive = [evidence for evidence in evidences if evidence.has_motion] or evidences
     is_stable = isinstance(method, Method) and method.has_stable_roles
-    chosen = (widest_grouping(each) if is_stable else choose_grouping(each).segments for each in decisive)
-    counted = count_roles(method.num_segments, chosen)
     means = statistics.means()
+    usual = moving_segments(means) if is_stable else ()
+    counted = count_roles(method.num_segments, (usual or choose_grouping(each).segments for each in decisive))
     return replace(counted, object_segment=object_segment(means), evidence=means, is_stable=is_stable)
 
 

@@ -9,7 +9,7 @@ import torch
 from torch import Tensor
 
 from model.errors import InputError
-from model.foreground import SegmentRoles, count_roles, widest_grouping
+from model.foreground import SegmentRoles, SegmentStatistics, count_roles, moving_segments
 from model.foreground._choose import choose_grouping, colour_contrast, group_mask
 from model.foreground._evidence import ClipEvidence, all_groupings, centre_weights
 from model.foreground._saliency import global_motion, motion_saliency
@@ -204,14 +204,18 @@ def test_stable_roles_outweigh_a_moving_background() -> None:
         assert choose_grouping(stripes(saliency), "motion", roles).segments == expected
 
 
-def test_a_tie_goes_to_the_wider_grouping() -> None:
+def test_the_parts_of_an_object_move_but_not_its_surroundings() -> None:
     labels = torch.zeros(1, 40, 40, dtype=torch.long)
-    labels[:, 10:30, 10:30], labels[:, 10:30, 30] = 1, 2  # an object, and a rim that motion hardly sees
-    evidence = ClipEvidence(3)
-    evidence.update(torch.eye(3)[labels].movedim(-1, 1), (labels == 1) + 0.4 * (labels == 2))
-    assert choose_grouping(evidence).segments == (1,)
-    assert widest_grouping(evidence) == (1, 2)
-    assert widest_grouping(stripes()) == choose_grouping(stripes()).segments
+    labels[:, 10:20, 10:30], labels[:, 20:30, 10:30], labels[:, 30:36, 10:30] = 1, 2, 3  # body, legs and spray
+    masks = torch.eye(5)[labels].movedim(-1, 1)
+
+    def chosen(saliency):
+        statistics = SegmentStatistics(5)
+        statistics.update(masks, None if saliency is None else torch.tensor(saliency)[labels])
+        return moving_segments(statistics.means())
+
+    assert chosen([0.1, 0.7, 0.6, 0.45]) == (1, 2)
+    assert chosen([0.3, 0.3, 0.3, 0.3]) == chosen([0.0, 0.0, 0.0, 0.0]) == chosen(None) == ()
 
 
 def test_roles_of_another_model_are_an_error() -> None:

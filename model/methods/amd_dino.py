@@ -1,0 +1,93 @@
+"""AMD (``amd.py``) on cached tokens of a frozen DINOv2, cheap enough for a CPU.
+
+The principle is the paper's: segments from appearance, one translation per segment, and a photometric loss, without
+optical flow. A segment's translation is measured (``losses/segment_motion.py``) instead of predicted by a network.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Mapping
+from dataclasses import dataclass, field, replace
+from typing import ClassVar, Literal
+
+import torch
+from jaxtyping import Num
+from torch import Tensor
+
+from model.errors import InputError
+from model.losses.photometric import photometric_errors
+from model.losses.segment_motion import cell_correlation, segment_translations
+from model.methods.base import FetchBackbone, Method, MethodConfig
+from model.networks.dino_segmenter import PATCH_PX, DinoConfig, DinoSegmenter, mask_size, resize_input
+from model.segments import blend
+from model.types import FramePair, LossTerms, PairPart, Segmentation
+
+
+@dataclass(frozen=True, kw_only=True)
+class AmdDinoConfig(MethodConfig):
+    """Settings of AMD on a frozen backbone."""
+
+    name: Literal["amd_dino"] = "amd_dino"
+    num_segments: int = 5
+    dino: DinoConfig = field(default_factory=lambda: DinoConfig(decoder="linear", blocks=(12,)))
+    """Frozen backbone and decoder. The convolutional decoder learns parallax instead of objects, and loses 20 J."""
+    image_size: tuple[int, int] = (176, 320)
+    """Rows and columns of the network's input; 8 pixels make a patch, and frames are compared at half this size."""
+
+    def __post_init__(self) -> None:
+        if self.num_segments < 2:
+            raise InputError(f"num_segments={self.num_segments}: expected 2 or more, foreground and background")
+        if min(self.image_size) < 2 * PATCH_PX:
+            raise InputError(f"image_size={self.image_size}: expected sides of {2 * PATCH_PX} or more")
+
+    @property
+    def max_training_frames(self) -> int:
+        """See ``dino.num_frames``."""
+        return self.dino.num_frames
+
+    def pinned(self, hash_of: Callable[[str], str]) -> AmdDinoConfig:
+        """Return these settings with the hash of the backbone."""
+        return replace(self, dino=self.dino.pinned(hash_of))
+
+
+class AmdDino(Method):
+    """A decoder that segments; nothing else is learned."""
+
+    reads: ClassVar[tuple[PairPart, ...]] = ("image", "later_image")
+    has_stable_roles = True
+
+    def __init__(self, config: AmdDinoConfig) -> None:
+        super().__init__(config)
+        self.config = config
+        self.network = DinoSegmenter(config.dino, config.num_segments)
+
+    def attach_backbone(self, fetch: FetchBackbone) -> None:
+        """Load the backbone. Raises WeightsError if it is unavailable or does not match the config."""
+        self.network.attach_backbone(fetch(self.config.dino.features, self.config.dino.features_sha256, ()))
+
+    def prepare(self, pair: FramePair) -> dict[str, Tensor]:
+        """Return ``image``, ``tokens``, both ``frames`` uint8 [2, 3, h, w] at the masks' size, and ``correlation``."""
+        size = mask_size(self.config.image_size)
+        frames = torch.cat([resize_input(image[None], size) for image in (pair.image, pair.later_image)]).round()
+        sample = self.network.prepare(pair.image, self.config.image_size)
+        return {**sample, "frames": frames.byte(), "correlation": cell_correlation(*frames.mean(1) / 255).half()}
+
+    def training_loss(self, batch: Mapping[str, Tensor], progress: float = 1.0) -> LossTerms:
+        """Return the photometric loss between each first frame and the second one, warped by the segments' flow."""
+        images, frames = batch["image"].float(), batch["frames"] / 255
+        logits, _ = self.network(images, batch["tokens"])
+        with torch.autocast(logits.device.type, enabled=False):
+            masks = logits.float().softmax(1).contiguous()
+            first, second = frames.mean(2, keepdim=True).unbind(1)
+            flow = blend(segment_translations(first, second, batch["correlation"].float(), masks), masks)
+            loss = photometric_errors(frames[:, 0], frames[:, 1], flow).mean()
+        parts = {"photometric": loss.detach()}
+        return LossTerms(total=loss, parts=parts, images=images, masks=masks, tokens=batch["tokens"])
+
+    def segment(self, images: Num[Tensor, "b 3 H W"], flow: Num[Tensor, "b 2 Hf Wf"] | None = None) -> Segmentation:
+        """Segment images at half of ``image_size``; ``flow`` is ignored."""
+        return self.segment_at(images, self.config.image_size)
+
+    def segment_at(self, images: Num[Tensor, "b 3 H W"], size: tuple[int, int]) -> Segmentation:
+        """Like ``segment``, with the input resized to ``size`` (rows, columns)."""
+        return self.network.segment(images, size)
