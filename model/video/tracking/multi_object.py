@@ -26,8 +26,8 @@ class MultiObjectTracking:
     linking: TrackletLinking | None = field(default_factory=TrackletLinking)
     """Corrects its ids in hindsight."""
     travel_seconds: float = 3.0
-    """A track must travel by its own size, or by proportionally less in a chunk that is shorter than this. Otherwise it
-    is scenery, unless the other cues take it for an object."""
+    """A track must travel by its size for each such period of the chunk, but by no more than its length in all.
+    Otherwise it is scenery, unless the other cues take it for an object."""
 
     def track(
         self,
@@ -76,13 +76,15 @@ class MultiObjectTracking:
             objects = regions_in(labels)
             is_known = resize_linear(soft.numpy(), labels.shape) > 0.5
             for number, each in objects.items():
-                seen.setdefault(number, []).append((*each.centre, each.area, is_known[each.box][each.mask].sum()))
+                known_px = is_known[each.box][each.mask].sum()
+                seen.setdefault(number, []).append((*each.centre, max(each.mask.shape), each.area, known_px))
         numbers = np.zeros(max(seen, default=0) + 1, np.uint16)
-        min_travel = min(1.0, len(prior) / frame_rate / self.travel_seconds)
+        sizes_travelled = len(prior) / frame_rate / self.travel_seconds
         for number, rows in seen.items():
-            x, y, area, known = np.array(rows).T
+            x, y, length, area, known = np.array(rows).T
             travel = np.hypot(*np.ptp(np.quantile([x, y], [0.1, 0.9], axis=1), axis=0)) / 0.8
-            travels = len(rows) < 3 or travel >= min_travel * area.mean() ** 0.5  # a still shows an object once
+            min_travel = min(sizes_travelled * area.mean() ** 0.5, np.quantile(length, 0.9))
+            travels = len(rows) < 3 or travel >= min_travel  # a still shows an object once
             numbers[number] = number * (travels or 4 * known.sum() > area.sum())
         confidence = {number: value for number, value in tracks.confidence.items() if numbers[number]}
         return replace(tracks, ids=RunLengthIds(numbers[labels] for labels in tracks.ids), confidence=confidence)
