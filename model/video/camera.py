@@ -71,6 +71,12 @@ class CameraMotion:
         """Whether the chunk has static stretches. The camera may pan between them."""
         return any(stretch.is_static for stretch in self.stretches)
 
+    @property
+    def num_pixels(self) -> int:
+        """Of each image."""
+        rows, columns = self.stretches[0].images[0].shape[:2]
+        return int(rows * columns)
+
     def shifts(self) -> Iterator[Float[np.ndarray, " 2"]]:
         """Yield for each frame how far the camera has displaced the image's centre since the previous one, (x, y)."""
         for stretch in self.stretches:

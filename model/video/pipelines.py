@@ -84,9 +84,10 @@ class _FromMotion(Pipeline):
             change = self.change.complete(chunk, change, foreground, networks.foreground, on_progress)
             if change.sharp_frames:
                 tracks = self.static_tracking.track(change.masks, change.camera, chunk.frame_rate, change.distances_px)
+                tracks = self.static_tracking.without_scenery(tracks, foreground, chunk.frame_rate)
                 return ChunkResult(
                     segments=change.masks,
-                    tracks=self.static_tracking.without_scenery(tracks, foreground, chunk.frame_rate),
+                    tracks=replace(tracks, zoom=change.camera.num_pixels / chunk.camera.num_pixels),
                     sharp_frames=change.sharp_frames,
                     has_static_camera=True,
                     is_stills=chunk.is_stills,

@@ -22,6 +22,7 @@ from model.video.foreground import Detection, ForegroundDetection, ForegroundDet
 from model.video.scene_context import SceneContext
 
 _STILL_SECONDS = 0.5  # the time that is assumed between stills
+_MOSTLY = 0.8  # of the prior
 _DISTANCE_UNIT_PX = 1024.0  # a spool stores values up to 1
 
 
@@ -55,7 +56,8 @@ class BackgroundSubtraction:
     min_object_px: float = 8.0
     """If the typical object is smaller than a square of this side at the working resolution, that is raised."""
     close_up_area: float = 0.01
-    """A stretch keeps the prior if most of that, and this fraction of the frame, hides unseen background."""
+    """A stretch keeps the prior if most of that, and this fraction of the frame, hides unseen background, unless
+    the first run found the objects without it."""
 
     def find(self, chunk: Chunk, network: ForegroundNetwork) -> Change:
         """Return what the network finds without a prior; nothing while the camera moves."""
@@ -117,7 +119,8 @@ class BackgroundSubtraction:
         found = [first.masks.group(stretch.frames[index]).numpy() > 0.5 for index in context.samples]
         samples, objects = context.aligned_samples(list(np.logical_or(known, found)), has_margin=not chunk.is_burst)
         background = estimate_background(samples, objects)
-        if (np.array(known) & (background.support == 0)).mean() > max(self.close_up_area, np.mean(known) / 2):
+        is_hidden = (np.array(known) & (background.support == 0)).mean() > max(self.close_up_area, np.mean(known) / 2)
+        if is_hidden and np.logical_and(known, found).sum() < _MOSTLY * np.sum(known):
             return None
 
         def run(indices: Sequence[int]) -> Iterator[Detection]:

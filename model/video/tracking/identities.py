@@ -27,6 +27,10 @@ class TrackFilter:
     min_seconds: float = 0.25
     """Minimum time for which a track is visible. In a very short chunk, half of the frames are enough."""
 
+    def min_area(self, zoom: float) -> float:
+        """Return ``min_area_fraction``. The default is meant for specks, so it shrinks with ``ChunkTracks.zoom``."""
+        return self.min_area_fraction / (zoom if self.min_area_fraction == TrackFilter.min_area_fraction else 1.0)
+
 
 @dataclass(frozen=True, kw_only=True)
 class RemovedTracks:
@@ -60,6 +64,8 @@ class ChunkTracks:
     """Fraction of a track without an embedding that must lie on the track that it continues."""
     is_exact: bool = False
     """Whether the ids follow the foreground pixel by pixel, so that foreground without an id is noise."""
+    zoom: float = 1.0
+    """How many times the usual number of pixels the pipeline analysed, because it found only small objects."""
 
 
 def assign(scores: Float[Tensor, "n m"] | Float[np.ndarray, "n m"]) -> dict[int, int]:
@@ -105,7 +111,7 @@ class ClipIdentities:
         mean_area = total / num_visible.clip(1)
         frame_rate = min(self._frame_rate, _STILLS_PER_SECOND) if is_stills else self._frame_rate
         min_frames = max(1.0, min(self._filter.min_seconds * frame_rate, len(tracks.ids) / 2))
-        self._is_small, self._is_counted = mean_area < self._filter.min_area_fraction, np.zeros(size, bool)
+        self._is_small, self._is_counted = mean_area < self._filter.min_area(tracks.zoom), np.zeros(size, bool)
         self.removed = replace(self.removed, found_area=self.removed.found_area + float(total[1:].sum()))
         passes = ~self._is_small & (num_visible >= min_frames)
         id_of_local = np.zeros(size, np.uint16)
