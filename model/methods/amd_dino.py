@@ -29,7 +29,7 @@ class AmdDinoConfig(MethodConfig):
 
     name: Literal["amd_dino"] = "amd_dino"
     num_segments: int = 5
-    dino: DinoConfig = field(default_factory=lambda: DinoConfig(decoder="linear", blocks=(12,)))
+    dino: DinoConfig = field(default_factory=lambda: DinoConfig(decoder="linear", blocks=(9, 12), dropout=0.4))
     """Frozen backbone and decoder. The convolutional decoder learns parallax instead of objects, and loses 20 J."""
     image_size: tuple[int, int] = (176, 320)
     """Rows and columns of the network's input; 8 pixels make a patch, and frames are compared at half this size."""
@@ -39,6 +39,11 @@ class AmdDinoConfig(MethodConfig):
             raise InputError(f"num_segments={self.num_segments}: expected 2 or more, foreground and background")
         if min(self.image_size) < 2 * PATCH_PX:
             raise InputError(f"image_size={self.image_size}: expected sides of {2 * PATCH_PX} or more")
+
+    @property
+    def has_coarse_masks(self) -> bool:
+        """True for the linear decoder."""
+        return self.dino.decoder == "linear"
 
     @property
     def max_training_frames(self) -> int:

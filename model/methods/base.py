@@ -49,6 +49,11 @@ class MethodConfig:
         return False
 
     @property
+    def has_coarse_masks(self) -> bool:
+        """Whether the masks have the resolution of a ViT's patches, so that inference adds the mask refiner."""
+        return False
+
+    @property
     def evaluates_at_full_size(self) -> bool:
         """Whether still images are evaluated at their own resolution instead of the training resolution."""
         return False

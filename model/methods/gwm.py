@@ -101,6 +101,11 @@ class GwmConfig(MethodConfig):
         return self.network == "maskformer"
 
     @property
+    def has_coarse_masks(self) -> bool:
+        """True for the linear decoder."""
+        return self.dino.decoder == "linear"
+
+    @property
     def max_training_frames(self) -> int | None:
         """``dino.num_frames`` if tokens are cached."""
         return self.dino.num_frames if self.network == "dino" else None

@@ -55,6 +55,11 @@ class ImasDinoConfig(MethodConfig):
             raise InputError(f"flow_rms_px={self.flow_rms_px}: expected a positive number of pixels")
 
     @property
+    def has_coarse_masks(self) -> bool:
+        """True for the linear decoder."""
+        return self.dino.decoder == "linear"
+
+    @property
     def max_training_frames(self) -> int:
         """See ``dino.num_frames``."""
         return self.dino.num_frames
@@ -73,10 +78,14 @@ class ImasDino(Method):
         super().__init__(config)
         self.config = config
         self.network = DinoSegmenter(config.dino, config.num_segments)
-        width = config.dino.hidden_channels
-        self.residual = nn.Sequential(
-            nn.Conv2d(width, width, 3, padding=1), nn.ReLU(inplace=True), nn.Conv2d(width, 4 * config.num_segments, 1)
-        )
+        dino, num_logits = config.dino, 4 * config.num_segments
+        if dino.decoder == "linear":
+            self.residual = nn.Sequential(nn.Conv2d(len(dino.blocks) * dino.channels, num_logits, 1))
+        else:
+            width = dino.hidden_channels
+            self.residual = nn.Sequential(
+                nn.Conv2d(width, width, 3, padding=1), nn.ReLU(inplace=True), nn.Conv2d(width, num_logits, 1)
+            )
 
     def attach_backbone(self, fetch: FetchBackbone) -> None:
         """Load the backbone. Raises WeightsError if it is unavailable or does not match the config."""

@@ -47,6 +47,9 @@ MOTION_MODEL = PredictorConfig(
 TRAINED_METHOD = PredictorConfig(name="trained-method", pipeline=TrainedMethod())
 """A model of GWM, AMD or IMAS."""
 
+REFINED_METHOD = PredictorConfig(name="refined-method", pipeline=TrainedMethod(refinement=LearnedRefinement()))
+"""The same for a model with a linear decoder on DINOv2, whose masks need the mask refiner."""
+
 REALTIME = PredictorConfig(name="realtime", pipeline=Realtime())
 """The bundled real-time model, or one that was fine-tuned from it."""
 

@@ -6,10 +6,7 @@
 # Training twice as long lowered J by 2; a Potts term, a sparsity prior on the flow and guided upsampling did not help.
 method:
   name: amd_dino
-  dino:
-    decoder: linear
-    blocks: [9, 12]
-    dropout: 0.4
+  dino: {decoder: linear, blocks: [9, 12], dropout: 0.4}
 data:
   cache_mb: 2560
 optimisation:

@@ -1,15 +1,16 @@
-# IMAS / RCF with all three stages, with a light decoder on cached tokens of a frozen DINOv2 ViT-S/14.
+# IMAS / RCF with all three stages, with a linear decoder on cached tokens of a frozen DINOv2 ViT-S/14.
 # Command:  gwm train --experiment imas_dinov2 --dataset URI   (ingest with --estimator raft-small first)
 # Hardware: 2 CPU cores
 # Time:     22 minutes of one core, 19 of them for DINOv2, which every stage runs again
-# Expected: label-free J 75.0 with --crf gwm on the 20 DAVIS2016 sequences; docs/results.md
+# Expected: docs/results.md
 method:
   name: imas_dino
+  dino: {decoder: linear, blocks: [9, 12]}
 data:
   gaps_from: recipe
   cache_mb: 2560
 optimisation:
-  num_steps: 300
+  num_steps: 200
   learning_rate: 3.0e-3
   gradient_clip_norm: 5.0
   warmup_steps: 50

@@ -108,6 +108,8 @@ def preset_of_method(
         else:
             preset = presets.REALTIME.with_max_pixels(method.max_pixels) if method.max_pixels else presets.REALTIME
         preset = replace(preset, supervised_teacher="SAM 2" if method.teacher.endswith("-sam2") else None)
+    elif method.has_coarse_masks:
+        preset = presets.REFINED_METHOD
     else:
         preset = presets.MOTION_MODEL if method.takes_flow else presets.TRAINED_METHOD
     return _with_crf(preset, crf)

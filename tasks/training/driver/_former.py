@@ -1,26 +1,37 @@
-"""Continues the training of legacy students, whose preset ``realtime`` now trains another network."""
+"""Continues the training of earlier releases whose preset now trains another network."""
 
 from __future__ import annotations
 
 from collections.abc import Sequence
 
-from model.methods import StudentConfig
+from model.methods import MethodConfig
 from tasks.dataset import DatasetPin
 from tasks.experiment import ExperimentConfig, resolve_experiment
 from tasks.former import tell
 from tasks.registry import read_experiment, resolve_model
 from tasks.settings import Settings
 from tasks.storage import location
-from tasks.training.driver._train import default_training_id
+from tasks.training.driver._train import default_training_id, with_weight_hashes
 from tasks.training.state import Training, find_run_folder, latest_checkpoint
 
-_PRESET = (  # of b47bc6c
-    "method={name: realtime, max_pixels: 61440}",
-    "data={gaps: [1], cache_mb: 0}",
-    "optimisation={optimiser: muon, num_steps: 1800, learning_rate: 0.012, gradient_clip_norm: 2.0, warmup_steps: 30, "
-    "precision: auto}",
-    "recording={checkpoint_every_steps: 250, pictures_every_steps: 1800}",
+_ON_DINOV2 = (
+    "method.dino={}",
+    "method.num_segments=4",
+    "optimisation.global_batch_size=8",
+    "optimisation.learning_rate=0.003",
 )
+_PRESETS = {  # of b47bc6c
+    "realtime": (
+        "method={name: realtime, max_pixels: 61440}",
+        "data={gaps: [1], cache_mb: 0}",
+        "optimisation={optimiser: muon, num_steps: 1800, learning_rate: 0.012, gradient_clip_norm: 2.0, "
+        "warmup_steps: 30, precision: auto}",
+        "recording={checkpoint_every_steps: 250, pictures_every_steps: 1800}",
+    ),
+    "gwm_dinov2": (*_ON_DINOV2, "optimisation.num_steps=400"),
+    "imas_dinov2": (*_ON_DINOV2, "optimisation.num_steps=300"),
+    "amd_davis16": ("method.normalise_features=false",),
+}
 
 
 def legacy_overrides(
@@ -30,21 +41,34 @@ def legacy_overrides(
     initial_model: str | None,
     settings: Settings,
 ) -> list[str]:
-    """Return ``overrides``, after those that restore the earlier preset if the call continues a legacy student.
+    """Return ``overrides``, after those that restore the earlier preset if the call continues a model of it.
 
     It does if ``initial_model`` is one, or if an earlier release left the same call unfinished.
     """
-    if not preset.method.is_causal:
+    earlier = _PRESETS.get("realtime" if preset.method.is_causal else preset.name)
+    if earlier is None:
         return list(overrides)
-    restored = [*_PRESET, *overrides]
+    restored = [*earlier, *overrides]
     if initial_model is not None:
         method = read_experiment(location(resolve_model(initial_model, settings))).method
-        is_continued = isinstance(method, StudentConfig) and not method.is_causal
+        is_earlier = _network_of(method) == _network_of(_restored(preset, earlier).method)
+        is_continued = is_earlier and method.name == preset.method.name
     else:
-        legacy, first = resolve_experiment({"name": preset.name}, restored), datasets[0]
+        legacy, first = with_weight_hashes(_restored(preset, restored), settings).stages()[0], datasets[0]
         name = default_training_id(legacy, first.uri, first.version, None, datasets[1:])
         run = find_run_folder(settings.runs_root, name, Training(experiment=legacy, datasets=tuple(datasets)))
         is_continued = run.read("result") is None and latest_checkpoint(run.checkpoints) is not None
     if is_continued:
-        tell("continuing a student of an earlier release; a new training would fine-tune the bundled realtime model")
+        tell(f"continuing a model of an earlier release; a new training of {preset.name} would start another network")
     return restored if is_continued else list(overrides)
+
+
+def _restored(preset: ExperimentConfig, overrides: Sequence[str]) -> ExperimentConfig:
+    base = {"name": preset.name} if preset.method.is_causal else preset.model_dump(mode="json")
+    return resolve_experiment(base, overrides)
+
+
+def _network_of(method: MethodConfig) -> tuple[object, ...]:
+    """Return the settings in which the earlier presets' networks differ from today's."""
+    dino = getattr(method, "dino", None)
+    return method.is_causal, dino and dino.decoder, getattr(method, "normalise_features", None)

@@ -120,7 +120,7 @@ def train(
     """
     pins, (first_stage, *refinements) = (
         _pinned([(dataset_uri, version), *joint]),
-        _with_weight_hashes(experiment, settings).stages(),
+        with_weight_hashes(experiment, settings).stages(),
     )
     if not refinements:
         return _train_stage(first_stage, pins, settings, training_id, initial_model, register_as, on_progress)
@@ -215,7 +215,7 @@ def _train_stage(
     return replace(result, unsent=reported) if isinstance(reported, str) else reported
 
 
-def _with_weight_hashes(experiment: ExperimentConfig, settings: Settings) -> ExperimentConfig:
+def with_weight_hashes(experiment: ExperimentConfig, settings: Settings) -> ExperimentConfig:
     """Fetch the pretrained weights that the method needs, and return the experiment with their hashes filled in."""
     method = experiment.method.pinned(lambda name: fetch_weights(name, cache=settings.weights_path).sha256)
     return experiment.model_copy(update={"method": method})
