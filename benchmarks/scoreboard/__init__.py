@@ -45,6 +45,7 @@ def _parse(arguments: Sequence[str]) -> argparse.Namespace:
     add("--sets", nargs="+", choices=SETS, default=SETS, metavar="SET", help=f"any of {', '.join(SETS)}")
     add("--cached", action="store_true", help="segment nothing, and report the sets that are complete in the cache")
     add("--cache", type=Path, default=Settings().home_path / "scoreboard", help="default: %(default)s")
+    add("--peers-python", help="also score GSOC and ByteTrack with this interpreter; see scoreboard/external.py")
     add("--json", type=Path, help="write the scores of every clip to this file")
     add("--compare", type=_read_rows, metavar="JSON", help="also print the changes since that run")
     add("--write-docs", action="store_true", help="replace this preset's tables in docs/results.md")
@@ -76,7 +77,8 @@ def main(arguments: Sequence[str] = ()) -> None:
             tables.between_markers(_PAGE.read_text(), product.preset, "")
     except (GwmError, ValueError) as error:
         sys.exit(str(error))
-    rows, incomplete = tables.of_complete_sets(list(measure(product, clips, segment=not options.cached)), clips)
+    measured = measure(product, clips, segment=not options.cached, peers_python=options.peers_python)
+    rows, incomplete = tables.of_complete_sets(list(measured), clips)
     missing = f"Not measured: {', '.join(f'`{name}`' for name in incomplete)}." if incomplete else ""
     text = "\n\n".join(filter(None, (tables.accuracy_table(rows), tables.alterations_table(rows), missing)))
     print(f"Preset {product.preset}{', quick subset' if options.subset else ''}\n\n{text}")

@@ -4,23 +4,26 @@ from __future__ import annotations
 
 import json
 import sys
-import time
 from collections.abc import Iterator, Sequence
 from dataclasses import asdict, dataclass
 from pathlib import Path
 
+from benchmarks.scoreboard import external
 from benchmarks.scoreboard.cache import code_digest, digest
 from benchmarks.scoreboard.clips import Clip
 from benchmarks.scoreboard.peers import PEERS, linked_components
-from benchmarks.scoreboard.product import Product, cpu_seconds_of
+from benchmarks.scoreboard.product import Product, cpu_seconds, cpu_seconds_of
 from benchmarks.scoreboard.scores import Scores, score
 from tasks.segmentation.objects import read_clip_ids
 
-PRODUCT = "gwm"
+PRODUCT, GSOC = "gwm", "GSOC"
 SETS_WITH_PEERS = ("fixed-cameras", "nothing-moves", "tracks", "long-recordings")  # DAVIS's cameras move
 
 _SCORING = (
-    *(f"benchmarks/scoreboard/{name}.py" for name in ("alterations", "clips", "measure", "peers", "scores")),
+    *(
+        f"benchmarks/scoreboard/{name}.py"
+        for name in ("alterations", "clips", "external", "measure", "peers", "scores")
+    ),
     *("model/metrics", "tasks/evaluation/_davis17.py", "tasks/evaluation/_mot.py"),
 )
 
@@ -38,9 +41,14 @@ class Row:
     result: str | None
 
 
-def measure(product: Product, clips: Sequence[Clip], *, segment: bool) -> Iterator[Row]:
-    """Yield the rows of all clips. Without ``segment``, clips that the product has not segmented yet are left out."""
-    scoring = code_digest(_SCORING)
+def measure(
+    product: Product, clips: Sequence[Clip], *, segment: bool, peers_python: str | None = None
+) -> Iterator[Row]:
+    """Yield the rows of all clips. Without ``segment``, clips that the product has not segmented yet are left out.
+
+    ``peers_python`` is the interpreter that runs GSOC and ByteTrack; without it, they are left out.
+    """
+    scoring, peers = code_digest(_SCORING), [*PEERS, GSOC] if peers_python else list(PEERS)
     for number, clip in enumerate(clips, 1):
         folder = product.folder(clip)
         if segment and not folder.exists():
@@ -49,29 +57,35 @@ def measure(product: Product, clips: Sequence[Clip], *, segment: bool) -> Iterat
         if not folder.exists():
             continue
         annotations = digest(file.name.encode() + file.read_bytes() for file in clip.annotation_files())
-        for method in (PRODUCT, *(PEERS if clip.set in SETS_WITH_PEERS else ())):
-            source = str(folder) if method == PRODUCT else folder.name  # the name has the digest of the footage
+        for method in (PRODUCT, *(peers if clip.set in SETS_WITH_PEERS else ())):
+            source = (
+                str(folder) if method == PRODUCT else f"{folder.name} {len(peers)}"
+            )  # named by the footage's digest
             file = product.cache.parent / "scores" / f"{digest([scoring, annotations, clip.set, source, method])}.json"
             if not file.exists():
                 file.parent.mkdir(exist_ok=True)
-                file.with_suffix(".partial").write_text(json.dumps(asdict(_score(clip, method, folder))))
+                file.with_suffix(".partial").write_text(json.dumps(asdict(_score(clip, method, folder, peers_python))))
                 file.with_suffix(".partial").replace(file)
             yield Row(**json.loads(file.read_text()))
 
 
-def _score(clip: Clip, method: str, folder: Path) -> Row:
+def _score(clip: Clip, method: str, folder: Path, peers_python: str | None) -> Row:
     if method == PRODUCT:
         found, seconds = list(read_clip_ids(folder)), cpu_seconds_of(folder)
     else:
-        started = time.process_time()
-        found = list(linked_components(PEERS[method](clip.frames())))
-        seconds = time.process_time() - started
+        started, frames = cpu_seconds(), clip.frames()
+        masks = external.run(peers_python, "gsoc", frames) if peers_python and method == GSOC else PEERS[method](frames)
+        found = list(linked_components(masks))
+        seconds = cpu_seconds() - started
+    scores = score(clip, found)
+    if peers_python and method != PRODUCT and clip.set == "tracks":
+        scores["HOTA with ByteTrack"] = score(clip, list(external.run(peers_python, "bytetrack", found)))["HOTA"]
     return Row(
         set=clip.set,
         clip=clip.name,
         method=method,
         num_frames=len(found),
         cpu_seconds=seconds,
-        scores=score(clip, found),
+        scores=scores,
         result=str(folder) if method == PRODUCT else None,
     )

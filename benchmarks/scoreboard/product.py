@@ -53,9 +53,9 @@ class Product:
         folder.parent.mkdir(parents=True, exist_ok=True)
         with tempfile.TemporaryDirectory(dir=folder.parent) as scratch:
             footage = _footage(clip, Path(scratch))
-            formats, started = ["mot"] if clip.set == "tracks" else [], _cpu_seconds()
+            formats, started = ["mot"] if clip.set == "tracks" else [], cpu_seconds()
             result = gwm.segment(**footage, out=Path(scratch, "out"), formats=formats, **self.options).folder
-            (result / _CPU_FILE).write_text(f"{_cpu_seconds() - started:.2f}")
+            (result / _CPU_FILE).write_text(f"{cpu_seconds() - started:.2f}")
             result.rename(folder)
 
 
@@ -82,7 +82,7 @@ def _footage(clip: Clip, scratch: Path) -> dict[str, Any]:
     return {"source": folder}
 
 
-def _cpu_seconds() -> float:
+def cpu_seconds() -> float:
     """Return the CPU time of this process and all its descendants, such as the decoders."""
     total = sum(os.times()[:4])
     for child in psutil.Process().children(recursive=True):

@@ -9,7 +9,6 @@ import numpy as np
 from benchmarks.scoreboard.alterations import ALTERATIONS
 from benchmarks.scoreboard.clips import ALTERED, SOURCES, Clip
 from benchmarks.scoreboard.measure import PRODUCT, Row
-from benchmarks.scoreboard.peers import PEERS
 from benchmarks.scoreboard.scores import FALSE_ALARMS
 from benchmarks.scoreboard.split import HALF_OF, HALVES
 
@@ -26,16 +25,16 @@ def of_complete_sets(rows: Sequence[Row], clips: Sequence[Clip]) -> tuple[list[R
 
 def accuracy_table(rows: Sequence[Row]) -> str:
     """Return each set's scores by half, the peers' scores on all its clips, and the CPU time per frame."""
-    lines = []
+    lines, methods = [], list(dict.fromkeys(row.method for row in rows if row.method != PRODUCT))
     for name in SOURCES:
         if not (ours := _select(rows, name)):
             continue
-        peers, title = [_select(rows, name, peer) for peer in PEERS], f"`{name}` ({len(ours)})"
-        for index, measure in enumerate(ours[0].scores):
+        peers, title = [_select(rows, name, peer) for peer in methods], f"`{name}` ({len(ours)})"
+        for index, measure in enumerate(dict.fromkeys(key for row in rows if row.set == name for key in row.scores)):
             values = [*_by_half(ours, measure), *(_mean(each, measure) for each in peers)]
             lines.append(["" if index else title, measure, *map(_text, values), "" if index else _worst_text(ours)])
         lines.append(["", "CPU ms per frame", "", "", *map(_cpu_text, (ours, *peers)), ""])
-    return _table(["set (clips)", "measure", *_PARTS, *PEERS, "worst clips"], lines)
+    return _table(["set (clips)", "measure", *_PARTS, *methods, "worst clips"], lines)
 
 
 def alterations_table(rows: Sequence[Row]) -> str:
@@ -93,7 +92,7 @@ def _select(rows: Sequence[Row], name: str, method: str = PRODUCT) -> list[Row]:
 
 
 def _mean(rows: Iterable[Row], measure: str) -> float | None:
-    values = [value for row in rows for value in row.scores[measure]]
+    values = [value for row in rows for value in row.scores.get(measure, ())]
     return 100 * float(np.mean(values)) if values else None
 
 

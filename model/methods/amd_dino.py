@@ -29,8 +29,8 @@ class AmdDinoConfig(MethodConfig):
 
     name: Literal["amd_dino"] = "amd_dino"
     num_segments: int = 5
-    dino: DinoConfig = field(default_factory=lambda: DinoConfig(decoder="linear", blocks=(9, 12), dropout=0.4))
-    """Frozen backbone and decoder. The convolutional decoder learns parallax instead of objects, and loses 20 J."""
+    dino: DinoConfig = field(default_factory=DinoConfig)
+    """Frozen backbone and decoder. Choose the linear one: the convolutional one learns parallax, and loses 20 J."""
     image_size: tuple[int, int] = (176, 320)
     """Rows and columns of the network's input; 8 pixels make a patch, and frames are compared at half this size."""
 

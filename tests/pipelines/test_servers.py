@@ -132,6 +132,15 @@ def test_queues_are_made_though_prefect_is_busy_at_first(monkeypatch: pytest.Mon
     }
 
 
+@pytest.mark.parametrize("method", ["amd", "imas"])
+def test_each_method_has_a_default_preset_for_the_machine(method, settings, monkeypatch):
+    monkeypatch.setattr("tasks.weights.fetch_weights", lambda *_, **__: None)
+    cpu = settings.model_copy(update={"device": "cpu", "features": "auto"})
+    assert default_preset(cpu, method) == f"{method}_dinov2"
+    assert default_preset(cpu.model_copy(update={"features": settings.features}), method) == f"{method}_davis16"
+    assert default_preset(cpu.model_copy(update={"device": "cuda", "ray_address": "head:6379"}), method) == method
+
+
 def test_schedules_have_defaults_that_the_environment_overrides(
     settings: Settings, monkeypatch: pytest.MonkeyPatch
 ) -> None:
