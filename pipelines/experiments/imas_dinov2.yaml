@@ -22,4 +22,3 @@ refinement: # RCF's stages 2.1 (CRF) and 2.2 (CRF and normalised cut on the DINO
   rate_share: 0.3
   method_weight: 0.2
   teacher_momentum: 0.98
-  certain: 0.5 # the first stage misses rims and thin parts, which the CRF cannot add

@@ -112,6 +112,9 @@ class WeakMotion:
 
 
 def _contrast(masks: Float[Tensor, "n h w"], regions: Bool[Tensor, "n h w"]) -> float:
-    """Return by how much soft masks are higher inside their regions than outside; a frame without one counts as 0."""
+    """Return by how much soft masks are higher inside their regions than outside; a frame without one counts as 0.
+
+    This is the median over the frames, because parallax is strong only while the camera passes close to an object.
+    """
     inside, outside = ((masks * part).sum((1, 2)) / part.sum((1, 2)) for part in (regions, ~regions))
-    return float((inside - outside).nan_to_num(0.0).mean())
+    return float((inside - outside).nan_to_num(0.0).quantile(0.5))

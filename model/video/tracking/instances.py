@@ -47,8 +47,8 @@ class InstanceTracking:
     """k-means over-segments the patches into this many fragments, which average linkage then merges."""
     merge_similarity: float = 0.3
     """Fragments are merged while their mean cosine similarity is at least this."""
-    min_cluster_fraction: float = 0.03
-    """Clusters with a smaller fraction of the foreground are dropped."""
+    min_cluster_fraction: float = 0.05
+    """Clusters with a smaller fraction of the foreground are dropped. The rim of an object forms one of about 0.03."""
     tracker: ComponentTracker = field(default_factory=ComponentTracker)
     """Tracks the components of one cluster."""
 
@@ -125,8 +125,13 @@ class InstanceTracking:
             sizes[first] += sizes[second]
             rest = torch.arange(len(sizes)) != second
             sums, sizes = sums[rest], sizes[rest]
-        order = sizes.argsort(descending=True)[:MAX_8_BIT_ID]
-        return F.normalize(sums[order[sizes[order] >= self.min_cluster_fraction * sizes.sum()]], dim=1)
+        centres = F.normalize(sums, dim=1)
+        # partly covered patches count towards the area, because a thin object has hardly any others
+        nearest = torch.einsum("ndrk,md->nrkm", embeddings, centres).argmax(-1)
+        is_counted = coverage > 0.5
+        areas = torch.zeros(len(centres)).index_add_(0, nearest[is_counted], coverage[is_counted])
+        order = areas.argsort(descending=True)[:MAX_8_BIT_ID]
+        return centres[order[areas[order] >= self.min_cluster_fraction * areas.sum()]]
 
     @torch.no_grad()
     def _cluster_pixels(

@@ -138,3 +138,12 @@ def test_removed_tracks_are_counted_by_limit_unless_they_join_an_object():
         for frame in ids:
             identities.renumber(frame)
     assert astuple(identities.removed) == pytest.approx((2, 2, 2 * 20 / 1000, 2 * 100 / 1000, 2 * 1220 / 1000))
+
+
+@pytest.mark.parametrize(
+    ("options", "zoom", "is_kept"), [({}, 1.0, False), ({}, 4.0, True), ({"min_area_fraction": 3e-4}, 4.0, False)]
+)
+def test_only_the_default_size_limit_shrinks_when_small_objects_raised_the_resolution(options, zoom, is_kept):
+    ids = np.zeros((10, 200, 200), np.uint8)
+    ids[:, :2, :2] = 1  # a ten-thousandth of the frame
+    assert bool(fresh(**options).add_chunk(ChunkTracks(ids=ids, confidence={}, embeddings={}, zoom=zoom))) is is_kept

@@ -146,6 +146,15 @@ def test_faint_motion_on_an_object_gives_a_mask_or_a_warning(motion, speed, is_f
     assert warning in text if warning else text is None
 
 
+def test_parallax_in_a_few_frames_does_not_confirm_an_object() -> None:
+    frame, truth = np.full((128, 224, 3), 128, np.uint8), square(40, side=28).expand(7, -1, -1)
+    frame[40:96, 80:136] = (230, 30, 30)
+    chunk = chunk_of([frame] * 7, speed=0.0)
+    chunk.flow.by_gap[1] = [0.5 * truth[:2]] * 7
+    passing = 0.4 * (torch.arange(7) == 3)[:, None, None] * truth  # the mean contrast of three keyframes is 0.13
+    assert not result_of(chunk, passing, CentredColours, is_weak=True)[0].any()
+
+
 @pytest.mark.parametrize(("probability", "stays"), [(0.97, True), (0.7, False)])
 def test_appearance_has_no_veto_over_clear_motion(probability: float, stays: bool) -> None:
     """Appearance knows the left square, but not its shadow or the right square."""

@@ -96,6 +96,9 @@ def test_different_appearances_make_two_clusters() -> None:
     inside = torch.ones(5, 8, 12)
     clusters = InstanceTracking().cluster_centres(features, inside)
     assert torch.allclose((clusters @ looks.T).abs(), torch.eye(2), atol=0.1)
+    inside[:, :, 8:] = 0.6
+    inside[0, 0, 11] = 1
+    assert len(InstanceTracking().cluster_centres(features, inside)) == 2, "a thin object fills hardly any patch"
     inside[:, :, 8:] = 0
     assert len(InstanceTracking().cluster_centres(features, inside)) == 1
     assert InstanceTracking().cluster_centres(features, torch.zeros(5, 8, 12)).isfinite().all()
