@@ -17,7 +17,7 @@ from torch import Tensor, nn
 from model.errors import InputError
 from model.methods.base import Method, MethodConfig
 from model.networks.foreground_network import ForegroundNetwork
-from model.types import FramePair, LossTerms, Segmentation
+from model.types import FramePair, LossTerms, PairPart, Segmentation
 
 _NO_PAIRS = "a realtime model learns from runs of frames, not from frame pairs: use gwm train --experiment realtime"
 
@@ -76,6 +76,7 @@ class Student(Method):
 
     foreground: ClassVar[tuple[int, ...]] = (1,)
     has_own_loss: ClassVar[bool] = False
+    reads: ClassVar[tuple[PairPart, ...]] = ("image",)
 
     def __init__(self, config: StudentConfig) -> None:
         super().__init__(config)

@@ -22,3 +22,4 @@ refinement: # RCF's stages 2.1 (CRF) and 2.2 (CRF and normalised cut on the DINO
   rate_share: 0.3
   method_weight: 0.2
   teacher_momentum: 0.98
+  certain: 0.7 # as in RCF; with 1 the masks lose thin parts, and with 0.5 they take in spray

@@ -57,9 +57,9 @@ def trained(tmp_path_factory):
     settings = local_settings(root / "home")
     with pytest.MonkeyPatch.context() as patch:
         patch.setattr(training_data, "frame_of", frame_of)
-        dataset = write_dataset(root / "dataset", num_frames=(NUM_FRAMES,), gaps=(1,))
+        dataset = write_dataset(root / "dataset", num_frames=(NUM_FRAMES,), gaps=())  # it needs no optical flow
         labelled = [label_datasets(experiment, [open_dataset(dataset).pin], settings)]
-        publish(dataset, write_clip(root / "dataset", 1, 22, (1,)))
+        publish(dataset, write_clip(root / "dataset", 1, 22, ()))
     labelled += [label_datasets(experiment, [open_dataset(dataset).pin], settings) for _ in range(2)]
     result = train(experiment, dataset, None, settings)
     return SimpleNamespace(dataset=dataset, settings=settings, labelled=labelled, result=result)
