@@ -144,8 +144,8 @@ def test_tables_average_by_half_and_leave_out_incomplete_sets() -> None:
     kept, incomplete = tables.of_complete_sets(rows, [Clip(set=name, source=Path(clip)) for name, clip in names])
     assert incomplete == ["davis-train"]
     assert tables.accuracy_table(kept).splitlines()[2:] == [
-        "| `davis` (3) | J | 80.0 | 20.0 | 60.0 | | | | goat 20, cows 70, dog 90 |",
-        "| | CPU ms per frame | | | 200 | | | | |",
+        "| `davis` (3) | J | 80.0 | 20.0 | 60.0 | goat 20, cows 70, dog 90 |",
+        "| | CPU ms per frame | | | 200 | |",
     ]
 
 

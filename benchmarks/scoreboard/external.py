@@ -1,9 +1,9 @@
 """The peers GSOC (OpenCV's contrib modules) and ByteTrack (supervision), which run in an environment of their own.
 
-    uv venv /tmp/peers
-    uv pip install --python /tmp/peers opencv-contrib-python-headless supervision==0.34.1
-    uv pip install --python /tmp/peers --no-deps supervision==0.26.1    # a release that still has ByteTrack
-    python -m benchmarks scoreboard --peers-python /tmp/peers/bin/python
+    uv venv build/peers
+    uv pip install --python build/peers opencv-contrib-python-headless supervision==0.34.1
+    uv pip install --python build/peers --no-deps supervision==0.26.1    # a release that still has ByteTrack
+    python -m benchmarks scoreboard --peers-python build/peers/bin/python
 
 The contrib build would overwrite the project's OpenCV. That interpreter runs this file as a script.
 """

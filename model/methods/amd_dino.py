@@ -33,9 +33,6 @@ class AmdDinoConfig(MethodConfig):
     """Frozen backbone and decoder. Choose the linear one: the convolutional one learns parallax, and loses 20 J."""
     image_size: tuple[int, int] = (176, 320)
     """Rows and columns of the network's input; 8 pixels make a patch, and frames are compared at half this size."""
-    first_segment_logit: float = 2.0
-    """Initial bias of the linear decoder's first segment. With 0, all segments start equal, and in a dataset of ten
-    clips the objects can end in a different segment in each clip: J 13 instead of over 60."""
 
     def __post_init__(self) -> None:
         if self.num_segments < 2:
@@ -68,8 +65,6 @@ class AmdDino(Method):
         super().__init__(config)
         self.config = config
         self.network = DinoSegmenter(config.dino, config.num_segments)
-        if config.dino.decoder == "linear":
-            self.network.embed.bias.data[0] += config.first_segment_logit
 
     def attach_backbone(self, fetch: FetchBackbone) -> None:
         """Load the backbone. Raises WeightsError if it is unavailable or does not match the config."""

@@ -146,4 +146,6 @@ def test_removed_tracks_are_counted_by_limit_unless_they_join_an_object():
 def test_only_the_default_size_limit_shrinks_when_small_objects_raised_the_resolution(options, zoom, is_kept):
     ids = np.zeros((10, 200, 200), np.uint8)
     ids[:, :2, :2] = 1  # a ten-thousandth of the frame
-    assert bool(fresh(**options).add_chunk(ChunkTracks(ids=ids, confidence={}, embeddings={}, zoom=zoom))) is is_kept
+    assert (
+        bool(fresh(**options).add_chunk(ChunkTracks(ids=ids, confidence={1: 1.0}, embeddings={}, zoom=zoom))) is is_kept
+    )
