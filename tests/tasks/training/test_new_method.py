@@ -146,5 +146,7 @@ def test_flow_that_a_method_does_not_read_is_not_needed(tmp_path: Path) -> None:
 def test_wrong_settings_are_explained_by_the_method_that_is_named() -> None:
     with pytest.raises(ConfigError, match=r"method\.stat: no such key; expected one of name, num_segments, start$"):
         experiment("change", "method.stat=1")
-    with pytest.raises(ConfigError, match=r"no method 'colours': expected one of gwm, amd, .*, colour,"):
+    with pytest.raises(
+        ConfigError, match=r"no method 'colours': expected one of gwm, amd, amd_dino, imas, .*, colour,"
+    ):
         experiment("colours")
