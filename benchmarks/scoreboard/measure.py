@@ -58,9 +58,8 @@ def measure(
             continue
         annotations = digest(file.name.encode() + file.read_bytes() for file in clip.annotation_files())
         for method in (PRODUCT, *(peers if clip.set in SETS_WITH_PEERS else ())):
-            source = (
-                str(folder) if method == PRODUCT else f"{folder.name} {len(peers)}"
-            )  # named by the footage's digest
+            # a peer's scores depend on the footage, whose digest is in the folder's name, and on whether ByteTrack runs
+            source = str(folder) if method == PRODUCT else f"{folder.name} {bool(peers_python)}"
             file = product.cache.parent / "scores" / f"{digest([scoring, annotations, clip.set, source, method])}.json"
             if not file.exists():
                 file.parent.mkdir(exist_ok=True)
