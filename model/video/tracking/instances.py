@@ -48,7 +48,7 @@ class InstanceTracking:
     merge_similarity: float = 0.3
     """Fragments are merged while their mean cosine similarity is at least this."""
     min_cluster_fraction: float = 0.05
-    """Clusters with a smaller fraction of the foreground are dropped. The rim of an object forms one of about 0.03."""
+    """Clusters with a smaller fraction of the foreground are dropped. With 0.03, the rims of objects can get ids."""
     tracker: ComponentTracker = field(default_factory=ComponentTracker)
     """Tracks the components of one cluster."""
 
