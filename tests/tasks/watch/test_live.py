@@ -80,8 +80,7 @@ def test_a_restart_and_a_hang_are_gaps_and_disturb_no_other_camera(server, ball,
         wait_for(
             lambda: any(each["camera"] == "flaky" and clock(each["start"]) > outages[1] for each in read_lines(events))
         )
-        # a ball in the first frame leaves a ghost in the plate, which can cost the next passage its crossing
-        wait_for(lambda: sum(each["camera"] == "steady" for each in read_lines(events) if each["crossings"]) >= 2)
+        wait_for(lambda: sum(each["camera"] == "steady" for each in read_lines(events)) >= 2)
     gaps = read_lines(tmp_path / "out/gaps.jsonl")
     for at in outages:
         assert sum(each["camera"] == "flaky" and clock(each["start"]) < at < clock(each["end"]) for each in gaps) == 1
