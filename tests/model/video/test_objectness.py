@@ -151,7 +151,7 @@ def test_parallax_in_a_few_frames_does_not_confirm_an_object() -> None:
     frame[40:96, 80:136] = (230, 30, 30)
     chunk = chunk_of([frame] * 7, speed=0.0)
     chunk.flow.by_gap[1] = [0.5 * truth[:2]] * 7
-    passing = 0.4 * (torch.arange(7) == 3)[:, None, None] * truth  # the mean contrast of three keyframes is 0.13
+    passing = 0.7 * (torch.arange(7) == 0)[:, None, None] * truth  # the mean over the keyframes would confirm it
     assert not result_of(chunk, passing, CentredColours, is_weak=True)[0].any()
 
 
