@@ -21,7 +21,7 @@ from pipelines.runtime import EXPERIMENTS, load_settings, prepare_environment
 from tasks.errors import InputError
 from tasks.experiment import load_experiment
 from tasks.recipes.click_network import train_click_network
-from tasks.recipes.data import uses_of_clips, verify_clips
+from tasks.recipes.data import uses_of_clips, verify_clips, write_excerpts
 from tasks.recipes.foreground_network import NUM_STEPS, read_material, train_foreground_network
 from tasks.recipes.mask_refiner import train_mask_refiner
 from tasks.recipes.motion_model import SHORT_STAGES, STAGES, train_motion_model
@@ -64,12 +64,12 @@ def run_recipe(name: str, out: Path, footage: Path | None, manifest: Path | None
     things = load_things_model()  # fails early if DINOv2 is not available
     recipe["features_sha256"] = things.config.features_sha256
     if name == THINGS_MODEL.name:
-        _gwm("ingest", *files, "--dataset", str(work / "dataset"))
+        _gwm("ingest", *files, "--dataset", str(work / "dataset"), "--gaps", "1")
         fewer = [f"optimisation.num_steps={_SHORT_STEPS}", "method.num_frames=24"] if short else []
         result = train(load_experiment("things", EXPERIMENTS, fewer), str(work / "dataset"), None, settings)
         publish_copy(location(result.model_uri), location(str(target)), None)
         return _record(target, recipe, [result])
-    _gwm("segment", *files, "--quick", "--out", str(work / "masks"))
+    _gwm("segment", *write_excerpts(files, work / "excerpts"), "--quick", "--out", str(work / "masks"))
     steps = {"num_steps": _SHORT_STEPS} if short else {}
     if name == CLICK_NETWORK.stem:
         return train_click_network(work / "masks", things, target, recipe, **steps)

@@ -4,10 +4,12 @@ from __future__ import annotations
 
 import csv
 from collections.abc import Iterator, Sequence
+from itertools import islice
 from pathlib import Path
 
 import numpy as np
 from jaxtyping import UInt8
+from PIL import Image
 
 from model.weights import sha256_of
 from tasks.errors import InputError
@@ -19,6 +21,7 @@ LabelledFrame = tuple[UInt8[np.ndarray, "H W 3"], UInt8[np.ndarray, "H W"]]
 """An RGB frame and its object ids; 0 is the background."""
 
 _PHOTO_STRIDE = 24  # frames
+_EXCERPT_FRAMES = 16
 _LEFT_OUT = "left out of recipes because"  # an optional column of a manifest
 
 
@@ -62,6 +65,18 @@ def read_photos(files: Sequence[str]) -> list[UInt8[np.ndarray, "H W 3"]]:
     """Return every 24th frame of the clips."""
     frames = (frame for item in discover(files).items for frame in iterate_frames(item))
     return [frame.image for frame in frames if frame.index % _PHOTO_STRIDE == 0]
+
+
+def write_excerpts(files: Sequence[str], folder: Path) -> list[str]:
+    """Write the first frames of each clip into a folder of images, for recipes that need few pseudo-labels per clip."""
+    excerpts = [folder / f"{number:04d}-{Path(file).stem}" for number, file in enumerate(files)]
+    for file, excerpt in zip(files, excerpts, strict=True):
+        if not excerpt.exists():
+            (partial := excerpt.with_name(f".{excerpt.name}")).mkdir(parents=True, exist_ok=True)
+            for frame in islice(iterate_frames(discover([file]).items[0]), _EXCERPT_FRAMES):
+                Image.fromarray(frame.image).save(partial / f"{frame.index:05d}.jpg", quality=98)
+            partial.rename(excerpt)
+    return list(map(str, excerpts))
 
 
 def pseudo_labelled_clips(results: Path, num_frames: int) -> Iterator[list[LabelledFrame]]:
