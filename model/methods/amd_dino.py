@@ -2,6 +2,10 @@
 
 The principle is the paper's: segments from appearance, one translation per segment, and a photometric loss, without
 optical flow. A segment's translation is measured (``losses/segment_motion.py``) instead of predicted by a network.
+
+All segments start with the camera's motion, so the photometric loss alone separates the objects late, and often splits
+them between segments. The paper observes that the object's segment has the largest reconstruction error. A warm-up
+therefore trains the first segment to cover the cells with the largest error.
 """
 
 from __future__ import annotations
@@ -11,16 +15,20 @@ from dataclasses import dataclass, field, replace
 from typing import ClassVar, Literal
 
 import torch
-from jaxtyping import Num
+from jaxtyping import Float, Num
 from torch import Tensor
+from torch.nn import functional as F
 
 from model.errors import InputError
 from model.losses.photometric import photometric_errors
-from model.losses.segment_motion import cell_correlation, segment_translations
+from model.losses.segment_motion import CELL_PX, cell_correlation, segment_translations
 from model.methods.base import FetchBackbone, Method, MethodConfig
 from model.networks.dino_segmenter import PATCH_PX, DinoConfig, DinoSegmenter, mask_size, resize_input
 from model.segments import blend
 from model.types import FramePair, LossTerms, PairPart, Segmentation
+
+_WARM_UP_FRACTION = 0.3  # of the steps; a warm-up that never ended cost 3 J
+_OUTLIER_QUANTILE = 0.85  # of the errors of a frame's cells
 
 
 @dataclass(frozen=True, kw_only=True)
@@ -33,10 +41,14 @@ class AmdDinoConfig(MethodConfig):
     """Frozen backbone and decoder. Choose the linear one: the convolutional one learns parallax, and loses 20 J."""
     image_size: tuple[int, int] = (176, 320)
     """Rows and columns of the network's input; 8 pixels make a patch, and frames are compared at half this size."""
+    outlier_weight: float = 0.0
+    """Initial weight of the warm-up loss, which draws the first segment to the cells with the largest error."""
 
     def __post_init__(self) -> None:
         if self.num_segments < 2:
             raise InputError(f"num_segments={self.num_segments}: expected 2 or more, foreground and background")
+        if not self.outlier_weight >= 0:
+            raise InputError(f"outlier_weight={self.outlier_weight}: expected 0 or more")
         if min(self.image_size) < 2 * PATCH_PX:
             raise InputError(f"image_size={self.image_size}: expected sides of {2 * PATCH_PX} or more")
 
@@ -85,8 +97,10 @@ class AmdDino(Method):
             masks = logits.float().softmax(1).contiguous()
             first, second = frames.mean(2, keepdim=True).unbind(1)
             flow = blend(segment_translations(first, second, batch["correlation"].float(), masks), masks)
-            loss = photometric_errors(frames[:, 0], frames[:, 1], flow).mean()
-        parts = {"photometric": loss.detach()}
+            errors = photometric_errors(frames[:, 0], frames[:, 1], flow)
+            loss, outliers = errors.mean(), _outlier_loss(masks[:, :1], errors.detach())
+        parts = {"photometric": loss.detach(), "outliers": outliers.detach()}
+        loss = loss + self.config.outlier_weight * max(0.0, 1 - progress / _WARM_UP_FRACTION) * outliers
         return LossTerms(total=loss, parts=parts, images=images, masks=masks, tokens=batch["tokens"])
 
     def segment(self, images: Num[Tensor, "b 3 H W"], flow: Num[Tensor, "b 2 Hf Wf"] | None = None) -> Segmentation:
@@ -96,3 +110,10 @@ class AmdDino(Method):
     def segment_at(self, images: Num[Tensor, "b 3 H W"], size: tuple[int, int]) -> Segmentation:
         """Like ``segment``, with the input resized to ``size`` (rows, columns)."""
         return self.network.segment(images, size)
+
+
+def _outlier_loss(mask: Float[Tensor, "b 1 h w"], errors: Float[Tensor, "b _ _"]) -> Float[Tensor, ""]:
+    """Return the cross entropy between a segment and the cells of each frame that have the largest errors."""
+    cells, covered = (F.avg_pool2d(each, CELL_PX).flatten(1) for each in (F.pad(errors, (1, 1, 1, 1))[:, None], mask))
+    is_outlier = cells > cells.quantile(_OUTLIER_QUANTILE, 1, keepdim=True)
+    return -torch.where(is_outlier, covered, 1 - covered).clamp_min(1e-5).log().mean()

@@ -7,6 +7,7 @@
 method:
   name: amd_dino
   dino: {decoder: linear, blocks: [9, 12], dropout: 0.4}
+  outlier_weight: 0.1
 data:
   cache_mb: 2560
 optimisation:

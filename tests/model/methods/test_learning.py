@@ -53,6 +53,22 @@ def test_a_square_is_learned_only_if_it_moves(name, moves):
     assert contrast > 0.6 if moves else contrast < 0.35
 
 
+@pytest.mark.parametrize("seed", range(3))
+def test_the_warm_up_of_amd_puts_the_object_into_the_first_segment(seed):
+    method = attached(replace(AMD, num_segments=5, outlier_weight=0.1))
+    torch.manual_seed(seed)
+    cameras, motions = [(2, 0), (-2, 2), (0, -2), (2, 2)] * 2, [(-4, 0), (4, 0), (0, 4), (-4, -4)] * 2
+    batch, optimiser = batch_of(method, *map(scene, cameras, motions)), torch.optim.Adam(method.parameters(), 0.01)
+    for step in range(30):
+        optimiser.zero_grad()
+        (terms := method(batch, step / 30)).total.backward()
+        optimiser.step()
+    assert terms.total == terms.parts["photometric"]  # the warm-up has ended
+    unseen = scene((0, 0), (0, 0))
+    masks, truth = method.eval().segment(unseen.image[None]).probabilities[0], unseen.mask[::2, ::2]
+    assert masks[0, truth].mean() > 0.6 > 4 * masks[0, ~truth].mean()
+
+
 def test_the_translation_of_each_segment_is_measured_to_a_fraction_of_a_pixel():
     torch.manual_seed(0)
     pair = scene(camera=(-3, 1), own_motion=(10, -4))
