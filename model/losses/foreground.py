@@ -29,14 +29,21 @@ def box_targets(ids: UInt8[np.ndarray, "H W"]) -> Float[np.ndarray, "5 h w"]:
 
 
 def foreground_loss(
-    found: Foreground, masks: Float[Tensor, "b H W"], stale: Float[Tensor, "b h w"], boxes: Float[Tensor, "b 5 h w"]
+    found: Foreground,
+    masks: Float[Tensor, "b H W"],
+    weights: Float[Tensor, "b H W"],
+    stale: Float[Tensor, "b h w"],
+    boxes: Float[Tensor, "b 5 h w"],
 ) -> LossTerms:
-    """Return cross entropy and soft IoU loss of the masks, cross entropy of the ghosts, and IoU loss of the boxes."""
+    """Return cross entropy and soft IoU loss of the masks, cross entropy of the ghosts, and IoU loss of the boxes.
+
+    ``weights`` tells how much each pixel counts in the first two.
+    """
     probability = found.logits.sigmoid()
-    shared = (probability * masks).sum((1, 2))
-    union = (probability + masks).sum((1, 2)) - shared
+    shared = (weights * probability * masks).sum((1, 2))
+    union = (weights * (probability + masks)).sum((1, 2)) - shared
     parts = {
-        "cross_entropy": F.binary_cross_entropy_with_logits(found.logits, masks),
+        "cross_entropy": F.binary_cross_entropy_with_logits(found.logits, masks, weights),
         "soft_iou_loss": 1 - ((shared + _SMOOTHING_PX) / (union + _SMOOTHING_PX)).mean(),
         "stale_cross_entropy": F.binary_cross_entropy_with_logits(found.stale_logits, stale),
         "box_loss": _box_loss(found.distances_px, boxes[:, :4], boxes[:, 4]),

@@ -19,11 +19,14 @@ from model.masks import resize_area, resize_linear
 from model.networks.foreground_network import CELL_PX, Foreground, ForegroundNetwork
 from model.types import LossTerms
 from model.video.plate import RunningPlate
-from tasks.footage.rendering.cameras import FILMED, SIZE, CameraScene, MovingNoise, SceneFrame
+from tasks.footage.rendering.cameras import FILMED, SIZE, CameraScene, MovingNoise, SceneFrame, mask_core
 from tasks.training.data._disturbances import Disturbances
 
 _CELLS = (SIZE[0] // CELL_PX, SIZE[1] // CELL_PX)
 _PAST_FRAMES = 6
+_PARTICLE_WEIGHT, _ISOLATED_WEIGHT, _NEAR = 8.0, 1.5, np.ones((13, 13), np.uint8)
+_SMALL_AREA_PX, _MAX_SMALL_WEIGHT = 300, 6.0
+_CONTACT_SHADOW_PX, _DARK_LEVEL = 6, 90
 
 
 class Episode:
@@ -65,7 +68,7 @@ class Episode:
         return self._index + self.stride >= self._scene.num_frames
 
     def sample(self) -> tuple[Float[np.ndarray, ...], ...]:
-        """Render the next frame; return the network's input, and the three targets of ``foreground_loss``."""
+        """Render the next frame; return the network's input, and the four targets of ``foreground_loss``."""
         self._index += self.stride
         self._observe(frame := self._scene.frame(self._index))
         prior, is_unseen = None, frame.is_waiting
@@ -74,7 +77,8 @@ class Episode:
             is_unseen = is_unseen & ~self._prior.found[frame.ids]
         ids = frame.ids * ~is_unseen
         boxes = box_targets(ids * (ids != FILMED))
-        return self._plate.features(prior), (ids > 0).astype(np.float32), resize_area(self._stale(), _CELLS), boxes
+        masks, stale = (ids > 0).astype(np.float32), resize_area(self._stale(), _CELLS)
+        return self._plate.features(prior), masks, pixel_weights(frame), stale, boxes
 
     def advance(self, probability: Float[np.ndarray, "H W"], stale: Float[np.ndarray, "h w"]) -> None:
         """Update the background model with the network's output for the last sample."""
@@ -101,6 +105,28 @@ class DisturbedEpisode(Episode):
     def advance(self, probability: Float[np.ndarray, "H W"], stale: Float[np.ndarray, "h w"]) -> None:
         """Update the background model with the disturbed output."""
         super().advance(self._disturb(probability), stale)
+
+
+def pixel_weights(frame: SceneFrame) -> Float[np.ndarray, "H W"]:
+    """Return how much each pixel counts in the loss.
+
+    A false speck or a missed small figure costs little IoU but is a whole wrong object. So particles, the background far
+    from any object, and small figures count more. The rim of a pseudo-label and its dark lower edge do not count: there
+    the teacher includes background and shadow, and a student that imitates it grows its masks further.
+    """
+    is_near = cv2.dilate(frame.ids, _NEAR) > 0
+    weights = np.where(is_near, np.float32(1), np.float32(_ISOLATED_WEIGHT))
+    weights[frame.particles & ~is_near] = _PARTICLE_WEIGHT
+    areas = np.bincount(frame.ids.ravel(), minlength=FILMED + 1)
+    by_id = np.clip(_SMALL_AREA_PX / np.maximum(areas, 1), 1, _MAX_SMALL_WEIGHT).astype(np.float32)
+    by_id[0] = 1
+    weights *= by_id[frame.ids]
+    if (filmed := frame.ids == FILMED).any():
+        reach = _CONTACT_SHADOW_PX
+        padded = np.pad(filmed, ((reach, reach), (0, 0)), "edge")
+        is_shadow = padded[: -2 * reach] & ~padded[2 * reach :] & (frame.image[..., 1] < _DARK_LEVEL)
+        weights[filmed & (is_shadow | ~mask_core(filmed))] = 0
+    return weights
 
 
 def _covered(frame: SceneFrame) -> Bool[np.ndarray, "H W"]:

@@ -5,8 +5,18 @@ subtraction and is not foreground: shadows, reflections, foliage, water, smoke, 
 haze, camera shake, sensor noise and compression.
 """
 
-from tasks.footage.rendering.cameras._material import LabelledVideo, Material, cut_outs
+from tasks.footage.rendering.cameras._material import LabelledVideo, Material, cut_outs, mask_core
 from tasks.footage.rendering.cameras._noise import SIZE, MovingNoise
 from tasks.footage.rendering.cameras._scene import FILMED, CameraScene, SceneFrame
 
-__all__ = ["FILMED", "SIZE", "CameraScene", "LabelledVideo", "Material", "MovingNoise", "SceneFrame", "cut_outs"]
+__all__ = [
+    "FILMED",
+    "SIZE",
+    "CameraScene",
+    "LabelledVideo",
+    "Material",
+    "MovingNoise",
+    "SceneFrame",
+    "cut_outs",
+    "mask_core",
+]

@@ -150,11 +150,11 @@ def lamp(rng: np.random.Generator, duration_seconds: float) -> Effect | None:
 
 def particles(rng: np.random.Generator) -> Effect | None:
     """Snow, rain, or insects near the lens, which are bright and out of focus."""
-    if rng.random() > 0.2:
+    if rng.random() > 0.25:
         return None
-    is_rain, is_insect = np.eye(3, dtype=bool)[rng.integers(3), :2]
-    count = int(log_uniform(rng, 1, 4) if is_insect else log_uniform(rng, 4, 90))
-    speed = log_uniform(rng, *((300, 2000) if is_rain else (80, 700) if is_insect else (20, 300)))
+    is_rain, is_insect = np.eye(3, dtype=bool)[rng.choice(3, p=(0.2, 0.35, 0.45)), :2]
+    count = int(log_uniform(rng, 1, 7) if is_insect else log_uniform(rng, 4, 70))
+    speed = log_uniform(rng, *((300, 2000) if is_rain else (80, 700) if is_insect else (35, 350)))
     velocities = speed * (
         rng.normal(0, 0.7, (count, 2))
         if is_insect
@@ -162,14 +162,17 @@ def particles(rng: np.random.Generator) -> Effect | None:
     )
     starts, wobble = rng.uniform(0, 1000, (count, 2)), rng.uniform(0, 40) if is_insect else 0 if is_rain else 3
     widths = rng.integers(
-        *((1, 3) if is_rain else (3, int(rng.integers(6, 14))) if is_insect else (1, int(rng.integers(3, 8)))), count
+        *((1, 3) if is_rain else (3, int(rng.integers(6, 14))) if is_insect else (1, int(rng.integers(3, 9)))), count
     )
-    shutter, opacity = log_uniform(rng, 0.008, 0.04), rng.uniform(0.2, 0.6) if is_rain else rng.uniform(0.4, 1)
+    shutter, opacity = (
+        log_uniform(rng, 0.008 if is_rain else 0.003, 0.04),
+        rng.uniform(0.2, 0.6) if is_rain else rng.uniform(0.5, 1),
+    )
     blur_px, white = (
-        rng.uniform(1.2, 3) if is_insect else rng.uniform(0.5, 0.8 if is_rain else 1.5),
+        rng.uniform(0.8, 3) if is_insect else rng.uniform(0.5, 0.8 if is_rain else 1.5),
         rng.uniform(200, 290),
     )
-    levels = rng.integers(130, 256, count).tolist()
+    levels = rng.integers(rng.choice([130, 240]), 256, count).tolist()
 
     def draw(image: Array, seconds: float) -> Array:
         heads = (starts + seconds * velocities + wobble * np.sin(9 * seconds + starts)) % (COLUMNS + 40, ROWS + 40) - 20

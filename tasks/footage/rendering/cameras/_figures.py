@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Callable
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from functools import cache
 
 import cv2
@@ -12,13 +12,14 @@ from jaxtyping import Bool, Float, UInt8
 
 from tasks.footage.rendering.cameras._material import Material
 from tasks.footage.rendering.cameras._noise import COLUMNS, ROWS, MovingNoise, log_uniform
+from tasks.footage.rendering.cameras._vehicles import Solid, random_vehicle
 from tasks.footage.rendering.sprites import random_pose
 
 Look = Callable[[float], UInt8[np.ndarray, "h w 4"]]
 """Returns a figure's premultiplied RGBA image after a number of gait cycles. It stands on the image's lower edge."""
 
 _PEDESTRIAN, _VEHICLE, _ANIMAL, _BOAT, _LUMP, _CUT_OUT = range(6)
-_KINDS = (0.36, 0.17, 0.09, 0.06, 0.05, 0.27)
+_KINDS = (0.33, 0.27, 0.08, 0.06, 0.05, 0.21)
 _SIZES_PX = ((5, 18), (18, 90), (90, 230))
 _NUM_PHASES, _NUM_COLOURS, _DARK = 16, 5, 3
 _SUBPIXEL_BITS = 4
@@ -36,6 +37,8 @@ class Figure:
     cycles: Float[np.ndarray, " t"]
     has_moved: Bool[np.ndarray, " t"]
     """Whether it has moved up to that frame."""
+    solid: Solid | None = None
+    """None for a flat figure, whose shadow is its sheared outline."""
 
 
 def random_figures(rng: np.random.Generator, material: Material, num_frames: int, frame_rate: float) -> list[Figure]:
@@ -45,6 +48,7 @@ def random_figures(rng: np.random.Generator, material: Material, num_frames: int
     count = int(rng.integers(1, 2 + min(11, (400 if kind == _PEDESTRIAN else 220) // int(size_px))))
     figures, is_from_above = list[Figure](), kind in (_ANIMAL, _LUMP) and rng.random() < 0.5
     place, frame, angle, speed = np.zeros(2), 0, 0.0, 0.0
+    elevation = log_uniform(rng, 0.12, 1.2)
     for number in range(count):
         own = int(kind if rng.random() < 0.85 else rng.choice(6, p=_KINDS))
         size = size_px * rng.lognormal(0, 0.15 if rng.random() < 0.7 else 0.5)
@@ -56,11 +60,22 @@ def random_figures(rng: np.random.Generator, material: Material, num_frames: int
         if not is_companion or rng.random() < 0.5:
             angle = heading + np.pi * rng.integers(2) + rng.normal(0, rng.choice([0.05, 1.5]))
             speed = min(max(size, 20) * pace * rng.lognormal(0, 0.4) / frame_rate, 1.2 * size + 4, 40)
-        look = _cut_out(rng, material, size) if own == _CUT_OUT and material.cut_outs else None
-        look = look or _drawn(rng, material, size, own % _CUT_OUT)
+        look, solid = _random_look(rng, material, size, own, (angle, elevation))
         steps = _steps(rng, num_frames, frame_rate, speed * rng.lognormal(0, 0.05), angle)
-        figures.append(_moving(rng, look, size, steps, (frame, place), frame_rate, is_from_above=is_from_above))
+        figure = _moving(rng, look, size, steps, (frame, place), frame_rate, is_from_above=is_from_above)
+        figures.append(replace(figure, solid=solid))
     return figures
+
+
+def _random_look(
+    rng: np.random.Generator, material: Material, size_px: float, kind: int, angles: tuple[float, float]
+) -> tuple[Look, Solid | None]:
+    if kind == _VEHICLE:
+        image, solid = random_vehicle(rng, size_px, *angles)
+        return lambda cycles: image, solid
+    if kind == _CUT_OUT and material.cut_outs:
+        return _cut_out(rng, material, size_px), None
+    return _drawn(rng, material, size_px, kind % _CUT_OUT), None
 
 
 def _steps(

@@ -7,7 +7,7 @@ from dataclasses import dataclass
 
 import cv2
 import numpy as np
-from jaxtyping import Float, UInt8
+from jaxtyping import Bool, Float, UInt8
 
 from model.masks import Image, Region, regions_in
 from tasks.footage.rendering.cameras._noise import COLUMNS, ROWS, log_uniform
@@ -76,6 +76,12 @@ def cut_outs(images: Sequence[Image], ids: Sequence[UInt8[np.ndarray, "h w"]]) -
             runs.setdefault(number, []).append((image, region))
 
 
+def mask_core(mask: Bool[np.ndarray, "h w"]) -> Bool[np.ndarray, "h w"]:
+    """Return a pseudo-label without its rim, which often shows the background. Unlike erosion, this keeps thin parts."""
+    soft = cv2.GaussianBlur(mask.astype(np.float32), (7, 7), 1.3)
+    return np.asarray(mask & (soft > 0.82 * cv2.dilate(soft, np.ones((5, 5), np.uint8))))
+
+
 def _is_whole(region: Region, size: tuple[int, ...]) -> bool:
     is_inside = all(span.start > 1 and span.stop < side - 1 for span, side in zip(region.box, size, strict=True))
     return is_inside and region.area > max(_MIN_AREA_PX, 0.25 * region.mask.size)
@@ -88,6 +94,7 @@ def _stacked(run: Sequence[tuple[Image, Region]]) -> CutOut:
     columns, rows = (corners + [region.xywh[2:] for _, region in run]).max(0)
     frames, scale = np.zeros((len(run), rows, columns, 4), np.uint8), min(1, _MAX_SIDE_PX / max(rows, columns))
     for frame, (left, top), (image, region) in zip(frames, corners.tolist(), run, strict=True):
-        pixels = np.dstack([image[region.box], np.full(region.mask.shape, 255, np.uint8)]) * region.mask[..., None]
+        inner = mask_core(np.pad(region.mask, 3))[3:-3, 3:-3]
+        pixels = np.dstack([image[region.box], np.full(inner.shape, 255, np.uint8)]) * inner[..., None]
         frame[Region(left, top, region.mask).box] = pixels
     return [np.asarray(cv2.resize(frame, None, None, scale, scale, cv2.INTER_AREA), np.uint8) for frame in frames]

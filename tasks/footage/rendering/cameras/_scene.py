@@ -22,6 +22,7 @@ FILMED = 255
 
 _FRAME_RATES = (1, 2, 5, 10, 10, 12, 15, 20, 25, 25, 25, 30, 30, 30, 60)
 _MARGIN_PX = 16
+_OPAQUE = 175  # of 255: a pixel that shows more of the background than this allows is not part of a figure
 
 _Backdrop = Callable[[int, Float[np.ndarray, " 2"]], tuple[Image, UInt8[np.ndarray, "h w"]]]
 """Returns the background and its ids, given the frame's index and the camera's displacement."""
@@ -37,6 +38,8 @@ class SceneFrame:
     is_waiting: Bool[np.ndarray, "h w"]
     """The figures that have not moved yet. Nothing in the past tells them from the background."""
     shadows: Bool[np.ndarray, "h w"]
+    particles: Bool[np.ndarray, "h w"]
+    """Snow, rain and insects."""
 
 
 class CameraScene:
@@ -59,17 +62,19 @@ class CameraScene:
         self.figures = [] if is_empty else random_figures(rng, material, self.num_frames, self.frame_rate)
         water = None if is_real else effects.water(rng)
         scenery = [] if is_real else [effects.sway(rng), water, effects.foliage(rng, material), effects.smoke(rng)]
-        air = [effects.cloud_shadow(rng), effects.lamp(rng, self.num_frames / self.frame_rate), effects.particles(rng)]
+        air = [effects.cloud_shadow(rng), effects.lamp(rng, self.num_frames / self.frame_rate)]
         self._behind, self._before = [*filter(None, scenery)], [*filter(None, air)]
-        self._sensor = Sensor(rng, is_real=is_real)
+        self._particles, self._sensor = effects.particles(rng), Sensor(rng, is_real=is_real)
         self._jitter_px = log_uniform(rng, 0.05, 1.2, 0.35)  # what registration leaves of the shake
         self._drift_px = rng.normal(0, 1, 2) * log_uniform(rng, 0.01, 0.25, 0.1)
-        self._darkness = rng.uniform(0.1, 0.85) * (rng.random() < 0.8)
+        self._darkness = rng.uniform(0.1, 0.9) * (rng.random() < 0.8)
+        self._darkness_beneath = rng.uniform(0.3, 0.85)
         if rng.random() < 0.04:  # headlights
             self._darkness = -rng.uniform(0.3, 1.2)
         self._penumbra_px, self._skylight = log_uniform(rng, 0.4, 4), rng.uniform(0, 0.15)
         length = log_uniform(rng, 0.1, 1.4)
         self._sun = np.array([[rng.uniform(1, 1.2), length * rng.normal()], [0, length * rng.normal(0, 0.5)]])
+        self._shadow_per_height = rng.normal((0, 0.1), (1, 0.5)) * log_uniform(rng, 0.3, 1.5)
         self._shadow_offset = rng.normal(0, (0.1, 0.03)) * rng.integers(2)
         if rng.random() < 0.25:  # seen from above, or cast on a wall
             self._sun, self._shadow_offset = np.eye(2) * rng.uniform(0.7, 1.05), rng.normal(0, (0.25, 0.1))
@@ -80,7 +85,7 @@ class CameraScene:
 
     def _photo(self, material: Material) -> _Backdrop:
         rng, photo = self._rng, material.random_crop(self._rng, _MARGIN_PX)
-        if rng.random() < 0.3:  # a floor, a road or a wall
+        if rng.random() < 0.4:  # a floor, a road or a wall
             plain = cv2.blur(photo, (int(rng.integers(20, 150)), int(rng.integers(5, 50))))
             top, detail = int(rng.integers(-60, ROWS)), rng.uniform(0, 0.25)
             photo[max(0, top) :] = cv2.addWeighted(plain, 1 - detail, photo, detail, rng.uniform(-10, 70))[
@@ -144,7 +149,14 @@ class CameraScene:
             image = effect(image, seconds)
         is_waiting = np.zeros(FILMED + 1, np.bool_)
         is_waiting[[n for n, figure in present if not figure.has_moved[max(0, index)]]] = True
-        return SceneFrame(image=self._sensor.record(image), ids=ids, is_waiting=is_waiting[ids], shadows=shadows)
+        seen = self._particles(image, seconds) if self._particles else image
+        return SceneFrame(
+            image=self._sensor.record(seen),
+            ids=ids,
+            is_waiting=is_waiting[ids],
+            shadows=shadows,
+            particles=seen[..., 1] > image[..., 1] + 8,
+        )
 
     def _draw_figures(
         self, image: Array, ids: UInt8[np.ndarray, "h w"], figures: list[tuple[int, Figure]], index: int
@@ -159,15 +171,20 @@ class CameraScene:
             if self._occluder is not None:
                 pixels[self._occluder[box]] = 0
             image[box] = image[box] * coloured(1 - pixels[..., 3] / np.float32(255)) + pixels[..., :3]
-            ids[box][pixels[..., 3] > 110] = number
+            ids[box][pixels[..., 3] > _OPAQUE] = number
 
     def _draw_side_effects(
         self, image: Array, figures: list[Figure], index: int
     ) -> tuple[Array, Bool[np.ndarray, "h w"]]:
         """Add shadows, reflections and wakes, and return where the shadows are."""
-        shadow, wake = np.zeros((2, *SIZE), np.uint8)
+        shadow, beneath, wake = np.zeros((3, *SIZE), np.uint8)
         for figure in figures:
-            if self._darkness and (placed := _placed(figure, index, self._sun, self._shadow_offset)):
+            if figure.solid:
+                ground = figure.feet[index] + figure.solid.ground_px @ figure.shapes[index].T
+                cast = ground + figure.solid.heights_px[:, None] * self._shadow_per_height
+                _fill_hull(beneath, ground[:4])
+                _fill_hull(shadow, np.concatenate([ground, cast]) if self._darkness else ground)
+            elif self._darkness and (placed := _placed(figure, index, self._sun, self._shadow_offset)):
                 np.maximum(shadow[placed[0]], placed[1][..., 3], out=shadow[placed[0]])
             if self._reflection and (placed := _placed(figure, index, np.diag([1, -0.9]))):
                 faint = np.asarray(cv2.blur(placed[1], (3, 7)), np.float32) * self._reflection
@@ -182,7 +199,13 @@ class CameraScene:
         if self._darkness:
             soft = cv2.GaussianBlur(shadow, (0, 0), self._penumbra_px) * np.float32(self._darkness / 255)
             image = image * cv2.merge([1 - soft, 1 - soft * (1 - self._skylight / 2), 1 - soft * (1 - self._skylight)])
+        if beneath.any():
+            image = image * coloured(1 - cv2.GaussianBlur(beneath, (0, 0), 1.2) * (self._darkness_beneath / 255))
         return image, shadow > 127
+
+
+def _fill_hull(canvas: UInt8[np.ndarray, "h w"], points: Float[np.ndarray, "n 2"]) -> None:
+    cv2.fillConvexPoly(canvas, cv2.convexHull((16 * points).astype(np.int32)), (255,), cv2.LINE_AA, 4)
 
 
 def _add_clutter(rng: np.random.Generator, photo: Image, material: Material) -> None:
