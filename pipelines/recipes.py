@@ -37,6 +37,7 @@ _BUNDLED = {
 }
 _FORMER_NAME = "change_network"  # of what foreground_network has replaced
 _SHORT_CLIPS, _SHORT_STEPS, _SHORT_COMPOSITES = 4, 40, 20
+_THINGS_STEPS, _THINGS_FRAMES = 400, 490  # a head that saw two frames of each clip missed swimming birds
 
 
 def run_recipe(name: str, out: Path, footage: Path | None, manifest: Path | None, *, short: bool) -> dict[str, Any]:
@@ -65,8 +66,9 @@ def run_recipe(name: str, out: Path, footage: Path | None, manifest: Path | None
     recipe["features_sha256"] = things.config.features_sha256
     if name == THINGS_MODEL.name:
         _gwm("ingest", *files, "--dataset", str(work / "dataset"), "--gaps", "1")
-        fewer = [f"optimisation.num_steps={_SHORT_STEPS}", "method.num_frames=24"] if short else []
-        result = train(load_experiment("things", EXPERIMENTS, fewer), str(work / "dataset"), None, settings)
+        num_steps, num_frames = (_SHORT_STEPS, 24) if short else (_THINGS_STEPS, _THINGS_FRAMES)
+        changes = [f"optimisation.num_steps={num_steps}", f"method.num_frames={num_frames}"]
+        result = train(load_experiment("things", EXPERIMENTS, changes), str(work / "dataset"), None, settings)
         publish_copy(location(result.model_uri), location(str(target)), None)
         return _record(target, recipe, [result])
     _gwm("segment", *write_excerpts(files, work / "excerpts"), "--quick", "--out", str(work / "masks"))

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import csv
 import hashlib
 import json
 from pathlib import Path
@@ -69,6 +70,15 @@ def test_the_credits_name_every_training_clip_by_file_and_hash() -> None:
     scored = {"lorry_on_tree_lined_road.mp4", "pedestrians_on_campus_path.mp4", "people_walk_through_hallway.mp4"}
     assert len(clips) == 101 - len(scored)
     assert not scored & clips.keys()
+
+
+@pytest.mark.parametrize("path", [CLICK_NETWORK, FOREGROUND_NETWORK, MASK_REFINER, OBJECT_FEATURES, THINGS_MODEL])
+def test_no_bundled_checkpoint_has_learned_from_a_scored_camera(path: Path) -> None:
+    record = (path / "recipe.json").read_text() if path.is_dir() else saved_source(path)
+    with (THINGS_MODEL / "CREDITS.csv").open(encoding="utf-8") as credits:
+        scored = {row["sha256"] for row in csv.DictReader(credits) if row["left out of recipes because"]}
+    assert len(scored) == 3
+    assert not scored & set(json.loads(record)["clips"].values())
 
 
 def test_missing_and_altered_clips_stop_a_recipe_before_any_work(

@@ -110,8 +110,8 @@ class DisturbedEpisode(Episode):
 def pixel_weights(frame: SceneFrame) -> Float[np.ndarray, "H W"]:
     """Return how much each pixel counts in the loss.
 
-    A false speck or a missed small figure costs little IoU but is a whole wrong object. So particles, the background far
-    from any object, and small figures count more. The rim of a pseudo-label and its dark lower edge do not count: there
+    A false speck or a missed small figure costs little IoU but is a whole wrong object. So particles, small figures and
+    the background far from any object count more. The rim of a pseudo-label and its dark lower edge do not count: there
     the teacher includes background and shadow, and a student that imitates it grows its masks further.
     """
     is_near = cv2.dilate(frame.ids, _NEAR) > 0

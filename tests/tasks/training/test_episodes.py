@@ -44,7 +44,7 @@ def test_a_pixel_without_weight_gets_no_gradient():
 @pytest.mark.parametrize("heading", [0.0, 0.7, np.pi / 2, 4.0])
 def test_a_vehicle_that_is_seen_from_above_covers_its_footprint(heading):
     image, solid = random_vehicle(np.random.default_rng(0), 80.0, heading, np.pi / 2)
-    x, y = (solid.ground_px[:4] + (image.shape[1] / 2, image.shape[0])).T
+    x, y = np.add(solid.ground_px[:4], (image.shape[1] / 2, image.shape[0])).T
     area = abs(x @ np.roll(y, 1) - y @ np.roll(x, 1)) / 2
     rows, columns = np.nonzero(image[..., 3] > 127)
     assert len(rows) == pytest.approx(area, rel=0.12)

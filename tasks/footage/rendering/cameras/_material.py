@@ -77,7 +77,7 @@ def cut_outs(images: Sequence[Image], ids: Sequence[UInt8[np.ndarray, "h w"]]) -
 
 
 def mask_core(mask: Bool[np.ndarray, "h w"]) -> Bool[np.ndarray, "h w"]:
-    """Return a pseudo-label without its rim, which often shows the background. Unlike erosion, this keeps thin parts."""
+    """Return a pseudo-label without its rim, which often shows the background. Unlike erosion, it keeps thin parts."""
     soft = cv2.GaussianBlur(mask.astype(np.float32), (7, 7), 1.3)
     return np.asarray(mask & (soft > 0.82 * cv2.dilate(soft, np.ones((5, 5), np.uint8))))
 
