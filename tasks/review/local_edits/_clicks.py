@@ -26,7 +26,7 @@ _RELATIVE_THRESHOLD = 0.7  # of the probability at the click, if that is lower: 
 _ROI_AREA_RANGE = (0.5, 1.3)  # if the region's own ROI differs more from the first ROI, the network runs again on it
 _FLOOD_TOLERANCE = 6  # grey levels between neighbouring pixels of a uniform area
 _MIN_FLOOD_COVERAGE = 0.9  # fraction of the region that the uniform area must cover
-_MAX_FLOOD_GROWTH = 5  # a flood fill this many times larger than the region has leaked
+_MAX_FLOOD_GROWTH = 5  # a flood fill this many times larger than the region has leaked, unless edges enclose it
 _NUM_PATCHES = 252  # per ROI; more patches gain little accuracy and make every click much slower
 
 
@@ -100,12 +100,19 @@ def _initial_roi(ids: Ids, point: Pixel) -> Roi:
 
 def _fill_uniform_area(image: Image, region: Mask, editable: Mask, point: Pixel) -> Mask:
     """Grow a region to the uniformly coloured area that contains it, as in drawings, unless the flood fill leaks."""
-    filled = np.pad((~editable).astype(np.uint8), 1)
+    uniform = _flood_fill(image, editable, point)
+    if (region & uniform).sum() <= _MIN_FLOOD_COVERAGE * region.sum() or uniform.sum() <= region.sum():
+        return region
+    unconfined = _flood_fill(image, np.ones_like(editable), point)
+    is_enclosed = not (unconfined[[0, -1]].any() or unconfined[:, [0, -1]].any())
+    return uniform if is_enclosed or uniform.sum() < _MAX_FLOOD_GROWTH * region.sum() else region
+
+
+def _flood_fill(image: Image, allowed: Mask, point: Pixel) -> Mask:
+    filled = np.pad((~allowed).astype(np.uint8), 1)
     flags = 4 | cv2.FLOODFILL_MASK_ONLY | (2 << 8)
     cv2.floodFill(np.array(image), filled, point, 0, (_FLOOD_TOLERANCE,) * 3, (_FLOOD_TOLERANCE,) * 3, flags)
-    uniform = filled[1:-1, 1:-1] == 2
-    covers = (region & uniform).sum() > _MIN_FLOOD_COVERAGE * region.sum()
-    return uniform if covers and region.sum() < uniform.sum() < _MAX_FLOOD_GROWTH * region.sum() else region
+    return np.equal(filled[1:-1, 1:-1], 2)
 
 
 def _threshold(probability: Float[np.ndarray, "H W"], editable: Mask, point: Pixel) -> Mask:

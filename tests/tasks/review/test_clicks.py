@@ -8,6 +8,7 @@ from benchmarks.clicks import deepest
 from model.masks import iou
 from tasks.review.local_edits import LabelFreeClicks
 from tests.shared import SHARED, shared_or_skip
+from tests.tasks.support.two_squares import pictures
 
 pytestmark = [pytest.mark.shared, pytest.mark.slow]
 
@@ -26,6 +27,13 @@ def test_a_click_marks_a_whole_thing_that_was_missing(bear):
     picture, truth = bear
     found = LabelFreeClicks().region(picture, np.zeros(truth.shape, np.uint8), deepest(truth), 1)
     assert iou(found, truth) > 0.6
+
+
+def test_a_click_marks_the_whole_of_a_flat_coloured_shape(monkeypatch):
+    monkeypatch.setenv("GWM_FEATURES", "auto")
+    (picture,), (red,), (blue,) = pictures(1)
+    found = LabelFreeClicks().region(picture, red.astype(np.uint8), deepest(blue), 2)
+    assert iou(found, blue) > 0.85
 
 
 def test_a_click_takes_away_what_is_too_much_and_leaves_the_rest(bear):
