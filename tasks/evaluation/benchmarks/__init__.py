@@ -39,7 +39,7 @@ def open_benchmark(name: str, root: str, sequences: Sequence[str] | None = None)
 
     Raises:
         ConfigError: The benchmark or a sequence is unknown.
-        DatasetError: Folders are missing, or frames are missing although the whole benchmark is to be scored.
+        DatasetError: Folders are missing, or the whole benchmark lacks frames and no ``sequences`` are named.
     """
     if name not in BENCHMARKS:
         raise ConfigError(
@@ -47,7 +47,7 @@ def open_benchmark(name: str, root: str, sequences: Sequence[str] | None = None)
             "scores each object of davis17, ytvis and mot"
         )
     family, root = BENCHMARKS[name], location(root).uri
-    available = family.read(root)
+    available, is_named = family.read(root), sequences is not None
     if sequences is None:
         sequences = [sequence for sequence in family.published if sequence in available] or list(available)
     unknown = [sequence for sequence in sequences if sequence not in available]
@@ -63,7 +63,7 @@ def open_benchmark(name: str, root: str, sequences: Sequence[str] | None = None)
         family=family,
         sequences=tuple(chosen.values()),
         coverage=_coverage(family, chosen),
-        notes=_compare(name, family.copies, chosen),
+        notes=_compare(name, family.copies, chosen, is_named=is_named),
     )
 
 
@@ -80,9 +80,9 @@ def _coverage(family: BenchmarkFamily, names: Iterable[str]) -> str:
 
 
 def _compare(
-    benchmark: str, copies: Mapping[str, Mapping[str, int]], chosen: Mapping[str, BenchmarkSequence]
+    benchmark: str, copies: Mapping[str, Mapping[str, int]], chosen: Mapping[str, BenchmarkSequence], *, is_named: bool
 ) -> tuple[str, ...]:
-    """Return notes on which release of the dataset this is and what it lacks; a complete split must lack nothing."""
+    """Return notes on which release of the dataset this is and what it lacks; an unnamed split must be whole."""
     fitting, complaints = set(copies), []
     for name, sequence in chosen.items():
         counts = {copy: frames[name] for copy, frames in copies.items() if name in frames}
@@ -93,7 +93,7 @@ def _compare(
             complaints.append(_complaint(name, sequence, counts.values()))
     if copies and not fitting:
         complaints.append(f"sequences are of different copies, expected {' or '.join(copies)}")
-    if complaints and all(set(frames) <= set(chosen) for frames in copies.values()):
+    if complaints and not is_named and all(set(frames) <= set(chosen) for frames in copies.values()):
         raise DatasetError(
             f"{benchmark} is not complete: {'; '.join(complaints)}. Copy what is missing, or name sequences to score"
         )

@@ -154,6 +154,7 @@ def test_a_whole_benchmark_has_all_its_frames_and_masks(tmp_path: Path) -> None:
         open_benchmark("davis16", str(tmp_path))
     (note,) = open_benchmark("davis16", str(tmp_path), ["dog"]).notes
     assert note == "dog has masks for 59 of its 59 frames where 60 are published (missing: 12)"
+    assert note in open_benchmark("davis16", str(tmp_path), list(counts)).notes  # as the error message advises
 
 
 @pytest.mark.parametrize(("copy", "total"), [(0, 976), (1, 1066)])
