@@ -2,10 +2,11 @@
 
 from __future__ import annotations
 
+from collections.abc import Sequence
 from dataclasses import dataclass
 
 import numpy as np
-from jaxtyping import Float
+from jaxtyping import Float, Int
 
 from model.masks import Region, nearest_id
 from model.networks.foreground_network import CELL_PX
@@ -25,6 +26,8 @@ class BoxVoting:
     """A box is an object if the cells that agree with it fill this fraction of it."""
     min_explained: float = 0.75
     """A component is split only if this fraction of its cells agree with a box. Those of a large object do not."""
+    min_duplicate_iou: float = 0.8
+    """Two parts of a component show the same object if the means of their boxes have this IoU."""
 
     def split(self, region: Region, distances_px: Float[np.ndarray, "4 h w"]) -> list[Region]:
         """Return the objects of a connected component."""
@@ -33,9 +36,7 @@ class BoxVoting:
         if len(rows) < 2 * _MIN_CELLS:
             return [region]
         rows, columns = CELL_PX * rows + first[0], CELL_PX * columns + first[1]
-        y, x = rows + region.top, columns + region.left
-        left, top, right, bottom = distances_px[:, y // CELL_PX, x // CELL_PX]
-        votes = np.stack([x - left, y - top, x + right, y + bottom], 1)
+        votes = _votes(columns + region.left, rows + region.top, distances_px)
         if len(boxes := self._clusters(votes)) < 2:
             return [region]
         agreement = box_iou(votes, np.array(boxes))
@@ -46,6 +47,15 @@ class BoxVoting:
         owners = nearest_id(seeds) * region.mask
         parts = (Region.around(region.left, region.top, owners == number + 1) for number in range(len(boxes)))
         return [part for part in parts if part.area]
+
+    def duplicates(self, parts: Sequence[Region], distances_px: Float[np.ndarray, "4 h w"] | None) -> list[int]:
+        """Return the positions of the parts that vote for the box of an earlier one, as legs do for that of a torso."""
+        if len(parts) < 2 or distances_px is None:
+            return []
+        visible = [index for index, part in enumerate(parts) if part.area]
+        boxes = np.array([_votes(*parts[index].pixels(), distances_px).mean(0) for index in visible])
+        is_duplicate = np.tril(box_iou(boxes, boxes) > self.min_duplicate_iou, -1).any(1)
+        return [visible[index] for index in np.flatnonzero(is_duplicate)]
 
     def _clusters(self, votes: Float[np.ndarray, "n 4"]) -> list[Float[np.ndarray, " 4"]]:
         step = len(votes) // _MAX_VOTERS + 1
@@ -64,6 +74,16 @@ class BoxVoting:
             ):
                 boxes.append(box)
             is_free &= ~members
+
+
+def _votes(
+    x: Int[np.ndarray, " n"], y: Int[np.ndarray, " n"], distances_px: Float[np.ndarray, "4 h w"]
+) -> Float[np.ndarray, "n 4"]:
+    """Return the boxes of the cells in which these pixels lie."""
+    columns, rows = x // CELL_PX, y // CELL_PX
+    left, top, right, bottom = distances_px[:, rows, columns]
+    x, y = CELL_PX * columns + CELL_PX // 2, CELL_PX * rows + CELL_PX // 2
+    return np.stack([x - left, y - top, x + right, y + bottom], 1)
 
 
 def box_iou(first: Float[np.ndarray, "n 4"], second: Float[np.ndarray, "m 4"]) -> Float[np.ndarray, "n m"]:

@@ -9,13 +9,12 @@ track start new ones.
 from __future__ import annotations
 
 from dataclasses import dataclass, field
-from typing import NamedTuple
 
 import cv2
 import numpy as np
 from numpy.typing import NDArray
 
-from model.masks import Image, Region, components
+from model.masks import Ids, Image, Region, components, regions_in
 from model.video._chunk import frames_in
 from model.video.tracking._boxes import BoxVoting
 from model.video.tracking.identities import assign
@@ -23,6 +22,7 @@ from model.video.tracking.identities import assign
 _FLOW_POINTS = 16  # per track
 _MAX_FLOW_ERROR = 25.0  # mean grey level difference of a tracked window
 _GOOD_FIT, _FLOW_PREFERENCE = 0.7, 0.1  # IoU of a propagated mask with a component, and the bonus for optical flow
+_MIN_RELATIVE_OVERLAP = 0.1  # of a track's largest overlap; with less, a component is a speck at its edge
 _AREA_DECAY = 0.6  # per second
 _MOMENTUM = 0.7  # of velocity and appearance
 
@@ -63,15 +63,10 @@ class Track:
     """Its optical flow into the current frame, if the foreground confirms it."""
     separate_frames: int = 1
     lost_frames: int = 0
+    duplicate_frames: int = 0
+    """For how many frames in a row its pixels have voted for the box of a larger track in the same component."""
     full_area: float = 0.0
     """Its recent maximum area. With much less it is partly hidden, and its flow is unreliable."""
-
-
-class Split(NamedTuple):
-    """When a track separated from another one, and that one's number."""
-
-    frame: int
-    parent: int
 
 
 class Tracker:
@@ -87,8 +82,6 @@ class Tracker:
         self.num_tracks = 0
         self.merged_into: dict[int, int] = {}
         """The tracks that turned out in the last frame to be fragments, with the track that each belongs to."""
-        self.diverged: dict[int, Split] = {}
-        """The tracks that split from another one and were confirmed in the last frame, by number."""
 
     @property
     def numbers(self) -> set[int]:
@@ -107,7 +100,7 @@ class Tracker:
     def update(
         self,
         image: Image,
-        mask: NDArray[np.bool_],
+        mask: NDArray[np.bool_] | Ids,
         shift: NDArray[np.float64],
         distances_px: NDArray[np.float32] | None = None,
         steps: float = 1.0,
@@ -116,22 +109,17 @@ class Tracker:
 
         Args:
             image: RGB.
-            mask: its foreground.
+            mask: its foreground, or the ids of another tracker, which then separate the objects of a component.
             shift: how far the camera has moved the image.
             distances_px: the boxes of ``Detection``; with None, each connected component is one object.
             steps: the number of frame periods since the last frame.
         """
-        config, grey = self._config, np.asarray(cv2.cvtColor(image, cv2.COLOR_RGB2GRAY), np.uint8)
-        self.merged_into, self.diverged = {}, {}
+        grey, self.merged_into = np.asarray(cv2.cvtColor(image, cv2.COLOR_RGB2GRAY), np.uint8), {}
         for track in self.tracks:
             track.velocity = track.velocity * (steps / self._steps)
         self._steps = steps
         flows, self._previous, self._frame = self._flows(grey, shift), grey, self._frame + 1
-        labels, found = components(mask, round(config.min_area * mask.size))
-        if distances_px is not None:
-            found = [part for region in found for part in config.voting.split(region, distances_px)]
-            for label, region in enumerate(found, 1):
-                labels[region.box][region.mask] = label
+        labels, found = self._detect(mask, distances_px)
         looks, areas = [region.histogram(image) for region in found], np.array([region.area for region in found])
         predicted, overlap = list[Region](), np.zeros((len(self.tracks), len(found)))
         for row, track in enumerate(self.tracks):
@@ -147,14 +135,39 @@ class Tracker:
                 born.append(self._start(region, looks[column], overlap[:, column]))
                 shown[born[-1].number] = region
                 continue
-            parts = region.split([predicted[row] for row in owners[column]])
-            for row, part in zip(owners[column], parts, strict=True):
-                shown[self.tracks[row].number] = part
-                self._observe(self.tracks[row], part, looks[column] if len(parts) == 1 else None, shift)
+            parts = self._share(region, {self.tracks[row]: predicted[row] for row in owners[column]}, distances_px)
+            for track, part in parts.items():
+                shown[track.number] = part
+                self._observe(track, part, looks[column] if len(parts) == 1 else None, shift)
         self.tracks = [track for track, seen in zip(self.tracks, predicted, strict=True) if self._lives(track, seen)]
         self.tracks += born
-        self._confirm_splits(shown)
         return shown
+
+    def _detect(
+        self, mask: NDArray[np.bool_] | Ids, distances_px: NDArray[np.float32] | None
+    ) -> tuple[NDArray[np.int32], list[Region]]:
+        """Return the objects of a frame, as a label map and as regions."""
+        labels, found = components(mask.astype(bool, copy=False), round(self._config.min_area * mask.size))
+        if mask.dtype != bool:
+            pieces = ((whole, part) for whole in found for part in regions_in(mask[whole.box] * whole.mask).values())
+            found = [Region(whole.left + part.left, whole.top + part.top, part.mask) for whole, part in pieces]
+        elif distances_px is not None:
+            found = [part for region in found for part in self._config.voting.split(region, distances_px)]
+        for label, region in enumerate(found, 1):
+            labels[region.box][region.mask] = label
+        return labels, found
+
+    def _share(
+        self, region: Region, seeds: dict[Track, Region], distances_px: NDArray[np.float32] | None
+    ) -> dict[Track, Region]:
+        """Divide a component among its tracks. A track that keeps duplicating a larger one gets nothing."""
+        parts = dict(zip(seeds, region.split(list(seeds.values())), strict=True))
+        by_size = sorted(parts, key=lambda track: -track.full_area)
+        duplicates = self._config.voting.duplicates([parts[track] for track in by_size], distances_px)
+        for index, track in enumerate(by_size):
+            track.duplicate_frames = track.duplicate_frames + 1 if index in duplicates else 0
+        kept = {track: seed for track, seed in seeds.items() if track.duplicate_frames < self.confirmation_frames}
+        return parts if len(kept) == len(parts) else dict(zip(kept, region.split(list(kept.values())), strict=True))
 
     def _observe(
         self, track: Track, region: Region, appearance: NDArray[np.float64] | None, shift: NDArray[np.float64]
@@ -172,14 +185,6 @@ class Tracker:
             track.full_area = max(region.area, self._area_decay * track.full_area)
         if appearance is not None or 2 * region.area >= track.region.area:
             track.region, track.offset, track.lost_frames = region, np.zeros(2), 0
-
-    def _confirm_splits(self, shown: dict[int, Region]) -> None:
-        """Note the tracks that have stayed separate from their parent for long enough to be objects."""
-        for track in self.tracks:
-            is_object = track.separate_frames >= self.confirmation_frames
-            if is_object and track.parent is not None and {track.number, track.parent} <= shown.keys():
-                self.diverged[track.number] = Split(track.first_frame, track.parent)
-                track.parent = None
 
     def _flows(self, grey: NDArray[np.uint8], shift: NDArray[np.float64]) -> dict[int, NDArray[np.float64]]:
         """Return the median optical flow, without the camera's, of each visible track with enough traceable points."""
@@ -218,12 +223,14 @@ class Tracker:
         lost = np.array([[track.lost_frames] for track in self.tracks])
         full_areas = np.array([[max(track.full_area, track.region.area)] for track in self.tracks])
         distance /= np.sqrt(np.maximum(areas, full_areas)) * (1 + lost / self.max_lost_frames)
+        distance[[track.separate_frames == 1 for track in self.tracks]] /= max(1, self._steps)  # no velocity yet
         similarity = np.array([track.appearance for track in self.tracks]) @ np.array(looks).T
         ratio = np.minimum(areas, track_areas) / np.maximum(areas, track_areas)
         scores = overlap / (areas + track_areas - overlap) + 0.2 * similarity * ratio / (1 + distance)
         is_near = (distance < config.max_distance) & (similarity > config.min_similarity)
         is_covered = overlap >= config.min_coverage * np.minimum(areas, track_areas)
-        matches = assign(scores * (lost == 0) * (is_covered | (is_near & (ratio > 0.3))))
+        is_main = overlap >= _MIN_RELATIVE_OVERLAP * overlap.max(1, keepdims=True)
+        matches = assign(scores * (lost == 0) * is_main * (is_covered | (is_near & (ratio > 0.3))))
         is_free = np.array([column not in matches.values() for column in range(len(found))])
         matches |= assign(scores * (lost > 0) * is_free * is_near)
         for row, column in matches.items():

@@ -2,24 +2,31 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Iterable, Sequence
 from dataclasses import dataclass, field, replace
 
 import numpy as np
-from jaxtyping import Float
+from jaxtyping import Bool, Float
 from torch import Tensor
 
-from model.masks import MAX_ID, Image, RunLengthIds, regions_in, resize_linear
+from model.masks import MAX_ID, Ids, Image, RunLengthIds, regions_in, resize_linear
 from model.video._spool import ProbabilitySpool
 from model.video.camera import CameraMotion
-from model.video.tracking._tracker import Split, Tracker, TrackerConfig
+from model.video.tracking._tracker import Tracker, TrackerConfig
 from model.video.tracking._tracklets import Sighting, TrackletLinking, sightings_in
 from model.video.tracking.identities import ChunkTracks
+
+_Frame = tuple[Image, Bool[np.ndarray, "H W"] | Ids, Float[np.ndarray, " 2"], Float[np.ndarray, "4 h w"] | None]
+"""The arguments of ``Tracker.update``."""
 
 
 @dataclass(frozen=True, kw_only=True)
 class MultiObjectTracking:
-    """Gives every object an id when it enters, and never reuses it."""
+    """Gives every object an id when it enters, and never reuses it.
+
+    An online tracker keeps two objects apart after they have met, but not before they part. It therefore runs backwards
+    first, and its ids are the detections of a second run, forwards.
+    """
 
     tracker: TrackerConfig = field(default_factory=TrackerConfig)
     """The tracker's thresholds."""
@@ -42,29 +49,16 @@ class MultiObjectTracking:
         """
         places = [(stretch.images, index) for stretch in camera.stretches for index in range(len(stretch.frames))]
         shifts = [*camera.shifts(), np.zeros(2)]
-        tracker, ids = Tracker(self.tracker, frame_rate), RunLengthIds()
-        roots, diverged = np.arange(MAX_ID + 1), dict[int, Split]()
+        frames = range(len(masks))
 
         def image(frame: int) -> Image:
             return places[frame][0][places[frame][1]]
 
-        for frame, soft in enumerate(mask.numpy() for mask in masks.groups()):
-            frame_ids = np.zeros(soft.shape, np.uint16)
-            shown = tracker.update(image(frame), soft > 0.5, shifts[frame], distances_px(frame))
-            for number, region in ((number, region) for number, region in shown.items() if number <= MAX_ID):
-                frame_ids[region.box][region.mask] = number
-            ids.append(frame_ids)
-            if tracker.num_tracks <= MAX_ID:
-                roots[list(tracker.merged_into)] = list(tracker.merged_into.values())
-                diverged |= tracker.diverged
-        roots = roots[: tracker.num_tracks + 1]
-        for _ in range(len(roots).bit_length()):  # a fragment may have joined another fragment
-            roots = roots[roots]
-        numbers = np.unique(roots, return_inverse=True)[1].astype(np.uint16)
-        ids.renumber(numbers)
-        for child, (frame, parent) in sorted(diverged.items(), reverse=True):
-            if roots[child] == child != roots[parent]:
-                self._split_backwards(ids, image, shifts, frame_rate, frame, int(numbers[child]), int(numbers[parent]))
+        backward = self._run(
+            ((image(t), masks.group(t).numpy() > 0.5, -shifts[t + 1], distances_px(t)) for t in frames[::-1]),
+            frame_rate,
+        )
+        ids = self._run(((image(t), backward[frames[~t]], shifts[t], distances_px(t)) for t in frames), frame_rate)
         if self.linking:
             _relink(ids, self.linking, image, shifts, frame_rate)
         return ChunkTracks(ids=ids, confidence=_mean_probabilities(ids, masks), embeddings={}, is_exact=True)
@@ -89,30 +83,21 @@ class MultiObjectTracking:
         confidence = {number: value for number, value in tracks.confidence.items() if numbers[number]}
         return replace(tracks, ids=RunLengthIds(numbers[labels] for labels in tracks.ids), confidence=confidence)
 
-    def _split_backwards(
-        self,
-        ids: RunLengthIds,
-        image: Callable[[int], Image],
-        shifts: list[Float[np.ndarray, " 2"]],
-        frame_rate: float,
-        birth: int,
-        child: int,
-        parent: int,
-    ) -> None:
-        """Track two objects back in time from their separation, and divide the blob that they formed before it."""
-        tracker, own = Tracker(self.tracker, frame_rate), set[int]()
-        start = min(birth + tracker.confirmation_frames, len(ids) - 1)
-        for frame in range(start, max(-1, birth - tracker.max_lost_frames), -1):
-            labels = ids[frame]
-            shown = tracker.update(image(frame), (labels == child) | (labels == parent), -shifts[frame + 1])
-            if frame >= birth:
-                own = {n for n, region in shown.items() if (labels[region.box][region.mask] == child).mean() > 0.5}
-                continue
-            if not own & shown.keys() or own >= shown.keys():
-                return
-            for number in own & shown.keys():
-                labels[shown[number].box][shown[number].mask] = child
-            ids[frame] = labels
+    def _run(self, frames: Iterable[_Frame], frame_rate: float) -> RunLengthIds:
+        """Run the online tracker, and give each fragment the id of the track that it has joined."""
+        tracker, ids, roots = Tracker(self.tracker, frame_rate), RunLengthIds(), np.arange(MAX_ID + 1)
+        for image, mask, shift, distances_px in frames:
+            frame_ids = np.zeros(mask.shape, np.uint16)
+            for number, region in tracker.update(image, mask, shift, distances_px).items():
+                frame_ids[region.box][region.mask] = number if number <= MAX_ID else 0
+            ids.append(frame_ids)
+            if tracker.num_tracks <= MAX_ID:
+                roots[list(tracker.merged_into)] = list(tracker.merged_into.values())
+        roots = roots[: tracker.num_tracks + 1]
+        for _ in range(len(roots).bit_length()):  # a fragment may have joined another fragment
+            roots = roots[roots]
+        ids.renumber(np.unique(roots, return_inverse=True)[1].astype(np.uint16))
+        return ids
 
 
 def _relink(

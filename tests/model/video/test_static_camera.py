@@ -16,6 +16,7 @@ from model.video.background import estimate_background
 from model.video.camera import CameraEstimation
 from model.video.cues.motion import MotionSegmentation
 from model.video.tracking._boxes import BoxVoting
+from model.video.tracking._tracker import Tracker, TrackerConfig
 from model.video.tracking.multi_object import MultiObjectTracking
 from tasks.prediction._presets import bundled_foreground
 from tasks.registry import load_motion_model
@@ -140,10 +141,38 @@ def test_an_object_is_reidentified_after_an_occlusion() -> None:
 
 
 def test_objects_that_enter_as_one_blob_are_divided_once_they_separate() -> None:
-    frames, truth = two_squares([(4 + 2 * frame, 16 + 2 * frame + max(0, frame - 15)) for frame in range(40)])
+    """They stay together for longer than a lost track lives."""
+    frames, truth = two_squares([(4 + frame, 16 + frame + max(0, frame - 50)) for frame in range(75)])
     ids = tracked(frames, truth)
     assert ids.max() == 2
     assert all(iou(ids[:15] == ids[-1][truth[-1] == n][0], truth[:15] == n) > 0.7 for n in (1, 2))
+
+
+def test_a_speck_does_not_draw_a_track_out_of_a_shared_blob() -> None:
+    frames, truth = two_squares([(40, max(52, 70 - frame)) for frame in range(26)])
+    tracker, masks = Tracker(TrackerConfig(), RATE), truth > 0
+    masks[-1, 27:32, 63:68], masks[-1, 29:32, 65:68] = False, True  # a corner of the second square comes loose
+    shown = [tracker.update(frame, mask, np.zeros(2)) for frame, mask in zip(frames, masks, strict=True)]
+    assert all(shown[-1][number].area > 150 for number in (1, 2))
+
+
+@pytest.mark.parametrize("num_objects", [1, 2])
+def test_two_tracks_share_a_blob_only_while_they_vote_for_different_boxes(num_objects: int) -> None:
+    frames, truth = two_squares([(40, max(56, 70 - frame)) for frame in range(30)])
+    tracker = Tracker(TrackerConfig(voting=BoxVoting(min_explained=2.0)), RATE)  # the votes split nothing
+    for index, (frame, ids) in enumerate(zip(frames, truth, strict=True)):
+        objects = ids if index < 14 else ids.clip(max=num_objects)
+        boxes = box_targets(cv2.dilate(objects, np.ones((5, 5), np.uint8)))[:4]  # partly covered cells vote too
+        shown = tracker.update(frame, ids > 0, np.zeros(2), boxes)
+    assert len(shown) == num_objects
+
+
+def test_a_new_track_survives_dropped_frames() -> None:
+    """The first square moves by half its size per frame, and only every third frame arrives."""
+    frames, truth = two_squares([(4 + 24 * frame, 142) for frame in range(5)])
+    tracker = Tracker(TrackerConfig(), RATE)
+    for frame, ids in zip(frames, truth, strict=True):
+        assert tracker.update(frame, ids > 0, np.zeros(2), steps=3.0).keys() == {1, 2}
 
 
 def test_ids_survive_a_pan_and_a_newcomer_gets_its_own() -> None:

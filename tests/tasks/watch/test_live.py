@@ -62,6 +62,11 @@ def test_a_restart_and_a_hang_are_gaps_and_disturb_no_other_camera(server, ball,
     monkeypatch.setenv("GWM_DECODE_STALL_SECONDS", "4")
     (tmp_path / "other").mkdir()
     larger, events = write(tmp_path / "larger.mp4", frames(6, scale=2)), tmp_path / "out/events.jsonl"
+
+    def steady_crossings() -> list[dict]:
+        """The watcher may join its first passage after the line."""
+        return [each for each in read_lines(events) if each["camera"] == "steady" and each["crossings"]]
+
     with (
         RtspServer(tmp_path / "other") as other,
         other.camera("public", ball, larger) as starts,
@@ -80,12 +85,12 @@ def test_a_restart_and_a_hang_are_gaps_and_disturb_no_other_camera(server, ball,
         wait_for(
             lambda: any(each["camera"] == "flaky" and clock(each["start"]) > outages[1] for each in read_lines(events))
         )
-        wait_for(lambda: sum(each["camera"] == "steady" for each in read_lines(events)) >= 2)
+        wait_for(lambda: len(steady_crossings()) >= 2)
     gaps = read_lines(tmp_path / "out/gaps.jsonl")
     for at in outages:
         assert sum(each["camera"] == "flaky" and clock(each["start"]) < at < clock(each["end"]) for each in gaps) == 1
     assert not [each for each in gaps if each["camera"] == "steady" and clock(each["start"]) > steady_since]
-    steady = [each for each in read_lines(events) if each["camera"] == "steady" and each["crossings"]]
+    steady = steady_crossings()
     passages = [(clock(each["crossings"][0]["time"]) - starts[0] - 2) / 6 for each in steady]
     assert passages == pytest.approx(list(range(round(passages[0]), round(passages[0]) + len(steady))), abs=0.1)
     with av.open(str(tmp_path / "out" / steady[1]["clip"])) as clip:
