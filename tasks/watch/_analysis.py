@@ -2,8 +2,11 @@
 
 from __future__ import annotations
 
+from collections import deque
 from collections.abc import Callable, Iterable
+from concurrent.futures import Future, ThreadPoolExecutor
 from dataclasses import dataclass
+from functools import partial
 
 from model.masks import Image, Region
 from model.video.foreground import ForegroundDetection
@@ -22,8 +25,11 @@ from tasks.watch._tracks import EventDetector, Moment, Sighting, Track
 _ROLL_SECONDS = 3.0  # of a clip, before and after its event
 _MAX_LEAD_SECONDS = 12.0  # of a clip, before the event was confirmed; an object may stand for long before it moves
 _MAX_CLIP_SECONDS = 120.0
+_MAX_WAITING_JOBS = 16  # of the muxing thread; with more, the analysis waits
 _QUIET_FPS = 3.0
 _QUIET_AFTER_SECONDS = 2.0
+
+_Cut = tuple[list[Packet], PacketFormat] | None
 
 
 @dataclass(frozen=True, kw_only=True)
@@ -66,6 +72,7 @@ class Analysis:
         self._began = self._last_object = self._last_event = 0.0
         self._format: PacketFormat | None = None
         self._sampled: dict[bool, str] = {}
+        self._muxer, self._jobs = ThreadPoolExecutor(1, "gwm-muxer"), deque[Future[None]]()
 
     @property
     def is_quiet(self) -> bool:
@@ -100,7 +107,7 @@ class Analysis:
         for track in started:
             start = max(track.first.seconds - _ROLL_SECONDS, moment.seconds - _MAX_LEAD_SECONDS)
             self._events.append(_OpenEvent(track, start))
-            self._send(self._events[-1])
+            self._report(self._event_report(self._events[-1]))
         self._advance_events(ended, moment.seconds)
         if self._outputs.record_minutes:
             self._sample(moment)
@@ -118,8 +125,17 @@ class Analysis:
         return preview(frame.image, {n: found.objects[n] for n in seen if n in found.objects}, found.probability.shape)
 
     def finish(self) -> None:
-        """End all events."""
-        self._advance_events(self._detector.end(list(self._detector.tracks)), float("inf"))
+        """End all events, and wait for their clips."""
+        with self._muxer:
+            self._advance_events(self._detector.end(list(self._detector.tracks)), float("inf"))
+            while self._jobs:
+                self._jobs.popleft().result()
+
+    def _submit(self, job: Callable[[], None]) -> None:
+        """Run a job on the muxing thread, after the earlier ones, so that no frame is dropped while a clip is made."""
+        self._jobs.append(self._muxer.submit(job))
+        while self._jobs and (self._jobs[0].done() or len(self._jobs) > _MAX_WAITING_JOBS):
+            self._jobs.popleft().result()
 
     def _advance_events(self, ended: list[Track], seconds: float) -> None:
         """Cut the clips that are complete, and report the events that have both ended and got their clip."""
@@ -127,21 +143,31 @@ class Analysis:
             event.has_ended = event.has_ended or event.track in ended
             if not event.is_cut and seconds >= event.clip_end:
                 event.is_cut = True
-                event.clip = self._clip(event.clip_start, event.clip_end) if self._outputs.has_media else None
+                if self._outputs.has_media:
+                    self._submit(partial(self._attach_clip, event, self._buffer.cut(event.clip_start, event.clip_end)))
             if event.has_ended and event.is_cut:
                 self._events.remove(event)
-                self._send(event)
+                self._submit(partial(self._send_with_clip, event, self._event_report(event)))
         needed = self._detector.tracks.keys() | {event.track.number for event in self._events}
         self._best = {number: best for number, best in self._best.items() if number in needed}
 
-    def _send(self, event: _OpenEvent) -> None:
+    def _event_report(self, event: _OpenEvent) -> EventReport:
         picture = thumbnail(*self._best[event.track.number]) if self._outputs.has_media else None
         record = event.track.event(self._camera.name, self._model.name, has_ended=event.has_ended)
-        self._report(EventReport(record, picture, event.clip))
+        return EventReport(record, picture, None)
 
-    def _clip(self, start: float, end: float) -> bytes | None:
+    def _attach_clip(self, event: _OpenEvent, cut: _Cut) -> None:
+        event.clip = self._mux(cut)
+
+    def _send_with_clip(self, event: _OpenEvent, report: EventReport) -> None:
+        self._report(report._replace(clip=event.clip))
+
+    def _send_sample(self, path: str, cut: _Cut) -> None:
+        if clip := self._mux(cut):
+            self._report(SampleReport(path, clip))
+
+    def _mux(self, cut: _Cut) -> bytes | None:
         try:
-            cut = self._buffer.cut(start, end)
             return cut and mux_clip(*cut, self._outputs.limits)
         except GwmError as error:
             self._report(f"{self._camera.name}: a clip could not be made: {error}")
@@ -158,8 +184,7 @@ class Analysis:
         path = sample_path(self._camera.name, moment.clock, has_event=has_event, minutes_per_day=minutes)
         if self._sampled.get(has_event) != path:
             self._sampled[has_event] = path
-            if clip := self._clip(start, moment.seconds):
-                self._report(SampleReport(path, clip))
+            self._submit(partial(self._send_sample, path, self._buffer.cut(start, moment.seconds)))
 
 
 def _sighting(region: Region, size: tuple[int, ...], confidence: float) -> Sighting:

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import json
+import threading
 from datetime import datetime
 from pathlib import Path
 
@@ -25,6 +26,24 @@ def pixels(*videos: Path) -> list[bytes]:
         with av.open(str(video)) as container:
             found += [frame.to_ndarray().tobytes() for frame in container.decode(video=0)]
     return found
+
+
+def test_the_analysis_goes_on_while_a_clip_is_made(tmp_path: Path, monkeypatch) -> None:
+    has_second_start, waits = threading.Event(), []
+
+    def slow_mux(*arguments) -> bytes:
+        waits.append(has_second_start.wait(30))
+        return b"clip"
+
+    monkeypatch.setattr("tasks.watch._analysis.mux_clip", slow_mux)
+    cameras = write_cameras(tmp_path / "cameras.yaml", {"yard": write(tmp_path / "a.mp4", frames(8) + frames(4))})
+    events = []
+    for event in gwm.watch(cameras, out=tmp_path / "out", starts=True):
+        events.append(event)
+        if len(events) == 2:
+            has_second_start.set()
+    assert waits == [True, True]
+    assert [event.clip is not None for event in events] == [False, False, True, True]
 
 
 def test_an_object_that_stops_between_two_files_is_one_event_with_one_copied_clip(tmp_path: Path, monkeypatch) -> None:
