@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import importlib
 import logging
 import math
 import threading
@@ -70,6 +71,7 @@ class CameraRunner:
             self._watch(self.camera.address)
 
     def _watch(self, address: str) -> None:
+        importlib.import_module("scipy.optimize")  # the tracker would drop seconds of frames to import it at first use
         num_failures = 0
         while not self._stopped.is_set():
             began, problem = time.monotonic(), None
