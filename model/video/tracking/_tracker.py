@@ -54,7 +54,6 @@ class Track:
     number: int
     region: Region
     appearance: NDArray[np.float64]
-    first_frame: int
     parent: int | None = None
     """The track from which it split."""
     velocity: NDArray[np.float64] = field(default_factory=lambda: np.zeros(2))
@@ -77,7 +76,7 @@ class Tracker:
         self.max_lost_frames = frames_in(config.max_lost_seconds, frame_rate)
         self._area_decay = _AREA_DECAY ** (1 / frame_rate)
         self._config, self._previous = config, np.zeros((0, 0), np.uint8)
-        self._frame, self._steps = -1, 1.0
+        self._steps = 1.0
         self.tracks: list[Track] = []
         self.num_tracks = 0
         self.merged_into: dict[int, int] = {}
@@ -118,7 +117,7 @@ class Tracker:
         for track in self.tracks:
             track.velocity = track.velocity * (steps / self._steps)
         self._steps = steps
-        flows, self._previous, self._frame = self._flows(grey, shift), grey, self._frame + 1
+        flows, self._previous = self._flows(grey, shift), grey
         labels, found = self._detect(mask, distances_px)
         looks, areas = [region.histogram(image) for region in found], np.array([region.area for region in found])
         predicted, overlap = list[Region](), np.zeros((len(self.tracks), len(found)))
@@ -256,7 +255,7 @@ class Tracker:
 
     def _start(self, region: Region, appearance: NDArray[np.float64], overlap: np.ndarray) -> Track:
         self.num_tracks += 1
-        track = Track(number=self.num_tracks, region=region, appearance=appearance, first_frame=self._frame)
+        track = Track(number=self.num_tracks, region=region, appearance=appearance)
         if len(overlap) and overlap.max() >= self._config.min_coverage * region.area:
             parent = self.tracks[int(overlap.argmax())]
             track.parent, track.velocity = parent.number, parent.velocity

@@ -58,7 +58,8 @@ class MultiObjectTracking:
             ((image(t), masks.group(t).numpy() > 0.5, -shifts[t + 1], distances_px(t)) for t in frames[::-1]),
             frame_rate,
         )
-        ids = self._run(((image(t), backward[frames[~t]], shifts[t], distances_px(t)) for t in frames), frame_rate)
+        last = len(masks) - 1
+        ids = self._run(((image(t), backward[last - t], shifts[t], distances_px(t)) for t in frames), frame_rate)
         if self.linking:
             _relink(ids, self.linking, image, shifts, frame_rate)
         return ChunkTracks(ids=ids, confidence=_mean_probabilities(ids, masks), embeddings={}, is_exact=True)
