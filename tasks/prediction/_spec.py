@@ -2,15 +2,20 @@
 
 from __future__ import annotations
 
-from dataclasses import dataclass, fields, is_dataclass, replace
+import hashlib
+from dataclasses import dataclass, replace
+from functools import cached_property
 from typing import Any
 
+from model.optical_flow import OpticalFlowEstimator
 from model.video import PredictorConfig, TrackFilter, VideoPredictor, presets
 from tasks.compute.shares import Needs
 from tasks.footage import DecodeOptions, FootageItem
 from tasks.object_options import ObjectOptions, check_max_pixels
+from tasks.prediction._digest import describe_networks, values_of
 from tasks.prediction._presets import build_predictor, choose_preset
 from tasks.registry import LoadedModel, ModelFiles, load_model, read_model_files
+from tasks.release import RELEASE
 from tasks.training.adaptation import AdaptationOptions, AdaptationRecord, ClipAdapter
 from tasks.weights.optical_flow import build_estimator, uses_device
 
@@ -68,11 +73,11 @@ class PredictorSpec:
 
     @property
     def identity(self) -> dict[str, Any]:
-        """What decides the masks besides the weights, for cache keys. Renaming a key here outdates all results."""
+        """What the user asked for besides the model. Unlike ``digest``, it stays the same after an upgrade."""
         limits, tuning = self.limits or ObjectOptions(), self.adaptation
         return {
             "preset": self.preset.name,
-            "changed_preset": None if self.preset == self.shipped else _values(self.config),
+            "changed_preset": None if self.preset == self.shipped else values_of(self.config),
             "crf": self.preset.crf,
             "min_size": limits.min_size,
             "min_seconds": limits.min_seconds,
@@ -80,6 +85,13 @@ class PredictorSpec:
             "adaptation": tuning and (tuning.num_steps, tuning.learning_rate, tuning.max_pairs, tuning.max_side),
             **({"max_pixels": self.max_pixels} if self.max_pixels else {}),
         }
+
+    @cached_property
+    def digest(self) -> str:
+        """SHA-256 of all that decides the masks: the release, the preset's values and the weights that it runs."""
+        name = self.estimator_name
+        estimator = build_estimator(name, self.weights) if name else None
+        return _digest(self, self.files or read_model_files(self.folder), estimator)
 
     @property
     def estimator_name(self) -> str | None:
@@ -117,6 +129,11 @@ class LoadedPredictor:
     predictor: VideoPredictor
     adapter: ClipAdapter | None = None
 
+    @cached_property
+    def digest(self) -> str:
+        """``PredictorSpec.digest`` of the loaded networks, which need not be in any folder."""
+        return _digest(self.spec, self.model, self.predictor.networks.flow_estimator)
+
     def with_limits(self, limits: ObjectOptions) -> LoadedPredictor:
         """Return the same networks with other limits for small and short tracks."""
         spec = replace(self.spec, limits=limits)
@@ -132,10 +149,8 @@ class LoadedPredictor:
         return self.predictor.with_segmenter(method), record
 
 
-def _values(config: object) -> object:
-    """Return the values of nested dataclasses in their order, without the names of their fields."""
-    if is_dataclass(config):
-        return (type(config).__name__, *(_values(getattr(config, each.name)) for each in fields(config)))
-    if isinstance(config, tuple | list):
-        return tuple(map(_values, config))
-    return getattr(config, "__qualname__", config)  # the repr of a function holds its address
+def _digest(spec: PredictorSpec, model: LoadedModel | ModelFiles, estimator: OpticalFlowEstimator | None) -> str:
+    config = spec.config
+    networks = describe_networks(config, model.experiment.method, model.weights_sha256, model.roles)
+    flow = (estimator.name, estimator.weights_sha256) if estimator and config.pipeline.uses_flow else None
+    return hashlib.sha256(repr((RELEASE, values_of((config, spec.adaptation)), networks, flow)).encode()).hexdigest()

@@ -96,6 +96,21 @@ class ModelFiles:
     description: dict[str, Any] = field(repr=False)
     weights: bytes = field(repr=False)
 
+    @property
+    def experiment(self) -> ExperimentConfig:
+        """The experiment that trained the model."""
+        return _experiment_of(self.description, self.folder)
+
+    @property
+    def weights_sha256(self) -> str:
+        """Hash of ``weights``."""
+        return str(self.description["weights_sha256"])
+
+    @property
+    def roles(self) -> SegmentRoles | None:
+        """Which segments are foreground, if known."""
+        return _roles_of(self.description)
+
 
 def save_model(
     folder: Location,

@@ -15,7 +15,7 @@ from model.video import presets
 from tasks.footage import _frames
 from tasks.object_options import ObjectOptions
 from tasks.prediction import PredictorSpec
-from tasks.prediction._spec import _values
+from tasks.prediction._digest import values_of
 from tasks.segmentation import MASK_FORMATS, SegmentOptions, cache_key_of, segment
 from tasks.segmentation.objects import read_clip_ids
 from tasks.segmentation.provenance import parse_provenance
@@ -82,7 +82,7 @@ def test_other_limits_and_a_changed_preset_are_segmented_again(run) -> None:
 
 def test_a_changed_preset_is_identified_by_its_values_and_not_by_their_names() -> None:
     before, renamed = (make_dataclass("Stage", names) for names in (("low", "high"), ("minimum", "maximum")))
-    assert _values(before(1, 2)) == _values(renamed(1, 2)) != _values(renamed(2, 1))
+    assert values_of(before(1, 2)) == values_of(renamed(1, 2)) != values_of(renamed(2, 1))
 
 
 @pytest.mark.parametrize(
