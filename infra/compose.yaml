@@ -27,7 +27,7 @@ x-gwm: &gwm
     RAY_AUTH_MODE: token
     RAY_AUTH_TOKEN_PATH: /run/secrets/ray_token
     # Passed through only if set, because an empty value is not valid.
-    GWM_TRAIN_WORKERS: # by default one per GPU
+    GWM_TRAIN_WORKERS: # by default one GPU per 8 samples of the batch
     AWS_ENDPOINT_URL:
     AWS_REGION:
     AWS_ACCESS_KEY_ID:

@@ -34,7 +34,8 @@ spec:
               # Enter an MLflow server, such as http://mlflow:5000. Without one, the runs and the model registry are on
               # the head's disk and are lost with its pod, and a run's metrics appear only when it has finished.
               - {name: GWM_MLFLOW_TRACKING_URI, value: ""}
-              - {name: GWM_TRAIN_WORKERS, value: "16"} # the most GPUs that a training asks the autoscaler for
+              # The most GPUs that a training asks the autoscaler for. Raise it with optimisation.global_batch_size.
+              - {name: GWM_TRAIN_WORKERS, value: "1"}
               - {name: AWS_REQUEST_CHECKSUM_CALCULATION, value: when_required} # the raylet writes to S3 as well
             envFrom: &credentials
               - secretRef: {name: gwm-s3, optional: true} # AWS_ENDPOINT_URL, AWS_ACCESS_KEY_ID, ...
@@ -43,7 +44,7 @@ spec:
               limits: {cpu: "2", memory: 8Gi}
   workerGroupSpecs:
     - groupName: gpu
-      replicas: 1 # the autoscaler adds more for ingest and training, and removes them afterwards
+      replicas: 1 # the autoscaler adds more for ingest and masks, and removes them afterwards
       minReplicas: 1 # commands detect GPUs from the running nodes, so one must stay
       maxReplicas: 16
       rayStartParams: {}

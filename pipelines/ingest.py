@@ -4,7 +4,8 @@ from __future__ import annotations
 
 import time
 from collections import Counter
-from collections.abc import Callable
+from collections.abc import Callable, Iterator
+from contextlib import contextmanager
 from dataclasses import asdict
 from datetime import timedelta
 from typing import TYPE_CHECKING, Any, TypeVar, cast
@@ -63,16 +64,31 @@ def ingest_footage(
     Raises:
         ErrorBudgetError: More videos were rejected than the policy allows. Everything is recorded first.
     """
+    with ingested(sources, dataset, recipe, policy, allow_empty) as summary:
+        return summary
+
+
+@contextmanager
+def ingested(
+    sources: list[str], dataset: str, recipe: RecipeRequest, policy: IngestPolicy, allow_empty: bool
+) -> Iterator[dict[str, Any]]:
+    """Ingest and yield the summary. If footage was added, emit ``dataset.grown`` when the block ends, also in an error.
+
+    The event starts ``segment-dataset``, which would take the GPUs that a training in the block needs. This is not a
+    subflow, which would block at its end while the Prefect server is down.
+    """
     sources = add_unseen(sources, dataset)
     with dataset_lock(dataset):
         plan = plan_videos(sources, dataset, choose_recipe(recipe, dataset), policy, allow_empty)
         summary = describe_ingest(ingest_videos(_quoted(plan), dataset, recipe.weights))
     publish_ingest(summary, dataset)
-    summary["drift"] = detect_drift(dataset, summary["num_ingested"])
-    over = over_budget(summary["num_ingested"], summary["num_rejected"], policy.max_rejected)
-    if over:
-        raise ErrorBudgetError(over, summary)
-    return summary
+    try:
+        summary["drift"] = detect_drift(dataset, summary["num_ingested"])
+        if over := over_budget(summary["num_ingested"], summary["num_rejected"], policy.max_rejected):
+            raise ErrorBudgetError(over, summary)
+        yield summary
+    finally:
+        emit_growth(summary, dataset)
 
 
 @task(**retried(2, 10))
@@ -121,13 +137,17 @@ def ingest_videos(plan: IngestPlan, dataset: str, weights: str | None) -> Ingest
 
 @task
 def publish_ingest(summary: dict[str, Any], dataset: str) -> None:
-    """Log the outcome, attach it to the flow run as two tables, and emit ``dataset.grown`` if footage was added."""
+    """Log the outcome, and attach it to the flow run as two tables."""
     counts = [f"{kind} {summary[f'num_{kind}']}" for kind in ("ingested", "rejected", "skipped")]
     counts += [f"{kind} {summary[f'num_{kind}']}" for kind in ("renamed", "removed") if summary[f"num_{kind}"]]
     version = "is empty" if summary["version"] is None else f"is at version {summary['version']}"
     publish_table(summary["videos"], key="ingest-videos", description="Outcome of each video")
     publish_table(summary["reasons"], key="ingest-reasons", description="Videos by outcome")
     log_step(f"{', '.join(counts)}; {dataset} {version}")
+
+
+def emit_growth(summary: dict[str, Any], dataset: str) -> None:
+    """Emit ``dataset.grown`` if footage was added."""
     if summary["num_ingested"]:
         payload = {"dataset": dataset, "version": summary["version"], "num_ingested": summary["num_ingested"]}
         emit_event("dataset.grown", resource={"prefect.resource.id": f"dataset.{dataset}"}, payload=payload)

@@ -16,7 +16,8 @@ from prefect import flow, task
 from prefect.runtime import flow_run
 
 from pipelines.evaluate import BenchmarkName, find_model, require_benchmark, score_sequences
-from pipelines.ingest import compare_footage, ingest_footage
+from pipelines.ingest import compare_footage, ingested
+from pipelines.resume import training_stages
 from pipelines.runtime import (
     AUTO,
     EXPERIMENTS,
@@ -33,8 +34,8 @@ from tasks.compute import select_device
 from tasks.dataset import open_dataset
 from tasks.distillation import has_static_cameras, is_student, is_teacher_available
 from tasks.errors import ConfigError
-from tasks.experiment import load_experiment
-from tasks.ingest_options import RecipeRequest
+from tasks.experiment import ExperimentConfig, load_experiment
+from tasks.ingest_options import IngestPolicy, RecipeRequest
 from tasks.promotion import (
     BenchmarkScores,
     DecisionRecord,
@@ -50,9 +51,11 @@ from tasks.promotion import (
 from tasks.registry import CHAMPION, find_alias, read_experiment, resolve_model, same_architecture
 from tasks.storage import location
 from tasks.training import (
+    Pins,
     default_training_id,
     discard_idle_trainings,
     discard_training,
+    interrupted_pins,
     percent_to_hold_out,
 )
 
@@ -101,23 +104,27 @@ def retrain_on_new_footage(
         The outcome and its reason.
     """
     named = check_request(experiment, overrides, benchmark, root)
-    ingested = ingest_footage.fn(  # not a subflow, which would block at its end while the Prefect server is down
-        sources, dataset, RecipeRequest(weights=weights, keep_recipe=True), allow_empty=allow_empty
-    )
-    version, champion = ingested["version"], find_champion(model)
-    is_due, cause = should_retrain(model, dataset, version, min_new_percent)
-    if version is None or not (is_due or force):
-        return publish({"outcome": "nothing new", "reason": cause, "dataset_version": version, "champion": champion})
-    experiment = named or choose_experiment(champion, dataset, version, overrides or [])
-    initial = (
-        None
-        if anew or champion is None
-        else choose_initial_model(champion, experiment, overrides or [], dataset, version)
-    )
-    trained = train_challenger(model, experiment, overrides or [], dataset, version, initial, force)
-    decision = judge(model, trained["registered"], dataset, version, benchmark, root)
-    clean_up(model, trained["model"])
-    return publish({**decision, "cause": cause if is_due else "asked for"})
+    with ingested(
+        sources, dataset, RecipeRequest(weights=weights, keep_recipe=True), IngestPolicy(), allow_empty
+    ) as summary:
+        version, champion = summary["version"], find_champion(model)
+        is_due, cause = should_retrain(model, dataset, version, min_new_percent)
+        if version is None or not (is_due or force):
+            return publish(
+                {"outcome": "nothing new", "reason": cause, "dataset_version": version, "champion": champion}
+            )
+        experiment = named or choose_experiment(champion, dataset, version, overrides or [])
+        initial = (
+            None
+            if anew or champion is None
+            else choose_initial_model(champion, experiment, overrides or [], dataset, version)
+        )
+        if not force:
+            version = version_to_train(model, experiment, overrides or [], dataset, version, initial)
+        trained = train_challenger(model, experiment, overrides or [], dataset, version, initial, force)
+        decision = judge(model, trained["registered"], dataset, version, benchmark, root)
+        clean_up(model, trained["model"])
+        return publish({**decision, "cause": cause if is_due else "asked for"})
 
 
 @task(**retried(2, 10))
@@ -205,13 +212,42 @@ def hold_out_videos(dataset: str, version: int) -> str:
     return f"data.held_out_percent={percent_to_hold_out(open_dataset(dataset, version))}"
 
 
+def challenger_overrides(experiment: str, overrides: list[str], dataset: str, version: int) -> list[str]:
+    """Return ``overrides`` with those that keep the held-out footage out of training."""
+    holds_out_windows = is_student(load_experiment(experiment, EXPERIMENTS, overrides))
+    return overrides if holds_out_windows else [*overrides, hold_out_videos(dataset, version)]
+
+
+@task(**retried(2, 10))
+def version_to_train(
+    model: str, experiment: str, overrides: list[str], dataset: str, latest: int, initial: str | None
+) -> int:
+    """Return the version of the same retraining if it was interrupted since the last decision, else ``latest``."""
+
+    def stages_of(pins: Pins) -> tuple[ExperimentConfig, ...]:
+        if not judged < pins[0].version <= latest:
+            return ()
+        return training_stages(
+            experiment, challenger_overrides(experiment, overrides, dataset, pins[0].version), pins, initial
+        )
+
+    settings, uri = load_settings(), open_dataset(dataset, latest).uri
+    judged = next(
+        (record.dataset_version or 0 for record in read_decisions(model, settings) if record.dataset == uri), -1
+    )
+    name = training_id_prefix(model) + load_experiment(experiment, EXPERIMENTS, overrides).name
+    started = interrupted_pins(settings.runs_root, name, [uri], stages_of, initial)
+    if started and started[0].version != latest:
+        log_step(f"resuming the interrupted retraining on {started[0]}; newer footage is left for the next run")
+    return started[0].version if started else latest
+
+
 def train_challenger(
     model: str, experiment: str, overrides: list[str], dataset: str, version: int, initial: str | None, force: bool
 ) -> dict[str, Any]:
     """Train on all but the held-out footage. With ``force``, train again even if the same training has finished."""
     log_step(f"training a challenger from {initial or 'scratch'}")
-    holds_out_windows = is_student(load_experiment(experiment, EXPERIMENTS, overrides))
-    settings = overrides if holds_out_windows else [*overrides, hold_out_videos(dataset, version)]
+    settings = challenger_overrides(experiment, overrides, dataset, version)
     config = load_experiment(experiment, EXPERIMENTS, settings)
     training = flow_run.id if force else default_training_id(config, dataset, version, initial)
     name = f"{training_id_prefix(model)}{training}"
@@ -304,7 +340,7 @@ def decide_promotion(
 def clean_up(model: str, trained_model: str) -> None:
     """Free disk space: delete the checkpoints of judged and abandoned trainings, and old rejected versions.
 
-    A retraining is abandoned if it was interrupted and the next run started a new one because more footage had arrived.
+    A retraining is abandoned if it failed, or if the next run had another champion or other settings.
     """
     settings = load_settings()
     discard_training(trained_model)

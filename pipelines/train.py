@@ -14,6 +14,7 @@ from prefect import flow, get_run_logger, task
 from prefect.events import emit_event
 
 from pipelines.evaluate import BenchmarkName, evaluate_model, require_benchmark
+from pipelines.resume import resumed_refinement, resumed_versions
 from pipelines.runtime import (
     AUTO,
     EXPERIMENTS,
@@ -69,7 +70,7 @@ def train_gwm(
     Args:
         dataset: Path or URI of the dataset.
         experiment: The preset; by default the one that fits the machine.
-        version: Dataset version; by default the latest.
+        version: Dataset version; by default the latest, or that of the training that is resumed.
         overrides: Changes to the preset, such as ``optimisation.num_steps=500``.
         register_as: Name in MLflow's model registry. The first model of a name becomes its champion.
         training_id: Resume this training. By default, the same parameters resume the same training.
@@ -85,8 +86,9 @@ def train_gwm(
     """
     require_benchmark(benchmark, root)
     experiment = default_preset(load_settings(), method) if not experiment or experiment == AUTO else experiment
-    pinned = pin_version(dataset, version)
-    others = [(uri, pin_version(uri, wanted)) for uri, wanted in paired(joint or [], joint_versions)]
+    wanted = [(dataset, version), *paired(joint or [], joint_versions)]
+    wanted = resumed_versions(wanted, experiment, overrides or [], initial_model, training_id)
+    (_, pinned), *others = [(uri, pin_version(uri, number)) for uri, number in wanted]
     result = run_training(experiment, overrides or [], dataset, pinned, initial_model, register_as, training_id, others)
     result["decision"] = promote_first_model(result["registered"], dataset, pinned)
     publish_training(result)
@@ -109,15 +111,16 @@ def refine_model(
     Args:
         model: Reference of the model.
         dataset: Path or URI of the dataset.
-        version: Dataset version; by default the latest.
+        version: Dataset version; by default the latest, or that of the refinement that is resumed.
         overrides: Changes to the settings of the model's training, such as ``refinement.weight=3``.
         register_as: Name in MLflow's model registry.
 
     Returns:
         The same as ``train_gwm``.
     """
-    pinned = pin_version(dataset, version)
-    result = run_refinement(pin_model_version(model), overrides or [], dataset, pinned, register_as)
+    model = pin_model_version(model)
+    pinned = pin_version(dataset, resumed_refinement(dataset, version, model, overrides or []))
+    result = run_refinement(model, overrides or [], dataset, pinned, register_as)
     result["decision"] = promote_first_model(result["registered"], dataset, pinned)
     publish_training(result)
     return result

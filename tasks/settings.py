@@ -72,8 +72,8 @@ class Settings(BaseSettings):
     train_workers: int | None = Field(
         default=None,
         ge=0,
-        description="Number of Ray Train workers, which share the global batch; at most its size. By default one per "
-        "GPU, or one without a GPU. 0 trains in the calling process, for tests and debugging.",
+        description="Number of Ray Train workers, which share the global batch; at most its size. By default one GPU "
+        "per 8 samples of the batch, and at least one worker. 0 trains in the calling process, for debugging.",
     )
     train_threads: int | None = Field(
         default=None,

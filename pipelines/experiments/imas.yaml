@@ -1,13 +1,13 @@
 # IMAS / RCF, first stage, on DAVIS2016: RCF's released configuration.
 # Command:  gwm train --experiment imas --dataset URI   (ingest with --estimator raft-large --gaps 1,-1 first)
-# Weights:  DenseCL. Add --set method.backbone_weights=densecl-resnet50 to download them, or import the authors' file
-#           first: gwm import-checkpoint densecl_r50_imagenet_200ep.pth
+# Weights:  DenseCL, downloaded from MMSelfSup. To start from the authors' file instead, import it first:
+#           gwm import-checkpoint densecl_r50_imagenet_200ep.pth
 # Hardware: two GPUs in the released code
 # Time:     not measured
 # Expected: papers: J 76.1 (IMAS) and 78.9 (RCF) on DAVIS2016, average over all frames; not reproduced here yet
 method:
   name: imas
-  backbone_weights: densecl_r50_imagenet_200ep
+  backbone_weights: densecl-resnet50
 data:
   gaps: [1]
   horizontal_flip: true

@@ -6,7 +6,7 @@
 method:
   name: imas
   num_segments: 3
-  backbone_weights: densecl_r50_imagenet_200ep
+  backbone_weights: densecl-resnet50
   affine: true
 data:
   gaps: [1]

@@ -5,7 +5,7 @@
 # Expected: paper: J 72.8 (RCF) on SegTrackv2, average over all frames; not reproduced here yet
 method:
   name: imas
-  backbone_weights: densecl_r50_imagenet_200ep
+  backbone_weights: densecl-resnet50
   merge_features: false
   affine: true
   compactness_weight: 1.0

@@ -17,12 +17,13 @@ _NO_GPU = "torch sees no GPU here"
 def select_device(settings: Settings) -> str:
     """Return ``cuda`` if this process has a working GPU and the settings allow it, else ``cpu``.
 
-    With ``GWM_DEVICE=cpu`` CUDA is not queried at all.
+    With ``GWM_DEVICE=cpu`` CUDA is not queried at all. On a cluster, ``GWM_DEVICE=cuda`` applies to the workers: a
+    driver without a GPU does its own steps, such as judging a model, on the CPU.
 
     Raises:
         ConfigError: ``GWM_DEVICE=cuda`` is set, but there is no GPU that torch can use.
     """
-    if settings.device == "cuda" and (fault := gpu_problem()):
+    if settings.device == "cuda" and (fault := gpu_problem()) and not (settings.ray_address and fault == _NO_GPU):
         raise ConfigError(f"GWM_DEVICE=cuda, but {fault}; use auto or cpu")
     return "cpu" if settings.device == "cpu" else usable("cuda")
 

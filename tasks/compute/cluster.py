@@ -111,7 +111,7 @@ def _computes_on_gpu(settings: Settings) -> bool:
     if settings.device == "auto" and (problem := gpu_problem_of_worker()):
         logger.warning("%s; that node computes on its CPUs", problem)
         return False
-    return select_device(settings) == "cuda"
+    return select_device(settings.model_copy(update={"ray_address": None})) == "cuda"  # as a worker, not a driver
 
 
 def usable_nodes(nodes: Iterable[Mapping[str, Any]], here: str, computes_on_gpu: Callable[[], bool]) -> list[Node]:

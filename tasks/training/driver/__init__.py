@@ -1,6 +1,21 @@
 """Starts or resumes a training, in this process or on Ray Train workers, and publishes its model."""
 
 from tasks.training.driver._former import legacy_overrides
-from tasks.training.driver._train import TrainingResult, default_training_id, refine, train
+from tasks.training.driver._train import (
+    TrainingResult,
+    default_training_id,
+    refine,
+    refinement_stages,
+    train,
+    with_weight_hashes,
+)
 
-__all__ = ["TrainingResult", "default_training_id", "legacy_overrides", "refine", "train"]
+__all__ = [
+    "TrainingResult",
+    "default_training_id",
+    "legacy_overrides",
+    "refine",
+    "refinement_stages",
+    "train",
+    "with_weight_hashes",
+]

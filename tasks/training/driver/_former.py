@@ -13,7 +13,9 @@ from tasks.settings import Settings
 from tasks.storage import location
 from tasks.training.driver._train import default_training_id, with_weight_hashes
 from tasks.training.state import Training, find_run_folder, latest_checkpoint
+from tasks.weights import imported_path
 
+_IMPORTED_DENSECL = "densecl_r50_imagenet_200ep"
 _ON_DINOV2 = (
     "method.dino={}",
     "method.num_segments=4",
@@ -43,8 +45,12 @@ def legacy_overrides(
 ) -> list[str]:
     """Return ``overrides``, after those that restore the earlier preset if the call continues a model of it.
 
-    It does if ``initial_model`` is one, or if an earlier release left the same call unfinished.
+    It does if ``initial_model`` is one, or if an earlier release left the same call unfinished. The IMAS presets
+    named the authors' DenseCL file, and still start from it where it was imported.
     """
+    on_densecl = getattr(preset.method, "backbone_weights", None) == "densecl-resnet50"
+    if on_densecl and imported_path(_IMPORTED_DENSECL, settings.weights_path).exists():
+        return [f"method.backbone_weights={_IMPORTED_DENSECL}", *overrides]
     earlier = _PRESETS.get("realtime" if preset.method.is_causal else preset.name)
     if earlier is None:
         return list(overrides)

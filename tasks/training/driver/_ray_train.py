@@ -32,6 +32,12 @@ logger = logging.getLogger(__name__)
 MAX_WORKER_FAILURES = 5
 """Restarts of the workers before training gives up; preemptions of machines are not counted (Ray Train's rule)."""
 
+MIN_BATCH_PER_GPU = 8
+"""By default a GPU is added only if each keeps this many samples, because all exchange gradients in every step."""
+
+_RESIZE_EVERY_SECONDS = 900.0
+"""To use nodes that have joined, Ray Train restarts all workers, which loses the steps since the last checkpoint."""
+
 _MALLOC_ENVIRONMENT = {
     "MALLOC_MMAP_THRESHOLD_": str(32 << 20),  # glibc's maximum
     "MALLOC_TRIM_THRESHOLD_": str(4 << 30),
@@ -164,8 +170,8 @@ def worker_scaling(
 ) -> ScalingConfig:
     """Return the workers' resource request: one GPU each if there are GPUs, otherwise one CPU each.
 
-    By default every GPU gets a worker, as far as the global batch of ``batch_size`` has a sample for each. GPU workers
-    avoid the nodes whose ids are in ``unusable``.
+    By default as many GPUs train as get ``MIN_BATCH_PER_GPU`` samples of the global batch of ``batch_size``. GPU
+    workers avoid the nodes whose ids are in ``unusable``.
 
     On a cluster, where nodes come and go, training is elastic and uses as many workers as fit, at least one. On a
     single machine, too few resources raise ConfigError, because Ray would wait for them for ever.
@@ -173,7 +179,7 @@ def worker_scaling(
     gpus, cpus = int(cluster.get("GPU", 0)), int(cluster.get("CPU", 0))
     use_gpu = settings.device == "cuda" or (settings.device == "auto" and gpus > 0)
     unit, there = ("GPUs", gpus) if use_gpu else ("CPUs", cpus)
-    wanted = settings.train_workers or (max(1, gpus) if use_gpu else 1)
+    wanted = settings.train_workers or (_default_gpus(gpus, batch_size) if use_gpu else 1)
     if use_gpu and unusable:  # Ray Train counts the avoided GPUs too, and would wait for workers that it cannot place
         wanted = min(wanted, gpus)
     if wanted > batch_size:
@@ -194,7 +200,19 @@ def worker_scaling(
         use_gpu=use_gpu,
         resources_per_worker={"GPU": 1} if use_gpu else {"CPU": 1},
         label_selector={"ray.io/node-id": f"!in({','.join(unusable)})"} if use_gpu and unusable else None,
+        elastic_resize_monitor_interval_s=_RESIZE_EVERY_SECONDS,
     )
+
+
+def _default_gpus(gpus: int, batch_size: int) -> int:
+    used = max(1, min(gpus, batch_size // MIN_BATCH_PER_GPU))
+    if used < gpus:
+        logger.warning(
+            "training uses %d of %d GPUs, so that none gets fewer than %d samples per step; to use more, raise "
+            "optimisation.global_batch_size or set GWM_TRAIN_WORKERS",
+            *(used, gpus, min(batch_size, MIN_BATCH_PER_GPU)),
+        )
+    return used
 
 
 @contextmanager

@@ -146,10 +146,14 @@ def refine(
 
     ``model`` must always refer to the same model, so it can not be an alias.
     """
+    stages, pins = refinement_stages(model, overrides, settings), _pinned([(dataset_uri, version)])
+    return _refine_in_stages(stages, pins, settings, None, model, register_as, on_progress)
+
+
+def refinement_stages(model: str, overrides: Sequence[str], settings: Settings) -> tuple[ExperimentConfig, ...]:
+    """Return the stages that ``refine`` trains."""
     trained = read_experiment(location(resolve_model(model, settings)))
-    experiment = resolve_experiment(trained.model_dump(mode="json"), ["refinement.enabled=true", *overrides])
-    pins, (_, *refinements) = _pinned([(dataset_uri, version)]), experiment.stages()
-    return _refine_in_stages(refinements, pins, settings, None, model, register_as, on_progress)
+    return resolve_experiment(trained.model_dump(mode="json"), ["refinement.enabled=true", *overrides]).stages()[1:]
 
 
 def _refine_in_stages(

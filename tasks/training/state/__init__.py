@@ -8,6 +8,7 @@ from tasks.training.state._checkpoint import (
     restore_checkpoint,
     write_checkpoint,
 )
+from tasks.training.state._interrupted import Pins, interrupted_pins, recorded_pins
 from tasks.training.state._job import TrainingJob
 from tasks.training.state._mlflow import (
     MlflowUploader,
@@ -35,6 +36,7 @@ __all__ = [
     "SECOND_STAGE",
     "Checkpoint",
     "MlflowUploader",
+    "Pins",
     "ProgressWatcher",
     "RunFolder",
     "StopRequest",
@@ -46,11 +48,13 @@ __all__ = [
     "discard_idle_trainings",
     "discard_training",
     "find_run_folder",
+    "interrupted_pins",
     "known_fields",
     "latest_checkpoint",
     "open_mlflow_run",
     "pack_checkpoint",
     "read_checkpoint",
+    "recorded_pins",
     "report_with_retries",
     "restore_checkpoint",
     "send_pictures",

@@ -22,6 +22,11 @@ POLL_SECONDS = 1.0
 _STOP_FILE = "stop"
 
 
+def is_stop_requested(run: RunFolder, attempt: str) -> bool:
+    """Return whether the driver of this attempt got a SIGTERM."""
+    return (run.read(_STOP_FILE) or {}).get("attempt") == attempt
+
+
 class StopRequest:
     """Polls for a request to stop this attempt, in a thread so that a slow store does not delay training."""
 
@@ -45,7 +50,7 @@ class StopRequest:
 
     def _read(self) -> bool:
         with suppress(StorageError):  # the next poll may succeed
-            return (self._run.read(_STOP_FILE) or {}).get("attempt") == self._attempt
+            return is_stop_requested(self._run, self._attempt)
         return False
 
 

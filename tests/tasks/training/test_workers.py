@@ -21,15 +21,15 @@ from tests.tasks.support.training_data import kill_experiment
     ("given", "gpus", "expected"),
     [
         ({}, 0, 1),
-        ({}, 3, 3),  # a batch need not divide evenly
+        ({"train_workers": 3}, 3, 3),  # a batch need not divide evenly
         ({"device": "cpu"}, 4, 1),
         ({"train_workers": 2}, 4, 2),
-        ({"ray_address": "auto"}, 8, (1, 8)),
-        ({}, 16, 8),
-        ({"ray_address": "auto", "train_workers": 16}, 1, (1, 8)),
+        ({"ray_address": "auto"}, 8, (1, 2)),
+        ({}, 16, 2),
+        ({"ray_address": "auto", "train_workers": 32}, 1, (1, 16)),
     ],
 )
-def test_every_gpu_trains_that_the_batch_has_a_sample_for(
+def test_a_gpu_gets_eight_samples_unless_more_workers_are_requested(
     given: dict[str, object],
     gpus: int,
     expected: object,
@@ -37,9 +37,10 @@ def test_every_gpu_trains_that_the_batch_has_a_sample_for(
     caplog: pytest.LogCaptureFixture,
 ) -> None:
     monkeypatch.delenv("GWM_TRAIN_WORKERS", raising=False)
-    scaling = worker_scaling(Settings.model_validate(given), {"CPU": 32, "GPU": gpus}, 8)
+    scaling = worker_scaling(Settings.model_validate(given), {"CPU": 32, "GPU": gpus}, 16)
     assert scaling.num_workers == expected
-    assert ("at most 8 of 16 GPUs" in caplog.text) == (16 in (gpus, given.get("train_workers")))
+    assert ("at most 16 of 32 GPUs" in caplog.text) == (given.get("train_workers") == 32)
+    assert (f"uses 2 of {gpus} GPUs" in caplog.text) == (gpus >= 8)
 
 
 def test_a_node_whose_gpu_fails_is_reported_and_avoided(

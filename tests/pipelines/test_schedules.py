@@ -1,0 +1,125 @@
+"""Scheduled trainings: they resume on a dataset that has grown, and run on a fresh cluster whose head has no GPU."""
+
+from __future__ import annotations
+
+from pathlib import Path
+from types import SimpleNamespace
+
+import pytest
+
+from pipelines import resume, retrain
+from pipelines.runtime import EXPERIMENTS, load_settings
+from pipelines.train import train_gwm
+from tasks.compute import select_device
+from tasks.dataset import open_dataset, publish
+from tasks.errors import ConfigError, StorageError, TrainingError
+from tasks.experiment import available_presets, load_experiment
+from tasks.settings import Settings
+from tasks.storage import location
+from tasks.training import RunFolder, TrainingProgress, default_training_id, train
+from tasks.training.state import Training
+from tasks.weights import NAMED_WEIGHTS, imported_path
+from tests.tasks.support.training_data import GAPS, write_clip, write_dataset
+
+LATEST_CHECKPOINT = "tasks.training.state._interrupted.latest_checkpoint"
+SHORT = ["optimisation.num_steps=3", "recording.checkpoint_every_steps=1"]
+
+
+@pytest.fixture
+def grown(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> str:
+    """A dataset with the versions 0 and 1, and no training yet."""
+    monkeypatch.setenv("GWM_RUNS_URI", str(tmp_path / "runs"))
+    for module in (resume, retrain):
+        monkeypatch.setattr(module, "log_step", print)
+    dataset = write_dataset(tmp_path / "dataset", num_frames=(4,))
+    publish(dataset, write_clip(tmp_path / "dataset", 1, 4, GAPS))
+    return dataset
+
+
+def interrupt(dataset: str, prefix: str = "") -> RunFolder:
+    """Record a training on version 0 that has no result."""
+    config, settings = load_experiment("debug", EXPERIMENTS, SHORT), load_settings()
+    name = prefix + default_training_id(config, dataset, 0)
+    run = RunFolder(root=location(settings.runs_root) / name)
+    run.agree(Training(experiment=config, datasets=(open_dataset(dataset, 0).pin,)))
+    run.claim("attempt")
+    return run
+
+
+@pytest.mark.slow
+@pytest.mark.usefixtures("prefect_server")
+def test_the_same_call_resumes_after_an_ingest(grown: str) -> None:
+    def stop(now: TrainingProgress) -> None:
+        if now.step == 3:
+            raise KeyboardInterrupt
+
+    with pytest.raises(KeyboardInterrupt):
+        train(load_experiment("debug", EXPERIMENTS, SHORT), grown, 0, load_settings(), on_progress=stop)
+    result = train_gwm(grown, "debug", overrides=SHORT)
+    assert result["dataset_version"] == 0
+    assert result["resumed_from_step"] > 0
+
+
+def test_an_interrupted_training_keeps_its_dataset_version(grown: str, monkeypatch: pytest.MonkeyPatch) -> None:
+    def version(overrides: list[str] = SHORT, given: int | None = None, name: str | None = None) -> int | None:
+        return resume.resumed_versions.fn([(grown, given)], "debug", overrides, None, name)[0][1]
+
+    assert version() is None
+    run = interrupt(grown)
+    assert (version(), version(name=run.root.name)) == (None, 0)
+    monkeypatch.setattr(LATEST_CHECKPOINT, lambda _: "a checkpoint")
+    assert (version(), version(name=run.root.name), version(given=1)) == (0, 0, 1)
+    assert (version(name="another"), version(["optimisation.num_steps=4"])) == (None, None)
+    for error, expected in ((TrainingError("diverged"), None), (StorageError("unreachable"), 0)):
+        run.record_failure(run.read("owner")["attempt"], error)
+        assert version() == expected
+    run.write("stop", run.read("owner"))
+    run.record_failure(run.read("owner")["attempt"], TrainingError("stopped by SIGTERM"))
+    assert version() == 0
+
+    refined = [*SHORT, "refinement.enabled=true"]
+    run.write("result", {})
+    assert (version(), version(refined)) == (None, None)
+    pins = (open_dataset(grown, 0).pin,)
+    stage = resume.training_stages("debug", refined, pins, None)[1]
+    second = RunFolder(root=run.root.parent / f"{run.root.name}-refined-{stage.fingerprint()}")
+    second.agree(Training(experiment=stage, datasets=pins, initial_model=run.model.uri))
+    assert (version(), version(refined)) == (None, 0)
+
+
+def test_an_interrupted_retraining_resumes_unless_a_later_one_was_judged(
+    grown: str, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    decisions = []
+    monkeypatch.setattr(LATEST_CHECKPOINT, lambda _: "a checkpoint")
+    monkeypatch.setattr(retrain, "read_decisions", lambda *_: decisions)
+    monkeypatch.setattr(retrain, "challenger_overrides", lambda *_: SHORT)
+    interrupt(grown, retrain.training_id_prefix("cats"))
+    assert retrain.version_to_train.fn("cats", "debug", SHORT, grown, 1, None) == 0
+    assert retrain.version_to_train.fn("dogs", "debug", SHORT, grown, 1, None) == 1
+    decisions.append(SimpleNamespace(dataset=open_dataset(grown).uri, dataset_version=1))
+    assert retrain.version_to_train.fn("cats", "debug", SHORT, grown, 1, None) == 1
+
+
+def test_every_preset_names_a_backbone_that_can_be_downloaded() -> None:
+    for preset in available_presets(EXPERIMENTS):
+        weights = getattr(load_experiment(preset, EXPERIMENTS).method, "backbone_weights", None)
+        assert weights is None or weights in NAMED_WEIGHTS, preset
+
+
+def test_imas_starts_from_the_authors_file_where_it_was_imported(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setenv("GWM_WEIGHTS_DIR", str(tmp_path))
+    file = imported_path("densecl_r50_imagenet_200ep", tmp_path)
+    file.parent.mkdir()
+    file.touch()
+    assert resume.training_stages("imas", [], (), None)[0].method.backbone_weights == file.stem
+
+
+def test_the_driver_of_a_gpu_cluster_needs_no_gpu(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr("torch.cuda.is_available", lambda: False)
+    monkeypatch.setattr("torch.cuda.device_count", lambda: 0)
+    assert select_device(Settings(device="cuda", ray_address="auto")) == "cpu"
+    with pytest.raises(ConfigError, match="torch sees no GPU"):
+        select_device(Settings(device="cuda"))
