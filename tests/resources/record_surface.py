@@ -16,6 +16,7 @@ from contextlib import suppress
 from dataclasses import fields
 from pathlib import Path
 from typing import Any, Literal, get_args, get_origin
+from unittest.mock import Mock
 
 import yaml
 
@@ -127,15 +128,16 @@ def _members(name: str, kind: type) -> Iterator[str]:
             yield from (f"gwm.{name}.{attribute}" for attribute in stored if attribute[0] != "_")
 
 
-def review_routes() -> Iterator[str]:
-    """The HTTP routes of ``gwm review`` with their query parameters."""
-    with suppress(ModuleNotFoundError):
-        app = importlib.import_module("pipelines.review._app").build_app(None, "")
-        for path, methods in app.openapi()["paths"].items():
-            for method, operation in methods.items():
-                called = f"gwm review: {method.upper()} " + re.sub(r"{.*?}", "{}", path)  # clients send no names
-                yield called
-                yield from (f"{called}?{p['name']}" for p in operation.get("parameters", ()) if p["in"] == "query")
+def routes() -> Iterator[str]:
+    """The HTTP routes of ``gwm review`` and ``gwm watch`` with their query parameters."""
+    for command, builder in (("review", "build_app"), ("watch", "_build_app")):
+        with suppress(ModuleNotFoundError):
+            app = getattr(importlib.import_module(f"pipelines.{command}._app"), builder)(Mock(), "")
+            for path, methods in app.openapi()["paths"].items():
+                for method, operation in methods.items():
+                    called = f"gwm {command}: {method.upper()} " + re.sub(r"{.*?}", "{}", path)  # clients send no names
+                    yield called
+                    yield from (f"{called}?{p['name']}" for p in operation.get("parameters", ()) if p["in"] == "query")
 
 
 def output_formats() -> Iterator[str]:
@@ -147,7 +149,7 @@ def output_formats() -> Iterator[str]:
 
 def surface() -> set[str]:
     """Return all of it."""
-    parts = (commands, deployments, variables, experiments, names, package, review_routes, output_formats)
+    parts = (commands, deployments, variables, experiments, names, package, routes, output_formats)
     return {line for part in parts for line in part()}
 
 
