@@ -209,18 +209,11 @@ def start(
     if port is not None and not port_is_free(port):
         raise ServiceError(f"port {port} for {name} is taken: free it or choose another with --{name}-port")
     folder = folder_of(settings)
-    # The server outlives this process, which subprocess.Popen would warn about.
-    pid = os.posix_spawn(
-        command[0],
-        command,
-        {**os.environ, **env},
-        file_actions=[
-            (os.POSIX_SPAWN_OPEN, 0, os.devnull, os.O_RDONLY, 0),
-            (os.POSIX_SPAWN_OPEN, 1, str(folder / f"{name}.log"), os.O_WRONLY | os.O_CREAT | os.O_APPEND, 0o644),
-            (os.POSIX_SPAWN_DUP2, 1, 2),
-        ],
-        setsid=True,
-    )
+    with (folder / f"{name}.log").open("ab") as log:
+        process = subprocess.Popen(
+            command, env={**os.environ, **env}, stdin=subprocess.DEVNULL, stdout=log, stderr=log, start_new_session=True
+        )
+    pid, process.returncode = process.pid, 0  # otherwise Popen warns that the server outlives it
     server = Server(name=name, pid=pid, created=psutil.Process(pid).create_time(), url=url)
     temporary = folder / f"{name}.{pid}.tmp"
     temporary.write_text(json.dumps(stamped(asdict(server))))

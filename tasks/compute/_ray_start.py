@@ -19,6 +19,15 @@ from tasks.settings import START_SECONDS
 _AGENTS = ("METRICS_AGENT", "METRICS_EXPORT", "DASHBOARD_AGENT_LISTEN", "RUNTIME_ENV_AGENT")
 
 
+def reload_ray_config() -> None:
+    """Make Ray read its variables again, such as ``RAY_AUTH_MODE``.
+
+    It caches them on import, which in a user's program may precede our defaults. The driver would then send no token
+    to the servers that it starts.
+    """
+    _raylet.Config.initialize("")  # type: ignore[attr-defined]
+
+
 @contextmanager
 def without_usage_stats_process() -> Iterator[None]:
     """Keep a head node that starts inside the block from starting Ray's API server, and with it the dashboard.

@@ -19,7 +19,7 @@ import ray
 
 from tasks.compute._allocation import available_memory, num_cpus
 from tasks.compute._devices import gpu_problem_of_worker, select_device
-from tasks.compute._ray_start import long_start_timeout, without_usage_stats_process
+from tasks.compute._ray_start import long_start_timeout, reload_ray_config, without_usage_stats_process
 from tasks.compute.shares import HERE, Needs, Node, PoolResources, size_pool
 from tasks.errors import ServiceError
 from tasks.release import VERSION, VERSION_VARIABLE
@@ -51,6 +51,7 @@ def ray_session(settings: Settings) -> Iterator[None]:
         yield
         return
     prepare_process()  # the processes of a local Ray inherit it
+    reload_ray_config()
     try:
         if settings.ray_address:
             _connect(settings)

@@ -20,7 +20,7 @@ from deltalake.table import TableMerger
 
 from tasks.errors import DatasetError, StorageError
 from tasks.release import VERSION
-from tasks.storage import location, storage_options
+from tasks.storage import commit_lock, location, storage_options
 
 Result = TypeVar("Result")
 
@@ -115,7 +115,8 @@ def retry_commit(commit: Callable[[], Result], uri: str) -> Result:
     """
     for attempt in range(_MAX_COMMIT_ATTEMPTS):
         try:
-            return commit()
+            with commit_lock(uri):
+                return commit()
         except DeltaError as error:
             if re.search("append-only|features? (are |is )?required|unsupported.*feature", str(error), re.IGNORECASE):
                 raise DatasetError(

@@ -23,6 +23,11 @@ from typing import Any, NamedTuple
 import numpy as np
 from numpy.typing import NDArray
 
+# Linux's numbers, since a Python that was built against an old glibc, as uv's is, lacks their names.
+_MFD_FLAGS = 1 | 2  # MFD_CLOEXEC, MFD_ALLOW_SEALING
+_F_ADD_SEALS = 1033
+_SEALS = 1 | 2 | 4  # F_SEAL_SEAL, F_SEAL_SHRINK, F_SEAL_GROW
+
 _HEADER = struct.Struct(">I")
 MAX_MESSAGE_BYTES = 1 << 16
 """Messages contain sizes, times, names and errors; a path has at most 4096 bytes (PATH_MAX)."""
@@ -121,15 +126,16 @@ class SharedBlock:
 
     @classmethod
     def create(cls, num_bytes: int) -> SharedBlock:
-        """Allocate zero-filled memory: a sealed memfd on Linux, an unlinked temporary file elsewhere."""
-        if hasattr(os, "memfd_create"):
-            fd = os.memfd_create("gwm-frames", os.MFD_CLOEXEC | os.MFD_ALLOW_SEALING)
-            os.ftruncate(fd, num_bytes)
-            fcntl.fcntl(fd, fcntl.F_ADD_SEALS, fcntl.F_SEAL_SHRINK | fcntl.F_SEAL_GROW | fcntl.F_SEAL_SEAL)
-        else:
+        """Allocate zero-filled memory: a sealed memfd where there is one, otherwise an unlinked temporary file."""
+        try:
+            fd = os.memfd_create("gwm-frames", _MFD_FLAGS)
+        except (AttributeError, OSError):  # this build of Python lacks it, or the kernel does
             with tempfile.TemporaryFile() as file:
                 fd = os.dup(file.fileno())
             os.ftruncate(fd, num_bytes)
+        else:
+            os.ftruncate(fd, num_bytes)
+            fcntl.fcntl(fd, _F_ADD_SEALS, _SEALS)
         return cls(fd, num_bytes)
 
     def close(self) -> None:

@@ -53,9 +53,10 @@ def _answer(caller: Channel, children: _Children) -> None:
         spare = children.take(caller)
         with spare.end:
             caller.send({"pid": spare.pid}, fd=spare.end.fileno())
+            caller.has_message(None)  # wait for "confirm": macOS can lose a socket that is closed in transit
     elif request["do"] == "end":
         children.end(request["pid"])
-    else:
+    elif request["do"] == "wait":
         caller.send({"status": children.end_and_wait(request["pid"])})
 
 

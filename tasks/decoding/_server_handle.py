@@ -54,6 +54,7 @@ class Server:
         with self._lock:
             self._channel.send({"do": "start"})
             message, fd = self._channel.receive(_START_SECONDS)
+            self._channel.send({"do": "confirm"})
         if fd is None:
             raise ChannelError("gave no child")
         return int(message["pid"]), Channel(socket.socket(fileno=fd))

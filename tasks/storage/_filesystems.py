@@ -21,6 +21,7 @@ import pyarrow.fs as pafs
 from tasks.credentials import SECRET_URIS, is_concealed, reveal
 from tasks.errors import StorageError, TransientStorageError
 from tasks.settings import S3Setting, prepare_process, s3_setting
+from tasks.storage._links import LOCKED_TABLE
 from tasks.storage._retries import error_code, is_transient
 
 _CONNECT_SECONDS = 5.0
@@ -28,6 +29,7 @@ _READ_SECONDS = 60.0
 _PROBE_SECONDS = 10.0
 _ATTEMPTS = 6  # pyarrow and botocore double the pause after each attempt: half a minute in all
 _CREDENTIALS = "AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY"
+_OTHER_CLOUDS = {"gs", "gcs", "az", "abfs", "abfss", "adl"}
 _ADVICE_BY_CODE = {
     "NoSuchBucket": "there is no such bucket; create it, or correct the URI",
     "InvalidBucketName": "that is not a valid bucket name; correct the URI",
@@ -77,10 +79,17 @@ def fsspec_view(uri: str | Path) -> tuple[fsspec.AbstractFileSystem, str]:
             "config_kwargs": _botocore_config(_ATTEMPTS, _READ_SECONDS),
             "use_listings_cache": False,  # a long-lived process must see what others wrote
         }
+    elif scheme_of(text) in _OTHER_CLOUDS:  # with a driver that the user has installed
+        arguments = {"use_listings_cache": False}
     try:
         filesystem, path = fsspec.url_to_fs(text, **arguments)
     except (ValueError, ImportError) as error:
-        known = "a path, file://, s3://, gs://, https:// or another scheme of fsspec"
+        known = "a path, file://, s3:// or https://"
+        if scheme_of(text) in _OTHER_CLOUDS:
+            raise StorageError(
+                f"{uri}: Google Cloud Storage and Azure are not supported, and no driver for them is installed; "
+                f"expected {known}: copy the files to a disk or an S3 server"
+            ) from error
         raise StorageError(f"{text}: no driver for this URI ({error}); expected {known}") from error
     return filesystem, str(path)
 
@@ -93,9 +102,9 @@ def with_secrets(uri: str) -> str:
 
 
 def storage_options(uri: str | Path) -> dict[str, str]:
-    """Options that deltalake needs to reach ``uri``; empty for local paths, never credentials."""
+    """Options that deltalake needs to reach ``uri``; never credentials."""
     if scheme_of(str(uri)) != "s3":
-        return {}
+        return {"allow_unsafe_rename": "true"} if LOCKED_TABLE.get() == str(uri) else {}
     _require_bucket(str(uri))
     setting = s3_setting()
     options = {"aws_conditional_put": "etag"}  # concurrent commits are safe without a lock table

@@ -23,10 +23,8 @@ import pyarrow.fs as pafs
 from tasks.credentials import conceal, password_of
 from tasks.errors import StorageError
 from tasks.storage._filesystems import arrow_view, fsspec_view, scheme_of
+from tasks.storage._links import TEMPORARY_SUFFIX, publish_new
 from tasks.storage._retries import error_code
-
-TEMPORARY_SUFFIX = ".partial"
-"""Suffix of a local file that is still being written. Such files are hidden, and ``Location.list`` omits them."""
 
 PART_BYTES = 16 << 20
 """Size of one part of an upload to S3; two are in memory at a time."""
@@ -254,11 +252,7 @@ def write_local(target: Path, content: bytes | Path, mode: _Mode = "overwrite") 
         if mode == "overwrite":
             temporary.replace(target)
             return True
-        try:
-            os.link(temporary, target)  # fails when the name is taken, which a rename would not
-        except FileExistsError:
-            return False
-        return True
+        return publish_new(temporary, target)
     finally:
         temporary.unlink(missing_ok=True)
 
