@@ -215,7 +215,7 @@ def score_objects(
     """
     settings, began = load_settings(), time.monotonic()
     loaded = choose_predictor(folder, **flags).load(select_device(settings))
-    asked = (benchmark, root, sequences, loaded.model.weights_sha256, loaded.spec.identity)
+    asked = (benchmark, root, sequences, loaded.digest)
     work = work_folder(settings.runs_uri or settings.home_path, *asked).uri  # workers write masks here
     in_driver = settings.ray_address and not settings.runs_uri
     if in_driver:

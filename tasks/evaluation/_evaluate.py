@@ -125,7 +125,7 @@ def evaluate(
         job, network_size=choose_network_size(job.network_size, evaluates_at_full_size=evaluates_at_full_size)
     )
     settings = settings or Settings()
-    inputs = (job, job.spec().identity, model.weights_sha256, benchmark.name, benchmark.root)
+    inputs = (job, job.spec().digest, model.weights_sha256, benchmark.name, benchmark.root)
     finished = FinishedSequences(settings.home_path, *inputs)
     results = _score_all(job, benchmark, settings, parallel, finished, on_progress)
     finished.forget()

@@ -3,7 +3,7 @@
 ``imports`` is imported by name, since it loads timm and torch.
 """
 
-from tasks.registry._bundled import is_bundled
+from tasks.registry._bundled import REALTIME, is_bundled
 from tasks.registry._code_version import code_version
 from tasks.registry._model_files import (
     WEIGHTS_FILE,
@@ -58,6 +58,7 @@ __all__ = [
     "CHAMPION",
     "MOTION_MODEL",
     "PREVIOUS",
+    "REALTIME",
     "THINGS_MODEL",
     "WEIGHTS_FILE",
     "LoadedModel",

@@ -10,11 +10,11 @@ from __future__ import annotations
 import time
 from collections.abc import Callable, Iterable, Sequence
 from contextlib import closing
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 from functools import partial
 
 from model.video import presets
-from tasks.dataset import DatasetPin, StoredClip, open_dataset
+from tasks.dataset import DatasetPin, DatasetSnapshot, StoredClip, open_dataset
 from tasks.dataset.frames import FrameReader
 from tasks.dataset.masks import (
     ClipMasks,
@@ -23,15 +23,15 @@ from tasks.dataset.masks import (
     complete_masks,
     mask_folder,
     publish_masks,
+    read_objects,
     write_masks,
 )
 from tasks.errors import DatasetError, GwmError, WeightsError
 from tasks.prediction import LoadedPredictor, PredictorSpec, map_items, predict_clip, stored_clip
-from tasks.registry import read_description
 from tasks.release import RELEASE
 from tasks.segmentation.runs import Findings
 from tasks.settings import Settings
-from tasks.storage import is_transient, location, prove_writable, with_retries
+from tasks.storage import is_transient, prove_writable, with_retries
 
 PUBLISH_SECONDS = 30.0
 _HASH_DIGITS = 12
@@ -74,19 +74,19 @@ class SegmentedDataset:
 def mask_method(spec: PredictorSpec) -> MaskMethod:
     """Return the method name and version under which the masks of a predictor are stored.
 
-    The name is the model's, followed by the flags that change the result. Its version is the registry version, or else
-    a prefix of the SHA-256 of its weights. For the default pipeline the name is ``things``, or
-    ``motion`` if the objectness prior is off, and the version is the release.
+    The name is the model's, followed by the flags that change the result. For the default pipeline it is ``things``, or
+    ``motion`` if the objectness prior is off. The version is a prefix of the predictor's digest, after the release for
+    the default pipeline and after the registry version for a registered model: ``4+51c0e7d2a9b3``.
     """
     preset = spec.preset.name.removesuffix("-sam2")
     pipeline, flags = _STORED_NAMES.get(preset, (preset, ""))
     flags += " --sam2" if spec.preset.supervised_model else ""
-    name, version = pipeline, RELEASE
-    if spec.folder is not None:
-        name = spec.reference or spec.folder
-        version = str(read_description(location(spec.folder))["weights_sha256"])[:_HASH_DIGITS]
-        if name.startswith("models:/"):
-            name, _, version = name.rpartition("/")
+    name, version = spec.reference or spec.folder or pipeline, spec.digest[:_HASH_DIGITS]
+    if spec.folder is None:
+        name, version = pipeline, f"{RELEASE}+{version}"
+    elif name.startswith("models:/"):
+        name, _, number = name.rpartition("/")
+        version = f"{number}+{version}"
     return MaskMethod(name=f"{name}{flags}", version=version)
 
 
@@ -128,12 +128,22 @@ def segment_dataset(
     dataset, clips, method = snapshot.pin, snapshot.clips, mask_method(spec)
     found = SegmentedDataset(uri=dataset.uri, version=dataset.version, method=method)
     work = _Work(dataset=dataset, clips=clips, spec=spec, found=found, settings=settings, redo=redo, on_clip=on_clip)
+    with_retries(lambda: _copy_renamed(snapshot, method, redo))
     with_retries(work.do_rest)
     found.num_there = len(clips) - found.num_made - len(found.failed)
     if found.failed and not found.num_made + found.num_there:
         reasons = "; ".join(f"{name}: {reason}" for name, reason in found.failed.items())
         raise DatasetError(f"no clip of {uri} could be segmented: {reasons}")
     return found
+
+
+def _copy_renamed(snapshot: DatasetSnapshot, method: MaskMethod, redo: bool) -> None:
+    """Copy the masks that the same predictor made under another name, as before its model's folder was moved."""
+    present = complete_masks(snapshot.uri, snapshot.clips)
+    same = {masks.clip: masks for masks in present if masks.method.version == method.version}
+    clips = [clip for clip in plan_masks(snapshot.clips, present, method, redo=redo) if clip.key in same]
+    source = replace(snapshot, masks={clip.key: same[clip.key].of(clip) for clip in clips})
+    publish_masks(source.uri, [write_masks(source.uri, clip, method, read_objects(source, clip)) for clip in clips])
 
 
 def mask_clip(

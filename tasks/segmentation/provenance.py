@@ -67,7 +67,7 @@ class MaskProvenance(BaseModel):
     model: MaskModel
     adapted_steps: int | None = None
     crf: str | None = None
-    supervised_model: str | None = Field(default=None, repr=False)  # the repr is in the cache key of results
+    supervised_model: str | None = Field(default=None, repr=False)  # the repr is in the keys of b47bc6c
     corrected: Literal[True] | None = None
     frame: int | None = None
 
@@ -89,8 +89,9 @@ def provenance_of(
     adapted_steps: int | None,
     crf: str | None,
     supervised_model: str | None = None,
+    source_sha256: str | None = None,
 ) -> MaskProvenance:
-    """Return the provenance for the masks of ``item``. Reads the footage once to hash it.
+    """Return the provenance for the masks of ``item``. Without ``source_sha256``, reads the footage to hash it.
 
     ``reference`` is the user's model reference; None uses the model's folder. Raises FootageError for unreadable
     footage.
@@ -100,7 +101,7 @@ def provenance_of(
         project_version=code_version(),
         clip=item.clip,
         source=item.uri,
-        source_sha256=video_id(item),
+        source_sha256=source_sha256 or video_id(item),
         model=MaskModel(
             reference=reference or model.uri,
             uri=model.uri,

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import re
 from pathlib import Path
 
 import pytest
@@ -30,5 +31,7 @@ def test_each_ingest_tells_of_its_footage_which_then_gets_masks(
     ingest_footage([str(footage)], dataset)
     capsys.readouterr()
     segment_dataset(dataset, quick=True)
-    assert "segmented 1 clip with motion --quick 0.2.0, 1 already done; to see" in capsys.readouterr().out
+    assert re.search(
+        r"segmented 1 clip with motion --quick [\d.]+\+\w{12}, 1 already done; to", capsys.readouterr().out
+    )
     assert [frame["has_objects"] for frame in gwm.load_dataset(dataset)] == [True] * 7

@@ -3,9 +3,11 @@
 from tasks.segmentation.results._cards import ClipCard, card_of
 from tasks.segmentation.results._corrected import CorrectedClip, write_corrected
 from tasks.segmentation.results._finished import (
+    SUMMARY_FILE,
     cache_key,
     cache_key_of,
     cuts_of,
+    has_manual_work,
     read_summary,
     review_status,
     write_summary,
@@ -36,6 +38,7 @@ __all__ = [
     "MASK_FORMATS",
     "POSTER_FILE",
     "RESULT_FILE",
+    "SUMMARY_FILE",
     "ClipCard",
     "ClipSummary",
     "CorrectedClip",
@@ -48,6 +51,7 @@ __all__ = [
     "cuts_of",
     "footage_of",
     "frame_rate",
+    "has_manual_work",
     "missing_formats",
     "read_summary",
     "record_of",

@@ -5,6 +5,9 @@ from __future__ import annotations
 from collections.abc import Mapping
 from dataclasses import dataclass, field
 from itertools import pairwise
+from typing import Annotated
+
+from pydantic import Field
 
 from tasks.segmentation.results._write import ClipSummary
 
@@ -26,6 +29,7 @@ class ClipCard:
         seconds: Processing time.
         written: When the result was written, as a Unix time.
         review: "corrected" or "reviewed" once the clip was saved in ``gwm review``.
+        made_by: The version of gwm that made the masks; known only for the clips of this run.
     """
 
     name: str
@@ -42,6 +46,7 @@ class ClipCard:
     seconds: float = 0.0
     written: float = 0.0
     review: str | None = None
+    made_by: Annotated[str | None, Field(exclude=True)] = field(default=None, compare=False)
 
 
 def card_of(summary: ClipSummary, written: float) -> ClipCard:

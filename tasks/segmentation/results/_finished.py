@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import hashlib
 import json
-from collections.abc import Collection
 from contextlib import suppress
 from dataclasses import replace
 from pathlib import Path
@@ -16,13 +15,13 @@ from tasks.errors import NewerReleaseError, StorageError
 from tasks.release import stamped, unstamped
 from tasks.segmentation.objects import OBJECT_FOLDER, WIDE_IDS_FORMAT
 from tasks.segmentation.results._cards import ClipCard, card_of
-from tasks.segmentation.results._result_folder import POSTER_FILE, RESULT_FILE
+from tasks.segmentation.results._result_folder import CORRECTIONS_FILE, POSTER_FILE, RESULT_FILE
 from tasks.segmentation.results._write import MASK_FOLDER, ClipSummary
 from tasks.settings import Settings
 from tasks.storage import Location, location
 from tasks.visualisation.pages import jpeg_of
 
-_SUMMARY_FILE = ".summary.json"
+SUMMARY_FILE = ".summary.json"
 _Summary = TypeAdapter(ClipSummary)
 
 
@@ -39,22 +38,22 @@ def write_summary(folder: Path, request: str, summary: ClipSummary) -> None:
     number = json.loads((folder / RESULT_FILE).read_bytes()).get("format", 1)
     stored = _Summary.dump_python(summary.without_pictures(), mode="json", exclude={"counts"})
     record = stamped({"request": request, "summary": stored}, number)
-    (folder / _SUMMARY_FILE).write_text(json.dumps(record), encoding="utf-8")
+    (folder / SUMMARY_FILE).write_text(json.dumps(record), encoding="utf-8")
     (folder / POSTER_FILE).write_bytes(jpeg_of(summary.poster))
 
 
-def read_summary(result: Location, keys: Collection[str]) -> tuple[str, ClipSummary] | None:
-    """Return the key and the summary of a complete result with one of ``keys``; None if the clip has to be segmented.
+def read_summary(result: Location) -> tuple[str, ClipSummary] | None:
+    """Return the key and the summary of a complete result; None if the clip has to be segmented.
 
     Raises NewerReleaseError for a result in a newer format, which must not be overwritten.
     """
     if not (result / RESULT_FILE).exists() or (found := _read(result)) is None:
         return None
-    made_for, summary = found
+    _, summary = found
     if summary.assumed_frame_rate and summary.assumed_frame_rate != Settings().decode.assumed_frame_rate:
         return None
     is_complete = all(len((result / name).list()) == summary.num_frames for name in (MASK_FOLDER, OBJECT_FOLDER))
-    return found if made_for in keys and is_complete else None
+    return found if is_complete else None
 
 
 def read_any_summary(result: Path) -> tuple[str, ClipSummary | None]:
@@ -74,7 +73,7 @@ def cuts_of(result: Path) -> tuple[int, ...]:
 
 
 def _read(result: Location) -> tuple[str, ClipSummary] | None:
-    file = result / _SUMMARY_FILE
+    file = result / SUMMARY_FILE
     try:
         record = json.loads(file.read_bytes())
         if isinstance(record, list):  # legacy format
@@ -93,6 +92,11 @@ def review_status(result: Location) -> str | None:
     with suppress(StorageError, ValueError, KeyError, TypeError):
         return "corrected" if json.loads((result / RESULT_FILE).read_bytes())["review"]["corrections"] else "reviewed"
     return None
+
+
+def has_manual_work(result: Location) -> bool:
+    """Return whether a result was saved in ``gwm review`` or has unsaved corrections."""
+    return (result / CORRECTIONS_FILE).exists() or review_status(result) is not None
 
 
 def read_card(result: Location, written: float) -> ClipCard | None:

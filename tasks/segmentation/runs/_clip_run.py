@@ -2,13 +2,11 @@
 
 from __future__ import annotations
 
-import json
 import time
-from collections.abc import Callable, Iterator, Mapping
+from collections.abc import Callable, Iterator
 from contextlib import ExitStack, closing
 from dataclasses import dataclass, field, replace
 from functools import partial
-from typing import Any
 
 import torch
 
@@ -28,7 +26,6 @@ from tasks.prediction import (
     predict_clip,
     segment_chunks,
 )
-from tasks.release import RELEASE
 from tasks.segmentation.provenance import MaskProvenance, provenance_of
 from tasks.segmentation.results import (
     ClipCard,
@@ -36,19 +33,17 @@ from tasks.segmentation.results import (
     FormatWriter,
     ResultFolder,
     add_formats,
-    cache_key,
     card_of,
     missing_formats,
-    read_summary,
     record_of,
     review_status,
     write_clip,
     write_records,
     write_summary,
 )
-from tasks.segmentation.runs._former import former_key
 from tasks.segmentation.runs._parallel_chunks import parallel_chunks
 from tasks.segmentation.runs._progress import ProgressCounter, SegmentProgress
+from tasks.segmentation.runs._reuse import FootageHash, Reusable, find_reusable, request_key, stored_provenance
 from tasks.segmentation.runs._warnings import (
     UNCORRECTED,
     Findings,
@@ -110,13 +105,16 @@ class ClipRun:
             with self.results.taken(task.names, item.uri) as name:
                 summary = self.segment(replace(item, clip=name), SegmentProgress(name, task.number, task.count))
                 card = card_of(summary, self.results.written(name) or 0.0)
-                return replace(card, review=review_status(self.results.place / name))
+                origin = stored_provenance(result := self.results.place / name)
+                made_by = origin.project_version.partition(" ")[0] if origin else None
+                return replace(card, review=review_status(result), made_by=made_by)
         except FootageError as error:
             return Rejection(source=item.uri, reason=error.reason, detail=error.detail)
 
     def segment(self, item: FootageItem, progress: SegmentProgress) -> ClipSummary:
-        """Segment a clip, unless an earlier run has done so with the same options."""
+        """Segment a clip, unless an earlier run has done so with the same options and weights."""
         options, spec, estimator = self.options, self.loaded.spec, self.loaded.predictor.networks.flow_estimator
+        footage = FootageHash.find(item, result := self.results.place / item.clip)
         origin = provenance_of(
             item,
             self.loaded.model,
@@ -124,27 +122,34 @@ class ClipRun:
             adapted_steps=None,
             crf=spec.preset.crf,
             supervised_model=spec.preset.supervised_model,
+            source_sha256=footage.sha256,
         )
         asked = spec.identity | {
             "estimator": estimator and (estimator.name, estimator.weights_sha256),
             "fps": options.decode.fps,
             "max_side": options.decode.max_side,
         }
-        keys = result_keys(origin, asked)
-        request, finished = read_summary(self.results.place / item.clip, keys) or (keys[0], None)
-        if finished is None:
-            finished = self._segment(item, progress, origin, request)
-        elif missing := missing_formats(finished.formats, options.formats, options.chosen):
+        key = f"{request_key(origin, asked)}-{self.loaded.digest}"
+        found = find_reusable(result, key, asked)
+        finished = self._reuse(item, progress, found) if found else self._segment(item, progress, origin, key)
+        if not (found and footage.is_stored):
+            footage.store(result)
+        absent = set(options.chosen) - {each.id for each in finished.objects}
+        return replace(finished, doubt=absent_objects_warning(finished, absent)) if absent else finished
+
+    def _reuse(self, item: FootageItem, progress: SegmentProgress, found: Reusable) -> ClipSummary:
+        """Add the formats that a finished result lacks."""
+        options, finished = self.options, found.summary
+        if missing := missing_formats(finished.formats, options.formats, options.chosen):
             with self.results.scratch(item.clip) as folder:
                 self.results.fetch(item.clip, folder)
                 on_frame = self._exporting(progress, finished)
                 finished = add_formats(item, folder, options.decode, finished, missing, on_frame)
-                write_summary(folder, request, finished)
+                write_summary(folder, found.key, finished)
                 self.results.publish(folder, item.clip)
         else:
             self.on_progress(replace(progress, stage="writing", frames_done=finished.num_frames, share=1.0))
-        absent = set(options.chosen) - {each.id for each in finished.objects}
-        return replace(finished, doubt=absent_objects_warning(finished, absent)) if absent else finished
+        return replace(finished, notices=(*finished.notices, *found.notices))
 
     def _exporting(self, progress: SegmentProgress, summary: ClipSummary) -> Callable[[int], None]:
         exporting = replace(progress, stage="exporting", frames_total=summary.num_frames, share=1.0)
@@ -221,11 +226,3 @@ class ClipRun:
         chunks = stack.enter_context(prefetched(here()))
         stack.enter_context(counter.overlapping())
         return chunks
-
-
-def result_keys(origin: MaskProvenance, asked: Mapping[str, Any]) -> list[str]:
-    """Return the key of a result with this provenance and these options, and then its key in earlier releases."""
-    origin = origin.model_copy(update={"project_version": RELEASE})  # a new commit alone recomputes nothing
-    record = origin.model_dump(mode="json", exclude_defaults=True)
-    key = cache_key(json.dumps([record, asked], sort_keys=True, default=repr))
-    return [key, *filter(None, [former_key(origin, asked)])]

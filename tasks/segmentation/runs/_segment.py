@@ -10,6 +10,7 @@
     out/<clip>/result.json       which model was used, how the foreground was chosen, and the files of the frames
     out/<clip>/provenance.json   model, training, footage and its hash; also embedded in every mask
     out/<clip>/.summary.json     lets a later run skip the finished clip
+    out/<clip>/.footage.json     and skip hashing its footage
 
 Frames are decoded twice, whatever the formats, in small batches and chunk by chunk, so memory does not grow with the
 length of a clip.
@@ -17,6 +18,7 @@ length of a clip.
 
 from __future__ import annotations
 
+import logging
 import time
 from collections.abc import Callable, Mapping, Sequence
 from contextlib import suppress
@@ -28,6 +30,7 @@ from typing import TypeVar
 from tasks.errors import FootageError, Rejection, StorageError, describe_unavailable
 from tasks.footage import FootageItem, discover, possible_names
 from tasks.prediction import MIN_ITEMS, LoadedPredictor, WorkerDiedError, map_items, should_parallelise
+from tasks.release import VERSION
 from tasks.segmentation.results import ClipCard, ResultFolder, require_formats, write_gallery
 from tasks.segmentation.runs._clip_run import ClipRun, ClipTask, SegmentOptions, segment_task
 from tasks.segmentation.runs._parallel_chunks import is_long
@@ -41,6 +44,8 @@ _PAGE_SECONDS, _PAGE_TIME_FRACTION = 60.0, 0.02
 _MAX_DETAILS = 5  # rejections named in an error message
 
 Done = TypeVar("Done")
+
+logger = logging.getLogger(__name__)
 
 
 @dataclass(frozen=True, kw_only=True)
@@ -99,6 +104,9 @@ def segment(
     if not clips:
         details = "; ".join(f"{each.source}: {each.reason}, {each.detail}" for each in rejections[:_MAX_DETAILS])
         raise FootageError(rejections[0].reason, f"no input could be used: {details}")
+    if others := [clip.made_by for clip in clips if clip.made_by and clip.made_by != VERSION]:
+        versions = ", ".join(sorted(set(others)))
+        logger.warning("reused %d of %d results from gwm %s; this is %s", len(others), len(clips), versions, VERSION)
     return SegmentResult(
         clips=clips,
         rejections=rejections,

@@ -91,7 +91,13 @@ def test_another_model_and_another_release_make_masks_anew(
     assert segment_dataset(uri, quick, HERE, redo=False).num_made == 0
     assert segment_dataset(uri, quick, HERE).num_made == 2
     assert {masks.method.name for masks in read_masks(uri)} == {"motion --quick", model}
-    assert {masks.method.version for masks in read_masks(uri) if masks.method.name != model} == {"9.0"}
+    assert {masks.method.version for masks in read_masks(uri) if masks.method.name != model} == {
+        f"9.0+{quick.digest[:12]}"
+    }
+    moved = str(Path(model).rename(tmp_path / "moved"))
+    assert segment_dataset(uri, PredictorSpec.choose(moved), HERE).num_made == 0
+    before, after = ([frame["objects"] for frame in gwm.load_dataset(uri, masks=name)] for name in (model, moved))
+    np.testing.assert_array_equal(np.stack(before), np.stack(after))
 
 
 def _failing(dataset: DatasetPin, method: MaskMethod, loaded: object, clip: StoredClip) -> tuple[ClipMasks, None]:
@@ -155,7 +161,7 @@ def test_what_has_no_masks_comes_first(redo: bool, expected: Sequence[str]) -> N
 def test_masks_bear_the_name_of_what_made_them(tmp_path: Path) -> None:
     model = saved_model(tmp_path / "model")
     registered = replace(PredictorSpec.choose(model), reference="models:/birds/4")
-    assert str(mask_method(registered)) == "models:/birds 4"
+    assert str(mask_method(registered)) == f"models:/birds 4+{registered.digest[:12]}"
     assert mask_method(PredictorSpec.choose(model)).name == model
     assert len(mask_method(PredictorSpec.choose(model)).version) == 12
     for preset, name in (

@@ -3,23 +3,26 @@
 from __future__ import annotations
 
 import json
+import os
 import tarfile
 from dataclasses import make_dataclass, replace
 from pathlib import Path
 from typing import Any
+from unittest.mock import Mock
 
 import numpy as np
 import pytest
 
 from model.video import presets
-from tasks.footage import _frames
+from tasks.footage import _frames, _identity
 from tasks.object_options import ObjectOptions
 from tasks.prediction import PredictorSpec
 from tasks.prediction._digest import values_of
+from tasks.review.corrections._clip import ClipReview
 from tasks.segmentation import MASK_FORMATS, SegmentOptions, cache_key_of, segment
 from tasks.segmentation.objects import read_clip_ids
 from tasks.segmentation.provenance import parse_provenance
-from tasks.segmentation.runs import _clip_run
+from tasks.segmentation.runs._former import former_keys
 from tasks.visualisation.video import VideoWriter
 from tests.releases import RELEASES
 from tests.tasks.segmentation.runs.test_segment import write_video
@@ -35,9 +38,9 @@ def run(tmp_path: Path, monkeypatch: pytest.MonkeyPatch):
     monkeypatch.setattr(_frames, "_video_frames", lambda *arguments: calls.append(1) or decode(*arguments))
     write_video(tmp_path / "fox.mp4", 6)
 
-    def count(*formats: str, spec: PredictorSpec = SHIPPED, out: str = "out") -> int:
+    def count(*formats: str, spec: PredictorSpec = SHIPPED, out: str = "out", **model: str) -> int:
         calls.clear()
-        predictor = spec.load(model=loaded(ColourMethod()))
+        predictor = spec.load(model=replace(loaded(ColourMethod()), **model))
         segment([str(tmp_path / "fox.mp4")], predictor, tmp_path / out, SegmentOptions(formats=formats))
         return len(calls)
 
@@ -64,14 +67,33 @@ def test_duplicates_at_the_end_of_a_chunk_get_its_last_mask(run, tmp_path: Path,
     assert [each["first_frame"] for each in pieces] == [0, 12, 24]
 
 
-def test_a_result_under_its_former_key_is_reused_and_keeps_that_key(run, tmp_path: Path, monkeypatch) -> None:
-    keys = _clip_run.result_keys
-    with monkeypatch.context() as former:
-        former.setattr(_clip_run, "result_keys", lambda *arguments: keys(*arguments)[1:])
-        run()
+def test_an_upgrade_renews_a_result_unless_it_was_reviewed(run, tmp_path: Path) -> None:
+    preset = SHIPPED.preset.with_settings(tracking_seconds=0.5)
+    upgraded = replace(SHIPPED, preset=preset, shipped=preset)
+    assert (run(), run(spec=upgraded), run()) == (2, 2, 2)
+    ClipReview(tmp_path / "out/fox").save()
     stored = cache_key_of(tmp_path / "out/fox")
-    assert (run(), run("csv")) == (0, 1)
+    assert (run(spec=upgraded), run("csv", spec=upgraded)) == (0, 1)
     assert cache_key_of(tmp_path / "out/fox") == stored  # corrections refer to it
+    assert run(spec=replace(upgraded, limits=ObjectOptions(min_size=0.01))) == 2
+
+
+def test_a_result_of_another_installation_is_reused_with_a_notice(run, monkeypatch, caplog) -> None:
+    with monkeypatch.context() as other:
+        other.setattr("tasks.segmentation.provenance.code_version", lambda: "0.1.dev7 git:abc")
+        run(uri="/elsewhere/model")
+    caplog.clear()
+    assert run() == 0
+    assert "reused 1 of 1 results from gwm 0.1.dev7;" in caplog.text
+
+
+def test_footage_is_hashed_again_only_if_its_stamp_has_changed(run, tmp_path: Path, monkeypatch) -> None:
+    monkeypatch.setattr(_identity, "read_digest", hashing := Mock(wraps=_identity.read_digest))
+    assert (run(), run(), hashing.call_count) == (2, 0, 1)
+    os.utime(tmp_path / "fox.mp4", (1, 1))
+    assert (run(), run(), hashing.call_count) == (0, 0, 2)
+    write_video(tmp_path / "fox.mp4", 5)
+    assert (run(), hashing.call_count) == (2, 3)
 
 
 def test_other_limits_and_a_changed_preset_are_segmented_again(run) -> None:
@@ -96,13 +118,12 @@ def test_a_changed_preset_is_identified_by_its_values_and_not_by_their_names() -
         ({"preset": "trained-method", "crf": "rcf", "fps": 5.0, "adaptation": (3, None, 96, 854)}, "1aae2f2e59891080"),
     ],
 )
-def test_finished_results_keep_their_key(options: dict[str, Any], stored: str, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_finished_results_keep_their_key(options: dict[str, Any], stored: str) -> None:
     """b47bc6c computed these keys. The provenance is read from the archive, because unpacking changes its paths."""
-    monkeypatch.setattr("tasks.segmentation.runs._clip_run.RELEASE", "0.2.0")
     with tarfile.open(RELEASES / "b47bc6c.tar.xz") as packed:
         origin = parse_provenance(packed.extractfile("./student_masks/camera/provenance.json").read(), "sample")
     asked = dict.fromkeys(("changed_preset", "crf", "estimator", "adaptation", "fps", "max_side"))
     asked |= {"min_size": 0.0002, "min_seconds": 0.25, **options}
-    assert _clip_run.result_keys(origin, asked)[1].startswith(stored)
+    assert former_keys(origin, asked)[1].startswith(stored)
     for other in ({"min_size": 0.1}, {"preset": "quick"}, {"changed_preset": (1,)}, {"max_side": 64}):
-        assert not set(_clip_run.result_keys(origin, asked)) & set(_clip_run.result_keys(origin, asked | other))
+        assert not set(former_keys(origin, asked)) & set(former_keys(origin, asked | other))
