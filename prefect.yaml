@@ -38,7 +38,7 @@ deployments:
     entrypoint: pipelines/ingest.py:ingest_footage
     parameters:
       <<: *footage
-      recipe: {keep_recipe: true} # a dataset computed with RAFT is not recomputed with the default estimator
+      recipe: {keep_recipe: true, keyframes: true} # a new dataset gets RAFT flow on keyframes; others keep their recipe
       policy:
         prune: false # true removes videos whose source is gone
         retry: [] # rejection reasons (see gwm rejected) to retry, or all

@@ -105,7 +105,7 @@ def retrain_on_new_footage(
     """
     named = check_request(experiment, overrides, benchmark, root)
     with ingested(
-        sources, dataset, RecipeRequest(weights=weights, keep_recipe=True), IngestPolicy(), allow_empty
+        sources, dataset, RecipeRequest(weights=weights, keep_recipe=True, keyframes=True), IngestPolicy(), allow_empty
     ) as summary:
         version, champion = summary["version"], find_champion(model)
         is_due, cause = should_retrain(model, dataset, version, min_new_percent)

@@ -32,13 +32,20 @@ class RecipeRequest:
 
     __pydantic_config__ = {"extra": "forbid"}  # noqa: RUF012 - read by pydantic, not a field
 
+    keyframes: bool = _option(
+        False,
+        "Store what training needs, as the deployments do: frames of up to 854 pixels, and RAFT flow of 448 pixels "
+        "for every 8th frame.",
+    )
     fps: float | None = _option(None, "Resample to this frame rate; default: every frame.", gt=0, allow_inf_nan=False)
     max_side: int | None = _option(
         None, "Downscale frames whose longer side exceeds this many pixels; default: keep the size.", ge=16
     )
     jpeg_quality: int = _option(95, "JPEG quality of stored frames; JPEG sources are stored as they are.", ge=1, le=100)
-    estimator: EstimatorName = _option(  # noqa: RUF009 - it returns a field
-        "dis", "Optical flow estimator. dis needs no weights; none stores only frames, which is enough for AMD."
+    estimator: Literal["auto", EstimatorName] = _option(
+        "auto",
+        "Optical flow estimator. auto: dis, which needs no weights, or raft-small with --keyframes. "
+        "none stores only frames, which is enough for AMD.",
     )
     weights: str | None = _option(None, "Weights of the estimator: a name listed by gwm weights, a file or a URI.")
     sha256: str | None = _option(None, "Expected SHA-256 of the weights.")

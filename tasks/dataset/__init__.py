@@ -22,7 +22,7 @@ The rest is imported by module:
 
 from tasks.dataset._catalog import dataset_exists, list_versions, open_dataset, present_videos
 from tasks.dataset._publish import publish, remove_videos
-from tasks.dataset._recipe import Recipe, recipe_difference
+from tasks.dataset._recipe import Recipe, flow_frames, recipe_difference
 from tasks.dataset._schema import SCHEMA_VERSION, flow_column
 from tasks.dataset._snapshot import (
     DatasetPin,
@@ -49,6 +49,7 @@ __all__ = [
     "WrittenShard",
     "dataset_exists",
     "flow_column",
+    "flow_frames",
     "list_versions",
     "open_dataset",
     "present_videos",

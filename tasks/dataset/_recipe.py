@@ -5,8 +5,17 @@ from __future__ import annotations
 import hashlib
 import json
 from functools import lru_cache
+from typing import Any
 
-from pydantic import BaseModel, ConfigDict, Field, field_validator, model_validator
+from pydantic import (
+    BaseModel,
+    ConfigDict,
+    Field,
+    SerializerFunctionWrapHandler,
+    field_validator,
+    model_serializer,
+    model_validator,
+)
 
 from tasks.ingest_options import ShotDetection
 
@@ -20,6 +29,8 @@ class Recipe(BaseModel):
         jpeg_quality: for frames that are not JPEG files already.
         gaps: frame gaps over which optical flow is stored; empty if ``flow_estimator`` is ``none``.
         flow_weights_sha256: hash of the estimator's weights, if it has any.
+        flow_stride: every this many frames of a clip is a keyframe, and only keyframes have flow; see ``flow_frames``.
+        flow_max_side: flow is estimated and stored at about this longer side; None uses the size of the frames.
         shots: how videos are split at cuts; see ``RecipeRequest``.
         schema_version: version of the columns and of the code that fills them.
     """
@@ -34,6 +45,24 @@ class Recipe(BaseModel):
     flow_weights_sha256: str | None = None
     shots: ShotDetection = "off"  # recipes of schema version 1 do not have this field
     schema_version: int = Field(ge=1)
+    flow_stride: int = Field(default=1, ge=1)
+    flow_max_side: int | None = Field(default=None, ge=16)
+
+    @property
+    def is_dense(self) -> bool:
+        """Whether optical flow, if any, is stored for all frames and at their size."""
+        return self.flow_stride == 1 and self.flow_max_side is None
+
+    @property
+    def has_flow_on_demand(self) -> bool:
+        """Whether there are keyframes but no stored flow, as for camera samples. ``FrameReader`` then computes it."""
+        return self.flow_stride > 1 and not self.gaps
+
+    @model_serializer(mode="wrap")
+    def _without_unused_fields(self, serialise: SerializerFunctionWrapHandler) -> dict[str, Any]:
+        """Keep the JSON and the hash that dense recipes had before there were keyframes."""
+        unused = ("flow_stride", "flow_max_side") if self.is_dense else ()
+        return {name: value for name, value in serialise(self).items() if name not in unused}
 
     @field_validator("gaps")
     @classmethod
@@ -58,6 +87,11 @@ class Recipe(BaseModel):
 def _hash_of(recipe: Recipe) -> str:
     canonical = json.dumps(recipe.model_dump(mode="json"), sort_keys=True, separators=(",", ":"))
     return hashlib.sha256(canonical.encode()).hexdigest()
+
+
+def flow_frames(num_frames: int, gap: int, stride: int) -> range:
+    """Return the frames of a clip that have flow over ``gap``: the earlier frame of their pair is a keyframe."""
+    return range(max(0, -gap), num_frames - max(0, gap), stride)
 
 
 def recipe_difference(first: Recipe, second: Recipe) -> list[str]:

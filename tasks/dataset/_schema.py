@@ -1,7 +1,8 @@
 """The columns of the frames table. A row is a frame, and each frame gap has its own column of optical flow.
 
 ``video_id`` is the SHA-256 of the footage. ``jpeg`` is the frame, ``annotation`` its mask as PNG or null. Optical flow
-to the frame ``gap`` later is encoded by ``flow_codec.py``, and null if that frame is outside the clip.
+to the frame ``gap`` later is encoded by ``flow_codec.py``, and null if that frame is outside the clip or if
+the recipe has keyframes and the earlier frame of the pair is not one.
 
 A clip is one shot of a video, and its frames count from 0. Schema version 1 had no column ``shot``: each of its videos
 is a single shot, number 0.

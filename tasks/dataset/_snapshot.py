@@ -14,7 +14,7 @@ import pyarrow as pa
 from pydantic import ValidationError
 
 from tasks.credentials import conceal
-from tasks.dataset._recipe import Recipe
+from tasks.dataset._recipe import Recipe, flow_frames
 from tasks.dataset._tables import FRAMES_TABLE, MASKS_TABLE
 from tasks.errors import DatasetError
 from tasks.storage import Location, location
@@ -73,6 +73,10 @@ class StoredClip:
     def num_frames(self) -> int:
         """Number of frames in all shards."""
         return sum(shard.num_rows for shard in self.shards)
+
+    def flow_frames(self, gap: int) -> range:
+        """Return the frames that have stored optical flow over ``gap``."""
+        return flow_frames(self.num_frames, gap, self.recipe.flow_stride) if gap in self.recipe.gaps else range(0)
 
     def shard_of(self, frame: int) -> StoredShard:
         """Return the shard that contains a frame. Raises DatasetError when the clip has no such frame."""
@@ -185,11 +189,9 @@ class DatasetSnapshot:
 
     @cached_property
     def gaps(self) -> tuple[int, ...]:
-        """Frame gaps over which every video has optical flow."""
-        if not self.videos:
-            return ()
-        common = set.intersection(*(set(video.recipe.gaps) for video in self.videos))
-        return tuple(gap for gap in self.videos[0].recipe.gaps if gap in common)
+        """Frame gaps over which every video has optical flow, apart from camera samples that store none."""
+        stored = {video.recipe.gaps for video in self.videos if not video.recipe.has_flow_on_demand}
+        return tuple(gap for gap in min(stored, default=()) if all(gap in gaps for gaps in stored))
 
     @property
     def num_frames(self) -> int:

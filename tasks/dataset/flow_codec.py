@@ -10,7 +10,8 @@ DIS computes flow on a grid of half or a quarter of the frame's size and upsampl
 as that coarse grid, after checking that upsampling it again reproduces every pixel within the same error.
 
 The header holds magic, version, steps per pixel, height, width, number of clamped components and, in version 2, the
-stride of the grid. Version 1 stores every pixel.
+stride of the grid. Version 1 stores every pixel. Version 3 stores flow that was estimated at another size than the
+frame's, and has the rows and columns of that grid.
 """
 
 from __future__ import annotations
@@ -37,14 +38,18 @@ _GRID_STRIDES = (4, 2)  # of OpenCV's DIS: presets fast and ultrafast, preset me
 _MAGIC = b"GWMF"
 _HEADER = struct.Struct("<4sHHIII")
 _STRIDE = struct.Struct("<I")
+_GRID = struct.Struct("<II")
 _MAX_PIXELS = 1 << 28
 
 Planes = npt.NDArray[np.uint8]
 Flow = npt.NDArray[np.float32]
 
 
-def encode_flow(flow: Flow) -> bytes:
+def encode_flow(flow: Flow, size: tuple[int, int] | None = None) -> bytes:
     """Encode optical flow float32 [2, H, W] in pixels.
+
+    ``size`` is the frame's height and width. A field of another size is stored as it is and resized when it is decoded;
+    its vectors must be in pixels of the frame.
 
     Raises InputError for another shape or type, and for NaN and infinity, which a failed estimator returns.
     """
@@ -53,10 +58,13 @@ def encode_flow(flow: Flow) -> bytes:
     if not np.isfinite(flow).all():
         raise InputError("encode_flow(flow): contains NaN or infinity; expected displacements in pixels")
     flow = np.ascontiguousarray(flow)
-    stride, planes, num_clamped = _encode_grid(flow) or (1, *_encode_pixels(flow))
-    version = 1 if stride == 1 else 2
-    header = _HEADER.pack(_MAGIC, version, STEPS_PER_PIXEL, *flow.shape[1:], num_clamped)
-    header += b"" if stride == 1 else _STRIDE.pack(stride)
+    if size in (None, flow.shape[1:]):
+        stride, planes, num_clamped = _encode_grid(flow) or (1, *_encode_pixels(flow))
+        version, grid = (1, b"") if stride == 1 else (2, _STRIDE.pack(stride))
+    else:
+        planes, num_clamped = _encode_pixels(flow)
+        version, grid = 3, _GRID.pack(*flow.shape[1:])
+    header = _HEADER.pack(_MAGIC, version, STEPS_PER_PIXEL, *(size or flow.shape[1:]), num_clamped) + grid
     return header + bytes(pa.Codec("zstd", 1).compress(planes, asbytes=True))
 
 
@@ -71,7 +79,11 @@ def decode_flow(data: bytes | memoryview) -> Flow:
         start += _STRIDE.size
         stride = _STRIDE.unpack_from(data, _HEADER.size)[0] if len(data) >= start else 0
     rows, columns = (height // stride, width // stride) if stride > 0 else (0, 0)
-    if steps_per_pixel < 1 or height * width > _MAX_PIXELS or min(rows, columns) < (1 if stride == 1 else 2):
+    if version == 3:
+        start += _GRID.size
+        rows, columns = _GRID.unpack_from(data, _HEADER.size) if len(data) >= start else (0, 0)
+    has_size = 0 < height * width <= _MAX_PIXELS and rows * columns <= _MAX_PIXELS
+    if steps_per_pixel < 1 or not has_size or min(rows, columns) < (1 if stride == 1 else 2):
         raise DatasetError(
             f"stored optical flow claims {height}x{width} at 1/{steps_per_pixel} px and a value every {stride} px: "
             "its header is damaged; ingest the video again"
@@ -86,7 +98,7 @@ def decode_flow(data: bytes | memoryview) -> Flow:
             f"stored optical flow holds {plain.size} bytes, expected {num_bytes}; ingest the video again"
         )
     stored = _decode_pixels(np.frombuffer(plain, np.uint8).reshape(2, 2, rows, columns), steps_per_pixel)
-    return stored if stride == 1 else _upsample(stored, height, width)
+    return stored if (rows, columns) == (height, width) else _upsample(stored, height, width)
 
 
 def num_clamped_components(data: bytes | memoryview) -> int:
@@ -98,9 +110,9 @@ def _read_header(data: bytes | memoryview) -> tuple[int, int, int, int, int]:
     if len(data) < _HEADER.size:
         raise DatasetError(f"stored optical flow has {len(data)} bytes, less than its header; ingest the video again")
     magic, version, *rest = _HEADER.unpack_from(data)
-    if magic != _MAGIC or version not in (1, 2):
+    if magic != _MAGIC or version not in (1, 2, 3):
         raise DatasetError(
-            f"stored optical flow starts with {magic!r} version {version}, expected {_MAGIC!r} 1 or 2; ingest the "
+            f"stored optical flow starts with {magic!r} version {version}, expected {_MAGIC!r} 1 to 3; ingest the "
             "video again with this version of the project"
         )
     return (version, *rest)

@@ -25,7 +25,11 @@ from numpy.typing import NDArray
 from torch import Tensor
 from torch.utils.data._utils.collate import default_collate, default_collate_fn_map
 
+from model.optical_flow import GAP_PRESETS
+from model.optical_flow.dis import DisEstimator
+from model.optical_flow.keyframes import keyframe_flows
 from model.types import FramePair, PairPart
+from tasks.dataset._recipe import flow_frames
 from tasks.dataset._schema import flow_column
 from tasks.dataset._snapshot import ClipKey, DatasetPin, DatasetSnapshot, StoredClip, StoredVideo
 from tasks.dataset.flow_codec import decode_flow
@@ -74,7 +78,12 @@ class FrameReader:
     def clips(self) -> tuple[ClipIndex, ...]:
         """The clips; a clip's position here is the number that the other methods take."""
         return tuple(
-            ClipIndex(num_frames=clip.num_frames, gaps=clip.recipe.gaps, dataset=number)
+            ClipIndex(
+                num_frames=clip.num_frames,
+                gaps=GAP_PRESETS["davis"] if clip.recipe.has_flow_on_demand else clip.recipe.gaps,
+                flow_stride=clip.recipe.flow_stride,
+                dataset=number,
+            )
             for number, clip in self._stored
         )
 
@@ -89,6 +98,8 @@ class FrameReader:
     def require_gaps(self, gaps: tuple[int, ...]) -> None:
         """Raise DatasetError unless every clip has optical flow, and over all of ``gaps``."""
         for snapshot in self._snapshots:
+            if snapshot.videos and all(video.recipe.has_flow_on_demand for video in snapshot.videos):
+                continue
             ingest = f"gwm ingest FOOTAGE --dataset {snapshot.uri}"
             if not any(video.recipe.gaps for video in snapshot.videos):
                 raise DatasetError(
@@ -143,12 +154,22 @@ class FrameReader:
         return torch.from_numpy(ids if ids.dtype == np.uint8 else ids.astype(np.int32))  # torch has few uint16 kernels
 
     def read_flow(self, clip: int, frame: int, gap: int) -> Tensor:
-        """Return the optical flow from a frame to the one ``gap`` later, float32 [2, H, W]."""
+        """Return the optical flow from a frame to the one ``gap`` later, float32 [2, H, W].
+
+        Camera samples store none, so theirs is computed here, with DIS.
+        """
+        recipe = self._stored[clip][1].recipe
+        if recipe.has_flow_on_demand:
+            images = [self.read_image(clip, each) for each in (frame, frame + gap)]
+            flow = next(keyframe_flows(DisEstimator(), images, (1,), 1, recipe.flow_max_side))[1]
+            assert flow is not None
+            return torch.nn.functional.interpolate(flow[None], images[0].shape[1:], mode="bilinear")[0]
         stored = self._read_row(clip, frame, (flow_column(gap),))[flow_column(gap)]
         if stored is None:
             raise DatasetError(
                 f"clip {self.clip_name(clip)!r}, frame {frame}: no optical flow over gap {gap}; "
                 f"frame {frame + gap} must be one of its {self._stored[clip][1].num_frames} frames"
+                + (f", and the earlier of the two a multiple of {recipe.flow_stride}" if recipe.flow_stride > 1 else "")
             )
         return torch.from_numpy(decode_flow(stored))
 
@@ -220,7 +241,12 @@ class ClipIndex:
 
     num_frames: int
     gaps: tuple[int, ...] = ()
+    flow_stride: int = 1
     dataset: int = 0
+
+    def flow_frames(self, gap: int) -> range:
+        """Return the frames whose optical flow over ``gap``, one of ``gaps``, can be read."""
+        return flow_frames(self.num_frames, gap, self.flow_stride)
 
 
 class FrameSample(dict[str, Any]):
@@ -270,7 +296,8 @@ class FrameDataset(torch.utils.data.Dataset[dict[str, Any]]):
             clip, frame: the clip's name, and the index of the frame within it.
             size: int64 [2], height and width of the frame before any padding.
             image: uint8 RGB [3, H, W].
-            flow: optical flow by gap, float32 [2, H, W] in pixels; NaN if the gap leads out of the clip.
+            flow: optical flow by gap, float32 [2, H, W] in pixels; NaN if the gap leads out of the clip, and between
+                the keyframes of a dataset that has them.
             mask, has_mask: the ground-truth mask, bool [H, W], and whether there is one. If not, it is all false.
             objects, has_objects: the label map from ``gwm segment-dataset``, uint8 [H, W] with 0 for background and
                 otherwise an object id that is stable throughout the clip, and whether the clip was segmented. A frame
@@ -292,7 +319,7 @@ class FrameDataset(torch.utils.data.Dataset[dict[str, Any]]):
             image=image,
             flow={
                 gap: self._reader.read_flow(clip, frame, gap)
-                if 0 <= frame + gap < info.num_frames
+                if frame in info.flow_frames(gap)
                 else torch.full((2, *size), torch.nan)
                 for gap in info.gaps
             },

@@ -4,9 +4,10 @@ A killed run leaves no partial data visible, and the next run does the remaining
 """
 
 from tasks.ingest._cost import Cost, Footage, Sample, choose_samples, estimate_cost, read_headers, total_cost
-from tasks.ingest._ingest import make_recipe, prepare_ingest, run_ingest
+from tasks.ingest._ingest import prepare_ingest, run_ingest
 from tasks.ingest._outcome import IngestSummary, VideoOutcome
 from tasks.ingest._plan import IngestPlan, PlannedVideo, WantedVideo
+from tasks.ingest._recipes import make_recipe
 from tasks.ingest._report import over_budget, plan_lines, plan_totals
 from tasks.ingest._worker import (
     IngestJob,

@@ -24,6 +24,7 @@ from tasks.decoding import VideoInfo
 from tasks.errors import FootageError, InputError
 from tasks.footage import DecodeOptions, FootageItem, probe
 from tasks.ingest._plan import IngestPlan, PlannedVideo
+from tasks.ingest._recipes import recipe_for
 from tasks.ingest._reuse import StaleRowsError, copied_gaps, find_stored
 from tasks.ingest._worker import IngestJob, IngestWorker, ingest_pool, is_small_job
 from tasks.settings import Settings
@@ -164,7 +165,8 @@ def settings_for(videos: Sequence[Clip], recipe: Recipe, settings: Settings) -> 
 
     def work(video: Clip) -> tuple[Recipe, float]:
         found = _read(video, _AS_RECORDED)  # all frames are decoded at their full size, whatever the recipe keeps
-        return recipe, math.inf if found.num_frames is None and not found.problem else found.work
+        is_unknown = found.num_frames is None and not found.problem
+        return recipe_for(video.source, recipe), math.inf if is_unknown else found.work
 
     is_small = len(videos) <= _MAX_SMALL_VIDEOS and is_small_job(map(work, videos), settings)
     return settings.model_copy(update={"ingest_actors": 0}) if is_small else settings
@@ -240,11 +242,11 @@ def estimate_cost(
 
 
 def by_kind(plan: IngestPlan) -> dict[object, list[PlannedVideo]]:
-    """Group the videos to ingest by the stored data that can be copied for them."""
+    """Group the videos to ingest by their recipe and the stored data that can be copied for them."""
     kinds: dict[object, list[PlannedVideo]] = {}
     for video in plan.to_ingest:
-        stored = find_stored(video, plan.recipe)
-        kind = stored and (stored.recipe == plan.recipe, copied_gaps(stored.recipe, plan.recipe))
+        stored, recipe = find_stored(video, plan.recipe), recipe_for(video.source, plan.recipe)
+        kind = recipe, stored and (stored.recipe == recipe, copied_gaps(stored.recipe, recipe))
         kinds.setdefault(kind, []).append(video)
     return kinds
 

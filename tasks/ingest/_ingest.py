@@ -13,63 +13,25 @@ directly to storage and return only their names and sizes.
 from __future__ import annotations
 
 from bisect import bisect_left
-from collections import Counter
 from collections.abc import Sequence
 from dataclasses import replace
 
 from tasks.compute.pool import run_pool
 from tasks.compute.shares import PoolResources
-from tasks.dataset import SCHEMA_VERSION, Recipe, dataset_exists, open_dataset, present_videos, remove_videos
+from tasks.dataset import Recipe, dataset_exists, open_dataset, present_videos, remove_videos
 from tasks.dataset.rejections import forget_rejected, read_rejected, record_rejected
-from tasks.errors import DatasetError, InputError, describe_unavailable
+from tasks.errors import DatasetError, describe_unavailable
 from tasks.ingest._cost import settings_for
 from tasks.ingest._find import HashProgress, find_footage, missing_sources
 from tasks.ingest._outcome import IngestSummary, OnVideo, VideoOutcome, outcomes_of_plan
 from tasks.ingest._plan import IngestPlan, plan_ingest
 from tasks.ingest._publisher import Publisher
 from tasks.ingest._worker import IngestJob, IngestWorker, ingest_pool
-from tasks.ingest_options import IngestPolicy, RecipeRequest
+from tasks.ingest_options import IngestPolicy
 from tasks.settings import Settings
 from tasks.storage import location, prove_writable, with_retries
-from tasks.weights import parse_gaps
-from tasks.weights.optical_flow import build_estimator
 
 _REASONS_LISTED = 20
-
-
-def make_recipe(request: RecipeRequest | None = None, dataset_uri: str | None = None) -> Recipe:
-    """Resolve a user's request into a recipe.
-
-    The optical flow estimator is built once here, so that missing or altered weights fail before any footage is read.
-    If the request has ``keep_recipe``, the recipe of the dataset at ``dataset_uri`` is used.
-    """
-    request = request or RecipeRequest()
-    used = recipe_in_use(dataset_uri) if request.keep_recipe and dataset_uri else None
-    recipe = used or Recipe(
-        fps=request.fps,
-        max_side=request.max_side,
-        jpeg_quality=request.jpeg_quality,
-        gaps=() if request.estimator == "none" else parse_gaps(request.gaps),
-        flow_estimator=request.estimator,
-        flow_weights_sha256=request.sha256,
-        shots=request.shots,
-        schema_version=SCHEMA_VERSION,
-    )
-    recipe = recipe.model_copy(update={"schema_version": SCHEMA_VERSION})
-    if not recipe.gaps:
-        if request.weights or request.sha256:
-            raise InputError(
-                f"weights {request.weights or request.sha256}: omit them, because this recipe computes no optical flow"
-            )
-        return recipe
-    estimator = build_estimator(recipe.flow_estimator, request.weights, recipe.flow_weights_sha256)
-    return recipe.model_copy(update={"flow_weights_sha256": estimator.weights_sha256})
-
-
-def recipe_in_use(dataset_uri: str) -> Recipe | None:
-    """Return the most common recipe of a dataset, or None if it has no videos."""
-    recipes = Counter(video.recipe for video in present_videos(dataset_uri)).most_common(1)
-    return recipes[0][0] if recipes else None
 
 
 def prepare_ingest(

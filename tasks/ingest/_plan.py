@@ -30,6 +30,7 @@ from tasks.dataset import Recipe, StoredVideo, recipe_difference
 from tasks.dataset.rejections import RecordedRejection
 from tasks.errors import Rejection, is_retried
 from tasks.footage import FootageItem
+from tasks.ingest._recipes import recipe_for
 from tasks.ingest_options import IngestPolicy
 from tasks.text import plural
 
@@ -195,7 +196,8 @@ class _Planner:
 
     def _plan_stored(self, wanted: WantedVideo, stored: StoredVideo) -> PlannedVideo:
         """Plan a video whose bytes are already in the dataset."""
-        is_moved, is_same = stored.source != wanted.item.uri, stored.recipe == self._recipe
+        recipe = recipe_for(wanted.item.uri, self._recipe)
+        is_moved, is_same = stored.source != wanted.item.uri, stored.recipe == recipe
         is_copy = (stored.source, wanted.video_id) in self._found or (is_same and stored.source not in self._checked)
         if is_moved and is_copy:
             return _skip(wanted, "copy", f"copy: the dataset has the same bytes from {stored.source}")
@@ -203,7 +205,7 @@ class _Planner:
             return _ingest(wanted, "renamed", f"renamed: was {stored.source}", [stored])
         if is_same:
             return _skip(wanted, "unchanged", "unchanged")
-        changed = ", ".join(recipe_difference(stored.recipe, self._recipe))
+        changed = ", ".join(recipe_difference(stored.recipe, recipe))
         return self._unless_rejected(_ingest(wanted, "recipe_changed", f"recipe changed: {changed}", [stored]))
 
     def _plan_unknown(self, wanted: WantedVideo) -> PlannedVideo:

@@ -18,6 +18,7 @@ from tasks.errors import UNREAD_REASONS, FootageError, GwmError, InputError, Rej
 from tasks.ingest._metrics import count_video
 from tasks.ingest._outcome import OnVideo, Status, VideoOutcome, explain_rejection
 from tasks.ingest._plan import IngestPlan, PlannedVideo
+from tasks.ingest._recipes import recipe_for
 from tasks.ingest._worker import WorkDone, rejection_of
 from tasks.storage import is_transient, with_retries
 from tasks.text import plural
@@ -56,7 +57,7 @@ class Publisher:
         present = {
             stored.video_id: stored
             for stored in present_videos(self._dataset_uri, [video.wanted.video_id for video in videos])
-            if stored.recipe == self._plan.recipe
+            if stored.recipe == recipe_for(stored.source, self._plan.recipe)
         }
         rejected = {
             rejection.video_id: rejection

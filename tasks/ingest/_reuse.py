@@ -29,6 +29,7 @@ from tasks.dataset.writer import FrameRow
 from tasks.errors import DatasetError, StorageError, TransientStorageError
 from tasks.footage import Frame
 from tasks.ingest._plan import PlannedVideo
+from tasks.ingest._recipes import recipe_for
 from tasks.storage import Location, hash_file, is_transient, location
 
 KEEPS_FLOW = frozenset({"gaps", "jpeg_quality"})
@@ -54,6 +55,7 @@ def find_stored(video: PlannedVideo, recipe: Recipe) -> StoredVideo | None:
     If some of its shots were skipped as near-duplicates, it can be reused only for a rename: a new recipe needs all
     shots, and the dataset does not record where the skipped ones began.
     """
+    recipe = recipe_for(video.source, recipe)
     for stored in video.replaces:
         is_whole = len(stored.clips) == stored.num_shots
         if stored.video_id != video.wanted.video_id:

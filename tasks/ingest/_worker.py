@@ -21,6 +21,7 @@ from torch import Tensor
 
 from model.errors import WeightsError
 from model.optical_flow import OpticalFlowEstimator, clip_flows
+from model.optical_flow.keyframes import keyframe_flows
 from tasks.compute import prefetched, usable, use_threads
 from tasks.compute.cluster import resources
 from tasks.compute.pool import pool_session
@@ -41,6 +42,7 @@ from tasks.footage import (
     stamp_of,
 )
 from tasks.ingest._plan import IngestPlan, PlannedVideo
+from tasks.ingest._recipes import recipe_for
 from tasks.ingest._reuse import StaleRowsError, StoredFlows, copied_gaps, copied_rows, find_stored
 from tasks.ingest_options import ShotDetection
 from tasks.limits import DecodeLimits
@@ -86,7 +88,8 @@ def ingest_pool(
 ) -> Iterator[tuple[IngestJob, PoolResources]]:
     """Open a pool sized for ``num_videos`` videos, and yield the actors' job settings and resource allocation."""
     with pool_session(settings):
-        share = resources(needs_of([plan.recipe]), num_videos, settings)
+        recipes = {recipe_for(video.source, plan.recipe) for video in plan.to_ingest}
+        share = resources(needs_of(recipes), num_videos, settings)
         job = IngestJob(
             dataset_uri=dataset_uri,
             recipe=plan.recipe,
@@ -127,7 +130,7 @@ def is_small_job(videos: Iterable[tuple[Recipe, float]], settings: Settings) -> 
         return False
     seconds = 0.0
     for recipe, num_pixels in videos:
-        seconds += num_pixels * (_SECONDS_PER_PIXEL + len(recipe.gaps) * _FLOW_SECONDS_PER_PIXEL)
+        seconds += num_pixels * (_SECONDS_PER_PIXEL + len(recipe.gaps) * _FLOW_SECONDS_PER_PIXEL / recipe.flow_stride)
         if seconds > _RAY_START_SECONDS or needs_of([recipe]).gpu:  # a flow network is much slower
             return False
     return True
@@ -197,7 +200,7 @@ class IngestWorker:
 
         Data of ``stored`` is reused where possible; this may raise StaleRowsError at any time.
         """
-        recipe = self._job.recipe
+        recipe = recipe_for(video.source, self._job.recipe)
         if stored is not None and stored.recipe == recipe:
             for clip in stored.clips:
                 yield label_of(video, recipe, clip.shot), copied_rows(self._frames, clip), None
@@ -241,12 +244,13 @@ def frame_rows(
             # Copies only when necessary: torch accepts neither negative strides nor read-only arrays.
             yield torch.from_numpy(np.require(frame.image, requirements=["C", "W"])).permute(2, 0, 1)
 
-    estimated = clip_flows(estimator, images(), gaps) if estimator and gaps else ({} for _ in images())
+    estimated = _flows(estimator, images(), gaps, recipe) if estimator and gaps else ({} for _ in images())
     with prefetched(_with_rejections(estimated), FLOWS_AHEAD) as ahead:
         for tensors in ahead:
             frame = waiting.popleft()
+            size = frame.image.shape[0], frame.image.shape[1]
             flows = {gap: None if flow is None else flow.numpy() for gap, flow in tensors.items()}
-            encoded = {gap: None if flow is None else encode_flow(flow) for gap, flow in flows.items()}
+            encoded = {gap: None if flow is None else encode_flow(flow, size) for gap, flow in flows.items()}
             row = _row(frame, recipe, encoded | (stored.of(frame) if stored else {}))
             if observer is not None:
                 copied = None if observer.gap in flows else row.flows.get(observer.gap)
@@ -255,6 +259,14 @@ def frame_rows(
             yield row
     if stored is not None:
         stored.require_end()
+
+
+def _flows(
+    estimator: OpticalFlowEstimator, images: Iterator[Tensor], gaps: tuple[int, ...], recipe: Recipe
+) -> Iterator[dict[int, Tensor | None]]:
+    if recipe.is_dense:
+        return clip_flows(estimator, images, gaps)
+    return keyframe_flows(estimator, images, gaps, recipe.flow_stride, recipe.flow_max_side)
 
 
 def _with_rejections(flows: Iterator[dict[int, Tensor | None]]) -> Iterator[dict[int, Tensor | None]]:

@@ -12,7 +12,7 @@ import numpy as np
 from numpy.typing import NDArray
 
 from model.masks import Image
-from tasks.dataset import DatasetSnapshot, StoredClip, flow_column
+from tasks.dataset import DatasetSnapshot, StoredClip, flow_column, flow_frames
 from tasks.dataset.flow_codec import decode_flow
 from tasks.dataset.masks import read_objects, with_masks
 from tasks.dataset.rows import read_rows
@@ -77,18 +77,16 @@ def spread(items: Sequence[Item], count: int) -> list[Item]:
     return [items[position * len(items) // count] for position in range(count)]
 
 
-def spread_frames(num_frames: int, gap: int, count: int = NUM_FRAMES) -> list[int]:
+def spread_frames(num_frames: int, gap: int, count: int = NUM_FRAMES, stride: int = 1) -> list[int]:
     """Choose at most ``count`` frames, evenly spread over those with flow over ``gap``, or over all if none has."""
-    first, last = max(0, -gap), num_frames - 1 - max(0, gap)
-    if first > last:
-        first, last = 0, num_frames - 1
-    return sorted({round(position) for position in np.linspace(first, last, min(count, last - first + 1))})
+    frames = flow_frames(num_frames, gap, stride) or range(num_frames)
+    return [frames[round(place)] for place in np.linspace(0, len(frames) - 1, min(count, len(frames)))]
 
 
 def _preview(snapshot: DatasetSnapshot, clip: StoredClip) -> ClipPreview:
     gap = next(iter(clip.recipe.gaps), 0)  # the shortest
     columns = (flow_column(gap),) if gap else ()
-    chosen = spread_frames(clip.num_frames, gap)
+    chosen = spread_frames(clip.num_frames, gap, stride=clip.recipe.flow_stride)
     try:
         rows = list(read_rows(snapshot.frames, clip, ("jpeg", "annotation", "time_seconds", *columns), frames=chosen))
         found = list(read_objects(snapshot, clip, frames=chosen))

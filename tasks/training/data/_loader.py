@@ -115,6 +115,7 @@ class TrainingLoader:
             gap_sampling=config.data.gap_sampling,
             flip=config.data.horizontal_flip,
             max_training_frames=config.method.max_training_frames,
+            reads_flow="flow" in method.reads,
         )
 
     def keys(self, step: int) -> tuple[SampleKey, ...]:

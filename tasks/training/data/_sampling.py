@@ -25,6 +25,7 @@ from typing import Literal
 
 import numpy as np
 
+from tasks.dataset import flow_frames
 from tasks.dataset.frames import ClipIndex
 from tasks.errors import DatasetError
 from tasks.text import plural
@@ -52,11 +53,15 @@ class DrawnClip:
     clip: int
     num_frames: int
     step: int = 1
+    flow_stride: int = 1
     odds: tuple[tuple[int, float], ...] = ()
 
     def frames(self, gap: int) -> range:
         """Return the frames that can be sampled with this gap, those whose partner lies within the clip."""
-        paired = range(max(0, -gap), self.num_frames - max(gap, 0))
+        paired = flow_frames(self.num_frames, gap, self.flow_stride)
+        if self.flow_stride > 1:
+            step = math.ceil(self.step / self.flow_stride)
+            return paired[(step - 1) // 2 :: step] or paired[-1:]
         first = ((self.step - 1) // 2 - paired.start) % self.step  # all gaps get the same frames, and share features
         return paired[first :: self.step] or paired[-1:]
 
@@ -78,12 +83,14 @@ def plan_sampling(
     gap_sampling: GapSampling = "uniform",
     flip: bool = False,
     max_training_frames: int | None = None,
+    reads_flow: bool = True,
 ) -> SamplingPlan:
     """Build the sampling distribution, leaving out clips that are too short for every gap.
 
     Args:
         gaps: for all clips; None uses each clip's own.
         max_training_frames: maximum number of distinct frames per gap; None allows all.
+        reads_flow: draw only the pairs that have optical flow, in clips that store it for keyframes.
 
     Raises:
         DatasetError: if no clip is left.
@@ -91,7 +98,7 @@ def plan_sampling(
     by_set: dict[int, list[DrawnClip]] = {}
     for index, clip in enumerate(clips):
         weights = gap_weights(clip.gaps if gaps is None else gaps, gap_sampling)
-        drawn = DrawnClip(clip=index, num_frames=clip.num_frames)
+        drawn = DrawnClip(clip=index, num_frames=clip.num_frames, flow_stride=clip.flow_stride if reads_flow else 1)
         odds = _cumulative({gap: weight for gap, weight in weights.items() if drawn.frames(gap)})
         if odds:
             by_set.setdefault(clip.dataset, []).append(replace(drawn, odds=odds))

@@ -133,7 +133,8 @@ def training_picture(method: Method, reader: PairReader) -> Image | None:
 
 
 def _row(method: Method, reader: PairReader, clip: int, gap: int) -> list[Image]:
-    frame = max(0, -gap) + (reader.clips[clip].num_frames - abs(gap)) // 2
+    frames = reader.clips[clip].flow_frames(gap)
+    frame = frames[len(frames) // 2]
     pair = reader.read_pair(clip, frame, gap or 1, ("image", "flow") if gap else ("image",))
     device = next(method.parameters()).device
     with torch.no_grad():

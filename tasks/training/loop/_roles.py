@@ -149,11 +149,13 @@ def probe_clip(
     """Segment a few evenly spaced frames of a clip, or of its frames ``within``. Missing optical flow is computed."""
     clip = reader.clips[number]
     gap = _shortest_gap(clip)
+    if clip.flow_stride > 1 and len(within or range(clip.num_frames)) < FRAMES_PER_CLIP * clip.flow_stride:
+        gap = None  # too few keyframes
     step = gap or min(1, clip.num_frames - 1)
     parts: list[PairPart] = ["image", "flow"] if gap else ["image"]
     if step and (not gap or isinstance(method, FrameReconstructor)):
         parts.append("later_image")
-    paired = range(max(0, -step), clip.num_frames - max(0, step))
+    paired = clip.flow_frames(gap) if gap else range(clip.num_frames - step)
     candidates = [frame for frame in within or paired if frame in paired]
     frames = [candidates[place] for place in spread(len(candidates), FRAMES_PER_CLIP)]
     pairs = [reader.read_pair(number, frame, step or 1, parts) for frame in frames]

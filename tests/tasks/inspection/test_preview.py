@@ -78,7 +78,8 @@ def test_clips_and_frames_are_evenly_spread(dataset: str) -> None:
     assert spread(clips, 99) == clips
     assert spread([], 5) == []
     assert spread_frames(101, 1) == [0, 20, 40, 59, 79, 99]
-    assert spread_frames(101, -1, 3) == [1, 50, 100]
+    assert spread_frames(101, -1, 3) == [1, 51, 100]
+    assert spread_frames(20, 1, stride=8) == [0, 8, 16]
     assert len(spread_frames(1000, 2)) == NUM_FRAMES
     assert spread_frames(3, 5) == [0, 1, 2]
     assert spread_frames(1, 1) == [0]

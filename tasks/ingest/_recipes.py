@@ -1,0 +1,112 @@
+"""Resolves a user's request into the recipe of an ingest, and that into the recipe of each video."""
+
+from __future__ import annotations
+
+import logging
+import re
+from collections import Counter
+from dataclasses import replace
+
+from tasks.dataset import SCHEMA_VERSION, Recipe, present_videos
+from tasks.errors import InputError, WeightsError
+from tasks.ingest_options import RecipeRequest
+from tasks.settings import Settings
+from tasks.weights import cached_file, fetch_weights, parse_gaps
+from tasks.weights.optical_flow import DEFAULT_WEIGHTS, build_estimator
+
+_logger = logging.getLogger(__name__)
+
+_MAX_SIDE, _FLOW_STRIDE, _FLOW_MAX_SIDE, _RAFT = 854, 8, 448, "raft-small"
+"""What ``RecipeRequest.keyframes`` stands for."""
+
+_CAMERA_SAMPLE = re.compile(r"-\d{8}-\d{4}-(event|quiet)\.mp4$")  # as gwm watch --record names them
+
+
+def make_recipe(request: RecipeRequest | None = None, dataset_uri: str | None = None) -> Recipe:
+    """Resolve a user's request into a recipe.
+
+    The optical flow estimator is built once here, so that missing or altered weights fail before any footage is read.
+    The recipe of the dataset at ``dataset_uri`` is used if the request has ``keep_recipe``. A keyframe recipe is also
+    kept by a request without options, which would otherwise recompute all that the deployments have ingested.
+    """
+    request = request or RecipeRequest()
+    is_plain = request == RecipeRequest(weights=request.weights, sha256=request.sha256)
+    used = (
+        recipe_in_use(dataset_uri) if dataset_uri and (request.keep_recipe or request.keyframes or is_plain) else None
+    )
+    if used is None or not (request.keep_recipe or (is_plain and used.flow_stride > 1)):
+        recipe = _requested(request, used)
+    elif used.has_flow_on_demand:  # camera samples say how frames are stored, but not how flow is
+        frames = used.model_dump(include={"fps", "max_side", "jpeg_quality", "shots"})
+        recipe = _requested(replace(request, keyframes=True, **frames), None)
+    else:
+        recipe = used.model_copy(update={"schema_version": SCHEMA_VERSION})
+    if not recipe.gaps:
+        if request.weights or request.sha256:
+            raise InputError(
+                f"weights {request.weights or request.sha256}: omit them, because this recipe computes no optical flow"
+            )
+        return recipe
+    estimator = build_estimator(recipe.flow_estimator, request.weights, recipe.flow_weights_sha256)
+    return recipe.model_copy(update={"flow_weights_sha256": estimator.weights_sha256})
+
+
+def recipe_in_use(dataset_uri: str) -> Recipe | None:
+    """Return the most common recipe of a dataset, or None if it has no videos. That of camera samples comes last."""
+    counts = Counter(video.recipe for video in present_videos(dataset_uri))
+    return max(counts, key=lambda recipe: (not recipe.has_flow_on_demand, counts[recipe]), default=None)
+
+
+def recipe_for(source: str, recipe: Recipe) -> Recipe:
+    """Return the recipe of one video. A keyframe recipe stores no flow for camera samples, whose model reads none."""
+    if recipe.flow_stride == 1 or not _CAMERA_SAMPLE.search(source):
+        return recipe
+    return recipe.model_copy(update={"gaps": (), "flow_estimator": "none", "flow_weights_sha256": None})
+
+
+def _requested(request: RecipeRequest, used: Recipe | None) -> Recipe:
+    estimator, sha256 = _estimator(request, used)
+    is_sparse = request.keyframes and estimator != "none"
+    return Recipe(
+        fps=request.fps,
+        max_side=request.max_side or (_MAX_SIDE if request.keyframes else None),
+        jpeg_quality=request.jpeg_quality,
+        gaps=() if estimator == "none" else parse_gaps(request.gaps),
+        flow_estimator=estimator,
+        flow_weights_sha256=sha256,
+        flow_stride=_FLOW_STRIDE if is_sparse else 1,
+        flow_max_side=_FLOW_MAX_SIDE if is_sparse else None,
+        shots=request.shots,
+        schema_version=SCHEMA_VERSION,
+    )
+
+
+def _estimator(request: RecipeRequest, used: Recipe | None) -> tuple[str, str | None]:
+    """Return the estimator's name and the hash that its weights must have."""
+    if request.estimator != "auto":
+        return request.estimator, request.sha256
+    if not request.keyframes:
+        return "dis", request.sha256
+    if request.weights or request.sha256:
+        return _RAFT, request.sha256
+    if used and used.gaps and used.flow_stride > 1:  # whether a download works today must not recompute a dataset
+        return used.flow_estimator, used.flow_weights_sha256
+    if problem := _why_no_raft():
+        _logger.warning(
+            "optical flow is computed with DIS instead of RAFT: %s. The dataset keeps DIS until you ingest its "
+            "footage with --keyframes --estimator %s",
+            *(problem, _RAFT),
+        )
+        return "dis", None
+    return _RAFT, None
+
+
+def _why_no_raft() -> str | None:
+    name = DEFAULT_WEIGHTS[_RAFT]
+    if Settings().features == "none" and not cached_file(name).exists():
+        return f"GWM_FEATURES=none turns off the download of {name}"
+    try:
+        fetch_weights(name)
+    except WeightsError as error:
+        return str(error)
+    return None
