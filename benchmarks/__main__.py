@@ -11,32 +11,47 @@ import torch
 
 import benchmarks
 
-_HELPERS = {"__main__", "camera_only", "commands", "footage", "readme_film", "schedule", "stage_figure", "timing"}
-_HELPERS |= {"watch", "watch_footage"}  # `python -m benchmarks.watch` has parts of its own
-_NEED_OPTIONS = {"clicks", "long_recording", "scoreboard"}  # run only when named
+_HELPERS = {"__main__", "commands", "footage", "schedule", "timing", "watch_footage"}
+_HELPERS |= {"camera_only", "doc_pictures", "readme_film", "stage_figure", "watch"}  # python -m benchmarks.NAME
+KNOWN = sorted(module.name for module in pkgutil.iter_modules(benchmarks.__path__) if module.name not in _HELPERS)
+ONLY_BY_NAME = {
+    **dict.fromkeys(("clicks", "long_recording", "mask_storage", "promotion"), "needs options"),
+    **dict.fromkeys(("long_videos", "month", "scoreboard"), "takes long"),
+}
+
+
+def run(names: list[str], options: list[str]) -> dict[str, str]:
+    """Run each benchmark's ``main`` in turn, and return why some could not run."""
+    threads, skipped = torch.get_num_threads(), {}
+    for name in names:
+        print(f"\n== {name}", file=sys.stderr)
+        torch.set_num_threads(threads)  # some set their own number
+        try:
+            importlib.import_module(f"benchmarks.{name}").main(*([options] if options else []))
+        except benchmarks.MissingInput as missing:
+            skipped[name] = str(missing)
+    return skipped
 
 
 def main() -> int:
-    """Run each benchmark's ``main`` in turn; returns 2 for an unknown name. Options go to the one that is named."""
+    """Return 1 if a named benchmark lacks its input, and 2 for an unknown name. Options go to the one named."""
     words = sys.argv[1:]
     if words[:1] == ["fixed_cameras"]:  # the former name of this part of the scoreboard
         words[:1] = ["scoreboard", "--sets", "fixed-cameras"]
-    known = sorted(m.name for m in pkgutil.iter_modules(benchmarks.__path__) if m.name not in _HELPERS)
     names = list(itertools.takewhile(lambda word: not word.startswith("-"), words))
     options = words[len(names) :]
-    wanted = names or [name for name in known if name not in _NEED_OPTIONS]
-    if options and len(wanted) != 1:
-        print(f"options {' '.join(options)} need one benchmark: name one of {', '.join(known)}", file=sys.stderr)
+    if options and len(names) != 1:
+        print(f"options {' '.join(options)} need one benchmark: name one of {', '.join(KNOWN)}", file=sys.stderr)
         return 2
-    unknown = [name for name in wanted if name not in known]
-    if unknown:
-        print(f"no benchmark {', '.join(unknown)}: expected any of {', '.join(known)}", file=sys.stderr)
+    if unknown := [name for name in names if name not in KNOWN]:
+        print(f"no benchmark {', '.join(unknown)}: expected any of {', '.join(KNOWN)}", file=sys.stderr)
         return 2
-    threads = torch.get_num_threads()
-    for name in wanted:
-        torch.set_num_threads(threads)  # some set their own number
-        importlib.import_module(f"benchmarks.{name}").main(*([options] if options else []))
-    return 0
+    skipped = run(names or [name for name in KNOWN if name not in ONLY_BY_NAME], options)
+    if not names:
+        skipped |= {name: f"{why}; see python -m benchmarks {name} --help" for name, why in ONLY_BY_NAME.items()}
+    for name, reason in skipped.items():
+        print(f"skipped {name}: {reason}", file=sys.stderr)
+    return 1 if names and skipped else 0
 
 
 if __name__ == "__main__":

@@ -2,16 +2,25 @@
 
 from __future__ import annotations
 
-import sys
 from pathlib import Path
 
+from benchmarks import MissingInput
 from tests.shared import DAVIS
+
+_REMEDY = "set GWM_TEST_SHARED to the folder above data/"
+
+
+def require(path: Path) -> Path:
+    """Return a path of the reference data. Raises MissingInput if it is absent."""
+    if not path.exists():
+        raise MissingInput(f"{path} not found: {_REMEDY}")
+    return path
 
 
 def davis_frames(sequence: str, num_frames: int) -> list[Path]:
-    """Return the first frames of a DAVIS sequence; exit with a message if there are none."""
+    """Return the first frames of a DAVIS sequence. Raises MissingInput if there are too few."""
     folder = DAVIS / "JPEGImages" / "480p" / sequence
     paths = sorted(folder.glob("*.jpg"))[:num_frames]
     if len(paths) < num_frames:
-        sys.exit(f"{folder} has {len(paths)} of {num_frames} frames: set GWM_TEST_SHARED to the folder above data/")
+        raise MissingInput(f"{folder} has {len(paths)} of {num_frames} frames: {_REMEDY}")
     return paths

@@ -20,6 +20,8 @@ import cv2
 import numpy as np
 
 import gwm
+from benchmarks.footage import require
+from tests.shared import DAVIS
 
 NUM_FRAMES = 37
 STILL_THERE = 0.1  # an id is not lost while it covers this fraction of the object
@@ -112,9 +114,9 @@ class Sequence480:
     """Frames and masks of a DAVIS sequence."""
 
     def __init__(self, roots: Sequence[Path], name: str) -> None:
-        root = next(root for root in roots if (root / "Annotations/480p" / name).exists())
+        root = next((root for root in roots if (root / "Annotations/480p" / name).exists()), roots[0])
         self._frames = sorted((root / "JPEGImages/480p" / name).glob("*.jpg"))
-        self._masks = sorted((root / "Annotations/480p" / name).glob("*.png"))
+        self._masks = sorted(require(root / "Annotations/480p" / name).glob("*.png"))
 
     def read(self, frame: int) -> tuple[np.ndarray, np.ndarray]:
         return cv2.imread(str(self._frames[frame])), cv2.imread(str(self._masks[frame]), 0) > 127
@@ -183,8 +185,8 @@ def lost_ids(truth: np.ndarray, found: np.ndarray) -> int:
 def main(arguments: list[str] | None = None) -> None:
     """Compose the clips, segment them, and print how many ids were lost in each."""
     parser = argparse.ArgumentParser(prog="python -m benchmarks object_ids", description=main.__doc__)
-    parser.add_argument("--davis", type=Path, default=Path("../shared/data/davis16"))
-    parser.add_argument("--also", type=Path, default=Path("../shared/data/davis16_train"), help="more sequences")
+    parser.add_argument("--davis", type=Path, default=DAVIS)
+    parser.add_argument("--also", type=Path, default=DAVIS.with_name("davis16_train"), help="more sequences")
     parser.add_argument("--only", default="", help="run only clips whose names have this prefix")
     parser.add_argument("--keep", type=Path, help="folder for the clips and their masks")
     options = parser.parse_args(arguments or [])

@@ -25,6 +25,7 @@ import cv2
 import torch
 
 import gwm
+from benchmarks import MissingInput
 from benchmarks.commands import Cost, segment
 from tasks.visualisation.video import VideoWriter
 from tests.shared import DAVIS
@@ -90,7 +91,7 @@ def main(options: Sequence[str] = ()) -> None:
     parser.add_argument("--short-frames", type=int, default=300)
     given = parser.parse_args(options)
     if not given.video.is_file():
-        sys.exit(f"no recording {given.video}: name one with --video")
+        raise MissingInput(f"no recording {given.video}: name one with --video")
     print(f"{given.video.name} at {given.size[0]} x {given.size[1]}")
     with tempfile.TemporaryDirectory() as name:
         folder, model, short = Path(name), given.model, given.short_frames

@@ -16,6 +16,7 @@ import psutil
 from playwright.sync_api import Page
 
 import gwm
+from benchmarks import MissingInput
 from benchmarks.long_videos import write_round
 from tests.browser import chromium, until
 from tests.video_files import repeat_video
@@ -79,6 +80,8 @@ def main(options: Sequence[str] = ()) -> None:
     parser = argparse.ArgumentParser(prog="python -m benchmarks review", description=main.__doc__)
     parser.add_argument("--results", help="folder that gwm segment wrote; unset: masks of a minute of 1080p")
     chosen = parser.parse_args(options)
+    if shutil.which("chromium") is None:
+        raise MissingInput("no chromium on the PATH: apt-get install chromium")
     with tempfile.TemporaryDirectory() as name:
         copy = chosen.results and shutil.copytree(chosen.results, f"{name}/copy")
         _measure(copy or _segment_a_minute(Path(name)))

@@ -12,6 +12,7 @@ import cv2
 import numpy as np
 from numpy.typing import NDArray
 
+from benchmarks.footage import require
 from tests.shared import DAVIS, SHARED
 
 DATA = SHARED / "data"
@@ -23,7 +24,7 @@ PASSAGE_Y = 0.8
 
 def read(name: str) -> tuple[list[NDArray[np.uint8]], int]:
     """Return the frames of a reference video, and its frame rate."""
-    with av.open(str(DATA / f"{name}.mp4")) as container:
+    with av.open(str(require(DATA / f"{name}.mp4"))) as container:
         rate = round(container.streams.video[0].average_rate)
         return [frame.to_ndarray(format="rgb24") for frame in container.decode(video=0)], rate
 
@@ -65,7 +66,7 @@ def back_and_forth(frames: list[NDArray[np.uint8]], count: int) -> Frames:
 
 def with_passage(frames: Frames, rate: int, seconds: tuple[float, float] = PASSAGE_SECONDS) -> Iterator[NDArray]:
     """Paste a cow of DAVIS, a fifth of the frame high, so that it crosses from left to right."""
-    image = cv2.imread(str(DAVIS / "JPEGImages/480p/cows/00000.jpg"))[..., ::-1]
+    image = cv2.imread(str(require(DAVIS / "JPEGImages/480p/cows/00000.jpg")))[..., ::-1]
     mask = cv2.imread(str(DAVIS / "Annotations/480p/cows/00000.png"), cv2.IMREAD_GRAYSCALE)
     left, top, width, height = cv2.boundingRect(mask)
     sprite = np.dstack([image, mask])[top : top + height, left : left + width]

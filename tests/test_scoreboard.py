@@ -10,10 +10,11 @@ import numpy as np
 import pytest
 from PIL import Image
 
+from benchmarks import scoreboard
 from benchmarks.scoreboard import tables
 from benchmarks.scoreboard.alterations import ALTERATIONS
 from benchmarks.scoreboard.cache import PREDICTOR, ROOT, UNRELATED, code_digest
-from benchmarks.scoreboard.clips import ALTERED, QUICK, SETS, Clip, back_and_forth, find_clips
+from benchmarks.scoreboard.clips import ALTERED, QUICK, SETS, Clip, absent_clips, back_and_forth, find_clips
 from benchmarks.scoreboard.measure import PRODUCT, Row, measure
 from benchmarks.scoreboard.peers import linked_components
 from benchmarks.scoreboard.product import Product
@@ -40,6 +41,8 @@ def row(clip: str, values: list[float], name: str = "davis", method: str = PRODU
 @pytest.mark.shared
 def test_every_set_is_split_evenly_and_no_camera_is_in_both_halves() -> None:
     clips = find_clips(shared_or_skip(SHARED / "data"))
+    assert not absent_clips(clips, SETS)
+    assert {clip.name for clip in clips} == set(HALF_OF)
     for name in SETS:
         halves = [clip.half for clip in clips if clip.set == name]
         assert halves
@@ -51,9 +54,26 @@ def test_every_set_is_split_evenly_and_no_camera_is_in_both_halves() -> None:
     assert sum(clip.set == "grey" for clip in clips) == len(ALTERED)
 
 
-def test_a_folder_without_the_clips_of_the_split_is_refused(tmp_path: Path) -> None:
-    with pytest.raises(SystemExit, match="differ in the clips bear, birds"):
-        find_clips(tmp_path)
+def copy_annotations(_: Product, clip: Clip, folder: Path) -> None:
+    (folder / "masks").mkdir(parents=True)
+    (folder / "cpu_seconds.txt").write_text("2")
+    for file in clip.annotation_files():
+        (folder / "masks" / file.name).write_bytes(file.read_bytes())
+
+
+def test_the_clips_that_are_present_are_scored_and_the_others_counted(tmp_path: Path, monkeypatch, capsys) -> None:
+    monkeypatch.setattr(scoreboard, "SHARED", tmp_path)
+    monkeypatch.setattr(Product, "segment", copy_annotations)
+    with pytest.raises(SystemExit, match=r"lacks clips .`davis` 20 of 20.: set GWM_TEST_SHARED"):
+        scoreboard.main(["--sets", "davis"])
+    square_clip(tmp_path / "data/fixed_cameras")
+    (tmp_path / "data/davis16/JPEGImages/480p/bear").mkdir(parents=True)  # not of the validation set
+    scoreboard.main(["--sets", "fixed-cameras", "davis"])
+    printed = capsys.readouterr().out
+    assert "| `fixed-cameras` (1) | J | 100.0 |" in printed
+    assert "Absent clips: `fixed-cameras` 10 of 11, `davis` 20 of 20." in printed
+    with pytest.raises(SystemExit, match="lacks clips"):
+        scoreboard.main(["--write-docs"])
 
 
 def test_playing_back_and_forth_repeats_no_frame_at_the_ends() -> None:
@@ -117,14 +137,11 @@ def test_a_clip_is_segmented_again_only_when_its_footage_changes(
 ) -> None:
     segmented = []
 
-    def copy_annotations(_: Product, clip: Clip, folder: Path) -> None:
+    def segment(product: Product, clip: Clip, folder: Path) -> None:
         segmented.append(clip)
-        (folder / "masks").mkdir(parents=True)
-        (folder / "cpu_seconds.txt").write_text("2")
-        for file in clip.annotation_files():
-            (folder / "masks" / file.name).write_bytes(file.read_bytes())
+        copy_annotations(product, clip, folder)
 
-    monkeypatch.setattr(Product, "segment", copy_annotations)
+    monkeypatch.setattr(Product, "segment", segment)
     product, clip = Product(options={}, preset="copy", cache=tmp_path / "cache/copy"), square_clip(tmp_path)
     assert list(measure(product, [clip], segment=False)) == []
     rows = list(measure(product, [clip], segment=True))

@@ -1,4 +1,4 @@
-"""Scores a preset or model on all annotated footage of ``../shared/data``, with the masks that ``gwm.segment`` writes.
+"""Scores a preset or model on the annotated footage in ``../shared/data``, with the masks that ``gwm.segment`` writes.
 
     python -m benchmarks scoreboard --subset --json before.json      # a few clips of most sets
     python -m benchmarks scoreboard --subset --compare before.json   # after a change
@@ -22,7 +22,7 @@ import torch
 
 from benchmarks.scoreboard import tables
 from benchmarks.scoreboard.cache import ROOT
-from benchmarks.scoreboard.clips import SETS, find_clips
+from benchmarks.scoreboard.clips import SETS, Clip, absent_clips, find_clips
 from benchmarks.scoreboard.measure import Row, measure
 from benchmarks.scoreboard.product import Product
 from tasks.errors import GwmError
@@ -64,13 +64,23 @@ def _read_rows(file: str) -> list[Row]:
         raise argparse.ArgumentTypeError(f"{file}: expected a file that --json wrote ({error})") from error
 
 
+def _select_clips(options: argparse.Namespace) -> tuple[list[Clip], str]:
+    """Return the requested clips that are present, and a description of the absent ones."""
+    data = SHARED / "data"
+    clips = [clip for clip in find_clips(data) if clip.set in options.sets]
+    absent = absent_clips(clips, options.sets)
+    if not clips or (absent and options.write_docs):
+        sys.exit(f"{data} lacks clips ({absent}): set GWM_TEST_SHARED as docs/development.md describes")
+    if options.subset and not (clips := [clip for clip in clips if clip.is_quick]):
+        sys.exit(f"no clip of {', '.join(options.sets)} in {data} belongs to the subset: leave out --subset")
+    return clips, absent
+
+
 def main(arguments: Sequence[str] = ()) -> None:
     options = _parse(arguments)
     torch.set_num_threads(1)
     cv2.setNumThreads(1)
-    clips = [c for c in find_clips(SHARED / "data") if c.set in options.sets and (c.is_quick or not options.subset)]
-    if not clips:
-        sys.exit(f"the subset has no clip of {', '.join(options.sets)}: leave out --subset")
+    clips, absent = _select_clips(options)
     try:
         product = Product.open(options.cache.resolve(), options.model, **{f: getattr(options, f) for f in _FLAGS})
         if options.write_docs:  # fail before the work
@@ -82,6 +92,8 @@ def main(arguments: Sequence[str] = ()) -> None:
     missing = f"Not measured: {', '.join(f'`{name}`' for name in incomplete)}." if incomplete else ""
     text = "\n\n".join(filter(None, (tables.accuracy_table(rows), tables.alterations_table(rows), missing)))
     print(f"Preset {product.preset}{', quick subset' if options.subset else ''}\n\n{text}")
+    if absent:
+        print(f"\nAbsent clips: {absent}. The score of an incomplete set is not comparable with docs/results.md.")
     if videos := list(tables.videos_to_watch(rows)):
         print("\nThe worst clip of each set in tune:", *videos, sep="\n  ")
     if options.compare is not None:

@@ -2,8 +2,8 @@
 
 from __future__ import annotations
 
-import sys
-from collections.abc import Iterator
+from collections import Counter
+from collections.abc import Iterator, Sequence
 from dataclasses import dataclass, replace
 from pathlib import Path
 
@@ -34,6 +34,22 @@ SETS = (*SOURCES, *ALTERATIONS)
 
 ALTERED = ("highway", "hallandmonitor", "scooter-black", "car-shadow")
 """The clips that are altered: a static and a moving camera of each half."""
+_DAVIS = """
+    blackswan bmx-trees breakdance camel car-roundabout car-shadow cows dance-twirl dog drift-chicane drift-straight
+    goat horsejump-high kite-surf libby motocross-jump paragliding-launch parkour scooter-black soapbox
+"""
+_MEMBERS = {
+    "fixed-cameras": "birds boats caviar1 cavignal fall freeway hallandmonitor highway highwayii ibmtest2 peds",
+    "nothing-moves": " ".join(name for name in HALF_OF if name.startswith(("fixed_", "moving_"))),
+    "tracks": "flies-three kitti-17 pets09-s2l1 tud-campus",
+    "davis": _DAVIS,
+    "long-recordings": "canoe office zoominzoomout",
+    "davis-150": _DAVIS,
+    "davis-train": "bear boat flamingo",
+    "davis-objects": "dogs-jump",
+}
+MEMBERS = {name: tuple(clips.split()) for name, clips in _MEMBERS.items()} | dict.fromkeys(ALTERATIONS, ALTERED)
+"""The clips of each set. A folder may hold fewer, or more, as the official download of DAVIS does."""
 QUICK = {
     "fixed-cameras": ("highway", "peds", "hallandmonitor", "boats"),
     "nothing-moves": ("fixed_river", "moving_rocky_trail", "fixed_waving_tree", "moving_house_0"),
@@ -103,16 +119,17 @@ def back_and_forth(num_frames: int, length: int) -> list[int]:
 
 
 def find_clips(data: Path) -> list[Clip]:
-    """Return the clips of all sets, the quick subset first. Exits if the folder does not hold those of the split."""
-    clips = list(_originals(data))
-    if different := sorted({clip.name for clip in clips} ^ set(HALF_OF)):
-        sys.exit(
-            f"{data} and benchmarks/scoreboard/split.py differ in the clips {', '.join(different)}: set "
-            "GWM_TEST_SHARED to the folder above data/, or add new clips to the split before you look at them"
-        )
+    """Return the clips of all sets that the folder holds, the quick subset first."""
+    clips = [clip for clip in _originals(data) if clip.name in MEMBERS[clip.set]]
     altered = [clip for clip in clips if clip.name in ALTERED and clip.set != "davis-150"]
     clips += [replace(clip, set=name) for name in ALTERATIONS for clip in altered]
     return sorted(clips, key=lambda clip: not clip.is_quick)
+
+
+def absent_clips(clips: Sequence[Clip], sets: Sequence[str]) -> str:
+    """Return how many clips each of the sets lacks, or an empty string if all are complete."""
+    missing = Counter({name: len(MEMBERS[name]) for name in sets}) - Counter(clip.set for clip in clips)
+    return ", ".join(f"`{name}` {count} of {len(MEMBERS[name])}" for name, count in missing.items())
 
 
 def _originals(data: Path) -> Iterator[Clip]:
