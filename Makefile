@@ -8,7 +8,7 @@ BIN := $(VENV)/bin
 STAMP := $(VENV)/.installed
 MEDIAMTX := $(VENV)/mediamtx/bin/mediamtx
 DEMO_DIR ?= .demo
-PYTEST := $(BIN)/python -m pytest --dist=loadscope --no-loadscope-reorder
+PYTEST := $(BIN)/python -m pytest --no-loadscope-reorder
 # cpu: torch without CUDA, 1 GB instead of 7. Untested: it needs PyTorch's own package index.
 TORCH_BACKEND ?=
 
@@ -52,20 +52,21 @@ $(MEDIAMTX): | $(STAMP)
 demo: $(STAMP) ## Render footage, then ingest, train, evaluate and segment it (3 minutes on two cores)
 	$(BIN)/python -m pipelines.demo $(DEMO_DIR)
 
-test: $(STAMP) ## Unit, integration and end-to-end tests (about 14 minutes on two cores)
-	$(PYTEST) --numprocesses=2 -m "not slow and not minutes" $(PYTEST_ARGS)
+test: $(STAMP) ## Unit tests, and one path from ingest to masks (under 5 minutes on two cores)
+	$(PYTEST) --dist=loadfile --numprocesses=logical --maxprocesses=4 -m "not slow and not minutes" $(PYTEST_ARGS)
 
-test-slow: $(STAMP) $(MEDIAMTX) ## Tests of real servers, and of processes that are killed (up to 17 minutes)
-	$(PYTEST) --numprocesses=3 -m "slow and not minutes" $(PYTEST_ARGS)
+# Three processes also on two cores, because these tests often wait.
+test-slow: $(STAMP) $(MEDIAMTX) ## Tests of real servers, the browser, learning, upgrades and killed processes
+	$(PYTEST) --dist=loadscope --numprocesses=3 -m "slow and not minutes" $(PYTEST_ARGS)
 
 test-all: $(STAMP) $(MEDIAMTX) ## All tests, also those that take minutes each, such as clusters of several nodes
-	$(PYTEST) --numprocesses=3 $(PYTEST_ARGS)
+	$(PYTEST) --dist=loadscope --numprocesses=3 $(PYTEST_ARGS)
 
 check: $(STAMP) docs ## Format, lint, strict types, architecture, links
 	$(BIN)/ruff format --check .
 	$(BIN)/ruff check .
 	$(BIN)/mypy
-	$(BIN)/python -m pytest -q tests/test_architecture.py
+	$(BIN)/python -m pytest -q -p no:cacheprovider tests/test_architecture.py
 
 format: $(STAMP) ## Fix formatting and lint errors
 	$(BIN)/ruff check --fix .

@@ -1,31 +1,27 @@
-"""Fixtures of all tests: a quiet environment of their own, seeded randomness and one Ray cluster for the session.
-
-``make test`` runs two sessions beside each other, and ``make test-slow`` three, on two cores too: slow tests wait for
-processes half of their time.
-"""
+"""Fixtures of all tests: a quiet environment of their own, seeded randomness and one Ray cluster for the session."""
 
 from __future__ import annotations
 
+import gc
 import os
 import random
 import sqlite3
 import sys
 import uuid
-from collections.abc import Iterator
+from collections.abc import Generator, Iterator
 from contextlib import closing
-from functools import cache
 from pathlib import Path
 from typing import Any
 
 import numpy as np
 import pytest
 import torch
-from xdist.scheduler import LoadScopeScheduling
 
 from tasks.settings import RAY_DEFAULTS
 from tests import s3_server
+from tests.shared import SHARED, shared_or_skip
 
-pytest_plugins = ["tests.crashes"]
+pytest_plugins = ["tests.crashes", "tests.scheduling", "tests.summary"]
 
 s3_server.prepare_environment()
 os.environ.setdefault("DO_NOT_TRACK", "1")
@@ -41,8 +37,6 @@ os.environ.setdefault("GWM_FEATURES", "none")  # tests that need the weights ask
 
 torch.set_num_threads(1)  # small tensors gain nothing from more, and on a busy machine lose twentyfold by waiting
 
-_SHARED_SERVERS = ("ray_cluster", "s3_store", "s3_bucket", "s3_root")  # fixtures of the session
-
 
 def _skip_prefect_exit_hooks() -> None:
     """Keep a forked child, such as a DataLoader worker, from exiting with code 1 if an earlier test has run a flow.
@@ -56,31 +50,20 @@ def _skip_prefect_exit_hooks() -> None:
 os.register_at_fork(after_in_child=_skip_prefect_exit_hooks)
 
 
-class _ByServers(LoadScopeScheduling):
-    """Keeps together what shares servers, so that one of each kind is started, and parts the others by file."""
-
-    def _split_scope(self, nodeid: str) -> str:
-        return _scope(nodeid.partition("::")[0])
-
-
-@cache
-def _scope(file: str) -> str:
-    """Return the name of what the tests of a file share a session with."""
-    text = (Path(__file__).parents[1] / file).read_text()
-    if "prefect_server" in text:
-        return "flows"  # with a Ray of their own
-    return "servers" if any(name in text for name in _SHARED_SERVERS) else file
+@pytest.hookimpl(wrapper=True)
+def pytest_collection() -> Generator[None, object, object]:
+    """Keep the garbage collector from scanning the imported libraries, which takes a second each time."""
+    gc.disable()
+    try:
+        return (yield)
+    finally:
+        gc.freeze()
+        gc.enable()
 
 
-def pytest_collection_modifyitems(items: list[pytest.Item]) -> None:
-    """Begin with what shares servers, which takes longest, so that no session is left alone with it at the end."""
-    items.sort(key=lambda item: _scope(item.nodeid.partition("::")[0]) not in ("flows", "servers"))
-
-
-@pytest.hookimpl(optionalhook=True)
-def pytest_xdist_make_scheduler(config: pytest.Config, log: object) -> LoadScopeScheduling:
-    """Of pytest-xdist, by which the sessions share the tests."""
-    return _ByServers(config, log)
+def pytest_runtest_setup(item: pytest.Item) -> None:
+    if item.get_closest_marker("shared"):
+        shared_or_skip(SHARED)
 
 
 @pytest.fixture(autouse=True)

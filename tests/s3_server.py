@@ -9,6 +9,7 @@ afterwards. The test that kills the server is skipped then.
 
 from __future__ import annotations
 
+import atexit
 import os
 import secrets
 import socket
@@ -31,6 +32,7 @@ def reserve_port(host: str = HOST) -> socket.socket:
 
 
 _port_holder = reserve_port()
+atexit.register(_port_holder.close)
 PORT: int = _port_holder.getsockname()[1]
 
 

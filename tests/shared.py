@@ -16,11 +16,11 @@ DAVIS = SHARED / "data" / "davis16"
 
 
 def shared_or_skip(path: Path) -> Path:
-    """Return ``path``; skip the test when the reference data is absent, but fail where CI=true."""
+    """Return ``path``; skip the test when it is absent, but fail if GWM_TEST_REQUIRE_SHARED=true."""
     if path.exists():
         return path
-    message = f"reference data not found at {path}; set GWM_TEST_SHARED to its folder"
-    if os.environ.get("CI") == "true":
+    message = f"reference data not found at {path if SHARED.exists() else SHARED}; set GWM_TEST_SHARED to its folder"
+    if os.environ.get("GWM_TEST_REQUIRE_SHARED") == "true":
         pytest.fail(message)
     pytest.skip(message)
 

@@ -1,4 +1,4 @@
-"""The whole path on S3, from footage to masks, with an interrupted training; and no trace of the secret key."""
+"""The whole path on S3, from footage to masks, with a training that two Ray Train workers resume; no secret leaks."""
 
 from __future__ import annotations
 
@@ -40,7 +40,7 @@ def root(s3_root: str, rendered: Path, monkeypatch: pytest.MonkeyPatch) -> str:
     monkeypatch.setenv("GWM_RUNS_URI", f"{s3_root}/runs")
     monkeypatch.setenv("GWM_MLFLOW_ARTIFACTS_URI", f"{s3_root}/mlflow")
     monkeypatch.setenv("GWM_INGEST_ACTORS", "1")
-    monkeypatch.setenv("GWM_TRAIN_WORKERS", "1")
+    monkeypatch.setenv("GWM_TRAIN_WORKERS", "2")
     monkeypatch.setenv("GWM_RAY_CPUS", "2")  # two processes of Ray score the two sequences
     return s3_root
 

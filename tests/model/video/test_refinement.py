@@ -11,7 +11,7 @@ from model.networks.mask_refiner import MaskRefiner
 from model.video import CrfRefinement, LearnedRefinement
 from tasks.prediction._presets import _bundled
 from tasks.weights import MASK_REFINER
-from tests.shared import DAVIS
+from tests.shared import DAVIS, shared_or_skip
 
 
 def refined(image: np.ndarray, soft: np.ndarray) -> np.ndarray:
@@ -52,6 +52,7 @@ def test_a_thin_part_that_patches_lose_is_restored_at_any_resolution(scale):
 
 @pytest.mark.shared
 def test_real_masks_that_are_coarse_and_too_wide_are_restored_better_than_by_the_crf():
+    shared_or_skip(DAVIS)
     scores = []
     for sequence in ("blackswan", "car-roundabout", "cows", "dog", "horsejump-high", "scooter-black"):
         image = cv2.imread(str(DAVIS / f"JPEGImages/480p/{sequence}/00020.jpg"), cv2.IMREAD_COLOR_RGB)

@@ -102,7 +102,7 @@ def test_killing_worker_and_driver_changes_nothing(ray_cluster: None, tmp_path: 
     assert [info.info.status for info in client.search_runs([experiment_id])] == ["FINISHED"]
 
 
-@pytest.mark.minutes
+@pytest.mark.slow
 @pytest.mark.timeout(900)
 def test_two_workers_train_together_and_fail_together(ray_cluster: None, tmp_path: Path) -> None:
     dataset = write_dataset(tmp_path / "dataset")
