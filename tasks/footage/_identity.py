@@ -1,8 +1,8 @@
 """Footage is identified by the SHA-256 of its bytes, regardless of its name, location and modification time.
 
 A *stamp* detects cheaply that a file changed after hashing: the ETag on an object store or web server, or size, inode
-and times of a local file. If the stamp differs or is unavailable (archive members, servers without ETags), the bytes
-are hashed again, so a file that was merely touched is not rejected.
+and times of a local file; the member of an archive has the archive's. If the stamp differs or is unavailable (servers
+without ETags), the bytes are hashed again, so a file that was merely touched is not rejected.
 """
 
 from __future__ import annotations
@@ -10,7 +10,7 @@ from __future__ import annotations
 import hashlib
 import io
 import os
-from collections.abc import Iterable
+from collections.abc import Iterable, Mapping
 from dataclasses import dataclass
 from typing import BinaryIO, Literal
 
@@ -18,7 +18,7 @@ from fsspec.implementations.local import LocalFileSystem
 
 from tasks.errors import FootageError, InputError, TransientStorageError
 from tasks.footage._discovery import FootageItem, discover
-from tasks.footage._files import base_name, list_images, open_footage, unreadable
+from tasks.footage._files import base_name, child_uri, list_images, open_footage, unreadable
 from tasks.storage import fsspec_view, read_digest
 
 
@@ -92,7 +92,10 @@ def stamp_of(item: FootageItem, *, fresh: bool = False) -> str | None:
     ``fresh`` queries the server instead of using a cached listing.
     """
     try:
-        stamps = [(name, _stamp(uri, fresh)) for name, uri in files_of(item)]
+        files = [(name, uri.rpartition("::")[2]) for name, uri in files_of(item)]
+        listed = _listed_stamps(item, fresh)
+        found = {uri: listed.get(uri) or _stamp(uri, fresh) for uri in {uri for _, uri in files}}
+        stamps = [(name, found[uri]) for name, uri in files]
     except Exception:  # every file system raises its own errors; reading the footage will report the cause
         return None
     if any(stamp is None for _, stamp in stamps):
@@ -117,6 +120,19 @@ def require_unchanged(item: FootageItem, video_id: str, stamp: str | None) -> No
         )
 
 
+def _listed_stamps(item: FootageItem, fresh: bool) -> dict[str, str | None]:
+    """Return the stamps of a remote folder's files by URI, from its listing instead of one request per frame."""
+    stamps = {}
+    if item.kind == "frames" and "://" in item.uri and "::" not in item.uri:
+        for folder in filter(None, (item.uri, item.annotation_uri)):
+            filesystem, path = fsspec_view(folder)
+            if fresh:
+                filesystem.invalidate_cache(path)
+            for info in filesystem.ls(path, detail=True):
+                stamps[child_uri(folder, info["name"])] = _remote_stamp(info)
+    return stamps
+
+
 def _stamp(uri: str, fresh: bool) -> str | None:
     filesystem, path = fsspec_view(uri)
     if isinstance(filesystem, LocalFileSystem):
@@ -124,7 +140,11 @@ def _stamp(uri: str, fresh: bool) -> str | None:
         return f"{info.st_size} {info.st_ino} {info.st_mtime_ns} {info.st_ctime_ns}"
     if fresh:
         filesystem.invalidate_cache(path)
-    info_by_name = {name.lower(): value for name, value in filesystem.info(path).items()}
+    return _remote_stamp(filesystem.info(path))
+
+
+def _remote_stamp(info: Mapping[str, object]) -> str | None:
+    info_by_name = {name.lower(): value for name, value in info.items()}
     marks = [str(info_by_name[name]) for name in _CONTENT_MARKS if info_by_name.get(name)]
     return f"{info_by_name.get('size')} {marks}" if marks else None
 

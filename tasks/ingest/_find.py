@@ -21,7 +21,8 @@ from fsspec.utils import glob_translate
 
 from tasks.dataset import StoredVideo
 from tasks.errors import FootageError, Rejection, StorageError, describe_unavailable
-from tasks.footage import FootageItem, discover, read_content, source_uri, stamp_of
+from tasks.footage import FootageItem, discover, source_uri
+from tasks.ingest._hashes import HashCache
 from tasks.ingest._plan import WantedVideo
 from tasks.storage import fsspec_view, with_retries
 
@@ -44,7 +45,9 @@ class Found:
     ignored_files: Mapping[str, int]
 
 
-def find_footage(sources: Sequence[str], on_progress: HashProgress | None = None, *, retry: bool = False) -> Found:
+def find_footage(
+    sources: Sequence[str], hashes: HashCache, on_progress: HashProgress | None = None, *, retry: bool = False
+) -> Found:
     """Find the footage in ``sources`` and hash it. Raises InputError when there is none.
 
     With ``retry``, temporarily unavailable sources are retried a few times after all others have been read.
@@ -55,13 +58,14 @@ def find_footage(sources: Sequence[str], on_progress: HashProgress | None = None
         found = discover(sources)
         rejections = list(found.rejections)
         left = [item for item in found.items if item.uri not in identified]
-        for num_done, result in enumerate(_identified(left), start=len(found.items) - len(left) + 1):
+        for num_done, result in enumerate(_identified(left, hashes), start=len(found.items) - len(left) + 1):
             if isinstance(result, WantedVideo):
                 identified[result.item.uri] = result
             else:
                 rejections.append(result)
             if on_progress:
                 on_progress(num_done, len(found.items))
+        hashes.save()
         named = (replace(identified[item.uri], item=item) for item in found.items if item.uri in identified)
         return Found(wanted=tuple(named), rejections=tuple(rejections), ignored_files=found.ignored_files)
 
@@ -126,16 +130,14 @@ def _is_gone(source: str) -> bool:
     return False
 
 
-def _identified(items: Sequence[FootageItem]) -> Iterator[WantedVideo | Rejection]:
+def _identified(items: Sequence[FootageItem], hashes: HashCache) -> Iterator[WantedVideo | Rejection]:
     with ThreadPoolExecutor(_HASHING_THREADS) as threads:
         for start in range(0, len(items), _CHUNK_ITEMS):
-            yield from threads.map(_identify, items[start : start + _CHUNK_ITEMS])
+            yield from threads.map(lambda item: _identify(item, hashes), items[start : start + _CHUNK_ITEMS])
 
 
-def _identify(item: FootageItem) -> WantedVideo | Rejection:
-    stamp = stamp_of(item)  # taken before hashing, so that a modification during hashing is detected later
+def _identify(item: FootageItem, hashes: HashCache) -> WantedVideo | Rejection:
     try:
-        content = read_content(item)
+        return hashes.identify(item)
     except FootageError as error:
         return Rejection(source=item.uri, stage="hash", reason=error.reason, detail=error.detail)
-    return WantedVideo(item=item, video_id=content.video_id, num_bytes=content.num_bytes, stamp=stamp)

@@ -23,6 +23,7 @@ from tasks.dataset.rejections import forget_rejected, read_rejected, record_reje
 from tasks.errors import DatasetError, describe_unavailable
 from tasks.ingest._cost import settings_for
 from tasks.ingest._find import HashProgress, find_footage, missing_sources
+from tasks.ingest._hashes import HashCache
 from tasks.ingest._outcome import IngestSummary, OnVideo, VideoOutcome, outcomes_of_plan
 from tasks.ingest._plan import IngestPlan, plan_ingest
 from tasks.ingest._publisher import Publisher
@@ -46,7 +47,7 @@ def prepare_ingest(
     """Hash the footage in ``sources``, compare it with the dataset and its rejections, and plan each video.
 
     ``read_only`` skips the check that the dataset is writable, and the retries. ``on_progress`` is called during
-    hashing, which reads all the footage once.
+    hashing, which reads the footage that is new or has changed since the last ingest.
 
     Raises:
         InputError: If no footage is found.
@@ -54,7 +55,8 @@ def prepare_ingest(
     """
     if not read_only:
         prove_writable(location(dataset_uri))
-    found = find_footage(sources, on_progress, retry=not read_only)
+    hashes = with_retries(lambda: HashCache(dataset_uri, read_only=read_only))
+    found = find_footage(sources, hashes, on_progress, retry=not read_only)
     present, rejected = with_retries(lambda: (present_videos(dataset_uri), read_rejected(dataset_uri)))
     plan = plan_ingest(
         found.wanted,

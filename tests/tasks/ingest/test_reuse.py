@@ -198,7 +198,7 @@ def test_footage_that_decodes_to_other_frames_than_before_is_made_anew(
 
 def test_a_sample_for_the_plan_copies_as_well(stored: str, footage: Path) -> None:
     plan = prepare_ingest([str(footage)], stored, _recipe(gaps=(1,)))
-    assert list(by_kind(plan)) == [(False, (1,))]
+    assert list(by_kind(plan)) == [(plan.recipe, (False, (1,)))]
     worker = SampleWorker(IngestJob(dataset_uri=stored, recipe=plan.recipe))
     counted = worker._worker._estimator = Counted(worker._worker._estimator)  # type: ignore[arg-type, assignment]
     assert worker.run(plan.to_ingest[0]).num_frames == 12

@@ -1,0 +1,80 @@
+"""A dataset's cache of footage hashes, with which an ingest reads only footage whose stamp has changed.
+
+It covers every source that was hashed, so also rejected footage and duplicates. Losing it, or the entries of a
+concurrent ingest, only means that footage is hashed again.
+"""
+
+from __future__ import annotations
+
+import hashlib
+import logging
+import threading
+import time
+
+import pyarrow as pa
+import pyarrow.parquet as pq
+
+from tasks.errors import StorageError
+from tasks.footage import FootageItem, read_content, stamp_of
+from tasks.ingest._plan import WantedVideo
+from tasks.storage import location
+
+_logger = logging.getLogger(__name__)
+
+FILE_NAME = "source_hashes.v1.parquet"
+"""The format's number is in the name, so that no release overwrites the file of another."""
+
+_COLUMNS = ("source_sha256", "stamp", "video_id", "num_bytes")  # a URI itself may hold secrets
+_SAVE_EVERY_SECONDS = 300.0  # the most hashing that a kill can lose
+
+
+class HashCache:
+    """Identifies footage by its content, and reads it only if necessary. Thread-safe."""
+
+    def __init__(self, dataset_uri: str, *, read_only: bool = False) -> None:
+        self._file, self._read_only = location(dataset_uri) / FILE_NAME, read_only
+        self._entries = self._load()
+        self._is_saved, self._saved_at = True, time.monotonic()
+        self._lock = threading.RLock()
+
+    def identify(self, item: FootageItem) -> WantedVideo:
+        """Return the footage with its id. Raises FootageError if it has to be read and cannot be."""
+        source, stamp = hashlib.sha256(item.uri.encode(errors="surrogatepass")).hexdigest(), stamp_of(item)
+        known = self._entries.get(source)
+        if known is not None and known[0] == stamp:
+            return WantedVideo(item=item, video_id=known[1], num_bytes=known[2], stamp=stamp)
+        content = read_content(item)
+        if stamp is not None and stamp == stamp_of(item, fresh=True):  # otherwise it changed while it was read
+            with self._lock:
+                self._entries[source], self._is_saved = (stamp, content.video_id, content.num_bytes), False
+                if time.monotonic() - self._saved_at > _SAVE_EVERY_SECONDS:
+                    self.save()
+        return WantedVideo(item=item, video_id=content.video_id, num_bytes=content.num_bytes, stamp=stamp)
+
+    def save(self) -> None:
+        """Replace the file atomically if there are new entries. A failure is only logged."""
+        with self._lock:
+            if self._is_saved or self._read_only:
+                return
+            columns = [self._entries, *zip(*self._entries.values(), strict=True)]
+            stream = pa.BufferOutputStream()
+            table = pa.table([list(column) for column in columns], names=list(_COLUMNS))
+            pq.write_table(table, stream, compression="zstd", write_page_checksum=True)
+            try:
+                self._file.write_bytes(stream.getvalue().to_pybytes())
+                self._is_saved = True
+            except StorageError as error:
+                _logger.warning("the next ingest may hash this footage again: %s", error)
+            self._saved_at = time.monotonic()
+
+    def _load(self) -> dict[str, tuple[str, str, int]]:
+        if not self._file.exists():
+            return {}
+        content = pa.BufferReader(self._file.read_bytes())
+        try:
+            table = pq.ParquetFile(content, page_checksum_verification=True).read(use_threads=False)
+            sources, *values = (table[name].to_pylist() for name in _COLUMNS)
+        except (pa.ArrowException, OSError, KeyError) as error:
+            _logger.warning("all footage is hashed again, because %s is damaged: %s", self._file.uri, error)
+            return {}
+        return dict(zip(sources, zip(*values, strict=True), strict=True))
