@@ -32,6 +32,8 @@ from tests.tasks.support import training_data
 from tests.tasks.support.trained_student import legacy_files
 from tests.tasks.support.training_data import HEIGHT, WIDTH, local_settings, square_of, write_clip, write_dataset
 
+pytestmark = pytest.mark.slow
+
 NUM_FRAMES = 24
 TREE = {
     "name": "tiny",

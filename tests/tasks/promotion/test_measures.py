@@ -36,6 +36,7 @@ class Finder:
         return Segmentation(probabilities=torch.cat([1 - found, found], 1))
 
 
+@pytest.mark.slow
 def test_the_model_that_finds_what_moves_is_better(tmp_path: Path) -> None:
     snapshot = open_dataset(write_dataset(tmp_path, num_frames=(3,) * 5))
     models = [loaded(Finder(widened)) for widened in (0, 4, None)]

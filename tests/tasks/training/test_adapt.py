@@ -83,6 +83,7 @@ def test_the_loss_on_the_clip_falls_and_the_model_itself_stays(tmp_path: Path) -
     assert not adapted.training
 
 
+@pytest.mark.slow
 def test_the_order_of_clips_does_not_matter(tmp_path: Path) -> None:
     config = experiment()
     items = [write_frames(tmp_path / f"clip{seed}", square_clip(6, seed=seed)[0]) for seed in range(2)]

@@ -26,6 +26,8 @@ from tasks.training.state._checkpoint import list_checkpoint_steps
 from tests.tasks.support.training_data import tiny_experiment
 from tests.tasks.training.test_train import curves, run_of, weights
 
+pytestmark = pytest.mark.slow
+
 EXPERIMENT = tiny_experiment()  # 12 steps, a checkpoint after every fourth
 
 

@@ -109,6 +109,7 @@ def experiment(name: str, *overrides: str) -> ExperimentConfig:
     return resolve_experiment(tree, overrides)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("name", TOYS)
 def test_a_new_method_trains_evaluates_and_segments(name: str, tmp_path: Path) -> None:
     dataset, settings = write_dataset(tmp_path / "dataset", num_frames=(8,)), local_settings(tmp_path)

@@ -23,11 +23,17 @@ from tests.tasks.support.training_data import local_settings, tiny_experiment, w
 from tests.tasks.training.test_train import Interrupt, curves
 
 
+@pytest.fixture(autouse=True)
+def _small_affinity_matrix(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr("model.foreground.similarity._MAX_GRID", (8, 14))
+
+
 def refined(**settings: Any) -> ExperimentConfig:
     refinement = RefinementConfig(enabled=True, step_share=0.5, rate_share=0.2, **settings)
     return tiny_experiment(checkpoint_every=2).model_copy(update={"refinement": refinement})
 
 
+@pytest.mark.slow
 def test_a_model_is_trained_then_refined_and_a_killed_refinement_continues(tmp_path: Path) -> None:
     dataset = write_dataset(tmp_path / "dataset", num_frames=(8, 1, 2, 7))  # one frame, and one pair at gap 1
     settings = local_settings(tmp_path / "home")
@@ -61,6 +67,7 @@ def test_a_model_is_trained_then_refined_and_a_killed_refinement_continues(tmp_p
     assert [folder.name for folder in Path(settings.runs_root).iterdir()] == [unbroken.training_id]
 
 
+@pytest.mark.slow
 def test_a_constraint_may_follow_a_refinement_without_it(tmp_path: Path) -> None:
     dataset, settings = write_dataset(tmp_path / "dataset", num_frames=(4,)), local_settings(tmp_path / "home")
     by_crf = train(refined(), dataset, None, settings)
@@ -84,6 +91,7 @@ def test_a_constraint_may_follow_a_refinement_without_it(tmp_path: Path) -> None
     assert load_model(again.model_uri).weights_sha256 == load_model(last.model_uri).weights_sha256
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("constraint", ["match", "cut"])
 def test_the_constraint_can_use_dino_features(constraint: str, tmp_path: Path) -> None:
     weights = tmp_path / "dino.safetensors"

@@ -48,6 +48,7 @@ def test_only_whole_numbers_of_scenes_alone_can_be_trained_on(tmp_path: Path) ->
         pin_dataset(str(tmp_path / "missing"))
 
 
+@pytest.mark.slow
 def test_the_motion_network_is_trained_like_any_method() -> None:
     tree = {
         "name": "motion",

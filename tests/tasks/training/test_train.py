@@ -141,6 +141,7 @@ def test_an_interrupted_training_continues_bit_for_bit(
     assert client.get_run(result.run_id).info.status == "FINISHED"
 
 
+@pytest.mark.slow
 def test_interruption_within_a_window_of_curves_changes_nothing(
     unbroken: TrainingResult, dataset: str, settings: Settings
 ) -> None:
@@ -162,12 +163,14 @@ def test_progress_counts_to_the_end(dataset: str, settings: Settings) -> None:
     assert seen[-1].eta_seconds == 0
 
 
+@pytest.mark.slow
 def test_loss_falls(dataset: str, settings: Settings) -> None:
     result = train(tiny_experiment(num_steps=60), dataset, None, settings, training_id="falls")
     losses = [value for _, value in curves(settings, result.run_id)["train/loss"]]
     assert sum(losses[-5:]) < 0.8 * sum(losses[:5])
 
 
+@pytest.mark.slow
 def test_training_starts_from_another_model(
     unbroken: TrainingResult, dataset: str, settings: Settings, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -238,6 +241,7 @@ def test_bad_input_is_reported_before_training_starts(dataset: str, settings: Se
     assert "training wants" in status.data.tags["gwm.error"]
 
 
+@pytest.mark.slow
 def test_diverged_training_ends_with_its_cause(dataset: str, settings: Settings) -> None:
     base = tiny_experiment(num_steps=40)
     wild = base.optimisation.model_copy(update={"learning_rate": 1e30, "gradient_clip_norm": 1e30, "warmup_steps": 0})

@@ -33,6 +33,7 @@ def vit_of(method: object) -> nn.Module:
     return method.network.backbone.extractor.vit
 
 
+@pytest.mark.slow
 def test_a_frozen_backbone_is_loaded_once_and_kept(dataset: str, settings: Settings, tmp_path: Path) -> None:
     torch.manual_seed(5)
     pretrained = vit_of(build_method(experiment().method)).state_dict()
@@ -50,6 +51,7 @@ def test_a_frozen_backbone_is_loaded_once_and_kept(dataset: str, settings: Setti
     assert not torch.equal(trained.network.query_decoder.queries.weight, start.network.query_decoder.queries.weight)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("train_backbone", [True, False])
 def test_workers_train_it_together(train_backbone: bool, tmp_path: Path) -> None:
     """DistributedDataParallel refuses the second step when a parameter took no part in the first."""
