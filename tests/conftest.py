@@ -158,10 +158,15 @@ def s3_root(s3_bucket: str, tmp_path: Path) -> str:
 
 
 @pytest.fixture
-def sam2_weights(request: pytest.FixtureRequest, monkeypatch: pytest.MonkeyPatch) -> Path:
-    """Let clicks be read as those of users are; 156 MB are downloaded once, into pytest's cache."""
-    from tasks.weights import CLICK_WEIGHTS, fetch_weights
-
+def pretrained_weights(request: pytest.FixtureRequest, monkeypatch: pytest.MonkeyPatch) -> None:
+    """Switch on the pretrained networks that users get. Each is downloaded once, into pytest's cache."""
     monkeypatch.setenv("GWM_FEATURES", "auto")
     monkeypatch.setenv("GWM_WEIGHTS_DIR", str(request.config.cache.mkdir("weights")))
+
+
+@pytest.fixture
+def sam2_weights(pretrained_weights: None) -> Path:
+    """The checkpoint of SAM 2 (156 MB)."""
+    from tasks.weights import CLICK_WEIGHTS, fetch_weights
+
     return fetch_weights(CLICK_WEIGHTS).path

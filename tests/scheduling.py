@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import ast
 from functools import cache
 from pathlib import Path
 
@@ -9,19 +10,28 @@ import pytest
 from xdist.scheduler import LoadScopeScheduling
 
 _SERVERS = ("prefect_server", "ray_cluster")  # so slow to start that their tests share one process
-_SLOW_FIXTURES = {*_SERVERS, "s3_store", "s3_bucket", "browser", "sam2_weights", "dinov2_weights"}
+_SLOW_FIXTURES = {*_SERVERS, "s3_store", "s3_bucket", "browser", "pretrained_weights"}
 
 
 @cache
-def _group(file: Path) -> str:
-    """Return the server that a file uses, or else its path. The scheduling process knows no fixtures, only files."""
-    text = file.read_text()
-    return next((server for server in _SERVERS if server in text), str(file))
+def _servers(file: Path) -> dict[str, str]:
+    """Return the server of each test that has one. This reads the source: the scheduling process collects nothing."""
+    text, servers = file.read_text(), {}
+    if not any(server in text for server in _SERVERS):
+        return servers
+    body = ast.parse(text).body
+    marks = [node for node in body if isinstance(node, ast.Assign) and ast.unparse(node.targets[0]) == "pytestmark"]
+    for function in (node for node in body if isinstance(node, ast.FunctionDef)):
+        requested = " ".join(map(ast.unparse, [*marks, *function.decorator_list, function.args]))
+        if server := next((server for server in _SERVERS if server in requested), None):
+            servers[function.name] = server
+    return servers
 
 
 class _ByServer(LoadScopeScheduling):
     def _split_scope(self, nodeid: str) -> str:
-        return _group(self.config.rootpath / nodeid.partition("::")[0])
+        file, _, name = nodeid.partition("[")[0].partition("::")
+        return _servers(self.config.rootpath / file).get(name, file)
 
 
 @pytest.hookimpl(optionalhook=True)
@@ -33,7 +43,7 @@ def pytest_xdist_make_scheduler(config: pytest.Config, log: object) -> LoadScope
 def pytest_collection_modifyitems(items: list[pytest.Item]) -> None:
     """Mark by fixture, before ``-m`` selects. Long groups go first, so that no process is left alone at the end."""
     for item in items:
-        if _SLOW_FIXTURES.intersection(item.fixturenames):
+        if _SLOW_FIXTURES.intersection(item.fixturenames) and not item.get_closest_marker("smoke"):
             item.add_marker("slow")
     long = {item.path for item in items if item.get_closest_marker("timeout") or item.path.parent.name == "tests"}
-    items.sort(key=lambda item: (_group(item.path) not in _SERVERS, item.path not in long))
+    items.sort(key=lambda item: (item.originalname not in _servers(item.path), item.path not in long))

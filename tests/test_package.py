@@ -7,7 +7,6 @@ import os
 import shutil
 import subprocess
 import sys
-from collections.abc import Mapping
 from importlib import metadata
 from pathlib import Path
 
@@ -16,13 +15,15 @@ import pytest
 
 import gwm
 from gwm.clashes import overwritten, require_own_packages
-from pipelines.runtime import servers
+from pipelines.runtime import load_settings, servers
 from tasks.compute.cluster import WORKER_START
 from tasks.decoding._server_handle import _bare_environment
 from tasks.footage.rendering import random_scene
+from tasks.registry import resolve_model
 from tasks.release import VERSION
 from tasks.visualisation.video import VideoWriter
-from tests.pipelines.test_servers import free_port
+from tests.pipelines.test_servers import free_port, insist, is_running
+from tests.tasks.support.training_data import write_dataset
 
 ROOT = Path(__file__).parents[1]
 NUM_FRAMES = 10
@@ -72,12 +73,14 @@ def assert_found(masks: Path) -> None:
     assert (found & true).sum() > 0.5 * (found | true).sum()
 
 
+@pytest.mark.slow
 def test_the_package_segments_a_video_where_there_is_no_clone(package: Path, video: Path) -> None:
     finished = run([str(package / "bin/gwm"), "segment", video.name, "--quick"], package, video.parent)
     assert finished.returncode == 0, finished.stderr
     assert_found(video.parent / "segmented/fox/masks")
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("name", ["model.py", "tasks/__init__.py"])
 def test_a_user_module_that_shadows_one_of_our_packages_is_reported(package: Path, tmp_path: Path, name: str) -> None:
     mine = tmp_path / name
@@ -158,22 +161,43 @@ def test_the_wheel_works_with_the_newest_dependencies(wheel: Path, video: Path, 
         shutil.rmtree(venv, ignore_errors=True)  # several GB where uv cannot link to its cache
 
 
+def run_deployment(name: str, api: str, package: Path, folder: Path, **parameters: object) -> str:
+    """Run a deployment to its end, and return its log."""
+    command = servers.module("prefect", "deployment", "run", f"{name}/{name}", "--watch")
+    command += [f"--param={key}={json.dumps(value)}" for key, value in parameters.items()]
+    finished = run(command, package, folder, PREFECT_API_URL=api, PREFECT_HOME=str(folder / "client"))
+    assert finished.returncode == 0, finished.stdout + finished.stderr
+    return " ".join(finished.stdout.split())
+
+
 @pytest.mark.slow
 @pytest.mark.timeout(1800)  # three servers: a minute on a free machine
-def test_the_package_starts_its_servers_and_runs_a_deployment(package: Path, video: Path, tmp_path: Path) -> None:
-    command, out = str(package / "bin/gwm"), tmp_path / "out"
-    prefect, mlflow = free_port(), free_port()
+def test_the_package_starts_its_servers_and_its_deployments_train_and_segment(
+    package: Path, video: Path, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    command, out, settings = str(package / "bin/gwm"), tmp_path / "out", load_settings()
+    ports = free_port(), free_port()
+    api, mlflow = f"http://127.0.0.1:{ports[0]}/api", f"http://127.0.0.1:{ports[1]}"
+    write_dataset(tmp_path / "dataset", num_frames=(6, 6))
+    monkeypatch.delenv("PREFECT_HOME", raising=False)
+    given = {"GWM_DATASET": "dataset", "GWM_EXPERIMENT": "debug", "GWM_TRAIN_WORKERS": "0"}
     try:
-        up = run([command, "up", f"--prefect-port={prefect}", f"--mlflow-port={mlflow}"], package, tmp_path)
+        up = run([command, "up", f"--prefect-port={ports[0]}", f"--mlflow-port={ports[1]}"], package, tmp_path, **given)
         assert up.returncode == 0, up.stderr
-        parameters: Mapping[str, object] = {"inputs": [str(video)], "out": str(out), "quick": True}
-        arguments = [f"--param={name}={json.dumps(value)}" for name, value in parameters.items()]
-        deployment = servers.module("prefect", "deployment", "run", "segment-footage/segment-footage", "--watch")
-        api = f"http://127.0.0.1:{prefect}/api"
-        client = {"PREFECT_API_URL": api, "PREFECT_HOME": str(tmp_path / "client")}
-        finished = run([*deployment, *arguments], package, tmp_path, **client)
-        assert finished.returncode == 0, finished.stdout + finished.stderr
+        monkeypatch.setattr(servers, "_prefect", lambda *_, **__: None)  # deploying again takes half a minute
+        assert servers.up(settings, project_root=package) == (api, mlflow)  # finds them all running
+        assert insist(f"{api}/automations/filter", b"{}").count(b'"name":"crash-silent-runs"') == 1
+
+        assert "registered models:/gwm/1" in run_deployment("train-gwm", api, package, tmp_path)
+        assert resolve_model("models:/gwm/1", settings).is_dir()
+        answer = insist(f"{mlflow}/api/2.0/mlflow/model-versions/get?name=gwm&version=1")
+        assert json.loads(answer)["model_version"]["status"] == "READY"
+
+        run_deployment("segment-footage", api, package, tmp_path, inputs=[str(video)], out=str(out), quick=True)
         assert_found(out / "fox/masks")
+        processes = [process for server in servers.records(settings).values() if (process := server.process())]
+        family = [member for process in processes for member in (process, *process.children(recursive=True))]
     finally:
         down = run([command, "down"], package, tmp_path)
     assert down.stdout == "stopped worker, mlflow, prefect\n"
+    assert not any(map(is_running, family))

@@ -15,6 +15,7 @@ from model.video._masks import otsu_threshold, recentre
 from model.video.cues.colour import ColourNetwork, ColourSelfTraining
 
 
+@pytest.mark.slow
 def test_a_fitted_network_is_better_than_the_masks_it_learned_from() -> None:
     generator = torch.Generator().manual_seed(0)
     images, truth = torch.randint(80, 100, (12, 3, 64, 96), generator=generator).byte(), torch.zeros(12, 64, 96)
@@ -55,6 +56,7 @@ def test_light_adamw_makes_the_same_steps_as_the_optimiser_of_torch() -> None:
     torch.testing.assert_close(network.state_dict(), peer.state_dict())
 
 
+@pytest.mark.slow
 def test_a_fit_does_without_the_compiler_of_torch_which_takes_seconds_to_import() -> None:
     code = """
 import sys, torch

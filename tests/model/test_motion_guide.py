@@ -12,7 +12,7 @@ from model.motion_guide import MOVING, MotionGuided, _crop
 from model.types import Segmentation
 from tests.model.test_refinement import CONFIGS, textured_pair
 
-STEPS = 30
+MAX_STEPS = 30
 
 
 class LeftThirdMoves:
@@ -26,6 +26,7 @@ class LeftThirdMoves:
         return Segmentation(probabilities=torch.cat([1 - moving, moving], 1))
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("config", CONFIGS, ids=lambda config: f"{config.name}")
 def test_the_last_segment_learns_what_moves(config: MethodConfig) -> None:
     torch.manual_seed(0)
@@ -39,12 +40,14 @@ def test_the_last_segment_learns_what_moves(config: MethodConfig) -> None:
     batch = {name: torch.stack([value, value]) for name, value in sample.items()}
     optimiser = torch.optim.AdamW(method.parameters(), lr=5e-3)
     losses = []
-    for _ in range(STEPS):
+    for _ in range(MAX_STEPS):
         terms = guided(batch, 0.5)
         optimiser.zero_grad()
         terms.total.backward()
         optimiser.step()
         losses.append(float(terms.parts["motion_masks"]))
+        if losses[-1] < 0.6 * losses[0]:
+            break
     assert losses[-1] < 0.6 * losses[0]
 
 

@@ -77,6 +77,7 @@ def test_flow_that_is_not_finite_spoils_nothing() -> None:
     assert describe_motion(flow).isfinite().all()
 
 
+@pytest.mark.slow
 def test_it_learns_what_moves_and_sees_frames_of_any_shape() -> None:
     torch.manual_seed(0)
     method = Motion(MotionConfig(base_channels=4, image_size=(32, 64)))

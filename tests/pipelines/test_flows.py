@@ -104,6 +104,7 @@ def test_a_training_refuses_a_benchmark_before_it_begins(tmp_path: Path) -> None
         train_gwm(str(tmp_path / "no dataset"), benchmark="reviewed")
 
 
+@pytest.mark.smoke
 def test_a_model_is_trained_scored_and_used(
     ingested: tuple[str, dict[str, Any]], rendered: Path, tmp_path: Path
 ) -> None:

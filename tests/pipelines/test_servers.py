@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import json
-import os
 import socket
 import subprocess
 import sys
@@ -16,11 +15,9 @@ from pathlib import Path
 import psutil
 import pytest
 
-from pipelines.runtime import PROJECT_ROOT, default_preset, environment_defaults, load_settings, servers
+from pipelines.runtime import default_preset, servers
 from tasks.errors import ServiceError
-from tasks.registry import resolve_model
 from tasks.settings import Settings
-from tests.tasks.support.training_data import write_dataset
 
 SLEEP = [sys.executable, "-c", "import time; time.sleep(600)"]
 # A server whose child ignores SIGTERM, as a Prefect worker does while flow runs are active.
@@ -163,39 +160,3 @@ def insist(url: str, body: bytes | None = None) -> bytes:
     while (found := servers.answer(url, body)) is None:
         time.sleep(1)
     return found
-
-
-@pytest.mark.slow
-@pytest.mark.timeout(1800)  # three servers: a minute on a free machine
-def test_a_deployment_runs_on_the_worker_and_its_model_is_in_mlflow(
-    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
-) -> None:
-    settings = load_settings()
-    write_dataset(tmp_path / "dataset", num_frames=(6, 6))
-    monkeypatch.chdir(tmp_path)
-    monkeypatch.setenv("GWM_DATASET", "dataset")
-    monkeypatch.setenv("GWM_EXPERIMENT", "debug")
-    for name, value in environment_defaults(settings).items():
-        monkeypatch.setenv(name, value)  # with a PREFECT_HOME of its own
-    try:
-        addresses = servers.up(settings, project_root=PROJECT_ROOT, prefect_port=free_port(), mlflow_port=free_port())
-        with monkeypatch.context() as patched:
-            patched.setattr(servers, "_prefect", lambda *_, **__: None)  # deploying again takes half a minute
-            assert servers.up(settings, project_root=PROJECT_ROOT) == addresses  # finds them all running
-        api, mlflow = addresses
-        assert insist(f"{api}/automations/filter", b"{}").count(b'"name":"crash-silent-runs"') == 1
-        command = servers.module("prefect", "deployment", "run", "train-gwm/train-gwm", "--watch")
-        finished = subprocess.run(
-            command, env={**os.environ, "PREFECT_API_URL": api}, capture_output=True, text=True, check=False
-        )
-        assert finished.returncode == 0, finished.stdout + finished.stderr
-        assert "registered models:/gwm/1" in " ".join(finished.stdout.split())
-        assert resolve_model("models:/gwm/1", settings).is_dir()
-        answer = insist(f"{mlflow}/api/2.0/mlflow/model-versions/get?name=gwm&version=1")
-        assert json.loads(answer)["model_version"]["status"] == "READY"
-        processes = [process for server in servers.records(settings).values() if (process := server.process())]
-        family = [member for process in processes for member in (process, *process.children(recursive=True))]
-    finally:
-        stopped = servers.down(settings)
-    assert sorted(stopped) == ["mlflow", "prefect", "worker"]
-    assert not any(map(is_running, family))

@@ -65,6 +65,7 @@ def test_the_last_blocks_tokens_are_the_backbones_output() -> None:
     torch.testing.assert_close(tokens[..., :64], backbone.tokens(images, (3, 5), (1,)))
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("name", ["blended", "imas"])
 def test_flow_alone_teaches_a_square_in_a_new_place(name: str) -> None:
     method = attached(CONFIGS[name])

@@ -40,6 +40,7 @@ def test_unet_keeps_sizes_that_sixteen_does_not_divide() -> None:
     assert features.shape == (1, 4, 37, 51)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("objective", ["mixture", "blended"])
 def test_a_few_steps_separate_a_moving_square(objective: str) -> None:
     method = build_method(GwmConfig(objective=objective, **SMALL))

@@ -36,6 +36,7 @@ def scene(camera, own_motion):
     return FramePair(gap=1, image=square.where(mask, background).byte(), later_image=later.byte(), flow=flow, mask=mask)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("moves", [True, False], ids=["moving square", "camera only"])
 @pytest.mark.parametrize("name", METHODS)
 def test_a_square_is_learned_only_if_it_moves(name, moves):
@@ -53,6 +54,7 @@ def test_a_square_is_learned_only_if_it_moves(name, moves):
     assert contrast > 0.6 if moves else contrast < 0.35
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("seed", range(3))
 def test_the_warm_up_of_amd_puts_the_object_into_the_first_segment(seed):
     method = attached(replace(AMD, num_segments=5, outlier_weight=0.1))

@@ -36,6 +36,7 @@ def chain(encoded: list[EncodedFrame]) -> list[tuple[object, object]]:
     return [*ahead, *((second, first) for first, second in ahead)]
 
 
+@pytest.mark.slow
 def test_a_batch_gives_the_same_flow_as_single_pairs(variant: str, network: nn.Module) -> None:
     clip = frames(3, 128, 136)
     alone = RaftEstimator(variant, network.state_dict(), num_updates=2)
@@ -65,6 +66,7 @@ def test_threads_that_share_an_estimator_take_turns() -> None:
     assert all(torch.equal(ours, theirs) for ours, theirs in zip(found, expected, strict=True))
 
 
+@pytest.mark.slow
 def test_bf16_is_near_float32_and_not_equal(variant: str, network: nn.Module) -> None:
     first, second = frames(2, 128, 136)
     flows = []

@@ -86,8 +86,7 @@ def test_what_the_filter_removes_is_reported(limits, key, text, tmp_path):
 @pytest.mark.shared
 @pytest.mark.slow
 @pytest.mark.parametrize("resting", [False, True])
-def test_a_real_burst_has_masks_on_the_walker_and_none_where_he_was(resting, monkeypatch):
-    monkeypatch.setenv("GWM_FEATURES", "auto")
+def test_a_real_burst_has_masks_on_the_walker_and_none_where_he_was(resting, pretrained_weights):
     masks = np.asarray(gwm.segment(shared_or_skip(SHARED / "cases/27_burst/walkers3"), resting=resting).masks)
     torsos = [(397, 212), (342, 205), (298, 190)]
     covered = np.array([[mask[y - 5 : y + 5, x - 2 : x + 2].mean() for x, y in torsos] for mask in masks])

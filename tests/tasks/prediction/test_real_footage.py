@@ -13,13 +13,8 @@ import gwm
 from tasks.registry import THINGS_MODEL
 from tests.shared import SHARED, shared_or_skip
 
-pytestmark = [pytest.mark.shared, pytest.mark.slow]
+pytestmark = [pytest.mark.shared, pytest.mark.usefixtures("pretrained_weights")]
 BEAR = "data/davis16_train/{}/480p/bear"
-
-
-@pytest.fixture(autouse=True)
-def _features(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setenv("GWM_FEATURES", "auto")
 
 
 @pytest.fixture

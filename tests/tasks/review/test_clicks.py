@@ -14,8 +14,7 @@ pytestmark = [pytest.mark.shared, pytest.mark.slow]
 
 
 @pytest.fixture
-def bear(monkeypatch):
-    monkeypatch.setenv("GWM_FEATURES", "auto")
+def bear(pretrained_weights):
     picture, mask = (
         cv2.imread(str(shared_or_skip(SHARED / f"data/davis16_train/{kind}/480p/bear/00010.{ending}")))
         for kind, ending in (("JPEGImages", "jpg"), ("Annotations", "png"))
@@ -29,8 +28,7 @@ def test_a_click_marks_a_whole_thing_that_was_missing(bear):
     assert iou(found, truth) > 0.6
 
 
-def test_a_click_marks_the_whole_of_a_flat_coloured_shape(monkeypatch):
-    monkeypatch.setenv("GWM_FEATURES", "auto")
+def test_a_click_marks_the_whole_of_a_flat_coloured_shape(pretrained_weights):
     (picture,), (red,), (blue,) = pictures(1)
     found = LabelFreeClicks().region(picture, red.astype(np.uint8), deepest(blue), 2)
     assert iou(found, blue) > 0.85
