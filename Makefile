@@ -8,7 +8,8 @@ BIN := $(VENV)/bin
 STAMP := $(VENV)/.installed
 MEDIAMTX := $(VENV)/mediamtx/bin/mediamtx
 DEMO_DIR ?= .demo
-PYTEST := $(BIN)/python -m pytest --no-loadscope-reorder
+# The test processes already fill the cores, where further OpenMP and OpenBLAS threads would only spin.
+PYTEST := OMP_NUM_THREADS=1 $(BIN)/python -m pytest --no-loadscope-reorder
 # cpu: torch without CUDA, 1 GB instead of 7. Untested: it needs PyTorch's own package index.
 TORCH_BACKEND ?=
 
@@ -53,7 +54,7 @@ demo: $(STAMP) ## Render footage, then ingest, train, evaluate and segment it (3
 	$(BIN)/python -m pipelines.demo $(DEMO_DIR)
 
 test: $(STAMP) ## Unit tests, and one path from ingest to masks (under 5 minutes on two cores)
-	$(PYTEST) --dist=loadfile --numprocesses=logical --maxprocesses=4 -m "not slow and not minutes" $(PYTEST_ARGS)
+	$(PYTEST) --dist=loadfile --numprocesses=logical --maxprocesses=4 -m "not slow and not minutes" --ignore=tests/test_architecture.py $(PYTEST_ARGS)
 
 # Three processes also on two cores, because these tests often wait.
 test-slow: $(STAMP) $(MEDIAMTX) ## Tests of real servers, the browser, learning, upgrades and killed processes

@@ -12,7 +12,7 @@ html_title = "GWM"
 
 # The sources lie where GitHub shows them, so one relative link serves both.
 root_doc = "README"
-include_patterns = ["README.md", "CHANGELOG.md", "docs/*.md", "infra/README.md"]
+include_patterns = ["README.md", "CHANGELOG.md", "CONTRIBUTING.md", "docs/*.md", "infra/README.md"]
 myst_heading_anchors = 3
 
 NAVIGATION = """
@@ -37,6 +37,7 @@ docs/settings
 docs/api
 docs/results
 docs/development
+CONTRIBUTING
 CHANGELOG
 ```
 """

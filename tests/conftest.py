@@ -7,6 +7,7 @@ import os
 import random
 import sqlite3
 import sys
+import tempfile
 import uuid
 from collections.abc import Generator, Iterator
 from contextlib import closing
@@ -66,11 +67,17 @@ def pytest_runtest_setup(item: pytest.Item) -> None:
         shared_or_skip(SHARED)
 
 
+@pytest.fixture(scope="session")
+def homes(tmp_path_factory: pytest.TempPathFactory) -> Path:
+    """A folder for the homes of all tests, because each ``mktemp`` lists all earlier folders."""
+    return tmp_path_factory.mktemp("homes")
+
+
 @pytest.fixture(autouse=True)
-def _own_environment(tmp_path_factory: pytest.TempPathFactory, monkeypatch: pytest.MonkeyPatch) -> Iterator[None]:
+def _own_environment(homes: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[None]:
     """Give every test an empty home, and undo what it did to the environment and to the random generators."""
     environment = dict(os.environ)
-    monkeypatch.setenv("GWM_HOME", str(tmp_path_factory.mktemp("gwm_home")))
+    monkeypatch.setenv("GWM_HOME", tempfile.mkdtemp(prefix="gwm_home", dir=homes))
     random.seed(0)
     np.random.seed(0)
     torch.manual_seed(0)

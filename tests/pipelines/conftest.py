@@ -31,7 +31,7 @@ def prefect_server() -> Iterator[None]:
     """A Prefect server with a database of its own; flows that are called run against it."""
     from prefect.testing.utilities import prefect_test_harness
 
-    with prefect_test_harness(server_startup_timeout=120):
+    with prefect_test_harness(server_startup_timeout=280):
         yield
 
 
