@@ -9,6 +9,7 @@ from __future__ import annotations
 
 import configparser
 import operator
+import re
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass
 from functools import reduce
@@ -129,7 +130,7 @@ def parse_boxes(text: str, file: str, *, is_mot20: bool = False) -> AnnotatedBox
 def _parse_table(text: str, file: str) -> Float[np.ndarray, "n columns"]:
     rows: list[list[float]] = []
     for number, line in enumerate(text.splitlines(), 1):
-        if not (words := line.replace(",", " ").split()):
+        if not (words := _cells(line)):
             continue
         try:
             row = list(map(float, words))
@@ -143,6 +144,16 @@ def _parse_table(text: str, file: str) -> Float[np.ndarray, "n columns"]:
             )
         rows.append(row)
     return np.array(rows) if rows else np.zeros((0, 7))
+
+
+def _cells(line: str) -> list[str]:
+    """Split a row, also as spreadsheets save it: with semicolons or tabs, quotes, and decimal commas."""
+    if re.fullmatch(r'"?sep=."?', line):  # Excel's declaration of the separator
+        return []
+    for separator in ";\t":
+        if len(cells := line.replace('"', "").strip(f"{separator} ").split(separator)) >= 7:
+            return [cell.strip(", ").replace(",", ".") for cell in cells if cell or separator == ";"]
+    return re.findall(r'[^\s,;"]+', re.sub(r'"(-?\d+),(\d+)"', r"\1.\2", line))
 
 
 def _annotation_file(folder: Location) -> Location | None:

@@ -138,6 +138,24 @@ def test_malformed_annotations_are_refused(text: str, message: str) -> None:
         parse_boxes(text, "gt.txt")
 
 
+@pytest.mark.parametrize(
+    "text",
+    [
+        "1;2;3.5;4;5;6;1",
+        "sep=;\r\n1;2;3,5;4;5;6;1;;\r\n;;;;;;;;",
+        '"1";"2";"3,5";"4";"5";"6";"1"',
+        '"1","2","3.5","4","5","6","1"',
+        '1,2,"3,5",4,5,6,1',
+        '"1,2,3.5,4,5,6,1";;',
+        "1\t2\t3,5\t4\t5\t6\t1",
+        "1,\t2,\t3.5,\t4,\t5,\t6,\t1",
+    ],
+)
+def test_annotations_that_a_spreadsheet_saved_are_read(text: str) -> None:
+    annotated = parse_boxes(text, "gt.txt")
+    assert (annotated.ids.tolist(), annotated.boxes.tolist()) == ([2], [[3.5, 4, 5, 6]])
+
+
 def test_confidences_in_place_of_marks_are_reported() -> None:
     annotated = parse_boxes("1 1 0 0 5 5 1\r\n1 2 0 0 5 5 0.9\r\n", "gt.txt")
     assert annotated.is_scored.tolist() == [True, False]
