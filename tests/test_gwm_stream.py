@@ -130,6 +130,13 @@ def test_a_moving_camera_and_stills_get_advice(predictor: gwm.Predictor, caplog:
     assert caplog.text.count("the camera moves in frame") == 1
 
 
+def test_a_mount_that_creeps_is_no_moving_camera(predictor: gwm.Predictor) -> None:
+    stream = predictor.stream(fps=1)
+    for second in range(30):
+        stream.update(cv2.warpAffine(GROUND, np.array([[1, 0, -0.1 * second], [0, 1, 0]]), (112, 64)))
+        assert not stream.is_camera_moving
+
+
 def test_the_command_analyses_at_the_given_resolution(tmp_path: Path) -> None:
     for index, frame in enumerate(FRAMES[3:14]):
         (tmp_path / "road").mkdir(exist_ok=True)
