@@ -6,12 +6,15 @@ request is dropped, and if decoding itself falls behind, packets are skipped up 
 
 from __future__ import annotations
 
+import errno
 import os
 import queue
 import struct
 import threading
 import time
 from collections.abc import Iterator
+from contextlib import suppress
+from itertools import chain, islice
 from typing import Any
 
 import av
@@ -37,6 +40,7 @@ _MAX_DELAY_SECONDS = 1.0  # that a live packet may wait for the decoder
 _MAX_FRAMELESS_SECONDS = 30  # of live packets without one intact frame; cameras send a keyframe every few seconds
 _MAX_QUEUED_PACKETS = 256
 _MAX_UNSENT_BYTES = 64 << 20
+_JPEG_START = b"\xff\xd8\xff"
 _UNSPECIFIED = 2  # colour matrix, ITU-T H.273
 
 
@@ -60,8 +64,10 @@ def _serve_file(job: dict[str, Any], limits: DecodeLimits, link: Link) -> None:
     stream = _video_stream(demuxer.container)
     rate = demuxer.frame_rate(stream) or limits.assumed_frame_rate
     created = demuxer.container.metadata.get("creation_time", "")[:40]
-    link.channel.send({"opened": True, "duration": demuxer.declared_seconds(stream), "created": created})
-    sender, has_timestamps = _Sender(job, limits, link, stream, rate), demuxer.has_timestamps(stream)
+    duration = demuxer.declared_seconds(stream)
+    link.channel.send({"opened": True, "duration": duration, "created": created})
+    timeline = Timeline(1 / rate, duration if duration and duration <= limits.max_duration_seconds else 0.0)
+    sender, has_timestamps = _Sender(job, limits, link, stream, timeline), demuxer.has_timestamps(stream)
     for packet in demuxer.packets(stream, 1 / rate):
         if packet.size:
             sender.add(packet, sender.timeline.place(_timestamp(packet) if has_timestamps else None))
@@ -73,10 +79,13 @@ def _serve_live(job: dict[str, Any], limits: DecodeLimits, link: Link) -> None:
     install(allows_ioctl=job["live"] == "device")
     stream, is_pipe = _video_stream(container), job["live"] == "pipe"
     link.channel.send({"opened": True})
-    sender = _Sender(job, limits, link, stream, limits.assumed_frame_rate)
+    sender = _Sender(job, limits, link, stream, Timeline(1 / limits.assumed_frame_rate))
     has_timestamps = not container.format.flags & av.format.Flags.no_timestamps.value
     clock, previous = ClockOffset(), time.monotonic()
-    for packet, arrival in _arrivals(container, stream):
+    arrivals = _arrivals(container, stream)
+    if job["live"] == "url" and container.format.name == "mjpeg":
+        arrivals = _require_motion(arrivals)
+    for packet, arrival in arrivals:
         timestamp = _timestamp(packet) if has_timestamps else None if is_pipe else arrival
         seconds = sender.timeline.place(timestamp, None if is_pipe else arrival - previous)
         if not is_pipe:
@@ -101,7 +110,28 @@ def _connect(job: dict[str, Any], link: Link) -> Any:
         if source.startswith("rtmp") or "flv" in source:  # FLV declares no streams, and audio may come first
             options["analyzeduration"] = "500000"
     options |= {"protocol_whitelist": protocols, "format_whitelist": demuxers}
-    return av.open(source, container_options=options, metadata_errors="replace")
+    try:
+        return av.open(source, container_options=options, metadata_errors="replace")
+    except av.FFmpegError as error:
+        is_unknown = isinstance(error, av.InvalidDataError | av.EOFError) or error.errno in (errno.EINVAL, errno.EIO)
+        if not (is_unknown and job.get("address", "").startswith("http")):
+            raise
+    # Many ESP32 cameras send the multipart boundary after each frame. This demuxer looks only for the JPEG markers.
+    return av.open(source, format="mjpeg", container_options=options, metadata_errors="replace")
+
+
+def _require_motion(arrivals: Iterator[tuple[Any, float]]) -> Iterator[tuple[Any, float]]:
+    """Pass on the packets of the ``mjpeg`` demuxer, which accepts any data, if they are a series of images."""
+    first: list[tuple[Any, float]] = []
+    with suppress(OSError):  # FFmpeg reports the end of a response without a length as an error
+        first.extend(islice(arrivals, 2))
+    data = bytes(first[0][0]) if first else b""
+    expected = "expected the URL of the camera's MJPEG, MPEG-TS, FLV or RTSP stream"
+    if data.startswith(b"\x89PNG") or (len(first) == 1 and data.startswith(_JPEG_START)):
+        raise FootageError("too_short", f"the URL returns a still image; {expected}")
+    if not any(_JPEG_START in bytes(packet) for packet, _ in first):
+        raise FootageError("unavailable", f"the URL returns no video, but perhaps a web page or a playlist; {expected}")
+    return chain(first, arrivals)
 
 
 def _video_stream(container: Any) -> Any:
@@ -139,8 +169,8 @@ def _arrivals(container: Any, stream: Any) -> Iterator[tuple[Any, float]]:
 class _Sender:
     """Decodes packets, and sends each sampled frame together with the packets since the previous one."""
 
-    def __init__(self, job: dict[str, Any], limits: DecodeLimits, link: Link, stream: Any, frame_rate: float) -> None:
-        self.timeline, self._sampler = Timeline(1 / frame_rate), Sampler(job["interval"])
+    def __init__(self, job: dict[str, Any], limits: DecodeLimits, link: Link, stream: Any, timeline: Timeline) -> None:
+        self.timeline, self._sampler = timeline, Sampler(job["interval"])
         self.clock_offset: float | None = None
         """From the timeline to ``time.monotonic``; None for a file."""
         self._link, self._decoder, self._scaler = link, stream.codec_context, _Scaler(job["max_side"])

@@ -4,6 +4,8 @@ from __future__ import annotations
 
 import math
 from collections.abc import Sequence
+from itertools import accumulate, pairwise
+from statistics import median_low
 
 _MAX_B_FRAMES = 16  # that are shown before a frame that was sent earlier
 _MAX_JUMP_SECONDS = 2.0  # by which a live timestamp may advance more than the clock did
@@ -13,27 +15,38 @@ _EARLY = 0.25  # of the interval; tolerates jitter when the source has just the 
 
 
 class Timeline:
-    """Maps timestamps to seconds from 0. Missing timestamps are filled in, and steps of the source's clock removed."""
+    """Maps timestamps to seconds from 0. Missing timestamps are filled in, and steps of the source's clock removed.
 
-    def __init__(self, frame_seconds: float) -> None:
+    A jump within ``duration``, which a file declares, is a pause of the recorder and stays.
+    """
+
+    def __init__(self, frame_seconds: float, duration: float = 0.0) -> None:
         self.frame_seconds = frame_seconds
         """A running estimate of the frame period."""
         self.latest = -frame_seconds
         """The highest time so far."""
         self._shift: float | None = None
-        self._count = 0
+        self._count, self._longest_pause = 0, max(_MAX_FILE_JUMP_SECONDS, duration)
+        self._before_jump = 0.0, 0.0, -math.inf  # the shift, the latest time and the count
 
     def place(self, timestamp: float | None, elapsed: float | None = None) -> float:
         """Return the time of the next packet. ``elapsed`` is the time since the previous one arrived, if it is live."""
         seconds = self.latest + self.frame_seconds
+        reach = max(_MAX_JUMP_SECONDS, _MAX_B_FRAMES * self.frame_seconds)
+        self._count += 1
         if timestamp is not None:
-            longest = _MAX_FILE_JUMP_SECONDS if elapsed is None else elapsed + _MAX_JUMP_SECONDS
-            shortest = -max(_MAX_JUMP_SECONDS, _MAX_B_FRAMES * self.frame_seconds)
-            if self._shift is None or not shortest < timestamp + self._shift - self.latest < longest:
+            self._shift = seconds - timestamp if self._shift is None else self._shift
+            step = timestamp + self._shift - self.latest
+            is_plausible = -reach < step < (self._longest_pause if elapsed is None else elapsed + _MAX_JUMP_SECONDS)
+            shift, latest, count = self._before_jump
+            if not is_plausible and self._count - count <= _MAX_B_FRAMES and abs(timestamp + shift - latest) < reach:
+                return timestamp + shift  # a B-frame from before the jump
+            if abs(step) >= reach:
+                self._before_jump = self._shift, self.latest, self._count
+            if not is_plausible:
                 self._shift = seconds - timestamp
             seconds = timestamp + self._shift
-        self._count += 1
-        self.frame_seconds += (max(0.0, seconds - self.latest) - self.frame_seconds) / min(self._count, 50)
+        self.frame_seconds += (min(reach, max(0.0, seconds - self.latest)) - self.frame_seconds) / min(self._count, 50)
         self.latest = max(self.latest, seconds)
         return seconds
 
@@ -69,6 +82,16 @@ class Sampler:
             return False
         self._last_slot, self._last = slot if seconds < slot + self.interval else seconds, seconds
         return True
+
+
+def without_pauses(times: Sequence[float]) -> list[float]:
+    """Return presentation times from 0, in the given order, with each pause shortened to one frame period."""
+    ordered = sorted(set(times))
+    steps = [later - earlier for earlier, later in pairwise(ordered)]
+    period = median_low(steps or [0.0])
+    kept = (period if step > max(_MAX_JUMP_SECONDS, 4 * period) else step for step in steps)
+    shortened = dict(zip(ordered, accumulate(kept, initial=0.0), strict=True))
+    return [shortened[time] for time in times]
 
 
 def decoding_times(presentation: Sequence[int]) -> list[int]:

@@ -11,7 +11,7 @@ LIVE_PROTOCOLS = {
     "rtsps": ("tcp,tls", "rtsp"),
     "rtmp": ("rtmp,tcp", "flv"),
     "rtmps": ("rtmps,tcp,tls", "flv"),
-    "http": ("http,tcp", "mpjpeg,mjpeg,mpegts,flv"),
+    "http": ("http,https,tcp,tls", "mpjpeg,mjpeg,mpegts,flv"),
     "https": ("https,tcp,tls", "mpjpeg,mjpeg,mpegts,flv"),
 }
 """By URL scheme, the only FFmpeg protocols and demuxers that a live stream may use. None of them reads playlists."""

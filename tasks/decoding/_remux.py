@@ -14,7 +14,7 @@ from av.bitstream import BitStreamFilterContext
 from numpy.typing import NDArray
 
 from tasks.decoding._link import Link, opened
-from tasks.decoding._pacing import decoding_times
+from tasks.decoding._pacing import decoding_times, without_pauses
 from tasks.decoding._packets import Packet, PacketFormat, unpack
 from tasks.limits import DecodeLimits
 
@@ -62,7 +62,7 @@ def serve_mux(job: dict[str, Any], limits: DecodeLimits, link: Link) -> None:
     """Send an MP4 file of the job's packets, the first of which is a keyframe."""
     first, *others = unpack(opened(job, link).read())
     packets = [first, *(each for each in others if each.seconds > first.seconds)]  # earlier ones need the previous GOP
-    shown = [round((each.seconds - first.seconds) * TICKS) for each in packets]
+    shown = [round(seconds * TICKS) for seconds in without_pauses([each.seconds for each in packets])]
     codec, width, height = job["format"]
     file, period = io.BytesIO(), max(shown) // max(1, len(shown) - 1)
     with av.open(file, "w", format="mp4") as container:
@@ -72,5 +72,16 @@ def serve_mux(job: dict[str, Any], limits: DecodeLimits, link: Link) -> None:
             packet.stream, packet.time_base, packet.is_keyframe = stream, Fraction(1, TICKS), each.is_keyframe
             packet.pts, packet.dts, packet.duration = pts, dts, period
             container.mux(packet)
-    link.send_bytes(file.getvalue())
+    link.send_bytes(_tagged_hvc1(file.getvalue()) if codec == "hevc" else file.getvalue())
     link.channel.send({"end": True})
+
+
+def _tagged_hvc1(clip: bytes) -> bytes:
+    """Rename the sample entry from ``hev1`` to ``hvc1``, the only one that Apple's players accept.
+
+    Muxing with that tag would strip the parameter sets from the keyframes, and a camera may change them within a clip.
+    """
+    at = 0
+    while clip[at + 4 : at + 8] not in (b"moov", b""):
+        at += max(8, int.from_bytes(clip[at : at + 4]))
+    return clip[:at] + clip[at:].replace(b"hev1", b"hvc1", 1)

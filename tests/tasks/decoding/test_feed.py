@@ -4,6 +4,8 @@ from __future__ import annotations
 
 import io
 import os
+import ssl
+import subprocess
 import threading
 import time
 from collections.abc import Iterator
@@ -78,32 +80,40 @@ def test_a_pipe_that_is_faster_than_real_time_loses_no_frame(tmp_path: Path) -> 
 
 
 @contextmanager
-def http_camera() -> Iterator[tuple[str, list[str]]]:
-    """Serve MJPEG at /live, a playlist at /list and 401 elsewhere. Yields the address and the requested paths."""
-    paths = []
+def http_camera(tls: ssl.SSLContext | None = None) -> Iterator[tuple[str, list[str]]]:
+    """Serve the answers below, a redirect at /to/URL, and 401 elsewhere. Yields the address and the requested paths."""
+    paths, multipart = [], "multipart/x-mixed-replace;boundary=x"
+    jpeg, png = (cv2.imencode(kind, numbered_frames(1)[0])[1].tobytes() for kind in (".jpg", ".png"))
+    part = b"Content-Type: image/jpeg\r\nContent-Length: %d\r\n\r\n%b\r\n" % (len(jpeg), jpeg)
+    answers = {
+        "/live": (multipart, b"--x\r\n" + part),
+        "/esp32": (multipart, part + b"--x\r\n"),
+        "/list": ("application/x-mpegurl", b"#EXTM3U\n#EXT-X-TARGETDURATION:1\n#EXTINF:1,\n/a.ts\n#EXT-X-ENDLIST\n"),
+        "/page": ("text/html", b"<html>Camera</html>"),
+        "/capture": ("image/jpeg", jpeg),
+        "/still.jpg": ("image/jpeg", jpeg),
+        "/still.png": ("image/png", png),
+    }
 
     class Camera(BaseHTTPRequestHandler):
         def do_GET(self) -> None:
             paths.append(self.path)
-            self.send_response(200 if self.path in ("/live", "/list") else 401)
-            kind = "multipart/x-mixed-replace;boundary=x" if self.path == "/live" else "application/x-mpegurl"
-            self.send_header("Content-Type", kind)
+            (kind, body), target = answers.get(self.path, ("text/plain", b"")), self.path.partition("/to/")[2]
+            self.send_response(302 if target else 200 if body else 401)
+            self.send_header(*(("Location", target) if target else ("Content-Type", kind)))
             self.end_headers()
-            if self.path == "/list":
-                self.wfile.write(b"#EXTM3U\n#EXT-X-TARGETDURATION:1\n#EXTINF:1,\n/other.ts\n#EXT-X-ENDLIST\n")
-            jpeg = cv2.imencode(".jpg", numbered_frames(1)[0])[1].tobytes()
             with suppress(OSError):
-                while self.path == "/live":
-                    head = b"--x\r\nContent-Type: image/jpeg\r\nContent-Length: %d\r\n\r\n" % len(jpeg)
-                    self.wfile.write(head + jpeg + b"\r\n")
+                while self.wfile.write(body) and kind == multipart:
                     time.sleep(0.02)
 
         def log_message(self, *arguments: object) -> None:
             pass
 
     with HTTPServer(("127.0.0.1", 0), Camera) as server:
+        if tls:
+            server.socket = tls.wrap_socket(server.socket, server_side=True)
         threading.Thread(target=server.serve_forever, args=(0.02,), daemon=True).start()
-        yield f"http://127.0.0.1:{server.server_port}", paths
+        yield f"{'https' if tls else 'http'}://127.0.0.1:{server.server_port}", paths
         server.shutdown()
 
 
@@ -128,6 +138,41 @@ def test_a_playlist_is_not_followed_and_a_refusal_has_its_own_reason(path: str, 
     assert "secret" not in str(caught.value)
 
 
+def test_a_redirect_to_tls_and_a_boundary_after_each_frame_are_followed(tmp_path: Path) -> None:
+    command = "openssl req -x509 -newkey rsa:2048 -nodes -subj /CN=camera -keyout key -out certificate"
+    subprocess.run(command.split(), cwd=tmp_path, check=True, capture_output=True)
+    tls = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
+    tls.load_cert_chain(tmp_path / "certificate", tmp_path / "key")
+    with http_camera() as (plain, _), http_camera(tls) as (secure, _):
+        for url in (f"{plain}/esp32", f"{plain}/to/{secure}/live"):
+            with Feed(url, "test", LIMITS, max_side=800, interval=0.05) as feed:
+                feed.open()
+                assert [feed.read(0.05).image.shape for _ in range(3)] == [(48, 64, 3)] * 3
+
+
+@pytest.mark.parametrize("path", ["/capture", "/still.jpg", "/still.png", "/page"])
+def test_a_url_without_a_stream_is_named(path: str) -> None:
+    with http_camera() as (address, _), pytest.raises(FootageError, match="web page" if path == "/page" else "a still"):
+        read_all(address + path)
+
+
+def test_an_h265_clip_has_the_tag_that_apple_requires() -> None:
+    with av.open(file := io.BytesIO(), "w", format="mp4") as container:
+        stream = container.add_stream("libx265", 10, {"x265-params": "log-level=none"}, width=64, height=48)
+        for frame in (*map(av.VideoFrame.from_ndarray, numbered_frames(5)), None):
+            container.mux(stream.encode(frame))
+    _, clip = read_all(io.BytesIO(file.getvalue()))
+    with av.open(io.BytesIO(clip)) as container:
+        assert container.streams.video[0].codec_context.codec_tag == "hvc1"
+    assert decoded(clip) == decoded(file.getvalue())
+
+
+@pytest.mark.parametrize("pause", [5, 600, 7200])
+def test_a_pause_that_a_b_frame_spans_counts_once(pause: float) -> None:
+    times = [0, 0.2, 0.1, pause + 0.4, 0.3, pause + 0.6, pause + 0.5]
+    assert list(map(Timeline(0.1, pause + 1).place, times)) == pytest.approx(times)
+
+
 def test_the_timeline_keeps_reordering_and_pauses_but_removes_steps_of_the_clock() -> None:
     timeline = Timeline(0.1)
     packets = [(50.0, 0), (50.2, 0.1), (50.1, 0.1), (None, 0.1), (54.0, 3.7), (3654.1, 0.1), (3654.2, 0.1), (7, 0.1)]
@@ -140,8 +185,8 @@ def test_the_clock_offset_ignores_jitter_and_follows_drift() -> None:
     clock, random = ClockOffset(), np.random.default_rng(0)
     for seconds in np.arange(0, 3600, 0.5):
         sent = 100 + seconds * 1.001
-        offset = clock.update(seconds, sent + random.choice([0, 0.4]))
-        assert seconds < 20 or seconds + offset == pytest.approx(sent, abs=0.03)
+        offset = clock.update(seconds, sent + 0.4 * random.integers(2))
+        assert seconds < 20 or abs(seconds + offset - sent) <= 0.03
 
 
 @pytest.mark.parametrize(("rate", "expected"), [(4, 40), (10, 100), (12.5, 100), (25, 100), (30, 100)])
