@@ -71,7 +71,9 @@ def watch(
         **check.as_numbers(record_minutes=record_minutes),
     )
     cameras = find_cameras([check.as_path("source", each, expected) for each in sources], out=options.out)
-    return _events(Watcher(cameras, options, settings, logging.getLogger("gwm")), starts=flags["starts"])
+    logger = logging.getLogger("gwm")
+    announce = logger.info if logger.isEnabledFor(logging.INFO) else None
+    return _events(Watcher(cameras, options, settings, logger, announce), starts=flags["starts"])
 
 
 def _events(watcher: Watcher, *, starts: bool) -> Generator[Event, None, None]:

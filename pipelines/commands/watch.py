@@ -63,7 +63,7 @@ def watch(
     use_threads(1)
     num_events = 0
     with (
-        Watcher(cameras, options, settings) as watcher,
+        Watcher(cameras, options, settings, announce=lambda line: typer.echo(line, err=True)) as watcher,
         _stopped_by_signals(watcher) as signals,
         watch_page(watcher, port=port) as address,
     ):
@@ -102,5 +102,6 @@ def _describe(event: Event) -> str:
     assert event.end is not None
     passed = dict.fromkeys([*event.zones, *(f"{each.line} {each.direction}" for each in event.crossings)])
     seconds = f"{(event.end - event.start).total_seconds():.1f} s"
-    parts = (f"{event.start:%Y-%m-%d %H:%M:%S}", event.camera, seconds, ", ".join(passed), event.clip)
+    start = f"{event.start:%Y-%m-%d %H:%M:%S}{' (guessed)' if event.time_source == 'modified' else ''}"
+    parts = (start, event.camera, seconds, ", ".join(passed), event.clip)
     return printable("  ".join(filter(None, parts)))

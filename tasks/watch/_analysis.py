@@ -26,6 +26,7 @@ _ROLL_SECONDS = 3.0  # of a clip, before and after its event
 _MAX_LEAD_SECONDS = 12.0  # of a clip, before the event was confirmed; an object may stand for long before it moves
 _MAX_CLIP_SECONDS = 120.0
 _MAX_WAITING_JOBS = 16  # of the muxing thread; with more, the analysis waits
+_MIN_PAUSE_SECONDS = 10.0  # between two frames; it ends the open events
 _QUIET_FPS = 3.0
 _QUIET_AFTER_SECONDS = 2.0
 
@@ -48,6 +49,7 @@ class _OpenEvent:
     clip: bytes | None = None
     is_cut: bool = False
     has_ended: bool = False
+    is_partial: bool = False
 
     @property
     def clip_end(self) -> float:
@@ -70,6 +72,7 @@ class Analysis:
         self._best: dict[int, tuple[Image, Region, tuple[int, ...]]] = {}  # the arguments of each track's thumbnail
         self._seconds: float | None = None
         self._began = self._last_object = self._last_event = 0.0
+        self._step = float("inf")
         self._format: PacketFormat | None = None
         self._sampled: dict[bool, str] = {}
         self._muxer, self._jobs = ThreadPoolExecutor(1, "gwm-muxer"), deque[Future[None]]()
@@ -94,6 +97,9 @@ class Analysis:
         step = None if self._seconds is None else max(1e-3, moment.seconds - self._seconds)
         self._seconds, self._format = moment.seconds, frame.format
         self.add_packets(frame.packets, moment.seconds - frame.seconds)
+        if step and step > max(_MIN_PAUSE_SECONDS, 4 * self._step):  # unlike the steady steps of a time-lapse
+            self._end_events()
+        self._step = step or self._step
         found = self._stream.update(frame.image, step)
         size = found.probability.shape
         sightings = {
@@ -124,12 +130,17 @@ class Analysis:
         seen = [number for number, track in self._detector.tracks.items() if track.last_seconds == self._seconds]
         return preview(frame.image, {n: found.objects[n] for n in seen if n in found.objects}, found.probability.shape)
 
-    def finish(self) -> None:
+    def finish(self, *, is_interrupted: bool = False) -> None:
         """End all events, and wait for their clips."""
+        for event in self._events:
+            event.is_partial = is_interrupted
         with self._muxer:
-            self._advance_events(self._detector.end(list(self._detector.tracks)), float("inf"))
+            self._end_events()
             while self._jobs:
                 self._jobs.popleft().result()
+
+    def _end_events(self) -> None:
+        self._advance_events(self._detector.end(list(self._detector.tracks)), float("inf"))
 
     def _submit(self, job: Callable[[], None]) -> None:
         """Run a job on the muxing thread, after the earlier ones, so that no frame is dropped while a clip is made."""
@@ -154,7 +165,7 @@ class Analysis:
     def _event_report(self, event: _OpenEvent) -> EventReport:
         picture = thumbnail(*self._best[event.track.number]) if self._outputs.has_media else None
         record = event.track.event(self._camera.name, self._model.name, has_ended=event.has_ended)
-        return EventReport(record, picture, None)
+        return EventReport(record, picture, None, event.is_partial)
 
     def _attach_clip(self, event: _OpenEvent, cut: _Cut) -> None:
         event.clip = self._mux(cut)

@@ -8,23 +8,25 @@ import math
 import threading
 import time
 from collections.abc import Callable, Iterator, Mapping
-from contextlib import contextmanager, suppress
+from contextlib import ExitStack, contextmanager
 from dataclasses import dataclass, replace
 from typing import Any, BinaryIO
 
+from model.masks import Image
 from tasks.credentials import redact
 from tasks.decoding import Feed, FeedFrame
 from tasks.errors import FootageError, GwmError
-from tasks.footage import FootageItem, base_name, open_footage, seekable
-from tasks.storage import location
+from tasks.footage import base_name
 from tasks.text import plural
+from tasks.watch._addresses import STDIN
 from tasks.watch._analysis import Analysis, Outputs
+from tasks.watch._clips import is_same_view
 from tasks.watch._models import WatchModel
 from tasks.watch._policies import retry_seconds
-from tasks.watch._recordings import recording_start
-from tasks.watch._records import Report, Status, StatusReport
+from tasks.watch._recordings import Recording, Span, fingerprint, recording_span
+from tasks.watch._records import FileReport, Report, Status, StatusReport
 from tasks.watch._regions import Regions
-from tasks.watch._sources import STDIN, Camera
+from tasks.watch._sources import Camera
 from tasks.watch._tracks import Moment
 
 logger = logging.getLogger(__name__)
@@ -33,6 +35,7 @@ _FRAME_SIDE = 800  # twice the usual working resolution, for previews and thumbn
 _STATUS_SECONDS = 0.18
 _UNWATCHED_PREVIEW_SECONDS = 60.0
 _STABLE_SECONDS = 30.0  # a connection that lasted this long resets the backoff
+_OVERLAP = "some files cover the same time; if they are from several cameras, give each its own source in a YAML file"
 
 
 @dataclass(frozen=True, kw_only=True)
@@ -54,6 +57,8 @@ class CameraRunner:
         self._status, self._stopped = Status(camera=camera.name), threading.Event()
         self._feed: Feed | None = None
         self._analysis: Analysis | None = None
+        self._last_image: Image | None = None
+        self._scanned: list[FileReport] = []  # read to their end, but the analysis may still hold events of theirs
         self._reported = self._previewed = -math.inf
         self._period, self._analysed = 0.0, time.monotonic()
 
@@ -87,20 +92,22 @@ class CameraRunner:
                 has_failed = problem is not None and not self._stopped.is_set()
                 self._set_status(state="failed" if has_failed else "done", detail=reason if has_failed else "")
                 return
-            is_refused = isinstance(problem, FootageError) and problem.reason == "forbidden"
+            kind = problem.reason if isinstance(problem, FootageError) else "internal"
+            is_refused = kind == "forbidden" or (kind == "too_short" and not self._status.num_analysed)  # a still
+            self._status = replace(self._status, reason=kind)
             self._set_status(state="refused" if is_refused else "offline", detail=reason, fps=0.0, delay_seconds=None)
             num_failures = 1 if time.monotonic() - began > _STABLE_SECONDS else num_failures + 1
             self._stopped.wait(retry_seconds(num_failures, is_refused=is_refused))
 
     def _scan(self) -> None:
-        seconds, end, items, problem = 0.0, None, self.camera.recordings, ""
+        seconds, span, items, problem = 0.0, None, self.camera.recordings, ""
         for number, item in enumerate(items):
             if self._stopped.is_set():
                 break
             self._status = replace(self._status, detail=base_name(item.uri), progress=number / len(items))
             num_damaged = self._status.num_damaged
             try:
-                seconds, end = self._scan_file(item, seconds, end)
+                seconds, span = self._scan_file(item, seconds, span)
             except Exception as error:  # one file must not end the scan
                 self._end_analysis()
                 if not self._stopped.is_set():
@@ -113,32 +120,38 @@ class CameraRunner:
             state="failed" if has_failed else "done", detail="no recording is readable" if has_failed else ""
         )
 
-    def _scan_file(self, item: FootageItem, shift: float, previous_end: float | None) -> tuple[float, float]:
-        """Scan a file from the time ``shift`` on. Returns its end on the camera's timeline, and as Unix time."""
-        name, modified = base_name(item.uri), time.time()
-        with suppress(GwmError, NotImplementedError):  # a web server need not tell
-            modified = location(item.uri).modified().timestamp()
-        with (
-            seekable(open_footage(item.uri, item.within), self._outputs.limits, name) as file,
-            self._open(file, name) as feed,
-        ):
+    def _scan_file(self, item: Recording, shift: float, previous: Span | None) -> tuple[float, Span]:
+        """Scan a file from the time ``shift`` on. Returns its end on the camera's timeline, and its span."""
+        with ExitStack() as stack:
+            file = stack.enter_context(item.open(self._outputs.limits))
+            content, feed = fingerprint(file), stack.enter_context(self._open(file, base_name(item.uri)))
             duration, created = feed.open()
-            start, continues = recording_start(
-                item.uri, created=created, modified=modified, duration=duration or 0.0, previous_end=previous_end
+            span = recording_span(
+                item.facts, created=created, modified=item.modified(), duration=duration or 0.0, previous=previous
             )
-            if not continues:
+            if not span.continues:
                 self._end_analysis()
+            if span.overlaps:
+                self._report(f"{self.camera.name}: {_OVERLAP}")
+            self._report(report := FileReport(self.camera.name, item.uri, content, span.start, span.source))
             before = self._status.progress or 0.0
 
             def moment_of(frame: FeedFrame) -> Moment:
                 fraction = min(1.0, frame.seconds / duration) if duration else 0.0
                 self._status = replace(self._status, progress=before + fraction / len(self.camera.recordings))
-                return Moment(shift + frame.seconds, start + frame.seconds, item.uri, frame.seconds)
+                return Moment(
+                    shift + frame.seconds, span.start + frame.seconds, item.uri, frame.seconds, content, span.source
+                )
 
-            self._read(feed, moment_of, "scanning")
+            try:
+                self._read(feed, moment_of, "scanning")
+            except Exception:
+                self._end_analysis(has_failed=True)
+                raise
+            self._scanned.append(report)
             if self._analysis:
                 self._analysis.add_packets(feed.last_packets, shift)
-        return shift + feed.duration_seconds, start + feed.duration_seconds
+        return shift + feed.duration_seconds, span._replace(end=span.start + feed.duration_seconds)
 
     @contextmanager
     def _open(self, source: BinaryIO | str | int, name: str) -> Iterator[Feed]:
@@ -151,8 +164,11 @@ class CameraRunner:
             yield feed
 
     def _read(self, feed: Feed, moment_of: Callable[[FeedFrame], Moment], state: str) -> None:
+        frame = feed.read(1 / self.camera.settings.fps)
+        if frame and self._last_image is not None and not is_same_view(self._last_image, frame.image):
+            self._end_analysis()
         analysis = self._analysis = self._analysis or Analysis(self.camera, self.model, self._outputs, self._report)
-        while frame := feed.read(analysis.interval):
+        while frame:
             if not analysis.is_quiet:  # otherwise this frame may show an object, and the next one must follow sooner
                 feed.request(analysis.interval)
             moment, old, model = moment_of(frame), self._status, self.model
@@ -177,11 +193,15 @@ class CameraRunner:
                 is_due = self.orders.wants_previews or now - self._previewed > _UNWATCHED_PREVIEW_SECONDS
                 self._reported, self._previewed = now, now if is_due else self._previewed
                 self._report(StatusReport(self._status, analysis.preview(frame, found) if is_due else None))
+            self._last_image, frame = frame.image, feed.read(analysis.interval)
 
-    def _end_analysis(self) -> None:
-        analysis, self._analysis = self._analysis, None
+    def _end_analysis(self, *, has_failed: bool = False) -> None:
+        analysis, self._analysis, scanned, self._scanned = self._analysis, None, self._scanned, []
+        is_interrupted = has_failed or self._stopped.is_set()
         if analysis:
-            analysis.finish()
+            analysis.finish(is_interrupted=is_interrupted)
+        for report in scanned[:-1] if is_interrupted else scanned:  # an object at the last seam may be unconfirmed
+            self._report(report._replace(is_complete=True))
 
     def _set_status(self, **changes: Any) -> None:
         self._status = replace(self._status, **changes)

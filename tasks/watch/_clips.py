@@ -16,6 +16,8 @@ _MAX_BUFFER_BYTES = 256 << 20
 _THUMBNAIL_SIDE = 320
 _CONTEXT = 1.6  # a thumbnail shows this many times the object's box
 _MASK_OPACITY = 0.4
+_DIMMED = 0.55  # the brightness of a thumbnail outside its object
+_MAX_SEAM_LEVELS = 12  # the median difference between consecutive frames of one view
 
 
 class PacketBuffer:
@@ -60,15 +62,23 @@ def preview(image: Image, objects: Mapping[int, Region], working_size: tuple[int
 
 
 def thumbnail(image: Image, region: Region, working_size: tuple[int, ...]) -> bytes:
-    """Return a 4:3 crop around an object, with its outline, as JPEG."""
-    picture, outlines = image.copy(), _outlines(region, working_size, image)
-    cv2.polylines(picture, outlines, True, object_colour(1), 1, cv2.LINE_AA)
+    """Return a 4:3 crop around an object, which is outlined while all else is dimmed, as JPEG."""
+    outlines, inside = _outlines(region, working_size, image), np.zeros_like(image)
+    cv2.fillPoly(inside, outlines, (1, 1, 1))
+    picture = np.where(inside, image, cv2.convertScaleAbs(image, alpha=_DIMMED))
     left, top, width, height = cv2.boundingRect(np.concatenate(outlines))
     rows = round(max(_CONTEXT * height, _CONTEXT * width * 3 / 4, min(image.shape[:2]) / 3))
     rows, columns = min(rows, image.shape[0]), min(rows * 4 // 3, image.shape[1])
     top = min(max(0, top + (height - rows) // 2), image.shape[0] - rows)
     left = min(max(0, left + (width - columns) // 2), image.shape[1] - columns)
+    cv2.polylines(picture, outlines, True, (255, 210, 63), max(1, round(columns / 120)), cv2.LINE_AA)
     return jpeg_bytes(downscale(picture[top : top + rows, left : left + columns], _THUMBNAIL_SIDE))
+
+
+def is_same_view(first: Image, second: Image) -> bool:
+    """Return whether one clip may join two frames."""
+    small = [downscale(each, 64) for each in (first, second)]
+    return first.shape == second.shape and bool(np.median(cv2.absdiff(small[0], small[1])) <= _MAX_SEAM_LEVELS)
 
 
 def _outlines(region: Region, working_size: tuple[int, ...], image: Image) -> list[Image]:

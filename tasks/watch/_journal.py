@@ -5,7 +5,7 @@ from __future__ import annotations
 import json
 import os
 from collections import deque
-from collections.abc import Callable, Iterator
+from collections.abc import Iterator, Mapping
 from pathlib import Path
 from typing import Any
 
@@ -79,18 +79,31 @@ class Journal:
                 self.num_bytes = file.tell()
             yield offset, json.loads(self._unwritten.popleft())
 
-    def rewrite(self, *, start: int = 0, keeps: Callable[[dict[str, Any]], bool] = bool) -> None:
-        """Atomically remove the records before the offset ``start``, and those that ``keeps`` rejects."""
+    def records(self) -> Iterator[dict[str, Any]]:
+        """Yield the records that have been written."""
+        with self.path.open("rb") as file:
+            yield from (json.loads(line) for line in file if line.strip())
+
+    def rewrite(self, *, start: int = 0, changes: Mapping[str, str | None] | None = None) -> list[dict[str, Any]]:
+        """Atomically drop the records before the offset ``start``, and replace or remove others by their id.
+
+        Returns the records that ``changes`` applied to. New lines go to the end.
+        """
+        changed, changes = [], changes or {}
         temporary = self.path.with_name(f".{self.path.name}{TEMPORARY_SUFFIX}")
         try:
             with self.path.open("rb") as old, temporary.open("wb") as new:
                 offset = 0
                 for line in old:
-                    if offset >= start and line.strip() and keeps(json.loads(line)):
+                    if changes and line.strip() and (record := json.loads(line))["id"] in changes:
+                        changed.append(record)
+                    elif offset >= start and line.strip():
                         new.write(line)
                     offset += len(line)
+                new.writelines(f"{each}\n".encode() for each in changes.values() if each)
                 new.flush()
                 os.fsync(new.fileno())
             temporary.replace(self.path)
         finally:
             temporary.unlink(missing_ok=True)
+        return changed

@@ -5,7 +5,9 @@ from __future__ import annotations
 import time
 from collections.abc import Callable
 
-from tasks.watch._records import Status
+from tasks.watch._records import FileReport, Status
+from tasks.watch._regions import Regions
+from tasks.watch._tracks import EventRules
 
 _REPEAT_SECONDS = 3600.0
 _LOAD_WINDOW_SECONDS = 10.0
@@ -20,6 +22,7 @@ class Notices:
         self._said: dict[str, float] = {}
         self._outages: dict[str, set[str]] = {}  # by camera, the states that were reported since it was last live
         self._windows: dict[str, tuple[float, Status]] = {}
+        self._has_guessed = False
 
     def say_hourly(self, text: str, key: str | None = None) -> None:
         """Say a text, unless it or its ``key`` was said within the last hour."""
@@ -28,6 +31,23 @@ class Notices:
         if (key or text) not in self._said:
             self._said[key or text] = now
             self.say(text)
+
+    def check_time(self, file: FileReport) -> None:
+        """Say once that times are guessed."""
+        if file.time_source == "modified" and not self._has_guessed:
+            self._has_guessed = True
+            self.say(
+                f"found no time in the path or the metadata of {file.uri}, so such files are dated by their "
+                "modification time, which copying changes; if the path has a time, set time_pattern in a YAML file"
+            )
+
+    def check_rules(self, camera: str, rules: EventRules, regions: Regions) -> None:
+        """Report settings that no object can satisfy."""
+        if rules.require_zone and not (regions.zones or regions.lines):
+            self.say_hourly(f"{camera}: require_zone is set, so it can have no event until a zone or a line is drawn")
+        for key in ("min_size", "min_confidence"):
+            if getattr(rules, key) == 1:
+                self.say_hourly(f"{camera}: {key} is 1, so it can hardly have an event; expected a smaller fraction")
 
     def update(self, status: Status, now: float) -> None:
         """Report each outage and its end once, and overload once an hour."""

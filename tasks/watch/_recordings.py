@@ -1,76 +1,128 @@
-"""Which files belong to one camera, and when each was recorded. These functions only look at names and numbers."""
+"""Which files belong to one camera, what identifies each, and when it was recorded."""
 
 from __future__ import annotations
 
-import re
-from collections import Counter
-from collections.abc import Sequence
-from contextlib import suppress
+import hashlib
+import os
+import time
+from collections import defaultdict
+from collections.abc import Iterable, Iterator
+from contextlib import contextmanager, suppress
 from datetime import datetime
-from pathlib import PurePosixPath
+from itertools import pairwise
+from typing import BinaryIO, NamedTuple
+
+from tasks.errors import GwmError
+from tasks.footage import base_name, natural_key, open_footage, seekable
+from tasks.limits import DecodeLimits
+from tasks.storage import location
+from tasks.watch._layouts import PathFacts
+from tasks.watch._records import TimeSource
 
 _MAX_SEAM_SECONDS = 5.0  # between consecutive files; names give whole seconds, and recorders cut at keyframes
-_MAX_SINGLES = 16
-_TIMESTAMP = re.compile(r"(?<!\d)((?:19|20)\d\d)[-_./]?(\d\d)[-_./]?(\d\d)[-_.T /]?(\d\d)[-_.:h/]?(\d\d)[-_.:m]?(\d\d)")
-_DIGITS = re.compile(r"[\d\-_. ]+")
+_MAX_COPY_SECONDS = 600.0  # between the modification times of files that were copied together, in any order
+_SAMPLE_BYTES = 1 << 20
 
 
-def camera_keys(uris: Sequence[str]) -> list[tuple[str, ...]]:
-    """Return for each file the parts of its path that identify its camera.
+class Recording(NamedTuple):
+    """A video file, and what its path states. ``within`` is that of its ``FootageItem``."""
 
-    These are the folders and the file's name, without dates, times and running numbers. If a folder has very many
-    names that occur once, they follow a scheme that is not known here, and the folder alone is the camera.
+    uri: str
+    facts: PathFacts
+    within: str | None = None
+
+    @contextmanager
+    def open(self, limits: DecodeLimits) -> Iterator[BinaryIO]:
+        """Yield the seekable file. Raises FootageError."""
+        with seekable(open_footage(self.uri, self.within), limits, base_name(self.uri)) as file:
+            yield file
+
+    def identify(self, limits: DecodeLimits) -> str | None:
+        """Return the fingerprint; None if the file cannot be read."""
+        with suppress(GwmError, OSError), self.open(limits) as file:
+            return fingerprint(file)
+        return None
+
+    def modified(self) -> float:
+        """Return the modification time, or the present if a web server does not tell."""
+        with suppress(GwmError, NotImplementedError):
+            return location(self.uri).modified().timestamp()
+        return time.time()
+
+
+class Span(NamedTuple):
+    """When a file was recorded, in Unix time.
+
+    Attributes:
+        stated: The start according to the file alone.
+        continues: Whether it follows the previous file without a break.
+        overlaps: Whether it covers the same time as the previous file, beyond a seam.
     """
-    parts = [_split(uri) for uri in uris]
-    counts = Counter(parts)
-    singles = Counter(folders for (folders, _), count in counts.items() if count == 1)
-    return [
-        (*folders, stem) if stem and (counts[folders, stem] > 1 or singles[folders] <= _MAX_SINGLES) else folders
-        for folders, stem in parts
-    ]
+
+    start: float
+    end: float
+    source: TimeSource
+    stated: float
+    continues: bool = False
+    overlaps: bool = False
 
 
-def _split(uri: str) -> tuple[tuple[str, ...], str]:
-    path, folders, is_dated = PurePosixPath(uri.partition("?")[0] if "://" in uri else uri), [], False
-    for folder in path.parts[:-1]:
-        is_dated = is_dated or bool(re.match(r"(19|20)\d\d", folder))
-        if not (is_dated and _DIGITS.fullmatch(folder)):  # before a date, a number is a channel
-            folders.append(folder)
-    stem = re.sub(r"\[.*\]$", "", path.stem)  # Dahua's flags
-    if stamp := _TIMESTAMP.search(stem):
-        stem = stem[: stamp.start()] or stem[stamp.end() :].lstrip("0123456789-_. ")
-    else:
-        stem = "" if _DIGITS.fullmatch(stem) else re.sub(r"\d{3,}$", "", stem)
-    return tuple(folders), stem.strip("-_. ")
+def in_order(recordings: Iterable[Recording]) -> tuple[Recording, ...]:
+    """Sort by the time in the path, then by name."""
+    return tuple(sorted(recordings, key=lambda each: (each.facts.start or 0.0, natural_key(each.uri))))
 
 
-def short_names(keys: Sequence[tuple[str, ...]]) -> list[str]:
-    """Name each key by as few of its last parts as tell it from the others. Equal keys get numbers."""
-    endings = Counter(key[start:] for key in set(keys) for start in range(len(key)))
-    names, seen = [], Counter[str]()
-    for key in keys:
-        name = "/".join(next((key[-n:] for n in range(1, len(key)) if endings[key[-n:]] == 1), key))
-        seen[name] += 1
-        names.append(name if seen[name] == 1 else f"{name} ({seen[name]})")
-    return names
+def group_by_camera(recordings: Iterable[Recording]) -> dict[tuple[tuple[str, ...], str], tuple[Recording, ...]]:
+    """Return the files of each camera by its folders and its label.
 
-
-def recording_start(
-    uri: str, *, created: str, modified: float, duration: float, previous_end: float | None
-) -> tuple[float, bool]:
-    """Return the Unix time of a file's first frame, and whether it continues the previous file.
-
-    A time in the path, which is local time, is trusted. The container's creation time and the file's modification time
-    are not, because copying and splitting change them: they can show a break between two files, but not an overlap.
+    A number is a running number, unless many files that differ in it start together: then it is a channel.
     """
-    for stamp in reversed(_TIMESTAMP.findall(uri)):
-        with suppress(ValueError):
-            start = datetime.strptime("".join(stamp), "%Y%m%d%H%M%S").timestamp()
-            return start, previous_end is not None and abs(start - previous_end) <= _MAX_SEAM_SECONDS
-    start = modified - duration
+    groups, cameras = defaultdict(list), defaultdict(list)
+    for each in recordings:
+        groups[each.facts.folders, each.facts.label].append(each)
+    for (folders, label), files in groups.items():
+        starts = sorted((f.start, f.number) for _, f, _ in files if f.start is not None and not f.is_part)
+        num_together = sum(b[0] - a[0] <= 1 and a[1] != b[1] for a, b in pairwise(starts))
+        for each in files:
+            channel = each.facts.number if 4 * num_together >= len(files) else ""
+            cameras[folders, "_".join(filter(None, (label, channel)))].append(each)
+    return {key: in_order(files) for key, files in cameras.items()}
+
+
+def fingerprint(file: BinaryIO) -> str:
+    """Return a hash of a file's length and of its first, middle and last mebibyte, so that it is not read twice."""
+    size = file.seek(0, os.SEEK_END)
+    digest = hashlib.sha256(str(size).encode())
+    for offset in sorted({max(0, size - _SAMPLE_BYTES) * half // 2 for half in range(3)}):
+        file.seek(offset)
+        digest.update(file.read(_SAMPLE_BYTES))
+    file.seek(0)
+    return digest.hexdigest()[:32]
+
+
+def recording_span(facts: PathFacts, *, created: str, modified: float, duration: float, previous: Span | None) -> Span:
+    """Return when a file was recorded: by its path, or else its container's creation time, or its modification time.
+
+    A file follows the previous one if both are parts with one time, or were evidently split or copied together.
+    """
+    source: TimeSource = "modified"
+    stated = modified - duration
     with suppress(ValueError, OverflowError):
-        declared = datetime.fromisoformat(created)
-        start = declared.timestamp() if 1990 < declared.year < 2200 else start  # else the clock was never set
-    if previous_end is not None and start <= previous_end + _MAX_SEAM_SECONDS:
-        return previous_end, True
-    return start, False
+        if 1990 < (declared := datetime.fromisoformat(created)).year < 2200:  # else the clock was never set
+            stated, source = declared.timestamp(), "metadata"
+    if facts.start is not None:
+        stated, source = facts.start, "path"
+    if previous is None:
+        return Span(stated, stated + duration, source, stated)
+    earliest = previous.end - min(_MAX_SEAM_SECONDS, (previous.end - previous.start) / 2)
+    latest = previous.end + _MAX_SEAM_SECONDS
+    is_seam = earliest <= stated <= latest
+    follows = {
+        "path": facts.is_part and stated == previous.stated,
+        "metadata": previous.stated <= stated <= latest,
+        "modified": previous.stated - duration - _MAX_COPY_SECONDS <= stated <= latest,
+    }
+    if follows[source]:
+        source = source if is_seam or source == "modified" else "sequence"
+        return Span(previous.end, previous.end + duration, source, stated, continues=True)
+    return Span(stated, stated + duration, source, stated, is_seam, previous.start <= stated < earliest)

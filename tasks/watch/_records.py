@@ -9,8 +9,12 @@ from dataclasses import asdict, dataclass
 from datetime import datetime
 from typing import Literal, NamedTuple
 
+from tasks.errors import RejectionReason
+
 FORMAT = 1
 """Of every record in the output folder."""
+
+TimeSource = Literal["path", "metadata", "sequence", "modified"]
 
 
 @dataclass(frozen=True, kw_only=True)
@@ -48,6 +52,9 @@ class Event:
         offset_seconds: For a recording, the position of the start in that file.
         thumbnail: A JPEG file, relative to the output folder; None without such a folder, or if the disk is full.
         clip: An MP4 file, likewise; also None in the event that announces the start.
+        recording: For a recording, a fingerprint of that file's content.
+        time_source: For a recording, where its time comes from: ``path``, ``metadata`` (the creation time),
+            ``sequence`` (the end of the previous file) or ``modified`` (the modification time, which is a guess).
     """
 
     id: str
@@ -65,6 +72,8 @@ class Event:
     offset_seconds: float | None = None
     thumbnail: str | None = None
     clip: str | None = None
+    recording: str | None = None
+    time_source: TimeSource | None = None
 
     def to_json(self) -> str:
         """Return the event as a line of ``events.jsonl``, without the line break."""
@@ -90,6 +99,7 @@ class Status:
 
     Attributes:
         detail: Why it is offline, or the file that is being scanned.
+        reason: Of the error that the watcher raises if all cameras are refused or have failed.
         clock: Unix time of the last analysed frame.
         delay_seconds: From that frame's arrival to the end of its analysis.
         progress: The fraction of its recordings that has been scanned.
@@ -98,6 +108,7 @@ class Status:
     camera: str
     state: State = "starting"
     detail: str = ""
+    reason: RejectionReason = "corrupt"
     clock: float | None = None
     delay_seconds: float | None = None
     fps: float = 0.0
@@ -117,11 +128,23 @@ class StatusReport(NamedTuple):
 
 
 class EventReport(NamedTuple):
-    """An event that has started or ended, and the contents of its files."""
+    """An event that has started or ended, and the contents of its files. An interruption ends a partial one."""
 
     event: Event
     thumbnail: bytes | None
     clip: bytes | None
+    is_partial: bool = False
+
+
+class FileReport(NamedTuple):
+    """Precedes the events of a recording, and follows them with ``is_complete`` if all of it was scanned."""
+
+    camera: str
+    uri: str
+    recording: str
+    start: float
+    time_source: TimeSource
+    is_complete: bool = False
 
 
 class SampleReport(NamedTuple):
@@ -131,7 +154,7 @@ class SampleReport(NamedTuple):
     clip: bytes
 
 
-Report = StatusReport | EventReport | SampleReport | str
+Report = StatusReport | EventReport | FileReport | SampleReport | str
 """A string is a warning."""
 
 

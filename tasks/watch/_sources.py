@@ -3,33 +3,29 @@
 from __future__ import annotations
 
 import logging
-import os
 import re
-from collections import Counter, defaultdict
-from collections.abc import Sequence
-from contextlib import suppress
-from dataclasses import dataclass, field
+from collections import Counter
+from collections.abc import Mapping, Sequence
+from dataclasses import dataclass, field, replace
 from pathlib import Path
-from urllib.parse import quote, unquote, urlsplit
+from typing import Annotated
 
-from pydantic import BaseModel, ConfigDict, Field
+from pydantic import BaseModel, ConfigDict, Field, field_validator
 
-from tasks.credentials import SECRET_URIS, STREAM_SCHEMES, conceal, is_concealed, password_of, reveal
-from tasks.decoding import LIVE_PROTOCOLS
-from tasks.documents import load_yaml
+from tasks.credentials import conceal
+from tasks.documents import load_yaml, naming_odd_spaces
 from tasks.errors import InputError
-from tasks.footage import VIDEO_EXTENSIONS, FootageItem, discover, extension, natural_key
+from tasks.footage import FootageItem, discover, extension, natural_key
 from tasks.storage import location
 from tasks.text import decode_text, plural
-from tasks.watch._recordings import camera_keys, short_names
+from tasks.watch._addresses import live_address
+from tasks.watch._layouts import LAYOUTS, custom_layout, parse_zone, read_path
+from tasks.watch._names import Identity, address_identity, choose_names, folder_identity
+from tasks.watch._recordings import Recording, group_by_camera, in_order
 from tasks.watch._regions import Name, Regions, validated
 from tasks.watch._tracks import EventRules
 
 logger = logging.getLogger(__name__)
-
-STDIN = "-"
-_VARIABLE = re.compile(r"\$\{(\w+)\}")
-_DEVICE = re.compile(r"/dev/(video\d+|v4l/.+)")
 
 
 class CameraSettings(Regions, EventRules):
@@ -42,7 +38,14 @@ class CameraSettings(Regions, EventRules):
 
 
 class _Entry(CameraSettings):
-    source: str = Field(min_length=1)
+    source: list[Annotated[str, Field(min_length=1)]] = Field(min_length=1)
+    time_pattern: str | None = None
+    timezone: str | None = None
+
+    @field_validator("source", mode="before")
+    @classmethod
+    def _as_list(cls, source: object) -> object:
+        return source if isinstance(source, list) else [source]
 
 
 class _File(BaseModel):
@@ -57,11 +60,13 @@ class Camera:
 
     Attributes:
         address: A URL with its password, the path of a device, or ``STDIN``; None for recordings.
+        identity: What its name is chosen from; None if the user has named it.
     """
 
     name: str
     address: str | None = field(default=None, repr=False)
-    recordings: tuple[FootageItem, ...] = ()
+    recordings: tuple[Recording, ...] = ()
+    identity: Identity | None = None
     settings: CameraSettings = field(default_factory=CameraSettings)
 
     @property
@@ -80,18 +85,22 @@ def find_cameras(sources: Sequence[str], *, out: Path | None = None) -> list[Cam
     for source in sources:
         if extension(source) in (".yaml", ".yml"):
             cameras += _read_cameras(source, out)
-        elif address := _live_address(source):
+        elif address := live_address(source):
             addresses.append(address)
         else:
             paths.append(source)
-    files, videos = defaultdict(list), _recordings(paths, out) if paths else ()
-    for video, key in zip(videos, camera_keys([each.uri for each in videos]), strict=True):
-        files[key].append(video)
-    addresses = list(dict.fromkeys(addresses))
-    names = short_names([*map(_address_key, addresses), *files])
-    cameras += [Camera(name=name, address=address) for name, address in zip(names, addresses, strict=False)]
-    for name, items in zip(names[len(addresses) :], files.values(), strict=True):
-        cameras.append(Camera(name=name, recordings=tuple(items)))
+    cameras += [Camera(name="", address=each, identity=address_identity(each)) for each in dict.fromkeys(addresses)]
+    files = [Recording(each.uri, read_path(each.uri), each.within) for each in (_videos(paths, out) if paths else ())]
+    for key, recordings in group_by_camera(files).items():
+        cameras.append(Camera(name="", recordings=recordings, identity=folder_identity(*key, out)))
+    return named(cameras, {})
+
+
+def named(cameras: Sequence[Camera], known: Mapping[str, Sequence[str]]) -> list[Camera]:
+    """Return the cameras with the names of ``choose_names``. Raises InputError if two have the same."""
+    taken = {each.name for each in cameras if each.identity is None}
+    names = iter(choose_names([each.identity for each in cameras if each.identity], known, taken))
+    cameras = [replace(each, name=next(names)) if each.identity else each for each in cameras]
     if repeated := [name for name, count in Counter(camera.name for camera in cameras).items() if count > 1]:
         raise InputError(f"two cameras are called {repeated[0]!r}: give each its own name in a YAML file")
     return cameras
@@ -99,20 +108,36 @@ def find_cameras(sources: Sequence[str], *, out: Path | None = None) -> list[Cam
 
 def _read_cameras(path: str, out: Path | None) -> list[Camera]:
     place = location(path)
-    entries = validated(_File, load_yaml(decode_text(place.read_bytes(), path), path), path).cameras
-    cameras = []
-    for name, entry in entries.items():
-        settings = CameraSettings(**entry.model_dump(exclude={"source"}))
-        if address := _live_address(entry.source):
-            cameras.append(Camera(name=name, address=address, settings=settings))
-        else:
-            is_relative = not re.match(r"[/~]|\w+://", entry.source)
-            source = f"{place.parent.uri}/{entry.source}" if is_relative else entry.source
-            cameras.append(Camera(name=name, recordings=_recordings([source], out), settings=settings))
-    return cameras
+    text = decode_text(place.read_bytes(), path)
+    values = load_yaml(text, path, as_text=True)
+    with naming_odd_spaces(text):
+        entries = validated(_File, values, path).cameras
+        return [_configured(name, entry, place.parent.uri, out, path) for name, entry in entries.items()]
 
 
-def _recordings(sources: Sequence[str], out: Path | None) -> tuple[FootageItem, ...]:
+def _configured(name: str, entry: _Entry, folder: str, out: Path | None, path: str) -> Camera:
+    settings = CameraSettings(**entry.model_dump(include=set(CameraSettings.model_fields)))
+    where = f"{path}, at cameras.{name}"
+    if address := next(filter(None, map(live_address, entry.source)), None):
+        if len(entry.source) > 1 or entry.time_pattern or entry.timezone:
+            raise InputError(f"{where}: a live camera takes one source, and neither time_pattern nor timezone")
+        return Camera(name=name, address=address, settings=settings)
+    try:
+        layouts = (custom_layout(entry.time_pattern),) if entry.time_pattern else LAYOUTS
+        zone = parse_zone(entry.timezone) if entry.timezone else None
+    except ValueError as error:
+        raise InputError(f"{where}: {error}") from None
+    videos = _videos([each if re.match(r"[/~]|\w+://", each) else f"{folder}/{each}" for each in entry.source], out)
+    files = in_order(Recording(each.uri, read_path(each.uri, layouts, zone), each.within) for each in videos)
+    if (entry.time_pattern or zone) and all(each.facts.start is None for each in files):
+        raise InputError(
+            f"{where}: found no time in paths such as {files[0].uri}; expected a time_pattern that matches them, or "
+            "neither time_pattern nor timezone"
+        )
+    return Camera(name=name, recordings=files, settings=settings)
+
+
+def _videos(sources: Sequence[str], out: Path | None) -> tuple[FootageItem, ...]:
     found = discover(sources)
     for rejection in found.rejections:
         logger.warning("skipping %s: %s", rejection.source, rejection.detail)
@@ -123,46 +148,3 @@ def _recordings(sources: Sequence[str], out: Path | None) -> tuple[FootageItem, 
     if len(videos) < len(items):
         logger.warning("skipping %s: only videos are scanned", plural(len(items) - len(videos), "image source"))
     return tuple(videos)
-
-
-def _live_address(source: str) -> str | None:
-    """Return the address that FFmpeg opens, with the values of ``${VARIABLES}``; None if the source is not live."""
-    if source == STDIN or _DEVICE.fullmatch(source):
-        return source
-    url = _VARIABLE.sub(_variable, reveal(source))
-    scheme, separator, rest = url.partition("://")
-    scheme = scheme.lower()
-    if separator and scheme not in LIVE_PROTOCOLS and STREAM_SCHEMES.fullmatch(scheme):
-        raise InputError(
-            f"{conceal(url)}: expected a stream of {', '.join(LIVE_PROTOCOLS)}. For another protocol, pipe it in: "
-            'ffmpeg -i "$URL" -c copy -f mpegts - | gwm watch -'
-        )
-    if not separator or scheme not in LIVE_PROTOCOLS:
-        return None
-    if scheme.startswith("http") and extension(conceal(url)) in VIDEO_EXTENSIONS - {".mjpg", ".mjpeg", ".flv", ".ts"}:
-        return None
-    if is_concealed(url):
-        raise InputError(f"{url} lacks its secret: give the complete URL, or put that into {SECRET_URIS}")
-    if password := password_of(url):  # users rarely encode its reserved characters
-        rest = rest.replace(f":{password}@", f":{quote(unquote(password), safe='')}@", 1)
-    with suppress(ValueError):
-        if (parts := urlsplit(f"{scheme}://{rest}")).hostname and parts.port != 0:
-            return f"{scheme}://{rest}"
-    raise InputError(f"{conceal(url)}: expected a URL such as rtsp://user:password@host:554/path")
-
-
-def _variable(found: re.Match[str]) -> str:
-    if found[1] not in os.environ:
-        raise InputError(f"a source names {found[0]}, but that environment variable is not set")
-    is_login = "@" in found.string[found.end() :]
-    return quote(os.environ[found[1]], safe="") if is_login else os.environ[found[1]]
-
-
-def _address_key(address: str) -> tuple[str, ...]:
-    """Return the parts of a camera's name. A URL's path may hold a token, so only a short, plain end of it is used."""
-    if "://" not in address:
-        return ("stdin" if address == STDIN else Path(address).name,)
-    parts = urlsplit(address)
-    last = parts.path.rpartition("/")[2]
-    is_plain = re.fullmatch(r"[\w.-]{1,15}", last) and not parts.scheme.startswith("rtmp")  # RTMP's ends in a key
-    return (f"{parts.hostname}/{last}" if is_plain else str(parts.hostname),)

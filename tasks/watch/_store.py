@@ -6,6 +6,7 @@
 ``clips/DATE/``    thumbnails and clips; the oldest are deleted first
 ``cameras/``       a recent picture of each camera
 ``regions.json``   the regions that were drawn on the page
+``sources.json``   hashes of the source of each camera, by which it keeps its name
 ``state.json``     the names of the cameras, and up to when each was watched
 =================  ========================================================================================
 """
@@ -17,8 +18,9 @@ import fcntl
 import json
 import shutil
 import threading
+import time
 from collections import deque
-from collections.abc import Callable, Collection
+from collections.abc import Callable, Iterable, Iterator
 from contextlib import suppress
 from dataclasses import replace
 from datetime import datetime
@@ -33,6 +35,7 @@ from tasks.watch._policies import bytes_to_delete
 from tasks.watch._records import FORMAT, Event, EventReport, Gap, file_name, record_line
 
 _JOURNAL_FRACTION = 0.1  # of the budget, for each journal; beyond it the older half of its lines is deleted
+_REWRITE_FRACTION = 0.05  # of the time, for replacing events in a long journal
 _MAX_GAPS = 10_000  # that the page can show
 _MEDIA = "clips/????-??-??/????????T??????-*.*"
 
@@ -47,6 +50,8 @@ class EventStore:
 
     def __init__(self, folder: Path, keep_bytes: int, warn: Callable[[str], None]) -> None:
         self.folder, self._keep_bytes, self._warn, self._lock = folder, keep_bytes, warn, threading.RLock()
+        self._changes: dict[str, str | None] = {}  # by id, the line that replaces an event at the next rewrite
+        self._rewrite_due, self._num_rewrites = 0.0, 0
         if not (folder / ".lock").exists():  # a watcher must restart on a full disk too
             prove_writable(location(folder))
         self._lock_file, self._index = (folder / ".lock").open("a"), EventIndex()
@@ -77,21 +82,30 @@ class EventStore:
     def close(self) -> None:
         """Write what is left, and release the folder."""
         with self._lock:
+            self._rewrite_due = 0.0
             self.flush()
             if lost := self._events.num_unwritten:
                 self._warn(f"{lost} events are lost, because {self._events.path} could not be written")
             self._index.close()
             self._lock_file.close()
 
-    def add_event(self, report: EventReport) -> Event:
-        """Store an event's files, and its record if it has ended. Returns it with the paths of the files."""
+    def add_event(self, report: EventReport, replaces: str | None = None) -> Event:
+        """Store an event's files, and its record if it has ended. Returns it with the paths of the files.
+
+        The event with the id ``replaces`` goes in the same atomic write. It stays instead if the new one is partial.
+        """
         event, stem = report.event, f"clips/{report.event.start:%Y-%m-%d}/{report.event.id}"
         with self._lock:
+            if replaces and report.is_partial:
+                self._delete_files([f"{stem}.jpg"])
+                return event
             clip = self._write_media(f"{stem}.mp4", report.clip)
             event = replace(event, clip=clip, thumbnail=self._write_media(f"{stem}.jpg", report.thumbnail))
-            if event.end is not None:
+            if replaces:
+                self._changes[replaces] = event.to_json()
+            elif event.end is not None:
                 self._events.append(event.to_json())
-                self.flush()
+            self.flush()
         return event
 
     def add_gap(self, gap: Gap) -> None:
@@ -111,6 +125,8 @@ class EventStore:
                         self._warn(f"cannot write to {self.folder} ({error.strerror}); events wait in memory")
                         return
                     self._delete_media(next(iter(self._media)))
+            if self._changes and time.monotonic() >= self._rewrite_due:
+                self._apply_changes()
 
     def _flush(self) -> None:
         for offset, record in self._events.flush():
@@ -122,19 +138,31 @@ class EventStore:
                 self._load()
                 self._warn(f"{journal.path} reached a tenth of --keep, so its older lines were deleted")
 
-    def forget_recordings(self, uris: Collection[str]) -> None:
-        """Delete the events that earlier scans found in these files."""
-
-        def keeps(record: dict[str, Any]) -> bool:
-            if record["file"] not in uris:
-                return True
-            for path in {str(self.folder / (record[key] or "")) for key in ("clip", "thumbnail")} & self._media.keys():
-                self._delete_media(path)
-            return False
-
+    def remove_events(self, ids: Iterable[str]) -> None:
+        """Delete events and their files, at the latest on ``close``."""
         with self._lock:
-            self._events.rewrite(keeps=keeps)
+            self._changes |= dict.fromkeys(ids)
+            self.flush()
+
+    def recorded_events(self) -> Iterator[dict[str, Any]]:
+        """Yield the records of the events in recordings. Call it before the cameras start."""
+        return (record for record in self._events.records() if record["file"])
+
+    def _apply_changes(self) -> None:
+        began = time.monotonic()
+        try:
+            replaced = self._events.rewrite(changes=self._changes)
+        except OSError as error:
+            self._warn(f"cannot write to {self.folder} ({error.strerror}); the events of the earlier scan stay")
+        else:
+            self._changes, self._num_rewrites = {}, self._num_rewrites + 1
+            self._delete_files(record[key] for record in replaced for key in ("clip", "thumbnail") if record[key])
             self._load()
+        self._rewrite_due = began + (time.monotonic() - began) / _REWRITE_FRACTION
+
+    def _delete_files(self, relative: Iterable[str]) -> None:
+        for path in {str(self.folder / each) for each in relative} & self._media.keys():
+            self._delete_media(path)
 
     def _write_media(self, relative: str, data: bytes | None) -> str | None:
         if data is None:
@@ -167,12 +195,12 @@ class EventStore:
             Path(path).parent.rmdir()
 
     def read_document(self, name: str) -> dict[str, Any]:
-        """Return the entries by camera of ``regions`` or ``state``."""
+        """Return the entries by camera of ``regions``, ``sources`` or ``state``."""
         path = self.folder / f"{name}.json"
         return parse_record(path.read_bytes(), str(path))["cameras"] if path.exists() else {}
 
     def write_document(self, name: str, cameras: dict[str, Any]) -> None:
-        """Replace ``regions`` or ``state`` atomically. Raises StorageError."""
+        """Replace ``regions``, ``sources`` or ``state`` atomically. Raises StorageError."""
         location(self.folder / f"{name}.json").write_bytes(json.dumps({"format": FORMAT, "cameras": cameras}).encode())
 
     def picture_path(self, camera: str) -> Path:
@@ -204,4 +232,4 @@ class EventStore:
     @property
     def revision(self) -> int:
         """A number that changes with every stored record."""
-        return self._events.num_bytes + self._gaps.num_bytes
+        return self._events.num_bytes + self._gaps.num_bytes + (self._num_rewrites << 32)

@@ -9,7 +9,7 @@ from typing import Literal, NamedTuple
 
 from pydantic import BaseModel, ConfigDict, Field
 
-from tasks.watch._records import Crossing, Event, file_name, local_time
+from tasks.watch._records import Crossing, Event, TimeSource, file_name, local_time
 from tasks.watch._regions import Line, LineCounter, Point, Regions, contains
 
 _MAX_PATH_POINTS = 100
@@ -44,6 +44,8 @@ class Moment(NamedTuple):
     clock: float
     file: str | None = None
     offset_seconds: float | None = None
+    recording: str | None = None
+    time_source: TimeSource | None = None
 
 
 class Sighting(NamedTuple):
@@ -143,6 +145,8 @@ class Track:
             ),
             model=model,
             file=first.file,
+            recording=first.recording,
+            time_source=first.time_source,
             offset_seconds=None if first.offset_seconds is None else round(first.offset_seconds, 3),
         )
 

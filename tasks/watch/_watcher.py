@@ -7,7 +7,7 @@ import math
 import queue
 import threading
 import time
-from collections.abc import Iterator, Sequence
+from collections.abc import Callable, Iterator, Sequence
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import ExitStack, suppress
 from dataclasses import replace
@@ -19,14 +19,17 @@ from tasks.settings import Settings
 from tasks.storage import location, prove_writable
 from tasks.watch._analysis import Outputs
 from tasks.watch._camera import Orders
+from tasks.watch._enrolment import enrol
 from tasks.watch._models import ModelFollower
 from tasks.watch._notices import Notices
 from tasks.watch._options import WatchOptions
 from tasks.watch._policies import GapFinder, retry_seconds
-from tasks.watch._records import Event, EventReport, Gap, Report, SampleReport, Status, StatusReport
-from tasks.watch._regions import Regions, validated
+from tasks.watch._records import Event, EventReport, FileReport, Gap, Report, SampleReport, Status, StatusReport
+from tasks.watch._regions import Regions
+from tasks.watch._rescans import Rescans
 from tasks.watch._sources import Camera
 from tasks.watch._store import EventStore
+from tasks.watch._summary import describe_recordings
 from tasks.watch._workers import CameraGroup, RemoteGroup, assign_cameras
 
 _MODEL_CHECK_SECONDS = 10.0
@@ -39,14 +42,22 @@ _MAX_DECODER_THREADS = 8
 class Watcher:
     """Runs cameras inside a ``with`` block. Leaving it ends and stores the open events.
 
+    Before a scan, ``announce`` gets a line about the recordings of each camera.
+
     Attributes:
         statuses: By camera, including the cameras of earlier runs in the same folder.
         drawn: By camera, the regions from the page.
     """
 
     def __init__(
-        self, cameras: Sequence[Camera], options: WatchOptions, settings: Settings, logger: logging.Logger | None = None
+        self,
+        cameras: Sequence[Camera],
+        options: WatchOptions,
+        settings: Settings,
+        logger: logging.Logger | None = None,
+        announce: Callable[[str], None] | None = None,
     ) -> None:
+        self._announce = announce
         self.cameras, self._options, self._settings = {each.name: each for each in cameras}, options, settings
         self._notices = Notices(lambda text: (logger or logging.getLogger(__name__)).warning("%s", printable(text)))
         self.store: EventStore | None = None
@@ -67,6 +78,10 @@ class Watcher:
             self._follower = ModelFollower(self._options.model, self._settings, self._notices.say)
             if self._options.out:
                 self._open_store(self._options.out, stack)
+            for camera in self.cameras.values():
+                if self._announce and camera.recordings:
+                    self._announce(printable(describe_recordings(camera, self._settings.decode)))
+            self._use_regions(self.drawn)
             self._uploads = stack.enter_context(ThreadPoolExecutor(1, "samples"))
             groups = self._groups(stack)
             stack.callback(self._finish)
@@ -127,16 +142,18 @@ class Watcher:
     def _use_regions(self, drawn: dict[str, Regions]) -> None:
         self.drawn = drawn
         self._regions = {name: each.settings.joined(drawn.get(name, Regions())) for name, each in self.cameras.items()}
+        for name, camera in self.cameras.items():
+            self._notices.check_rules(name, camera.settings, self._regions[name])
 
     def _open_store(self, folder: Path, stack: ExitStack) -> None:
         store = self.store = EventStore(folder, self._options.keep_bytes, self._notices.say_hourly)
         stack.callback(store.close)
-        regions, state = store.read_document("regions"), store.read_document("state")
-        self._use_regions({name: validated(Regions, each, "regions.json") for name, each in regions.items()})
+        cameras, self.drawn = enrol(list(self.cameras.values()), store, self._notices.say)
+        self.cameras, state = {each.name: each for each in cameras}, store.read_document("state")
+        self.statuses = {name: Status(camera=name) for name in self.cameras}
         self._gaps = GapFinder({name: clock for name, clock in state.items() if clock is not None}, time.time())
         self.statuses |= {name: Status(camera=name, state="done") for name in state if name not in self.cameras}
-        if files := {item.uri for camera in self.cameras.values() for item in camera.recordings}:
-            store.forget_recordings(files)
+        self._rescans = Rescans(store.recorded_events(), cameras, lambda each: each.identify(self._settings.decode))
 
     def _groups(self, stack: ExitStack) -> list[CameraGroup | RemoteGroup]:
         cameras, options, settings = list(self.cameras.values()), self._options, self._settings
@@ -191,7 +208,12 @@ class Watcher:
         if isinstance(report, str):
             self._notices.say_hourly(report)
         elif isinstance(report, EventReport):
-            self._events.put(self.store.add_event(report) if self.store else report.event)
+            store, event = self.store, report.event
+            self._events.put(store.add_event(report, self._rescans.take_earlier(event)) if store else event)
+        elif isinstance(report, FileReport):
+            self._notices.check_time(report)
+            if self.store:
+                self.store.remove_events(self._rescans.update(report))
         elif isinstance(report, SampleReport):
             self._uploads.submit(self._upload, report)
         else:
@@ -206,7 +228,7 @@ class Watcher:
         own = [self.statuses[name] for name in self.cameras]
         if all(each.state in ("refused", "failed") and not each.num_analysed for each in own):
             detail = f"{status.camera}: {status.detail}"
-            self._events.put(FootageError("forbidden" if status.state == "refused" else "corrupt", detail))
+            self._events.put(FootageError(status.reason, detail))
         else:
             self._notices.update(status, time.monotonic())
         if time.monotonic() - self._saved > _SAVE_SECONDS:

@@ -44,9 +44,10 @@ def draw(page: Page, button: str, name: str, points: list[tuple[float, float]]) 
 
 
 @pytest.mark.slow
-def test_draw_a_line_and_a_zone_then_filter_play_and_download(page: Page, tmp_path: Path) -> None:
+def test_draw_a_line_and_a_zone_then_filter_play_and_download(page: Page, tmp_path: Path, monkeypatch) -> None:
+    monkeypatch.setattr("tasks.watch._analysis._ROLL_SECONDS", 0.5)
     options = WatchOptions(out=tmp_path / "out")
-    with RtspServer(tmp_path) as server, server.camera("public", write(tmp_path / "ball.mp4", frames(6))):
+    with RtspServer(tmp_path) as server, server.camera("public", write(tmp_path / "ball.mp4", frames(4))):
         cameras = find_cameras([str(write_cameras(tmp_path / "cameras.yaml", {HOSTILE: server.url("public")}))])
         with Watcher(cameras, options, Settings()) as watcher, watch_page(watcher) as address:
             page.goto(address)
@@ -68,6 +69,8 @@ def test_draw_a_line_and_a_zone_then_filter_play_and_download(page: Page, tmp_pa
         assert watcher.drawn[HOSTILE].zones == {}
         page.select_option("#what", label=f"{HOSTILE} out")
         until(page, "document.querySelector('#summary').textContent.includes('crossing')")
+        assert page.locator("#events span").evaluate_all("all => all.every((s) => s.scrollWidth <= s.clientWidth)")
+        assert f"{HOSTILE} out" in page.inner_text("#events .tags")
         page.click("#events button")
         until(page, "document.querySelector('video').currentTime > 0.2")
         assert f"{HOSTILE} out" in page.inner_text("#facts")

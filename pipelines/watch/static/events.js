@@ -5,6 +5,7 @@ import { $, element, plural } from "./common.js";
 const clock = (time) => time.slice(11, 19);
 const seconds = (event) => `${((Date.parse(event.end) - Date.parse(event.start)) / 1000).toFixed(1)} s`;
 const tags = (event) => [...new Set([...event.zones, ...event.crossings.map((each) => `${each.line} ${each.direction}`)])].join(", ");
+const guess = (event) => (event.time_source === "modified" ? "time guessed from the file's date" : "");
 const total = (counts) => counts.reduce((sum, count) => sum + count.number, 0);
 const inHour = (counts, hour) => counts.filter((count) => Date.parse(count.hour) === Date.parse(hour));
 
@@ -51,16 +52,18 @@ export function showEvents(events) {
 function card(event) {
   const missing = element("div", { className: "missing" });
   const image = event.thumbnail ? element("img", { loading: "lazy", alt: "", src: event.thumbnail, onerror: () => image.replaceWith(missing) }) : missing;
-  return element("button", { onclick: () => play(event), title: tags(event) }, image,
+  return element("button", { onclick: () => play(event) }, image,
     element("span", {}, element("b", {}, clock(event.start)), ` · ${seconds(event)}`),
-    element("span", { className: "soft" }, [event.camera, tags(event)].filter(Boolean).join(" · ")));
+    element("span", { className: "soft" }, guess(event)),
+    element("span", { className: "tags" }, tags(event)),
+    element("span", { className: "soft" }, ...event.camera.split(/(?=[/?&])/).flatMap((part) => [part, element("wbr")])));
 }
 
 function play(event) {
   const [dialog, video] = [$("#player"), $("#player video")];
   $("h3", dialog).textContent = `${event.camera}, ${event.start.slice(0, 10)} ${clock(event.start)}`;
   $(".path", dialog).setAttribute("points", event.path.map(([, x, y]) => [x, y]).join(" "));
-  const facts = [seconds(event), `${(100 * event.size).toPrecision(2)} % of the frame`, `confidence ${event.confidence.toFixed(2)}`, tags(event), event.model];
+  const facts = [seconds(event), `${(100 * event.size).toPrecision(2)} % of the frame`, `confidence ${event.confidence.toFixed(2)}`, tags(event), event.model, guess(event)];
   $("#facts").textContent = facts.filter(Boolean).join(" · ") + (event.file ? `\nAt ${event.offset_seconds.toFixed(1)} s in ${event.file}` : "");
   $(".view", dialog).hidden = $("#download").hidden = !event.clip;
   $("#problem").textContent = event.clip ? "" : "This event has no clip.";

@@ -24,6 +24,9 @@ from tests.tasks.support.passing_ball import frames, read_lines, write, write_ca
 
 pytestmark = pytest.mark.slow
 
+PERIOD = 4
+"""Seconds from one passage to the next."""
+
 
 @pytest.fixture
 def server(tmp_path: Path) -> Iterator[RtspServer]:
@@ -33,7 +36,7 @@ def server(tmp_path: Path) -> Iterator[RtspServer]:
 
 @pytest.fixture(scope="module")
 def ball(tmp_path_factory: pytest.TempPathFactory) -> Path:
-    return write(tmp_path_factory.mktemp("ball") / "ball.mp4", frames(6))
+    return write(tmp_path_factory.mktemp("ball") / "ball.mp4", frames(PERIOD))
 
 
 def wait_for(condition: Callable[[], object], seconds: float = 120) -> None:
@@ -60,8 +63,9 @@ def clock(text: str) -> float:
 
 def test_a_restart_and_a_hang_are_gaps_and_disturb_no_other_camera(server, ball, tmp_path, monkeypatch, caplog) -> None:
     monkeypatch.setenv("GWM_DECODE_STALL_SECONDS", "4")
+    monkeypatch.setattr("tasks.watch._analysis._ROLL_SECONDS", 1.5)
     (tmp_path / "other").mkdir()
-    larger, events = write(tmp_path / "larger.mp4", frames(6, scale=2)), tmp_path / "out/events.jsonl"
+    larger, events = write(tmp_path / "larger.mp4", frames(PERIOD, scale=2)), tmp_path / "out/events.jsonl"
 
     def steady_crossings() -> list[dict]:
         """The watcher may join its first passage after the line."""
@@ -91,8 +95,10 @@ def test_a_restart_and_a_hang_are_gaps_and_disturb_no_other_camera(server, ball,
         assert sum(each["camera"] == "flaky" and clock(each["start"]) < at < clock(each["end"]) for each in gaps) == 1
     assert not [each for each in gaps if each["camera"] == "steady" and clock(each["start"]) > steady_since]
     steady = steady_crossings()
-    passages = [(clock(each["crossings"][0]["time"]) - starts[0] - 2) / 6 for each in steady]
-    assert passages == pytest.approx(list(range(round(passages[0]), round(passages[0]) + len(steady))), abs=0.1)
+    passages = [(clock(each["crossings"][0]["time"]) - starts[0] - 2) / PERIOD for each in steady]
+    assert passages == pytest.approx(
+        list(range(round(passages[0]), round(passages[0]) + len(steady))), abs=0.6 / PERIOD
+    )
     with av.open(str(tmp_path / "out" / steady[1]["clip"])) as clip:
         assert {frame.width for frame in clip.decode()} == {160, 320}
     assert "flaky: connected" in caplog.messages

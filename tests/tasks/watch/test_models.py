@@ -41,6 +41,7 @@ def test_a_named_model_that_cannot_stream_is_an_error(tmp_path: Path) -> None:
 @pytest.mark.slow
 def test_models_change_without_a_restart_or_a_lost_track(tmp_path: Path, monkeypatch, caplog) -> None:
     monkeypatch.setattr("tasks.watch._watcher._MODEL_CHECK_SECONDS", 0.3)
+    monkeypatch.setattr("tasks.watch._analysis._ROLL_SECONDS", 0.5)
     settings, options = Settings(), WatchOptions(model="models:/yard@champion")
     folders = [saved_student(tmp_path / "copy", is_blind=False), saved_model(tmp_path / "gwm")]
     for folder in (*folders, saved_student(tmp_path / "blind", is_blind=True)):

@@ -1,8 +1,7 @@
-"""The watcher's decisions: retries, gaps, messages, samples, workers, and the cameras and times of recordings."""
+"""The watcher's decisions: retries, gaps, messages, samples and workers."""
 
 from __future__ import annotations
 
-from collections import Counter
 from datetime import datetime
 
 import pytest
@@ -11,7 +10,6 @@ from tasks.errors import InputError
 from tasks.watch import Camera, Status
 from tasks.watch._notices import Notices
 from tasks.watch._policies import SAMPLE_SECONDS, GapFinder, parse_size, retry_seconds, sample_path
-from tasks.watch._recordings import camera_keys, recording_start, short_names
 from tasks.watch._records import file_name
 from tasks.watch._workers import assign_cameras
 
@@ -84,40 +82,3 @@ def test_cameras_spread_over_cores_and_nodes(num_cameras: int, cpus: int, nodes:
         c.name for c in (webcam, *cameras)
     )
     assert webcam in here
-
-
-def test_recordings_are_grouped_by_camera() -> None:
-    cameras = {
-        "ch01": ["/nvr/ch01_20240506120000.mp4", "/nvr/ch01_20240506121000.mp4"],
-        "ch02": ["/nvr/ch02_20240506120000.mp4"],
-        "gate": ["/frigate/2024-05-06/12/gate/59.50.mp4", "/frigate/2024-05-07/00/gate/00.00.mp4"],
-        "1": ["/zoneminder/1/2024-05-06/001.mp4"],
-        "pond/IMG": ["/traps/pond/IMG_0001.MP4", "/traps/pond/IMG_0002.MP4"],
-        "wood/IMG": ["/traps/wood/IMG_0001.MP4"],
-        "porch": ["/dvr/porch/2024-05-06/12/12.00.00-12.05.00[M][0@0][0].dav"],
-        "uploads": [f"/uploads/{number}f3a.mp4" for number in range(20)],
-        "cam2": ["/clips/cam2.mp4"],
-        "yard": ["s3://bucket/2024-05-06_12-00-00_yard.mkv"],
-    }
-    keys = camera_keys([uri for uris in cameras.values() for uri in uris])
-    assert list(Counter(keys).values()) == [len(uris) for uris in cameras.values()]
-    assert short_names(list(dict.fromkeys(keys))) == list(cameras)
-
-
-@pytest.mark.parametrize(
-    ("uri", "created", "modified", "previous_end", "expected"),
-    [
-        ("a_2024-05-06_12-00-00.mp4", "", 999, None, (0, False)),
-        ("a_20240506T120000.mp4", "", 999, 1.5, (0, True)),
-        ("2024-05-06/120000.mp4", "", 999, -60, (0, False)),
-        ("a_20249999999999.mp4", "", 70, None, (10, False)),
-        ("002.mp4", datetime.fromtimestamp(NOON + 500).astimezone().isoformat(), 9999, 0, (500, False)),
-        ("002.mp4", "1970-01-01T00:00:00Z", 500, 0, (440, False)),
-        ("002.mp4", "", 1, 0, (0, True)),
-    ],
-    ids=["name", "seam", "break", "no date", "container", "unset clock", "copied together"],
-)
-def test_the_start_of_a_recording(uri: str, created: str, modified: float, previous_end: float, expected) -> None:
-    end = None if previous_end is None else NOON + previous_end
-    start, continues = recording_start(uri, created=created, modified=NOON + modified, duration=60, previous_end=end)
-    assert (start - NOON, continues) == expected

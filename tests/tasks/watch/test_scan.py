@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import json
+import os
 import threading
 from datetime import datetime
 from pathlib import Path
@@ -67,23 +68,42 @@ def test_an_object_that_stops_between_two_files_is_one_event_with_one_copied_cli
     thumbnail = cv2.imread(str(out / event.thumbnail))
     _, green, red = thumbnail[len(thumbnail) // 2, thumbnail.shape[1] // 2].tolist()
     assert red > green + 50  # the ball
+    assert thumbnail[0, 0, 1] < 90  # the yard, whose green is at least 100, is dimmed
     samples = [Path(item.uri) for item in discover([str(tmp_path / "footage")]).items]
     assert [path.name.rpartition("-")[2] for path in samples] == ["event.mp4", "quiet.mp4"]
     assert all(10 * FPS <= len(pixels(path)) <= 11.5 * FPS for path in samples)
 
 
 def test_the_command_skips_a_broken_file_and_a_second_scan_replaces_the_events(tmp_path: Path) -> None:
-    write(tmp_path / "gate_001.mp4", frames(3.5))
+    os.utime(write(tmp_path / "gate_001.mp4", frames(3.5)), (NOON + 4, NOON + 4))
     (tmp_path / "gate_002.mp4").write_bytes(b"not a video")
     cameras, out = write_cameras(tmp_path / "cameras.yaml", {"gate": "."}), tmp_path / "out"
     first = CliRunner().invoke(app, ["watch", str(cameras), "--out", str(out)])
     assert (first.exit_code, first.stdout.count("\n")) == (0, 1)
     assert "middle in" in first.stdout
     assert "gate_002.mp4 could not be scanned" in first.stderr
+    assert "gate: 2 files (gate_001.mp4 to gate_002.mp4), 2024-05-06 12:00:00" in first.stderr
+    assert first.stderr.count("dated by their modification time") == first.stdout.count("(guessed)") == 1
     second = CliRunner().invoke(app, ["watch", str(cameras), "--out", str(out), "--json"])
     started, ended = map(json.loads, second.stdout.splitlines())
     assert (started["end"], read_lines(out / "events.jsonl")) == (None, [ended])
     assert sorted(map(str, out.glob("clips/*/*"))) == [str(out / ended["thumbnail"]), str(out / ended["clip"])]
+
+
+def test_no_clip_joins_two_views_or_lasts_through_a_pause(tmp_path: Path) -> None:
+    whole = write(tmp_path / "whole.mp4", frames(3) + frames(3), b_frames=2)
+    with av.open(str(whole)) as source, av.open(str(tmp_path / "VID_001.mkv"), "w") as paused:
+        stream = paused.add_stream_from_template(source.streams.video[0])
+        for packet in filter(lambda each: each.size, source.demux()):
+            packet.pts += round(600 / packet.time_base) * (packet.pts * packet.time_base > 3.15)
+            packet.stream = stream
+            paused.mux(packet)
+    write(tmp_path / "VID_002.mp4", [255 - image for image in frames(0.5)])
+    events = list(gwm.watch(write_cameras(tmp_path / "cameras.yaml", {"yard": "VID_*"}), out=tmp_path / "out"))
+    assert [each.offset_seconds for each in events] == pytest.approx([1.2, 604.2], abs=0.4)
+    for event in events:
+        with av.open(str(tmp_path / "out" / event.clip)) as clip:
+            assert all(each.time < 5 and each.to_ndarray(format="gray").mean() < 128 for each in clip.decode())
 
 
 def test_a_scan_without_a_readable_file_fails(tmp_path: Path) -> None:
