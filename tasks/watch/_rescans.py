@@ -1,7 +1,7 @@
 """Decides which stored events a scan replaces. No I/O.
 
 A new event replaces the earlier one of the same object in the same recording. The earlier events that are left go only
-when the whole file has been scanned. So a scan that stops at any point leaves each object in the log once.
+when their camera has scanned the whole file. So a scan that stops at any point leaves each object in the log once.
 """
 
 from __future__ import annotations
@@ -60,7 +60,7 @@ class Rescans:
     def update(self, file: FileReport) -> list[str]:
         """Note that the scan of a file starts or is complete. Returns the ids of the events that are now obsolete."""
         if file.is_complete:
-            return [each.id for each in self._earlier.pop((file.camera, file.uri))]
+            return [each.id for each in self._earlier.pop((file.camera, file.uri)) if each.camera == file.camera]
         stated = read_path(file.uri).start
         found = [
             each

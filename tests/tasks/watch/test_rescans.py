@@ -29,8 +29,8 @@ def stored(out: Path) -> list[dict]:
     return sorted(events, key=lambda each: each["start"])
 
 
-def scan(folder: Path, **settings: object) -> list[dict]:
-    list(gwm.watch(write_cameras(folder / "cameras.yaml", {"yard": "card"}, **settings), out=folder / "out"))
+def scan(folder: Path, camera: str = "yard", **settings: object) -> list[dict]:
+    list(gwm.watch(write_cameras(folder / "cameras.yaml", {camera: "card"}, **settings), out=folder / "out"))
     return stored(folder / "out")
 
 
@@ -47,6 +47,7 @@ def test_a_recording_is_known_by_its_content(tmp_path: Path) -> None:
         (str(file), second["start"]),
     ]
     moved.unlink()
+    assert len(scan(tmp_path, "other", min_distance=99)) == 2
     assert [each["start"] for each in scan(tmp_path, min_distance=99)] == [first["start"]]
 
 
