@@ -130,11 +130,13 @@ def test_a_moving_camera_and_stills_get_advice(predictor: gwm.Predictor, caplog:
     assert caplog.text.count("the camera moves in frame") == 1
 
 
-def test_a_mount_that_creeps_is_no_moving_camera(predictor: gwm.Predictor) -> None:
-    stream = predictor.stream(fps=1)
-    for second in range(30):
-        stream.update(cv2.warpAffine(GROUND, np.array([[1, 0, -0.1 * second], [0, 1, 0]]), (112, 64)))
-        assert not stream.is_camera_moving
+@pytest.mark.parametrize(("fps", "is_pan"), [(1, False), (12, True)])
+def test_a_mount_that_creeps_is_no_moving_camera(predictor: gwm.Predictor, fps: int, is_pan: bool) -> None:
+    stream, flags = predictor.stream(fps=fps), []
+    for index in range(30):
+        stream.update(cv2.warpAffine(GROUND, np.array([[1, 0, -0.1 * index], [0, 1, 0]]), (112, 64)))
+        flags.append(stream.is_camera_moving)
+    assert any(flags) == is_pan
 
 
 def test_the_command_analyses_at_the_given_resolution(tmp_path: Path) -> None:

@@ -19,7 +19,7 @@ from model.video.plate import RunningPlate, Window
 
 _MARGIN_TILES = np.ones((5, 5), np.uint8)  # the context that the network gets around a change
 _SETTLED_FRAMES = 60  # the weight of a plate that no longer needs every frame, such as that of a whole clip
-_TRAVEL_SECONDS = 10.0  # over which moves of the plate add up; a mount that creeps or settles is no moving camera
+_CREEP_SECONDS = 4.0  # a small drift that takes longer is a mount that settles, not a moving camera
 _SAMPLE_SECONDS = 0.05  # the time that is assumed between the samples of a whole clip
 _WINDOW_STEP_PX = 64  # few distinct sizes, because the convolution library prepares its kernels for each
 _PASS_OVERHEAD_PX = 10_000  # a network pass takes as long as this many more pixels
@@ -83,7 +83,7 @@ class ForegroundDetector:
     ) -> None:
         self.network, self._settings, self._camera, self._search_seconds = network, settings, camera, search_seconds
         self._plate: RunningPlate | None = None
-        self._seconds_in_place, self._travel = float("inf"), np.zeros((2, 3))
+        self._seconds_in_place, self._drift_seconds = float("inf"), 0.0
 
     def update(self, image: Image, seconds: float, prior: Float[np.ndarray, "H W"] | None = None) -> Detection:
         """Segment the next frame, which has the working size and was taken ``seconds`` after the last one.
@@ -146,15 +146,15 @@ class ForegroundDetector:
             transform - self._mean_transform
         )
         self._seconds_in_place += seconds
-        self._travel *= np.exp(-seconds / _TRAVEL_SECONDS)
+        self._drift_seconds += seconds
         has_drifted = displacement_px(self._mean_transform, image.shape) > 2 * camera.max_drift * columns
         if has_drifted or displacement_px(transform, image.shape) > camera.max_shake * columns:
             plate.move(transform, image)
             self._covered_seconds = warp_affine(self._covered_seconds, transform)
-            self._stabiliser = Stabiliser(plate.image(), camera)
-            self._travel += transform - IDENTITY
-            if displacement_px(IDENTITY + self._travel, image.shape) > camera.max_shake / 2 * columns:
+            is_far = displacement_px(transform, image.shape) > camera.max_shake / 2 * columns
+            if is_far or self._drift_seconds < _CREEP_SECONDS:
                 self._seconds_in_place = 0.0
+            self._stabiliser, self._drift_seconds = Stabiliser(plate.image(), camera), 0.0
             self._mean_transform = transform = IDENTITY
         return transform, shift
 
