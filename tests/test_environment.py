@@ -32,11 +32,12 @@ finally:
 """
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     "call",
     [
         "from gwm.__main__ import main; main()",
-        pytest.param("import gwm; gwm.segment(sys.argv[2], out=sys.argv[4])", marks=pytest.mark.slow),
+        "import gwm; gwm.segment(sys.argv[2], out=sys.argv[4])",
     ],
     ids=["command", "function"],
 )

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import shutil
 from collections.abc import Iterator, Sequence
 from contextlib import contextmanager
 from itertools import pairwise
@@ -44,9 +45,15 @@ def page(browser: Browser) -> Iterator[Page]:
     assert errors == []
 
 
+@pytest.fixture(scope="module")
+def original(tmp_path_factory: pytest.TempPathFactory) -> Path:
+    folder = tmp_path_factory.mktemp("original")
+    return segmented([write_video(folder / "fox.mp4", NUM_FRAMES)], folder / "out")
+
+
 @pytest.fixture
-def results(tmp_path: Path) -> Path:
-    return segmented([write_video(tmp_path / "fox.mp4", NUM_FRAMES)], tmp_path / "out")
+def results(original: Path, tmp_path: Path) -> Path:
+    return shutil.copytree(original, tmp_path / "out")
 
 
 @contextmanager
@@ -85,7 +92,7 @@ def masks(results: Path, clip: str = "fox") -> NDArray[np.bool_]:
     return np.asarray(gwm.Clip(source="", folder=results / clip).masks)
 
 
-@pytest.mark.parametrize("by", ["click", pytest.param("outline", marks=pytest.mark.slow)])
+@pytest.mark.parametrize("by", ["click", "outline"])
 def test_a_click_marks_what_is_missing_in_the_whole_clip(
     page: Page, results: Path, by: str, request: pytest.FixtureRequest, monkeypatch: pytest.MonkeyPatch
 ) -> None:

@@ -105,6 +105,7 @@ def test_the_ids_of_a_composite_lie_on_the_pixels_of_their_objects() -> None:
         assert np.median(image[ids == 2], 0) == pytest.approx(COLOURS["blue"], abs=3)
 
 
+@pytest.mark.slow
 def test_object_features_learn_to_separate_objects(results: Path, things: Things, tmp_path: Path) -> None:
     out = tmp_path / OBJECT_FEATURES.name
     metrics = train_object_features(results, things, out, {"recipe": "test"}, num_composites=15, num_steps=40)
@@ -119,6 +120,7 @@ def test_object_features_learn_to_separate_objects(results: Path, things: Things
     }
 
 
+@pytest.mark.slow
 def test_the_click_network_learns(results: Path, things: Things, tmp_path: Path) -> None:
     out = tmp_path / CLICK_NETWORK.name
     metrics = train_click_network(results, things, out, {}, num_steps=16)
@@ -127,6 +129,7 @@ def test_the_click_network_learns(results: Path, things: Things, tmp_path: Path)
     assert load_state_dict(out).keys() == load_state_dict(CLICK_NETWORK).keys()
 
 
+@pytest.mark.slow
 def test_the_motion_model_is_the_mean_of_its_last_two_stages(tmp_path: Path) -> None:
     preset = load_experiment("motion", EXPERIMENTS, ["method.base_channels=4", "optimisation.global_batch_size=2"])
     runs = train_motion_model(
@@ -139,6 +142,7 @@ def test_the_motion_model_is_the_mean_of_its_last_two_stages(tmp_path: Path) -> 
         torch.testing.assert_close(found, (first + second) / 2)
 
 
+@pytest.mark.slow
 def test_the_refiner_learns_from_synthetic_scenes(results: Path, tmp_path: Path) -> None:
     out = tmp_path / MASK_REFINER.name
     metrics = train_mask_refiner([str(tmp_path / "red")], out, {}, num_scenes=4, num_steps=40)
@@ -146,6 +150,7 @@ def test_the_refiner_learns_from_synthetic_scenes(results: Path, tmp_path: Path)
     assert load_state_dict(out).keys() == load_state_dict(MASK_REFINER).keys()
 
 
+@pytest.mark.slow
 def test_the_foreground_network_learns_and_resumes(results: Path, tmp_path: Path, monkeypatch) -> None:
     for name, value in {"_BATCH_SIZE": 4, "_NUM_EPISODES": 4, "_WARMUP_STEPS": 1, "_CHECKPOINT_STEPS": 20}.items():
         monkeypatch.setattr(f"tasks.recipes.foreground_network.{name}", value)

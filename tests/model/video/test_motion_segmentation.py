@@ -62,12 +62,14 @@ def test_skipped_frames_get_the_flow_of_their_neighbours() -> None:
         assert torch.allclose(known, seen * (time % 2 == 0))
 
 
+@pytest.mark.slow
 def test_slow_motion_is_found() -> None:
     clip = [frame_and_mask(time, 0.1 * time) for time in range(25)]
     masks, truth = motion_masks([frame for frame, _ in clip]), np.stack([mask for _, mask in clip])
     assert (masks & truth).sum() / (masks | truth).sum() > 0.6
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("seed", [9001, 9002])
 def test_a_scene_in_which_only_the_camera_moves_has_no_foreground(seed: int) -> None:
     scene = random_scene(seed, (144, 256), num_frames=24, num_objects=0)

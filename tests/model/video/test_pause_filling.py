@@ -18,11 +18,13 @@ def segmented(places: list[float]) -> tuple[NDArray[np.bool_], NDArray[np.bool_]
     return motion_masks([frame for frame, _ in clip]), np.stack([mask for _, mask in clip])
 
 
+@pytest.mark.slow
 def test_an_object_that_stands_for_a_while_keeps_its_mask() -> None:
     masks, truth = segmented([*range(0, 24, 3), *[24.0] * 30, *range(24, 48, 3)])
     assert ((masks & truth).sum((1, 2)) / (masks | truth).sum((1, 2))).min() > 0.6
 
 
+@pytest.mark.slow
 def test_an_object_that_stops_at_the_border_keeps_its_mask() -> None:
     speeds = [9.0] * 9 + [6, 4, 3, 2, 1.5, 1, 0.5] + [0] * 16
     masks, truth = segmented([0, *np.cumsum(speeds).tolist()])
@@ -30,6 +32,7 @@ def test_an_object_that_stops_at_the_border_keeps_its_mask() -> None:
     assert ((masks & truth).sum((1, 2)) / (masks | truth).sum((1, 2))).min() > 0.6
 
 
+@pytest.mark.slow
 def test_an_object_that_leaves_takes_its_mask_along() -> None:
     masks, truth = segmented([16.0 * time for time in range(20)])
     gone = ~truth.any((1, 2))

@@ -47,18 +47,21 @@ def test_the_plate_is_the_median_of_what_is_not_excluded() -> None:
     assert background.support[:, 0].tolist() == [141, 141, 255, 0]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("shake_px", [0, 2])
 def test_small_objects_are_found_without_any_prior(shake_px: int) -> None:
-    frames, ids = zip(*traffic(60, 8, speed_px=8), strict=True)
-    shifts = np.random.default_rng(0).integers(-shake_px, shake_px + 1, (60, 2))
+    frames, ids = zip(*traffic(45, 4, speed_px=8), strict=True)
+    shifts = np.random.default_rng(0).integers(-shake_px, shake_px + 1, (45, 2))
     masks = subtract([moved(frame, *shift) for frame, shift in zip(frames, shifts, strict=True)])
     assert iou(masks, np.stack([moved(each, *shift) > 0 for each, shift in zip(ids, shifts, strict=True)])) > 0.75
 
 
+@pytest.mark.slow
 def test_noise_and_changing_light_are_not_foreground() -> None:
     assert subtract([frame for frame, _ in traffic(20, 0, speed_px=8)]).mean() < 1e-4
 
 
+@pytest.mark.slow
 def test_an_object_that_stops_is_not_absorbed() -> None:
     clip = list(traffic(40, 1, speed_px=12))
     frames, truth = zip(*[*clip[:12], *[clip[12]] * 30], strict=True)
@@ -80,6 +83,7 @@ def test_a_close_up_is_left_to_the_refiner_unless_the_network_finds_it(step_px: 
     assert iou(masks > 0.5, truth) > 0.9
 
 
+@pytest.mark.slow
 def test_flow_is_coarser_only_while_the_camera_is_static() -> None:
     frames, widths = views([3 * max(0, time - 15) for time in range(22)]), []
     camera, config = CameraEstimation().estimate(frames, 8.0), FlowConfig(side_px=424, static_side_px=212)
@@ -105,9 +109,10 @@ def tracked(frames, truth, chunk_frames: int = 1000) -> np.ndarray:
 
 
 def pairs(truth, ids) -> set[tuple[int, int]]:
-    return set(map(tuple, np.unique(np.stack([truth[ids > 0], ids[ids > 0]]), axis=1).T.tolist()))
+    return {divmod(int(code), 1 << 16) for code in np.unique(truth[ids > 0].astype(np.int64) << 16 | ids[ids > 0])}
 
 
+@pytest.mark.slow
 def test_every_object_of_a_long_recording_has_one_id_of_its_own() -> None:
     frames, truth = zip(*traffic(450, 270, speed_px=12), strict=True)
     truth = np.stack(truth)

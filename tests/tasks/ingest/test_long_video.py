@@ -17,6 +17,7 @@ RECORDED_SECONDS = 4  # the rest is its packets again
 RECIPE = Recipe(fps=0.2, max_side=320, gaps=(1, -1, 2, -2), schema_version=SCHEMA_VERSION)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("minutes", [10, pytest.param(60, marks=pytest.mark.minutes)])
 def test_a_long_video_in_1080p_takes_no_more_memory_than_a_minute(tmp_path: Path, minutes: int) -> None:
     images = [np.roll(numbered_frames(1, 1920, 1080)[0], 8 * number, axis=1) for number in range(RECORDED_SECONDS)]

@@ -26,8 +26,10 @@ from tests.tasks.segmentation.test_dataset import HERE, ingest_here
 from tests.tasks.support.moving_square import write_davis
 from tests.tasks.support.tiny_models import saved_model
 
+pytestmark = pytest.mark.slow
 
-@pytest.fixture(params=["quick", "motion", "gwm", pytest.param("things", marks=pytest.mark.slow)])
+
+@pytest.fixture(params=["quick", "motion", "gwm", "things"])
 def model(request, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> str | None:
     if request.param == "things":
         monkeypatch.setenv("GWM_WEIGHTS_DIR", str(request.config.cache.mkdir("weights")))

@@ -8,7 +8,7 @@ import pytest
 import gwm
 from tests.shared import SHARED, shared_or_skip
 
-pytestmark = pytest.mark.shared
+pytestmark = [pytest.mark.shared, pytest.mark.slow]
 
 
 def test_each_passing_car_gets_its_own_id() -> None:

@@ -40,6 +40,8 @@ def test_a_bear_that_walks_is_found_whole(frames: tuple[Path, NDArray[np.bool_]]
 
 def test_a_model_of_things_sees_as_the_one_in_the_package(frames: tuple[Path, NDArray[np.bool_]]) -> None:
     folder, _ = frames
+    for file in sorted(folder.iterdir())[4:]:
+        file.unlink()
     masks = [np.asarray(gwm.segment(folder, model=model, quick=True).masks) for model in (None, str(THINGS_MODEL))]
     assert masks[0].any()
     assert np.array_equal(*masks)

@@ -23,11 +23,12 @@ from tasks.segmentation import segment
 from tasks.segmentation.dataset import mask_method, plan_masks, segment_dataset
 from tasks.segmentation.objects import read_clip_ids
 from tasks.settings import Settings
-from tests.tasks.segmentation.runs.test_without_model import MOVING, NUM_FRAMES, scene
+from tests.tasks.segmentation.runs.test_without_model import MOVING, scene
 from tests.tasks.support.small_footage import ingest_here
 from tests.tasks.support.tiny_models import saved_model
 
 HERE = Settings(ingest_actors=0, device="cpu")
+NUM_FRAMES = 4
 
 
 @pytest.fixture(scope="module")

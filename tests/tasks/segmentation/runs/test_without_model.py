@@ -59,6 +59,7 @@ def moving(tmp_path_factory: pytest.TempPathFactory) -> tuple[Path, NDArray[np.b
     return root / "out/fox", np.stack([known.masks(time).any(0) for time in range(NUM_FRAMES)])
 
 
+@pytest.mark.slow
 def test_a_moving_object_is_found(moving: tuple[Path, NDArray[np.bool_]]) -> None:
     folder, truth = moving
     masks = read_masks(folder)
@@ -68,6 +69,7 @@ def test_a_moving_object_is_found(moving: tuple[Path, NDArray[np.bool_]]) -> Non
     assert record["model"]["experiment"] == "motion"
 
 
+@pytest.mark.slow
 def test_a_moving_object_is_found_where_every_frame_is_there_twice(tmp_path: Path) -> None:
     known = scene(TRAVELLING, num_objects=1)
     times = [time for time in range(NUM_FRAMES) for _ in range(2)]
@@ -76,6 +78,7 @@ def test_a_moving_object_is_found_where_every_frame_is_there_twice(tmp_path: Pat
     assert (masks & truth).sum() / (masks | truth).sum() > 0.7
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("quick", [True, False])
 def test_an_object_that_pauses_is_still_found(tmp_path: Path, quick: bool) -> None:
     known = scene(TRAVELLING, num_objects=1)
@@ -85,6 +88,7 @@ def test_an_object_that_pauses_is_still_found(tmp_path: Path, quick: bool) -> No
     assert (masks & truth).sum() / (masks | truth).sum() > 0.7
 
 
+@pytest.mark.slow
 @pytest.mark.filterwarnings("ignore:__array__ implementation:DeprecationWarning")  # of pycocotools
 def test_other_tools_read_the_same_masks(moving: tuple[Path, NDArray[np.bool_]]) -> None:
     folder, _ = moving
@@ -106,6 +110,7 @@ def test_other_tools_read_the_same_masks(moving: tuple[Path, NDArray[np.bool_]])
     assert np.abs(pictures[~masks] - (0, 177, 64)).mean() < 12
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("quick", [True, False])
 def test_where_nothing_moves_the_masks_are_empty(tmp_path: Path, quick: bool) -> None:
     still, travelling = scene(1, num_objects=1), scene(TRAVELLING, num_objects=0)
@@ -120,6 +125,7 @@ def test_where_nothing_moves_the_masks_are_empty(tmp_path: Path, quick: bool) ->
     assert "nothing moves" in (tmp_path / "out/tripod/index.html").read_text()
 
 
+@pytest.mark.slow
 def test_a_cut_parts_the_clip(tmp_path: Path) -> None:
     scenes = [scene(seed, num_objects=1) for seed in (MOVING, TRAVELLING)]
     frames = [each.frame(time) for each in scenes for time in range(NUM_FRAMES)]

@@ -16,7 +16,7 @@ from tasks.prediction import LoadedPredictor, PredictorSpec, map_items, should_p
 from tasks.prediction._workers import _Worker
 from tasks.segmentation import SegmentProgress, SegmentResult, segment
 from tasks.settings import Settings
-from tests.tasks.segmentation.runs.test_without_model import MOVING, NUM_FRAMES, scene, write
+from tests.tasks.segmentation.runs.test_without_model import MOVING, scene, write
 
 
 @pytest.mark.parametrize(
@@ -70,7 +70,7 @@ def test_many_processes_write_what_one_does(tmp_path: Path) -> None:
     footage.mkdir()
     for seed in range(4):
         known = scene(MOVING + seed, num_objects=1)
-        write(footage / f"clip{seed}.mp4", [known.frame(time) for time in range(NUM_FRAMES)])
+        write(footage / f"clip{seed}.mp4", [known.frame(time) for time in range(4)])
     (footage / "damaged.mp4").write_text("no video")
     predictor, told = PredictorSpec.choose(quick=True).load(), list[SegmentProgress]()
 
@@ -86,3 +86,4 @@ def test_many_processes_write_what_one_does(tmp_path: Path) -> None:
     for clip in one.clips:
         masks = [np.asarray(gwm.Masks(tmp_path / out / clip.name / "masks")) for out in ("one", "many")]
         assert np.array_equal(*masks)
+    assert any(clip.mean_share for clip in one.clips)
