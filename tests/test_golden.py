@@ -22,6 +22,7 @@ def test_recorded_numbers_are_met(name: str, capsys: pytest.CaptureFixture[str])
     assert capsys.readouterr().out.startswith(f"ok    {name}")
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("name", "array", "change"),
     [
@@ -52,6 +53,7 @@ def test_an_altered_array_is_a_miss(
     assert f"MISS  {name}.npz" in capsys.readouterr().out
 
 
+@pytest.mark.slow
 def test_other_labels_of_the_crf_and_other_davis_scores_are_a_miss(
     tmp_path: Path, capsys: pytest.CaptureFixture[str]
 ) -> None:

@@ -36,6 +36,7 @@ def footage(tmp_path_factory: pytest.TempPathFactory) -> Path:
     return Path(write_frames(tmp_path_factory.mktemp("footage") / "fox", 3))
 
 
+@pytest.mark.slow
 def test_a_temporary_result_lives_as_long_as_any_part_of_it(footage: Path) -> None:
     masks = gwm.segment(footage, quick=True).masks
     assert masks[:].shape[0] == 3
@@ -204,6 +205,7 @@ os.kill(os.getpid(), signal.SIGKILL)
 """
 
 
+@pytest.mark.slow
 def test_results_outlive_a_killed_worker_which_leaves_no_folder(
     footage: Path, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:

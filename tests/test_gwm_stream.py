@@ -58,6 +58,7 @@ def test_a_stream_finds_the_object_without_delay(predictor: gwm.Predictor) -> No
         assert 0.5 < each.confidence[1] <= 1
 
 
+@pytest.mark.slow
 def test_a_file_gets_the_masks_of_the_stream_across_chunks(
     predictor: gwm.Predictor, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -111,6 +112,7 @@ def test_bad_input_is_refused_and_the_stream_goes_on(predictor: gwm.Predictor) -
         gwm.Predictor.from_pretrained(MOTION_MODEL).stream()
 
 
+@pytest.mark.slow
 def test_a_moving_camera_and_stills_get_advice(predictor: gwm.Predictor, caplog: pytest.LogCaptureFixture) -> None:
     def warnings(frames: np.ndarray) -> str:
         caplog.clear()
@@ -130,6 +132,7 @@ def test_a_moving_camera_and_stills_get_advice(predictor: gwm.Predictor, caplog:
     assert caplog.text.count("the camera moves in frame") == 1
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(("fps", "is_pan"), [(1, False), (12, True)])
 def test_a_mount_that_creeps_is_no_moving_camera(predictor: gwm.Predictor, fps: int, is_pan: bool) -> None:
     stream, flags = predictor.stream(fps=fps), []
@@ -139,6 +142,7 @@ def test_a_mount_that_creeps_is_no_moving_camera(predictor: gwm.Predictor, fps: 
     assert any(flags) == is_pan
 
 
+@pytest.mark.slow
 def test_the_command_analyses_at_the_given_resolution(tmp_path: Path) -> None:
     for index, frame in enumerate(FRAMES[3:14]):
         (tmp_path / "road").mkdir(exist_ok=True)

@@ -97,6 +97,7 @@ print(sorted(pa.table(open_table(sys.argv[1]).scan())["n"].to_pylist()))
 """
 
 
+@pytest.mark.slow
 @linux_only
 @pytest.mark.skipif(not shutil.which("cc"), reason="needs a C compiler, since deltalake links files from Rust")
 def test_concurrent_commits_all_arrive_without_hard_links(tmp_path: Path) -> None:

@@ -14,6 +14,7 @@ import pytest
 from tests.test_infra import SSH, image_variables, instructions
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("head", ["image", "ssh"])
 def test_heads_with_a_dashboard_send_no_request(head: str, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     """Ray's own usage statistics module, with the home folder and the variables of a head, and without a network."""

@@ -103,6 +103,7 @@ def test_a_track_that_changes_its_id_halfway_has_half_the_association() -> None:
     assert scores == {"HOTA": [pytest.approx(0.5**0.5)], "DetA": [1.0], "AssA": [0.5], "IDF1": [0.5]}
 
 
+@pytest.mark.slow
 @pytest.mark.shared
 def test_j_per_track_equals_the_reference_tool(tmp_path: Path) -> None:
     tool, data = runpy.run_path(str(shared_or_skip(SHARED / "tools/tracks.py"))), SHARED / "data/fixed_cameras"

@@ -38,6 +38,8 @@ from tasks.training import TrainingResult, config_as_started, train
 from tests.releases import NAMES, unpack
 from tests.resources.make_release import HALF, TRAIN
 
+pytestmark = pytest.mark.slow
+
 FIRST, SECOND, THIRD, FOURTH = "fa3348c", "9380715", "4379383", "b47bc6c"
 
 

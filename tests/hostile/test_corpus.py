@@ -86,6 +86,7 @@ def ingested(tmp_path_factory: pytest.TempPathFactory, watch: Watch, canary: Pat
     )
 
 
+@pytest.mark.slow
 def test_every_input_ends_as_it_has_to(ingested: Ingested) -> None:
     got: dict[str, str | int | None] = {}
     for case in ingested.cases:

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import json
 
+import pytest
 from typer.testing import CliRunner
 
 from pipelines.cli import app
@@ -16,6 +17,7 @@ def run(*arguments: str) -> str:
     return result.output if result.exit_code == 0 else f"exit {result.exit_code}: {result.output}"
 
 
+@pytest.mark.slow
 def test_people_overrule_and_see_why() -> None:
     for name in ("first", "second"):
         made = find_or_create_run(load_settings(), name, tags={}, params={})

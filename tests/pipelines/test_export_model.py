@@ -48,6 +48,7 @@ def exported(tmp_path_factory: pytest.TempPathFactory) -> dict[str, str]:
     return paths
 
 
+@pytest.mark.slow
 def test_the_documented_code_gives_the_masks_of_a_stream(exported: dict[str, str]) -> None:
     folder, frames = Path(exported["features"]).parent, [frame[:64, :128] for frame, _ in traffic(28, 6, speed_px=14)]
     np.save(folder / "frames.npy", frames)

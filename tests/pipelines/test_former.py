@@ -27,6 +27,7 @@ def _tell_again() -> None:
     former.tell.cache_clear()
 
 
+@pytest.mark.slow
 def test_nothing_that_a_release_offered_is_gone() -> None:
     """After adding something: ``python -m tests.resources.record_surface``."""
     assert set(SURFACE.read_text().splitlines()) - surface() == set()
@@ -63,6 +64,7 @@ def test_former_options_are_accepted_in_a_line(monkeypatch: pytest.MonkeyPatch) 
 NOTHING_SCORED: dict[str, Any] = {"sequences": [], "averages": [], "coverage": ""}
 
 
+@pytest.mark.slow
 def test_gwm_adapt_is_gwm_segment_adapt(rendered: Path, tmp_path: Path) -> None:
     then = unpack("fa3348c", tmp_path / "then")
     clip = sorted((rendered / "footage").glob("*.mp4"))[0]

@@ -100,6 +100,7 @@ flow(lambda: None, name="nothing")()
 """
 
 
+@pytest.mark.slow
 def test_a_newer_prefect_database_is_refused_before_a_server_starts(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:

@@ -54,6 +54,7 @@ def test_errors_of_storage_are_retried_and_bad_input_is_not(error: str, kind: ty
     assert len(ATTEMPTS) == attempts
 
 
+@pytest.mark.slow
 def test_a_person_reads_why_the_work_waits(tmp_path: Path) -> None:
     """Prefect's console is silent for commands, also about warnings of others."""
     code = """
@@ -92,6 +93,7 @@ def test_a_running_prefect_server_is_used(tmp_path: Path) -> None:
     assert "PREFECT_API_URL" not in environment_defaults(settings)
 
 
+@pytest.mark.slow
 def test_the_environment_is_prepared_before_libraries_read_it() -> None:
     code = """
 import sys

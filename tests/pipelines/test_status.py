@@ -62,6 +62,7 @@ def test_it_shows_runs_champions_and_datasets(tmp_path: Path) -> None:
     assert (trained_on["dataset"], trained_on["version"], trained_on["videos"]) == (dataset, 0, 2)
 
 
+@pytest.mark.slow
 def test_it_needs_no_server(tmp_path: Path) -> None:
     dataset = write_dataset(tmp_path / "dataset", num_frames=(4,))
     with temporary_settings(restore_defaults={PREFECT_API_URL}):

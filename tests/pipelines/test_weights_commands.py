@@ -75,6 +75,7 @@ def test_an_import_gives_a_name(cache: Path, tmp_path: Path) -> None:
     assert listed[-1] == "imported/mine.safetensors"
 
 
+@pytest.mark.slow
 def test_an_imported_model_is_the_first_champion_with_a_record_of_it(
     cache: Path, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:

@@ -60,6 +60,7 @@ def pooled_clusters(num_segments: int) -> Tensor:
     )
 
 
+@pytest.mark.slow
 def test_agrees_with_scikit_learn_on_99_percent_of_affinities() -> None:
     """And where not, scikit-learn's random starts missed the better 2-means: its cost is above ours."""
     agreed = total = 0

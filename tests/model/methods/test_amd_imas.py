@@ -63,6 +63,7 @@ def test_a_few_steps_lower_the_loss_and_reach_every_weight(config: MethodConfig)
     assert all(parameter.grad is not None for parameter in method.parameters())
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("config", [METHODS["amd"], METHODS["imas"]], ids=["amd", "imas"])
 def test_bfloat16_changes_the_loss_little(config: MethodConfig) -> None:
     method, batch = build_method(config).eval(), batch_of(config, moving_texture())

@@ -10,6 +10,7 @@ import torch
 from model.methods._frame_pairs import _turn_hue, crop, random_windows, vary_colours
 
 
+@pytest.mark.slow
 def test_windows_lie_inside_the_image_and_zoom_a_little() -> None:
     torch.manual_seed(0)
     windows = random_windows(200, (392, 697), (384, 384))

@@ -60,6 +60,7 @@ def test_swin_equals_torchvisions_at_any_size(size: tuple[int, int], num_levels:
     assert [level.shape[-2:] for level in levels] == [(size[0] // s, size[1] // s) for s in (4, 8, 16, 32)]
 
 
+@pytest.mark.slow
 def test_resnet_equals_torchvisions() -> None:
     reference = resnet50().eval()
     with torch.no_grad():

@@ -174,6 +174,7 @@ def test_a_trained_backbone_gets_gradients_for_all_that_is_trainable(backbone: s
     assert all(p.grad is None for p in method.parameters() if not p.requires_grad)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("backbone", TINY_BACKBONES)
 def test_bf16_agrees_at_a_size_that_needs_padding(backbone: str) -> None:
     network = tiny(backbone, train_backbone=True)

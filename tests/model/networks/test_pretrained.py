@@ -107,6 +107,7 @@ def test_swin_tiny_has_its_name() -> None:
     assert convert_backbone(state, "swin.pth").network == "swin-tiny"
 
 
+@pytest.mark.slow
 def test_missing_misshapen_and_unexpected_weights_are_listed() -> None:
     state: State = microsoft_swin(small_swin())
     del state["layers.1.blocks.0.attn.qkv.bias"]

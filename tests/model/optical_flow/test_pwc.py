@@ -178,6 +178,7 @@ def as_python_2(saved: bytes) -> bytes:
     return rewritten + source.read()
 
 
+@pytest.mark.slow
 def test_files_of_the_authors_are_read(pwc: PwcNetEstimator, pwc_state: reference.State, tmp_path: Path) -> None:
     state = pwc_state | {"deconv2.weight": torch.zeros(2, 2, 4, 4), "deconv2.bias": torch.zeros(2)}
     pair = frames(2, 64, 64)

@@ -57,6 +57,7 @@ def by_refiner(device: torch.device, calls: list[int]) -> torch.Tensor:
 PATHS = (by_student, by_refiner)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("masks_of", PATHS)
 def test_batches_give_the_masks_of_single_frames(masks_of, monkeypatch) -> None:
     single, batched = [], []

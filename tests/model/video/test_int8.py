@@ -47,6 +47,7 @@ def plain_scene(background, colour, noise: float = 1.0) -> tuple[list[np.ndarray
     return list(frames.clip(0, 255).astype(np.uint8)), torch.from_numpy(truth)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(("background", "colour", "noise"), [(230, 20, 1), (12, 40, 2)], ids=["dark on white", "night"])
 def test_8_bits_find_objects_on_a_plain_background(student, background, colour, noise, caplog) -> None:
     frames, truth = plain_scene(background, colour, noise)
@@ -57,6 +58,7 @@ def test_8_bits_find_objects_on_a_plain_background(student, background, colour, 
     assert iou(rounded, truth) > 0.7  # this student was not trained on the scene, and reaches about 0.8 in float32 too
 
 
+@pytest.mark.slow
 def test_float32_takes_over_if_8_bits_lose_an_object(student, monkeypatch, caplog) -> None:
     monkeypatch.setattr(Int8Student, "__call__", lambda self, inputs: torch.full(inputs.shape[1:], -9.0))
     frames, _ = plain_scene(230, 20)
@@ -64,6 +66,7 @@ def test_float32_takes_over_if_8_bits_lose_an_object(student, monkeypatch, caplo
     assert "on footage whose masks 8 bits would change" in caplog.text
 
 
+@pytest.mark.slow
 def test_float32_takes_over_if_torch_has_changed_a_kernel(student, monkeypatch, caplog) -> None:
     monkeypatch.setattr(torch.ops.onednn, "qconv_pointwise", torch.ops.aten.relu)  # takes other arguments
     frames, _ = plain_scene(230, 20)

@@ -156,6 +156,7 @@ def test_callbacks_get_every_batch_once():
     assert (batches, counts) == ([(0, 8), (8, 8), (16, 1)], [8, 16, 17])
 
 
+@pytest.mark.slow
 def test_memory_holds_two_batches_and_the_frames_of_the_gaps():
     alive, most = weakref.WeakValueDictionary(), 0
 

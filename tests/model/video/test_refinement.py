@@ -50,6 +50,7 @@ def test_a_thin_part_that_patches_lose_is_restored_at_any_resolution(scale):
     assert iou(found, mask) > 0.96
 
 
+@pytest.mark.slow
 @pytest.mark.shared
 def test_real_masks_that_are_coarse_and_too_wide_are_restored_better_than_by_the_crf():
     shared_or_skip(DAVIS)

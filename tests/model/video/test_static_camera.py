@@ -145,6 +145,7 @@ def test_an_object_is_reidentified_after_an_occlusion() -> None:
     assert ids.max() == len(pairs(truth, ids)) == 2
 
 
+@pytest.mark.slow
 def test_objects_that_enter_as_one_blob_are_divided_once_they_separate() -> None:
     """They stay together for longer than a lost track lives."""
     frames, truth = two_squares([(4 + frame, 16 + frame + max(0, frame - 50)) for frame in range(75)])
@@ -180,6 +181,7 @@ def test_a_new_track_survives_dropped_frames() -> None:
         assert tracker.update(frame, ids > 0, np.zeros(2), steps=3.0).keys() == {1, 2}
 
 
+@pytest.mark.slow
 def test_ids_survive_a_pan_and_a_newcomer_gets_its_own() -> None:
     """Two squares walk slowly. The pan takes the first out of the view, and brings in a third."""
     lefts = np.cumsum([0] * 26 + [9] * 8 + [0] * 26)
@@ -193,6 +195,7 @@ def test_ids_survive_a_pan_and_a_newcomer_gets_its_own() -> None:
     assert ids.max() == len(pairs(truth, ids)) == 3
 
 
+@pytest.mark.slow
 def test_fast_objects_without_texture_keep_their_ids() -> None:
     frames, truth = (np.stack(each) for each in zip(*traffic(60, 12, speed_px=12), strict=True))
     ids = tracked(list(np.broadcast_to(frames[0], frames.shape).copy()), truth)  # the optical flow is zero
@@ -205,6 +208,7 @@ def test_an_object_keeps_its_id_while_a_pole_cuts_it_in_two() -> None:
     assert ids.max() == len(pairs(truth, ids)) == 2
 
 
+@pytest.mark.slow
 def test_linking_outlasts_the_online_tracker() -> None:
     """The first square is hidden for 1.8 seconds."""
     frames, truth = two_squares([(4 + frame, 142) for frame in range(118)], hidden=slice(40, 98))

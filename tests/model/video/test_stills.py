@@ -53,6 +53,7 @@ def test_an_object_that_is_the_same_in_all_stills_is_dropped():
     assert np.array_equal(changed_objects(Seeds(masks=objects), frames).masks.numpy() > 0.5, animal)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("count", [3, 5, 14])
 def test_each_still_has_its_own_mask(count):
     frames, truth = animal_at(jumps(count))

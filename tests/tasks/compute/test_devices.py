@@ -54,6 +54,7 @@ def test_an_old_driver_is_explained_in_one_line(
     assert line.endswith("too old (found version 11040)); networks run on the CPU")
 
 
+@pytest.mark.slow
 def test_a_clip_is_segmented_despite_an_old_driver(monkeypatch: pytest.MonkeyPatch) -> None:
     break_cuda_driver(monkeypatch)
     scene = random_scene(7, (144, 256), num_frames=4, num_objects=1)

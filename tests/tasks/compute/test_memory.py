@@ -22,6 +22,7 @@ print(before - resident())
 """
 
 
+@pytest.mark.slow
 @pytest.mark.skipif(platform.libc_ver()[0] != "glibc", reason="other C libraries keep no such memory")
 def test_free_memory_between_arrays_goes_back() -> None:
     answer = subprocess.run([sys.executable, "-c", _CODE], capture_output=True, check=True, text=True)

@@ -16,6 +16,7 @@ from tasks.settings import Settings
 from tests.tasks.compute.test_shares import RAFT_RECIPE, RECIPE
 
 
+@pytest.mark.slow
 def test_four_short_videos_are_ingested_and_verified_without_ray(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:

@@ -68,6 +68,7 @@ def test_a_version_describes_its_videos_without_opening_a_shard(tmp_path: Path) 
     assert (snapshot.frames / first.path).uri == str(tmp_path / "dataset" / "frames" / first.path)
 
 
+@pytest.mark.slow
 def test_versions_are_listed_and_stay_open_over_checkpoints_of_the_log(tmp_path: Path) -> None:
     dataset = str(tmp_path)
     long_recipe = RECIPE.model_copy(update={"gaps": (1, -1, 2, -2, *range(3, 150))})  # the log must not cut it short

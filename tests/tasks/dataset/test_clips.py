@@ -87,6 +87,7 @@ def test_still_and_short_clips_are_marked() -> None:
     assert (single.mean_motion, single.is_static, single.too_short) == (None, False, True)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("num_writers", [1, 3])
 def test_each_clip_has_one_row_after_concurrent_writers(tmp_path: Path, num_writers: int) -> None:
     dataset = str(tmp_path)

@@ -62,6 +62,7 @@ REWRITES: dict[str, Callable[[DeltaTable], object]] = {
 }
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("rewrite", REWRITES)
 @pytest.mark.parametrize("name", TABLES)
 def test_a_rewritten_table_is_refused_until_it_is_restored(uri: str, name: str, rewrite: str) -> None:
@@ -149,6 +150,7 @@ def test_every_scalar_column_can_be_filtered(uri: str, name: str) -> None:
     require_filters_to_find_all_rows(DeltaTable(f"{uri}/{name}"))
 
 
+@pytest.mark.slow
 def test_a_log_that_release_0_2_wrote_without_deltalake_opens_and_is_continued(tmp_path: Path) -> None:
     """Commit n gave clip ``n % 3`` masks filled with n. Checkpoint 1 was pruned, and replaced masks were vacuumed."""
     uri = str(shutil.copytree(Path(__file__).parents[2] / "resources/dataset_own_log", tmp_path / "dataset"))

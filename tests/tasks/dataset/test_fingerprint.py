@@ -71,6 +71,7 @@ def originals(sequences: dict[str, list[NDArray[np.uint8]]]) -> dict[str, bytes]
     return {name: one for name, one in found.items() if one is not None}
 
 
+@pytest.mark.slow
 @pytest.mark.shared
 @pytest.mark.parametrize("kind", COPIES)
 def test_a_copy_is_near(
@@ -82,6 +83,7 @@ def test_a_copy_is_near(
         assert distance(copy, originals[name]) <= MAX_DISTANCE
 
 
+@pytest.mark.slow
 @pytest.mark.shared
 def test_different_clips_are_far(sequences: dict[str, list[NDArray[np.uint8]]], originals: dict[str, bytes]) -> None:
     assert len(originals) == 10

@@ -45,6 +45,7 @@ def enlarged(grid: Flow, height: int, width: int) -> Flow:
     return np.ascontiguousarray(flow.transpose(2, 0, 1))
 
 
+@pytest.mark.slow
 @given(
     hnp.arrays(np.float32, SIZES, elements=st.floats(-600, 600, width=32))
     | hnp.arrays(np.float32, SIZES, elements=st.floats(allow_nan=False, allow_infinity=False, width=32))

@@ -116,6 +116,7 @@ def test_masks_that_are_not_published_or_not_whole_are_not_seen(snapshot: Datase
         write_masks(snapshot.uri, clip, THINGS, objects_of(snapshot.clips[1]))
 
 
+@pytest.mark.slow
 def test_ids_above_255_are_read_back_and_have_a_format_of_their_own(snapshot: DatasetSnapshot) -> None:
     expected = [255, 256, 65_535]
     maps = [np.full((HEIGHT, WIDTH), number, np.uint16) for number in expected]

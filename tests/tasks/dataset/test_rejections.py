@@ -57,6 +57,7 @@ def test_rejections_of_concurrent_writers_are_all_counted(tmp_path: Path) -> Non
     assert [rejection.attempts for rejection in read_rejected(str(tmp_path))] == [9]
 
 
+@pytest.mark.slow
 def test_many_transactions_leave_few_files(tmp_path: Path) -> None:
     for number in range(MAX_SMALL_FILES + 5):
         record_rejected(str(tmp_path), [_rejection(f"{number}")])

@@ -127,6 +127,7 @@ def test_the_reason_of_a_dead_process_is_reported(
     assert probe(clip_of(long_video)).width == 1280  # the next clip is not affected
 
 
+@pytest.mark.slow
 def test_a_killed_server_is_replaced(long_video: Path) -> None:
     frames = iterate_frames(clip_of(long_video))
     next(frames)

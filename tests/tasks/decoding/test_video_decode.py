@@ -168,6 +168,7 @@ def test_frames_stream(tmp_path: Path) -> None:
     assert next(frames, None) is None
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("extension", "layout"),
     [(extension, "") for extension in CODECS] + [(".mp4", "faststart"), (".mp4", "frag_keyframe+empty_moov")],

@@ -140,6 +140,7 @@ def test_missing_folders_are_named(tmp_path: Path, benchmark: str, present: list
         open_benchmark(benchmark, str(tmp_path))
 
 
+@pytest.mark.slow
 def test_a_whole_benchmark_has_all_its_frames_and_masks(tmp_path: Path) -> None:
     (counts,) = BENCHMARKS["davis16"].copies.values()
     assert sum(counts.values()) == 1376  # Perazzi et al., CVPR 2016

@@ -45,6 +45,7 @@ def three_images(tmp_path: Path) -> Benchmark:
     return open_benchmark("ecssd", str(tmp_path))
 
 
+@pytest.mark.slow
 def test_every_number_of_a_video_is_labelled(benchmark_of_two: Benchmark, model_uri: str) -> None:
     seen: list[tuple[int, int, str]] = []
     job = EvaluationJob(model_uri=model_uri)
@@ -172,6 +173,7 @@ def test_ray_actors_find_the_same_as_one_process(
         evaluate(job, open_benchmark("davis16", str(root)), parallel=2)
 
 
+@pytest.mark.slow
 def test_scores_and_page_reach_the_run_that_trained_the_model(benchmark_of_two: Benchmark, tmp_path: Path) -> None:
     settings = Settings()
     run = find_or_create_run(settings, "training-1", tags={}, params={})
@@ -188,6 +190,7 @@ def test_scores_and_page_reach_the_run_that_trained_the_model(benchmark_of_two: 
         assert log_evaluation(replace(evaluation, report=elsewhere), settings) is None
 
 
+@pytest.mark.slow
 def test_sequences_are_scored_by_models_of_their_own(tmp_path: Path, model_uri: str) -> None:
     still = [np.full((72, 96, 3), 7, np.uint8)] * 4
     clips = {"moving": square_clip(5), "black": (still, square_clip(4)[1])}
@@ -203,6 +206,7 @@ def test_sequences_are_scored_by_models_of_their_own(tmp_path: Path, model_uri: 
     assert alone == {scores.name: scores for scores in adapted.report.sequences}
 
 
+@pytest.mark.slow
 def test_an_evaluation_that_was_cut_short_goes_on(
     benchmark_of_two: Benchmark, model_uri: str, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:

@@ -91,6 +91,7 @@ def test_scores_equal_trackeval(benchmark: str, tmp_path: Path) -> None:
     assert bool(summary.notes) == (benchmark != "MOT15")
 
 
+@pytest.mark.slow
 def test_the_evaluation_equals_trackeval_on_the_exported_file(tmp_path: Path) -> None:
     frames, masks = square_clip(6)
     boxes = [cv2.boundingRect(np.asarray(mask, np.uint8)) for mask in masks]

@@ -46,6 +46,7 @@ def amd_model(folder: Path) -> str:
     return str(folder)
 
 
+@pytest.mark.slow
 def test_classes_are_learned_and_a_stopped_training_goes_on(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(pascal_voc, "CHECKPOINT_EVERY_STEPS", 10)
     root, model = write_voc(tmp_path / "VOC2012"), amd_model(tmp_path / "model")
@@ -68,6 +69,7 @@ def test_classes_are_learned_and_a_stopped_training_goes_on(tmp_path: Path, monk
     assert fine_tune_on_voc(model, root, str(tmp_path / "out"), settings) == scores  # all steps are done
 
 
+@pytest.mark.slow
 def test_each_model_has_a_training_of_its_own(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:
     root, out, settings = write_voc(tmp_path / "VOC2012"), tmp_path / "out", FineTuning(num_steps=1, batch_size=1)
     first, second = (amd_model(tmp_path / name) for name in ("first", "second"))

@@ -118,6 +118,7 @@ def test_the_headline_comes_before_all_that_needed_labels(found: EvaluationRepor
     assert all(FOREGROUND_CHOICES[name].title in body.lower() for name in found.choices)
 
 
+@pytest.mark.slow
 def test_a_laptop_screen_shows_the_headline_once_and_cuts_nothing_off() -> None:
     dog = sequence("dog", 0.625)
     oracle = sequence("dog", 0.875).choices[LABEL_FREE]

@@ -78,6 +78,7 @@ def test_a_known_object_scores_near_one_without_labels(tmp_path: Path) -> None:
         assert row.measures["J"] == j[row.frame]
 
 
+@pytest.mark.slow
 def test_portrait_frames_score_as_they_are_with_amd(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     """AMD's released code turns portrait frames, but not their annotations. Here its network sees what is red."""
 
@@ -122,6 +123,7 @@ class Replay:
         return Segmentation(probabilities=torch.stack([1 - inside, inside], dim=1))
 
 
+@pytest.mark.slow
 def test_scores_equal_the_recorded_davis_tool() -> None:
     recorded, name = shared_or_skip(GOLDEN / "davis_metrics"), "scooter-black"
     sequence = open_benchmark("davis16", str(shared_or_skip(DAVIS)), [name]).sequences[0]

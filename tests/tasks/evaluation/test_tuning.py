@@ -24,6 +24,7 @@ def option(parameter: str, value: str | int, alignment: float, j: float | None =
     return TunedOption(parameter=parameter, value=value, alignment=alignment, j=j)
 
 
+@pytest.mark.slow
 def test_the_square_is_found_by_its_colour(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     clips = {name: square_clip(8, seed=seed) for seed, name in enumerate(("dog", "libby"))}
     dataset = ingest_here(write_davis(tmp_path / "davis", clips), str(tmp_path / "dataset"))

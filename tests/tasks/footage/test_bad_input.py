@@ -186,6 +186,7 @@ COMMANDS: dict[str, Callable[[str, Path], str]] = {
 }
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(("kind", "command"), [(kind, name) for kind, row in EXPECTED.items() for name in row])
 def test_every_command_meets_every_bad_clip(kind: str, command: str, tmp_path: Path) -> None:
     try:

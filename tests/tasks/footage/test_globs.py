@@ -12,6 +12,7 @@ FILES = ("a1.mp4", "a10.mp4", ".hidden.mp4", "b.txt", "day/a2.mp4", "day/late/a3
 PATTERNS = ("*", "*.mp4", "a?.mp4", "[dn]*", "*/*.mp4", "*/late/*", "**/a*.mp4", "day/**", "none/*", "b.txt/*")
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("store", ["disk", "memory", "s3", "zip"])
 def test_matches_are_those_of_fsspec(store, tmp_path, request):
     root = {"memory": f"memory://{tmp_path.name}"}.get(store, str(tmp_path / "footage"))

@@ -43,6 +43,7 @@ def sequences() -> dict[str, list[NDArray[np.uint8]]]:
     return davis_sequences(4) | davis_sequences(4, SHARED / "data" / "davis16_more")
 
 
+@pytest.mark.slow
 @pytest.mark.shared
 @pytest.mark.parametrize(("speed", "min_recall"), [(1, 0.98), (2, 0.98), (4, 0.90)])
 def test_real_cuts_are_found_and_fast_motion_is_not_a_cut(
@@ -66,6 +67,7 @@ def test_real_cuts_are_found_and_fast_motion_is_not_a_cut(
     assert len(found & made) >= min_recall * len(made)
 
 
+@pytest.mark.slow
 @pytest.mark.shared
 @pytest.mark.parametrize("speed", [1, 2, 4])
 def test_no_real_sequence_is_split(sequences: dict[str, list[NDArray[np.uint8]]], speed: int) -> None:
@@ -94,6 +96,7 @@ def test_a_fade_through_black_parts_two_scenes() -> None:
     assert 10 <= lengths[1] <= 14  # the black and what is nearly black
 
 
+@pytest.mark.slow
 @pytest.mark.shared
 @pytest.mark.parametrize(("gain", "offset"), [(1.8, 0), (0.15, 0), (1, 150), (0, 255), (0, 0)])
 @pytest.mark.parametrize("lit", [np.s_[8:9], np.s_[6:11], np.s_[:1], np.s_[:3], np.s_[-1:], np.s_[-3:], np.s_[10:]])
@@ -106,11 +109,13 @@ def test_flashes_and_exposure_jumps_are_no_cuts(
         assert shot_lengths(list(images)) == [18], name
 
 
+@pytest.mark.slow
 @pytest.mark.shared
 def test_repeated_frames_of_a_low_frame_rate_are_no_cuts(sequences: dict[str, list[NDArray[np.uint8]]]) -> None:
     assert cuts_of([image for image in sequences["drift-straight"][::3] for _ in range(3)]) == set()
 
 
+@pytest.mark.slow
 @pytest.mark.shared
 def test_a_cut_is_found_behind_a_flash_and_between_black_bars(sequences: dict[str, list[NDArray[np.uint8]]]) -> None:
     first, second = sequences["cows"][:10], sequences["libby"][:10]

@@ -2,8 +2,12 @@ from __future__ import annotations
 
 from pathlib import Path
 
+import pytest
+
 from benchmarks.million_videos import simulate
 from tasks.ingest_options import IngestPolicy
+
+pytestmark = pytest.mark.slow
 
 
 def test_many_batches_are_all_there_in_the_end(tmp_path: Path) -> None:

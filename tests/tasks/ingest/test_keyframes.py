@@ -145,6 +145,7 @@ def test_added_gaps_give_the_same_shards_as_one_ingest(dataset: str, tmp_path: P
     assert open_dataset(str(tmp_path)).clips[0].shards[0].path in shard_files(Path(dataset))
 
 
+@pytest.mark.slow
 def test_raft_is_the_estimator_also_for_small_frames(tmp_path: Path) -> None:
     weights, uri = str(shared_or_skip(SHARED / "data/optical_flow/raft-small.pth")), str(tmp_path / "dataset")
     recipe = make_recipe(replace(DEPLOYED, weights=weights, gaps="2"), uri)

@@ -98,6 +98,7 @@ def test_a_sample_is_bounded_and_leaves_nothing_behind(tmp_path: Path) -> None:
         SampleWorker(IngestJob(dataset_uri=dataset, recipe=RECIPE)).run(video)
 
 
+@pytest.mark.slow
 def test_a_plan_predicts_the_ingest(tmp_path: Path) -> None:
     for index, length in enumerate((12, 8)):
         write_clip(tmp_path / "footage" / f"clip{index}", length, index)

@@ -19,6 +19,8 @@ from tasks.weights.optical_flow import build_estimator
 from tests.shared import SHARED, shared_or_skip
 from tests.tasks.support.small_footage import IN_THIS_PROCESS
 
+pytestmark = pytest.mark.slow
+
 DATA = SHARED / "data" / "optical_flow"
 TORCHVISION_ERROR = {"RubberWhale": 0.32, "Urban2": 0.53}
 """In pixels, of torchvision's raft_small with these weights and 12 updates, on frames padded to multiples of 8."""

@@ -35,6 +35,7 @@ def dataset(tmp_path_factory: pytest.TempPathFactory) -> str:
     return ingest_here(root / "footage", str(root / "dataset"), make_recipe(FRAMES_ALONE))
 
 
+@pytest.mark.slow
 def test_amd_learns_from_it_and_gwm_says_what_is_missing(dataset: str, tmp_path: Path) -> None:
     settings, gwm = local_settings(tmp_path), tiny_experiment(num_steps=2, gaps=(1,))
     recording = gwm.recording.model_copy(update={"pictures_every_steps": 1})

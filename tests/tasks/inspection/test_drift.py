@@ -105,6 +105,7 @@ def darken(clip: Path) -> None:
         cv2.imwrite(str(file), cv2.imread(str(file)) // 3)
 
 
+@pytest.mark.slow
 def test_the_champion_looks_at_both_kinds_of_footage(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     settings, footage = local_settings(tmp_path / "home"), tmp_path / "footage"
     for seed in range(7):

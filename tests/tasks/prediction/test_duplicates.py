@@ -77,6 +77,7 @@ def test_a_long_video_loses_its_duplicates_with_a_bounded_look_ahead() -> None:
     assert scan.distinct_fraction == pytest.approx(1 / 2, abs=0.01)
 
 
+@pytest.mark.slow
 def test_masks_do_not_depend_on_duplicates(tmp_path: Path) -> None:
     names = ("01_every_frame_three_times", "01_same_without_copies")
     videos = [shared_or_skip(SHARED / f"cases/{name}.mp4") for name in names]

@@ -36,6 +36,7 @@ def test_presets_and_stored_names():
         choose_preset(str(MOTION_MODEL), crf="gwm", sam2=True)
 
 
+@pytest.mark.slow
 def test_results_and_scores_say_that_they_are_not_label_free(tmp_path):
     scene = random_scene(7, (72, 128), num_frames=4, num_objects=1)
     frames = [scene.frame(time) for time in range(4)]

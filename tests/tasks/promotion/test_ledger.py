@@ -115,6 +115,7 @@ def test_a_first_model_that_has_collapsed_is_not_the_champion(settings: Settings
     assert refused.replayed() == Decision(promote=False, reason=refused.reason)
 
 
+@pytest.mark.slow
 def test_old_versions_that_were_refused_are_deleted(settings: Settings, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(ledger, "REJECTED_KEPT", 1)
     promote("models:/birds/1", "", settings)

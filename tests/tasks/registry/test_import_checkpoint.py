@@ -70,6 +70,7 @@ def refused(settings: Settings, source: Path | str, message: str, **options: str
 # A released GWM head.
 
 
+@pytest.mark.slow
 def test_a_released_head_on_its_backbone_is_a_registered_model(settings: Settings, head: State, tmp_path: Path) -> None:
     torch.save(dino_state(12), tmp_path / "dino.pth")
     checkpoint = detectron2(head, tmp_path / "checkpoint_best.pth")
@@ -88,6 +89,7 @@ def test_a_released_head_on_its_backbone_is_a_registered_model(settings: Setting
     assert "checkpoint_best.pth" in tags["gwm.imported_from"]
 
 
+@pytest.mark.slow
 def test_the_imported_network_computes_the_same_as_the_released_code(
     settings: Settings, head: State, tmp_path: Path
 ) -> None:
@@ -130,6 +132,7 @@ def recorded_shape(name: str, tensor: torch.Tensor) -> list[int]:
     return [48 if widened and axis == 1 else size for axis, size in enumerate(tensor.shape)]
 
 
+@pytest.mark.slow
 def test_a_head_that_is_not_whole_is_an_error(settings: Settings, head: State, tmp_path: Path) -> None:
     torch.save(dino_state(12), tmp_path / "dino.pth")
     name = "sem_seg_head.predictor.mask_embed.layers.1.weight"
@@ -160,6 +163,7 @@ def backbones() -> dict[str, State]:
     }
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("kind", ["dino", "swin", "resnet"])
 def test_a_backbone_becomes_weights_under_a_name(settings: Settings, tmp_path: Path, kind: str) -> None:
     file = tmp_path / f"their {kind}.v2.pth"

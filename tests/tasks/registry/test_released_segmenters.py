@@ -14,6 +14,8 @@ from tests.shared import GOLDEN, shared_or_skip
 from tests.tasks.support.checkpoints import released_segmenter
 from tests.tasks.support.training_data import local_settings
 
+pytestmark = pytest.mark.slow
+
 
 @pytest.mark.parametrize("name", ["amd", "rcf"])
 def test_a_released_segmenter_is_a_model(name: str, tmp_path: Path) -> None:

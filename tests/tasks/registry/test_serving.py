@@ -87,6 +87,7 @@ def log_as_earlier_release(settings: Settings, name: str, folder: Path) -> str:
     return run.run_id
 
 
+@pytest.mark.slow
 def test_models_of_earlier_releases_warn_and_can_be_repaired(tmp_path: Path, caplog: pytest.LogCaptureFixture) -> None:
     settings = Settings()
     client, run = mlflow_client(settings), log_as_earlier_release(settings, "old", tmp_path)

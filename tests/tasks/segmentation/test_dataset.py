@@ -43,6 +43,7 @@ def footage(tmp_path_factory: pytest.TempPathFactory) -> Path:
     return root
 
 
+@pytest.mark.slow
 def test_masks_are_those_of_segment_and_a_repeated_run_does_nothing(
     footage: Path, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -80,6 +81,7 @@ def test_tracks_that_were_filtered_out_are_reported(footage: Path, tmp_path: Pat
     assert "--min-size 0.9 removed" in found.warnings["fox"]
 
 
+@pytest.mark.slow
 def test_another_model_and_another_release_make_masks_anew(
     footage: Path, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:

@@ -48,6 +48,7 @@ def test_refined_masks_follow_the_object(name: str, benchmark: Benchmark) -> Non
     assert f"label-free foreground, CRF {name}" in refined.rows[0].tiles
 
 
+@pytest.mark.slow
 def test_every_number_names_the_crf(benchmark: Benchmark, tmp_path: Path) -> None:
     settings = Settings()
     run = find_or_create_run(settings, "training-1", tags={}, params={})

@@ -51,6 +51,7 @@ def test_a_recording_is_known_by_its_content(tmp_path: Path) -> None:
     assert [each["start"] for each in scan(tmp_path, min_distance=99)] == [first["start"]]
 
 
+@pytest.mark.slow
 def test_a_file_that_has_grown_has_each_event_once(tmp_path: Path) -> None:
     file = write(tmp_path / "card/20240506120000.ts", frames(4, QUICK) + frames(2, QUICK))
     whole = file.read_bytes()
@@ -60,6 +61,7 @@ def test_a_file_that_has_grown_has_each_event_once(tmp_path: Path) -> None:
     assert [round(each["offset_seconds"] / 4) for each in scan(tmp_path)] == [0, 1]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("is_error", [False, True])
 def test_an_interrupted_scan_keeps_the_events_that_it_has_not_replaced(tmp_path, monkeypatch, is_error: bool) -> None:
     for hour in (10, 11, 12):
@@ -82,6 +84,7 @@ def test_an_interrupted_scan_keeps_the_events_that_it_has_not_replaced(tmp_path,
     assert after[0]["id"] != before[0]["id"]
 
 
+@pytest.mark.slow
 def test_a_folder_of_4a3253b_keeps_its_regions_and_events(tmp_path: Path) -> None:
     """That commit scanned ``card`` with a line on each of its cameras, IMAG and REC. REC was really two."""
     shutil.copytree(ROOT / "tests/tasks/watch/4a3253b", tmp_path, dirs_exist_ok=True)

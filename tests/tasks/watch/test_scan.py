@@ -29,6 +29,7 @@ def pixels(*videos: Path) -> list[bytes]:
     return found
 
 
+@pytest.mark.slow
 def test_the_analysis_goes_on_while_a_clip_is_made(tmp_path: Path, monkeypatch) -> None:
     has_second_start, waits = threading.Event(), []
 
@@ -47,6 +48,7 @@ def test_the_analysis_goes_on_while_a_clip_is_made(tmp_path: Path, monkeypatch) 
     assert [event.clip is not None for event in events] == [False, False, True, True]
 
 
+@pytest.mark.slow
 def test_an_object_that_stops_between_two_files_is_one_event_with_one_copied_clip(tmp_path: Path, monkeypatch) -> None:
     monkeypatch.setenv("GWM_FOOTAGE", str(tmp_path / "footage"))
     images = frames(27, [(11.5, -0.07), (12.5, 0.35), (15.5, 0.35), (17, 1.07)])
@@ -74,6 +76,7 @@ def test_an_object_that_stops_between_two_files_is_one_event_with_one_copied_cli
     assert all(10 * FPS <= len(pixels(path)) <= 11.5 * FPS for path in samples)
 
 
+@pytest.mark.slow
 def test_the_command_skips_a_broken_file_and_a_second_scan_replaces_the_events(tmp_path: Path) -> None:
     os.utime(write(tmp_path / "gate_001.mp4", frames(3.5)), (NOON + 4, NOON + 4))
     (tmp_path / "gate_002.mp4").write_bytes(b"not a video")
@@ -90,6 +93,7 @@ def test_the_command_skips_a_broken_file_and_a_second_scan_replaces_the_events(t
     assert sorted(map(str, out.glob("clips/*/*"))) == [str(out / ended["thumbnail"]), str(out / ended["clip"])]
 
 
+@pytest.mark.slow
 def test_no_clip_joins_two_views_or_lasts_through_a_pause(tmp_path: Path) -> None:
     whole = write(tmp_path / "whole.mp4", frames(3) + frames(3), b_frames=2)
     with av.open(str(whole)) as source, av.open(str(tmp_path / "VID_001.mkv"), "w") as paused:

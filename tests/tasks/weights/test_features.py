@@ -14,6 +14,7 @@ from tasks.evaluation._scores import GROUND_TRUTH_PER_FRAME
 from tasks.weights.features import MergingFeatures
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("name", ["colour", "motion", "dino"])
 def test_segments_merge_by_any_features(name, benchmark_of_two, model_uri, tmp_path):
     weights = str(tmp_path / "dino.safetensors") if name == "dino" else None

@@ -19,6 +19,8 @@ from tasks.segmentation.runs._cost import SAMPLE_FRAMES, start_of
 from tasks.settings import Settings
 from tests.tasks.segmentation.runs.test_segment import write_frames, write_video
 
+pytestmark = pytest.mark.slow
+
 
 def plan(*arguments: str | Path) -> str:
     result = CliRunner().invoke(app, list(map(str, arguments)))

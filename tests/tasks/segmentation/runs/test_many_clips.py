@@ -20,6 +20,7 @@ from tests.tasks.segmentation.results.test_gallery import write_result
 KILLED = "0" * 32
 
 
+@pytest.mark.slow
 def test_many_clips_are_all_segmented_and_listed(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setenv("GWM_FEATURES", "none")
     write_footage(tmp_path, 100)

@@ -7,8 +7,12 @@ import tracemalloc
 from concurrent.futures import Executor, Future
 from pathlib import Path
 
+import pytest
+
 from tests.tasks.segmentation.runs.test_segment import run, write_video
 from tests.tasks.support.moving_square import HEIGHT, WIDTH, ColourMethod
+
+pytestmark = pytest.mark.slow
 
 
 class ImmediateExecutor(Executor):

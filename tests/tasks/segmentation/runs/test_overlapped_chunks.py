@@ -19,6 +19,8 @@ from tasks.settings import Settings
 from tasks.visualisation.video import VideoWriter
 from tests.tasks.support.predictors import in_memory
 
+pytestmark = pytest.mark.slow
+
 
 def test_the_ids_are_those_of_one_thread_and_an_error_stops_both(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch

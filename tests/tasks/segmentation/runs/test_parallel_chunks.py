@@ -62,6 +62,7 @@ def _every_clip_is_long(monkeypatch: pytest.MonkeyPatch) -> None:
         monkeypatch.setattr(f"tasks.segmentation.runs._parallel_chunks.{name}", 1)
 
 
+@pytest.mark.slow
 @pytest.mark.usefixtures("_every_clip_is_long")
 def test_chunks_by_several_processes_are_those_of_one(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr("tasks.prediction._clips.MAX_CHUNK_FRAMES", 7)
