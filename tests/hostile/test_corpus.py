@@ -97,12 +97,14 @@ def test_every_input_ends_as_it_has_to(ingested: Ingested) -> None:
     assert len(got) >= 40
 
 
+@pytest.mark.slow
 def test_no_rejection_is_an_internal_error_or_has_control_characters(ingested: Ingested) -> None:
     for rejection in ingested.rejections.values():
         assert rejection.reason not in ("internal", "crashed", "timeout"), rejection
         assert rejection.detail == printable(rejection.detail)
 
 
+@pytest.mark.slow
 def test_no_file_outside_was_opened_and_no_connection_made(ingested: Ingested, watch: Watch, canary: Path) -> None:
     assert not ingested.was_opened
     assert not ingested.was_connected

@@ -27,7 +27,6 @@ def _tell_again() -> None:
     former.tell.cache_clear()
 
 
-@pytest.mark.slow
 def test_nothing_that_a_release_offered_is_gone() -> None:
     """After adding something: ``python -m tests.resources.record_surface``."""
     assert set(SURFACE.read_text().splitlines()) - surface() == set()
