@@ -45,6 +45,7 @@ def titles(page: Path, choice: str = "") -> list[str]:
     return re.findall(r'<div class="text"><b>(.*?)</b><div', gallery)
 
 
+@pytest.mark.slow
 def test_a_browser_lists_searches_and_sorts_the_clips(tmp_path: Path) -> None:
     results = ResultFolder(location(tmp_path))
     doubts = {"fox1": None, "fox2": "nothing found", "fox10": None, "b": None}
