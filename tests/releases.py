@@ -2,8 +2,11 @@
 
 from __future__ import annotations
 
+import io
+import lzma
 import sqlite3
 import tarfile
+from functools import cache
 from pathlib import Path
 
 RELEASES = Path(__file__).parent / "resources" / "releases"
@@ -11,15 +14,21 @@ NAMES = sorted(path.name.removesuffix(".tar.xz") for path in RELEASES.glob("*.ta
 """Commits of the releases."""
 
 
+@cache
+def _archive(name: str) -> bytes:
+    return lzma.decompress((RELEASES / f"{name}.tar.xz").read_bytes())
+
+
 def unpack(name: str, place: Path) -> Path:
     """Unpack the sample of a release into an empty folder, as if it had been written there."""
-    with tarfile.open(RELEASES / f"{name}.tar.xz") as packed:
+    with tarfile.open(fileobj=io.BytesIO(_archive(name))) as packed:
         packed.extractall(place, filter="data")
     then = (place / "place.txt").read_bytes()
-    for pattern in ("*.json", "*.sql", "MLmodel"):
-        for file in place.rglob(pattern):
-            file.write_bytes(file.read_bytes().replace(then, str(place).encode()))
+    for file in place.rglob("*"):
+        if file.name.endswith((".json", ".jsonl", ".sql", "MLmodel")) and then in (content := file.read_bytes()):
+            file.write_bytes(content.replace(then, str(place).encode()))
     with sqlite3.connect(place / "home" / "mlflow.db") as database:
+        database.execute("PRAGMA synchronous = OFF")
         database.executescript((place / "home" / "mlflow.sql").read_text())
     database.close()
     return place

@@ -5,8 +5,8 @@ from __future__ import annotations
 import json
 import re
 import time
-import urllib.request
-from collections.abc import Callable
+from collections.abc import Callable, Iterator
+from functools import cache
 from itertools import pairwise
 from pathlib import Path
 from typing import Any
@@ -19,9 +19,10 @@ from PIL import Image
 import gwm
 from pipelines.review import review_page
 from pipelines.runtime import EXPERIMENTS
+from pipelines.watch import watch_page
 from tasks.dataset import SCHEMA_VERSION, list_versions, open_dataset, present_videos
 from tasks.dataset.masks import MaskMethod, publish_masks, write_masks
-from tasks.dataset.pseudo_labels import read_pseudo_labels, sample_windows
+from tasks.dataset.pseudo_labels import Window, read_pseudo_labels, sample_windows
 from tasks.dataset.rejections import read_rejected
 from tasks.errors import ConfigError, NewerReleaseError
 from tasks.evaluation import describe_model
@@ -34,13 +35,16 @@ from tasks.registry import find_alias, load_model, resolve_model
 from tasks.release import RELEASE, VERSION
 from tasks.segmentation.provenance import read_chunk
 from tasks.settings import Settings
+from tasks.storage import location
 from tasks.training import TrainingResult, config_as_started, train
+from tasks.training.data import TrainingLoader
+from tasks.watch import Watcher, WatchOptions
 from tests.releases import NAMES, unpack
-from tests.resources.make_release import HALF, TRAIN
+from tests.resources.make_release import HALF, REGIONS, TRAIN, request_json
 
 pytestmark = pytest.mark.slow
 
-FIRST, SECOND, THIRD, FOURTH = "fa3348c", "9380715", "4379383", "b47bc6c"
+FIRST, SECOND, THIRD, FOURTH, FIFTH = "fa3348c", "9380715", "4379383", "b47bc6c", "4a3253b"
 
 
 @pytest.fixture(params=NAMES)
@@ -48,12 +52,26 @@ def release(request: pytest.FixtureRequest) -> str:
     return request.param
 
 
+@pytest.fixture(scope="module")
+def shared_sample(tmp_path_factory: pytest.TempPathFactory) -> Callable[[str], Path]:
+    return cache(lambda release: unpack(release, tmp_path_factory.mktemp("release")))
+
+
 @pytest.fixture
-def then(release: str, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Path:
-    """The folder in which the commands of ``release`` were called."""
-    monkeypatch.chdir(unpack(release, tmp_path))
-    monkeypatch.setenv("GWM_HOME", str(tmp_path / "home"))
-    return tmp_path
+def own_sample(release: str, tmp_path: Path) -> Path:
+    return unpack(release, tmp_path)
+
+
+writes = pytest.mark.usefixtures("own_sample")
+
+
+@pytest.fixture
+def then(release: str, shared_sample: Callable[[str], Path], request: pytest.FixtureRequest, monkeypatch) -> Path:
+    """The folder in which the commands of ``release`` were called. Tests without ``writes`` share it."""
+    folder = request.getfixturevalue("own_sample") if "own_sample" in request.fixturenames else shared_sample(release)
+    monkeypatch.chdir(folder)
+    monkeypatch.setenv("GWM_HOME", str(folder / "home"))
+    return folder
 
 
 @pytest.fixture
@@ -75,11 +93,18 @@ def train_again(settings: Settings, *options: str, training_id: str | None = Non
 
 
 def test_there_is_a_sample_of_each() -> None:
-    """Of this release, too: ``docs/development.md`` says how to make it."""
-    assert {FIRST, SECOND, THIRD, FOURTH, RELEASE} <= set(NAMES)
+    """``docs/development.md`` says how to make one. A tagged release needs its own."""
+    assert {FIRST, SECOND, THIRD, FOURTH, FIFTH, "0.2.0"} <= set(NAMES)
+    assert VERSION != RELEASE or RELEASE in NAMES
 
 
-def test_a_training_that_was_cut_short_goes_on_by_the_same_command(then: Path, settings: Settings) -> None:
+@writes
+def test_a_training_that_was_cut_short_goes_on_by_the_same_command(then: Path, settings: Settings, monkeypatch) -> None:
+    def first_and_last(loader: TrainingLoader, start: int, stop: int) -> Iterator[Any]:
+        """The steps in between use nothing of the earlier release."""
+        return ((step, loader.batch(step)) for step in (start, start + 1, stop - 1))
+
+    monkeypatch.setattr(TrainingLoader, "iterate", first_and_last)
     (begun,) = {file.parents[2].name for file in then.glob("home/runs/*/checkpoints/*/checkpoint.json")}
     result = train_again(settings, *HALF)
     assert (result.training_id, result.resumed_from_step, result.num_steps) == (begun, 2, 60)
@@ -147,6 +172,7 @@ def test_a_dataset_has_all_that_was_ingested(then: Path) -> None:
     ]
 
 
+@writes
 def test_a_dataset_gets_masks_beside_its_frames(then: Path) -> None:
     frames = {path: path.read_bytes() for path in Path("dataset/frames").rglob("*") if path.is_file()}
     clip = open_dataset("dataset").clips[0]
@@ -157,7 +183,7 @@ def test_a_dataset_gets_masks_beside_its_frames(then: Path) -> None:
     assert frames == {path: path.read_bytes() for path in Path("dataset/frames").rglob("*") if path.is_file()}
 
 
-@pytest.mark.parametrize("release", [THIRD, FOURTH], indirect=True)
+@pytest.mark.parametrize("release", [THIRD, FOURTH, FIFTH], indirect=True)
 def test_masks_in_a_dataset_read_as_they_did(then: Path) -> None:
     recorded = np.load("dataset_masks.npz")
     methods = recorded["methods"].tolist()
@@ -168,7 +194,7 @@ def test_masks_in_a_dataset_read_as_they_did(then: Path) -> None:
         np.testing.assert_array_equal([frame["objects"].numpy() for frame in frames], expected)
 
 
-@pytest.mark.parametrize("release", [THIRD, FOURTH], indirect=True)
+@pytest.mark.parametrize("release", [THIRD, FOURTH, FIFTH], indirect=True)
 def test_a_things_model_predicts_as_it_did_and_segments(then: Path, settings: Settings) -> None:
     recorded = np.load("things_answers.npz")
     mlflow.set_tracking_uri(settings.tracking_uri)
@@ -179,7 +205,8 @@ def test_a_things_model_predicts_as_it_did_and_segments(then: Path, settings: Se
     assert ("model", "models:/things/1") in [(link.kind, link.name) for link in trace(str(clip.folder), settings).links]
 
 
-@pytest.mark.parametrize("release", [THIRD, FOURTH], indirect=True)
+@pytest.mark.parametrize("release", [THIRD, FOURTH, FIFTH], indirect=True)
+@writes
 def test_a_corrected_result_opens_and_can_be_corrected_further(then: Path) -> None:
     def read(kind: str) -> np.ndarray:
         return np.stack([np.asarray(Image.open(file)) for file in sorted(then.glob(f"corrected/c/{kind}/*.png"))])
@@ -192,10 +219,7 @@ def test_a_corrected_result_opens_and_can_be_corrected_further(then: Path) -> No
     with review_page(then / "corrected") as page:
 
         def request(route: str, body: object = None) -> Any:
-            headers = {"Origin": page.address.rsplit("/", 2)[0], "Content-Type": "application/json"}
-            data = None if body is None else json.dumps(body).encode()
-            with urllib.request.urlopen(urllib.request.Request(f"{page.address}clips/0/{route}", data, headers)) as got:
-                return json.load(got)
+            return request_json(page.address, f"clips/0/{route}", body)
 
         state = request("state")
         assert (state["saved"], state["touched"], state["confirmed"]) == (True, [2], [0])
@@ -209,7 +233,7 @@ def test_a_corrected_result_opens_and_can_be_corrected_further(then: Path) -> No
     np.testing.assert_array_equal(read("found"), predicted)
 
 
-@pytest.mark.parametrize("release", [FOURTH], indirect=True)
+@pytest.mark.parametrize("release", [FOURTH, FIFTH], indirect=True)
 def test_a_realtime_model_predicts_and_segments_as_it_did(then: Path, settings: Settings) -> None:
     recorded = np.load("student_answers.npz")
     mlflow.set_tracking_uri(settings.tracking_uri)
@@ -217,12 +241,15 @@ def test_a_realtime_model_predicts_and_segments_as_it_did(then: Path, settings: 
     np.testing.assert_allclose(found["probabilities"], recorded["probabilities"], atol=1e-4)
     before = np.asarray(gwm.Masks("student_masks/camera/masks"))
     now = np.asarray(gwm.segment("footage/camera", model="models:/cameras/1", out="again").masks)
-    assert before.any((1, 2)).all()
+    assert before[1:].any((1, 2)).all()  # a causal model needs one frame for its plate
     assert (before & now).sum() / (before | now).sum() > 0.99  # other CPUs round differently
 
 
-@pytest.mark.parametrize("release", [FOURTH], indirect=True)
-def test_pseudo_labels_are_found_and_read(then: Path) -> None:
+@pytest.mark.parametrize("release", [FOURTH, FIFTH], indirect=True)
+def test_pseudo_labels_can_still_be_read(then: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    """Training no longer looks for them, because their folder does not name the teacher's weights."""
+    folder = location("camera_dataset/pseudo_labels/no-features-quick-0.2.0")
+    monkeypatch.setattr(Window, "file", lambda window, _: folder / f"{window.key}.npz")
     (window,) = sample_windows([open_dataset("camera_dataset")], 2400).windows
     labels = read_pseudo_labels(window, "no-features-quick")
     masks = np.stack([np.asarray(Image.fromarray(each).resize((80, 48))) > 127 for each in labels])
@@ -230,13 +257,62 @@ def test_pseudo_labels_are_found_and_read(then: Path) -> None:
     assert (masks & square).sum() / (masks | square).sum() > 0.8
 
 
-@pytest.mark.parametrize("release", [FOURTH], indirect=True)
+@pytest.mark.parametrize("release", [FOURTH, FIFTH], indirect=True)
 def test_a_result_of_sam2_opens_and_says_that_it_is_not_label_free(then: Path, settings: Settings) -> None:
     clip = gwm.Clip(source="footage/camera", folder="sam2_masks/camera")
     assert [each.frames for each in clip.objects] == [list(range(24))]
     origin = read_chunk(Path("sam2_masks/camera/masks/00003.png").read_bytes(), "mask")
     assert (origin.format, origin.supervised_model) == (3, "SAM 2")
     assert "footage/camera" in {link.kind: link for link in trace(str(clip.folder), settings).links}["footage"].name
+
+
+@pytest.mark.parametrize("release", [FIFTH], indirect=True)
+def test_a_dinov2_model_predicts_as_it_did(then: Path, settings: Settings) -> None:
+    recorded = np.load("dino_answers.npz")
+    mlflow.set_tracking_uri(settings.tracking_uri)
+    found = mlflow.pyfunc.load_model("models:/dino/1").predict(recorded["images"])
+    np.testing.assert_allclose(found["probabilities"], recorded["probabilities"], atol=1e-4)
+    assert recorded["probabilities"].std() > 0.01
+
+
+@pytest.mark.parametrize("release", [FOURTH, FIFTH], indirect=True)
+@writes
+def test_the_same_command_keeps_a_corrected_result(then: Path, caplog: pytest.LogCaptureFixture) -> None:
+    origin = then / "corrected/c/provenance.json"  # the stored key covers the paths that unpacking has changed
+    origin.write_text(origin.read_text().replace(str(then), Path("place.txt").read_text()))
+    files = {file: file.read_bytes() for file in then.glob("corrected/c/**/*.*")}
+    gwm.segment("footage/c", quick=True, out="corrected")
+    assert {file: file.read_bytes() for file in files} == files
+    assert "kept, because it was reviewed or corrected" in caplog.text
+
+
+@pytest.mark.parametrize("release", [FIFTH], indirect=True)
+@writes
+def test_the_same_command_renews_an_uncorrected_result(then: Path) -> None:
+    gwm.segment("footage/c", model="models:/dino/1", out="dino_masks")
+    assert json.loads(Path("dino_masks/c/result.json").read_bytes())["release"] == VERSION
+
+
+@pytest.mark.parametrize("release", [FIFTH], indirect=True)
+@writes
+def test_a_watch_folder_keeps_its_events_and_regions(then: Path, settings: Settings) -> None:
+    def shown() -> dict[str, Any]:
+        options = WatchOptions.parse(settings, out="watch", model=None, keep="1GB", record=False)
+        with Watcher([], options, settings) as watcher, watch_page(watcher) as page:
+            return request_json(page, "state") | request_json(page, "day")
+
+    def passages(page: dict[str, Any]) -> list[Any]:
+        events = page["events"]
+        return [(each["camera"], each["zones"], [at["direction"] for at in each["crossings"]]) for each in events]
+
+    recorded, now = json.loads(Path("watch_page.json").read_bytes()), shown()
+    assert [(each["camera"], each["drawn"]) for each in now["cameras"]] == [("gate", REGIONS)]
+    assert sorted(passages(now)) == [("gate", ["yard"], ["in"]), ("gate", ["yard"], ["out"])]
+    for before, event in zip(recorded["events"], now["events"], strict=True):
+        assert {key: event[key] for key in before} == before
+        assert all((then / "watch" / event[key]).is_file() for key in ("clip", "thumbnail"))
+    list(gwm.watch("recordings", out="watch"))
+    assert passages(shown()) == passages(recorded)  # neither lost nor doubled
 
 
 def test_scores_are_read(then: Path) -> None:
@@ -265,6 +341,7 @@ def a_newer(text: str) -> str:
     ],
     ids=["training", "checkpoint", "model", "decision", "provenance", "scores"],
 )
+@writes
 def test_a_record_of_a_newer_release_is_refused(
     pattern: str, read: Callable[[Settings], Any], then: Path, settings: Settings
 ) -> None:
@@ -284,6 +361,7 @@ def half(settings: Settings) -> str:
 
 
 @pytest.mark.parametrize("release", [SECOND], indirect=True)
+@writes
 def test_a_dataset_of_a_newer_release_is_refused_and_not_made_again(then: Path) -> None:
     (log,) = then.glob("dataset/frames/_delta_log/*0.json")
     newer = log.read_text().replace(

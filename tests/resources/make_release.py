@@ -7,7 +7,7 @@
 later release reads, or that are duplicates, are left out: previews, overlays and the checkpoints of finished runs.
 Releases without ``gwm review`` have no dataset masks, ``things`` model or corrected result in their samples, and
 those without ``--sam2`` have no ``realtime`` model, pseudo-labels or result by SAM 2. SAM 2 is downloaded, unless
-``GWM_WEIGHTS_DIR`` has it.
+``GWM_WEIGHTS_DIR`` has it. Releases with ``gwm watch`` add its folder and a ``gwm_dinov2`` model.
 """
 
 from __future__ import annotations
@@ -23,6 +23,9 @@ import tarfile
 import tempfile
 import time
 import urllib.request
+from collections.abc import Callable, Iterator
+from contextlib import contextmanager
+from functools import partial
 from pathlib import Path
 from typing import Any
 
@@ -46,6 +49,17 @@ REALTIME = (
     *("--set", "method.teacher=no-features-quick", "--set", "method.crop_size=[64,64]"),
     *("--set", "optimisation.num_steps=12", "--set", "optimisation.global_batch_size=4"),
 )
+DINO = (
+    *("train", "--experiment", "gwm_dinov2", "--dataset", "dataset", "--register", "dino"),
+    *("--set", "method.dino={features: vit.safetensors, channels: 64, blocks: [1], decoder: linear}"),
+    *("--set", "method.image_size=[32,64]", "--set", "method.flow_size=[16,32]"),
+    *("--set", "optimisation.num_steps=60", "--set", "optimisation.global_batch_size=4"),
+)
+REGIONS = {
+    "lines": {"entrance": [[0.5, 0.0], [0.5, 1.0]]},
+    "zones": {"yard": [[0.6, 0.0], [1.0, 0.0], [1.0, 1.0], [0.6, 1.0]]},
+    "ignore": {"sky": [[0.0, 0.0], [1.0, 0.0], [1.0, 0.1]]},
+}
 CORRECTIONS = (
     {"do": "stroke", "frame": 2, "points": [(54, 6)], "radius": 4, "object": "new"},
     {"do": "name", "object": 1, "name": "square"},
@@ -53,7 +67,7 @@ CORRECTIONS = (
 )
 LEFT_OUT = {
     *("davis", "broken", "pictures", "candidates", "candidates.json", "evaluation", "services", "prefect", "models"),
-    *("overlay.mp4", "index.html", "preview.jpg", ".summary.json", "mlflow.db"),
+    *("overlay.mp4", "index.html", "preview.jpg", "mlflow.db"),
     "gwm_source.zip",  # a copy of the release's code, which is used only where gwm is not installed
 }
 
@@ -133,28 +147,36 @@ def segment_dataset() -> None:
     )
 
 
+def request_json(page: str, route: str, body: object = None) -> Any:
+    """GET a route of a page, or POST ``body`` to it."""
+    headers = {"Origin": page.rsplit("/", 2)[0], "Content-Type": "application/json"}
+    data = None if body is None else json.dumps(body).encode()
+    with urllib.request.urlopen(urllib.request.Request(page + route, data, headers)) as response:
+        return json.load(response)
+
+
+@contextmanager
+def served(*arguments: str) -> Iterator[Callable[..., Any]]:
+    """Run a command that serves a page, and yield ``request_json`` for that page."""
+    pipes: dict[str, Any] = {"stdout": subprocess.PIPE, "stderr": subprocess.STDOUT, "text": True}
+    with subprocess.Popen(gwm(*arguments), cwd=PLACE, env=os.environ | {"PYTHONUNBUFFERED": "1"}, **pipes) as server:
+        try:
+            words = (word for line in server.stdout or () for word in line.split())
+            yield partial(request_json, next(word for word in words if word.startswith("http://")))
+        finally:
+            server.terminate()
+
+
 def correct_a_result() -> None:
     """Segment a clip whose footage stays in the sample, and correct it through the routes of the review page."""
     shutil.copytree(PLACE / "davis/JPEGImages/480p/a", PLACE / "footage/c")
     run("segment", "footage/c", "--quick", "--format", "coco", "--out", "corrected")
-    command, unbuffered = gwm("review", "corrected", "--no-browser"), os.environ | {"PYTHONUNBUFFERED": "1"}
-    with subprocess.Popen(command, cwd=PLACE, stdout=subprocess.PIPE, text=True, env=unbuffered) as server:
-        try:
-            page = next(word for line in server.stdout or () for word in line.split() if word.startswith("http://"))
-
-            def request(route: str, body: object = None) -> Any:
-                headers = {"Origin": page.rsplit("/", 2)[0], "Content-Type": "application/json"}
-                data = None if body is None else json.dumps(body).encode()
-                with urllib.request.urlopen(urllib.request.Request(page + route, data, headers)) as response:
-                    return json.load(response)
-
-            for correction in CORRECTIONS:
-                request("clips/0/corrections", correction)
-            request("clips/0/save", {})
-            while not (PLACE / "corrected/c/found").exists():
-                time.sleep(0.5)
-        finally:
-            server.terminate()
+    with served("review", "corrected", "--no-browser") as request:
+        for correction in CORRECTIONS:
+            request("clips/0/corrections", correction)
+        request("clips/0/save", {})
+        while not (PLACE / "corrected/c/found").exists():
+            time.sleep(0.5)
 
 
 def train_student() -> None:
@@ -170,6 +192,33 @@ def train_student() -> None:
     keep_answers("models:/cameras/1", "student_answers.npz")
     run("segment", "footage/camera", "--model", "models:/cameras/1", "--out", "student_masks")
     run("segment", "footage/camera", "--quick", "--sam2", "--out", "sam2_masks")
+
+
+def train_dino() -> None:
+    """Register a ``gwm_dinov2`` model on the tiny ViT, and record its predictions and masks."""
+    run(*DINO)
+    keep_answers("models:/dino/1", "dino_answers.npz")
+    run("segment", "footage/c", "--model", "models:/dino/1", "--out", "dino_masks")
+
+
+def watch_recordings() -> None:
+    """Scan two recordings of a passing ball, draw regions on the page, scan again, and record what the page shows."""
+    (PLACE / "recordings").mkdir(exist_ok=True)
+    scene = cv2.resize(np.random.default_rng(4).integers(40, 160, (12, 20, 3), np.uint8), (160, 96))
+    for hour, direction in ((12, 1), (13, -1)):
+        file = PLACE / f"recordings/gate_20240506{hour}0000.mp4"
+        video = cv2.VideoWriter(str(file), cv2.VideoWriter.fourcc(*"mp4v"), 10, (160, 96))
+        for index in range(40):
+            video.write(cv2.circle(scene.copy(), (80 + direction * 7 * (index - 24), 56), 11, (20, 20, 240), -1))
+        video.release()
+    scan = "import gwm; assert list(gwm.watch('recordings', out='watch'))"
+    run_python(scan)
+    with served("watch", "--out", "watch") as request:
+        (camera,) = request("state")["cameras"]
+        request(f"regions?camera={camera['camera']}", REGIONS)
+    run_python(scan)
+    with served("watch", "--out", "watch") as request:
+        (PLACE / "watch_page.json").write_text(json.dumps(request("state") | request("day")))
 
 
 def pack(archive: Path) -> None:
@@ -224,6 +273,9 @@ def main(archive: Path) -> None:
         correct_a_result()
     if "--sam2" in run("segment", "--help"):
         train_student()
+    if "watch" in run("--help"):
+        train_dino()
+        watch_recordings()
     pack(archive)
 
 
