@@ -19,7 +19,6 @@ from PIL import Image
 import gwm
 from pipelines.review import review_page
 from pipelines.runtime import EXPERIMENTS
-from pipelines.watch import watch_page
 from tasks.dataset import SCHEMA_VERSION, list_versions, open_dataset, present_videos
 from tasks.dataset.masks import MaskMethod, publish_masks, write_masks
 from tasks.dataset.pseudo_labels import Window, read_pseudo_labels, sample_windows
@@ -38,9 +37,8 @@ from tasks.settings import Settings
 from tasks.storage import location
 from tasks.training import TrainingResult, config_as_started, train
 from tasks.training.data import TrainingLoader
-from tasks.watch import Watcher, WatchOptions
 from tests.releases import NAMES, unpack
-from tests.resources.make_release import HALF, REGIONS, TRAIN, request_json
+from tests.resources.make_release import HALF, TRAIN, request_json
 
 pytestmark = pytest.mark.slow
 
@@ -273,46 +271,6 @@ def test_a_dinov2_model_predicts_as_it_did(then: Path, settings: Settings) -> No
     found = mlflow.pyfunc.load_model("models:/dino/1").predict(recorded["images"])
     np.testing.assert_allclose(found["probabilities"], recorded["probabilities"], atol=1e-4)
     assert recorded["probabilities"].std() > 0.01
-
-
-@pytest.mark.parametrize("release", [FOURTH, FIFTH], indirect=True)
-@writes
-def test_the_same_command_keeps_a_corrected_result(then: Path, caplog: pytest.LogCaptureFixture) -> None:
-    origin = then / "corrected/c/provenance.json"  # the stored key covers the paths that unpacking has changed
-    origin.write_text(origin.read_text().replace(str(then), Path("place.txt").read_text()))
-    files = {file: file.read_bytes() for file in then.glob("corrected/c/**/*.*")}
-    gwm.segment("footage/c", quick=True, out="corrected")
-    assert {file: file.read_bytes() for file in files} == files
-    assert "kept, because it was reviewed or corrected" in caplog.text
-
-
-@pytest.mark.parametrize("release", [FIFTH], indirect=True)
-@writes
-def test_the_same_command_renews_an_uncorrected_result(then: Path) -> None:
-    gwm.segment("footage/c", model="models:/dino/1", out="dino_masks")
-    assert json.loads(Path("dino_masks/c/result.json").read_bytes())["release"] == VERSION
-
-
-@pytest.mark.parametrize("release", [FIFTH], indirect=True)
-@writes
-def test_a_watch_folder_keeps_its_events_and_regions(then: Path, settings: Settings) -> None:
-    def shown() -> dict[str, Any]:
-        options = WatchOptions.parse(settings, out="watch", model=None, keep="1GB", record=False)
-        with Watcher([], options, settings) as watcher, watch_page(watcher) as page:
-            return request_json(page, "state") | request_json(page, "day")
-
-    def passages(page: dict[str, Any]) -> list[Any]:
-        events = page["events"]
-        return [(each["camera"], each["zones"], [at["direction"] for at in each["crossings"]]) for each in events]
-
-    recorded, now = json.loads(Path("watch_page.json").read_bytes()), shown()
-    assert [(each["camera"], each["drawn"]) for each in now["cameras"]] == [("gate", REGIONS)]
-    assert sorted(passages(now)) == [("gate", ["yard"], ["in"]), ("gate", ["yard"], ["out"])]
-    for before, event in zip(recorded["events"], now["events"], strict=True):
-        assert {key: event[key] for key in before} == before
-        assert all((then / "watch" / event[key]).is_file() for key in ("clip", "thumbnail"))
-    list(gwm.watch("recordings", out="watch"))
-    assert passages(shown()) == passages(recorded)  # neither lost nor doubled
 
 
 def test_scores_are_read(then: Path) -> None:

@@ -91,7 +91,8 @@ def test_any_input_becomes_masks_an_overlay_and_pages(mixed):
     ]
     assert sorted(path.name for path in out.iterdir()) == ["00000", "fox", "hare", "index.html"]
     folders, pages = ["masks", "objects"], ["index.html", "overlay.mp4", "poster.jpg"]
-    files = sorted([".frames.jsonl", ".summary.json", "provenance.json", "result.json", *folders, *pages])
+    hidden = [".footage.json", ".frames.jsonl", ".summary.json"]
+    files = sorted([*hidden, "provenance.json", "result.json", *folders, *pages])
     assert sorted(path.name for path in (out / "fox").iterdir()) == files
     masks = sorted((out / "fox/masks").iterdir())
     assert [path.name for path in masks] == [f"{index:05d}.png" for index in range(6)]

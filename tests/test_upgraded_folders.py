@@ -1,0 +1,63 @@
+"""A command is repeated on the output folder of an earlier release."""
+
+from __future__ import annotations
+
+import json
+from pathlib import Path
+from typing import Any
+
+import pytest
+
+import gwm
+from pipelines.watch import watch_page
+from tasks.release import VERSION
+from tasks.settings import Settings
+from tasks.watch import Watcher, WatchOptions
+from tests.releases import unpack
+from tests.resources.make_release import REGIONS, request_json
+
+pytestmark = pytest.mark.slow
+
+
+@pytest.fixture
+def then(release: str, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Path:
+    monkeypatch.chdir(unpack(release, tmp_path))
+    monkeypatch.setenv("GWM_HOME", str(tmp_path / "home"))
+    return tmp_path
+
+
+@pytest.mark.parametrize("release", ["b47bc6c", "4a3253b"])
+def test_the_same_command_keeps_a_corrected_result(then: Path, caplog: pytest.LogCaptureFixture) -> None:
+    origin = then / "corrected/c/provenance.json"  # the stored key covers the paths that unpacking has changed
+    origin.write_text(origin.read_text().replace(str(then), Path("place.txt").read_text()))
+    files = {file: file.read_bytes() for file in then.glob("corrected/c/**/*.*")}
+    gwm.segment("footage/c", quick=True, out="corrected")
+    assert {file: file.read_bytes() for file in files} == files
+    assert "kept, because it was reviewed or corrected" in caplog.text
+
+
+@pytest.mark.parametrize("release", ["4a3253b"])
+def test_the_same_command_renews_an_uncorrected_result(then: Path) -> None:
+    gwm.segment("footage/c", model="models:/dino/1", out="dino_masks")
+    assert json.loads(Path("dino_masks/c/result.json").read_bytes())["release"] == VERSION
+
+
+@pytest.mark.parametrize("release", ["4a3253b"])
+def test_a_watch_folder_keeps_its_events_and_regions(then: Path) -> None:
+    def shown() -> dict[str, Any]:
+        options = WatchOptions.parse(Settings(), out="watch", model=None, keep="1GB", record=False)
+        with Watcher([], options, Settings()) as watcher, watch_page(watcher) as page:
+            return request_json(page, "state") | request_json(page, "day")
+
+    def passages(page: dict[str, Any]) -> list[Any]:
+        events = page["events"]
+        return [(each["camera"], each["zones"], [at["direction"] for at in each["crossings"]]) for each in events]
+
+    recorded, now = json.loads(Path("watch_page.json").read_bytes()), shown()
+    assert [(each["camera"], each["drawn"]) for each in now["cameras"]] == [("gate", REGIONS)]
+    assert sorted(passages(now)) == [("gate", ["yard"], ["in"]), ("gate", ["yard"], ["out"])]
+    for before, event in zip(recorded["events"], now["events"], strict=True):
+        assert {key: event[key] for key in before} == before
+        assert all((then / "watch" / event[key]).is_file() for key in ("clip", "thumbnail"))
+    list(gwm.watch("recordings", out="watch"))
+    assert passages(shown()) == passages(recorded)  # neither lost nor doubled
