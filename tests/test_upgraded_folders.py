@@ -3,12 +3,16 @@
 from __future__ import annotations
 
 import json
+import time
 from pathlib import Path
 from typing import Any
 
+import numpy as np
 import pytest
+from PIL import Image
 
 import gwm
+from pipelines.review import review_page
 from pipelines.watch import watch_page
 from tasks.release import VERSION
 from tasks.settings import Settings
@@ -61,3 +65,30 @@ def test_a_watch_folder_keeps_its_events_and_regions(then: Path) -> None:
         assert all((then / "watch" / event[key]).is_file() for key in ("clip", "thumbnail"))
     list(gwm.watch("recordings", out="watch"))
     assert passages(shown()) == passages(recorded)  # neither lost nor doubled
+
+
+@pytest.mark.parametrize("release", ["4379383", "b47bc6c", "4a3253b"])
+def test_a_corrected_result_opens_and_can_be_corrected_further(then: Path) -> None:
+    def read(kind: str) -> np.ndarray:
+        return np.stack([np.asarray(Image.open(file)) for file in sorted(then.glob(f"corrected/c/{kind}/*.png"))])
+
+    def objects() -> dict[int, tuple[str | None, list[int]]]:
+        return {each.id: (each.name, each.frames) for each in gwm.Clip(source="", folder="corrected/c").objects}
+
+    saved, predicted = read("objects"), read("found")
+    assert objects() == {1: ("square", [0, 1, 2, 3, 4]), 2: (None, [1, 2, 3, 4])}
+    with review_page(then / "corrected") as page:
+
+        def request(route: str, body: object = None) -> Any:
+            return request_json(page.address, f"clips/0/{route}", body)
+
+        state = request("state")
+        assert (state["saved"], state["touched"], state["confirmed"]) == (True, [2], [0])
+        request("corrections", {"do": "name", "object": 2, "name": "dot"})
+        request("save", {})
+        while not (job := request("state")["saving"])["is_done"]:
+            time.sleep(0.05)
+    assert not job["problem"]
+    assert objects() == {1: ("square", [0, 1, 2, 3, 4]), 2: ("dot", [1, 2, 3, 4])}
+    np.testing.assert_array_equal(read("objects"), saved)  # recomputed from the stored stroke
+    np.testing.assert_array_equal(read("found"), predicted)

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import json
 import re
-import time
 from collections.abc import Callable, Iterator
 from functools import cache
 from itertools import pairwise
@@ -17,7 +16,6 @@ import pytest
 from PIL import Image
 
 import gwm
-from pipelines.review import review_page
 from pipelines.runtime import EXPERIMENTS
 from tasks.dataset import SCHEMA_VERSION, list_versions, open_dataset, present_videos
 from tasks.dataset.masks import MaskMethod, publish_masks, write_masks
@@ -38,7 +36,7 @@ from tasks.storage import location
 from tasks.training import TrainingResult, config_as_started, train
 from tasks.training.data import TrainingLoader
 from tests.releases import NAMES, unpack
-from tests.resources.make_release import HALF, TRAIN, request_json
+from tests.resources.make_release import HALF, TRAIN
 
 pytestmark = pytest.mark.slow
 
@@ -201,34 +199,6 @@ def test_a_things_model_predicts_as_it_did_and_segments(then: Path, settings: Se
     clip = gwm.segment("footage/c", model="models:/things/1", quick=True, out="again")
     assert clip.masks.shape == (5, 40, 64)
     assert ("model", "models:/things/1") in [(link.kind, link.name) for link in trace(str(clip.folder), settings).links]
-
-
-@pytest.mark.parametrize("release", [THIRD, FOURTH, FIFTH], indirect=True)
-@writes
-def test_a_corrected_result_opens_and_can_be_corrected_further(then: Path) -> None:
-    def read(kind: str) -> np.ndarray:
-        return np.stack([np.asarray(Image.open(file)) for file in sorted(then.glob(f"corrected/c/{kind}/*.png"))])
-
-    def objects() -> dict[int, tuple[str | None, list[int]]]:
-        return {each.id: (each.name, each.frames) for each in gwm.Clip(source="", folder="corrected/c").objects}
-
-    saved, predicted = read("objects"), read("found")
-    assert objects() == {1: ("square", [0, 1, 2, 3, 4]), 2: (None, [1, 2, 3, 4])}
-    with review_page(then / "corrected") as page:
-
-        def request(route: str, body: object = None) -> Any:
-            return request_json(page.address, f"clips/0/{route}", body)
-
-        state = request("state")
-        assert (state["saved"], state["touched"], state["confirmed"]) == (True, [2], [0])
-        request("corrections", {"do": "name", "object": 2, "name": "dot"})
-        request("save", {})
-        while not (job := request("state")["saving"])["is_done"]:
-            time.sleep(0.05)
-    assert not job["problem"]
-    assert objects() == {1: ("square", [0, 1, 2, 3, 4]), 2: ("dot", [1, 2, 3, 4])}
-    np.testing.assert_array_equal(read("objects"), saved)  # recomputed from the stored stroke
-    np.testing.assert_array_equal(read("found"), predicted)
 
 
 @pytest.mark.parametrize("release", [FOURTH, FIFTH], indirect=True)
