@@ -35,3 +35,7 @@ def until(page: Page, condition: str, *, seconds: float = 60) -> Any:
         assert time.monotonic() < end, f"{condition}: not within {seconds} s; status: {page.inner_text('#status')}"
         time.sleep(0.02)
     return found
+
+
+def shows(page: Page, selector: str, text: str) -> None:
+    until(page, f"document.querySelector({selector!r})?.textContent === {text!r}")

@@ -17,7 +17,7 @@ from playwright.sync_api import Browser, Page
 import gwm
 from pipelines.review import ReviewPage, review_page
 from tasks.visualisation.video import VideoWriter
-from tests.browser import chromium, until
+from tests.browser import chromium, shows, until
 from tests.tasks.support import crowd
 from tests.tasks.support.moving_square import overlap
 from tests.tasks.support.two_squares import BLUE_SIDE, HEIGHT, WIDTH, blue_square, pictures, segmented, write_video
@@ -176,10 +176,6 @@ def test_names_are_text_and_clips_follow_one_another(page: Page, results: Path, 
         page.keyboard.press("PageUp")
         until(page, f"document.querySelector('#tracks input')?.value === {HOSTILE!r}")
         assert page.locator("img").count() == 0
-
-
-def shows(page: Page, selector: str, text: str) -> None:
-    until(page, f"document.querySelector({selector!r})?.textContent === {text!r}")
 
 
 def test_every_text_follows_the_state_and_the_url_names_clip_and_frame(
