@@ -12,6 +12,7 @@ from collections import deque
 from collections.abc import Iterable, Iterator
 from contextlib import contextmanager
 from dataclasses import dataclass, field, replace
+from functools import partial
 
 import cv2
 import numpy as np
@@ -244,7 +245,9 @@ def frame_rows(
             # Copies only when necessary: torch accepts neither negative strides nor read-only arrays.
             yield torch.from_numpy(np.require(frame.image, requirements=["C", "W"])).permute(2, 0, 1)
 
-    estimated = _flows(estimator, images(), gaps, recipe) if estimator and gaps else ({} for _ in images())
+    sparse_flows = partial(keyframe_flows, stride=recipe.flow_stride, max_side=recipe.flow_max_side)
+    estimate = clip_flows if recipe.is_dense else sparse_flows
+    estimated = estimate(estimator, images(), gaps) if estimator and gaps else ({} for _ in images())
     with prefetched(_with_rejections(estimated), FLOWS_AHEAD) as ahead:
         for tensors in ahead:
             frame = waiting.popleft()
@@ -259,14 +262,6 @@ def frame_rows(
             yield row
     if stored is not None:
         stored.require_end()
-
-
-def _flows(
-    estimator: OpticalFlowEstimator, images: Iterator[Tensor], gaps: tuple[int, ...], recipe: Recipe
-) -> Iterator[dict[int, Tensor | None]]:
-    if recipe.is_dense:
-        return clip_flows(estimator, images, gaps)
-    return keyframe_flows(estimator, images, gaps, recipe.flow_stride, recipe.flow_max_side)
 
 
 def _with_rejections(flows: Iterator[dict[int, Tensor | None]]) -> Iterator[dict[int, Tensor | None]]:

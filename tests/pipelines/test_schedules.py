@@ -14,6 +14,7 @@ from tasks.compute import select_device
 from tasks.dataset import open_dataset, publish
 from tasks.errors import ConfigError, StorageError, TrainingError
 from tasks.experiment import available_presets, load_experiment
+from tasks.footage import discover
 from tasks.settings import Settings
 from tasks.storage import location
 from tasks.training import RunFolder, TrainingProgress, default_training_id, train
@@ -123,3 +124,27 @@ def test_the_driver_of_a_gpu_cluster_needs_no_gpu(monkeypatch: pytest.MonkeyPatc
     assert select_device(Settings(device="cuda", ray_address="auto")) == "cpu"
     with pytest.raises(ConfigError, match="torch sees no GPU"):
         select_device(Settings(device="cuda"))
+
+
+@pytest.mark.slow
+@pytest.mark.usefixtures("prefect_server")
+def test_a_retraining_ingests_keyframes_resumes_and_triggers_masks_when_it_ends(
+    rendered: Path, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    def note(now: TrainingProgress) -> str:
+        events.append(now.step)
+        if events == [1, 2, 3]:
+            raise ConfigError("interrupted")
+        return ""
+
+    events, dataset = [], str(tmp_path / "dataset")
+    monkeypatch.setattr("pipelines.ingest.emit_event", lambda name, **_: events.append(name))
+    monkeypatch.setattr("pipelines.train._note", note)
+    first, second = (item.uri for item in discover([str(rendered / "footage")]).items)
+    monkeypatch.setattr(retrain, "challenger_overrides", lambda *_: SHORT)  # holds out no video
+    with pytest.raises(ConfigError, match="interrupted"):
+        retrain.retrain_on_new_footage([first], dataset, "birds", "debug", SHORT)
+    assert retrain.retrain_on_new_footage([second], dataset, "birds", "debug", SHORT)["dataset_version"] == 0
+    assert events[:4] == [1, 2, 3, "dataset.grown"]
+    assert (events.count(1), events.count("dataset.grown"), events[-1]) == (1, 2, "dataset.grown")
+    assert [video.recipe.flow_stride for video in open_dataset(dataset).videos] == [8, 8]
