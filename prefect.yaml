@@ -1,7 +1,7 @@
 # The flows as deployments on one process work pool. `gwm up` starts the servers and deploys them. To do it by hand:
 #   export GWM_FOOTAGE=/data/footage GWM_DATASET=/data/dataset     the watched folder, and the dataset it goes into
 #   export GWM_MASKS=/data/masks                                   where scheduled runs write masks
-#   export GWM_EXPERIMENT=gwm_unet                                 the preset for training and retraining
+#   export GWM_EXPERIMENT=auto                                     the preset for training and retraining
 #   prefect work-pool create local-process --type process
 #   prefect work-queue create ingest --pool local-process --limit 1         one run at a time
 #   prefect work-queue create retrain --pool local-process --limit 1

@@ -4,6 +4,7 @@ Takes a dataset with annotations and a folder of trained models or checkpoints::
 
     python -m benchmarks promotion --dataset ./davis --models ~/.gwm/runs
 
+The first model must have been trained on that dataset, and its preset chooses the measure. Using no model takes part.
 Every model is scored by J on the frames that the gate uses. The gate then decides each pair whose J differs by more
 than 2, in both orders: it should promote the better model and never the worse one. It should never promote a model that
 is no better than a centred rectangle.
@@ -26,7 +27,7 @@ from model.metrics.video import region_similarity
 from tasks.dataset import open_dataset
 from tasks.dataset.frames import FrameReader
 from tasks.promotion import Evidence, GateRule, MaskMeasures, MeasuredClip, decide
-from tasks.promotion._measures import centre_rectangle, measure_masks, segment_clips
+from tasks.promotion._measures import centre_rectangle, judged_clips, measure_masks
 from tasks.registry import load_model
 
 CLEAR_DIFFERENCE = 2.0
@@ -46,27 +47,30 @@ def main(options: Sequence[str] = ()) -> None:
         return
     torch.set_num_threads(1)
     folders = sorted(file.parent for file in given.models.rglob("model.json"))
-    names = [str(folder.relative_to(given.models)) for folder in folders]
-    reader = FrameReader(open_dataset(given.dataset))
+    names = [str(folder.relative_to(given.models)) for folder in folders] + ["no model"]
+    snapshot = open_dataset(given.dataset)
+    reader = FrameReader(snapshot)
+    numbers = {reader.clip_name(number): number for number in range(len(reader.clips))}
     models = [load_model(str(folder)) for folder in folders]
     measures: list[list[MaskMeasures]] = []  # of each clip: those of every model, then of the rectangle
     scores: list[list[float]] = []
-    for segmented in segment_clips(models, reader):
-        masks = (*segmented.masks, centre_rectangle(segmented.moves))
-        measures.append([measure_masks(mask, segmented.moves) for mask in masks])
-        annotations = [reader.read_annotation(segmented.clip, frame) for frame in segmented.frames]
+    for segmented in judged_clips([*models, None], [snapshot.pin], 100, "cpu")[0]:
+        masks = (*segmented.masks, centre_rectangle(segmented.reference))
+        measures.append([measure_masks(mask, segmented) for mask in masks])
+        clip = numbers[segmented.name.partition(", frames ")[0]]
+        annotations = [reader.read_annotation(clip, frame) for frame in segmented.frames]
         scores.append([_j(mask, annotations) for mask in masks])
     j, agreement = 100 * np.mean(scores, 0), np.array([[each.agreement for each in clip] for clip in measures]).mean(0)
     for place in np.argsort(j):
         print(f"J {j[place]:5.1f}  agreement {agreement[place]:.3f}  {[*names, 'rectangle'][place]}")
-    for half in (0, 1):
-        chosen = np.arange(len(names))[half::2]
-        print(f"half {half + 1}, {len(chosen)} models: {_agreement(chosen, j, measures)}")
+    print(_agreement(np.arange(len(names)), j, measures))
 
 
 def _agreement(chosen: NDArray[np.int64], j: NDArray[np.float64], measures: Sequence[Sequence[MaskMeasures]]) -> str:
     """Run the gate on all pairs of models, in both orders, at several confidence levels."""
     pairs = [(a, b) for a, b in itertools.permutations(chosen, 2) if j[a] - j[b] > CLEAR_DIFFERENCE and j[a] > j[-1]]
+    if not pairs:
+        return f"no two models differ by more than {CLEAR_DIFFERENCE:g} J"
     agree = sum(_mean(measures, better) > _mean(measures, worse) for better, worse in pairs)
     lines = [
         f"of {len(pairs)} pairs whose J differs by more than {CLEAR_DIFFERENCE:g}, the mean agreement of the better "
@@ -92,7 +96,9 @@ def _is_promoted(challenger: int, champion: int, measures: Sequence[Sequence[Mas
         MeasuredClip(clip=str(number), challenger=clip[challenger], champion=clip[champion], rectangle=clip[-1])
         for number, clip in enumerate(measures)
     )
-    return decide(Evidence(has_champion=True, clips=clips), rule).promote
+    return decide(
+        Evidence(has_champion=True, clips=clips, champion_is_teacher=champion == len(measures[0]) - 2), rule
+    ).promote
 
 
 def _j(masks: Tensor, annotations: Sequence[Tensor | None]) -> float:

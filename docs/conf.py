@@ -26,7 +26,9 @@ docs/watch
 docs/datasets
 docs/realtime
 docs/models
+docs/training
 docs/retraining
+docs/evaluation
 docs/clusters
 docs/serving
 docs/object-storage

@@ -7,7 +7,7 @@
 # Commands that use the whole cluster can also be started on the head:
 #   kubectl exec svc/gwm-ray-head-svc -- gwm segment s3://bucket/raw --out s3://bucket/masks
 #   kubectl exec svc/gwm-ray-head-svc -- gwm ingest s3://bucket/raw --dataset s3://bucket/dataset
-#   kubectl exec svc/gwm-ray-head-svc -- gwm train --experiment gwm_unet --dataset s3://bucket/dataset
+#   kubectl exec svc/gwm-ray-head-svc -- gwm train --dataset s3://bucket/dataset
 # The image keeps the head from querying cloud metadata addresses, as long as the pod runs as the image's user.
 apiVersion: ray.io/v1
 kind: RayCluster

@@ -123,6 +123,8 @@ class Refinement(nn.Module):
         return LossTerms(
             total=self.config.method_weight * terms.total + self.config.weight * loss,
             parts={**terms.parts, "refinement": loss.detach()},
+            masks=terms.masks,
+            windows=terms.windows,
         )
 
     @torch.no_grad()

@@ -15,7 +15,7 @@ from torch import Tensor
 
 from model.errors import InputError
 
-PairPart = Literal["image", "later_image", "flow", "flow_back", "mask", "context", "pseudo_label"]
+PairPart = Literal["image", "later_image", "flow", "flow_back", "mask", "context", "pseudo_label", "tokens"]
 
 
 def _no_image() -> UInt8[Tensor, "3 0 0"]:
@@ -39,7 +39,9 @@ class FramePair:
     flow: from the first to the second, in pixels of the flow's own grid; channel 0 along columns, 1 along rows.
     flow_back: the same from the second to the first.
     mask: Independently moving pixels of the first frame. Only rendered scenes have it; datasets store no masks.
-    context, pseudo_label: for a student, the input channels that follow the image, and the teacher's mask in 0..255.
+    context: for a legacy student, the input channels that follow the image.
+    pseudo_label: a teacher's mask of the first frame, in 0..255.
+    tokens: the cached output of a frozen backbone for the first frame, [rows, columns, c].
 
     Parts that the method does not read (``Method.reads``) are empty tensors.
     """
@@ -52,6 +54,7 @@ class FramePair:
     mask: Bool[Tensor, "_ _"] = field(default_factory=_no_mask)
     context: UInt8[Tensor, "_ _ _"] = field(default_factory=_no_image)
     pseudo_label: UInt8[Tensor, "_ _"] = field(default_factory=lambda: _no_mask().byte())
+    tokens: Float[Tensor, "_ _ _"] = field(default_factory=lambda: torch.empty(0, 0, 0))
 
     def __post_init__(self) -> None:
         for name, image in (("image", self.image), ("later_image", self.later_image)):

@@ -118,17 +118,17 @@ def _root(
 
 
 _COMMANDS = {
+    "Train on your footage": (
+        (data.ingest, "gwm ingest ~/videos s3://bucket/raw --dataset ./dataset --keyframes"),
+        (models.train, "gwm train --dataset ./dataset --register gwm"),
+        (models.evaluate, "gwm evaluate --model models:/gwm@champion --benchmark davis16 --root ./DAVIS"),
+        (models.retrain, "gwm retrain ~/videos --dataset ./dataset --model gwm"),
+        (data.segment_dataset, "gwm segment-dataset ./dataset --model models:/gwm@champion"),
+    ),
     "Segment videos": (
         (output.segment, "gwm segment holiday.mp4"),
         (review.review, "gwm review ./segmented"),
         (watch.watch, "gwm watch rtsp://gate.local/stream --out ./watch"),
-    ),
-    "Train on your footage": (
-        (data.ingest, "gwm ingest ~/videos s3://bucket/raw --dataset ./dataset --max-side 854"),
-        (models.train, "gwm train --experiment things --dataset ./dataset --register gwm"),
-        (models.evaluate, "gwm evaluate --model models:/gwm@champion --benchmark davis16 --root ./DAVIS"),
-        (models.retrain, "gwm retrain ~/videos --dataset ./dataset --model gwm"),
-        (data.segment_dataset, "gwm segment-dataset ./dataset --model models:/gwm@champion"),
     ),
     "Servers and setup": (
         (machine.up, "gwm up && export PREFECT_API_URL=http://127.0.0.1:4200/api"),

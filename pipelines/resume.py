@@ -11,6 +11,7 @@ from tasks.training import (
     interrupted_pins,
     legacy_overrides,
     pin_dataset,
+    plan_training,
     recorded_pins,
     refinement_stages,
     with_weight_hashes,
@@ -51,9 +52,18 @@ def training_stages(
     experiment: str, overrides: list[str], pins: Pins, initial_model: str | None
 ) -> tuple[ExperimentConfig, ...]:
     """Return the stages of a preset as their runs record them."""
-    settings = load_settings()
-    restored = legacy_overrides(load_experiment(experiment, EXPERIMENTS), overrides, pins, initial_model, settings)
-    return with_weight_hashes(load_experiment(experiment, EXPERIMENTS, restored), settings).stages()
+    return with_weight_hashes(configure(experiment, overrides, pins, initial_model), load_settings()).stages()
+
+
+def configure(experiment: str, overrides: list[str], pins: Pins, initial_model: str | None) -> ExperimentConfig:
+    """Return what a call trains: the preset, with the steps that the footage calls for, and then the overrides."""
+    restored = legacy_overrides(
+        load_experiment(experiment, EXPERIMENTS), overrides, pins, initial_model, load_settings()
+    )
+    config = load_experiment(experiment, EXPERIMENTS, restored)
+    if (num_steps := plan_training(config).num_steps(pins)) == config.optimisation.num_steps:
+        return config
+    return load_experiment(experiment, EXPERIMENTS, [f"optimisation.num_steps={num_steps}", *restored])
 
 
 def _filled(wanted: Versions, started: Pins) -> Versions:

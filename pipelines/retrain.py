@@ -7,34 +7,38 @@ twice.
 
 from __future__ import annotations
 
-import hashlib
 from dataclasses import replace
 from datetime import timedelta
+from functools import partial
 from typing import Any
 
 from prefect import flow, task
-from prefect.runtime import flow_run
 
+from pipelines.challenger import (
+    camera_overrides,
+    choose_experiment,
+    choose_initial_model,
+    inherit_overrides,
+    needs_camera_model,
+    train_challenger,
+    training_id_prefix,
+    version_to_train,
+)
 from pipelines.evaluate import BenchmarkName, find_model, require_benchmark, score_sequences
 from pipelines.ingest import compare_footage, ingested
-from pipelines.resume import training_stages
 from pipelines.runtime import (
     AUTO,
     EXPERIMENTS,
     Progress,
-    default_preset,
     load_settings,
-    log_step,
     publish_facts,
     retried,
 )
 from pipelines.runtime.parameters import PresetOrAuto
-from pipelines.train import emit_decision, run_training
+from pipelines.train import emit_decision, explain
 from tasks.compute import select_device
 from tasks.dataset import open_dataset
-from tasks.distillation import has_static_cameras, is_student, is_teacher_available
-from tasks.errors import ConfigError
-from tasks.experiment import ExperimentConfig, load_experiment
+from tasks.experiment import load_experiment
 from tasks.ingest_options import IngestPolicy, RecipeRequest
 from tasks.promotion import (
     BenchmarkScores,
@@ -48,20 +52,18 @@ from tasks.promotion import (
     new_share,
     read_decisions,
 )
-from tasks.registry import CHAMPION, find_alias, read_experiment, resolve_model, same_architecture
-from tasks.storage import location
+from tasks.registry import (
+    CHAMPION,
+    REALTIME,
+    camera_model_name,
+    find_alias,
+)
 from tasks.training import (
-    Pins,
-    default_training_id,
     discard_idle_trainings,
     discard_training,
-    interrupted_pins,
-    percent_to_hold_out,
 )
 
 ABANDONED_AFTER = timedelta(days=1)
-
-STUDENT = "realtime"
 
 MIN_NEW_PERCENT = 25.0
 """Percentage of new frames that triggers retraining. Less data gains too little for the promotion gate to detect."""
@@ -90,9 +92,9 @@ def retrain_on_new_footage(
         sources: Videos, folders, globs or URIs to ingest first.
         dataset: Path or URI of the dataset.
         model: Name in MLflow's model registry.
-        experiment: The preset; by default ``realtime`` for static cameras, otherwise the one that fits the machine.
+        experiment: The preset; by default the champion's, else ``gwm``, or for static cameras ``realtime``.
         overrides: Changes to the preset, such as ``optimisation.num_steps=500``.
-        anew: Train from scratch instead of fine-tuning the champion. Either way, old and new footage is used.
+        anew: Start like a first training instead of from the champion. Either way, old and new footage is used.
         min_new_percent: Skip retraining while fewer of the dataset's frames are new, unless they have drifted.
         benchmark: A labelled benchmark that decides the promotion.
         root: Folder of the benchmark.
@@ -107,24 +109,44 @@ def retrain_on_new_footage(
     with ingested(
         sources, dataset, RecipeRequest(weights=weights, keep_recipe=True, keyframes=True), IngestPolicy(), allow_empty
     ) as summary:
-        version, champion = summary["version"], find_champion(model)
-        is_due, cause = should_retrain(model, dataset, version, min_new_percent)
-        if version is None or not (is_due or force):
-            return publish(
-                {"outcome": "nothing new", "reason": cause, "dataset_version": version, "champion": champion}
-            )
-        experiment = named or choose_experiment(champion, dataset, version, overrides or [])
-        initial = (
-            None
-            if anew or champion is None
-            else choose_initial_model(champion, experiment, overrides or [], dataset, version)
-        )
-        if not force:
-            version = version_to_train(model, experiment, overrides or [], dataset, version, initial)
-        trained = train_challenger(model, experiment, overrides or [], dataset, version, initial, force)
-        decision = judge(model, trained["registered"], dataset, version, benchmark, root)
-        clean_up(model, trained["model"])
-        return publish({**decision, "cause": cause if is_due else "asked for"})
+        version, given = summary["version"], overrides or []
+        retrain = partial(_retrain, dataset, version, min_new_percent, anew, force)
+        result = retrain(model, named, given, benchmark, root)
+        if version is not None and needs_camera_model(find_champion(model), dataset, version, given):
+            cameras = retrain(camera_model_name(model), REALTIME, camera_overrides(given), None, None)
+            result["cameras"] = f"{camera_model_name(model)}: {cameras['outcome']}, {cameras['reason']}"
+        return publish(result)
+
+
+def _retrain(
+    dataset: str,
+    version: int | None,
+    min_new_percent: float,
+    anew: bool,
+    force: bool,
+    model: str,
+    named: str | None,
+    overrides: list[str],
+    benchmark: str | None,
+    root: str | None,
+) -> dict[str, Any]:
+    """Train and judge a challenger for one model name, if one is due."""
+    champion = find_champion(model)
+    is_due, cause = should_retrain(model, dataset, version, min_new_percent)
+    if version is None or not (is_due or force):
+        return {"outcome": "nothing new", "reason": cause, "dataset_version": version, "champion": champion}
+    experiment = named or choose_experiment(champion, dataset, version, overrides)
+    overrides = overrides if named else inherit_overrides(champion, experiment, overrides)
+    initial = (
+        None if anew or champion is None else choose_initial_model(champion, experiment, overrides, dataset, version)
+    )
+    if not force:
+        version = version_to_train(model, experiment, overrides, dataset, version, initial)
+    trained = train_challenger(model, experiment, overrides, dataset, version, initial, force)
+    decision = judge(model, trained["registered"], dataset, version, benchmark, root, trained.get("first_evidence"))
+    clean_up(model, trained["model"])
+    page = f"runs:/{trained['mlflow_run']}/report/{trained['page'].rpartition('/')[2]}"  # the run's folder is gone
+    return {**decision, "cause": cause if is_due else "asked for", "verdict": trained["verdict"], "page": page}
 
 
 @task(**retried(2, 10))
@@ -143,44 +165,10 @@ def check_request(
 
 
 @task(**retried(2, 10))
-def choose_experiment(champion: str | None, dataset: str, version: int, overrides: list[str]) -> str:
-    """Return ``realtime`` if the champion is a student, or if the first model is trained on static cameras.
-
-    Otherwise, and if the overrides are those of another method, return the preset that fits the machine.
-    """
-    settings = load_settings()
-    try:
-        student = load_experiment(STUDENT, EXPERIMENTS, overrides)
-    except ConfigError:
-        return default_preset(settings)
-    if champion is not None:
-        wins = is_student(read_experiment(location(resolve_model(champion, settings))))
-    else:
-        wins = has_static_cameras(open_dataset(dataset, version)) and is_teacher_available(student)
-    return STUDENT if wins else default_preset(settings)
-
-
-@task(**retried(2, 10))
 def find_champion(model: str) -> str | None:
     """Return the champion as ``models:/NAME/VERSION``, which unlike the alias can not move; None if there is none."""
     found = find_alias(load_settings(), name=model, alias=CHAMPION)
     return found.reference if found else None
-
-
-@task(**retried(2, 10))
-def choose_initial_model(
-    champion: str, experiment: str, overrides: list[str], dataset: str, version: int
-) -> str | None:
-    """Return the champion to fine-tune; None if the preset has another architecture and must start from scratch.
-
-    A legacy student of moving cameras is fine-tuned all the same, because today's student needs static ones.
-    """
-    trained = read_experiment(location(resolve_model(champion, load_settings())))
-    wanted = load_experiment(experiment, EXPERIMENTS, overrides)
-    if same_architecture(trained, wanted):
-        return champion
-    is_legacy = is_student(wanted) and is_student(trained) and not trained.method.is_causal
-    return champion if is_legacy and not has_static_cameras(open_dataset(dataset, version)) else None
 
 
 @task(**retried(2, 10))
@@ -206,65 +194,20 @@ def should_retrain(model: str, dataset: str, version: int | None, min_new_percen
     )
 
 
-@task(**retried(2, 10))
-def hold_out_videos(dataset: str, version: int) -> str:
-    """Return the override that holds some videos out of training, so that models can be compared on them."""
-    return f"data.held_out_percent={percent_to_hold_out(open_dataset(dataset, version))}"
-
-
-def challenger_overrides(experiment: str, overrides: list[str], dataset: str, version: int) -> list[str]:
-    """Return ``overrides`` with those that keep the held-out footage out of training."""
-    holds_out_windows = is_student(load_experiment(experiment, EXPERIMENTS, overrides))
-    return overrides if holds_out_windows else [*overrides, hold_out_videos(dataset, version)]
-
-
-@task(**retried(2, 10))
-def version_to_train(
-    model: str, experiment: str, overrides: list[str], dataset: str, latest: int, initial: str | None
-) -> int:
-    """Return the version of the same retraining if it was interrupted since the last decision, else ``latest``."""
-
-    def stages_of(pins: Pins) -> tuple[ExperimentConfig, ...]:
-        if not judged < pins[0].version <= latest:
-            return ()
-        return training_stages(
-            experiment, challenger_overrides(experiment, overrides, dataset, pins[0].version), pins, initial
-        )
-
-    settings, uri = load_settings(), open_dataset(dataset, latest).uri
-    judged = next(
-        (record.dataset_version or 0 for record in read_decisions(model, settings) if record.dataset == uri), -1
-    )
-    name = training_id_prefix(model) + load_experiment(experiment, EXPERIMENTS, overrides).name
-    started = interrupted_pins(settings.runs_root, name, [uri], stages_of, initial)
-    if started and started[0].version != latest:
-        log_step(f"resuming the interrupted retraining on {started[0]}; newer footage is left for the next run")
-    return started[0].version if started else latest
-
-
-def train_challenger(
-    model: str, experiment: str, overrides: list[str], dataset: str, version: int, initial: str | None, force: bool
-) -> dict[str, Any]:
-    """Train on all but the held-out footage. With ``force``, train again even if the same training has finished."""
-    log_step(f"training a challenger from {initial or 'scratch'}")
-    settings = challenger_overrides(experiment, overrides, dataset, version)
-    config = load_experiment(experiment, EXPERIMENTS, settings)
-    training = flow_run.id if force else default_training_id(config, dataset, version, initial)
-    name = f"{training_id_prefix(model)}{training}"
-    return run_training(experiment, settings, dataset, version, initial, model, name, must_register=True)
-
-
-def training_id_prefix(model: str) -> str:
-    """Return the prefix of this model's retraining ids: a hash, as model names allow characters that ids do not."""
-    return f"retrain-{hashlib.sha256(model.encode()).hexdigest()[:12]}-"
-
-
 def judge(
-    model: str, challenger: str, dataset: str, version: int, benchmark: str | None, root: str | None
+    model: str,
+    challenger: str,
+    dataset: str,
+    version: int,
+    benchmark: str | None,
+    root: str | None,
+    first_evidence: Evidence | None = None,
 ) -> dict[str, Any]:
-    """Compare the challenger with the current champion, and apply the promotion gate."""
+    """Compare the challenger with the champion, and apply the gate. Without one, ``first_evidence`` decides."""
     champion = find_champion(model)  # a user may have promoted another version during the training
-    evidence = compare(challenger, champion, dataset, version, benchmark, root)
+    evidence = (None if champion else first_evidence) or compare(
+        challenger, champion, dataset, version, benchmark, root
+    )
     return decide_promotion(model, challenger, champion, dataset, version, evidence)
 
 
@@ -298,7 +241,6 @@ def measure_models(folders: list[str], dataset: str, version: int) -> Evidence:
             folders,
             dataset,
             version,
-            percent=percent_to_hold_out(open_dataset(dataset, version)),
             device=select_device(load_settings()),
             on_progress=progress,
         )
@@ -329,7 +271,7 @@ def decide_promotion(
     )
     return {
         "outcome": emit_decision(record),
-        "reason": record.reason,
+        "reason": explain(record),
         "challenger": challenger,
         "champion": champion,
         "dataset_version": version,

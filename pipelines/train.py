@@ -14,10 +14,9 @@ from prefect import flow, get_run_logger, task
 from prefect.events import emit_event
 
 from pipelines.evaluate import BenchmarkName, evaluate_model, require_benchmark
-from pipelines.resume import resumed_refinement, resumed_versions
+from pipelines.resume import configure, resumed_refinement, resumed_versions
 from pipelines.runtime import (
     AUTO,
-    EXPERIMENTS,
     MethodName,
     Progress,
     default_preset,
@@ -29,19 +28,19 @@ from pipelines.runtime import (
 from pipelines.runtime.parameters import Natural, PresetOrAuto
 from pipelines.segment import pin_model_version
 from tasks.compute import select_device
-from tasks.dataset import DatasetPin
-from tasks.distillation import compare_with_teacher, is_student, label_datasets, student_warning
+from tasks.distillation import describe_sample, label_datasets
 from tasks.errors import ConfigError, StorageError
-from tasks.experiment import ExperimentConfig, load_experiment
-from tasks.promotion import DecisionRecord, Evidence, measure_collapse, promote_if_first
+from tasks.experiment import ExperimentConfig
+from tasks.promotion import DecisionRecord, Evidence, Verdict, judge_training, measure_collapse, promote_if_first
 from tasks.registry import resolve_model
 from tasks.text import plural
 from tasks.training import (
+    Pins,
     TrainingProgress,
     TrainingResult,
     config_as_started,
-    legacy_overrides,
     pin_dataset,
+    plan_training,
     refine,
     train,
 )
@@ -69,12 +68,13 @@ def train_gwm(
 
     Args:
         dataset: Path or URI of the dataset.
-        experiment: The preset; by default the one that fits the machine.
+        experiment: The preset; by default ``gwm``, which suits ordinary videos.
         version: Dataset version; by default the latest, or that of the training that is resumed.
         overrides: Changes to the preset, such as ``optimisation.num_steps=500``.
-        register_as: Name in MLflow's model registry. The first model of a name becomes its champion.
+        register_as: Name in MLflow's model registry. The first model of a name becomes its champion; with the default
+            preset, only if it beats using no model.
         training_id: Resume this training. By default, the same parameters resume the same training.
-        initial_model: Reference of a model to fine-tune; by default training starts from scratch.
+        initial_model: Reference of a model to fine-tune; by default the bundled weights, or none.
         joint: Further datasets to train on. If their frame gaps differ, override ``data.gaps_from=recipe``.
         joint_versions: Their versions; by default the latest.
         benchmark: Score the finished model on this benchmark, such as ``reviewed``. Training never sees its labels.
@@ -89,8 +89,10 @@ def train_gwm(
     wanted = [(dataset, version), *paired(joint or [], joint_versions)]
     wanted = resumed_versions(wanted, experiment, overrides or [], initial_model, training_id)
     (_, pinned), *others = [(uri, pin_version(uri, number)) for uri, number in wanted]
-    result = run_training(experiment, overrides or [], dataset, pinned, initial_model, register_as, training_id, others)
-    result["decision"] = promote_first_model(result["registered"], dataset, pinned)
+    result = run_training(
+        experiment, overrides or [], dataset, pinned, initial_model, register_as, training_id, others, is_judged=True
+    )
+    result["decision"] = promote_first_model(result["registered"], dataset, pinned, result.pop("first_evidence", None))
     publish_training(result)
     if benchmark and root:
         result["scores"] = evaluate_model(result["registered"] or result["model"], benchmark, root)
@@ -156,21 +158,21 @@ def run_training(
     training_id: str | None,
     joint: list[tuple[str, int]] | None = None,
     must_register: bool = False,
+    is_judged: bool = False,
 ) -> dict[str, Any]:
     """Train to the end, resuming from the last checkpoint if there is one.
 
     Args:
         must_register: Raise StorageError if MLflow was unreachable, so that a retry registers the model.
+        is_judged: Compare the model with using none, and add the ``verdict`` and its ``page`` to the result. If the
+            first model of a name has to win that comparison, it is added as ``first_evidence``.
     """
     require_model_name(register_as)
-    pins = [pin_dataset(*each) for each in [(dataset, version), *(joint or [])]]
-    restored = legacy_overrides(
-        load_experiment(experiment, EXPERIMENTS), overrides, pins, initial_model, load_settings()
-    )
-    config = load_experiment(experiment, EXPERIMENTS, restored)
+    pins = tuple(pin_dataset(*each) for each in [(dataset, version), *(joint or [])])
+    config = configure(experiment, overrides, pins, initial_model)
     if training_id is not None:
         config = config_as_started(training_id, config, overrides, load_settings().runs_root)
-    warning = _prepare_student(config, pins) if is_student(config) else None
+    warning = _fill_cache(config, pins)
     with Progress(f"train {experiment}", key="train") as progress:
         result = train(
             config,
@@ -185,26 +187,32 @@ def run_training(
         )
     if result.unsent and must_register:
         raise StorageError(result.unsent)
-    if not is_student(config):
-        return _summarise(result)
-    report = compare_with_teacher(result, load_settings())
-    log_step(report.sentence)
-    return {
-        **_summarise(result),
-        "verdict": report.sentence,
-        "page": report.page,
-        **({"warning": warning} if warning else {}),
-    }
+    summary = _summarise(result) | ({"warning": warning} if warning else {})
+    if not is_judged or dataset.startswith("scenes:"):  # synthetic scenes are not stored
+        return summary
+    verdict = _judge(result)
+    first = {"first_evidence": verdict.evidence} if plan_training(config).must_beat_no_model else {}
+    return {**summary, "verdict": verdict.sentence, "page": verdict.page, **first}
 
 
-def _prepare_student(config: ExperimentConfig, pins: list[DatasetPin]) -> str | None:
-    """Compute the missing pseudo-labels. Before that, log and return a warning if the training will gain little."""
-    if warning := student_warning(config, pins):
+def _fill_cache(config: ExperimentConfig, pins: Pins) -> str | None:
+    """Compute the stored inputs that are missing. Before that, log and return the plan's warning, if there is one."""
+    plan = plan_training(config)
+    if warning := plan.warning(pins):
         get_run_logger().warning(warning)
-    with Progress("pseudo-label frames", key="pseudo-labels") as progress:
-        num_labelled = label_datasets(config, pins, load_settings(), progress)
-    log_step(f"the teacher labelled {plural(num_labelled, 'new frame')}")
+    if plan.teacher:
+        log_step(describe_sample(plan, pins))
+        with Progress("pseudo-label frames", key="pseudo-labels") as progress:
+            num_labelled = label_datasets(config, pins, load_settings(), progress)
+        log_step(f"the teacher labelled {plural(num_labelled, 'new frame')}")
     return warning
+
+
+def _judge(result: TrainingResult) -> Verdict:
+    with Progress("compare with no model", key="verdict") as progress:
+        verdict = judge_training(result, load_settings(), progress)
+    (log_step if verdict.has_paid else get_run_logger().warning)(verdict.sentence)
+    return verdict
 
 
 @task(**retried(5, 60))
@@ -257,8 +265,10 @@ def require_model_name(name: str | None) -> None:
 
 
 @task(**retried(2, 10))
-def promote_first_model(registered: str | None, dataset: str, version: int) -> str | None:
-    """Make the first version of a registered model its champion, unless its masks have collapsed.
+def promote_first_model(
+    registered: str | None, dataset: str, version: int, evidence: Evidence | None = None
+) -> str | None:
+    """Make the first version of a registered model its champion, unless it loses by ``evidence`` or has collapsed.
 
     Returns:
         The decision and its reason; None if the model is not registered or its name already has a champion.
@@ -268,7 +278,7 @@ def promote_first_model(registered: str | None, dataset: str, version: int) -> s
     settings = load_settings()
 
     def measure() -> Evidence:
-        return measure_collapse(
+        return evidence or measure_collapse(
             str(resolve_model(registered, settings)), dataset, version, device=select_device(settings)
         )
 
@@ -282,7 +292,14 @@ def promote_first_model(registered: str | None, dataset: str, version: int) -> s
     if decision is None:
         return None
     emit_decision(decision)
-    return f"{'promoted' if decision.promoted else 'not promoted'}: {decision.reason}"
+    return f"{'promoted' if decision.promoted else 'not promoted'}: {explain(decision)}"
+
+
+def explain(record: DecisionRecord) -> str:
+    """Return the reason for a decision, and what the champion is if using no model has won."""
+    if record.promoted or not (record.evidence and record.evidence.is_against_no_model):
+        return record.reason
+    return f"{record.reason}. So models:/{record.model}@champion has the bundled weights, and equals using no model"
 
 
 def emit_decision(record: DecisionRecord) -> str:

@@ -108,6 +108,19 @@ class OptimisationConfig(_Frozen):
     seed: int = Field(default=42, ge=0)
 
 
+class TeacherConfig(_Frozen):
+    """Training on cached keyframes, with the pseudo-labels of a preset of ``gwm segment``."""
+
+    mask_weight: float = Field(default=0.0, ge=0, description="Weight of the loss on them; 0 uses no teacher or cache.")
+    preset: str = Field(default="default", description="default, quick, no-features or no-features-quick.")
+    max_frames: int = Field(
+        default=12_000, ge=1, description="The budget: frames that are labelled. Every eighth of them is a keyframe."
+    )
+    steps_per_keyframe: float = Field(
+        default=0.0, ge=0, description="Raises optimisation.num_steps with the footage, unless --set names the steps."
+    )
+
+
 class RecordingConfig(_Frozen):
     """How often a training run writes checkpoints, metrics and images."""
 
@@ -137,6 +150,8 @@ class ExperimentConfig(_Frozen):
     )
     data: DataConfig = Field(default_factory=DataConfig)
     optimisation: OptimisationConfig = Field(default_factory=OptimisationConfig)
+    teacher: TeacherConfig = Field(default_factory=TeacherConfig, exclude_if=lambda given: given == TeacherConfig())
+    """Stored only if it is used, so that other trainings keep their records and ids."""
     recording: RecordingConfig = Field(default_factory=RecordingConfig)
     refinement: RefinementConfig = Field(default_factory=RefinementConfig)
 
@@ -259,7 +274,9 @@ def _apply_override(tree: dict[str, Any], override: str) -> None:
 
 def _keys_beside(path: Sequence[int | str], tree: Mapping[str, Any]) -> str:
     method = {key: value for key, value in tree.get("method", {}).items() if key == "name"}
-    node: Any = ExperimentConfig.model_validate({"name": "any", "method": method}).model_dump()
+    node: Any = ExperimentConfig.model_validate(
+        {"name": "any", "method": method, "teacher": {"mask_weight": 1}}
+    ).model_dump()
     for part in path[:-1]:
         node = node[part]
     return ", ".join(node)

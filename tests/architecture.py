@@ -45,7 +45,7 @@ ROOMS = (
 """The rooms of tasks/: each may import those before it."""
 
 INNER_ROOMS = {
-    "training": ("data", "state", "loop", "driver", "adaptation"),
+    "training": ("data", "plans", "state", "loop", "driver", "adaptation"),
     "segmentation": ("objects", "provenance", "measures", "results", "runs", "dataset"),
     "review": ("corrections", "local_edits", "prompted", "session", "learn_clicks"),
 }

@@ -5,6 +5,7 @@ The first half applies each rule to the project, the second half to a snippet th
 
 from __future__ import annotations
 
+import re
 import subprocess
 import sys
 
@@ -245,3 +246,10 @@ def test_a_machine_path_or_registry_host_is_found(line: str) -> None:
 @pytest.mark.parametrize("line", ["a/home/b", "s3://bucket/tmp/x", "~/.gwm", "docs/work/x", "./tmp/y"])
 def test_other_paths_pass(line: str) -> None:
     assert machine_complaints("file", line) == []
+
+
+def test_the_loop_the_gate_and_the_flows_do_not_ask_for_the_kind_of_model() -> None:
+    asks = re.compile(r"\b(is_student|is_causal|(Legacy)?Student\w*|Things\w*|Gwm(Cue)?(Config)?|method\.name)\b")
+    files = [*ROOT.glob("tasks/training/loop/*.py"), *ROOT.glob("tasks/promotion/*.py")]
+    files += [ROOT / "pipelines" / f"{name}.py" for name in ("train", "retrain", "challenger", "resume")]
+    assert not {file.name: found[0] for file in files if (found := asks.search(file.read_text()))}

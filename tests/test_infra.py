@@ -83,10 +83,10 @@ def test_compose_chooses_the_preset_and_the_workers_by_the_gpus_that_it_reserves
     assert not any("deploy" in it for it in plain.values())
     (gpus,) = with_gpus["ray-worker"]["deploy"]["resources"]["reservations"]["devices"]
     assert gpus["capabilities"] == ["gpu"]
-    for added, preset in (({}, "gwm_unet_davis16"), (with_gpus["worker"]["environment"], "gwm_unet")):
+    for added, preset in (({}, "amd_davis16"), (with_gpus["worker"]["environment"], "amd")):
         variables = filled(plain["worker"]["environment"] | added, {})
         assert variables["GWM_EXPERIMENT"] == "auto"  # lets retraining choose `realtime`
-        assert default_preset(Settings(ray_address="head:6379", device=variables["GWM_DEVICE"])) == preset
+        assert default_preset(Settings(ray_address="head:6379", device=variables["GWM_DEVICE"]), "amd") == preset
     assert plain["worker"]["environment"]["GWM_TRAIN_WORKERS"] is None  # passed through
 
 

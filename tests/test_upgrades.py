@@ -19,7 +19,7 @@ import gwm
 from pipelines.runtime import EXPERIMENTS
 from tasks.dataset import SCHEMA_VERSION, list_versions, open_dataset, present_videos
 from tasks.dataset.masks import MaskMethod, publish_masks, write_masks
-from tasks.dataset.pseudo_labels import Window, read_pseudo_labels, sample_windows
+from tasks.dataset.pseudo_labels import read_pseudo_labels, sample_windows
 from tasks.dataset.rejections import read_rejected
 from tasks.errors import ConfigError, NewerReleaseError
 from tasks.evaluation import describe_model
@@ -32,7 +32,6 @@ from tasks.registry import find_alias, load_model, resolve_model
 from tasks.release import RELEASE, VERSION
 from tasks.segmentation.provenance import read_chunk
 from tasks.settings import Settings
-from tasks.storage import location
 from tasks.training import TrainingResult, config_as_started, train
 from tasks.training.data import TrainingLoader
 from tests.releases import NAMES, unpack
@@ -214,10 +213,8 @@ def test_a_realtime_model_predicts_and_segments_as_it_did(then: Path, settings: 
 
 
 @pytest.mark.parametrize("release", [FOURTH, FIFTH], indirect=True)
-def test_pseudo_labels_can_still_be_read(then: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_pseudo_labels_can_still_be_read(then: Path) -> None:
     """Training no longer looks for them, because their folder does not name the teacher's weights."""
-    folder = location("camera_dataset/pseudo_labels/no-features-quick-0.2.0")
-    monkeypatch.setattr(Window, "file", lambda window, _: folder / f"{window.key}.npz")
     (window,) = sample_windows([open_dataset("camera_dataset")], 2400).windows
     labels = read_pseudo_labels(window, "no-features-quick")
     masks = np.stack([np.asarray(Image.fromarray(each).resize((80, 48))) > 127 for each in labels])

@@ -9,6 +9,7 @@ from model.methods.amd import Amd, AmdConfig
 from model.methods.amd_dino import AmdDino, AmdDinoConfig
 from model.methods.base import Method, MethodConfig
 from model.methods.gwm import Gwm, GwmConfig
+from model.methods.gwm_cue import GwmCue, GwmCueConfig
 from model.methods.imas import Imas, ImasConfig
 from model.methods.imas_dino import ImasDino, ImasDinoConfig
 from model.methods.motion import Motion, MotionConfig
@@ -22,6 +23,7 @@ METHODS: dict[str, tuple[type[MethodConfig], Callable[..., Method]]] = {
     "imas": (ImasConfig, Imas),
     "imas_dino": (ImasDinoConfig, ImasDino),
     "motion_network": (MotionConfig, Motion),
+    "gwm_cue": (GwmCueConfig, GwmCue),
     "things": (ThingsConfig, Things),
     "realtime": (StudentConfig, lambda config: (Student if config.is_causal else LegacyStudent)(config)),
 }

@@ -30,7 +30,7 @@ class LegacyStudent(Method):
     """The network, and thumbnails of its latest training frames, by which it recognises unfamiliar footage."""
 
     reads: ClassVar[tuple[PairPart, ...]] = ("image", "context", "pseudo_label")
-    foreground: ClassVar[tuple[int, ...]] = (1,)
+    foreground: tuple[int, ...] = (1,)
     has_own_loss: ClassVar[bool] = False
     thumbnails: Tensor
 

@@ -23,7 +23,7 @@ from model.errors import InputError
 from model.losses.photometric import photometric_errors
 from model.losses.segment_motion import CELL_PX, cell_correlation, segment_translations
 from model.methods.base import FetchBackbone, Method, MethodConfig
-from model.networks.dino_segmenter import PATCH_PX, DinoConfig, DinoSegmenter, mask_size, resize_input
+from model.networks.dino_segmenter import PATCH_PX, DinoConfig, DinoSegmenter, FrozenTokens, mask_size, resize_input
 from model.segments import blend
 from model.types import FramePair, LossTerms, PairPart, Segmentation
 
@@ -53,9 +53,9 @@ class AmdDinoConfig(MethodConfig):
             raise InputError(f"image_size={self.image_size}: expected sides of {2 * PATCH_PX} or more")
 
     @property
-    def has_coarse_masks(self) -> bool:
-        """True for the linear decoder."""
-        return self.dino.decoder == "linear"
+    def frozen_tokens(self) -> FrozenTokens:
+        """One token per patch of ``image_size``."""
+        return FrozenTokens.at(self.dino, self.image_size)
 
     @property
     def max_training_frames(self) -> int:
@@ -86,7 +86,7 @@ class AmdDino(Method):
         """Return ``image``, ``tokens``, both ``frames`` uint8 [2, 3, h, w] at the masks' size, and ``correlation``."""
         size = mask_size(self.config.image_size)
         frames = torch.cat([resize_input(image[None], size) for image in (pair.image, pair.later_image)]).round()
-        sample = self.network.prepare(pair.image, self.config.image_size)
+        sample = self.network.prepare(pair.image, self.config.image_size, pair.tokens)
         return {**sample, "frames": frames.byte(), "correlation": cell_correlation(*frames.mean(1) / 255).half()}
 
     def training_loss(self, batch: Mapping[str, Tensor], progress: float = 1.0) -> LossTerms:

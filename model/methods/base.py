@@ -16,12 +16,17 @@ from __future__ import annotations
 from abc import ABC, abstractmethod
 from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass
-from typing import ClassVar, Protocol, runtime_checkable
+from typing import ClassVar, Literal, Protocol, runtime_checkable
 
 from jaxtyping import Float, Num
 from torch import Tensor, nn
 
+from model.networks.dino_segmenter import FrozenTokens
 from model.types import FramePair, LossTerms, PairPart, Segmentation
+
+PredictorKind = Literal["segments", "coarse-segments", "motion", "objectness", "cue", "student"]
+"""How a model segments videos: alone, alone with the mask refiner, as the motion network or the objectness head of the
+default pipeline, as a further cue of that pipeline, or against a background plate."""
 
 
 @dataclass(frozen=True, kw_only=True)
@@ -34,23 +39,19 @@ class MethodConfig:
     num_segments: int
 
     @property
-    def predicts_objectness(self) -> bool:
-        """Whether the method predicts objectness, which has to be fused with motion segmentation in videos."""
-        return False
+    def predictor(self) -> PredictorKind:
+        """Names the preset of the video predictor that runs the model."""
+        tokens = self.frozen_tokens
+        return "coarse-segments" if tokens and tokens.config.decoder == "linear" else "segments"
 
     @property
-    def takes_flow(self) -> bool:
-        """Whether the network's input is optical flow instead of images."""
-        return False
+    def frozen_tokens(self) -> FrozenTokens | None:
+        """The output of a frozen backbone that the network decodes, which training may cache."""
+        return None
 
     @property
     def is_causal(self) -> bool:
         """Whether the network segments a frame against the frames before it, so that it can run on live input."""
-        return False
-
-    @property
-    def has_coarse_masks(self) -> bool:
-        """Whether the masks have the resolution of a ViT's patches, so that inference adds the mask refiner."""
         return False
 
     @property
@@ -136,7 +137,7 @@ class Method(nn.Module, ABC):
     reads: ClassVar[tuple[PairPart, ...]] = ("image", "flow")
     """Parts of a frame pair that ``prepare`` needs; the others are not read from the dataset, and are empty."""
 
-    foreground: ClassVar[tuple[int, ...]] = ()
+    foreground: tuple[int, ...] = ()
     """Segments that are always the foreground; empty if the foreground is chosen per clip."""
 
     has_own_loss: ClassVar[bool] = True

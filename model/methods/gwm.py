@@ -25,7 +25,7 @@ from model.losses.flow_reconstruction import (
 )
 from model.losses.motion_models import MotionModelName
 from model.methods.base import FetchBackbone, Method, MethodConfig
-from model.networks.dino_segmenter import DinoConfig, DinoSegmenter, mask_size
+from model.networks.dino_segmenter import DinoConfig, DinoSegmenter, FrozenTokens, mask_size
 from model.networks.maskformer import MaskFormer, MaskFormerConfig
 from model.networks.unet import UNet
 from model.types import FramePair, LossTerms, Segmentation
@@ -101,9 +101,9 @@ class GwmConfig(MethodConfig):
         return self.network == "maskformer"
 
     @property
-    def has_coarse_masks(self) -> bool:
-        """True for the linear decoder."""
-        return self.dino.decoder == "linear"
+    def frozen_tokens(self) -> FrozenTokens | None:
+        """One token per patch of ``image_size``."""
+        return FrozenTokens.at(self.dino, self.image_size) if self.network == "dino" else None
 
     @property
     def max_training_frames(self) -> int | None:
@@ -139,7 +139,7 @@ class Gwm(Method):
         """
         config = self.config
         if isinstance(self.network, DinoSegmenter):
-            sample = self.network.prepare(pair.image, config.image_size)
+            sample = self.network.prepare(pair.image, config.image_size, pair.tokens)
         else:
             sample = {"image": resize_image(pair.image[None].float(), config.image_size)[0].round().to(torch.uint8)}
         flow = resize_flow(pair.flow, config.flow_size, config.flow_resize)

@@ -20,7 +20,7 @@ from model.images import resize_flow
 from model.losses.motion_models import motion_model, remove_global_motion
 from model.losses.residual_flow import entropy_loss, explain_flow, flow_error
 from model.methods.base import FetchBackbone, Method, MethodConfig
-from model.networks.dino_segmenter import PATCH_PX, DinoConfig, DinoSegmenter, mask_size
+from model.networks.dino_segmenter import PATCH_PX, DinoConfig, DinoSegmenter, FrozenTokens, mask_size
 from model.segments import segment_averages
 from model.types import FramePair, LossTerms, Segmentation
 
@@ -55,9 +55,9 @@ class ImasDinoConfig(MethodConfig):
             raise InputError(f"flow_rms_px={self.flow_rms_px}: expected a positive number of pixels")
 
     @property
-    def has_coarse_masks(self) -> bool:
-        """True for the linear decoder."""
-        return self.dino.decoder == "linear"
+    def frozen_tokens(self) -> FrozenTokens:
+        """One token per patch of ``image_size``."""
+        return FrozenTokens.at(self.dino, self.image_size)
 
     @property
     def max_training_frames(self) -> int:
@@ -97,7 +97,7 @@ class ImasDino(Method):
         flow = resize_flow(pair.flow.nan_to_num(0.0, 0.0, 0.0), size, "area")
         flow = remove_global_motion(flow[None], motion_model("quadratic"))[0]
         rms = flow.square().sum(0).mean().sqrt().clamp_min(_NOISE_FRACTION * size[1])
-        sample = self.network.prepare(pair.image, self.config.image_size)
+        sample = self.network.prepare(pair.image, self.config.image_size, pair.tokens)
         return {**sample, "flow": flow * self.config.flow_rms_px / rms, "backward": torch.tensor(pair.gap < 0)}
 
     def training_loss(self, batch: Mapping[str, Tensor], progress: float = 1.0) -> LossTerms:

@@ -20,7 +20,7 @@ from model.errors import InputError
 from model.foreground import global_motion
 from model.images import resize_flow, similar_size
 from model.losses.soft_iou import soft_iou
-from model.methods.base import Method, MethodConfig
+from model.methods.base import Method, MethodConfig, PredictorKind
 from model.networks.unet import BlockUNet
 from model.types import FramePair, LossTerms, PairPart, Segmentation
 
@@ -68,16 +68,16 @@ class MotionConfig(MethodConfig):
             raise InputError(f"image_size={self.image_size}: expected {_MIN_SIDE} rows and columns at least")
 
     @property
-    def takes_flow(self) -> bool:
-        """True: the network's input is optical flow."""
-        return True
+    def predictor(self) -> PredictorKind:
+        """The network's input is optical flow."""
+        return "motion"
 
 
 class Motion(Method):
     """The motion network."""
 
     reads: ClassVar[tuple[PairPart, ...]] = ("flow", "mask")
-    foreground: ClassVar[tuple[int, ...]] = (1,)
+    foreground: tuple[int, ...] = (1,)
 
     def __init__(self, config: MotionConfig) -> None:
         super().__init__(config)

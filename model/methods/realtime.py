@@ -15,7 +15,7 @@ from jaxtyping import Num
 from torch import Tensor, nn
 
 from model.errors import InputError
-from model.methods.base import Method, MethodConfig
+from model.methods.base import Method, MethodConfig, PredictorKind
 from model.networks.foreground_network import ForegroundNetwork
 from model.types import FramePair, LossTerms, PairPart, Segmentation
 
@@ -62,6 +62,11 @@ class StudentConfig(MethodConfig):
                 raise InputError(f"{name}={getattr(self, name)}: expected a probability from 0 to 1")
 
     @property
+    def predictor(self) -> PredictorKind:
+        """The network compares frames with a background plate."""
+        return "student"
+
+    @property
     def is_causal(self) -> bool:
         """Whether the network is ``ForegroundNetwork``."""
         return self.network == "causal"
@@ -74,7 +79,7 @@ class Student(Method):
     ``tasks.training.data.FineTuning`` supplies its samples and its loss.
     """
 
-    foreground: ClassVar[tuple[int, ...]] = (1,)
+    foreground: tuple[int, ...] = (1,)
     has_own_loss: ClassVar[bool] = False
     reads: ClassVar[tuple[PairPart, ...]] = ("image",)
 

@@ -3,7 +3,7 @@
 A small MLP on frozen self-supervised ViT features learns which patches moved in the training footage. It therefore
 finds stationary people, animals and vehicles, and rejects smoke, water and leaves, which move only at times.
 
-The head has no loss of its own: it trains on pseudo-labels from the motion network (``model/motion_guide.py``). The ViT
+The head has no loss of its own: it trains on pseudo-labels from the motion network (``model/objective.py``). The ViT
 is not stored with the model, only its name and hash (see ``attach_backbone``).
 """
 
@@ -19,7 +19,7 @@ from torch import Tensor, nn
 from torch.nn import functional as F
 
 from model.errors import InputError, WeightsError
-from model.methods.base import FetchBackbone, Method, MethodConfig
+from model.methods.base import FetchBackbone, Method, MethodConfig, PredictorKind
 from model.types import FramePair, LossTerms, PairPart, Segmentation
 
 if TYPE_CHECKING:
@@ -61,9 +61,9 @@ class ThingsConfig(MethodConfig):
                 raise InputError(f"{count}={getattr(self, count)}: expected 1 or more")
 
     @property
-    def predicts_objectness(self) -> bool:
-        """True: the method predicts objectness."""
-        return True
+    def predictor(self) -> PredictorKind:
+        """The head replaces the bundled one in the default pipeline."""
+        return "objectness"
 
     @property
     def max_training_frames(self) -> int:
@@ -97,7 +97,7 @@ class Things(Method):
     """The objectness head with its frozen backbone."""
 
     reads: ClassVar[tuple[PairPart, ...]] = ("image",)
-    foreground: ClassVar[tuple[int, ...]] = (1,)
+    foreground: tuple[int, ...] = (1,)
     has_own_loss: ClassVar[bool] = False
 
     def __init__(self, config: ThingsConfig) -> None:

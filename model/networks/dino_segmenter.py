@@ -13,7 +13,7 @@ from __future__ import annotations
 import hashlib
 from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass, replace
-from typing import TYPE_CHECKING, Any, ClassVar, Literal
+from typing import TYPE_CHECKING, Any, ClassVar, Literal, NamedTuple
 from weakref import WeakValueDictionary
 
 import torch
@@ -22,6 +22,7 @@ from torch import Tensor, nn
 from torch.nn import functional as F
 
 from model.errors import InputError, WeightsError
+from model.images import similar_size
 from model.types import Segmentation
 
 if TYPE_CHECKING:
@@ -70,6 +71,24 @@ class DinoConfig:
     def pinned(self, hash_of: Callable[[str], str]) -> DinoConfig:
         """Return these settings with the hash of the backbone."""
         return self if self.features_sha256 else replace(self, features_sha256=hash_of(self.features))
+
+
+class FrozenTokens(NamedTuple):
+    """Describes the tokens of an image: the backbone, and how many patches it spends."""
+
+    config: DinoConfig
+    num_patches: int
+
+    @classmethod
+    def at(cls, config: DinoConfig, size: tuple[int, int]) -> FrozenTokens:
+        """Describe as many tokens as an input of ``size`` has."""
+        rows, columns = patch_grid(size)
+        return cls(config, rows * columns)
+
+    def input_size(self, height: int, width: int) -> tuple[int, int]:
+        """Return the input size with that many patches and an image's aspect ratio."""
+        rows, columns = similar_size(height, width, (PATCH_PX, PATCH_PX * self.num_patches), PATCH_PX)
+        return max(rows, 2 * PATCH_PX), max(columns, 2 * PATCH_PX)
 
 
 def patch_grid(size: Sequence[int]) -> tuple[int, int]:
@@ -134,18 +153,27 @@ class DinoSegmenter(nn.Module):
             hidden = fuse(F.interpolate(reduce(hidden), scale_factor=2, mode="bilinear") + skip)
         return self.head(hidden), features
 
-    def prepare(self, image: UInt8[Tensor, "3 H W"], size: tuple[int, int]) -> dict[str, Tensor]:
-        """Return a training frame's ``image`` at ``size`` and its ``tokens``, which its samples of all gaps share."""
+    def prepare(
+        self, image: UInt8[Tensor, "3 H W"], size: tuple[int, int], cached: Float[Tensor, "_ _ _"] | None = None
+    ) -> dict[str, Tensor]:
+        """Return a training frame's ``image`` at ``size`` and its ``tokens``, which its samples of all gaps share.
+
+        ``cached`` tokens of any grid, unless empty, are resampled instead of running the backbone.
+        """
         key = (hashlib.sha1(image.contiguous().numpy().data, usedforsecurity=False).digest(), size)
         tokens = self._backbone.tokens.get(key)
-        if tokens is None:
-            tokens = self._backbone.tokens[key] = self._tokens(image[None], size)[0].cpu()
+        if cached is not None and cached.numel():
+            maps = F.interpolate(cached[None].float().movedim(-1, 1), patch_grid(size), mode="bilinear")
+            tokens = maps[0].movedim(0, -1).half()
+        elif tokens is None:
+            tokens = self._backbone.tokens[key] = self.tokens(image[None], size)[0].cpu()
         return {"image": resize_input(image[None], size)[0].round().to(torch.uint8), "tokens": tokens}
 
     @torch.no_grad()
     def segment(self, images: Num[Tensor, "b 3 H W"], size: tuple[int, int]) -> Segmentation:
         """Return soft segments of images resized to ``size`` (rows, columns)."""
-        return self.decode(resize_input(images, size), self._tokens(images, size))
+        images = images.to(self.embed.weight.device)
+        return self.decode(resize_input(images, size), self.tokens(images, size))
 
     @torch.no_grad()
     def decode(self, images: Float[Tensor, "b 3 H W"], tokens: Float[Tensor, "b rows columns c"]) -> Segmentation:
@@ -154,7 +182,7 @@ class DinoSegmenter(nn.Module):
         deepest = tokens[..., -self.config.channels :].movedim(-1, 1)
         return Segmentation(probabilities=logits.float().softmax(1), features=deepest.float())
 
-    def _tokens(self, images: Num[Tensor, "b 3 H W"], size: tuple[int, int]) -> Float[Tensor, "b rows columns c"]:
+    def tokens(self, images: Num[Tensor, "b 3 H W"], size: tuple[int, int]) -> Float[Tensor, "b rows columns c"]:
         """Run the backbone on the decoder's device; the result is in half precision."""
         if self._backbone.network is None:
             raise WeightsError(f"the features {self.config.features} are not loaded: call attach_backbone first")

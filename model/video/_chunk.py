@@ -44,6 +44,8 @@ class Networks:
     """With None there is no optical flow, and the foreground segments are selected by appearance."""
     objectness: Callable[[], Things] | None = None
     """Returns DINOv2 with its objectness head. It is a function so that the weights can load in the background."""
+    cue: Method | None = None
+    """A model of the default training, on ``device``; only the pipeline ``Guided`` needs it."""
     instance_embedding: nn.Module | None = None
     """An ``InstanceEmbedding``. With None, objects are separated by position and motion alone."""
     foreground: ForegroundNetwork | None = None

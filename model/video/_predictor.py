@@ -50,6 +50,8 @@ class FramePrediction:
     """The chunk that the frame belongs to."""
     removed: RemovedTracks = field(default_factory=RemovedTracks)
     """The tracks that were too small or too short, up to this frame; the last frame has the totals of the clip."""
+    is_sharp: bool = False
+    """Whether the mask comes from background subtraction, and was therefore not refined."""
 
     @property
     def soft_mask(self) -> Float[Tensor, "H W"]:
@@ -227,6 +229,7 @@ def _prediction(
         segments=coarse.segments,
         chunk=coarse.chunk,
         removed=coarse.removed,
+        is_sharp=coarse.is_sharp,
     )
 
 

@@ -6,15 +6,19 @@ the tracks of consecutive chunks, and refines the masks at full resolution.
 
 from __future__ import annotations
 
-from collections.abc import Iterable
+from collections.abc import Container, Iterable
 from dataclasses import dataclass, field, replace
+from itertools import chain, islice
 from typing import ClassVar
 
 from jaxtyping import Float
 from torch import Tensor
 
+from model.errors import InputError
 from model.masks import Image
+from model.methods import Method
 from model.video._chunk import MAX_BURST_FRAMES, Chunk, ChunkResult, Networks, Observer, OnProgress, Pipeline, frames_in
+from model.video._flow import ChunkFlow
 from model.video._spool import FrameSpool, ProbabilitySpool
 from model.video.camera import CameraEstimation, CameraMotion
 from model.video.cues.change import BackgroundSubtraction, Change, confirmed_motion
@@ -26,6 +30,7 @@ from model.video.cues.pauses import PauseFilling
 from model.video.cues.seeds import Seeds, WeakMotion, agreeing, changed_objects, stationary_objects
 from model.video.cues.segments import ImageSegmentation
 from model.video.cues.self_training import SelfTraining
+from model.video.cues.trained import TrainedCue, segment_image
 from model.video.tracking.instances import InstanceTracking
 from model.video.tracking.multi_object import MultiObjectTracking
 
@@ -79,21 +84,28 @@ class _FromMotion(Pipeline):
         on_progress: OnProgress,
     ) -> ChunkResult:
         """Sharpen the foreground of a static camera by background subtraction, and assign ids."""
-        masks = ProbabilitySpool(foreground)
         if change and networks.foreground:
             change = self.change.complete(chunk, change, foreground, networks.foreground, on_progress)
             if change.sharp_frames:
-                tracks = self.static_tracking.track(change.masks, change.camera, chunk.frame_rate, change.distances_px)
+                masks = self._correct(chunk, change.masks, change.sharp_frames, networks)
+                tracks = self.static_tracking.track(masks, change.camera, chunk.frame_rate, change.distances_px)
                 tracks = self.static_tracking.without_scenery(tracks, foreground, chunk.frame_rate)
                 return ChunkResult(
-                    segments=change.masks,
+                    segments=masks,
                     tracks=replace(tracks, zoom=change.camera.num_pixels / chunk.camera.num_pixels),
                     sharp_frames=change.sharp_frames,
                     has_static_camera=True,
                     is_stills=chunk.is_stills,
                 )
+        masks = self._correct(chunk, ProbabilitySpool(foreground), (), networks)
         tracks = self.tracking.track(masks.groups(), chunk.flow, keyframes, networks)
         return ChunkResult(segments=masks, tracks=tracks, is_stills=chunk.is_stills)
+
+    def _correct(
+        self, chunk: Chunk, masks: ProbabilitySpool, sharp: Container[int], networks: Networks
+    ) -> ProbabilitySpool:
+        """Return the masks that are tracked. A subclass applies a further cue here."""
+        return masks
 
 
 @dataclass(frozen=True, kw_only=True)
@@ -152,6 +164,43 @@ class Resting(Default):
 
     def _seeds(self, chunk: Chunk, motion: Motion, change: Change | None, networks: Networks) -> Seeds:
         return stationary_objects(chunk, motion.size, self.objectness, networks)
+
+
+@dataclass(frozen=True, kw_only=True)
+class Guided(Default):
+    """The default pipeline with a trained model as a further cue. The model segments a single image alone."""
+
+    cue: TrainedCue = field(default_factory=TrainedCue)
+    """Fuses the model's masks with the pipeline's."""
+
+    def segment(
+        self, images: Iterable[Image], frame_rate: float, networks: Networks, observer: Observer
+    ) -> ChunkResult:
+        """Segment a video like ``Default``, or an image."""
+        rest = iter(images)
+        if len(first := list(islice(rest, 2))) > 1:
+            return super().segment(chain(first, rest), frame_rate, networks, observer)
+        masks, flow = ProbabilitySpool([segment_image(self._model(networks), first[0])]), ChunkFlow()
+        flow.extend([{}])
+        observer.on_frames(1)
+        tracks = self.tracking.track(masks.groups(), flow, None, networks)
+        return ChunkResult(segments=masks, tracks=tracks, is_stills=True)
+
+    def _correct(
+        self, chunk: Chunk, masks: ProbabilitySpool, sharp: Container[int], networks: Networks
+    ) -> ProbabilitySpool:
+        return self.cue.correct(chunk, masks, sharp, self._model(networks))
+
+    @staticmethod
+    def _model(networks: Networks) -> Method:
+        if networks.cue is None:
+            raise InputError("the pipeline Guided got no model: set Networks.cue, or choose another preset")
+        return networks.cue
+
+
+@dataclass(frozen=True, kw_only=True)
+class GuidedResting(Resting, Guided):
+    """``Resting`` with a trained model as a further cue."""
 
 
 @dataclass(frozen=True, kw_only=True)

@@ -9,8 +9,9 @@ from model.video._config import PredictorConfig
 from model.video._flow import FlowConfig
 from model.video.cues.colour import ColourSelfTraining
 from model.video.cues.objectness import ObjectnessPrior
+from model.video.cues.trained import TrainedCue
 from model.video.former import LegacyRealtime
-from model.video.pipelines import Default, Resting, TrainedMethod, WithoutFeatures
+from model.video.pipelines import Default, Guided, GuidedResting, Resting, TrainedMethod, WithoutFeatures
 from model.video.realtime import Realtime
 from model.video.refinement import LearnedRefinement
 
@@ -19,6 +20,7 @@ _COARSE = LearnedRefinement(object_side_px=110, min_side_px=0)
 _FULL: dict[str, Any] = {"flow": _FLOW, "refinement": LearnedRefinement()}
 _QUICK: dict[str, Any] = {"flow": replace(_FLOW, estimator="dis-light", max_frame_rate=18.0), "refinement": _COARSE}
 _FEWER_KEYFRAMES = ObjectnessPrior(short_chunk_seconds=0.0)
+_QUICK_CUE: dict[str, Any] = {**_QUICK, "objectness": _FEWER_KEYFRAMES, "cue": TrainedCue(interval_seconds=0.25)}
 
 DEFAULT = PredictorConfig(name="default", pipeline=Default(**_FULL))
 """Motion, an objectness prior and per-clip self-training."""
@@ -31,6 +33,18 @@ DEFAULT_RESTING = PredictorConfig(name="default-resting", pipeline=Resting(**_FU
 
 QUICK_RESTING = PredictorConfig(name="quick-resting", pipeline=Resting(**_QUICK, objectness=_FEWER_KEYFRAMES))
 """Both options."""
+
+GUIDED = PredictorConfig(name="guided", pipeline=Guided(**_FULL))
+"""A model of the default training, as a cue of the default pipeline."""
+
+GUIDED_QUICK = PredictorConfig(name="guided-quick", pipeline=Guided(**_QUICK_CUE))
+"""The same with ``--quick``."""
+
+GUIDED_RESTING = PredictorConfig(name="guided-resting", pipeline=GuidedResting(**_FULL))
+"""The same with ``--resting``."""
+
+GUIDED_QUICK_RESTING = PredictorConfig(name="guided-quick-resting", pipeline=GuidedResting(**_QUICK_CUE))
+"""The same with both options."""
 
 NO_FEATURES = PredictorConfig(name="no-features", pipeline=WithoutFeatures(**_FULL, colour=ColourSelfTraining()))
 """``GWM_FEATURES=none``: a U-Net that is self-trained on colours replaces DINOv2, so nothing is downloaded."""

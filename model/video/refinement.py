@@ -31,13 +31,13 @@ class LearnedRefinement:
     """Runs ``MaskRefiner`` on a crop around the mask, scaled to the object size that the network was trained on."""
 
     object_side_px: int = 150
-    """The crop is scaled so that the mask has the area of a square with this side ..."""
+    """The crop is scaled so that the mask has the area of a square with this side, within the next three limits."""
     min_side_px: int = 480
-    """... but the frame's longer side, at that scale, stays between this value ..."""
+    """Minimum of the frame's longer side at that scale."""
     max_side_px: int = 1280
-    """... and this one, beyond which the coarse mask would be blurrier than those of the training ..."""
+    """Its maximum, beyond which the coarse mask would be blurrier than those of the training."""
     max_pixels: int = 288 * 512
-    """... and the mask's bounding box stays within this size, which bounds the time."""
+    """Maximum area of the mask's scaled bounding box, which bounds the time."""
     margin_px: int = 40
     """Margin of the scaled crop. A mask cannot grow beyond it."""
 

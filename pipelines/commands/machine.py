@@ -21,7 +21,7 @@ def up(
     The servers listen on loopback only.
 
     The deployments ingest GWM_FOOTAGE into GWM_DATASET and train the preset GWM_EXPERIMENT. By default these are
-    folders under GWM_HOME, and auto: the preset that fits the machine and the footage.
+    folders under GWM_HOME, and auto: the preset that fits the footage.
     """
     from pipelines.runtime import PROJECT_ROOT, load_settings, servers
 

@@ -25,7 +25,13 @@ FeatureSha256 = Annotated[str | None, typer.Option(help="SHA-256 of the feature 
 
 
 def train(
-    experiment: Annotated[str, typer.Option(help="Preset: a file name in pipelines/experiments.", show_default=False)],
+    experiment: Annotated[
+        str,
+        typer.Option(
+            help="Preset: gwm for videos, which auto chooses, or realtime for fixed cameras. docs/models.md has those "
+            "of the papers."
+        ),
+    ] = "auto",
     dataset: Annotated[
         list[str] | None,
         typer.Option(
@@ -38,9 +44,7 @@ def train(
     ] = None,
     override: Overrides = None,
     register: Annotated[str | None, typer.Option(help="Register the model in MLflow under this name.")] = None,
-    initial_model: Annotated[
-        str | None, typer.Option(help="Initialise the weights from this model instead of training from scratch.")
-    ] = None,
+    initial_model: Annotated[str | None, typer.Option(help="Initialise the weights from this model.")] = None,
     resume: Annotated[
         str | None, typer.Option(help="Training id of an interrupted run to resume from its last checkpoint.")
     ] = None,
@@ -52,12 +56,12 @@ def train(
     If training is interrupted, the same command resumes it. For datasets with different frame gaps, such as FBMS59 and
     DAVIS2016, add --set data.gaps_from=recipe.
     """
-    from pipelines.runtime import EXPERIMENTS
+    from pipelines.runtime import AUTO, EXPERIMENTS
     from pipelines.train import paired, train_gwm
     from tasks.experiment import load_experiment
     from tasks.training import scenes_for
 
-    datasets = dataset or [scenes_for(load_experiment(experiment, EXPERIMENTS))]
+    datasets = dataset or [scenes_for(load_experiment("gwm" if experiment == AUTO else experiment, EXPERIMENTS))]
     (first, pinned), *others = paired(datasets, version)
     result = train_gwm(
         experiment=experiment,
@@ -160,9 +164,11 @@ def retrain(
     sources: Sources,
     dataset: DatasetUri,
     model: Annotated[str, typer.Option(help="Name of the registered model.", show_default=False)],
-    experiment: Annotated[str | None, typer.Option(help="Preset; default: realtime for static cameras.")] = None,
+    experiment: Annotated[
+        str | None, typer.Option(help="Preset; default: the champion's, else gwm, or realtime for fixed cameras.")
+    ] = None,
     override: Overrides = None,
-    anew: Annotated[bool, typer.Option("--anew", help="Train from scratch instead of from the champion.")] = False,
+    anew: Annotated[bool, typer.Option("--anew", help="Do not start from the champion.")] = False,
     min_new: Annotated[
         float, typer.Option(min=0, max=100, help="Skip training until this percentage of the frames is new.")
     ] = 25.0,

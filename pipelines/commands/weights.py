@@ -55,7 +55,7 @@ def import_checkpoint(
     backbone_sha256: Annotated[str | None, typer.Option(help="SHA-256 of the backbone; required for a URI.")] = None,
     sha256: Annotated[str | None, typer.Option(help="SHA-256 of the checkpoint; required for a URI.")] = None,
 ) -> None:
-    """Import a released GWM checkpoint, a backbone (DINO, MoBY Swin, Swin, ResNet-50) or a gwm model.
+    """Import a checkpoint of GWM, AMD or RCF, a backbone (DINO, MoBY Swin, Swin, ResNet-50) or a gwm model.
 
     No code in the checkpoint is executed. A GWM head and its backbone become a model in MLflow. A backbone becomes
     named weights for method.maskformer.backbone_weights, --feature-weights and --backbone.
@@ -89,7 +89,7 @@ def export_model(
 ) -> None:
     """Export a realtime model as ONNX, to run it without this project.
 
-    The file takes frames of any size. docs/serving.md describes the preprocessing and the postprocessing.
+    The file takes any size that is a multiple of 16. docs/serving.md describes the pre- and postprocessing.
     """
     from pipelines.runtime import load_settings
     from tasks.prediction import export_onnx

@@ -1,8 +1,8 @@
-# GWM with additional pseudo-labels from the bundled motion network. Start with this preset on your own footage.
+# GWM with additional pseudo-labels from the bundled motion network.
 # Command:  gwm train --experiment gwm_quick --dataset ./dataset
 # Hardware: 2 CPU cores
 # Time:     10 minutes
-# Expected: label-free J 65.2 on ten sequences of DAVIS2016, trained on them; docs/results.md
+# Expected: docs/results.md
 method:
   base_channels: 16
   image_size: [64, 112]

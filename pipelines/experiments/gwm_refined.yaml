@@ -2,7 +2,7 @@
 # Command:  gwm train --experiment gwm_refined --dataset ./dataset
 # Hardware: 2 CPU cores
 # Time:     50 minutes on slow cores, 8 of them for the refinement
-# Expected: label-free J 58.0 on ten sequences of DAVIS2016, 56.2 before the refinement; docs/results.md
+# Expected: docs/results.md
 method:
   base_channels: 16
   objective: blended_then_mixture

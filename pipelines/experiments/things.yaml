@@ -2,8 +2,7 @@
 # Command:  gwm train --experiment things --dataset ./dataset    (downloads DINOv2 once, 88 MB; see gwm weights)
 # Hardware: 2 CPU cores
 # Time:     2 minutes of one core: 0.46 s for each of 240 frames, and 0.06 s a step
-# Expected: label-free J 78.3 on ten sequences of DAVIS2016, trained on them. The bundled head is this preset, trained
-#           longer, on 98 other clips (tasks/weights/bundled/README.md)
+# Expected: about the masks of the bundled head, which is this preset on 98 clips; the preset gwm gains more
 method:
   name: things
 data:

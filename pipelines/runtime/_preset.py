@@ -1,8 +1,8 @@
-"""The default training preset for this machine's hardware."""
+"""The default training preset of each method."""
 
 from __future__ import annotations
 
-from contextlib import suppress
+import logging
 from typing import Literal, NamedTuple
 
 from tasks.errors import WeightsError
@@ -16,13 +16,13 @@ MethodName = Literal["gwm", "amd", "imas"]
 
 
 class _Presets(NamedTuple):
-    for_gpu: str
-    for_cpu: str
+    for_gpu: str | None
+    on_dinov2: str
     without_features: str
 
 
 _PRESETS = {
-    "gwm": _Presets("gwm_unet", "things", "gwm_unet_davis16"),
+    "gwm": _Presets(None, "gwm", "gwm_unet_davis16"),
     "amd": _Presets("amd", "amd_dinov2", "amd_davis16"),
     "imas": _Presets("imas", "imas_dinov2", "imas_davis16"),
 }
@@ -31,18 +31,21 @@ _PRESETS = {
 def default_preset(settings: Settings, method: MethodName = "gwm") -> str:
     """Return the preset of a method to train when the user names none.
 
-    With a GPU or a cluster this is the paper's. On a CPU, and with ``GWM_DEVICE=cpu`` also on a cluster, it is one that
-    trains in minutes on the DINOv2 weights (downloaded here); without them it is a small network from scratch, which
-    takes longer and is less accurate.
+    This is one on the DINOv2 weights, which are downloaded here. Without them it is a small network from scratch, which
+    takes longer and is less accurate. AMD and IMAS get their paper's preset with a local GPU or ``GWM_DEVICE=cuda``.
     """
     from tasks.compute import select_device  # torch takes seconds to import
     from tasks.weights import THINGS_FEATURES, fetch_weights
 
     presets = _PRESETS[method]
-    if (settings.ray_address and settings.device != "cpu") or select_device(settings) == "cuda":
+    if presets.for_gpu and "cuda" in (select_device(settings), settings.device):
         return presets.for_gpu
     if settings.features == "auto":
-        with suppress(WeightsError):
+        try:
             fetch_weights(THINGS_FEATURES, cache=settings.weights_path)
-            return presets.for_cpu
+            return presets.on_dinov2
+        except WeightsError as error:
+            logging.getLogger(__name__).warning(
+                "training %s, which needs no DINOv2: %s", presets.without_features, error
+            )
     return presets.without_features

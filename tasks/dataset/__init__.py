@@ -15,6 +15,8 @@ The rest is imported by module:
 ``writer``      writes the rows of a video
 ``clips``       per-clip statistics: motion and near-duplicates
 ``masks``       segmentation masks of the frames
+``windows``     runs of frames: which are held out, and which are sampled
+``keyframes``   the cache of training samples; ``pseudo_labels`` has their teacher
 ``rejections``  rejected footage, and the reasons
 ``flow_codec``  quantises and compresses optical flow
 ==============  ==================================================================

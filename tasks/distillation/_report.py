@@ -18,16 +18,16 @@ from model.methods.base import MethodConfig
 from model.video import PredictorConfig, VideoPredictor
 from model.video.former import StudentSegmentation
 from tasks.compute import select_device
-from tasks.dataset import DatasetPin
 from tasks.dataset.frames import FrameReader
-from tasks.dataset.pseudo_labels import WINDOW_FRAMES, Window, read_pseudo_labels
+from tasks.dataset.pseudo_labels import read_pseudo_labels
+from tasks.dataset.windows import WINDOW_FRAMES, Window
 from tasks.distillation._labelling import predict_window, teacher_preset
 from tasks.errors import ConfigError, StorageError
 from tasks.prediction import PredictorSpec, build_predictor, bundled_foreground, preset_of_method
 from tasks.registry import LoadedModel, MetricPoint, load_model, open_run
 from tasks.settings import Settings
 from tasks.storage import location
-from tasks.training import RunFolder, TrainingResult, student_windows
+from tasks.training import RunFolder, TrainingResult, plan_training, teacher_key
 from tasks.visualisation.pages import jpeg_data_uri, render
 from tasks.visualisation.pictures import contact_sheet, overlay
 
@@ -66,6 +66,11 @@ class StudentReport:
     bundled_agreement: float | None = None
 
     @property
+    def has_paid(self) -> bool:
+        """Whether the student agrees well with its teacher, and better than the bundled model does."""
+        return self.agreement >= max(MIN_AGREEMENT, (self.bundled_agreement or 0.0) + _MIN_GAIN)
+
+    @property
     def sentence(self) -> str:
         """The verdict for the user."""
         where = "held-out windows" if self.held_out else "training windows (the dataset is too small to hold any out)"
@@ -77,7 +82,7 @@ class StudentReport:
             facts += f", where the bundled model has {self.bundled_agreement:.2f}"
             if self.agreement < self.bundled_agreement + _MIN_GAIN:
                 return f"training did not pay, so --model realtime will do: {facts}"
-        if self.agreement >= MIN_AGREEMENT:
+        if self.has_paid:
             return f"training paid: {facts}"
         return f"look at the page before using this model, and add footage or steps if it misses objects: {facts}"
 
@@ -140,7 +145,10 @@ def _compare(run: RunFolder, settings: Settings) -> StudentReport:
 
 def _compare_window(student: VideoPredictor, window: Window, teacher: str) -> _ComparedWindow:
     """Return the agreement on a window, and a picture of the frames with the most foreground and the most errors."""
-    labels, reader = read_pseudo_labels(window, teacher) > 127, FrameReader.of_clip(window.dataset, window.clip)
+    labels, reader = (
+        read_pseudo_labels(window, teacher_key(teacher)) > 127,
+        FrameReader.of_clip(window.dataset, window.clip),
+    )
     size = (labels.shape[1], labels.shape[2])
     masks, tiles = window_masks(student, window, size), []
     for index in (int(pixels.sum((1, 2)).argmax()) for pixels in (labels & masks, labels ^ masks)):
@@ -177,10 +185,7 @@ def judged_preset(method: MethodConfig) -> PredictorConfig:
 
 def comparison_windows(student: LoadedModel) -> tuple[tuple[Window, ...], bool]:
     """Return the windows that a student held out and True, or else some of its training windows and False."""
-    config, origin = student.experiment.method, student.provenance
-    assert isinstance(config, StudentConfig)
-    pins = [DatasetPin(uri=str(origin.dataset_uri), version=origin.dataset_version or 0), *origin.joint_datasets]
-    sample = student_windows(pins, student.experiment.data, config)
+    sample = plan_training(student.experiment).windows(student.provenance.datasets)
     return (sample.held_out or sample.training)[:_MAX_WINDOWS], bool(sample.held_out)
 
 

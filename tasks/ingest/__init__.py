@@ -7,7 +7,7 @@ from tasks.ingest._cost import Cost, Footage, Sample, choose_samples, estimate_c
 from tasks.ingest._ingest import prepare_ingest, run_ingest
 from tasks.ingest._outcome import IngestSummary, VideoOutcome
 from tasks.ingest._plan import IngestPlan, PlannedVideo, WantedVideo
-from tasks.ingest._recipes import make_recipe
+from tasks.ingest._recipes import is_camera_sample, make_recipe
 from tasks.ingest._report import over_budget, plan_lines, plan_totals
 from tasks.ingest._worker import (
     IngestJob,
@@ -37,6 +37,7 @@ __all__ = [
     "estimate_cost",
     "estimator_of",
     "frame_rows",
+    "is_camera_sample",
     "is_small_job",
     "make_recipe",
     "needs_of",

@@ -59,7 +59,7 @@ def recipe_in_use(dataset_uri: str) -> Recipe | None:
 
 def recipe_for(source: str, recipe: Recipe) -> Recipe:
     """Return the recipe of one video. A keyframe recipe stores no flow for camera samples, whose model reads none."""
-    if recipe.flow_stride == 1 or not _CAMERA_SAMPLE.search(source):
+    if recipe.flow_stride == 1 or not is_camera_sample(source):
         return recipe
     return recipe.model_copy(update={"gaps": (), "flow_estimator": "none", "flow_weights_sha256": None})
 
@@ -110,3 +110,8 @@ def _why_no_raft() -> str | None:
     except WeightsError as error:
         return str(error)
     return None
+
+
+def is_camera_sample(source: str) -> bool:
+    """Return whether ``gwm watch --record`` wrote this file."""
+    return _CAMERA_SAMPLE.search(source) is not None

@@ -27,6 +27,7 @@ from tasks.prediction._presets import (
     choose_preset,
     preset_of_method,
 )
+from tasks.prediction._pseudo_labels import storing_pseudo_labels
 from tasks.prediction._spec import LoadedPredictor, PredictorSpec
 from tasks.prediction._workers import (
     MIN_ITEMS,
@@ -63,4 +64,5 @@ __all__ = [
     "segment_chunks",
     "should_parallelise",
     "stored_clip",
+    "storing_pseudo_labels",
 ]

@@ -42,6 +42,12 @@ from tasks.weights.sam2 import read_sam2
 
 logger = logging.getLogger(__name__)
 
+_ALONE = {"segments": presets.TRAINED_METHOD, "coarse-segments": presets.REFINED_METHOD, "motion": presets.MOTION_MODEL}
+_WITH_FLAGS = {  # indexed by resting, then by quick
+    "objectness": ((presets.DEFAULT, presets.QUICK), (presets.DEFAULT_RESTING, presets.QUICK_RESTING)),
+    "cue": ((presets.GUIDED, presets.GUIDED_QUICK), (presets.GUIDED_RESTING, presets.GUIDED_QUICK_RESTING)),
+}
+
 
 def choose_preset(
     folder: str | None = None,
@@ -81,7 +87,7 @@ def choose_preset(
     if Settings().features == "auto":
         try:
             fetch_weights(THINGS_FEATURES, on_bytes=on_bytes)
-            return _with_objectness(quick=quick, resting=resting)
+            return _WITH_FLAGS["objectness"][resting][quick]
         except WeightsError as error:
             if resting:
                 raise
@@ -95,12 +101,12 @@ def preset_of_method(
     method: MethodConfig, *, quick: bool = False, resting: bool = False, crf: str | None = None
 ) -> PredictorConfig:
     """Return the preset for a trained method. An objectness head replaces the bundled one in the default pipeline."""
-    if method.predicts_objectness:
-        preset = _with_objectness(quick=quick, resting=resting)
+    if method.predictor in _WITH_FLAGS:
+        preset = _WITH_FLAGS[method.predictor][resting][quick]
     elif quick or resting:
         raise InputError(
             f"{'quick' if quick else 'resting'} does not apply to a model of the method {method.name}: expected a "
-            "model of the preset things, or no model; leave one of the two out"
+            "model of the preset things or gwm, or no model; leave one of the two out"
         )
     elif isinstance(method, StudentConfig):
         if not method.is_causal:
@@ -108,10 +114,8 @@ def preset_of_method(
         else:
             preset = presets.REALTIME.with_max_pixels(method.max_pixels) if method.max_pixels else presets.REALTIME
         preset = replace(preset, supervised_teacher="SAM 2" if method.teacher.endswith("-sam2") else None)
-    elif method.has_coarse_masks:
-        preset = presets.REFINED_METHOD
     else:
-        preset = presets.MOTION_MODEL if method.takes_flow else presets.TRAINED_METHOD
+        preset = _ALONE[method.predictor]
     return _with_crf(preset, crf)
 
 
@@ -131,7 +135,8 @@ def build_predictor(
         estimator: usually the one that ``config.flow.estimator`` names; None computes no optical flow.
         device: where the networks run.
     """
-    method = model.method
+    cue = model.method if model.experiment.method.predictor == "cue" else None
+    method = load_motion_model(device).method if cue else model.method
     objectness: Callable[[], Things] | None = None
     if config.pipeline.uses_objectness:
         if isinstance(head := method, Things):
@@ -142,6 +147,7 @@ def build_predictor(
         segmenter=method,
         flow_estimator=estimator if config.pipeline.uses_flow else None,
         objectness=objectness,
+        cue=cue,
         instance_embedding=_instance_embedding(),
         foreground=_foreground(method, device),
         refiner=_bundled(MaskRefiner, MASK_REFINER, device),
@@ -156,12 +162,6 @@ def _foreground(method: Method, device: str) -> ForegroundNetwork | None:
     if isinstance(method, Student):
         return method.network.folded().to(device)
     return None if isinstance(method, LegacyStudent) else bundled_foreground(device)
-
-
-def _with_objectness(*, quick: bool, resting: bool) -> PredictorConfig:
-    if resting:
-        return presets.QUICK_RESTING if quick else presets.DEFAULT_RESTING
-    return presets.QUICK if quick else presets.DEFAULT
 
 
 def _with_crf(preset: PredictorConfig, crf: str | None) -> PredictorConfig:

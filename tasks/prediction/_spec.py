@@ -12,9 +12,8 @@ from model.video import PredictorConfig, TrackFilter, VideoPredictor, presets
 from tasks.compute.shares import Needs
 from tasks.footage import DecodeOptions, FootageItem
 from tasks.object_options import ObjectOptions, check_max_pixels
-from tasks.prediction._digest import describe_networks, values_of
 from tasks.prediction._presets import build_predictor, choose_preset
-from tasks.registry import LoadedModel, ModelFiles, load_model, read_model_files
+from tasks.registry import LoadedModel, ModelFiles, describe_networks, load_model, read_model_files, values_of
 from tasks.release import RELEASE
 from tasks.training.adaptation import AdaptationOptions, AdaptationRecord, ClipAdapter
 from tasks.weights.optical_flow import build_estimator, uses_device

@@ -3,9 +3,10 @@
 ::
 
     gather_evidence    measure both models on the same footage, without labels
-    measure_collapse             check the first model of a name for collapsed masks
+    judge_training     compare a new model with using none, and write its page
+    measure_collapse   check the first model of a name for collapsed masks
     decide             Evidence, GateRule -> Decision: a pure function
-    apply_decision          record a decision in MLflow and move the aliases, exactly once
+    apply_decision     record a decision in MLflow and move the aliases, exactly once
     read_decisions     the history of decisions, with reasons
     promote, roll_back manual decisions
     delete_rejected_versions     delete old rejected versions
@@ -23,6 +24,7 @@ from tasks.promotion._ledger import (
 )
 from tasks.promotion._measures import gather_evidence, measure_collapse, new_share
 from tasks.promotion._record import DecisionRecord
+from tasks.promotion._verdict import Verdict, judge_training
 
 __all__ = [
     "REJECTED_KEPT",
@@ -33,10 +35,12 @@ __all__ = [
     "GateRule",
     "MaskMeasures",
     "MeasuredClip",
+    "Verdict",
     "apply_decision",
     "decide",
     "delete_rejected_versions",
     "gather_evidence",
+    "judge_training",
     "measure_collapse",
     "new_share",
     "promote",

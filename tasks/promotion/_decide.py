@@ -1,6 +1,6 @@
 """The promotion rule: a paired bootstrap test over clips, which needs no labels.
 
-Both models segment the same frames, and each clip is scored by the IoU of the masks with reference masks. Clips are
+Both models segment the same frames, and each clip is scored by one of ``MEASURES``. Clips are
 resampled with replacement, and the challenger's mean must be higher in a given fraction of the samples. The test is
 paired because scores vary far more between clips than between two models on one clip.
 """
@@ -11,7 +11,15 @@ import random
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field
 from statistics import fmean
-from typing import Literal
+
+from tasks.text import plural
+from tasks.training import Reference
+
+MEASURES: dict[Reference, str] = {
+    "motion": "IoU with motion masks",
+    "teacher": "IoU with teacher masks",
+    "fit": "fit to edges and motion",
+}
 
 MAX_AREA = 0.8
 """A mask that covers a larger fraction of the frame counts as full."""
@@ -25,7 +33,7 @@ class MaskMeasures:
     """One model's measures on one clip: means over a few frames, each from 0 to 1.
 
     Attributes:
-        agreement: IoU of the model's foreground with the reference masks.
+        agreement: The score of the model's foreground, which ``Evidence.reference`` names.
         empty: Fraction of frames whose mask is almost empty.
         full: Fraction of frames whose mask covers almost everything.
     """
@@ -74,8 +82,8 @@ class Evidence:
         benchmark: Scores on labelled data, which take precedence over ``clips`` for ranking.
         degenerate: Fraction of the challenger's masks that are empty or full on any footage; set only if ``clips`` is
             empty.
-        reference: The masks that ``clips`` are scored against: those of the motion network, or of a student's teacher.
-        champion_is_teacher: The champion runs the teacher's own pipeline, so its agreement says nothing.
+        reference: What ``clips`` are scored by.
+        champion_is_teacher: The champion is the default pipeline: no model or, for a student, any that runs in it.
     """
 
     has_champion: bool
@@ -83,8 +91,13 @@ class Evidence:
     held_out: bool = True
     benchmark: BenchmarkScores | None = None
     degenerate: float | None = None
-    reference: Literal["motion", "teacher"] = "motion"
+    reference: Reference = "motion"
     champion_is_teacher: bool = False
+
+    @property
+    def is_against_no_model(self) -> bool:
+        """Whether the default pipeline has the champion's place, and is scored like the challenger."""
+        return self.champion_is_teacher and self.reference != "teacher"
 
 
 @dataclass(frozen=True, kw_only=True)
@@ -130,11 +143,27 @@ def decide(evidence: Evidence, rule: GateRule) -> Decision:
         return _compared(both, rule, f"J on {labelled.name}", "sequences")
     clips = [(clip.challenger, clip.champion) for clip in evidence.clips if clip.champion is not None]
     both = [(challenger.agreement, champion.agreement) for challenger, champion in clips]
-    both, what = both if evidence.held_out else [], f"IoU with {evidence.reference} masks"
+    if evidence.is_against_no_model:
+        return _compared_with_no_model(both, evidence)
+    both, what = both if evidence.held_out else [], MEASURES[evidence.reference]
     if evidence.champion_is_teacher:
         parity = [(challenger, rule.teacher_parity) for challenger, _ in both]
         return _compared(parity, rule, what, "held-out clips", "the teacher's parity level")
     return _compared(both, rule, what, "held-out clips")
+
+
+def _compared_with_no_model(both: Sequence[tuple[float, float]], evidence: Evidence) -> Decision:
+    """Let the higher mean win. A test of significance would deny every user with a few clips a model."""
+    if not both:
+        reason = "no held-out frame shows a moving object, so nothing can be compared: ingest longer or other footage"
+        return Decision(promote=False, reason=reason)
+    model, none = (fmean(side) for side in zip(*both, strict=True))
+    where = f"{'held-out' if evidence.held_out else 'training'} frames of {plural(len(both), 'clip')}"
+    return Decision(
+        promote=model > none,
+        reason=f"{MEASURES[evidence.reference]} {model:.3f} is {'better' if model > none else 'no better'} than "
+        f"{none:.3f} without a model, on {where}; the model leads on {sum(first > second for first, second in both)}",
+    )
 
 
 def _compared(
@@ -169,7 +198,7 @@ def find_collapse(evidence: Evidence, rule: GateRule) -> str | None:
     own = fmean(clip.challenger.agreement for clip in clips)
     baseline = fmean(clip.rectangle.agreement for clip in clips)
     if own <= baseline:
-        own_score = f"its IoU with {evidence.reference} masks is {own:.3f}"
+        own_score = f"its {MEASURES[evidence.reference]} is {own:.3f}"
         return f"{own_score}, no better than a centred rectangle with {baseline:.3f}"
     return None
 

@@ -24,7 +24,9 @@ from tasks.registry import (
     find_or_create_run,
     find_runs,
     find_version,
+    is_no_model,
     list_models,
+    register_no_model,
     set_alias,
 )
 from tasks.release import stamped, unstamped
@@ -56,6 +58,9 @@ def apply_decision(record: DecisionRecord, settings: Settings) -> DecisionRecord
         if record.champion is not None:
             set_alias(settings, name=record.model, alias=PREVIOUS, version=_number(record.champion))
         set_alias(settings, name=record.model, alias=CHAMPION, version=_number(record.challenger))
+    elif record.champion is None and record.evidence and record.evidence.is_against_no_model:
+        bundled = register_no_model(settings, name=record.model)
+        set_alias(settings, name=record.model, alias=CHAMPION, version=bundled.version)
     run.set_status("FINISHED")
     return record
 
@@ -70,7 +75,7 @@ def _decisions(name: str, settings: Settings) -> list[DecisionRecord]:
 
 
 def _read(run: TrackedRun) -> DecisionRecord:
-    return DecisionRecord.model_validate(unstamped(run.read_json(RECORD_FILE) or {}, f"decision {run.run_id}", known=2))
+    return DecisionRecord.model_validate(unstamped(run.read_json(RECORD_FILE) or {}, f"decision {run.run_id}", known=3))
 
 
 def promote(reference: str, reason: str, settings: Settings) -> DecisionRecord:
@@ -118,7 +123,9 @@ def promote_if_first(
     dataset_uri: str | None = None,
     dataset_version: int | None = None,
 ) -> DecisionRecord | None:
-    """Make a registered version the champion if its name has none yet.
+    """Make a registered version the champion if its name has none yet, or only the bundled weights.
+
+    If ``measure`` compares the model with using none and it loses, the bundled weights become the champion.
 
     Args:
         measure: Measures the model's masks, so that a collapsed model is rejected. None skips that check.
@@ -129,7 +136,8 @@ def promote_if_first(
         The decision; None if there is a champion already.
     """
     model = find_version(reference, settings)
-    if find_alias(settings, name=model.name, alias=CHAMPION) is not None:
+    champion = find_alias(settings, name=model.name, alias=CHAMPION)
+    if champion is not None and not is_no_model(settings, champion):
         return None
     evidence, rule = measure() if measure else None, GateRule()
     decision = decide(evidence, rule) if evidence else Decision(promote=True, reason="there was no champion yet")
@@ -139,7 +147,7 @@ def promote_if_first(
             kind="first model",
             model=model.name,
             challenger=reference,
-            champion=None,
+            champion=champion.reference if champion else None,
             promoted=decision.promote,
             reason=decision.reason,
             dataset=dataset_uri,

@@ -1,46 +1,40 @@
-"""Label-free measures of a model's masks, on which the promotion gate decides.
+"""The comparison of models without labels, on which the gate, the collapse check and a training's verdict decide.
 
-A model's masks are those of its ``VideoPredictor``, as ``gwm segment`` writes them. They are compared with a reference:
-the masks of the bundled motion network, refined by a dense CRF. Two simpler measures mislead:
-
-* Without the CRF, or by the fraction of the optical flow that the foreground explains, slightly oversized masks beat
-  correct ones, because optical flow is blurred at object boundaries.
-* Temporal consistency under the optical flow is highest for a model that segments nothing.
-
-All models see the same short window of the same clips, which are spread evenly over their content hashes. So the cost
-does not grow with the dataset.
+The challenger's ``TrainingPlan`` names the reference, and with it the frames and the score.
 """
 
 from __future__ import annotations
 
 from collections.abc import Callable, Iterator, Sequence
 from contextlib import suppress
-from dataclasses import dataclass
 from statistics import fmean
 
 import torch
-from jaxtyping import Bool, Float
+from jaxtyping import Bool
 from torch import Tensor
-from torch.nn import functional as F
 
-from model.dense_crf import DenseCrf, crf_preset
-from model.losses.soft_iou import soft_iou
-from model.video import VideoPredictor
-from tasks.dataset import DatasetSnapshot, open_dataset
+from model.metrics.fit import mask_fit
+from tasks.dataset import DatasetPin, DatasetSnapshot, open_dataset
 from tasks.dataset.frames import FrameReader
-from tasks.distillation import is_student, judged_preset
+from tasks.distillation import agreement, comparison_windows
 from tasks.errors import DatasetError
-from tasks.prediction import PredictorSpec, predict_clip, stored_clip
+from tasks.promotion._clips import (
+    MIN_AREA,
+    Models,
+    SegmentedClip,
+    busiest_windows,
+    load_predictor,
+    predicted_masks,
+    segment_clips,
+    segment_keyframes,
+    segment_windows,
+)
 from tasks.promotion._decide import MAX_AREA, MIN_CLIPS, Evidence, MaskMeasures, MeasuredClip
-from tasks.promotion._student import student_evidence
-from tasks.registry import LoadedModel, load_model, load_motion_model
-from tasks.training import ClipProbe, held_out, probe_clip, probe_clips
+from tasks.registry import NO_MODEL, LoadedModel, load_model
+from tasks.training import held_out, plan_training, teacher_key
 
-MIN_AREA = 0.002
-"""A mask that covers a smaller fraction of the frame counts as empty."""
-
-WINDOW_FRAMES = 16
-"""Consecutive frames of each clip that the models segment, around the probed frame with the most motion."""
+MAX_CLIPS = 64
+"""Number of clips or windows on which models are compared."""
 
 COLLAPSE_CHECK_CLIPS = 8
 """Number of clips on which a model is checked for empty and full masks."""
@@ -49,147 +43,119 @@ RECTANGLE = 0.5
 """Fraction of the rows and columns that the trivial baseline, a central rectangle, covers."""
 
 
-@dataclass(frozen=True, kw_only=True, eq=False)
-class SegmentedClip:
-    """The masks of several models on a few frames in which something moves.
-
-    Attributes:
-        clip: the clip's number in the reader.
-        frames: the frames' indices in the clip.
-        masks: the foreground of each model.
-        moves: the reference masks.
-    """
-
-    clip: int
-    frames: tuple[int, ...]
-    masks: tuple[Bool[Tensor, "t h w"], ...]
-    moves: Bool[Tensor, "t h w"]
-
-
 def gather_evidence(
     folders: Sequence[str],
     dataset_uri: str,
     version: int,
     *,
-    percent: int,
+    percent: int | None = None,
     device: str = "cpu",
     on_progress: Callable[[int, int], None] = lambda done, total: None,
 ) -> Evidence:
-    """Measure the challenger, and the champion if ``folders`` has a second entry, on the held-out videos.
+    """Measure the challenger, and the champion if ``folders`` has a second entry, on held-out footage.
 
-    ``percent`` of the videos are held out. If they have too few clips, all clips are used (``Evidence.held_out``).
-    A student is measured on the windows that its training held out instead.
+    ``percent`` of the videos are held out; by default, those of the challenger's training.
     """
-    models = [load_model(folder, device=device) for folder in folders]
-    if is_student(models[0].experiment):
-        return student_evidence(models, [_predictor(model, device) for model in models], on_progress)
-    snapshot = open_dataset(dataset_uri, version)
-    unseen = held_out(snapshot, percent)
-    enough = len(unseen.clips) >= MIN_CLIPS
-    reader = FrameReader(unseen if enough else snapshot)
-    clips = []
-    for segmented in segment_clips(models, reader, device=device):
-        clips.append(_measured(segmented, reader.clip_name(segmented.clip)))
-        on_progress(segmented.clip + 1, len(reader.clips))
+    challenger, *others = (load_model(folder, device=device) for folder in folders)
+    models = [challenger, *(None if each.experiment.name == NO_MODEL else each for each in others)]
+    percent = challenger.experiment.data.held_out_percent if percent is None else percent
+    pins = [open_dataset(dataset_uri, version).pin]
+    return compare_models(models, pins, percent, device, lambda _, done, total: on_progress(done, total))
+
+
+def compare_models(
+    models: Models,
+    pins: Sequence[DatasetPin],
+    percent: int,
+    device: str,
+    on_clip: Callable[[SegmentedClip, int, int], None] = lambda clip, done, total: None,
+    *,
+    max_clips: int = MAX_CLIPS,
+) -> Evidence:
+    """Measure the challenger, and the champion if there is a second entry, where None is the default pipeline.
+
+    If too few clips are held out, training clips are used (``Evidence.held_out``). ``max_clips`` limits the clips that
+    are compared with motion masks, where every model has to run in full.
+    """
+    challenger, *others = models
+    assert challenger is not None
+    reference, clips = plan_training(challenger.experiment).reference, []
+    segmented, total, is_held_out = judged_clips(models, pins, percent, device, max_clips)
+    for clip in segmented:
+        clips.append(measure_clip(clip))
+        on_clip(clip, len(clips), total)
+    is_unchecked = not clips and reference == "motion"
+    like_teacher = ("objectness", "cue") if reference == "teacher" else ()
     return Evidence(
         clips=tuple(clips),
-        held_out=enough,
-        has_champion=len(models) > 1,
-        degenerate=None if clips else degenerate_fraction(models[0], reader, device=device),
+        held_out=is_held_out,
+        has_champion=bool(others),
+        reference=reference,
+        champion_is_teacher=any(each is None or each.experiment.method.predictor in like_teacher for each in others),
+        degenerate=degenerate_fraction(challenger, _reader(pins), device=device) if is_unchecked else None,
     )
 
 
+def judged_clips(
+    models: Models, pins: Sequence[DatasetPin], percent: int, device: str, max_clips: int = MAX_CLIPS
+) -> tuple[Iterator[SegmentedClip], int, bool]:
+    """Return the clips that the first model is judged on, their largest number, and whether they are held out."""
+    assert models[0] is not None
+    plan = plan_training(models[0].experiment)
+    if plan.teacher is None:
+        is_held_out = len(_reader(pins, percent).clips) >= MIN_CLIPS
+        reader = _reader(pins, percent if is_held_out else 100)
+        count = min(max_clips, len(reader.clips))
+        return segment_clips(models, reader, device=device, num_clips=count), count, is_held_out
+    if plan.reference == "teacher":
+        windows, is_held_out = comparison_windows(models[0])
+        return segment_windows(models, windows, teacher_key(plan.teacher), device), len(windows), is_held_out
+    sample = plan.windows(pins)
+    windows = (*sample.held_out, *sample.training)[:MAX_CLIPS]
+    return segment_keyframes(models, windows, teacher_key(plan.teacher), device), len(windows), True
+
+
+def _reader(pins: Sequence[DatasetPin], percent: int = 100) -> FrameReader:
+    return FrameReader(*(held_out(open_dataset(pin.uri, pin.version), percent) for pin in pins))
+
+
 def measure_collapse(folder: str, dataset_uri: str, version: int, *, device: str = "cpu") -> Evidence:
-    """Check only for empty and full masks, which is all that the first version of a model is judged by."""
+    """Check only for collapsed masks, which is all that the first model of a named preset is judged by."""
     model = load_model(folder, device=device)
-    if is_student(model.experiment):
-        return student_evidence([model], [_predictor(model, device)], lambda done, total: None)
+    if plan_training(model.experiment).teacher:
+        return compare_models([model], model.provenance.datasets, 0, device)
     degenerate = degenerate_fraction(model, FrameReader(open_dataset(dataset_uri, version)), device=device)
     return Evidence(has_champion=False, clips=(), held_out=False, degenerate=degenerate)
 
 
 def degenerate_fraction(model: LoadedModel, reader: FrameReader, *, device: str = "cpu") -> float:
     """Return the fraction of empty and full masks in a few clips, whether or not anything moves in them."""
-    predictor, fractions = _predictor(model, device), []
-    for probe, window in _windows(reader, device, num_clips=COLLAPSE_CHECK_CLIPS):
-        masks = _predicted_masks(predictor, reader, probe, window)
-        measured = measure_masks(masks, masks)
-        fractions.append(measured.empty + measured.full)
-    return fmean(fractions)
+    predictor, windows = load_predictor(model, device), busiest_windows(reader, device, num_clips=COLLAPSE_CHECK_CLIPS)
+    areas = (predicted_masks(predictor, reader, *each).float().mean((1, 2)) for each in windows)
+    return fmean(float(((each < MIN_AREA) | (each > MAX_AREA)).float().mean()) for each in areas)
 
 
-def segment_clips(
-    models: Sequence[LoadedModel], reader: FrameReader, *, device: str = "cpu"
-) -> Iterator[SegmentedClip]:
-    """Segment the same frames with all models. Frames without motion have no reference, and are left out."""
-    predictors, crf = [_predictor(model, device) for model in models], DenseCrf(crf_preset("gwm"))
-    for probe, window in _windows(reader, device):
-        soft = probe.segmentation.probabilities[:, 1]
-        images = F.interpolate(probe.images, size=soft.shape[-2:], mode="area").byte()
-        moves = torch.stack([crf.refine_mask(*each) for each in zip(images, soft, strict=True)]).cpu() > 0.5
-        has_motion = moves.float().mean((1, 2)) >= MIN_AREA
-        if bool(has_motion.any()):
-            yield SegmentedClip(
-                clip=probe.clip,
-                frames=tuple(frame for frame, keep in zip(probe.frames, has_motion.tolist(), strict=True) if keep),
-                masks=tuple(_predicted_masks(each, reader, probe, window)[has_motion] for each in predictors),
-                moves=moves[has_motion],
-            )
-
-
-def _predictor(model: LoadedModel, device: str) -> VideoPredictor:
-    return PredictorSpec(preset=judged_preset(model.experiment.method)).load(device, model).predictor
-
-
-def _windows(reader: FrameReader, device: str, **limit: int) -> Iterator[tuple[ClipProbe, range]]:
-    """Yield the motion network's output on a few frames of each clip's window, and the window."""
-    motion = load_motion_model(device).method
-    for probe in probe_clips(motion, reader, device=device, **limit):
-        num_frames = reader.clips[probe.clip].num_frames
-        if num_frames <= WINDOW_FRAMES:
-            yield probe, range(num_frames)
-            continue
-        busiest = probe.frames[int((probe.segmentation.probabilities[:, 1] > 0.5).sum((1, 2)).argmax())]
-        start = min(max(0, busiest - WINDOW_FRAMES // 2), num_frames - WINDOW_FRAMES)
-        window = range(start, start + WINDOW_FRAMES)
-        yield probe_clip(motion, reader, probe.clip, device, within=window), window
-
-
-def _predicted_masks(
-    predictor: VideoPredictor, reader: FrameReader, probe: ClipProbe, window: range
-) -> Bool[Tensor, "t h w"]:
-    """Segment the window, and return the masks of the probed frames at the size of the reference."""
-    predictions = predict_clip(predictor, stored_clip(reader, probe.clip, window))
-    masks = [torch.from_numpy(found.mask) for frame, found in predictions if window[frame.index] in probe.frames]
-    size = probe.segmentation.probabilities.shape[-2:]
-    return F.interpolate(torch.stack(masks)[:, None].float(), size, mode="bilinear", antialias=True)[:, 0] > 0.5
-
-
-def _measured(segmented: SegmentedClip, name: str) -> MeasuredClip:
-    challenger, *champion = segmented.masks
-    moves = segmented.moves
+def measure_clip(clip: SegmentedClip) -> MeasuredClip:
+    """Measure the first masks of a clip as the challenger's, and the second, if any, as the champion's."""
+    challenger, *champion = clip.masks
     return MeasuredClip(
-        clip=name,
-        challenger=measure_masks(challenger, moves),
-        rectangle=measure_masks(centre_rectangle(moves), moves),
-        champion=measure_masks(champion[0], moves) if champion else None,
-        likeness=float(mask_iou(challenger, champion[0]).mean()) if champion else None,
+        clip=clip.name,
+        challenger=measure_masks(challenger, clip),
+        rectangle=measure_masks(centre_rectangle(challenger), clip),
+        champion=measure_masks(champion[0], clip) if champion else None,
+        likeness=agreement(challenger.numpy(), champion[0].numpy()) if champion else None,
     )
 
 
-def measure_masks(masks: Bool[Tensor, "t h w"], moves: Bool[Tensor, "t h w"]) -> MaskMeasures:
-    """Compare masks with the reference masks ``moves``."""
-    areas = masks.float().mean((1, 2))
+def measure_masks(masks: Bool[Tensor, "t h w"], clip: SegmentedClip) -> MaskMeasures:
+    """Score masks of a clip. A small mask is not empty if the reference is as small."""
+    areas, expected = masks.float().mean((1, 2)), clip.reference.float().mean((1, 2))
+    fits = list(map(mask_fit, masks, clip.images, clip.flows))
     return MaskMeasures(
-        agreement=float(mask_iou(masks, moves).mean()),
-        empty=float((areas < MIN_AREA).float().mean()),
+        agreement=fmean(fits) if fits else agreement(masks.numpy(), clip.reference.numpy()),
+        empty=float((areas < (expected / 4).clamp_max(MIN_AREA)).float().mean()),
         full=float((areas > MAX_AREA).float().mean()),
     )
-
-
-def mask_iou(first: Bool[Tensor, "t h w"], second: Bool[Tensor, "t h w"]) -> Float[Tensor, " t"]:
-    """Return the IoU of each pair of masks."""
-    return soft_iou(first.float(), second.float())
 
 
 def centre_rectangle(like: Bool[Tensor, "t h w"]) -> Bool[Tensor, "t h w"]:

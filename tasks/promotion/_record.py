@@ -27,7 +27,7 @@ class DecisionRecord(BaseModel):
 
     model_config = ConfigDict(frozen=True, extra="forbid")
 
-    format: Literal[1, 2] = 1
+    format: Literal[1, 2, 3] = 1
     key: str
     kind: Kind
     model: str
@@ -42,7 +42,9 @@ class DecisionRecord(BaseModel):
     rule: GateRule | None = None
 
     def stored(self) -> dict[str, Any]:
-        """Return the content of ``decision.json``. Only a decision on a student has format 2, and its added fields."""
+        """Return the content of ``decision.json``. It has the oldest format whose readers can replay it."""
+        if self.evidence is not None and (self.evidence.reference == "fit" or self.evidence.is_against_no_model):
+            return {**self.model_dump(mode="json"), "format": 3}
         if self.evidence is not None and self.evidence.reference == "teacher":
             return {**self.model_dump(mode="json"), "format": 2}
         added = {"evidence": {"reference", "champion_is_teacher"}, "rule": {"teacher_parity"}}

@@ -3,8 +3,9 @@
 ``imports`` is imported by name, since it loads timm and torch.
 """
 
-from tasks.registry._bundled import REALTIME, is_bundled
+from tasks.registry._bundled import NO_MODEL, REALTIME, is_bundled, realtime_files
 from tasks.registry._code_version import code_version
+from tasks.registry._digest import describe_networks, values_of
 from tasks.registry._model_files import (
     WEIGHTS_FILE,
     LoadedModel,
@@ -30,11 +31,14 @@ from tasks.registry._registry import (
     PREVIOUS,
     RegisteredModel,
     absolute_reference,
+    camera_model_name,
     delete_version,
     find_alias,
     find_version,
+    is_no_model,
     list_models,
     register_model,
+    register_no_model,
     repair_models,
     resolve_model,
     set_alias,
@@ -57,6 +61,7 @@ __all__ = [
     "ARTIFACT_NAME",
     "CHAMPION",
     "MOTION_MODEL",
+    "NO_MODEL",
     "PREVIOUS",
     "REALTIME",
     "THINGS_MODEL",
@@ -69,8 +74,10 @@ __all__ = [
     "RegisteredModel",
     "TrackedRun",
     "absolute_reference",
+    "camera_model_name",
     "code_version",
     "delete_version",
+    "describe_networks",
     "find_alias",
     "find_or_create_run",
     "find_run",
@@ -79,6 +86,7 @@ __all__ = [
     "flatten",
     "is_bundled",
     "is_model",
+    "is_no_model",
     "list_models",
     "load_model",
     "load_motion_model",
@@ -91,13 +99,16 @@ __all__ = [
     "read_description",
     "read_experiment",
     "read_model_files",
+    "realtime_files",
     "register_model",
+    "register_no_model",
     "repair_models",
     "resolve_model",
     "same_architecture",
     "save_model",
     "set_alias",
     "unpack_weights",
+    "values_of",
     "versions_of_run",
     "warn_if_unsafe",
 ]

@@ -1,4 +1,4 @@
-"""The bundled real-time model, which the model reference ``realtime`` names."""
+"""Bundled weights as models: the one that the reference ``realtime`` names, and the one that stands for no model."""
 
 from __future__ import annotations
 
@@ -10,12 +10,15 @@ from safetensors.torch import save as save_safetensors
 
 from model.methods import StudentConfig
 from tasks.experiment import ExperimentConfig
-from tasks.registry._model_files import DESCRIPTION_FILE, WEIGHTS_FILE, is_model
+from tasks.registry._model_files import DESCRIPTION_FILE, WEIGHTS_FILE, ModelFiles, is_model, read_model_files
 from tasks.registry._pyfunc import ARTIFACT_NAME
 from tasks.storage import location
-from tasks.weights import FOREGROUND_NETWORK
+from tasks.weights import FOREGROUND_NETWORK, THINGS_MODEL
 
 REALTIME = "realtime"
+
+NO_MODEL = "no_model"
+"""The experiment name of the model that runs the default pipeline unchanged."""
 
 
 def is_bundled(reference: str) -> bool:
@@ -35,3 +38,17 @@ def bundled_files() -> dict[str, bytes]:
         "weights_sha256": hashlib.sha256(weights).hexdigest(),
     }
     return {WEIGHTS_FILE: weights, DESCRIPTION_FILE: json.dumps(description, indent=2).encode()}
+
+
+def realtime_files() -> ModelFiles:
+    """Return the bundled real-time model in memory."""
+    files, folder = bundled_files(), location(FOREGROUND_NETWORK.parent)
+    return ModelFiles(folder=folder, description=json.loads(files[DESCRIPTION_FILE]), weights=files[WEIGHTS_FILE])
+
+
+def no_model_files() -> dict[str, bytes]:
+    """Return the two files of ``NO_MODEL``: the bundled objectness head, which takes its own place in the pipeline."""
+    head = read_model_files(str(THINGS_MODEL))
+    experiment = {**head.description["experiment"], "name": NO_MODEL}
+    description = {**head.description, "experiment": experiment, "provenance": {}}
+    return {WEIGHTS_FILE: head.weights, DESCRIPTION_FILE: json.dumps(description, indent=2).encode()}

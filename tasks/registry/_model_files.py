@@ -65,6 +65,12 @@ class Provenance(BaseModel):
     created: str | None = None
     """Time of saving, ISO 8601 in UTC; filled in when left out."""
 
+    @property
+    def datasets(self) -> list[DatasetPin]:
+        """All datasets of the training; none for an imported model."""
+        first = [DatasetPin(uri=self.dataset_uri, version=self.dataset_version or 0)] if self.dataset_uri else []
+        return [*first, *self.joint_datasets]
+
     @model_validator(mode="before")
     @classmethod
     def _drop_legacy_keys(cls, record: Any) -> Any:
@@ -159,6 +165,10 @@ def same_architecture(first: ExperimentConfig, second: ExperimentConfig) -> bool
     def shapes(experiment: ExperimentConfig) -> dict[str, torch.Size]:
         return {name: tensor.shape for name, tensor in build_method(experiment.method).state_dict().items()}
 
+    if (one := first.method.frozen_tokens) and (other := second.method.frozen_tokens):
+        hashes = {one.config.features_sha256, other.config.features_sha256} - {None}
+        if len(hashes) > 1 or one.config.blocks != other.config.blocks:
+            return False
     return first.method.name == second.method.name and shapes(first) == shapes(second)
 
 

@@ -58,7 +58,7 @@ def log_model(run: TrackedRun, package: Location) -> str:
 
     masks = TensorSpec(np.dtype(bool), (-1, -1, -1), "masks")
     probabilities = TensorSpec(np.dtype(np.float32), (-1, -1, -1, -1), "probabilities")
-    needs_motion = read_experiment(package).method.predicts_objectness
+    needs_motion = read_experiment(package).method.predictor in ("objectness", "cue")
     example = np.zeros((1, 16, 24, 3), np.uint8)
     example[:, 4:12, 8:16] = 255
     with tempfile.TemporaryDirectory(prefix="gwm-model-") as name:

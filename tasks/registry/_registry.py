@@ -24,11 +24,11 @@ from pathlib import Path
 from typing import Any
 
 from tasks.errors import ModelNotFoundError, StorageError
-from tasks.registry._bundled import REALTIME, bundled_files, is_bundled
+from tasks.registry._bundled import NO_MODEL, REALTIME, bundled_files, is_bundled, no_model_files
 from tasks.registry._model_files import DESCRIPTION_FILE, copy_model, is_model
 from tasks.registry._pyfunc import ARTIFACT_NAME, log_model
 from tasks.registry._quick_lookup import quick_version
-from tasks.registry._runs import mlflow_client, mlflow_errors, open_run
+from tasks.registry._runs import find_or_create_run, mlflow_client, mlflow_errors, open_run
 from tasks.settings import Settings
 from tasks.storage import location
 from tasks.weights import model_location
@@ -44,6 +44,7 @@ PREVIOUS = "previous"
 MODELS_KEPT = 16
 """Size of the cache of downloaded models in the home folder; nightly retraining would otherwise fill the disk."""
 
+_NO_MODEL_TAG = "gwm.no_model"
 _RUN_REFERENCE = re.compile(r"^runs:/(?P<run>[0-9a-zA-Z]+)(/.*)?$")
 
 
@@ -76,6 +77,26 @@ def register_model(settings: Settings, *, name: str, run_id: str) -> RegisteredM
         if not versions and not client.search_registered_models(f"name='{name}'"):
             client.create_registered_model(name)
         return _registered(client.create_model_version(name, source, run_id))
+
+
+def register_no_model(settings: Settings, *, name: str) -> RegisteredModel:
+    """Register the bundled weights as a version of ``name``, whose masks are those without a model; idempotent."""
+    files = no_model_files()
+    identity = f"{NO_MODEL}-{hashlib.sha256(files[DESCRIPTION_FILE] + name.encode()).hexdigest()[:12]}"
+    run = find_or_create_run(settings, identity, tags={_NO_MODEL_TAG: True}, params={})
+    log_model(run, location(_cached(files[DESCRIPTION_FILE], settings, partial(_write_files, files))))
+    run.set_status("FINISHED")
+    return register_model(settings, name=name, run_id=run.run_id)
+
+
+def is_no_model(settings: Settings, model: RegisteredModel) -> bool:
+    """Return whether ``register_no_model`` made this version."""
+    return model.run_id is not None and _NO_MODEL_TAG in open_run(settings, model.run_id).tags()
+
+
+def camera_model_name(name: str) -> str:
+    """Return the name of the real-time model that is retrained beside a model which can not run on a stream."""
+    return f"{name}-cameras"
 
 
 def repair_models(settings: Settings) -> list[RegisteredModel]:

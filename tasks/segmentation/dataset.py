@@ -13,7 +13,7 @@ from contextlib import closing
 from dataclasses import dataclass, field, replace
 from functools import partial
 
-from model.video import presets
+from model.video import FramePrediction, presets
 from tasks.dataset import DatasetPin, DatasetSnapshot, StoredClip, open_dataset
 from tasks.dataset.frames import FrameReader
 from tasks.dataset.masks import (
@@ -26,12 +26,15 @@ from tasks.dataset.masks import (
     read_objects,
     write_masks,
 )
+from tasks.dataset.windows import Window, sample_windows
 from tasks.errors import DatasetError, GwmError, WeightsError
-from tasks.prediction import LoadedPredictor, PredictorSpec, map_items, predict_clip, stored_clip
+from tasks.experiment import TeacherConfig
+from tasks.prediction import LoadedPredictor, PredictorSpec, map_items, predict_clip, stored_clip, storing_pseudo_labels
 from tasks.release import RELEASE
 from tasks.segmentation.runs import Findings
 from tasks.settings import Settings
 from tasks.storage import is_transient, prove_writable, with_retries
+from tasks.training import TEACHERS, teacher_key
 
 PUBLISH_SECONDS = 30.0
 _HASH_DIGITS = 12
@@ -40,6 +43,9 @@ _STORED_NAMES = {
     "default-resting": ("things", " --resting"),
     "quick": ("things", " --quick"),
     "quick-resting": ("things", " --quick --resting"),
+    "guided-resting": ("guided", " --resting"),
+    "guided-quick": ("guided", " --quick"),
+    "guided-quick-resting": ("guided", " --quick --resting"),
     "no-features": ("motion", ""),
     "no-features-quick": ("motion", " --quick"),
 }
@@ -146,13 +152,27 @@ def _copy_renamed(snapshot: DatasetSnapshot, method: MaskMethod, redo: bool) -> 
     publish_masks(source.uri, [write_masks(source.uri, clip, method, read_objects(source, clip)) for clip in clips])
 
 
+def _teacher_windows(spec: PredictorSpec, dataset: DatasetPin) -> tuple[Window, ...]:
+    """If the predictor is a teacher, return the windows for which the default training would have to run it again."""
+    teacher = TEACHERS.get(spec.preset.name)
+    if teacher is None or spec.digest != PredictorSpec(preset=teacher).digest:
+        return ()
+    return sample_windows([open_dataset(dataset.uri, dataset.version)], TeacherConfig().max_frames).windows
+
+
 def mask_clip(
-    dataset: DatasetPin, method: MaskMethod, loaded: LoadedPredictor, clip: StoredClip
+    dataset: DatasetPin, method: MaskMethod, loaded: LoadedPredictor, clip: StoredClip, labelled: Sequence[Window] = ()
 ) -> tuple[WrittenMasks, str | None]:
-    """Segment one clip and write its masks without publishing them; return them with the warning, if there is one."""
+    """Segment one clip and write its masks without publishing them; return them with the warning, if there is one.
+
+    The windows of ``labelled`` that lie in the clip get its masks as their pseudo-labels.
+    """
     reader, findings = FrameReader.of_clip(dataset, clip), Findings()  # a shared reader would cache every footer
     with closing(predict_clip(loaded.predictor, stored_clip(reader, reader.number_of(clip.key)))) as frames:
-        masks = write_masks(dataset.uri, clip, method, (found.ids for _, found in findings.collect(frames)))
+        predictions: Iterable[FramePrediction] = (found for _, found in findings.collect(frames))
+        if windows := [window for window in labelled if window.clip.key == clip.key]:
+            predictions = storing_pseudo_labels(predictions, windows, teacher_key(loaded.spec.preset.name))
+        masks = write_masks(dataset.uri, clip, method, (found.ids for found in predictions))
     return masks, findings.warning(loaded.predictor.config.track_filter)
 
 
@@ -192,7 +212,7 @@ class _Work:
 
         if left:
             prove_writable(mask_folder(uri))  # fail now, not after an hour of work
-            work = partial(mask_clip, self.dataset, found.method)
+            work = partial(mask_clip, self.dataset, found.method, labelled=_teacher_windows(self.spec, self.dataset))
             map_items(self.spec, left, work, take, self.settings, writes={"the dataset": uri})
         self._publish()
         if transient:

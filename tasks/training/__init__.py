@@ -1,16 +1,31 @@
 """Train a model on a dataset. Each part may import those above it::
 
 data/           the split of the clips, sources of frame pairs, sampling and loading
+plans.py        what each kind of training needs around the loop
 state/          the run's folder, checkpoints, stop requests and the MLflow run
 loop/           the training loop of one worker
 driver/         starts or resumes a training, locally or on Ray Train, and publishes the model
 adaptation.py   fine-tunes a trained model on a single clip at test time
 """
 
-from tasks.training.data import held_out, is_static, percent_to_hold_out, pin_dataset, scenes_for, student_windows
+from tasks.training.data import (
+    TEACHERS,
+    has_static_cameras,
+    held_out,
+    is_static,
+    percent_to_hold_out,
+    pin_dataset,
+    scenes_for,
+    student_warning,
+    student_windows,
+    teacher_key,
+)
 from tasks.training.driver import (
     TrainingResult,
+    can_fine_tune,
+    continued_overrides,
     default_training_id,
+    held_out_overrides,
     legacy_overrides,
     refine,
     refinement_stages,
@@ -18,6 +33,7 @@ from tasks.training.driver import (
     with_weight_hashes,
 )
 from tasks.training.loop import ClipProbe, foreground_of, probe_clip, probe_clips
+from tasks.training.plans import Reference, TrainingPlan, plan_training
 from tasks.training.state import (
     Pins,
     RunFolder,
@@ -30,29 +46,39 @@ from tasks.training.state import (
 )
 
 __all__ = [
+    "TEACHERS",
     "ClipProbe",
     "Pins",
+    "Reference",
     "RunFolder",
+    "TrainingPlan",
     "TrainingProgress",
     "TrainingResult",
+    "can_fine_tune",
     "config_as_started",
+    "continued_overrides",
     "default_training_id",
     "discard_idle_trainings",
     "discard_training",
     "foreground_of",
+    "has_static_cameras",
     "held_out",
+    "held_out_overrides",
     "interrupted_pins",
     "is_static",
     "legacy_overrides",
     "percent_to_hold_out",
     "pin_dataset",
+    "plan_training",
     "probe_clip",
     "probe_clips",
     "recorded_pins",
     "refine",
     "refinement_stages",
     "scenes_for",
+    "student_warning",
     "student_windows",
+    "teacher_key",
     "train",
     "with_weight_hashes",
 ]

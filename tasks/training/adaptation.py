@@ -117,6 +117,8 @@ class ClipAdapter:
             raise InputError(
                 f"{type(model.method).__name__} learns nothing from a single clip: leave the adaptation out"
             )
+        if model.experiment.method.predictor == "cue":
+            raise InputError("a model of the preset gwm is not adapted, because its pipeline self-trains on each clip")
         if estimator is None and "flow" in model.method.reads:
             raise InputError("adaptation needs optical flow and got no estimator: choose one, such as dis")
         self.options = options or AdaptationOptions()

@@ -93,6 +93,23 @@ def dots(rows: Mapping[str, Sequence[float]], *, label: str) -> Markup:
     return Markup('<svg class="dots" {} role="img" aria-label="{}">{}</svg>').format(size, label, drawn)
 
 
+def scatter(points: Sequence[tuple[str, int, float]], *, x_label: str, zero_label: str) -> Markup:
+    """Draw named points (name, x, y) as an SVG scatter plot, with a line at y = 0."""
+    right, heights = max(x for _, x, _ in points) or 1, [0.0, *(y for *_, y in points)]
+    scale = 120 / (max(heights) - min(heights) or 1.0)
+    zero = 30 + scale * max(heights)
+    drawn = Markup('<path d="M0 {0:.1f}H760"/><text y="{0:.1f}" dy="-6">{1}</text>').format(zero, zero_label)
+    for name, x, y in points:
+        drawn += Markup(
+            '<g transform="translate({:.1f})" text-anchor="middle"><circle cy="{y:.1f}" r="5"/>'
+            '<text y="{y:.1f}" dy="-10">{}: {:+.1f}</text><text y="178">{}</text></g>'
+        ).format(80 + 620 * x / right, name, y, x, y=zero - scale * y)
+    return Markup(
+        '<svg class="dots" viewBox="0 0 766 205" role="img" aria-label="gain against {0}">{1}'
+        '<text x="383" y="198" text-anchor="middle">{0}</text></svg>'
+    ).format(x_label, drawn)
+
+
 def _x_of(index: int, count: int) -> float:
     return _CURVE_WIDTH * index / max(1, count - 1)
 

@@ -10,8 +10,9 @@ from model.methods import Student
 from model.networks.foreground_network import ForegroundNetwork
 from tasks.errors import GwmError, InputError
 from tasks.prediction import bundled_foreground
-from tasks.registry import find_alias, load_model, resolve_model
+from tasks.registry import camera_model_name, find_alias, load_model, read_experiment, resolve_model
 from tasks.settings import Settings
+from tasks.storage import location
 
 BUNDLED = "realtime"
 _ALIAS = re.compile(r"models:/([^/@']+)@([^/@]+)")
@@ -57,7 +58,13 @@ class ModelFollower:
         assert self._alias is not None
         problem = wanted = ""
         try:
-            version = find_alias(self._settings, name=self._alias[1], alias=self._alias[2])
+            name, alias = self._alias.groups()
+            version = find_alias(self._settings, name=name, alias=alias)
+            if version is not None and (
+                cameras := find_alias(self._settings, name=camera_model_name(name), alias=alias)
+            ):
+                own = read_experiment(location(resolve_model(version.reference, self._settings)))
+                version = version if own.method.is_causal else cameras
             if version is None:
                 problem = f"there is no {self._alias[0]} yet"
             elif (wanted := version.reference) not in (self.model.name, self._unusable):

@@ -11,7 +11,7 @@ import pytest
 from prefect.blocks.notifications import CustomWebhookNotificationBlock
 from prefect.testing.cli import invoke_and_assert
 
-from pipelines import retrain
+from pipelines import challenger, retrain
 from pipelines.retrain import check_request, retrain_on_new_footage, training_id_prefix
 from pipelines.runtime import load_settings
 from pipelines.train import train_gwm
@@ -77,7 +77,7 @@ def test_little_new_footage_triggers_retraining_on_drift(tmp_path: Path, monkeyp
 
 def test_a_champion_of_another_architecture_is_not_fine_tuned(tmp_path: Path) -> None:
     champion = saved_model(tmp_path / "champion")  # a U-Net with two base channels
-    choose = retrain.choose_initial_model.fn
+    choose = challenger.choose_initial_model.fn
     assert choose(champion, "gwm_unet", ["method.base_channels=2"], "unread", 0) == champion
     assert choose(champion, "gwm_unet", ["method.base_channels=4"], "unread", 0) is None
 
@@ -86,13 +86,18 @@ def test_a_student_is_chosen_for_static_cameras_unless_another_model_is_in_use(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr("tests.tasks.support.training_data.frame_of", frame_of)
-    dataset, choose = write_dataset(tmp_path / "dataset", num_frames=(24,)), retrain.choose_experiment.fn
-    monkeypatch.setattr(retrain, "default_preset", lambda settings: "other")
+    dataset, choose = write_dataset(tmp_path / "dataset", num_frames=(24,)), challenger.choose_experiment.fn
+    monkeypatch.setattr(challenger, "default_preset", lambda settings: "other")
     without_download = ["method.teacher=no-features"]
     assert choose(None, dataset, 0, without_download) == "realtime"
     assert choose(saved_model(tmp_path / "champion"), dataset, 0, without_download) == "other"
     assert choose(None, dataset, 0, ["method.base_channels=2"]) == "other"
     assert choose(None, dataset, 0, []) == "other"  # the tests switch DINOv2 off
+    needs_own, champion = challenger.needs_camera_model.fn, str(tmp_path / "champion")
+    assert not needs_own(champion, dataset, 0, without_download)
+    monkeypatch.setattr(challenger, "is_camera_sample", lambda source: True)
+    assert needs_own(champion, dataset, 0, [*without_download, "teacher.max_frames=99"])
+    assert not needs_own("realtime", dataset, 0, without_download)
 
 
 def test_retrainings_of_any_model_have_ids_of_their_own() -> None:

@@ -7,7 +7,7 @@ from types import SimpleNamespace
 
 import pytest
 
-from pipelines import resume, retrain
+from pipelines import challenger, resume, retrain
 from pipelines.runtime import EXPERIMENTS, load_settings
 from pipelines.train import train_gwm
 from tasks.compute import select_device
@@ -30,7 +30,7 @@ SHORT = ["optimisation.num_steps=3", "recording.checkpoint_every_steps=1"]
 def grown(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> str:
     """A dataset with the versions 0 and 1, and no training yet."""
     monkeypatch.setenv("GWM_RUNS_URI", str(tmp_path / "runs"))
-    for module in (resume, retrain):
+    for module in (resume, challenger):
         monkeypatch.setattr(module, "log_step", print)
     dataset = write_dataset(tmp_path / "dataset", num_frames=(4,))
     publish(dataset, write_clip(tmp_path / "dataset", 1, 4, GAPS))
@@ -93,13 +93,13 @@ def test_an_interrupted_retraining_resumes_unless_a_later_one_was_judged(
 ) -> None:
     decisions = []
     monkeypatch.setattr(LATEST_CHECKPOINT, lambda _: "a checkpoint")
-    monkeypatch.setattr(retrain, "read_decisions", lambda *_: decisions)
-    monkeypatch.setattr(retrain, "challenger_overrides", lambda *_: SHORT)
-    interrupt(grown, retrain.training_id_prefix("cats"))
-    assert retrain.version_to_train.fn("cats", "debug", SHORT, grown, 1, None) == 0
-    assert retrain.version_to_train.fn("dogs", "debug", SHORT, grown, 1, None) == 1
+    monkeypatch.setattr(challenger, "read_decisions", lambda *_: decisions)
+    monkeypatch.setattr(challenger, "challenger_overrides", lambda *_: SHORT)
+    interrupt(grown, challenger.training_id_prefix("cats"))
+    assert challenger.version_to_train.fn("cats", "debug", SHORT, grown, 1, None) == 0
+    assert challenger.version_to_train.fn("dogs", "debug", SHORT, grown, 1, None) == 1
     decisions.append(SimpleNamespace(dataset=open_dataset(grown).uri, dataset_version=1))
-    assert retrain.version_to_train.fn("cats", "debug", SHORT, grown, 1, None) == 1
+    assert challenger.version_to_train.fn("cats", "debug", SHORT, grown, 1, None) == 1
 
 
 def test_every_preset_names_a_backbone_that_can_be_downloaded() -> None:
@@ -141,7 +141,7 @@ def test_a_retraining_ingests_keyframes_resumes_and_triggers_masks_when_it_ends(
     monkeypatch.setattr("pipelines.ingest.emit_event", lambda name, **_: events.append(name))
     monkeypatch.setattr("pipelines.train._note", note)
     first, second = (item.uri for item in discover([str(rendered / "footage")]).items)
-    monkeypatch.setattr(retrain, "challenger_overrides", lambda *_: SHORT)  # holds out no video
+    monkeypatch.setattr(challenger, "challenger_overrides", lambda *_: SHORT)  # holds out no video
     with pytest.raises(ConfigError, match="interrupted"):
         retrain.retrain_on_new_footage([first], dataset, "birds", "debug", SHORT)
     assert retrain.retrain_on_new_footage([second], dataset, "birds", "debug", SHORT)["dataset_version"] == 0

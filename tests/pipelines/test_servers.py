@@ -148,7 +148,7 @@ def test_schedules_have_defaults_that_the_environment_overrides(
     assert places["GWM_EXPERIMENT"] == "auto"
     assert default_preset(cpu_only) == "gwm_unet_davis16"
     monkeypatch.setattr("tasks.weights.fetch_weights", lambda *_, **__: None)  # they are here
-    assert default_preset(cpu_only.model_copy(update={"features": "auto"})) == "things"
+    assert default_preset(cpu_only.model_copy(update={"features": "auto"})) == "gwm"
     monkeypatch.setenv("GWM_FOOTAGE", "s3://bucket/raw")
     monkeypatch.setenv("GWM_EXPERIMENT", "debug")
     places = servers.deployment_variables(cpu_only)

@@ -4,32 +4,47 @@ from tasks.training.data._clip_samples import choose_pairs, clip_samples
 from tasks.training.data._episodes import DisturbedEpisode, Episode, play_frame
 from tasks.training.data._fine_tuning import FineTuning
 from tasks.training.data._former import PseudoLabelReader
+from tasks.training.data._keyframes import KeyframeReader
 from tasks.training.data._loader import PairReader, Sample, TrainingLoader, require_flow
-from tasks.training.data._pseudo_labelled import is_static, student_windows, window_material
+from tasks.training.data._pseudo_labelled import (
+    has_static_cameras,
+    is_static,
+    student_warning,
+    student_windows,
+    window_material,
+)
 from tasks.training.data._sampling import random_seed_for
-from tasks.training.data._selection import held_out, percent_to_hold_out, training_clips
+from tasks.training.data._selection import held_out, labelled_windows, percent_to_hold_out, training_clips
 from tasks.training.data._sources import open_pairs, pin_dataset, scenes_for
+from tasks.training.data._teachers import TEACHERS, producer_key, teacher_key
 
 __all__ = [
+    "TEACHERS",
     "DisturbedEpisode",
     "Episode",
     "FineTuning",
+    "KeyframeReader",
     "PairReader",
     "PseudoLabelReader",
     "Sample",
     "TrainingLoader",
     "choose_pairs",
     "clip_samples",
+    "has_static_cameras",
     "held_out",
     "is_static",
+    "labelled_windows",
     "open_pairs",
     "percent_to_hold_out",
     "pin_dataset",
     "play_frame",
+    "producer_key",
     "random_seed_for",
     "require_flow",
     "scenes_for",
+    "student_warning",
     "student_windows",
+    "teacher_key",
     "training_clips",
     "window_material",
 ]

@@ -16,7 +16,9 @@ from model.video.background import Background
 from model.video.camera import CameraEstimation, CameraMotion
 from model.video.scene_context import SceneContext
 from tasks.dataset.frames import ClipIndex, FrameReader
-from tasks.dataset.pseudo_labels import Window, read_pseudo_labels
+from tasks.dataset.pseudo_labels import read_pseudo_labels
+from tasks.dataset.windows import Window
+from tasks.training.data._teachers import teacher_key
 
 _PLAIN_EVERY = 3  # every third frame sees the plain median, as in the first pass at inference
 
@@ -61,7 +63,7 @@ def _context(window: Window, student: StudentConfig) -> SceneContext:
 def _load(window: Window, student: StudentConfig) -> _LoadedWindow:
     context = _context(window, student)
     rows, columns = context.frames[0].shape[:2]
-    labels = [resize_fast(label, (rows, columns)) for label in read_pseudo_labels(window, student.teacher)]
+    labels = [resize_fast(label, (rows, columns)) for label in read_pseudo_labels(window, teacher_key(student.teacher))]
     if not context.has_plate:
         return _LoadedWindow(context=context, labels=labels, plain=None, clean=None)
     clean = context.background([labels[index] > 127 for index in context.samples])

@@ -91,14 +91,18 @@ class TrainingLoader:
         world_size: int = 1,
         num_threads: int = 2,
         pin_memory: bool = False,
+        is_sampled: bool = False,
     ) -> None:
-        """``pin_memory`` puts batches in page-locked memory, so that copying them to a GPU overlaps with computing."""
+        """``pin_memory`` puts batches in page-locked memory, so that copying them to a GPU overlaps with computing.
+
+        ``is_sampled`` says that the reader has chosen its frames and gaps already, so that all of them are drawn.
+        """
         batch_size = config.optimisation.global_batch_size
         if batch_size < world_size:
             raise ConfigError(
                 f"global_batch_size={batch_size} can not be shared by {world_size} workers; expected a sample for each"
             )
-        gaps = config.data.gaps if config.data.gaps_from == "experiment" else None
+        gaps = config.data.gaps if config.data.gaps_from == "experiment" and not is_sampled else None
         require_flow(reader, method.reads, config.data)
         self._reader = reader
         self._method = method
@@ -114,7 +118,7 @@ class TrainingLoader:
             gaps=gaps,
             gap_sampling=config.data.gap_sampling,
             flip=config.data.horizontal_flip,
-            max_training_frames=config.method.max_training_frames,
+            max_training_frames=None if is_sampled else config.method.max_training_frames,
             reads_flow="flow" in method.reads,
         )
 
@@ -173,4 +177,5 @@ def mirrored(pair: FramePair) -> FramePair:
         mask=pair.mask.flip(-1),
         context=pair.context.flip(-1),
         pseudo_label=pair.pseudo_label.flip(-1),
+        tokens=pair.tokens.flip(1),
     )

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections import defaultdict
 from collections.abc import Sequence
+from statistics import fmean
 
 import numpy as np
 import torch
@@ -15,25 +16,52 @@ from model.video.background import IDENTITY, warp_affine
 from model.video.camera import CameraEstimation, CameraMotion, relative
 from model.video.foreground import ForegroundDetection
 from model.video.tracking.multi_object import MultiObjectTracking
-from tasks.dataset import DatasetPin, open_dataset
+from tasks.dataset import DatasetPin, DatasetSnapshot
 from tasks.dataset.frames import FrameReader
-from tasks.dataset.pseudo_labels import Window, WindowSample, read_pseudo_labels, sample_windows
-from tasks.errors import ConfigError
-from tasks.experiment import DataConfig
+from tasks.dataset.pseudo_labels import read_pseudo_labels
+from tasks.dataset.windows import WINDOW_FRAMES, Window, WindowSample, sample_windows
+from tasks.experiment import DataConfig, ExperimentConfig
 from tasks.footage.rendering.cameras import LabelledVideo, Material, cut_outs
-from tasks.training.data._selection import training_clips
+from tasks.text import plural
+from tasks.training.data._selection import labelled_windows
+from tasks.training.data._teachers import teacher_key
 
 _ENLARGEMENT = 1.3  # scenes show a video at 0.4 to 1.1 times its size, which then straddles the working resolution
 _MIN_FRAMES = 8  # the teacher has no background model for fewer
+_NUM_WINDOWS = 12  # on which the cameras are tested
+_MIN_STATIC_FRACTION = 0.75
 _MAX_CUT_OUTS = 12  # per window, so that a crowd does not outweigh the other cameras
 
 
 def student_windows(pins: Sequence[DatasetPin], data: DataConfig, student: StudentConfig) -> WindowSample:
-    """Return the windows of the datasets that a training needs pseudo-labels for."""
-    if scenes := [pin.uri for pin in pins if pin.uri.startswith("scenes:")]:
-        raise ConfigError(f"{scenes[0]}: a student learns from footage; name a dataset that gwm ingest wrote")
-    snapshots = [training_clips(open_dataset(pin.uri, pin.version), data) for pin in pins]
-    return sample_windows(snapshots, student.labelled_frames)
+    """Return the windows of the datasets that a student needs pseudo-labels for."""
+    return labelled_windows(pins, data, student.labelled_frames)
+
+
+def has_static_cameras(snapshot: DatasetSnapshot) -> bool:
+    """Return whether three quarters of a small sample of the footage come from static cameras."""
+    windows = sample_windows([snapshot], _NUM_WINDOWS * WINDOW_FRAMES).windows[:_NUM_WINDOWS]
+    return bool(windows) and fmean(map(is_static, windows)) >= _MIN_STATIC_FRACTION
+
+
+def student_warning(experiment: ExperimentConfig, datasets: Sequence[DatasetPin]) -> str | None:
+    """Return why a student will gain little from its training, judged on a sample of its windows; else None."""
+    student = experiment.method
+    assert isinstance(student, StudentConfig)
+    if not student.is_causal:
+        return (
+            "this is the legacy student, which starts from random weights unless it continues a model or a checkpoint: "
+            "a new training with --experiment realtime fine-tunes the bundled model instead"
+        )
+    windows = student_windows(datasets, experiment.data, student).training
+    tested = windows[:: len(windows) // _NUM_WINDOWS + 1]
+    if (count := sum(map(is_static, tested))) >= _MIN_STATIC_FRACTION * len(tested):
+        return None
+    return (
+        f"{f'only {count}' if count else 'none'} of {plural(len(tested), 'sampled window')} had a static camera, and a "
+        "realtime model learns from the pseudo-labels of no others: add footage of static cameras, or use "
+        "--experiment gwm for moving ones"
+    )
 
 
 def is_static(window: Window) -> bool:
@@ -58,7 +86,7 @@ def window_material(windows: Sequence[Window], student: StudentConfig) -> Materi
         if (camera := _static_camera(images, rate)) is None:
             continue
         size = images[0].shape[0], images[0].shape[1]
-        soft = [resize_fast(label, size) for label in read_pseudo_labels(window, student.teacher)]
+        soft = [resize_fast(label, size) for label in read_pseudo_labels(window, teacher_key(student.teacher))]
         tracks = MultiObjectTracking().track(
             ProbabilitySpool(torch.from_numpy(each) / 255 for each in soft), camera, rate
         )

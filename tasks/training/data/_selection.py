@@ -6,14 +6,16 @@ model nor any model fine-tuned from it has seen that video.
 
 from __future__ import annotations
 
+from collections.abc import Sequence
 from dataclasses import replace
 
-from tasks.dataset import DatasetSnapshot, StoredClip
+from tasks.dataset import DatasetPin, DatasetSnapshot, StoredClip, open_dataset
 from tasks.dataset.clips import mean_motion
-from tasks.errors import DatasetError
+from tasks.dataset.windows import HELD_OUT_PERCENT, WindowSample, hash_bucket, sample_windows
+from tasks.errors import ConfigError, DatasetError
 from tasks.experiment import DataConfig
 
-_MIN_PERCENT, _MAX_PERCENT = 10, 33
+_MIN_PERCENT, _MAX_PERCENT = HELD_OUT_PERCENT, 33
 _ENOUGH_VIDEOS = 32
 """With 32 held-out videos the promotion gate almost always detects a gain of 5 J; with 16 it often misses one."""
 
@@ -23,19 +25,14 @@ def percent_to_hold_out(snapshot: DatasetSnapshot) -> int:
 
     Adding videos never raises the percentage, so a video that is held out now was held out for every earlier model.
     """
-    buckets = sorted(_hash_bucket(video.video_id) for video in snapshot.videos)
+    buckets = sorted(hash_bucket(video.video_id) for video in snapshot.videos)
     needed = buckets[_ENOUGH_VIDEOS - 1] + 1 if len(buckets) >= _ENOUGH_VIDEOS else _MAX_PERCENT
     return min(max(_MIN_PERCENT, needed), _MAX_PERCENT)
 
 
 def is_held_out(video_id: str, percent: int) -> bool:
     """Return whether a video is held out at ``percent``. A higher percentage holds out a superset."""
-    return _hash_bucket(video_id) < percent
-
-
-def _hash_bucket(video_id: str) -> int:
-    """Return a number from 0 to 99 that depends on the content alone."""
-    return int(video_id[:8], 16) % 100
+    return hash_bucket(video_id) < percent
 
 
 def held_out(snapshot: DatasetSnapshot, percent: int) -> DatasetSnapshot:
@@ -70,3 +67,10 @@ def training_clips(snapshot: DatasetSnapshot, config: DataConfig) -> DatasetSnap
             "lower data.min_frames or data.min_motion"
         )
     return replace(snapshot, videos=tuple(video for video in kept if video.shards))
+
+
+def labelled_windows(pins: Sequence[DatasetPin], data: DataConfig, max_frames: int) -> WindowSample:
+    """Return the windows of the datasets that a training with this budget needs pseudo-labels for."""
+    if scenes := [pin.uri for pin in pins if pin.uri.startswith("scenes:")]:
+        raise ConfigError(f"{scenes[0]}: a teacher labels footage; name a dataset that gwm ingest wrote")
+    return sample_windows([training_clips(open_dataset(pin.uri, pin.version), data) for pin in pins], max_frames)

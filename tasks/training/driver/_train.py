@@ -15,6 +15,7 @@ from dataclasses import dataclass, field, replace
 
 import torch
 
+from model.foreground import count_roles
 from model.methods import build_method
 from tasks.compute import select_device
 from tasks.dataset import DatasetPin
@@ -35,8 +36,9 @@ from tasks.registry import (
 )
 from tasks.settings import Settings
 from tasks.storage import location, prove_writable
-from tasks.training.data import open_pairs, pin_dataset, require_flow
+from tasks.training.data import pin_dataset, require_flow
 from tasks.training.loop import ProgressCallback, WorkerContext, find_roles, training_loop
+from tasks.training.plans import plan_training
 from tasks.training.state import (
     SECOND_STAGE,
     Checkpoint,
@@ -299,7 +301,7 @@ def _log_result(job: TrainingJob, result: TrainingResult) -> TrainingResult:
 def _launch(job: TrainingJob, on_progress: ProgressCallback | None) -> None:
     """Run the training loop in this process, or on as many Ray workers as the settings ask for."""
     if "flow" in (reads := build_method(job.experiment.method).reads):  # before a cluster starts any worker
-        require_flow(open_pairs(job.datasets, job.experiment.data), reads, job.experiment.data)
+        require_flow(plan_training(job.experiment).pairs(job.datasets), reads, job.experiment.data)
     before_sigterm = checkpoint_before_sigterm(job.run, job.attempt, job.settings.train_stop_seconds)
     if job.settings.train_workers == 0:
         with before_sigterm:
@@ -317,8 +319,13 @@ def _publish_model(job: TrainingJob, last: Checkpoint) -> None:
     if not is_model(job.run.model):
         device = select_device(job.settings)
         method = load_model(last.folder, device=device).method
-        # A method with a fixed foreground segment needs no roles.
-        roles = None if method.foreground else find_roles(method, job.datasets, job.experiment.data, device=device)
+        if method.foreground:
+            roles = None
+        elif job.experiment.teacher.mask_weight:  # which has made the last segment the foreground
+            segment = method.num_segments - 1
+            roles = replace(count_roles(method.num_segments, [(segment,)]), object_segment=segment, is_stable=True)
+        else:
+            roles = find_roles(method, job.datasets, job.experiment.data, device=device)
         publish_copy(last.folder, job.run.model, roles)
 
 

@@ -23,29 +23,24 @@ from torch import distributed as dist
 from torch import nn
 
 from model.masks import Image
-from model.methods import LegacyStudent, Method, Student, build_method
+from model.methods import Method, build_method
 from model.methods.base import FetchBackbone
-from model.motion_guide import MotionGuided
+from model.objective import Objective
 from model.refinement import FOREGROUND, Refinement, RefinementConfig
-from model.weights import fit_state_dict, load_state_dict
+from model.weights import fit_state_dict
 from tasks.compute import num_cpus
-from tasks.errors import ConfigError
-from tasks.registry import load_model, load_motion_model, read_description, resolve_model
+from tasks.registry import load_model, read_description, resolve_model, unpack_weights
 from tasks.storage import location
 from tasks.training.data import (
-    FineTuning,
     PairReader,
-    PseudoLabelReader,
     Sample,
     TrainingLoader,
-    open_pairs,
-    student_windows,
-    window_material,
 )
 from tasks.training.loop._checkpoint_writer import CheckpointWriter
 from tasks.training.loop._recorder import Recorder, training_picture
 from tasks.training.loop._roles import foreground_finder
 from tasks.training.loop._step import SkipCounter, build_optimiser, train_step
+from tasks.training.plans import TrainingPlan, plan_training
 from tasks.training.state import (
     Checkpoint,
     TrainingJob,
@@ -54,7 +49,6 @@ from tasks.training.state import (
     read_checkpoint,
     restore_checkpoint,
 )
-from tasks.weights import FOREGROUND_NETWORK
 from tasks.weights.features import MergingFeatures, build_features, fetch_backbone
 
 
@@ -77,7 +71,8 @@ def training_loop(job: TrainingJob, worker: WorkerContext, on_progress: Progress
     torch.set_num_threads(job.settings.train_threads or max(1, num_cpus() // worker.local_world_size))
     cv2.setNumThreads(1)  # the loader has threads of its own
     checkpoint = _agreed_checkpoint(job, worker)
-    method = _build(job, worker, begins=checkpoint is None)
+    plan = plan_training(job.experiment)
+    method = _build(job, plan, worker, begins=checkpoint is None)
     optimiser = build_optimiser(method, config)
     refinement = _refinement(method, job.experiment.refinement, worker)
     teacher = refinement.teacher if refinement else None
@@ -86,7 +81,7 @@ def training_loop(job: TrainingJob, worker: WorkerContext, on_progress: Progress
     start = checkpoint.step if checkpoint else 0
     if start >= config.num_steps:
         return
-    feed = _feed(job, worker, method, refinement, start)
+    feed = _feed(job, plan, worker, method, refinement, start)
     recorder = Recorder(
         experiment=job.experiment,
         start_step=start,
@@ -117,37 +112,34 @@ class _Feed(NamedTuple):
     draw: Callable[[], Image | None]
 
 
-def _feed(job: TrainingJob, worker: WorkerContext, method: Method, refinement: Refinement | None, start: int) -> _Feed:
-    """Return episodes for a student, and frame pairs for all other methods."""
+def _feed(
+    job: TrainingJob,
+    plan: TrainingPlan,
+    worker: WorkerContext,
+    method: Method,
+    refinement: Refinement | None,
+    start: int,
+) -> _Feed:
+    """Return the plan's samples with their loss."""
     config = job.experiment.optimisation
-    trained = _guided(method, config.motion_mask_weight)
-    if isinstance(method, Student):
-        if refinement:
-            raise ConfigError("refinement.enabled=true: expected false, since a student has its teacher")
-        windows = student_windows(job.datasets, job.experiment.data, method.config).training
-        tuning = FineTuning(method, window_material(windows, method.config))
+    if plan.episodes:
+        tuning = plan.episodes(job.datasets, method)
         return _Feed(tuning, tuning.batches(config, start, worker.rank, worker.world_size), tuning.picture)
-    reader = _open_reader(job, method)
+    objective, reader = Objective(refinement or method, plan.mask_terms(method)), plan.pairs(job.datasets)
     loader = TrainingLoader(
         reader,
-        trained,
+        objective,
         job.experiment,
         rank=worker.rank,
         world_size=worker.world_size,
         num_threads=_loader_threads(worker),
         pin_memory=worker.device.type == "cuda",
+        is_sampled=plan.producer is not None,
     )
     batches = loader.iterate(start, config.num_steps)
     if refinement:
         batches = _with_foregrounds(batches, loader, reader, job, worker)
-    return _Feed(refinement or trained, batches, partial(training_picture, method, reader))
-
-
-def _open_reader(job: TrainingJob, method: Method) -> PairReader:
-    if isinstance(method, LegacyStudent):
-        windows = student_windows(job.datasets, job.experiment.data, method.config)
-        return PseudoLabelReader(windows.training, method.config)
-    return open_pairs(job.datasets, job.experiment.data)
+    return _Feed(objective, batches, partial(training_picture, method, reader))
 
 
 def _refinement(method: Method, config: RefinementConfig, worker: WorkerContext) -> Refinement | None:
@@ -156,20 +148,6 @@ def _refinement(method: Method, config: RefinementConfig, worker: WorkerContext)
         return None
     wanted = MergingFeatures(name=config.features, weights=config.feature_weights, sha256=config.feature_sha256)
     return Refinement(method, config, build_features(wanted, device=str(worker.device)))
-
-
-def _guided(method: Method, weight: float) -> Method | MotionGuided:
-    """Wrap the method so that it also trains on motion pseudo-labels, if ``weight`` is above 0."""
-    if isinstance(method, Student | LegacyStudent):
-        if weight:
-            raise ConfigError(f"optimisation.motion_mask_weight={weight}: expected 0, since a student has its teacher")
-        return method
-    if not weight and not method.has_own_loss:
-        raise ConfigError(
-            f"optimisation.motion_mask_weight=0: {type(method).__name__} has no loss besides the motion pseudo-labels; "
-            "expected a weight above 0, such as 1"
-        )
-    return MotionGuided(method, load_motion_model().method, weight) if weight else method
 
 
 def _with_foregrounds(
@@ -183,9 +161,11 @@ def _with_foregrounds(
     device = str(worker.device)
     first_stage = load_model(_initial_model(job), device=device)
     find = foreground_finder(first_stage, reader, device=device)
+    last = torch.eye(first_stage.method.num_segments)[-1]  # which a teacher's masks make the foreground
     with closing(batches):
         for step, batch in batches:
-            yield step, {**batch, FOREGROUND: torch.stack([find(key.clip) for key in loader.keys(step)])}
+            chosen = [last if job.experiment.teacher.mask_weight else find(key.clip) for key in loader.keys(step)]
+            yield step, {**batch, FOREGROUND: torch.stack(chosen)}
 
 
 def _initial_model(job: TrainingJob) -> str:
@@ -201,23 +181,23 @@ def _seconds_before(job: TrainingJob) -> float:
     return first["provenance"].get("training_seconds") or 0.0
 
 
-def _build(job: TrainingJob, worker: WorkerContext, *, begins: bool) -> Method:
+def _build(job: TrainingJob, plan: TrainingPlan, worker: WorkerContext, *, begins: bool) -> Method:
     """Build the method. In a new run, its weights depend only on the seed and on the initial weights."""
     torch.manual_seed(job.experiment.optimisation.seed)
     method = build_method(job.experiment.method)
     fetch = partial(fetch_backbone, cache=job.settings.on_this_node().weights_path)
     method.attach_backbone(fetch)
     if begins:
-        _load_starting_weights(method, job, fetch)
+        _load_starting_weights(method, job, plan, fetch)
     if worker.world_size > 1 and worker.device.type == "cuda":
         method = nn.SyncBatchNorm.convert_sync_batchnorm(method)
     return method.to(memory_format=torch.channels_last).to(worker.device).train()
 
 
-def _load_starting_weights(method: Method, job: TrainingJob, fetch: FetchBackbone) -> None:
+def _load_starting_weights(method: Method, job: TrainingJob, plan: TrainingPlan, fetch: FetchBackbone) -> None:
     """Load the weights of the initial model, or else the bundled network or the method's pretrained backbone."""
-    if job.initial_model is None and isinstance(method, Student):
-        method.network.load_state_dict(load_state_dict(FOREGROUND_NETWORK))
+    if job.initial_model is None and (bundled := plan.bundled()):
+        fit_state_dict(method, unpack_weights(bundled.weights, bundled.folder), source=bundled.folder.uri)
     elif job.initial_model is None:
         method.load_pretrained(fetch)
     else:

@@ -13,7 +13,7 @@ import torch
 import gwm
 from model.methods import StudentConfig
 from model.weights import load_state_dict
-from pipelines import retrain
+from pipelines import challenger
 from pipelines.runtime import EXPERIMENTS
 from tasks.dataset import open_dataset, publish
 from tasks.distillation import compare_with_teacher, has_static_cameras, label_datasets, student_warning
@@ -136,7 +136,7 @@ def test_a_legacy_training_and_a_legacy_model_are_continued(trained, monkeypatch
     assert (legacy.method, legacy.data) == (recorded.method, recorded.data)
     assert legacy.optimisation == recorded.optimisation.model_copy(update={"num_steps": 2, "global_batch_size": 2})
     assert gwm.Predictor.from_pretrained(tmp_path)._loaded.predictor.networks.foreground is None
-    assert retrain.choose_initial_model.fn(str(tmp_path), "realtime", [], trained.dataset, 1) is None
+    assert challenger.choose_initial_model.fn(str(tmp_path), "realtime", [], trained.dataset, 1) is None
 
     with interrupt_at(1, monkeypatch):
         train(legacy, trained.dataset, None, trained.settings)

@@ -1,5 +1,6 @@
 """Which windows of a dataset get pseudo-labels, and how these are stored."""
 
+import hashlib
 import io
 import random
 from types import SimpleNamespace
@@ -8,26 +9,39 @@ import numpy as np
 import pytest
 
 from tasks.dataset import DatasetPin
-from tasks.dataset.pseudo_labels import read_pseudo_labels, sample_windows, write_pseudo_labels
+from tasks.dataset.pseudo_labels import label_file, read_pseudo_labels, write_pseudo_labels
+from tasks.dataset.windows import count_frames, sample_windows
 from tasks.errors import DatasetError, NewerReleaseError
 
 
-def dataset(lengths, uri="somewhere"):
+def dataset(lengths, uri="somewhere", camera_of=lambda n: "yard"):
+    """Clips in the order of their arrival."""
+    ids = [hashlib.sha256(f"video {n}".encode()).hexdigest() for n in range(len(lengths))]
     clips = [
-        SimpleNamespace(key=(f"v{n}", "recipe", 0), video_id=f"v{n}", shot=0, clip=f"clip{n}", num_frames=length)
+        SimpleNamespace(
+            key=(ids[n], "recipe", 0),
+            video_id=ids[n],
+            shot=0,
+            clip=f"clip{n}",
+            num_frames=length,
+            source=f"{camera_of(n)}/{n}.mp4",
+            width=8,
+            height=8,
+            published_ms=n,
+        )
         for n, length in enumerate(lengths)
     ]
-    return [SimpleNamespace(pin=DatasetPin(uri=uri, version=0), clips=clips)]
+    return [SimpleNamespace(pin=DatasetPin(uri=uri, version=0), clips=clips, videos=clips)]
 
 
 @pytest.mark.parametrize("seed", range(20))
-def test_new_footage_never_adds_a_window_of_old_footage(seed):
+def test_new_footage_needs_few_labels_of_old_footage(seed):
     rng = random.Random(seed)
     lengths = [rng.choice([1, 30, 100, 700, 9000]) for _ in range(rng.randint(2, 60))]
     num_old = rng.randrange(1, len(lengths))
     before, after = (sample_windows(dataset(each), 2400) for each in (lengths[:num_old], lengths))
-    old = {window.key for window in after.windows if int(window.clip.video_id[1:]) < num_old}
-    assert old <= {window.key for window in before.windows}
+    old = [window for window in after.windows if window.clip.published_ms < num_old]
+    assert count_frames(each for each in old if each.key not in {window.key for window in before.windows}) <= 240
     assert sum(len(window.frames) for window in after.windows) < 2400 + 120
     assert after.training
     assert not {window.key for window in after.training} & {window.key for window in after.held_out}
@@ -40,12 +54,27 @@ def test_a_small_dataset_is_covered_exactly_and_every_clip_is_trained_on():
         frames = [frame for each in sample.windows if each.clip.clip == f"clip{number}" for frame in each.frames]
         assert sorted(frames) == list(range(length))
     assert len({window.clip.clip for window in sample.training}) == len(lengths)
-    assert len(sample.held_out) == 5
+    assert len(sample.held_out) == 1 + 3  # of 6 and of 14 windows
 
 
-@pytest.mark.parametrize(("num_clips", "num_held_out"), [(20, 0), (100, 8)])
-def test_whole_clips_are_held_out_only_if_there_are_many(num_clips, num_held_out):
-    assert len(sample_windows(dataset([70] * num_clips), 2400).held_out) == num_held_out
+def test_no_window_changes_sides_while_the_dataset_grows():
+    samples = [sample_windows(dataset(([250, 70] * 200)[:count]), 2400) for count in (13, 28, 35, 50, 300, 400)]
+    held_out, trained = ({w.key for each in samples for w in getattr(each, side)} for side in ("held_out", "training"))
+    assert not held_out & trained
+    assert all(len(each.held_out) >= 5 for each in samples)
+
+
+def test_new_footage_and_a_rare_camera_are_trained_and_judged_on():
+    sample = sample_windows(dataset([250] * 1860, camera_of=lambda n: "gate" if n < 3 else "yard"), 2400)
+    for windows in (sample.training, sample.held_out):
+        assert any(window.clip.published_ms >= 1800 for window in windows)
+        assert any(3 <= window.clip.published_ms < 1800 for window in windows)
+        assert any(window.clip.source.startswith("gate") for window in windows)
+
+
+def test_the_sample_grows_with_the_dataset_up_to_its_budget():
+    counts = [count_frames(sample_windows(dataset([80] * count), 12_000).windows) for count in (3, 30, 149, 151, 3000)]
+    assert counts == [240, 2400, 11_920, 12_000, 12_000]
 
 
 def test_missing_damaged_and_newer_files_are_named(tmp_path):
@@ -55,7 +84,7 @@ def test_missing_damaged_and_newer_files_are_named(tmp_path):
     labels = np.arange(60, dtype=np.uint8).reshape(3, 4, 5)
     write_pseudo_labels(window, "default", labels)
     assert np.array_equal(read_pseudo_labels(window, "default"), labels)
-    file = window.file("default")
+    file = label_file(window, "default")
     file.write_bytes(file.read_bytes()[:100])
     with pytest.raises(DatasetError, match=r"is damaged .* delete it"):
         read_pseudo_labels(window, "default")

@@ -13,8 +13,8 @@ import pytest
 
 from model.methods import ThingsConfig
 from model.video import PredictorConfig, Sam2Tracking, presets
-from tasks.prediction import PredictorSpec, _digest
-from tasks.registry import read_model_files
+from tasks.prediction import PredictorSpec
+from tasks.registry import _digest, read_model_files
 from tasks.weights import CLICK_NETWORK, CLICK_WEIGHTS, MOTION_MODEL, NAMED_WEIGHTS, THINGS_MODEL
 from tests.tasks.support.tiny_models import saved_model
 

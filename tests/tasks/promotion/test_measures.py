@@ -13,7 +13,7 @@ from model.types import Segmentation
 from tasks.dataset import open_dataset
 from tasks.dataset.frames import FrameReader
 from tasks.promotion import Evidence, GateRule, decide
-from tasks.promotion._measures import _measured, degenerate_fraction, segment_clips
+from tasks.promotion._measures import degenerate_fraction, measure_clip, segment_clips
 from tests.tasks.support.moving_square import loaded
 from tests.tasks.support.training_data import write_dataset
 
@@ -45,7 +45,7 @@ def test_the_model_that_finds_what_moves_is_better(tmp_path: Path) -> None:
 
     def compared(challenger: int, champion: int) -> Evidence:
         pairs = [replace(clip, masks=(clip.masks[challenger], clip.masks[champion])) for clip in clips]
-        return Evidence(has_champion=True, clips=tuple(_measured(pair, "clip") for pair in pairs))
+        return Evidence(has_champion=True, clips=tuple(measure_clip(pair) for pair in pairs))
 
     exact = compared(0, 1).clips[0]
     assert exact.challenger.agreement > 0.8

@@ -15,6 +15,7 @@ from tasks.registry import CHAMPION, Provenance, find_or_create_run, log_model, 
 from tasks.settings import Settings
 from tasks.storage import location
 from tasks.watch import Watcher, WatchOptions, find_cameras
+from tasks.watch._models import ModelFollower
 from tasks.weights import FOREGROUND_NETWORK
 from tests.rtsp_server import RtspServer
 from tests.tasks.support.passing_ball import frames, write, write_cameras
@@ -36,6 +37,21 @@ def saved_student(folder: Path, *, is_blind: bool) -> str:
 def test_a_named_model_that_cannot_stream_is_an_error(tmp_path: Path) -> None:
     with pytest.raises(InputError, match="cannot run on a live stream"):
         Watcher([], WatchOptions(model=saved_model(tmp_path)), Settings()).__enter__()
+
+
+def test_cameras_follow_their_own_model_if_the_champion_cannot_stream(tmp_path: Path) -> None:
+    settings = Settings()
+    for name, folder in (
+        ("gwm", saved_model(tmp_path / "a")),
+        ("gwm-cameras", saved_student(tmp_path / "b", is_blind=True)),
+    ):
+        run = find_or_create_run(settings, name, tags={}, params={})
+        run.log_folder(Path(folder), "model")
+        register_model(settings, name=name, run_id=run.run_id)
+        set_alias(settings, name=name, alias=CHAMPION, version=1)
+    follower = ModelFollower("models:/gwm@champion", settings, lambda message: None)
+    follower.check()
+    assert follower.model.name == "models:/gwm-cameras/1"
 
 
 @pytest.mark.slow

@@ -17,7 +17,7 @@ from model.video import presets
 from tasks.footage import _frames, _identity
 from tasks.object_options import ObjectOptions
 from tasks.prediction import PredictorSpec
-from tasks.prediction._digest import values_of
+from tasks.registry import values_of
 from tasks.review.corrections._clip import ClipReview
 from tasks.segmentation import MASK_FORMATS, SegmentOptions, cache_key_of, segment
 from tasks.segmentation.objects import read_clip_ids

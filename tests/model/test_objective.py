@@ -8,7 +8,7 @@ from jaxtyping import Num
 from torch import Tensor
 
 from model.methods import MethodConfig, build_method
-from model.motion_guide import MOVING, MotionGuided, _crop
+from model.objective import MotionMasks, Objective, _crop
 from model.types import Segmentation
 from tests.model.test_refinement import CONFIGS, textured_pair
 
@@ -33,9 +33,9 @@ def test_the_last_segment_learns_what_moves(config: MethodConfig) -> None:
     pair = textured_pair()
     pair.image[:, :, :30] //= 4  # what moves is dark, so a dense CRF leaves it as it is
     method = build_method(config).train()
-    guided = MotionGuided(method, LeftThirdMoves(), weight=100.0)
+    guided = Objective(method, [MotionMasks(LeftThirdMoves(), 100.0)])
     assert {"image", "flow", *method.reads} == set(guided.reads)
-    assert not [name for name in guided.state_dict() if not name.startswith("method.")]
+    assert not [name for name in guided.state_dict() if not name.startswith("trained.")]
     sample = guided.prepare(pair)
     batch = {name: torch.stack([value, value]) for name, value in sample.items()}
     optimiser = torch.optim.AdamW(method.parameters(), lr=5e-3)
@@ -54,11 +54,10 @@ def test_the_last_segment_learns_what_moves(config: MethodConfig) -> None:
 def test_masks_of_uncertain_motion_do_not_teach_what_rests() -> None:
     torch.manual_seed(0)
     method = build_method(CONFIGS[0]).train()
-    method.has_own_loss = False
-    guided = MotionGuided(method, LeftThirdMoves(), weight=1.0)
+    guided = Objective(method, [MotionMasks(LeftThirdMoves(), 1.0, is_only_loss=True)])
     sample = {name: value[None] for name, value in guided.prepare(textured_pair()).items()}
     assert guided(sample).parts["motion_masks"] > 0
-    assert guided({**sample, MOVING: 0.8 * sample[MOVING]}).parts["motion_masks"] == 0
+    assert guided({**sample, "motion_masks": 0.8 * sample["motion_masks"]}).parts["motion_masks"] == 0
 
 
 def test_a_mask_is_cropped_like_its_frame() -> None:

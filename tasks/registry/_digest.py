@@ -11,7 +11,7 @@ from model.methods import MethodConfig
 from model.video import PredictorConfig
 from model.video.refinement import LearnedRefinement
 from model.weights import sha256_of
-from tasks.registry import read_description, read_experiment
+from tasks.registry._model_files import read_description, read_experiment
 from tasks.storage import location
 from tasks.weights import (
     CLICK_WEIGHTS,
@@ -28,8 +28,8 @@ def bundled_checkpoints(config: PredictorConfig, method: MethodConfig) -> list[P
     """Return the bundled files and model folders that a preset runs besides a model of ``method``."""
     pipeline = config.pipeline
     is_used = {
-        MOTION_MODEL: pipeline.uses_objectness and method.predicts_objectness,
-        THINGS_MODEL: pipeline.uses_objectness and not method.predicts_objectness,
+        MOTION_MODEL: pipeline.uses_objectness and method.predictor != "motion",
+        THINGS_MODEL: pipeline.uses_objectness and method.predictor != "objectness",
         OBJECT_FEATURES: pipeline.uses_objectness,
         FOREGROUND_NETWORK: getattr(pipeline, "subtracts_background", False) and getattr(pipeline, "camera", None),
         MASK_REFINER: isinstance(config.refinement, LearnedRefinement),

@@ -1,0 +1,56 @@
+"""GWM as a cue of the default pipeline: the method of the default training.
+
+The network and its loss are GWM's, on a frozen DINOv2. Pseudo-labels make the last segment the foreground, and leave
+the others free to explain the background's motion. ``model/video/cues/trained.py`` applies the model.
+"""
+
+from __future__ import annotations
+
+from dataclasses import dataclass
+from typing import Literal
+
+from jaxtyping import Num
+from torch import Tensor
+
+from model.errors import InputError
+from model.methods.base import PredictorKind
+from model.methods.gwm import Gwm, GwmConfig
+from model.networks.dino_segmenter import FrozenTokens
+from model.types import Segmentation
+
+
+@dataclass(frozen=True, kw_only=True)
+class GwmCueConfig(GwmConfig):
+    """Settings of GWM, of which ``image_size`` only sets the grid on which training samples are batched."""
+
+    name: Literal["gwm_cue"] = "gwm_cue"  # type: ignore[assignment]
+    network: Literal["dino"] = "dino"
+    num_patches: int = 480
+    """Patches that the backbone spends on a frame or a crop, whatever its aspect ratio."""
+
+    def __post_init__(self) -> None:
+        super().__post_init__()
+        if self.num_patches < 4:
+            raise InputError(f"num_patches={self.num_patches}: expected 4 or more")
+
+    @property
+    def predictor(self) -> PredictorKind:
+        """A cue of the default pipeline."""
+        return "cue"
+
+    @property
+    def frozen_tokens(self) -> FrozenTokens:
+        """``num_patches`` tokens of the backbone."""
+        return FrozenTokens(self.dino, self.num_patches)
+
+
+class GwmCue(Gwm):
+    """GWM whose last segment is the foreground."""
+
+    def __init__(self, config: GwmCueConfig) -> None:
+        super().__init__(config)
+        self.foreground, self._tokens = (config.num_segments - 1,), config.frozen_tokens
+
+    def segment(self, images: Num[Tensor, "b 3 H W"], flow: Num[Tensor, "b 2 Hf Wf"] | None = None) -> Segmentation:
+        """Segment images at their own aspect ratio; ``flow`` is ignored."""
+        return self.segment_at(images, self._tokens.input_size(images.shape[-2], images.shape[-1]))

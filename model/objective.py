@@ -1,0 +1,145 @@
+"""The training objective: a method's own loss plus weighted losses on pseudo-labels. No human labels are involved.
+
+A method's own loss only measures how well its segments explain the optical flow, which almost any segmentation does for
+the first hundreds of steps. Pseudo-labels group pixels from the first step. The last segment becomes the foreground::
+
+    loss = method's loss + sum over the terms of weight * mask_loss(last segment, the term's target)
+"""
+
+from __future__ import annotations
+
+from abc import ABC, abstractmethod
+from collections.abc import Mapping, Sequence
+from dataclasses import replace
+from typing import ClassVar
+
+import torch
+from jaxtyping import Bool, Float
+from torch import Tensor, nn
+from torch.nn import functional as F
+
+from model.dense_crf import DenseCrf, crf_preset
+from model.errors import InputError
+from model.fitting import mask_loss
+from model.images import resize_image
+from model.methods.base import Method, Segmenter
+from model.refinement import Refinement
+from model.types import FramePair, LossTerms, PairPart
+
+_CONFIDENT, _MIN_CONFIDENT_FRACTION = 0.9, 0.005
+"""The objectness head trains only on frames in which this fraction of the pixels exceeds this probability. A camera
+that follows a car gives weak masks that miss the car, and those would teach the head that cars are background."""
+
+MASK_SIZE = (128, 224)
+"""Rows and columns that pseudo-labels are resized to, so that they can be batched."""
+
+
+class MaskTerm(ABC):
+    """A source of pseudo-labels, and the weight of the loss on them."""
+
+    name: ClassVar[str]
+    """Key of the pseudo-label in a sample, and of the loss in the metrics."""
+    reads: ClassVar[tuple[PairPart, ...]]
+
+    def __init__(self, weight: float) -> None:
+        self.weight = weight
+
+    @abstractmethod
+    def target(self, pair: FramePair) -> Float[Tensor, "h w"]:
+        """Return the foreground probability of the first frame."""
+
+    def is_usable(self, targets: Float[Tensor, "b h w"]) -> Bool[Tensor, " b"]:
+        """Return which samples contribute to the loss."""
+        return targets.new_ones(len(targets), dtype=torch.bool)
+
+
+class TeacherMasks(MaskTerm):
+    """The stored masks of a teacher, which come with the frame pair."""
+
+    name, reads = "teacher_masks", ("pseudo_label",)
+
+    def target(self, pair: FramePair) -> Float[Tensor, "h w"]:
+        """Return the pair's pseudo-label."""
+        return pair.pseudo_label / 255
+
+
+class MotionMasks(MaskTerm):
+    """The masks of a frozen motion network, whose segment 1 is what moves."""
+
+    name, reads = "motion_masks", ("image", "flow")
+
+    def __init__(self, motion: Segmenter, weight: float, *, is_only_loss: bool = False) -> None:
+        """``is_only_loss`` is for the objectness head, which skips the CRF and the frames without clear motion."""
+        super().__init__(weight)
+        self._motion, self._is_only_loss, self._crf = motion, is_only_loss, DenseCrf(crf_preset("gwm"))
+
+    def target(self, pair: FramePair) -> Float[Tensor, "h w"]:
+        """Return the mean of the motion mask and its dense CRF refinement."""
+        moving = self._motion.segment(pair.image[None], pair.flow[None]).probabilities[0, 1]
+        if self._is_only_loss:  # the head's patches are too coarse, and the CRF cuts windows off cars
+            return moving
+        image = resize_image(pair.image[None].float(), (moving.shape[0], moving.shape[1]))[0]
+        return (moving + self._crf.refine_mask(image.round().to(torch.uint8), moving)) / 2
+
+    def is_usable(self, targets: Float[Tensor, "b h w"]) -> Bool[Tensor, " b"]:
+        """For the objectness head, leave out frames without motion, which may still show objects."""
+        if not self._is_only_loss:
+            return super().is_usable(targets)
+        return (targets > _CONFIDENT).float().mean((1, 2)) >= _MIN_CONFIDENT_FRACTION
+
+
+class Objective(nn.Module):
+    """Training wrapper that adds mask terms to the loss of a method or of its refinement stage."""
+
+    def __init__(self, trained: Method | Refinement, terms: Sequence[MaskTerm] = ()) -> None:
+        super().__init__()
+        self.trained, self._terms = trained, tuple(terms)
+
+    @property
+    def _method(self) -> Method:
+        return self.trained.method if isinstance(self.trained, Refinement) else self.trained
+
+    @property
+    def reads(self) -> Sequence[PairPart]:
+        """The parts of a frame pair that the method or any term needs."""
+        return tuple(dict.fromkeys((*self._method.reads, *(part for term in self._terms for part in term.reads))))
+
+    @torch.no_grad()
+    def prepare(self, pair: FramePair) -> dict[str, Tensor]:
+        """Return the method's sample with the pseudo-labels added."""
+        targets = {
+            term.name: F.interpolate(term.target(pair)[None, None], MASK_SIZE, mode="area")[0, 0].half()
+            for term in self._terms
+        }
+        return {**self._method.prepare(pair), **targets}
+
+    def forward(self, batch: Mapping[str, Tensor], progress: float = 1.0) -> LossTerms:
+        """Return the weighted sum of all losses."""
+        names = {term.name for term in self._terms}
+        result = self.trained({name: value for name, value in batch.items() if name not in names}, progress)
+        for term in self._terms:
+            if result.masks is None:
+                raise InputError(f"{type(self._method).__name__} can not learn from pseudo-labels: it has no masks")
+            targets = batch[term.name]
+            found = result.masks[: len(targets), -1].float()  # some methods segment the second frames too
+            target = _crop(targets.float(), result.windows, (found.shape[-2], found.shape[-1]))
+            if not (usable := term.is_usable(targets)).all():
+                found, target = found[usable], target[usable]
+            loss = mask_loss(found, target) if len(found) else 0 * result.total
+            parts = {**result.parts, term.name: loss.detach()}
+            result = replace(result, total=result.total + term.weight * loss, parts=parts)
+        return result
+
+    def after_step(self) -> None:
+        """Forward the hook."""
+        self.trained.after_step()
+
+
+def _crop(
+    masks: Float[Tensor, "b H W"], windows: Float[Tensor, "n 2 3"] | None, size: tuple[int, int]
+) -> Float[Tensor, "b h w"]:
+    """Crop the masks like the first frames of the batch, and resize them to ``size``."""
+    if windows is None:
+        return F.interpolate(masks[:, None], size, mode="area")[:, 0]
+    grid = F.affine_grid(windows[: len(masks)].to(masks.device), [len(masks), 1, *size], align_corners=False)
+    return F.grid_sample(masks[:, None], grid, padding_mode="border", align_corners=False)[:, 0]

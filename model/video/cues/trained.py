@@ -1,0 +1,101 @@
+"""A trained model as a cue: it segments a crop around the pipeline's masks, and both are averaged in logit space."""
+
+from __future__ import annotations
+
+from collections.abc import Container, Iterable
+from dataclasses import dataclass
+
+import cv2
+import numpy as np
+import torch
+from jaxtyping import Float
+from torch import Tensor
+
+from model.images import similar_size
+from model.masks import Image
+from model.masks.soft import WHOLE_FRAME, crop_mask, paste_masks, resize_mask, roi_slices
+from model.methods.base import Method
+from model.video._chunk import Chunk, frames_in
+from model.video._masks import as_tensor
+from model.video._roi import RoiSelection
+from model.video._spool import ProbabilitySpool
+from model.video.cues.fusion import propagate_keyframes
+
+_SIZE = (128, 224)  # of the model's masks in a frame of 16:9
+_MODEL_CLAMP, _PIPELINE_CLAMP = 0.002, 0.02  # so that a confident model can overrule the pipeline
+
+
+def rois_around(masks: Iterable[Float[Tensor, "h w"]], frame_rate: float) -> Float[Tensor, "t 4"]:
+    """Return the region of interest (ROI) of each frame, on which the model is trained and applied."""
+    small = [crop_mask(mask, WHOLE_FRAME, _mask_size(mask.shape)) for mask in masks]
+    return RoiSelection().select(torch.stack(small), frame_rate)
+
+
+def segment_roi(model: Method, image: Image, roi: Float[Tensor, " 4"]) -> Float[Tensor, "h w"]:
+    """Return the model's foreground probability of a whole frame, which is 0 outside the ROI."""
+    segments = model.segment(as_tensor(image[roi_slices(image.shape, roi)])[None]).probabilities.cpu()
+    return paste_masks(segments[:, list(model.foreground)].sum(1), roi[None], _mask_size(image.shape))[0]
+
+
+def segment_image(model: Method, image: Image) -> Float[Tensor, "h w"]:
+    """Return the foreground of a single image by the model alone: a first pass finds the ROI for a second one."""
+    return segment_roi(model, image, rois_around([segment_roi(model, image, WHOLE_FRAME)], 1.0)[0])
+
+
+@dataclass(frozen=True, kw_only=True)
+class TrainedCue:
+    """Corrects the masks of the default pipeline with a model of the default training.
+
+    A model that does not cover what moves in a frame does not know the object, so it counts less there. Weighing each
+    connected region on its own was 1.5 J worse, because it protects the pipeline's false regions.
+    """
+
+    interval_seconds: float = 1 / 12
+    """Time between the frames that the model segments, at least two frames. Optical flow propagates its masks."""
+    weight: float = 0.5
+    """The model's largest fraction of the mean."""
+    coverage: tuple[float, float] = (0.1, 0.6)
+    """The weight rises from 0 to ``weight`` between these mean probabilities of the model on the pipeline's mask."""
+    margin_fraction: float = 0.0125
+    """Background subtraction is sharper than the model, which then only erases what lies farther from its own mask
+    than this fraction of the ROI's side."""
+    min_area_fraction: float = 0.014
+    """With background subtraction, objects below this fraction of the ROI stay: patches do not resolve them."""
+
+    def correct(self, chunk: Chunk, masks: ProbabilitySpool, sharp: Container[int], model: Method) -> ProbabilitySpool:
+        """Return the fused masks of a chunk. ``sharp`` has the frames whose masks come from background subtraction."""
+        rois, has_mask = rois_around(masks.groups(), chunk.frame_rate), [each.max() > 0.5 for each in masks.groups()]
+        if not any(has_mask):
+            return masks
+        stride = 1 if chunk.is_stills else max(2, frames_in(self.interval_seconds, chunk.frame_rate))
+        indices = list(range(0, len(chunk), stride))
+        found = torch.zeros(len(indices), *_mask_size(chunk.images[0].shape))
+        for place, index in enumerate(indices):
+            if any(has_mask[max(0, index - stride + 1) : index + stride]):
+                found[place] = segment_roi(model, chunk.images[index], rois[index])
+        frames = enumerate(zip(masks.groups(), propagate_keyframes(found, indices, chunk.flow), rois, strict=True))
+        return ProbabilitySpool(self.fuse(*each, is_sharp=index in sharp) for index, each in frames)
+
+    def fuse(
+        self, mask: Float[Tensor, "h w"], found: Float[Tensor, "_h _w"], roi: Float[Tensor, " 4"], *, is_sharp: bool
+    ) -> Float[Tensor, "h w"]:
+        """Return the fusion of the pipeline's ``mask`` of one frame with what the model ``found``."""
+        inside, found, (low, high) = mask > 0.5, resize_mask(found, mask.shape), self.coverage
+        if not inside.any():
+            return mask
+        weight = self.weight * ((found[inside].mean() - low) / (high - low)).clamp(0, 1)
+
+        def mean(cue: Tensor) -> Tensor:
+            return torch.lerp(mask.logit(_PIPELINE_CLAMP), cue.logit(_MODEL_CLAMP), weight).sigmoid()
+
+        if not is_sharp:
+            return mean(found)
+        area_px = mask[roi_slices(mask.shape, roi)].numel()
+        disk = cv2.getStructuringElement(cv2.MORPH_ELLIPSE, [2 * round(self.margin_fraction * area_px**0.5) + 1] * 2)
+        regions = cv2.connectedComponents(inside.numpy().view(np.uint8))[1]
+        is_small = torch.from_numpy((np.bincount(regions.ravel()) < self.min_area_fraction * area_px)[regions])
+        return mask.where(is_small | ~inside, mean(torch.from_numpy(cv2.dilate(found.numpy(), disk))).minimum(mask))
+
+
+def _mask_size(shape: tuple[int, ...]) -> tuple[int, int]:
+    return similar_size(shape[0], shape[1], _SIZE)

@@ -1,0 +1,114 @@
+"""The keyframe cache: training samples with their pseudo-labels, optical flow and tokens, in ``<dataset>/keyframes``.
+
+Every eighth frame of a window gives two views, the whole frame and a crop around its objects. Each is one immutable
+file of about 1 MB, so training streams them::
+
+    keyframes/<producer>/<window>-<frame>-<whole or crop>.safetensors
+
+The producer is a hash of the teacher, the backbone and the format. The folder can be deleted between trainings.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterable
+from dataclasses import dataclass, replace
+from datetime import UTC, datetime, timedelta
+
+from safetensors import SafetensorError
+from safetensors.torch import load, save
+from torch.nn import functional as F
+
+from model.images import resize_flow, similar_size
+from model.optical_flow.dis import DisEstimator
+from model.types import FramePair, PairPart
+from tasks.dataset.frames import FrameReader
+from tasks.dataset.windows import Window
+from tasks.errors import DatasetError
+from tasks.storage import Location, location, with_retries
+
+FORMAT = 1
+CACHED_PARTS: tuple[PairPart, ...] = ("image", "later_image", "flow", "pseudo_label", "tokens")
+
+_FOLDER, _STRIDE, _GAP = "keyframes", 8, 2
+_FLOW_SIZE = (256, 448)
+_HELD_OUT_FRACTION = 0.2
+_GRACE = timedelta(days=1)  # another training may be about to read a file that is younger
+
+
+@dataclass(frozen=True)
+class View:
+    """A keyframe, by its index in the clip, or the crop around its objects."""
+
+    window: Window
+    frame: int
+    is_crop: bool
+
+    def file(self, producer: str) -> Location:
+        """Return where the view is cached."""
+        name = f"{self.window.key}-{self.frame:07d}-{'crop' if self.is_crop else 'whole'}.safetensors"
+        return location(self.window.dataset.uri) / _FOLDER / producer / name
+
+
+def split_keyframes(window: Window) -> tuple[list[int], list[int]]:
+    """Return the keyframes of a window that may be trained on, and its last fifth, which never is."""
+    end = window.clip.num_frames - _gap(window)
+    frames = [frame for frame in window.frames if frame % _STRIDE == 0 and frame < end]
+    count = max(1, len(frames) - max(1, round(_HELD_OUT_FRACTION * len(frames))))
+    return frames[:count], frames[count:]
+
+
+def training_views(window: Window) -> list[View]:
+    """Return the views of a window that are cached and trained on."""
+    return [View(window, frame, is_crop) for frame in split_keyframes(window)[0] for is_crop in (False, True)]
+
+
+def read_keyframe(window: Window, frame: int) -> FramePair:
+    """Return both images and the optical flow of a keyframe from the dataset. DIS computes flow that is not stored."""
+    reader, gap = FrameReader.of_clip(window.dataset, window.clip), _gap(window)
+    pair = reader.read_pair(0, frame, gap, ("image", "later_image"))
+    if frame in window.clip.flow_frames(gap):
+        return replace(pair, flow=reader.read_flow(0, frame, gap))
+    estimator, size = DisEstimator(), (window.clip.height, window.clip.width)
+    first, second = (
+        estimator.encode(
+            F.interpolate(image[None], similar_size(*size, _FLOW_SIZE), mode="bilinear", antialias=True)[0]
+        )
+        for image in (pair.image, pair.later_image)
+    )
+    return replace(pair, flow=resize_flow(estimator.flow([(first, second)])[0], size, "area"))
+
+
+def _gap(window: Window) -> int:
+    forward = [gap for gap in window.clip.recipe.gaps or (1, _GAP) if 0 < gap < window.clip.num_frames]
+    return min(forward, key=lambda gap: abs(gap - _GAP), default=1)
+
+
+def write_view(view: View, producer: str, pair: FramePair) -> None:
+    """Store a view atomically. One that another process stored first is kept."""
+    content = save({part: getattr(pair, part).contiguous() for part in CACHED_PARTS})
+    with_retries(lambda: view.file(producer).write_new(content))
+
+
+def read_view(view: View, producer: str) -> FramePair:
+    """Return a cached view; raises DatasetError if it is missing or damaged."""
+    file = view.file(producer)
+    if not with_retries(file.exists):
+        raise DatasetError(f"{view.window} has no keyframe at {file.uri}: gwm train and gwm retrain compute it")
+    try:
+        return FramePair(gap=_gap(view.window), **load(with_retries(file.read_bytes)))
+    except SafetensorError as error:
+        raise DatasetError(f"{file.uri} is damaged ({error}): delete it, and train again") from error
+
+
+def cached_files(uri: str) -> dict[str, Location]:
+    """Return the files in the cache of a dataset, by URI."""
+    return {file.uri: file for file in with_retries(lambda: (location(uri) / _FOLDER).list(recursive=True))}
+
+
+def evict(unused: Iterable[Location], num_kept: int) -> None:
+    """Delete all but the newest ``num_kept`` of these files, unless they were written within the last day."""
+    if len(files := list(unused)) > num_kept:
+        dated = sorted(((file.modified(), file) for file in files), key=lambda each: each[0], reverse=True)
+        for written, file in dated[num_kept:]:
+            if datetime.now(UTC) - written > _GRACE:
+                file.delete()

@@ -1,0 +1,171 @@
+"""Computes what a training reads besides its dataset: the teacher's pseudo-labels and the cached keyframes.
+
+One Ray task handles one window, and only windows that lack something are handed out.
+"""
+
+from __future__ import annotations
+
+from collections import deque
+from collections.abc import Callable, Sequence
+from dataclasses import replace
+from typing import NamedTuple
+
+import torch
+from jaxtyping import Float
+from torch import Tensor
+
+from model.images import resize_flow, similar_size
+from model.masks.soft import WHOLE_FRAME, crop_mask, roi_slices
+from model.networks.dino_segmenter import DinoSegmenter, FrozenTokens, resize_input
+from model.types import FramePair
+from model.video import FRAME_RATE
+from model.video.cues.trained import rois_around
+from tasks.dataset import DatasetPin, open_dataset
+from tasks.dataset.frames import FrameReader
+from tasks.dataset.keyframes import View, cached_files, evict, read_keyframe, training_views, write_view
+from tasks.dataset.pseudo_labels import label_file, read_pseudo_labels
+from tasks.dataset.windows import Window, count_frames
+from tasks.distillation._labelling import predict_window, teacher_preset
+from tasks.errors import DatasetError
+from tasks.experiment import ExperimentConfig
+from tasks.prediction import (
+    LoadedPredictor,
+    PredictorSpec,
+    WorkerDiedError,
+    map_items,
+    stored_clip,
+    storing_pseudo_labels,
+)
+from tasks.settings import Settings
+from tasks.storage import prove_writable, with_retries
+from tasks.text import plural
+from tasks.training import TrainingPlan, plan_training, teacher_key, with_weight_hashes
+from tasks.weights.features import fetch_backbone
+
+_VIEW_SIZE = (128, 224)  # of a view of 16:9
+
+
+class _Missing(NamedTuple):
+    window: Window
+    needs_labels: bool
+    views: list[View]
+
+
+def label_datasets(
+    experiment: ExperimentConfig,
+    datasets: Sequence[DatasetPin],
+    settings: Settings,
+    on_progress: Callable[[int, int], None] = lambda done, total: None,
+) -> int:
+    """Compute the pseudo-labels and keyframes that a training still lacks; return the number of frames labelled.
+
+    Finished work is kept if the call fails or is killed. Of the cached keyframes that the training does not use, as
+    many are kept as its budget holds.
+
+    Raises:
+        WeightsError: if the teacher's weights are unavailable.
+        StorageError: if a dataset can not be written.
+        DatasetError: if a window can not be segmented, after all others were.
+    """
+    plan = plan_training(with_weight_hashes(experiment, settings))
+    if plan.teacher is None:
+        return 0
+    sample, teacher, producer = plan.windows(datasets), teacher_key(plan.teacher), plan.producer
+    views = dict[str, list[View]]()
+    if producer:
+        unused = {uri: file for pin in datasets for uri, file in cached_files(pin.uri).items()}
+        for window in sample.training:
+            views[window.key] = [each for each in training_views(window) if not unused.pop(each.file(producer).uri, 0)]
+        evict(unused.values(), num_kept=plan.max_frames // 4)  # two views of every eighth frame
+    wanted = [
+        _Missing(window, not with_retries(label_file(window, teacher).exists), views.get(window.key, []))
+        for window in sample.windows
+    ]
+    if missing := [each for each in wanted if each.needs_labels or each.views]:
+        prove_writable(label_file(missing[0].window, teacher).parent)
+        work = _Work(teacher, producer or "", plan.experiment.method.frozen_tokens)
+        _compute(missing, PredictorSpec(preset=teacher_preset(plan.teacher)), work, settings, on_progress)
+    return count_frames(each.window for each in missing if each.needs_labels)
+
+
+def describe_sample(plan: TrainingPlan, datasets: Sequence[DatasetPin]) -> str:
+    """Return how much of the footage a training with a teacher uses, for the log."""
+    sample, total = plan.windows(datasets), sum(open_dataset(pin.uri, pin.version).num_frames for pin in datasets)
+    keyframes = f" on {plural(plan.num_keyframes(datasets), 'keyframe')}" if plan.producer else ""
+    return (
+        f"using {count_frames(sample.windows)} of {total} frames, {count_frames(sample.held_out)} of them held out; "
+        f"the budget is {plan.max_frames}; {plural(plan.experiment.optimisation.num_steps, 'step')}{keyframes}"
+    )
+
+
+def coarse_masks(window: Window, teacher: str) -> tuple[Float[Tensor, "t h w"], Float[Tensor, "t 4"]]:
+    """Return the teacher's masks before their refinement, and the regions of interest that a cue sees around them."""
+    masks = torch.from_numpy(read_pseudo_labels(window, teacher, "coarse")) / 255
+    rate = stored_clip(FrameReader.of_clip(window.dataset, window.clip), 0, window.frames).frame_rate
+    return masks, rois_around(masks, rate or FRAME_RATE)
+
+
+def _compute(
+    missing: Sequence[_Missing],
+    spec: PredictorSpec,
+    work: _Work,
+    settings: Settings,
+    on_progress: Callable[[int, int], None],
+) -> None:
+    total, done, errors = count_frames(each.window for each in missing), 0, list[BaseException]()
+
+    def take(item: _Missing, error: BaseException | None) -> None:
+        nonlocal done
+        if isinstance(error, WorkerDiedError):
+            error = DatasetError(f"the teacher failed on {item.window}: {error}; ingest it with --max-side 854")
+        errors.extend([error] if error else [])
+        done += len(item.window.frames)
+        on_progress(done, total)
+
+    on_progress(0, total)
+    map_items(spec, missing, work, take, settings, reads={"the dataset": {each.window.dataset.uri for each in missing}})
+    if errors:
+        raise errors[0]
+
+
+class _Work:
+    """What a worker does with a window. It loads the backbone on first use."""
+
+    def __init__(self, teacher: str, producer: str, tokens: FrozenTokens | None) -> None:
+        self._teacher, self._producer, self._tokens = teacher, producer, tokens
+        self._backbone: DinoSegmenter | None = None
+
+    def __call__(self, teacher: LoadedPredictor, item: _Missing) -> None:
+        window = item.window
+        if item.needs_labels:
+            predictions = (found for _, found in predict_window(teacher.predictor, window))
+            deque(storing_pseudo_labels(predictions, [window], self._teacher, window.frames.start), maxlen=0)
+        if not item.views:
+            return
+        labels, (_, rois) = read_pseudo_labels(window, self._teacher), coarse_masks(window, self._teacher)
+        for view in item.views:
+            index = window.frames.index(view.frame)
+            pair = replace(read_keyframe(window, view.frame), pseudo_label=torch.from_numpy(labels[index]))
+            cropped = self._crop(pair, rois[index] if view.is_crop else WHOLE_FRAME, teacher.predictor.networks.device)
+            write_view(view, self._producer, cropped)
+
+    def _crop(self, pair: FramePair, roi: Float[Tensor, " 4"], device: torch.device) -> FramePair:
+        image, later, flow = (
+            each[:, *roi_slices(each.shape[1:], roi)] for each in (pair.image, pair.later_image, pair.flow)
+        )
+        rows, columns = size = similar_size(image.shape[1], image.shape[2], _VIEW_SIZE, 8)
+        small = FramePair(
+            gap=pair.gap,
+            image=resize_input(image[None], size)[0].round().byte(),
+            later_image=resize_input(later[None], size)[0].round().byte(),
+            flow=resize_flow(flow, (rows // 2, columns // 2), "area"),
+            pseudo_label=crop_mask(pair.pseudo_label.float(), roi, size).round().byte(),
+        )
+        if self._tokens is None:
+            return small
+        if self._backbone is None:
+            config, backbone = self._tokens.config, DinoSegmenter(self._tokens.config, 2).to(device)
+            backbone.attach_backbone(fetch_backbone(config.features, config.features_sha256, ()))
+            self._backbone = backbone
+        tokens = self._backbone.tokens(image[None], self._tokens.input_size(image.shape[1], image.shape[2]))
+        return replace(small, tokens=tokens[0].cpu())

@@ -1,0 +1,39 @@
+"""Stores a teacher's predictions as pseudo-labels while they stream by."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Iterator, Sequence
+
+import numpy as np
+from jaxtyping import Float, UInt8
+from torch import Tensor
+
+from model.masks import downscale, resize_area
+from model.video import FramePrediction
+from tasks.dataset.pseudo_labels import write_pseudo_labels
+from tasks.dataset.windows import Window
+
+_LABEL_SIDE_PX = 512  # more than any method sees
+
+
+def storing_pseudo_labels(
+    predictions: Iterable[FramePrediction], windows: Sequence[Window], teacher: str, first_frame: int = 0
+) -> Iterator[FramePrediction]:
+    """Pass on the predictions of a clip from ``first_frame`` on, and store each window when it is complete."""
+    window_of, frames = {frame: window for window in windows for frame in window.frames}, []
+    for index, found in enumerate(predictions, first_frame):
+        if window := window_of.get(index):
+            mask = downscale(_levels(found.soft_mask), _LABEL_SIDE_PX)
+            frames.append((mask, _levels(found.segments[-1]), found.is_sharp))
+            if index == window.frames[-1]:
+                masks, before, is_sharp = zip(*frames, strict=True)
+                coarse = np.stack([resize_area(each, before[0].shape) for each in before])  # chunks differ in size
+                write_pseudo_labels(
+                    window, teacher, np.stack(masks), coarse=coarse, is_sharp=np.array(is_sharp, np.uint8)
+                )
+                frames.clear()
+        yield found
+
+
+def _levels(soft: Float[Tensor, "h w"]) -> UInt8[np.ndarray, "h w"]:
+    return (255 * soft).round().byte().numpy()

@@ -1,0 +1,47 @@
+"""The settings with which a retraining continues the champion's training."""
+
+from __future__ import annotations
+
+import json
+from collections.abc import Callable
+
+from tasks.dataset import DatasetSnapshot
+from tasks.experiment import ExperimentConfig
+from tasks.registry import flatten, same_architecture
+from tasks.training.data import percent_to_hold_out
+from tasks.training.plans import plan_training
+
+
+def continued_overrides(trained: ExperimentConfig, preset: ExperimentConfig) -> list[str]:
+    """Return the overrides that turn a preset into a model's stored experiment, except for steps that grow.
+
+    A legacy student gets none, so that today's preset replaces it.
+    """
+    if trained.method.is_causal != preset.method.is_causal:
+        return []
+    stored, shipped = (flatten(each.model_dump(mode="json")) for each in (trained, preset))
+    if trained.teacher.steps_per_keyframe:
+        del stored["optimisation.num_steps"]
+    return [f"{key}={json.dumps(value)}" for key, value in stored.items() if value != shipped.get(key)]
+
+
+def held_out_overrides(
+    wanted: ExperimentConfig, champion: ExperimentConfig | None, snapshot: DatasetSnapshot
+) -> list[str]:
+    """Return the override that holds videos out for the gate: the champion's, so that they stay held out.
+
+    A training with a teacher needs none, because it always holds out windows.
+    """
+    if plan_training(wanted).teacher or wanted.data.held_out_percent:
+        return []
+    percent = champion.data.held_out_percent if champion else 0
+    return [f"data.held_out_percent={percent or percent_to_hold_out(snapshot)}"]
+
+
+def can_fine_tune(trained: ExperimentConfig, wanted: ExperimentConfig, is_static: Callable[[], bool]) -> bool:
+    """Return whether a training can start from a model: if both have the same architecture.
+
+    A legacy student of moving cameras is fine-tuned all the same, because today's student needs static ones.
+    """
+    is_legacy = trained.method.name == wanted.method.name and trained.method.is_causal != wanted.method.is_causal
+    return same_architecture(trained, wanted) or (is_legacy and not is_static())

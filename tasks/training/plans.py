@@ -1,0 +1,154 @@
+"""The plan of a training: its stored inputs, samples, loss terms, initial weights, and what the gate judges it by.
+
+This is the only place that tells the kinds of training apart. The loop, the gate and the flows read a ``TrainingPlan``.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Sequence
+from dataclasses import dataclass, replace
+from typing import Any, Literal
+
+from model.methods import Method, Student, StudentConfig, build_method
+from model.methods.gwm_cue import GwmCueConfig
+from model.objective import MaskTerm, MotionMasks, TeacherMasks
+from tasks.dataset import DatasetPin, open_dataset
+from tasks.dataset.keyframes import CACHED_PARTS, split_keyframes
+from tasks.dataset.windows import WindowSample
+from tasks.errors import ConfigError
+from tasks.experiment import ExperimentConfig
+from tasks.registry import ModelFiles, load_motion_model, realtime_files
+from tasks.training.data import (
+    TEACHERS,
+    FineTuning,
+    KeyframeReader,
+    PairReader,
+    PseudoLabelReader,
+    labelled_windows,
+    open_pairs,
+    producer_key,
+    student_warning,
+    window_material,
+)
+
+Pins = Sequence[DatasetPin]
+
+Reference = Literal["motion", "teacher", "fit"]
+"""What masks are scored by: IoU with motion masks or with the teacher's, or their fit to edges and optical flow."""
+
+
+@dataclass(frozen=True, kw_only=True)
+class TrainingPlan:
+    """What an experiment needs around the training loop."""
+
+    experiment: ExperimentConfig
+    pairs: Callable[[Pins], PairReader]
+    """Opens the frame pairs that are trained on."""
+    episodes: Callable[[Pins, Method], FineTuning] | None = None
+    """Replaces ``pairs`` for a method that is trained on-policy, on runs of frames."""
+    teacher: str | None = None
+    """The preset whose pseudo-labels are stored before the training, for a sample of ``max_frames`` frames."""
+    max_frames: int = 0
+    producer: str | None = None
+    """The key of the cached keyframes, if the pairs come from them."""
+    bundled: Callable[[], ModelFiles | None] = lambda: None
+    """Returns the model that a training without an initial model starts from."""
+    reference: Reference = "motion"
+    must_beat_no_model: bool = False
+    """Whether the first model of a name becomes champion only if it is better than using none."""
+    warning: Callable[[Pins], str | None] = lambda pins: None
+    """Returns why the training will gain little on these datasets."""
+
+    def windows(self, pins: Pins) -> WindowSample:
+        """Return the windows that get pseudo-labels."""
+        return labelled_windows(pins, self.experiment.data, self.max_frames)
+
+    def num_keyframes(self, pins: Pins) -> int:
+        """Return the number of cached keyframes that are trained on."""
+        return sum(len(split_keyframes(each)[0]) for each in self.windows(pins).training) if self.producer else 0
+
+    def num_steps(self, pins: Pins) -> int:
+        """Return the experiment's steps, or more if they grow with the footage."""
+        grown = round(self.experiment.teacher.steps_per_keyframe * self.num_keyframes(pins))
+        return max(self.experiment.optimisation.num_steps, grown)
+
+    def mask_terms(self, method: Method) -> list[MaskTerm]:
+        """Return the terms that are added to the method's own loss; raises ConfigError if there is no loss at all."""
+        terms: list[MaskTerm] = []
+        if weight := self.experiment.optimisation.motion_mask_weight:
+            terms.append(MotionMasks(load_motion_model().method, weight, is_only_loss=not method.has_own_loss))
+        if weight := self.experiment.teacher.mask_weight:
+            terms.append(TeacherMasks(weight))
+        if not (terms or method.has_own_loss or self.teacher):
+            raise ConfigError(
+                f"optimisation.motion_mask_weight=0: {type(method).__name__} has no loss besides the motion "
+                "pseudo-labels; expected a weight above 0, such as 1"
+            )
+        return terms
+
+
+def plan_training(experiment: ExperimentConfig) -> TrainingPlan:
+    """Return the plan of an experiment; raises ConfigError for settings that exclude each other."""
+    plan = TrainingPlan(
+        experiment=experiment,
+        pairs=lambda pins: open_pairs(pins, experiment.data),
+        warning=lambda pins: _flow_warning(experiment, pins),
+    )
+    if experiment.teacher.mask_weight:
+        plan = _on_keyframes(plan)
+    return _BY_METHOD.get(experiment.method.name, lambda plan, _: plan)(plan, experiment.method)
+
+
+def _on_keyframes(plan: TrainingPlan) -> TrainingPlan:
+    method, teacher = plan.experiment.method, plan.experiment.teacher
+    label_free = [name for name, preset in TEACHERS.items() if not preset.supervised_model]
+    if teacher.preset not in label_free:
+        raise ConfigError(f"teacher.preset={teacher.preset}: expected one of {', '.join(label_free)}")
+    if missing := set(build_method(method).reads) - set(CACHED_PARTS):
+        raise ConfigError(
+            f"teacher.mask_weight={teacher.mask_weight}: expected 0, because the method {method.name} reads "
+            f"{', '.join(sorted(missing))}, which cached keyframes lack; use a preset on DINOv2"
+        )
+    producer = producer_key(teacher.preset, method.frozen_tokens)
+    plan = replace(plan, teacher=teacher.preset, max_frames=teacher.max_frames, producer=producer, reference="fit")
+    return replace(plan, pairs=lambda pins: KeyframeReader(plan.windows(pins).training, producer))
+
+
+def _cue(plan: TrainingPlan, config: GwmCueConfig) -> TrainingPlan:
+    if not plan.teacher:
+        raise ConfigError("teacher.mask_weight=0: expected more; the preset gwm_dinov2 trains GWM's loss alone")
+
+    return replace(plan, must_beat_no_model=True, warning=lambda pins: None)
+
+
+def _student(plan: TrainingPlan, config: StudentConfig) -> TrainingPlan:
+    experiment = plan.experiment
+    for key, value, expected in (
+        ("optimisation.motion_mask_weight", experiment.optimisation.motion_mask_weight, "0"),
+        ("teacher.mask_weight", experiment.teacher.mask_weight, "0"),
+        ("refinement.enabled", experiment.refinement.enabled, "false"),
+    ):
+        if value:
+            raise ConfigError(f"{key}={str(value).lower()}: expected {expected}, since a student has its teacher")
+
+    def episodes(pins: Pins, method: Method) -> FineTuning:
+        assert isinstance(method, Student)
+        return FineTuning(method, window_material(plan.windows(pins).training, config))
+
+    plan = replace(plan, teacher=config.teacher, max_frames=config.labelled_frames, reference="teacher")
+    plan = replace(plan, warning=lambda pins: student_warning(experiment, pins))
+    if config.is_causal:
+        return replace(plan, episodes=episodes, bundled=realtime_files)
+    return replace(plan, pairs=lambda pins: PseudoLabelReader(plan.windows(pins).training, config))
+
+
+_BY_METHOD: dict[str, Callable[[TrainingPlan, Any], TrainingPlan]] = {"gwm_cue": _cue, "realtime": _student}
+
+
+def _flow_warning(experiment: ExperimentConfig, pins: Pins) -> str | None:
+    if "flow" not in build_method(experiment.method).reads:
+        return None
+    for pin in (pin for pin in pins if not pin.uri.startswith("scenes:")):
+        if any(video.recipe.flow_estimator.startswith("dis") for video in open_dataset(pin.uri, pin.version).videos):
+            return f"{pin.uri} has DIS flow; to reproduce a paper, ingest the footage with --estimator raft-large"
+    return None

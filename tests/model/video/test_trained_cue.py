@@ -1,0 +1,35 @@
+"""How a trained model corrects the masks of the default pipeline."""
+
+import torch
+
+from model.masks.soft import WHOLE_FRAME
+from model.video.cues.trained import TrainedCue
+
+
+def soft(*boxes):
+    mask = torch.zeros(128, 224)
+    for top, left, height, width in boxes:
+        mask[top : top + height, left : left + width] = 1
+    return mask
+
+
+CAR, SMOKE, AERIAL, BIRD = (40, 40, 40, 80), (40, 120, 40, 30), (20, 60, 20, 4), (5, 200, 6, 6)
+
+
+def fused(mask, found, is_sharp=False):
+    return TrainedCue().fuse(mask, found, WHOLE_FRAME, is_sharp=is_sharp) > 0.5
+
+
+def test_a_model_that_knows_the_object_corrects_its_extent():
+    assert torch.equal(fused(soft(CAR, SMOKE), soft(CAR, AERIAL)), soft(CAR, AERIAL).bool())
+
+
+def test_a_model_that_misses_what_moves_changes_nothing():
+    assert torch.equal(fused(soft(CAR), soft(SMOKE)), soft(CAR).bool())
+    assert not fused(soft(), soft(CAR)).any()
+
+
+def test_background_subtraction_keeps_its_edges_and_its_small_objects():
+    smaller = (41, 41, 38, 77)
+    result = fused(soft(CAR, SMOKE, BIRD), soft(smaller, AERIAL), is_sharp=True)
+    assert (result != soft(CAR, BIRD).bool()).sum() <= 4  # the corners

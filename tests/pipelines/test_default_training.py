@@ -1,0 +1,156 @@
+"""The default training through both flows, on a tiny ViT and with a teacher that only these tests know."""
+
+import os
+from dataclasses import dataclass
+from pathlib import Path
+
+import numpy as np
+import pytest
+import torch
+
+import gwm
+from model.video import ChunkResult, Pipeline, PredictorConfig, ProbabilitySpool
+from model.video.tracking.identities import ChunkTracks
+from pipelines import challenger
+from pipelines.resume import configure
+from pipelines.retrain import retrain_on_new_footage
+from pipelines.runtime import EXPERIMENTS, load_settings
+from pipelines.train import train_gwm
+from tasks.dataset import open_dataset, publish
+from tasks.dataset.keyframes import evict
+from tasks.distillation import label_datasets
+from tasks.errors import ConfigError, DatasetError
+from tasks.experiment import load_experiment
+from tasks.prediction import PredictorSpec
+from tasks.promotion import read_decisions
+from tasks.registry import find_version
+from tasks.segmentation.dataset import segment_dataset
+from tasks.storage import location
+from tasks.training import TEACHERS, continued_overrides, held_out_overrides, plan_training, teacher_key, train
+from tests.tasks.support.checkpoints import save_small_vit
+from tests.tasks.support.training_data import frame_of, square_of, write_clip, write_dataset
+
+
+@dataclass(frozen=True, kw_only=True)
+class RedTeacher(Pipeline):
+    """Finds the red square, and is unsure about a halo of ``halo_px`` around it."""
+
+    halo_px: int = 0
+
+    def segment(self, images, frame_rate, networks, observer):
+        red = torch.from_numpy(np.stack([image[..., 0].astype(int) - image[..., 2] > 95 for image in images])).float()
+        masks = red.maximum(0.55 * torch.nn.functional.max_pool2d(red, 2 * self.halo_px + 1, 1, self.halo_px))
+        tracks = ChunkTracks(ids=(masks > 0.5).byte().numpy(), confidence={1: 1.0}, embeddings={})
+        return ChunkResult(segments=ProbabilitySpool(masks), tracks=tracks)
+
+
+@pytest.fixture
+def tiny(tmp_path, monkeypatch):
+    """Return the overrides of a small training."""
+    for name, halo_px in (("exact", 0), ("halo", 3)):
+        monkeypatch.setitem(TEACHERS, name, PredictorConfig(name=name, pipeline=RedTeacher(halo_px=halo_px)))
+    vit = save_small_vit(tmp_path / "vit.safetensors")
+    dino = [f"method.dino.{each}" for each in (f"features={vit}", "channels=64", "blocks=[1]", "dropout=0")]
+    return [*dino, "method.image_size=[96,160]", "teacher.preset=halo", "optimisation.learning_rate=0.02"]
+
+
+def cache_of(dataset):
+    return {file: file.stat().st_mtime_ns for file in Path(dataset, "keyframes").rglob("*.safetensors")}
+
+
+@pytest.mark.slow
+def test_the_cache_is_filled_once_and_shared_between_methods(tiny, tmp_path):
+    dataset, settings = write_dataset(tmp_path / "dataset", num_frames=(20,), gaps=(2,)), load_settings()
+    config = load_experiment("gwm", EXPERIMENTS, [*tiny, "method.num_patches=240"])
+    assert label_datasets(config, [open_dataset(dataset).pin], settings) == 20
+    first = cache_of(dataset)
+    assert {int(file.name.split("-")[-2]) for file in first} == {0, 8}  # keyframe 16 is held out
+
+    publish(dataset, write_clip(Path(dataset), 1, 12, ()))  # without optical flow
+    segment_dataset(dataset, PredictorSpec(preset=TEACHERS["halo"]), settings)
+    assert label_datasets(config, [open_dataset(dataset).pin], settings) == 0  # its masks are the pseudo-labels
+    second = cache_of(dataset)
+    assert (len(second), first.items() <= second.items()) == (6, True)
+
+    short = [*tiny, "teacher.mask_weight=1", "optimisation.num_steps=2", "optimisation.global_batch_size=2"]
+    for preset in ("amd_dinov2", "imas_dinov2"):
+        other = load_experiment(preset, EXPERIMENTS, [*short, "refinement.crf_first=false"])
+        assert train(other, dataset, None, settings).metrics["train/teacher_masks"] > 0
+    for file in second:
+        file.write_bytes(b"cut off")
+    with pytest.raises(DatasetError, match=r"is damaged .* delete it"):
+        train(config, dataset, None, settings)
+
+
+def test_only_old_unused_keyframes_beyond_the_bound_are_evicted(tmp_path):
+    for age in range(5):
+        (file := tmp_path / str(age)).touch()
+        os.utime(file, (0, file.stat().st_mtime - 60_000 * age))
+    for num_kept, left in ((3, "012"), (0, "01")):
+        evict(location(tmp_path).list(), num_kept)
+        assert "".join(sorted(file.name for file in tmp_path.iterdir())) == left
+
+
+def test_steps_grow_with_the_footage_unless_they_are_named(tmp_path):
+    pins = (open_dataset(write_dataset(tmp_path, num_frames=(20, 20), gaps=(2,))).pin,)
+    for given, steps in (([], 800), (["teacher.max_frames=20"], 400), (["optimisation.num_steps=7"], 7)):
+        assert configure("gwm", ["teacher.steps_per_keyframe=200", *given], pins, None).optimisation.num_steps == steps
+
+
+def test_a_teachers_key_follows_its_settings(tiny, monkeypatch):
+    before = teacher_key("halo")
+    monkeypatch.setitem(TEACHERS, "halo", TEACHERS["halo"].with_settings(halo_px=4))
+    assert teacher_key("halo") != before
+
+
+@pytest.mark.parametrize(
+    ("preset", "override", "message"),
+    [
+        ("gwm", "teacher.mask_weight=0", "gwm_dinov2"),
+        ("gwm", "teacher.preset=x", "one of default"),
+        ("imas", "teacher.mask_weight=1", "flow_back"),
+    ],
+)
+def test_settings_that_exclude_each_other_are_explained(preset, override, message):
+    with pytest.raises(ConfigError, match=message):
+        plan_training(load_experiment(preset, EXPERIMENTS, [override]))
+
+
+def test_a_champion_keeps_its_settings_and_its_held_out_videos():
+    given = ["method.num_segments=5", "optimisation.learning_rate=1e-5", "data.held_out_percent=27"]
+    preset, trained = (load_experiment("gwm_dinov2", EXPERIMENTS, each) for each in ([], given))
+    assert load_experiment("gwm_dinov2", EXPERIMENTS, continued_overrides(trained, preset)) == trained
+    assert held_out_overrides(preset, trained, None) == ["data.held_out_percent=27"]
+
+
+@pytest.mark.usefixtures("prefect_server", "pretrained_weights")
+def test_no_model_is_the_champion_until_a_training_beats_it(tiny, tmp_path):
+    dataset, settings = write_dataset(tmp_path / "dataset", num_frames=(20, 20), gaps=(2,)), load_settings()
+    tiny += [
+        "method.num_patches=240",
+        "method.flow_size=[48,80]",
+        "optimisation.global_batch_size=4",
+        "optimisation.num_steps=60",
+    ]
+    lost = train_gwm(dataset, overrides=[*tiny, "teacher.preset=exact", "optimisation.num_steps=1"], register_as="cats")
+    assert "equals using no model" in lost["decision"]
+    assert Path(lost["page"]).read_text().count("<img") == 2
+    frames = [frame_of(0, index) for index in (0, 1)]
+    with_champion, without = (gwm.segment(frames, model=model) for model in ("models:/cats@champion", None))
+    assert np.array_equal(with_champion.masks, without.masks)
+
+    publish(dataset, write_clip(Path(dataset), 2, 20, (2,)))
+    won = retrain_on_new_footage([str(tmp_path / "nowhere")], dataset, "cats", overrides=tiny, allow_empty=True)
+    champion = find_version("models:/cats@champion", settings)
+    assert (won["outcome"], champion.version) == ("promoted", 3), won
+    assert [each.replayed().promote for each in read_decisions("cats", settings)] == [True, False]
+    page = location(champion.artifact_uri).parent / "report" / "training.html"
+    assert b"v1: -" in page.read_bytes()
+    assert b"this one: +" in page.read_bytes()
+    assert challenger.choose_experiment.fn(champion.reference, dataset, 1, []) == "gwm"
+
+    truth = np.zeros(frames[0].shape[:2], bool)
+    truth[square_of(0)] = True
+    for footage in (frames[:1], frames):
+        mask = gwm.segment(footage, model=champion.reference).masks[0]
+        assert (mask & truth).sum() / (mask | truth).sum() > 0.7
