@@ -62,7 +62,9 @@ def fake_segment_task(out: str, options: object, loaded: object, task: ClipTask)
     )
 
 
-def fake_mask_clip(pin: DatasetPin, method: MaskMethod, loaded: object, clip: StoredClip) -> tuple[WrittenMasks, None]:
+def fake_mask_clip(
+    pin: DatasetPin, method: MaskMethod, loaded: object, clip: StoredClip, labelled: object
+) -> tuple[WrittenMasks, None]:
     """Stand in for ``mask_clip``."""
     Path(pin.uri, "masks", clip.shards[0].path).touch()
     formats = (1,) * len(clip.shards)

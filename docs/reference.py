@@ -18,7 +18,7 @@ OTHER_VARIABLES = {
         "GWM_FOOTAGE": "Folder or URI that the deployments watch. `gwm up` defaults to `footage` in the home folder.",
         "GWM_DATASET": "Dataset of the deployments and of `gwm status`; by default `dataset` in the home folder.",
         "GWM_MASKS": "Where scheduled runs write masks. `gwm up` defaults to `masks` in the home folder.",
-        "GWM_EXPERIMENT": "Preset that the deployments train. The default, `auto`, is `gwm`; retraining may choose another.",
+        "GWM_EXPERIMENT": "Preset that the deployments train. The default, `auto`, is `gwm` or the champion's.",
     },
     "Other variables": {
         "GWM_SECRET_URIS": "Complete URIs, separated by spaces, for footage and weights that records name without "

@@ -84,10 +84,8 @@ def choose_initial_model(
 def challenger_overrides(model: str, experiment: str, overrides: list[str], dataset: str, version: int) -> list[str]:
     """Return ``overrides`` with those that keep the held-out footage out of training."""
     champion = find_alias(load_settings(), name=model, alias=CHAMPION)
-    trained, wanted = (
-        champion and _experiment_of(champion.reference),
-        load_experiment(experiment, EXPERIMENTS, overrides),
-    )
+    trained = _experiment_of(champion.reference) if champion else None
+    wanted = load_experiment(experiment, EXPERIMENTS, overrides)
     return [*overrides, *held_out_overrides(wanted, trained, open_dataset(dataset, version))]
 
 

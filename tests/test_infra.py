@@ -20,7 +20,6 @@ from jsonschema.validators import validator_for
 from referencing import Registry
 from referencing.jsonschema import DRAFT202012
 
-from pipelines.runtime._preset import default_preset
 from tasks.footage.rendering import render_footage
 from tasks.release import RELEASE
 from tasks.settings import Settings
@@ -78,15 +77,15 @@ def test_versions_are_those_of_the_lock_and_the_project() -> None:
     assert {container["image"] for container in [*containers, *COMPOSE["services"].values()]} == {IMAGE}
 
 
-def test_compose_chooses_the_preset_and_the_workers_by_the_gpus_that_it_reserves() -> None:
+def test_compose_chooses_the_device_and_the_workers_by_the_gpus_that_it_reserves() -> None:
     plain, with_gpus = COMPOSE["services"], COMPOSE_GPU["services"]
     assert not any("deploy" in it for it in plain.values())
     (gpus,) = with_gpus["ray-worker"]["deploy"]["resources"]["reservations"]["devices"]
     assert gpus["capabilities"] == ["gpu"]
-    for added, preset in (({}, "amd_davis16"), (with_gpus["worker"]["environment"], "amd")):
+    for added, device in (({}, "cpu"), (with_gpus["worker"]["environment"], "auto")):
         variables = filled(plain["worker"]["environment"] | added, {})
         assert variables["GWM_EXPERIMENT"] == "auto"  # lets retraining choose `realtime`
-        assert default_preset(Settings(ray_address="head:6379", device=variables["GWM_DEVICE"]), "amd") == preset
+        assert variables["GWM_DEVICE"] == device
     assert plain["worker"]["environment"]["GWM_TRAIN_WORKERS"] is None  # passed through
 
 
@@ -101,12 +100,12 @@ def test_the_browser_gets_an_api_address_that_compose_publishes(monkeypatch: pyt
     assert PrefectSettings().server.ui.api_url == f"http://{published.rpartition(':')[0]}/api"
 
 
-def test_pods_have_what_a_training_on_all_gpus_needs(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_pods_have_what_a_training_on_a_gpu_needs(monkeypatch: pytest.MonkeyPatch) -> None:
     for variable in KUBERAY["spec"]["headGroupSpec"]["template"]["spec"]["containers"][0]["env"]:
         monkeypatch.setenv(variable["name"], variable["value"])
     assert Settings().runs_root.startswith("s3://")
     assert "GWM_MLFLOW_TRACKING_URI" in os.environ
-    assert Settings().train_workers == KUBERAY["spec"]["workerGroupSpecs"][0]["maxReplicas"]
+    assert Settings().train_workers == 1 <= KUBERAY["spec"]["workerGroupSpecs"][0]["maxReplicas"]
     assert image_variables()["LD_LIBRARY_PATH"] == "/usr/local/nvidia/lib64"  # where GKE mounts the driver
 
 

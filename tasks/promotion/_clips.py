@@ -58,7 +58,7 @@ class SegmentedClip:
 
 def segment_keyframes(models: Models, windows: Sequence[Window], teacher: str, device: str) -> Iterator[SegmentedClip]:
     """Segment the held-out keyframes in which the teacher has found an object."""
-    predictors = [model and load_predictor(model, device) for model in models]
+    predictors = [load_predictor(model, device) if model else None for model in models]
     for window in windows:
         labels = read_pseudo_labels(window, teacher)
         frames = [frame for frame in split_keyframes(window)[1] if labels[window.frames.index(frame)].max() > 127]

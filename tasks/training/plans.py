@@ -9,8 +9,7 @@ from collections.abc import Callable, Sequence
 from dataclasses import dataclass, replace
 from typing import Any, Literal
 
-from model.methods import Method, Student, StudentConfig, build_method
-from model.methods.gwm_cue import GwmCueConfig
+from model.methods import Method, MethodConfig, Student, StudentConfig, build_method
 from model.objective import MaskTerm, MotionMasks, TeacherMasks
 from tasks.dataset import DatasetPin, open_dataset
 from tasks.dataset.keyframes import CACHED_PARTS, split_keyframes
@@ -114,7 +113,7 @@ def _on_keyframes(plan: TrainingPlan) -> TrainingPlan:
     return replace(plan, pairs=lambda pins: KeyframeReader(plan.windows(pins).training, producer))
 
 
-def _cue(plan: TrainingPlan, config: GwmCueConfig) -> TrainingPlan:
+def _cue(plan: TrainingPlan, config: MethodConfig) -> TrainingPlan:
     if not plan.teacher:
         raise ConfigError("teacher.mask_weight=0: expected more; the preset gwm_dinov2 trains GWM's loss alone")
 

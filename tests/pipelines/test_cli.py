@@ -43,7 +43,8 @@ def test_every_command_explains_itself_with_an_example(command: str) -> None:
 def test_help_lists_daily_commands_first_and_the_papers_last() -> None:
     text = CliRunner().invoke(app, ["--help"]).output
     listed = [name for name in re.findall(r"^\W ([a-z][a-z-]+)  ", text, re.MULTILINE) if name in COMMANDS]
-    assert listed[:5] == ["segment", "review", "watch", "ingest", "train"]
+    assert listed[:5] == ["ingest", "train", "evaluate", "retrain", "segment-dataset"]
+    assert listed[5:8] == ["segment", "review", "watch"]
     daily, papers = text.split("Reproduce the papers")
     assert all(f" {name}  " in papers and f" {name}  " not in daily for name in ("ablate", "compare", "fine-tune"))
     assert "<bool>" not in text

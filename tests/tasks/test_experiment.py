@@ -29,7 +29,8 @@ def test_presets_do_not_repeat_defaults() -> None:
     for name in available_presets(PRESETS):
         tree = yaml.safe_load((PRESETS / f"{name}.yaml").read_text())
         method = {"name": tree.get("method", {}).pop("name", "gwm")}
-        defaults = resolve_experiment({"name": "x", "method": method}).model_dump(mode="json")
+        plain = resolve_experiment({"name": "x", "method": method})
+        defaults = {**plain.model_dump(mode="json"), "teacher": plain.teacher.model_dump()}
         for path, value in _leaves(tree):
             default = defaults
             for key in path:

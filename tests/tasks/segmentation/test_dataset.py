@@ -103,7 +103,9 @@ def test_another_model_and_another_release_make_masks_anew(
     np.testing.assert_array_equal(np.stack(before), np.stack(after))
 
 
-def _failing(dataset: DatasetPin, method: MaskMethod, loaded: object, clip: StoredClip) -> tuple[ClipMasks, None]:
+def _failing(
+    dataset: DatasetPin, method: MaskMethod, loaded: object, clip: StoredClip, labelled: object
+) -> tuple[ClipMasks, None]:
     """Fail for one clip for good, and for another one once."""
     if clip.clip == "fox":
         raise DatasetError("shard x can not be read, since it is damaged")
