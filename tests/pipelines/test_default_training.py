@@ -135,8 +135,9 @@ def test_no_model_is_the_champion_until_a_training_beats_it(tiny, tmp_path):
     lost = train_gwm(dataset, overrides=[*tiny, "teacher.preset=exact", "optimisation.num_steps=1"], register_as="cats")
     assert "equals using no model" in lost["decision"]
     assert Path(lost["page"]).read_text().count("<img") == 2
-    frames = [frame_of(0, index) for index in (0, 1)]
+    frames = [frame_of(0, index) for index in range(12)]
     with_champion, without = (gwm.segment(frames, model=model) for model in ("models:/cats@champion", None))
+    assert np.any(without.masks)
     assert np.array_equal(with_champion.masks, without.masks)
 
     publish(dataset, write_clip(Path(dataset), 2, 20, (2,)))
@@ -153,4 +154,4 @@ def test_no_model_is_the_champion_until_a_training_beats_it(tiny, tmp_path):
     truth[square_of(0)] = True
     for footage in (frames[:1], frames):
         mask = gwm.segment(footage, model=champion.reference).masks[0]
-        assert (mask & truth).sum() / (mask | truth).sum() > 0.7
+        assert (mask & truth).sum() / (mask | truth).sum() > 0.7, len(footage)

@@ -11,6 +11,7 @@ from typer.testing import CliRunner
 from pipelines import train as train_flow
 from pipelines.cli import app
 from tasks.errors import ConfigError, DatasetError
+from tasks.promotion import Verdict
 from tasks.training.driver._train import TrainingResult
 from tests.tasks.support.training_data import write_dataset
 
@@ -70,6 +71,7 @@ def test_the_flow_pins_every_version_before_training(tmp_path: Path, monkeypatch
             joint_datasets=[f"{uri} version {number}" for uri, number in options["joint"]],
         )
 
+    monkeypatch.setattr("pipelines.train.judge_training", lambda *_: Verdict(has_paid=True, sentence="", page=""))
     monkeypatch.setattr(train_flow, "train", record)
     result = train_flow.train_gwm(first, "debug", joint=[second])
     assert calls == [(first, 0, [(second, 0)])]

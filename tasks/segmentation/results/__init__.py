@@ -25,6 +25,7 @@ from tasks.segmentation.results._relink import footage_of
 from tasks.segmentation.results._result_folder import (
     CORRECTIONS_FILE,
     CORRECTIONS_FOLDER,
+    FOOTAGE_FILE,
     POSTER_FILE,
     RESULT_FILE,
     ResultFolder,
@@ -35,6 +36,7 @@ from tasks.segmentation.results._write import ClipSummary, write_clip
 __all__ = [
     "CORRECTIONS_FILE",
     "CORRECTIONS_FOLDER",
+    "FOOTAGE_FILE",
     "MASK_FORMATS",
     "POSTER_FILE",
     "RESULT_FILE",

@@ -20,7 +20,7 @@ from tasks.segmentation.results._finished import read_any_summary
 from tasks.segmentation.results._formats import add_formats
 from tasks.segmentation.results._records import objects_of, write_records
 from tasks.segmentation.results._relink import footage_of
-from tasks.segmentation.results._result_folder import RESULT_FILE
+from tasks.segmentation.results._result_folder import FOOTAGE_FILE, RESULT_FILE
 from tasks.segmentation.results._write import ClipSummary, DrawnFrame, SegmentedFrame, write_drawn
 from tasks.visualisation.pictures import objects_overlay
 
@@ -73,6 +73,8 @@ def write_corrected(
         "doubt": None,
         "review": dict(clip.record),
     }
+    if (result / FOOTAGE_FILE).exists():
+        (folder / FOOTAGE_FILE).write_bytes((result / FOOTAGE_FILE).read_bytes())
     write_records(folder, summary, record, origin, request)
     return summary
 

@@ -34,6 +34,7 @@ from tasks.footage import natural_key
 from tasks.storage import Location, is_transient, prove_writable
 from tasks.visualisation.pictures import jpeg_bytes
 
+FOOTAGE_FILE = ".footage.json"
 RESULT_FILE, PAGE_FILE, POSTER_FILE = "result.json", "index.html", "poster.jpg"
 PREVIEW_FILE = ".preview.jpg"  # hidden, so that one left by a killed run is not discovered as footage
 UNFINISHED_FILE = "unfinished"

@@ -19,11 +19,9 @@ from tasks.footage import FootageItem, stamp_of, video_id
 from tasks.registry import MOTION_MODEL, REALTIME
 from tasks.release import stamped, unstamped
 from tasks.segmentation.provenance import PROVENANCE_FILE, MaskProvenance, parse_provenance
-from tasks.segmentation.results import SUMMARY_FILE, ClipSummary, cache_key, has_manual_work, read_summary
+from tasks.segmentation.results import FOOTAGE_FILE, SUMMARY_FILE, ClipSummary, cache_key, has_manual_work, read_summary
 from tasks.segmentation.runs._former import former_keys
 from tasks.storage import Location, is_transient
-
-_FOOTAGE_FILE = ".footage.json"
 
 
 @dataclass(frozen=True, kw_only=True)
@@ -37,7 +35,7 @@ class FootageHash:
     @classmethod
     def find(cls, item: FootageItem, result: Location) -> FootageHash:
         """Read the hash from a result if the footage still has the same stamp, and otherwise compute it."""
-        stamp, file = stamp_of(item, fresh=True), result / _FOOTAGE_FILE
+        stamp, file = stamp_of(item, fresh=True), result / FOOTAGE_FILE
         with suppress(StorageError, ValueError, KeyError, AttributeError):  # missing or damaged
             record = unstamped(json.loads(file.read_bytes()), file.uri)
             if stamp is not None and record["stamp"] == stamp:
@@ -49,7 +47,7 @@ class FootageHash:
         if self.stamp is not None:
             record = stamped({"sha256": self.sha256, "stamp": self.stamp})
             with suppress(StorageError):
-                (result / _FOOTAGE_FILE).write_bytes(json.dumps(record).encode())
+                (result / FOOTAGE_FILE).write_bytes(json.dumps(record).encode())
 
 
 @dataclass(frozen=True, kw_only=True)
