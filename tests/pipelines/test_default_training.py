@@ -27,6 +27,7 @@ from tasks.registry import find_version
 from tasks.segmentation.dataset import segment_dataset
 from tasks.storage import location
 from tasks.training import TEACHERS, continued_overrides, held_out_overrides, plan_training, teacher_key, train
+from tests.tasks.distillation.test_student import frame_of as textured_frame
 from tests.tasks.support.checkpoints import save_small_vit
 from tests.tasks.support.training_data import frame_of, square_of, write_clip, write_dataset
 
@@ -135,7 +136,7 @@ def test_no_model_is_the_champion_until_a_training_beats_it(tiny, tmp_path):
     lost = train_gwm(dataset, overrides=[*tiny, "teacher.preset=exact", "optimisation.num_steps=1"], register_as="cats")
     assert "equals using no model" in lost["decision"]
     assert Path(lost["page"]).read_text().count("<img") == 2
-    frames = [frame_of(0, index) for index in range(12)]
+    frames = [textured_frame(0, index) for index in range(16)]
     with_champion, without = (gwm.segment(frames, model=model) for model in ("models:/cats@champion", None))
     assert np.any(without.masks)
     assert np.array_equal(with_champion.masks, without.masks)
@@ -151,7 +152,7 @@ def test_no_model_is_the_champion_until_a_training_beats_it(tiny, tmp_path):
     assert challenger.choose_experiment.fn(champion.reference, dataset, 1, []) == "gwm"
 
     truth = np.zeros(frames[0].shape[:2], bool)
-    truth[square_of(0)] = True
-    for footage in (frames[:1], frames):
-        mask = gwm.segment(footage, model=champion.reference).masks[0]
+    truth[square_of(8)] = True
+    for footage, index in (([frame_of(0, 8)], 0), (frames, 8)):
+        mask = gwm.segment(footage, model=champion.reference).masks[index]
         assert (mask & truth).sum() / (mask | truth).sum() > 0.7, len(footage)
