@@ -23,7 +23,7 @@ from tasks.errors import ConfigError, DatasetError
 from tasks.experiment import load_experiment
 from tasks.prediction import PredictorSpec
 from tasks.promotion import read_decisions
-from tasks.registry import find_version
+from tasks.registry import find_version, read_model_files
 from tasks.segmentation.dataset import segment_dataset
 from tasks.storage import location
 from tasks.training import TEACHERS, continued_overrides, held_out_overrides, plan_training, teacher_key, train
@@ -76,7 +76,10 @@ def test_the_cache_is_filled_once_and_shared_between_methods(tiny, tmp_path):
     short = [*tiny, "teacher.mask_weight=1", "optimisation.num_steps=2", "optimisation.global_batch_size=2"]
     for preset in ("amd_dinov2", "imas_dinov2"):
         other = load_experiment(preset, EXPERIMENTS, [*short, "refinement.crf_first=false"])
-        assert train(other, dataset, None, settings).metrics["train/teacher_masks"] > 0
+        result = train(other, dataset, None, settings)
+        assert result.metrics["train/teacher_masks"] > 0
+        roles = read_model_files(result.model_uri).roles
+        assert (roles.rule, roles.object_segment) == ("fixed", other.method.num_segments - 1)  # in every clip
     for file in second:
         file.write_bytes(b"cut off")
     with pytest.raises(DatasetError, match=r"is damaged .* delete it"):

@@ -323,7 +323,8 @@ def _publish_model(job: TrainingJob, last: Checkpoint) -> None:
             roles = None
         elif job.experiment.teacher.mask_weight:  # which has made the last segment the foreground
             segment = method.num_segments - 1
-            roles = replace(count_roles(method.num_segments, [(segment,)]), object_segment=segment, is_stable=True)
+            counted = count_roles(method.num_segments, [(segment,)])
+            roles = replace(counted, object_segment=segment, rule="fixed", is_stable=True)
         else:
             roles = find_roles(method, job.datasets, job.experiment.data, device=device)
         publish_copy(last.folder, job.run.model, roles)
