@@ -41,8 +41,9 @@ class MaskTerm(ABC):
     """Key of the pseudo-label in a sample, and of the loss in the metrics."""
     reads: ClassVar[tuple[PairPart, ...]]
 
-    def __init__(self, weight: float) -> None:
-        self.weight = weight
+    def __init__(self, weight: float, segments: Sequence[int] = (-1,)) -> None:
+        """The sum of ``segments`` is compared with the pseudo-label."""
+        self.weight, self.segments = weight, list(segments)
 
     @abstractmethod
     def target(self, pair: FramePair) -> Float[Tensor, "h w"]:
@@ -121,7 +122,7 @@ class Objective(nn.Module):
             if result.masks is None:
                 raise InputError(f"{type(self._method).__name__} can not learn from pseudo-labels: it has no masks")
             targets = batch[term.name]
-            found = result.masks[: len(targets), -1].float()  # some methods segment the second frames too
+            found = result.masks[: len(targets), term.segments].float().sum(1)  # second frames may follow
             target = _crop(targets.float(), result.windows, (found.shape[-2], found.shape[-1]))
             if not (usable := term.is_usable(targets)).all():
                 found, target = found[usable], target[usable]

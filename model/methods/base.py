@@ -146,6 +146,9 @@ class Method(nn.Module, ABC):
     has_stable_roles: bool = False
     """Whether each segment holds the same kind of content in all footage, as on frozen semantic features."""
 
+    anchor_weight: ClassVar[float] = 0.0
+    """Weight of a mask loss on the model's initial foreground in test-time adaptation; needs stable roles."""
+
     def __init__(self, config: MethodConfig) -> None:
         super().__init__()
         self.num_segments = config.num_segments

@@ -1,11 +1,14 @@
 """Test-time adaptation: fine-tune a trained model for a few steps on the clip that is about to be segmented.
 
 GWM, section 4.3 and Table 4: 20 steps of the training loss per test video, with the training's settings and no labels.
-The authors released no code. Where the paper is silent, training simply continues, with two exceptions:
+The authors released no code. Where the paper is silent, training simply continues, with three exceptions:
 
 - The learning rate is that of the last step, but at least a tenth of the peak rate. At the peak rate the loss rises.
 - Batch normalisation keeps its training statistics, because those of a single clip degrade the masks badly before any
   weight has changed. GWM's MaskFormer has no such layers.
+- A mask loss anchors some models to their initial foreground (``anchor_term``). A segment means "object" only because
+  of the variety of the training clips, or because of a teacher. One clip has neither, so the segment would drift to
+  whatever moves alike in it.
 """
 
 from __future__ import annotations
@@ -18,7 +21,9 @@ import numpy as np
 import torch
 from torch import Tensor, nn
 
+from model.foreground import group_mask
 from model.methods import Method
+from model.objective import MaskTerm, Objective, TeacherMasks
 from model.optical_flow import OpticalFlowEstimator
 from model.types import FramePair
 from tasks.errors import DatasetError, InputError
@@ -123,7 +128,7 @@ class ClipAdapter:
             raise InputError("adaptation needs optical flow and got no estimator: choose one, such as dis")
         self.options = options or AdaptationOptions()
         self._method, self._experiment = model.method, model.experiment
-        self._estimator = estimator
+        self._estimator, self._anchor = estimator, anchor_term(model)
         self._device = device
 
     def adapt(self, item: FootageItem, decode: DecodeOptions | None = None) -> tuple[Method, AdaptationRecord]:
@@ -137,7 +142,13 @@ class ClipAdapter:
         if skipped is not None:
             return self._method, AdaptationRecord(num_steps=0, learning_rate=rate, skipped=skipped)
         adapted = adapt_method(
-            self._method, samples, config, self.options.num_steps, learning_rate=rate, device=self._device
+            self._method,
+            samples,
+            config,
+            self.options.num_steps,
+            learning_rate=rate,
+            anchor=self._anchor,
+            device=self._device,
         )
         before, after = (
             mean_loss(method, samples, batch_size=config.global_batch_size, device=self._device)
@@ -181,15 +192,20 @@ def adapt_method(
     num_steps: int,
     *,
     learning_rate: float,
+    anchor: MaskTerm | None = None,
     device: str = "cpu",
 ) -> Method:
     """Return a copy of ``method`` after ``num_steps`` updates on ``samples``; ``method`` itself stays as it is.
 
     The result depends on the arguments only: batches and all other draws follow from the seed of the configuration. A
-    step whose loss is not finite changes nothing. Frozen parameters are shared with ``method``.
+    step whose loss is not finite changes nothing. Frozen parameters are shared with ``method``. The pseudo-labels of
+    ``anchor`` are the masks before the first update.
     """
     frozen = {id(parameter): parameter for parameter in method.parameters() if not parameter.requires_grad}
     adapted = copy.deepcopy(method, frozen).to(memory_format=torch.channels_last).to(device)
+    if anchor:
+        samples = [{**each, anchor.name: _foreground(adapted.eval(), each, anchor, device)} for each in samples]
+    objective = Objective(adapted, [anchor] if anchor else [])
     schedule = {"warmup_steps": 0, "decay_power": 0.0, "decay_horizon_steps": None}
     config = config.model_copy(update={"learning_rate": learning_rate, **schedule})
     optimiser = build_optimiser(adapted.train(), config)
@@ -199,8 +215,24 @@ def adapt_method(
     for step in range(config.num_steps, config.num_steps + num_steps):
         words = np.random.Philox(np.random.SeedSequence((config.seed, step))).random_raw(config.global_batch_size)
         batch = _stacked([samples[int(word % len(samples))] for word in words.tolist()])
-        train_step(adapted, batch, optimiser, config, step=step, rank=0, device=torch.device(device))
+        train_step(objective, batch, optimiser, config, step=step, rank=0, device=torch.device(device))
     return adapted.eval()
+
+
+def anchor_term(model: LoadedModel) -> MaskTerm | None:
+    """Return the mask loss that the method asks for, or that replaces the training's teacher; otherwise None."""
+    roles, weight = model.roles, model.method.anchor_weight or model.experiment.teacher.mask_weight
+    if not (weight and roles and model.method.has_stable_roles):
+        return None
+    most = max(roles.num_foreground)
+    return TeacherMasks(weight, [segment for segment, count in enumerate(roles.num_foreground) if count == most])
+
+
+@torch.no_grad()
+def _foreground(method: Method, sample: Mapping[str, Tensor], anchor: MaskTerm, device: str) -> Tensor:
+    masks = method.training_loss({name: value[None].to(device) for name, value in sample.items()}).masks
+    assert masks is not None  # the method has stable roles
+    return (group_mask(masks[0], tuple(anchor.segments)) > 0.5).half().cpu()
 
 
 def adaptation_rate(config: OptimisationConfig) -> float:

@@ -14,20 +14,24 @@ import torch
 from numpy.typing import NDArray
 from torch import Tensor
 
+from model.foreground import SegmentRoles
 from model.methods import Method, build_method
 from model.optical_flow.dis import DisEstimator
 from model.types import FramePair
 from tasks.errors import DatasetError, InputError
-from tasks.experiment import ExperimentConfig
+from tasks.experiment import ExperimentConfig, resolve_experiment
 from tasks.footage import FootageItem
 from tasks.training.adaptation import (
     AdaptationOptions,
     ClipAdapter,
     adapt_method,
     adaptation_rate,
+    anchor_term,
 )
 from tasks.training.data._clip_samples import choose_pairs, clip_samples
 from tasks.training.loop._step import learning_rate_at
+from tests.model.methods.test_dino import attached, batch_of
+from tests.model.methods.test_learning import AMD, scene
 from tests.tasks.support.moving_square import loaded, square_clip
 from tests.tasks.support.training_data import tiny_experiment
 
@@ -94,6 +98,41 @@ def test_the_order_of_clips_does_not_matter(tmp_path: Path) -> None:
     assert same(forwards[0], backwards[1])
     assert same(forwards[1], backwards[0])
     assert not same(forwards[0], forwards[1])
+
+
+@pytest.mark.slow
+def test_amd_keeps_its_object_in_a_clip_whose_ground_moves_with_it(tmp_path: Path) -> None:
+    method = attached(AMD)
+    pair, parallax = scene((0, 0), (4, 0)), slice(-24, None)
+    ground = pair.image[:, parallax]
+    ground[2] = ground[2].where(pair.mask[parallax], 255)
+    pair.later_image[:, parallax] = ground.roll(4, 2)
+    truth, batch = pair.mask[::2, ::2], batch_of(method, pair)
+    optimiser = torch.optim.Adam(method.parameters(), 0.01)
+    for _ in range(30):
+        optimiser.zero_grad()
+        (method(batch).masks[0, 0] - truth.float()).square().mean().backward()
+        optimiser.step()
+    roles = SegmentRoles(num_clips=9, num_foreground=(9, 0), is_stable=True)
+    model = replace(loaded(method.eval()), experiment=experiment(), roles=roles)
+    item = write_frames(tmp_path / "clip", [each.permute(1, 2, 0).numpy() for each in (pair.image, pair.later_image)])
+
+    def j(method: Method) -> float:
+        found = method.segment(pair.image[None]).probabilities[0, 0] > 0.5
+        return float((found & truth).sum() / (found | truth).sum())
+
+    anchored, free = (ClipAdapter(each, None).adapt(item)[0] for each in (model, replace(model, roles=None)))
+    assert j(anchored) > j(method) - 0.05 > 0.6
+    assert j(free) < j(method) - 0.2
+
+
+def test_an_anchor_replaces_the_teacher_of_the_training() -> None:
+    method = SimpleNamespace(anchor_weight=0.0, has_stable_roles=True)
+    model = replace(loaded(method), roles=SegmentRoles(num_clips=1, num_foreground=(0, 0, 1)))
+    assert anchor_term(model) is None  # the papers' adaptation
+    taught = resolve_experiment({"name": "taught", "teacher": {"mask_weight": 2}})
+    term = anchor_term(replace(model, experiment=taught))
+    assert (term.weight, term.segments) == (2, [2])
 
 
 def test_the_rate_is_that_of_the_last_step_or_a_tenth() -> None:
