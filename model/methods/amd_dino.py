@@ -72,7 +72,7 @@ class AmdDino(Method):
 
     reads: ClassVar[tuple[PairPart, ...]] = ("image", "later_image")
     has_stable_roles = True
-    anchor_weight = 0.1  # within one clip, the photometric loss also falls when the object trades limbs for parallax
+    anchor_weight = 0.1  # within one clip, the photometric loss also falls when the object's segment drifts
 
     def __init__(self, config: AmdDinoConfig) -> None:
         super().__init__(config)

@@ -322,9 +322,8 @@ def _publish_model(job: TrainingJob, last: Checkpoint) -> None:
         if method.foreground:
             roles = None
         elif job.experiment.teacher.mask_weight:  # which has made the last segment the foreground
-            segment = method.num_segments - 1
-            counted = count_roles(method.num_segments, [(segment,)])
-            roles = replace(counted, object_segment=segment, rule="fixed", is_stable=True)
+            counted = count_roles(method.num_segments, [(method.num_segments - 1,)])
+            roles = replace(counted, object_segment=method.num_segments - 1, rule="fixed", is_stable=True)
         else:
             roles = find_roles(method, job.datasets, job.experiment.data, device=device)
         publish_copy(last.folder, job.run.model, roles)
