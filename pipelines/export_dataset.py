@@ -24,20 +24,22 @@ def export_stored(
     gaps: str | None = None,
     max_tar_bytes: int = DEFAULT_TAR_BYTES,
     masks: str | None = None,
+    max_frames: Natural | None = None,
 ) -> dict[str, Any]:
     """Export a dataset version. If the export is interrupted, another run resumes it.
 
     Args:
         dataset: Path or URI of the dataset.
-        output: The format: webdataset or frames.
+        output: The format: webdataset or frames, or yolo or coco for a model-labelled detection dataset.
         out: Folder or URI to write to.
         version: Dataset version; by default the newest.
         gaps: Frame gaps whose optical flow is exported: a preset, a list such as 1,-1, or none. By default, all gaps
             that every clip has.
         max_tar_bytes: Size limit of one WebDataset tar file.
         masks: Name of the method whose masks are exported; by default each clip's latest masks.
+        max_frames: Limit on the frames of a detection dataset; by default 2000.
     """
-    summary = write_export(dataset, version, output, out, gaps, max_tar_bytes, masks)
+    summary = write_export(dataset, version, output, out, gaps, max_tar_bytes, masks, max_frames)
     publish_export(summary)
     return summary
 
@@ -51,6 +53,7 @@ def write_export(
     gaps: str | None,
     max_tar_bytes: int,
     masks: str | None,
+    max_frames: int | None = None,
 ) -> dict[str, Any]:
     """Write the parts that do not exist yet."""
     snapshot = open_dataset(dataset, version)
@@ -63,6 +66,7 @@ def write_export(
             gaps=wanted,
             masks=masks,
             max_tar_bytes=max_tar_bytes,
+            max_frames=max_frames,
             on_progress=progress,
         )
     return {"dataset": str(snapshot.pin), **asdict(summary)}

@@ -141,7 +141,7 @@ def preview(
 
 def export_dataset(
     dataset: DatasetArgument,
-    output: Annotated[str, typer.Option("--format", help="webdataset or frames.", show_default=False)],
+    output: Annotated[str, typer.Option("--format", help="webdataset, frames, yolo or coco.", show_default=False)],
     out: Annotated[str, typer.Option(help="Empty folder or s3://bucket/key to write to.", show_default=False)],
     version: Version = None,
     gaps: Annotated[
@@ -151,17 +151,23 @@ def export_dataset(
         str | None, typer.Option(help="Export the masks of this method (see gwm show); default: each clip's latest.")
     ] = None,
     tar_mb: Annotated[int, typer.Option(min=1, help="Approximate size of each WebDataset tar file in MB.")] = 1000,
+    max_frames: Annotated[
+        int | None, typer.Option(help="With yolo or coco: export at most this many frames; default: 2000.")
+    ] = None,
 ) -> None:
-    """Export a dataset as WebDataset tar files, or as DAVIS-style folders with .flo files.
+    """Export a dataset as WebDataset tar files, DAVIS-style folders with .flo files, or a detection dataset.
 
+    yolo and coco hold varied frames, model-labelled with the boxes and outlines of `gwm segment-dataset`.
     If the export is interrupted, the same command resumes it. `gwm ingest` can read the output of --format frames.
     """
     from pipelines.export_dataset import export_stored
 
     summary = export_stored(
-        dataset, output, out, version=version, gaps=gaps, max_tar_bytes=tar_mb * 1_000_000, masks=masks
+        dataset, output, out, version, gaps, max_tar_bytes=tar_mb * 1_000_000, masks=masks, max_frames=max_frames
     )
     typer.echo(
         f"{plural(summary['num_frames'], 'frame')} of {summary['dataset']} in {plural(summary['num_parts'], 'part')} "
         f"at {summary['uri']}, {summary['num_written']} of them written now"
     )
+    if summary["note"]:
+        typer.echo(summary["note"])

@@ -11,6 +11,8 @@
 The masks of ``gwm segment-dataset`` go to ``00000.objects.png`` or the folder ``Objects``: 0 for the background, else
 the object's id.
 
+``yolo`` and ``coco``: a sample of the frames, labelled with those objects (``_detection.py``).
+
 Images and annotations are the stored bytes; optical flow is float32 in pixels. Exports are reproducible byte for byte.
 A resumed export skips finished tars and clips; ``gwm_export.json`` is written last.
 """
@@ -37,6 +39,7 @@ from tasks.dataset.flow_codec import decode_flow
 from tasks.dataset.masks import read_objects, with_masks
 from tasks.dataset.rows import StoredRow, read_shard_rows
 from tasks.errors import DatasetError, InputError, StorageError
+from tasks.inspection._detection import DEFAULT_MAX_FRAMES, DETECTION_FORMATS, select_frames, write_detection
 from tasks.inspection._visit import Progress, no_progress, visit
 from tasks.release import VERSION, refuse_newer
 from tasks.storage import Location, hash_bytes, prove_writable
@@ -46,7 +49,7 @@ DEFAULT_TAR_BYTES = 1_000_000_000
 
 PLAN_FILE = "gwm_export_plan.json"
 MANIFEST_FILE = "gwm_export.json"
-EXPORT_FORMATS = ("webdataset", "frames")
+EXPORT_FORMATS = ("webdataset", "frames", *DETECTION_FORMATS)
 _COLUMNS = ("frame_index", "time_seconds", "jpeg", "annotation")
 _FLO_MAGIC = 202021.25  # of Middlebury's .flo: "PIEH" as a float32
 
@@ -68,6 +71,7 @@ class ExportSummary:
     num_parts: int
     num_written: int
     num_frames: int
+    note: str = ""
 
 
 def export_dataset(
@@ -78,6 +82,7 @@ def export_dataset(
     gaps: Sequence[int] | None = None,
     masks: str | None = None,
     max_tar_bytes: int = DEFAULT_TAR_BYTES,
+    max_frames: int | None = None,
     on_progress: Progress = no_progress,
 ) -> ExportSummary:
     """Write a version of a dataset into ``target``, which must be empty or contain the same export, unfinished.
@@ -85,13 +90,20 @@ def export_dataset(
     Raises InputError, DatasetError or StorageError for a request that can not be carried out, before anything is
     written, and DatasetError if a shard can not be read.
 
-    ``output`` is webdataset or frames. ``gaps`` are the frame gaps of the flow to write; None takes those that all
-    clips have. ``masks`` selects the method whose masks are written, as in ``with_masks``.
+    ``output`` is one of EXPORT_FORMATS. ``gaps`` are the frame gaps of the flow to write; None takes those that all
+    clips have. ``masks`` selects the method whose masks are written, as in ``with_masks``. ``max_frames`` limits a
+    detection dataset.
     """
     snapshot = with_masks(snapshot, masks)
-    taken = _checked_gaps(snapshot, gaps)
     if output not in EXPORT_FORMATS:
         raise InputError(f"format {output!r}: expected one of {', '.join(EXPORT_FORMATS)}")
+    if output in DETECTION_FORMATS:
+        if gaps:
+            raise InputError(f"gaps {list(gaps)}: the format {output} holds no optical flow, so leave out --gaps")
+        return _export_detection(snapshot, target, output, max_frames, on_progress)
+    if max_frames is not None:
+        raise InputError(f"max_frames={max_frames}: the format {output} holds all frames, so leave out --max-frames")
+    taken = _checked_gaps(snapshot, gaps)
     if output == "webdataset":
         parts, write = tar_parts(snapshot.clips, taken, max_tar_bytes), _write_tar
     else:
@@ -119,6 +131,33 @@ def export_dataset(
         num_parts=len(parts),
         num_written=sum(written),
         num_frames=snapshot.num_frames,
+    )
+
+
+def _export_detection(
+    snapshot: DatasetSnapshot, target: Location, output: str, max_frames: int | None, on_progress: Progress
+) -> ExportSummary:
+    selection = select_frames(snapshot, DEFAULT_MAX_FRAMES if max_frames is None else max_frames, on_progress)
+    names = [f"{split}/{frame.name}" for split, frames in selection.splits.items() for frame in frames]
+    plan = {
+        "format": output,
+        "dataset": snapshot.uri,
+        "version": snapshot.version,
+        "masks": _hash_masks(snapshot),
+        "selection": hash_bytes(json.dumps(names).encode()),
+        "num_frames": len(names),
+    }
+    prove_writable(target)
+    _store_or_check_plan(target, plan)
+    num_written = write_detection(snapshot, selection, target, output, on_progress)
+    (target / MANIFEST_FILE).write_bytes(json.dumps({**plan, "labels": selection.notice}, indent=1).encode())
+    return ExportSummary(
+        uri=target.uri,
+        output=output,
+        num_parts=len(selection.parts),
+        num_written=num_written,
+        num_frames=len(names),
+        note=f"{selection.report} {selection.notice} Look at contact_sheet.jpg before training.",
     )
 
 
