@@ -8,6 +8,7 @@ from __future__ import annotations
 
 from collections.abc import Mapping
 
+import timm  # noqa: F401  (before its submodules, or two threads that import different ones deadlock)
 from jaxtyping import Float
 from timm.models.resnet import Bottleneck, ResNet
 from timm.models.swin_transformer import SwinTransformer, SwinTransformerBlock

@@ -11,6 +11,7 @@ import math
 from collections.abc import Mapping, Sequence
 from typing import Any
 
+import timm  # noqa: F401  (before its submodules, or two threads that import different ones deadlock)
 import torch
 from jaxtyping import Float
 from timm.models.vision_transformer import Block, VisionTransformer

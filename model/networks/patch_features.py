@@ -7,6 +7,7 @@ from __future__ import annotations
 
 from collections.abc import Mapping, Sequence
 
+import timm  # noqa: F401  (before its submodules, or two threads that import different ones deadlock)
 import torch
 from jaxtyping import Float, Num
 from timm.models.vision_transformer import VisionTransformer
