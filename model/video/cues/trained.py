@@ -56,7 +56,12 @@ class TrainedCue:
     """The model's largest fraction of the mean."""
     coverage: tuple[float, float] = (0.1, 0.6)
     """The weight rises from 0 to ``weight`` between these mean probabilities of the model on the pipeline's mask."""
-    margin_fraction: float = 0.0125
+    precision: tuple[float, float] = (0.6, 0.9)
+    """The weight of what the model adds rises likewise between these fractions of its mask inside the pipeline's. A
+    model that finds much more than what moves has found stationary objects."""
+    erasing_weight: float = 0.8
+    """Replaces ``weight`` for masks of background subtraction, which are confident also where they are wrong."""
+    margin_fraction: float = 0.02
     """Background subtraction is sharper than the model, which then only erases what lies farther from its own mask
     than this fraction of the ROI's side."""
     min_area_fraction: float = 0.014
@@ -80,21 +85,24 @@ class TrainedCue:
         self, mask: Float[Tensor, "h w"], found: Float[Tensor, "_h _w"], roi: Float[Tensor, " 4"], *, is_sharp: bool
     ) -> Float[Tensor, "h w"]:
         """Return the fusion of the pipeline's ``mask`` of one frame with what the model ``found``."""
-        inside, found, (low, high) = mask > 0.5, resize_mask(found, mask.shape), self.coverage
+        inside, found = mask > 0.5, resize_mask(found, mask.shape)
         if not inside.any():
             return mask
-        weight = self.weight * ((found[inside].mean() - low) / (high - low)).clamp(0, 1)
-
-        def mean(cue: Tensor) -> Tensor:
-            return torch.lerp(mask.logit(_PIPELINE_CLAMP), cue.logit(_MODEL_CLAMP), weight).sigmoid()
-
+        trust, before = _ramp(found[inside].mean(), *self.coverage), mask.logit(_PIPELINE_CLAMP)
         if not is_sharp:
-            return mean(found)
+            change = self.weight * trust * (found.logit(_MODEL_CLAMP) - before)
+            precision = (found[inside] > 0.5).sum() / (found > 0.5).sum().clamp_min(1)
+            return (before + change.where(change < 0, change * _ramp(precision, *self.precision))).sigmoid()
         area_px = mask[roi_slices(mask.shape, roi)].numel()
         disk = cv2.getStructuringElement(cv2.MORPH_ELLIPSE, [2 * round(self.margin_fraction * area_px**0.5) + 1] * 2)
         regions = cv2.connectedComponents(inside.numpy().view(np.uint8))[1]
         is_small = torch.from_numpy((np.bincount(regions.ravel()) < self.min_area_fraction * area_px)[regions])
-        return mask.where(is_small | ~inside, mean(torch.from_numpy(cv2.dilate(found.numpy(), disk))).minimum(mask))
+        wide = torch.from_numpy(cv2.dilate(found.numpy(), disk)).logit(_MODEL_CLAMP)
+        return mask.where(is_small | ~inside, before.lerp(wide, self.erasing_weight * trust).sigmoid().minimum(mask))
+
+
+def _ramp(value: Float[Tensor, ""], low: float, high: float) -> Float[Tensor, ""]:
+    return ((value - low) / (high - low)).clamp(0, 1)
 
 
 def _mask_size(shape: tuple[int, ...]) -> tuple[int, int]:

@@ -29,7 +29,11 @@ def test_a_model_that_misses_what_moves_changes_nothing():
     assert not fused(soft(), soft(CAR)).any()
 
 
+def test_a_model_that_also_finds_a_parked_car_erases_but_adds_nothing():
+    assert torch.equal(fused(soft(CAR, SMOKE), soft(CAR, (85, 40, 40, 80))), soft(CAR).bool())
+
+
 def test_background_subtraction_keeps_its_edges_and_its_small_objects():
-    smaller = (41, 41, 38, 77)
+    smaller = (41, 41, 38, 76)
     result = fused(soft(CAR, SMOKE, BIRD), soft(smaller, AERIAL), is_sharp=True)
     assert (result != soft(CAR, BIRD).bool()).sum() <= 4  # the corners
