@@ -63,6 +63,10 @@ class TeacherMasks(MaskTerm):
         """Return the pair's pseudo-label."""
         return pair.pseudo_label / 255
 
+    def is_usable(self, targets: Float[Tensor, "b h w"]) -> Bool[Tensor, " b"]:
+        """Leave out empty masks. Many show an object that stands still, or that the camera follows."""
+        return targets.amax((1, 2)) > 0.5
+
 
 class MotionMasks(MaskTerm):
     """The masks of a frozen motion network, whose segment 1 is what moves."""

@@ -18,6 +18,7 @@ from typing import Any
 
 from model.errors import GwmError
 from pipelines.runtime import EXPERIMENTS, load_settings, prepare_environment
+from tasks.distillation import label_datasets
 from tasks.errors import InputError
 from tasks.experiment import load_experiment
 from tasks.recipes.click_network import train_click_network
@@ -28,19 +29,37 @@ from tasks.recipes.motion_model import SHORT_STAGES, STAGES, train_motion_model
 from tasks.recipes.object_features import train_object_features
 from tasks.registry import code_version, load_things_model, publish_copy
 from tasks.storage import location, prove_writable
-from tasks.training import TrainingResult, train
-from tasks.weights import CLICK_NETWORK, FOREGROUND_NETWORK, MASK_REFINER, MOTION_MODEL, OBJECT_FEATURES, THINGS_MODEL
+from tasks.training import TrainingResult, pin_dataset, plan_training, train
+from tasks.weights import (
+    CLICK_NETWORK,
+    FOREGROUND_NETWORK,
+    GWM_MODEL,
+    MASK_REFINER,
+    MOTION_MODEL,
+    OBJECT_FEATURES,
+    THINGS_MODEL,
+)
 
 _BUNDLED = {
     path.stem: path
-    for path in (MOTION_MODEL, THINGS_MODEL, OBJECT_FEATURES, CLICK_NETWORK, MASK_REFINER, FOREGROUND_NETWORK)
+    for path in (
+        GWM_MODEL,
+        MOTION_MODEL,
+        THINGS_MODEL,
+        OBJECT_FEATURES,
+        CLICK_NETWORK,
+        MASK_REFINER,
+        FOREGROUND_NETWORK,
+    )
 }
 _FORMER_NAME = "change_network"  # of what foreground_network has replaced
 _SHORT_CLIPS, _SHORT_STEPS, _SHORT_COMPOSITES = 4, 40, 20
 _THINGS_STEPS, _THINGS_FRAMES = 400, 490  # a head that saw two frames of each clip missed swimming birds
 
 
-def run_recipe(name: str, out: Path, footage: Path | None, manifest: Path | None, *, short: bool) -> dict[str, Any]:
+def run_recipe(
+    name: str, out: Path, footage: Path | None, manifest: Path | None, *, short: bool, flow_weights: str | None = None
+) -> dict[str, Any]:
     """Train the checkpoint ``name`` into the folder ``out`` and return its metrics."""
     target, settings = out / _BUNDLED[name].name, load_settings()
     recipe: dict[str, Any] = {"recipe": name, "short": short, "code_version": code_version()}
@@ -58,6 +77,8 @@ def run_recipe(name: str, out: Path, footage: Path | None, manifest: Path | None
     if name == MASK_REFINER.stem:
         return train_mask_refiner(files, target, recipe, *((_SHORT_COMPOSITES, _SHORT_STEPS) if short else ()))
     work = out / "work" / hashlib.sha256(json.dumps(clips).encode()).hexdigest()[:12]
+    if name == GWM_MODEL.name:
+        return _record(target, recipe, [_train_gwm_head(files, str(work / "dataset"), target, flow_weights)])
     if is_foreground:
         uses, num_steps = uses_of_clips(manifest), _SHORT_STEPS if short else NUM_STEPS
         material = read_material(dict(zip(files, map(uses.__getitem__, clips), strict=True)), work / "labels")
@@ -77,6 +98,20 @@ def run_recipe(name: str, out: Path, footage: Path | None, manifest: Path | None
         return train_click_network(work / "masks", things, target, recipe, **steps)
     composites = {"num_composites": _SHORT_COMPOSITES} if short else {}
     return train_object_features(work / "masks", things, target, recipe, **steps, **composites)
+
+
+def _train_gwm_head(files: list[str], dataset: str, target: Path, flow_weights: str | None) -> TrainingResult:
+    """Run the default training from random weights."""
+    weights = ("--weights", flow_weights) if flow_weights else ()
+    _gwm("ingest", *files, "--dataset", dataset, "--keyframes", "--estimator", "raft-small", "--gaps", "2", *weights)
+    pins, settings = [pin_dataset(dataset)], load_settings()
+    num_steps = plan_training(load_experiment("gwm", EXPERIMENTS)).num_steps(pins)
+    changes = ["method.starts_from_bundled=false", f"optimisation.num_steps={num_steps}"]
+    config = load_experiment("gwm", EXPERIMENTS, changes)
+    label_datasets(config, pins, settings)
+    result = train(config, dataset, None, settings)
+    publish_copy(location(result.model_uri), location(str(target)), None)
+    return result
 
 
 def _gwm(*arguments: str) -> None:
@@ -100,6 +135,7 @@ def main(arguments: list[str] | None = None) -> None:
     parser.add_argument("--footage", type=Path, help="local folder of the clips; motion_model needs none")
     parser.add_argument("--manifest", type=Path, help="CSV of your own clips: file, sha256")
     parser.add_argument("--short", action="store_true", help="smoke test on little data; the result is not usable")
+    parser.add_argument("--flow-weights", help="file of RAFT small for gwm_model; by default it is downloaded")
     options = parser.parse_args(arguments)
     if options.name == _FORMER_NAME:
         options.name = FOREGROUND_NETWORK.stem
@@ -108,7 +144,14 @@ def main(arguments: list[str] | None = None) -> None:
     logging.getLogger("tasks.recipes").setLevel(logging.INFO)
     try:
         prepare_environment(load_settings())
-        metrics = run_recipe(options.name, options.out, options.footage, options.manifest, short=options.short)
+        metrics = run_recipe(
+            options.name,
+            options.out,
+            options.footage,
+            options.manifest,
+            short=options.short,
+            flow_weights=options.flow_weights,
+        )
     except GwmError as error:
         parser.exit(1, f"error: {error}\n")
     sys.stdout.write(f"wrote {options.out / _BUNDLED[options.name].name}: {json.dumps(metrics)}\n")

@@ -37,6 +37,7 @@ def build_method(config: MethodConfig) -> Method:
 
 __all__ = [
     "METHODS",
+    "GwmCueConfig",
     "LegacyStudent",
     "Method",
     "MethodConfig",

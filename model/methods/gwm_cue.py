@@ -27,6 +27,8 @@ class GwmCueConfig(GwmConfig):
     network: Literal["dino"] = "dino"
     num_patches: int = 480
     """Patches that the backbone spends on a frame or a crop, whatever its aspect ratio."""
+    starts_from_bundled: bool = True
+    """Start from the bundled head, if it has the same backbone and decoder."""
 
     def __post_init__(self) -> None:
         super().__post_init__()

@@ -1,9 +1,8 @@
 """A label-free score of a mask: how well it fits the edges of its image and explains its optical flow.
 
 Either part misleads on its own. Optical flow is blurred and includes shadows and spray, so it favours oversized masks;
-any object has edges, whether it moves or not. IoU with a teacher or with motion masks rates the default pipeline above
-models that are 5 J better than it, because these references share its errors. This score has that fault too,
-less often: it does not rank masks that are already good (docs/results.md).
+any object has edges, whether it moves or not. The score does not rank masks that are already good, so it serves
+only for networks without the pretrained features that ``feature_coherence`` needs.
 """
 
 from __future__ import annotations

@@ -18,8 +18,9 @@ teacher:
   mask_weight: 1.0
   steps_per_keyframe: 1.5
 optimisation:
-  num_steps: 200
-  learning_rate: 3.0e-3
+  num_steps: 100
+  learning_rate: 1.0e-3
+  weight_decay: 5.0 # without it, long trainings fit the teacher's errors
   gradient_clip_norm: 5.0
   warmup_steps: 20
 recording:

@@ -7,7 +7,7 @@
     has_static_cameras       whether a dataset is the kind of footage on which a student wins
 """
 
-from tasks.distillation._cache import describe_sample, label_datasets
+from tasks.distillation._cache import coarse_masks, describe_sample, label_datasets
 from tasks.distillation._keyframe_masks import keyframe_masks
 from tasks.distillation._labelling import is_teacher_available
 from tasks.distillation._report import (
@@ -23,6 +23,7 @@ from tasks.training import has_static_cameras, student_warning
 __all__ = [
     "StudentReport",
     "agreement",
+    "coarse_masks",
     "compare_with_teacher",
     "comparison_windows",
     "describe_sample",

@@ -5,6 +5,7 @@ One Ray task handles one window, and only windows that lack something are handed
 
 from __future__ import annotations
 
+import logging
 from collections import deque
 from collections.abc import Callable, Sequence
 from dataclasses import replace
@@ -23,6 +24,7 @@ from model.video.cues.trained import rois_around
 from tasks.dataset import DatasetPin, open_dataset
 from tasks.dataset.frames import FrameReader
 from tasks.dataset.keyframes import View, cached_files, evict, read_keyframe, training_views, write_view
+from tasks.dataset.masks import complete_masks, publish_masks
 from tasks.dataset.pseudo_labels import label_file, read_pseudo_labels
 from tasks.dataset.windows import Window, count_frames
 from tasks.distillation._labelling import predict_window, teacher_preset
@@ -36,11 +38,14 @@ from tasks.prediction import (
     stored_clip,
     storing_pseudo_labels,
 )
+from tasks.segmentation.dataset import mask_clip, mask_method
 from tasks.settings import Settings
 from tasks.storage import prove_writable, with_retries
 from tasks.text import plural
 from tasks.training import TrainingPlan, plan_training, teacher_key, with_weight_hashes
 from tasks.weights.features import fetch_backbone
+
+logger = logging.getLogger(__name__)
 
 _VIEW_SIZE = (128, 224)  # of a view of 16:9
 
@@ -137,9 +142,10 @@ class _Work:
 
     def __call__(self, teacher: LoadedPredictor, item: _Missing) -> None:
         window = item.window
-        if item.needs_labels:
-            predictions = (found for _, found in predict_window(teacher.predictor, window))
-            deque(storing_pseudo_labels(predictions, [window], self._teacher, window.frames.start), maxlen=0)
+        if item.needs_labels and not with_retries(
+            label_file(window, self._teacher).exists
+        ):  # segment-dataset may run too
+            self._label(teacher, window)
         if not item.views:
             return
         labels, (_, rois) = read_pseudo_labels(window, self._teacher), coarse_masks(window, self._teacher)
@@ -148,6 +154,18 @@ class _Work:
             pair = replace(read_keyframe(window, view.frame), pseudo_label=torch.from_numpy(labels[index]))
             cropped = self._crop(pair, rois[index] if view.is_crop else WHOLE_FRAME, teacher.predictor.networks.device)
             write_view(view, self._producer, cropped)
+
+    def _label(self, teacher: LoadedPredictor, window: Window) -> None:
+        """Store the pseudo-labels. A whole clip without masks gets them too, so that ``segment-dataset`` skips it."""
+        clip, uri = window.clip, window.dataset.uri
+        if len(window.frames) < clip.num_frames or with_retries(lambda: complete_masks(uri, [clip])):
+            predictions = (found for _, found in predict_window(teacher.predictor, window))
+            deque(storing_pseudo_labels(predictions, [window], self._teacher, window.frames.start), maxlen=0)
+            return
+        masks, warning = mask_clip(window.dataset, mask_method(teacher.spec), teacher, clip, [window])
+        with_retries(lambda: publish_masks(uri, [masks]))
+        if warning:
+            logger.warning("%s: %s", clip.clip, warning)
 
     def _crop(self, pair: FramePair, roi: Float[Tensor, " 4"], device: torch.device) -> FramePair:
         image, later, flow = (

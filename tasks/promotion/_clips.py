@@ -6,8 +6,9 @@ dataset.
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Sequence
+from collections.abc import Callable, Iterator, Sequence
 from dataclasses import dataclass
+from functools import partial
 
 import torch
 from jaxtyping import Bool, Float
@@ -16,16 +17,20 @@ from torch.nn import functional as F
 
 from model.dense_crf import DenseCrf, crf_preset
 from model.masks import Image
+from model.masks.soft import roi_slices
+from model.metrics.coherence import feature_coherence
+from model.metrics.fit import mask_fit
+from model.types import FramePair
 from model.video import VideoPredictor
 from tasks.dataset.frames import FrameReader
 from tasks.dataset.keyframes import read_keyframe, split_keyframes
 from tasks.dataset.pseudo_labels import read_pseudo_labels
 from tasks.dataset.windows import Window
-from tasks.distillation import judged_preset, keyframe_masks, window_masks
+from tasks.distillation import coarse_masks, judged_preset, keyframe_masks, window_masks
 from tasks.prediction import PredictorSpec, predict_clip, stored_clip
 from tasks.registry import LoadedModel, load_motion_model
 from tasks.settings import Settings
-from tasks.training import ClipProbe, probe_clip, probe_clips
+from tasks.training import ClipProbe, Reference, probe_clip, probe_clips
 
 MIN_AREA = 0.002
 """A mask that covers a smaller fraction of the frame counts as empty."""
@@ -34,6 +39,7 @@ WINDOW_FRAMES = 16
 """Consecutive frames of each clip that the models segment, around the probed frame with the most motion."""
 
 Models = Sequence[LoadedModel | None]
+Scorer = Callable[[Tensor], float]
 
 
 @dataclass(frozen=True, kw_only=True, eq=False)
@@ -45,7 +51,7 @@ class SegmentedClip:
         masks: the foreground of each model.
         reference: the motion masks or the teacher's.
         images: of the first frames, at least one.
-        flows: if there are any, masks are scored by their fit to these and the images instead of by the reference.
+        scorers: of each frame's mask. If there are any, they replace the IoU with the reference.
     """
 
     name: str
@@ -53,10 +59,12 @@ class SegmentedClip:
     masks: tuple[Bool[Tensor, "t h w"], ...]
     reference: Bool[Tensor, "t h w"]
     images: Sequence[Image]
-    flows: Sequence[Float[Tensor, "2 H W"]] = ()
+    scorers: Sequence[Scorer] = ()
 
 
-def segment_keyframes(models: Models, windows: Sequence[Window], teacher: str, device: str) -> Iterator[SegmentedClip]:
+def segment_keyframes(
+    models: Models, windows: Sequence[Window], teacher: str, device: str, measure: Reference = "fit"
+) -> Iterator[SegmentedClip]:
     """Segment the held-out keyframes in which the teacher has found an object."""
     predictors = [load_predictor(model, device) if model else None for model in models]
     for window in windows:
@@ -66,14 +74,31 @@ def segment_keyframes(models: Models, windows: Sequence[Window], teacher: str, d
             pairs = [read_keyframe(window, frame) for frame in frames]
             images = {frame: _image(pair.image) for frame, pair in zip(frames, pairs, strict=True)}
             reference, *masks = (keyframe_masks(each, window, teacher, images) for each in (None, *predictors))
+            rois = coarse_masks(window, teacher)[1][[window.frames.index(frame) for frame in frames]]
             yield SegmentedClip(
                 name=str(window),
                 frames=tuple(frames),
                 masks=tuple(masks),
                 reference=reference,
                 images=list(images.values()),
-                flows=[pair.flow for pair in pairs],
+                scorers=[_scorer(measure, models[0], *each) for each in zip(pairs, rois, reference, strict=True)],
             )
+
+
+def _scorer(
+    measure: Reference,
+    challenger: LoadedModel | None,
+    pair: FramePair,
+    roi: Float[Tensor, " 4"],
+    label: Bool[Tensor, "h w"],
+) -> Scorer:
+    """Return the score of one keyframe's masks. The features are those of the challenger's frozen backbone."""
+    if measure == "fit":
+        return partial(mask_fit, image=_image(pair.image), flow=pair.flow)
+    assert challenger is not None
+    features = challenger.method.segment(pair.image[None, :, *roi_slices(pair.image.shape[1:], roi)]).features
+    assert features is not None
+    return partial(feature_coherence, features=features[0], roi=roi, moving=label)
 
 
 def segment_windows(models: Models, windows: Sequence[Window], teacher: str, device: str) -> Iterator[SegmentedClip]:

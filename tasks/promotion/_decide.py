@@ -19,6 +19,7 @@ MEASURES: dict[Reference, str] = {
     "motion": "IoU with motion masks",
     "teacher": "IoU with teacher masks",
     "fit": "fit to edges and motion",
+    "coherence": "feature coherence",
 }
 
 MAX_AREA = 0.8

@@ -75,7 +75,7 @@ def _decisions(name: str, settings: Settings) -> list[DecisionRecord]:
 
 
 def _read(run: TrackedRun) -> DecisionRecord:
-    return DecisionRecord.model_validate(unstamped(run.read_json(RECORD_FILE) or {}, f"decision {run.run_id}", known=3))
+    return DecisionRecord.model_validate(unstamped(run.read_json(RECORD_FILE) or {}, f"decision {run.run_id}", known=4))
 
 
 def promote(reference: str, reason: str, settings: Settings) -> DecisionRecord:

@@ -13,7 +13,6 @@ import torch
 from jaxtyping import Bool
 from torch import Tensor
 
-from model.metrics.fit import mask_fit
 from tasks.dataset import DatasetPin, DatasetSnapshot, open_dataset
 from tasks.dataset.frames import FrameReader
 from tasks.distillation import agreement, comparison_windows
@@ -112,7 +111,7 @@ def judged_clips(
         return segment_windows(models, windows, teacher_key(plan.teacher), device), len(windows), is_held_out
     sample = plan.windows(pins)
     windows = (*sample.held_out, *sample.training)[:MAX_CLIPS]
-    return segment_keyframes(models, windows, teacher_key(plan.teacher), device), len(windows), True
+    return segment_keyframes(models, windows, teacher_key(plan.teacher), device, plan.reference), len(windows), True
 
 
 def _reader(pins: Sequence[DatasetPin], percent: int = 100) -> FrameReader:
@@ -150,7 +149,7 @@ def measure_clip(clip: SegmentedClip) -> MeasuredClip:
 def measure_masks(masks: Bool[Tensor, "t h w"], clip: SegmentedClip) -> MaskMeasures:
     """Score masks of a clip. A small mask is not empty if the reference is as small."""
     areas, expected = masks.float().mean((1, 2)), clip.reference.float().mean((1, 2))
-    fits = list(map(mask_fit, masks, clip.images, clip.flows))
+    fits = [score(mask) for score, mask in zip(clip.scorers, masks, strict=False)]
     return MaskMeasures(
         agreement=fmean(fits) if fits else agreement(masks.numpy(), clip.reference.numpy()),
         empty=float((areas < (expected / 4).clamp_max(MIN_AREA)).float().mean()),

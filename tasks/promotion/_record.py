@@ -27,7 +27,7 @@ class DecisionRecord(BaseModel):
 
     model_config = ConfigDict(frozen=True, extra="forbid")
 
-    format: Literal[1, 2, 3] = 1
+    format: Literal[1, 2, 3, 4] = 1
     key: str
     kind: Kind
     model: str
@@ -43,6 +43,8 @@ class DecisionRecord(BaseModel):
 
     def stored(self) -> dict[str, Any]:
         """Return the content of ``decision.json``. It has the oldest format whose readers can replay it."""
+        if self.evidence is not None and self.evidence.reference == "coherence":
+            return {**self.model_dump(mode="json"), "format": 4}
         if self.evidence is not None and (self.evidence.reference == "fit" or self.evidence.is_against_no_model):
             return {**self.model_dump(mode="json"), "format": 3}
         if self.evidence is not None and self.evidence.reference == "teacher":

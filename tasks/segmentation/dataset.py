@@ -26,6 +26,7 @@ from tasks.dataset.masks import (
     read_objects,
     write_masks,
 )
+from tasks.dataset.pseudo_labels import label_file
 from tasks.dataset.windows import Window, sample_windows
 from tasks.errors import DatasetError, GwmError, WeightsError
 from tasks.experiment import TeacherConfig
@@ -165,15 +166,26 @@ def mask_clip(
 ) -> tuple[WrittenMasks, str | None]:
     """Segment one clip and write its masks without publishing them; return them with the warning, if there is one.
 
-    The windows of ``labelled`` that lie in the clip get its masks as their pseudo-labels.
+    The windows ``labelled`` of the clip get its masks as their pseudo-labels.
     """
     reader, findings = FrameReader.of_clip(dataset, clip), Findings()  # a shared reader would cache every footer
     with closing(predict_clip(loaded.predictor, stored_clip(reader, reader.number_of(clip.key)))) as frames:
         predictions: Iterable[FramePrediction] = (found for _, found in findings.collect(frames))
-        if windows := [window for window in labelled if window.clip.key == clip.key]:
-            predictions = storing_pseudo_labels(predictions, windows, teacher_key(loaded.spec.preset.name))
+        if labelled:
+            predictions = storing_pseudo_labels(predictions, labelled, teacher_key(loaded.spec.preset.name))
         masks = write_masks(dataset.uri, clip, method, (found.ids for found in predictions))
     return masks, findings.warning(loaded.predictor.config.track_filter)
+
+
+def _mask_missing_clip(
+    dataset: DatasetPin, method: MaskMethod, labelled: Sequence[Window], loaded: LoadedPredictor, clip: StoredClip
+) -> tuple[WrittenMasks, str | None] | None:
+    """Like ``mask_clip``, but return None if a concurrent training has stored the masks with its pseudo-labels."""
+    windows = [window for window in labelled if window.clip.key == clip.key]
+    is_labelled = any(label_file(window, teacher_key(loaded.spec.preset.name)).exists() for window in windows)
+    if is_labelled and not plan_masks([clip], complete_masks(dataset.uri, [clip]), method):
+        return None
+    return mask_clip(dataset, method, loaded, clip, windows)
 
 
 @dataclass(kw_only=True)
@@ -200,8 +212,11 @@ class _Work:
         total = found.num_made + len(found.failed) + len(left)
         transient: list[BaseException] = []
 
-        def take(clip: StoredClip, outcome: tuple[WrittenMasks, str | None] | BaseException) -> None:
-            if not isinstance(outcome, BaseException):
+        def take(clip: StoredClip, outcome: tuple[WrittenMasks, str | None] | BaseException | None) -> None:
+            nonlocal total
+            if outcome is None:
+                total -= 1
+            elif not isinstance(outcome, BaseException):
                 self._finish(clip, *outcome)
             elif is_transient(outcome):
                 transient[:] = transient or [outcome]
@@ -212,7 +227,7 @@ class _Work:
 
         if left:
             prove_writable(mask_folder(uri))  # fail now, not after an hour of work
-            work = partial(mask_clip, self.dataset, found.method, labelled=_teacher_windows(self.spec, self.dataset))
+            work = partial(_mask_missing_clip, self.dataset, found.method, _teacher_windows(self.spec, self.dataset))
             map_items(self.spec, left, work, take, self.settings, writes={"the dataset": uri})
         self._publish()
         if transient:

@@ -9,14 +9,14 @@ from collections.abc import Callable, Sequence
 from dataclasses import dataclass, replace
 from typing import Any, Literal
 
-from model.methods import Method, MethodConfig, Student, StudentConfig, build_method
+from model.methods import GwmCueConfig, Method, Student, StudentConfig, build_method
 from model.objective import MaskTerm, MotionMasks, TeacherMasks
 from tasks.dataset import DatasetPin, open_dataset
 from tasks.dataset.keyframes import CACHED_PARTS, split_keyframes
 from tasks.dataset.windows import WindowSample
 from tasks.errors import ConfigError
 from tasks.experiment import ExperimentConfig
-from tasks.registry import ModelFiles, load_motion_model, realtime_files
+from tasks.registry import ModelFiles, load_motion_model, read_model_files, realtime_files, same_architecture
 from tasks.training.data import (
     TEACHERS,
     FineTuning,
@@ -29,11 +29,12 @@ from tasks.training.data import (
     student_warning,
     window_material,
 )
+from tasks.weights import GWM_MODEL
 
 Pins = Sequence[DatasetPin]
 
-Reference = Literal["motion", "teacher", "fit"]
-"""What masks are scored by: IoU with motion masks or with the teacher's, or their fit to edges and optical flow."""
+Reference = Literal["motion", "teacher", "fit", "coherence"]
+"""What masks are scored by: IoU with motion masks or with the teacher's, ``mask_fit``, or ``feature_coherence``."""
 
 
 @dataclass(frozen=True, kw_only=True)
@@ -109,15 +110,20 @@ def _on_keyframes(plan: TrainingPlan) -> TrainingPlan:
             f"{', '.join(sorted(missing))}, which cached keyframes lack; use a preset on DINOv2"
         )
     producer = producer_key(teacher.preset, method.frozen_tokens)
-    plan = replace(plan, teacher=teacher.preset, max_frames=teacher.max_frames, producer=producer, reference="fit")
+    reference: Reference = "coherence" if method.frozen_tokens else "fit"
+    plan = replace(plan, teacher=teacher.preset, max_frames=teacher.max_frames, producer=producer, reference=reference)
     return replace(plan, pairs=lambda pins: KeyframeReader(plan.windows(pins).training, producer))
 
 
-def _cue(plan: TrainingPlan, config: MethodConfig) -> TrainingPlan:
+def _cue(plan: TrainingPlan, config: GwmCueConfig) -> TrainingPlan:
     if not plan.teacher:
         raise ConfigError("teacher.mask_weight=0: expected more; the preset gwm_dinov2 trains GWM's loss alone")
 
-    return replace(plan, must_beat_no_model=True, warning=lambda pins: None)
+    def bundled() -> ModelFiles | None:
+        head = read_model_files(str(GWM_MODEL)) if config.starts_from_bundled else None
+        return head if head and same_architecture(head.experiment, plan.experiment) else None
+
+    return replace(plan, bundled=bundled, must_beat_no_model=True, warning=lambda pins: None)
 
 
 def _student(plan: TrainingPlan, config: StudentConfig) -> TrainingPlan:

@@ -12,6 +12,7 @@ from tasks.weights._fetch import (
 from tasks.weights.bundled import (
     CLICK_NETWORK,
     FOREGROUND_NETWORK,
+    GWM_MODEL,
     MASK_REFINER,
     MOTION_MODEL,
     OBJECT_FEATURES,
@@ -24,6 +25,7 @@ __all__ = [
     "CLICK_NETWORK",
     "CLICK_WEIGHTS",
     "FOREGROUND_NETWORK",
+    "GWM_MODEL",
     "IMPORTED_NAME",
     "MASK_REFINER",
     "MOTION_MODEL",

@@ -68,7 +68,8 @@ def test_the_cache_is_filled_once_and_shared_between_methods(tiny, tmp_path):
     assert {int(file.name.split("-")[-2]) for file in first} == {0, 8}  # keyframe 16 is held out
 
     publish(dataset, write_clip(Path(dataset), 1, 12, ()))  # without optical flow
-    segment_dataset(dataset, PredictorSpec(preset=TEACHERS["halo"]), settings)
+    segmented = segment_dataset(dataset, PredictorSpec(preset=TEACHERS["halo"]), settings)
+    assert (segmented.num_made, segmented.num_there) == (1, 1)
     assert label_datasets(config, [open_dataset(dataset).pin], settings) == 0  # its masks are the pseudo-labels
     second = cache_of(dataset)
     assert (len(second), first.items() <= second.items()) == (6, True)
@@ -84,6 +85,26 @@ def test_the_cache_is_filled_once_and_shared_between_methods(tiny, tmp_path):
         file.write_bytes(b"cut off")
     with pytest.raises(DatasetError, match=r"is damaged .* delete it"):
         train(config, dataset, None, settings)
+
+
+def test_segmenting_skips_what_a_concurrent_training_has_labelled(tiny, tmp_path):
+    dataset, settings = write_dataset(tmp_path / "dataset", num_frames=(6, 7), gaps=(2,)), load_settings()
+    config, pins, labelled = load_experiment("gwm", EXPERIMENTS, tiny), [open_dataset(dataset).pin], []
+    spec = PredictorSpec(preset=TEACHERS["halo"])
+    found = segment_dataset(
+        dataset, spec, settings, on_clip=lambda *_: labelled.append(label_datasets(config, pins, settings))
+    )
+    assert (found.num_made, found.num_there, found.num_frames + sum(labelled)) == (1, 1, 13)
+
+
+@pytest.mark.parametrize(
+    "override",
+    ["method.starts_from_bundled=false", "method.dino.blocks=[6,12]", f"method.dino.features_sha256={64 * 'a'}"],
+)
+def test_the_bundled_head_starts_only_its_own_architecture(override):
+    default, changed = (plan_training(load_experiment("gwm", EXPERIMENTS, each)) for each in ([], [override]))
+    assert default.bundled().experiment.teacher == default.experiment.teacher
+    assert changed.bundled() is None
 
 
 def test_only_old_unused_keyframes_beyond_the_bound_are_evicted(tmp_path):

@@ -29,7 +29,7 @@ from tasks.registry import load_model
 from tasks.review.local_edits import build_network
 from tasks.settings import Settings
 from tasks.storage import location
-from tasks.weights import CLICK_NETWORK, FOREGROUND_NETWORK, MASK_REFINER, OBJECT_FEATURES, THINGS_MODEL
+from tasks.weights import CLICK_NETWORK, FOREGROUND_NETWORK, GWM_MODEL, MASK_REFINER, OBJECT_FEATURES, THINGS_MODEL
 from tasks.weights.features import fetch_backbone
 from tests.shared import SHARED, shared_or_skip
 from tests.tasks.support.checkpoints import save_small_vit
@@ -72,7 +72,9 @@ def test_the_credits_name_every_training_clip_by_file_and_hash() -> None:
     assert not scored & clips.keys()
 
 
-@pytest.mark.parametrize("path", [CLICK_NETWORK, FOREGROUND_NETWORK, MASK_REFINER, OBJECT_FEATURES, THINGS_MODEL])
+@pytest.mark.parametrize(
+    "path", [GWM_MODEL, CLICK_NETWORK, FOREGROUND_NETWORK, MASK_REFINER, OBJECT_FEATURES, THINGS_MODEL]
+)
 def test_no_bundled_checkpoint_has_learned_from_a_scored_camera(path: Path) -> None:
     record = (path / "recipe.json").read_text() if path.is_dir() else saved_source(path)
     with (THINGS_MODEL / "CREDITS.csv").open(encoding="utf-8") as credits:

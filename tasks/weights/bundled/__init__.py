@@ -12,6 +12,9 @@ MOTION_MODEL = Path(__file__).with_name("motion_model")
 THINGS_MODEL = Path(__file__).with_name("things_model")
 """Model folder of the objectness head on DINOv2 features."""
 
+GWM_MODEL = Path(__file__).with_name("gwm_model")
+"""Model folder of the head that the default training starts from."""
+
 OBJECT_FEATURES = Path(__file__).with_name("object_features.safetensors")
 """Linear projection from DINOv2 features to the embeddings that separate object instances."""
 
