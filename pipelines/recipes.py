@@ -21,6 +21,7 @@ from pipelines.runtime import EXPERIMENTS, load_settings, prepare_environment
 from tasks.distillation import label_datasets
 from tasks.errors import InputError
 from tasks.experiment import load_experiment
+from tasks.recipes import instance_network
 from tasks.recipes.click_network import train_click_network
 from tasks.recipes.data import uses_of_clips, verify_clips, write_excerpts
 from tasks.recipes.foreground_network import NUM_STEPS, read_material, train_foreground_network
@@ -34,6 +35,7 @@ from tasks.weights import (
     CLICK_NETWORK,
     FOREGROUND_NETWORK,
     GWM_MODEL,
+    INSTANCE_NETWORK,
     MASK_REFINER,
     MOTION_MODEL,
     OBJECT_FEATURES,
@@ -50,6 +52,7 @@ _BUNDLED = {
         CLICK_NETWORK,
         MASK_REFINER,
         FOREGROUND_NETWORK,
+        INSTANCE_NETWORK,
     )
 }
 _FORMER_NAME = "change_network"  # of what foreground_network has replaced
@@ -68,8 +71,8 @@ def run_recipe(
         stages, preset = SHORT_STAGES if short else STAGES, load_experiment("motion", EXPERIMENTS)
         results = train_motion_model(preset, stages, location(str(target)), settings)
         return _record(target, {**recipe, "stages": [asdict(stage) for stage in stages]}, results)
-    is_foreground = name == FOREGROUND_NETWORK.stem
-    manifest = manifest or (FOREGROUND_NETWORK.with_suffix(".csv") if is_foreground else THINGS_MODEL / "CREDITS.csv")
+    own = _BUNDLED[name].with_suffix(".csv")
+    manifest = manifest or (own if own.exists() else THINGS_MODEL / "CREDITS.csv")
     if footage is None:
         raise InputError(f"{name} is trained on footage: give the folder of the clips in {manifest} with --footage")
     recipe["clips"] = clips = verify_clips(manifest, footage, _SHORT_CLIPS if short else None)
@@ -79,7 +82,14 @@ def run_recipe(
     work = out / "work" / hashlib.sha256(json.dumps(clips).encode()).hexdigest()[:12]
     if name == GWM_MODEL.name:
         return _record(target, recipe, [_train_gwm_head(files, str(work / "dataset"), target, flow_weights)])
-    if is_foreground:
+    if name == INSTANCE_NETWORK.stem:
+        uses, num_steps = uses_of_clips(manifest), _SHORT_STEPS if short else instance_network.NUM_STEPS
+        frames = [instance_network.labelled_frames(file, work / "foreground") for file in files]
+        labelled = list(zip(map(uses.__getitem__, clips), frames, strict=True))
+        return instance_network.train_instance_network(
+            labelled, target, work / f"{name}-{num_steps}.pt", recipe, num_steps
+        )
+    if name == FOREGROUND_NETWORK.stem:
         uses, num_steps = uses_of_clips(manifest), _SHORT_STEPS if short else NUM_STEPS
         material = read_material(dict(zip(files, map(uses.__getitem__, clips), strict=True)), work / "labels")
         return train_foreground_network(material, target, work / f"{name}-{num_steps}.pt", recipe, num_steps)

@@ -24,6 +24,7 @@ SOURCES = {
     "fixed-cameras": (f"fixed_cameras/{_FRAMES}",),
     "nothing-moves": ("nothing_moves/*.mp4",),
     "tracks": ("tracks/*/*.mp4",),
+    "crowds": ("crowds/*/*.mp4",),
     "davis": (f"davis16/{_FRAMES}", f"davis16_more/{_FRAMES}"),
     "long-recordings": ("long_masks/*/*.mp4",),
     "davis-150": (f"davis16/{_FRAMES}", f"davis16_more/{_FRAMES}"),
@@ -31,6 +32,7 @@ SOURCES = {
     "davis-objects": (f"davis17/{_FRAMES}",),
 }
 SETS = (*SOURCES, *ALTERATIONS)
+SETS_WITH_TRACKS = ("tracks", "crowds")
 
 ALTERED = ("highway", "hallandmonitor", "scooter-black", "car-shadow")
 """The clips that are altered: a static and a moving camera of each half."""
@@ -42,6 +44,7 @@ _MEMBERS = {
     "fixed-cameras": "birds boats caviar1 cavignal fall freeway hallandmonitor highway highwayii ibmtest2 peds",
     "nothing-moves": " ".join(name for name in HALF_OF if name.startswith(("fixed_", "moving_"))),
     "tracks": "flies-three kitti-17 pets09-s2l1 tud-campus",
+    "crowds": "mot17-02 pets09-s2l2",
     "davis": _DAVIS,
     "long-recordings": "canoe office zoominzoomout",
     "davis-150": _DAVIS,

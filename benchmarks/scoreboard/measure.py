@@ -10,14 +10,14 @@ from pathlib import Path
 
 from benchmarks.scoreboard import external
 from benchmarks.scoreboard.cache import code_digest, digest
-from benchmarks.scoreboard.clips import Clip
+from benchmarks.scoreboard.clips import SETS_WITH_TRACKS, Clip
 from benchmarks.scoreboard.peers import PEERS, linked_components
 from benchmarks.scoreboard.product import Product, cpu_seconds, cpu_seconds_of
 from benchmarks.scoreboard.scores import Scores, score
 from tasks.segmentation.objects import read_clip_ids
 
 PRODUCT, GSOC = "gwm", "GSOC"
-SETS_WITH_PEERS = ("fixed-cameras", "nothing-moves", "tracks", "long-recordings")  # DAVIS's cameras move
+SETS_WITH_PEERS = ("fixed-cameras", "nothing-moves", "tracks", "crowds", "long-recordings")  # DAVIS's cameras move
 
 _SCORING = (
     *(
@@ -77,7 +77,7 @@ def _score(clip: Clip, method: str, folder: Path, peers_python: str | None) -> R
         found = list(linked_components(masks))
         seconds = cpu_seconds() - started
     scores = score(clip, found)
-    if peers_python and method != PRODUCT and clip.set == "tracks":
+    if peers_python and method != PRODUCT and clip.set in SETS_WITH_TRACKS:
         scores["HOTA with ByteTrack"] = score(clip, list(external.run(peers_python, "bytetrack", found)))["HOTA"]
     return Row(
         set=clip.set,

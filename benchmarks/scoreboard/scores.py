@@ -12,7 +12,7 @@ from numpy.typing import NDArray
 from scipy.optimize import linear_sum_assignment
 from trackeval.metrics import HOTA, Identity
 
-from benchmarks.scoreboard.clips import Clip
+from benchmarks.scoreboard.clips import SETS_WITH_TRACKS, Clip
 from model.metrics.tracking import renumbered
 from model.metrics.video import boundary_accuracy, counted_scores
 from tasks.evaluation._davis17 import score_objects
@@ -30,7 +30,7 @@ _MIN_TRACK_FRAMES, _MIN_TRACK_PIXELS = 8, 40
 def score(clip: Clip, found: LabelMaps) -> Scores:
     if clip.set == "nothing-moves":
         return {FALSE_ALARMS: [float(np.mean([ids.any() for ids in found]))]}
-    if clip.set == "tracks":
+    if clip.set in SETS_WITH_TRACKS:
         return score_tracks(clip.annotation_files()[0].read_text(), found)
     if clip.set == "long-recordings":
         return score_sparse_masks(clip.masks(), found)

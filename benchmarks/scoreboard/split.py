@@ -12,7 +12,7 @@ HALVES = {
     "tune": """
         birds caviar1 fall freeway highway peds
         canoe fixed_river zoominzoomout fixed_empty_yard
-        flies-three pets09-s2l1
+        flies-three pets09-s2l1 pets09-s2l2
         moving_drone_valley moving_red_kitchen_0 moving_red_kitchen_1 moving_red_kitchen_2 moving_rocky_trail
         bmx-trees camel car-roundabout cows dance-twirl dog drift-chicane drift-straight scooter-black soapbox
         dogs-jump flamingo
@@ -20,7 +20,7 @@ HALVES = {
     "check": """
         boats cavignal hallandmonitor highwayii ibmtest2
         office fixed_empty_office
-        kitti-17 tud-campus
+        kitti-17 tud-campus mot17-02
         fixed_waving_tree moving_house_0 moving_house_1 moving_house_2 moving_house_3 moving_house_4
         blackswan breakdance car-shadow goat horsejump-high kite-surf libby motocross-jump paragliding-launch parkour
         bear boat

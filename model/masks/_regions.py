@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import zlib
-from collections.abc import Sequence
 from dataclasses import dataclass
 from functools import cached_property
 
@@ -12,9 +11,7 @@ import numpy as np
 from jaxtyping import Bool, Float, Int
 
 from model.masks._ids import object_extents
-from model.masks._shapes import Ids, Image
-
-_COLOUR_LEVELS = 6  # per channel
+from model.masks._shapes import Ids
 
 
 @dataclass(frozen=True, eq=False)
@@ -52,37 +49,20 @@ class Region:
         moments = cv2.moments(self.mask.view(np.uint8))
         return np.array([self.left + moments["m10"] / self.area, self.top + moments["m01"] / self.area])
 
+    def is_inside(self, size: tuple[int, ...]) -> bool:
+        """Return whether it keeps clear of the border of a frame of ``size`` (rows, columns)."""
+        return all(span.start > 1 and span.stop < side - 1 for span, side in zip(self.box, size, strict=True))
+
     def pixels(self) -> tuple[Int[np.ndarray, " n"], Int[np.ndarray, " n"]]:
         """Return the columns and the rows of all its pixels in the frame, column by column."""
         columns, rows = np.nonzero(self.mask.T)
         return columns + self.left, rows + self.top
-
-    def points(self, count: int) -> Int[np.ndarray, "n 2"]:
-        """Return columns and rows of pixels that are spread evenly over the region."""
-        pixels = np.flatnonzero(self.mask)[np.arange(count) * (self.area - 1) // (count - 1)]
-        return np.array(np.divmod(pixels, self.mask.shape[1]))[::-1].T + np.array((self.left, self.top))
 
     def moved(self, offset: Float[np.ndarray, " 2"], size: tuple[int, ...]) -> Region:
         """Return the part that lies in a frame of ``size`` (rows, columns) after a translation by (columns, rows)."""
         left, top = self.left + round(offset[0]), self.top + round(offset[1])
         mask = self.mask[max(0, -top) : max(0, size[0] - top), max(0, -left) : max(0, size[1] - left)]
         return Region(max(0, left), max(0, top), mask)
-
-    def displacement(self, later: Region, size: tuple[int, ...]) -> Float[np.ndarray, " 2"]:
-        """Return the mean shift of the box's edges in columns and rows. Edges on the frame's border do not count."""
-        shifts = []
-        for before, after, side in zip(self.box, later.box, size, strict=True):
-            edges = [(before.start, after.start), (before.stop, after.stop)]
-            free = [second - first for first, second in edges if 0 < first < side and 0 < second < side]
-            shifts.append(sum(free) / max(1, len(free)))
-        return np.array(shifts[::-1])
-
-    def histogram(self, image: Image) -> Float[np.ndarray, " bins"]:
-        """Return the square root of the normalised colour histogram, a unit vector."""
-        counts = cv2.calcHist(
-            [image[self.box]], [0, 1, 2], self.mask.view(np.uint8), [_COLOUR_LEVELS] * 3, [0, 256] * 3
-        )
-        return np.sqrt(counts.ravel() / self.area, dtype=np.float64)
 
     def joined(self, other: Region) -> Region:
         """Return the pixels of both regions."""
@@ -92,20 +72,6 @@ class Region:
         for part in (self, other):
             mask[Region(part.left - left, part.top - top, part.mask).box] |= part.mask
         return Region(left, top, mask)
-
-    def split(self, seeds: Sequence[Region]) -> list[Region]:
-        """Give each pixel to the nearest seed. Where seeds overlap, the lowest one in the frame is in front."""
-        if len(seeds) == 1:
-            return [self]
-        left, top = min(each.left for each in (self, *seeds)), min(each.top for each in (self, *seeds))
-        size = (max(each.box[0].stop for each in (self, *seeds)), max(each.box[1].stop for each in (self, *seeds)))
-        inside, distances = Region(self.left - left, self.top - top, self.mask).box, []
-        for seed in seeds:
-            outside = np.ones((size[0] - top, size[1] - left), np.uint8)
-            outside[Region(seed.left - left, seed.top - top, seed.mask).box] = ~seed.mask
-            distances.append(cv2.distanceTransform(outside, cv2.DIST_L2, 3)[inside] - 1e-4 * seed.box[0].stop)
-        nearest = np.argmin(distances, 0)
-        return [Region.around(self.left, self.top, self.mask & (nearest == number)) for number in range(len(seeds))]
 
 
 @dataclass(frozen=True, kw_only=True)

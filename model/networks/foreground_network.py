@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-from copy import deepcopy
 from itertools import pairwise
 from typing import NamedTuple, cast
 
@@ -10,9 +9,8 @@ import torch
 from jaxtyping import Float
 from torch import Tensor, nn
 from torch.nn import functional as F
-from torch.nn.utils.fusion import fuse_conv_bn_eval
 
-from model.networks.small_unet import convolution
+from model.networks.small_unet import convolution, folded
 
 NUM_FEATURES = 15
 """Input planes; ``model.video.plate.RunningPlate.features`` computes them."""
@@ -33,7 +31,7 @@ class Foreground(NamedTuple):
     stale_logits: Float[Tensor, "b h w"]
     """Whether the plate shows an object that has left, which background subtraction calls a ghost."""
     distances_px: Float[Tensor, "b 4 h w"]
-    """From a cell's centre to the left, top, right and bottom of its object's box, as in FCOS (Tian et al., 2019)."""
+    """From a cell's centre to the left, top, right and bottom of its object's box. Only ONNX exports use them."""
 
 
 class ForegroundNetwork(nn.Module):
@@ -82,12 +80,7 @@ class ForegroundNetwork(nn.Module):
 
     def folded(self) -> ForegroundNetwork:
         """Return a faster copy for inference, with the batch normalisations folded into the convolutions."""
-        network = deepcopy(self).eval().requires_grad_(False)
-        for block in network.modules():
-            if isinstance(block, nn.Sequential) and isinstance(block[1], nn.BatchNorm2d):
-                block[0] = fuse_conv_bn_eval(block[0], block[1])  # type: ignore[type-var]
-                del block[1]
-        return network.to(memory_format=torch.channels_last)
+        return folded(self)
 
 
 def _pointwise(layer: nn.Module, x: Float[Tensor, "b c h w"]) -> Float[Tensor, "b d h w"]:

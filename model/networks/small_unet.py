@@ -2,12 +2,17 @@
 
 from __future__ import annotations
 
+from copy import deepcopy
 from itertools import pairwise
+from typing import TypeVar
 
 import torch
 from jaxtyping import Float
 from torch import Tensor, nn
 from torch.nn import functional as F
+from torch.nn.utils.fusion import fuse_conv_bn_eval
+
+_Network = TypeVar("_Network", bound=nn.Module)
 
 SIZE_MULTIPLE = 16
 WIDTHS = (24, 32, 48, 64)  # at 1/2 to 1/16 of the resolution
@@ -17,6 +22,16 @@ def convolution(channels: int, out_channels: int, kernel: int = 3, stride: int =
     """Return a convolution with batch normalisation and ReLU."""
     layer = nn.Conv2d(channels, out_channels, kernel, stride, dilation * (kernel // 2), dilation, bias=False)
     return nn.Sequential(layer, nn.BatchNorm2d(out_channels), nn.ReLU(inplace=True))
+
+
+def folded(network: _Network) -> _Network:
+    """Return a faster copy for inference, with the batch normalisations folded into the convolutions."""
+    network = deepcopy(network).eval().requires_grad_(False)
+    for block in network.modules():
+        if isinstance(block, nn.Sequential) and isinstance(block[1], nn.BatchNorm2d):
+            block[0] = fuse_conv_bn_eval(block[0], block[1])  # type: ignore[type-var]
+            del block[1]
+    return network.to(memory_format=torch.channels_last)
 
 
 class SmallUNet(nn.Module):

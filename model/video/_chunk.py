@@ -15,6 +15,7 @@ from model.masks import Image
 from model.methods import Things
 from model.methods.base import Method, Segmenter
 from model.networks.foreground_network import ForegroundNetwork
+from model.networks.instance_network import InstanceNetwork
 from model.optical_flow import OpticalFlowEstimator
 from model.sam2 import Sam2
 from model.types import Segmentation
@@ -50,6 +51,8 @@ class Networks:
     """An ``InstanceEmbedding``. With None, objects are separated by position and motion alone."""
     foreground: ForegroundNetwork | None = None
     """Folded, on ``device``: the bundled one, or a student's own. With None, there is no background subtraction."""
+    instances: InstanceNetwork | None = None
+    """Likewise. With None, each connected component before a static camera is detected as one object."""
     refiner: nn.Module | None = None
     """A ``MaskRefiner`` on ``device``. With None, a dense CRF refines the masks instead."""
     sam2: Sam2 | None = None

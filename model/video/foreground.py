@@ -30,8 +30,6 @@ class Detection:
     """The foreground of one frame, at the working resolution."""
 
     probability: Float[np.ndarray, "H W"]
-    distances_px: Float[np.ndarray, "4 h w"]
-    """From the centre of each cell to the left, top, right and bottom of its object's box."""
     shift_px: Float[np.ndarray, " 2"]
     """How far the camera has displaced the image since the last frame, in columns and rows."""
     is_camera_moving: bool = False
@@ -98,15 +96,11 @@ class ForegroundDetector:
         if plate.is_unrelated:  # a cut, or the switch to infrared
             return self._start(image, seconds)
         prior = None if prior is None else warp_affine(prior, back)
-        probability, stale, distances = self._run_network(plate, prior, self._tiles(plate, prior, seconds))
+        probability, stale = self._run_network(plate, prior, self._tiles(plate, prior, seconds))
         plate.update(probability, stale, seconds)
         self._maintain(plate, seconds)
-        if transform is not IDENTITY:
-            cells = transform / (1, 1, CELL_PX)
-            distances = np.stack([warp_affine(plane, cells) for plane in distances])
         return Detection(
             probability=warp_affine(probability, transform),
-            distances_px=distances,
             shift_px=shift,
             is_camera_moving=self._seconds_in_place < self._camera.min_seconds,
         )
@@ -133,7 +127,7 @@ class ForegroundDetector:
         nothing, self._covered_seconds = np.zeros((2, *image.shape[:2]), np.float32)
         self._plate.update(nothing, nothing, seconds)
         self._mean_transform, self._unchecked_seconds, self._unsearched_seconds = IDENTITY, 0.0, 0.0
-        return Detection(probability=nothing, distances_px=_no_distances(image.shape), shift_px=np.zeros(2))
+        return Detection(probability=nothing, shift_px=np.zeros(2))
 
     def _follow_camera(
         self, plate: RunningPlate, image: Image, seconds: float
@@ -183,22 +177,16 @@ class ForegroundDetector:
     @torch.inference_mode()
     def _run_network(
         self, plate: RunningPlate, prior: Float[np.ndarray, "H W"] | None, tiles: Bool[np.ndarray, "rows columns"]
-    ) -> tuple[Float[np.ndarray, "H W"], Float[np.ndarray, "H W"], Float[np.ndarray, "4 h w"]]:
-        """Return the foreground, the ghosts and the boxes. They are 0 where nothing has changed."""
+    ) -> tuple[Float[np.ndarray, "H W"], Float[np.ndarray, "H W"]]:
+        """Return the foreground and the ghosts. They are 0 where nothing has changed."""
         size, device = plate.weight.shape, self.network.cell_head.weight.device
-        probability, distances = np.zeros(size, np.float32), _no_distances(size)
-        stale = np.zeros_like(distances[0])
+        probability, stale = (np.zeros((size[0] // step, size[1] // step), np.float32) for step in (1, CELL_PX))
         for window in windows_around(tiles):
             found = self.network(torch.from_numpy(plate.features(prior, window))[None].to(device))
             cells = tuple(slice(span.start // CELL_PX, span.stop // CELL_PX) for span in window)
             probability[window] = found.logits[0].sigmoid().cpu().numpy()
             stale[cells] = found.stale_logits[0].sigmoid().cpu().numpy()
-            distances[:, *cells] = found.distances_px[0].cpu().numpy()
-        return probability, resize_linear(stale, size), distances
-
-
-def _no_distances(size: tuple[int, ...]) -> Float[np.ndarray, "4 h w"]:
-    return np.ones((4, size[0] // CELL_PX, size[1] // CELL_PX), np.float32)
+        return probability, resize_linear(stale, size)
 
 
 def windows_around(tiles: Bool[np.ndarray, "rows columns"]) -> list[Window]:

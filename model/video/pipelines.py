@@ -88,7 +88,7 @@ class _FromMotion(Pipeline):
             change = self.change.complete(chunk, change, foreground, networks.foreground, on_progress)
             if change.sharp_frames:
                 masks = self._correct(chunk, change.masks, change.sharp_frames, networks)
-                tracks = self.static_tracking.track(masks, change.camera, chunk.frame_rate, change.distances_px)
+                tracks = self.static_tracking.track(masks, change.camera, chunk.frame_rate, networks.instances)
                 tracks = self.static_tracking.without_scenery(tracks, foreground, chunk.frame_rate)
                 return ChunkResult(
                     segments=masks,

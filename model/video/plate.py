@@ -30,6 +30,7 @@ _NOISE = 0.01
 _SPARSE = (..., slice(3, None, 8), slice(3, None, 8))  # the pixels from which exposure and contrast are estimated
 _SUSPECTED = 0.1  # a probability that may grow into an object within the next frames
 _NUM_PLANES = 16  # the features and one of padding, with which the transposition is three times as fast
+_STRIP_PX = 13_000  # the features of so many pixels stay in the cache
 _MARGIN = np.ones((3, 3), np.uint8)
 
 
@@ -80,6 +81,17 @@ class RunningPlate:
         self, prior: Float[np.ndarray, "h w"] | None = None, window: Window = WHOLE
     ) -> Float[np.ndarray, "rows columns c"]:
         """Return the network's input within ``window``. ``prior`` is the foreground according to other cues."""
+        rows = range(len(self._grey))[window[0]]
+        out = np.empty((*self._grey[window].shape, _NUM_PLANES), np.float32)
+        step = max(1, _STRIP_PX // out.shape[1])
+        for start in range(0, len(rows), step):
+            strip = rows[start : start + step]
+            planes = self._planes(prior, (slice(strip.start, strip.stop), window[1]))
+            # Channels last is the faster layout for convolutions, and OpenCV transposes several times as fast as torch.
+            cv2.transpose(planes.reshape(_NUM_PLANES, -1), out[start : start + step].reshape(-1, _NUM_PLANES))
+        return out
+
+    def _planes(self, prior: Float[np.ndarray, "h w"] | None, window: Window) -> Float[np.ndarray, "c rows columns"]:
         planes, grey, gain = (..., *window), self._grey[window], self.gain
         out = np.empty((_NUM_PLANES, *grey.shape), np.float32)
         colours, signed, magnitudes = out[:4], out[4:9], out[9:12]
@@ -100,8 +112,7 @@ class RunningPlate:
         np.multiply(self.probability[window], 1.5, out=out[13])
         out[14] = 0 if prior is None else 2 * prior[window] - 1
         out[NUM_FEATURES:] = 0
-        # Channels last is the faster layout for convolutions, and OpenCV transposes several times as fast as torch.
-        return np.asarray(cv2.transpose(out.reshape(_NUM_PLANES, -1))).reshape(*grey.shape, _NUM_PLANES)
+        return out
 
     def update(
         self, probability: Float[np.ndarray, "h w"], stale: Float[np.ndarray, "h w"], seconds: float

@@ -31,7 +31,7 @@ _REPORT_INTERVAL = 8  # frames
 
 @dataclass(frozen=True, kw_only=True)
 class Realtime(Pipeline):
-    """One small network against a running plate, and the tracker. It never looks at later frames."""
+    """Segments against a running plate, detects the objects, and tracks them. It never looks at later frames."""
 
     uses_flow: ClassVar[bool] = False
     reports_progress: ClassVar[bool] = False
@@ -44,7 +44,7 @@ class Realtime(Pipeline):
         """Return a new stream with these settings. The numbers are those of ``Stream``."""
         if networks.foreground is None:
             raise InputError("Realtime got no network: set Networks.foreground, or choose another preset")
-        return Stream(networks.foreground, frame_rate, self.stream, min_area_fraction)
+        return Stream(networks.foreground, frame_rate, self.stream, min_area_fraction, networks.instances)
 
     def start_shot(self) -> SegmentChunk:
         """Return a function that passes all chunks of a shot to one stream."""

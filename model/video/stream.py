@@ -9,9 +9,13 @@ from jaxtyping import Float
 
 from model.masks import Image, Region
 from model.networks.foreground_network import ForegroundNetwork
+from model.networks.instance_network import InstanceNetwork
 from model.video.camera import CameraEstimation
 from model.video.foreground import ForegroundDetection, ForegroundDetector
 from model.video.tracking._tracker import Tracker, TrackerConfig
+from model.video.tracking.detection import detect
+
+_SPECK_AREA, _MIN_TRAVEL_PX = 0.001, 1.5  # less of the frame is an object only once it has moved; a glint does not
 
 
 @dataclass(frozen=True, kw_only=True)
@@ -23,7 +27,7 @@ class StreamConfig:
     camera: CameraEstimation = field(default_factory=CameraEstimation)
     """How far the camera may shake."""
     tracker: TrackerConfig = field(default_factory=TrackerConfig)
-    """Separates the objects and assigns their ids."""
+    """Assigns the ids."""
     search_seconds: float = 0.09
     """How often the network searches the changed parts of the view for new objects: in every third frame at 25 frames
     per second. In the frames between, it only follows the objects that it knows."""
@@ -53,6 +57,7 @@ class Stream:
         frame_rate: the usual number of frames per second.
         config: the settings.
         min_area_fraction: an object is reported from the frame on in which it covers this fraction of the frame.
+        instances: folded; tells the objects of the foreground apart. With None, each connected component is one.
     """
 
     def __init__(
@@ -61,18 +66,19 @@ class Stream:
         frame_rate: float,
         config: StreamConfig | None = None,
         min_area_fraction: float = 0.0,
+        instances: InstanceNetwork | None = None,
     ) -> None:
         self._config, self._frame_rate, self._min_area = config or StreamConfig(), frame_rate, min_area_fraction
         self._detector = ForegroundDetector(
             network, self._config.detection, self._config.camera, self._config.search_seconds
         )
-        self._tracker, self._size = Tracker(self._config.tracker, frame_rate), (0, 0)
+        self._tracker, self._size = Tracker(self._config.tracker), (0, 0)
         self._id_of_track: dict[int, int] = {}
-        self._num_ids = 0
+        self._num_ids, self._instances = 0, instances
 
-    def switch_to(self, network: ForegroundNetwork) -> None:
+    def switch_to(self, network: ForegroundNetwork, instances: InstanceNetwork | None = None) -> None:
         """Use other weights from the next frame on. The plate and the tracks stay."""
-        self._detector.network = network
+        self._detector.network, self._instances = network, instances or self._instances
 
     def update(self, image: Image, seconds: float | None = None) -> StreamFrame:
         """Return the objects in the next RGB frame. The first frame has none.
@@ -83,15 +89,16 @@ class Stream:
         """
         small, seconds = self._config.detection.resize(image), seconds or 1 / self._frame_rate
         if small.shape[:2] != self._size:
-            self._tracker, self._size = Tracker(self._config.tracker, self._frame_rate), small.shape[:2]
+            self._tracker, self._size = Tracker(self._config.tracker), small.shape[:2]
             self._id_of_track = {}
         found = self._detector.update(small, seconds)
-        mask, steps = found.probability > 0.5, seconds * self._frame_rate
-        regions = self._tracker.confirmed(self._tracker.update(small, mask, found.shift_px, found.distances_px, steps))
-        regions = {number: region for number, region in regions.items() if region.area}  # a hidden track has none
-        known = self._id_of_track = {n: self._id_of_track[n] for n in self._tracker.numbers & self._id_of_track.keys()}
+        detections = detect(small, mask := found.probability > 0.5, self._instances, self._config.tracker.min_area)
+        regions = detections.divide(self._tracker.update(detections, found.shift_px, seconds))
+        tracks = {track.number: track for track in self._tracker.tracks}
+        known = self._id_of_track = {n: self._id_of_track[n] for n in tracks.keys() & self._id_of_track.keys()}
         for number, region in sorted(regions.items(), key=lambda item: -item[1].area):
-            if number not in known and region.area >= self._min_area * mask.size:
+            is_speck = region.area < _SPECK_AREA * mask.size and tracks[number].travel_px < _MIN_TRAVEL_PX
+            if number not in known and not is_speck and region.area >= self._min_area * mask.size:
                 known[number] = self._num_ids = self._num_ids + 1
         objects = {known[number]: region for number, region in regions.items() if number in known}
         return StreamFrame(

@@ -24,6 +24,7 @@ from tasks.prediction._presets import (
     baseline_preset,
     build_predictor,
     bundled_foreground,
+    bundled_instances,
     choose_preset,
     preset_of_method,
 )
@@ -52,6 +53,7 @@ __all__ = [
     "baseline_preset",
     "build_predictor",
     "bundled_foreground",
+    "bundled_instances",
     "choose_preset",
     "export_onnx",
     "footage_clip",

@@ -14,7 +14,9 @@ import torch
 from model.errors import InputError
 from model.methods import LegacyStudent, Method, MethodConfig, Student, StudentConfig, Things
 from model.networks.foreground_network import ForegroundNetwork
+from model.networks.instance_network import InstanceNetwork
 from model.networks.mask_refiner import MaskRefiner
+from model.networks.small_unet import folded
 from model.optical_flow import OpticalFlowEstimator
 from model.video import (
     CrfRefinement,
@@ -33,6 +35,7 @@ from tasks.storage import OnBytes, location
 from tasks.weights import (
     CLICK_WEIGHTS,
     FOREGROUND_NETWORK,
+    INSTANCE_NETWORK,
     MASK_REFINER,
     OBJECT_FEATURES,
     THINGS_FEATURES,
@@ -150,6 +153,7 @@ def build_predictor(
         cue=cue,
         instance_embedding=_instance_embedding(),
         foreground=_foreground(method, device),
+        instances=bundled_instances(device),
         refiner=_bundled(MaskRefiner, MASK_REFINER, device),
         sam2=read_sam2(fetch_weights(CLICK_WEIGHTS).path, device) if config.sam2 else None,
         roles=model.roles,
@@ -182,6 +186,14 @@ def bundled_foreground(device: str = "cpu") -> ForegroundNetwork:
     network = ForegroundNetwork()
     network.load_state_dict(load_state_dict(FOREGROUND_NETWORK))
     return network.folded().to(device)
+
+
+@cache
+def bundled_instances(device: str = "cpu") -> InstanceNetwork:
+    """Return the bundled detector of static cameras, ready for inference."""
+    network = InstanceNetwork()
+    network.load_state_dict(load_state_dict(INSTANCE_NETWORK))
+    return folded(network).to(device)
 
 
 @cache

@@ -3,14 +3,23 @@
 from __future__ import annotations
 
 import json
-from collections.abc import Callable, Mapping
+import logging
+from collections.abc import Callable, Iterable, Mapping
 from pathlib import Path
 from typing import Any
 
+import numpy as np
+import torch
 from torch import Tensor, nn
 
 from model.fitting import fit
+from model.muon import MuonAdamW
 from model.weights import save_state_dict
+
+logger = logging.getLogger(__name__)
+
+_LEARNING_RATE, _WEIGHT_DECAY, _WARMUP_STEPS, _DECAY_FRACTION = 4e-3, 0.03, 100, 0.8
+_CHECKPOINT_STEPS = 250
 
 
 def train_network(network: nn.Module, batch_loss: Callable[[], Tensor], **schedule: Any) -> dict[str, float]:
@@ -21,6 +30,33 @@ def train_network(network: nn.Module, batch_loss: Callable[[], Tensor], **schedu
     network.eval()
     count = max(1, len(losses) // 4)
     return {"first_loss": sum(losses[:count]) / count, "last_loss": sum(losses[-count:]) / count}
+
+
+def train_resumably(
+    network: nn.Module, losses_at: Callable[[range], Iterable[Tensor]], checkpoint: Path, num_steps: int
+) -> dict[str, float]:
+    """Like ``train_network``, but with Muon and from the last ``checkpoint``. ``losses_at`` gets the steps left."""
+    optimiser, losses = MuonAdamW(network.parameters(), weight_decay=_WEIGHT_DECAY), list[float]()
+    if checkpoint.exists():
+        state = torch.load(checkpoint, weights_only=True)
+        network.load_state_dict(state["network"])
+        optimiser.load_state_dict(state["optimiser"])
+        losses = state["losses"]
+    for step, loss in enumerate(losses_at(range(len(losses), num_steps)), len(losses)):
+        optimiser.zero_grad()
+        loss.backward()
+        torch.nn.utils.clip_grad_norm_(network.parameters(), 2.0)
+        factor = min(1.0, (step + 1) / _WARMUP_STEPS, (1 - step / num_steps) / _DECAY_FRACTION)
+        optimiser.param_groups[0]["lr"] = _LEARNING_RATE * factor
+        optimiser.step()
+        losses.append(loss.item())
+        if len(losses) % _CHECKPOINT_STEPS == 0:
+            logger.info("step %d of %d: loss %.3f", len(losses), num_steps, np.mean(losses[-_CHECKPOINT_STEPS:]))
+            state = {"network": network.state_dict(), "optimiser": optimiser.state_dict(), "losses": losses}
+            torch.save(state, checkpoint.with_suffix(".partial"))
+            checkpoint.with_suffix(".partial").replace(checkpoint)
+    quarter = max(1, len(losses) // 4)
+    return {"first_loss": float(np.mean(losses[:quarter])), "last_loss": float(np.mean(losses[-quarter:]))}
 
 
 def save_network(network: nn.Module, path: Path, recipe: Mapping[str, Any]) -> None:

@@ -2,8 +2,7 @@
 
 from __future__ import annotations
 
-import logging
-from collections.abc import Mapping
+from collections.abc import Iterator, Mapping
 from functools import cache
 from itertools import count, islice
 from pathlib import Path
@@ -14,21 +13,16 @@ import torch
 
 from model.fitting import seeded
 from model.masks import Image, downscale
-from model.muon import MuonAdamW
 from model.networks.foreground_network import ForegroundNetwork
 from model.video import VideoPredictor
 from tasks.footage import DecodeOptions, discover, iterate_frames, probe
 from tasks.footage.rendering.cameras import CameraScene, LabelledVideo, Material, cut_outs
 from tasks.prediction import PredictorSpec
-from tasks.recipes._small_networks import save_network
+from tasks.recipes._small_networks import save_network, train_resumably
 from tasks.training.data import DisturbedEpisode, Episode, play_frame
-
-logger = logging.getLogger(__name__)
 
 NUM_STEPS = 20_000
 _BATCH_SIZE, _NUM_EPISODES = 12, 240
-_LEARNING_RATE, _WEIGHT_DECAY, _WARMUP_STEPS, _DECAY_FRACTION = 4e-3, 0.03, 100, 0.8
-_CHECKPOINT_STEPS = 250
 _MAX_FRAMES, _MAX_SIDE_PX, _PHOTO_STRIDE = 160, 480, 24
 
 
@@ -69,34 +63,18 @@ def train_foreground_network(
     """Train from the last ``checkpoint``, if there is one, and save the network to ``path``."""
     with seeded(0):
         network = ForegroundNetwork().to(memory_format=torch.channels_last)
-    optimiser, losses = MuonAdamW(network.parameters(), weight_decay=_WEIGHT_DECAY), list[float]()
-    if checkpoint.exists():
-        state = torch.load(checkpoint, weights_only=True)
-        network.load_state_dict(state["network"])
-        optimiser.load_state_dict(state["optimiser"])
-        losses = state["losses"]
-    rng, seeds = np.random.default_rng(len(losses)), count(len(losses) << 16)
+    metrics = train_resumably(network, lambda steps: _losses(network, material, steps), checkpoint, num_steps)
+    save_network(network.eval(), path, {**recipe, "num_steps": num_steps, **metrics})
+    return metrics
+
+
+def _losses(network: ForegroundNetwork, material: Material, steps: range) -> Iterator[torch.Tensor]:
+    rng, seeds = np.random.default_rng(steps.start), count(steps.start << 16)
     episodes: list[Episode | None] = [None] * _NUM_EPISODES
-    for step in range(len(losses), num_steps):
+    for step in steps:
         batch = []
         for slot in rng.choice(_NUM_EPISODES, _BATCH_SIZE, replace=False):
             if (episode := episodes[slot]) is None or episode.is_finished:
                 episode = episodes[slot] = DisturbedEpisode(CameraScene(next(seeds), material), rng)
             batch.append(episode)
-        loss = play_frame(network, batch, as_mosaics=step % 2 == 1).total
-        optimiser.zero_grad()
-        loss.backward()
-        torch.nn.utils.clip_grad_norm_(network.parameters(), 2.0)
-        factor = min(1.0, (step + 1) / _WARMUP_STEPS, (1 - step / num_steps) / _DECAY_FRACTION)
-        optimiser.param_groups[0]["lr"] = _LEARNING_RATE * factor
-        optimiser.step()
-        losses.append(loss.item())
-        if len(losses) % _CHECKPOINT_STEPS == 0:
-            logger.info("step %d of %d: loss %.3f", len(losses), num_steps, np.mean(losses[-_CHECKPOINT_STEPS:]))
-            state = {"network": network.state_dict(), "optimiser": optimiser.state_dict(), "losses": losses}
-            torch.save(state, checkpoint.with_suffix(".partial"))
-            checkpoint.with_suffix(".partial").replace(checkpoint)
-    quarter = max(1, len(losses) // 4)
-    metrics = {"first_loss": float(np.mean(losses[:quarter])), "last_loss": float(np.mean(losses[-quarter:]))}
-    save_network(network.eval(), path, {**recipe, "num_steps": num_steps, **metrics})
-    return metrics
+        yield play_frame(network, batch, as_mosaics=step % 2 == 1).total

@@ -16,6 +16,7 @@ from tasks.storage import location
 from tasks.weights import (
     CLICK_WEIGHTS,
     FOREGROUND_NETWORK,
+    INSTANCE_NETWORK,
     MASK_REFINER,
     MOTION_MODEL,
     NAMED_WEIGHTS,
@@ -27,11 +28,13 @@ from tasks.weights import (
 def bundled_checkpoints(config: PredictorConfig, method: MethodConfig) -> list[Path]:
     """Return the bundled files and model folders that a preset runs besides a model of ``method``."""
     pipeline = config.pipeline
+    subtracts = getattr(pipeline, "subtracts_background", False) and getattr(pipeline, "camera", None)
     is_used = {
         MOTION_MODEL: pipeline.uses_objectness and method.predictor != "motion",
         THINGS_MODEL: pipeline.uses_objectness and method.predictor != "objectness",
         OBJECT_FEATURES: pipeline.uses_objectness,
-        FOREGROUND_NETWORK: getattr(pipeline, "subtracts_background", False) and getattr(pipeline, "camera", None),
+        FOREGROUND_NETWORK: subtracts,
+        INSTANCE_NETWORK: subtracts or pipeline.is_causal,
         MASK_REFINER: isinstance(config.refinement, LearnedRefinement),
     }
     return [path for path, used in is_used.items() if used]

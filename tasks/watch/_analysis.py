@@ -2,13 +2,17 @@
 
 from __future__ import annotations
 
+import math
 from collections import deque
 from collections.abc import Callable, Iterable
 from concurrent.futures import Future, ThreadPoolExecutor
 from dataclasses import dataclass
 from functools import partial
 
-from model.masks import Image, Region
+import cv2
+import numpy as np
+
+from model.masks import Image, Region, components
 from model.video.foreground import ForegroundDetection
 from model.video.stream import Stream, StreamConfig, StreamFrame
 from tasks.decoding import FeedFrame, Packet, PacketFormat, mux_clip
@@ -27,6 +31,7 @@ _MAX_LEAD_SECONDS = 12.0  # of a clip, before the event was confirmed; an object
 _MAX_CLIP_SECONDS = 120.0
 _MAX_WAITING_JOBS = 16  # of the muxing thread; with more, the analysis waits
 _MIN_PAUSE_SECONDS = 10.0  # between two frames; it ends the open events
+_THIN_RATIO, _MAX_THIN = 7.0, 0.06  # length over thickness, and thickness as a fraction of the frame
 _QUIET_FPS = 3.0
 _QUIET_AFTER_SECONDS = 2.0
 
@@ -65,7 +70,7 @@ class Analysis:
         max_pixels = camera.settings.max_pixels or model.max_pixels or ForegroundDetection.max_pixels
         config = StreamConfig(detection=ForegroundDetection(max_pixels=max_pixels))
         self._stream, self._detector = (
-            Stream(model.network, camera.settings.fps, config),
+            Stream(model.network, camera.settings.fps, config, instances=model.instances),
             EventDetector(camera.settings),
         )
         self._buffer, self._events = PacketBuffer(), list[_OpenEvent]()
@@ -91,7 +96,7 @@ class Analysis:
         """Analyse a frame. The model and the regions may differ from those of the previous frame."""
         if model is not self._model:
             self._model = model
-            self._stream.switch_to(model.network)
+            self._stream.switch_to(model.network, model.instances)
         if self._seconds is None:
             self._began = self._last_object = self._last_event = moment.seconds
         step = None if self._seconds is None else max(1e-3, moment.seconds - self._seconds)
@@ -102,8 +107,9 @@ class Analysis:
         self._step = step or self._step
         found = self._stream.update(frame.image, step)
         size = found.probability.shape
+        thin = _thin_objects(found)
         sightings = {
-            n: _sighting(region, size, found.confidence[n]) for n, region in found.objects.items() if region.area
+            n: _sighting(each, size, found.confidence[n], is_thin=n in thin) for n, each in found.objects.items()
         }
         started, ended = self._detector.update(moment, sightings, found.alive, regions)
         for number, track in self._detector.tracks.items():
@@ -198,7 +204,20 @@ class Analysis:
             self._submit(partial(self._send_sample, path, self._buffer.cut(start, moment.seconds)))
 
 
-def _sighting(region: Region, size: tuple[int, ...], confidence: float) -> Sighting:
+def _thin_objects(found: StreamFrame) -> set[int]:
+    """Return the objects that lie mostly on connected components in the shape of a thread."""
+    if not found.objects:
+        return set()
+    (labels, parts), is_thin = components(found.probability > 0.5, 1), [False]
+    for part in parts:
+        thickness = 2 * cv2.distanceTransform(np.pad(part.mask, 1).view(np.uint8), cv2.DIST_L2, 3).max() - 1
+        length = math.hypot(*part.mask.shape)
+        is_line = part.area < 1.2 * thickness * length  # unlike a row of people
+        is_thin.append(is_line and thickness < min(length / _THIN_RATIO, _MAX_THIN * math.sqrt(labels.size)))
+    return {n for n, each in found.objects.items() if np.take(is_thin, labels[each.box][each.mask]).mean() > 0.5}
+
+
+def _sighting(region: Region, size: tuple[int, ...], confidence: float, *, is_thin: bool) -> Sighting:
     (rows, columns), (left, top, width, height), (x, y) = size, region.xywh, region.centre.tolist()
     box = left / columns, top / rows, width / columns, height / rows
-    return Sighting(box, ((x + 0.5) / columns, (y + 0.5) / rows), region.area / (rows * columns), confidence)
+    return Sighting(box, ((x + 0.5) / columns, (y + 0.5) / rows), region.area / (rows * columns), confidence, is_thin)

@@ -4,12 +4,13 @@ from __future__ import annotations
 
 import re
 from collections.abc import Callable
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 
 from model.methods import Student
 from model.networks.foreground_network import ForegroundNetwork
+from model.networks.instance_network import InstanceNetwork
 from tasks.errors import GwmError, InputError
-from tasks.prediction import bundled_foreground
+from tasks.prediction import bundled_foreground, bundled_instances
 from tasks.registry import camera_model_name, find_alias, load_model, read_experiment, resolve_model
 from tasks.settings import Settings
 from tasks.storage import location
@@ -20,10 +21,11 @@ _ALIAS = re.compile(r"models:/([^/@']+)@([^/@]+)")
 
 @dataclass(frozen=True, kw_only=True, eq=False)
 class WatchModel:
-    """A network that is ready for a stream. ``max_pixels`` is its working resolution, unless that is the default."""
+    """The networks of a stream. ``max_pixels`` is their working resolution, unless that is the default."""
 
     name: str
     network: ForegroundNetwork
+    instances: InstanceNetwork = field(default_factory=bundled_instances)
     max_pixels: int | None = None
 
 

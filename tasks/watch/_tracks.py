@@ -4,11 +4,14 @@ from __future__ import annotations
 
 import math
 import uuid
+from collections import deque
 from collections.abc import Collection, Mapping
+from statistics import median
 from typing import Literal, NamedTuple
 
 from pydantic import BaseModel, ConfigDict, Field
 
+from model.masks.boxes import translation
 from tasks.watch._records import Crossing, Event, TimeSource, file_name, local_time
 from tasks.watch._regions import Line, LineCounter, Point, Regions, contains
 
@@ -16,7 +19,13 @@ _MAX_PATH_POINTS = 100
 _MAX_CROSSINGS = 1000  # of one object, such as an animal in a cage
 _MAX_SIZE = 0.1  # larger objects count as this size in distances, or they would have to cross half of the frame
 _MIN_SIZE = 0.02  # smaller ones likewise, since the outline of a speck jitters by more than its size
+_THIN_FRACTION, _THIN_SIZE = 0.25, 0.2  # an object that is thin in this many sightings counts as this size
+_STEADY_AREA = 0.8  # the ratio between two sightings that show the same part of an object
+_REMNANT = 0.1  # of an object's recent area: so little of it does not tell where it stands
+_DEPTH_FRAMES, _STEADY_DEPTH = 9, 0.2  # of the distance from the centroid to the ground: its window and tolerance
 _LINE_MARGIN = 0.3  # object sizes
+_MIN_BRIEF_FRAMES = 3  # of an object that was seen for less than min_seconds
+_MAX_UNSEEN_SECONDS = 0.5  # a longer step between two frames is a gap
 _ZONE_FRAMES = 2  # consecutive ones, before an object has entered a zone
 
 
@@ -26,7 +35,7 @@ class EventRules(BaseModel):
     model_config = ConfigDict(frozen=True, extra="forbid")
 
     min_seconds: float = Field(default=0.5, ge=0, le=10)
-    """For which the object has been tracked."""
+    """For which the object has been in view. The time to the analysed frames before and after counts in its favour."""
     min_confidence: float = Field(default=0.8, ge=0, le=1)
     """Of its masks, on average."""
     min_distance: float = Field(default=1.0, ge=0)
@@ -55,6 +64,14 @@ class Sighting(NamedTuple):
     centre: Point
     area: float
     confidence: float
+    is_thin: bool = False
+    """Whether it is shaped like a thread or a stalk."""
+
+    @property
+    def edges(self) -> tuple[float, float, float, float]:
+        """Left, top, right and bottom."""
+        left, top, width, height = self.box
+        return left, top, left + width, top + height
 
     @property
     def foot(self) -> Point:
@@ -72,11 +89,14 @@ class Sighting(NamedTuple):
 class Track:
     """What is known about one object. Its memory is bounded, however long the object stays."""
 
-    def __init__(self, number: int, moment: Moment, sighting: Sighting) -> None:
+    def __init__(self, number: int, moment: Moment, sighting: Sighting, unseen_seconds: float = 0.0) -> None:
+        self._unseen_seconds = unseen_seconds
         self.number, self.first, self.last_seconds, self.best = number, moment, moment.seconds, sighting
         self.confirmed_seconds: float | None = None
         """When it became an event."""
         self._origin, self._area, self._confidence_sum, self._num_frames = sighting.centre, 0.0, 0.0, 0
+        self._num_thin, self._glide, self._recent_area = 0, (0.0, 0.0), 0.0
+        self._depths = deque[float](maxlen=_DEPTH_FRAMES)
         self._path: list[tuple[float, float, float]] = []
         self._path_step, self._last, self._suffix = 0.01, sighting, uuid.uuid4().hex[:8]
         self._zones: list[str] = []
@@ -88,11 +108,28 @@ class Track:
     def _size(self) -> float:
         return min(_MAX_SIZE, max(_MIN_SIZE, math.sqrt(self._area)))
 
+    @property
+    def _distance(self) -> float:
+        """How far it has moved, in its sizes.
+
+        A swaying thread is found in ever different pieces, so its centre wanders. A thin object must move whole.
+        """
+        if self._num_thin > _THIN_FRACTION * self._num_frames:
+            return math.hypot(*self._glide) / _THIN_SIZE
+        return math.dist(self._origin, self._last.centre) / self._size
+
     def observe(self, seconds: float, sighting: Sighting, regions: Regions) -> None:
         """Add a sighting, including the first."""
+        self._num_thin += sighting.is_thin
+        if min(sighting.area, self._last.area) > _STEADY_AREA * max(sighting.area, self._last.area):
+            x, y = translation(self._last.edges, sighting.edges)
+            self._glide = self._glide[0] + x, self._glide[1] + y
         self.last_seconds, self._last, self._area = seconds, sighting, max(self._area, sighting.area)
         self._confidence_sum, self._num_frames = self._confidence_sum + sighting.confidence, self._num_frames + 1
         self.best = max(self.best, sighting, key=lambda each: each.prominence)
+        self._recent_area = max(sighting.area, _STEADY_AREA * self._recent_area)
+        if sighting.area < _REMNANT * self._recent_area:
+            return
         if not self._path or math.dist(self._path[-1][1:], sighting.foot) >= self._path_step:
             self._path.append((seconds, *sighting.foot))
         if len(self._path) >= _MAX_PATH_POINTS:
@@ -101,8 +138,23 @@ class Track:
         self._frames_in_zone = {name: self._frames_in_zone.get(name, 0) + 1 for name in inside}
         self._zones += [n for n in inside if self._frames_in_zone[n] >= _ZONE_FRAMES and n not in self._zones]
         self._counters = {key: self._counters.get(key) or LineCounter(key[1]) for key in regions.lines.items()}
-        for (name, _), counter in self._counters.items():
-            self._note(name, counter.update(seconds, sighting.foot, _LINE_MARGIN * self._size))
+        if ground := self._ground(sighting):
+            for (name, _), counter in self._counters.items():
+                self._note(name, counter.update(seconds, ground, _LINE_MARGIN * self._size))
+
+    def _ground(self, sighting: Sighting) -> Point | None:
+        """Return the point that crosses lines; None if a small object's height has jumped, as when its legs are hidden.
+
+        The point lies below the centroid, which a trailing arm does not hold back as it does the box.
+        """
+        (_, top, _, bottom), (x, y) = sighting.edges, sighting.centre
+        if top <= 0 or bottom >= 0.999:
+            self._depths.clear()
+            return x, sighting.foot[1]
+        self._depths.append(depth := bottom - y)
+        usual = median(self._depths)
+        is_steady = math.isclose(depth, usual, rel_tol=_STEADY_DEPTH)
+        return (x, min(y + usual, 0.999)) if is_steady or sighting.area > _MAX_SIZE**2 else None
 
     def end(self) -> None:
         """Count the lines that the object had crossed by less than the margin when it was last seen."""
@@ -115,10 +167,13 @@ class Track:
 
     def satisfies(self, rules: EventRules) -> bool:
         """Return whether the object has lasted, moved and convinced the network enough to be an event."""
+        seconds = self.last_seconds - self.first.seconds
+        if self._num_frames >= _MIN_BRIEF_FRAMES:  # it came after the frame before, and may stay until the next
+            seconds += self._unseen_seconds + 0.9 * seconds / (self._num_frames - 1)
         return (
-            self.last_seconds - self.first.seconds >= rules.min_seconds - 1e-3
+            seconds >= rules.min_seconds - 1e-3
             and self._confidence_sum >= rules.min_confidence * self._num_frames
-            and math.dist(self._origin, self._last.centre) >= rules.min_distance * self._size
+            and self._distance >= rules.min_distance
             and self._area >= rules.min_size
             and bool(self._zones or self._crossings or not rules.require_zone)
         )
@@ -155,7 +210,7 @@ class EventDetector:
     """Follows the tracks of one camera, and reports those that become events and the events that end."""
 
     def __init__(self, rules: EventRules) -> None:
-        self._rules = rules
+        self._rules, self._seconds = rules, math.inf
         self.tracks: dict[int, Track] = {}
 
     def update(
@@ -169,11 +224,12 @@ class EventDetector:
             alive: The ids that the tracker may still show again.
             regions: They may change from frame to frame.
         """
-        started = []
+        started, step = [], min(_MAX_UNSEEN_SECONDS, max(0.0, moment.seconds - self._seconds))
+        self._seconds = moment.seconds
         for number, sighting in sightings.items():
             if any(contains(polygon, sighting.centre) for polygon in regions.ignore.values()):
                 continue
-            track = self.tracks[number] = self.tracks.get(number) or Track(number, moment, sighting)
+            track = self.tracks[number] = self.tracks.get(number) or Track(number, moment, sighting, step)
             track.observe(moment.seconds, sighting, regions)
             if track.confirmed_seconds is None and track.satisfies(self._rules):
                 track.confirmed_seconds = moment.seconds

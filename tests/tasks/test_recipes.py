@@ -22,6 +22,7 @@ from tasks.experiment import load_experiment
 from tasks.recipes.click_network import train_click_network
 from tasks.recipes.data import verify_clips
 from tasks.recipes.foreground_network import read_material, train_foreground_network
+from tasks.recipes.instance_network import train_instance_network
 from tasks.recipes.mask_refiner import train_mask_refiner
 from tasks.recipes.motion_model import Stage, train_motion_model
 from tasks.recipes.object_features import composite, train_object_features
@@ -29,7 +30,15 @@ from tasks.registry import load_model
 from tasks.review.local_edits import build_network
 from tasks.settings import Settings
 from tasks.storage import location
-from tasks.weights import CLICK_NETWORK, FOREGROUND_NETWORK, GWM_MODEL, MASK_REFINER, OBJECT_FEATURES, THINGS_MODEL
+from tasks.weights import (
+    CLICK_NETWORK,
+    FOREGROUND_NETWORK,
+    GWM_MODEL,
+    INSTANCE_NETWORK,
+    MASK_REFINER,
+    OBJECT_FEATURES,
+    THINGS_MODEL,
+)
 from tasks.weights.features import fetch_backbone
 from tests.shared import SHARED, shared_or_skip
 from tests.tasks.support.checkpoints import save_small_vit
@@ -154,11 +163,24 @@ def test_the_refiner_learns_from_synthetic_scenes(results: Path, tmp_path: Path)
 
 @pytest.mark.slow
 def test_the_foreground_network_learns_and_resumes(results: Path, tmp_path: Path, monkeypatch) -> None:
-    for name, value in {"_BATCH_SIZE": 4, "_NUM_EPISODES": 4, "_WARMUP_STEPS": 1, "_CHECKPOINT_STEPS": 20}.items():
-        monkeypatch.setattr(f"tasks.recipes.foreground_network.{name}", value)
+    for name in ("_BATCH_SIZE", "_NUM_EPISODES"):
+        monkeypatch.setattr(f"tasks.recipes.foreground_network.{name}", 4)
+    for name, value in {"_WARMUP_STEPS": 1, "_CHECKPOINT_STEPS": 20}.items():
+        monkeypatch.setattr(f"tasks.recipes._small_networks.{name}", value)
     material = read_material({str(tmp_path / "red"): "", str(tmp_path / "blue"): "scenery"}, tmp_path / "labels")
     out, checkpoint = tmp_path / FOREGROUND_NETWORK.name, tmp_path / "checkpoint.pt"
     metrics = train_foreground_network(material, out, checkpoint, {}, 20)
     assert metrics["last_loss"] < metrics["first_loss"]
     assert load_state_dict(out).keys() == load_state_dict(FOREGROUND_NETWORK).keys()
     assert train_foreground_network(material, out, checkpoint, {}, 21)["first_loss"] == metrics["first_loss"]
+
+
+@pytest.mark.slow
+def test_the_instance_network_learns(tmp_path: Path, monkeypatch) -> None:
+    monkeypatch.setattr("tasks.recipes._small_networks._WARMUP_STEPS", 1)
+    monkeypatch.setattr("tasks.recipes.instance_network._NUM_TILES", 8)
+    image, mask = np.random.default_rng(0).integers(0, 256, (90, 160, 3), np.uint8), np.zeros((90, 160), bool)
+    mask[20:60, 30:45], out = True, tmp_path / INSTANCE_NETWORK.name
+    metrics = train_instance_network([("people", [(image, mask)])], out, tmp_path / "checkpoint.pt", {}, 20)
+    assert metrics["last_loss"] < 0.9 * metrics["first_loss"]
+    assert load_state_dict(out).keys() == load_state_dict(INSTANCE_NETWORK).keys()

@@ -13,7 +13,7 @@ from torch import Tensor
 
 from model.masks import Image, components, resize_fast, resize_linear
 from model.masks.soft import resize_mask
-from model.networks.foreground_network import CELL_PX, ForegroundNetwork
+from model.networks.foreground_network import ForegroundNetwork
 from model.video._chunk import Chunk, OnProgress
 from model.video._spool import FrameSpool, ProbabilitySpool
 from model.video.background import estimate_background, evenly_spaced
@@ -23,7 +23,6 @@ from model.video.scene_context import SceneContext
 
 _STILL_SECONDS = 0.5  # the time that is assumed between stills
 _MOSTLY = 0.8  # of the prior
-_DISTANCE_UNIT_PX = 1024.0  # a spool stores values up to 1
 
 
 @dataclass(frozen=True, kw_only=True, eq=False)
@@ -33,13 +32,8 @@ class Change:
     camera: CameraMotion
     """The chunk's, with its images at the resolution of ``masks``."""
     masks: ProbabilitySpool
-    boxes: ProbabilitySpool = field(default_factory=ProbabilitySpool)
     sharp_frames: frozenset[int] = frozenset()
     """The frames whose masks come from the plate. The others show a close-up or a moving camera, and need refining."""
-
-    def distances_px(self, frame: int) -> Float[np.ndarray, "4 h w"] | None:
-        """Return the boxes of a frame, as in ``Detection``, if its mask comes from the plate."""
-        return _DISTANCE_UNIT_PX * self.boxes[frame].numpy() if frame in self.sharp_frames else None
 
 
 @dataclass(frozen=True, kw_only=True)
@@ -90,26 +84,23 @@ class BackgroundSubtraction:
         self, chunk: Chunk, first: Change, prior: Float[Tensor, "t h w"], network: ForegroundNetwork, done: OnProgress
     ) -> Change:
         """Return the foreground of every frame, given that of ``find`` and that of the other cues."""
-        masks, boxes, sharp = ProbabilitySpool(), ProbabilitySpool(), set[int]()
+        masks, sharp = ProbabilitySpool(), set[int]()
         for stretch in first.camera.stretches:
             size, own = stretch.images[0].shape[:2], prior[stretch.frames.start : stretch.frames.stop]
             detections = self._both_ways(chunk, stretch, first, own, network) if stretch.is_static else None
             for frame, mask in zip(stretch.frames, own, strict=True):
                 if detections is None:
                     masks.extend([resize_mask(mask, size)])
-                    boxes.extend([torch.zeros(4, size[0] // CELL_PX, size[1] // CELL_PX)])
                 else:
-                    probability, distances = next(detections)
-                    masks.extend([probability])
-                    boxes.extend([distances])
+                    masks.extend([next(detections)])
                     sharp.add(frame)
                 done(len(masks) / len(chunk))
-        return Change(camera=first.camera, masks=masks, boxes=boxes, sharp_frames=frozenset(sharp))
+        return Change(camera=first.camera, masks=masks, sharp_frames=frozenset(sharp))
 
     def _both_ways(
         self, chunk: Chunk, stretch: Stretch, first: Change, prior: Float[Tensor, "t h w"], network: ForegroundNetwork
-    ) -> Iterator[tuple[Float[Tensor, "H W"], Float[Tensor, "4 h w"]]] | None:
-        """Return the mean masks and boxes of a backward and a forward run; None for a close-up."""
+    ) -> Iterator[Float[Tensor, "H W"]] | None:
+        """Return the mean masks of a backward and a forward run; None for a close-up."""
         context, images = SceneContext(stretch), stretch.images
 
         def prior_at(index: int) -> Float[np.ndarray, "H W"]:
@@ -128,12 +119,9 @@ class BackgroundSubtraction:
             detector.start_from(background, zip(samples, objects, strict=True), images[indices[0]])
             return (detector.update(images[index], seconds, prior_at(index)) for index in indices)
 
-        masks, boxes = ProbabilitySpool(), ProbabilitySpool()
-        for each in run(range(len(images))[::-1]):
-            masks.extend([torch.from_numpy(each.probability)])
-            boxes.extend([torch.from_numpy(each.distances_px / _DISTANCE_UNIT_PX)])
+        backward = ProbabilitySpool(torch.from_numpy(each.probability) for each in run(range(len(images))[::-1]))
         forward = enumerate(run(range(len(images))), 1)
-        return (_averaged(each, masks.group(-count), boxes[-count]) for count, each in forward)
+        return ((torch.from_numpy(each.probability) + backward.group(-count)) / 2 for count, each in forward)
 
     def _detector(self, network: ForegroundNetwork) -> ForegroundDetector:
         return ForegroundDetector(network, self.detection, CameraEstimation())
@@ -152,14 +140,6 @@ def confirmed_motion(motion: Float[Tensor, "t h w"], change: Change) -> tuple[Te
         is_kept[0] = True
         kept[frame] *= torch.from_numpy(is_kept[labels]).view(motion.shape[1:])
     return kept, changes
-
-
-def _averaged(
-    first: Detection, mask: Float[Tensor, "H W"], boxes: Float[Tensor, "4 h w"]
-) -> tuple[Float[Tensor, "H W"], Float[Tensor, "4 h w"]]:
-    own, cells = torch.from_numpy(first.probability), np.s_[CELL_PX // 2 :: CELL_PX, CELL_PX // 2 :: CELL_PX]
-    weight = (own[cells] + 1e-3) / (own[cells] + mask[cells] + 2e-3)
-    return (own + mask) / 2, torch.lerp(boxes, torch.from_numpy(first.distances_px / _DISTANCE_UNIT_PX), weight)
 
 
 def _frame_seconds(chunk: Chunk) -> float:

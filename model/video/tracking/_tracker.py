@@ -1,293 +1,219 @@
-"""An online multi-object tracker on foreground masks, in the manner of SORT: predict, associate, update.
+"""Online tracking by detection, on motion and appearance, in the manner of Deep SORT (Wojke et al., 2017).
 
-Each frame takes four steps: the masks of all tracks are propagated by Lucas-Kanade optical flow, or by their velocity
-where that fits better; connected components are assigned to visible tracks, and the remaining ones to lost tracks
-(Hungarian algorithm); a component that several tracks have entered is split among them; and components without a
-track start new ones.
+A Kalman filter predicts each box, and the Hungarian algorithm matches tracks to detections by log-likelihood ratios.
+As in ByteTrack (Zhang et al., 2022), a weak detection can continue a track. Lengths are multiples of an object's size,
+the square root of its box's area.
 """
 
 from __future__ import annotations
 
-from dataclasses import dataclass, field
+import math
+from dataclasses import dataclass
 
-import cv2
 import numpy as np
-from numpy.typing import NDArray
+from jaxtyping import Float
 
-from model.masks import Ids, Image, Region, components, regions_in
-from model.video._chunk import frames_in
-from model.video.tracking._boxes import BoxVoting
+from model.masks.boxes import Box, box_areas, box_iou, intersections, translation, union
+from model.video.tracking.detection import Detections
 from model.video.tracking.identities import assign
 
-_FLOW_POINTS = 16  # per track
-_MAX_FLOW_ERROR = 25.0  # mean grey level difference of a tracked window
-_GOOD_FIT, _FLOW_PREFERENCE = 0.7, 0.1  # IoU of a propagated mask with a component, and the bonus for optical flow
-_MIN_RELATIVE_OVERLAP = 0.1  # of a track's largest overlap; with less, a component is a speck at its edge
-_AREA_DECAY = 0.6  # per second
-_MOMENTUM = 0.7  # of velocity and appearance
+# The filter: standard deviations, and how it adapts.
+_NOISE = 0.1  # of a detection's position
+_ACCELERATION = 0.3  # of the velocity after a second
+_SPEED_ERROR = 0.15  # per length moved
+_FIRST_SPEED, _FIRST_STEP = 2.0, 0.5  # of a new track: per second, and at least per frame
+_MANOEUVRE = 3.0  # how much an unexpected error widens the covariance
+_SURE_SCORE = 0.75  # a detection with less counts far less
+_SHAPE_SECONDS, _COLOUR_SECONDS, _REACH_SECONDS = 0.25, 0.7, 1.0  # time constants
+_MIN_SIZE_PX = 10.0  # the boxes of smaller objects are no more precise
+
+# The log-likelihood ratio of a match: its value without any difference, and the weights of its terms.
+_PERFECT, _SHAPE, _COLOUR, _IOU, _SCORE, _TENTATIVE = 9.0, 5.0, 25.0, 2.0, 2.0, 3.0
+_OVERLAP, _CURRENT_SECONDS = 3.0, 0.21  # its least value per IoU, for a track that was detected so recently
+_HALF_BRIGHTNESS = np.eye(3) - 0.5 / 3  # the light changes brightness more than hue
+
+_SPLIT_SCORE = 0.65  # with less, a track takes far longer to get a share of the component of another
+_COAST_SECONDS = 0.3  # for which a track without a detection keeps its pixels
+_INSIDE, _PART_EVIDENCE = 0.7, 0.4  # a detection that lies this far within a track's reach counts this much
 
 
 @dataclass(frozen=True, kw_only=True)
 class TrackerConfig:
-    """The thresholds of the multi-object tracker. Sizes are the square root of an area."""
+    """The thresholds of the multi-object tracker."""
 
     min_area: float = 0.00008
     """Components below this fraction of the frame are ignored."""
-    max_distance: float = 1.0
-    """Without overlap, a component matches a track within this many object sizes of its predicted centre."""
-    min_coverage: float = 0.4
-    """A track shares a component, or is its parent, if their overlap is this fraction of the smaller one."""
-    confirmation_seconds: float = 0.25
-    """A track that was separate for less time is a fragment: it is merged into the track that it joins."""
-    max_lost_seconds: float = 1.25
-    """A track ends after this long without a component, or when it leaves the frame."""
-    min_similarity: float = 0.7
-    """Bhattacharyya coefficient of colour histograms above which a lost track is re-identified."""
-    voting: BoxVoting = field(default_factory=BoxVoting)
-    """Separates the objects of a connected component."""
+    min_score: float = 0.48
+    """A detection with a lower score starts no track on foreground that another track explains."""
+    confirmation_seconds: float = 0.2
+    """A new track takes pixels from other tracks once it has been detected for this long."""
+    max_lost_seconds: float = 2.0
+    """A track ends after this long without a detection, or when it leaves the frame."""
 
 
 @dataclass(kw_only=True, eq=False)
 class Track:
-    """One object. ``region`` is its last observed mask, and ``offset`` its estimated displacement since then."""
+    """One object. Both axes of its filter share the ``covariance``: of position, position by velocity, and velocity."""
 
     number: int
-    region: Region
-    appearance: NDArray[np.float64]
-    parent: int | None = None
-    """The track from which it split."""
-    velocity: NDArray[np.float64] = field(default_factory=lambda: np.zeros(2))
-    offset: NDArray[np.float64] = field(default_factory=lambda: np.zeros(2))
-    flow: NDArray[np.float64] | None = None
-    """Its optical flow into the current frame, if the foreground confirms it."""
-    separate_frames: int = 1
-    lost_frames: int = 0
-    duplicate_frames: int = 0
-    """For how many frames in a row its pixels have voted for the box of a larger track in the same component."""
-    full_area: float = 0.0
-    """Its recent maximum area. With much less it is partly hidden, and its flow is unreliable."""
+    box: Box
+    reach: Box
+    """Contains its box, and shrinks slowly. What is detected inside is at first taken for a part of it."""
+    origin: Box
+    appearance: Float[np.ndarray, " d"]
+    velocity: Float[np.ndarray, " 4"]
+    covariance: tuple[float, float, float]
+    detection: int | None
+    """Its detection in the current frame."""
+    num_detections: int = 1
+    evidence_seconds: float = 0.0
+    lost_seconds: float = 0.0
+    is_confirmed: bool = False
+    is_cut: bool = False
+
+    @property
+    def travel_px(self) -> float:
+        """How far its box has moved as a whole. One that only grows or shrinks has not."""
+        return math.hypot(*translation(self.origin.tolist(), self.box.tolist()))
+
+    def predict(self, shift: Float[np.ndarray, " 4"], seconds: float) -> None:
+        """Move on to the next frame."""
+        (position, mixed, speed), noise = self.covariance, _ACCELERATION**2 * seconds
+        position += seconds * (2 * mixed + seconds * (speed + noise / 3))
+        self.covariance = position, mixed + seconds * (speed + noise / 2), speed + noise
+        self.box, self.detection = self.box + shift + seconds * self.velocity, None
+        self.reach = self.reach + (shift if self.is_cut else shift + seconds * self.velocity)
+        self.origin, self.lost_seconds = self.origin + shift, self.lost_seconds + seconds
+
+    def correct(self, found: Detections, index: int, error: Float[np.ndarray, " 4"], *, is_cut: bool) -> None:
+        """Take a detection that lies ``error`` from the prediction. The frame's border may cut it."""
+        (position, mixed, speed), seconds = self.covariance, self.lost_seconds
+        self.detection, self.lost_seconds, self.num_detections = index, 0.0, self.num_detections + 1
+        score, (left, top, right, bottom) = float(found.scores[index]), found.boxes[index].tolist()
+        surprise = float(error @ error) / 2 / ((right - left) * (bottom - top) + _MIN_SIZE_PX**2)
+        turn = _MANOEUVRE * score**2 * max(0.0, surprise - 2 * (position + _NOISE**2))  # as when a fly darts off
+        position, mixed, speed = position + turn, mixed + 2 * turn, speed + 16 * turn
+        trust = min(1.0, score / _SURE_SCORE) ** 4
+        gain, speed_gain = (each / (position + _NOISE**2 / trust) for each in (position, mixed))
+        self.covariance = (1 - gain) * position, (1 - gain) * mixed, speed - speed_gain * mixed
+        shape, colour = (
+            max(1 / self.num_detections, trust * min(0.5, seconds / each)) for each in (_SHAPE_SECONDS, _COLOUR_SECONDS)
+        )
+        box = found.boxes[index]
+        self.box = box if is_cut else self.box + gain * error + shape * (box - self.box - error)
+        self.reach = union(box, self.reach + min(1.0, seconds / _REACH_SECONDS) * (box - self.reach))
+        self.is_cut = is_cut
+        self.velocity = self.velocity + speed_gain * error
+        self.appearance = self.appearance + colour * (found.appearances[index] - self.appearance)
 
 
 class Tracker:
-    """Tracks the masks of one chunk. Its memory is proportional to the number of objects in view."""
+    """Tracks the detections of one camera. Its memory is proportional to the number of objects in view."""
 
-    def __init__(self, config: TrackerConfig, frame_rate: float) -> None:
-        self.confirmation_frames = 1 + frames_in(config.confirmation_seconds - 1 / frame_rate, frame_rate)
-        self.max_lost_frames = frames_in(config.max_lost_seconds, frame_rate)
-        self._area_decay = _AREA_DECAY ** (1 / frame_rate)
-        self._config, self._previous = config, np.zeros((0, 0), np.uint8)
-        self._steps = 1.0
+    def __init__(self, config: TrackerConfig) -> None:
+        self._config, self._num_tracks = config, 0
         self.tracks: list[Track] = []
-        self.num_tracks = 0
-        self.merged_into: dict[int, int] = {}
-        """The tracks that turned out in the last frame to be fragments, with the track that each belongs to."""
 
-    @property
-    def numbers(self) -> set[int]:
-        """Of the tracks that have not ended."""
-        return {track.number for track in self.tracks}
+    def update(self, found: Detections, shift_px: Float[np.ndarray, " 2"], seconds: float) -> dict[int, Box]:
+        """Return the boxes of the objects in the next frame, by track number.
 
-    def confirmed(self, shown: dict[int, Region]) -> dict[int, Region]:
-        """Return the result of ``update`` with each new part of a track still counted as that track."""
-        shown = dict(shown)
-        for track in reversed(self.tracks):
-            if track.separate_frames < self.confirmation_frames and {track.number, track.parent} <= shown.keys():
-                assert track.parent is not None
-                shown[track.parent] = shown[track.parent].joined(shown.pop(track.number))
-        return shown
-
-    def update(
-        self,
-        image: Image,
-        mask: NDArray[np.bool_] | Ids,
-        shift: NDArray[np.float64],
-        distances_px: NDArray[np.float32] | None = None,
-        steps: float = 1.0,
-    ) -> dict[int, Region]:
-        """Return the pixels of each track in the next frame, by its number.
-
-        Args:
-            image: RGB.
-            mask: its foreground, or the ids of another tracker, which then separate the objects of a component.
-            shift: how far the camera has moved the image.
-            distances_px: the boxes of ``Detection``; with None, each connected component is one object.
-            steps: the number of frame periods since the last frame.
+        The frame comes ``seconds`` after the last one, and the camera has moved it by ``shift_px``.
         """
-        grey, self.merged_into = np.asarray(cv2.cvtColor(image, cv2.COLOR_RGB2GRAY), np.uint8), {}
+        shift = np.concatenate([shift_px, shift_px])
         for track in self.tracks:
-            track.velocity = track.velocity * (steps / self._steps)
-        self._steps = steps
-        flows, self._previous = self._flows(grey, shift), grey
-        labels, found = self._detect(mask, distances_px)
-        looks, areas = [region.histogram(image) for region in found], np.array([region.area for region in found])
-        predicted, overlap = list[Region](), np.zeros((len(self.tracks), len(found)))
-        for row, track in enumerate(self.tracks):
-            track.offset = track.offset + shift
-            region, overlap[row] = _advance(track, flows.get(track.number), labels, areas)
-            predicted.append(region)
-        owners = self._associate(predicted, found, looks, overlap)
-        shown, born = dict[int, Region](), []
-        for track in self.tracks:
-            track.lost_frames += max(1, round(steps)) if track.lost_frames else 1
-        for column, region in enumerate(found):
-            if not owners[column]:
-                born.append(self._start(region, looks[column], overlap[:, column]))
-                shown[born[-1].number] = region
+            track.predict(shift, seconds)
+        if self.tracks and len(found.boxes):
+            ratios, errors, is_cut = self._likelihoods(found)
+            for row, column in assign(ratios).items():
+                self.tracks[row].correct(found, column, errors[row, column], is_cut=bool(is_cut[row, column]))
+        self.tracks = [track for track in self.tracks if self._lives(track, found.size, seconds)]
+        return self._explain(found, seconds) if found.parts else {}
+
+    def _likelihoods(self, found: Detections) -> tuple[np.ndarray, np.ndarray, np.ndarray]:
+        """Return for each track and detection their log-likelihood ratio, their offset, and whether either is cut."""
+        tracks, limits = self.tracks, np.array(found.size[::-1] * 2)
+        own, other = np.array([track.box for track in tracks])[:, None], found.boxes
+        sides = [np.maximum(each[..., 2:] - each[..., :2], 1) for each in (own, other)]
+        is_free = (np.minimum(own, other) > 2) & (np.maximum(own, other) < limits - 2)
+        is_free |= ~(is_free | is_free[..., [2, 3, 0, 1]])
+        edges, num_free = (other - own) * is_free, 1.0 * is_free[..., :2] + is_free[..., 2:]
+        errors = (edges[..., :2] + edges[..., 2:]) / num_free  # an edge on the frame's border tells nothing
+        extent = np.maximum(*sides)
+        areas = (
+            np.where(num_free < 2, extent.max(2, keepdims=True), np.sqrt(sides[0] * sides[1])).prod(2) + _MIN_SIZE_PX**2
+        )
+        moved = np.array([track.velocity[:2] * track.lost_seconds for track in tracks])
+        variance = np.array([[track.covariance[0] + _NOISE**2] for track in tracks])
+        variance = variance + np.square(_SPEED_ERROR * moved).sum(1, keepdims=True) / areas
+        change = np.abs(np.log((sides[0] + 3) / (sides[1] + 3))) * np.where(num_free < 2, 0.3, 1) @ (0.5, 1)
+        colour = np.array([track.appearance for track in tracks])[:, None] - found.appearances
+        colour = np.abs(colour.reshape(-1, 3) @ _HALF_BRIGHTNESS).reshape(colour.shape)
+        is_cut, iou = (num_free < 2).any(2), box_iou(own[:, 0], other)
+        ratios = (
+            _PERFECT
+            - np.log(variance / _NOISE**2)
+            - 4 * np.log1p(np.square(errors).sum(2) / (6 * variance * areas))
+            - (_SHAPE * change + _COLOUR * np.minimum(colour, 0.35).mean(2)) * np.where(is_cut, 0.5, 1)
+            + _IOU * iou
+            + _SCORE * found.scores
+            - np.array([[_TENTATIVE * (not track.is_confirmed)] for track in tracks])
+        )
+        # An animal that darts or turns fits nothing, but it has not vanished where another one has appeared.
+        weights = np.array([[(t.lost_seconds <= _CURRENT_SECONDS) * (1 if t.is_confirmed else 0.2)] for t in tracks])
+        return (
+            np.maximum(ratios, _OVERLAP * np.maximum(iou - 0.05, 0) * weights),
+            np.concatenate([errors, errors], 2),
+            is_cut,
+        )
+
+    def _lives(self, track: Track, size: tuple[int, ...], seconds: float) -> bool:
+        left, top, right, bottom = track.box.tolist()
+        is_in_view = 0 < left + right < 2 * size[1] and 0 < top + bottom < 2 * size[0]
+        patience = (
+            min(self._config.max_lost_seconds, 2 * seconds * track.num_detections)
+            if track.is_confirmed
+            else 1.5 * seconds
+        )
+        return track.lost_seconds <= (patience if is_in_view else min(patience, _COAST_SECONDS))
+
+    def _explain(self, found: Detections, seconds: float) -> dict[int, Box]:
+        """Return the confirmed tracks, and as many others as it takes to cover the foreground. Start the new ones."""
+        config = self._config
+        matched = {track.detection: track for track in self.tracks if track.detection is not None}
+        known = [index for index, track in matched.items() if track.is_confirmed]
+        shown = [track for track in self.tracks if track.is_confirmed and track.lost_seconds <= _COAST_SECONDS]
+        boxes = {t.number: t.box if t.detection is None else (found.boxes[t.detection] + t.box) / 2 for t in shown}
+        if len(known) == len(found.boxes):
+            return boxes
+        claims, is_explained = found.claims(found.boxes), found.claims(np.reshape([*boxes.values()], (-1, 4))).any(0)
+        inside = (
+            intersections(found.boxes, np.reshape([t.reach for t in shown], (-1, 4))) / box_areas(found.boxes)[:, None]
+        )
+        for index in sorted(set(range(len(claims))) - set(known), key=lambda n: (n not in matched, -found.scores[n])):
+            is_needed, box = (claims[index] & ~is_explained).any(), found.boxes[index]
+            if not is_needed and found.scores[index] < config.min_score:
                 continue
-            parts = self._share(region, {self.tracks[row]: predicted[row] for row in owners[column]}, distances_px)
-            for track, part in parts.items():
-                shown[track.number] = part
-                self._observe(track, part, looks[column] if len(parts) == 1 else None, shift)
-        self.tracks = [track for track, seen in zip(self.tracks, predicted, strict=True) if self._lives(track, seen)]
-        self.tracks += born
-        return shown
+            track = matched.get(index) or self._start(found, index, seconds)
+            whole = shown[inside[index].argmax()] if inside[index].max(initial=0) > _INSIDE else None
+            weight = 1.0 if is_needed else min(1.5, (float(found.scores[index]) / _SPLIT_SCORE) ** 4)
+            track.evidence_seconds += seconds * weight * (_PART_EVIDENCE if inside[index].sum() > _INSIDE else 1)
+            track.is_confirmed = track.evidence_seconds > config.confirmation_seconds
+            if is_needed or track.is_confirmed:
+                number = whole.number if whole and not track.is_confirmed else track.number
+                boxes[number], is_explained = union(box, boxes.get(number, box)), is_explained | claims[index]
+        return boxes
 
-    def _detect(
-        self, mask: NDArray[np.bool_] | Ids, distances_px: NDArray[np.float32] | None
-    ) -> tuple[NDArray[np.int32], list[Region]]:
-        """Return the objects of a frame, as a label map and as regions."""
-        labels, found = components(mask.astype(bool, copy=False), round(self._config.min_area * mask.size))
-        if mask.dtype != bool:
-            pieces = ((whole, part) for whole in found for part in regions_in(mask[whole.box] * whole.mask).values())
-            found = [Region(whole.left + part.left, whole.top + part.top, part.mask) for whole, part in pieces]
-        elif distances_px is not None:
-            found = [part for region in found for part in self._config.voting.split(region, distances_px)]
-        for label, region in enumerate(found, 1):
-            labels[region.box][region.mask] = label
-        return labels, found
-
-    def _share(
-        self, region: Region, seeds: dict[Track, Region], distances_px: NDArray[np.float32] | None
-    ) -> dict[Track, Region]:
-        """Divide a component among its tracks. A track that keeps duplicating a larger one gets nothing."""
-        parts = dict(zip(seeds, region.split(list(seeds.values())), strict=True))
-        by_size = sorted(parts, key=lambda track: -track.full_area)
-        duplicates = self._config.voting.duplicates([parts[track] for track in by_size], distances_px)
-        for index, track in enumerate(by_size):
-            track.duplicate_frames = track.duplicate_frames + 1 if index in duplicates else 0
-        kept = {track: seed for track, seed in seeds.items() if track.duplicate_frames < self.confirmation_frames}
-        return parts if len(kept) == len(parts) else dict(zip(kept, region.split(list(kept.values())), strict=True))
-
-    def _observe(
-        self, track: Track, region: Region, appearance: NDArray[np.float64] | None, shift: NDArray[np.float64]
-    ) -> None:
-        """Update a track with its pixels. ``appearance`` is None if it shares a component, and may be occluded."""
-        step = track.flow
-        if step is None and appearance is not None and track.lost_frames == 1:
-            step = track.region.displacement(region, self._previous.shape) - shift
-        if step is not None and 2 * min(region.area, track.region.area) >= track.full_area:
-            momentum = min(_MOMENTUM, 1 - 1 / track.separate_frames)
-            track.velocity = momentum * track.velocity + (1 - momentum) * step
-        if appearance is not None:
-            mixed = _MOMENTUM * track.appearance + (1 - _MOMENTUM) * appearance
-            track.appearance, track.separate_frames = mixed / np.linalg.norm(mixed), track.separate_frames + 1
-            track.full_area = max(region.area, self._area_decay * track.full_area)
-        if appearance is not None or 2 * region.area >= track.region.area:
-            track.region, track.offset, track.lost_frames = region, np.zeros(2), 0
-
-    def _flows(self, grey: NDArray[np.uint8], shift: NDArray[np.float64]) -> dict[int, NDArray[np.float64]]:
-        """Return the median optical flow, without the camera's, of each visible track with enough traceable points."""
-        visible = [track for track in self.tracks if not track.lost_frames]
-        if not visible:
-            return {}
-        starts = np.array([track.region.points(_FLOW_POINTS) + track.offset for track in visible])
-        guesses = starts + shift + np.array([track.velocity for track in visible])[:, None]
-        ends, found, errors = cv2.calcOpticalFlowPyrLK(
-            self._previous,
-            grey,
-            starts.reshape(-1, 1, 2).astype(np.float32),
-            guesses.reshape(-1, 1, 2).astype(np.float32),
-            winSize=(9, 9),
-            maxLevel=2,
-            flags=cv2.OPTFLOW_USE_INITIAL_FLOW,
+    def _start(self, found: Detections, index: int, seconds: float) -> Track:
+        self._num_tracks += 1
+        track = Track(
+            number=self._num_tracks,
+            box=found.boxes[index],
+            reach=found.boxes[index],
+            origin=found.boxes[index],
+            appearance=found.appearances[index],
+            velocity=np.zeros(4),
+            covariance=(_NOISE**2, 0.0, max(_FIRST_SPEED, _FIRST_STEP / seconds) ** 2),
+            detection=index,
         )
-        is_good = ((found > 0) & (errors < _MAX_FLOW_ERROR)).reshape(len(visible), _FLOW_POINTS)
-        medians = {}
-        for track, flow, good in zip(visible, ends.reshape(starts.shape) - starts - shift, is_good, strict=True):
-            ordered = np.sort(flow[good], 0)  # np.median takes ten times as long for so few values
-            if len(ordered) >= _FLOW_POINTS / 4:
-                medians[track.number] = (ordered[len(ordered) // 2] + ordered[~(len(ordered) // 2)]) / 2
-        return medians
-
-    def _associate(
-        self, predicted: list[Region], found: list[Region], looks: list[NDArray[np.float64]], overlap: np.ndarray
-    ) -> list[list[int]]:
-        """Return the tracks, by position in ``tracks``, that own each component."""
-        config, owners = self._config, [list[int]() for _ in found]
-        if not self.tracks or not found:
-            return owners
-        areas, track_areas = np.array([c.area for c in found]), np.array([[t.region.area] for t in self.tracks])
-        centres = np.array([track.region.centre + track.offset for track in self.tracks])
-        distance = np.linalg.norm(centres[:, None] - np.array([region.centre for region in found]), axis=2)
-        lost = np.array([[track.lost_frames] for track in self.tracks])
-        full_areas = np.array([[max(track.full_area, track.region.area)] for track in self.tracks])
-        distance /= np.sqrt(np.maximum(areas, full_areas)) * (1 + lost / self.max_lost_frames)
-        distance[[track.separate_frames == 1 for track in self.tracks]] /= max(1, self._steps)  # no velocity yet
-        similarity = np.array([track.appearance for track in self.tracks]) @ np.array(looks).T
-        ratio = np.minimum(areas, track_areas) / np.maximum(areas, track_areas)
-        scores = overlap / (areas + track_areas - overlap) + 0.2 * similarity * ratio / (1 + distance)
-        is_near = (distance < config.max_distance) & (similarity > config.min_similarity)
-        is_covered = overlap >= config.min_coverage * np.minimum(areas, track_areas)
-        is_main = overlap >= _MIN_RELATIVE_OVERLAP * overlap.max(1, keepdims=True)
-        matches = assign(scores * (lost == 0) * is_main * (is_covered | (is_near & (ratio > 0.3))))
-        is_free = np.array([column not in matches.values() for column in range(len(found))])
-        matches |= assign(scores * (lost > 0) * is_free * is_near)
-        for row, column in matches.items():
-            owners[column].append(row)
-        for row, column in enumerate(overlap.argmax(1).tolist()):
-            is_inside = overlap[row, column] >= config.min_coverage * max(1, predicted[row].area)
-            if row not in matches and not lost[row] and is_inside and owners[column]:
-                owners[column].append(row)
-        return [self._without_fragments(rows) for rows in owners]
-
-    def _without_fragments(self, rows: list[int]) -> list[int]:
-        """Merge the fragments among the owners of a component into its main owner."""
-        if len(rows) < 2:
-            return rows
-        tracks = self.tracks
-        main = max(
-            rows, key=lambda row: (tracks[row].separate_frames >= self.confirmation_frames, tracks[row].region.area)
-        )
-        for track in (tracks[row] for row in rows if row != main):
-            if track.separate_frames < self.confirmation_frames:
-                self.merged_into[track.number] = tracks[main].number
-        return [row for row in rows if tracks[row].number not in self.merged_into]
-
-    def _start(self, region: Region, appearance: NDArray[np.float64], overlap: np.ndarray) -> Track:
-        self.num_tracks += 1
-        track = Track(number=self.num_tracks, region=region, appearance=appearance)
-        if len(overlap) and overlap.max() >= self._config.min_coverage * region.area:
-            parent = self.tracks[int(overlap.argmax())]
-            track.parent, track.velocity = parent.number, parent.velocity
+        self.tracks.append(track)
         return track
-
-    def _lives(self, track: Track, predicted: Region) -> bool:
-        if not track.lost_frames:
-            return True
-        if track.number in self.merged_into:
-            return False
-        if track.separate_frames < self.confirmation_frames and track.parent is not None:
-            self.merged_into[track.number] = track.parent
-            return False
-        patience = min(self.max_lost_frames, 2 * track.separate_frames)
-        return track.lost_frames <= patience and 2 * predicted.area > track.region.area
-
-
-def _advance(
-    track: Track, flow: NDArray[np.float64] | None, labels: NDArray[np.int32], areas: np.ndarray
-) -> tuple[Region, np.ndarray]:
-    """Move a track by its optical flow, or by its velocity if that fits a component clearly better.
-
-    Returns the propagated mask, and its overlap with each component. Flow fails on fast objects without texture.
-    """
-    trials = []
-    for step in (track.velocity,) if flow is None else (flow, track.velocity):
-        region = track.region.moved(track.offset + step, labels.shape)
-        overlap = np.bincount(labels[region.box][region.mask], minlength=len(areas) + 1)[1:]
-        fit = (overlap / (areas + region.area - overlap)).max(initial=0)
-        trials.append((fit + _FLOW_PREFERENCE * (step is flow), step, region, overlap))
-        if trials[-1][0] >= _GOOD_FIT:
-            break
-    fit, step, region, overlap = max(trials, key=lambda trial: trial[0])
-    track.offset, track.flow = track.offset + step, step if step is flow and fit >= _GOOD_FIT else None
-    return region, overlap

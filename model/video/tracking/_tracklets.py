@@ -9,15 +9,14 @@ from collections.abc import Iterator, Sequence
 from dataclasses import dataclass
 from itertools import groupby, pairwise
 
-import cv2
 import numpy as np
 from jaxtyping import Float, Int
 
-from model.masks import Image, Region
-from model.video.tracking._boxes import box_iou
+from model.masks.boxes import box_areas, intersections
+from model.video.tracking.detection import Detections
 from model.video.tracking.identities import assign
 
-_NUM_BANDS = 4
+_MAX_OVERLAP = 0.2  # of the box of an object that is alone
 _MIN_FRAMES = 3  # of a tracklet
 _END_FRAMES = 8  # from which the velocity at an end is estimated
 _WHOLE = 0.6  # of a track's usual area; with less, an object is partly hidden
@@ -36,34 +35,27 @@ class Sighting:
 
     frame: int
     box: Float[np.ndarray, " 4"]
-    area_px: int
+    area_px: float
     appearance: Float[np.ndarray, " d"]
     is_alone: bool
     is_at_border: bool
 
 
 def sightings_in(
-    frame: int, image: Image, objects: dict[int, Region], camera_px: Float[np.ndarray, " 2"]
-) -> Iterator[tuple[int, Sighting]]:
-    """Describe the objects of a frame, which the camera has displaced by ``camera_px`` since the first one."""
-    boxes = np.array([region.xywh for region in objects.values()], float).reshape(-1, 4)
-    boxes[:, 2:] += boxes[:, :2]
-    touching = (box_iou(boxes + np.array((-1, -1, 1, 1)), boxes) > 0).sum(1)
-    for (number, region), box, count in zip(objects.items(), boxes, touching, strict=True):
-        weights = region.mask.astype(np.float32)[..., None]
-        sums = cv2.resize(
-            np.dstack([image[region.box] * weights, weights]), (1, _NUM_BANDS), interpolation=cv2.INTER_AREA
-        )
-        yield (
-            number,
-            Sighting(
-                frame=frame,
-                box=box - np.tile(camera_px, 2),
-                area_px=region.area,
-                appearance=np.log(sums[:, 0, :3] / (sums[:, 0, 3:] + 1e-6) + 24).ravel(),
-                is_alone=bool(count == 1),
-                is_at_border=bool((box[:2] < 2).any() or (box[2:] > np.array(image.shape[1::-1]) - 2).any()),
-            ),
+    frame: int, found: Detections, indices: list[int], camera_px: Float[np.ndarray, " 2"]
+) -> Iterator[Sighting]:
+    """Describe some detections of a frame, which the camera has displaced by ``camera_px`` since the first one."""
+    boxes, shift = found.boxes[indices], np.tile(camera_px, 2)
+    areas, is_cut = box_areas(boxes), (boxes < 2) | (boxes > np.array(found.size[::-1] * 2) - 2)
+    is_alone = intersections(boxes, boxes).sum(1) < (1 + _MAX_OVERLAP) * areas
+    for row, index in enumerate(indices):
+        yield Sighting(
+            frame=frame,
+            box=boxes[row] - shift,
+            area_px=float(areas[row]),
+            appearance=found.appearances[index],
+            is_alone=bool(is_alone[row]),
+            is_at_border=bool(is_cut[row].any()),
         )
 
 

@@ -2,30 +2,35 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterable, Sequence
+from collections import defaultdict
+from collections.abc import Iterable, Iterator, Sequence
 from dataclasses import dataclass, field, replace
+from itertools import compress, pairwise
 
 import numpy as np
-from jaxtyping import Bool, Float
+from jaxtyping import Float
 from torch import Tensor
 
-from model.masks import MAX_ID, Ids, Image, RunLengthIds, regions_in, resize_linear
+from model.masks import MAX_ID, RunLengthIds, regions_in, resize_linear
+from model.masks.boxes import Box
+from model.networks.instance_network import InstanceNetwork
 from model.video._spool import ProbabilitySpool
 from model.video.camera import CameraMotion
 from model.video.tracking._tracker import Tracker, TrackerConfig
 from model.video.tracking._tracklets import Sighting, TrackletLinking, sightings_in
+from model.video.tracking.detection import Detections, detect
 from model.video.tracking.identities import ChunkTracks
 
-_Frame = tuple[Image, Bool[np.ndarray, "H W"] | Ids, Float[np.ndarray, " 2"], Float[np.ndarray, "4 h w"] | None]
-"""The arguments of ``Tracker.update``."""
+_MAX_FILLED_SECONDS = 1.5  # a longer gap in a track is not interpolated
+_SMOOTHING_SECONDS = 0.15  # before and after a frame
 
 
 @dataclass(frozen=True, kw_only=True)
 class MultiObjectTracking:
     """Gives every object an id when it enters, and never reuses it.
 
-    An online tracker keeps two objects apart after they have met, but not before they part. It therefore runs backwards
-    first, and its ids are the detections of a second run, forwards.
+    The online tracker of streams runs first. In hindsight, its tracks are linked anew, count from their first detection
+    on, and are interpolated where they were missed. Only then are the pixels divided among them.
     """
 
     tracker: TrackerConfig = field(default_factory=TrackerConfig)
@@ -41,27 +46,24 @@ class MultiObjectTracking:
         masks: ProbabilitySpool,
         camera: CameraMotion,
         frame_rate: float,
-        distances_px: Callable[[int], Float[np.ndarray, "4 h w"] | None] = lambda frame: None,
+        network: InstanceNetwork | None = None,
     ) -> ChunkTracks:
         """Return the objects in masks of the size of the camera's images. Specks without a track have the id 0.
 
-        ``distances_px`` returns the boxes of a frame's ``Detection``, if it has one.
+        Without a ``network``, each connected component is one detection.
         """
         places = [(stretch.images, index) for stretch in camera.stretches for index in range(len(stretch.frames))]
-        shifts = [*camera.shifts(), np.zeros(2)]
-        frames = range(len(masks))
 
-        def image(frame: int) -> Image:
-            return places[frame][0][places[frame][1]]
+        def detections() -> Iterator[Detections]:  # computed twice, so that the memory stays small
+            for (images, index), soft in zip(places, masks.groups(), strict=True):
+                yield detect(images[index], soft.numpy() > 0.5, network, self.tracker.min_area)
 
-        backward = self._run(
-            ((image(t), masks.group(t).numpy() > 0.5, -shifts[t + 1], distances_px(t)) for t in frames[::-1]),
-            frame_rate,
-        )
-        last = len(masks) - 1
-        ids = self._run(((image(t), backward[last - t], shifts[t], distances_px(t)) for t in frames), frame_rate)
-        if self.linking:
-            _relink(ids, self.linking, image, shifts, frame_rate)
+        ids, numbers = RunLengthIds(), dict[int, int]()
+        for found, boxes in zip(detections(), self._boxes(detections(), [*camera.shifts()], frame_rate), strict=True):
+            labels = np.zeros(found.size, np.uint16)
+            for number, region in found.divide(_covering(found, *boxes)).items():
+                labels[region.box][region.mask] = numbers.setdefault(number, min(len(numbers) + 1, MAX_ID))
+            ids.append(labels)
         return ChunkTracks(ids=ids, confidence=_mean_probabilities(ids, masks), embeddings={}, is_exact=True)
 
     def without_scenery(self, tracks: ChunkTracks, prior: Float[Tensor, "t h w"], frame_rate: float) -> ChunkTracks:
@@ -84,41 +86,51 @@ class MultiObjectTracking:
         confidence = {number: value for number, value in tracks.confidence.items() if numbers[number]}
         return replace(tracks, ids=RunLengthIds(numbers[labels] for labels in tracks.ids), confidence=confidence)
 
-    def _run(self, frames: Iterable[_Frame], frame_rate: float) -> RunLengthIds:
-        """Run the online tracker, and give each fragment the id of the track that it has joined."""
-        tracker, ids, roots = Tracker(self.tracker, frame_rate), RunLengthIds(), np.arange(MAX_ID + 1)
-        for image, mask, shift, distances_px in frames:
-            frame_ids = np.zeros(mask.shape, np.uint16)
-            for number, region in tracker.update(image, mask, shift, distances_px).items():
-                frame_ids[region.box][region.mask] = number if number <= MAX_ID else 0
-            ids.append(frame_ids)
-            if tracker.num_tracks <= MAX_ID:
-                roots[list(tracker.merged_into)] = list(tracker.merged_into.values())
-        roots = roots[: tracker.num_tracks + 1]
-        for _ in range(len(roots).bit_length()):  # a fragment may have joined another fragment
-            roots = roots[roots]
-        ids.renumber(np.unique(roots, return_inverse=True)[1].astype(np.uint16))
-        return ids
+    def _boxes(
+        self, detections: Iterable[Detections], shifts: Sequence[Float[np.ndarray, " 2"]], frame_rate: float
+    ) -> list[tuple[dict[int, Box], dict[int, Box]]]:
+        """Return for each frame the boxes of the confirmed objects, and those that the online tracker has shown."""
+        tracker, seen, online = Tracker(self.tracker), defaultdict[int, list[Sighting]](list), []
+        camera_px, confirmed = np.cumsum(shifts, 0), dict[int, list[Sighting]]()
+        for frame, found in enumerate(detections):
+            online.append(tracker.update(found, shifts[frame], 1 / frame_rate))
+            tracks = {track.detection: track for track in tracker.tracks if track.detection is not None}
+            for track, each in zip(
+                tracks.values(), sightings_in(frame, found, [*tracks], camera_px[frame]), strict=True
+            ):
+                seen[track.number].append(each)
+                if track.is_confirmed:
+                    confirmed[track.number] = seen[track.number]
+        pieces = self.linking.link(confirmed, frame_rate) if self.linking else {}
+
+        def linked(number: int, frame: int) -> int:
+            starts, numbers = pieces.get(number, ([0], [-number]))
+            return int(numbers[np.searchsorted(starts, frame, "right") - 1])
+
+        paths, sure = defaultdict[int, dict[int, Box]](dict), [dict[int, Box]() for _ in online]
+        for number, sightings in confirmed.items():
+            for each in sightings:
+                paths[linked(number, each.frame)][each.frame] = each.box
+        for number, path in paths.items():
+            for frame, box in _smoothed(path, frame_rate):
+                sure[frame][number] = box + np.tile(camera_px[frame], 2)
+        return [(sure[t], {linked(n, t): box for n, box in shown.items()}) for t, shown in enumerate(online)]
 
 
-def _relink(
-    ids: RunLengthIds,
-    linking: TrackletLinking,
-    image: Callable[[int], Image],
-    shifts: Sequence[Float[np.ndarray, " 2"]],
-    frame_rate: float,
-) -> None:
-    tracks, numbers_in = dict[int, list[Sighting]](), list[list[int]]()
-    for frame, (labels, camera_px) in enumerate(zip(ids, np.cumsum(shifts[:-1], 0), strict=True)):
-        numbers_in.append(list(objects := regions_in(labels)))
-        for number, sighting in sightings_in(frame, image(frame), objects, camera_px) if objects else ():
-            tracks.setdefault(number, []).append(sighting)
-    pieces, table = linking.link(tracks, frame_rate), np.zeros(max(tracks, default=0) + 1, np.uint16)
-    for frame, present in enumerate(numbers_in):
-        for number in present:
-            starts, numbers = pieces[number]
-            table[number] = min(MAX_ID, numbers[np.searchsorted(starts, frame, "right") - 1])
-        ids[frame] = table[ids[frame]]
+def _smoothed(path: dict[int, Box], frame_rate: float) -> Iterator[tuple[int, Box]]:
+    """Fill the short gaps of a track, and yield the moving average of its boxes by frame."""
+    boxes, radius = dict(path), round(_SMOOTHING_SECONDS * frame_rate)
+    for start, stop in pairwise(sorted(path)):
+        if 1 < stop - start <= _MAX_FILLED_SECONDS * frame_rate:
+            boxes.update(enumerate(np.linspace(path[start], path[stop], stop - start + 1), start))
+    for t in boxes:
+        yield t, np.mean([boxes[t + n] for n in range(-radius, radius + 1) if t + n in boxes and t - n in boxes], 0)
+
+
+def _covering(found: Detections, sure: dict[int, Box], others: dict[int, Box]) -> dict[int, Box]:
+    """Return the ``sure`` boxes, and those of the others that lie on foreground that would be left without one."""
+    first, second = (found.claims(np.reshape([*each.values()], (-1, 4))) for each in (sure, others))
+    return sure | dict(compress(others.items(), np.any(second & ~first.any(0), axis=1)))
 
 
 def _mean_probabilities(ids: RunLengthIds, masks: ProbabilitySpool) -> dict[int, float]:

@@ -1,6 +1,7 @@
 """What a training reads: the split into training and held-out clips, sources of frame pairs, sampling and loading."""
 
 from tasks.training.data._clip_samples import choose_pairs, clip_samples
+from tasks.training.data._crowds import CrowdSample, crowd_loss, crowd_samples
 from tasks.training.data._episodes import DisturbedEpisode, Episode, play_frame
 from tasks.training.data._fine_tuning import FineTuning
 from tasks.training.data._former import PseudoLabelReader
@@ -20,6 +21,7 @@ from tasks.training.data._teachers import TEACHERS, producer_key, teacher_key
 
 __all__ = [
     "TEACHERS",
+    "CrowdSample",
     "DisturbedEpisode",
     "Episode",
     "FineTuning",
@@ -30,6 +32,8 @@ __all__ = [
     "TrainingLoader",
     "choose_pairs",
     "clip_samples",
+    "crowd_loss",
+    "crowd_samples",
     "has_static_cameras",
     "held_out",
     "is_static",

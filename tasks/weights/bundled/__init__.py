@@ -21,6 +21,9 @@ OBJECT_FEATURES = Path(__file__).with_name("object_features.safetensors")
 FOREGROUND_NETWORK = Path(__file__).with_name("foreground_network.safetensors")
 """U-Net that segments a frame of a static camera against a running plate: the model ``realtime``."""
 
+INSTANCE_NETWORK = Path(__file__).with_name("instance_network.safetensors")
+"""Detector that tells the objects in that foreground apart."""
+
 MASK_REFINER = Path(__file__).with_name("mask_refiner.safetensors")
 """U-Net that aligns a coarse mask with the edges of its image."""
 

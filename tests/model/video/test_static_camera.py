@@ -8,17 +8,15 @@ import pytest
 import torch
 
 from benchmarks.long_recording import traffic
-from model.losses.foreground import box_targets
-from model.masks import Region
 from model.optical_flow.dis import DisEstimator
 from model.video import ChunkResult, FlowConfig, Networks, Observer, ProbabilitySpool
 from model.video.background import estimate_background
 from model.video.camera import CameraEstimation
 from model.video.cues.motion import MotionSegmentation
-from model.video.tracking._boxes import BoxVoting
 from model.video.tracking._tracker import Tracker, TrackerConfig
+from model.video.tracking.detection import detect
 from model.video.tracking.multi_object import MultiObjectTracking
-from tasks.prediction._presets import bundled_foreground
+from tasks.prediction._presets import bundled_foreground, bundled_instances
 from tasks.registry import load_motion_model
 from tests.model.video.support import RATE, predictor_of, subtracted
 from tests.model.video.support import shifted as moved
@@ -103,7 +101,9 @@ def tracked(frames, truth, chunk_frames: int = 1000) -> np.ndarray:
         for start in range(0, len(frames), chunk_frames):
             masks = ProbabilitySpool(torch.from_numpy(truth[start : start + chunk_frames] > 0).float())
             camera = CameraEstimation().estimate(frames[start : start + chunk_frames], RATE)
-            yield ChunkResult(segments=masks, tracks=MultiObjectTracking().track(masks, camera, RATE))
+            yield ChunkResult(
+                segments=masks, tracks=MultiObjectTracking().track(masks, camera, RATE, bundled_instances())
+            )
 
     return np.stack([each.ids for each in predictor_of().render(chunks(), frames)])
 
@@ -154,31 +154,32 @@ def test_objects_that_enter_as_one_blob_are_divided_once_they_separate() -> None
     assert all(iou(ids[:15] == ids[-1][truth[-1] == n][0], truth[:15] == n) > 0.7 for n in (1, 2))
 
 
+def online(frames, masks, seconds: float = 1 / RATE):
+    """Return the objects that the online tracker shows in each frame."""
+    tracker = Tracker(TrackerConfig())
+    found = (detect(frame, mask, bundled_instances(), 0.0) for frame, mask in zip(frames, masks, strict=True))
+    return [each.divide(tracker.update(each, np.zeros(2), seconds)) for each in found]
+
+
 def test_a_speck_does_not_draw_a_track_out_of_a_shared_blob() -> None:
     frames, truth = two_squares([(40, max(52, 70 - frame)) for frame in range(26)])
-    tracker, masks = Tracker(TrackerConfig(), RATE), truth > 0
+    masks = truth > 0
     masks[-1, 27:32, 63:68], masks[-1, 29:32, 65:68] = False, True  # a corner of the second square comes loose
-    shown = [tracker.update(frame, mask, np.zeros(2)) for frame, mask in zip(frames, masks, strict=True)]
+    shown = online(frames, masks)
     assert all(shown[-1][number].area > 150 for number in (1, 2))
 
 
-@pytest.mark.parametrize("num_objects", [1, 2])
-def test_two_tracks_share_a_blob_only_while_they_vote_for_different_boxes(num_objects: int) -> None:
-    frames, truth = two_squares([(40, max(56, 70 - frame)) for frame in range(30)])
-    tracker = Tracker(TrackerConfig(voting=BoxVoting(min_explained=2.0)), RATE)  # the votes split nothing
-    for index, (frame, ids) in enumerate(zip(frames, truth, strict=True)):
-        objects = ids if index < 14 else ids.clip(max=num_objects)
-        boxes = box_targets(cv2.dilate(objects, np.ones((5, 5), np.uint8)))[:4]  # partly covered cells vote too
-        shown = tracker.update(frame, ids > 0, np.zeros(2), boxes)
-    assert len(shown) == num_objects
+def test_a_track_whose_object_is_gone_gives_up_its_share_of_a_blob() -> None:
+    frames, truth = two_squares([(40, max(52, 70 - frame)) for frame in range(44)])
+    frames[28:], truth[28:] = [frames[0]] * 16, truth[0] == 1
+    shown = online(frames, truth > 0)
+    assert (len(shown[27]), len(shown[-1])) == (2, 1)
 
 
 def test_a_new_track_survives_dropped_frames() -> None:
     """The first square moves by half its size per frame, and only every third frame arrives."""
     frames, truth = two_squares([(4 + 24 * frame, 142) for frame in range(5)])
-    tracker = Tracker(TrackerConfig(), RATE)
-    for frame, ids in zip(frames, truth, strict=True):
-        assert tracker.update(frame, ids > 0, np.zeros(2), steps=3.0).keys() == {1, 2}
+    assert all(each.keys() == {1, 2} for each in online(frames, truth > 0, 3 / RATE))
 
 
 @pytest.mark.slow
@@ -214,14 +215,6 @@ def test_linking_outlasts_the_online_tracker() -> None:
     frames, truth = two_squares([(4 + frame, 142) for frame in range(118)], hidden=slice(40, 98))
     ids = tracked(frames, truth)
     assert ids.max() == len(pairs(truth, ids)) == 2
-
-
-def test_boxes_separate_objects_that_touch() -> None:
-    ids = np.zeros((64, 96), np.uint8)
-    ids[8:48, 16:32], ids[16:56, 32:48] = 1, 2
-    parts = BoxVoting().split(Region.around(0, 0, ids > 0), box_targets(ids)[:4])
-    assert sorted(ids[part.box][part.mask].mean().round(0) for part in parts) == [1, 2]
-    assert [part.area for part in parts] == pytest.approx([640, 640], rel=0.1)
 
 
 @pytest.mark.parametrize("is_known", [False, True])

@@ -16,6 +16,7 @@ from typer.testing import CliRunner
 import gwm
 from pipelines.cli import app
 from tasks.footage import discover
+from tests.shared import SHARED, shared_or_skip
 from tests.tasks.support.passing_ball import FPS, frames, read_lines, write, write_cameras
 
 NOON = datetime(2024, 5, 6, 12).timestamp()
@@ -129,3 +130,9 @@ def test_a_scan_without_a_readable_file_fails(tmp_path: Path) -> None:
 def test_arguments_are_checked_before_the_first_event(arguments: dict, message: str) -> None:
     with pytest.raises(gwm.InputError, match=message):
         gwm.watch(**{"source": "-"} | arguments)
+
+
+@pytest.mark.slow
+@pytest.mark.shared
+def test_two_people_abreast_are_two_events() -> None:
+    assert len(list(gwm.watch(shared_or_skip(SHARED / "cases/47_side_by_side/pair.mp4")))) == 2

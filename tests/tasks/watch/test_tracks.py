@@ -60,6 +60,26 @@ def test_an_unconfirmed_object_is_no_event(feet: list, options: dict) -> None:
     assert events_of(feet, **options) == []
 
 
+@pytest.mark.parametrize(("num_frames", "is_event"), [(2, False), (3, True)])
+def test_a_brief_passage_may_have_begun_between_two_quiet_frames(num_frames: int, is_event: bool) -> None:
+    detector = EventDetector(EventRules())
+    detector.update(Moment(0, NOON), {}, set(), LINE)
+    for frame in range(num_frames):
+        seen = Sighting((0.3 * frame, 0.1, 0.2, 0.2), (0.3 * frame + 0.1, 0.2), 0.04, 0.95)
+        detector.update(Moment(0.33 + frame / 10, NOON), {1: seen}, {1}, LINE)
+    assert len(detector.end([1])) == is_event
+
+
+@pytest.mark.parametrize(("step", "growth", "is_event"), [(0.0, 0.05, False), (0.05, 0.0, True)])
+def test_a_thin_object_must_move_as_a_whole(step: float, growth: float, is_event: bool) -> None:
+    detector = EventDetector(EventRules())
+    for frame in range(12):
+        top, length = step * frame, 0.3 + growth * frame
+        seen = Sighting((0.5, top, 0.02, length), (0.51, top + length / 2), 0.02 * length, 0.95, is_thin=True)
+        detector.update(Moment(frame / 10, NOON), {1: seen}, {1}, LINE)
+    assert len(detector.end([1])) == is_event
+
+
 def test_an_object_that_stops_or_is_hidden_and_goes_on_is_one_event() -> None:
     (event,) = events_of([*walk((0.1, 0.3), (0.5, 0.3)), *[(0.5, 0.3)] * 600, *[None] * 9, (0.9, 0.3)])
     assert (event.end - event.start).total_seconds() == 62
@@ -81,6 +101,15 @@ def test_an_object_that_stops_or_is_hidden_and_goes_on_is_one_event() -> None:
 def test_crossings(corners: list, directions: list[str]) -> None:
     (event,) = events_of(walk(*corners))
     assert [each.direction for each in event.crossings] == directions
+
+
+def test_hidden_legs_do_not_cross_a_line() -> None:
+    detector = EventDetector(EventRules())
+    for frame in range(20):
+        x, height = 0.25 + frame / 50, 0.06 if frame in (9, 10) else 0.16
+        seen = Sighting((x, 0.4, 0.04, height), (x + 0.02, 0.4 + height / 2), 0.04 * height, 0.95)
+        detector.update(Moment(frame / 10, NOON), {1: seen}, {1}, LINE)
+    assert detector.end([1])[0].event("yard", "model", has_ended=True).crossings == ()
 
 
 def test_zones_are_listed_in_order_and_one_frame_in_a_zone_does_not_count() -> None:

@@ -5,6 +5,7 @@ subtraction and is not foreground: shadows, reflections, foliage, water, smoke, 
 haze, camera shake, sensor noise and compression.
 """
 
+from tasks.footage.rendering.cameras._crowds import Crowd, Kind, Sprite, drawn_kinds, random_crowd, sprite_of
 from tasks.footage.rendering.cameras._material import LabelledVideo, Material, cut_outs, mask_core
 from tasks.footage.rendering.cameras._noise import SIZE, MovingNoise
 from tasks.footage.rendering.cameras._scene import FILMED, CameraScene, SceneFrame
@@ -13,10 +14,16 @@ __all__ = [
     "FILMED",
     "SIZE",
     "CameraScene",
+    "Crowd",
+    "Kind",
     "LabelledVideo",
     "Material",
     "MovingNoise",
     "SceneFrame",
+    "Sprite",
     "cut_outs",
+    "drawn_kinds",
     "mask_core",
+    "random_crowd",
+    "sprite_of",
 ]

@@ -60,16 +60,17 @@ def random_figures(rng: np.random.Generator, material: Material, num_frames: int
         if not is_companion or rng.random() < 0.5:
             angle = heading + np.pi * rng.integers(2) + rng.normal(0, rng.choice([0.05, 1.5]))
             speed = min(max(size, 20) * pace * rng.lognormal(0, 0.4) / frame_rate, 1.2 * size + 4, 40)
-        look, solid = _random_look(rng, material, size, own, (angle, elevation))
+        look, solid = random_look(rng, material, size, own, (angle, elevation))
         steps = _steps(rng, num_frames, frame_rate, speed * rng.lognormal(0, 0.05), angle)
         figure = _moving(rng, look, size, steps, (frame, place), frame_rate, is_from_above=is_from_above)
         figures.append(replace(figure, solid=solid))
     return figures
 
 
-def _random_look(
+def random_look(
     rng: np.random.Generator, material: Material, size_px: float, kind: int, angles: tuple[float, float]
 ) -> tuple[Look, Solid | None]:
+    """Return a figure of a kind. ``angles`` are a vehicle's heading and the camera's elevation."""
     if kind == _VEHICLE:
         image, solid = random_vehicle(rng, size_px, *angles)
         return lambda cycles: image, solid

@@ -83,8 +83,7 @@ def mask_core(mask: Bool[np.ndarray, "h w"]) -> Bool[np.ndarray, "h w"]:
 
 
 def _is_whole(region: Region, size: tuple[int, ...]) -> bool:
-    is_inside = all(span.start > 1 and span.stop < side - 1 for span, side in zip(region.box, size, strict=True))
-    return is_inside and region.area > max(_MIN_AREA_PX, 0.25 * region.mask.size)
+    return region.is_inside(size) and region.area > max(_MIN_AREA_PX, 0.25 * region.mask.size)
 
 
 def _stacked(run: Sequence[tuple[Image, Region]]) -> CutOut:

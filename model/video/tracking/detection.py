@@ -1,0 +1,146 @@
+"""Detects the objects in the foreground of one frame, and divides its pixels among their boxes."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping, Sequence
+from dataclasses import dataclass
+from functools import reduce
+
+import cv2
+import numpy as np
+import torch
+from jaxtyping import Float
+
+from model.masks import Image, Mask, Region, components, nearest_id, resize_linear
+from model.masks.boxes import Box, Boxes, box_areas, box_iou, boxes_of, intersections
+from model.networks.foreground_network import CELL_PX
+from model.networks.instance_network import InstanceNetwork
+from model.video.tracking.atlas import Tile, nearby_groups, pack
+
+_MIN_SCORE = 0.3
+_PLAIN_SCORE = 0.3  # of a connected component in which the network has found no centre
+_AGREEMENT = 0.7  # the IoU from which a cell's vote counts for a box
+_DUPLICATE = 0.5  # the IoU of non-maximum suppression
+_MIN_OVERLAP = 0.25  # of the smaller of a box and a component, for the box to claim pixels of the component
+_FIT = 0.4  # the IoU from which a component is the object of a box
+_CENTRALITY = 1.5  # the weight of a pixel's distance from a box's centre, beside its vote
+_PAD = 0.1  # of its sides, by which a box is enlarged for that
+_NUM_BANDS = 4
+_NEIGHBOURS = np.ones((3, 3), np.uint8)
+
+_Votes = tuple[Region, Float[np.ndarray, "h w 4"]]
+"""A group of components, and the box that each of its cells votes for."""
+
+
+@dataclass(frozen=True, kw_only=True, eq=False)
+class Detections:
+    """The candidates for objects in one frame, and the connected components of its foreground."""
+
+    size: tuple[int, ...]
+    boxes: Boxes
+    """They include the hidden parts of an object, as far as the nearby foreground reaches."""
+    scores: Float[np.ndarray, " n"]
+    appearances: Float[np.ndarray, "n d"]
+    """The logarithms of the mean colours in horizontal bands."""
+    parts: Sequence[Region]
+    votes: Mapping[Region, _Votes]
+
+    def claims(self, boxes: Boxes) -> np.ndarray:
+        """Return whether each box [rows] may get pixels of each component [columns]."""
+        return _claims(boxes, self.parts)
+
+    def divide(self, boxes: Mapping[int, Box]) -> dict[int, Region]:
+        """Give each foreground pixel to the box that it votes for. Boxes without a pixel are left out."""
+        numbers, table, objects = np.array(list(boxes)), np.reshape(list(boxes.values()), (-1, 4)), dict[int, Region]()
+        iou = box_iou(table, boxes_of(self.parts))
+        fits = iou >= iou.max(1, keepdims=True, initial=_FIT)
+        is_foreign = fits.any(1, keepdims=True) & fits.any(0) & ~fits  # two objects that do not touch share nothing
+        for part, is_claimed in zip(self.parts, (self.claims(table) & ~is_foreign).T, strict=True):
+            owners = numbers[is_claimed].tolist()
+            pieces = _split(part, table[is_claimed], self.votes.get(part)) if len(owners) > 1 else [part]
+            for number, piece in zip(owners, pieces, strict=False):
+                if piece.area:
+                    objects[number] = objects[number].joined(piece) if number in objects else piece
+        return objects
+
+
+def detect(image: Image, mask: Mask, network: InstanceNetwork | None, min_area: float) -> Detections:
+    """Return the objects of a mask; without a network, its components. ``min_area`` is a fraction of the frame."""
+    parts, votes = components(mask, round(min_area * mask.size))[1], dict[Region, _Votes]()
+    boxes, scores = np.zeros((0, 4)), np.zeros(0)
+    if parts and network is not None:
+        groups = nearby_groups(parts)
+        tiles = [Tile.of(image, reduce(Region.joined, group)) for group in groups]
+        boxes, scores, cells = _run(network, tiles)
+        boxes = boxes.clip(0, mask.shape[::-1] * 2)
+        for group, tile, own in zip(groups, tiles, cells, strict=True):
+            votes |= dict.fromkeys(group, (tile.group, own))
+    missed = boxes_of(parts)[~_claims(boxes, parts).any(0)]
+    boxes, scores = np.concatenate([boxes, missed]), np.append(scores, [_PLAIN_SCORE if votes else 1.0] * len(missed))
+    appearances = np.reshape([_band_colours(image, mask, box) for box in boxes.tolist()], (-1, _NUM_BANDS, 4))
+    appearances = np.log(255 * appearances[..., :3] / (appearances[..., 3:] + 1e-3) + 24).reshape(-1, 3 * _NUM_BANDS)
+    return Detections(size=mask.shape, boxes=boxes, scores=scores, appearances=appearances, parts=parts, votes=votes)
+
+
+@torch.inference_mode()
+def _run(network: InstanceNetwork, tiles: Sequence[Tile]) -> tuple[Boxes, Float[np.ndarray, " n"], list[np.ndarray]]:
+    """Return the boxes at the peaks of the heat map, their scores, and the votes of each tile."""
+    *inputs, coverage, places = pack(tiles)
+    found = network(*(torch.from_numpy(each).to(network.head.weight.device) for each in inputs))
+    heat, quality = (each.sigmoid().cpu().numpy() for each in found[:2])
+    votes = found.distances_px.permute(1, 2, 0).cpu().numpy() * (np.array([-1, -1, 1, 1], np.float32) / CELL_PX)
+    votes[..., ::2] += np.arange(0.5, heat.shape[1], dtype=np.float32)[:, None]
+    votes[..., 1::2] += np.arange(0.5, heat.shape[0], dtype=np.float32)[:, None, None]
+    for tile, (rows, columns) in zip(tiles, places, strict=True):
+        width, height = tile.cell_size_px.tolist()
+        origin = tile.group.left - width * columns.start, tile.group.top - height * rows.start
+        left, top, across, down = tile.group.xywh
+        scaled = votes[rows, columns] * ((width, height) * 2) + origin * 2
+        votes[rows, columns] = np.minimum(np.maximum(scaled, (left, top) * 2), (left + across, top + down) * 2)
+    heat = np.sqrt(heat * quality) * (coverage > 0)
+    is_peak, is_voter = (heat == cv2.dilate(heat, _NEIGHBOURS)) & (heat > _MIN_SCORE), heat > _MIN_SCORE
+    order, voters = np.argsort(-heat[is_peak]), votes[is_voter]
+    weights = (box_iou(votes[is_peak][order], voters) > _AGREEMENT) * heat[is_voter] ** 6
+    boxes = weights @ voters / weights.sum(1, keepdims=True)
+    is_kept = np.ones(len(boxes), bool)
+    for better, worse in np.argwhere(np.triu(box_iou(boxes, boxes) > _DUPLICATE, 1)).tolist():
+        is_kept[worse] &= not is_kept[better]
+    return boxes[is_kept], heat[is_peak][order][is_kept], [votes[place] for place in places]
+
+
+def _claims(boxes: Boxes, parts: Sequence[Region]) -> np.ndarray:
+    own, margins = boxes_of(parts), _PAD * (boxes[:, 2:] - boxes[:, :2])
+    shared = intersections(boxes + np.hstack([-margins, margins]), own)
+    return np.asarray(shared > _MIN_OVERLAP * np.minimum(box_areas(boxes)[:, None], box_areas(own)))
+
+
+def _band_colours(image: Image, mask: Mask, box: Sequence[float]) -> np.ndarray:
+    """Return the mean premultiplied RGBA of each band, without the box's sides, where its neighbours show."""
+    left, top, right, bottom = box
+    side = (right - left) / 5
+    window = np.s_[int(top) : int(bottom) + 1, int(left + side) : int(right - side) + 1]
+    pixels = cv2.copyTo(cv2.cvtColor(image[window], cv2.COLOR_RGB2RGBA), mask[window].view(np.uint8))
+    return cv2.resize(pixels, (1, _NUM_BANDS), interpolation=cv2.INTER_AREA).astype(np.float32)
+
+
+def _split(part: Region, boxes: Boxes, votes: _Votes | None) -> list[Region]:
+    """Divide a component. Pixels outside all boxes go to the nearest object."""
+    lowest, owners = np.where(part.mask, np.float32(np.inf), np.float32(-1)), np.zeros(part.mask.shape, np.uint16)
+    if votes:
+        group, cells = votes
+        inside = Region(part.left - group.left, part.top - group.top, part.mask).box
+        voted = resize_linear(cells, group.mask.shape)[inside]
+    windows = np.rint(boxes - (part.left, part.top) * 2).clip(0, part.mask.shape[::-1] * 2).astype(int).tolist()
+    rows, columns = (np.arange(span.start + 0.5, span.stop, dtype=np.float32) for span in part.box)
+    for number, (box, (left, top, right, bottom)) in enumerate(zip(boxes.tolist(), windows, strict=True), 1):
+        if left == right or top == bottom:
+            continue
+        window, width, height = np.s_[top:bottom, left:right], box[2] - box[0], box[3] - box[1]
+        across, down = (columns[left:right] - box[0]) / width - 0.5, (rows[top:bottom, None] - box[1]) / height - 0.5
+        cost = _CENTRALITY * (np.square(across) + np.square(down))
+        if votes:
+            cost += cv2.transform(cv2.absdiff(voted[window], tuple(box)), np.array([[1 / width, 1 / height] * 2]) / 4)
+        owners[window][cost < lowest[window]] = number
+        np.minimum(lowest[window], cost, out=lowest[window])
+    owners = (nearest_id(owners) if owners.any() else 1) * part.mask
+    return [Region.around(part.left, part.top, owners == number + 1) for number in range(len(boxes))]

@@ -1,0 +1,85 @@
+"""Train ``InstanceNetwork`` on pasted crowds of drawn figures and real cut-outs. An interrupted run resumes."""
+
+from __future__ import annotations
+
+from collections import deque
+from collections.abc import Iterable, Mapping, Sequence
+from itertools import islice
+from pathlib import Path
+from typing import Any
+
+import numpy as np
+import torch
+from torch import Tensor
+
+from model.fitting import seeded
+from model.masks import Image, Mask, components, downscale
+from model.networks.instance_network import InstanceNetwork
+from model.video import FRAME_RATE
+from tasks.footage import discover, iterate_frames, probe
+from tasks.footage.rendering.cameras import Kind, Sprite, drawn_kinds, sprite_of
+from tasks.prediction import PredictorSpec
+from tasks.recipes._small_networks import save_network, train_resumably
+from tasks.training.data import CrowdSample, crowd_loss, crowd_samples
+
+NUM_STEPS = 24_000
+_NUM_TILES, _NEW_TILES, _POOL_TILES = 24, 6, 12_000  # rendering takes as long as training, so tiles are replayed
+_WEIGHTS = {"people": 0.28, "vehicles": 0.1, "animals": 0.07, "from-above": 0.06}
+_MIN_AREA_PX, _MAX_SPRITES = 150, 80  # of a clip
+_MAX_FRAMES, _MAX_SIDE_PX = 48, 512
+_UPRIGHT = 2.1  # height over width; a wider component in a clip of a crowd may be a group
+
+
+def labelled_frames(file: str, folder: Path) -> list[tuple[Image, Mask]]:
+    """Return every third frame of a clip with the default pipeline's mask, which is kept in ``folder``."""
+    (item,) = discover([file]).items
+    images = [frame.image for frame in islice(iterate_frames(item), _MAX_FRAMES)]
+    if not (labels := folder / f"{Path(file).stem}.npy").exists():
+        found = PredictorSpec.choose().load().predictor.predict(images, probe(item).frame_rate or FRAME_RATE)
+        folder.mkdir(parents=True, exist_ok=True)
+        np.save(folder / "partial.npy", [downscale(each.soft_mask.numpy(), _MAX_SIDE_PX) > 0.5 for each in found])
+        (folder / "partial.npy").replace(labels)
+    return [(downscale(image, _MAX_SIDE_PX), mask) for image, mask in zip(images, np.load(labels), strict=True)][::3]
+
+
+def cut_out_kinds(clips: Iterable[tuple[str, Sequence[tuple[Image, Mask]]]]) -> list[Kind]:
+    """Return the objects of pseudo-labelled clips, each of which comes with its use.
+
+    A use is a key of ``_WEIGHTS``; any other counts as ``animals``. After the word ``many``, all objects of a frame
+    are taken, and otherwise the largest.
+    """
+    sprites = {name: list[Sprite]() for name in _WEIGHTS}
+    for use, frames in clips:
+        found = []
+        for image, mask in frames:
+            parts = sorted(components(mask, _MIN_AREA_PX)[1], key=lambda part: -part.area)
+            for part in parts if "many" in use else parts[:1]:
+                is_single = use != "many people" or len(part.mask) > _UPRIGHT * part.mask.shape[1]
+                found += [sprite_of(image, part)] if is_single and part.is_inside(mask.shape) else []
+        sprites.get(use.removeprefix("many "), sprites["animals"]).extend(found[:: len(found) // _MAX_SPRITES + 1])
+    return [Kind(sprites=each, weight=_WEIGHTS[n], turns=n == "from-above") for n, each in sprites.items() if each]
+
+
+def train_instance_network(
+    clips: Sequence[tuple[str, Sequence[tuple[Image, Mask]]]],
+    path: Path,
+    checkpoint: Path,
+    recipe: Mapping[str, Any],
+    num_steps: int = NUM_STEPS,
+) -> dict[str, float]:
+    """Train from the last ``checkpoint``, if there is one, and save the network to ``path``."""
+    with seeded(0):
+        network = InstanceNetwork().to(memory_format=torch.channels_last)
+    photos = [frames[0][0] for _, frames in clips]
+    kinds = [*cut_out_kinds(clips), *drawn_kinds(photos, num_steps // 3)]
+    pool = deque[CrowdSample](maxlen=_POOL_TILES)
+
+    def loss(step: int) -> Tensor:
+        rng = np.random.default_rng(step)
+        pool.extend(new := crowd_samples(rng, kinds, photos, _NEW_TILES if len(pool) > 1000 else _NUM_TILES))
+        replayed = rng.integers(len(pool), size=max(0, _NUM_TILES - len(new)))
+        return crowd_loss(network, [*new, *(pool[index] for index in replayed)]).total
+
+    metrics = train_resumably(network, lambda steps: map(loss, steps), checkpoint, num_steps)
+    save_network(network.eval(), path, {**recipe, "num_steps": num_steps, **metrics})
+    return metrics

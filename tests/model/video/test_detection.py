@@ -1,0 +1,63 @@
+"""The bundled detector on drawn pedestrians, and the atlas and targets that it works with."""
+
+import numpy as np
+import pytest
+
+from model.losses.instances import instance_targets
+from model.masks import components, iou, paint_regions, resize_linear
+from model.video.tracking.atlas import pack, tiles_of
+from model.video.tracking.detection import detect
+from tasks.footage.rendering.cameras import drawn_kinds
+from tasks.prediction import bundled_instances
+
+PHOTO = resize_linear(np.random.default_rng(0).integers(90, 160, (14, 25, 3), np.uint8), (224, 400))
+
+
+def abreast(count: int, height: int):
+    """Return a frame and the ids of pedestrians whose shoulders overlap."""
+    image, ids = PHOTO.copy(), np.zeros(PHOTO.shape[:2], np.uint8)
+    for number, sprite in enumerate(drawn_kinds([PHOTO], 4)[0].sprites[:count], 1):
+        scaled = resize_linear(sprite, (height, sprite.shape[1] * height // len(sprite)))
+        rows, columns = np.nonzero(scaled[..., 3] > 127)
+        place = rows + 10 + number, columns + 60 + int(0.24 * height * number - columns.mean())
+        image[place], ids[place] = scaled[rows, columns, :3], number
+    return image, ids
+
+
+@pytest.mark.parametrize("height", [50, 170])
+@pytest.mark.parametrize(("count", "has_rail"), [(1, True), (2, False), (3, False)])
+def test_each_pedestrian_is_one_object_whatever_the_components(count: int, height: int, has_rail: bool) -> None:
+    image, truth = abreast(count, height)
+    truth[height // 2 : height // 2 + has_rail * height // 16] = 0
+    found, ids = detect(image, truth > 0, bundled_instances(), 0.0), np.zeros_like(truth)
+    assert len(found.parts) != count
+    objects = found.divide(dict(enumerate(np.array(sorted(found.boxes[found.scores > 0.55].tolist())), 1)))
+    assert np.array_equal(paint_regions(objects, ids), truth > 0)
+    assert len(objects) == count
+    assert all(iou(ids == number, truth == number) > 0.7 for number in objects)
+
+
+@pytest.mark.parametrize("density", [0.0, 0.002, 0.4, 1.0])
+def test_every_pixel_of_any_mask_gets_one_object(density: float) -> None:
+    mask = np.random.default_rng(0).random((48, 64)) < density
+    found = detect(PHOTO[:48, :64], mask, bundled_instances(), 0.0)
+    assert sum(each.area for each in found.divide(dict(enumerate(found.boxes))).values()) == mask.sum()
+    assert np.isfinite(found.appearances).all()
+
+
+def test_a_near_and_a_distant_object_get_tiles_of_similar_size() -> None:
+    mask = np.zeros(PHOTO.shape[:2], bool)
+    mask[10:210, 10:110] = mask[10:50, 300:320] = True
+    atlas = pack(tiles_of(PHOTO, components(mask, 1)[1]))
+    assert [atlas.coverage[place].shape for place in atlas.places] == [(12, 6), (10, 5)]
+    assert atlas.coverage.sum() == 72 + 50
+    assert np.exp(atlas.extents[atlas.places[1]][2, 1, :8:2] + 1) - 0.5 == pytest.approx([2, 4, 3, 8], abs=1e-4)
+
+
+def test_the_target_peaks_on_the_visible_part_and_its_box_includes_the_hidden_one() -> None:
+    ids = np.zeros((8, 8), np.uint8)
+    ids[1:4, 2:5] = 1
+    _, heat, weights, *distances = instance_targets(ids, ids < 2, np.array([[0.0] * 4, [2, 1, 5, 7]]))
+    assert np.argwhere(heat == 1).tolist() == [[2, 3]]
+    assert [each[2, 3] for each in distances] == [6, 6, 6, 18]
+    assert np.array_equal(weights > 0, ids > 0)
