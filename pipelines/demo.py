@@ -14,12 +14,13 @@ from pathlib import Path
 from typing import Any, TypeVar
 
 from pipelines.interrupt import interruptible
-from pipelines.runtime import ConsoleProgress, load_settings, prepare_environment
+from pipelines.runtime import ConsoleProgress, default_preset, load_settings, prepare_environment
 from pipelines.runtime.servers import MLFLOW_PORT, mlflow_command
 from tasks.footage.rendering import render_footage
+from tasks.ingest_options import RecipeRequest
 from tasks.settings import Settings
 
-PRESET = "demo"
+PRESET, WITHOUT_DINOV2 = "gwm", "demo"
 MODEL = "demo"
 CLEARED_VARIABLES = ("GWM_MLFLOW_TRACKING_URI", "GWM_RUNS_URI", "PREFECT_API_URL", "PREFECT_HOME")
 """Variables that would send the demo's records to other servers and folders."""
@@ -41,10 +42,12 @@ def run_demo(folder: Path) -> None:
     clips = _step("1/6 render footage", lambda: _render(footage))
     instant = str(folder / "instant")
     _step("2/6 segment with the default pipeline", lambda: segment_footage([str(clips[-1])], out=instant, quick=True))
+    preset = PRESET if default_preset(settings) == PRESET else WITHOUT_DINOV2
+    recipe = RecipeRequest(keyframes=True, gaps="2") if preset == PRESET else RecipeRequest()
     with ray_session(settings):  # one local Ray for all steps; each would start its own otherwise
         dataset = str(folder / "dataset")
-        _step("3/6 ingest", lambda: ingest_footage([str(footage / "footage")], dataset))
-        trained = _step("4/6 train", lambda: train_gwm(dataset, PRESET, register_as=MODEL))
+        _step("3/6 ingest", lambda: ingest_footage([str(footage / "footage")], dataset, recipe))
+        trained = _step("4/6 train", lambda: train_gwm(dataset, preset, register_as=MODEL))
         model = trained["registered"]
         scores = _step(
             "5/6 evaluate",
@@ -54,6 +57,7 @@ def run_demo(folder: Path) -> None:
         )
     _step("6/6 segment", lambda: segment_footage([str(clips[0])], model, str(masks)))
     _print_results(folder, clips[0].stem, scores, settings, time.monotonic() - started)
+    _say(f"\n{trained['verdict']}\nopen the training's page: {trained['page']}")
 
 
 def isolate_in(folder: Path) -> Settings:
@@ -61,8 +65,8 @@ def isolate_in(folder: Path) -> Settings:
     folder.mkdir(parents=True, exist_ok=True)
     for name in CLEARED_VARIABLES:
         os.environ.pop(name, None)
+    os.environ["GWM_WEIGHTS_DIR"] = str(load_settings().weights_path)  # downloads also serve later commands
     os.environ["GWM_HOME"] = str(folder / "home")
-    os.environ["GWM_FEATURES"] = "none"  # downloads nothing
     settings = load_settings()
     prepare_environment(settings)
     return settings

@@ -1,7 +1,7 @@
-# The preset of `make demo`: trains on the rendered clips on a laptop, at half the paper's resolution.
-# Command:  make demo
+# What `make demo` trains without DINOv2: a small U-Net on the rendered clips, at half the paper's resolution.
+# Command:  GWM_FEATURES=none make demo
 # Hardware: 2 CPU cores
-# Time:     1.3 minutes, of 2.8 for the whole demo
+# Time:     1.3 minutes
 # Expected: label-free J 86 on the six rendered clips
 method:
   base_channels: 16
