@@ -50,7 +50,7 @@ endif
 $(MEDIAMTX): | $(STAMP)
 	-micromamba create --quiet --yes --prefix $(abspath $(VENV))/mediamtx --override-channels --channel conda-forge mediamtx
 
-demo: $(STAMP) ## Render footage, then ingest, train, evaluate and segment it (3 minutes on two cores)
+demo: $(STAMP) ## Render footage, then ingest, train, evaluate and segment it (up to 10 minutes)
 	$(BIN)/python -m pipelines.demo $(DEMO_DIR)
 
 test: $(STAMP) ## Unit tests, and one path from ingest to masks (under 5 minutes on two cores)
