@@ -8,12 +8,13 @@ the square root of its box's area.
 from __future__ import annotations
 
 import math
-from dataclasses import dataclass
+from dataclasses import InitVar, dataclass
 
 import numpy as np
 from jaxtyping import Float
 
 from model.masks.boxes import Box, box_areas, box_iou, intersections, translation, union
+from model.video.tracking._boxes import BoxVoting, warn_ignored
 from model.video.tracking.detection import Detections
 from model.video.tracking.identities import assign
 
@@ -49,6 +50,19 @@ class TrackerConfig:
     """A new track takes pixels from other tracks once it has been detected for this long."""
     max_lost_seconds: float = 2.0
     """A track ends after this long without a detection, or when it leaves the frame."""
+    max_distance: InitVar[float] = 1.0
+    """Deprecated, and without effect."""
+    min_coverage: InitVar[float] = 0.4
+    """Likewise."""
+    min_similarity: InitVar[float] = 0.7
+    """Likewise."""
+    voting: InitVar[BoxVoting] = BoxVoting()  # noqa: RUF009
+    """Likewise."""
+
+    def __post_init__(self, *values: object) -> None:
+        for name, value in zip(("max_distance", "min_coverage", "min_similarity", "voting"), values, strict=True):
+            if value != getattr(self, name):
+                warn_ignored(f"TrackerConfig.{name}", stacklevel=3)
 
 
 @dataclass(kw_only=True, eq=False)

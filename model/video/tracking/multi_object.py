@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections import defaultdict
-from collections.abc import Iterable, Iterator, Sequence
+from collections.abc import Callable, Iterable, Iterator, Sequence
 from dataclasses import dataclass, field, replace
 from itertools import compress, pairwise
 
@@ -16,6 +16,7 @@ from model.masks.boxes import Box
 from model.networks.instance_network import InstanceNetwork
 from model.video._spool import ProbabilitySpool
 from model.video.camera import CameraMotion
+from model.video.tracking._boxes import warn_ignored
 from model.video.tracking._tracker import Tracker, TrackerConfig
 from model.video.tracking._tracklets import Sighting, TrackletLinking, sightings_in
 from model.video.tracking.detection import Detections, detect
@@ -46,17 +47,22 @@ class MultiObjectTracking:
         masks: ProbabilitySpool,
         camera: CameraMotion,
         frame_rate: float,
-        network: InstanceNetwork | None = None,
+        network: InstanceNetwork | Callable[[int], object] | None = None,
+        distances_px: Callable[[int], object] | None = None,
     ) -> ChunkTracks:
         """Return the objects in masks of the size of the camera's images. Specks without a track have the id 0.
 
-        Without a ``network``, each connected component is one detection.
+        Without a ``network``, each connected component is one detection. ``distances_px`` is deprecated and ignored,
+        also in the place of ``network``.
         """
+        detector = network if isinstance(network, InstanceNetwork) else None
+        if distances_px is not None or detector is not network:
+            warn_ignored("distances_px", stacklevel=2)
         places = [(stretch.images, index) for stretch in camera.stretches for index in range(len(stretch.frames))]
 
         def detections() -> Iterator[Detections]:  # computed twice, so that the memory stays small
             for (images, index), soft in zip(places, masks.groups(), strict=True):
-                yield detect(images[index], soft.numpy() > 0.5, network, self.tracker.min_area)
+                yield detect(images[index], soft.numpy() > 0.5, detector, self.tracker.min_area)
 
         ids, numbers = RunLengthIds(), dict[int, int]()
         for found, boxes in zip(detections(), self._boxes(detections(), [*camera.shifts()], frame_rate), strict=True):
