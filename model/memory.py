@@ -1,10 +1,10 @@
-"""Limits the freed memory that glibc's allocator holds on to."""
+"""Controls how much freed memory glibc's allocator holds on to."""
 
 from __future__ import annotations
 
 import ctypes
 
-_M_ARENA_MAX = -8  # of malloc.h
+_M_TRIM_THRESHOLD, _M_MMAP_THRESHOLD, _M_ARENA_MAX = -1, -3, -8  # of malloc.h
 
 
 def return_free_memory() -> None:
@@ -19,5 +19,15 @@ def return_free_memory() -> None:
 
 def use_single_arena() -> None:
     """Make threads started from now on share one malloc arena, so that they reuse each other's freed memory."""
-    if (set_option := getattr(ctypes.CDLL(None), "mallopt", None)) is not None:
-        set_option(_M_ARENA_MAX, 1)
+    _set_option(_M_ARENA_MAX, 1)
+
+
+def reuse_frame_memory() -> None:
+    """Keep the memory of a freed frame for the next one. By default the kernel gets it back, and zeroes it again."""
+    _set_option(_M_MMAP_THRESHOLD, 32 << 20)  # glibc's maximum, enough for 4K
+    _set_option(_M_TRIM_THRESHOLD, 128 << 20)
+
+
+def _set_option(option: int, value: int) -> None:
+    if (mallopt := getattr(ctypes.CDLL(None), "mallopt", None)) is not None:
+        mallopt(option, value)

@@ -39,7 +39,8 @@ class Extent(NamedTuple):
 
 def object_extents(ids: Ids) -> dict[int, Extent]:
     """Measure all objects of an id map, sorted by id, from its horizontal runs: one pass serves any number."""
-    flat, width = ids.ravel(), ids.shape[1]
+    used = np.flatnonzero(ids.max(1, initial=0))
+    flat, width = ids[used].ravel(), ids.shape[1]
     is_start = np.ones(flat.size + 1, bool)
     np.not_equal(flat[1:], flat[:-1], out=is_start[1:-1])
     is_start[::width] = True  # so that every run ends within its row
@@ -50,8 +51,8 @@ def object_extents(ids: Ids) -> dict[int, Extent]:
         return {}
     numbers, first = np.unique(values[runs], return_index=True)
     (rows, starts), lengths = np.divmod(bounds[runs], width), bounds[runs + 1] - bounds[runs]
-    lowest = (np.minimum.reduceat(each, first) for each in (rows, starts))
-    highest = (np.maximum.reduceat(each, first) for each in (rows + 1, starts + lengths))
+    lowest = (np.minimum.reduceat(each, first) for each in (used[rows], starts))
+    highest = (np.maximum.reduceat(each, first) for each in (used[rows] + 1, starts + lengths))
     measures = np.stack([np.add.reduceat(lengths, first), *lowest, *highest], 1).tolist()
     return {number: Extent(*each) for number, each in zip(numbers.tolist(), measures, strict=True)}
 

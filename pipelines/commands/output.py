@@ -12,6 +12,7 @@ from typing import Annotated, Any, Literal
 
 import typer
 
+from model.memory import reuse_frame_memory
 from pipelines.commands.options import OptionalModel, Quick, Resting, Sam2
 from pipelines.commands.review import show
 from pipelines.commands.tables import print_ignored_files, print_table
@@ -109,9 +110,10 @@ def segment(
 @contextmanager
 def _loading_libraries() -> Iterator[None]:
     """Keep the garbage collector from scanning the objects of torch and MLflow, during their import and at exit."""
-    if "torch" in sys.modules:  # a program that calls the command keeps its collector
+    if "torch" in sys.modules:  # a program that calls the command keeps its collector and its allocator
         yield
         return
+    reuse_frame_memory()
     gc.disable()
     try:
         yield

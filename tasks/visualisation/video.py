@@ -126,9 +126,13 @@ class VideoWriter:
         matrix = assumed_colours(stream.width, stream.height)
         if self._fast and self._codec == "h264" and matrix == Colorspace.ITU601:  # OpenCV has only this matrix
             return av.VideoFrame.from_numpy_buffer(cv2.cvtColor(picture, cv2.COLOR_RGB2YUV_I420), format="yuv420p")
-        frame = av.VideoFrame.from_ndarray(picture, format="rgb24" if self._codec == "h264" else "rgba")
+        frame = av.VideoFrame.from_numpy_buffer(picture, format="rgb24" if self._codec == "h264" else "rgba")
         frame = self._reformatter.reformat(
-            frame, format=stream.pix_fmt, dst_colorspace=matrix, dst_color_range=ColorRange.MPEG
+            frame,
+            format=stream.pix_fmt,
+            dst_colorspace=matrix,
+            dst_color_range=ColorRange.MPEG,
+            interpolation="POINT" if self._fast else None,  # of the chroma
         )
         frame.color_primaries = frame.color_trc = stream.codec_context.color_primaries  # for ProRes
         return frame

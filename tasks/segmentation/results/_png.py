@@ -1,7 +1,7 @@
 """Encodes the PNG files of a result.
 
 Masks consist of long runs, so they need neither PNG's row filters nor more than run-length matching. Pillow cannot
-turn the filters off, and takes three times as long.
+turn the filters off, and zlib-ng finds runs several times as fast as zlib.
 """
 
 from __future__ import annotations
@@ -9,20 +9,18 @@ from __future__ import annotations
 import io
 import struct
 import zlib
-from functools import lru_cache
 
 import numpy as np
 import PIL.Image
 from numpy.typing import NDArray
 from PIL.PngImagePlugin import PngInfo
+from zlib_ng import zlib_ng
 
 from model.masks import Ids, Image
 from tasks.segmentation.provenance import CHUNK
 
 _SIGNATURE = b"\x89PNG\r\n\x1a\n"
 _GREY, _INDEXED = 0, 3  # colour types
-_ZLIB_HEADER, _FINAL_BLOCK = b"\x78\x01", b"\x03\x00"  # RFC 1950; an empty block with fixed codes, RFC 1951
-_BAND = 16  # rows
 
 
 def png_bytes(picture: Image | Ids, text: str | None = None, palette: NDArray[np.uint8] | None = None) -> bytes:
@@ -44,7 +42,8 @@ def compress_plane(picture: Image | Ids) -> bytes:
     height, width = picture.shape
     rows = np.zeros((height, 1 + width * picture.itemsize), np.uint8)  # each begins with its filter type, none
     rows[:, 1:] = np.ascontiguousarray(picture, picture.dtype.newbyteorder(">")).view(np.uint8)
-    return _compressed(rows)
+    compressor = zlib_ng.compressobj(1, strategy=zlib.Z_RLE)
+    return compressor.compress(rows.data) + compressor.flush()
 
 
 def plane_png_bytes(
@@ -64,24 +63,3 @@ def plane_png_bytes(
 
 def _chunk(kind: bytes, content: bytes) -> bytes:
     return struct.pack(">I", len(content)) + kind + content + struct.pack(">I", zlib.crc32(kind + content))
-
-
-def _compressed(rows: NDArray[np.uint8]) -> bytes:
-    """Return a zlib stream. The empty rows at the top and at the bottom, in whole bands, come from a cache."""
-    used = np.flatnonzero(rows.max(1))
-    top, bottom = (used[0], len(rows) - 1 - used[-1]) if len(used) else (len(rows), 0)
-    top, bottom = int(top - top % _BAND), int(bottom - bottom % _BAND)
-    above, below = (_deflated_zeros(count * rows.shape[1]) for count in (top, bottom))
-    blocks = above + _deflated(rows[top : len(rows) - bottom].tobytes()) + below
-    return _ZLIB_HEADER + blocks + _FINAL_BLOCK + struct.pack(">I", zlib.adler32(rows.data))
-
-
-def _deflated(content: bytes) -> bytes:
-    """Return raw deflate blocks that end on a byte boundary, so that more can follow."""
-    compressor = zlib.compressobj(1, wbits=-zlib.MAX_WBITS, strategy=zlib.Z_RLE)
-    return compressor.compress(content) + compressor.flush(zlib.Z_SYNC_FLUSH)
-
-
-@lru_cache(256)
-def _deflated_zeros(count: int) -> bytes:
-    return _deflated(bytes(count))

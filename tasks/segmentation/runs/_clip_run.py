@@ -18,7 +18,6 @@ from tasks.compute import limited_threads, prefetched
 from tasks.errors import FootageError, Rejection
 from tasks.footage import DecodeOptions, FootageItem
 from tasks.prediction import (
-    MAX_CHUNK_FRAMES,
     Clip,
     ClipChunk,
     LoadedPredictor,
@@ -221,8 +220,7 @@ class ClipRun:
         here = partial(segment_chunks, predictor, clip, on_batch=preview, on_read=on_read, on_fitted=on_fitted)
         if not overlap:
             return stack.enter_context(closing(here()))
-        if (clip.num_frames or 0) > MAX_CHUNK_FRAMES:  # the network's threads would wait for the writer's core
-            stack.enter_context(limited_threads(max(1, torch.get_num_threads() - 1)))
+        stack.enter_context(limited_threads(max(1, torch.get_num_threads() - 1)))  # a core for decoding and writing
         chunks = stack.enter_context(prefetched(here()))
         stack.enter_context(counter.overlapping())
         return chunks
