@@ -194,17 +194,17 @@ def _epipolar_terms(residual: Float[Tensor, "n 2 h w"]) -> tuple[Float[Tensor, "
     y = (torch.arange(height, device=residual.device) + 0.5 - height / 2) / (width / 2)
     x = (torch.arange(width, device=residual.device) + 0.5 - width / 2) / (width / 2)
     y, x = (grid.flatten() for grid in torch.meshgrid(y, x, indexing="ij"))
-    zero, one = torch.zeros_like(x), torch.ones_like(x)
-    gradients = torch.stack([torch.stack([zero, one, -y], -1), torch.stack([-one, zero, x], -1)])
-    return torch.einsum("ncm,cmi->nmi", residual.flatten(2), gradients), gradients
+    zero, one, (u, v) = torch.zeros_like(x), torch.ones_like(x), residual.flatten(2).unbind(1)
+    gradients = torch.stack([zero, one, -y, -one, zero, x]).view(2, 3, -1)
+    return torch.stack([-v, u, x * v - y * u], 1).mT, gradients.mT  # the long axis is contiguous, for speed
 
 
 def _fit_epipole(
     triple: Float[Tensor, "n m 3"], gradients: Float[Tensor, "2 m 3"], weights: Float[Tensor, "n m"]
 ) -> Float[Tensor, "n 3"]:
     """Minimise the weighted squares of e . triple relative to those of its gradient (Taubin's distance)."""
-    cost = torch.einsum("nm,nmi,nmj->nij", weights, triple, triple).double()
-    norm = torch.einsum("nm,cmi,cmj->nij", weights, gradients, gradients).double()
+    cost = ((triple.mT * weights[:, None]) @ triple).double()
+    norm = ((gradients.mT * weights[:, None, None]) @ gradients).sum(1).double()
     identity = torch.eye(3, dtype=torch.float64, device=norm.device)
     factor = torch.linalg.cholesky(norm + 1e-9 * norm.diagonal(dim1=1, dim2=2).sum(1)[:, None, None] * identity)
     half = torch.linalg.solve_triangular(factor, cost, upper=False)
@@ -216,8 +216,8 @@ def _fit_epipole(
 def _squared_distance(
     triple: Float[Tensor, "n m 3"], gradients: Float[Tensor, "2 m 3"], epipole: Float[Tensor, "n 3"]
 ) -> Float[Tensor, "n m"]:
-    steepness = torch.einsum("cmi,ni->cnm", gradients, epipole).square().sum(0)
-    return (triple @ epipole[..., None])[..., 0].square() / steepness.clamp_min(1e-12)
+    steepness = (epipole @ gradients.mT).square().sum(0)
+    return (epipole[:, None] @ triple.mT)[:, 0].square() / steepness.clamp_min(1e-12)
 
 
 def _scale(field: Float[Tensor, "n 2 h w"]) -> Float[Tensor, "n 1 1 1"]:

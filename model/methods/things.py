@@ -23,6 +23,7 @@ from model.methods.base import FetchBackbone, Method, MethodConfig, PredictorKin
 from model.types import FramePair, LossTerms, PairPart, Segmentation
 
 if TYPE_CHECKING:
+    from model.networks.dino_segmenter import DinoConfig
     from model.networks.patch_features import PatchFeatures
 
 _SHAPE = (9, 16)  # aspect ratio that samples are resized to, so that they can be batched
@@ -135,6 +136,15 @@ class Things(Method):
         """Return the background (segment 0) and the objectness (segment 1); ``flow`` is ignored."""
         features = self._features(images, self.config.segment_cells or self.config.num_cells)
         return Segmentation(probabilities=self._masks(features), features=features)
+
+    def grid(self, height: int, width: int) -> tuple[int, int]:
+        """Return the rows and columns of patches that ``segment`` spends on an image."""
+        return self._backbone[0].grid(height, width, self.config.segment_cells or self.config.num_cells)
+
+    def reads_tokens_of(self, other: DinoConfig) -> bool:
+        """Return whether the deepest tokens of another model are the features of this head."""
+        is_same = other.features_sha256 is not None and other.features_sha256 == self.config.features_sha256
+        return is_same and other.blocks[-1] == len(self._backbone[0].vit.blocks)
 
     def _masks(self, features: Float[Tensor, "b c h w"]) -> Float[Tensor, "b 2 h w"]:
         objectness = self.head(features).float().sigmoid()

@@ -31,7 +31,9 @@ class MaskRefiner(SmallUNet):
 
 def _features(images: Float[Tensor, "b 3 h w"], masks: Float[Tensor, "b 1 h w"]) -> Float[Tensor, "b 11 h w"]:
     """Return the image in opponent colours, its edges, the mask, and each pixel's fit to the colour models."""
-    red, green, blue = (images / 255).sqrt().unbind(1)  # the square root separates dark objects from their shadows
+    red, green, blue = (
+        (images.contiguous() / 255).sqrt().unbind(1)
+    )  # the square root separates dark objects from their shadows
     colours = torch.stack([(red + green + blue) / 1.5 - 1.2, 4 * (red - green), 2 * (red + green) - 4 * blue], 1)
     padded = F.pad(colours, (1, 1, 1, 1), mode="replicate")
     across, down = padded[..., 1:-1, 2:] - padded[..., 1:-1, :-2], padded[..., 2:, 1:-1] - padded[..., :-2, 1:-1]

@@ -42,8 +42,9 @@ class PatchFeatures(nn.Module):
         """Build the transformer from a state dict with timm's names. Raises WeightsError if it is not a ViT's."""
         if not {"patch_embed.proj.weight", "pos_embed"} <= set(state):
             raise WeightsError(f"{source} is not a vision transformer: expected one such as DINO or DINOv2")
-        vit = build_vit(state)
-        fit_state_dict(vit, dict(state), source)
+        with torch.device("meta"):  # a random initialisation would take a second
+            vit = build_vit(state)
+        fit_state_dict(vit.to_empty(device="cpu"), dict(state), source)
         return cls(vit)
 
     def grid(self, height: int, width: int, num_cells: int) -> tuple[int, int]:

@@ -13,6 +13,9 @@ from torch.nn import functional as F
 MIN_COVERAGE = 0.2
 """A pixel is visible if the other frame covers this fraction of it (released ARFlow and AMD code)."""
 
+_MAX_PRIORITY = 4.0  # the logarithm of the largest weight in softmax splatting; the smallest weight is 1
+_OWN_WEIGHT = 0.01
+
 Mask = TypeVar("Mask", Tensor, NDArray[Any])
 
 
@@ -69,19 +72,36 @@ def occluded(opposite_flow: Float[Tensor, "b 2 h w"], min_coverage: float = MIN_
 
 def coverage(flow: Float[Tensor, "b 2 h w"]) -> Float[Tensor, "b 1 h w"]:
     """Splat ones along ``flow``: the result is 1 everywhere for zero flow, and pixels that leave the frame are lost."""
-    batch, _, height, width = flow.shape
+    return _splat(torch.ones_like(flow[:, :1]), flow)
+
+
+def inverted(flow: Float[Tensor, "b 2 h w"]) -> Float[Tensor, "b 2 h w"]:
+    """Return the flow in the opposite direction, by softmax splatting (Niklaus and Liu, CVPR 2020).
+
+    Where vectors collide, those that differ most from the median win, because objects are in front of the background.
+    A pixel that no vector reaches gets its own, negated.
+    """
+    residual = (flow - flow.flatten(2).median(2).values[..., None, None]).square().sum(1, keepdim=True).sqrt()
+    weights = (_MAX_PRIORITY * residual / residual.amax((2, 3), keepdim=True).clamp_min(1e-3)).exp()
+    total, weight = _splat(torch.cat([flow * weights, weights], 1), flow).split(2, 1)
+    return -(total + _OWN_WEIGHT * flow) / (weight + _OWN_WEIGHT)
+
+
+def _splat(values: Float[Tensor, "b c h w"], flow: Float[Tensor, "b 2 h w"]) -> Float[Tensor, "b c h w"]:
+    """Add each value to the four pixels around the end of its vector."""
+    height, width = flow.shape[-2:]
     position = pixel_grid(flow) + flow
     corner = position.floor()
     towards_next = position - corner  # 0: all on this pixel, 1: all on the next one
-    counts = flow.new_zeros(batch, height * width)
+    sums = values.new_zeros(*values.shape[:2], height * width)
     for right in (0, 1):
         for below in (0, 1):
-            column, row = corner[:, 0] + right, corner[:, 1] + below
-            weight = (1 - right - towards_next[:, 0]).abs() * (1 - below - towards_next[:, 1]).abs()
+            column, row = corner[:, :1] + right, corner[:, 1:] + below
+            weight = (1 - right - towards_next[:, :1]).abs() * (1 - below - towards_next[:, 1:]).abs()
             inside = (column >= 0) & (column < width) & (row >= 0) & (row < height)
             index = row.clamp(0, height - 1) * width + column.clamp(0, width - 1)
-            counts.scatter_add_(1, index.long().flatten(1), (weight * inside).flatten(1))
-    return counts.unflatten(1, (1, height, width))
+            sums.scatter_add_(2, index.long().flatten(2).expand_as(sums), (weight * inside * values).flatten(2))
+    return sums.view(values.shape)
 
 
 def other_frames(pairs: Float[Tensor, "n ..."]) -> Float[Tensor, "n ..."]:

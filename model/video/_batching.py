@@ -29,6 +29,11 @@ def in_parallel(function: Callable[[Item], Result], items: Iterable[Item]) -> It
     return mapped(function, items, torch.get_num_threads(), serial_torch=True)
 
 
+def on_device(function: Callable[[Item], Result], items: Iterable[Item], device: torch.device) -> Iterator[Result]:
+    """Map a function that runs a network: ``in_parallel`` on a CPU, and in turn on a GPU."""
+    return map(function, items) if uses_batches(device) else in_parallel(function, items)
+
+
 def uses_batches(device: torch.device) -> bool:
     """Return whether networks on this device get several frames per call."""
     return device.type != "cpu"

@@ -5,7 +5,9 @@ from __future__ import annotations
 import math
 from collections import deque
 from collections.abc import Iterable, Iterator, Mapping, Sequence
+from copy import copy
 from dataclasses import dataclass, replace
+from itertools import pairwise
 from statistics import median
 from typing import Literal
 
@@ -20,12 +22,15 @@ from model.images import resize_flow, similar_size
 from model.masks import Image, downscale
 from model.memory import return_free_memory
 from model.optical_flow import OpticalFlowEstimator, clip_flows
-from model.optical_flow.warp import occluded, warp, warp_mask
+from model.optical_flow.warp import inverted, occluded, warp, warp_mask
 from model.video._masks import as_tensor
-from model.video.background import VISIBLE_CHANGE, difference, match_exposure
+from model.video.background import VISIBLE_CHANGE, difference, evenly_spaced, match_exposure
 
 FlowByGap = Mapping[int, Tensor | None]
-"""Flow [2, h, w] from one frame to the frame each gap away, or None beyond the chunk. Empty for a skipped frame."""
+"""Flow [2, h, w] from one frame to the frame each gap away, or None beyond the chunk.
+
+A frame that the stride skips has at most a coarse forward flow.
+"""
 
 _BATCH_SIZE, _BATCH_PIXELS = 8, 4_000_000  # 12 bytes per pixel; bounds the memory for 4K footage
 _MIN_SIDE_PX = 32  # DIS needs this many
@@ -47,15 +52,19 @@ class FlowConfig:
     static_side_px: int | None = None
     """The same while the camera is static, where background subtraction supplies the detail. None: ``side_px``."""
     max_frame_rate: float = math.inf
-    """Faster footage gets flow for every second frame only. The motion masks in between are interpolated."""
+    """At most so many frames per second get flow in both directions, and motion masks. The frames between them get
+    only what propagating those masks needs, at ``static_side_px``."""
+    static_max_frame_rate: float | None = None
+    """The same while the camera is static, where the masks of small objects propagate poorly. None: no difference."""
 
     def for_static_camera(self) -> FlowConfig:
         """Return the settings of a static stretch."""
-        return replace(self, side_px=self.static_side_px or self.side_px)
+        rate = self.static_max_frame_rate or self.max_frame_rate
+        return replace(self, side_px=self.static_side_px or self.side_px, max_frame_rate=rate)
 
     def stride(self, frame_rate: float) -> int:
         """Return how far apart the frames are that get flow."""
-        return 2 if frame_rate > self.max_frame_rate else 1
+        return max(1, math.ceil(round(frame_rate) / self.max_frame_rate))
 
     def resize(self, image: Image) -> UInt8[Tensor, "3 h w"]:
         """Return a frame at the size that the estimator sees."""
@@ -91,16 +100,21 @@ def batches_with_flow(
     frames: Iterable[Image], estimator: OpticalFlowEstimator | None, config: FlowConfig, stride: int = 1
 ) -> Iterator[FrameBatch]:
     """Group frames into batches and add the flow of every ``stride``-th. Only the neighbouring frames wait."""
-    waiting: deque[Image] = deque()
+    waiting, coarse = deque[Image](), config.for_static_camera()
 
     def tensors() -> Iterator[Tensor]:
         for frame in frames:
             waiting.append(frame)
             yield config.resize(frame)
 
-    pairs: Iterator[tuple[Image, FlowByGap]] = ((frame, {}) for frame in frames)
-    if estimator is not None:
-        pairs = ((waiting.popleft(), flows) for flows in clip_flows(estimator, tensors(), (1, -1), stride))
+    def with_flow(estimator: OpticalFlowEstimator) -> Iterator[tuple[Image, FlowByGap]]:
+        for index, by_gap in enumerate(clip_flows(estimator, tensors(), (1, -1), stride)):
+            image = waiting.popleft()
+            if not by_gap and (index + 1) % stride and waiting:  # no other flow connects it with the next frame
+                by_gap = next(clip_flows(estimator, map(coarse.resize, (image, waiting[0])), (1,)))
+            yield image, by_gap
+
+    pairs: Iterator[tuple[Image, FlowByGap]] = with_flow(estimator) if estimator else ((frame, {}) for frame in frames)
     start, images, flows = 0, list[Image](), list[FlowByGap]()
     for image, by_gap in pairs:
         images.append(image)
@@ -117,7 +131,7 @@ class ChunkFlow:
 
     Attributes:
         by_gap: for the gaps 1 and -1, one float16 field [2, h, w] per frame; None where it is unknown.
-        is_computed: per frame, False if the stride skipped it. Its flow is then the negated flow of its neighbours.
+        is_computed: per frame, False if the stride skipped it. Its missing flow is the inverse of its neighbours'.
     """
 
     def __init__(self) -> None:
@@ -139,20 +153,36 @@ class ChunkFlow:
 
     def extend(self, flows: Sequence[FlowByGap], images: Sequence[Image] = ()) -> None:
         """Append the flow of the next frames, and test it on the first pair of their ``images``."""
-        if len(images) > 1 and (first := flows[0].get(1)) is not None:
-            self._unexplained.append(_unexplained_change(images[0], images[1], first))
+        for pair, by_gap in zip(pairwise(images), flows, strict=False):
+            if (forward := by_gap.get(1)) is not None:
+                self._unexplained.append(_unexplained_change(*pair, forward))
+                break
         forwards, backwards = self.by_gap[1], self.by_gap[-1]
         for by_gap in flows:
             forward, backward = (self._downscale(by_gap.get(gap)) for gap in (1, -1))
             if forwards and forwards[-1] is None and backward is not None:
-                forwards[-1] = -backward
+                forwards[-1] = _inverse(backward)
             elif forwards and forwards[-1] is not None and backward is None:
-                backward = -forwards[-1]
+                backward = _inverse(forwards[-1])
             forwards.append(forward)
             backwards.append(backward)
-            self.is_computed.append(bool(by_gap))
+            self.is_computed.append(-1 in by_gap)
             if len(self) % _TRIM_INTERVAL == 0:
                 return_free_memory()
+
+    def nearest_computed(self, frames: Iterable[int]) -> list[int]:
+        """Replace each frame by the nearest one that the stride did not skip, from which masks propagate best."""
+        computed = np.flatnonzero(self.is_computed)
+        return sorted(
+            {int(computed[np.abs(computed - frame).argmin()]) if len(computed) else frame for frame in frames}
+        )
+
+    def last(self, count: int) -> ChunkFlow:
+        """Return the flow of the last ``count`` frames."""
+        part = copy(self)
+        part.by_gap = {gap: fields[-count:] for gap, fields in self.by_gap.items()}
+        part.is_computed = self.is_computed[-count:]
+        return part
 
     @property
     def size(self) -> tuple[int, int]:
@@ -192,6 +222,19 @@ class ChunkFlow:
             return None
         self._size = self._size or similar_size(flow.shape[-2], flow.shape[-1], _STORED_SIZE, multiple=8)
         return resize_flow(flow.float(), self._size, "area").half().cpu()
+
+
+def _inverse(flow: Float[Tensor, "2 h w"]) -> Float[Tensor, "2 h w"]:
+    return inverted(flow[None].float().nan_to_num(0.0, 0.0, 0.0))[0].half()
+
+
+def flow_fails(images: Sequence[Image], estimator: OpticalFlowEstimator | None, config: FlowConfig) -> bool:
+    """Return what ``ChunkFlow.fails`` would, from a few pairs of consecutive frames at the smaller size."""
+    flow = ChunkFlow()
+    for index in evenly_spaced(len(images) - 1)[1::3]:
+        for batch in batches_with_flow(images[index : index + 2], estimator, config.for_static_camera(), stride=2):
+            flow.extend(batch.flows, batch.images)
+    return flow.fails
 
 
 def _unexplained_change(image: Image, following: Image, flow: Float[Tensor, "2 h w"]) -> float:

@@ -77,6 +77,13 @@ class CameraMotion:
         rows, columns = self.stretches[0].images[0].shape[:2]
         return int(rows * columns)
 
+    def at(self, frames: Sequence[int]) -> CameraMotion:
+        """Return the estimate for some frames of a chunk that is a single static stretch, from its first frame on."""
+        (whole,) = self.stretches
+        samples = {place: relative(whole.transforms[0], whole.transforms[frame]) for place, frame in enumerate(frames)}
+        images = [whole.images[frame] for frame in frames]
+        return CameraMotion((Stretch(frames=range(len(frames)), images=images, samples=samples),))
+
     def shifts(self) -> Iterator[Float[np.ndarray, " 2"]]:
         """Yield for each frame how far the camera has displaced the image's centre since the previous one, (x, y)."""
         for stretch in self.stretches:

@@ -6,11 +6,12 @@ the tracks of consecutive chunks, and refines the masks at full resolution.
 
 from __future__ import annotations
 
-from collections.abc import Container, Iterable
+from collections.abc import Container, Iterable, Sequence
 from dataclasses import dataclass, field, replace
 from itertools import chain, islice
 from typing import ClassVar
 
+import torch
 from jaxtyping import Float
 from torch import Tensor
 
@@ -18,8 +19,9 @@ from model.errors import InputError
 from model.masks import Image
 from model.methods import Method
 from model.video._chunk import MAX_BURST_FRAMES, Chunk, ChunkResult, Networks, Observer, OnProgress, Pipeline, frames_in
-from model.video._flow import ChunkFlow
+from model.video._flow import ChunkFlow, flow_fails
 from model.video._spool import FrameSpool, ProbabilitySpool
+from model.video.background import evenly_spaced
 from model.video.camera import CameraEstimation, CameraMotion
 from model.video.cues.change import BackgroundSubtraction, Change, confirmed_motion
 from model.video.cues.colour import ColourSelfTraining
@@ -57,17 +59,19 @@ class _FromMotion(Pipeline):
         """That of the optical flow, unless background subtraction is set to more."""
         return max(self.flow.side_px, round((2 * self.change.detection.max_pixels) ** 0.5))
 
-    def _measure(
-        self, images: Iterable[Image], frame_rate: float, networks: Networks, observer: Observer
-    ) -> tuple[Chunk, Motion]:
-        """Store the frames, estimate the camera's motion, compute optical flow, and segment it."""
+    def _store(self, images: Iterable[Image], frame_rate: float) -> Chunk:
+        """Store the frames, and estimate the camera's motion. The result has no optical flow yet."""
         large, small = FrameSpool(as_jpeg=True), FrameSpool(as_jpeg=False)
         for image in images:
             large.append(image)
             small.append(self.change.detection.resize(image))
         camera = self.camera.estimate(small, frame_rate) if self.camera else CameraMotion.moving(small)
-        flow, motion = self.motion.segment(large, frame_rate, camera, self.flow, networks, observer)
-        return Chunk(images=large, frame_rate=frame_rate, camera=camera, flow=flow), motion
+        return Chunk(images=large, frame_rate=frame_rate, camera=camera, flow=ChunkFlow())
+
+    def _measure(self, chunk: Chunk, networks: Networks, observer: Observer) -> tuple[Chunk, Motion]:
+        """Add the optical flow, and segment it."""
+        flow, motion = self.motion.segment(chunk.images, chunk.frame_rate, chunk.camera, self.flow, networks, observer)
+        return replace(chunk, flow=flow), motion
 
     def _subtract(self, chunk: Chunk, networks: Networks) -> Change | None:
         """Return what background subtraction finds on its own; None if it does not apply."""
@@ -87,22 +91,30 @@ class _FromMotion(Pipeline):
         if change and networks.foreground:
             change = self.change.complete(chunk, change, foreground, networks.foreground, on_progress)
             if change.sharp_frames:
-                masks = self._correct(chunk, change.masks, change.sharp_frames, networks)
-                tracks = self.static_tracking.track(masks, change.camera, chunk.frame_rate, networks.instances)
-                tracks = self.static_tracking.without_scenery(tracks, foreground, chunk.frame_rate)
-                return ChunkResult(
-                    segments=masks,
-                    tracks=replace(tracks, zoom=change.camera.num_pixels / chunk.camera.num_pixels),
-                    sharp_frames=change.sharp_frames,
-                    has_static_camera=True,
-                    is_stills=chunk.is_stills,
-                )
-        masks = self._correct(chunk, ProbabilitySpool(foreground), (), networks)
+                masks = self._correct(chunk, change.masks, change.sharp_frames, keyframes, networks)
+                return self._track_static(chunk, replace(change, masks=masks), list(foreground), networks)
+        masks = self._correct(chunk, ProbabilitySpool(foreground), (), keyframes, networks)
         tracks = self.tracking.track(masks.groups(), chunk.flow, keyframes, networks)
         return ChunkResult(segments=masks, tracks=tracks, is_stills=chunk.is_stills)
 
+    def _track_static(self, chunk: Chunk, change: Change, prior: Sequence[Tensor], networks: Networks) -> ChunkResult:
+        tracks = self.static_tracking.track(change.masks, change.camera, chunk.frame_rate, networks.instances)
+        tracks = self.static_tracking.without_scenery(tracks, prior, chunk.frame_rate)
+        return ChunkResult(
+            segments=change.masks,
+            tracks=replace(tracks, zoom=change.camera.num_pixels / chunk.camera.num_pixels),
+            sharp_frames=change.sharp_frames,
+            has_static_camera=True,
+            is_stills=chunk.is_stills,
+        )
+
     def _correct(
-        self, chunk: Chunk, masks: ProbabilitySpool, sharp: Container[int], networks: Networks
+        self,
+        chunk: Chunk,
+        masks: ProbabilitySpool,
+        sharp: Container[int],
+        keyframes: Keyframes | None,
+        networks: Networks,
     ) -> ProbabilitySpool:
         """Return the masks that are tracked. A subclass applies a further cue here."""
         return masks
@@ -122,25 +134,58 @@ class Default(_FromMotion):
     """Learns what the moving objects of this chunk look like."""
     fusion: Fusion = field(default_factory=Fusion)
     """Combines motion and appearance."""
+    long_static_seconds: float = 8.0
+    """From this duration on, a chunk with a static camera gets these cues only in the 24 frames of which its plate is
+    made. Objects have then revealed the background, and background subtraction alone segments the other frames."""
 
     def segment(
         self, images: Iterable[Image], frame_rate: float, networks: Networks, observer: Observer
     ) -> ChunkResult:
         """Segment the motion, complete it by appearance, and finish according to the camera."""
-        chunk, motion = self._measure(images, frame_rate, networks, observer)
+        chunk = self._store(images, frame_rate)
+        if self._is_long_static(chunk, networks) and (result := self._segment_by_samples(chunk, networks, observer)):
+            return result
+        chunk, motion = self._measure(chunk, networks, observer)
         change = self._subtract(chunk, networks)
         seeds = self._seeds(chunk, motion, change, networks)
-        foreground, keyframes = seeds.masks, None
-        if seeds.masks.any():
-            keyframes = self.objectness.around(chunk, seeds.masks, networks, observer.between(0.0, 0.7))
-            prior = self.objectness.cue(keyframes, seeds.cue, is_diffused=chunk.camera.is_static or seeds.is_weak)
-            learned = self.self_training.cues(
-                chunk, keyframes, prior, seeds.cue, self.objectness, self.refinement, networks
-            )
-            foreground = self.fusion.fuse(seeds.evidence, [prior, *learned], keyframes.indices, chunk.flow)
+        foreground, keyframes = self._complete(chunk, seeds, networks, observer.between(0.0, 0.7))
         result = self._finish(chunk, foreground, change, keyframes, networks, observer.between(0.8, 1.0))
         warning = seeds.warning or (keyframes.warning if keyframes else None)
         return result if result.has_static_camera else replace(result, warning=warning)
+
+    def _is_long_static(self, chunk: Chunk, networks: Networks) -> bool:
+        is_long = len(chunk) >= max(self.long_static_seconds * chunk.frame_rate, 2 * len(evenly_spaced(len(chunk))))
+        is_static = chunk.camera.is_static and len(chunk.camera.stretches) == 1
+        return is_long and is_static and not flow_fails(chunk.images, networks.flow_estimator, self.flow)
+
+    def _segment_by_samples(self, chunk: Chunk, networks: Networks, observer: Observer) -> ChunkResult | None:
+        """Segment a time lapse of the chunk, and subtract its plate from all frames. A close-up has none."""
+        indices = evenly_spaced(len(chunk))
+        images, step = [chunk.images[index] for index in indices], indices[-1] / (len(indices) - 1)
+        samples = replace(chunk, images=images, frame_rate=chunk.frame_rate / step, camera=chunk.camera.at(indices))
+        if not (networks.foreground and (first := self._subtract(samples, networks))):
+            return None
+        on_samples = Observer(on_frames=lambda count: observer.on_frames(indices[count - 1] + 1))
+        samples, motion = self._measure(samples, networks, on_samples)
+        seeds = self._seeds(samples, motion, first, networks)
+        prior, keyframes = self._complete(samples, seeds, networks, observer.between(0.0, 0.3))
+        prior = torch.stack(list(self._correct(samples, ProbabilitySpool(prior), (), keyframes, networks).groups()))
+        change = self.change.complete_samples(chunk, first, prior, networks.foreground, observer.between(0.4, 1.0))
+        nearest = [prior[round(frame / step)] for frame in range(len(chunk))]
+        return self._track_static(chunk, change, nearest, networks) if change else None
+
+    def _complete(
+        self, chunk: Chunk, seeds: Seeds, networks: Networks, on_progress: OnProgress
+    ) -> tuple[Float[Tensor, "t h w"], Keyframes | None]:
+        """Return the foreground that appearance makes of the seeds. Without seeds, DINOv2 does not run."""
+        if not seeds.masks.any():
+            return seeds.masks, None
+        keyframes = self.objectness.around(chunk, seeds.masks, networks, on_progress)
+        prior = self.objectness.cue(keyframes, seeds.cue, is_diffused=chunk.camera.is_static or seeds.is_weak)
+        learned = self.self_training.cues(
+            chunk, keyframes, prior, seeds.cue, self.objectness, self.refinement, networks
+        )
+        return self.fusion.fuse(seeds.evidence, [prior, *learned], keyframes.indices, chunk.flow), keyframes
 
     def _seeds(self, chunk: Chunk, motion: Motion, change: Change | None, networks: Networks) -> Seeds:
         """Return rough masks of the objects to segment, from the best evidence that the chunk has."""
@@ -187,9 +232,14 @@ class Guided(Default):
         return ChunkResult(segments=masks, tracks=tracks, is_stills=True)
 
     def _correct(
-        self, chunk: Chunk, masks: ProbabilitySpool, sharp: Container[int], networks: Networks
+        self,
+        chunk: Chunk,
+        masks: ProbabilitySpool,
+        sharp: Container[int],
+        keyframes: Keyframes | None,
+        networks: Networks,
     ) -> ProbabilitySpool:
-        return self.cue.correct(chunk, masks, sharp, self._model(networks))
+        return self.cue.correct(chunk, masks, sharp, self._model(networks), keyframes)
 
     @staticmethod
     def _model(networks: Networks) -> Method:
@@ -216,7 +266,7 @@ class WithoutFeatures(_FromMotion):
         self, images: Iterable[Image], frame_rate: float, networks: Networks, observer: Observer
     ) -> ChunkResult:
         """Segment the motion, fill its pauses, complete it by colour, and finish according to the camera."""
-        chunk, motion = self._measure(images, frame_rate, networks, observer)
+        chunk, motion = self._measure(self._store(images, frame_rate), networks, observer)
         change = self._subtract(chunk, networks)
         masks = confirmed_motion(motion.masks, change)[0] if change and not chunk.is_burst else motion.masks
         foreground = (

@@ -15,10 +15,13 @@ from model.video.pipelines import Default, Guided, GuidedResting, Resting, Train
 from model.video.realtime import Realtime
 from model.video.refinement import LearnedRefinement
 
-_FLOW = FlowConfig(estimator="dis", side_px=854, static_side_px=427, max_frame_rate=40.0)
+_FLOW = FlowConfig(estimator="dis", side_px=854, static_side_px=427, max_frame_rate=10.0, static_max_frame_rate=40.0)
 _COARSE = LearnedRefinement(object_side_px=110, min_side_px=0)
 _FULL: dict[str, Any] = {"flow": _FLOW, "refinement": LearnedRefinement()}
-_QUICK: dict[str, Any] = {"flow": replace(_FLOW, estimator="dis-light", max_frame_rate=18.0), "refinement": _COARSE}
+_QUICK: dict[str, Any] = {
+    "flow": replace(_FLOW, estimator="dis-light", static_max_frame_rate=18.0),
+    "refinement": _COARSE,
+}
 _FEWER_KEYFRAMES = ObjectnessPrior(short_chunk_seconds=0.0)
 _QUICK_CUE: dict[str, Any] = {**_QUICK, "objectness": _FEWER_KEYFRAMES, "cue": TrainedCue(interval_seconds=0.25)}
 
@@ -54,7 +57,9 @@ NO_FEATURES_QUICK = PredictorConfig(name="no-features-quick", pipeline=WithoutFe
 
 MOTION_MODEL = PredictorConfig(
     name="motion-model",
-    pipeline=WithoutFeatures(flow=replace(QUICK.flow, static_side_px=None), subtracts_background=False),
+    pipeline=WithoutFeatures(
+        flow=replace(QUICK.flow, static_side_px=None, max_frame_rate=18.0), subtracts_background=False
+    ),
 )
 """A motion network that the user trained."""
 

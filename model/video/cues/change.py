@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Sequence
+from collections.abc import Callable, Iterator, Sequence
 from dataclasses import dataclass, field, replace
 
 import cv2
@@ -14,15 +14,19 @@ from torch import Tensor
 from model.masks import Image, components, resize_fast, resize_linear
 from model.masks.soft import resize_mask
 from model.networks.foreground_network import ForegroundNetwork
+from model.video._batching import in_parallel
 from model.video._chunk import Chunk, OnProgress
 from model.video._spool import FrameSpool, ProbabilitySpool
 from model.video.background import estimate_background, evenly_spaced
 from model.video.camera import CameraEstimation, CameraMotion, Stretch
-from model.video.foreground import Detection, ForegroundDetection, ForegroundDetector
+from model.video.foreground import ForegroundDetection, ForegroundDetector
 from model.video.scene_context import SceneContext
 
 _STILL_SECONDS = 0.5  # the time that is assumed between stills
 _MOSTLY = 0.8  # of the prior
+
+_StartDetector = Callable[[Image], ForegroundDetector]
+"""Returns a detector that knows the plate, given the frame that it will get first."""
 
 
 @dataclass(frozen=True, kw_only=True, eq=False)
@@ -52,6 +56,8 @@ class BackgroundSubtraction:
     close_up_area: float = 0.01
     """A stretch keeps the prior if most of that, and this fraction of the frame, hides unseen background, unless
     the first run found the objects without it."""
+    max_frame_rate: float = 40.0
+    """In faster footage, the two directions of the second run take alternate frames, and interpolate the others."""
 
     def find(self, chunk: Chunk, network: ForegroundNetwork) -> Change:
         """Return what the network finds without a prior; nothing while the camera moves."""
@@ -71,9 +77,9 @@ class BackgroundSubtraction:
             if not stretch.is_static:
                 masks.extend([torch.zeros(images[0].shape[:2])] * len(images))
                 continue
-            backward = ProbabilitySpool(self._masks(images[::-1], seconds, network))
-            forward = enumerate(self._masks(images, seconds, network), 1)
-            masks.extend(torch.maximum(mask, backward.group(-count)) for count, mask in forward)
+            runs = (self._masks(each, seconds, network) for each in (images, images[::-1]))
+            forward, backward = in_parallel(ProbabilitySpool, runs)
+            masks.extend(torch.maximum(mask, backward.group(~index)) for index, mask in enumerate(forward.groups()))
         return Change(camera=camera, masks=masks)
 
     def _masks(self, images: Sequence[Image], seconds: float, network: ForegroundNetwork) -> Iterator[Tensor]:
@@ -87,41 +93,73 @@ class BackgroundSubtraction:
         masks, sharp = ProbabilitySpool(), set[int]()
         for stretch in first.camera.stretches:
             size, own = stretch.images[0].shape[:2], prior[stretch.frames.start : stretch.frames.stop]
-            detections = self._both_ways(chunk, stretch, first, own, network) if stretch.is_static else None
-            for frame, mask in zip(stretch.frames, own, strict=True):
-                if detections is None:
-                    masks.extend([resize_mask(mask, size)])
-                else:
-                    masks.extend([next(detections)])
-                    sharp.add(frame)
-                done(len(masks) / len(chunk))
+            samples = evenly_spaced(len(own))
+            found = [first.masks.group(stretch.frames[index]) for index in samples]
+            if stretch.is_static and (start := self._from_plate(chunk, stretch, own[samples], found, network)):
+                masks.extend(self._both_ways(chunk, stretch, start, dict(enumerate(own)), done))
+                sharp.update(stretch.frames)
+            else:
+                masks.extend(resize_mask(mask, size) for mask in own)
+            done(len(masks) / len(chunk))
         return Change(camera=first.camera, masks=masks, sharp_frames=frozenset(sharp))
 
-    def _both_ways(
-        self, chunk: Chunk, stretch: Stretch, first: Change, prior: Float[Tensor, "t h w"], network: ForegroundNetwork
-    ) -> Iterator[Float[Tensor, "H W"]] | None:
-        """Return the mean masks of a backward and a forward run; None for a close-up."""
-        context, images = SceneContext(stretch), stretch.images
+    def complete_samples(
+        self, chunk: Chunk, first: Change, prior: Float[Tensor, "n h w"], network: ForegroundNetwork, done: OnProgress
+    ) -> Change | None:
+        """Do the same for a single static stretch, given only its ``evenly_spaced`` frames; None for a close-up."""
+        camera, (_, rows, columns) = chunk.camera, first.masks.frame_shape
+        camera = camera if camera.num_pixels == rows * columns else _resized(camera, chunk.images, (rows, columns))
+        (stretch,) = camera.stretches
+        if not (start := self._from_plate(chunk, stretch, prior, list(first.masks.groups()), network)):
+            return None
+        priors = dict(zip(evenly_spaced(len(chunk)), prior, strict=True))
+        masks = ProbabilitySpool(self._both_ways(chunk, stretch, start, priors, done))
+        return Change(camera=camera, masks=masks, sharp_frames=frozenset(stretch.frames))
 
-        def prior_at(index: int) -> Float[np.ndarray, "H W"]:
-            return resize_linear(prior[index].numpy(), first.masks.frame_shape[1:])
-
-        known = [prior_at(index) > 0.5 for index in context.samples]
-        found = [first.masks.group(stretch.frames[index]).numpy() > 0.5 for index in context.samples]
-        samples, objects = context.aligned_samples(list(np.logical_or(known, found)), has_margin=not chunk.is_burst)
+    def _from_plate(
+        self,
+        chunk: Chunk,
+        stretch: Stretch,
+        prior: Float[Tensor, "n h w"],
+        first: Sequence[Float[Tensor, "H W"]],
+        network: ForegroundNetwork,
+    ) -> _StartDetector | None:
+        """Estimate the plate of a stretch from the masks of its ``evenly_spaced`` frames; None for a close-up."""
+        found = np.array([mask.numpy() > 0.5 for mask in first])
+        known = np.array([resize_linear(mask.numpy(), found.shape[1:]) > 0.5 for mask in prior])
+        samples, objects = SceneContext(stretch).aligned_samples(list(known | found), has_margin=not chunk.is_burst)
         background = estimate_background(samples, objects)
-        is_hidden = (np.array(known) & (background.support == 0)).mean() > max(self.close_up_area, np.mean(known) / 2)
-        if is_hidden and np.logical_and(known, found).sum() < _MOSTLY * np.sum(known):
+        is_hidden = (known & (background.support == 0)).mean() > max(self.close_up_area, known.mean() / 2)
+        if is_hidden and (known & found).sum() < _MOSTLY * known.sum():
             return None
 
-        def run(indices: Sequence[int]) -> Iterator[Detection]:
-            detector, seconds = self._detector(network), _frame_seconds(chunk)
-            detector.start_from(background, zip(samples, objects, strict=True), images[indices[0]])
-            return (detector.update(images[index], seconds, prior_at(index)) for index in indices)
+        def start(image: Image) -> ForegroundDetector:
+            detector = self._detector(network)
+            detector.start_from(background, zip(samples, objects, strict=True), image)
+            return detector
 
-        backward = ProbabilitySpool(torch.from_numpy(each.probability) for each in run(range(len(images))[::-1]))
-        forward = enumerate(run(range(len(images))), 1)
-        return ((torch.from_numpy(each.probability) + backward.group(-count)) / 2 for count, each in forward)
+        return start
+
+    def _both_ways(
+        self, chunk: Chunk, stretch: Stretch, start: _StartDetector, priors: dict[int, Tensor], done: OnProgress
+    ) -> Iterator[Float[Tensor, "H W"]]:
+        """Yield the mean masks of a forward and a backward run. ``priors`` has the other cues' masks by position."""
+        images, positions = stretch.images, range(len(stretch.frames))
+        step = 2 if chunk.frame_rate > self.max_frame_rate and not chunk.is_stills else 1
+        orders, size = (positions[::step], positions[step - 1 :: step][::-1]), images[0].shape[:2]
+
+        def run(order: range) -> Iterator[Tensor]:
+            detector = start(images[order[0]])
+            for index in order:
+                prior = resize_linear(priors[index].numpy(), size) if index in priors else None
+                yield torch.from_numpy(detector.update(images[index], step * _frame_seconds(chunk), prior).probability)
+                if order.step < 0:
+                    done(stretch.frames[~index] / len(chunk))
+
+        runs = list(in_parallel(ProbabilitySpool, map(run, orders)))
+        for index in positions:
+            forward, backward = (_interpolated(*each, index) for each in zip(runs, orders, strict=True))
+            yield (forward + backward) / 2
 
     def _detector(self, network: ForegroundNetwork) -> ForegroundDetector:
         return ForegroundDetector(network, self.detection, CameraEstimation())
@@ -140,6 +178,12 @@ def confirmed_motion(motion: Float[Tensor, "t h w"], change: Change) -> tuple[Te
         is_kept[0] = True
         kept[frame] *= torch.from_numpy(is_kept[labels]).view(motion.shape[1:])
     return kept, changes
+
+
+def _interpolated(masks: ProbabilitySpool, frames: range, frame: int) -> Float[Tensor, "H W"]:
+    """Return the mask of one of ``frames``, or of a frame between two of them."""
+    near = [frame] if frame in frames else [each for each in (frame - 1, frame + 1) if each in frames]
+    return (masks.group(frames.index(near[0])) + masks.group(frames.index(near[-1]))) / 2
 
 
 def _frame_seconds(chunk: Chunk) -> float:

@@ -19,10 +19,12 @@ from model.foreground import global_motion
 from model.masks import Image
 from model.threads import prefetched
 from model.types import Segmentation
-from model.video._chunk import Networks, Observer, frames_in
-from model.video._flow import ChunkFlow, FlowByGap, FlowConfig, FrameBatch, batches_with_flow
+from model.video._batching import on_device
+from model.video._chunk import MAX_BURST_FRAMES, Networks, Observer, frames_in
+from model.video._flow import ChunkFlow, FlowByGap, FlowConfig, FrameBatch, batches_with_flow, flow_fails
 from model.video._masks import mask_area
 from model.video.camera import CameraMotion
+from model.video.cues.fusion import propagate_keyframes
 
 _BATCH_SIZE = 32  # frames whose camera motion is fitted at once
 
@@ -81,7 +83,9 @@ class MotionSegmentation:
         for stretch in camera.stretches:
             own = images[stretch.frames.start : stretch.frames.stop]
             config = flow_config.for_static_camera() if stretch.is_static else flow_config
-            masks = self._masks(own, config, config.stride(frame_rate), flow, networks, observer)
+            stride = config.stride(frame_rate) if len(own) > MAX_BURST_FRAMES else 1
+            stride = 1 if stride > 1 and flow_fails(own, networks.flow_estimator, config) else stride
+            masks = self._masks(own, config, stride, flow, networks, observer)
             min_area = self.static_camera_area if stretch.is_static else self.moving_camera_area
             if stretch.is_static:
                 masks = self.remove_noise(masks, flow, window)
@@ -109,20 +113,21 @@ class MotionSegmentation:
         observer: Observer,
     ) -> Float[Tensor, "t h w"]:
         """Append the flow of the images to ``flow``, and return the network's masks."""
-        masks = list[Tensor]()
+        masks, before = list[Tensor](), len(flow)
+
+        def segment(batch: FrameBatch) -> tuple[FrameBatch, FrameBatch, Segmentation | None]:
+            own = slice(-batch.start % stride, None, stride)
+            part = FrameBatch(start=before + batch.start + own.start, images=batch.images[own], flows=batch.flows[own])
+            return batch, part, self._segment_batch(part, networks) if part.images else None
+
         with prefetched(batches_with_flow(images, networks.flow_estimator, config, stride)) as batches:
-            for batch in batches:
-                offset = -batch.start % stride
-                strided = FrameBatch(
-                    start=len(flow) + offset, images=batch.images[offset::stride], flows=batch.flows[offset::stride]
-                )
+            for batch, part, segmentation in on_device(segment, batches, networks.device):
                 flow.extend(batch.flows, batch.images)
-                if strided.images:
-                    segmentation = self._segment_batch(strided, networks)
-                    observer.on_batch(strided, segmentation)
+                if segmentation is not None:
+                    observer.on_batch(part, segmentation)
                     masks.extend(segmentation.probabilities[:, 1].to("cpu", copy=True))
                 observer.on_frames(len(flow))
-        return interpolate_frames(masks, len(images), stride)
+        return propagate_keyframes(torch.stack(masks), list(range(0, len(images), stride)), flow.last(len(images)))
 
     def _time_lapse(
         self, images: Sequence[Image], frame_rate: float, config: FlowConfig, networks: Networks
@@ -146,14 +151,14 @@ class MotionSegmentation:
             return network.segment(images)
         frames = torch.tensor([index for index, _ in fields], device=networks.device)
         flow = torch.stack([flow for _, flow in fields]).to(networks.device)
-        each = network.segment(images[frames], flow).probabilities
+        each = network.segment(images[:1].expand(len(flow), -1, -1, -1), flow).probabilities  # reads only their size
         total = each.new_zeros(len(images), *each.shape[1:]).index_add_(0, frames, each)
         count = torch.bincount(frames, minlength=len(images))[:, None, None, None]
         still = network.segment(images).probabilities if bool((count == 0).any()) else total
         return Segmentation(probabilities=torch.where(count > 0, total / count.clamp_min(1), still))
 
     def _informative(self, by_gap: FlowByGap) -> list[Tensor]:
-        largest = {gap: float(flow.abs().max()) for gap, flow in by_gap.items() if flow is not None}
+        largest = {gap: float(flow[:, ::2].abs().max()) for gap, flow in by_gap.items() if flow is not None}
         minimum = self.duplicate_flow_fraction * max(largest.values(), default=0.0)
         return [flow for gap, flow in by_gap.items() if flow is not None and largest[gap] >= minimum]
 

@@ -8,14 +8,17 @@ from dataclasses import dataclass, field
 import cv2
 import numpy as np
 import torch
-from jaxtyping import Float
+from jaxtyping import Float, UInt8
 from torch import Tensor
 
 from model.errors import InputError
 from model.images import similar_size
 from model.masks import Image
 from model.masks.soft import WHOLE_FRAME, crop_mask, paste_masks, roi_slices
-from model.video._batching import batch_size, batches
+from model.methods import Method, Things
+from model.methods.gwm_cue import GwmCue
+from model.networks.dino_segmenter import PATCH_PX
+from model.video._batching import batch_size, batches, on_device
 from model.video._chunk import Chunk, Networks, OnProgress, frames_in
 from model.video._masks import Cue, logit_mean
 from model.video._roi import RoiSelection
@@ -41,13 +44,15 @@ class Keyframes:
     size: tuple[int, int]
     """Rows and columns of the chunk's masks."""
     warning: str | None = None
+    trained: Float[Tensor, "n _h _w"] | None = None
+    """The foreground of each ROI according to ``Networks.cue``, if it has the same backbone."""
 
     def to_patches(self, masks: Float[Tensor, "n h w"]) -> Float[Tensor, "n rows columns"]:
         """Average the ROIs of the keyframes' masks onto the patch grid."""
         grid = self.features.shape[-2:]
         return torch.stack([crop_mask(mask, roi, grid) for mask, roi in zip(masks, self.rois, strict=True)])
 
-    def to_masks(self, patches: Float[Tensor, "n rows columns"]) -> Float[Tensor, "n h w"]:
+    def to_masks(self, patches: Float[Tensor, "n _rows _columns"]) -> Float[Tensor, "n h w"]:
         """Paste the values of patches into masks of the whole keyframes."""
         return paste_masks(patches, self.rois, self.size)
 
@@ -87,7 +92,7 @@ class ObjectnessPrior:
             seconds = self.short_keyframe_seconds if is_short and not stretch.is_static else self.keyframe_seconds
             stride = 1 if chunk.is_stills else frames_in(seconds, chunk.frame_rate)
             indices += stretch.frames[:: max(stride, math.ceil(len(chunk) / _MAX_KEYFRAMES))]
-        return indices
+        return indices if chunk.is_stills else chunk.flow.nearest_computed(indices)
 
     def around(
         self, chunk: Chunk, seeds: Float[Tensor, "t h w"], networks: Networks, on_progress: OnProgress
@@ -128,18 +133,37 @@ class ObjectnessPrior:
         num_patches = self.num_patches if len(chunk) > 1 else self.single_image_patches
         shape = similar_size(rows, columns, (_PATCH_PX, _PATCH_PX * num_patches), _PATCH_PX)
         count = batch_size(networks.device, shape)
-        for batch in batches(zip(indices, rois, strict=True), count):
+
+        def segment(batch: list[tuple[int, Tensor]]) -> tuple[Tensor, ...]:
             crops = np.stack([_crop(chunk.images[index], roi, shape) for index, roi in batch])
-            outputs.append(network.segment(torch.from_numpy(crops).permute(0, 3, 1, 2)))
+            return _run_heads(torch.from_numpy(crops).permute(0, 3, 1, 2), network, networks.cue)
+
+        for output in on_device(segment, batches(zip(indices, rois, strict=True), count), networks.device):
+            outputs.append(output)
             on_progress(min(1.0, len(outputs) * count / len(indices)))
+        features, objectness, *trained = map(torch.cat, zip(*outputs, strict=True))
         return Keyframes(
             indices=indices,
             rois=rois,
-            features=torch.cat([output.features for output in outputs if output.features is not None]),
-            objectness=torch.cat([output.probabilities[:, 1] for output in outputs]).cpu(),
+            features=features,
+            objectness=objectness.cpu(),
+            trained=trained[0].cpu() if trained else None,
             size=size,
             warning=_TOO_MANY_STILLS if chunk.flow.fails and len(chunk) > _MAX_KEYFRAMES else None,
         )
+
+
+@torch.no_grad()
+def _run_heads(crops: UInt8[Tensor, "b 3 H W"], prior: Things, model: Method | None) -> tuple[Tensor, ...]:
+    """Return features and objectness, and the foreground of ``model`` if one pass of the backbone serves both."""
+    if isinstance(model, GwmCue) and prior.reads_tokens_of(model.config.dino):
+        rows, columns = prior.grid(*crops.shape[2:])
+        found = model.segment_at(crops, (rows * PATCH_PX, columns * PATCH_PX))
+        assert found.features is not None
+        return found.features, prior.head(found.features).sigmoid(), found.probabilities[:, -1]
+    found = prior.segment(crops)
+    assert found.features is not None
+    return found.features, found.probabilities[:, 1]
 
 
 def _crop(image: Image, roi: Float[Tensor, " 4"], size: tuple[int, int]) -> Image:

@@ -15,11 +15,13 @@ from model.images import similar_size
 from model.masks import Image
 from model.masks.soft import WHOLE_FRAME, crop_mask, paste_masks, resize_mask, roi_slices
 from model.methods.base import Method
+from model.video._batching import on_device
 from model.video._chunk import Chunk, frames_in
 from model.video._masks import as_tensor
 from model.video._roi import RoiSelection
 from model.video._spool import ProbabilitySpool
 from model.video.cues.fusion import propagate_keyframes
+from model.video.cues.objectness import Keyframes
 
 _SIZE = (128, 224)  # of the model's masks in a frame of 16:9
 _MODEL_CLAMP, _PIPELINE_CLAMP = 0.002, 0.02  # so that a confident model can overrule the pipeline
@@ -50,7 +52,7 @@ class TrainedCue:
     connected region on its own was 1.5 J worse, because it protects the pipeline's false regions.
     """
 
-    interval_seconds: float = 1 / 12
+    interval_seconds: float = 1 / 9
     """Time between the frames that the model segments, at least two frames. Optical flow propagates its masks."""
     weight: float = 0.5
     """The model's largest fraction of the mean."""
@@ -67,17 +69,34 @@ class TrainedCue:
     min_area_fraction: float = 0.014
     """With background subtraction, objects below this fraction of the ROI stay: patches do not resolve them."""
 
-    def correct(self, chunk: Chunk, masks: ProbabilitySpool, sharp: Container[int], model: Method) -> ProbabilitySpool:
-        """Return the fused masks of a chunk. ``sharp`` has the frames whose masks come from background subtraction."""
+    def correct(
+        self,
+        chunk: Chunk,
+        masks: ProbabilitySpool,
+        sharp: Container[int],
+        model: Method,
+        keyframes: Keyframes | None = None,
+    ) -> ProbabilitySpool:
+        """Return the fused masks of a chunk. ``sharp`` has the frames whose masks come from background subtraction.
+
+        The model does not run again on ``keyframes`` that hold its masks.
+        """
         rois, has_mask = rois_around(masks.groups(), chunk.frame_rate), [each.max() > 0.5 for each in masks.groups()]
         if not any(has_mask):
             return masks
         stride = 1 if chunk.is_stills else max(2, frames_in(self.interval_seconds, chunk.frame_rate))
-        indices = list(range(0, len(chunk), stride))
-        found = torch.zeros(len(indices), *_mask_size(chunk.images[0].shape))
-        for place, index in enumerate(indices):
-            if any(has_mask[max(0, index - stride + 1) : index + stride]):
-                found[place] = segment_roi(model, chunk.images[index], rois[index])
+        indices, size = list(range(0, len(chunk), stride)), _mask_size(chunk.images[0].shape)
+        known: dict[int, Tensor] = {}
+        if keyframes and keyframes.trained is not None:
+            known.update(zip(keyframes.indices, paste_masks(keyframes.trained, keyframes.rois, size), strict=True))
+        indices = sorted({*known, *(indices if chunk.is_stills else chunk.flow.nearest_computed(indices))})
+
+        def segment(index: int) -> Tensor:
+            if index in known or not any(has_mask[max(0, index - stride + 1) : index + stride]):
+                return known.get(index, torch.zeros(size))
+            return segment_roi(model, chunk.images[index], rois[index])
+
+        found = torch.stack(list(on_device(segment, indices, next(model.parameters()).device)))
         frames = enumerate(zip(masks.groups(), propagate_keyframes(found, indices, chunk.flow), rois, strict=True))
         return ProbabilitySpool(self.fuse(*each, is_sharp=index in sharp) for index, each in frames)
 

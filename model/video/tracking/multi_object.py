@@ -72,7 +72,9 @@ class MultiObjectTracking:
             ids.append(labels)
         return ChunkTracks(ids=ids, confidence=_mean_probabilities(ids, masks), embeddings={}, is_exact=True)
 
-    def without_scenery(self, tracks: ChunkTracks, prior: Float[Tensor, "t h w"], frame_rate: float) -> ChunkTracks:
+    def without_scenery(
+        self, tracks: ChunkTracks, prior: Float[Tensor, "t h w"] | Sequence[Tensor], frame_rate: float
+    ) -> ChunkTracks:
         """Remove the tracks that neither travel nor lie on ``prior``, such as a branch or a spectator's arm."""
         seen = dict[int, list[tuple[float, ...]]]()
         for labels, soft in zip(tracks.ids, prior, strict=True):

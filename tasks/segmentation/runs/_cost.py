@@ -26,8 +26,8 @@ from tasks.visualisation.video import VideoWriter
 if TYPE_CHECKING:  # imports Ray, which a single clip and the review page do not need
     from tasks.ingest import Cost, Footage, Sample
 
-SAMPLE_FRAMES = 144
-"""Maximum frames of a sample; above ``ObjectnessPrior.long_chunk_frames``, so that it runs like a long clip."""
+SAMPLE_FRAMES = 250
+"""Maximum frames of a sample; above ``Default.long_static_seconds`` at 30 frames/s, so it runs like a long clip."""
 
 
 def estimate_masks(

@@ -72,10 +72,12 @@ def test_every_field_of_the_presets_is_documented():
 
 
 @pytest.mark.parametrize(
-    ("preset", "frame_rate", "stride"), [("QUICK", 24, 2), ("QUICK", 10, 1), ("DEFAULT", 30, 1), ("DEFAULT", 60, 2)]
+    ("preset", "frame_rate", "strides"),
+    [("QUICK", 24, (3, 2)), ("QUICK", 10, (1, 1)), ("DEFAULT", 30.01, (3, 1)), ("DEFAULT", 60, (6, 2))],
 )
-def test_only_high_frame_rates_skip_optical_flow(preset, frame_rate, stride):
-    assert getattr(presets, preset).flow.stride(float(frame_rate)) == stride
+def test_the_rate_of_optical_flow_is_bounded(preset, frame_rate, strides):
+    flow = getattr(presets, preset).flow
+    assert (flow.stride(float(frame_rate)), flow.for_static_camera().stride(float(frame_rate))) == strides
 
 
 @pytest.mark.parametrize(("merging", "expected"), [(None, (0,)), ("colour", (0, 2)), ("decoder", (0, 2))])

@@ -1,0 +1,74 @@
+"""The expensive networks run on few frames, and the other frames still get their masks."""
+
+from __future__ import annotations
+
+from dataclasses import replace
+from unittest.mock import patch
+
+import numpy as np
+import pytest
+import torch
+
+from benchmarks.long_recording import traffic
+from model.methods import ThingsConfig
+from model.methods.gwm_cue import GwmCueConfig
+from model.networks.patch_features import PatchFeatures
+from model.optical_flow.dis import DisEstimator
+from model.optical_flow.warp import inverted
+from model.video import FlowConfig, Observer, ProbabilitySpool, VideoPredictor, presets
+from model.video._flow import ChunkFlow, batches_with_flow
+from model.video.cues.objectness import ObjectnessPrior
+from model.video.cues.trained import TrainedCue
+from tasks.prediction._presets import bundled_foreground
+from tasks.registry import load_motion_model
+from tests.model.methods.test_dino import DINO, attached
+from tests.model.video.support import GROUND, chunk_of, networks_of, shifted
+from tests.model.video.test_objectness import Colours, square
+
+
+def test_inverted_flow_leads_back_from_where_an_object_has_arrived():
+    flow = torch.zeros(1, 2, 20, 40)
+    flow[0, 0, 5:10, 10:15] = 8
+    back = inverted(flow)[0, 0]
+    assert back[5:10, 18:23].numpy() == pytest.approx(-8, abs=0.2)
+    assert not back[:, 23:].any()
+
+
+@pytest.mark.parametrize("stride", [2, 3, 6])
+def test_skipped_frames_follow_a_jerking_camera(stride):
+    steps, flow = [3, -2, 0, 4, -3, 1, 2, -4], ChunkFlow()
+    frames = [shifted(GROUND, float(columns)) for columns in np.cumsum([0, *steps])]
+    for batch in batches_with_flow(frames, DisEstimator(), FlowConfig(side_px=212, static_side_px=160), stride):
+        flow.extend(batch.flows)
+    assert np.flatnonzero(flow.is_computed).tolist() == list(range(0, 9, stride))
+    for gap, fields in ((1, flow.by_gap[1][:-1]), (-1, flow.by_gap[-1][1:])):
+        assert [gap * float(each[0].median()) * 212 / flow.size[1] for each in fields] == pytest.approx(steps, abs=0.2)
+
+
+@pytest.mark.slow
+def test_a_long_static_chunk_needs_appearance_in_24_frames():
+    frames, truth = map(np.stack, zip(*traffic(49, 3, speed_px=3), strict=True))
+    alternating = replace(presets.QUICK.pipeline.change, max_frame_rate=5.0)
+    config = presets.QUICK.with_settings(change=alternating, refinement=None).with_max_pixels(144 * 256)
+    parts = {"segmenter": load_motion_model().method, "flow_estimator": DisEstimator("light")}
+    predictor = VideoPredictor(config, networks_of(**parts, objectness=Colours, foreground=bundled_foreground()))
+    with patch.object(Colours, "segment", autospec=True, side_effect=Colours.segment) as network:
+        ids = np.stack([each.ids for each in predictor.predict(list(frames), 6.0)])
+    assert (network.call_count, ids.max()) == (24, 3)
+    assert np.logical_and(ids, truth).sum() > 0.75 * np.logical_or(ids, truth).sum()
+
+
+@pytest.mark.parametrize(("digit", "num_passes"), [("0", 3), ("1", 5)])
+def test_a_trained_model_shares_the_keyframes_of_the_same_backbone(digit, num_passes):
+    prior = attached(ThingsConfig(features="tiny", features_sha256=64 * "0", channels=64, num_cells=16)).eval()
+    model = attached(GwmCueConfig(dino=replace(DINO, features_sha256=64 * digit), num_patches=16)).eval()
+    chunk, seeds = chunk_of([GROUND] * 13), square(30).expand(13, -1, -1)
+    step, networks = ObjectnessPrior(short_keyframe_seconds=0.5), networks_of(objectness=lambda: prior)
+    alone, shared = (
+        step.around(chunk, seeds, replace(networks, cue=cue), Observer().on_progress) for cue in (None, model)
+    )
+    torch.testing.assert_close(shared.features, alone.features, atol=5e-3, rtol=0)
+    torch.testing.assert_close(shared.objectness, alone.objectness, atol=1e-3, rtol=0)
+    with patch.object(PatchFeatures, "tokens", autospec=True, side_effect=PatchFeatures.tokens) as backbone:
+        TrainedCue().correct(chunk, ProbabilitySpool(seeds), (), model, shared)
+    assert backbone.call_count == num_passes
