@@ -20,11 +20,11 @@ class Cost(NamedTuple):
     """Resident memory of the command itself."""
 
 
-def segment(video: Path, out: Path, *options: str) -> Cost:
-    """Run ``gwm segment`` in a new process."""
+def segment(video: Path, out: Path, *options: str, checkout: Path | None = None) -> Cost:
+    """Run ``gwm segment`` in a new process; with ``checkout``, the code in that folder."""
     command = [sys.executable, "-m", "gwm", "segment", str(video), "--out", str(out), *options]
     started, before, peak = time.monotonic(), os.times(), 0
-    with psutil.Popen(command, stdout=subprocess.DEVNULL) as process:
+    with psutil.Popen(command, stdout=subprocess.DEVNULL, cwd=checkout) as process:
         while process.poll() is None:  # ru_maxrss would count this process's memory, which the child starts with
             peak = max(peak, process.memory_info().rss)
             time.sleep(0.05)

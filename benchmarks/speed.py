@@ -1,0 +1,103 @@
+"""The wall time of whole ``gwm segment`` commands, paired with those of another checkout, and how it scales.
+
+    git worktree add ../before 4a3253b
+    python -m benchmarks speed --against ../before
+
+Run it on an idle machine. Each command first runs on three frames, so that no run pays for downloads or bytecode.
+"""
+
+from __future__ import annotations
+
+import argparse
+import subprocess
+import tempfile
+import time
+from collections.abc import Sequence
+from itertools import cycle, islice
+from pathlib import Path
+from typing import NamedTuple
+
+import av
+import cv2
+
+from benchmarks.commands import Cost, segment
+from benchmarks.footage import davis_frames, require
+from model.masks import Image
+from tasks.visualisation.video import VideoWriter
+from tests.shared import DAVIS
+
+
+class Case(NamedTuple):
+    recording: str | None
+    """Within the reference data; None is DAVIS's parkour."""
+    size: tuple[int, int]
+    num_frames: int
+    fps: int
+    options: tuple[str, ...] = ()
+
+
+CASES = {
+    "moving": Case(None, (854, 480), 150, 24),
+    "static": Case("long_unlabelled/dual_carriageway.mp4", (640, 480), 500, 25),
+    "realtime": Case("long_unlabelled/road_from_above.mp4", (1920, 1080), 300, 30, ("--model", "realtime")),
+}
+
+
+def read_frames(case: Case) -> list[Image]:
+    if case.recording is None:
+        return [cv2.imread(str(file), cv2.IMREAD_COLOR_RGB) for file in davis_frames("parkour", 100)]
+    with av.open(str(require(DAVIS.parent / case.recording))) as container:
+        return [frame.to_ndarray(format="rgb24") for frame in islice(container.decode(video=0), case.num_frames)]
+
+
+def write_clip(case: Case, frames: Sequence[Image], folder: Path) -> Path:
+    """Play the frames back and forth to the length of the case."""
+    video = Path(tempfile.mkdtemp(dir=folder), "clip.mp4")
+    with VideoWriter(video, fps=case.fps) as writer:
+        for frame in islice(cycle([*frames, *frames[-2:0:-1]]), case.num_frames):
+            writer.write(cv2.resize(frame, case.size, interpolation=cv2.INTER_CUBIC))
+    return video
+
+
+def run(video: Path, *options: str, checkout: Path | None = None) -> Cost:
+    return segment(video, Path(tempfile.mkdtemp(dir=video.parent)), *options, checkout=checkout)
+
+
+def report(name: str, cost: Cost, ours: Cost) -> None:
+    times = f"{cost.seconds:7.1f} s {cost.cpu_seconds:7.1f} s of CPU"
+    print(f"  {name:<28}{times} {cost.peak_mb:6.0f} MB {cost.seconds / ours.seconds:6.2f} x the time", flush=True)
+
+
+def measure(case: Case, given: argparse.Namespace, folder: Path) -> None:
+    frames = read_frames(case)
+    video, warm_up = (write_clip(each, frames, folder) for each in (case, case._replace(num_frames=3)))
+    for checkout in {None, given.against}:
+        run(warm_up, *case.options, checkout=checkout)
+    report("this checkout", ours := run(video, *case.options), ours)
+    if given.against:
+        report(str(given.against), run(video, *case.options, checkout=given.against), ours)
+    if given.model and not case.options:
+        report("with the model", run(video, "--model", given.model), ours)
+    if given.frame_rates:
+        slow = write_clip(case._replace(fps=30, num_frames=case.num_frames // 2), frames[::2], folder)
+        report("at 30 frames/s", half := run(slow, *case.options), half)
+        report("the same at 60", run(write_clip(case._replace(fps=60), frames, folder), *case.options), half)
+    if given.peers_python and case.options:
+        script, started = Path(__file__).with_name("mog2_bytetrack.py"), time.monotonic()
+        subprocess.run([given.peers_python, "-P", script, video, folder / "peer"], check=True)
+        print(f"  MOG2 and ByteTrack: {(time.monotonic() - started) / ours.seconds:.2f} x the time")
+
+
+def main(options: Sequence[str] = ()) -> None:
+    parser = argparse.ArgumentParser(prog="python -m benchmarks speed")
+    parser.add_argument("--cases", nargs="+", choices=CASES, default=list(CASES))
+    parser.add_argument("--against", type=Path, help="another checkout, which runs in this environment")
+    parser.add_argument("--model", help="also time this model of the default training")
+    parser.add_argument("--frame-rates", action="store_true", help="also compare 60 frames/s with 30")
+    parser.add_argument("--peers-python", help="as for the scoreboard, with PyAV: also time MOG2 and ByteTrack")
+    given = parser.parse_args(options)
+    for name in given.cases:
+        case = CASES[name]
+        print(f"{name}: {case.num_frames} frames of {case.size[0]} x {case.size[1]}", flush=True)
+        with tempfile.TemporaryDirectory() as folder:
+            measure(case, given, Path(folder))
