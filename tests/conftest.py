@@ -22,6 +22,7 @@ import torch
 from tasks.settings import RAY_DEFAULTS
 from tests import s3_server
 from tests.shared import SHARED, shared_or_skip
+from tests.startup import python_path
 
 pytest_plugins = ["tests.crashes", "tests.scheduling", "tests.summary"]
 
@@ -36,6 +37,7 @@ os.environ.setdefault("RAY_TRAIN_HEALTH_CHECK_INTERVAL_S", "0.5")  # how late th
 os.environ.setdefault("MLFLOW_DISABLE_TELEMETRY", "true")
 os.environ.setdefault("PREFECT_SERVER_ANALYTICS_ENABLED", "false")
 os.environ.setdefault("GWM_FEATURES", "none")  # tests that need the weights ask for them
+os.environ["PYTHONPATH"] = python_path(os.environ.get("PYTHONPATH"))
 
 torch.set_num_threads(1)  # small tensors gain nothing from more, and on a busy machine lose twentyfold by waiting
 
@@ -130,7 +132,7 @@ def ray_cluster(_ray_starts_as_in_the_product: None) -> Iterator[None]:
         object_store_memory=200 * 2**20,
         logging_level="ERROR",
         log_to_driver=False,
-        runtime_env={"env_vars": {"PYTHONPATH": str(Path(__file__).resolve().parents[1])}},
+        runtime_env={"env_vars": {"PYTHONPATH": python_path(Path(__file__).resolve().parents[1])}},
     )
     yield
     ray.shutdown()

@@ -23,6 +23,7 @@ from tasks.registry import resolve_model
 from tasks.release import VERSION
 from tasks.visualisation.video import VideoWriter
 from tests.pipelines.test_servers import free_port, insist, is_running
+from tests.startup import python_path
 from tests.tasks.support.training_data import write_dataset
 
 ROOT = Path(__file__).parents[1]
@@ -62,7 +63,7 @@ def scene():
 
 
 def run(command: list[str], package: Path, folder: Path, **variables: str) -> subprocess.CompletedProcess[str]:
-    environment = {**os.environ, "PYTHONPATH": str(package), **variables}
+    environment = {**os.environ, "PYTHONPATH": python_path(package), **variables}
     return subprocess.run(command, cwd=folder, env=environment, capture_output=True, text=True, check=False)
 
 

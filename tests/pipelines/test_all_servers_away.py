@@ -21,6 +21,7 @@ from tasks.training import train
 from tests.architecture import ROOT
 from tests.pipelines.test_servers import free_port
 from tests.s3_server import S3Server
+from tests.startup import python_path
 from tests.tasks.support.small_footage import write_clip
 from tests.tasks.support.training_data import local_settings
 from tests.tasks.training.test_train import curves
@@ -69,7 +70,7 @@ def variables(prefect: servers.Server, mlflow: servers.Server, place: str) -> di
     """Return the environment of a process that works on these servers."""
     return {
         **os.environ,
-        "PYTHONPATH": str(ROOT),
+        "PYTHONPATH": python_path(ROOT),
         "PREFECT_API_URL": prefect.url,
         "GWM_MLFLOW_TRACKING_URI": mlflow.url,
         "GWM_RUNS_URI": f"{place}/runs",

@@ -15,6 +15,7 @@ from prefect.settings import PREFECT_API_URL
 from pipelines.ingest import ingest_footage
 from tasks.dataset import open_dataset
 from tests.architecture import ROOT
+from tests.startup import python_path
 from tests.tasks.support.small_footage import write_clip
 
 NUM_CLIPS = 3
@@ -40,7 +41,7 @@ def test_a_cancelled_ingest_keeps_published_videos_and_the_next_run_does_the_res
     footage, dataset = tmp_path / "footage", str(tmp_path / "dataset")
     for index in range(NUM_CLIPS):
         write_clip(footage / f"clip{index}", 3, index)
-    environment = {**os.environ, "PYTHONPATH": str(ROOT), "PREFECT_API_URL": str(PREFECT_API_URL.value())}
+    environment = {**os.environ, "PYTHONPATH": python_path(ROOT), "PREFECT_API_URL": str(PREFECT_API_URL.value())}
     command = [sys.executable, "-c", FLOW_RUN, str(footage), dataset]
     with subprocess.Popen(command, env=environment, stdout=subprocess.PIPE, stderr=subprocess.DEVNULL) as process:
         assert process.stdout is not None

@@ -18,6 +18,7 @@ from tasks.training import TrainingProgress, train
 from tasks.training.state import _mlflow
 from tests.architecture import ROOT
 from tests.pipelines.test_servers import free_port
+from tests.startup import python_path
 from tests.tasks.support.small_footage import write_clip
 from tests.tasks.support.training_data import local_settings, tiny_experiment, write_dataset
 from tests.tasks.training.test_train import curves
@@ -55,7 +56,7 @@ def test_an_ingest_goes_on_without_prefect_and_ends_well_when_it_is_back(
         servers.wait_until_healthy(server, settings)
         environment = {
             **os.environ,
-            "PYTHONPATH": str(ROOT),
+            "PYTHONPATH": python_path(ROOT),
             "PREFECT_API_URL": server.url,
             "PREFECT_CLIENT_MAX_RETRIES": "11",  # as prefect.yaml has it
         }
