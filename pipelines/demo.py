@@ -22,6 +22,7 @@ from tasks.settings import Settings
 
 PRESET, WITHOUT_DINOV2 = "gwm", "demo"
 MODEL = "demo"
+NUM_FRAMES = 28  # per clip: three keyframes to train on, and one to judge on
 CLEARED_VARIABLES = ("GWM_MLFLOW_TRACKING_URI", "GWM_RUNS_URI", "PREFECT_API_URL", "PREFECT_HOME")
 """Variables that would send the demo's records to other servers and folders."""
 Result = TypeVar("Result")
@@ -74,7 +75,7 @@ def isolate_in(folder: Path) -> Settings:
 
 def _render(footage: Path) -> list[Path]:
     with ConsoleProgress("render") as progress:
-        clips = render_footage(footage, on_progress=progress)
+        clips = render_footage(footage, num_frames=NUM_FRAMES, on_progress=progress)
     return [clip.video for clip in clips]
 
 
