@@ -151,7 +151,7 @@ class Method(nn.Module, ABC):
 
     def __init__(self, config: MethodConfig) -> None:
         super().__init__()
-        self.num_segments = config.num_segments
+        self.num_segments, self.frozen_tokens = config.num_segments, config.frozen_tokens
 
     @abstractmethod
     def prepare(self, pair: FramePair) -> dict[str, Tensor]:

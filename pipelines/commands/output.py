@@ -12,7 +12,6 @@ from typing import Annotated, Any, Literal
 
 import typer
 
-from model.memory import reuse_frame_memory
 from pipelines.commands.options import OptionalModel, Quick, Resting, Sam2
 from pipelines.commands.review import show
 from pipelines.commands.tables import print_ignored_files, print_table
@@ -113,9 +112,11 @@ def _loading_libraries() -> Iterator[None]:
     if "torch" in sys.modules:  # a program that calls the command keeps its collector and its allocator
         yield
         return
-    reuse_frame_memory()
     gc.disable()
     try:
+        from tasks.compute import reuse_frame_memory
+
+        reuse_frame_memory()
         yield
     finally:
         gc.freeze()

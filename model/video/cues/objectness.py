@@ -16,7 +16,7 @@ from model.images import similar_size
 from model.masks import Image
 from model.masks.soft import WHOLE_FRAME, crop_mask, paste_masks, roi_slices
 from model.methods import Method, Things
-from model.methods.gwm_cue import GwmCue
+from model.methods.base import AnySizeSegmenter
 from model.networks.dino_segmenter import PATCH_PX
 from model.video._batching import batch_size, batches, on_device
 from model.video._chunk import Chunk, Networks, OnProgress, frames_in
@@ -156,11 +156,15 @@ class ObjectnessPrior:
 @torch.no_grad()
 def _run_heads(crops: UInt8[Tensor, "b 3 H W"], prior: Things, model: Method | None) -> tuple[Tensor, ...]:
     """Return features and objectness, and the foreground of ``model`` if one pass of the backbone serves both."""
-    if isinstance(model, GwmCue) and prior.reads_tokens_of(model.config.dino):
+    if (
+        isinstance(model, AnySizeSegmenter)
+        and model.frozen_tokens
+        and prior.reads_tokens_of(model.frozen_tokens.config)
+    ):
         rows, columns = prior.grid(*crops.shape[2:])
         found = model.segment_at(crops, (rows * PATCH_PX, columns * PATCH_PX))
         assert found.features is not None
-        return found.features, prior.head(found.features).sigmoid(), found.probabilities[:, -1]
+        return found.features, prior.head(found.features).sigmoid(), found.probabilities[:, model.foreground].sum(1)
     found = prior.segment(crops)
     assert found.features is not None
     return found.features, found.probabilities[:, 1]
