@@ -103,7 +103,17 @@ def export_dataset(
         return _export_detection(snapshot, target, output, max_frames, on_progress)
     if max_frames is not None:
         raise InputError(f"max_frames={max_frames}: the format {output} holds all frames, so leave out --max-frames")
-    taken = _checked_gaps(snapshot, gaps)
+    return _export_clips(snapshot, target, output, _checked_gaps(snapshot, gaps), max_tar_bytes, on_progress)
+
+
+def _export_clips(
+    snapshot: DatasetSnapshot,
+    target: Location,
+    output: str,
+    taken: tuple[int, ...],
+    max_tar_bytes: int,
+    on_progress: Progress,
+) -> ExportSummary:
     if output == "webdataset":
         parts, write = tar_parts(snapshot.clips, taken, max_tar_bytes), _write_tar
     else:

@@ -6,17 +6,20 @@ import json
 import logging
 from collections.abc import Callable, Iterable, Mapping
 from pathlib import Path
-from typing import Any
+from typing import Any, TypeVar
 
 import numpy as np
 import torch
+from numpy.typing import ArrayLike
 from torch import Tensor, nn
 
-from model.fitting import fit
+from model.fitting import fit, seeded
 from model.muon import MuonAdamW
 from model.weights import save_state_dict
 
 logger = logging.getLogger(__name__)
+
+_Network = TypeVar("_Network", bound=nn.Module)
 
 _LEARNING_RATE, _WEIGHT_DECAY, _WARMUP_STEPS, _DECAY_FRACTION = 4e-3, 0.03, 100, 0.8
 _CHECKPOINT_STEPS = 250
@@ -28,21 +31,41 @@ def train_network(network: nn.Module, batch_loss: Callable[[], Tensor], **schedu
     network.train()
     fit(network.parameters(), lambda _: batch_loss(), on_step=lambda _, loss: losses.append(loss.item()), **schedule)
     network.eval()
+    return _first_and_last(losses)
+
+
+def _first_and_last(losses: list[float]) -> dict[str, float]:
     count = max(1, len(losses) // 4)
     return {"first_loss": sum(losses[:count]) / count, "last_loss": sum(losses[-count:]) / count}
 
 
+def cached_labels(folder: Path, file: str, compute: Callable[[], ArrayLike]) -> np.ndarray:
+    """Return the pseudo-labels of a clip, which are computed once and then kept in ``folder``."""
+    if not (labels := folder / f"{Path(file).stem}.npy").exists():
+        folder.mkdir(parents=True, exist_ok=True)
+        np.save(folder / "partial.npy", compute())
+        (folder / "partial.npy").replace(labels)
+    return np.asarray(np.load(labels))
+
+
 def train_resumably(
-    network: nn.Module, losses_at: Callable[[range], Iterable[Tensor]], checkpoint: Path, num_steps: int
+    architecture: Callable[[], _Network],
+    losses_at: Callable[[_Network, range], Iterable[Tensor]],
+    path: Path,
+    checkpoint: Path,
+    recipe: Mapping[str, Any],
+    num_steps: int,
 ) -> dict[str, float]:
-    """Like ``train_network``, but with Muon and from the last ``checkpoint``. ``losses_at`` gets the steps left."""
+    """Train with Muon from the last ``checkpoint``, and save to ``path``. ``losses_at`` gets the steps left."""
+    with seeded(0):
+        network = architecture().to(memory_format=torch.channels_last)
     optimiser, losses = MuonAdamW(network.parameters(), weight_decay=_WEIGHT_DECAY), list[float]()
     if checkpoint.exists():
         state = torch.load(checkpoint, weights_only=True)
         network.load_state_dict(state["network"])
         optimiser.load_state_dict(state["optimiser"])
         losses = state["losses"]
-    for step, loss in enumerate(losses_at(range(len(losses), num_steps)), len(losses)):
+    for step, loss in enumerate(losses_at(network, range(len(losses), num_steps)), len(losses)):
         optimiser.zero_grad()
         loss.backward()
         torch.nn.utils.clip_grad_norm_(network.parameters(), 2.0)
@@ -55,8 +78,9 @@ def train_resumably(
             state = {"network": network.state_dict(), "optimiser": optimiser.state_dict(), "losses": losses}
             torch.save(state, checkpoint.with_suffix(".partial"))
             checkpoint.with_suffix(".partial").replace(checkpoint)
-    quarter = max(1, len(losses) // 4)
-    return {"first_loss": float(np.mean(losses[:quarter])), "last_loss": float(np.mean(losses[-quarter:]))}
+    metrics = _first_and_last(losses)
+    save_network(network.eval(), path, {**recipe, "num_steps": num_steps, **metrics})
+    return metrics
 
 
 def save_network(network: nn.Module, path: Path, recipe: Mapping[str, Any]) -> None:

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Iterator, Mapping
-from functools import cache
+from functools import cache, partial
 from itertools import count, islice
 from pathlib import Path
 from typing import Any
@@ -11,14 +11,13 @@ from typing import Any
 import numpy as np
 import torch
 
-from model.fitting import seeded
 from model.masks import Image, downscale
 from model.networks.foreground_network import ForegroundNetwork
 from model.video import VideoPredictor
 from tasks.footage import DecodeOptions, discover, iterate_frames, probe
 from tasks.footage.rendering.cameras import CameraScene, LabelledVideo, Material, cut_outs
 from tasks.prediction import PredictorSpec
-from tasks.recipes._small_networks import save_network, train_resumably
+from tasks.recipes._small_networks import cached_labels, train_resumably
 from tasks.training.data import DisturbedEpisode, Episode, play_frame
 
 NUM_STEPS = 20_000
@@ -32,7 +31,6 @@ def read_material(uses: Mapping[str, str], folder: Path) -> Material:
     ``uses`` tells by file what a clip provides besides photographs: ``video``, ``cut-outs``, both, or ``scenery``, a
     video in which nothing is an object.
     """
-    folder.mkdir(parents=True, exist_ok=True)
     photos, videos, figures = list[Image](), list[LabelledVideo](), []
     for file, use in uses.items():
         (item,) = discover([file]).items
@@ -42,14 +40,15 @@ def read_material(uses: Mapping[str, str], folder: Path) -> Material:
         if use == "scenery":
             videos.append(LabelledVideo(images=images, labels=[0 * images[0][..., 0]] * len(images), frame_rate=rate))
         elif use:
-            if not (labels := folder / f"{Path(file).stem}.npy").exists():
-                np.save(folder / "partial.npy", np.stack([each.ids for each in _teacher().predict(images, rate)]))
-                (folder / "partial.npy").replace(labels)
-            ids = list(np.load(labels).clip(0, 255).astype(np.uint8))
+            ids = list(cached_labels(folder, file, partial(_teacher_ids, images, rate)).clip(0, 255).astype(np.uint8))
             videos += [LabelledVideo(images=images, labels=ids, frame_rate=rate)] if "video" in use else []
             found = list(cut_outs(images, ids)) if "cut-outs" in use else []
             figures += found[:: len(found) // 12 + 1]  # a crowded clip must not outweigh the others
     return Material(photos=photos, videos=videos, cut_outs=figures)
+
+
+def _teacher_ids(images: list[Image], rate: float) -> np.ndarray:
+    return np.stack([each.ids for each in _teacher().predict(images, rate)])
 
 
 @cache
@@ -61,14 +60,10 @@ def train_foreground_network(
     material: Material, path: Path, checkpoint: Path, recipe: Mapping[str, Any], num_steps: int = NUM_STEPS
 ) -> dict[str, float]:
     """Train from the last ``checkpoint``, if there is one, and save the network to ``path``."""
-    with seeded(0):
-        network = ForegroundNetwork().to(memory_format=torch.channels_last)
-    metrics = train_resumably(network, lambda steps: _losses(network, material, steps), checkpoint, num_steps)
-    save_network(network.eval(), path, {**recipe, "num_steps": num_steps, **metrics})
-    return metrics
+    return train_resumably(ForegroundNetwork, partial(_losses, material), path, checkpoint, recipe, num_steps)
 
 
-def _losses(network: ForegroundNetwork, material: Material, steps: range) -> Iterator[torch.Tensor]:
+def _losses(material: Material, network: ForegroundNetwork, steps: range) -> Iterator[torch.Tensor]:
     rng, seeds = np.random.default_rng(steps.start), count(steps.start << 16)
     episodes: list[Episode | None] = [None] * _NUM_EPISODES
     for step in steps:

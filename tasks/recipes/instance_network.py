@@ -3,23 +3,21 @@
 from __future__ import annotations
 
 from collections import deque
-from collections.abc import Iterable, Mapping, Sequence
+from collections.abc import Iterable, Iterator, Mapping, Sequence
 from itertools import islice
 from pathlib import Path
 from typing import Any
 
 import numpy as np
-import torch
 from torch import Tensor
 
-from model.fitting import seeded
 from model.masks import Image, Mask, components, downscale
 from model.networks.instance_network import InstanceNetwork
 from model.video import FRAME_RATE
 from tasks.footage import discover, iterate_frames, probe
 from tasks.footage.rendering.cameras import Kind, Sprite, drawn_kinds, sprite_of
 from tasks.prediction import PredictorSpec
-from tasks.recipes._small_networks import save_network, train_resumably
+from tasks.recipes._small_networks import cached_labels, train_resumably
 from tasks.training.data import CrowdSample, crowd_loss, crowd_samples
 
 NUM_STEPS = 24_000
@@ -34,12 +32,13 @@ def labelled_frames(file: str, folder: Path) -> list[tuple[Image, Mask]]:
     """Return every third frame of a clip with the default pipeline's mask, which is kept in ``folder``."""
     (item,) = discover([file]).items
     images = [frame.image for frame in islice(iterate_frames(item), _MAX_FRAMES)]
-    if not (labels := folder / f"{Path(file).stem}.npy").exists():
+
+    def label() -> list[Mask]:
         found = PredictorSpec.choose().load().predictor.predict(images, probe(item).frame_rate or FRAME_RATE)
-        folder.mkdir(parents=True, exist_ok=True)
-        np.save(folder / "partial.npy", [downscale(each.soft_mask.numpy(), _MAX_SIDE_PX) > 0.5 for each in found])
-        (folder / "partial.npy").replace(labels)
-    return [(downscale(image, _MAX_SIDE_PX), mask) for image, mask in zip(images, np.load(labels), strict=True)][::3]
+        return [downscale(each.soft_mask.numpy(), _MAX_SIDE_PX) > 0.5 for each in found]
+
+    masks = cached_labels(folder, file, label)
+    return [(downscale(image, _MAX_SIDE_PX), mask) for image, mask in zip(images, masks, strict=True)][::3]
 
 
 def cut_out_kinds(clips: Iterable[tuple[str, Sequence[tuple[Image, Mask]]]]) -> list[Kind]:
@@ -68,18 +67,14 @@ def train_instance_network(
     num_steps: int = NUM_STEPS,
 ) -> dict[str, float]:
     """Train from the last ``checkpoint``, if there is one, and save the network to ``path``."""
-    with seeded(0):
-        network = InstanceNetwork().to(memory_format=torch.channels_last)
     photos = [frames[0][0] for _, frames in clips]
     kinds = [*cut_out_kinds(clips), *drawn_kinds(photos, num_steps // 3)]
     pool = deque[CrowdSample](maxlen=_POOL_TILES)
 
-    def loss(step: int) -> Tensor:
-        rng = np.random.default_rng(step)
-        pool.extend(new := crowd_samples(rng, kinds, photos, _NEW_TILES if len(pool) > 1000 else _NUM_TILES))
-        replayed = rng.integers(len(pool), size=max(0, _NUM_TILES - len(new)))
-        return crowd_loss(network, [*new, *(pool[index] for index in replayed)]).total
+    def losses(network: InstanceNetwork, steps: range) -> Iterator[Tensor]:
+        for rng in map(np.random.default_rng, steps):
+            pool.extend(new := crowd_samples(rng, kinds, photos, _NEW_TILES if len(pool) > 1000 else _NUM_TILES))
+            replayed = rng.integers(len(pool), size=max(0, _NUM_TILES - len(new)))
+            yield crowd_loss(network, [*new, *(pool[index] for index in replayed)]).total
 
-    metrics = train_resumably(network, lambda steps: map(loss, steps), checkpoint, num_steps)
-    save_network(network.eval(), path, {**recipe, "num_steps": num_steps, **metrics})
-    return metrics
+    return train_resumably(InstanceNetwork, losses, path, checkpoint, recipe, num_steps)
