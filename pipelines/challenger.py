@@ -17,7 +17,7 @@ from tasks.errors import ConfigError
 from tasks.experiment import ExperimentConfig, available_presets, load_experiment
 from tasks.ingest import is_camera_sample
 from tasks.promotion import read_decisions
-from tasks.registry import CHAMPION, REALTIME, find_alias, read_experiment, resolve_model
+from tasks.registry import CHAMPION, REALTIME, find_alias, find_version, is_no_model, read_experiment, resolve_model
 from tasks.storage import location
 from tasks.training import (
     Pins,
@@ -65,6 +65,8 @@ def camera_overrides(overrides: list[str]) -> list[str]:
 def inherit_overrides(champion: str | None, experiment: str, overrides: list[str]) -> list[str]:
     """Return ``overrides`` after those that the champion was trained with, if it has the same preset."""
     if champion is None or (trained := _experiment_of(champion)).name != experiment:
+        return overrides
+    if is_no_model(settings := load_settings(), find_version(champion, settings)):  # it was never trained
         return overrides
     return [*continued_overrides(trained, load_experiment(experiment, EXPERIMENTS)), *overrides]
 

@@ -72,7 +72,7 @@ def train_gwm(
         version: Dataset version; by default the latest, or that of the training that is resumed.
         overrides: Changes to the preset, such as ``optimisation.num_steps=500``.
         register_as: Name in MLflow's model registry. The first model of a name becomes its champion; with the default
-            preset, only if it beats using no model.
+            preset, only if it beats using no model, and with ``realtime`` the bundled one.
         training_id: Resume this training. By default, the same parameters resume the same training.
         initial_model: Reference of a model to fine-tune; by default the bundled weights, or none.
         joint: Further datasets to train on. If their frame gaps differ, override ``data.gaps_from=recipe``.
@@ -297,6 +297,8 @@ def promote_first_model(
 
 def explain(record: DecisionRecord) -> str:
     """Return the reason for a decision, and what the champion is if using no model has won."""
+    if not (record.promoted or record.champion) and record.evidence and record.evidence.champion_is_bundled:
+        return f"{record.reason}. So models:/{record.model}@champion is the bundled model realtime"
     if record.promoted or not (record.evidence and record.evidence.is_against_no_model):
         return record.reason
     return f"{record.reason}. So models:/{record.model}@champion has the bundled weights, and equals using no model"

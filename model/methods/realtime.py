@@ -17,8 +17,11 @@ from torch import Tensor, nn
 from model.errors import InputError
 from model.methods.base import Method, MethodConfig, PredictorKind
 from model.networks.foreground_network import ForegroundNetwork
+from model.networks.instance_network import InstanceNetwork
 from model.types import FramePair, LossTerms, PairPart, Segmentation
 
+_MAX_CROWDS = 256
+_RATE_FACTORS = {"network.": 0.3, "instances.": 6.0}
 _NO_PAIRS = "a realtime model learns from runs of frames, not from frame pairs: use gwm train --experiment realtime"
 
 
@@ -41,6 +44,9 @@ class StudentConfig(MethodConfig):
     """Fraction of the episodes that play a pseudo-labelled video. The others are rendered scenes with exact masks."""
     episode_frames: int = 6
     """Consecutive frames of an episode that contribute to the loss."""
+    crowds: int | None = None
+    """Pasted crowds per episode, on which the instance network learns the cameras' objects. With 0, or None as in the
+    records of earlier releases, the model uses the bundled one."""
     crop_size: tuple[int, int] = (128, 160)
     """Legacy network only: rows and columns of the training crops."""
     context_dropout: float = 0.05
@@ -57,6 +63,8 @@ class StudentConfig(MethodConfig):
             )
         if not 1 <= self.episode_frames <= 12:
             raise InputError(f"episode_frames={self.episode_frames}: expected 1 to 12, which the shortest scene has")
+        if not 0 <= (self.crowds or 0) <= _MAX_CROWDS:
+            raise InputError(f"crowds={self.crowds}: expected 0 to {_MAX_CROWDS} per episode")
         for name in ("video_fraction", "context_dropout"):
             if not 0 <= getattr(self, name) <= 1:
                 raise InputError(f"{name}={getattr(self, name)}: expected a probability from 0 to 1")
@@ -73,7 +81,7 @@ class StudentConfig(MethodConfig):
 
 
 class Student(Method):
-    """Stores a ``ForegroundNetwork`` as a model.
+    """Stores a ``ForegroundNetwork`` as a model, with an ``InstanceNetwork`` if it was trained on crowds.
 
     The network's input depends on its own output for earlier frames. So ``model.video.Stream`` runs it, and
     ``tasks.training.data.FineTuning`` supplies its samples and its loss.
@@ -86,6 +94,11 @@ class Student(Method):
     def __init__(self, config: StudentConfig) -> None:
         super().__init__(config)
         self.config, self.network = config, ForegroundNetwork()
+        self.instances = InstanceNetwork(for_cameras=True) if config.crowds else None
+
+    def rate_factors(self, backbone: float) -> Mapping[str, float]:
+        """Favour the instance network, which has more to learn, and exact labels."""
+        return _RATE_FACTORS if self.instances else {}
 
     def train(self, mode: bool = True) -> Student:
         """Keep the statistics of the batch normalisations frozen: a few episodes of a few cameras would skew them."""

@@ -11,6 +11,8 @@ from torch.nn import functional as F
 from model.networks.small_unet import convolution
 
 _BOX_UNIT_PX = 12.0
+_NUM_EXTENTS, _NUM_POSITIONS = 9, 3
+_CAMERA_ZOOM = 1.4
 
 
 class Instances(NamedTuple):
@@ -27,23 +29,28 @@ class Instances(NamedTuple):
 class InstanceNetwork(nn.Module):
     """A small U-Net. It sees only foreground pixels, so it depends neither on the scene nor on the source of the mask.
 
-    ``tasks/recipes/instance_network.py`` trains it.
+    ``tasks/recipes/instance_network.py`` trains it. One that is ``for_cameras`` is fine-tuned on a user's footage: it
+    sees the objects enlarged by ``zoom``, and where they stand, from which it learns how large they are there.
     """
 
-    def __init__(self) -> None:
+    def __init__(self, *, for_cameras: bool = False) -> None:
         super().__init__()
         self.fine = nn.Sequential(convolution(4, 8, stride=2), convolution(8, 24, stride=2))
-        self.geometry = nn.Conv2d(9, 24, 1)
+        self.geometry = nn.Conv2d(_NUM_EXTENTS, 24, 1)
         self.middle = nn.Sequential(convolution(24, 48, stride=2), convolution(48, 48))
         self.coarse = convolution(48, 64, stride=2)
         self.context = nn.Sequential(convolution(64, 64), convolution(64, 64, dilation=2))
         self.reduce = nn.ModuleList([nn.Conv2d(64, 48, 1), nn.Conv2d(48, 24, 1)])
         self.up = nn.ModuleList([convolution(48, 48), convolution(24, 24)])
         self.head = nn.Conv2d(24, 6, 1)
+        self.zoom, self.perspective = (_CAMERA_ZOOM, _perspective(24)) if for_cameras else (1.0, None)
 
-    def forward(self, atlas: UInt8[Tensor, "H W 4"], extents: Float[Tensor, "h w 9"]) -> Instances:
+    def forward(self, atlas: UInt8[Tensor, "H W 4"], extents: Float[Tensor, "h w c"]) -> Instances:
         """Detect the objects in the arrays of a ``model.video.tracking.atlas.Atlas``."""
-        fine = self.fine(atlas[None].permute(0, 3, 1, 2) / 128) + self.geometry(extents[None].permute(0, 3, 1, 2))
+        planes = extents[None].permute(0, 3, 1, 2)
+        fine = self.fine(atlas[None].permute(0, 3, 1, 2) / 128) + self.geometry(planes[:, :_NUM_EXTENTS])
+        if self.perspective is not None:
+            fine = fine + self.perspective(2 * planes)
         middle = self.middle(fine)
         x = self.coarse(middle)
         x = x + self.context(x)
@@ -52,3 +59,10 @@ class InstanceNetwork(nn.Module):
             x = x + up(x)
         cells = self.head(x)[0].float()
         return Instances(2 * cells[0] - 1, cells[1], _BOX_UNIT_PX * (cells[2:] / 1.5).clamp(max=4).exp())
+
+
+def _perspective(channels: int) -> nn.Module:
+    """Return a perceptron on each cell that adds nothing until it is trained."""
+    last = nn.Conv2d(32, channels, 1, bias=False)
+    nn.init.zeros_(last.weight)
+    return nn.Sequential(nn.Conv2d(_NUM_EXTENTS + _NUM_POSITIONS, 32, 1), nn.ReLU(inplace=True), last)

@@ -17,6 +17,7 @@ from model.video._spool import FrameSpool, ProbabilitySpool
 from model.video.realtime import Realtime
 from model.video.refinement import CrfRefinement, LearnedRefinement
 from model.video.stream import Stream, StreamConfig, StreamFrame
+from model.video.tracking._tracker import Tracker, TrackerConfig
 from model.video.tracking.identities import ChunkTracks, RemovedTracks, TrackFilter
 from model.video.tracking.instances import InstanceEmbedding
 from model.video.tracking.sam2 import Sam2Tracking
@@ -46,6 +47,8 @@ __all__ = [
     "StreamConfig",
     "StreamFrame",
     "TrackFilter",
+    "Tracker",
+    "TrackerConfig",
     "VideoPredictor",
     "pipelines",
     "presets",

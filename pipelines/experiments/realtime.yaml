@@ -6,6 +6,8 @@
 method:
   name: realtime
   network: causal
+  crowds: 16
+  episode_frames: 2
 data:
   gaps: [1] # the student reads no optical flow, so the dataset needs none
 optimisation:

@@ -9,21 +9,24 @@ from dataclasses import asdict, dataclass, replace
 from itertools import islice
 from statistics import fmean
 
+import cv2
 import numpy as np
 from jaxtyping import Bool
 
-from model.masks import resize_fast
+from model.masks import Image, Mask, resize_fast
 from model.methods import StudentConfig
 from model.methods.base import MethodConfig
-from model.video import PredictorConfig, VideoPredictor
+from model.networks.instance_network import InstanceNetwork
+from model.video import PredictorConfig, StreamConfig, VideoPredictor
 from model.video.former import StudentSegmentation
+from model.video.tracking.detection import detect
 from tasks.compute import select_device
 from tasks.dataset.frames import FrameReader
 from tasks.dataset.pseudo_labels import read_pseudo_labels
 from tasks.dataset.windows import WINDOW_FRAMES, Window
 from tasks.distillation._labelling import predict_window, teacher_preset
 from tasks.errors import ConfigError, StorageError
-from tasks.prediction import PredictorSpec, build_predictor, bundled_foreground, preset_of_method
+from tasks.prediction import PredictorSpec, build_predictor, bundled_foreground, bundled_instances, preset_of_method
 from tasks.registry import LoadedModel, MetricPoint, load_model, open_run
 from tasks.settings import Settings
 from tasks.storage import location
@@ -71,6 +74,11 @@ class StudentReport:
         return self.agreement >= max(MIN_AGREEMENT, (self.bundled_agreement or 0.0) + _MIN_GAIN)
 
     @property
+    def advice(self) -> str:
+        """The end of the gate's verdict: a warning if the student is far from its teacher."""
+        return "; look at the page before using this model" if self.agreement < MIN_AGREEMENT else ""
+
+    @property
     def sentence(self) -> str:
         """The verdict for the user."""
         where = "held-out windows" if self.held_out else "training windows (the dataset is too small to hold any out)"
@@ -94,11 +102,16 @@ class _ComparedWindow:
     picture: str
 
 
-def compare_with_teacher(result: TrainingResult, settings: Settings) -> StudentReport:
-    """Compare a finished student with its teacher, once, and keep the report in its run folder and in MLflow."""
+def compare_with_teacher(
+    result: TrainingResult, settings: Settings, *, verdict: str | None = None, bundled_agreement: float | None = None
+) -> StudentReport:
+    """Compare a finished student with its teacher, once, and keep the report in its run folder and in MLflow.
+
+    The gate passes its ``verdict``, which heads the page, and the ``bundled_agreement`` that it has measured.
+    """
     run = RunFolder(root=location(result.model_uri).parent)
     stored = run.read(_RECORD)
-    report = _compare(run, settings) if stored is None else StudentReport(**stored)
+    report = _compare(run, settings, verdict, bundled_agreement) if stored is None else StudentReport(**stored)
     if stored is None:
         run.write(_RECORD, {name: value for name, value in asdict(report).items() if value is not None})
     if result.run_id is not None:
@@ -116,7 +129,7 @@ def compare_with_teacher(result: TrainingResult, settings: Settings) -> StudentR
     return report
 
 
-def _compare(run: RunFolder, settings: Settings) -> StudentReport:
+def _compare(run: RunFolder, settings: Settings, verdict: str | None, bundled: float | None) -> StudentReport:
     device = select_device(settings)
     model = load_model(run.model, device=device)
     config = model.experiment.method
@@ -128,6 +141,8 @@ def _compare(run: RunFolder, settings: Settings) -> StudentReport:
     # On so few frames, the preparation of a legacy student's 8 bits would dominate the time.
     in_float32 = build_predictor(preset_of_method(config), model, None, device)
     teacher = PredictorSpec(preset=teacher_preset(config.teacher)).load(device).predictor
+    if bundled is None and config.is_causal:
+        bundled = _bundled_agreement(student, windows, config.teacher)
     report = StudentReport(
         teacher=config.teacher,
         agreement=fmean(each.agreement for each in compared),
@@ -136,9 +151,16 @@ def _compare(run: RunFolder, settings: Settings) -> StudentReport:
         student_fps=_frames_per_second(in_float32, timed),
         teacher_fps=_frames_per_second(teacher, timed),
         page=(run.root / _PAGE).uri,
-        bundled_agreement=_bundled_agreement(student, windows, config.teacher) if config.is_causal else None,
+        bundled_agreement=bundled,
     )
-    page = render("student.html", title="Student and teacher", report=report, windows=compared, timed=len(timed.frames))
+    page = render(
+        "student.html",
+        title="Student and teacher",
+        report=report,
+        verdict=verdict,
+        windows=compared,
+        timed=len(timed.frames),
+    )
     (run.root / _PAGE).write_bytes(page.encode())
     return report
 
@@ -154,15 +176,32 @@ def _compare_window(student: VideoPredictor, window: Window, teacher: str) -> _C
     for index in (int(pixels.sum((1, 2)).argmax()) for pixels in (labels & masks, labels ^ masks)):
         image = resize_fast(reader.read_image(0, window.frames[index]).permute(1, 2, 0).contiguous().numpy(), size)
         tiles.append([overlay(image, labels[index]), overlay(image, masks[index])])
+    if (own := student.networks.instances) and own.perspective is not None:
+        index, networks = int(masks.sum((1, 2)).argmax()), (bundled_instances(str(student.networks.device)), own)
+        image = resize_fast(reader.read_image(0, window.frames[index]).permute(1, 2, 0).contiguous().numpy(), size)
+        tiles.append([_with_boxes(image, masks[index], network) for network in networks])
     return _ComparedWindow(
         name=str(window),
         agreement=agreement(masks, labels),
-        picture=jpeg_data_uri(contact_sheet(tiles, height=_PICTURE_HEIGHT), height=2 * _PICTURE_HEIGHT),
+        picture=jpeg_data_uri(contact_sheet(tiles, height=_PICTURE_HEIGHT), height=len(tiles) * _PICTURE_HEIGHT),
     )
 
 
+def _with_boxes(image: Image, mask: Mask, network: InstanceNetwork) -> Image:
+    config, picture = StreamConfig(), image.copy()
+    small = config.detection.resize(image)
+    found = detect(
+        small, resize_fast(255 * mask.view(np.uint8), small.shape[:2]) > 127, network, config.tracker.min_area
+    )
+    scale = np.tile(np.divide(mask.shape, found.size)[::-1], 2)
+    for box in (scale * found.boxes[found.scores >= config.tracker.min_score]).astype(int).tolist():
+        cv2.rectangle(picture, box[:2], box[2:], (255, 220, 0), 1 + len(image) // 400)
+    return picture
+
+
 def _bundled_agreement(student: VideoPredictor, windows: Sequence[Window], teacher: str) -> float:
-    networks = replace(student.networks, foreground=bundled_foreground(str(student.networks.device)))
+    device = str(student.networks.device)
+    networks = replace(student.networks, foreground=bundled_foreground(device), instances=bundled_instances(device))
     bundled = VideoPredictor(student.config, networks)
     return fmean(_compare_window(bundled, window, teacher).agreement for window in windows)
 

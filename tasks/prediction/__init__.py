@@ -26,6 +26,7 @@ from tasks.prediction._presets import (
     bundled_foreground,
     bundled_instances,
     choose_preset,
+    instances_of,
     preset_of_method,
 )
 from tasks.prediction._pseudo_labels import storing_pseudo_labels
@@ -57,6 +58,7 @@ __all__ = [
     "choose_preset",
     "export_onnx",
     "footage_clip",
+    "instances_of",
     "map_in_order",
     "map_items",
     "max_workers",

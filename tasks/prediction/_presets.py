@@ -153,7 +153,7 @@ def build_predictor(
         cue=cue,
         instance_embedding=_instance_embedding(),
         foreground=_foreground(method, device),
-        instances=bundled_instances(device),
+        instances=instances_of(method, device),
         refiner=_bundled(MaskRefiner, MASK_REFINER, device),
         sam2=read_sam2(fetch_weights(CLICK_WEIGHTS).path, device) if config.sam2 else None,
         roles=model.roles,
@@ -166,6 +166,12 @@ def _foreground(method: Method, device: str) -> ForegroundNetwork | None:
     if isinstance(method, Student):
         return method.network.folded().to(device)
     return None if isinstance(method, LegacyStudent) else bundled_foreground(device)
+
+
+def instances_of(method: Method, device: str = "cpu") -> InstanceNetwork:
+    """Return the instance network of a model for inference: its own if it has one, or else the bundled one."""
+    own = method.instances if isinstance(method, Student) else None
+    return bundled_instances(device) if own is None else folded(own).to(device)
 
 
 def _with_crf(preset: PredictorConfig, crf: str | None) -> PredictorConfig:

@@ -27,10 +27,10 @@ from tasks.dataset.keyframes import read_keyframe, split_keyframes
 from tasks.dataset.pseudo_labels import read_pseudo_labels
 from tasks.dataset.windows import Window
 from tasks.distillation import coarse_masks, judged_preset, keyframe_masks, window_masks
-from tasks.prediction import PredictorSpec, predict_clip, stored_clip
+from tasks.prediction import PredictorSpec, bundled_instances, predict_clip, stored_clip
 from tasks.registry import LoadedModel, load_motion_model
 from tasks.settings import Settings
-from tasks.training import ClipProbe, Reference, probe_clip, probe_clips
+from tasks.training import ClipProbe, Reference, detection_quality, probe_clip, probe_clips, window_objects
 
 MIN_AREA = 0.002
 """A mask that covers a smaller fraction of the frame counts as empty."""
@@ -52,6 +52,8 @@ class SegmentedClip:
         reference: the motion masks or the teacher's.
         images: of the first frames, at least one.
         scorers: of each frame's mask. If there are any, they replace the IoU with the reference.
+        instances: each model's ``detection_quality`` on the clip's objects, if that was measured.
+        camera: of a window.
     """
 
     name: str
@@ -60,6 +62,8 @@ class SegmentedClip:
     reference: Bool[Tensor, "t h w"]
     images: Sequence[Image]
     scorers: Sequence[Scorer] = ()
+    instances: Sequence[float] = ()
+    camera: str | None = None
 
 
 def segment_keyframes(
@@ -105,10 +109,13 @@ def segment_windows(models: Models, windows: Sequence[Window], teacher: str, dev
     """Segment whole windows, with the teacher's masks as the reference.
 
     Motion masks miss the small objects of a static camera, so they can not rank students. The teacher's errors vary
-    from frame to frame and a student can not learn them, so the better student agrees more with it.
+    from frame to frame and a student can not learn them, so the better student agrees more with it. Models with
+    different instance networks are also scored on pasted crowds of each window's objects.
     """
     predictors = [load_predictor(model, device) for model in models]
+    detectors = [each.networks.instances or bundled_instances(device) for each in predictors]
     for window in windows:
+        objects = window_objects(window, teacher) if len(set(detectors)) > 1 else None
         labels = torch.from_numpy(read_pseudo_labels(window, teacher) > 127)
         size, reader = (labels.shape[1], labels.shape[2]), FrameReader.of_clip(window.dataset, window.clip)
         yield SegmentedClip(
@@ -117,6 +124,8 @@ def segment_windows(models: Models, windows: Sequence[Window], teacher: str, dev
             masks=tuple(torch.from_numpy(window_masks(each, window, size)) for each in predictors),
             reference=labels,
             images=[_image(reader.read_image(0, window.frames[0]))],
+            instances=detection_quality(detectors, objects) if objects else (),
+            camera="{} at {} x {}".format(*window.camera),
         )
 
 

@@ -8,7 +8,7 @@ paired because scores vary far more between clips than between two models on one
 from __future__ import annotations
 
 import random
-from collections.abc import Mapping, Sequence
+from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import dataclass, field
 from statistics import fmean
 
@@ -37,11 +37,13 @@ class MaskMeasures:
         agreement: The score of the model's foreground, which ``Evidence.reference`` names.
         empty: Fraction of frames whose mask is almost empty.
         full: Fraction of frames whose mask covers almost everything.
+        instances: How well it detects the clip's objects in pasted crowds; None if that was not measured.
     """
 
     agreement: float
     empty: float
     full: float
+    instances: float | None = None
 
 
 @dataclass(frozen=True, kw_only=True)
@@ -53,6 +55,7 @@ class MeasuredClip:
         champion: None if there is no champion yet.
         likeness: IoU between the two models' foregrounds. It shows how much a promotion changes, and is not used in
             the decision.
+        camera: Set for the windows on which students are compared.
     """
 
     clip: str
@@ -60,6 +63,7 @@ class MeasuredClip:
     rectangle: MaskMeasures
     champion: MaskMeasures | None = None
     likeness: float | None = None
+    camera: str | None = None
 
 
 @dataclass(frozen=True, kw_only=True)
@@ -85,6 +89,7 @@ class Evidence:
             empty.
         reference: What ``clips`` are scored by.
         champion_is_teacher: The champion is the default pipeline: no model or, for a student, any that runs in it.
+        champion_is_bundled: The champion is the bundled real-time model, which a student starts from.
     """
 
     has_champion: bool
@@ -94,6 +99,12 @@ class Evidence:
     degenerate: float | None = None
     reference: Reference = "motion"
     champion_is_teacher: bool = False
+    champion_is_bundled: bool = False
+
+    @property
+    def is_by_camera(self) -> bool:
+        """Whether two students are compared, so that no camera may lose. Earlier releases recorded no cameras."""
+        return not self.champion_is_teacher and any(clip.camera and clip.champion for clip in self.clips)
 
     @property
     def is_against_no_model(self) -> bool:
@@ -112,6 +123,8 @@ class GateRule:
         most_degenerate_anywhere: The same on arbitrary footage, where some empty masks may be correct.
         num_draws: Number of bootstrap samples.
         teacher_parity: IoU with its teacher above which a student is about as accurate as the teacher.
+        max_camera_loss: By how much a student may fall behind on any camera, in pixels or in instances.
+        min_gain: By how much a student must lead the bundled model.
     """
 
     confidence: float = 0.7
@@ -119,6 +132,8 @@ class GateRule:
     most_degenerate_anywhere: float = 0.95
     num_draws: int = 4000
     teacher_parity: float = 0.84
+    max_camera_loss: float = 0.02
+    min_gain: float = 0.005
 
 
 @dataclass(frozen=True, kw_only=True)
@@ -142,6 +157,8 @@ def decide(evidence: Evidence, rule: GateRule) -> Decision:
         names = sorted(labelled.challenger.keys() & labelled.champion.keys())
         both = [(labelled.challenger[name], labelled.champion[name]) for name in names]
         return _compared(both, rule, f"J on {labelled.name}", "sequences")
+    if evidence.is_by_camera:
+        return _compared_students(evidence, rule)
     clips = [(clip.challenger, clip.champion) for clip in evidence.clips if clip.champion is not None]
     both = [(challenger.agreement, champion.agreement) for challenger, champion in clips]
     if evidence.is_against_no_model:
@@ -153,12 +170,46 @@ def decide(evidence: Evidence, rule: GateRule) -> Decision:
     return _compared(both, rule, what, "held-out clips")
 
 
+def _compared_students(evidence: Evidence, rule: GateRule) -> Decision:
+    """Rank by the mean of pixels and instances, unless a camera loses in either.
+
+    Objects that were trained on show no gain. Against the bundled model, a few windows are enough.
+    """
+    whose = "the bundled model's" if evidence.champion_is_bundled else "the champion's"
+    for camera in dict.fromkeys(clip.camera for clip in evidence.clips):
+        for what, (own, other) in _student_scores([clip for clip in evidence.clips if clip.camera == camera]).items():
+            if own < other - rule.max_camera_loss:
+                reason = f"{what} {own:.3f} is worse than {whose} {other:.3f} on the camera {camera}"
+                return Decision(promote=False, reason=reason)
+    means = _student_scores(evidence.clips, with_instances=evidence.held_out)
+    if not evidence.champion_is_bundled:
+        both = [_means(_student_scores([clip]).values()) for clip in evidence.clips if evidence.held_out]
+        return _compared(both, rule, " averaged with ".join(means), "held-out clips")
+    facts = ", and ".join(f"{what} {own:.3f} against {whose} {other:.3f}" for what, (own, other) in means.items())
+    where = plural(len(evidence.clips), "held-out window" if evidence.held_out else "training window")
+    own, other = _means(means.values())
+    return Decision(promote=own >= other + rule.min_gain, reason=f"{facts}, on {where}")
+
+
+def _student_scores(clips: Sequence[MeasuredClip], *, with_instances: bool = True) -> dict[str, tuple[float, float]]:
+    """Return the mean of the challenger and of the champion for each measure that these clips have."""
+    pairs = [(clip.challenger, clip.champion) for clip in clips if clip.champion]
+    objects = [(a.instances, b.instances) for a, b in pairs if a.instances is not None and b.instances is not None]
+    pixels = {MEASURES["teacher"]: _means((a.agreement, b.agreement) for a, b in pairs)}
+    return pixels | ({"detection quality": _means(objects)} if objects and with_instances else {})
+
+
+def _means(both: Iterable[tuple[float, float]]) -> tuple[float, float]:
+    first, second = zip(*both, strict=True)
+    return fmean(first), fmean(second)
+
+
 def _compared_with_no_model(both: Sequence[tuple[float, float]], evidence: Evidence) -> Decision:
     """Let the higher mean win. A test of significance would deny every user with a few clips a model."""
     if not both:
         reason = "no held-out frame shows a moving object, so nothing can be compared: ingest longer or other footage"
         return Decision(promote=False, reason=reason)
-    model, none = (fmean(side) for side in zip(*both, strict=True))
+    model, none = _means(both)
     where = f"{'held-out' if evidence.held_out else 'training'} frames of {plural(len(both), 'clip')}"
     return Decision(
         promote=model > none,
@@ -177,7 +228,7 @@ def _compared(
             reason=f"{len(both)} {where} are too few to compare the models, {MIN_CLIPS} are needed: ingest more "
             "footage with moving objects, name a benchmark, or decide with `gwm promote`",
         )
-    challenger, champion = (fmean(side) for side in zip(*both, strict=True))
+    challenger, champion = _means(both)
     confidence = confidence_in([first - second for first, second in both], rule.num_draws)
     verdict = "better than" if confidence >= rule.confidence else "not significantly better than"
     return Decision(

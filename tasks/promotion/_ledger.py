@@ -58,8 +58,10 @@ def apply_decision(record: DecisionRecord, settings: Settings) -> DecisionRecord
         if record.champion is not None:
             set_alias(settings, name=record.model, alias=PREVIOUS, version=_number(record.champion))
         set_alias(settings, name=record.model, alias=CHAMPION, version=_number(record.challenger))
-    elif record.champion is None and record.evidence and record.evidence.is_against_no_model:
-        bundled = register_no_model(settings, name=record.model)
+    elif (
+        record.champion is None and (seen := record.evidence) and (seen.is_against_no_model or seen.champion_is_bundled)
+    ):
+        bundled = register_no_model(settings, name=record.model, realtime=seen.champion_is_bundled)
         set_alias(settings, name=record.model, alias=CHAMPION, version=bundled.version)
     run.set_status("FINISHED")
     return record
@@ -75,7 +77,7 @@ def _decisions(name: str, settings: Settings) -> list[DecisionRecord]:
 
 
 def _read(run: TrackedRun) -> DecisionRecord:
-    return DecisionRecord.model_validate(unstamped(run.read_json(RECORD_FILE) or {}, f"decision {run.run_id}", known=4))
+    return DecisionRecord.model_validate(unstamped(run.read_json(RECORD_FILE) or {}, f"decision {run.run_id}", known=5))
 
 
 def promote(reference: str, reason: str, settings: Settings) -> DecisionRecord:

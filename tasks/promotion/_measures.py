@@ -7,6 +7,7 @@ from __future__ import annotations
 
 from collections.abc import Callable, Iterator, Sequence
 from contextlib import suppress
+from dataclasses import replace
 from statistics import fmean
 
 import torch
@@ -29,7 +30,7 @@ from tasks.promotion._clips import (
     segment_windows,
 )
 from tasks.promotion._decide import MAX_AREA, MIN_CLIPS, Evidence, MaskMeasures, MeasuredClip
-from tasks.registry import NO_MODEL, LoadedModel, load_model
+from tasks.registry import NO_MODEL, LoadedModel, load_model, realtime_files
 from tasks.training import held_out, plan_training, teacher_key
 
 MAX_CLIPS = 64
@@ -91,8 +92,13 @@ def compare_models(
         has_champion=bool(others),
         reference=reference,
         champion_is_teacher=any(each is None or each.experiment.method.predictor in like_teacher for each in others),
+        champion_is_bundled=reference == "teacher" and any(map(_is_bundled_student, others)),
         degenerate=degenerate_fraction(challenger, _reader(pins), device=device) if is_unchecked else None,
     )
+
+
+def _is_bundled_student(model: LoadedModel | None) -> bool:
+    return model is not None and model.weights_sha256 == realtime_files().weights_sha256
 
 
 def judged_clips(
@@ -137,11 +143,13 @@ def degenerate_fraction(model: LoadedModel, reader: FrameReader, *, device: str 
 def measure_clip(clip: SegmentedClip) -> MeasuredClip:
     """Measure the first masks of a clip as the challenger's, and the second, if any, as the champion's."""
     challenger, *champion = clip.masks
+    first, second = clip.instances or (None, None)
     return MeasuredClip(
         clip=clip.name,
-        challenger=measure_masks(challenger, clip),
+        challenger=replace(measure_masks(challenger, clip), instances=first),
+        camera=clip.camera,
         rectangle=measure_masks(centre_rectangle(challenger), clip),
-        champion=measure_masks(champion[0], clip) if champion else None,
+        champion=replace(measure_masks(champion[0], clip), instances=second) if champion else None,
         likeness=agreement(challenger.numpy(), champion[0].numpy()) if champion else None,
     )
 

@@ -12,6 +12,8 @@ from tasks.promotion._decide import Decision, Evidence, GateRule, decide
 Kind = Literal["first model", "gate", "by hand", "rollback"]
 """What made the decision: the rule for a name's first model, the promotion gate, or a user."""
 
+_FORMATS = {"motion": 1, "teacher": 2, "fit": 3, "coherence": 4}
+
 
 class DecisionRecord(BaseModel):
     """One promotion decision, as stored in MLflow.
@@ -27,7 +29,7 @@ class DecisionRecord(BaseModel):
 
     model_config = ConfigDict(frozen=True, extra="forbid")
 
-    format: Literal[1, 2, 3, 4] = 1
+    format: Literal[1, 2, 3, 4, 5] = 1
     key: str
     kind: Kind
     model: str
@@ -43,14 +45,18 @@ class DecisionRecord(BaseModel):
 
     def stored(self) -> dict[str, Any]:
         """Return the content of ``decision.json``. It has the oldest format whose readers can replay it."""
-        if self.evidence is not None and self.evidence.reference == "coherence":
-            return {**self.model_dump(mode="json"), "format": 4}
-        if self.evidence is not None and (self.evidence.reference == "fit" or self.evidence.is_against_no_model):
-            return {**self.model_dump(mode="json"), "format": 3}
-        if self.evidence is not None and self.evidence.reference == "teacher":
-            return {**self.model_dump(mode="json"), "format": 2}
-        added = {"evidence": {"reference", "champion_is_teacher"}, "rule": {"teacher_parity"}}
-        return self.model_dump(mode="json", exclude=added)
+        number, evidence = 1, self.evidence
+        if evidence is not None:
+            number = 5 if evidence.is_by_camera else max(_FORMATS[evidence.reference], 3 * evidence.is_against_no_model)
+        later: dict[str, dict[str, Any]] = {"evidence": {}, "rule": {}}
+        if number < 5:
+            clip = {"camera": True, **{side: {"instances"} for side in ("challenger", "rectangle", "champion")}}
+            later["evidence"] |= {"champion_is_bundled": True, "clips": {"__all__": clip}}
+            later["rule"] |= {"max_camera_loss": True, "min_gain": True}
+        if number < 2:
+            later["evidence"] |= {"reference": True, "champion_is_teacher": True}
+            later["rule"] |= {"teacher_parity": True}
+        return {**self.model_dump(mode="json", exclude=later), "format": number}
 
     def replayed(self) -> Decision | None:
         """Apply the recorded rule to the recorded evidence again; None for manual decisions."""

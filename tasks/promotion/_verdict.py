@@ -18,7 +18,7 @@ from tasks.errors import ConfigError, StorageError
 from tasks.promotion._clips import SegmentedClip
 from tasks.promotion._decide import MEASURES, Evidence, GateRule, decide
 from tasks.promotion._measures import COLLAPSE_CHECK_CLIPS, compare_models
-from tasks.registry import list_models, load_model, open_run, read_experiment
+from tasks.registry import ModelFiles, list_models, load_model, open_run, read_experiment
 from tasks.settings import Settings
 from tasks.storage import location
 from tasks.training import RunFolder, TrainingResult, plan_training
@@ -27,7 +27,7 @@ from tasks.visualisation.pictures import contact_sheet, overlay
 
 logger = logging.getLogger(__name__)
 
-_RECORD, _PAGE = "verdict", "training.html"
+_RECORD, _EVIDENCE, _PAGE = "verdict", "evidence", "training.html"
 _FRAMES_TAG, _GAIN_TAG = "gwm.dataset_frames", "gwm.gain_over_no_model"
 _PICTURE_HEIGHT, _MAX_VERSIONS = 240, 30
 
@@ -38,7 +38,7 @@ class Verdict:
 
     Attributes:
         page: URI of the page with the frames.
-        evidence: the comparison with using no model, which has the champion's place; None for a student.
+        evidence: the comparison with using no model, or of a student with the bundled one; None for a legacy student.
         num_frames: in the datasets of the training.
     """
 
@@ -67,9 +67,8 @@ def judge_training(
 ) -> Verdict:
     """Compare a finished model with using none, once. A later call reads the stored verdict, and repeats the upload."""
     run, adapter = RunFolder(root=location(result.model_uri).parent), TypeAdapter(Verdict)
-    if plan_training(read_experiment(run.model)).reference == "teacher":  # which always agrees with itself
-        report = compare_with_teacher(result, settings)
-        return Verdict(has_paid=report.has_paid, sentence=report.sentence, page=report.page)
+    if (plan := plan_training(read_experiment(run.model))).reference == "teacher":  # which always agrees with itself
+        return _judge_student(run, result, settings, plan.bundled())
     if run.read(_RECORD) is None:
         run.write(_RECORD, adapter.dump_python(_judge(run, result, settings, on_progress), mode="json"))
     verdict = replace(adapter.validate_python(run.read(_RECORD)), page=(run.root / _PAGE).uri)
@@ -82,6 +81,25 @@ def judge_training(
         except (StorageError, ConfigError) as error:
             logger.warning("the training's page is not in MLflow; run the command again: %s", error)
     return verdict
+
+
+def _judge_student(run: RunFolder, result: TrainingResult, settings: Settings, bundled: ModelFiles | None) -> Verdict:
+    if bundled is None:
+        report = compare_with_teacher(result, settings)
+        return Verdict(has_paid=report.has_paid, sentence=report.sentence, page=report.page)
+    adapter, device = TypeAdapter(Evidence), select_device(settings)
+    if run.read(_EVIDENCE) is None:
+        models = [load_model(each, device=device) for each in (run.model, bundled)]
+        measured = compare_models(models, models[0].provenance.datasets, 0, device)
+        run.write(_EVIDENCE, adapter.dump_python(measured, mode="json"))
+    evidence = adapter.validate_python(run.read(_EVIDENCE))
+    decision = decide(evidence, GateRule())
+    sentence = (
+        f"training {'paid' if decision.promote else 'did not pay, so --model realtime will do'}: {decision.reason}"
+    )
+    agreement = fmean(clip.champion.agreement for clip in evidence.clips if clip.champion)
+    report = compare_with_teacher(result, settings, verdict=sentence, bundled_agreement=agreement)
+    return Verdict(has_paid=decision.promote, sentence=sentence + report.advice, page=report.page, evidence=evidence)
 
 
 def _judge(

@@ -79,9 +79,12 @@ def register_model(settings: Settings, *, name: str, run_id: str) -> RegisteredM
         return _registered(client.create_model_version(name, source, run_id))
 
 
-def register_no_model(settings: Settings, *, name: str) -> RegisteredModel:
-    """Register the bundled weights as a version of ``name``, whose masks are those without a model; idempotent."""
-    files = no_model_files()
+def register_no_model(settings: Settings, *, name: str, realtime: bool = False) -> RegisteredModel:
+    """Register the bundled weights as a version of ``name``; idempotent.
+
+    Its masks are those without a model, or those of the bundled ``realtime`` model.
+    """
+    files = bundled_files() if realtime else no_model_files()
     identity = f"{NO_MODEL}-{hashlib.sha256(files[DESCRIPTION_FILE] + name.encode()).hexdigest()[:12]}"
     run = find_or_create_run(settings, identity, tags={_NO_MODEL_TAG: True}, params={})
     log_model(run, location(_cached(files[DESCRIPTION_FILE], settings, partial(_write_files, files))))

@@ -10,6 +10,7 @@ adaptation.py   fine-tunes a trained model on a single clip at test time
 
 from tasks.training.data import (
     TEACHERS,
+    detection_quality,
     has_static_cameras,
     held_out,
     is_static,
@@ -19,6 +20,7 @@ from tasks.training.data import (
     student_warning,
     student_windows,
     teacher_key,
+    window_objects,
 )
 from tasks.training.driver import (
     TrainingResult,
@@ -58,6 +60,7 @@ __all__ = [
     "config_as_started",
     "continued_overrides",
     "default_training_id",
+    "detection_quality",
     "discard_idle_trainings",
     "discard_training",
     "foreground_of",
@@ -80,5 +83,6 @@ __all__ = [
     "student_windows",
     "teacher_key",
     "train",
+    "window_objects",
     "with_weight_hashes",
 ]

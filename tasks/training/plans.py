@@ -5,12 +5,15 @@ This is the only place that tells the kinds of training apart. The loop, the gat
 
 from __future__ import annotations
 
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass, replace
 from typing import Any, Literal
 
+from torch import Tensor
+
 from model.methods import GwmCueConfig, Method, Student, StudentConfig, build_method
 from model.objective import MaskTerm, MotionMasks, TeacherMasks
+from model.weights import load_state_dict
 from tasks.dataset import DatasetPin, open_dataset
 from tasks.dataset.keyframes import CACHED_PARTS, split_keyframes
 from tasks.dataset.windows import WindowSample
@@ -29,7 +32,7 @@ from tasks.training.data import (
     student_warning,
     window_material,
 )
-from tasks.weights import GWM_MODEL
+from tasks.weights import GWM_MODEL, INSTANCE_NETWORK
 
 Pins = Sequence[DatasetPin]
 
@@ -53,9 +56,11 @@ class TrainingPlan:
     """The key of the cached keyframes, if the pairs come from them."""
     bundled: Callable[[], ModelFiles | None] = lambda: None
     """Returns the model that a training without an initial model starts from."""
+    starting_state: Callable[[Method, Mapping[str, Tensor]], Mapping[str, Tensor]] = lambda method, state: state
+    """Fits the weights of the bundled or initial model to the method."""
     reference: Reference = "motion"
     must_beat_no_model: bool = False
-    """Whether the first model of a name becomes champion only if it is better than using none."""
+    """Whether the first model of a name becomes champion only if it is better than the bundled weights."""
     warning: Callable[[Pins], str | None] = lambda pins: None
     """Returns why the training will gain little on these datasets."""
 
@@ -143,8 +148,18 @@ def _student(plan: TrainingPlan, config: StudentConfig) -> TrainingPlan:
     plan = replace(plan, teacher=config.teacher, max_frames=config.labelled_frames, reference="teacher")
     plan = replace(plan, warning=lambda pins: student_warning(experiment, pins))
     if config.is_causal:
-        return replace(plan, episodes=episodes, bundled=realtime_files)
+        return replace(
+            plan, episodes=episodes, bundled=realtime_files, starting_state=_student_state, must_beat_no_model=True
+        )
     return replace(plan, pairs=lambda pins: PseudoLabelReader(plan.windows(pins).training, config))
+
+
+def _student_state(method: Method, state: Mapping[str, Tensor]) -> Mapping[str, Tensor]:
+    """Add the bundled instance network to weights that have none, or drop theirs if the student has none."""
+    prefix = "instances."
+    known = {**{prefix + name: value for name, value in load_state_dict(INSTANCE_NETWORK).items()}, **state}
+    own = {name: known.get(name, value) for name, value in method.state_dict().items() if name.startswith(prefix)}
+    return {name: value for name, value in state.items() if not name.startswith(prefix)} | own
 
 
 _BY_METHOD: dict[str, Callable[[TrainingPlan, Any], TrainingPlan]] = {"gwm_cue": _cue, "realtime": _student}

@@ -10,7 +10,7 @@ from model.methods import Student
 from model.networks.foreground_network import ForegroundNetwork
 from model.networks.instance_network import InstanceNetwork
 from tasks.errors import GwmError, InputError
-from tasks.prediction import bundled_foreground, bundled_instances
+from tasks.prediction import bundled_foreground, bundled_instances, instances_of
 from tasks.registry import camera_model_name, find_alias, load_model, read_experiment, resolve_model
 from tasks.settings import Settings
 from tasks.storage import location
@@ -39,7 +39,12 @@ def load_watch_model(reference: str | None, settings: Settings) -> WatchModel:
             f"{reference} cannot run on a live stream: expected a model that this release has trained with "
             "`--experiment realtime`"
         )
-    return WatchModel(name=reference, network=method.network.folded(), max_pixels=method.config.max_pixels)
+    return WatchModel(
+        name=reference,
+        network=method.network.folded(),
+        instances=instances_of(method),
+        max_pixels=method.config.max_pixels,
+    )
 
 
 class ModelFollower:

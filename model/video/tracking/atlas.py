@@ -29,14 +29,15 @@ class Tile:
     group: Region
     pixels: UInt8[np.ndarray, "H W 4"]
     """With a margin of one cell."""
+    frame_size: tuple[int, ...]
 
     @classmethod
-    def of(cls, image: Image, group: Region) -> Tile:
+    def of(cls, image: Image, group: Region, zoom: float = 1.0) -> Tile:
         """Cut a group out of its frame, and scale it by the number of pixels in a typical column."""
         mask = group.mask.view(np.uint8)
         counts = mask.sum(0, np.float32)
         height = float(counts @ counts) / group.area
-        scale = min(_MAX_SCALE, _MAX_HEIGHT_PX / height, (_HEIGHT_PX / height) ** _NORMALISATION)
+        scale = zoom * min(_MAX_SCALE, _MAX_HEIGHT_PX / height, (_HEIGHT_PX / height) ** _NORMALISATION)
         rows, columns = (CELL_PX * max(1, round(scale * side / CELL_PX)) for side in mask.shape)
         inner = resize_fast(cv2.copyTo(cv2.cvtColor(image[group.box], cv2.COLOR_RGB2RGBA), mask), (rows, columns))
         pixels = np.zeros((rows + 2 * _MARGIN_PX, columns + 2 * _MARGIN_PX, 4), np.uint8)
@@ -46,7 +47,7 @@ class Tile:
                 lines[:_MARGIN_PX] = _BORDER
             if span.stop == side:
                 lines[-_MARGIN_PX:] = _BORDER
-        return cls(group, pixels)
+        return cls(group, pixels, image.shape[:2])
 
     @property
     def cells(self) -> tuple[int, int]:
@@ -63,8 +64,9 @@ class Atlas(NamedTuple):
     """Tiles side by side, in H x W pixels or h x w cells."""
 
     pixels: UInt8[np.ndarray, "H W 4"]
-    extents: Float[np.ndarray, "h w 9"]
-    """How far the foreground and the tile reach from each cell in four directions, and its size, as logarithms."""
+    extents: Float[np.ndarray, "h w c"]
+    """How far the foreground and the tile reach from each cell in four directions, and its size, as logarithms.
+    Three planes may follow that tell where in its frame the cell lies."""
     coverage: Float[np.ndarray, "h w"]
     """The foreground's fraction of each cell."""
     places: list[tuple[slice, slice]]
@@ -82,12 +84,12 @@ def nearby_groups(parts: Sequence[Region]) -> list[list[Region]]:
     return [[parts[index] for index in np.flatnonzero(labels == label).tolist()] for label in sorted(set(labels))]
 
 
-def tiles_of(image: Image, parts: Sequence[Region]) -> list[Tile]:
+def tiles_of(image: Image, parts: Sequence[Region], zoom: float = 1.0) -> list[Tile]:
     """Return a tile for each group of nearby components."""
-    return [Tile.of(image, reduce(Region.joined, group)) for group in nearby_groups(parts)]
+    return [Tile.of(image, reduce(Region.joined, group), zoom) for group in nearby_groups(parts)]
 
 
-def pack(tiles: Sequence[Tile]) -> Atlas:
+def pack(tiles: Sequence[Tile], *, with_positions: bool = False) -> Atlas:
     """Return the atlas of at least one tile. The tallest go first, as high as they fit."""
     sizes = [(tile.cells[0] + 2, tile.cells[1] + 2) for tile in tiles]
     step = _SIZE_STEP_PX // CELL_PX
@@ -108,7 +110,20 @@ def pack(tiles: Sequence[Tile]) -> Atlas:
     planes[0] = resize_area(atlas[..., 3], planes.shape[1:]) / np.float32(255)
     for tile, place in zip(tiles, places, strict=True):
         planes[1][place], planes[2][place] = 1, min(1.3, np.log(tile.cell_size_px[1] / CELL_PX))
-    return Atlas(atlas, np.dstack([_extents(planes[:2]), 2 * planes[2]]), planes[0], places)
+    positions = [_positions(tiles, places, planes.shape[1:])] if with_positions else []
+    return Atlas(atlas, np.dstack([_extents(planes[:2]), 2 * planes[2], *positions]), planes[0], places)
+
+
+def _positions(
+    tiles: Sequence[Tile], places: Sequence[tuple[slice, slice]], size: tuple[int, ...]
+) -> Float[np.ndarray, "h w 3"]:
+    """Return each cell's row and height relative to its frame, and the frame's aspect, all with a spread near 1."""
+    planes = np.zeros((*size, 3), np.float32)
+    for tile, place in zip(tiles, places, strict=True):
+        (rows, columns), step = tile.frame_size, tile.cell_size_px[1]
+        planes[place] = 0, 2 * np.log(64 * step / rows), np.clip(6 * np.log(columns / rows / 1.55), -2, 2)
+        planes[place][..., 0] = 6 * (tile.group.top + step * np.arange(0.5, tile.cells[0])[:, None]) / rows - 3
+    return planes
 
 
 def _extents(planes: Float[np.ndarray, "2 h w"]) -> Float[np.ndarray, "h w 8"]:

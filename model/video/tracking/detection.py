@@ -19,6 +19,7 @@ from model.video.tracking.atlas import Tile, nearby_groups, pack
 
 _MIN_SCORE = 0.3
 _PLAIN_SCORE = 0.3  # of a connected component in which the network has found no centre
+_TUNED_POWER = 0.68  # calibrates the scores of a fine-tuned network, which is surer of its errors too
 _AGREEMENT = 0.7  # the IoU from which a cell's vote counts for a box
 _DUPLICATE = 0.5  # the IoU of non-maximum suppression
 _MIN_OVERLAP = 0.25  # of the smaller of a box and a component, for the box to claim pixels of the component
@@ -38,7 +39,7 @@ class Detections:
 
     size: tuple[int, ...]
     boxes: Boxes
-    """They include the hidden parts of an object, as far as the nearby foreground reaches."""
+    """They include the hidden parts of an object; with the bundled network, as far as the foreground reaches."""
     scores: Float[np.ndarray, " n"]
     appearances: Float[np.ndarray, "n d"]
     """The logarithms of the mean colours in horizontal bands."""
@@ -70,7 +71,7 @@ def detect(image: Image, mask: Mask, network: InstanceNetwork | None, min_area: 
     boxes, scores = np.zeros((0, 4)), np.zeros(0)
     if parts and network is not None:
         groups = nearby_groups(parts)
-        tiles = [Tile.of(image, reduce(Region.joined, group)) for group in groups]
+        tiles = [Tile.of(image, reduce(Region.joined, group), network.zoom) for group in groups]
         boxes, scores, cells = _run(network, tiles)
         boxes = boxes.clip(0, mask.shape[::-1] * 2)
         for group, tile, own in zip(groups, tiles, cells, strict=True):
@@ -85,7 +86,7 @@ def detect(image: Image, mask: Mask, network: InstanceNetwork | None, min_area: 
 @torch.inference_mode()
 def _run(network: InstanceNetwork, tiles: Sequence[Tile]) -> tuple[Boxes, Float[np.ndarray, " n"], list[np.ndarray]]:
     """Return the boxes at the peaks of the heat map, their scores, and the votes of each tile."""
-    *inputs, coverage, places = pack(tiles)
+    *inputs, coverage, places = pack(tiles, with_positions=(is_tuned := network.perspective is not None))
     found = network(*(torch.from_numpy(each).to(network.head.weight.device) for each in inputs))
     heat, quality = (each.sigmoid().cpu().numpy() for each in found[:2])
     votes = found.distances_px.permute(1, 2, 0).cpu().numpy() * (np.array([-1, -1, 1, 1], np.float32) / CELL_PX)
@@ -94,10 +95,10 @@ def _run(network: InstanceNetwork, tiles: Sequence[Tile]) -> tuple[Boxes, Float[
     for tile, (rows, columns) in zip(tiles, places, strict=True):
         width, height = tile.cell_size_px.tolist()
         origin = tile.group.left - width * columns.start, tile.group.top - height * rows.start
-        left, top, across, down = tile.group.xywh
+        left, top, across, down = (0, 0, *tile.frame_size[::-1]) if is_tuned else tile.group.xywh
         scaled = votes[rows, columns] * ((width, height) * 2) + origin * 2
         votes[rows, columns] = np.minimum(np.maximum(scaled, (left, top) * 2), (left + across, top + down) * 2)
-    heat = np.sqrt(heat * quality) * (coverage > 0)
+    heat = (heat * quality) ** (_TUNED_POWER if is_tuned else 0.5) * (coverage > 0)
     is_peak, is_voter = (heat == cv2.dilate(heat, _NEIGHBOURS)) & (heat > _MIN_SCORE), heat > _MIN_SCORE
     order, voters = np.argsort(-heat[is_peak]), votes[is_voter]
     weights = (box_iou(votes[is_peak][order], voters) > _AGREEMENT) * heat[is_voter] ** 6

@@ -1,7 +1,7 @@
 """What a training reads: the split into training and held-out clips, sources of frame pairs, sampling and loading."""
 
 from tasks.training.data._clip_samples import choose_pairs, clip_samples
-from tasks.training.data._crowds import CrowdSample, crowd_loss, crowd_samples
+from tasks.training.data._crowds import CrowdSample, crowd_loss, crowd_samples, detection_quality
 from tasks.training.data._episodes import DisturbedEpisode, Episode, play_frame
 from tasks.training.data._fine_tuning import FineTuning
 from tasks.training.data._former import PseudoLabelReader
@@ -13,6 +13,7 @@ from tasks.training.data._pseudo_labelled import (
     student_warning,
     student_windows,
     window_material,
+    window_objects,
 )
 from tasks.training.data._sampling import random_seed_for
 from tasks.training.data._selection import held_out, labelled_windows, percent_to_hold_out, training_clips
@@ -34,6 +35,7 @@ __all__ = [
     "clip_samples",
     "crowd_loss",
     "crowd_samples",
+    "detection_quality",
     "has_static_cameras",
     "held_out",
     "is_static",
@@ -51,4 +53,5 @@ __all__ = [
     "teacher_key",
     "training_clips",
     "window_material",
+    "window_objects",
 ]

@@ -40,7 +40,10 @@ class Episode:
 
     Attributes:
         stride: the number of frames by which ``sample`` moves on.
+        learns_rims: see ``pixel_weights``.
     """
+
+    learns_rims = False
 
     def __init__(
         self, scene: CameraScene, rng: np.random.Generator, with_past: float = 0.45, with_prior: float = 0.25
@@ -78,7 +81,7 @@ class Episode:
         ids = frame.ids * ~is_unseen
         boxes = box_targets(ids * (ids != FILMED))
         masks, stale = (ids > 0).astype(np.float32), resize_area(self._stale(), _CELLS)
-        return self._plate.features(prior), masks, pixel_weights(frame), stale, boxes
+        return self._plate.features(prior), masks, pixel_weights(frame, with_rims=self.learns_rims), stale, boxes
 
     def advance(self, probability: Float[np.ndarray, "H W"], stale: Float[np.ndarray, "h w"]) -> None:
         """Update the background model with the network's output for the last sample."""
@@ -107,12 +110,13 @@ class DisturbedEpisode(Episode):
         super().advance(self._disturb(probability), stale)
 
 
-def pixel_weights(frame: SceneFrame) -> Float[np.ndarray, "H W"]:
+def pixel_weights(frame: SceneFrame, *, with_rims: bool = False) -> Float[np.ndarray, "H W"]:
     """Return how much each pixel counts in the loss.
 
     A false speck or a missed small figure costs little IoU but is a whole wrong object. So particles, small figures and
     the background far from any object count more. The rim of a pseudo-label and its dark lower edge do not count: there
-    the teacher includes background and shadow, and a student that imitates it grows its masks further.
+    the teacher includes background and shadow, and a student that imitates it grows its masks further. They do
+    count ``with_rims``, for fine-tuning, where the background beside them would otherwise erode small objects.
     """
     is_near = cv2.dilate(frame.ids, _NEAR) > 0
     weights = np.where(is_near, np.float32(1), np.float32(_ISOLATED_WEIGHT))
@@ -121,7 +125,7 @@ def pixel_weights(frame: SceneFrame) -> Float[np.ndarray, "H W"]:
     by_id = np.clip(_SMALL_AREA_PX / np.maximum(areas, 1), 1, _MAX_SMALL_WEIGHT).astype(np.float32)
     by_id[0] = 1
     weights *= by_id[frame.ids]
-    if (filmed := frame.ids == FILMED).any():
+    if not with_rims and (filmed := frame.ids == FILMED).any():
         reach = _CONTACT_SHADOW_PX
         padded = np.pad(filmed, ((reach, reach), (0, 0)), "edge")
         is_shadow = padded[: -2 * reach] & ~padded[2 * reach :] & (frame.image[..., 1] < _DARK_LEVEL)

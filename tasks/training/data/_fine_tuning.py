@@ -6,7 +6,8 @@ next, so a checkpoint resumes identically, and the batch does not depend on the 
 
 from __future__ import annotations
 
-from collections.abc import Generator, Mapping
+from collections.abc import Generator, Iterator, Mapping
+from functools import cached_property
 
 import numpy as np
 import torch
@@ -19,13 +20,15 @@ from model.video import Stream, StreamConfig
 from model.video.foreground import ForegroundDetection
 from tasks.errors import ConfigError
 from tasks.experiment import OptimisationConfig
-from tasks.footage.rendering.cameras import CameraScene, Material
+from tasks.footage.rendering.cameras import CameraScene, Kind, Material, Sprite, camera_crowd, drawn_kinds, random_crowd
+from tasks.training.data._crowds import CrowdSample, crowd_loss, samples_of
 from tasks.training.data._episodes import DisturbedEpisode, Episode, play_frame
 from tasks.training.data._loader import Sample
 from tasks.visualisation.pictures import contact_sheet, overlay
 
 _WITH_PAST = 0.75  # a camera that is worth fine-tuning for has mostly been running for a while
 _LEAD_IN_FRAMES = 2  # played without a loss, at a random stride, so that the loss also meets the later parts of a scene
+_DRAWN_FRACTION, _DRAWN_PER_CROWD = 0.15, 40  # crowds of drawn figures preserve the kinds that the footage lacks
 _NUM_PICTURED, _PICTURED_FRAME, _PICTURE_HEIGHT = 4, 12, 128
 
 
@@ -51,6 +54,34 @@ class FineTuning(nn.Module):
             yield step, {"seed": seeds[rank::world_size], "is_video": is_video[rank::world_size]}
 
     def forward(self, batch: Mapping[str, Tensor], progress: float = 1.0) -> LossTerms:
+        """Return the loss of the foreground network, plus that of the student's own instance network."""
+        pixels, network = self._foreground_loss(batch), self.student.instances
+        if network is None:
+            return pixels
+        samples = [each for seed in batch["seed"].tolist() for each in self._crowd_samples(seed, network.zoom)]
+        objects = crowd_loss(network, samples)
+        return LossTerms(total=pixels.total + objects.total, parts={**pixels.parts, **objects.parts})
+
+    def _crowd_samples(self, seed: int, zoom: float) -> Iterator[CrowdSample]:
+        rng, cameras, count = np.random.default_rng((seed, 2)), self._material.cameras, 0
+        while count < (self.student.config.crowds or 0):
+            if cameras and rng.random() > _DRAWN_FRACTION:
+                crowd = camera_crowd(rng, cameras[int(rng.integers(len(cameras)))], self._stand_ins)
+            else:
+                crowd = random_crowd(rng, self._drawn, self._material.photos)
+            yield from (samples := samples_of(crowd, zoom))
+            count += bool(samples)
+
+    @cached_property
+    def _drawn(self) -> list[Kind]:
+        return drawn_kinds(self._material.photos, _DRAWN_PER_CROWD * (self.student.config.crowds or 0))
+
+    @cached_property
+    def _stand_ins(self) -> list[Sprite]:
+        real = [each.sprite for camera in self._material.cameras for kind in camera.kinds for each in kind.specimens]
+        return real + [sprite for kind in self._drawn for sprite in kind.sprites]
+
+    def _foreground_loss(self, batch: Mapping[str, Tensor]) -> LossTerms:
         """Play the episodes on-policy, and return the mean loss of their last ``episode_frames`` frames."""
         network, count = self.student.network, self.student.config.episode_frames
         episodes = list(map(self._episode, batch["seed"].tolist(), batch["is_video"].tolist()))
@@ -84,5 +115,5 @@ class FineTuning(nn.Module):
         scene, rng = CameraScene(seed, self._material, float(is_video)), np.random.default_rng((seed, 1))
         episode = DisturbedEpisode(scene, rng, with_past=_WITH_PAST, with_prior=0.0)
         longest = (scene.num_frames - 1 - self.student.config.episode_frames) // _LEAD_IN_FRAMES
-        episode.stride = round(max(1, longest) ** rng.random())
+        episode.stride, episode.learns_rims = round(max(1, longest) ** rng.random()), True
         return episode

@@ -21,8 +21,9 @@ from tasks.dataset.frames import FrameReader
 from tasks.dataset.pseudo_labels import read_pseudo_labels
 from tasks.dataset.windows import WINDOW_FRAMES, Window, WindowSample, sample_windows
 from tasks.experiment import DataConfig, ExperimentConfig
-from tasks.footage.rendering.cameras import LabelledVideo, Material, cut_outs
+from tasks.footage.rendering.cameras import CameraObjects, LabelledVideo, Material, cut_outs
 from tasks.text import plural
+from tasks.training.data._camera_objects import View, cameras_of, view_of
 from tasks.training.data._selection import labelled_windows
 from tasks.training.data._teachers import teacher_key
 
@@ -72,6 +73,7 @@ def is_static(window: Window) -> bool:
 def window_material(windows: Sequence[Window], student: StudentConfig) -> Material:
     """Return photographs of all windows, and the videos and cut-outs of the static ones. The videos are on disk."""
     photos, videos, figures = list[Image](), list[LabelledVideo](), list[Sequence[np.ndarray]]()
+    views = list[View]()
     spools = defaultdict[tuple[int, ...], FrameSpool](lambda: FrameSpool(as_jpeg=False))
 
     def stored(frames: Sequence[Image]) -> FrameSpool:
@@ -87,6 +89,10 @@ def window_material(windows: Sequence[Window], student: StudentConfig) -> Materi
             continue
         size = images[0].shape[0], images[0].shape[1]
         soft = [resize_fast(label, size) for label in read_pseudo_labels(window, teacher_key(student.teacher))]
+        if student.crowds:
+            views.append(
+                view_of(images, (each > 127 for each in soft), rate, _working_size(window, student.max_pixels))
+            )
         tracks = MultiObjectTracking().track(
             ProbabilitySpool(torch.from_numpy(each) / 255 for each in soft), camera, rate
         )
@@ -96,14 +102,25 @@ def window_material(windows: Sequence[Window], student: StudentConfig) -> Materi
         labels = [(warp_affine(label, back) > 127).view(np.uint8) for label, back in zip(soft, backs, strict=True)]
         aligned = [warp_affine(image, back, photos[-1]) for image, back in zip(images, backs, strict=True)]
         videos.append(LabelledVideo(images=stored(aligned), labels=stored(labels), frame_rate=rate))
-    return Material(photos=photos, videos=videos, cut_outs=figures)
+    return Material(photos=photos, videos=videos, cut_outs=figures, cameras=cameras_of(views))
+
+
+def window_objects(window: Window, teacher: str) -> CameraObjects | None:
+    """Return the objects of one window, by the pseudo-labels with this key; None if it has no reliable track."""
+    images, rate = _read(window, None)
+    masks = (resize_fast(label, images[0].shape[:2]) > 127 for label in read_pseudo_labels(window, teacher))
+    return next(iter(cameras_of([view_of(images, masks, rate, _working_size(window, None))])), None)
+
+
+def _working_size(window: Window, max_pixels: int | None) -> tuple[int, int]:
+    detection = ForegroundDetection(max_pixels=max_pixels) if max_pixels else ForegroundDetection()
+    return detection.working_size(window.clip.height, window.clip.width)
 
 
 def _read(window: Window, max_pixels: int | None) -> tuple[list[Image], float]:
     """Return the frames of a window at the size of the material, and their rate."""
     reader, frames = FrameReader.of_clip(window.dataset, window.clip), window.frames
-    detection = ForegroundDetection(max_pixels=max_pixels) if max_pixels else ForegroundDetection()
-    rows, columns = (round(_ENLARGEMENT * n) for n in detection.working_size(window.clip.height, window.clip.width))
+    rows, columns = (round(_ENLARGEMENT * n) for n in _working_size(window, max_pixels))
     images = (np.ascontiguousarray(reader.read_image(0, frame).permute(1, 2, 0).numpy()) for frame in frames)
     duration = reader.read_seconds(0, frames[-1]) - reader.read_seconds(0, frames[0])
     rate = (len(frames) - 1) / duration if duration > 0 else FRAME_RATE

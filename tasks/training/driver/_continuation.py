@@ -22,6 +22,8 @@ def continued_overrides(trained: ExperimentConfig, preset: ExperimentConfig) -> 
     stored, shipped = (flatten(each.model_dump(mode="json")) for each in (trained, preset))
     if trained.teacher.steps_per_keyframe:
         del stored["optimisation.num_steps"]
+    if stored.get("method.crowds", 0) is None:  # of an earlier release, whose steps went to the foreground alone
+        del stored["method.crowds"], stored["method.episode_frames"]
     return [f"{key}={json.dumps(value)}" for key, value in stored.items() if value != shipped.get(key)]
 
 
@@ -44,4 +46,5 @@ def can_fine_tune(trained: ExperimentConfig, wanted: ExperimentConfig, is_static
     A legacy student of moving cameras is fine-tuned all the same, because today's student needs static ones.
     """
     is_legacy = trained.method.name == wanted.method.name and trained.method.is_causal != wanted.method.is_causal
-    return same_architecture(trained, wanted) or (is_legacy and not is_static())
+    are_students = trained.method.is_causal and wanted.method.is_causal  # with an instance network or without
+    return are_students or same_architecture(trained, wanted) or (is_legacy and not is_static())

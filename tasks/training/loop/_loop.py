@@ -197,12 +197,13 @@ def _build(job: TrainingJob, worker: WorkerContext, *, begins: bool) -> Method:
 def _load_starting_weights(method: Method, job: TrainingJob, plan: TrainingPlan, fetch: FetchBackbone) -> None:
     """Load the weights of the initial model, or else the bundled network or the method's pretrained backbone."""
     if job.initial_model is None and (bundled := plan.bundled()):
-        fit_state_dict(method, unpack_weights(bundled.weights, bundled.folder), source=bundled.folder.uri)
+        state = unpack_weights(bundled.weights, bundled.folder)
+        fit_state_dict(method, plan.starting_state(method, state), source=bundled.folder.uri)
     elif job.initial_model is None:
         method.load_pretrained(fetch)
     else:
         loaded = load_model(_initial_model(job))
-        fit_state_dict(method, loaded.method.state_dict(), source=job.initial_model)
+        fit_state_dict(method, plan.starting_state(method, loaded.method.state_dict()), source=job.initial_model)
 
 
 def _distributed(network: nn.Module, worker: WorkerContext) -> nn.Module:

@@ -21,13 +21,14 @@ from tasks.errors import DatasetError, WeightsError
 from tasks.experiment import load_experiment, resolve_experiment
 from tasks.footage.rendering.cameras import Material
 from tasks.prediction import preset_of_method
-from tasks.promotion import GateRule, decide, gather_evidence
-from tasks.registry import load_model, open_run
+from tasks.promotion import GateRule, decide, gather_evidence, judge_training, promote_if_first
+from tasks.registry import load_model, open_run, realtime_files, register_model, resolve_model
 from tasks.served_model import ServedModel
-from tasks.training import legacy_overrides, train
-from tasks.training.data import FineTuning, student_windows, window_material
+from tasks.training import continued_overrides, legacy_overrides, train
+from tasks.training.data import FineTuning, _crowds, student_windows, window_material
 from tasks.training.loop import _loop
-from tasks.weights import FOREGROUND_NETWORK
+from tasks.watch._models import load_watch_model
+from tasks.weights import FOREGROUND_NETWORK, INSTANCE_NETWORK
 from tests.tasks.support import training_data
 from tests.tasks.support.trained_student import legacy_files
 from tests.tasks.support.training_data import HEIGHT, WIDTH, local_settings, square_of, write_clip, write_dataset
@@ -37,7 +38,13 @@ pytestmark = pytest.mark.slow
 NUM_FRAMES = 24
 TREE = {
     "name": "tiny",
-    "method": {"name": "realtime", "network": "causal", "teacher": "no-features-quick", "episode_frames": 2},
+    "method": {
+        "name": "realtime",
+        "network": "causal",
+        "teacher": "no-features-quick",
+        "episode_frames": 2,
+        "crowds": 1,
+    },
     "data": {"gaps": [1]},
     "optimisation": {"num_steps": 3, "global_batch_size": 2, "warmup_steps": 0, "optimiser": "muon"},
     "recording": {"checkpoint_every_steps": 1},
@@ -67,6 +74,11 @@ def trained(tmp_path_factory):
     return SimpleNamespace(dataset=dataset, settings=settings, labelled=labelled, result=result)
 
 
+@pytest.fixture(autouse=True)
+def few_scored_crowds(monkeypatch):
+    monkeypatch.setattr(_crowds, "_NUM_SCORED", 8)
+
+
 def test_only_new_footage_is_labelled(trained):
     assert trained.labelled == [NUM_FRAMES, 22, 0]
     assert has_static_cameras(open_dataset(trained.dataset))
@@ -89,6 +101,22 @@ def test_the_student_streams_and_serves_with_its_own_weights(trained):
     *_, last = map(predictor.stream(24).update, frames)
     assert (last.mask & truth).sum() / (last.mask | truth).sum() > 0.6
     assert (ServedModel(model).predict(frames)["masks"][-1] != last.mask).sum() <= 2
+
+
+def test_the_instance_network_is_fine_tuned_and_used(trained):
+    uri = trained.result.model_uri
+    tuned = load_model(uri).method.instances
+    assert 0 < (tuned.head.weight - load_state_dict(INSTANCE_NETWORK)["head.weight"]).abs().max() < 0.01
+    for user in (
+        gwm.Predictor.from_pretrained(uri)._loaded.predictor.networks,
+        load_watch_model(uri, trained.settings),
+    ):
+        assert torch.equal(user.instances.head.weight, tuned.head.weight)
+
+
+def test_an_earlier_student_is_retrained_with_crowds():
+    earlier = load_experiment("realtime", EXPERIMENTS, ["method.crowds=null", "method.episode_frames=6"])
+    assert continued_overrides(earlier, load_experiment("realtime", EXPERIMENTS)) == []
 
 
 def test_every_batch_has_a_rendered_scene_and_is_the_same_for_any_number_of_workers(trained):
@@ -175,6 +203,18 @@ def test_the_gate_scores_a_student_against_its_teacher(trained):
     assert (evidence.reference, evidence.held_out, len(evidence.clips)) == ("teacher", False, 2)
     assert all(clip.challenger == clip.champion and clip.likeness == 1 for clip in evidence.clips)
     assert "too few to compare" in decide(evidence, GateRule()).reason
+
+
+def test_the_bundled_model_is_the_champion_if_the_first_training_did_not_pay(trained, monkeypatch):
+    verdict, settings = judge_training(trained.result, trained.settings), trained.settings
+    assert verdict.sentence.startswith("training did not pay")
+    assert all(clip.challenger.instances > 0 < clip.champion.instances for clip in verdict.evidence.clips)
+    first = register_model(settings, name="cameras", run_id=trained.result.run_id)
+    assert not promote_if_first(first.reference, settings, measure=lambda: verdict.evidence).promoted
+    champion = "models:/cameras@champion"
+    assert load_model(str(resolve_model(champion, settings))).weights_sha256 == realtime_files().weights_sha256
+    monkeypatch.setattr(challenger, "load_settings", lambda: settings)
+    assert challenger.inherit_overrides.fn(champion, "realtime", []) == []
 
 
 def test_missing_pseudo_labels_and_a_missing_teacher_are_explained(trained):

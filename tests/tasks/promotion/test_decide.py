@@ -131,3 +131,33 @@ def test_only_decisions_on_students_have_the_newer_format() -> None:
         stored = DecisionRecord(**given, reason="", evidence=evidence, rule=RULE).stored()
         assert (stored["format"], "reference" in stored["evidence"]) == (number, number == 2)
         assert DecisionRecord.model_validate(stored).evidence == evidence
+
+
+def students(*gains: tuple[float, float], **fields: bool) -> Evidence:
+    """One camera for each pair of gains in pixels and in instances."""
+    own = (replace(made(0.8 + pixels), instances=0.5 + instances) for pixels, instances in gains)
+    others = {"champion": replace(made(0.8), instances=0.5), "rectangle": made(0.1)}
+    measured = tuple(MeasuredClip(clip=str(n), camera=str(n), challenger=each, **others) for n, each in enumerate(own))
+    return Evidence(has_champion=True, clips=measured, reference="teacher", **{"champion_is_bundled": True, **fields})
+
+
+@pytest.mark.parametrize(
+    ("evidence", "promote", "reason"),
+    [
+        (students((-0.01, 0.1)), True, "detection quality 0.600 against the bundled model's 0.500, on 1 held-out"),
+        (students((0, 0.1), held_out=False), False, "0.800, on 1 training window"),
+        (students((0.002, 0.002)), False, "0.802 against"),
+        (students((0.1, 0.3), (0.1, -0.03)), False, "0.470 is worse than the bundled model's 0.500 on the camera 1"),
+        (students((-0.03, 0.3)), False, "IoU with teacher masks 0.770 is worse"),
+        (students(*[(0, 0.1)] * 5, champion_is_bundled=False), True, "averaged with detection quality 0.700 is better"),
+        (students((0, 0.1), champion_is_bundled=False), False, "too few to compare"),
+    ],
+)
+def test_a_student_must_gain_and_lose_on_no_camera(evidence: Evidence, promote: bool, reason: str) -> None:
+    fields = {"key": "", "kind": "gate", "model": "", "challenger": "", "champion": None, "reason": ""}
+    record = DecisionRecord(**fields, promoted=promote, evidence=evidence, rule=RULE)
+    decision = DecisionRecord.model_validate(record.stored()).replayed()
+    assert (decision.promote, record.stored()["format"]) == (promote, 5)
+    assert reason in decision.reason
+    older = str(record.model_copy(update={"evidence": compared([0.5], [0.5])}).stored())
+    assert not any(key in older for key in ("camera", "instances", "bundled", "min_gain"))

@@ -5,14 +5,25 @@ subtraction and is not foreground: shadows, reflections, foliage, water, smoke, 
 haze, camera shake, sensor noise and compression.
 """
 
+from tasks.footage.rendering.cameras._camera_crowds import camera_crowd
 from tasks.footage.rendering.cameras._crowds import Crowd, Kind, Sprite, drawn_kinds, random_crowd, sprite_of
-from tasks.footage.rendering.cameras._material import LabelledVideo, Material, cut_outs, mask_core
+from tasks.footage.rendering.cameras._material import (
+    CameraKind,
+    CameraObjects,
+    LabelledVideo,
+    Material,
+    Specimen,
+    cut_outs,
+    mask_core,
+)
 from tasks.footage.rendering.cameras._noise import SIZE, MovingNoise
 from tasks.footage.rendering.cameras._scene import FILMED, CameraScene, SceneFrame
 
 __all__ = [
     "FILMED",
     "SIZE",
+    "CameraKind",
+    "CameraObjects",
     "CameraScene",
     "Crowd",
     "Kind",
@@ -20,7 +31,9 @@ __all__ = [
     "Material",
     "MovingNoise",
     "SceneFrame",
+    "Specimen",
     "Sprite",
+    "camera_crowd",
     "cut_outs",
     "drawn_kinds",
     "mask_core",

@@ -103,12 +103,12 @@ def random_crowd(rng: np.random.Generator, kinds: Sequence[Kind], photos: Sequen
     boxes += margin - np.tile(boxes[:, :2].min(0), 2)
     size, photo = tuple((boxes[:, 2:].max(0) + margin).tolist()), photos[int(rng.integers(len(photos)))]
     image = sampled(photo, random_view(rng, photo.shape, size), size)
-    ids, is_false = np.zeros(image.shape[:2], np.uint8), _side_effects(rng, image, sprites, boxes)
+    ids, is_false = np.zeros(image.shape[:2], np.uint8), side_effects(rng, image, sprites, boxes)
     for index in np.argsort(boxes[:, 3]):
         (left, top, right, bottom), sprite = boxes[index], sprites[index]
-        _paste(image[top:bottom, left:right], sprite)
+        paste(image[top:bottom, left:right], sprite)
         ids[top:bottom, left:right][sprite[..., 3] > 110] = index + 1
-    mask, window = _found_mask(rng, ids > 0, is_false, max(sprites[0].shape)), np.array([0, 0, *size])
+    mask, window = found_mask(rng, ids > 0, is_false, max(sprites[0].shape)), np.array([0, 0, *size])
     for side in rng.choice([0, 1, 2, 3, 3], rng.choice(3, p=(0.7, 0.22, 0.08))):
         box = boxes[boxes[:, side].argmin() if side < 2 else boxes[:, side].argmax()]
         window[side] = box[side] + rng.uniform(0, 0.65 if side % 2 or len(boxes) == 1 else 0.4) * (
@@ -119,7 +119,7 @@ def random_crowd(rng: np.random.Generator, kinds: Sequence[Kind], photos: Sequen
     window[2:] = np.maximum(window[2:], window[:2] + 4)
     view, first, last = np.s_[window[1] : window[3], window[0] : window[2]], *np.tile(window.reshape(2, 2), 2)
     inside = np.vstack([first, boxes]).clip(first, last) - first
-    return Crowd(image=_recorded(rng, image[view]), mask=mask[view].copy(), ids=ids[view], boxes=inside.astype(float))
+    return Crowd(image=recorded(rng, image[view]), mask=mask[view].copy(), ids=ids[view], boxes=inside.astype(float))
 
 
 def _arranged(rng: np.random.Generator, kind: Kind, other: Kind) -> tuple[list[Sprite], np.ndarray]:
@@ -177,12 +177,13 @@ def _trimmed(sprite: Sprite) -> Sprite:
     return sprite[region.box] if region.area else sprite
 
 
-def _paste(image: Image, sprite: Sprite) -> None:
+def paste(image: Image, sprite: Sprite) -> None:
+    """Draw a sprite over an image of its size."""
     behind = cv2.multiply(image, cv2.cvtColor(255 - sprite[..., 3], cv2.COLOR_GRAY2RGB), scale=1 / 255)
     image[:] = cv2.add(behind, cv2.cvtColor(sprite, cv2.COLOR_RGBA2RGB))
 
 
-def _side_effects(
+def side_effects(
     rng: np.random.Generator, image: Image, sprites: Sequence[Sprite], boxes: np.ndarray
 ) -> Bool[np.ndarray, "h w"]:
     """At times draw long shadows or reflections on the floor; return the part that is taken for foreground."""
@@ -195,14 +196,21 @@ def _side_effects(
         cast = np.array([[1, shear, left - shear * len(part)], [0, height, bottom - 2 - height * len(part)]], float)
         layer = np.maximum(layer, cv2.warpAffine(part, cast, image.shape[1::-1]))
     fading = rng.uniform(0.3, 0.8) * np.diag([1.0 - is_shadow] * 3 + [1.0])
-    _paste(image, np.asarray(cv2.transform(cv2.blur(layer, (3, 3)), fading)))
+    paste(image, np.asarray(cv2.transform(cv2.blur(layer, (3, 3)), fading)))
     return layer[..., 3] > 100
 
 
-def _found_mask(
-    rng: np.random.Generator, true: Bool[np.ndarray, "h w"], is_false: Bool[np.ndarray, "h w"], size_px: int
+def found_mask(
+    rng: np.random.Generator,
+    true: Bool[np.ndarray, "h w"],
+    is_false: Bool[np.ndarray, "h w"],
+    size_px: int,
+    faults: float = 1.0,
 ) -> Bool[np.ndarray, "h w"]:
-    """Add rounded outlines, filled gaps, ghosts, holes, and the gaps that poles and rails leave."""
+    """Add rounded outlines, filled gaps, ghosts, holes, and the gaps that poles and rails leave.
+
+    ``faults`` scales the probability of ghosts, holes and poles.
+    """
 
     def noise(scale: int) -> Float[np.ndarray, "h w"]:
         rows, columns = (min(128, 2 + 60 * side // size_px) for side in true.shape)
@@ -214,6 +222,8 @@ def _found_mask(
     if rng.random() < 0.3:
         kernel = np.ones((3, int(log_uniform(rng, 0.04, 0.4) * size_px) | 1), np.uint8)
         mask |= (cv2.morphologyEx(mask.view(np.uint8), cv2.MORPH_CLOSE, kernel) > 0) & (noise(4) > -0.5)
+    if faults < 1 and rng.random() > faults:
+        return np.asarray(mask)
     if rng.random() < 0.15:  # where the objects were when the plate began
         shift = np.c_[np.eye(2), rng.normal(0, (0.22, 0.1)) * size_px]
         mask |= (cv2.warpAffine(soft, shift, soft.shape[::-1]) > 0.5) & (noise(5) > -1)
@@ -229,7 +239,7 @@ def _found_mask(
     return np.asarray(mask)
 
 
-def _recorded(rng: np.random.Generator, image: Image) -> Image:
+def recorded(rng: np.random.Generator, image: Image) -> Image:
     """Change the exposure, contrast and saturation, blur, and compress."""
     if rng.random() < 0.15:
         return image

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Iterator, Sequence
 from dataclasses import dataclass
+from typing import NamedTuple
 
 import cv2
 import numpy as np
@@ -27,13 +28,38 @@ class LabelledVideo:
     frame_rate: float
 
 
+class Specimen(NamedTuple):
+    """A cut-out, and where it stood in a frame of the working resolution."""
+
+    sprite: UInt8[np.ndarray, "h w 4"]
+    height_px: float
+    bottom_px: float
+
+
+@dataclass(frozen=True, kw_only=True, eq=False)
+class CameraKind:
+    """Objects of a similar shape, such as people or cars. Their height grows by ``slope`` per row of their feet."""
+
+    specimens: Sequence[Specimen]
+    slope: float
+
+
+@dataclass(frozen=True, kw_only=True, eq=False)
+class CameraObjects:
+    """What one camera has seen, and its empty views at the working resolution."""
+
+    kinds: Sequence[CameraKind]
+    plates: Sequence[Image]
+
+
 @dataclass(frozen=True, kw_only=True, eq=False)
 class Material:
-    """What ``CameraScene`` draws from. Only ``photos`` must not be empty."""
+    """What scenes and crowds are made of. Only ``photos`` must not be empty."""
 
     photos: Sequence[Image]
     videos: Sequence[LabelledVideo] = ()
     cut_outs: Sequence[CutOut] = ()
+    cameras: Sequence[CameraObjects] = ()
 
     def random_crop(self, rng: np.random.Generator, margin_px: int = 0) -> Image:
         """Return part of a photograph at the size of a scene plus a margin, in its own or in swapped colours."""
