@@ -6,6 +6,7 @@ encoding weigh as they do beside a GPU), all threads. Both write the same files,
 
 from __future__ import annotations
 
+import shutil
 import tempfile
 from collections.abc import Iterable, Iterator
 from contextlib import ExitStack, contextmanager
@@ -66,6 +67,7 @@ def main() -> None:
         write_footage(footage)
 
         def run(out: Path) -> None:
+            shutil.rmtree(out, ignore_errors=True)  # a finished result would be kept
             segment([str(footage)], PredictorSpec(estimator="dis").load(model=model), out)
 
         def run_in_turn() -> None:

@@ -68,8 +68,8 @@ class ObjectnessPrior:
 
     keyframe_seconds: float = 0.25
     """Time between keyframes. Every frame of a burst or a time lapse is one."""
-    short_keyframe_seconds: float = 1 / 6
-    """The same for a moving camera in a short chunk. In all chunks it would cost a tenth more time."""
+    short_keyframe_seconds: float = 1 / 9
+    """The same for a moving camera in a short chunk. In all chunks it would cost a quarter more time."""
     short_chunk_seconds: float = 4.5
     """Maximum duration of a short chunk."""
     roi: RoiSelection = field(default_factory=RoiSelection)
