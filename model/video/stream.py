@@ -15,7 +15,8 @@ from model.video.foreground import ForegroundDetection, ForegroundDetector
 from model.video.tracking._tracker import Tracker, TrackerConfig
 from model.video.tracking.detection import detect
 
-_SPECK_AREA, _MIN_TRAVEL_PX = 0.001, 1.5  # less of the frame is an object only once it has moved; a glint does not
+_SPECK_AREA, _MIN_TRAVEL_PX = 0.001, 1.5
+_FAINT, _FAINT_SPECK = 0.65, 0.75  # mean probabilities
 
 
 @dataclass(frozen=True, kw_only=True)
@@ -96,15 +97,24 @@ class Stream:
         regions = detections.divide(self._tracker.update(detections, found.shift_px, seconds))
         tracks = {track.number: track for track in self._tracker.tracks}
         known = self._id_of_track = {n: self._id_of_track[n] for n in tracks.keys() & self._id_of_track.keys()}
+        confidence = {n: float(found.probability[each.box][each.mask].mean()) for n, each in regions.items()}
         for number, region in sorted(regions.items(), key=lambda item: -item[1].area):
-            is_speck = region.area < _SPECK_AREA * mask.size and tracks[number].travel_px < _MIN_TRAVEL_PX
-            if number not in known and not is_speck and region.area >= self._min_area * mask.size:
+            if number in known or region.area < self._min_area * mask.size:
+                continue
+            if _is_distinct(region, confidence[number], mask.shape) or tracks[number].travel_px >= _MIN_TRAVEL_PX:
                 known[number] = self._num_ids = self._num_ids + 1
         objects = {known[number]: region for number, region in regions.items() if number in known}
         return StreamFrame(
             probability=found.probability,
             objects=objects,
-            confidence={n: float(found.probability[each.box][each.mask].mean()) for n, each in objects.items()},
+            confidence={known[n]: value for n, value in confidence.items() if n in known},
             alive=frozenset(known.values()),
             is_camera_moving=found.is_camera_moving,
         )
+
+
+def _is_distinct(region: Region, confidence: float, size: tuple[int, ...]) -> bool:
+    """Return whether a region is an object even before it has moved, unlike a glint or a remnant at the border."""
+    if region.area >= _SPECK_AREA * size[0] * size[1]:
+        return confidence >= _FAINT
+    return confidence >= _FAINT_SPECK and region.is_inside(size)

@@ -6,7 +6,7 @@
 method:
   name: realtime
   network: causal
-  crowds: 16
+  crowds: 10
   episode_frames: 2
 data:
   gaps: [1] # the student reads no optical flow, so the dataset needs none

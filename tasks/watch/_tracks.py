@@ -96,7 +96,7 @@ class Track:
         """When it became an event."""
         self._origin, self._area, self._confidence_sum, self._num_frames = sighting.centre, 0.0, 0.0, 0
         self._num_thin, self._glide, self._recent_area = 0, (0.0, 0.0), 0.0
-        self._depths = deque[float](maxlen=_DEPTH_FRAMES)
+        self._depths, self._ground_point = deque[float](maxlen=_DEPTH_FRAMES), sighting.foot
         self._path: list[tuple[float, float, float]] = []
         self._path_step, self._last, self._suffix = 0.01, sighting, uuid.uuid4().hex[:8]
         self._zones: list[str] = []
@@ -138,12 +138,12 @@ class Track:
         self._frames_in_zone = {name: self._frames_in_zone.get(name, 0) + 1 for name in inside}
         self._zones += [n for n in inside if self._frames_in_zone[n] >= _ZONE_FRAMES and n not in self._zones]
         self._counters = {key: self._counters.get(key) or LineCounter(key[1]) for key in regions.lines.items()}
-        if ground := self._ground(sighting):
-            for (name, _), counter in self._counters.items():
-                self._note(name, counter.update(seconds, ground, _LINE_MARGIN * self._size))
+        self._ground_point = ground = self._ground(sighting)
+        for (name, _), counter in self._counters.items():
+            self._note(name, counter.update(seconds, ground, _LINE_MARGIN * self._size))
 
-    def _ground(self, sighting: Sighting) -> Point | None:
-        """Return the point that crosses lines; None if a small object's height has jumped, as when its legs are hidden.
+    def _ground(self, sighting: Sighting) -> Point:
+        """Return the point that crosses lines. It keeps its row if a small object's height jumps, as behind a sign.
 
         The point lies below the centroid, which a trailing arm does not hold back as it does the box.
         """
@@ -154,7 +154,7 @@ class Track:
         self._depths.append(depth := bottom - y)
         usual = median(self._depths)
         is_steady = math.isclose(depth, usual, rel_tol=_STEADY_DEPTH)
-        return (x, min(y + usual, 0.999)) if is_steady or sighting.area > _MAX_SIZE**2 else None
+        return x, min(y + usual, 0.999) if is_steady or sighting.area > _MAX_SIZE**2 else self._ground_point[1]
 
     def end(self) -> None:
         """Count the lines that the object had crossed by less than the margin when it was last seen."""

@@ -25,16 +25,16 @@ _SPEED_ERROR = 0.15  # per length moved
 _FIRST_SPEED, _FIRST_STEP = 2.0, 0.5  # of a new track: per second, and at least per frame
 _MANOEUVRE = 3.0  # how much an unexpected error widens the covariance
 _SURE_SCORE = 0.75  # a detection with less counts far less
-_SHAPE_SECONDS, _COLOUR_SECONDS, _REACH_SECONDS = 0.25, 0.7, 1.0  # time constants
+_SHAPE_SECONDS, _COLOUR_SECONDS, _REACH_SECONDS = 0.25, 0.7, 0.6  # time constants
 _MIN_SIZE_PX = 10.0  # the boxes of smaller objects are no more precise
 
 # The log-likelihood ratio of a match: its value without any difference, and the weights of its terms.
-_PERFECT, _SHAPE, _COLOUR, _IOU, _SCORE, _TENTATIVE = 9.0, 5.0, 25.0, 2.0, 2.0, 3.0
+_PERFECT, _SHAPE, _COLOUR, _IOU, _SCORE, _TENTATIVE = 9.0, 3.5, 25.0, 2.0, 2.0, 3.0
 _OVERLAP, _CURRENT_SECONDS = 3.0, 0.21  # its least value per IoU, for a track that was detected so recently
 _HALF_BRIGHTNESS = np.eye(3) - 0.5 / 3  # the light changes brightness more than hue
 
 _SPLIT_SCORE = 0.65  # with less, a track takes far longer to get a share of the component of another
-_COAST_SECONDS = 0.3  # for which a track without a detection keeps its pixels
+_COAST_SECONDS = 0.6  # for which a track without a detection keeps its pixels
 _INSIDE, _PART_EVIDENCE = 0.7, 0.4  # a detection that lies this far within a track's reach counts this much
 
 

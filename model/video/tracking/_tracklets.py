@@ -83,7 +83,7 @@ class TrackletLinking:
 
     max_gap_seconds: float = 8.0
     """The longest time for which an object may be hidden, or be part of a group."""
-    online_bonus: float = 1.5
+    online_bonus: float = 3.0
     """Added to the log-likelihood ratio of the links that the online tracker has made."""
 
     def link(

@@ -19,12 +19,12 @@ from model.video.tracking.atlas import Tile, nearby_groups, pack
 
 _MIN_SCORE = 0.3
 _PLAIN_SCORE = 0.3  # of a connected component in which the network has found no centre
-_TUNED_POWER = 0.68  # calibrates the scores of a fine-tuned network, which is surer of its errors too
+_TUNED_POWER, _TUNED_MIN_SCORE = 0.6, 0.4  # calibrate a fine-tuned network, which is surer of its errors too
 _AGREEMENT = 0.7  # the IoU from which a cell's vote counts for a box
 _DUPLICATE = 0.5  # the IoU of non-maximum suppression
 _MIN_OVERLAP = 0.25  # of the smaller of a box and a component, for the box to claim pixels of the component
 _FIT = 0.4  # the IoU from which a component is the object of a box
-_CENTRALITY = 1.5  # the weight of a pixel's distance from a box's centre, beside its vote
+_CENTRALITY = 5.0  # the weight of a pixel's distance from a box's centre, beside its vote
 _PAD = 0.1  # of its sides, by which a box is enlarged for that
 _NUM_BANDS = 4
 _NEIGHBOURS = np.ones((3, 3), np.uint8)
@@ -99,7 +99,8 @@ def _run(network: InstanceNetwork, tiles: Sequence[Tile]) -> tuple[Boxes, Float[
         scaled = votes[rows, columns] * ((width, height) * 2) + origin * 2
         votes[rows, columns] = np.minimum(np.maximum(scaled, (left, top) * 2), (left + across, top + down) * 2)
     heat = (heat * quality) ** (_TUNED_POWER if is_tuned else 0.5) * (coverage > 0)
-    is_peak, is_voter = (heat == cv2.dilate(heat, _NEIGHBOURS)) & (heat > _MIN_SCORE), heat > _MIN_SCORE
+    is_voter = heat > (_TUNED_MIN_SCORE if is_tuned else _MIN_SCORE)
+    is_peak = is_voter & (heat == cv2.dilate(heat, _NEIGHBOURS))
     order, voters = np.argsort(-heat[is_peak]), votes[is_voter]
     weights = (box_iou(votes[is_peak][order], voters) > _AGREEMENT) * heat[is_voter] ** 6
     boxes = weights @ voters / weights.sum(1, keepdims=True)

@@ -22,8 +22,8 @@ from model.video.tracking._tracklets import Sighting, TrackletLinking, sightings
 from model.video.tracking.detection import Detections, detect
 from model.video.tracking.identities import ChunkTracks
 
-_MAX_FILLED_SECONDS = 1.5  # a longer gap in a track is not interpolated
-_SMOOTHING_SECONDS = 0.15  # before and after a frame
+_MAX_FILLED_SECONDS = 0.8  # a longer gap in a track is not interpolated
+_SMOOTHING_SECONDS = 0.25  # before and after a frame
 
 
 @dataclass(frozen=True, kw_only=True)

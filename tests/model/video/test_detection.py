@@ -5,10 +5,12 @@ import pytest
 
 from model.losses.instances import instance_targets
 from model.masks import components, iou, paint_regions, resize_linear
+from model.video import Stream
+from model.video.foreground import Detection, ForegroundDetector
 from model.video.tracking.atlas import pack, tiles_of
 from model.video.tracking.detection import detect
 from tasks.footage.rendering.cameras import drawn_kinds
-from tasks.prediction import bundled_instances
+from tasks.prediction import bundled_foreground, bundled_instances
 
 PHOTO = resize_linear(np.random.default_rng(0).integers(90, 160, (14, 25, 3), np.uint8), (224, 400))
 
@@ -61,3 +63,15 @@ def test_the_target_peaks_on_the_visible_part_and_its_box_includes_the_hidden_on
     assert np.argwhere(heat == 1).tolist() == [[2, 3]]
     assert [each[2, 3] for each in distances] == [6, 6, 6, 18]
     assert np.array_equal(weights > 0, ids > 0)
+
+
+@pytest.mark.parametrize(
+    ("left", "side", "level", "speed", "count"),
+    [(50, 20, 0.6, 0, 0), (50, 20, 0.6, 2, 1), (50, 6, 0.9, 0, 1), (0, 6, 0.9, 0, 0)],
+)
+def test_a_faint_object_or_a_speck_at_the_border_must_move(monkeypatch, left, side, level, speed, count) -> None:
+    stream, soft = Stream(bundled_foreground(), 10.0), np.zeros(PHOTO.shape[:2], np.float32)
+    soft[50 : 50 + side, left : left + side] = level
+    found = (Detection(probability=np.roll(soft, speed * time, 1), shift_px=np.zeros(2)) for time in range(4))
+    monkeypatch.setattr(ForegroundDetector, "update", lambda *_: next(found))
+    assert [len(stream.update(PHOTO).objects) for _ in range(4)][-1] == count

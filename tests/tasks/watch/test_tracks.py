@@ -112,6 +112,15 @@ def test_hidden_legs_do_not_cross_a_line() -> None:
     assert detector.end([1])[0].event("yard", "model", has_ended=True).crossings == ()
 
 
+def test_an_object_whose_legs_are_hidden_crosses_a_vertical_line() -> None:
+    detector, regions = EventDetector(EventRules()), Regions(lines={"gate": ((0.5, 0), (0.5, 1))})
+    for frame in range(14):
+        x, height = 0.25 + frame / 50, 0.06 if frame > 10 else 0.16
+        seen = Sighting((x, 0.4, 0.04, height), (x + 0.02, 0.4 + height / 2), 0.04 * height, 0.95)
+        detector.update(Moment(frame / 10, NOON), {1: seen}, {1}, regions)
+    assert len(detector.end([1])[0].event("yard", "model", has_ended=True).crossings) == 1
+
+
 def test_zones_are_listed_in_order_and_one_frame_in_a_zone_does_not_count() -> None:
     def strip(left: float, right: float) -> tuple:
         return (left, 0), (right, 0), (right, 1), (left, 1)
