@@ -43,7 +43,8 @@ class InstanceNetwork(nn.Module):
         self.reduce = nn.ModuleList([nn.Conv2d(64, 48, 1), nn.Conv2d(48, 24, 1)])
         self.up = nn.ModuleList([convolution(48, 48), convolution(24, 24)])
         self.head = nn.Conv2d(24, 6, 1)
-        self.zoom, self.perspective = (_CAMERA_ZOOM, _perspective(24)) if for_cameras else (1.0, None)
+        self.zoom = _CAMERA_ZOOM if for_cameras else 1.0
+        self.perspective: nn.Module | None = _perspective(24) if for_cameras else None
 
     def forward(self, atlas: UInt8[Tensor, "H W 4"], extents: Float[Tensor, "h w c"]) -> Instances:
         """Detect the objects in the arrays of a ``model.video.tracking.atlas.Atlas``."""

@@ -37,6 +37,7 @@ REQUIREMENTS = (
         "huggingface-hub",
         "imagehash",
         "pycocotools",
+        "zlib-ng",
         "psutil",
         "mlflow",
     ),

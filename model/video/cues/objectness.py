@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import math
 from dataclasses import dataclass, field
+from typing import cast
 
 import cv2
 import numpy as np
@@ -156,13 +157,9 @@ class ObjectnessPrior:
 @torch.no_grad()
 def _run_heads(crops: UInt8[Tensor, "b 3 H W"], prior: Things, model: Method | None) -> tuple[Tensor, ...]:
     """Return features and objectness, and the foreground of ``model`` if one pass of the backbone serves both."""
-    if (
-        isinstance(model, AnySizeSegmenter)
-        and model.frozen_tokens
-        and prior.reads_tokens_of(model.frozen_tokens.config)
-    ):
+    if model and model.frozen_tokens and prior.reads_tokens_of(model.frozen_tokens.config):
         rows, columns = prior.grid(*crops.shape[2:])
-        found = model.segment_at(crops, (rows * PATCH_PX, columns * PATCH_PX))
+        found = cast(AnySizeSegmenter, model).segment_at(crops, (rows * PATCH_PX, columns * PATCH_PX))
         assert found.features is not None
         return found.features, prior.head(found.features).sigmoid(), found.probabilities[:, model.foreground].sum(1)
     found = prior.segment(crops)
