@@ -19,7 +19,8 @@ def require(path: Path) -> Path:
 
 def davis_frames(sequence: str, num_frames: int) -> list[Path]:
     """Return the first frames of a DAVIS sequence. Raises MissingInput if there are too few."""
-    folder = DAVIS / "JPEGImages" / "480p" / sequence
+    folders = DAVIS.parent.glob(f"{DAVIS.name}*/JPEGImages/480p/{sequence}")
+    folder = next(folders, DAVIS / "JPEGImages" / "480p" / sequence)
     paths = sorted(folder.glob("*.jpg"))[:num_frames]
     if len(paths) < num_frames:
         raise MissingInput(f"{folder} has {len(paths)} of {num_frames} frames: {_REMEDY}")
