@@ -20,11 +20,11 @@ from torch.nn import functional as F
 
 from model.errors import InputError, WeightsError
 from model.methods.base import FetchBackbone, Method, MethodConfig, PredictorKind
+from model.networks.patch_features import PatchFeatures
 from model.types import FramePair, LossTerms, PairPart, Segmentation
 
 if TYPE_CHECKING:
     from model.networks.dino_segmenter import DinoConfig
-    from model.networks.patch_features import PatchFeatures
 
 _SHAPE = (9, 16)  # aspect ratio that samples are resized to, so that they can be batched
 
@@ -109,8 +109,6 @@ class Things(Method):
 
     def attach_backbone(self, fetch: FetchBackbone) -> None:
         """Load the backbone. Raises WeightsError if it is unavailable or does not match the config."""
-        from model.networks.patch_features import PatchFeatures  # timm takes seconds to import
-
         config = self.config
         backbone = PatchFeatures.from_state(fetch(config.features, config.features_sha256, ()), config.features)
         if backbone.num_channels != config.channels:

@@ -13,7 +13,7 @@ from __future__ import annotations
 import hashlib
 from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass, replace
-from typing import TYPE_CHECKING, Any, ClassVar, Literal, NamedTuple
+from typing import Any, ClassVar, Literal, NamedTuple
 from weakref import WeakValueDictionary
 
 import torch
@@ -23,10 +23,8 @@ from torch.nn import functional as F
 
 from model.errors import InputError, WeightsError
 from model.images import similar_size
+from model.networks.patch_features import PatchFeatures
 from model.types import Segmentation
-
-if TYPE_CHECKING:
-    from model.networks.patch_features import PatchFeatures
 
 PATCH_PX = 8
 """Input pixels per patch along each side. The backbone itself sees the frame at its own patch size."""
@@ -124,8 +122,6 @@ class DinoSegmenter(nn.Module):
 
     def attach_backbone(self, state: Mapping[str, Tensor]) -> None:
         """Load the backbone from weights with timm's names. Raises WeightsError if it does not match the config."""
-        from model.networks.patch_features import PatchFeatures  # timm takes seconds to import
-
         config = self.config
         backbone = PatchFeatures.from_state(state, config.features)
         if backbone.num_channels != config.channels or len(backbone.vit.blocks) < config.blocks[-1]:

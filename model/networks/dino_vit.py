@@ -19,9 +19,9 @@ from torch import Tensor, nn
 from torch.nn import functional as F
 
 from model.errors import InputError, WeightsError
+from model.networks.frozen_vit import HEAD_CHANNELS as HEAD_CHANNELS
 from model.weights import fit_state_dict
 
-HEAD_CHANNELS = 64  # of every published DINO model: ViT-S has 384 channels and 6 heads, ViT-B 768 and 12
 STRIDE = 4  # released extractor; patches are 8x8
 _PATCH_SIZE = 8
 _INTERPOLATION_OFFSET = 0.1  # DINO adds it to the grid's size against rounding; it shifts the embeddings slightly

@@ -12,16 +12,11 @@ import re
 from collections.abc import Callable, Mapping
 from dataclasses import dataclass
 
-import timm  # noqa: F401  (before its submodules, or two threads that import different ones deadlock)
 import torch
-from timm.models.resnet import Bottleneck, ResNet
-from timm.models.swin_transformer import SwinTransformer
-from timm.models.vision_transformer import VisionTransformer
 from torch import Size, Tensor, nn
 
 from model.errors import WeightsError
-from model.networks.backbones import RESNET50_BLOCKS, SWIN_CHANNELS, SWIN_DEPTHS, SWIN_HEADS, SWIN_WINDOW
-from model.networks.dino_vit import HEAD_CHANNELS
+from model.networks.frozen_vit import HEAD_CHANNELS, FrozenVit
 
 State = Mapping[str, Tensor]
 
@@ -209,17 +204,16 @@ CONVERTERS: dict[str, Callable[[State], dict[str, Tensor]]] = {
 def _described_network(kind: str, state: State, source: str) -> tuple[str | None, dict[str, Size]]:
     """Return the published network of these sizes, if it is one, and the names and shapes of all its parts."""
     try:
-        with torch.device("meta"):  # shapes only
-            network, module = {"dino": _vit, "swin": _swin, "resnet": _resnet}[kind](state)
+        network, module = {"dino": _vit, "swin": _swin, "resnet": _resnet}[kind](state)
         return network, {name: tensor.shape for name, tensor in module.state_dict().items()}
     except (AssertionError, ArithmeticError, LookupError, RuntimeError, TypeError, ValueError) as error:
         raise WeightsError(f"{source} describes no {kind} network ({type(error).__name__}: {error})") from error
 
 
 def _vit(state: State) -> tuple[str | None, nn.Module]:
-    module = build_vit(state)
-    channels, _, patch_size, _ = state["patch_embed.proj.weight"].shape
-    return _VITS.get((channels, len(module.blocks), patch_size)), module
+    with torch.device("meta"):  # shapes only
+        module = FrozenVit(state)
+    return _VITS.get((module.channels, len(module.blocks), module.patch_size)), module
 
 
 _VITS = {
@@ -230,19 +224,19 @@ _VITS = {
 }
 
 
-def build_vit(state: State) -> VisionTransformer:
-    """Build the vision transformer whose tensors, under timm's names, ``state`` holds; its own weights are random."""
-    channels, _, patch_size, _ = state["patch_embed.proj.weight"].shape
-    registers = state["reg_token"].shape[1] if "reg_token" in state else 0
-    side = math.isqrt(state["pos_embed"].shape[1])  # of the grid; one more position may be the class token's
-    return VisionTransformer(
-        img_size=side * patch_size,
-        patch_size=patch_size,
-        embed_dim=channels,
-        depth=_count(state, r"^blocks\.(\d+)\."),
-        num_heads=max(1, channels // HEAD_CHANNELS),
+def build_vit(state: State) -> nn.Module:
+    """Build timm's trainable transformer of the sizes that ``state`` has; its own weights are random."""
+    import timm
+
+    sizes, side = FrozenVit(state), math.isqrt(state["pos_embed"].shape[1])
+    return timm.models.VisionTransformer(
+        img_size=side * sizes.patch_size,
+        patch_size=sizes.patch_size,
+        embed_dim=sizes.channels,
+        depth=len(sizes.blocks),
+        num_heads=max(1, sizes.channels // HEAD_CHANNELS),
         init_values=1.0 if "blocks.0.ls1.gamma" in state else None,
-        reg_tokens=registers,
+        reg_tokens=state["reg_token"].shape[1] if "reg_token" in state else 0,
         no_embed_class=state["pos_embed"].shape[1] == side**2,
         num_classes=0,
         dynamic_img_size=True,
@@ -250,27 +244,38 @@ def build_vit(state: State) -> VisionTransformer:
 
 
 def _swin(state: State) -> tuple[str | None, nn.Module]:
+    import timm  # takes seconds
+
+    from model.networks.backbones import SWIN_CHANNELS, SWIN_DEPTHS, SWIN_HEADS, SWIN_WINDOW
+
     channels, _, patch_size, _ = state["patch_embed.proj.weight"].shape
     positions, num_heads = state["layers.0.blocks.0.attn.relative_position_bias_table"].shape
     window = (math.isqrt(positions) + 1) // 2  # (2 * window - 1)^2 relative positions
     stages = range(_count(state, r"^layers\.(\d+)\."))
     depths = tuple(_count(state, rf"^layers\.{stage}\.blocks\.(\d+)\.") for stage in stages)
-    module = SwinTransformer(
-        img_size=window * patch_size * 2 ** stages[-1],  # one whole window in the last stage
-        patch_size=patch_size,
-        window_size=window,
-        embed_dim=channels,
-        depths=depths,
-        num_heads=tuple(num_heads * 2**stage for stage in stages),  # heads double with the channels (paper, 3.3)
-        num_classes=0,
-    )
+    with torch.device("meta"):
+        module = timm.models.SwinTransformer(
+            img_size=window * patch_size * 2 ** stages[-1],  # one whole window in the last stage
+            patch_size=patch_size,
+            window_size=window,
+            embed_dim=channels,
+            depths=depths,
+            num_heads=tuple(num_heads * 2**stage for stage in stages),  # heads double with the channels (paper, 3.3)
+            num_classes=0,
+        )
     is_tiny = (channels, depths, num_heads, window) == (SWIN_CHANNELS, SWIN_DEPTHS, SWIN_HEADS[0], SWIN_WINDOW)
     return "swin-tiny" if is_tiny else None, module
 
 
 def _resnet(state: State) -> tuple[str | None, nn.Module]:
+    import timm
+
+    from model.networks.backbones import RESNET50_BLOCKS
+
     layers = tuple(_count(state, rf"^layer{stage}\.(\d+)\.") for stage in range(1, 5))
-    return "resnet50" if layers == RESNET50_BLOCKS else None, ResNet(Bottleneck, layers, num_classes=0)
+    with torch.device("meta"):
+        module = timm.models.ResNet(timm.models.Bottleneck, layers, num_classes=0)
+    return "resnet50" if layers == RESNET50_BLOCKS else None, module
 
 
 def _count(state: State, pattern: str) -> int:

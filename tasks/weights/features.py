@@ -11,6 +11,7 @@ from torch import Tensor
 from model.foreground.features import FEATURE_NAMES as FEATURE_NAMES
 from model.foreground.features import FeatureSource, feature_source
 from tasks.credentials import conceal
+from tasks.weights.backbones import load_backbone
 
 _DINO_NETWORKS = ("dino-vit-s8", "dino-vit-b8")  # GWM uses the first for videos and the second for images
 
@@ -41,7 +42,6 @@ def build_features(wanted: MergingFeatures, *, device: str = "cpu") -> FeatureSo
         return feature_source(wanted.name)
     # timm takes seconds to import, and only DINO needs it
     from model.networks.dino_vit import DinoKeys
-    from tasks.weights.backbones import load_backbone
 
     backbone = load_backbone(wanted.weights, wanted.sha256, networks=_DINO_NETWORKS)
     return feature_source(wanted.name, DinoKeys.from_state(backbone.state, source=backbone.source).to(device))
@@ -51,6 +51,4 @@ def fetch_backbone(
     reference: str, sha256: str | None, networks: Sequence[str], *, cache: Path | None = None
 ) -> Mapping[str, Tensor]:
     """Return the state dict of a pretrained backbone; implements ``model.methods.base.FetchBackbone``."""
-    from tasks.weights.backbones import load_backbone  # timm takes seconds to import
-
     return load_backbone(reference, sha256, networks=tuple(networks), cache=cache).state

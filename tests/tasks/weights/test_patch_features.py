@@ -11,6 +11,7 @@ from timm.models.vision_transformer import VisionTransformer
 from model.errors import WeightsError
 from model.images import IMAGENET_MEAN, IMAGENET_STD
 from model.networks.patch_features import PatchFeatures
+from model.networks.pretrained import build_vit
 from model.weights import load_state_dict, save_state_dict
 from tasks.weights.features import fetch_backbone
 from tests.tasks.support.checkpoints import save_small_vit, small_swin
@@ -30,6 +31,18 @@ def test_features_are_the_tokens_of_the_file_that_is_named(tmp_path: Path) -> No
     with torch.no_grad():
         tokens = vit.forward_features((image - mean) / std)[0, 1:]
     torch.testing.assert_close(features(image, (4, 4))[0, :, 1, 2], tokens[4 + 2])
+
+
+@pytest.mark.parametrize(
+    "variant", [{}, {"init_values": 1.0}, {"reg_tokens": 2}, {"reg_tokens": 2, "no_embed_class": True}]
+)
+def test_tokens_of_any_grid_equal_those_of_timm(variant):
+    torch.manual_seed(0)
+    sizes = VisionTransformer(img_size=32, patch_size=8, embed_dim=128, depth=3, num_heads=2, num_classes=0, **variant)
+    vit, images = build_vit(sizes.state_dict()).eval(), torch.randn(2, 3, 24, 56)
+    vit.load_state_dict({name: 0.2 * torch.randn_like(each) for name, each in sizes.state_dict().items()})
+    expected = vit.forward_intermediates(images, [0, 2], norm=True, intermediates_only=True)
+    torch.testing.assert_close(PatchFeatures(vit).vit(images, (1, 3)), torch.cat(expected, 1).movedim(1, -1))
 
 
 def test_what_is_no_vision_transformer_is_an_error(tmp_path: Path) -> None:
