@@ -20,13 +20,14 @@ from model.masks import Image
 from model.methods import Method
 from model.video._chunk import MAX_BURST_FRAMES, Chunk, ChunkResult, Networks, Observer, OnProgress, Pipeline, frames_in
 from model.video._flow import ChunkFlow, flow_fails
-from model.video._spool import FrameSpool, ProbabilitySpool
+from model.video._from_motion import FromMotion
+from model.video._spool import ProbabilitySpool
 from model.video.background import evenly_spaced
-from model.video.camera import CameraEstimation, CameraMotion
-from model.video.cues.change import BackgroundSubtraction, Change, confirmed_motion
+from model.video.camera import CameraEstimation
+from model.video.cues.change import Change, confirmed_motion
 from model.video.cues.colour import ColourSelfTraining
 from model.video.cues.fusion import Fusion
-from model.video.cues.motion import Motion, MotionSegmentation
+from model.video.cues.motion import Motion
 from model.video.cues.objectness import Keyframes, ObjectnessPrior
 from model.video.cues.pauses import PauseFilling
 from model.video.cues.seeds import Seeds, WeakMotion, agreeing, changed_objects, stationary_objects
@@ -34,94 +35,10 @@ from model.video.cues.segments import ImageSegmentation
 from model.video.cues.self_training import SelfTraining
 from model.video.cues.trained import TrainedCue, segment_image
 from model.video.tracking.instances import InstanceTracking
-from model.video.tracking.multi_object import MultiObjectTracking
 
 
 @dataclass(frozen=True, kw_only=True)
-class _FromMotion(Pipeline):
-    """The first and the last step of the pipelines that start from the motion network."""
-
-    camera: CameraEstimation | None = field(default_factory=CameraEstimation)
-    """Finds the static stretches. With None, the camera always counts as moving."""
-    motion: MotionSegmentation = field(default_factory=MotionSegmentation)
-    """Finds what moves independently of the camera."""
-    change: BackgroundSubtraction = field(default_factory=BackgroundSubtraction)
-    """Compares the frames of a static camera with the empty scene."""
-    subtracts_background: bool = True
-    """Whether it does. The masks of a user's motion network are left as they are."""
-    static_tracking: MultiObjectTracking = field(default_factory=MultiObjectTracking)
-    """Tracks the many objects that pass a static camera."""
-    tracking: InstanceTracking = field(default_factory=InstanceTracking)
-    """Tracks the few objects that a camera follows."""
-
-    @property
-    def max_side_px(self) -> int:
-        """That of the optical flow, unless background subtraction is set to more."""
-        return max(self.flow.side_px, round((2 * self.change.detection.max_pixels) ** 0.5))
-
-    def _store(self, images: Iterable[Image], frame_rate: float) -> Chunk:
-        """Store the frames, and estimate the camera's motion. The result has no optical flow yet."""
-        large, small = FrameSpool(as_jpeg=True), FrameSpool(as_jpeg=False)
-        for image in images:
-            large.append(image)
-            small.append(self.change.detection.resize(image))
-        camera = self.camera.estimate(small, frame_rate) if self.camera else CameraMotion.moving(small)
-        return Chunk(images=large, frame_rate=frame_rate, camera=camera, flow=ChunkFlow())
-
-    def _measure(self, chunk: Chunk, networks: Networks, observer: Observer) -> tuple[Chunk, Motion]:
-        """Add the optical flow, and segment it."""
-        flow, motion = self.motion.segment(chunk.images, chunk.frame_rate, chunk.camera, self.flow, networks, observer)
-        return replace(chunk, flow=flow), motion
-
-    def _subtract(self, chunk: Chunk, networks: Networks) -> Change | None:
-        """Return what background subtraction finds on its own; None if it does not apply."""
-        applies = chunk.camera.is_static and self.subtracts_background and len(chunk) > 2
-        return self.change.find(chunk, networks.foreground) if applies and networks.foreground else None
-
-    def _finish(
-        self,
-        chunk: Chunk,
-        foreground: Float[Tensor, "t h w"],
-        change: Change | None,
-        keyframes: Keyframes | None,
-        networks: Networks,
-        on_progress: OnProgress,
-    ) -> ChunkResult:
-        """Sharpen the foreground of a static camera by background subtraction, and assign ids."""
-        if change and networks.foreground:
-            change = self.change.complete(chunk, change, foreground, networks.foreground, on_progress)
-            if change.sharp_frames:
-                masks = self._correct(chunk, change.masks, change.sharp_frames, keyframes, networks)
-                return self._track_static(chunk, replace(change, masks=masks), list(foreground), networks)
-        masks = self._correct(chunk, ProbabilitySpool(foreground), (), keyframes, networks)
-        tracks = self.tracking.track(masks.groups(), chunk.flow, keyframes, networks)
-        return ChunkResult(segments=masks, tracks=tracks, is_stills=chunk.is_stills)
-
-    def _track_static(self, chunk: Chunk, change: Change, prior: Sequence[Tensor], networks: Networks) -> ChunkResult:
-        tracks = self.static_tracking.track(change.masks, change.camera, chunk.frame_rate, networks.instances)
-        tracks = self.static_tracking.without_scenery(tracks, prior, chunk.frame_rate)
-        return ChunkResult(
-            segments=change.masks,
-            tracks=replace(tracks, zoom=change.camera.num_pixels / chunk.camera.num_pixels),
-            sharp_frames=change.sharp_frames,
-            has_static_camera=True,
-            is_stills=chunk.is_stills,
-        )
-
-    def _correct(
-        self,
-        chunk: Chunk,
-        masks: ProbabilitySpool,
-        sharp: Container[int],
-        keyframes: Keyframes | None,
-        networks: Networks,
-    ) -> ProbabilitySpool:
-        """Return the masks that are tracked. A subclass applies a further cue here."""
-        return masks
-
-
-@dataclass(frozen=True, kw_only=True)
-class Default(_FromMotion):
+class Default(FromMotion):
     """Motion tells which objects matter, and DINOv2 features tell their whole extent."""
 
     uses_objectness: ClassVar[bool] = True
@@ -231,6 +148,15 @@ class Guided(Default):
         tracks = self.tracking.track(masks.groups(), flow, None, networks)
         return ChunkResult(segments=masks, tracks=tracks, is_stills=True)
 
+    def _finish_static(
+        self, chunk: Chunk, change: Change, prior: Sequence[Tensor], keyframes: Keyframes | None, networks: Networks
+    ) -> ChunkResult:
+        """Correct the masks without their scenery, as the model saw them in training, and track them again."""
+        tracked = zip(change.masks.groups(), self._track_static(chunk, change, prior, networks).tracks.ids, strict=True)
+        objects = ProbabilitySpool(mask * (torch.from_numpy(ids > 0) | (mask <= 0.5)) for mask, ids in tracked)
+        masks = self._correct(chunk, objects, change.sharp_frames, keyframes, networks)
+        return self._track_static(chunk, replace(change, masks=masks), prior, networks)
+
     def _correct(
         self,
         chunk: Chunk,
@@ -254,7 +180,7 @@ class GuidedResting(Resting, Guided):
 
 
 @dataclass(frozen=True, kw_only=True)
-class WithoutFeatures(_FromMotion):
+class WithoutFeatures(FromMotion):
     """Needs no pretrained features, and so no download."""
 
     pauses: PauseFilling = field(default_factory=PauseFilling)
