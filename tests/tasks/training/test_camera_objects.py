@@ -1,5 +1,7 @@
 """What fine-tuning learns about a camera: its kinds of objects, their perspective, and crowds of them."""
 
+from unittest.mock import Mock, patch
+
 import numpy as np
 import pytest
 import torch
@@ -8,7 +10,7 @@ from model.masks import resize_linear
 from model.networks.instance_network import InstanceNetwork
 from tasks.footage.rendering.cameras import Specimen, camera_crowd
 from tasks.prediction import bundled_instances
-from tasks.training.data import _crowds, detection_quality
+from tasks.training.data import _crowds, _pseudo_labelled, detection_quality
 from tasks.training.data._camera_objects import View, camera_kinds, cameras_of, view_of
 
 SIZE = (128, 192)
@@ -57,3 +59,12 @@ def test_a_damaged_detector_has_a_lower_quality(monkeypatch) -> None:
     (camera,) = cameras_of([View(plate(0), [track(1, 0.4)])])
     bundled, untrained = detection_quality([bundled_instances(), InstanceNetwork(for_cameras=True).eval()], camera)
     assert untrained + 0.2 < bundled <= 1
+
+
+@pytest.mark.parametrize(("num_tracks", "is_judged"), [(1, False), (3, True)])
+def test_a_single_track_judges_no_detector(num_tracks, is_judged) -> None:
+    view = View(plate(0), [track(0.65, 0.3)] * num_tracks)
+    stored = {"_read": lambda *_: ([], 10.0), "read_pseudo_labels": lambda *_: [], "view_of": lambda *_: view}
+    with patch.multiple(_pseudo_labelled, **stored):
+        objects = _pseudo_labelled.window_objects(Mock(clip=Mock(height=128, width=192)), "teacher")
+    assert (objects is not None) == is_judged
