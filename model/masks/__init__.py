@@ -16,7 +16,7 @@ from model.masks._ids import (
     upsample_ids,
 )
 from model.masks._regions import PackedRegion, Region, components, regions_in
-from model.masks._resize import downscale, resize_area, resize_fast, resize_linear, resize_nearest, scaled_size
+from model.masks._resize import downscale, halved, resize_area, resize_fast, resize_linear, resize_nearest, scaled_size
 from model.masks._roi import Roi, padded_roi, scaled_roi
 from model.masks._run_length import RunLengthIds, coco_run_lengths, run_lengths
 from model.masks._shapes import (
@@ -57,6 +57,7 @@ __all__ = [
     "component_at",
     "components",
     "downscale",
+    "halved",
     "ids_in",
     "inner_distance",
     "iou",

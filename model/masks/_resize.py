@@ -34,10 +34,15 @@ def resize_fast(image: Image, size: tuple[int, int]) -> Image:
 
     The result is close to area averaging, for which OpenCV takes five times as long.
     """
+    return np.asarray(cv2.resize(halved(image, size), size[::-1], interpolation=cv2.INTER_LINEAR), np.uint8)
+
+
+def halved(image: Image, size: tuple[int, int]) -> Image:
+    """Halve an image for as long as it stays at least as large as ``size``."""
     while image.shape[0] >= 2 * size[0] and image.shape[1] >= 2 * size[1]:
         half = (image.shape[1] // 2, image.shape[0] // 2)
         image = np.asarray(cv2.resize(image, half, interpolation=cv2.INTER_LINEAR), np.uint8)  # means of 2 x 2 pixels
-    return np.asarray(cv2.resize(image, size[::-1], interpolation=cv2.INTER_LINEAR), np.uint8)
+    return image
 
 
 def scaled_size(height: int, width: int, max_side: int | None) -> tuple[int, int]:

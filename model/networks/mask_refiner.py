@@ -2,12 +2,14 @@
 
 from __future__ import annotations
 
+from typing import cast
+
 import torch
 from jaxtyping import Float
-from torch import Tensor
+from torch import Tensor, nn
 from torch.nn import functional as F
 
-from model.networks.small_unet import SmallUNet
+from model.networks.small_unet import SmallUNet, folded
 
 _NUM_FEATURES = 11
 _NUM_BINS = 16  # per axis of the colour histograms
@@ -27,6 +29,14 @@ class MaskRefiner(SmallUNet):
     def forward(self, images: Float[Tensor, "b 3 h w"], masks: Float[Tensor, "b h w"]) -> Float[Tensor, "b h w"]:
         """Return foreground logits for RGB images in 0..255 and soft masks, with sides that are multiples of 16."""
         return self.logits(_features(images, masks[:, None])) + 4 * masks - 2
+
+    def folded(self) -> MaskRefiner:
+        """Return a faster copy for inference, whose first convolution also does the pixel unshuffling."""
+        network = folded(self)
+        first = cast(nn.Conv2d, network.get_submodule("stem.0.0"))
+        first.weight.data, first.stride = first.weight.reshape(-1, _NUM_FEATURES, 2, 2), (2, 2)
+        network.unshuffle = nn.Identity()
+        return network
 
 
 def _features(images: Float[Tensor, "b 3 h w"], masks: Float[Tensor, "b 1 h w"]) -> Float[Tensor, "b 11 h w"]:

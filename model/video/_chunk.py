@@ -159,6 +159,10 @@ class Pipeline(ABC):
         """The longer side to which frames are downscaled before ``segment`` gets them; None for the full resolution."""
         return None
 
+    def shrink(self, image: Image) -> Image:
+        """Return a frame, possibly smaller, that gives the same masks. Callers may apply it while they decode."""
+        return image
+
     def start_shot(self) -> SegmentChunk:
         """Return the function that segments the chunks of one shot in order. It may keep state between them."""
         return self.segment

@@ -19,10 +19,10 @@ from torch import Tensor
 from torch.nn import functional as F
 
 from model.images import resize_flow, similar_size
-from model.masks import Image, downscale
+from model.masks import Image, downscale, resize_linear
 from model.memory import return_free_memory
 from model.optical_flow import OpticalFlowEstimator, clip_flows
-from model.optical_flow.warp import inverted, occluded, warp, warp_mask
+from model.optical_flow.warp import inverted, occluded, warp
 from model.video._masks import as_tensor
 from model.video.background import VISIBLE_CHANGE, difference, evenly_spaced, match_exposure
 
@@ -138,6 +138,7 @@ class ChunkFlow:
         self.by_gap: dict[int, list[Tensor | None]] = {1: [], -1: []}
         self.is_computed: list[bool] = []
         self._unexplained: list[float] = []
+        self._visible: dict[Tensor, np.ndarray] = {}  # the pixels that each field reaches
         self._size: tuple[int, int] | None = None
 
     def __len__(self) -> int:
@@ -194,19 +195,21 @@ class ChunkFlow:
         there, back = self.by_gap[direction][frame], self.by_gap[-direction][frame + direction]
         if there is None or back is None:
             return torch.zeros_like(masks)
-        rows, columns = masks.shape[-2:]
-        scaled = back.float() * torch.tensor([columns / back.shape[2], rows / back.shape[1]])[:, None, None]
-        coarse = torch.cat([scaled[None], (~occluded(there[None].float())).float()], 1)
-        flow, is_visible = F.interpolate(coarse, (rows, columns), mode="bilinear").split(2, 1)
-        return (warp(masks.reshape(1, -1, rows, columns), flow) * is_visible).view(masks.shape)
+        size = masks.shape[-2:]
+        if there not in self._visible:
+            self._visible[there] = ~occluded(there[None].float())[0, 0].numpy()
+        visible, sources = resize_linear(self._visible[there].astype(np.float32), size), _sources(back, size)
+        planes = masks.reshape(-1, *size).numpy()
+        warped = [cv2.remap(each, *sources, cv2.INTER_LINEAR, borderMode=cv2.BORDER_REPLICATE) for each in planes]
+        return torch.from_numpy(np.array(warped) * visible).view(masks.shape)
 
     def propagate_ids(self, ids: Int[Tensor, "h w"], start: int, end: int) -> Int[Tensor, "h w"]:
         """Warp an id map of shape ``size`` from frame ``start`` to frame ``end``, one frame at a time."""
-        direction = 1 if end > start else -1
+        direction, warped = 1 if end > start else -1, ids.numpy().astype(np.float32)
         for frame in range(start + direction, end + direction, direction):
-            back = self.by_gap[-direction][frame]
-            ids = ids if back is None else warp_mask(ids, back)
-        return ids
+            if (back := self.by_gap[-direction][frame]) is not None:
+                warped = np.asarray(cv2.remap(warped, *_sources(back, ids.shape), cv2.INTER_NEAREST))
+        return torch.from_numpy(warped).to(ids.dtype)
 
     def speed(self, mask: Float[Tensor, "h w"], frame: int, direction: int) -> float:
         """Return the speed of a soft mask relative to the scene, as a fraction of the frame width per frame."""
@@ -222,6 +225,14 @@ class ChunkFlow:
             return None
         self._size = self._size or similar_size(flow.shape[-2], flow.shape[-1], _STORED_SIZE, multiple=8)
         return resize_flow(flow.float(), self._size, "area").half().cpu()
+
+
+def _sources(flow: Float[Tensor, "2 h w"], size: tuple[int, ...]) -> tuple[np.ndarray, np.ndarray]:
+    """Return the column and the row at which the flow of each pixel ends, in a frame of ``size``."""
+    across, down = flow.float().numpy()
+    across = resize_linear(across * (size[1] / flow.shape[2]), size) + np.arange(size[1], dtype=np.float32)
+    down = resize_linear(down * (size[0] / flow.shape[1]), size) + np.arange(size[0], dtype=np.float32)[:, None]
+    return across, down
 
 
 def _inverse(flow: Float[Tensor, "2 h w"]) -> Float[Tensor, "2 h w"]:

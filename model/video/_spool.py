@@ -4,12 +4,13 @@ from __future__ import annotations
 
 import math
 import os
+import pickle
 import tempfile
 import weakref
 import zlib
 from collections.abc import Iterable, Iterator, Sequence
 from copy import copy
-from typing import Any, overload
+from typing import Any, TypeVar, overload
 
 import cv2
 import numpy as np
@@ -20,6 +21,8 @@ from torch import Tensor
 
 from model.foreground import group_mask
 from model.masks import Image
+
+_Item = TypeVar("_Item")
 
 _JPEG = (cv2.IMWRITE_JPEG_QUALITY, 100)  # optical flow is sensitive to compression
 _LEVELS = 65535  # uint16 takes half the space of float32, with an error of 8e-6
@@ -57,6 +60,19 @@ class FrameSpool(Sequence[Image]):
             return part
         data = np.frombuffer(os.pread(self._file.fileno(), *self._spans[index]), np.uint8)
         return np.asarray(cv2.imdecode(data, cv2.IMREAD_COLOR_RGB) if self._as_jpeg else data.reshape(self._shape))
+
+
+class ObjectSpool(Iterable[_Item]):
+    """Pickled objects that can be iterated repeatedly. The file has no name, so no other process can replace it."""
+
+    def __init__(self, items: Iterable[_Item]) -> None:
+        self._file = tempfile.TemporaryFile(prefix="gwm_objects_")  # noqa: SIM115 - closed by the finaliser
+        weakref.finalize(self, self._file.close)
+        self._spans = [(self._file.tell(), self._file.write(pickle.dumps(item))) for item in items]
+        self._file.flush()
+
+    def __iter__(self) -> Iterator[_Item]:
+        return (pickle.loads(os.pread(self._file.fileno(), length, start)) for start, length in self._spans)
 
 
 class ProbabilitySpool:

@@ -11,7 +11,7 @@ import numpy as np
 import torch
 
 from model.errors import InputError
-from model.masks import MAX_ID, Image, RunLengthIds, paint_regions
+from model.masks import MAX_ID, Image, RunLengthIds, halved, paint_regions
 from model.video._chunk import MAX_BURST_FRAMES, ChunkResult, Networks, Observer, Pipeline, SegmentChunk
 from model.video._spool import ProbabilitySpool
 from model.video.stream import Stream, StreamConfig
@@ -45,6 +45,12 @@ class Realtime(Pipeline):
         if networks.foreground is None:
             raise InputError("Realtime got no network: set Networks.foreground, or choose another preset")
         return Stream(networks.foreground, frame_rate, self.stream, min_area_fraction, networks.instances)
+
+    def shrink(self, image: Image) -> Image:
+        """Halve a large frame, as the stream would."""
+        detection = self.stream.detection
+        small = halved(image, size := detection.working_size(*image.shape[:2]))
+        return small if detection.working_size(*small.shape[:2]) == size else image
 
     def start_shot(self) -> SegmentChunk:
         """Return a function that passes all chunks of a shot to one stream."""
@@ -87,8 +93,7 @@ class _Shot:
         is_first, stream = self._stream is None, self._stream or self._pipeline.open_stream(networks, frame_rate)
         masks, ids, local, num_moving = ProbabilitySpool(), RunLengthIds(), dict[int, int](), 0
         confidences = defaultdict[int, list[float]](list)
-        for image in images:
-            found = stream.update(image, 1 / frame_rate)
+        for found in stream.update_all(images, 1 / frame_rate):
             for number, confidence in found.confidence.items():
                 confidences[local.setdefault(number, min(len(local) + 1, MAX_ID))].append(confidence)
             frame_ids = np.zeros(found.probability.shape, np.uint16)

@@ -2,7 +2,9 @@
 
 from __future__ import annotations
 
+from collections.abc import Iterable, Iterator
 from dataclasses import dataclass, field
+from itertools import starmap
 
 import numpy as np
 from jaxtyping import Float
@@ -10,11 +12,13 @@ from jaxtyping import Float
 from model.masks import Image, Region
 from model.networks.foreground_network import ForegroundNetwork
 from model.networks.instance_network import InstanceNetwork
+from model.threads import prefetched
 from model.video.camera import CameraEstimation
-from model.video.foreground import ForegroundDetection, ForegroundDetector
+from model.video.foreground import Detection, ForegroundDetection, ForegroundDetector
 from model.video.tracking._tracker import Tracker, TrackerConfig
 from model.video.tracking.detection import detect
 
+_FRAMES_AHEAD = 8
 _SPECK_AREA, _MIN_TRAVEL_PX = 0.001, 1.5
 _FAINT, _FAINT_SPECK = 0.65, 0.75  # mean probabilities
 
@@ -88,11 +92,21 @@ class Stream:
             image: of any size. If the working size changes, the plate starts again and all tracks end.
             seconds: the time since the last frame, above 0, if frames were dropped; by default one frame period.
         """
+        return self._track(*self._segment(image, seconds))
+
+    def update_all(self, images: Iterable[Image], seconds: float | None = None) -> Iterator[StreamFrame]:
+        """Yield ``update`` of each frame. A second thread finds the foreground of the next frames meanwhile."""
+        with prefetched((self._segment(image, seconds) for image in images), _FRAMES_AHEAD) as frames:
+            yield from starmap(self._track, frames)
+
+    def _segment(self, image: Image, seconds: float | None) -> tuple[Image, Detection, float]:
         small, seconds = self._config.detection.resize(image), seconds or 1 / self._frame_rate
+        return small, self._detector.update(small, seconds), seconds
+
+    def _track(self, small: Image, found: Detection, seconds: float) -> StreamFrame:
         if small.shape[:2] != self._size:
             self._tracker, self._size = Tracker(self._config.tracker), small.shape[:2]
             self._id_of_track = {}
-        found = self._detector.update(small, seconds)
         detections = detect(small, mask := found.probability > 0.5, self._instances, self._config.tracker.min_area)
         regions = detections.divide(self._tracker.update(detections, found.shift_px, seconds))
         tracks = {track.number: track for track in self._tracker.tracks}

@@ -11,14 +11,14 @@ from __future__ import annotations
 from collections import deque
 from collections.abc import Callable, Generator, Iterable, Iterator, Sequence
 from contextlib import closing
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from functools import partial
 from itertools import chain, count, islice
 
 import numpy as np
 
 from model.masks import Image, resize_area, scaled_size
-from model.video import FRAME_RATE, ChunkResult, FramePrediction, MissingFramesError, OnBatch, VideoPredictor
+from model.video import FRAME_RATE, ChunkResult, FramePrediction, MissingFramesError, OnBatch, Pipeline, VideoPredictor
 from tasks.compute import prefetched
 from tasks.dataset.frames import FrameReader
 from tasks.errors import FootageError
@@ -95,6 +95,11 @@ def _frames(images: Callable[[], Iterable[Image]], frame_rate: float, max_side: 
         yield Frame(index=index, time_seconds=index / frame_rate, image=resize_area(image, size), source_name="")
 
 
+def _frames_for(pipeline: Pipeline, clip: Clip) -> Iterator[Frame]:
+    for frame in clip.read(pipeline.max_side_px):
+        yield replace(frame, image=pipeline.shrink(frame.image))
+
+
 def segment_chunks(
     predictor: VideoPredictor,
     clip: Clip,
@@ -124,7 +129,7 @@ def segment_chunks(
             indices.append(frame.index)
             yield frame.image
 
-    with prefetched(clip.read(predictor.config.max_side_px), FRAMES_AHEAD) as frames:
+    with prefetched(_frames_for(pipeline, clip), FRAMES_AHEAD) as frames:
         distinct = scan.counted(frames) if pipeline.is_causal else scan.distinct(frames)
         shots = ((shot, pipeline.start_shot()) for shot in split_into_shots(distinct))
         starts = ((first, shot, segment) for shot, segment in shots for first in shot)

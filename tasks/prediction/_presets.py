@@ -7,7 +7,6 @@ from collections.abc import Callable
 from concurrent.futures import ThreadPoolExecutor
 from dataclasses import replace
 from functools import cache
-from pathlib import Path
 
 import torch
 
@@ -154,7 +153,7 @@ def build_predictor(
         instance_embedding=_instance_embedding(),
         foreground=_foreground(method, device),
         instances=instances_of(method, device),
-        refiner=_bundled(MaskRefiner, MASK_REFINER, device),
+        refiner=_bundled_refiner(device),
         sam2=read_sam2(fetch_weights(CLICK_WEIGHTS).path, device) if config.sam2 else None,
         roles=model.roles,
         device=torch.device(device),
@@ -180,10 +179,10 @@ def _with_crf(preset: PredictorConfig, crf: str | None) -> PredictorConfig:
 
 
 @cache
-def _bundled(architecture: Callable[[], torch.nn.Module], weights: Path, device: str) -> torch.nn.Module:
-    network = architecture()
-    network.load_state_dict(load_state_dict(weights))
-    return network.to(memory_format=torch.channels_last).to(device).eval()
+def _bundled_refiner(device: str) -> MaskRefiner:
+    network = MaskRefiner()
+    network.load_state_dict(load_state_dict(MASK_REFINER))
+    return network.folded().to(device)
 
 
 @cache

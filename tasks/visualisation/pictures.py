@@ -12,7 +12,7 @@ import cv2
 import numpy as np
 from numpy.typing import NDArray
 
-from model.masks import MAX_8_BIT_ID, Extent, Ids, Image, object_extents
+from model.masks import MAX_8_BIT_ID, Extent, Ids, Image, halved, object_extents
 from tasks.errors import InputError
 
 FOREGROUND_COLOUR = (255, 72, 58)
@@ -170,7 +170,7 @@ def resized(picture: Image, *, height: int) -> Image:
     _require_picture("resized(picture)", picture)
     width = max(1, round(picture.shape[1] * height / picture.shape[0]))
     method = cv2.INTER_AREA if height < picture.shape[0] else cv2.INTER_LINEAR
-    result: Image = cv2.resize(picture, (width, height), interpolation=method)
+    result: Image = cv2.resize(halved(picture, (height, width)), (width, height), interpolation=method)
     return result
 
 

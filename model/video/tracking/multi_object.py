@@ -14,7 +14,8 @@ from torch import Tensor
 from model.masks import MAX_ID, RunLengthIds, regions_in, resize_linear
 from model.masks.boxes import Box
 from model.networks.instance_network import InstanceNetwork
-from model.video._spool import ProbabilitySpool
+from model.video._batching import in_parallel
+from model.video._spool import ObjectSpool, ProbabilitySpool
 from model.video.camera import CameraMotion
 from model.video.tracking._boxes import warn_ignored
 from model.video.tracking._tracker import Tracker, TrackerConfig
@@ -60,12 +61,13 @@ class MultiObjectTracking:
             warn_ignored("distances_px", stacklevel=2)
         places = [(stretch.images, index) for stretch in camera.stretches for index in range(len(stretch.frames))]
 
-        def detections() -> Iterator[Detections]:  # computed twice, so that the memory stays small
-            for (images, index), soft in zip(places, masks.groups(), strict=True):
-                yield detect(images[index], soft.numpy() > 0.5, detector, self.tracker.min_area)
+        def detected(frame: int) -> Detections:
+            images, index = places[frame]
+            return detect(images[index], masks.group(frame).numpy() > 0.5, detector, self.tracker.min_area)
 
+        detections = ObjectSpool(in_parallel(detected, range(len(masks))))
         ids, numbers = RunLengthIds(), dict[int, int]()
-        for found, boxes in zip(detections(), self._boxes(detections(), [*camera.shifts()], frame_rate), strict=True):
+        for found, boxes in zip(detections, self._boxes(detections, [*camera.shifts()], frame_rate), strict=True):
             labels = np.zeros(found.size, np.uint16)
             for number, region in found.divide(_covering(found, *boxes)).items():
                 labels[region.box][region.mask] = numbers.setdefault(number, min(len(numbers) + 1, MAX_ID))

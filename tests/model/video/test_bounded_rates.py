@@ -12,6 +12,7 @@ import torch
 from benchmarks.long_recording import traffic
 from model.methods import ThingsConfig
 from model.methods.gwm_cue import GwmCueConfig
+from model.networks.mask_refiner import MaskRefiner
 from model.networks.patch_features import PatchFeatures
 from model.optical_flow.dis import DisEstimator
 from model.optical_flow.warp import inverted
@@ -19,8 +20,10 @@ from model.video import FlowConfig, Observer, ProbabilitySpool, VideoPredictor, 
 from model.video._flow import ChunkFlow, batches_with_flow
 from model.video.cues.objectness import ObjectnessPrior
 from model.video.cues.trained import TrainedCue
+from model.weights import load_state_dict
 from tasks.prediction._presets import bundled_foreground
 from tasks.registry import load_motion_model
+from tasks.weights import MASK_REFINER
 from tests.model.methods.test_dino import DINO, attached
 from tests.model.video.support import GROUND, chunk_of, networks_of, shifted
 from tests.model.video.test_objectness import Colours, square
@@ -72,3 +75,18 @@ def test_a_trained_model_shares_the_keyframes_of_the_same_backbone(digit, num_pa
     with patch.object(PatchFeatures, "tokens", autospec=True, side_effect=PatchFeatures.tokens) as backbone:
         TrainedCue().correct(chunk, ProbabilitySpool(seeds), (), model, shared)
     assert backbone.call_count == num_passes
+
+
+def test_the_folded_refiner_gives_the_same_logits():
+    torch.manual_seed(0)
+    network, images, masks = MaskRefiner().eval(), 255 * torch.rand(2, 3, 48, 80), torch.rand(2, 48, 80)
+    network.load_state_dict(load_state_dict(MASK_REFINER))
+    torch.testing.assert_close(network.folded()(images, masks), network(images, masks), atol=1e-3, rtol=0)
+
+
+@pytest.mark.parametrize("size", [(1080, 1920), (1081, 1443), (120, 160)])
+def test_a_frame_that_was_shrunk_early_reaches_the_stream_unchanged(size):
+    pipeline, image = presets.REALTIME.pipeline, np.random.default_rng(0).integers(256, size=(*size, 3), dtype=np.uint8)
+    resize, small = pipeline.stream.detection.resize, pipeline.shrink(image)
+    assert len(small) <= 540
+    np.testing.assert_array_equal(resize(small), resize(image))

@@ -7,15 +7,13 @@ import numpy as np
 import pytest
 import torch
 
-from model.networks.mask_refiner import MaskRefiner
 from model.video import CrfRefinement, LearnedRefinement
-from tasks.prediction._presets import _bundled
-from tasks.weights import MASK_REFINER
+from tasks.prediction._presets import _bundled_refiner
 from tests.shared import DAVIS, shared_or_skip
 
 
 def refined(image: np.ndarray, soft: np.ndarray) -> np.ndarray:
-    network = _bundled(MaskRefiner, MASK_REFINER, "cpu")
+    network = _bundled_refiner("cpu")
     return LearnedRefinement().refine(image, torch.from_numpy(soft), network).numpy() > 0.5
 
 
