@@ -16,6 +16,7 @@ from benchmarks.flow_reconstruction_loss import FLOW_SIZE, MASK_SIZE, fold_sampl
 from benchmarks.timing import best_seconds, print_ratios
 from model.losses.flow_reconstruction import blended_loss, mixture_loss
 from model.networks.unet import UNet
+from model.precision import computes_bfloat16
 
 BATCH, SEGMENTS = 16, 4
 PEER = "float32, QR per segment and component (peer)"
@@ -49,7 +50,8 @@ def main() -> None:
         rounds=5,
     )
     run_network(torch.float32)  # warm-up
-    networks = {str(dtype)[6:]: seconds_of(lambda d=dtype: run_network(d)) for dtype in (torch.float32, torch.bfloat16)}
+    dtypes = [torch.float32] + [torch.bfloat16] * computes_bfloat16(images.device)  # emulated, it takes half an hour
+    networks = {str(dtype)[6:]: seconds_of(lambda d=dtype: run_network(d)) for dtype in dtypes}
     peer = seconds_of(lambda: qr_per_segment_loss(logits, flow, shared=False).backward())
     steps = {PEER: networks["float32"] + peer}
     for precision, seconds in networks.items():
