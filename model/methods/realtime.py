@@ -47,6 +47,9 @@ class StudentConfig(MethodConfig):
     crowds: int | None = None
     """Pasted crowds per episode, on which the instance network learns the cameras' objects. With 0, or None as in the
     records of earlier releases, the model uses the bundled one."""
+    bundled_fraction: float | None = None
+    """After the last step, the instance network moves back to the bundled weights by this fraction (WiSE-FT, Wortsman
+    et al., 2022). It then splits fewer objects of a shape that its cut-outs lacked. None is 0."""
     crop_size: tuple[int, int] = (128, 160)
     """Legacy network only: rows and columns of the training crops."""
     context_dropout: float = 0.05
@@ -65,8 +68,8 @@ class StudentConfig(MethodConfig):
             raise InputError(f"episode_frames={self.episode_frames}: expected 1 to 12, which the shortest scene has")
         if not 0 <= (self.crowds or 0) <= _MAX_CROWDS:
             raise InputError(f"crowds={self.crowds}: expected 0 to {_MAX_CROWDS} per episode")
-        for name in ("video_fraction", "context_dropout"):
-            if not 0 <= getattr(self, name) <= 1:
+        for name in ("video_fraction", "context_dropout", "bundled_fraction"):
+            if not 0 <= (getattr(self, name) or 0) <= 1:
                 raise InputError(f"{name}={getattr(self, name)}: expected a probability from 0 to 1")
 
     @property

@@ -7,6 +7,7 @@ method:
   name: realtime
   network: causal
   crowds: 10
+  bundled_fraction: 0.3
   episode_frames: 2
 data:
   gaps: [1] # the student reads no optical flow, so the dataset needs none

@@ -18,6 +18,7 @@ from model.methods import Student
 from model.types import LossTerms
 from model.video import Stream, StreamConfig
 from model.video.foreground import ForegroundDetection
+from model.weights import load_state_dict
 from tasks.errors import ConfigError
 from tasks.experiment import OptimisationConfig
 from tasks.footage.rendering.cameras import CameraScene, Kind, Material, Sprite, camera_crowd, drawn_kinds, random_crowd
@@ -25,6 +26,7 @@ from tasks.training.data._crowds import CrowdSample, crowd_loss, samples_of
 from tasks.training.data._episodes import DisturbedEpisode, Episode, play_frame
 from tasks.training.data._loader import Sample
 from tasks.visualisation.pictures import contact_sheet, overlay
+from tasks.weights import INSTANCE_NETWORK
 
 _WITH_PAST = 0.75  # a camera that is worth fine-tuning for has mostly been running for a while
 _LEAD_IN_FRAMES = 2  # played without a loss, at a random stride, so that the loss also meets the later parts of a scene
@@ -37,7 +39,7 @@ class FineTuning(nn.Module):
 
     def __init__(self, student: Student, material: Material) -> None:
         super().__init__()
-        self.student, self._material = student, material
+        self.student, self._material, self._is_last_step = student, material, False
 
     def batches(
         self, config: OptimisationConfig, start_step: int, rank: int = 0, world_size: int = 1
@@ -51,10 +53,12 @@ class FineTuning(nn.Module):
         is_video = torch.arange(size) < min(round(fraction * size), size - (fraction < 1 < size))
         for step in range(start_step, config.num_steps):
             seeds = torch.from_numpy(np.random.default_rng((config.seed, step)).integers(2**62, size=size))
-            yield step, {"seed": seeds[rank::world_size], "is_video": is_video[rank::world_size]}
+            batch = {"seed": seeds, "is_video": is_video, "is_last": torch.full((size,), step == config.num_steps - 1)}
+            yield step, {name: each[rank::world_size] for name, each in batch.items()}
 
     def forward(self, batch: Mapping[str, Tensor], progress: float = 1.0) -> LossTerms:
         """Return the loss of the foreground network, plus that of the student's own instance network."""
+        self._is_last_step = "is_last" in batch and bool(batch["is_last"][0])
         pixels, network = self._foreground_loss(batch), self.student.instances
         if network is None:
             return pixels
@@ -97,8 +101,13 @@ class FineTuning(nn.Module):
         return LossTerms(total=torch.stack([each.total for each in losses]).mean(), parts=parts)
 
     def after_step(self) -> None:
-        """Forward the hook to the student."""
+        """Forward the hook to the student. After the last step, apply ``bundled_fraction``."""
         self.student.after_step()
+        network, fraction = self.student.instances, self.student.config.bundled_fraction
+        if self._is_last_step and network and fraction:
+            bundled = load_state_dict(INSTANCE_NETWORK)
+            for name, weight in network.named_parameters():
+                weight.detach().lerp_(bundled.get(name, weight.detach()).to(weight), fraction)
 
     def picture(self) -> Image:
         """Draw a frame of a few fixed scenes with its label and with the student's mask."""

@@ -7,10 +7,12 @@ import pytest
 import torch
 
 from model.masks import resize_linear
+from model.methods.realtime import Student, StudentConfig
 from model.networks.instance_network import InstanceNetwork
-from tasks.footage.rendering.cameras import Specimen, camera_crowd
+from tasks.experiment import OptimisationConfig
+from tasks.footage.rendering.cameras import Material, Specimen, camera_crowd
 from tasks.prediction import bundled_instances
-from tasks.training.data import _crowds, _pseudo_labelled, detection_quality
+from tasks.training.data import FineTuning, _crowds, _pseudo_labelled, detection_quality
 from tasks.training.data._camera_objects import View, camera_kinds, cameras_of, view_of
 
 SIZE = (128, 192)
@@ -59,6 +61,15 @@ def test_a_damaged_detector_has_a_lower_quality(monkeypatch) -> None:
     (camera,) = cameras_of([View(plate(0), [track(1, 0.4)])])
     bundled, untrained = detection_quality([bundled_instances(), InstanceNetwork(for_cameras=True).eval()], camera)
     assert untrained + 0.2 < bundled <= 1
+
+
+def test_only_the_last_step_moves_the_detector_back_to_the_bundled_weights() -> None:
+    student = Student(StudentConfig(network="causal", crowds=1, episode_frames=1, bundled_fraction=0.25))
+    training, weight = FineTuning(student, Material(photos=[plate(0)])), student.instances.head.weight.detach().zero_()
+    for step, batch in training.batches(OptimisationConfig(num_steps=2, global_batch_size=1), 0):
+        training(batch)
+        training.after_step()
+        torch.testing.assert_close(weight, step * 0.25 * bundled_instances().head.weight)
 
 
 @pytest.mark.parametrize(("num_tracks", "is_judged"), [(1, False), (3, True)])
