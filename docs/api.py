@@ -9,14 +9,16 @@ import re
 import runpy
 import textwrap
 from collections.abc import Iterable, Iterator
-from itertools import pairwise, takewhile
+from itertools import pairwise
 from pathlib import Path
 from typing import Any, get_args, get_type_hints
 
 import gwm
 from model import video
+from model.video.pipelines import FromMotion
 
 _SETTINGS = (
+    FromMotion,
     *(type(preset.pipeline) for preset in vars(video.presets).values() if isinstance(preset, video.PredictorConfig)),
     video.Sam2Tracking,
     video.TrackFilter,
@@ -69,11 +71,9 @@ def _describe(member: Any) -> Iterator[str]:
     yield _markdown(ast.get_docstring(node))
     if isinstance(node, ast.ClassDef):
         bases = [base for base in member.__mro__[1:] if dataclasses.is_dataclass(base)]
-        private = takewhile(lambda base: base.__name__.startswith("_"), bases)  # they have no section of their own
-        nodes = [*(ast.parse(inspect.getsource(base)).body[0] for base in private), node]
-        if public := [f"`{base.__name__}`" for base in bases if not base.__name__.startswith("_")]:
+        if public := [f"`{base.__name__}`" for base in bases]:
             yield f"It also has the fields of {', '.join(public)}."
-        if rows := [row for each in nodes for row in _field_rows(each)]:
+        if rows := list(_field_rows(node)):
             yield "\n".join(["| field | type | default | meaning |", "|---|---|---|---|", *rows])
         for method in node.body if node.name in (*gwm.__all__, *PREDICTOR) else ():
             if isinstance(method, ast.FunctionDef) and method.name[0] != "_":
