@@ -18,6 +18,7 @@ class Cost(NamedTuple):
     """Of the command and its decoder processes."""
     peak_mb: float
     """Resident memory of the command itself."""
+    written_mb: float
 
 
 def segment(video: Path, out: Path, *options: str, checkout: Path | None = None) -> Cost:
@@ -30,4 +31,5 @@ def segment(video: Path, out: Path, *options: str, checkout: Path | None = None)
             time.sleep(0.05)
     if process.returncode:
         sys.exit(f"{' '.join(command)} failed")
-    return Cost(time.monotonic() - started, sum(os.times()[2:4]) - sum(before[2:4]), peak / 1e6)
+    seconds, cpu_seconds = time.monotonic() - started, sum(os.times()[2:4]) - sum(before[2:4])
+    return Cost(seconds, cpu_seconds, peak / 1e6, sum(file.stat().st_size for file in out.rglob("*")) / 1e6)

@@ -65,7 +65,8 @@ def run(video: Path, *options: str, checkout: Path | None = None) -> Cost:
 
 def report(name: str, cost: Cost, ours: Cost) -> None:
     times = f"{cost.seconds:7.1f} s {cost.cpu_seconds:7.1f} s of CPU"
-    print(f"  {name:<28}{times} {cost.peak_mb:6.0f} MB {cost.seconds / ours.seconds:6.2f} x the time", flush=True)
+    sizes = f"{cost.peak_mb:6.0f} MB of memory {cost.written_mb:6.1f} MB written"
+    print(f"  {name:<28}{times} {sizes} {cost.seconds / ours.seconds:6.2f} x the time", flush=True)
 
 
 def measure(case: Case, given: argparse.Namespace, folder: Path) -> None:
@@ -82,6 +83,9 @@ def measure(case: Case, given: argparse.Namespace, folder: Path) -> None:
         slow = write_clip(case._replace(fps=30, num_frames=case.num_frames // 2), frames[::2], folder)
         report("at 30 frames/s", half := run(slow, *case.options), half)
         report("the same at 60", run(write_clip(case._replace(fps=60), frames, folder), *case.options), half)
+    if given.long:
+        long = write_clip(case._replace(num_frames=10 * case.num_frames), frames, folder)
+        report("ten times as long", run(long, *case.options), ours)
     if given.peers_python and case.options:
         script, started = Path(__file__).with_name("mog2_bytetrack.py"), time.monotonic()
         subprocess.run([given.peers_python, "-P", script, video, folder / "peer"], check=True)
@@ -94,10 +98,12 @@ def main(options: Sequence[str] = ()) -> None:
     parser.add_argument("--against", type=Path, help="another checkout, which runs in this environment")
     parser.add_argument("--model", help="also time this model of the default training")
     parser.add_argument("--frame-rates", action="store_true", help="also compare 60 frames/s with 30")
+    parser.add_argument("--long", action="store_true", help="also time ten times the length")
+    parser.add_argument("--size", type=int, nargs=2, metavar=("WIDTH", "HEIGHT"), help="in place of each case's own")
     parser.add_argument("--peers-python", help="as for the scoreboard, with PyAV: also time MOG2 and ByteTrack")
     given = parser.parse_args(options)
     for name in given.cases:
-        case = CASES[name]
+        case = CASES[name]._replace(size=tuple(given.size or CASES[name].size))
         print(f"{name}: {case.num_frames} frames of {case.size[0]} x {case.size[1]}", flush=True)
         with tempfile.TemporaryDirectory() as folder:
             measure(case, given, Path(folder))
