@@ -27,7 +27,6 @@ from tasks.training.data._camera_objects import View, cameras_of, view_of
 from tasks.training.data._selection import labelled_windows
 from tasks.training.data._teachers import teacher_key
 
-_MIN_JUDGED_TRACKS = 3
 _ENLARGEMENT = 1.3  # scenes show a video at 0.4 to 1.1 times its size, which then straddles the working resolution
 _MIN_FRAMES = 8  # the teacher has no background model for fewer
 _NUM_WINDOWS = 12  # on which the cameras are tested
@@ -107,14 +106,10 @@ def window_material(windows: Sequence[Window], student: StudentConfig) -> Materi
 
 
 def window_objects(window: Window, teacher: str) -> CameraObjects | None:
-    """Return the objects of one window, by the pseudo-labels with this key; None if it has too few tracks.
-
-    One track may be a group that the bundled network takes for one object, and a better network would lose on it.
-    """
+    """Return the objects of one window, by the pseudo-labels with this key; None if it has no reliable track."""
     images, rate = _read(window, None)
     masks = (resize_fast(label, images[0].shape[:2]) > 127 for label in read_pseudo_labels(window, teacher))
-    view = view_of(images, masks, rate, _working_size(window, None))
-    return cameras_of([view])[0] if len(view.tracks) >= _MIN_JUDGED_TRACKS else None
+    return next(iter(cameras_of([view_of(images, masks, rate, _working_size(window, None))])), None)
 
 
 def _working_size(window: Window, max_pixels: int | None) -> tuple[int, int]:

@@ -1,7 +1,5 @@
 """What fine-tuning learns about a camera: its kinds of objects, their perspective, and crowds of them."""
 
-from unittest.mock import Mock, patch
-
 import numpy as np
 import pytest
 import torch
@@ -12,7 +10,7 @@ from model.networks.instance_network import InstanceNetwork
 from tasks.experiment import OptimisationConfig
 from tasks.footage.rendering.cameras import Material, Specimen, camera_crowd
 from tasks.prediction import bundled_instances
-from tasks.training.data import FineTuning, _crowds, _pseudo_labelled, detection_quality
+from tasks.training.data import FineTuning, _crowds, detection_quality
 from tasks.training.data._camera_objects import View, camera_kinds, cameras_of, view_of
 
 SIZE = (128, 192)
@@ -70,12 +68,3 @@ def test_only_the_last_step_moves_the_detector_back_to_the_bundled_weights() -> 
         training(batch)
         training.after_step()
         torch.testing.assert_close(weight, step * 0.25 * bundled_instances().head.weight)
-
-
-@pytest.mark.parametrize(("num_tracks", "is_judged"), [(1, False), (3, True)])
-def test_a_single_track_judges_no_detector(num_tracks, is_judged) -> None:
-    view = View(plate(0), [track(0.65, 0.3)] * num_tracks)
-    stored = {"_read": lambda *_: ([], 10.0), "read_pseudo_labels": lambda *_: [], "view_of": lambda *_: view}
-    with patch.multiple(_pseudo_labelled, **stored):
-        objects = _pseudo_labelled.window_objects(Mock(clip=Mock(height=128, width=192)), "teacher")
-    assert (objects is not None) == is_judged
