@@ -47,6 +47,8 @@ class Networks:
     """Returns DINOv2 with its objectness head. It is a function so that the weights can load in the background."""
     cue: Method | None = None
     """A model of the default training, on ``device``; only the pipeline ``Guided`` needs it."""
+    bundled_cue: Callable[[], Method | None] | None = None
+    """Loads the bundled head of the default training, unless ``objectness`` has another backbone."""
     instance_embedding: nn.Module | None = None
     """An ``InstanceEmbedding``. With None, objects are separated by position and motion alone."""
     foreground: ForegroundNetwork | None = None

@@ -54,6 +54,9 @@ class Default(FromMotion):
     long_static_seconds: float = 8.0
     """From this duration on, a chunk with a static camera gets these cues only in the 24 frames of which its plate is
     made. Objects have then revealed the background, and background subtraction alone segments the other frames."""
+    long_moving_seconds: float = 4.5
+    """Above this duration, a moving camera has fewer keyframes. To make up for them, the head of the default training,
+    the user's or else the bundled one, joins the objectness prior."""
 
     def segment(
         self, images: Iterable[Image], frame_rate: float, networks: Networks, observer: Observer
@@ -97,12 +100,19 @@ class Default(FromMotion):
         """Return the foreground that appearance makes of the seeds. Without seeds, DINOv2 does not run."""
         if not seeds.masks.any():
             return seeds.masks, None
-        keyframes = self.objectness.around(chunk, seeds.masks, networks, on_progress)
+        keyframes = self._keyframes(chunk, seeds, networks, on_progress)
         prior = self.objectness.cue(keyframes, seeds.cue, is_diffused=chunk.camera.is_static or seeds.is_weak)
         learned = self.self_training.cues(
             chunk, keyframes, prior, seeds.cue, self.objectness, self.refinement, networks
         )
         return self.fusion.fuse(seeds.evidence, [prior, *learned], keyframes.indices, chunk.flow), keyframes
+
+    def _keyframes(self, chunk: Chunk, seeds: Seeds, networks: Networks, on_progress: OnProgress) -> Keyframes:
+        is_long = len(chunk) > self.long_moving_seconds * chunk.frame_rate
+        if not (is_long and self.camera) or chunk.camera.is_static or seeds.is_weak:
+            return self.objectness.around(chunk, seeds.masks, networks, on_progress)
+        head = networks.cue or (networks.bundled_cue() if networks.bundled_cue else None)
+        return self.objectness.around(chunk, seeds.masks, replace(networks, cue=head), on_progress).with_both_heads()
 
     def _seeds(self, chunk: Chunk, motion: Motion, change: Change | None, networks: Networks) -> Seeds:
         """Return rough masks of the objects to segment, from the best evidence that the chunk has."""

@@ -6,7 +6,7 @@ import logging
 from collections.abc import Callable
 from concurrent.futures import ThreadPoolExecutor
 from dataclasses import replace
-from functools import cache
+from functools import cache, partial
 
 import torch
 
@@ -28,12 +28,13 @@ from model.video import (
 )
 from model.weights import load_state_dict
 from tasks.errors import ConfigError, WeightsError
-from tasks.registry import LoadedModel, load_motion_model, load_things_model, read_experiment
+from tasks.registry import LoadedModel, load_model, load_motion_model, load_things_model, read_experiment
 from tasks.settings import Settings
 from tasks.storage import OnBytes, location
 from tasks.weights import (
     CLICK_WEIGHTS,
     FOREGROUND_NETWORK,
+    GWM_MODEL,
     INSTANCE_NETWORK,
     MASK_REFINER,
     OBJECT_FEATURES,
@@ -150,6 +151,7 @@ def build_predictor(
         flow_estimator=estimator if config.pipeline.uses_flow else None,
         objectness=objectness,
         cue=cue,
+        bundled_cue=cache(partial(_bundled_cue, objectness, device)) if objectness else None,
         instance_embedding=_instance_embedding(),
         foreground=_foreground(method, device),
         instances=instances_of(method, device),
@@ -159,6 +161,12 @@ def build_predictor(
         device=torch.device(device),
     )
     return VideoPredictor(config, networks)
+
+
+def _bundled_cue(objectness: Callable[[], Things], device: str) -> Method | None:
+    tokens = read_experiment(location(GWM_MODEL)).method.frozen_tokens
+    is_shared = tokens and objectness().reads_tokens_of(tokens.config)
+    return load_model(str(GWM_MODEL), device=device).method if is_shared else None
 
 
 def _foreground(method: Method, device: str) -> ForegroundNetwork | None:

@@ -16,6 +16,7 @@ from tasks.storage import location
 from tasks.weights import (
     CLICK_WEIGHTS,
     FOREGROUND_NETWORK,
+    GWM_MODEL,
     INSTANCE_NETWORK,
     MASK_REFINER,
     MOTION_MODEL,
@@ -32,6 +33,7 @@ def bundled_checkpoints(config: PredictorConfig, method: MethodConfig) -> list[P
     is_used = {
         MOTION_MODEL: pipeline.uses_objectness and method.predictor != "motion",
         THINGS_MODEL: pipeline.uses_objectness and method.predictor != "objectness",
+        GWM_MODEL: pipeline.uses_objectness and method.predictor != "cue",
         OBJECT_FEATURES: pipeline.uses_objectness,
         FOREGROUND_NETWORK: subtracts,
         INSTANCE_NETWORK: subtracts or pipeline.is_causal,

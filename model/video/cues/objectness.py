@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import math
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 from typing import cast
 
 import cv2
@@ -11,6 +11,7 @@ import numpy as np
 import torch
 from jaxtyping import Float, UInt8
 from torch import Tensor
+from torch.nn import functional as F
 
 from model.errors import InputError
 from model.images import similar_size
@@ -48,6 +49,13 @@ class Keyframes:
     trained: Float[Tensor, "n _h _w"] | None = None
     """The foreground of each ROI according to ``Networks.cue``, if it has the same backbone."""
 
+    def with_both_heads(self) -> Keyframes:
+        """Return the keyframes with the mean of ``objectness`` and ``trained``, in logit space, as their objectness."""
+        if self.trained is None:
+            return self
+        heads = torch.stack([self.objectness, F.adaptive_avg_pool2d(self.trained, self.objectness.shape[1:])])
+        return replace(self, objectness=heads.logit(1e-3).mean(0).sigmoid())
+
     def to_patches(self, masks: Float[Tensor, "n h w"]) -> Float[Tensor, "n rows columns"]:
         """Average the ROIs of the keyframes' masks onto the patch grid."""
         grid = self.features.shape[-2:]
@@ -70,7 +78,7 @@ class ObjectnessPrior:
     keyframe_seconds: float = 0.25
     """Time between keyframes. Every frame of a burst or a time lapse is one."""
     short_keyframe_seconds: float = 1 / 9
-    """The same for a moving camera in a short chunk. In all chunks it would cost a quarter more time."""
+    """The same for a moving camera in a short chunk."""
     short_chunk_seconds: float = 4.5
     """Maximum duration of a short chunk."""
     roi: RoiSelection = field(default_factory=RoiSelection)

@@ -18,8 +18,11 @@ from model.optical_flow.dis import DisEstimator
 from model.optical_flow.warp import inverted
 from model.video import FlowConfig, Observer, ProbabilitySpool, VideoPredictor, presets
 from model.video._flow import ChunkFlow, batches_with_flow
+from model.video.camera import CameraMotion
 from model.video.cues.objectness import ObjectnessPrior
+from model.video.cues.seeds import Seeds
 from model.video.cues.trained import TrainedCue
+from model.video.pipelines import Default
 from model.weights import load_state_dict
 from tasks.prediction._presets import bundled_foreground
 from tasks.registry import load_motion_model
@@ -90,3 +93,16 @@ def test_a_frame_that_was_shrunk_early_reaches_the_stream_unchanged(size):
     resize, small = pipeline.stream.detection.resize, pipeline.shrink(image)
     assert len(small) <= 540
     np.testing.assert_array_equal(resize(small), resize(image))
+
+
+@pytest.mark.parametrize(("seconds", "is_weak", "is_used"), [(0.1, False, True), (0.1, True, False), (9, False, False)])
+def test_a_second_head_joins_the_prior_in_long_chunks_with_strong_motion(seconds, is_weak, is_used):
+    prior = attached(ThingsConfig(features="tiny", features_sha256=64 * "0", channels=64, num_cells=16)).eval()
+    head = attached(GwmCueConfig(dino=replace(DINO, features_sha256=64 * "0"), num_segments=5)).eval()
+    for weight in (*prior.parameters(), *head.parameters()):
+        weight.detach().zero_()  # odds of 1:1 and 1:4, whose geometric mean is 1:2
+    networks = networks_of(objectness=lambda: prior, bundled_cue=lambda: head)
+    chunk = replace(chunk_of([GROUND] * 4), camera=CameraMotion.moving([GROUND] * 4))
+    seeds = Seeds(masks=square(30).expand(4, -1, -1), is_weak=is_weak)
+    keyframes = Default(long_moving_seconds=float(seconds))._keyframes(chunk, seeds, networks, Observer().on_progress)
+    assert keyframes.objectness.numpy() == pytest.approx(1 / 3 if is_used else 1 / 2)

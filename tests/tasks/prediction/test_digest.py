@@ -15,11 +15,11 @@ from model.methods import ThingsConfig
 from model.video import PredictorConfig, Sam2Tracking, presets
 from tasks.prediction import PredictorSpec
 from tasks.registry import _digest, read_model_files
-from tasks.weights import CLICK_NETWORK, CLICK_WEIGHTS, GWM_MODEL, MOTION_MODEL, NAMED_WEIGHTS, THINGS_MODEL
+from tasks.weights import CLICK_NETWORK, CLICK_WEIGHTS, MOTION_MODEL, NAMED_WEIGHTS, THINGS_MODEL
 from tests.tasks.support.tiny_models import saved_model
 
 BUNDLED = MOTION_MODEL.parent
-NOT_IN_PRESETS = (CLICK_NETWORK, GWM_MODEL / "model.safetensors")
+NOT_IN_PRESETS = (CLICK_NETWORK,)
 WEIGHTS = sorted(
     str(file.relative_to(BUNDLED)) for file in BUNDLED.rglob("*.safetensors") if file not in NOT_IN_PRESETS
 )
