@@ -25,6 +25,7 @@ _NTSC = Fraction(1000, 1001)
 _ROUNDED_BY = 0.0002  # relative error of a rounded rate such as 23.98, which stands for 24000/1001
 _CLOCK_ERROR_SECONDS = 0.0011  # of the difference between two millisecond timestamps
 _FAST_QP_STEP = 4  # offsets some of the size that the fastest preset adds
+_ENCODER_THREADS = 4  # each encodes a frame of its own while the caller draws the next
 _LARGEST_TERM = 65535  # of a sample aspect ratio in H.264
 
 _BT709, _BT601 = 1, 6
@@ -149,6 +150,7 @@ class VideoWriter:
         context.color_range = ColorRange.MPEG
         if self._codec == "h264":
             stream.pix_fmt = "yuv420p"
+            context.thread_type, context.thread_count = "FRAME", _ENCODER_THREADS
             # "veryfast" looks 10 frames ahead instead of 40: less memory, a third of the time, 10 % larger files.
             stream.options = {"g": str(self._keyframe_every)} | (
                 {

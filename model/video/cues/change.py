@@ -182,7 +182,9 @@ def confirmed_motion(motion: Float[Tensor, "t h w"], change: Change) -> tuple[Te
 
 def _interpolated(masks: ProbabilitySpool, frames: range, frame: int) -> Float[Tensor, "H W"]:
     """Return the mask of one of ``frames``, or of a frame between two of them."""
-    near = [frame] if frame in frames else [each for each in (frame - 1, frame + 1) if each in frames]
+    if frame in frames:
+        return masks.group(frames.index(frame))
+    near = [each for each in (frame - 1, frame + 1) if each in frames]
     return (masks.group(frames.index(near[0])) + masks.group(frames.index(near[-1]))) / 2
 
 

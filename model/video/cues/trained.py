@@ -92,11 +92,11 @@ class TrainedCue:
         indices = sorted({*known, *(indices if chunk.is_stills else chunk.flow.nearest_computed(indices))})
 
         def segment(index: int) -> Tensor:
-            if index in known or not any(has_mask[max(0, index - stride + 1) : index + stride]):
-                return known.get(index, torch.zeros(size))
             return segment_roi(model, chunk.images[index], rois[index])
 
-        found = torch.stack(list(on_device(segment, indices, next(model.parameters()).device)))
+        missing = [n for n in indices if n not in known and any(has_mask[max(0, n - stride + 1) : n + stride])]
+        known.update(zip(missing, on_device(segment, missing, next(model.parameters()).device), strict=True))
+        found = torch.stack([known.get(index, torch.zeros(size)) for index in indices])
         frames = enumerate(zip(masks.groups(), propagate_keyframes(found, indices, chunk.flow), rois, strict=True))
         return ProbabilitySpool(self.fuse(*each, is_sharp=index in sharp) for index, each in frames)
 
