@@ -15,7 +15,7 @@ import psutil
 class Cost(NamedTuple):
     seconds: float
     cpu_seconds: float
-    """Of the command and its decoder processes."""
+    """Of the command and the processes that it has waited for."""
     peak_mb: float
     """Resident memory of the command itself."""
     written_mb: float
