@@ -53,7 +53,8 @@ class Keyframes:
         """Return the keyframes with the mean of ``objectness`` and ``trained``, in logit space, as their objectness."""
         if self.trained is None:
             return self
-        heads = torch.stack([self.objectness, F.adaptive_avg_pool2d(self.trained, self.objectness.shape[1:])])
+        _, rows, columns = self.objectness.shape
+        heads = torch.stack([self.objectness, F.adaptive_avg_pool2d(self.trained, (rows, columns))])
         return replace(self, objectness=heads.logit(1e-3).mean(0).sigmoid())
 
     def to_patches(self, masks: Float[Tensor, "n h w"]) -> Float[Tensor, "n rows columns"]:
