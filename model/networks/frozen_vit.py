@@ -32,7 +32,7 @@ class FrozenVit(nn.Module):
         self.reg_token = _tokens(state["reg_token"].shape[1], channels) if "reg_token" in state else None
         self._num_prefix = 1 if self.reg_token is None else 1 + self.reg_token.shape[1]
         self.pos_embed = _tokens(self._side**2 + self._num_prefix * (num_positions > self._side**2), channels)
-        self.patch_embed = nn.ModuleDict({"proj": nn.Conv2d(3, channels, self.patch_size, self.patch_size)})
+        self.patch_embed = nn.ModuleDict({"proj": _Convolution(3, channels, self.patch_size, self.patch_size)})
         self.blocks = nn.ModuleList(_Block(channels, "blocks.0.ls1.gamma" in state) for _ in range(depth))
         self.norm = nn.LayerNorm(channels, _NORM_EPSILON)
 
@@ -53,6 +53,11 @@ class FrozenVit(nn.Module):
 
 
 class _Linear(nn.Linear):
+    def reset_parameters(self) -> None:
+        """Skip the random initialisation, which is slow and would change the random numbers of a seeded training."""
+
+
+class _Convolution(nn.Conv2d):
     def reset_parameters(self) -> None:
         """Skip the random initialisation."""
 

@@ -45,6 +45,12 @@ def test_tokens_of_any_grid_equal_those_of_timm(variant):
     torch.testing.assert_close(PatchFeatures(vit).vit(images, (1, 3)), torch.cat(expected, 1).movedim(1, -1))
 
 
+def test_loading_draws_no_random_numbers(tmp_path):
+    reference, before = save_small_vit(tmp_path / "vit.safetensors"), torch.get_rng_state()
+    build_patch_features(reference)
+    assert torch.equal(torch.get_rng_state(), before)
+
+
 def test_what_is_no_vision_transformer_is_an_error(tmp_path: Path) -> None:
     path = tmp_path / "swin.safetensors"
     save_state_dict(small_swin().state_dict(), path)
