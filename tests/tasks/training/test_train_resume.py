@@ -111,7 +111,8 @@ def test_two_workers_train_together_and_fail_together(ray_cluster: None, tmp_pat
 
     def lose_the_dataset(progress: TrainingProgress) -> None:
         steps.append(progress.step)
-        if progress.step >= 10:
+        runs = mlflow_client(settings).search_runs(["1"])  # the workers upload in the background
+        if runs and len(curves(settings, runs[0].info.run_id).get("train/loss", ())) >= 5:
             for file in (tmp_path / "dataset" / "frames").glob("*.parquet"):
                 file.unlink()
 
