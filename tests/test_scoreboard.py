@@ -18,7 +18,7 @@ from benchmarks.scoreboard.clips import ALTERED, QUICK, SETS, Clip, absent_clips
 from benchmarks.scoreboard.measure import PRODUCT, Row, measure
 from benchmarks.scoreboard.peers import linked_components
 from benchmarks.scoreboard.product import Product
-from benchmarks.scoreboard.scores import score, score_sparse_masks, score_tracks
+from benchmarks.scoreboard.scores import score, score_sparse_masks, score_sparse_objects, score_target, score_tracks
 from benchmarks.scoreboard.split import HALF_OF
 from tests.shared import SHARED, shared_or_skip
 
@@ -95,6 +95,18 @@ def test_unscored_pixels_and_empty_frames_do_not_count_in_j() -> None:
     annotated = {0: np.array([[255, 255, 128, 0]], np.uint8), 2: np.array([[0, 0, 128, 0]], np.uint8)}
     found = [np.array([[1, 0, 1, 1]]), np.array([[1, 1, 1, 1]]), np.array([[0, 2, 0, 0]])]
     assert score_sparse_masks(annotated, found) == {"J": [pytest.approx(1 / 3)], "F-measure": [pytest.approx(2 / 5)]}
+
+
+def test_one_id_for_two_objects_is_matched_to_one_of_them() -> None:
+    annotated = {1: np.array([[1, 1, 1, 2, 0]], np.uint8), 2: np.zeros((1, 5), np.uint8)}
+    found = [np.ones((1, 5), int), np.array([[7, 7, 7, 7, 0]]), np.zeros((1, 5), int)]
+    assert score_sparse_objects(annotated, found) == {"J": [1.0], "J per object": [3 / 8]}
+
+
+def test_a_target_is_found_by_any_id_whose_box_fits() -> None:
+    found = [np.pad(np.array([row] * 2, np.uint8), 1) for row in ([7, 7, 7], [9, 9, 0], [9, 0, 0], [0, 0, 0])]
+    scores = score_target("".join(f"{frame},1,2,2,3,2,1\n" for frame in (1, 2, 3, 4)), found)
+    assert scores == {"frames with the target": [0.5]}
 
 
 def test_a_track_that_changes_its_id_halfway_has_half_the_association() -> None:

@@ -75,7 +75,7 @@ def _footage(clip: Clip, scratch: Path) -> dict[str, Any]:
     if clip.set in ALTERATIONS:
         return {"source": clip.frames(), "fps": FOLDER_FPS / ALTERATIONS[clip.set].frame_step}
     if clip.set != "davis-150":
-        return {"source": clip.source}
+        return {"source": clip.source if clip.seed is None else clip.files()[0]}
     (folder := scratch / clip.name).mkdir()
     for index, file in enumerate(clip.files()):
         shutil.copyfile(file, folder / f"{index:05d}{file.suffix}")

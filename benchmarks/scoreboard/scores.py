@@ -32,6 +32,10 @@ def score(clip: Clip, found: LabelMaps) -> Scores:
         return {FALSE_ALARMS: [float(np.mean([ids.any() for ids in found]))]}
     if clip.set in SETS_WITH_TRACKS:
         return score_tracks(clip.annotation_files()[0].read_text(), found)
+    if clip.set == "moving-targets":
+        return score_target(clip.annotation_files()[0].read_text(), found)
+    if clip.set == "moving-objects":
+        return score_sparse_objects(clip.masks(), found)
     if clip.set == "long-recordings":
         return score_sparse_masks(clip.masks(), found)
     annotated = list(clip.masks().values())
@@ -62,6 +66,29 @@ def score_sparse_masks(annotated: Mapping[int, NDArray[np.uint8]], found: LabelM
         "J": [float(np.mean(right[areas > 0] / (areas + extra)[areas > 0]))],
         "F-measure": [float(2 * right.sum() / (right + extra + areas).sum())],
     }
+
+
+def score_sparse_objects(annotated: Mapping[int, NDArray[np.uint8]], found: LabelMaps) -> Scores:
+    """Return J of the foreground, and the mean J of the objects, each with the one id that is matched to it."""
+    truth = np.stack(list(annotated.values()))
+    predicted = np.stack([found[frame] for frame in annotated])
+    objects, ids = (np.unique(each[each > 0]) for each in (truth, predicted))
+    table = np.reshape([_mean_iou(truth == a, predicted == b) for a in objects for b in ids], (len(objects), len(ids)))
+    return {
+        "J": [_mean_iou(truth > 0, predicted > 0)],
+        "J per object": [float(table[linear_sum_assignment(-table)].sum() / len(objects))],
+    }
+
+
+def _mean_iou(first: Mask, second: Mask) -> float:
+    """Average over the frames in which either mask has a pixel."""
+    return float(np.mean([_iou(a, b) for a, b in zip(first, second, strict=True) if a.any() or b.any()]))
+
+
+def score_target(annotations: str, found: LabelMaps) -> Scores:
+    """Return the fraction of the frames in which a box has an IoU of 0.5 with that of the one annotated object."""
+    frames = frame_overlaps(parse_boxes(annotations, "gt.txt"), found)
+    return {"frames with the target": [float(np.mean([(iou >= 0.5).any() for _, _, iou in frames if len(iou)]))]}
 
 
 def score_tracks(annotations: str, found: LabelMaps) -> Scores:
