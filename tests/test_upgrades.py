@@ -21,6 +21,7 @@ from tasks.dataset import SCHEMA_VERSION, list_versions, open_dataset, present_v
 from tasks.dataset.masks import MaskMethod, publish_masks, write_masks
 from tasks.dataset.pseudo_labels import read_pseudo_labels, sample_windows
 from tasks.dataset.rejections import read_rejected
+from tasks.distillation import label_datasets
 from tasks.errors import ConfigError, NewerReleaseError
 from tasks.evaluation import describe_model
 from tasks.evaluation.comparison import read_scores
@@ -35,11 +36,12 @@ from tasks.settings import Settings
 from tasks.training import TrainingResult, config_as_started, train
 from tasks.training.data import TrainingLoader
 from tests.releases import NAMES, unpack
-from tests.resources.make_release import HALF, TRAIN
+from tests.resources.make_release import DEFAULT, DEFAULT_HALF, HALF, TRAIN
 
 pytestmark = pytest.mark.slow
 
 FIRST, SECOND, THIRD, FOURTH, FIFTH = "fa3348c", "9380715", "4379383", "b47bc6c", "4a3253b"
+SIXTH = "5ddf9ff"
 
 
 @pytest.fixture(params=NAMES)
@@ -87,9 +89,14 @@ def train_again(settings: Settings, *options: str, training_id: str | None = Non
     return train(experiment, "dataset", None, settings, training_id=training_id)
 
 
+def unfinished(then: Path, preset: str) -> str:
+    (name,) = {file.parents[2].name for file in then.glob(f"home/runs/{preset}*/checkpoints/*/checkpoint.json")}
+    return name
+
+
 def test_there_is_a_sample_of_each() -> None:
     """``docs/development.md`` says how to make one. A tagged release needs its own."""
-    assert {FIRST, SECOND, THIRD, FOURTH, FIFTH, "0.2.0"} <= set(NAMES)
+    assert {FIRST, SECOND, THIRD, FOURTH, FIFTH, SIXTH, "0.2.0"} <= set(NAMES)
     assert VERSION != RELEASE or RELEASE in NAMES
 
 
@@ -100,7 +107,7 @@ def test_a_training_that_was_cut_short_goes_on_by_the_same_command(then: Path, s
         return ((step, loader.batch(step)) for step in (start, start + 1, stop - 1))
 
     monkeypatch.setattr(TrainingLoader, "iterate", first_and_last)
-    (begun,) = {file.parents[2].name for file in then.glob("home/runs/*/checkpoints/*/checkpoint.json")}
+    begun = unfinished(then, "debug")
     result = train_again(settings, *HALF)
     assert (result.training_id, result.resumed_from_step, result.num_steps) == (begun, 2, 60)
     assert train_again(settings, *HALF, training_id=begun).already_finished
@@ -238,6 +245,31 @@ def test_a_dinov2_model_predicts_as_it_did(then: Path, settings: Settings) -> No
     found = mlflow.pyfunc.load_model("models:/dino/1").predict(recorded["images"])
     np.testing.assert_allclose(found["probabilities"], recorded["probabilities"], atol=1e-4)
     assert recorded["probabilities"].std() > 0.01
+
+
+@pytest.mark.parametrize("release", [SIXTH], indirect=True)
+def test_a_gwm_champion_predicts_as_it_did_and_segments(then: Path, settings: Settings) -> None:
+    recorded = np.load("gwm_answers.npz")
+    mlflow.set_tracking_uri(settings.tracking_uri)
+    found = mlflow.pyfunc.load_model("models:/gwm@champion").predict(recorded["images"])
+    np.testing.assert_allclose(found["probabilities"], recorded["probabilities"], atol=1e-4)
+    assert np.asarray(gwm.segment("footage/c/00002.jpg", model="models:/gwm@champion", out="again").masks).shape == (
+        1,
+        40,
+        64,
+    )
+
+
+@writes
+@pytest.mark.parametrize("release", [SIXTH], indirect=True)
+def test_an_unfinished_default_training_continues_although_its_teacher_has_changed(
+    then: Path, settings: Settings
+) -> None:
+    begun = unfinished(then, "gwm")
+    experiment = load_experiment("gwm", EXPERIMENTS, settings_of((*DEFAULT, *DEFAULT_HALF)))
+    label_datasets(experiment, [open_dataset("keyframe_dataset").pin], settings)
+    result = train(experiment, "keyframe_dataset", None, settings)
+    assert (result.training_id, result.resumed_from_step, result.num_steps) == (begun, 2, 60)
 
 
 def test_scores_are_read(then: Path) -> None:

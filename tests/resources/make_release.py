@@ -7,7 +7,8 @@
 later release reads, or that are duplicates, are left out: previews, overlays and the checkpoints of finished runs.
 Releases without ``gwm review`` have no dataset masks, ``things`` model or corrected result in their samples, and
 those without ``--sam2`` have no ``realtime`` model, pseudo-labels or result by SAM 2. SAM 2 is downloaded, unless
-``GWM_WEIGHTS_DIR`` has it. Releases with ``gwm watch`` add its folder and a ``gwm_dinov2`` model.
+``GWM_WEIGHTS_DIR`` has it. Releases with ``gwm watch`` add its folder and a ``gwm_dinov2`` model. Those with
+``--keyframes`` add such a dataset with its caches, a ``gwm`` champion, and an unfinished training of that preset.
 """
 
 from __future__ import annotations
@@ -55,6 +56,13 @@ DINO = (
     *("--set", "method.image_size=[32,64]", "--set", "method.flow_size=[16,32]"),
     *("--set", "optimisation.num_steps=60", "--set", "optimisation.global_batch_size=4"),
 )
+DEFAULT = (
+    *("train", "--experiment", "gwm", "--dataset", "keyframe_dataset", "--set", "teacher.preset=no-features-quick"),
+    *("--set", "method.dino={features: vit.safetensors, channels: 64, blocks: [1], decoder: linear}"),
+    *("--set", "method.num_patches=40", "--set", "method.image_size=[40,64]", "--set", "method.flow_size=[20,32]"),
+    *("--set", "optimisation.global_batch_size=4", "--set", "optimisation.learning_rate=0.02"),
+)
+DEFAULT_HALF = (*HALF, "--set", "recording.checkpoint_every_steps=2")
 REGIONS = {
     "lines": {"entrance": [[0.5, 0.0], [0.5, 1.0]]},
     "zones": {"yard": [[0.6, 0.0], [1.0, 0.0], [1.0, 1.0], [0.6, 1.0]]},
@@ -68,6 +76,7 @@ CORRECTIONS = (
 LEFT_OUT = {
     *("davis", "broken", "pictures", "candidates", "candidates.json", "evaluation", "services", "prefect", "models"),
     *("overlay.mp4", "index.html", "preview.jpg", "mlflow.db"),
+    "weights",  # downloads
     "gwm_source.zip",  # a copy of the release's code, which is used only where gwm is not installed
 }
 
@@ -100,10 +109,12 @@ def write_footage() -> None:
     (PLACE / "broken" / "broken.mp4").write_bytes(b"no video")
 
 
-def kill_half_way() -> None:
+def kill_half_way(*arguments: str) -> None:
     """Begin a training and kill it after its first checkpoint."""
-    with subprocess.Popen(gwm(*TRAIN, *HALF), cwd=PLACE, start_new_session=True) as training:
-        while not (found := [*PLACE.glob("home/runs/*/checkpoints/*/checkpoint.json")]):
+    checkpoints = partial(PLACE.glob, "home/runs/*/checkpoints/*/checkpoint.json")
+    earlier = set(checkpoints())
+    with subprocess.Popen(gwm(*arguments), cwd=PLACE, start_new_session=True) as training:
+        while not (found := [*set(checkpoints()) - earlier]):
             assert training.poll() is None, "it ended by itself"
             time.sleep(0.01)
         os.killpg(training.pid, signal.SIGKILL)
@@ -201,6 +212,15 @@ def train_dino() -> None:
     run("segment", "footage/c", "--model", "models:/dino/1", "--out", "dino_masks")
 
 
+def train_default() -> None:
+    """Train the preset ``gwm`` on keyframes into a champion, record its predictions, and leave a training half done."""
+    run("ingest", "footage/camera", "--dataset", "keyframe_dataset", "--keyframes", "--estimator", "dis", "--gaps", "2")
+    run(*DEFAULT, "--register", "gwm")
+    run("promote", "models:/gwm/1", "--reason", "the first model")
+    keep_answers("models:/gwm@champion", "gwm_answers.npz")
+    kill_half_way(*DEFAULT, *DEFAULT_HALF)
+
+
 def watch_recordings() -> None:
     """Scan two recordings of a passing ball, draw regions on the page, scan again, and record what the page shows."""
     (PLACE / "recordings").mkdir(exist_ok=True)
@@ -246,7 +266,7 @@ def main(archive: Path) -> None:
     os.environ |= {"GWM_DEVICE": "cpu", "GWM_RAY_CPUS": "1", "GWM_FEATURES": "none"}
     write_footage()
     run("ingest", "davis", "broken", "--dataset", "dataset", "--gaps", "1,-1")
-    kill_half_way()
+    kill_half_way(*TRAIN, *HALF)
     offered = run("train", "--help")
     choice = ("--checkpoint", "stability") if "--checkpoint" in offered else ()
     run(*TRAIN, *choice, "--register", "birds")
@@ -276,6 +296,8 @@ def main(archive: Path) -> None:
     if "watch" in run("--help"):
         train_dino()
         watch_recordings()
+    if "--keyframes" in run("ingest", "--help"):
+        train_default()
     pack(archive)
 
 
