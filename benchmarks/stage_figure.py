@@ -46,7 +46,7 @@ def main(video: str, frame: int) -> None:
         "self-training": heat(cues[1].masks[key]),
         "propagation (next frame)": heat(propagate_keyframes(logit_mean(cues), indices, flow)[frame + 1]),
         "fusion": heat(chunk.segments.group(frame)),
-        "instance tracking": objects_overlay(image, tracks, numbered=True),
+        "tracking": objects_overlay(image, tracks, numbered=True),
         "mask refinement": objects_overlay(image, final.ids, numbered=True),
     }
     sheet = Image.new("RGB", (3 * TILE[0] + 8, 3 * (TILE[1] + 28)), "white")

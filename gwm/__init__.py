@@ -98,7 +98,7 @@ def segment(
             iterator of such images.
         out: Local folder in which the clip gets a subfolder. A finished result with the same footage and options is
             reused. None uses a temporary folder, which is removed once the clip and its masks are no longer referenced.
-        model: ``"realtime"``, the bundled model for static cameras, or a trained model: ``models:/NAME@alias``,
+        model: ``"realtime"``, the bundled real-time model, or a trained model: ``models:/NAME@alias``,
             ``models:/NAME/3``, ``runs:/ID`` or a folder. None uses the default pipeline.
         quick: Use the faster preset, which gives coarser masks.
         resting: Also segment stationary objects, such as people and animals that do not move.

@@ -139,7 +139,7 @@ class Predictor:
 
     @entry_point()
     def stream(self, fps: float = 25.0, *, min_size: float | None = None) -> Stream:
-        """Return a new `Stream` for the live frames of one static camera. Only a ``realtime`` model can stream.
+        """Return a new `Stream` for the live frames of one camera. Only a ``realtime`` model can stream.
 
         Args:
             fps: The camera's usual frame rate.

@@ -38,7 +38,7 @@ class Prediction:
 
 
 class Stream:
-    """Segments and tracks the frames of one static camera as they arrive. Create it with `Predictor.stream`.
+    """Segments and tracks the frames of one camera as they arrive. Create it with `Predictor.stream`.
 
     ```python
     stream = gwm.Predictor.from_pretrained("realtime").stream(fps=25)
@@ -56,13 +56,13 @@ class Stream:
 
     @property
     def is_camera_moving(self) -> bool:
-        """Whether the camera has left its position within the last second, which makes the masks unreliable."""
+        """Whether the camera has left its position within the last second."""
         return self._segmenter.is_camera_moving
 
     def update(self, frame: ArrayLike | Image, timestamp: float | None = None) -> Prediction:
         """Return the objects in the next frame, without delay. The first frame has none.
 
-        The first time that the camera moves, a warning goes to the logger ``gwm``.
+        The first time that the background model cannot follow a moving camera, a warning goes to the logger ``gwm``.
 
         Args:
             frame: One RGB frame, in any form that `segment` takes, of the size of the first. It is not kept.
@@ -76,11 +76,11 @@ class Stream:
 
         found = self._segmenter.update(frame, as_numbers(timestamp=timestamp).get("timestamp"))
         index = self._segmenter.num_frames - 1
-        if self.is_camera_moving and not self._has_warned:
+        if self._segmenter.is_unreliable and not self._has_warned:
             self._has_warned = True
             logger.warning(
-                "the camera moves in frame %d, so the masks are unreliable until it is static again; for recordings "
-                "of a moving camera, the default pipeline is the better choice",
+                "the camera moves in frame %d too fast or too close to the scenery to be followed, so the masks are "
+                "unreliable; for recordings of such a camera, the default pipeline is the better choice",
                 index,
             )
         return Prediction(index=index, **found._asdict())

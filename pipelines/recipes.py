@@ -17,6 +17,7 @@ from pathlib import Path
 from typing import Any
 
 from model.errors import GwmError
+from model.weights import sha256_of
 from pipelines.runtime import EXPERIMENTS, load_settings, prepare_environment
 from tasks.distillation import label_datasets
 from tasks.errors import InputError
@@ -33,6 +34,7 @@ from tasks.storage import location, prove_writable
 from tasks.training import TrainingResult, pin_dataset, plan_training, train
 from tasks.weights import (
     CLICK_NETWORK,
+    FOLLOWING_NETWORK,
     FOREGROUND_NETWORK,
     GWM_MODEL,
     INSTANCE_NETWORK,
@@ -52,18 +54,32 @@ _BUNDLED = {
         CLICK_NETWORK,
         MASK_REFINER,
         FOREGROUND_NETWORK,
+        FOLLOWING_NETWORK,
         INSTANCE_NETWORK,
     )
 }
+_RESUMABLE = (FOREGROUND_NETWORK.stem, FOLLOWING_NETWORK.stem, INSTANCE_NETWORK.stem)
 _FORMER_NAME = "change_network"  # of what foreground_network has replaced
 _SHORT_CLIPS, _SHORT_STEPS, _SHORT_COMPOSITES = 4, 40, 20
 _THINGS_STEPS, _THINGS_FRAMES = 400, 490  # a head that saw two frames of each clip missed swimming birds
 
 
 def run_recipe(
-    name: str, out: Path, footage: Path | None, manifest: Path | None, *, short: bool, flow_weights: str | None = None
+    name: str,
+    out: Path,
+    footage: Path | None,
+    manifest: Path | None,
+    *,
+    short: bool,
+    flow_weights: str | None = None,
+    start: Path | None = None,
 ) -> dict[str, Any]:
-    """Train the checkpoint ``name`` into the folder ``out`` and return its metrics."""
+    """Train the checkpoint ``name`` into the folder ``out`` and return its metrics. ``start`` has initial weights."""
+    if start and not (start.is_file() and name in _RESUMABLE):
+        raise InputError(f"--start {start} for {name}: expected a weights file of one of {', '.join(_RESUMABLE)}")
+    follows = name == FOLLOWING_NETWORK.stem
+    start = start or (FOREGROUND_NETWORK if follows else None)
+    run = f"{name}-{sha256_of(start)[:12]}" if start else name
     target, settings = out / _BUNDLED[name].name, load_settings()
     recipe: dict[str, Any] = {"recipe": name, "short": short, "code_version": code_version()}
     prove_writable(location(str(out)))
@@ -71,7 +87,7 @@ def run_recipe(
         stages, preset = SHORT_STAGES if short else STAGES, load_experiment("motion", EXPERIMENTS)
         results = train_motion_model(preset, stages, location(str(target)), settings)
         return _record(target, {**recipe, "stages": [asdict(stage) for stage in stages]}, results)
-    own = _BUNDLED[name].with_suffix(".csv")
+    own = (FOREGROUND_NETWORK if follows else _BUNDLED[name]).with_suffix(".csv")
     manifest = manifest or (own if own.exists() else THINGS_MODEL / "CREDITS.csv")
     if footage is None:
         raise InputError(f"{name} is trained on footage: give the folder of the clips in {manifest} with --footage")
@@ -87,12 +103,13 @@ def run_recipe(
         frames = [instance_network.labelled_frames(file, work / "foreground") for file in files]
         labelled = list(zip(map(uses.__getitem__, clips), frames, strict=True))
         return instance_network.train_instance_network(
-            labelled, target, work / f"{name}-{num_steps}.pt", recipe, num_steps
+            labelled, target, work / f"{run}-{num_steps}.pt", recipe, num_steps, start
         )
-    if name == FOREGROUND_NETWORK.stem:
+    if follows or name == FOREGROUND_NETWORK.stem:
         uses, num_steps = uses_of_clips(manifest), _SHORT_STEPS if short else NUM_STEPS
         material = read_material(dict(zip(files, map(uses.__getitem__, clips), strict=True)), work / "labels")
-        return train_foreground_network(material, target, work / f"{name}-{num_steps}.pt", recipe, num_steps)
+        checkpoint = work / f"{run}-{num_steps}.pt"
+        return train_foreground_network(material, target, checkpoint, recipe, num_steps, start, follows=follows)
     things = load_things_model()  # fails early if DINOv2 is not available
     recipe["features_sha256"] = things.config.features_sha256
     if name == THINGS_MODEL.name:
@@ -146,6 +163,7 @@ def main(arguments: list[str] | None = None) -> None:
     parser.add_argument("--manifest", type=Path, help="CSV of your own clips: file, sha256")
     parser.add_argument("--short", action="store_true", help="smoke test on little data; the result is not usable")
     parser.add_argument("--flow-weights", help="file of RAFT small for gwm_model; by default it is downloaded")
+    parser.add_argument("--start", type=Path, help=f"initial weights for {', '.join(_RESUMABLE)}")
     options = parser.parse_args(arguments)
     if options.name == _FORMER_NAME:
         options.name = FOREGROUND_NETWORK.stem
@@ -161,6 +179,7 @@ def main(arguments: list[str] | None = None) -> None:
             options.manifest,
             short=options.short,
             flow_weights=options.flow_weights,
+            start=options.start,
         )
     except GwmError as error:
         parser.exit(1, f"error: {error}\n")

@@ -113,7 +113,9 @@ def test_bad_input_is_refused_and_the_stream_goes_on(predictor: gwm.Predictor) -
 
 
 @pytest.mark.slow
-def test_a_moving_camera_and_stills_get_advice(predictor: gwm.Predictor, caplog: pytest.LogCaptureFixture) -> None:
+def test_a_camera_that_cannot_be_followed_and_stills_get_advice(
+    predictor: gwm.Predictor, caplog: pytest.LogCaptureFixture
+) -> None:
     def warnings(frames: np.ndarray) -> str:
         caplog.clear()
         with caplog.at_level(logging.WARNING, "gwm"):
@@ -121,6 +123,11 @@ def test_a_moving_camera_and_stills_get_advice(predictor: gwm.Predictor, caplog:
         return caplog.text
 
     pan = np.stack([GROUND[:, left : left + 112] for left in range(0, 48, 3)])
+    assert "the camera moves" not in warnings(pan)
+    for index, frame in enumerate(pan):  # parallax: four bands at different depths
+        for band, speed in enumerate((1, 5, 2, 4)):
+            rows = slice(16 * band, 16 * band + 16)
+            frame[rows] = np.roll(GROUND[rows], -speed * index, 1)[:, :112]
     assert "the camera moves" in warnings(pan)
     assert "without --model" in warnings(FRAMES[8:9])
     assert "burst of stills" in warnings(FRAMES[8:11])

@@ -132,12 +132,22 @@ class Things(Method):
     @torch.no_grad()
     def segment(self, images: Num[Tensor, "b 3 H W"], flow: Num[Tensor, "b 2 Hf Wf"] | None = None) -> Segmentation:
         """Return the background (segment 0) and the objectness (segment 1); ``flow`` is ignored."""
-        features = self._features(images, self.config.segment_cells or self.config.num_cells)
+        return self.segment_patches(images, self.config.segment_cells or self.config.num_cells)
+
+    @torch.no_grad()
+    def segment_patches(self, images: Num[Tensor, "b 3 H W"], num_cells: int) -> Segmentation:
+        """Like ``segment``, with about this many patches."""
+        features = self._features(images, num_cells)
         return Segmentation(probabilities=self._masks(features), features=features)
 
-    def grid(self, height: int, width: int) -> tuple[int, int]:
-        """Return the rows and columns of patches that ``segment`` spends on an image."""
-        return self._backbone[0].grid(height, width, self.config.segment_cells or self.config.num_cells)
+    def grid(self, height: int, width: int, num_cells: int | None = None) -> tuple[int, int]:
+        """Return the rows and columns of patches that ``segment`` or ``segment_patches`` spends on an image."""
+        return self._backbone[0].grid(height, width, num_cells or self.config.segment_cells or self.config.num_cells)
+
+    @property
+    def backbone(self) -> PatchFeatures:
+        """The attached backbone, which another head may share."""
+        return self._backbone[0]
 
     def reads_tokens_of(self, other: DinoConfig) -> bool:
         """Return whether the deepest tokens of another model are the features of this head."""

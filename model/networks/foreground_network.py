@@ -1,4 +1,4 @@
-"""The network that segments a frame of a static camera against a running background model."""
+"""The network that segments a frame against a running background model."""
 
 from __future__ import annotations
 

@@ -18,8 +18,8 @@ from model.video.realtime import Realtime
 from model.video.refinement import CrfRefinement, LearnedRefinement
 from model.video.stream import Stream, StreamConfig, StreamFrame
 from model.video.tracking._tracker import Tracker, TrackerConfig
+from model.video.tracking.appearance import InstanceEmbedding
 from model.video.tracking.identities import ChunkTracks, RemovedTracks, TrackFilter
-from model.video.tracking.instances import InstanceEmbedding
 from model.video.tracking.sam2 import Sam2Tracking
 
 __all__ = [

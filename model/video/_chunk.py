@@ -5,10 +5,12 @@ from __future__ import annotations
 from abc import ABC, abstractmethod
 from collections.abc import Callable, Container, Iterable, Mapping, Sequence
 from dataclasses import dataclass, field
-from typing import ClassVar
+from typing import ClassVar, NamedTuple
 
+import numpy as np
 import torch
-from torch import nn
+from jaxtyping import Bool, Float
+from torch import Tensor, nn
 
 from model.foreground import ClipEvidence, Grouping, SegmentRoles
 from model.masks import Image
@@ -35,6 +37,13 @@ OnProgress = Callable[[float], None]
 """Receives the finished fraction of some work."""
 
 
+class Reference(NamedTuple):
+    """The patches of a keyframe, by which its moving objects are recognised while they pause."""
+
+    features: Float[Tensor, "c n"]
+    is_moving: Bool[np.ndarray, " n"]
+
+
 @dataclass(frozen=True, kw_only=True, eq=False)
 class Networks:
     """The trained parts of a predictor. A pipeline takes the ones that it needs."""
@@ -46,22 +55,30 @@ class Networks:
     objectness: Callable[[], Things] | None = None
     """Returns DINOv2 with its objectness head. It is a function so that the weights can load in the background."""
     cue: Method | None = None
-    """A model of the default training, on ``device``; only the pipeline ``Guided`` needs it."""
+    """A model of the default training, on ``device``, which takes the place of the bundled head."""
     bundled_cue: Callable[[], Method | None] | None = None
     """Loads the bundled head of the default training, unless ``objectness`` has another backbone."""
     instance_embedding: nn.Module | None = None
-    """An ``InstanceEmbedding``. With None, objects are separated by position and motion alone."""
+    """An ``InstanceEmbedding``. With None, the subjects of two shots are matched by position alone."""
     foreground: ForegroundNetwork | None = None
     """Folded, on ``device``: the bundled one, or a student's own. With None, there is no background subtraction."""
+    following: ForegroundNetwork | None = None
+    """Takes the place of ``foreground`` while the plate follows a moving camera."""
     instances: InstanceNetwork | None = None
-    """Likewise. With None, each connected component before a static camera is detected as one object."""
+    """Folded, on ``device``. With None, each connected component is detected as one object."""
     refiner: nn.Module | None = None
     """A ``MaskRefiner`` on ``device``. With None, a dense CRF refines the masks instead."""
     sam2: Sam2 | None = None
     """On ``device``; only a preset with ``Sam2Tracking`` needs it."""
     roles: SegmentRoles | None = None
     """Which segments of ``segmenter`` were usually the foreground during training, if that is known."""
+    references: Sequence[Reference] = ()
+    """``ChunkResult.references`` of the shot's previous chunk."""
     device: torch.device = field(default_factory=lambda: torch.device("cpu"))
+
+    def head(self) -> Method | None:
+        """Return the head of the default training: the user's, or else the bundled one."""
+        return self.cue or (self.bundled_cue() if self.bundled_cue else None)
 
     @property
     def fixed_foreground(self) -> tuple[int, ...]:
@@ -134,6 +151,8 @@ class ChunkResult:
     """Tells the user why the result may be wrong, and what to try."""
     flagged_frames: Mapping[str, int] = field(default_factory=dict)
     """Further warnings, each with the number of frames that it concerns. A clip gets those that concern much of it."""
+    references: Sequence[Reference] = ()
+    """What the next chunk of the shot needs to recognise these objects if they never move in it."""
 
 
 SegmentChunk = Callable[[Iterable[Image], float, Networks, Observer], ChunkResult]

@@ -2,26 +2,30 @@
 
 from __future__ import annotations
 
-from collections.abc import Container, Iterable, Sequence
-from dataclasses import dataclass, field, replace
+from collections.abc import Iterable
+from dataclasses import InitVar, dataclass, field, replace
 
+import torch
 from jaxtyping import Float
 from torch import Tensor
 
 from model.masks import Image
+from model.masks.soft import resize_mask
 from model.video._chunk import Chunk, ChunkResult, Networks, Observer, OnProgress, Pipeline
 from model.video._flow import ChunkFlow
+from model.video._former import WithFormerSettings
 from model.video._spool import FrameSpool, ProbabilitySpool
 from model.video.camera import CameraEstimation, CameraMotion
 from model.video.cues.change import BackgroundSubtraction, Change
 from model.video.cues.motion import Motion, MotionSegmentation
 from model.video.cues.objectness import Keyframes
+from model.video.tracking.appearance import with_appearance
 from model.video.tracking.instances import InstanceTracking
 from model.video.tracking.multi_object import MultiObjectTracking
 
 
 @dataclass(frozen=True, kw_only=True)
-class FromMotion(Pipeline):
+class FromMotion(Pipeline, WithFormerSettings):
     """Stores a chunk and segments its motion; after the other cues, subtracts the background and tracks."""
 
     camera: CameraEstimation | None = field(default_factory=CameraEstimation)
@@ -29,13 +33,13 @@ class FromMotion(Pipeline):
     motion: MotionSegmentation = field(default_factory=MotionSegmentation)
     """Finds what moves independently of the camera."""
     change: BackgroundSubtraction = field(default_factory=BackgroundSubtraction)
-    """Compares the frames of a static camera with the empty scene."""
+    """Compares the frames with the empty scene."""
     subtracts_background: bool = True
     """Whether it does. The masks of a user's motion network are left as they are."""
     static_tracking: MultiObjectTracking = field(default_factory=MultiObjectTracking)
-    """Tracks the many objects that pass a static camera."""
-    tracking: InstanceTracking = field(default_factory=InstanceTracking)
-    """Tracks the few objects that a camera follows."""
+    """Assigns the ids, whether the camera is static or not."""
+    tracking: InitVar[InstanceTracking] = InstanceTracking()  # noqa: RUF009
+    """Deprecated, and without effect."""
 
     @property
     def max_side_px(self) -> int:
@@ -61,47 +65,36 @@ class FromMotion(Pipeline):
         applies = chunk.camera.is_static and self.subtracts_background and len(chunk) > 2
         return self.change.find(chunk, networks.foreground) if applies and networks.foreground else None
 
-    def _finish(
+    def _sharpen(
         self,
         chunk: Chunk,
         foreground: Float[Tensor, "t h w"],
-        change: Change | None,
-        keyframes: Keyframes | None,
+        first: Change | None,
         networks: Networks,
         on_progress: OnProgress,
-    ) -> ChunkResult:
-        """Sharpen the foreground of a static camera by background subtraction, and assign ids."""
-        if change and networks.foreground:
-            change = self.change.complete(chunk, change, foreground, networks.foreground, on_progress)
-            if change.sharp_frames:
-                return self._finish_static(chunk, change, list(foreground), keyframes, networks)
-        masks = self._correct(chunk, ProbabilitySpool(foreground), (), keyframes, networks)
-        tracks = self.tracking.track(masks.groups(), chunk.flow, keyframes, networks)
-        return ChunkResult(segments=masks, tracks=tracks, is_stills=chunk.is_stills)
+    ) -> Change:
+        """Return the foreground at the size of the camera's images, by background subtraction where that applies."""
+        if first and networks.foreground:
+            return self.change.complete(chunk, first, foreground, networks.foreground, on_progress).registered()
+        size = chunk.camera.stretches[0].images[0].shape[:2]
+        masks = ProbabilitySpool(resize_mask(mask, size) for mask in foreground)
+        return Change(camera=chunk.camera, masks=masks).registered()
 
-    def _finish_static(
-        self, chunk: Chunk, change: Change, prior: Sequence[Tensor], keyframes: Keyframes | None, networks: Networks
+    def _track(
+        self, chunk: Chunk, found: Change, prior: Iterable[Tensor], keyframes: Keyframes | None, networks: Networks
     ) -> ChunkResult:
-        return self._track_static(chunk, change, prior, networks)
-
-    def _track_static(self, chunk: Chunk, change: Change, prior: Sequence[Tensor], networks: Networks) -> ChunkResult:
-        tracks = self.static_tracking.track(change.masks, change.camera, chunk.frame_rate, networks.instances)
-        tracks = self.static_tracking.without_scenery(tracks, prior, chunk.frame_rate)
+        """Assign the ids. ``prior`` has the other cues' masks, by which background subtraction's scenery is removed."""
+        sharp = found.sharp_frames
+        tracks = self.static_tracking.track(found.masks, found.camera, chunk.frame_rate, networks.instances)
+        if sharp:
+            known = (mask if frame in sharp else torch.ones(1, 1) for frame, mask in enumerate(prior))
+            tracks = self.static_tracking.without_scenery(tracks, list(known), chunk.frame_rate)
+        else:
+            tracks = with_appearance(replace(tracks, is_exact=False), keyframes, networks.instance_embedding)
         return ChunkResult(
-            segments=change.masks,
-            tracks=replace(tracks, zoom=change.camera.num_pixels / chunk.camera.num_pixels),
-            sharp_frames=change.sharp_frames,
-            has_static_camera=True,
+            segments=found.masks,
+            tracks=replace(tracks, zoom=found.camera.num_pixels / chunk.camera.num_pixels),
+            sharp_frames=sharp,
+            has_static_camera=bool(sharp),
             is_stills=chunk.is_stills,
         )
-
-    def _correct(
-        self,
-        chunk: Chunk,
-        masks: ProbabilitySpool,
-        sharp: Container[int],
-        keyframes: Keyframes | None,
-        networks: Networks,
-    ) -> ProbabilitySpool:
-        """Return the masks that are tracked. A subclass applies a further cue here."""
-        return masks

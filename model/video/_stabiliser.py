@@ -21,10 +21,12 @@ class Stabiliser:
     Attributes:
         reference: the empty scene.
         transform: to the last frame.
+        is_lost: whether too little of that frame supported a transform.
     """
 
     def __init__(self, reference: Image, camera: CameraEstimation) -> None:
         self._camera, self.transform = camera, IDENTITY
+        self.is_lost = False
         self.set_reference(reference)
 
     def set_reference(self, reference: Image) -> None:
@@ -44,10 +46,12 @@ class Stabiliser:
         moved = np.abs(image[self._edges][:, 1] - self._levels) > _STILL_PX * self._slopes + 2
         if 4 * np.count_nonzero(moved) < moved.size:  # the strongest edges are in place, so no point needs tracking
             self.transform = IDENTITY
+            self.is_lost = False
             return self.transform
         self._register = self._register or registration_to(self.reference)
         transform, support = self._register(image)
         is_displaced = displacement_px(transform, image.shape) > self._camera.max_drift * image.shape[1]
-        if support >= (self._camera.min_displaced_support if is_displaced else self._camera.min_support):
+        self.is_lost = support < (self._camera.min_displaced_support if is_displaced else self._camera.min_support)
+        if not self.is_lost:
             self.transform = transform
         return self.transform

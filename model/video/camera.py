@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Iterator, Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from functools import cached_property
 from itertools import groupby, pairwise
 
@@ -11,8 +11,10 @@ import cv2
 import numpy as np
 from jaxtyping import Float
 
-from model.masks import Image
+from model.masks import Image, Mask
+from model.video._batching import in_parallel
 from model.video.background import IDENTITY, evenly_spaced, is_featureless, warp_affine
+from model.video.registration import CameraStep, Shift, grid_corners, register, track_points
 
 Transform = Float[np.ndarray, "2 3"]
 """A similarity transform between the pixel coordinates of two frames."""
@@ -32,6 +34,8 @@ class Stretch:
     """Those frames, at the resolution of the estimate."""
     samples: dict[int, Transform] | None = None
     """With a static camera, the transform from the first image to some others, by position; they include the last."""
+    steps: Sequence[CameraStep] = ()
+    """With a moving camera, its motion from each image to the next, once ``CameraMotion.registered`` has found it."""
 
     @property
     def is_static(self) -> bool:
@@ -84,13 +88,22 @@ class CameraMotion:
         images = [whole.images[frame] for frame in frames]
         return CameraMotion((Stretch(frames=range(len(frames)), images=images, samples=samples),))
 
-    def shifts(self) -> Iterator[Float[np.ndarray, " 2"]]:
-        """Yield for each frame how far the camera has displaced the image's centre since the previous one, (x, y)."""
+    def registered(self, objects_at: Callable[[int], Mask]) -> CameraMotion:
+        """Return the estimate with the steps of its moving stretches, given the known objects of each frame."""
+
+        def with_steps(stretch: Stretch) -> Stretch:
+            pairs = zip(pairwise(stretch.images), map(objects_at, stretch.frames), strict=False)
+            return replace(stretch, steps=list(in_parallel(lambda each: register(*each[0], each[1]), pairs)))
+
+        return CameraMotion(tuple(each if each.is_static else with_steps(each) for each in self.stretches))
+
+    def shifts(self) -> Iterator[Shift]:
+        """Yield for each frame how the camera has displaced the image since the previous one."""
         for stretch in self.stretches:
             rows, columns = stretch.images[0].shape[:2]
             centre = np.array([columns / 2, rows / 2, 1])
             yield np.zeros(2)
-            yield from ((relative(*pair) - IDENTITY) @ centre for pair in pairwise(stretch.transforms))
+            yield from stretch.steps or ((relative(*pair) - IDENTITY) @ centre for pair in pairwise(stretch.transforms))
 
 
 @dataclass(frozen=True, kw_only=True)
@@ -107,7 +120,7 @@ class CameraEstimation:
     """The same for a frame that is displaced, which could also be an object that the camera follows."""
     min_seconds: float = 1.0
     """Minimum duration of a static stretch, and the time for which something may block the view within one."""
-    min_static_fraction: float = 0.25
+    min_static_fraction: float = 0.5
     """A camera that is static in less of the chunk, such as a hand that pauses, counts as moving throughout."""
 
     def estimate(self, images: Sequence[Image], frame_rate: float) -> CameraMotion:
@@ -183,19 +196,16 @@ def registration_to(reference: Image) -> Callable[[Image], tuple[Transform, floa
     """Return a function that gives the transform to an image, and the fraction of the frame that follows it.
 
     One corner per grid cell is tracked by pyramidal Lucas-Kanade, with a forward-backward check, and RANSAC fits the
-    transform. The strongest corners of the whole frame would all lie on waves or on an object with high contrast.
+    transform.
     """
     grey = cv2.cvtColor(reference, cv2.COLOR_RGB2GRAY)
-    points = _grid_corners(grey)
+    points = grid_corners(grey, _NUM_POINTS)
 
     def register(image: Image) -> tuple[Transform, float]:
         target = cv2.cvtColor(image, cv2.COLOR_RGB2GRAY)
-        moved, is_found, _ = cv2.calcOpticalFlowPyrLK(grey, target, points, points.copy(), winSize=(15, 15))
-        back, has_returned, _ = cv2.calcOpticalFlowPyrLK(target, grey, moved, moved.copy(), winSize=(15, 15))
-        is_tracked = ((is_found & has_returned)[:, 0] > 0) & (np.linalg.norm(back - points, axis=1) < _INLIER_PX / 2)
-        transform, count = None, np.count_nonzero(is_tracked)
-        if count > 2:
-            pairs = points[is_tracked], moved[is_tracked]
+        pairs = track_points(grey, target, points)
+        transform = None
+        if (count := len(pairs[0])) > 2:
             transform, inliers = cv2.estimateAffinePartial2D(*pairs, ransacReprojThreshold=_INLIER_PX)
         if transform is None or 3 * inliers.sum() < count:  # such as a car's bonnet before the passing street
             return IDENTITY, 0.0
@@ -209,16 +219,6 @@ def registration_to(reference: Image) -> Callable[[Image], tuple[Transform, floa
 
 def _median_difference(first: np.ndarray, second: np.ndarray) -> float:
     return float(np.median(cv2.absdiff(first, second)[::4, ::4])) + 0.5  # rounding hides differences below one level
-
-
-def _grid_corners(grey: np.ndarray) -> Float[np.ndarray, "n 2"]:
-    """Return column and row of the pixel with the highest Shi-Tomasi score in each cell of a grid."""
-    side = max(1, min(*grey.shape, round((grey.size / _NUM_POINTS) ** 0.5)))
-    rows, columns = (length // side for length in grey.shape)
-    scores = cv2.cornerMinEigenVal(grey, 5)[: rows * side, : columns * side].reshape(rows, side, columns, side)
-    y, x = np.divmod(scores.swapaxes(1, 2).reshape(rows, columns, -1).argmax(2), side)
-    corners = np.stack([x + side * np.arange(columns), y + side * np.arange(rows)[:, None]], -1)
-    return corners.reshape(-1, 2).astype(np.float32)
 
 
 def _chained(images: Sequence[Image]) -> list[Transform]:

@@ -1,9 +1,9 @@
-"""Causal foreground detection for a static or shaking camera: a running plate, and one network pass per frame."""
+"""Causal foreground detection: a running plate that follows the camera, and one network pass per frame."""
 
 from __future__ import annotations
 
 from collections.abc import Iterable
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 
 import cv2
 import numpy as np
@@ -12,14 +12,15 @@ from jaxtyping import Bool, Float
 
 from model.masks import Image, resize_fast, resize_linear
 from model.networks.foreground_network import CELL_PX, SIZE_MULTIPLE, ForegroundNetwork
-from model.video._stabiliser import Stabiliser
+from model.video._follower import CameraFollower
 from model.video.background import IDENTITY, Background, warp_affine
-from model.video.camera import CameraEstimation, Transform, displacement_px, relative
+from model.video.camera import CameraEstimation, relative
 from model.video.plate import RunningPlate, Window
+from model.video.registration import CameraStep, Shift
 
 _MARGIN_TILES = np.ones((5, 5), np.uint8)  # the context that the network gets around a change
 _SETTLED_FRAMES = 60  # the weight of a plate that no longer needs every frame, such as that of a whole clip
-_CREEP_SECONDS = 4.0  # a small drift that takes longer is a mount that settles, not a moving camera
+_MAX_FOLLOWED_ERROR_PX = 0.75
 _SAMPLE_SECONDS = 0.05  # the time that is assumed between the samples of a whole clip
 _WINDOW_STEP_PX = 64  # few distinct sizes, because the convolution library prepares its kernels for each
 _PASS_OVERHEAD_PX = 10_000  # a network pass takes as long as this many more pixels
@@ -30,10 +31,11 @@ class Detection:
     """The foreground of one frame, at the working resolution."""
 
     probability: Float[np.ndarray, "H W"]
-    shift_px: Float[np.ndarray, " 2"]
-    """How far the camera has displaced the image since the last frame, in columns and rows."""
+    shift_px: Shift
     is_camera_moving: bool = False
-    """Whether the camera has recently left its position, so that the plate is unreliable."""
+    """Whether the camera has recently left its position."""
+    is_unreliable: bool = False
+    """Whether the plate cannot follow it, because of parallax or because the frames have too little in common."""
 
 
 @dataclass(frozen=True, kw_only=True)
@@ -70,6 +72,7 @@ class ForegroundDetector:
         settings: the thresholds.
         camera: how far the camera may shake.
         search_seconds: see ``StreamConfig``; with 0, every frame is searched.
+        following: takes the place of ``network`` while the camera moves.
     """
 
     def __init__(
@@ -78,23 +81,33 @@ class ForegroundDetector:
         settings: ForegroundDetection,
         camera: CameraEstimation,
         search_seconds: float = 0.0,
+        following: ForegroundNetwork | None = None,
     ) -> None:
         self.network, self._settings, self._camera, self._search_seconds = network, settings, camera, search_seconds
+        self._following = following
         self._plate: RunningPlate | None = None
-        self._seconds_in_place, self._drift_seconds = float("inf"), 0.0
 
-    def update(self, image: Image, seconds: float, prior: Float[np.ndarray, "H W"] | None = None) -> Detection:
+    def update(
+        self,
+        image: Image,
+        seconds: float,
+        prior: Float[np.ndarray, "H W"] | None = None,
+        step: CameraStep | None = None,
+    ) -> Detection:
         """Segment the next frame, which has the working size and was taken ``seconds`` after the last one.
 
-        The first frame has no foreground. ``prior`` is the foreground according to other cues.
+        The first frame has no foreground. ``prior`` is the foreground according to other cues, and ``step`` the
+        motion of a moving camera since the last frame, if that is known.
         """
         if self._plate is None or self._plate.weight.shape != image.shape[:2]:
             return self._start(image, seconds)
-        plate, (transform, shift) = self._plate, self._follow_camera(self._plate, image, seconds)
+        plate = self._plate
+        transform, shift = self._follower.align(image, seconds, step)
         back = relative(transform, IDENTITY)
-        plate.observe(warp_affine(image, back, self._stabiliser.reference))
+        plate.observe(warp_affine(image, back, self._follower.stabiliser.reference))
         if plate.is_unrelated:  # a cut, or the switch to infrared
-            return self._start(image, seconds)
+            was_moving = self._follower.is_moving
+            return replace(self._start(image, seconds), is_camera_moving=was_moving, is_unreliable=was_moving)
         prior = None if prior is None else warp_affine(prior, back)
         probability, stale = self._run_network(plate, prior, self._tiles(plate, prior, seconds))
         plate.update(probability, stale, seconds)
@@ -102,7 +115,8 @@ class ForegroundDetector:
         return Detection(
             probability=warp_affine(probability, transform),
             shift_px=shift,
-            is_camera_moving=self._seconds_in_place < self._camera.min_seconds,
+            is_camera_moving=self._follower.is_moving,
+            is_unreliable=(plate.error_px or 0.0) > _MAX_FOLLOWED_ERROR_PX,
         )
 
     def start_from(
@@ -120,48 +134,29 @@ class ForegroundDetector:
             plate.observe(image)
             plate.update(objects.astype(np.float32), np.zeros_like(plate.weight), _SAMPLE_SECONDS)
         plate.weight[:] = 1 + background.support * np.float32(_SETTLED_FRAMES / 255)
-        plate.resume_at(warp_affine(first, relative(self._stabiliser.update(first), IDENTITY), background.plate))
+        back = relative(self._follower.stabiliser.update(first), IDENTITY)
+        plate.resume_at(warp_affine(first, back, background.plate))
 
     def _start(self, image: Image, seconds: float) -> Detection:
-        self._plate, self._stabiliser = RunningPlate(image), Stabiliser(image, self._camera)
+        self._plate = RunningPlate(image)
+        self._follower = CameraFollower(self._plate, image, self._camera)
         nothing, self._covered_seconds = np.zeros((2, *image.shape[:2]), np.float32)
         self._plate.update(nothing, nothing, seconds)
-        self._mean_transform, self._unchecked_seconds, self._unsearched_seconds = IDENTITY, 0.0, 0.0
+        self._unchecked_seconds = self._unsearched_seconds = 0.0
         return Detection(probability=nothing, shift_px=np.zeros(2))
-
-    def _follow_camera(
-        self, plate: RunningPlate, image: Image, seconds: float
-    ) -> tuple[Transform, Float[np.ndarray, " 2"]]:
-        """Return the transform from the plate to the frame, and the frame's shift. The plate follows a pan."""
-        before, transform, camera = self._stabiliser.transform, self._stabiliser.update(image), self._camera
-        rows, columns = image.shape[:2]
-        shift = (transform - before) @ (columns / 2, rows / 2, 1)
-        self._mean_transform = self._mean_transform + min(0.3, seconds / camera.min_seconds) * (
-            transform - self._mean_transform
-        )
-        self._seconds_in_place += seconds
-        self._drift_seconds += seconds
-        has_drifted = displacement_px(self._mean_transform, image.shape) > 2 * camera.max_drift * columns
-        if has_drifted or displacement_px(transform, image.shape) > camera.max_shake * columns:
-            plate.move(transform, image)
-            self._covered_seconds = warp_affine(self._covered_seconds, transform)
-            is_far = displacement_px(transform, image.shape) > camera.max_shake / 2 * columns
-            if is_far or self._drift_seconds < _CREEP_SECONDS:
-                self._seconds_in_place = 0.0
-            self._stabiliser, self._drift_seconds = Stabiliser(plate.image(), camera), 0.0
-            self._mean_transform = transform = IDENTITY
-        return transform, shift
 
     def _maintain(self, plate: RunningPlate, seconds: float) -> None:
         """Once per second, absorb what has rested for too long, and renew the reference of the registration."""
         self._unchecked_seconds += seconds
-        if self._unchecked_seconds >= self._camera.min_seconds:
+        if self._follower.is_moving:
+            self._covered_seconds[:] = self._unchecked_seconds = 0.0
+        elif self._unchecked_seconds >= self._camera.min_seconds:
             self._covered_seconds = (self._covered_seconds + np.float32(self._unchecked_seconds)) * (
                 plate.probability > 0.5
             )
             if (is_parked := self._covered_seconds > self._settings.max_rest_seconds).any():
                 plate.absorb(is_parked)
-            self._stabiliser.set_reference(plate.image())
+            self._follower.stabiliser.set_reference(plate.image())
             self._unchecked_seconds = 0.0
 
     def _tiles(
@@ -169,7 +164,8 @@ class ForegroundDetector:
     ) -> Bool[np.ndarray, "rows columns"]:
         """Return where the network has to look. A young plate would absorb an object that is found a frame late."""
         self._unsearched_seconds += seconds
-        if self._unsearched_seconds < self._search_seconds and plate.num_frames > _SETTLED_FRAMES:
+        is_settled = plate.num_frames > _SETTLED_FRAMES and not self._follower.is_moving
+        if self._unsearched_seconds < self._search_seconds and is_settled:
             return plate.occupied_tiles()
         self._unsearched_seconds = 0.0
         return plate.changed_tiles(self._settings.min_change, prior)
@@ -179,10 +175,13 @@ class ForegroundDetector:
         self, plate: RunningPlate, prior: Float[np.ndarray, "H W"] | None, tiles: Bool[np.ndarray, "rows columns"]
     ) -> tuple[Float[np.ndarray, "H W"], Float[np.ndarray, "H W"]]:
         """Return the foreground and the ghosts. They are 0 where nothing has changed."""
-        size, device = plate.weight.shape, self.network.cell_head.weight.device
+        network = self._following if self._following and self._follower.is_moving else self.network
+        size, device = plate.weight.shape, network.cell_head.weight.device
         probability, stale = (np.zeros((size[0] // step, size[1] // step), np.float32) for step in (1, CELL_PX))
         for window in windows_around(tiles):
-            found = self.network(torch.from_numpy(plate.features(prior, window))[None].to(device))
+            found = network(
+                torch.from_numpy(plate.features(prior, window, network is self._following))[None].to(device)
+            )
             cells = tuple(slice(span.start // CELL_PX, span.stop // CELL_PX) for span in window)
             probability[window] = found.logits[0].sigmoid().cpu().numpy()
             stale[cells] = found.stale_logits[0].sigmoid().cpu().numpy()

@@ -6,8 +6,8 @@ the tracks of consecutive chunks, and refines the masks at full resolution.
 
 from __future__ import annotations
 
-from collections.abc import Container, Iterable, Sequence
-from dataclasses import dataclass, field, replace
+from collections.abc import Iterable, Iterator, Sequence
+from dataclasses import InitVar, dataclass, field, replace
 from itertools import chain, islice
 from typing import ClassVar
 
@@ -18,14 +18,26 @@ from torch import Tensor
 from model.errors import InputError
 from model.masks import Image
 from model.methods import Method
-from model.video._chunk import MAX_BURST_FRAMES, Chunk, ChunkResult, Networks, Observer, OnProgress, Pipeline, frames_in
-from model.video._flow import ChunkFlow, flow_fails
+from model.video._chunk import (
+    MAX_BURST_FRAMES,
+    Chunk,
+    ChunkResult,
+    Networks,
+    Observer,
+    OnProgress,
+    Pipeline,
+    Reference,
+    SegmentChunk,
+)
+from model.video._flow import flow_fails
+from model.video._former import WithFormerSettings
 from model.video._from_motion import FromMotion
-from model.video._spool import ProbabilitySpool
+from model.video._spool import FrameSpool, ProbabilitySpool
 from model.video.background import evenly_spaced
 from model.video.camera import CameraEstimation
 from model.video.cues.change import Change, confirmed_motion
 from model.video.cues.colour import ColourSelfTraining
+from model.video.cues.correspondence import PausedObjects, remembered
 from model.video.cues.fusion import Fusion
 from model.video.cues.motion import Motion
 from model.video.cues.objectness import Keyframes, ObjectnessPrior
@@ -33,8 +45,11 @@ from model.video.cues.pauses import PauseFilling
 from model.video.cues.seeds import Seeds, WeakMotion, agreeing, changed_objects, stationary_objects
 from model.video.cues.segments import ImageSegmentation
 from model.video.cues.self_training import SelfTraining
+from model.video.cues.small_objects import SmallObjects, with_small_objects
 from model.video.cues.trained import TrainedCue, segment_image
+from model.video.foreground import ForegroundDetection
 from model.video.tracking.instances import InstanceTracking
+from model.video.tracking.multi_object import MultiObjectTracking
 
 
 @dataclass(frozen=True, kw_only=True)
@@ -51,27 +66,76 @@ class Default(FromMotion):
     """Learns what the moving objects of this chunk look like."""
     fusion: Fusion = field(default_factory=Fusion)
     """Combines motion and appearance."""
+    small_objects: SmallObjects | None = field(default_factory=SmallObjects)
+    """Adds what only background subtraction resolves, while the camera moves."""
+    paused_objects: PausedObjects | None = field(default_factory=PausedObjects)
+    """Adds objects that move at another time, in the frames that have no plate of a static camera."""
     long_static_seconds: float = 8.0
     """From this duration on, a chunk with a static camera gets these cues only in the 24 frames of which its plate is
     made. Objects have then revealed the background, and background subtraction alone segments the other frames."""
-    long_moving_seconds: float = 4.5
-    """Above this duration, a moving camera has fewer keyframes. To make up for them, the head of the default training,
-    the user's or else the bundled one, joins the objectness prior."""
+    long_moving_seconds: InitVar[float] = 4.5
+    """Deprecated, and without effect."""
+
+    def start_shot(self) -> SegmentChunk:
+        """Return a function that tells each chunk what the objects of the previous one look like."""
+        references: Sequence[Reference] = ()
+
+        def segment(images: Iterable[Image], frame_rate: float, networks: Networks, observer: Observer) -> ChunkResult:
+            nonlocal references
+            result = self.segment(images, frame_rate, replace(networks, references=references), observer)
+            references = result.references
+            return replace(result, references=())
+
+        return segment
 
     def segment(
         self, images: Iterable[Image], frame_rate: float, networks: Networks, observer: Observer
     ) -> ChunkResult:
-        """Segment the motion, complete it by appearance, and finish according to the camera."""
+        """Segment the motion, complete it by appearance and background subtraction, and track the objects."""
         chunk = self._store(images, frame_rate)
         if self._is_long_static(chunk, networks) and (result := self._segment_by_samples(chunk, networks, observer)):
             return result
         chunk, motion = self._measure(chunk, networks, observer)
         change = self._subtract(chunk, networks)
         seeds = self._seeds(chunk, motion, change, networks)
-        foreground, keyframes = self._complete(chunk, seeds, networks, observer.between(0.0, 0.7))
-        result = self._finish(chunk, foreground, change, keyframes, networks, observer.between(0.8, 1.0))
+        foreground, keyframes = self._complete(chunk, seeds, networks, observer.between(0.0, 0.6))
         warning = seeds.warning or (keyframes.warning if keyframes else None)
-        return result if result.has_static_camera else replace(result, warning=warning)
+        del motion, seeds  # frees their masks
+        found = self._sharpen(chunk, foreground, change, networks, observer.between(0.7, 0.85))
+        found = self._correct(chunk, found, foreground, keyframes, networks)
+        found = self._add_small_objects(chunk, found, networks, observer.between(0.85, 0.95))
+        found, references = self._add_paused_objects(chunk, found, foreground.shape[1:], networks)
+        result = self._track(chunk, found, foreground, keyframes, networks)
+        observer.on_progress(1.0)
+        return replace(result, references=references, warning=None if result.has_static_camera else warning)
+
+    def _correct(
+        self, chunk: Chunk, found: Change, prior: Iterable[Tensor], keyframes: Keyframes | None, networks: Networks
+    ) -> Change:
+        """Return the masks unchanged. A subclass applies a further cue here."""
+        return found
+
+    def _add_small_objects(self, chunk: Chunk, found: Change, networks: Networks, on_progress: OnProgress) -> Change:
+        can_follow = self.subtracts_background and any(stretch.steps for stretch in found.camera.stretches)
+        if not (self.small_objects and networks.following and can_follow) or chunk.is_stills:
+            return found
+        followed = self.change.follow(chunk, found, networks.following, on_progress)
+        tracks = self.static_tracking.track(followed.masks, followed.camera, chunk.frame_rate, networks.instances)
+        small = self.small_objects.select(chunk, followed, tracks, found, networks)
+        return replace(found, masks=ProbabilitySpool(map(with_small_objects, found.masks.groups(), small)))
+
+    def _add_paused_objects(
+        self, chunk: Chunk, found: Change, size: tuple[int, ...], networks: Networks
+    ) -> tuple[Change, Sequence[Reference]]:
+        """Return the completed masks, and the references for the next chunk."""
+        coarse = (found.masks.group(frame) for frame in range(len(chunk)) if frame not in found.sharp_frames)
+        if not self.paused_objects or chunk.is_stills or not any(networks.references or m.max() > 0.5 for m in coarse):
+            return found, ()
+        indices = self.paused_objects.keyframes(chunk)
+        whole = self.objectness.whole_frames(chunk, indices, (size[0], size[1]), networks).with_both_heads()
+        completed = enumerate(self.paused_objects.add(chunk, found.masks, whole, networks.references))
+        masks = ProbabilitySpool(found.masks.group(t) if t in found.sharp_frames else mask for t, mask in completed)
+        return replace(found, masks=masks), remembered(whole, masks)
 
     def _is_long_static(self, chunk: Chunk, networks: Networks) -> bool:
         is_long = len(chunk) >= max(self.long_static_seconds * chunk.frame_rate, 2 * len(evenly_spaced(len(chunk))))
@@ -89,10 +153,11 @@ class Default(FromMotion):
         samples, motion = self._measure(samples, networks, on_samples)
         seeds = self._seeds(samples, motion, first, networks)
         prior, keyframes = self._complete(samples, seeds, networks, observer.between(0.0, 0.3))
-        prior = torch.stack(list(self._correct(samples, ProbabilitySpool(prior), (), keyframes, networks).groups()))
+        coarse = Change(camera=samples.camera, masks=ProbabilitySpool(prior))
+        prior = torch.stack(list(self._correct(samples, coarse, prior, keyframes, networks).masks.groups()))
         change = self.change.complete_samples(chunk, first, prior, networks.foreground, observer.between(0.4, 1.0))
         nearest = [prior[round(frame / step)] for frame in range(len(chunk))]
-        return self._track_static(chunk, change, nearest, networks) if change else None
+        return self._track(chunk, change, nearest, None, networks) if change else None
 
     def _complete(
         self, chunk: Chunk, seeds: Seeds, networks: Networks, on_progress: OnProgress
@@ -100,19 +165,12 @@ class Default(FromMotion):
         """Return the foreground that appearance makes of the seeds. Without seeds, DINOv2 does not run."""
         if not seeds.masks.any():
             return seeds.masks, None
-        keyframes = self._keyframes(chunk, seeds, networks, on_progress)
+        keyframes = self.objectness.around(chunk, seeds.masks, networks, on_progress).with_both_heads()
         prior = self.objectness.cue(keyframes, seeds.cue, is_diffused=chunk.camera.is_static or seeds.is_weak)
         learned = self.self_training.cues(
             chunk, keyframes, prior, seeds.cue, self.objectness, self.refinement, networks
         )
         return self.fusion.fuse(seeds.evidence, [prior, *learned], keyframes.indices, chunk.flow), keyframes
-
-    def _keyframes(self, chunk: Chunk, seeds: Seeds, networks: Networks, on_progress: OnProgress) -> Keyframes:
-        is_long = len(chunk) > self.long_moving_seconds * chunk.frame_rate
-        if not (is_long and self.camera) or chunk.camera.is_static or seeds.is_weak:
-            return self.objectness.around(chunk, seeds.masks, networks, on_progress)
-        head = networks.cue or (networks.bundled_cue() if networks.bundled_cue else None)
-        return self.objectness.around(chunk, seeds.masks, replace(networks, cue=head), on_progress).with_both_heads()
 
     def _seeds(self, chunk: Chunk, motion: Motion, change: Change | None, networks: Networks) -> Seeds:
         """Return rough masks of the objects to segment, from the best evidence that the chunk has."""
@@ -133,6 +191,10 @@ class Resting(Default):
 
     camera: CameraEstimation | None = None
     """None, because background subtraction would remove the stationary objects."""
+    small_objects: SmallObjects | None = None
+    """None for the same reason."""
+    paused_objects: PausedObjects | None = None
+    """None, because the seeds hold them already."""
 
     def _seeds(self, chunk: Chunk, motion: Motion, change: Change | None, networks: Networks) -> Seeds:
         return stationary_objects(chunk, motion.size, self.objectness, networks)
@@ -152,30 +214,23 @@ class Guided(Default):
         rest = iter(images)
         if len(first := list(islice(rest, 2))) > 1:
             return super().segment(chain(first, rest), frame_rate, networks, observer)
-        masks, flow = ProbabilitySpool([segment_image(self._model(networks), first[0])]), ChunkFlow()
-        flow.extend([{}])
+        masks = ProbabilitySpool([segment_image(self._model(networks), first[0])])
         observer.on_frames(1)
-        tracks = self.tracking.track(masks.groups(), flow, None, networks)
+        frames = [self.change.detection.resize(first[0])]
+        tracks = self.static_tracking.track_segments(masks, (1,), frames, frame_rate, networks)
         return ChunkResult(segments=masks, tracks=tracks, is_stills=True)
 
-    def _finish_static(
-        self, chunk: Chunk, change: Change, prior: Sequence[Tensor], keyframes: Keyframes | None, networks: Networks
-    ) -> ChunkResult:
-        """Correct the masks without their scenery, as the model saw them in training, and track them again."""
-        tracked = zip(change.masks.groups(), self._track_static(chunk, change, prior, networks).tracks.ids, strict=True)
-        objects = ProbabilitySpool(mask * (torch.from_numpy(ids > 0) | (mask <= 0.5)) for mask, ids in tracked)
-        masks = self._correct(chunk, objects, change.sharp_frames, keyframes, networks)
-        return self._track_static(chunk, replace(change, masks=masks), prior, networks)
-
     def _correct(
-        self,
-        chunk: Chunk,
-        masks: ProbabilitySpool,
-        sharp: Container[int],
-        keyframes: Keyframes | None,
-        networks: Networks,
-    ) -> ProbabilitySpool:
-        return self.cue.correct(chunk, masks, sharp, self._model(networks), keyframes)
+        self, chunk: Chunk, found: Change, prior: Iterable[Tensor], keyframes: Keyframes | None, networks: Networks
+    ) -> Change:
+        """Fuse the masks with the model's. Scenery is removed first, as it was from the model's pseudo-labels."""
+        masks = found.masks
+        if found.sharp_frames:
+            tracked = zip(masks.groups(), self._track(chunk, found, prior, None, networks).tracks.ids, strict=True)
+            masks = ProbabilitySpool(mask * (torch.from_numpy(ids > 0) | (mask <= 0.5)) for mask, ids in tracked)
+        return replace(
+            found, masks=self.cue.correct(chunk, masks, found.sharp_frames, self._model(networks), keyframes)
+        )
 
     @staticmethod
     def _model(networks: Networks) -> Method:
@@ -201,7 +256,7 @@ class WithoutFeatures(FromMotion):
     def segment(
         self, images: Iterable[Image], frame_rate: float, networks: Networks, observer: Observer
     ) -> ChunkResult:
-        """Segment the motion, fill its pauses, complete it by colour, and finish according to the camera."""
+        """Segment the motion, fill its pauses, complete it by colour, and track the objects."""
         chunk, motion = self._measure(self._store(images, frame_rate), networks, observer)
         change = self._subtract(chunk, networks)
         masks = confirmed_motion(motion.masks, change)[0] if change and not chunk.is_burst else motion.masks
@@ -211,29 +266,38 @@ class WithoutFeatures(FromMotion):
         if self.colour and foreground.any():
             foreground = self.colour.complete(chunk.images, foreground, networks.device, observer.between(0.0, 0.8))
         on_progress = observer.between(0.8 if self.colour else 0.0, 1.0)
-        return self._finish(chunk, foreground, change, None, networks, on_progress)
+        found = self._sharpen(chunk, foreground, change, networks, on_progress)
+        return self._track(chunk, found, foreground, None, networks)
 
 
 @dataclass(frozen=True, kw_only=True)
-class TrainedMethod(Pipeline):
+class TrainedMethod(Pipeline, WithFormerSettings):
     """A model of GWM, AMD or IMAS segments every frame, and motion selects the foreground segments."""
 
     reports_progress: ClassVar[bool] = False
 
     segmentation: ImageSegmentation = field(default_factory=ImageSegmentation)
     """Runs the model and selects the foreground."""
-    tracking: InstanceTracking = field(default_factory=InstanceTracking)
+    object_tracking: MultiObjectTracking = field(default_factory=MultiObjectTracking)
     """Splits the foreground into objects."""
-    tracking_seconds: float = 0.125
-    """Time between the frames in which it associates them."""
+    tracking: InitVar[InstanceTracking] = InstanceTracking()  # noqa: RUF009
+    """Deprecated, and without effect."""
+    tracking_seconds: InitVar[float] = 0.125
+    """Likewise."""
 
     def segment(
         self, images: Iterable[Image], frame_rate: float, networks: Networks, observer: Observer
     ) -> ChunkResult:
-        """Segment the frames as they arrive; none is kept."""
-        flow, segments, evidence = self.segmentation.segment(images, self.flow, networks, observer)
+        """Segment the frames as they arrive. Only small copies are kept, for the tracker."""
+        frames = FrameSpool(as_jpeg=False)
+
+        def stored() -> Iterator[Image]:
+            for image in images:
+                frames.append(ForegroundDetection().resize(image))
+                yield image
+
+        flow, segments, evidence = self.segmentation.segment(stored(), self.flow, networks, observer)
         grouping = self.segmentation.foreground(evidence, networks)
-        stride = frames_in(self.tracking_seconds, frame_rate)
-        tracks = self.tracking.track(segments.groups(grouping.segments), flow, None, networks, stride)
+        tracks = self.object_tracking.track_segments(segments, grouping.segments, frames, frame_rate, networks)
         is_stills = len(flow) <= MAX_BURST_FRAMES or flow.fails
         return ChunkResult(segments=segments, grouping=grouping, evidence=evidence, tracks=tracks, is_stills=is_stills)

@@ -14,7 +14,7 @@ from jaxtyping import Bool, Float
 
 from model.masks import Image, resize_area
 from model.networks.foreground_network import CELL_PX, NUM_FEATURES, SIZE_MULTIPLE
-from model.video.background import warp_affine
+from model.video.registration import CameraStep, Homography, warp_plane
 
 Window = tuple[slice, slice]
 """Rows and columns of a frame."""
@@ -27,9 +27,13 @@ _MEMORY_SECONDS, _MEMORY_FRAMES = 4.0, (12.0, 100.0)
 _RECENT_SECONDS = 0.3
 _CONTRAST, _GAIN = 0.4, (0.8, 4.0)  # the standard deviation to which a frame is stretched, and the factor's limits
 _NOISE = 0.01
+_MAX_SMEAR_PX = 3.0  # a moving camera's plate remembers as many frames as parallax takes to displace it so far
+_MOVING_MEMORY_FRAMES = (6.0, 12.0)
+_SMALL_ERROR_PX = 0.15
 _SPARSE = (..., slice(3, None, 8), slice(3, None, 8))  # the pixels from which exposure and contrast are estimated
 _SUSPECTED = 0.1  # a probability that may grow into an object within the next frames
 _NUM_PLANES = 16  # the features and one of padding, with which the transposition is three times as fast
+_NUM_SHARP_PLANES = 4  # of the state: the plate and the previous frame
 _STRIP_PX = 13_000  # the features of so many pixels stay in the cache
 _MARGIN = np.ones((3, 3), np.uint8)
 
@@ -50,6 +54,7 @@ class RunningPlate:
         difference: ``levels`` minus ``plate``.
         deviation: its largest magnitude among the three colours.
         gain: the factor that gives the scene a standard contrast, which undoes haze.
+        error_px: the recent mean of ``CameraStep.error_px`` while the plate follows a camera, and otherwise None.
     """
 
     def __init__(self, image: Image) -> None:
@@ -60,6 +65,7 @@ class RunningPlate:
         self._previous, self._recent, self.spread, self.activity, self.weight, self.probability = self.state[3:]
         self.plate[:], self.state[3:5] = self.levels, _grey(self.levels)
         self.num_frames = 0.0
+        self.error_px: float | None = None
         self.observe(image)
 
     def observe(self, image: Image) -> None:
@@ -78,20 +84,25 @@ class RunningPlate:
         self.deviation = np.abs(self.difference).max(0)
 
     def features(
-        self, prior: Float[np.ndarray, "h w"] | None = None, window: Window = WHOLE
+        self, prior: Float[np.ndarray, "h w"] | None = None, window: Window = WHOLE, with_error: bool = True
     ) -> Float[np.ndarray, "rows columns c"]:
-        """Return the network's input within ``window``. ``prior`` is the foreground according to other cues."""
+        """Return the network's input within ``window``. ``prior`` is the foreground according to other cues.
+
+        A network that was trained on static cameras alone does not know ``error_px``, and needs ``with_error=False``.
+        """
         rows = range(len(self._grey))[window[0]]
         out = np.empty((*self._grey[window].shape, _NUM_PLANES), np.float32)
         step = max(1, _STRIP_PX // out.shape[1])
         for start in range(0, len(rows), step):
             strip = rows[start : start + step]
-            planes = self._planes(prior, (slice(strip.start, strip.stop), window[1]))
+            planes = self._planes(prior, (slice(strip.start, strip.stop), window[1]), with_error)
             # Channels last is the faster layout for convolutions, and OpenCV transposes several times as fast as torch.
             cv2.transpose(planes.reshape(_NUM_PLANES, -1), out[start : start + step].reshape(-1, _NUM_PLANES))
         return out
 
-    def _planes(self, prior: Float[np.ndarray, "h w"] | None, window: Window) -> Float[np.ndarray, "c rows columns"]:
+    def _planes(
+        self, prior: Float[np.ndarray, "h w"] | None, window: Window, with_error: bool
+    ) -> Float[np.ndarray, "c rows columns"]:
         planes, grey, gain = (..., *window), self._grey[window], self.gain
         out = np.empty((_NUM_PLANES, *grey.shape), np.float32)
         colours, signed, magnitudes = out[:4], out[4:9], out[9:12]
@@ -109,6 +120,8 @@ class RunningPlate:
         np.sqrt(magnitudes, out=magnitudes)
         magnitudes -= 0.5
         out[12] = 1 - 16 / (self.weight[window] + 8)
+        if with_error and self.error_px is not None:  # less reliable than any plate of a static camera
+            out[12] -= 1 + 0.4 * math.log1p(self.error_px / _SMALL_ERROR_PX)
         np.multiply(self.probability[window], 1.5, out=out[13])
         out[14] = 0 if prior is None else 2 * prior[window] - 1
         out[NUM_FEATURES:] = 0
@@ -164,14 +177,24 @@ class RunningPlate:
         np.copyto(self.plate, self.levels, where=pixels)
         self.probability[pixels] = 0
 
-    def move(self, transform: Float[np.ndarray, "2 3"], image: Image) -> None:
-        """Move the model to a frame of a camera that has turned. What has come into view is taken from that frame."""
-        self.state[:] = [warp_affine(plane, transform) for plane in self.state]
-        is_new = cv2.warpAffine(np.ones_like(self.weight), transform, image.shape[1::-1]) < 1
+    def move(self, homography: Homography, image: Image) -> Bool[np.ndarray, "h w"]:
+        """Move the model to a frame of a camera that has turned. Return the pixels that have come into view."""
+        for number, plane in enumerate(self.state):
+            plane[:] = warp_plane(plane, homography, keeps_detail=number < _NUM_SHARP_PLANES)
+        is_new = cv2.warpPerspective(np.ones_like(self.weight), homography, image.shape[1::-1]) < 0.9
         self.levels = _levels(image)
-        self.absorb(is_new)
+        np.copyto(self.plate, self.levels, where=is_new & (self.probability < 0.5))
         np.copyto(self.state[3:5], _grey(self.levels), where=is_new)
         self.weight[is_new] = 1
+        return is_new
+
+    def follow(self, step: CameraStep, image: Image) -> Bool[np.ndarray, "h w"]:
+        """Like ``move``, for each frame of a moving camera. With more parallax, the model forgets sooner."""
+        is_new = self.move(step.homography, image)
+        self.error_px = step.error_px if self.error_px is None else 0.7 * self.error_px + 0.3 * step.error_px
+        memory = float(np.clip(_MAX_SMEAR_PX / (self.error_px + 1e-3), *_MOVING_MEMORY_FRAMES))
+        np.minimum(self.weight, memory, out=self.weight)
+        return is_new
 
     def resume_at(self, image: Image) -> None:
         """Forget the last frames but keep the background, before a frame that does not follow them."""

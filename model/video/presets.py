@@ -18,14 +18,15 @@ from model.video.refinement import LearnedRefinement
 _FLOW = FlowConfig(estimator="dis", side_px=854, static_side_px=427, max_frame_rate=10.0, static_max_frame_rate=40.0)
 _COARSE = LearnedRefinement(object_side_px=110, min_side_px=0)
 _FULL: dict[str, Any] = {"flow": _FLOW, "refinement": LearnedRefinement()}
+_FUSED: dict[str, Any] = {**_FULL, "refinement": LearnedRefinement(adds_coarse_logits=True)}
 _QUICK: dict[str, Any] = {
     "flow": replace(_FLOW, estimator="dis-light", static_max_frame_rate=18.0),
     "refinement": _COARSE,
 }
-_FEWER_KEYFRAMES = ObjectnessPrior(short_chunk_seconds=0.0)
+_FEWER_KEYFRAMES = ObjectnessPrior(min_keyframes=1)
 _QUICK_CUE: dict[str, Any] = {**_QUICK, "objectness": _FEWER_KEYFRAMES, "cue": TrainedCue(interval_seconds=0.25)}
 
-DEFAULT = PredictorConfig(name="default", pipeline=Default(**_FULL))
+DEFAULT = PredictorConfig(name="default", pipeline=Default(**_FUSED))
 """Motion, an objectness prior and per-clip self-training."""
 
 QUICK = PredictorConfig(name="quick", pipeline=Default(**_QUICK, objectness=_FEWER_KEYFRAMES))
@@ -37,7 +38,7 @@ DEFAULT_RESTING = PredictorConfig(name="default-resting", pipeline=Resting(**_FU
 QUICK_RESTING = PredictorConfig(name="quick-resting", pipeline=Resting(**_QUICK, objectness=_FEWER_KEYFRAMES))
 """Both options."""
 
-GUIDED = PredictorConfig(name="guided", pipeline=Guided(**_FULL))
+GUIDED = PredictorConfig(name="guided", pipeline=Guided(**_FUSED))
 """A model of the default training, as a cue of the default pipeline."""
 
 GUIDED_QUICK = PredictorConfig(name="guided-quick", pipeline=Guided(**_QUICK_CUE))

@@ -18,8 +18,8 @@ from model.video.stream import Stream, StreamConfig
 from model.video.tracking.identities import ChunkTracks, ClipIdentities
 
 CAMERA_MOVES = (
-    "the camera moves, and a realtime model needs a static one, so the masks are unreliable: the default pipeline is "
-    "the better choice (segment it without --model)"
+    "the camera moves too fast or too close to the scenery for a realtime model to follow it, so the masks are "
+    "unreliable: the default pipeline is the better choice (segment it without --model)"
 )
 TOO_FEW_FRAMES = (
     "a realtime model learns the background from earlier frames, so it finds nothing in a single image and little in "
@@ -44,7 +44,9 @@ class Realtime(Pipeline):
         """Return a new stream with these settings. The numbers are those of ``Stream``."""
         if networks.foreground is None:
             raise InputError("Realtime got no network: set Networks.foreground, or choose another preset")
-        return Stream(networks.foreground, frame_rate, self.stream, min_area_fraction, networks.instances)
+        return Stream(
+            networks.foreground, frame_rate, self.stream, min_area_fraction, networks.instances, networks.following
+        )
 
     def shrink(self, image: Image) -> Image:
         """Halve a large frame, as the stream would."""
@@ -92,6 +94,7 @@ class _Shot:
     ) -> ChunkResult:
         is_first, stream = self._stream is None, self._stream or self._pipeline.open_stream(networks, frame_rate)
         masks, ids, local, num_moving = ProbabilitySpool(), RunLengthIds(), dict[int, int](), 0
+        num_unreliable = 0
         confidences = defaultdict[int, list[float]](list)
         for found in stream.update_all(images, 1 / frame_rate):
             for number, confidence in found.confidence.items():
@@ -101,6 +104,7 @@ class _Shot:
             ids.append(frame_ids)
             masks.extend([torch.from_numpy(found.probability)])
             num_moving += found.is_camera_moving
+            num_unreliable += found.is_unreliable
             if len(ids) % _REPORT_INTERVAL == 0:
                 observer.on_frames(len(ids))
         observer.on_frames(len(ids))
@@ -117,5 +121,5 @@ class _Shot:
             tracks=tracks,
             has_static_camera=2 * num_moving < len(ids),
             is_stills=is_burst,
-            flagged_frames={TOO_FEW_FRAMES: len(ids)} if is_burst else {CAMERA_MOVES: num_moving},
+            flagged_frames={TOO_FEW_FRAMES: len(ids)} if is_burst else {CAMERA_MOVES: num_unreliable},
         )

@@ -40,13 +40,27 @@ class LearnedRefinement:
     """Maximum area of the mask's scaled bounding box, which bounds the time."""
     margin_px: int = 40
     """Margin of the scaled crop. A mask cannot grow beyond it."""
+    adds_coarse_logits: bool = False
+    """Whether the coarse mask's logits are added to the network's, which alone erodes parts that have the colour of the
+    background."""
 
     def refine(self, image: Image, soft: Float[Tensor, "H W"], network: nn.Module | None) -> Float[Tensor, "H W"]:
         """Return the refined foreground probability. Without a network, a dense CRF takes its place."""
         if network is None:
             return CrfRefinement(max_side_px=640).refine(image, soft)
         crop = self._crop_around(image, soft)
-        return _pasted(soft.shape, crop, _logits(network, [crop])[0])
+        return self._pasted(soft.shape, crop, _logits(network, [crop])[0])
+
+    def _pasted(
+        self, size: Sequence[int], crop: _Crop | None, logits: Float[Tensor, "h w"] | None
+    ) -> Float[Tensor, "H W"]:
+        refined = torch.zeros(size)
+        if crop and logits is not None:
+            box, _, coarse = crop
+            if self.adds_coarse_logits:
+                logits = logits + coarse.logit(0.02)
+            refined[box] = resize_mask(logits, refined[box].shape).sigmoid()
+        return refined
 
     def _crop_around(self, image: Image, soft: Float[Tensor, "H W"]) -> _Crop | None:
         """Return the network's input, or None for an empty mask."""
@@ -112,20 +126,15 @@ def refine_all(
     for batch in batches(frames, lambda frame: batch_size(device, frame[0].shape, _MAX_BATCH_PIXELS)):
         crops = list(in_parallel(lambda frame: refinement._crop_around(*resized(frame)), batch))
         sizes = [image.shape[:2] for image, _ in batch]
-        yield from in_parallel(lambda each: _pasted(*each), zip(sizes, crops, _logits(network, crops), strict=True))
+        yield from in_parallel(
+            lambda each: refinement._pasted(*each), zip(sizes, crops, _logits(network, crops), strict=True)
+        )
 
 
 def _logits(network: nn.Module, crops: Sequence[_Crop | None]) -> list[Float[Tensor, "h w"] | None]:
     samples, device = [crop[1:] for crop in crops if crop], next(network.parameters()).device
     found = iter(run_batch(lambda images, masks: network(images.float(), masks), samples, device))
     return [next(found) if crop else None for crop in crops]
-
-
-def _pasted(size: Sequence[int], crop: _Crop | None, logits: Float[Tensor, "h w"] | None) -> Float[Tensor, "H W"]:
-    refined = torch.zeros(size)
-    if crop and logits is not None:
-        refined[crop[0]] = resize_mask(logits, refined[crop[0]].shape).sigmoid()
-    return refined
 
 
 def _crop(image: Image, soft: Float[Tensor, "H W"], bounds: Sequence[int], margin_px: int, scale: float) -> _Crop:

@@ -1,4 +1,4 @@
-"""Segments and tracks the frames of a static camera as they arrive, without delay and in constant memory."""
+"""Segments and tracks the frames of a camera as they arrive, without delay and in constant memory."""
 
 from __future__ import annotations
 
@@ -20,6 +20,7 @@ from model.video.tracking.detection import detect
 
 _FRAMES_AHEAD = 8
 _SPECK_AREA, _MIN_TRAVEL_PX = 0.001, 1.5
+_MIN_FOLLOWED_TRAVEL_PX = 4.0  # against the scene, before a moving camera
 _FAINT, _FAINT_SPECK = 0.65, 0.75  # mean probabilities
 
 
@@ -51,7 +52,9 @@ class StreamFrame:
     alive: frozenset[int]
     """The ids that may appear in later frames: the visible objects, and those that are briefly hidden."""
     is_camera_moving: bool
-    """Whether the camera has left its position within the last second, so that the masks are unreliable."""
+    """Whether the camera has left its position within the last second."""
+    is_unreliable: bool = False
+    """Whether the plate cannot follow it, mostly because of parallax. Near scenery then gets masks."""
 
 
 class Stream:
@@ -63,6 +66,7 @@ class Stream:
         config: the settings.
         min_area_fraction: an object is reported from the frame on in which it covers this fraction of the frame.
         instances: folded; tells the objects of the foreground apart. With None, each connected component is one.
+        following: folded; takes the place of ``network`` while the camera moves.
     """
 
     def __init__(
@@ -72,10 +76,11 @@ class Stream:
         config: StreamConfig | None = None,
         min_area_fraction: float = 0.0,
         instances: InstanceNetwork | None = None,
+        following: ForegroundNetwork | None = None,
     ) -> None:
         self._config, self._frame_rate, self._min_area = config or StreamConfig(), frame_rate, min_area_fraction
         self._detector = ForegroundDetector(
-            network, self._config.detection, self._config.camera, self._config.search_seconds
+            network, self._config.detection, self._config.camera, self._config.search_seconds, following
         )
         self._tracker, self._size = Tracker(self._config.tracker), (0, 0)
         self._id_of_track: dict[int, int] = {}
@@ -115,7 +120,9 @@ class Stream:
         for number, region in sorted(regions.items(), key=lambda item: -item[1].area):
             if number in known or region.area < self._min_area * mask.size:
                 continue
-            if _is_distinct(region, confidence[number], mask.shape) or tracks[number].travel_px >= _MIN_TRAVEL_PX:
+            is_distinct = _is_distinct(region, confidence[number], mask.shape) and not found.is_camera_moving
+            min_travel_px = _MIN_FOLLOWED_TRAVEL_PX if found.is_camera_moving else _MIN_TRAVEL_PX
+            if is_distinct or tracks[number].travel_px >= min_travel_px:
                 known[number] = self._num_ids = self._num_ids + 1
         objects = {known[number]: region for number, region in regions.items() if number in known}
         return StreamFrame(
@@ -124,6 +131,7 @@ class Stream:
             confidence={known[n]: value for n, value in confidence.items() if n in known},
             alive=frozenset(known.values()),
             is_camera_moving=found.is_camera_moving,
+            is_unreliable=found.is_unreliable,
         )
 
 

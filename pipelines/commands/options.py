@@ -21,7 +21,7 @@ Sam2 = Annotated[
 OptionalModel = Annotated[
     str | None,
     typer.Option(
-        help="realtime (bundled, for static cameras), or a trained model: models:/NAME@alias, models:/NAME/3, "
+        help="realtime (bundled, and fast), or a trained model: models:/NAME@alias, models:/NAME/3, "
         "runs:/ID or a folder. Without it, the default pipeline is used."
     ),
 ]

@@ -56,6 +56,8 @@ class ClipChunk:
     """Of the distinct frames."""
     median_change: float
     """Between distinct frames, 0 to 255."""
+    drift: float = 0.0
+    """The largest change since the clip's first frame, which also reveals slow and brief motion."""
 
 
 def footage_clip(item: FootageItem, decode: DecodeOptions | None = None) -> Clip:
@@ -103,7 +105,7 @@ def _frames_for(pipeline: Pipeline, clip: Clip) -> Iterator[Frame]:
 def segment_chunks(
     predictor: VideoPredictor,
     clip: Clip,
-    is_wanted: Callable[[int], bool] = lambda number: True,
+    is_wanted: Callable[[int], bool] | None = None,
     *,
     on_batch: OnBatch = lambda batch, segmentation: None,
     on_read: Callable[[int], None] = lambda done: None,
@@ -115,7 +117,8 @@ def segment_chunks(
         predictor: from ``PredictorSpec.load``.
         clip: the footage.
         is_wanted: receives the number of each chunk before it is read. Unwanted chunks are decoded and skipped,
-            which a causal pipeline does not allow.
+            which a causal pipeline does not allow. With it, any other pipeline segments each chunk on its own, so
+            that the masks do not depend on which chunks a worker gets.
         on_batch: as in ``VideoPredictor.segment_chunk``.
         on_read: receives the number of frames of the clip that have passed the first network.
         on_fitted: likewise for the work that follows it.
@@ -137,14 +140,14 @@ def segment_chunks(
         for number in count():
             if start is None:
                 return
-            if not is_wanted(number):
+            if is_wanted and not is_wanted(number):
                 deque(images(*start[:2]), maxlen=0)
                 start = next(starts, None)
                 continue
             result = predictor.segment_chunk(
                 images(*start[:2]),
                 frame_rate=nominal_rate * scan.distinct_fraction,
-                shot=start[2],
+                shot=start[2] if is_wanted is None or pipeline.is_causal else None,
                 on_batch=on_batch,
                 on_frames=lambda done: on_read(indices[done - 1] + 1),
                 on_progress=lambda fraction: on_fitted(indices[0] + round(fraction * (indices[-1] + 1 - indices[0]))),
@@ -157,6 +160,7 @@ def segment_chunks(
                 duplicates=frozenset(range(indices[0], end)).difference(indices),
                 frame_rate=nominal_rate * scan.distinct_fraction,
                 median_change=scan.median_change,
+                drift=scan.drift,
             )
             del result
 

@@ -23,6 +23,7 @@ _CHANGED_FRACTION = 0.002  # a frame's change is the mean over its most changed 
 _DUPLICATE_RATIO = 0.3  # a duplicate changes less than this fraction of the largest change nearby
 _NEARBY_FRAMES = 20  # before and after
 _MIN_REFERENCE_CHANGE = 50.0  # floor of that largest change, of 255: codec keyframes change a static scene by up to 15
+_DRIFT_STRIDE = 6  # frames
 _MIN_RUNS = 4  # needed to recognise a cadence
 _DISTINCT_RUN = 50  # this many distinct frames in a row show that the video has no duplicates
 _HISTORY_FRAMES = 6000  # whose changes give the cadence
@@ -37,22 +38,23 @@ class DuplicateScan:
         num_frames: how many frames were read, including duplicates.
         distinct_fraction: fraction of the recent frames that are no duplicates.
         median_change: median of ``frame_changes`` over these, 0 to 255.
+        drift: the largest such difference between the first frame and a sample of the later ones.
     """
 
     def __init__(self) -> None:
         self.num_frames, self.distinct_fraction, self.median_change = 0, 1.0, 0.0
         self._changes = deque[float](maxlen=_HISTORY_FRAMES)
+        self.drift = 0.0
+        self._first: Image | None = None
 
     def distinct(self, frames: Iterable[Frame]) -> Iterator[Frame]:
         """Yield the distinct frames. Comparing and waiting end as soon as the video proves to have no duplicates."""
         frames, waiting, is_distinct = iter(frames), deque[Frame](), deque[bool]()
 
         def thumbnails() -> Iterator[Image]:
-            for frame in frames:
+            for frame in self.counted(frames):
                 waiting.append(frame)
-                self.num_frames += 1
-                height, width = frame.image.shape[:2]
-                yield resize_area(frame.image, scaled_size(height, width, _THUMBNAIL_SIDE))
+                yield _thumbnail(frame.image)
 
         for change in frame_changes(thumbnails()):
             self._changes.append(change)
@@ -68,8 +70,14 @@ class DuplicateScan:
         yield from self.counted(frames)
 
     def counted(self, frames: Iterable[Frame]) -> Iterator[Frame]:
-        """Yield all frames, and only count them."""
+        """Yield all frames, and only count them and measure their drift."""
         for frame in frames:
+            if self._first is None:
+                self._first = _thumbnail(frame.image)
+            elif self.num_frames % _DRIFT_STRIDE == 1:
+                self.drift = max(
+                    self.drift, *frame_changes([self._first, resize_area(frame.image, self._first.shape[:2])])
+                )
             self.num_frames += 1
             yield frame
 
@@ -84,6 +92,10 @@ class DuplicateScan:
         self.median_change = float(np.median(distinct)) if len(distinct) else 0.0
         self.distinct_fraction = 1 - len(found) / len(changes)
         return deque(index not in found for index in range(start, start + count))
+
+
+def _thumbnail(image: Image) -> Image:
+    return resize_area(image, scaled_size(image.shape[0], image.shape[1], _THUMBNAIL_SIDE))
 
 
 def frame_changes(frames: Iterable[Image]) -> Iterator[float]:

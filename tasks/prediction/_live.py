@@ -46,6 +46,7 @@ class LiveSegmenter:
         self._size: tuple[int, ...] | None = None
         self._timestamp: float | None = None
         self.num_frames, self.is_camera_moving = 0, False
+        self.is_unreliable = False
 
     def update(self, frame: Any, timestamp: float | None) -> LiveObjects:
         """Segment the next frame. If it is refused with InputError, the state is unchanged."""
@@ -62,6 +63,7 @@ class LiveSegmenter:
             raise InputError(f"timestamp={timestamp} after {last}: expected increasing seconds, as of time.monotonic()")
         found = self._stream.update(image, seconds)
         self._size, self._timestamp, self.is_camera_moving = size, timestamp, found.is_camera_moving
+        self.is_unreliable = found.is_unreliable
         self.num_frames += 1
         scaled, ids = upsample_regions(found.objects, found.probability, size), np.zeros(size, np.int32)
         own = {(number - 1) % _MAX_ID + 1: number for number in scaled}

@@ -7,11 +7,13 @@ from collections.abc import Callable
 from concurrent.futures import ThreadPoolExecutor
 from dataclasses import replace
 from functools import cache, partial
+from pathlib import Path
 
 import torch
 
 from model.errors import InputError
-from model.methods import LegacyStudent, Method, MethodConfig, Student, StudentConfig, Things
+from model.methods import LegacyStudent, Method, MethodConfig, Student, StudentConfig, Things, build_method
+from model.networks.dino_segmenter import DinoSegmenter
 from model.networks.foreground_network import ForegroundNetwork
 from model.networks.instance_network import InstanceNetwork
 from model.networks.mask_refiner import MaskRefiner
@@ -28,11 +30,12 @@ from model.video import (
 )
 from model.weights import load_state_dict
 from tasks.errors import ConfigError, WeightsError
-from tasks.registry import LoadedModel, load_model, load_motion_model, load_things_model, read_experiment
+from tasks.registry import LoadedModel, load_motion_model, load_things_model, read_experiment
 from tasks.settings import Settings
 from tasks.storage import OnBytes, location
 from tasks.weights import (
     CLICK_WEIGHTS,
+    FOLLOWING_NETWORK,
     FOREGROUND_NETWORK,
     GWM_MODEL,
     INSTANCE_NETWORK,
@@ -154,6 +157,7 @@ def build_predictor(
         bundled_cue=cache(partial(_bundled_cue, objectness, device)) if objectness else None,
         instance_embedding=_instance_embedding(),
         foreground=_foreground(method, device),
+        following=bundled_foreground(device, FOLLOWING_NETWORK),
         instances=instances_of(method, device),
         refiner=_bundled_refiner(device),
         sam2=read_sam2(fetch_weights(CLICK_WEIGHTS).path, device) if config.sam2 else None,
@@ -164,9 +168,15 @@ def build_predictor(
 
 
 def _bundled_cue(objectness: Callable[[], Things], device: str) -> Method | None:
-    tokens = read_experiment(location(GWM_MODEL)).method.frozen_tokens
-    is_shared = tokens and objectness().reads_tokens_of(tokens.config)
-    return load_model(str(GWM_MODEL), device=device).method if is_shared else None
+    """Return the bundled head on the backbone of the objectness head; None if that has another one."""
+    config = read_experiment(location(GWM_MODEL)).method
+    if not (config.frozen_tokens and objectness().reads_tokens_of(config.frozen_tokens.config)):
+        return None
+    head = build_method(config)
+    head.load_state_dict(load_state_dict(GWM_MODEL / "model.safetensors"))
+    (decoder,) = (each for each in head.modules() if isinstance(each, DinoSegmenter))
+    decoder.use_backbone(objectness().backbone)
+    return head.to(device).eval()
 
 
 def _foreground(method: Method, device: str) -> ForegroundNetwork | None:
@@ -194,16 +204,16 @@ def _bundled_refiner(device: str) -> MaskRefiner:
 
 
 @cache
-def bundled_foreground(device: str = "cpu") -> ForegroundNetwork:
-    """Return the bundled network of static cameras, ready for inference."""
+def bundled_foreground(device: str = "cpu", weights: Path = FOREGROUND_NETWORK) -> ForegroundNetwork:
+    """Return a bundled foreground network, ready for inference."""
     network = ForegroundNetwork()
-    network.load_state_dict(load_state_dict(FOREGROUND_NETWORK))
+    network.load_state_dict(load_state_dict(weights))
     return network.folded().to(device)
 
 
 @cache
 def bundled_instances(device: str = "cpu") -> InstanceNetwork:
-    """Return the bundled detector of static cameras, ready for inference."""
+    """Return the bundled instance network, ready for inference."""
     network = InstanceNetwork()
     network.load_state_dict(load_state_dict(INSTANCE_NETWORK))
     return folded(network).to(device)

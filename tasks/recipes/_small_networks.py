@@ -15,13 +15,14 @@ from torch import Tensor, nn
 
 from model.fitting import fit, seeded
 from model.muon import MuonAdamW
-from model.weights import save_state_dict
+from model.weights import load_state_dict, save_state_dict, sha256_of
 
 logger = logging.getLogger(__name__)
 
 _Network = TypeVar("_Network", bound=nn.Module)
 
 _LEARNING_RATE, _WEIGHT_DECAY, _WARMUP_STEPS, _DECAY_FRACTION = 4e-3, 0.03, 100, 0.8
+_CONTINUED_RATE = 1.5e-3
 _CHECKPOINT_STEPS = 250
 
 
@@ -55,10 +56,17 @@ def train_resumably(
     checkpoint: Path,
     recipe: Mapping[str, Any],
     num_steps: int,
+    start: Path | None = None,
 ) -> dict[str, float]:
-    """Train with Muon from the last ``checkpoint``, and save to ``path``. ``losses_at`` gets the steps left."""
+    """Train with Muon from the last ``checkpoint``, and save to ``path``. ``losses_at`` gets the steps left.
+
+    With the weights file ``start``, the training continues from those weights at a lower learning rate.
+    """
     with seeded(0):
         network = architecture().to(memory_format=torch.channels_last)
+    if start:
+        network.load_state_dict(load_state_dict(start))
+        recipe = {**recipe, "continued_from_sha256": sha256_of(start)}
     optimiser, losses = MuonAdamW(network.parameters(), weight_decay=_WEIGHT_DECAY), list[float]()
     if checkpoint.exists():
         state = torch.load(checkpoint, weights_only=True)
@@ -70,7 +78,7 @@ def train_resumably(
         loss.backward()
         torch.nn.utils.clip_grad_norm_(network.parameters(), 2.0)
         factor = min(1.0, (step + 1) / _WARMUP_STEPS, (1 - step / num_steps) / _DECAY_FRACTION)
-        optimiser.param_groups[0]["lr"] = _LEARNING_RATE * factor
+        optimiser.param_groups[0]["lr"] = factor * (_CONTINUED_RATE if start else _LEARNING_RATE)
         optimiser.step()
         losses.append(loss.item())
         if len(losses) % _CHECKPOINT_STEPS == 0:

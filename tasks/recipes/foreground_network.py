@@ -14,6 +14,7 @@ import torch
 from model.masks import Image, downscale
 from model.networks.foreground_network import ForegroundNetwork
 from model.video import VideoPredictor
+from model.video.registration import register
 from tasks.footage import DecodeOptions, discover, iterate_frames, probe
 from tasks.footage.rendering.cameras import CameraScene, LabelledVideo, Material, cut_outs
 from tasks.prediction import PredictorSpec
@@ -21,7 +22,9 @@ from tasks.recipes._small_networks import cached_labels, train_resumably
 from tasks.training.data import DisturbedEpisode, Episode, play_frame
 
 NUM_STEPS = 20_000
-_BATCH_SIZE, _NUM_EPISODES = 12, 240
+_BATCH_SIZE = 12
+_NUM_EPISODES = 240
+_MOVING_FRACTION = 0.5
 _MAX_FRAMES, _MAX_SIDE_PX, _PHOTO_STRIDE = 160, 480, 24
 
 
@@ -29,7 +32,7 @@ def read_material(uses: Mapping[str, str], folder: Path) -> Material:
     """Read the clips, and keep their pseudo-labels from ``gwm segment --quick`` in the folder ``folder``.
 
     ``uses`` tells by file what a clip provides besides photographs: ``video``, ``cut-outs``, both, or ``scenery``, a
-    video in which nothing is an object.
+    video in which nothing is an object. The camera of a ``moving video`` moves.
     """
     photos, videos, figures = list[Image](), list[LabelledVideo](), []
     for file, use in uses.items():
@@ -41,7 +44,8 @@ def read_material(uses: Mapping[str, str], folder: Path) -> Material:
             videos.append(LabelledVideo(images=images, labels=[0 * images[0][..., 0]] * len(images), frame_rate=rate))
         elif use:
             ids = list(cached_labels(folder, file, partial(_teacher_ids, images, rate)).clip(0, 255).astype(np.uint8))
-            videos += [LabelledVideo(images=images, labels=ids, frame_rate=rate)] if "video" in use else []
+            steps = list(map(register, images, images[1:], (each > 0 for each in ids))) if "moving" in use else []
+            videos += [LabelledVideo(images=images, labels=ids, frame_rate=rate, steps=steps)] if "video" in use else []
             found = list(cut_outs(images, ids)) if "cut-outs" in use else []
             figures += found[:: len(found) // 12 + 1]  # a crowded clip must not outweigh the others
     return Material(photos=photos, videos=videos, cut_outs=figures)
@@ -57,19 +61,33 @@ def _teacher() -> VideoPredictor:
 
 
 def train_foreground_network(
-    material: Material, path: Path, checkpoint: Path, recipe: Mapping[str, Any], num_steps: int = NUM_STEPS
+    material: Material,
+    path: Path,
+    checkpoint: Path,
+    recipe: Mapping[str, Any],
+    num_steps: int = NUM_STEPS,
+    start: Path | None = None,
+    *,
+    follows: bool = False,
 ) -> dict[str, float]:
-    """Train from the last ``checkpoint``, if there is one, and save the network to ``path``."""
-    return train_resumably(ForegroundNetwork, partial(_losses, material), path, checkpoint, recipe, num_steps)
+    """Train from the last ``checkpoint``, or else from the weights ``start``, and save the network to ``path``.
+
+    With ``follows``, half of the cameras move.
+    """
+    return train_resumably(
+        ForegroundNetwork, partial(_losses, material, follows), path, checkpoint, recipe, num_steps, start
+    )
 
 
-def _losses(material: Material, network: ForegroundNetwork, steps: range) -> Iterator[torch.Tensor]:
+def _losses(material: Material, follows: bool, network: ForegroundNetwork, steps: range) -> Iterator[torch.Tensor]:
     rng, seeds = np.random.default_rng(steps.start), count(steps.start << 16)
     episodes: list[Episode | None] = [None] * _NUM_EPISODES
     for step in steps:
         batch = []
         for slot in rng.choice(_NUM_EPISODES, _BATCH_SIZE, replace=False):
             if (episode := episodes[slot]) is None or episode.is_finished:
-                episode = episodes[slot] = DisturbedEpisode(CameraScene(next(seeds), material), rng)
+                is_moving = follows and rng.random() < _MOVING_FRACTION
+                scene = CameraScene(next(seeds), material, is_moving=is_moving)
+                episode = episodes[slot] = DisturbedEpisode(scene, rng)
             batch.append(episode)
         yield play_frame(network, batch, as_mosaics=step % 2 == 1).total

@@ -9,12 +9,14 @@ from pathlib import Path
 from model.foreground import SegmentRoles
 from model.methods import MethodConfig
 from model.video import PredictorConfig
+from model.video.former import LegacyRealtime
 from model.video.refinement import LearnedRefinement
 from model.weights import sha256_of
 from tasks.registry._model_files import read_description, read_experiment
 from tasks.storage import location
 from tasks.weights import (
     CLICK_WEIGHTS,
+    FOLLOWING_NETWORK,
     FOREGROUND_NETWORK,
     GWM_MODEL,
     INSTANCE_NETWORK,
@@ -36,7 +38,8 @@ def bundled_checkpoints(config: PredictorConfig, method: MethodConfig) -> list[P
         GWM_MODEL: pipeline.uses_objectness and method.predictor != "cue",
         OBJECT_FEATURES: pipeline.uses_objectness,
         FOREGROUND_NETWORK: subtracts,
-        INSTANCE_NETWORK: subtracts or pipeline.is_causal,
+        FOLLOWING_NETWORK: (subtracts and pipeline.uses_objectness) or pipeline.is_causal,
+        INSTANCE_NETWORK: not isinstance(pipeline, LegacyRealtime),
         MASK_REFINER: isinstance(config.refinement, LearnedRefinement),
     }
     return [path for path, used in is_used.items() if used]

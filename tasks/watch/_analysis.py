@@ -70,7 +70,7 @@ class Analysis:
         max_pixels = camera.settings.max_pixels or model.max_pixels or ForegroundDetection.max_pixels
         config = StreamConfig(detection=ForegroundDetection(max_pixels=max_pixels))
         self._stream, self._detector = (
-            Stream(model.network, camera.settings.fps, config, instances=model.instances),
+            Stream(model.network, camera.settings.fps, config, instances=model.instances, following=model.following),
             EventDetector(camera.settings),
         )
         self._buffer, self._events = PacketBuffer(), list[_OpenEvent]()

@@ -14,6 +14,7 @@ from tasks.prediction import bundled_foreground, bundled_instances, instances_of
 from tasks.registry import camera_model_name, find_alias, load_model, read_experiment, resolve_model
 from tasks.settings import Settings
 from tasks.storage import location
+from tasks.weights import FOLLOWING_NETWORK
 
 BUNDLED = "realtime"
 _ALIAS = re.compile(r"models:/([^/@']+)@([^/@]+)")
@@ -26,6 +27,7 @@ class WatchModel:
     name: str
     network: ForegroundNetwork
     instances: InstanceNetwork = field(default_factory=bundled_instances)
+    following: ForegroundNetwork = field(default_factory=lambda: bundled_foreground("cpu", FOLLOWING_NETWORK))
     max_pixels: int | None = None
 
 

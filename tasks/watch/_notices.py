@@ -62,7 +62,9 @@ class Notices:
                 self.say(f"{camera}: connected")
             self._check_load(status, now)
         if status.is_camera_moving:
-            self.say_hourly(f"{camera}: the camera moves, so its events are unreliable; expected a fixed camera")
+            self.say_hourly(
+                f"{camera}: the camera moves, and zones and lines do not follow it; draw them for a fixed view"
+            )
 
     def _check_load(self, status: Status, now: float) -> None:
         since, old = self._windows.setdefault(status.camera, (now, status))

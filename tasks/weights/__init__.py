@@ -11,6 +11,7 @@ from tasks.weights._fetch import (
 )
 from tasks.weights.bundled import (
     CLICK_NETWORK,
+    FOLLOWING_NETWORK,
     FOREGROUND_NETWORK,
     GWM_MODEL,
     INSTANCE_NETWORK,
@@ -25,6 +26,7 @@ from tasks.weights.optical_flow import parse_gaps
 __all__ = [
     "CLICK_NETWORK",
     "CLICK_WEIGHTS",
+    "FOLLOWING_NETWORK",
     "FOREGROUND_NETWORK",
     "GWM_MODEL",
     "IMPORTED_NAME",

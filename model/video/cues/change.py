@@ -39,6 +39,10 @@ class Change:
     sharp_frames: frozenset[int] = frozenset()
     """The frames whose masks come from the plate. The others show a close-up or a moving camera, and need refining."""
 
+    def registered(self) -> Change:
+        """Return a copy whose camera has its steps, which are estimated outside the masks."""
+        return replace(self, camera=self.camera.registered(lambda frame: self.masks.group(frame).numpy() > 0.5))
+
 
 @dataclass(frozen=True, kw_only=True)
 class BackgroundSubtraction:
@@ -85,6 +89,24 @@ class BackgroundSubtraction:
     def _masks(self, images: Sequence[Image], seconds: float, network: ForegroundNetwork) -> Iterator[Tensor]:
         detector = self._detector(network)
         return (torch.from_numpy(detector.update(image, seconds).probability) for image in images)
+
+    def follow(self, chunk: Chunk, known: Change, network: ForegroundNetwork, done: OnProgress) -> Change:
+        """Return the foreground of the moving stretches, against a plate that follows the camera.
+
+        ``known`` has a registered camera, and the other cues' masks. A second, backward run gained too little.
+        """
+        masks = ProbabilitySpool()
+        for stretch in known.camera.stretches:
+            if stretch.is_static:
+                masks.extend([torch.zeros(stretch.images[0].shape[:2])] * len(stretch.frames))
+                continue
+            detector = ForegroundDetector(network, self.detection, CameraEstimation(), following=network)
+            for frame, image, step in zip(stretch.frames, stretch.images, (None, *stretch.steps), strict=True):
+                prior = known.masks.group(frame).numpy()
+                found = detector.update(image, _frame_seconds(chunk), prior if prior.max() > 0.5 else None, step)
+                masks.extend([torch.from_numpy(found.probability)])
+                done(len(masks) / len(chunk))
+        return Change(camera=known.camera, masks=masks)
 
     def complete(
         self, chunk: Chunk, first: Change, prior: Float[Tensor, "t h w"], network: ForegroundNetwork, done: OnProgress

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Iterator, Sequence
 from dataclasses import dataclass
 from itertools import pairwise
 
@@ -38,9 +38,11 @@ class Fusion:
     ) -> Float[Tensor, "t h w"]:
         """Return the foreground probability of every frame, given cues of the frames ``indices``."""
         weight = self.appearance_factor * sum(float(cue.weight) for cue in keyframe_cues)
-        appearance = Cue(propagate_keyframes(logit_mean(keyframe_cues), indices, flow), weight)
-        fused = recentre(logit_mean([motion, appearance]), self.threshold)
-        for moving, mask in zip(motion.masks.numpy(), fused.numpy(), strict=True):
+        fused = torch.empty_like(motion.masks)
+        for frame, appearance in enumerate(propagated(logit_mean(keyframe_cues), indices, flow)):
+            fused[frame] = recentre(logit_mean([motion.at([frame]), Cue(appearance[None], weight)])[0], self.threshold)
+            moving = motion.masks[frame].numpy()
+            mask = fused[frame].numpy()
             labels = cv2.connectedComponents((moving > 0.5).view(np.uint8))[1]
             parts = (None, (moving > self.clear_probability).ravel(), (mask > 0.5).ravel())
             area, clear, kept = (np.bincount(labels.ravel(), part) for part in parts)
@@ -50,22 +52,49 @@ class Fusion:
 
 
 def propagate_keyframes(masks: Float[Tensor, "n h w"], indices: list[int], flow: ChunkFlow) -> Float[Tensor, "t h w"]:
-    """Return a mask for every frame, given those of the frames ``indices``, which begin with 0.
+    """Return the masks of ``propagated`` as one tensor."""
+    result = torch.empty(len(flow), *masks.shape[1:])
+    for frame, mask in enumerate(propagated(masks, indices, flow)):
+        result[frame] = mask
+    return result
+
+
+def propagated(masks: Float[Tensor, "n h w"], indices: list[int], flow: ChunkFlow) -> Iterator[Float[Tensor, "h w"]]:
+    """Yield a mask for every frame, given those of the frames ``indices``, which begin with 0.
 
     A frame between two keyframes gets both warped masks, weighted by temporal distance and by visibility.
     """
-    result = torch.zeros(len(flow), *masks.shape[1:])
-    result[indices] = masks
     for (before, after), (first, second) in zip(pairwise(indices), pairwise(masks), strict=True):
+        yield first.clamp(0, 1)
         forward = _warp_along(first, range(before, after - 1), flow)
         backward = _warp_along(second, range(after, before + 1, -1), flow)[::-1]
         for offset, ((mask, visible), (other, other_visible)) in enumerate(zip(forward, backward, strict=True), 1):
             weight = offset / (after - before)
             total = (1 - weight) * visible + weight * other_visible
-            result[before + offset] = ((1 - weight) * mask + weight * other) / total.clamp_min(1e-3)
-    for frame in range(indices[-1] + 1, len(flow)):
-        result[frame] = flow.propagate(result[frame - 1], frame - 1, 1)
-    return result.clamp(0, 1)
+            yield (((1 - weight) * mask + weight * other) / total.clamp_min(1e-3)).clamp(0, 1)
+    yield from _to_the_end(masks[-1], indices[-1], flow)
+
+
+def agreed_between(
+    masks: Float[Tensor, "n h w"], indices: list[int], flow: ChunkFlow
+) -> Iterator[Float[Tensor, "h w"]]:
+    """Like ``propagated``, but yield the minimum of both warped masks.
+
+    Between distant keyframes, that keeps what stands still, and drops the trails that fast objects leave.
+    """
+    for (before, after), (first, second) in zip(pairwise(indices), pairwise(masks), strict=True):
+        yield first
+        forward = _warp_along(first, range(before, after - 1), flow)
+        backward = _warp_along(second, range(after, before + 1, -1), flow)[::-1]
+        yield from (mask.minimum(other) for (mask, _), (other, _) in zip(forward, backward, strict=True))
+    yield from _to_the_end(masks[-1], indices[-1], flow)
+
+
+def _to_the_end(mask: Float[Tensor, "h w"], start: int, flow: ChunkFlow) -> Iterator[Float[Tensor, "h w"]]:
+    yield mask.clamp(0, 1)
+    for frame in range(start, len(flow) - 1):
+        mask = flow.propagate(mask, frame, 1)
+        yield mask.clamp(0, 1)
 
 
 def _warp_along(mask: Float[Tensor, "h w"], frames: range, flow: ChunkFlow) -> list[Float[Tensor, "2 h w"]]:

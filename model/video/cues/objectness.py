@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import math
-from dataclasses import dataclass, field, replace
+from dataclasses import InitVar, dataclass, field, replace
 from typing import cast
 
 import cv2
@@ -22,11 +22,13 @@ from model.methods.base import AnySizeSegmenter
 from model.networks.dino_segmenter import PATCH_PX
 from model.video._batching import batch_size, batches, on_device
 from model.video._chunk import Chunk, Networks, OnProgress, frames_in
+from model.video._former import WithFormerSettings
 from model.video._masks import Cue, logit_mean
 from model.video._roi import RoiSelection
 from model.video.cues.diffusion import FeatureDiffusion
 
 _PATCH_PX = 14
+_CROP_PATCHES = 8  # per side
 _MAX_KEYFRAMES = 500  # the features of one take 1 MB
 _TOO_MANY_STILLS = (
     "the frames are too far apart for optical flow, so most masks are displaced: segment them in parts of at most "
@@ -47,15 +49,13 @@ class Keyframes:
     """Rows and columns of the chunk's masks."""
     warning: str | None = None
     trained: Float[Tensor, "n _h _w"] | None = None
-    """The foreground of each ROI according to ``Networks.cue``, if it has the same backbone."""
+    """The foreground of each ROI according to the user's head, or else the bundled one, if it has the same backbone."""
 
     def with_both_heads(self) -> Keyframes:
         """Return the keyframes with the mean of ``objectness`` and ``trained``, in logit space, as their objectness."""
         if self.trained is None:
             return self
-        _, rows, columns = self.objectness.shape
-        heads = torch.stack([self.objectness, F.adaptive_avg_pool2d(self.trained, (rows, columns))])
-        return replace(self, objectness=heads.logit(1e-3).mean(0).sigmoid())
+        return replace(self, objectness=_mean_of_heads(self.objectness, self.trained))
 
     def to_patches(self, masks: Float[Tensor, "n h w"]) -> Float[Tensor, "n rows columns"]:
         """Average the ROIs of the keyframes' masks onto the patch grid."""
@@ -68,7 +68,7 @@ class Keyframes:
 
 
 @dataclass(frozen=True, kw_only=True)
-class ObjectnessPrior:
+class ObjectnessPrior(WithFormerSettings):
     """Runs DINOv2 and the objectness head on keyframes.
 
     Motion masks miss the parts of an object that stand still, and include its shadow, smoke and spray. The head
@@ -78,10 +78,8 @@ class ObjectnessPrior:
 
     keyframe_seconds: float = 0.25
     """Time between keyframes. Every frame of a burst or a time lapse is one."""
-    short_keyframe_seconds: float = 1 / 9
-    """The same for a moving camera in a short chunk."""
-    short_chunk_seconds: float = 4.5
-    """Maximum duration of a short chunk."""
+    min_keyframes: int = 14
+    """They lie closer if a moving camera would get fewer than this, because self-training needs examples."""
     roi: RoiSelection = field(default_factory=RoiSelection)
     """How the ROI is selected."""
     num_patches: int = 576
@@ -94,13 +92,18 @@ class ObjectnessPrior:
     """Removes reflections, smoke and shadows from the objectness."""
     weight: float = 2.0
     """Weight of a cue that is diffused or self-trained; the plain objectness has 1."""
+    short_keyframe_seconds: InitVar[float] = 1 / 9
+    """Deprecated, and without effect."""
+    short_chunk_seconds: InitVar[float] = 4.5
+    """Likewise."""
 
     def keyframes(self, chunk: Chunk) -> list[int]:
         """Return the indices of the keyframes. Each stretch of the camera begins with one."""
-        indices, is_short = list[int](), len(chunk) <= self.short_chunk_seconds * chunk.frame_rate
+        indices = list[int]()
+        stride = 1 if chunk.is_stills else frames_in(self.keyframe_seconds, chunk.frame_rate)
+        if not chunk.camera.is_static:
+            stride = min(stride, math.ceil(len(chunk) / self.min_keyframes))
         for stretch in chunk.camera.stretches:
-            seconds = self.short_keyframe_seconds if is_short and not stretch.is_static else self.keyframe_seconds
-            stride = 1 if chunk.is_stills else frames_in(seconds, chunk.frame_rate)
             indices += stretch.frames[:: max(stride, math.ceil(len(chunk) / _MAX_KEYFRAMES))]
         return indices if chunk.is_stills else chunk.flow.nearest_computed(indices)
 
@@ -143,10 +146,11 @@ class ObjectnessPrior:
         num_patches = self.num_patches if len(chunk) > 1 else self.single_image_patches
         shape = similar_size(rows, columns, (_PATCH_PX, _PATCH_PX * num_patches), _PATCH_PX)
         count = batch_size(networks.device, shape)
+        head = networks.head()
 
         def segment(batch: list[tuple[int, Tensor]]) -> tuple[Tensor, ...]:
             crops = np.stack([_crop(chunk.images[index], roi, shape) for index, roi in batch])
-            return _run_heads(torch.from_numpy(crops).permute(0, 3, 1, 2), network, networks.cue)
+            return _run_heads(torch.from_numpy(crops).permute(0, 3, 1, 2), network, head)
 
         for output in on_device(segment, batches(zip(indices, rois, strict=True), count), networks.device):
             outputs.append(output)
@@ -163,15 +167,32 @@ class ObjectnessPrior:
         )
 
 
+def crop_objectness(image: Image, roi: Float[Tensor, " 4"], networks: Networks) -> Float[Tensor, "rows columns"]:
+    """Return the objectness of a square ROI by both heads, from few patches."""
+    assert networks.objectness is not None
+    side_px = _CROP_PATCHES * _PATCH_PX
+    crops = torch.from_numpy(_crop(image, roi, (side_px, side_px))).permute(2, 0, 1)[None]
+    _, *heads = _run_heads(crops, networks.objectness(), networks.head(), _CROP_PATCHES**2)
+    return _mean_of_heads(*heads)[0].cpu()
+
+
+def _mean_of_heads(*heads: Tensor) -> Float[Tensor, "n rows columns"]:
+    """Average probabilities in logit space, on the grid of the first."""
+    _, rows, columns = heads[0].shape
+    return torch.stack([F.adaptive_avg_pool2d(each, (rows, columns)) for each in heads]).logit(1e-3).mean(0).sigmoid()
+
+
 @torch.no_grad()
-def _run_heads(crops: UInt8[Tensor, "b 3 H W"], prior: Things, model: Method | None) -> tuple[Tensor, ...]:
+def _run_heads(
+    crops: UInt8[Tensor, "b 3 H W"], prior: Things, model: Method | None, num_patches: int | None = None
+) -> tuple[Tensor, ...]:
     """Return features and objectness, and the foreground of ``model`` if one pass of the backbone serves both."""
     if model and model.frozen_tokens and prior.reads_tokens_of(model.frozen_tokens.config):
-        rows, columns = prior.grid(*crops.shape[2:])
+        rows, columns = prior.grid(crops.shape[2], crops.shape[3], num_patches)
         found = cast(AnySizeSegmenter, model).segment_at(crops, (rows * PATCH_PX, columns * PATCH_PX))
         assert found.features is not None
         return found.features, prior.head(found.features).sigmoid(), found.probabilities[:, model.foreground].sum(1)
-    found = prior.segment(crops)
+    found = prior.segment_patches(crops, num_patches) if num_patches else prior.segment(crops)
     assert found.features is not None
     return found.features, found.probabilities[:, 1]
 

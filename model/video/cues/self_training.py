@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from copy import deepcopy
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 
 import torch
 from jaxtyping import Float
@@ -15,7 +15,7 @@ from model.methods import ObjectnessHead
 from model.video._chunk import Chunk, Networks
 from model.video._masks import Cue, logit_mean
 from model.video.cues.objectness import Keyframes, ObjectnessPrior
-from model.video.refinement import Refinement, refine_all
+from model.video.refinement import LearnedRefinement, Refinement, refine_all
 
 
 class _SharedDropout(nn.Dropout):
@@ -59,6 +59,8 @@ class SelfTraining:
         The refined masks themselves, as a third cue, cost 0.5 J.
         """
         assert networks.objectness is not None  # it computed the keyframes
+        if isinstance(refinement, LearnedRefinement):  # the pseudo-labels should add what the priors do not know
+            refinement = replace(refinement, adds_coarse_logits=False)
         pretrained, features = networks.objectness().head, keyframes.features
         priors = [objectness, motion.at(keyframes.indices)]
 

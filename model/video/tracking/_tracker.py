@@ -14,7 +14,9 @@ import numpy as np
 from jaxtyping import Float
 
 from model.masks.boxes import Box, box_areas, box_iou, intersections, translation, union
-from model.video.tracking._boxes import BoxVoting, warn_ignored
+from model.video._former import WithFormerSettings
+from model.video.registration import Shift, shift_at
+from model.video.tracking._boxes import BoxVoting
 from model.video.tracking.detection import Detections
 from model.video.tracking.identities import assign
 
@@ -39,7 +41,7 @@ _INSIDE, _PART_EVIDENCE = 0.7, 0.4  # a detection that lies this far within a tr
 
 
 @dataclass(frozen=True, kw_only=True)
-class TrackerConfig:
+class TrackerConfig(WithFormerSettings):
     """The thresholds of the multi-object tracker."""
 
     min_area: float = 0.00008
@@ -58,11 +60,6 @@ class TrackerConfig:
     """Likewise."""
     voting: InitVar[BoxVoting] = BoxVoting()  # noqa: RUF009
     """Likewise."""
-
-    def __post_init__(self, *values: object) -> None:
-        for name, value in zip(("max_distance", "min_coverage", "min_similarity", "voting"), values, strict=True):
-            if value != getattr(self, name):
-                warn_ignored(f"TrackerConfig.{name}", stacklevel=3)
 
 
 @dataclass(kw_only=True, eq=False)
@@ -128,14 +125,13 @@ class Tracker:
         self._config, self._num_tracks = config, 0
         self.tracks: list[Track] = []
 
-    def update(self, found: Detections, shift_px: Float[np.ndarray, " 2"], seconds: float) -> dict[int, Box]:
+    def update(self, found: Detections, shift_px: Shift, seconds: float) -> dict[int, Box]:
         """Return the boxes of the objects in the next frame, by track number.
 
         The frame comes ``seconds`` after the last one, and the camera has moved it by ``shift_px``.
         """
-        shift = np.concatenate([shift_px, shift_px])
         for track in self.tracks:
-            track.predict(shift, seconds)
+            track.predict(np.tile(shift_at((track.box[:2] + track.box[2:]) / 2, shift_px), 2), seconds)
         if self.tracks and len(found.boxes):
             ratios, errors, is_cut = self._likelihoods(found)
             for row, column in assign(ratios).items():

@@ -165,15 +165,16 @@ class ClipIdentities:
         if last is None:
             return {}
         last = last if last.shape == first.shape else cv2.resize(last, first.shape[::-1], None, 0, 0, cv2.INTER_NEAREST)
-        new = list(tracks.embeddings) or ids_in(first)
-        known = list(self._embeddings) if tracks.embeddings else ids_in(last)
+        new = list(dict.fromkeys([*tracks.embeddings, *ids_in(first)]))
+        known = list(dict.fromkeys([*self._embeddings, *ids_in(last)]))
         if not new or not known:
             return {}
         below = np.stack([np.bincount(last[first == local], minlength=self._count + 1) for local in new])
-        scores = torch.from_numpy(below[:, known] / below.sum(1, keepdims=True).clip(1)).float()
-        if tracks.embeddings:
+        overlap = torch.from_numpy(below[:, known] / below.sum(1, keepdims=True).clip(1)).float()
+        scores = overlap * (overlap >= tracks.min_overlap)
+        if tracks.embeddings and self._embeddings:
             similarity = torch.stack([*tracks.embeddings.values()]) @ torch.stack([*self._embeddings.values()]).T
-            scores = torch.where(similarity > tracks.min_similarity, similarity + scores, 0)
-        else:
-            scores = scores * (scores >= tracks.min_overlap)
+            described = np.s_[: len(tracks.embeddings), : len(self._embeddings)]
+            scores *= 2  # the range of the sum below, so that a mere look-alike cannot take the id of a continued track
+            scores[described] = torch.where(similarity > tracks.min_similarity, similarity + overlap[described], 0)
         return {new[row]: known[column] for row, column in assign(scores).items()}

@@ -1,4 +1,4 @@
-"""Instance tracking: splits the foreground into objects whose ids persist through pauses and short occlusions."""
+"""The tracker that earlier releases used for moving cameras. No preset runs it; it stays for code that imports it."""
 
 from __future__ import annotations
 
@@ -7,7 +7,7 @@ from dataclasses import dataclass, field
 
 import torch
 from jaxtyping import Bool, Float, Int, UInt8
-from torch import Tensor, nn
+from torch import Tensor
 from torch.nn import functional as F
 
 from model.clustering import k_means
@@ -17,20 +17,8 @@ from model.video._chunk import Networks
 from model.video._flow import ChunkFlow
 from model.video.cues.objectness import Keyframes
 from model.video.tracking._association import ComponentTracker
+from model.video.tracking.appearance import InstanceEmbedding
 from model.video.tracking.identities import ChunkTracks
-
-
-class InstanceEmbedding(nn.Module):
-    """A linear projection of patch features that is similar within an object and differs between unlike objects."""
-
-    def __init__(self, channels: int = 384, out_channels: int = 64) -> None:
-        super().__init__()
-        self.layer = nn.Linear(channels, out_channels)
-
-    def forward(self, features: Float[Tensor, "n c rows columns"]) -> Float[Tensor, "n d rows columns"]:
-        """Return unit vectors."""
-        normalised = F.layer_norm(features.float().movedim(1, -1), (features.shape[1],))
-        return F.normalize(self.layer(normalised), dim=-1).movedim(-1, 1)
 
 
 @dataclass(frozen=True, kw_only=True)

@@ -1,4 +1,4 @@
-"""Multi-object tracking for a static camera, where many objects enter and leave."""
+"""Multi-object tracking over a whole chunk, for every kind of camera."""
 
 from __future__ import annotations
 
@@ -11,15 +11,19 @@ import numpy as np
 from jaxtyping import Float
 from torch import Tensor
 
-from model.masks import MAX_ID, RunLengthIds, regions_in, resize_linear
+from model.masks import MAX_ID, Image, RunLengthIds, regions_in, resize_linear, resize_nearest
 from model.masks.boxes import Box
+from model.masks.soft import resize_mask
 from model.networks.instance_network import InstanceNetwork
 from model.video._batching import in_parallel
+from model.video._chunk import Networks
 from model.video._spool import ObjectSpool, ProbabilitySpool
 from model.video.camera import CameraMotion
+from model.video.registration import Shift, shift_at
 from model.video.tracking._boxes import warn_ignored
 from model.video.tracking._tracker import Tracker, TrackerConfig
 from model.video.tracking._tracklets import Sighting, TrackletLinking, sightings_in
+from model.video.tracking.appearance import with_appearance
 from model.video.tracking.detection import Detections, detect
 from model.video.tracking.identities import ChunkTracks
 
@@ -74,6 +78,23 @@ class MultiObjectTracking:
             ids.append(labels)
         return ChunkTracks(ids=ids, confidence=_mean_probabilities(ids, masks), embeddings={}, is_exact=True)
 
+    def track_segments(
+        self,
+        segments: ProbabilitySpool,
+        foreground: tuple[int, ...],
+        images: Sequence[Image],
+        frame_rate: float,
+        networks: Networks,
+    ) -> ChunkTracks:
+        """Return the objects in some segments of an image model, whose size may differ from that of the images."""
+        size = images[0].shape[:2]
+        masks = ProbabilitySpool(resize_mask(mask, size) for mask in segments.groups(foreground))
+        camera = CameraMotion.moving(images).registered(lambda frame: masks.group(frame).numpy() > 0.5)
+        tracks = self.track(masks, camera, frame_rate, networks.instances)
+        tracks = with_appearance(tracks, None, networks.instance_embedding)
+        ids = RunLengthIds(resize_nearest(each, segments.frame_shape[1:]) for each in tracks.ids)
+        return replace(tracks, ids=ids, is_exact=False)
+
     def without_scenery(
         self, tracks: ChunkTracks, prior: Float[Tensor, "t h w"] | Sequence[Tensor], frame_rate: float
     ) -> ChunkTracks:
@@ -97,11 +118,13 @@ class MultiObjectTracking:
         return replace(tracks, ids=RunLengthIds(numbers[labels] for labels in tracks.ids), confidence=confidence)
 
     def _boxes(
-        self, detections: Iterable[Detections], shifts: Sequence[Float[np.ndarray, " 2"]], frame_rate: float
+        self, detections: Iterable[Detections], shifts: Sequence[Shift], frame_rate: float
     ) -> list[tuple[dict[int, Box], dict[int, Box]]]:
         """Return for each frame the boxes of the confirmed objects, and those that the online tracker has shown."""
         tracker, seen, online = Tracker(self.tracker), defaultdict[int, list[Sighting]](list), []
-        camera_px, confirmed = np.cumsum(shifts, 0), dict[int, list[Sighting]]()
+        centre = np.array(next(iter(detections)).size[::-1]) / 2
+        camera_px = np.cumsum([shift_at(centre, shift) for shift in shifts], 0)
+        confirmed = dict[int, list[Sighting]]()
         for frame, found in enumerate(detections):
             online.append(tracker.update(found, shifts[frame], 1 / frame_rate))
             tracks = {track.detection: track for track in tracker.tracks if track.detection is not None}

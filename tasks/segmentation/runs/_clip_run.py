@@ -169,7 +169,7 @@ class ClipRun:
         wanted = missing_formats({}, self.options.formats, self.options.chosen)
 
         def finished(chunk: ClipChunk) -> ClipChunk:
-            findings.median_change = chunk.median_change
+            findings.change = max(chunk.median_change, chunk.drift)
             counter.report("segmenting", chunk.end)
             counter.report("fitting", chunk.end)
             return chunk
@@ -183,7 +183,7 @@ class ClipRun:
                 summary = write_clip(item, seen, folder, decode, provenance=origin, on_frame=on_frame, fast=is_realtime)
             summary = formats.finish(summary, self._exporting(progress, summary))
             warning = findings.warning(config.track_filter)
-            warning = warning or empty_result_warning(summary, findings.median_change, self.loaded.spec)
+            warning = warning or empty_result_warning(summary, findings.change, self.loaded.spec)
             warning = UNCORRECTED if self.results.keep_corrections(item.clip, folder) else warning
             notices = removal_notices(findings.removed, config.track_filter)
             summary = replace(summary, removals=tuple(each for each in notices if each not in (warning or "")))

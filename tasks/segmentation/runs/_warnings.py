@@ -19,8 +19,10 @@ _MAX_FLAGGED_FRACTION = 0.2  # of the frames, that ``ChunkResult.flagged_frames`
 _EMPTY = "no object was found although the image changes: if more than the camera moves, "
 _ADVICE = {
     presets.NO_FEATURES_QUICK.name: "run it again without --quick",
-    presets.DEFAULT.name: "run it again with --resting, which also segments stationary objects",
-    presets.QUICK.name: "run it again with --resting, which also segments stationary objects",
+    **{
+        preset.name: "run it again with --resting, which also segments stationary objects"
+        for preset in (presets.DEFAULT, presets.QUICK, presets.GUIDED, presets.GUIDED_QUICK)
+    },
     presets.REALTIME.name: "run it again without --model",
 }
 UNCORRECTED = "segmented again without the earlier corrections: open and save it in gwm review to reapply them"
@@ -32,8 +34,8 @@ class Findings:
 
     warnings: list[str] = field(default_factory=list)
     removed: RemovedTracks = field(default_factory=RemovedTracks)
-    median_change: float = 0.0
-    """Of the latest ``ClipChunk``."""
+    change: float = 0.0
+    """How much the image changes, of 255, according to the latest ``ClipChunk``."""
     flagged_frames: Counter[str] = field(default_factory=Counter)
     num_segmented: int = 0
 

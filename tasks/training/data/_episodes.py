@@ -19,6 +19,7 @@ from model.masks import resize_area, resize_linear
 from model.networks.foreground_network import CELL_PX, Foreground, ForegroundNetwork
 from model.types import LossTerms
 from model.video.plate import RunningPlate
+from model.video.registration import warp_plane
 from tasks.footage.rendering.cameras import FILMED, SIZE, CameraScene, MovingNoise, SceneFrame, mask_core
 from tasks.training.data._disturbances import Disturbances
 
@@ -26,6 +27,8 @@ _CELLS = (SIZE[0] // CELL_PX, SIZE[1] // CELL_PX)
 _PAST_FRAMES = 6
 _PARTICLE_WEIGHT, _ISOLATED_WEIGHT, _NEAR = 8.0, 1.5, np.ones((13, 13), np.uint8)
 _SMALL_AREA_PX, _MAX_SMALL_WEIGHT = 300, 6.0
+_LARGE_AREA_PX = 2500
+_MOVING_RECALL_WEIGHT = 1.6  # of smaller objects before a moving camera, which no other cue finds
 _CONTACT_SHADOW_PX, _DARK_LEVEL = 6, 90
 
 
@@ -51,7 +54,7 @@ class Episode:
         self._scene, self._index, self.stride = scene, 0, 1
         self._prior = _PriorSimulation(scene, rng) if rng.random() < with_prior else None
         step = int(rng.integers(2, 30))
-        past = range(-_PAST_FRAMES * step, 0, step) if rng.random() < with_past else range(1)
+        past = range(-_PAST_FRAMES * step, 0, step) if rng.random() < with_past and not scene.is_moving else range(1)
         for index in past:
             frame = scene.frame(index)
             if index == past[0]:
@@ -73,15 +76,22 @@ class Episode:
     def sample(self) -> tuple[Float[np.ndarray, ...], ...]:
         """Render the next frame; return the network's input, and the four targets of ``foreground_loss``."""
         self._index += self.stride
-        self._observe(frame := self._scene.frame(self._index))
+        frame = self._scene.frame(self._index)
+        if step := self._scene.camera_step(self._index - self.stride, self._index):
+            is_new = self._plate.follow(step, frame.image)
+            self._ghosts = np.where(is_new, _covered(frame), warp_plane(self._ghosts, step.homography))
+        self._observe(frame)
         prior, is_unseen = None, frame.is_waiting
         if self._prior:
             prior = self._prior(frame, self._index / self._scene.frame_rate)
             is_unseen = is_unseen & ~self._prior.found[frame.ids]
         ids = frame.ids * ~is_unseen
-        boxes = box_targets(ids * (ids != FILMED))
+        boxes = box_targets(ids * (ids != FILMED) * (step is None))  # a moving camera may see a figure twice
         masks, stale = (ids > 0).astype(np.float32), resize_area(self._stale(), _CELLS)
-        return self._plate.features(prior), masks, pixel_weights(frame, with_rims=self.learns_rims), stale, boxes
+        weights = pixel_weights(frame, with_rims=self.learns_rims)
+        if step:
+            weights[(ids > 0) & (np.bincount(ids.ravel()) < _LARGE_AREA_PX)[ids]] *= _MOVING_RECALL_WEIGHT
+        return self._plate.features(prior), masks, weights, stale, boxes
 
     def advance(self, probability: Float[np.ndarray, "H W"], stale: Float[np.ndarray, "h w"]) -> None:
         """Update the background model with the network's output for the last sample."""

@@ -69,7 +69,7 @@ def test_a_trained_model_shares_the_keyframes_of_the_same_backbone(digit, num_pa
     prior = attached(ThingsConfig(features="tiny", features_sha256=64 * "0", channels=64, num_cells=16)).eval()
     model = attached(GwmCueConfig(dino=replace(DINO, features_sha256=64 * digit), num_patches=16)).eval()
     chunk, seeds = chunk_of([GROUND] * 13), square(30).expand(13, -1, -1)
-    step, networks = ObjectnessPrior(short_keyframe_seconds=0.5), networks_of(objectness=lambda: prior)
+    step, networks = ObjectnessPrior(keyframe_seconds=0.5, min_keyframes=1), networks_of(objectness=lambda: prior)
     alone, shared = (
         step.around(chunk, seeds, replace(networks, cue=cue), Observer().on_progress) for cue in (None, model)
     )
@@ -95,14 +95,14 @@ def test_a_frame_that_was_shrunk_early_reaches_the_stream_unchanged(size):
     np.testing.assert_array_equal(resize(small), resize(image))
 
 
-@pytest.mark.parametrize(("seconds", "is_weak", "is_used"), [(0.1, False, True), (0.1, True, False), (9, False, False)])
-def test_a_second_head_joins_the_prior_in_long_chunks_with_strong_motion(seconds, is_weak, is_used):
+@pytest.mark.parametrize("is_users", [True, False])
+def test_the_users_head_or_else_the_bundled_one_joins_the_prior(is_users):
     prior = attached(ThingsConfig(features="tiny", features_sha256=64 * "0", channels=64, num_cells=16)).eval()
     head = attached(GwmCueConfig(dino=replace(DINO, features_sha256=64 * "0"), num_segments=5)).eval()
     for weight in (*prior.parameters(), *head.parameters()):
         weight.detach().zero_()  # odds of 1:1 and 1:4, whose geometric mean is 1:2
-    networks = networks_of(objectness=lambda: prior, bundled_cue=lambda: head)
+    networks = networks_of(objectness=lambda: prior, **({"cue": head} if is_users else {"bundled_cue": lambda: head}))
     chunk = replace(chunk_of([GROUND] * 4), camera=CameraMotion.moving([GROUND] * 4))
-    seeds = Seeds(masks=square(30).expand(4, -1, -1), is_weak=is_weak)
-    keyframes = Default(long_moving_seconds=float(seconds))._keyframes(chunk, seeds, networks, Observer().on_progress)
-    assert keyframes.objectness.numpy() == pytest.approx(1 / 3 if is_used else 1 / 2)
+    seeds = Seeds(masks=square(30).expand(4, -1, -1))
+    _, keyframes = Default()._complete(chunk, seeds, networks, Observer().on_progress)
+    assert keyframes.objectness.numpy() == pytest.approx(1 / 3)

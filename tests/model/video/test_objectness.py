@@ -7,7 +7,7 @@ import pytest
 import torch
 from torch.nn import functional as F
 
-from model.masks.soft import crop_mask, paste_masks, roi_slices
+from model.masks.soft import crop_mask, paste_masks, resize_mask, roi_slices
 from model.methods import Things
 from model.methods.things import ThingsConfig
 from model.types import Segmentation
@@ -38,11 +38,11 @@ def result_of(chunk, motion: torch.Tensor, network, *, is_weak: bool = False, st
     """Return the default pipeline's masks and warning, given the motion masks."""
     pipeline = Measured(
         given=(chunk, Motion(masks=motion, is_strong=not is_weak)),
-        objectness=ObjectnessPrior(short_keyframe_seconds=stride / RATE),
+        objectness=ObjectnessPrior(keyframe_seconds=stride / RATE, min_keyframes=1),
         refinement=LearnedRefinement(),
     )
     result = pipeline.segment([], RATE, networks_of(objectness=network), Observer())
-    return torch.stack(list(result.segments.groups())) > 0.5, result.warning
+    return torch.stack([resize_mask(mask, SIZE) for mask in result.segments.groups()]) > 0.5, result.warning
 
 
 def segmented(frames, motion: torch.Tensor, **options) -> torch.Tensor:

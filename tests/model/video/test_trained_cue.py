@@ -54,7 +54,7 @@ def test_scenery_does_not_count_against_a_model():
     change = Change(camera=CameraMotion.moving(chunk.images), masks=masks, sharp_frames=frozenset(range(8)))
     with patch("model.video.cues.trained.segment_roi", return_value=car):
         networks = networks_of(cue=Things(ThingsConfig()))
-        result = presets.GUIDED.pipeline._finish_static(chunk, change, [car] * 8, None, networks)
-    found = result.tracks.ids[0] > 0
+        result = presets.GUIDED.pipeline._correct(chunk, change, [car] * 8, None, networks)
+    found = result.masks.group(0) > 0.5
     assert found[10:40, 10:40].all()
     assert not found[:, 45:].any()

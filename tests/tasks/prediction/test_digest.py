@@ -48,11 +48,11 @@ def test_every_bundled_checkpoint_is_in_the_digest(name: str, moved: Path, tmp_p
     specs = [
         PredictorSpec(preset=presets.DEFAULT),
         PredictorSpec(preset=presets.DEFAULT, folder=str(moved / THINGS_MODEL.name)),
-        PredictorSpec(folder=saved_model(tmp_path / "model")),  # runs no bundled network
+        PredictorSpec(folder=saved_model(tmp_path / "model")),  # runs only the detector
     ]
     before = [spec.digest for spec in specs]
     retrain(moved / name)
-    assert [replace(spec).digest not in before for spec in specs] == [True, True, False]
+    assert [replace(spec).digest not in before for spec in specs] == [True, True, name.startswith("instance")]
 
 
 def test_no_path_is_in_the_digest(request: pytest.FixtureRequest) -> None:

@@ -86,3 +86,12 @@ def test_masks_do_not_depend_on_duplicates(tmp_path: Path) -> None:
     expected = alone.repeat(3, 0)
     assert (copied & expected).sum() / (copied | expected).sum() > 0.9  # the two files are encoded separately
     assert (tmp_path / names[0] / RESULT_FILE).exists()
+
+
+@pytest.mark.parametrize("method", ["distinct", "counted"])
+def test_a_slow_change_is_measured_against_the_first_frame(method: str) -> None:
+    scan = DuplicateScan()
+    frames = memory_clip([np.full((20, 30, 3), level, np.uint8) for level in range(62)], 25.0).read(None)
+    assert len(list(getattr(scan, method)(frames))) == scan.num_frames == 62
+    assert scan.median_change <= 1
+    assert scan.drift == 61

@@ -8,18 +8,18 @@ import numpy as np
 import torch
 
 from model.video import ChunkTracks, presets
-from model.video.tracking.instances import InstanceTracking
+from model.video.tracking.multi_object import MultiObjectTracking
 from tests.tasks.support.moving_square import SIDE
 
 
 @dataclass(frozen=True, kw_only=True)
-class TwoHalves(InstanceTracking):
+class TwoHalves(MultiObjectTracking):
     """Tracks the left half of the square as 5 and the right half as 4. One frame has an isolated speck, 6."""
 
     untracked_frames: tuple[int, ...] = ()
 
-    def track(self, masks, *_) -> ChunkTracks:
-        ids = np.stack([mask.numpy() > 0.5 for mask in masks]).astype(np.uint8)
+    def track_segments(self, segments, foreground, *_) -> ChunkTracks:
+        ids = np.stack([mask.numpy() > 0.5 for mask in segments.groups(foreground)]).astype(np.uint8)
         for each in ids:
             columns = np.flatnonzero(each.any(0))
             each[:, : columns[SIDE // 2]] *= 5
@@ -30,4 +30,4 @@ class TwoHalves(InstanceTracking):
         return ChunkTracks(ids=ids, confidence={4: 0.75, 5: 0.5, 6: 0.1}, embeddings=embeddings)
 
 
-TWO_HALVES = presets.TRAINED_METHOD.with_settings(tracking=TwoHalves())
+TWO_HALVES = presets.TRAINED_METHOD.with_settings(object_tracking=TwoHalves())

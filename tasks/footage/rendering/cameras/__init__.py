@@ -1,8 +1,8 @@
-"""Synthetic recordings of static cameras, with exact object ids: the training data of the real-time model.
+"""Synthetic recordings of static and moving cameras, with exact object ids: the training data of the real-time model.
 
 Drawn figures and real cut-outs move over photographs and real videos. The recordings contain what misleads background
 subtraction and is not foreground: shadows, reflections, foliage, water, smoke, precipitation, insects, clouds, lamps,
-haze, camera shake, sensor noise and compression.
+haze, camera shake, parallax, captions, sensor noise and compression.
 """
 
 from tasks.footage.rendering.cameras._camera_crowds import camera_crowd

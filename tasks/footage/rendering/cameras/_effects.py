@@ -123,7 +123,7 @@ def smoke(rng: np.random.Generator) -> Effect | None:
 
 def cloud_shadow(rng: np.random.Generator) -> Effect | None:
     """Patches of shade travel over the scene."""
-    depth, sharpness = log_uniform(rng, 0.04, 0.65, 0.3), log_uniform(rng, 0.3, 2.5)
+    depth, sharpness = log_uniform(rng, 0.08, 0.7, 0.33), log_uniform(rng, 0.3, 2.5)
     field = MovingNoise(rng, 6, 5, drift_px=log_uniform(rng, 10, 150))
     front, speed = (GRID @ rng.normal(0, 0.03, 2)).astype(np.float32), rng.normal(0, 3)
     front -= front.mean() + speed * rng.uniform(0, 2)

@@ -11,6 +11,7 @@ import numpy as np
 from jaxtyping import Bool, Float, UInt8
 
 from model.masks import Image, Region, regions_in
+from model.video.registration import CameraStep
 from tasks.footage.rendering.cameras._noise import COLUMNS, ROWS, log_uniform
 
 CutOut = Sequence[UInt8[np.ndarray, "h w 4"]]
@@ -21,11 +22,13 @@ _MIN_AREA_PX, _CUT_OUT_FRAMES, _MAX_SIDE_PX = 350, (6, 24), 160
 
 @dataclass(frozen=True, kw_only=True, eq=False)
 class LabelledVideo:
-    """Frames of a static camera, with pseudo-labels that are not 0 on objects."""
+    """Frames with pseudo-labels, which are not 0 on objects."""
 
     images: Sequence[Image]
     labels: Sequence[UInt8[np.ndarray, "h w"]]
     frame_rate: float
+    steps: Sequence[CameraStep] = ()
+    """From each frame to the next, if the camera moves."""
 
 
 class Specimen(NamedTuple):

@@ -4,13 +4,16 @@ from __future__ import annotations
 
 from collections.abc import Callable
 from dataclasses import dataclass
+from itertools import accumulate
 
 import cv2
 import numpy as np
 from jaxtyping import Bool, Float, UInt8
 
 from model.masks import Image
+from model.video.registration import CameraStep, Homography
 from tasks.footage.rendering.cameras import _effects as effects
+from tasks.footage.rendering.cameras._camera_path import CameraPath
 from tasks.footage.rendering.cameras._figures import Figure, random_figures
 from tasks.footage.rendering.cameras._material import LabelledVideo, Material, random_view, sampled
 from tasks.footage.rendering.cameras._noise import COLUMNS, ROWS, SIZE, MovingNoise, coloured, log_uniform
@@ -49,24 +52,36 @@ class CameraScene:
         seed: of all random choices.
         material: the real footage that it is made of.
         video_fraction: the probability that a real video with its pseudo-labels is the background.
+        is_moving: whether the camera moves, along a ``CameraPath`` or as that of the real video does.
     """
 
-    def __init__(self, seed: int, material: Material, video_fraction: float = 0.25) -> None:
+    def __init__(self, seed: int, material: Material, video_fraction: float = 0.25, *, is_moving: bool = False) -> None:
         rng = self._rng = np.random.default_rng(seed)
         self.num_frames, self.frame_rate = int(rng.integers(16, 56)), float(rng.choice(_FRAME_RATES))
-        is_real = bool(material.videos) and rng.random() < video_fraction
-        self._backdrop = (
-            self._filmed(material.videos[int(rng.integers(len(material.videos)))]) if is_real else self._photo(material)
-        )
+        self.is_moving = is_moving
+        self._pose: Callable[[int], Homography] | None = None
+        videos = [video for video in material.videos if is_moving or not video.steps]
+        is_real = bool(videos) and rng.random() < video_fraction
+        self._backdrop = self._filmed(videos[int(rng.integers(len(videos)))]) if is_real else self._photo(material)
+        self._path = None
+        if is_moving and not self._pose:  # parallax would displace the pseudo-labels of a video
+            self._path = CameraPath(rng, material, self.num_frames, travels=not is_real and rng.random() < 0.65)
+            self._pose = self._path.pose
+            self._parallax_px = self._path.parallax_px
         is_empty = rng.random() < (0.5 if is_real else 0.08)
         self.figures = [] if is_empty else random_figures(rng, material, self.num_frames, self.frame_rate)
-        water = None if is_real else effects.water(rng)
-        scenery = [] if is_real else [effects.sway(rng), water, effects.foliage(rng, material), effects.smoke(rng)]
+        is_calm = is_real or (is_moving and rng.random() < 0.6)
+        water = None if is_calm else effects.water(rng)
+        scenery = [] if is_calm else [effects.sway(rng), water, effects.foliage(rng, material), effects.smoke(rng)]
         air = [effects.cloud_shadow(rng), effects.lamp(rng, self.num_frames / self.frame_rate)]
         self._behind, self._before = [*filter(None, scenery)], [*filter(None, air)]
         self._particles, self._sensor = effects.particles(rng), Sensor(rng, is_real=is_real)
         self._jitter_px = log_uniform(rng, 0.05, 1.2, 0.35)  # what registration leaves of the shake
         self._drift_px = rng.normal(0, 1, 2) * log_uniform(rng, 0.01, 0.25, 0.1)
+        if is_moving:
+            self._jitter_px /= 2
+            self._parallax_px += log_uniform(rng, 0.3, 3, 0.2)  # crowds and captions inflate the estimate
+            self._parallax_px = (self._parallax_px + self._jitter_px + 0.06) * rng.lognormal(0, 0.5)
         self._darkness = rng.uniform(0.1, 0.9) * (rng.random() < 0.8)
         self._darkness_beneath = rng.uniform(0.3, 0.85)
         if rng.random() < 0.04:  # headlights
@@ -103,6 +118,7 @@ class CameraScene:
         """Play a part of a video forwards and backwards, mostly with an object in view."""
         rng, count = self._rng, len(video.images)
         step, start = int(rng.choice([1, 1, 2, 3])), int(rng.integers(count))
+        step = 1 if video.steps else step
         self.frame_rate = video.frame_rate / step
         rows, columns = np.nonzero(video.labels[start][::4, ::4])
         chosen = rng.integers(len(rows)) if len(rows) and rng.random() < 0.8 else None
@@ -113,8 +129,17 @@ class CameraScene:
         )
         step *= int(rng.choice([-1, 1, 1]))
 
+        def frame_at(index: int) -> int:
+            return abs((start + step * (index - lead) + count - 1) % max(1, 2 * count - 2) - count + 1)
+
+        if video.steps:
+            poses = list(accumulate(video.steps, lambda pose, each: each.homography @ pose, initial=np.eye(3)))
+            to_view = np.linalg.inv(np.vstack([view, (0, 0, 1)]))
+            self._pose = lambda index: to_view @ poses[frame_at(index)]
+            self._parallax_px = float(np.median([each.error_px for each in video.steps]) / view[1, 1])
+
         def backdrop(index: int, shift: Float[np.ndarray, " 2"]) -> tuple[Image, UInt8[np.ndarray, "h w"]]:
-            frame = abs((start + step * (index - lead) + count - 1) % max(1, 2 * count - 2) - count + 1)
+            frame = frame_at(index)
             moved = view + np.c_[np.zeros((2, 2)), view[:, :2] @ shift]
             labels = sampled(np.sign(video.labels[frame]) * np.uint8(FILMED), moved, (COLUMNS, ROWS))
             return sampled(video.images[frame], moved, (COLUMNS, ROWS)), (labels > 127) * np.uint8(FILMED)
@@ -132,6 +157,12 @@ class CameraScene:
             cv2.line(poles, (left, 0), (left + lean, ROWS), (1,), width)
         return poles > 0
 
+    def camera_step(self, start: int, stop: int) -> CameraStep | None:
+        """Return what a registration of two frames would find; None if the camera is static."""
+        if self._pose is None:
+            return None
+        return CameraStep(self._pose(stop) @ np.linalg.inv(self._pose(start)), (stop - start) * self._parallax_px)
+
     def frame(self, index: int) -> SceneFrame:
         """Render a frame. A negative index gives the scene's past, in which only the waiting figures are present."""
         seconds = index / self.frame_rate
@@ -139,6 +170,8 @@ class CameraScene:
         image = backdrop.astype(np.float32)
         for effect in self._behind:
             image = effect(image, seconds)
+        if self._path:
+            image = self._path.add_parallax(image, index)
         present = [(n, each) for n, each in enumerate(self.figures, 1) if index >= 0 or not each.has_moved[2]]
         present.sort(key=lambda item: item[1].feet[max(0, index), 1])
         shadows = np.zeros(SIZE, np.bool_)
@@ -147,6 +180,10 @@ class CameraScene:
             self._draw_figures(image, ids, present, max(0, index))
         for effect in self._before:
             image = effect(image, seconds)
+        if self._path:
+            image, labels = self._path.film(image, np.dstack([ids, shadows]), index)
+            ids = labels[..., 0].copy()
+            shadows = labels[..., 1] > 0
         is_waiting = np.zeros(FILMED + 1, np.bool_)
         is_waiting[[n for n, figure in present if not figure.has_moved[max(0, index)]]] = True
         seen = self._particles(image, seconds) if self._particles else image

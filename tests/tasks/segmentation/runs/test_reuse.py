@@ -14,6 +14,7 @@ import numpy as np
 import pytest
 
 from model.video import presets
+from model.video.tracking.multi_object import MultiObjectTracking
 from tasks.footage import _frames, _identity
 from tasks.object_options import ObjectOptions
 from tasks.prediction import PredictorSpec
@@ -68,7 +69,7 @@ def test_duplicates_at_the_end_of_a_chunk_get_its_last_mask(run, tmp_path: Path,
 
 
 def test_an_upgrade_renews_a_result_unless_it_was_reviewed(run, tmp_path: Path) -> None:
-    preset = SHIPPED.preset.with_settings(tracking_seconds=0.5)
+    preset = SHIPPED.preset.with_settings(object_tracking=MultiObjectTracking(linking=None))
     upgraded = replace(SHIPPED, preset=preset, shipped=preset)
     assert (run(), run(spec=upgraded), run()) == (2, 2, 2)
     ClipReview(tmp_path / "out/fox").save()
@@ -97,7 +98,7 @@ def test_footage_is_hashed_again_only_if_its_stamp_has_changed(run, tmp_path: Pa
 
 
 def test_other_limits_and_a_changed_preset_are_segmented_again(run) -> None:
-    changed = replace(SHIPPED, preset=SHIPPED.preset.with_settings(tracking_seconds=0.5))
+    changed = replace(SHIPPED, preset=SHIPPED.preset.with_settings(object_tracking=MultiObjectTracking(linking=None)))
     limited = replace(SHIPPED, limits=ObjectOptions(min_size=0.01))
     assert [run(spec=spec) for spec in (SHIPPED, SHIPPED, changed, changed, limited)] == [2, 0, 2, 0, 2]
 

@@ -1,0 +1,123 @@
+"""Verifies what background subtraction finds before a moving camera, track by track."""
+
+from __future__ import annotations
+
+from collections import defaultdict
+from collections.abc import Iterator, Sequence
+from dataclasses import dataclass
+from typing import NamedTuple
+
+import cv2
+import numpy as np
+import torch
+from jaxtyping import Float
+from torch import Tensor
+
+from model.masks import Region, regions_in
+from model.masks.soft import crop_mask
+from model.video._batching import in_parallel, on_device
+from model.video._chunk import Chunk, Networks, frames_in
+from model.video.camera import CameraMotion
+from model.video.cues.change import Change
+from model.video.cues.objectness import crop_objectness
+from model.video.cues.parallax import independence
+from model.video.tracking.identities import ChunkTracks
+
+_WINDOW_SECONDS = 0.25  # over which parallax is tested; a track needs two such windows
+_CROP_TIMES = (0.25, 0.5, 0.75)  # in fractions of a track
+_CROP_ENLARGEMENT = 1.6
+_MIN_CROP_PX = 20
+_MIN_CONFIDENCE = 0.72  # the network's mean probability; it is less sure of what parallax causes
+_BLUR = np.ones((9, 9), np.uint8)  # how far a coarse mask reaches beyond its object
+_COPY = 0.88  # of a coarse region that must lie so near to small objects for them to replace it
+_RIM = np.ones((3, 3), np.uint8)
+
+
+class _Sighting(NamedTuple):
+    frame: int
+    region: Region
+    known_fraction: float
+    """How much of the region the other cues have found."""
+
+
+@dataclass(frozen=True, kw_only=True)
+class SmallObjects:
+    """Selects the tracks of a plate that follows the camera which are moving objects.
+
+    That plate reveals players and distant cars, which optical flow and DINOv2's patches do not resolve. It also marks
+    captions and whatever shows parallax. So a track must lie on the other cues' masks, or else move against the
+    scene's geometry and look like an object.
+    """
+
+    max_area: float = 0.015
+    """Tracks that usually cover more than this fraction of the frame are left to the other cues."""
+    min_independence: float = 0.9
+    """A track must move by this multiple of what parallax explains, for a quarter of its time."""
+    min_objectness: float = 0.27
+    """Its least mean objectness in three crops."""
+
+    def select(
+        self, chunk: Chunk, followed: Change, tracks: ChunkTracks, known: Change, networks: Networks
+    ) -> Iterator[Float[Tensor, "h w"]]:
+        """Yield the masks of ``followed`` without the tracks that fail. ``known`` has the masks of the other cues."""
+        seen = defaultdict[int, list[_Sighting]](list)
+        for frame, (ids, soft) in enumerate(zip(tracks.ids, known.masks.groups(), strict=True)):
+            for number, each in regions_in(ids).items():
+                seen[number].append(_Sighting(frame, each, float((soft.numpy()[each.box][each.mask] > 0.5).mean())))
+        max_area_px = self.max_area * followed.camera.num_pixels
+        small = {number for number in seen if np.median([each.region.area for each in seen[number]]) <= max_area_px}
+        kept = {number for number in small if np.mean([each.known_fraction for each in seen[number]]) > 0.5}
+        candidates = {number for number in small - kept if tracks.confidence[number] >= _MIN_CONFIDENCE}
+        moving = self._moving(followed.camera, tracks, candidates, chunk.frame_rate)
+        scores = on_device(lambda n: _objectness(chunk, seen[n], ids.shape, networks), moving, networks.device)
+        kept.update(number for number, score in zip(moving, scores, strict=True) if score >= self.min_objectness)
+        is_kept = np.isin(np.arange(max(seen, default=0) + 1), list(kept)).view(np.uint8)
+        for ids, soft in zip(tracks.ids, followed.masks.groups(), strict=True):
+            yield soft * torch.from_numpy(cv2.dilate(is_kept[ids], _RIM))
+
+    def _moving(self, camera: CameraMotion, tracks: ChunkTracks, candidates: set[int], frame_rate: float) -> list[int]:
+        length = max(2, frames_in(_WINDOW_SECONDS, frame_rate))
+        windows = (
+            (
+                each.images[start : start + length + 1],
+                each.steps[start : start + length],
+                tracks.ids[each.frames[start]],
+            )
+            for each in camera.stretches
+            for start in range(1, len(each.steps) - length + 1, length)
+        )
+        scores = defaultdict[int, list[float]](list)
+        for found in in_parallel(lambda window: independence(*window, candidates), windows):
+            for number, score in found.items():
+                scores[number].append(score)
+        return [
+            n
+            for n, each in scores.items()
+            if len(each) > 1 and sorted(each)[~max(1, len(each) // 4)] >= self.min_independence
+        ]
+
+
+def _objectness(chunk: Chunk, sightings: Sequence[_Sighting], size: tuple[int, ...], networks: Networks) -> float:
+    scores = []
+    for time in _CROP_TIMES:
+        frame, region, _ = sightings[int(time * len(sightings))]
+        limits = np.array(size[::-1])
+        sides = np.minimum(max(_MIN_CROP_PX, _CROP_ENLARGEMENT * max(region.mask.shape)), limits)
+        corner = np.clip(region.centre - sides / 2, 0, limits - sides)
+        roi = torch.tensor([*(corner / limits), *((corner + sides) / limits)])
+        mask = np.zeros(size, np.float32)
+        mask[region.box] = region.mask
+        objectness = crop_objectness(chunk.images[frame], roi, networks)
+        weights = crop_mask(torch.from_numpy(mask), roi, objectness.shape)
+        scores.append(float((objectness * weights).sum() / weights.sum()))
+    return float(np.mean(scores))
+
+
+def with_small_objects(coarse: Float[Tensor, "h w"], small: Float[Tensor, "h w"]) -> Float[Tensor, "h w"]:
+    """Return the union of both masks, without the blurred copies of the small objects that the coarse one holds."""
+    if not (is_small := small.numpy() > 0.5).any():
+        return coarse
+    labels = cv2.connectedComponents((coarse.numpy() > 0.5).view(np.uint8))[1]
+    is_near = cv2.dilate(is_small.view(np.uint8), _BLUR)
+    is_copy = np.bincount(labels.ravel(), is_near.ravel()) > _COPY * np.bincount(labels.ravel())
+    return torch.maximum(coarse * torch.from_numpy(~is_copy[labels]), small)

@@ -1,0 +1,158 @@
+"""Registration, the following plate, the parallax test, paused objects, and the parts of large objects."""
+
+from __future__ import annotations
+
+from dataclasses import replace
+
+import cv2
+import numpy as np
+import pytest
+import torch
+
+from model.masks import RunLengthIds
+from model.masks.soft import WHOLE_FRAME
+from model.video import ChunkTracks, ProbabilitySpool, Stream, presets
+from model.video.cues.correspondence import PausedObjects, remembered
+from model.video.cues.objectness import Keyframes, ObjectnessPrior
+from model.video.cues.parallax import independence
+from model.video.cues.small_objects import with_small_objects
+from model.video.registration import MAX_ERROR_PX, register, transformed, warp_plane
+from model.video.tracking.appearance import with_appearance
+from model.video.tracking.instances import InstanceTracking
+from tasks.footage.rendering.cameras import CameraScene, Material
+from tasks.prediction import bundled_foreground, bundled_instances
+from tasks.weights import FOLLOWING_NETWORK
+from tests.model.video.support import GROUND, SIZE, chunk_of, shifted
+from tests.model.video.test_objectness import square
+
+
+def texture(seed):
+    noise = np.random.default_rng(seed).integers(0, 256, (40, 60, 3), np.uint8)
+    return cv2.resize(noise, (300, 200), interpolation=cv2.INTER_CUBIC)
+
+
+def test_registration_recovers_a_homography_despite_a_caption():
+    truth = np.array([[1.01, 0.008, 4], [-0.01, 1.005, -2], [2e-5, -1e-5, 1]])
+    before = texture(0)
+    after = cv2.warpPerspective(before, truth, (300, 200), borderMode=cv2.BORDER_REFLECT)
+    after[160:] = before[160:]
+    step = register(before, after)
+    points = np.array([[20.0, 20], [280, 20], [20, 150], [280, 150]])
+    assert transformed(points, step.homography) == pytest.approx(transformed(points, truth), abs=0.15)
+    assert step.error_px < 0.2
+
+
+@pytest.mark.parametrize("size", [(32, 32), (200, 300), (32, 2800)])
+def test_blank_frames_are_reported_as_unregistered(size):
+    blank = np.zeros((*size, 3), np.uint8)
+    assert register(blank, blank).error_px == MAX_ERROR_PX
+
+
+def test_repeated_warping_neither_erases_nor_amplifies_a_plate():
+    plane = np.tile(np.sin(np.arange(200, dtype=np.float32) / 3), (8, 1))
+    for step in [0.5, -0.5] * 100:
+        plane = warp_plane(plane, np.array([[1, 0, step], [0, 1, 0], [0, 0, 1]]), keeps_detail=True)
+    assert 0.8 < plane[:, 50:150].max() < 1.01
+
+
+def test_rendered_cameras_move_as_their_steps_say():
+    errors = []
+    for seed in range(7):
+        scene = CameraScene(seed, Material(photos=[texture(0)]), is_moving=True)
+        first = scene.frame(3)
+        steps = register(first.image, scene.frame(5).image, first.ids > 0), scene.camera_step(3, 5)
+        found, stated = (transformed(np.array([[80.0, 64]]), step.homography) for step in steps)
+        errors.append(np.linalg.norm(found - stated))
+    assert np.median(errors) < 0.5
+
+
+def test_parallax_explains_a_near_post_but_not_an_object_that_crosses_the_epipolar_lines():
+    """The camera travels sideways past three depths."""
+    frames = []
+    for time in range(5):
+        frame = shifted(texture(0), time)
+        frame[140:] = shifted(texture(1), 3 * time)[140:]
+        frame[:40] = shifted(texture(1), 2 * time)[:40]
+        frame[110:140, 50 + 3 * time : 74 + 3 * time] = texture(2)[:30, :24]
+        frame[70 + 2 * time : 100 + 2 * time, 200:224] = texture(3)[:30, :24]
+        frames.append(frame)
+    ids = np.zeros((200, 300), np.uint16)
+    ids[110:140, 50:74] = 1
+    ids[70:100, 200:224] = 2
+    scores = independence(frames, list(map(register, frames, frames[1:])), ids, {1, 2})
+    assert scores[1] < 0.3 < 1.5 < scores[2]
+
+
+@pytest.mark.slow
+def test_a_stream_tracks_a_small_object_during_a_pan():
+    following = bundled_foreground("cpu", FOLLOWING_NETWORK)
+    stream = Stream(bundled_foreground(), 10.0, instances=bundled_instances(), following=following)
+    for time in range(24):
+        frame = cv2.ellipse(shifted(GROUND, -3.0 * time), (40 + 3 * time, 60), (5, 11), 0, 0, 360, (230, 30, 30), -1)
+        found = stream.update(frame)
+    assert found.is_camera_moving
+    assert not found.is_unreliable
+    (region,) = found.objects.values()
+    assert region.centre / found.probability.shape[::-1] == pytest.approx((109 / 212, 60 / 120), abs=0.02)
+
+
+def test_a_small_object_replaces_its_blurred_copy_but_not_a_large_mask_around_it():
+    large = square(60, side=40)
+    small = square(12, top=22, side=12)
+    assert torch.equal(with_small_objects(square(10) + large, small + square(70, side=8)), small + large)
+
+
+DRIVES = square(8, side=24)
+PARKED = square(68, side=24)
+
+
+def two_cars():
+    """Return keyframes of two objects whose patches are so alike that they would match each other."""
+    features = torch.randn(64, 16, 28, generator=torch.Generator().manual_seed(0))
+    features[:, 5:11, 17:23] = features[:, 5:11, 2:8] + 0.4 * features[:, 5:11, 17:23]
+    return Keyframes(
+        indices=[0, 3, 6, 9],
+        rois=WHOLE_FRAME.repeat(4, 1),
+        features=features.expand(4, -1, -1, -1),
+        objectness=(DRIVES + PARKED)[::4, ::4].expand(4, -1, -1),
+        size=SIZE,
+    )
+
+
+def completed(masks, earlier=()):
+    found = PausedObjects().add(chunk_of([GROUND] * 10, speed=0.0), ProbabilitySpool(masks), two_cars(), earlier)
+    return torch.stack(list(found)) > 0.5
+
+
+def test_a_car_that_has_moved_keeps_its_mask_and_a_parked_one_gets_none():
+    found = completed([DRIVES * (3 <= time <= 6) for time in range(10)])
+    assert found[:, DRIVES > 0].float().mean(1).min() > 0.95
+    assert not found[..., 40:].any()
+
+
+def test_it_is_recognised_in_a_later_chunk_in_which_it_never_moves():
+    assert not completed([0 * DRIVES] * 10).any()
+    found = completed([0 * DRIVES] * 10, remembered(two_cars(), ProbabilitySpool([DRIVES] * 10)))
+    assert found[:, DRIVES > 0].float().mean(1).min() > 0.95
+    assert not found[..., 40:].any()
+
+
+@pytest.mark.parametrize(("frames", "left", "count"), [(range(3, 7), 30, 1), (range(10), 30, 2), (range(3, 7), 60, 2)])
+def test_a_passing_split_is_joined_unlike_a_companion_or_a_distant_object(frames, left, count):
+    ids = ((square(10, side=20) + 2 * square(left, side=20) * (time in frames)).byte().numpy() for time in range(10))
+    tracks = with_appearance(ChunkTracks(ids=RunLengthIds(ids), confidence={1: 1.0, 2: 1.0}, embeddings={}), None, None)
+    assert len(tracks.confidence) == tracks.ids[4].max() == count
+
+
+@pytest.mark.parametrize(
+    ("settings", "change"),
+    [
+        (presets.GUIDED_RESTING.pipeline, {"long_moving_seconds": 1.0}),
+        (presets.DEFAULT.pipeline, {"tracking": InstanceTracking(num_fragments=3)}),
+        (presets.TRAINED_METHOD.pipeline, {"tracking_seconds": 1.0}),
+        (ObjectnessPrior(), {"short_chunk_seconds": 1.0}),
+    ],
+)
+def test_former_settings_are_accepted_with_a_warning(settings, change):
+    with pytest.warns(DeprecationWarning, match=next(iter(change))):
+        assert replace(settings, **change) == settings
