@@ -165,7 +165,9 @@ class Default(FromMotion):
         """Return the foreground that appearance makes of the seeds. Without seeds, DINOv2 does not run."""
         if not seeds.masks.any():
             return seeds.masks, None
-        keyframes = self.objectness.around(chunk, seeds.masks, networks, on_progress).with_both_heads()
+        keyframes = self.objectness.around(chunk, seeds.masks, networks, on_progress)
+        if not chunk.camera.is_static:  # with the seeds of background subtraction, the second head adds spectators
+            keyframes = keyframes.with_both_heads()
         prior = self.objectness.cue(keyframes, seeds.cue, is_diffused=chunk.camera.is_static or seeds.is_weak)
         learned = self.self_training.cues(
             chunk, keyframes, prior, seeds.cue, self.objectness, self.refinement, networks
