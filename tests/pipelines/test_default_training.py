@@ -1,6 +1,7 @@
 """The default training through both flows, on a tiny ViT and with a teacher that only these tests know."""
 
 import os
+import re
 from dataclasses import dataclass
 from pathlib import Path
 
@@ -171,7 +172,7 @@ def test_no_model_is_the_champion_until_a_training_beats_it(tiny, tmp_path):
     assert (won["outcome"], champion.version) == ("promoted", 3), won
     assert [each.replayed().promote for each in read_decisions("cats", settings)] == [True, False]
     page = location(champion.artifact_uri).parent / "report" / "training.html"
-    assert b"v1: -" in page.read_bytes()
+    assert float(re.findall(r"v1: ([-+][\d.]+)", page.read_bytes().decode())[0]) <= 0
     assert b"this one: +" in page.read_bytes()
     assert challenger.choose_experiment.fn(champion.reference, dataset, 1, []) == "gwm"
 

@@ -32,6 +32,7 @@ from tasks.settings import Settings
 from tasks.storage import location
 from tasks.weights import (
     CLICK_NETWORK,
+    FOLLOWING_NETWORK,
     FOREGROUND_NETWORK,
     GWM_MODEL,
     INSTANCE_NETWORK,
@@ -82,7 +83,8 @@ def test_the_credits_name_every_training_clip_by_file_and_hash() -> None:
 
 
 @pytest.mark.parametrize(
-    "path", [GWM_MODEL, CLICK_NETWORK, FOREGROUND_NETWORK, MASK_REFINER, OBJECT_FEATURES, THINGS_MODEL]
+    "path",
+    [GWM_MODEL, CLICK_NETWORK, FOLLOWING_NETWORK, FOREGROUND_NETWORK, MASK_REFINER, OBJECT_FEATURES, THINGS_MODEL],
 )
 def test_no_bundled_checkpoint_has_learned_from_a_scored_camera(path: Path) -> None:
     record = (path / "recipe.json").read_text() if path.is_dir() else saved_source(path)
@@ -173,6 +175,8 @@ def test_the_foreground_network_learns_and_resumes(results: Path, tmp_path: Path
     assert metrics["last_loss"] < metrics["first_loss"]
     assert load_state_dict(out).keys() == load_state_dict(FOREGROUND_NETWORK).keys()
     assert train_foreground_network(material, out, checkpoint, {}, 21)["first_loss"] == metrics["first_loss"]
+    continued = train_foreground_network(material, out, tmp_path / "other.pt", {}, 4, FOLLOWING_NETWORK, follows=True)
+    assert continued["first_loss"] < metrics["first_loss"]
 
 
 @pytest.mark.slow

@@ -101,7 +101,7 @@ class ClipIdentities:
     def add_chunk(self, tracks: ChunkTracks, *, is_stills: bool = False) -> dict[int, float]:
         """Link and number the tracks of the next chunk; return their confidence by clip id."""
         runs = tracks.ids if isinstance(tracks.ids, RunLengthIds) else RunLengthIds(tracks.ids)
-        size = max([*(len(counts) - 1 for counts in runs.areas()), *tracks.embeddings]) + 1
+        size = max([*(len(counts) - 1 for counts in runs.areas()), *tracks.embeddings, *tracks.confidence]) + 1
         total, num_visible, first = np.zeros(size), np.zeros(size, int), np.zeros(size, int)
         for frame, counts in enumerate(runs.areas()):
             areas = np.zeros(size)
@@ -124,6 +124,11 @@ class ClipIdentities:
         self._last_ids = self._id_of_local[tracks.ids[-1]]
         self._embeddings |= {int(id_of_local[n]): vector for n, vector in tracks.embeddings.items() if id_of_local[n]}
         return {int(id_of_local[n]): value for n, value in tracks.confidence.items() if id_of_local[n]}
+
+    @property
+    def is_kept(self) -> Bool[np.ndarray, " n"]:
+        """Whether each local id of the latest chunk has become an object of the clip."""
+        return self._id_of_local > 0
 
     def renumber(self, local: Ids) -> Ids:
         """Return a frame of the latest chunk with clip ids.

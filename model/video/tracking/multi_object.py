@@ -25,7 +25,7 @@ from model.video.tracking._tracker import Tracker, TrackerConfig
 from model.video.tracking._tracklets import Sighting, TrackletLinking, sightings_in
 from model.video.tracking.appearance import with_appearance
 from model.video.tracking.detection import Detections, detect
-from model.video.tracking.identities import ChunkTracks
+from model.video.tracking.identities import ChunkTracks, ClipIdentities, TrackFilter
 
 _MAX_FILLED_SECONDS = 0.8  # a longer gap in a track is not interpolated
 _SMOOTHING_SECONDS = 0.25  # before and after a frame
@@ -86,14 +86,22 @@ class MultiObjectTracking:
         frame_rate: float,
         networks: Networks,
     ) -> ChunkTracks:
-        """Return the objects in some segments of an image model, whose size may differ from that of the images."""
+        """Return the objects in some segments of an image model, whose size may differ from that of the images.
+
+        Specks and brief fragments get no id of their own. They then join the nearest object instead of being removed,
+        so that the foreground stays the model's.
+        """
         size = images[0].shape[:2]
         masks = ProbabilitySpool(resize_mask(mask, size) for mask in segments.groups(foreground))
         camera = CameraMotion.moving(images).registered(lambda frame: masks.group(frame).numpy() > 0.5)
         tracks = self.track(masks, camera, frame_rate, networks.instances)
         tracks = with_appearance(tracks, None, networks.instance_embedding)
         ids = RunLengthIds(resize_nearest(each, segments.frame_shape[1:]) for each in tracks.ids)
-        return replace(tracks, ids=ids, is_exact=False)
+        tracks = replace(tracks, ids=ids, is_exact=False)
+        lasting = ClipIdentities(TrackFilter(), frame_rate)
+        if lasting.add_chunk(tracks):
+            ids.renumber(np.arange(len(lasting.is_kept), dtype=np.uint16) * lasting.is_kept)
+        return tracks
 
     def without_scenery(
         self, tracks: ChunkTracks, prior: Float[Tensor, "t h w"] | Sequence[Tensor], frame_rate: float

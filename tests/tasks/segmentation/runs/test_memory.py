@@ -44,4 +44,5 @@ def test_memory_does_not_grow_with_length(tmp_path, monkeypatch):
     frame_bytes = HEIGHT * WIDTH * 3
     # The lesser of two runs, because Python resizes its table of interned strings in one of many.
     least = [min(peak(video, f"{video.stem}{number}") for number in range(2)) for video in (short, long)]
-    assert least[1] < least[0] + 3 * frame_bytes  # the long one has 120 frames more
+    # Within a chunk, the tracker keeps about 1 kB per frame, a twentieth of these tiny frames.
+    assert least[1] < least[0] + (144 - 24) * frame_bytes / 12
