@@ -34,6 +34,7 @@ from tasks.storage import location, prove_writable
 from tasks.training import TrainingResult, pin_dataset, plan_training, train
 from tasks.weights import (
     CLICK_NETWORK,
+    CLOSE_UP_NETWORK,
     FOLLOWING_NETWORK,
     FOREGROUND_NETWORK,
     GWM_MODEL,
@@ -56,9 +57,11 @@ _BUNDLED = {
         FOREGROUND_NETWORK,
         FOLLOWING_NETWORK,
         INSTANCE_NETWORK,
+        CLOSE_UP_NETWORK,
     )
 }
-_RESUMABLE = (FOREGROUND_NETWORK.stem, FOLLOWING_NETWORK.stem, INSTANCE_NETWORK.stem)
+_CONTINUED_FROM = {FOLLOWING_NETWORK.stem: FOREGROUND_NETWORK, CLOSE_UP_NETWORK.stem: INSTANCE_NETWORK}
+_RESUMABLE = (FOREGROUND_NETWORK.stem, INSTANCE_NETWORK.stem, *_CONTINUED_FROM)
 _FORMER_NAME = "change_network"  # of what foreground_network has replaced
 _SHORT_CLIPS, _SHORT_STEPS, _SHORT_COMPOSITES = 4, 40, 20
 _THINGS_STEPS, _THINGS_FRAMES = 400, 490  # a head that saw two frames of each clip missed swimming birds
@@ -78,7 +81,7 @@ def run_recipe(
     if start and not (start.is_file() and name in _RESUMABLE):
         raise InputError(f"--start {start} for {name}: expected a weights file of one of {', '.join(_RESUMABLE)}")
     follows = name == FOLLOWING_NETWORK.stem
-    start = start or (FOREGROUND_NETWORK if follows else None)
+    start = start or _CONTINUED_FROM.get(name)
     run = f"{name}-{sha256_of(start)[:12]}" if start else name
     target, settings = out / _BUNDLED[name].name, load_settings()
     recipe: dict[str, Any] = {"recipe": name, "short": short, "code_version": code_version()}
@@ -98,7 +101,7 @@ def run_recipe(
     work = out / "work" / hashlib.sha256(json.dumps(clips).encode()).hexdigest()[:12]
     if name == GWM_MODEL.name:
         return _record(target, recipe, [_train_gwm_head(files, str(work / "dataset"), target, flow_weights)])
-    if name == INSTANCE_NETWORK.stem:
+    if name in (INSTANCE_NETWORK.stem, CLOSE_UP_NETWORK.stem):
         uses, num_steps = uses_of_clips(manifest), _SHORT_STEPS if short else instance_network.NUM_STEPS
         frames = [instance_network.labelled_frames(file, work / "foreground") for file in files]
         labelled = list(zip(map(uses.__getitem__, clips), frames, strict=True))

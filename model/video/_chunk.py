@@ -66,6 +66,8 @@ class Networks:
     """Takes the place of ``foreground`` while the plate follows a moving camera."""
     instances: InstanceNetwork | None = None
     """Folded, on ``device``. With None, each connected component is detected as one object."""
+    close_ups: InstanceNetwork | None = None
+    """Takes the place of ``instances`` where no static camera has a plate. It splits fewer large objects."""
     refiner: nn.Module | None = None
     """A ``MaskRefiner`` on ``device``. With None, a dense CRF refines the masks instead."""
     sam2: Sam2 | None = None

@@ -85,7 +85,8 @@ class FromMotion(Pipeline, WithFormerSettings):
     ) -> ChunkResult:
         """Assign the ids. ``prior`` has the other cues' masks, by which background subtraction's scenery is removed."""
         sharp = found.sharp_frames
-        tracks = self.static_tracking.track(found.masks, found.camera, chunk.frame_rate, networks.instances)
+        detector = networks.instances if sharp else networks.close_ups
+        tracks = self.static_tracking.track(found.masks, found.camera, chunk.frame_rate, detector)
         if sharp:
             known = (mask if frame in sharp else torch.ones(1, 1) for frame, mask in enumerate(prior))
             tracks = self.static_tracking.without_scenery(tracks, list(known), chunk.frame_rate)

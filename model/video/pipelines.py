@@ -120,7 +120,7 @@ class Default(FromMotion):
         if not (self.small_objects and networks.following and can_follow) or chunk.is_stills:
             return found
         followed = self.change.follow(chunk, found, networks.following, on_progress)
-        tracks = self.static_tracking.track(followed.masks, followed.camera, chunk.frame_rate, networks.instances)
+        tracks = self.static_tracking.track(followed.masks, followed.camera, chunk.frame_rate, networks.close_ups)
         small = self.small_objects.select(chunk, followed, tracks, found, networks)
         return replace(found, masks=ProbabilitySpool(map(with_small_objects, found.masks.groups(), small)))
 

@@ -35,6 +35,7 @@ from tasks.settings import Settings
 from tasks.storage import OnBytes, location
 from tasks.weights import (
     CLICK_WEIGHTS,
+    CLOSE_UP_NETWORK,
     FOLLOWING_NETWORK,
     FOREGROUND_NETWORK,
     GWM_MODEL,
@@ -159,6 +160,7 @@ def build_predictor(
         foreground=_foreground(method, device),
         following=bundled_foreground(device, FOLLOWING_NETWORK),
         instances=instances_of(method, device),
+        close_ups=bundled_instances(device, CLOSE_UP_NETWORK),
         refiner=_bundled_refiner(device),
         sam2=read_sam2(fetch_weights(CLICK_WEIGHTS).path, device) if config.sam2 else None,
         roles=model.roles,
@@ -212,10 +214,10 @@ def bundled_foreground(device: str = "cpu", weights: Path = FOREGROUND_NETWORK) 
 
 
 @cache
-def bundled_instances(device: str = "cpu") -> InstanceNetwork:
-    """Return the bundled instance network, ready for inference."""
+def bundled_instances(device: str = "cpu", weights: Path = INSTANCE_NETWORK) -> InstanceNetwork:
+    """Return a bundled instance network, ready for inference."""
     network = InstanceNetwork()
-    network.load_state_dict(load_state_dict(INSTANCE_NETWORK))
+    network.load_state_dict(load_state_dict(weights))
     return folded(network).to(device)
 
 

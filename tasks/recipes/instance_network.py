@@ -22,7 +22,7 @@ from tasks.training.data import CrowdSample, crowd_loss, crowd_samples
 
 NUM_STEPS = 24_000
 _NUM_TILES, _NEW_TILES, _POOL_TILES = 24, 6, 12_000  # rendering takes as long as training, so tiles are replayed
-_WEIGHTS = {"people": 0.28, "vehicles": 0.1, "animals": 0.07, "from-above": 0.06}
+_WEIGHTS = {"people": 0.28, "vehicles": 0.13, "animals": 0.07, "from-above": 0.06, "close-ups": 0.07}
 _MIN_AREA_PX, _MAX_SPRITES = 150, 80  # of a clip
 _MAX_FRAMES, _MAX_SIDE_PX = 48, 512
 _UPRIGHT = 2.1  # height over width; a wider component in a clip of a crowd may be a group
@@ -45,7 +45,7 @@ def cut_out_kinds(clips: Iterable[tuple[str, Sequence[tuple[Image, Mask]]]]) -> 
     """Return the objects of pseudo-labelled clips, each of which comes with its use.
 
     A use is a key of ``_WEIGHTS``; any other counts as ``animals``. After the word ``many``, all objects of a frame
-    are taken, and otherwise the largest.
+    are taken, and otherwise the largest. Only ``close-ups`` may touch the border.
     """
     sprites = {name: list[Sprite]() for name in _WEIGHTS}
     for use, frames in clips:
@@ -54,9 +54,14 @@ def cut_out_kinds(clips: Iterable[tuple[str, Sequence[tuple[Image, Mask]]]]) -> 
             parts = sorted(components(mask, _MIN_AREA_PX)[1], key=lambda part: -part.area)
             for part in parts if "many" in use else parts[:1]:
                 is_single = use != "many people" or len(part.mask) > _UPRIGHT * part.mask.shape[1]
-                found += [sprite_of(image, part)] if is_single and part.is_inside(mask.shape) else []
+                is_whole = use == "close-ups" or part.is_inside(mask.shape)
+                found += [sprite_of(image, part)] if is_single and is_whole else []
         sprites.get(use.removeprefix("many "), sprites["animals"]).extend(found[:: len(found) // _MAX_SPRITES + 1])
-    return [Kind(sprites=each, weight=_WEIGHTS[n], turns=n == "from-above") for n, each in sprites.items() if each]
+    return [
+        Kind(sprites=each, weight=_WEIGHTS[n], turns=n == "from-above", is_near=n == "close-ups")
+        for n, each in sprites.items()
+        if each
+    ]
 
 
 def train_instance_network(

@@ -9,13 +9,13 @@ from pathlib import Path
 from model.foreground import SegmentRoles
 from model.methods import MethodConfig
 from model.video import PredictorConfig
-from model.video.former import LegacyRealtime
 from model.video.refinement import LearnedRefinement
 from model.weights import sha256_of
 from tasks.registry._model_files import read_description, read_experiment
 from tasks.storage import location
 from tasks.weights import (
     CLICK_WEIGHTS,
+    CLOSE_UP_NETWORK,
     FOLLOWING_NETWORK,
     FOREGROUND_NETWORK,
     GWM_MODEL,
@@ -39,7 +39,8 @@ def bundled_checkpoints(config: PredictorConfig, method: MethodConfig) -> list[P
         OBJECT_FEATURES: pipeline.uses_objectness,
         FOREGROUND_NETWORK: subtracts,
         FOLLOWING_NETWORK: (subtracts and pipeline.uses_objectness) or pipeline.is_causal,
-        INSTANCE_NETWORK: not isinstance(pipeline, LegacyRealtime),
+        INSTANCE_NETWORK: subtracts or pipeline.is_causal,
+        CLOSE_UP_NETWORK: method.predictor != "student",
         MASK_REFINER: isinstance(config.refinement, LearnedRefinement),
     }
     return [path for path, used in is_used.items() if used]

@@ -11,6 +11,7 @@ from tasks.weights._fetch import (
 )
 from tasks.weights.bundled import (
     CLICK_NETWORK,
+    CLOSE_UP_NETWORK,
     FOLLOWING_NETWORK,
     FOREGROUND_NETWORK,
     GWM_MODEL,
@@ -26,6 +27,7 @@ from tasks.weights.optical_flow import parse_gaps
 __all__ = [
     "CLICK_NETWORK",
     "CLICK_WEIGHTS",
+    "CLOSE_UP_NETWORK",
     "FOLLOWING_NETWORK",
     "FOREGROUND_NETWORK",
     "GWM_MODEL",

@@ -32,6 +32,7 @@ from tasks.settings import Settings
 from tasks.storage import location
 from tasks.weights import (
     CLICK_NETWORK,
+    CLOSE_UP_NETWORK,
     FOLLOWING_NETWORK,
     FOREGROUND_NETWORK,
     GWM_MODEL,
@@ -84,7 +85,16 @@ def test_the_credits_name_every_training_clip_by_file_and_hash() -> None:
 
 @pytest.mark.parametrize(
     "path",
-    [GWM_MODEL, CLICK_NETWORK, FOLLOWING_NETWORK, FOREGROUND_NETWORK, MASK_REFINER, OBJECT_FEATURES, THINGS_MODEL],
+    [
+        GWM_MODEL,
+        CLICK_NETWORK,
+        CLOSE_UP_NETWORK,
+        FOLLOWING_NETWORK,
+        FOREGROUND_NETWORK,
+        MASK_REFINER,
+        OBJECT_FEATURES,
+        THINGS_MODEL,
+    ],
 )
 def test_no_bundled_checkpoint_has_learned_from_a_scored_camera(path: Path) -> None:
     record = (path / "recipe.json").read_text() if path.is_dir() else saved_source(path)

@@ -82,7 +82,8 @@ def _is_same_object(
         return False
     if len(shared) < _HANDOVER * len(part):
         return num_contacts == len(shared) and similarity > _MIN_HANDOVER_SIMILARITY
-    return len(shared) > _WITHIN * len(part) and len(part) < _WITHIN * len(whole) and similarity > _MIN_PART_SIMILARITY
+    is_within = len(shared) > _WITHIN * len(part) and len(part) < _WITHIN * len(whole)
+    return is_within and min(part) > min(whole) and similarity > _MIN_PART_SIMILARITY
 
 
 @torch.no_grad()

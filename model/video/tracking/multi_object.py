@@ -94,7 +94,7 @@ class MultiObjectTracking:
         size = images[0].shape[:2]
         masks = ProbabilitySpool(resize_mask(mask, size) for mask in segments.groups(foreground))
         camera = CameraMotion.moving(images).registered(lambda frame: masks.group(frame).numpy() > 0.5)
-        tracks = self.track(masks, camera, frame_rate, networks.instances)
+        tracks = self.track(masks, camera, frame_rate, networks.close_ups)
         tracks = with_appearance(tracks, None, networks.instance_embedding)
         ids = RunLengthIds(resize_nearest(each, segments.frame_shape[1:]) for each in tracks.ids)
         tracks = replace(tracks, ids=ids, is_exact=False)

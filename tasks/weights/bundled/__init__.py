@@ -27,6 +27,9 @@ FOLLOWING_NETWORK = Path(__file__).with_name("following_network.safetensors")
 INSTANCE_NETWORK = Path(__file__).with_name("instance_network.safetensors")
 """Detector that tells the objects in that foreground apart."""
 
+CLOSE_UP_NETWORK = Path(__file__).with_name("close_up_network.safetensors")
+"""The same detector, trained further on large and near objects."""
+
 MASK_REFINER = Path(__file__).with_name("mask_refiner.safetensors")
 """U-Net that aligns a coarse mask with the edges of its image."""
 

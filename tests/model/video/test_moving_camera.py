@@ -137,7 +137,7 @@ def test_it_is_recognised_in_a_later_chunk_in_which_it_never_moves():
     assert not found[..., 40:].any()
 
 
-@pytest.mark.parametrize(("frames", "left", "count"), [(range(3, 7), 30, 1), (range(10), 30, 2), (range(3, 7), 60, 2)])
+@pytest.mark.parametrize(("frames", "left", "count"), [(range(3, 7), 30, 1), (range(6), 30, 2), (range(3, 7), 60, 2)])
 def test_a_passing_split_is_joined_unlike_a_companion_or_a_distant_object(frames, left, count):
     ids = ((square(10, side=20) + 2 * square(left, side=20) * (time in frames)).byte().numpy() for time in range(10))
     tracks = with_appearance(ChunkTracks(ids=RunLengthIds(ids), confidence={1: 1.0, 2: 1.0}, embeddings={}), None, None)

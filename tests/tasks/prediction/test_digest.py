@@ -52,7 +52,7 @@ def test_every_bundled_checkpoint_is_in_the_digest(name: str, moved: Path, tmp_p
     ]
     before = [spec.digest for spec in specs]
     retrain(moved / name)
-    assert [replace(spec).digest not in before for spec in specs] == [True, True, name.startswith("instance")]
+    assert [replace(spec).digest not in before for spec in specs] == [True, True, name.startswith("close_up")]
 
 
 def test_no_path_is_in_the_digest(request: pytest.FixtureRequest) -> None:

@@ -23,6 +23,7 @@ _NEAR_PX = 105  # larger objects are fewer, and the frame often shows only their
 _MAX_IOU = 0.5  # two objects cannot stand in one place
 _COUNTS = (1, 1, 1, 1, 1, 1, 2, 2, 2, 2, 2, 3, 3, 3, 4, 5)
 _BLOCKS = 0.06
+_TURNED_VEHICLES = 0.06
 _DRAWN = (0.28, 0.12, 0.03, 0.03, 0.03)  # the weights of pedestrians, vehicles, animals, boats and polygons
 
 
@@ -34,6 +35,8 @@ class Kind:
     weight: float
     turns: bool = False
     """Whether they are seen from above, at any angle."""
+    is_near: bool = False
+    """Whether they are close-ups, which always fill much of the frame."""
 
 
 @dataclass(frozen=True, kw_only=True, eq=False)
@@ -69,7 +72,8 @@ def drawn_kinds(photos: Sequence[Image], count: int) -> list[Kind]:
         Kind(sprites=[sprite(kind) for _ in range(1 + int(2 * weight * count))], weight=weight)
         for kind, weight in enumerate(_DRAWN)
     ]
-    return [*figures, blocks]
+    turned = Kind(sprites=figures[1].sprites, weight=_TURNED_VEHICLES, turns=True)
+    return [*figures, turned, blocks]
 
 
 def _block(rng: np.random.Generator) -> Sprite:
@@ -114,7 +118,7 @@ def random_crowd(rng: np.random.Generator, kinds: Sequence[Kind], photos: Sequen
         window[side] = box[side] + rng.uniform(0, 0.65 if side % 2 or len(boxes) == 1 else 0.4) * (
             box[side - 2] - box[side]
         )
-    if len(sprites[0]) > _NEAR_PX and rng.random() < len(sprites[0]) / 450:
+    if len(sprites[0]) > _NEAR_PX and not kind.is_near and rng.random() < len(sprites[0]) / 550:
         window[1::2] = 0, boxes[0, 1] + rng.uniform(0.15, 0.6) * len(sprites[0])
     window[2:] = np.maximum(window[2:], window[:2] + 4)
     view, first, last = np.s_[window[1] : window[3], window[0] : window[2]], *np.tile(window.reshape(2, 2), 2)
@@ -126,9 +130,9 @@ def _arranged(rng: np.random.Generator, kind: Kind, other: Kind) -> tuple[list[S
     """Return objects and their boxes. Each stands beside, before or behind an earlier one."""
     first, size_px = kind.sprites[int(rng.integers(len(kind.sprites)))], 14 + 90 * rng.beta(1.3, 1.6)
     is_upright, count = len(first) > 1.5 * first.shape[1], rng.choice(_COUNTS)
-    if rng.random() < (0.3 if is_upright else 0.12):
-        size_px = log_uniform(rng, _NEAR_PX, 300 if is_upright else 190)
-        count = min(count, 4 if is_upright else 2) if rng.random() < 80 / size_px else 1
+    if kind.is_near or rng.random() < 0.3:
+        size_px = log_uniform(rng, _NEAR_PX, 300)
+        count = min(count, 4 if is_upright else 2) if rng.random() < (110 if is_upright else 80) / size_px else 1
     count = 1 if not is_upright and rng.random() < 0.3 else count
     is_level = rng.random() < (0.85 if size_px > _NEAR_PX else 0.4) and not kind.turns
     count = rng.integers(5, 14) if is_upright and size_px < 64 and rng.random() < 0.25 else count
@@ -158,8 +162,9 @@ def _varied(rng: np.random.Generator, sprite: Sprite, size_px: float, kind: Kind
     rows, columns = np.maximum(3, scales * sprite.shape[:2]).astype(int).tolist()
     sprite, colours = resize_fast(sprite, (rows, columns)), np.eye(4)
     if kind.turns or rng.random() < 0.3:
+        degrees = 90 * rng.integers(4) + rng.normal(0, rng.choice([5, 45])) if kind.turns else rng.normal(0, 7)
         side = int(np.hypot(rows, columns))
-        turn = cv2.getRotationMatrix2D((columns / 2, rows / 2), rng.normal(0, 180 if kind.turns else 7), 1)
+        turn = cv2.getRotationMatrix2D((columns / 2, rows / 2), degrees, 1)
         turn[:, 2] += (side - columns) / 2, (side - rows) / 2
         sprite = _trimmed(np.asarray(cv2.warpAffine(sprite, turn, (side, side))))
     if rng.random() < 0.7:
@@ -235,7 +240,7 @@ def found_mask(
         angle = np.pi / 2 * rng.integers(2) + rng.normal(0, rng.choice([0.03, 0.5]))
         point, along = rng.uniform(0.25, 0.75, 2) * mask.shape[::-1], 500 * np.array([np.cos(angle), np.sin(angle)])
         start, end = np.array([point - along, point + along], int).tolist()
-        cv2.line(mask.view(np.uint8), start, end, (0,), 1 + int(log_uniform(rng, 0.02, 0.16) * size_px))
+        cv2.line(mask.view(np.uint8), start, end, (0,), 1 + int(log_uniform(rng, 0.02, 0.2) * size_px))
     return np.asarray(mask)
 
 
