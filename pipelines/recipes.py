@@ -17,7 +17,6 @@ from pathlib import Path
 from typing import Any
 
 from model.errors import GwmError
-from model.weights import sha256_of
 from pipelines.runtime import EXPERIMENTS, load_settings, prepare_environment
 from tasks.distillation import label_datasets
 from tasks.errors import InputError
@@ -80,9 +79,6 @@ def run_recipe(
     """Train the checkpoint ``name`` into the folder ``out`` and return its metrics. ``start`` has initial weights."""
     if start and not (start.is_file() and name in _RESUMABLE):
         raise InputError(f"--start {start} for {name}: expected a weights file of one of {', '.join(_RESUMABLE)}")
-    follows = name == FOLLOWING_NETWORK.stem
-    start = start or _CONTINUED_FROM.get(name)
-    run = f"{name}-{sha256_of(start)[:12]}" if start else name
     target, settings = out / _BUNDLED[name].name, load_settings()
     recipe: dict[str, Any] = {"recipe": name, "short": short, "code_version": code_version()}
     prove_writable(location(str(out)))
@@ -90,7 +86,7 @@ def run_recipe(
         stages, preset = SHORT_STAGES if short else STAGES, load_experiment("motion", EXPERIMENTS)
         results = train_motion_model(preset, stages, location(str(target)), settings)
         return _record(target, {**recipe, "stages": [asdict(stage) for stage in stages]}, results)
-    own = (FOREGROUND_NETWORK if follows else _BUNDLED[name]).with_suffix(".csv")
+    own = (FOREGROUND_NETWORK if name == FOLLOWING_NETWORK.stem else _BUNDLED[name]).with_suffix(".csv")
     manifest = manifest or (own if own.exists() else THINGS_MODEL / "CREDITS.csv")
     if footage is None:
         raise InputError(f"{name} is trained on footage: give the folder of the clips in {manifest} with --footage")
@@ -101,18 +97,9 @@ def run_recipe(
     work = out / "work" / hashlib.sha256(json.dumps(clips).encode()).hexdigest()[:12]
     if name == GWM_MODEL.name:
         return _record(target, recipe, [_train_gwm_head(files, str(work / "dataset"), target, flow_weights)])
-    if name in (INSTANCE_NETWORK.stem, CLOSE_UP_NETWORK.stem):
-        uses, num_steps = uses_of_clips(manifest), _SHORT_STEPS if short else instance_network.NUM_STEPS
-        frames = [instance_network.labelled_frames(file, work / "foreground") for file in files]
-        labelled = list(zip(map(uses.__getitem__, clips), frames, strict=True))
-        return instance_network.train_instance_network(
-            labelled, target, work / f"{run}-{num_steps}.pt", recipe, num_steps, start
-        )
-    if follows or name == FOREGROUND_NETWORK.stem:
-        uses, num_steps = uses_of_clips(manifest), _SHORT_STEPS if short else NUM_STEPS
-        material = read_material(dict(zip(files, map(uses.__getitem__, clips), strict=True)), work / "labels")
-        checkpoint = work / f"{run}-{num_steps}.pt"
-        return train_foreground_network(material, target, checkpoint, recipe, num_steps, start, follows=follows)
+    if name in _RESUMABLE:
+        uses = dict(zip(files, map(uses_of_clips(manifest).__getitem__, clips), strict=True))
+        return _train_resumable(target, uses, work, recipe, start or _CONTINUED_FROM.get(name))
     things = load_things_model()  # fails early if DINOv2 is not available
     recipe["features_sha256"] = things.config.features_sha256
     if name == THINGS_MODEL.name:
@@ -128,6 +115,23 @@ def run_recipe(
         return train_click_network(work / "masks", things, target, recipe, **steps)
     composites = {"num_composites": _SHORT_COMPOSITES} if short else {}
     return train_object_features(work / "masks", things, target, recipe, **steps, **composites)
+
+
+def _train_resumable(
+    target: Path, uses: dict[str, str], work: Path, recipe: dict[str, Any], start: Path | None
+) -> dict[str, float]:
+    """Train a foreground network or a detector on the files in ``uses``."""
+    name = target.stem
+    is_detector = name in (INSTANCE_NETWORK.stem, CLOSE_UP_NETWORK.stem)
+    num_steps = _SHORT_STEPS if recipe["short"] else instance_network.NUM_STEPS if is_detector else NUM_STEPS
+    origin = f"-{hashlib.sha256(start.read_bytes()).hexdigest()[:12]}" if start else ""
+    checkpoint = work / f"{name}{origin}-{num_steps}.pt"
+    if is_detector:
+        labelled = [(use, instance_network.labelled_frames(file, work / "foreground")) for file, use in uses.items()]
+        return instance_network.train_instance_network(labelled, target, checkpoint, recipe, num_steps, start)
+    material = read_material(uses, work / "labels")
+    follows = name == FOLLOWING_NETWORK.stem
+    return train_foreground_network(material, target, checkpoint, recipe, num_steps, start, follows=follows)
 
 
 def _train_gwm_head(files: list[str], dataset: str, target: Path, flow_weights: str | None) -> TrainingResult:

@@ -6,7 +6,7 @@ the tracks of consecutive chunks, and refines the masks at full resolution.
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Iterator, Sequence
+from collections.abc import Iterable, Sequence
 from dataclasses import InitVar, dataclass, field, replace
 from itertools import chain, islice
 from typing import ClassVar
@@ -19,20 +19,18 @@ from model.errors import InputError
 from model.masks import Image
 from model.methods import Method
 from model.video._chunk import (
-    MAX_BURST_FRAMES,
     Chunk,
     ChunkResult,
     Networks,
     Observer,
     OnProgress,
-    Pipeline,
     Reference,
     SegmentChunk,
 )
 from model.video._flow import flow_fails
-from model.video._former import WithFormerSettings
 from model.video._from_motion import FromMotion
-from model.video._spool import FrameSpool, ProbabilitySpool
+from model.video._spool import ProbabilitySpool
+from model.video._trained_method import TrainedMethod as TrainedMethod
 from model.video.background import evenly_spaced
 from model.video.camera import CameraEstimation
 from model.video.cues.change import Change, confirmed_motion
@@ -43,13 +41,9 @@ from model.video.cues.motion import Motion
 from model.video.cues.objectness import Keyframes, ObjectnessPrior
 from model.video.cues.pauses import PauseFilling
 from model.video.cues.seeds import Seeds, WeakMotion, agreeing, changed_objects, stationary_objects
-from model.video.cues.segments import ImageSegmentation
 from model.video.cues.self_training import SelfTraining
 from model.video.cues.small_objects import SmallObjects, with_small_objects
 from model.video.cues.trained import TrainedCue, segment_image
-from model.video.foreground import ForegroundDetection
-from model.video.tracking.instances import InstanceTracking
-from model.video.tracking.multi_object import MultiObjectTracking
 
 
 @dataclass(frozen=True, kw_only=True)
@@ -270,36 +264,3 @@ class WithoutFeatures(FromMotion):
         on_progress = observer.between(0.8 if self.colour else 0.0, 1.0)
         found = self._sharpen(chunk, foreground, change, networks, on_progress)
         return self._track(chunk, found, foreground, None, networks)
-
-
-@dataclass(frozen=True, kw_only=True)
-class TrainedMethod(Pipeline, WithFormerSettings):
-    """A model of GWM, AMD or IMAS segments every frame, and motion selects the foreground segments."""
-
-    reports_progress: ClassVar[bool] = False
-
-    segmentation: ImageSegmentation = field(default_factory=ImageSegmentation)
-    """Runs the model and selects the foreground."""
-    object_tracking: MultiObjectTracking = field(default_factory=MultiObjectTracking)
-    """Splits the foreground into objects."""
-    tracking: InitVar[InstanceTracking] = InstanceTracking()  # noqa: RUF009
-    """Deprecated, and without effect."""
-    tracking_seconds: InitVar[float] = 0.125
-    """Likewise."""
-
-    def segment(
-        self, images: Iterable[Image], frame_rate: float, networks: Networks, observer: Observer
-    ) -> ChunkResult:
-        """Segment the frames as they arrive. Only small copies are kept, for the tracker."""
-        frames = FrameSpool(as_jpeg=False)
-
-        def stored() -> Iterator[Image]:
-            for image in images:
-                frames.append(ForegroundDetection().resize(image))
-                yield image
-
-        flow, segments, evidence = self.segmentation.segment(stored(), self.flow, networks, observer)
-        grouping = self.segmentation.foreground(evidence, networks)
-        tracks = self.object_tracking.track_segments(segments, grouping.segments, frames, frame_rate, networks)
-        is_stills = len(flow) <= MAX_BURST_FRAMES or flow.fails
-        return ChunkResult(segments=segments, grouping=grouping, evidence=evidence, tracks=tracks, is_stills=is_stills)

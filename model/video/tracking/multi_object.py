@@ -76,7 +76,7 @@ class MultiObjectTracking:
             for number, region in found.divide(_covering(found, *boxes)).items():
                 labels[region.box][region.mask] = numbers.setdefault(number, min(len(numbers) + 1, MAX_ID))
             ids.append(labels)
-        return ChunkTracks(ids=ids, confidence=_mean_probabilities(ids, masks), embeddings={}, is_exact=True)
+        return ChunkTracks(ids=ids, confidence=_mean_probabilities(ids, masks.groups()), embeddings={}, is_exact=True)
 
     def track_segments(
         self,
@@ -97,7 +97,8 @@ class MultiObjectTracking:
         tracks = self.track(masks, camera, frame_rate, networks.close_ups)
         tracks = with_appearance(tracks, None, networks.instance_embedding)
         ids = RunLengthIds(resize_nearest(each, segments.frame_shape[1:]) for each in tracks.ids)
-        tracks = replace(tracks, ids=ids, is_exact=False)
+        confidence = _mean_probabilities(ids, segments.groups(foreground))
+        tracks = replace(tracks, ids=ids, confidence=confidence, is_exact=False)
         lasting = ClipIdentities(TrackFilter(), frame_rate)
         if lasting.add_chunk(tracks):
             ids.renumber(np.arange(len(lasting.is_kept), dtype=np.uint16) * lasting.is_kept)
@@ -174,9 +175,9 @@ def _covering(found: Detections, sure: dict[int, Box], others: dict[int, Box]) -
     return sure | dict(compress(others.items(), np.any(second & ~first.any(0), axis=1)))
 
 
-def _mean_probabilities(ids: RunLengthIds, masks: ProbabilitySpool) -> dict[int, float]:
+def _mean_probabilities(ids: RunLengthIds, masks: Iterable[Tensor]) -> dict[int, float]:
     sums, areas = np.zeros((2, MAX_ID + 1))
-    for labels, soft in zip(ids, masks.groups(), strict=True):
+    for labels, soft in zip(ids, masks, strict=True):
         inside = labels > 0
         for total, weights in ((sums, soft.numpy()[inside]), (areas, None)):
             counts = np.bincount(labels[inside], weights)

@@ -54,7 +54,7 @@ def item(tmp_path: Path) -> FootageItem:
 
 
 def tracked(item: FootageItem, tracking=None):
-    return predict_clip(predictor_of(tracking=tracking) if tracking else predictor_of(), footage_clip(item))
+    return predict_clip(predictor_of(object_tracking=tracking) if tracking else predictor_of(), footage_clip(item))
 
 
 def read_ids(folder: Path) -> NDArray[np.uint8]:
