@@ -7,18 +7,25 @@ import time
 from pathlib import Path
 from typing import Any
 
+import mlflow
 import numpy as np
 import pytest
 from PIL import Image
 
 import gwm
 from pipelines.review import review_page
+from pipelines.runtime import EXPERIMENTS
 from pipelines.watch import watch_page
+from tasks.dataset import open_dataset
+from tasks.distillation import label_datasets
+from tasks.experiment import load_experiment
 from tasks.release import VERSION
 from tasks.settings import Settings
+from tasks.training import train
 from tasks.watch import Watcher, WatchOptions
 from tests.releases import unpack
-from tests.resources.make_release import REGIONS, request_json
+from tests.resources.make_release import DEFAULT, DEFAULT_HALF, REGIONS, request_json
+from tests.test_upgrades import settings_of, unfinished
 
 pytestmark = pytest.mark.slow
 
@@ -92,3 +99,32 @@ def test_a_corrected_result_opens_and_can_be_corrected_further(then: Path) -> No
     assert objects() == {1: ("square", [0, 1, 2, 3, 4]), 2: ("dot", [1, 2, 3, 4])}
     np.testing.assert_array_equal(read("objects"), saved)  # recomputed from the stored stroke
     np.testing.assert_array_equal(read("found"), predicted)
+
+
+@pytest.fixture
+def settings(then: Path) -> Settings:
+    return Settings(train_workers=0, train_threads=1, device="cpu")
+
+
+@pytest.mark.parametrize("release", ["5ddf9ff"])
+def test_a_gwm_champion_predicts_as_it_did_and_segments(then: Path, settings: Settings) -> None:
+    recorded = np.load("gwm_answers.npz")
+    mlflow.set_tracking_uri(settings.tracking_uri)
+    found = mlflow.pyfunc.load_model("models:/gwm@champion").predict(recorded["images"])
+    np.testing.assert_allclose(found["probabilities"], recorded["probabilities"], atol=1e-4)
+    assert np.asarray(gwm.segment("footage/c/00002.jpg", model="models:/gwm@champion", out="again").masks).shape == (
+        1,
+        40,
+        64,
+    )
+
+
+@pytest.mark.parametrize("release", ["5ddf9ff"])
+def test_an_unfinished_default_training_continues_although_its_teacher_has_changed(
+    then: Path, settings: Settings
+) -> None:
+    begun = unfinished(then, "gwm")
+    experiment = load_experiment("gwm", EXPERIMENTS, settings_of((*DEFAULT, *DEFAULT_HALF)))
+    label_datasets(experiment, [open_dataset("keyframe_dataset").pin], settings)
+    result = train(experiment, "keyframe_dataset", None, settings)
+    assert (result.training_id, result.resumed_from_step, result.num_steps) == (begun, 2, 60)

@@ -21,7 +21,6 @@ from tasks.dataset import SCHEMA_VERSION, list_versions, open_dataset, present_v
 from tasks.dataset.masks import MaskMethod, publish_masks, write_masks
 from tasks.dataset.pseudo_labels import read_pseudo_labels, sample_windows
 from tasks.dataset.rejections import read_rejected
-from tasks.distillation import label_datasets
 from tasks.errors import ConfigError, NewerReleaseError
 from tasks.evaluation import describe_model
 from tasks.evaluation.comparison import read_scores
@@ -36,7 +35,7 @@ from tasks.settings import Settings
 from tasks.training import TrainingResult, config_as_started, train
 from tasks.training.data import TrainingLoader
 from tests.releases import NAMES, unpack
-from tests.resources.make_release import DEFAULT, DEFAULT_HALF, HALF, TRAIN
+from tests.resources.make_release import HALF, TRAIN
 
 pytestmark = pytest.mark.slow
 
@@ -245,31 +244,6 @@ def test_a_dinov2_model_predicts_as_it_did(then: Path, settings: Settings) -> No
     found = mlflow.pyfunc.load_model("models:/dino/1").predict(recorded["images"])
     np.testing.assert_allclose(found["probabilities"], recorded["probabilities"], atol=1e-4)
     assert recorded["probabilities"].std() > 0.01
-
-
-@pytest.mark.parametrize("release", [SIXTH], indirect=True)
-def test_a_gwm_champion_predicts_as_it_did_and_segments(then: Path, settings: Settings) -> None:
-    recorded = np.load("gwm_answers.npz")
-    mlflow.set_tracking_uri(settings.tracking_uri)
-    found = mlflow.pyfunc.load_model("models:/gwm@champion").predict(recorded["images"])
-    np.testing.assert_allclose(found["probabilities"], recorded["probabilities"], atol=1e-4)
-    assert np.asarray(gwm.segment("footage/c/00002.jpg", model="models:/gwm@champion", out="again").masks).shape == (
-        1,
-        40,
-        64,
-    )
-
-
-@writes
-@pytest.mark.parametrize("release", [SIXTH], indirect=True)
-def test_an_unfinished_default_training_continues_although_its_teacher_has_changed(
-    then: Path, settings: Settings
-) -> None:
-    begun = unfinished(then, "gwm")
-    experiment = load_experiment("gwm", EXPERIMENTS, settings_of((*DEFAULT, *DEFAULT_HALF)))
-    label_datasets(experiment, [open_dataset("keyframe_dataset").pin], settings)
-    result = train(experiment, "keyframe_dataset", None, settings)
-    assert (result.training_id, result.resumed_from_step, result.num_steps) == (begun, 2, 60)
 
 
 def test_scores_are_read(then: Path) -> None:
