@@ -16,7 +16,7 @@ from model.video._follower import CameraFollower
 from model.video.background import IDENTITY, Background, warp_affine
 from model.video.camera import CameraEstimation, relative
 from model.video.plate import RunningPlate, Window
-from model.video.registration import CameraStep, Shift
+from model.video.registration import CameraStep, shift_at
 
 _MARGIN_TILES = np.ones((5, 5), np.uint8)  # the context that the network gets around a change
 _SETTLED_FRAMES = 60  # the weight of a plate that no longer needs every frame, such as that of a whole clip
@@ -31,7 +31,10 @@ class Detection:
     """The foreground of one frame, at the working resolution."""
 
     probability: Float[np.ndarray, "H W"]
-    shift_px: Shift
+    shift_px: Float[np.ndarray, " 2"]
+    """How far the camera has displaced the image's centre since the last frame, in columns and rows."""
+    step: CameraStep | None = None
+    """The same motion as a homography, while the plate follows the camera."""
     is_camera_moving: bool = False
     """Whether the camera has recently left its position."""
     is_unreliable: bool = False
@@ -114,7 +117,8 @@ class ForegroundDetector:
         self._maintain(plate, seconds)
         return Detection(
             probability=warp_affine(probability, transform),
-            shift_px=shift,
+            shift_px=shift_at(np.array(image.shape[1::-1]) / 2, shift),
+            step=shift if isinstance(shift, CameraStep) else None,
             is_camera_moving=self._follower.is_moving,
             is_unreliable=(plate.error_px or 0.0) > _MAX_FOLLOWED_ERROR_PX,
         )

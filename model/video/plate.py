@@ -14,7 +14,7 @@ from jaxtyping import Bool, Float
 
 from model.masks import Image, resize_area
 from model.networks.foreground_network import CELL_PX, NUM_FEATURES, SIZE_MULTIPLE
-from model.video.registration import CameraStep, Homography, warp_plane
+from model.video.registration import CameraStep, warp_plane
 
 Window = tuple[slice, slice]
 """Rows and columns of a frame."""
@@ -177,8 +177,9 @@ class RunningPlate:
         np.copyto(self.plate, self.levels, where=pixels)
         self.probability[pixels] = 0
 
-    def move(self, homography: Homography, image: Image) -> Bool[np.ndarray, "h w"]:
-        """Move the model to a frame of a camera that has turned. Return the pixels that have come into view."""
+    def move(self, transform: Float[np.ndarray, "_ 3"], image: Image) -> Bool[np.ndarray, "h w"]:
+        """Warp the model to a frame by an affine transform or a homography; return the pixels that are new in view."""
+        homography = np.vstack([transform, np.eye(3)[len(transform) :]])
         for number, plane in enumerate(self.state):
             plane[:] = warp_plane(plane, homography, keeps_detail=number < _NUM_SHARP_PLANES)
         is_new = cv2.warpPerspective(np.ones_like(self.weight), homography, image.shape[1::-1]) < 0.9

@@ -16,6 +16,7 @@ from model.video.cues.correspondence import PausedObjects, remembered
 from model.video.cues.objectness import Keyframes, ObjectnessPrior
 from model.video.cues.parallax import independence
 from model.video.cues.small_objects import with_small_objects
+from model.video.plate import RunningPlate
 from model.video.registration import MAX_ERROR_PX, register, transformed, warp_plane
 from model.video.tracking.appearance import with_appearance
 from model.video.tracking.instances import InstanceTracking
@@ -53,6 +54,12 @@ def test_repeated_warping_neither_erases_nor_amplifies_a_plate():
     for step in [0.5, -0.5] * 100:
         plane = warp_plane(plane, np.array([[1, 0, step], [0, 1, 0], [0, 0, 1]]), keeps_detail=True)
     assert 0.8 < plane[:, 50:150].max() < 1.01
+
+
+def test_a_plate_also_moves_by_an_affine_transform():
+    plate = RunningPlate(GROUND)
+    plate.move(np.array([[1.0, 0, 5], [0, 1, 0]]), shifted(GROUND, 5))
+    assert np.array_equal(plate.image(), shifted(GROUND, 5))
 
 
 def test_rendered_cameras_move_as_their_steps_say():
