@@ -120,7 +120,7 @@ class CameraEstimation:
     """The same for a frame that is displaced, which could also be an object that the camera follows."""
     min_seconds: float = 1.0
     """Minimum duration of a static stretch, and the time for which something may block the view within one."""
-    min_static_fraction: float = 0.5
+    min_static_fraction: float = 0.25
     """A camera that is static in less of the chunk, such as a hand that pauses, counts as moving throughout."""
 
     def estimate(self, images: Sequence[Image], frame_rate: float) -> CameraMotion:

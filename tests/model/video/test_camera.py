@@ -54,7 +54,7 @@ def test_strong_shake_is_static_and_is_measured(seed):
     assert np.abs(errors).max() < 0.7
 
 
-@pytest.mark.parametrize(("before", "during", "after"), [(24, 8, 24), (0, 30, 36), (30, 20, 0)])
+@pytest.mark.parametrize(("before", "during", "after"), [(24, 8, 24), (0, 30, 24), (30, 20, 0)])
 @pytest.mark.parametrize("speed_px", [1.5, 6])
 def test_a_pan_is_told_from_the_rests_around_it(before, during, after, speed_px):
     speeds = np.array([0] * before + [speed_px] * during + [0] * after)
