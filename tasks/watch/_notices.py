@@ -63,7 +63,7 @@ class Notices:
             self._check_load(status, now)
         if status.is_camera_moving:
             self.say_hourly(
-                f"{camera}: the camera moves, and zones and lines do not follow it; draw them for a fixed view"
+                f"{camera}: the camera moves: zones and lines do not follow it, and near scenery can cause false events"
             )
 
     def _check_load(self, status: Status, now: float) -> None:
