@@ -100,8 +100,9 @@ class Default(FromMotion):
         found = self._sharpen(chunk, foreground, change, networks, observer.between(0.7, 0.85))
         found = self._correct(chunk, found, foreground, keyframes, networks)
         found = self._add_small_objects(chunk, found, networks, observer.between(0.85, 0.95))
-        found, references = self._add_paused_objects(chunk, found, foreground.shape[1:], networks)
-        result = self._track(chunk, found, foreground, keyframes, networks)
+        found, whole = self._add_paused_objects(chunk, found, foreground.shape[1:], networks)
+        references = remembered(whole, found.masks) if whole else ()
+        result = self._track(chunk, found, foreground, keyframes or whole, networks)
         observer.on_progress(1.0)
         return replace(result, references=references, warning=None if result.has_static_camera else warning)
 
@@ -122,16 +123,16 @@ class Default(FromMotion):
 
     def _add_paused_objects(
         self, chunk: Chunk, found: Change, size: tuple[int, ...], networks: Networks
-    ) -> tuple[Change, Sequence[Reference]]:
-        """Return the completed masks, and the references for the next chunk."""
+    ) -> tuple[Change, Keyframes | None]:
+        """Return the completed masks, and the whole keyframes if DINOv2 ran on any."""
         coarse = (found.masks.group(frame) for frame in range(len(chunk)) if frame not in found.sharp_frames)
         if not self.paused_objects or chunk.is_stills or not any(networks.references or m.max() > 0.5 for m in coarse):
-            return found, ()
+            return found, None
         indices = self.paused_objects.keyframes(chunk)
         whole = self.objectness.whole_frames(chunk, indices, (size[0], size[1]), networks).with_both_heads()
         completed = enumerate(self.paused_objects.add(chunk, found.masks, whole, networks.references))
         masks = ProbabilitySpool(found.masks.group(t) if t in found.sharp_frames else mask for t, mask in completed)
-        return replace(found, masks=masks), remembered(whole, masks)
+        return replace(found, masks=masks), whole
 
     def _is_long_static(self, chunk: Chunk, networks: Networks) -> bool:
         is_long = len(chunk) >= max(self.long_static_seconds * chunk.frame_rate, 2 * len(evenly_spaced(len(chunk))))

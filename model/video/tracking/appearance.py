@@ -63,7 +63,7 @@ def with_appearance(tracks: ChunkTracks, keyframes: Keyframes | None, network: n
         if numbers[part] == part and _is_same_object(areas[part], areas[whole], num_contacts, similarity):
             numbers[numbers == part] = numbers[whole]
     kept = [number for number in areas if numbers[number] == number]
-    subjects = [number for number in kept if 2 * len(areas[number]) >= len(tracks.ids)]
+    subjects = [number for number in kept if 2 * len(areas[number]) >= len(tracks.ids) and embeddings[number].any()]
     return replace(
         tracks,
         ids=RunLengthIds(numbers[ids] for ids in tracks.ids),
@@ -90,9 +90,11 @@ def _is_same_object(
 def _embeddings(
     tracks: ChunkTracks, numbers: list[int], keyframes: Keyframes | None, network: nn.Module | None
 ) -> dict[int, Float[Tensor, " d"]]:
+    """Return a unit vector for each track, or zeros for one that lies outside the ROIs of all keyframes."""
     layer = network.layer if isinstance(network, InstanceEmbedding) else None
-    sums = {number: torch.full([layer.out_features if layer else 1], 1e-6) for number in numbers}
+    sums = {number: torch.ones(layer.out_features if layer else 1) for number in numbers}
     if network and layer and keyframes and keyframes.features.shape[1] == layer.in_features:
+        sums = {number: torch.zeros(layer.out_features) for number in numbers}
         for frame, roi, features in zip(keyframes.indices, keyframes.rois, keyframes.features, strict=True):
             embeddings = network(features[None].cpu())[0]
             for number in ids_in(ids := tracks.ids[frame]):

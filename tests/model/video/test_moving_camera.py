@@ -18,7 +18,8 @@ from model.video.cues.parallax import independence
 from model.video.cues.small_objects import with_small_objects
 from model.video.plate import RunningPlate
 from model.video.registration import MAX_ERROR_PX, register, transformed, warp_plane
-from model.video.tracking.appearance import with_appearance
+from model.video.tracking.appearance import InstanceEmbedding, with_appearance
+from model.video.tracking.identities import ClipIdentities, TrackFilter
 from model.video.tracking.instances import InstanceTracking
 from tasks.footage.rendering.cameras import CameraScene, Material
 from tasks.prediction import bundled_foreground, bundled_instances
@@ -142,6 +143,15 @@ def test_it_is_recognised_in_a_later_chunk_in_which_it_never_moves():
     found = completed([0 * DRIVES] * 10, remembered(two_cars(), ProbabilitySpool([DRIVES] * 10)))
     assert found[:, DRIVES > 0].float().mean(1).min() > 0.95
     assert not found[..., 40:].any()
+
+
+def test_an_object_keeps_its_id_in_a_chunk_whose_rois_do_not_show_it():
+    tracks = ChunkTracks(ids=RunLengthIds([DRIVES.byte().numpy()] * 10), confidence={1: 1.0}, embeddings={})
+    elsewhere = replace(two_cars(), rois=torch.tensor([0.5, 0, 1, 1]).repeat(4, 1))
+    identities = ClipIdentities(TrackFilter(), 24.0)
+    network = InstanceEmbedding(64)
+    for keyframes in (two_cars(), elsewhere):
+        assert list(identities.add_chunk(with_appearance(tracks, keyframes, network))) == [1]
 
 
 @pytest.mark.parametrize(("frames", "left", "count"), [(range(3, 7), 30, 1), (range(6), 30, 2), (range(3, 7), 60, 2)])
