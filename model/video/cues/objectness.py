@@ -79,7 +79,7 @@ class ObjectnessPrior(WithFormerSettings):
     keyframe_seconds: float = 0.25
     """Time between keyframes. Every frame of a burst or a time lapse is one."""
     min_keyframes: int = 14
-    """They lie closer if a moving camera would get fewer than this, because self-training needs examples."""
+    """A short chunk of a moving camera gets about this many keyframes, by a shorter interval."""
     roi: RoiSelection = field(default_factory=RoiSelection)
     """How the ROI is selected."""
     num_patches: int = 576

@@ -42,9 +42,9 @@ class _Sighting(NamedTuple):
 
 @dataclass(frozen=True, kw_only=True)
 class SmallObjects:
-    """Selects the tracks of a plate that follows the camera which are moving objects.
+    """Keeps those tracks of a moving camera's background subtraction that are moving objects.
 
-    That plate reveals players and distant cars, which optical flow and DINOv2's patches do not resolve. It also marks
+    The plate reveals distant players and runners, which optical flow and DINOv2's patches do not resolve. It also marks
     captions and whatever shows parallax. So a track must lie on the other cues' masks, or else move against the
     scene's geometry and look like an object.
     """
