@@ -26,6 +26,7 @@ from pipelines.runtime import (
 )
 from tasks.dataset import Recipe
 from tasks.errors import ErrorBudgetError, GwmError, InputError
+from tasks.footage import SKIP_REASONS
 from tasks.ingest import IngestPlan, IngestSummary, VideoOutcome, make_recipe, over_budget, prepare_ingest, run_ingest
 from tasks.ingest_options import IngestPolicy, RecipeRequest
 
@@ -140,6 +141,7 @@ def publish_ingest(summary: dict[str, Any], dataset: str) -> None:
     """Log the outcome, and attach it to the flow run as two tables."""
     counts = [f"{kind} {summary[f'num_{kind}']}" for kind in ("ingested", "rejected", "skipped")]
     counts += [f"{kind} {summary[f'num_{kind}']}" for kind in ("renamed", "removed") if summary[f"num_{kind}"]]
+    counts += [f"left out {kind} ({n})" for kind, n in summary["ignored_files"].items() if kind in SKIP_REASONS]
     version = "is empty" if summary["version"] is None else f"is at version {summary['version']}"
     publish_table(summary["videos"], key="ingest-videos", description="Outcome of each video")
     publish_table(summary["reasons"], key="ingest-reasons", description="Videos by outcome")

@@ -83,6 +83,7 @@ def retrain_on_new_footage(
     force: bool = False,
     allow_empty: bool = False,
     weights: str | None = None,
+    exclude: list[str] | None = None,
 ) -> dict[str, Any]:
     """Train a challenger if the dataset has enough new footage, and make it the champion if it is better.
 
@@ -101,14 +102,14 @@ def retrain_on_new_footage(
         force: Train even if there is not enough new footage.
         allow_empty: Do not fail if there is no footage; for schedules that watch a folder.
         weights: Path or URI of custom weights for the optical flow estimator.
+        exclude: Globs of the files and folders in ``sources`` to skip.
 
     Returns:
         The outcome and its reason.
     """
     named = check_request(experiment, overrides, benchmark, root)
-    with ingested(
-        sources, dataset, RecipeRequest(weights=weights, keep_recipe=True, keyframes=True), IngestPolicy(), allow_empty
-    ) as summary:
+    recipe = RecipeRequest(weights=weights, keep_recipe=True, keyframes=True)
+    with ingested(sources, dataset, recipe, IngestPolicy(exclude=tuple(exclude or ())), allow_empty) as summary:
         version, given = summary["version"], overrides or []
         retrain = partial(_retrain, dataset, version, min_new_percent, anew, force)
         result = retrain(model, named, given, benchmark, root)

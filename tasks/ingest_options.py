@@ -83,6 +83,7 @@ class IngestPolicy:
     batch_videos: int = _option(  # batched because each commit to a large table takes seconds
         1000, "Videos per commit; finished videos are also committed every 5 minutes.", ge=1
     )
+    exclude: tuple[str, ...] = _option((), "Skip the files and folders that match this glob; repeatable.")
 
     def __post_init__(self) -> None:
         object.__setattr__(self, "retry", tuple(sorted(parse_reasons(self.retry))))  # expands "all"

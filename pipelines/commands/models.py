@@ -180,6 +180,9 @@ def retrain(
     weights: Annotated[
         str | None, typer.Option(help="Optical flow weights, if the dataset was ingested with custom ones.")
     ] = None,
+    exclude: Annotated[
+        list[str] | None, typer.Option(help="Skip the files and folders that match this glob; repeatable.")
+    ] = None,
 ) -> None:
     """Ingest new footage, fine-tune the champion model, and promote the result if it is better.
 
@@ -202,6 +205,7 @@ def retrain(
         root=root,
         force=force,
         weights=weights,
+        exclude=exclude,
     )
     print_facts(result, title="retraining")
 

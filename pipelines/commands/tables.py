@@ -42,14 +42,14 @@ def print_facts(facts: Mapping[str, Any], *, title: str) -> None:
 
 def print_ignored_files(counts: Mapping[str, int]) -> None:
     """List the ignored files by extension, so that the user notices if footage is among them."""
-    from tasks.footage import OWN_RESULTS  # imported late to keep --help fast
+    from tasks.footage import SKIP_REASONS  # imported late to keep --help fast
 
-    extensions = {name: count for name, count in counts.items() if name != OWN_RESULTS}
+    extensions = {name: count for name, count in counts.items() if name not in SKIP_REASONS}
     if extensions:
         listed = ", ".join(f"{count} {name}" for name, count in extensions.items())
         print(f"ignored files that have no video or image extension: {listed}")  # noqa: T201
-    if own := counts.get(OWN_RESULTS):
-        print(f"left out: {OWN_RESULTS} ({own})")  # noqa: T201
+    for reason in filter(counts.get, SKIP_REASONS):
+        print(f"left out: {reason} ({counts[reason]})")  # noqa: T201
 
 
 def print_json(value: Any) -> None:

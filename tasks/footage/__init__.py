@@ -3,7 +3,8 @@
 ``rendering`` generates synthetic footage with exact ground-truth masks and optical flow.
 """
 
-from tasks.footage._discovery import OWN_RESULTS, FootageItem, FootageKind, discover, source_uri
+from tasks.footage._albums import find_albums
+from tasks.footage._discovery import discover
 from tasks.footage._files import (
     VIDEO_EXTENSIONS,
     base_name,
@@ -15,12 +16,16 @@ from tasks.footage._files import (
 )
 from tasks.footage._frames import DecodeOptions, Frame, iterate_audio, iterate_frames, probe
 from tasks.footage._identity import check_source, read_content, require_unchanged, stamp_of, video_id
+from tasks.footage._libraries import ALBUMS, OWN_RESULTS, SKIP_REASONS
 from tasks.footage._names import possible_names
+from tasks.footage._search import FootageItem, FootageKind, source_uri
 from tasks.footage._seekable import seekable
 from tasks.footage._shots import split_into_shots
 
 __all__ = [
+    "ALBUMS",
     "OWN_RESULTS",
+    "SKIP_REASONS",
     "VIDEO_EXTENSIONS",
     "DecodeOptions",
     "FootageItem",
@@ -31,6 +36,7 @@ __all__ = [
     "child_uri",
     "discover",
     "extension",
+    "find_albums",
     "iterate_audio",
     "iterate_frames",
     "list_folder",

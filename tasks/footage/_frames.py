@@ -24,8 +24,8 @@ from numpy.typing import NDArray
 from tasks.decoding import AudioChunk, DecodeSession, VideoInfo, resample
 from tasks.decoding.images import Levels, common_levels
 from tasks.errors import UNREAD_REASONS, FootageError, InputError
-from tasks.footage._discovery import FootageItem
 from tasks.footage._files import base_name, list_images, open_footage, unreadable
+from tasks.footage._search import FootageItem
 from tasks.footage._seekable import seekable
 from tasks.limits import DecodeLimits
 from tasks.settings import Settings

@@ -17,8 +17,9 @@ from typing import BinaryIO, Literal
 from fsspec.implementations.local import LocalFileSystem
 
 from tasks.errors import FootageError, InputError, TransientStorageError
-from tasks.footage._discovery import FootageItem, discover
+from tasks.footage._discovery import discover
 from tasks.footage._files import base_name, child_uri, list_images, open_footage, unreadable
+from tasks.footage._search import FootageItem
 from tasks.storage import fsspec_view, read_digest
 
 

@@ -144,6 +144,12 @@ def _is_flash(before: Image, after: Image) -> bool:
     return bool(max(brighter, darker) >= _FLASH_FRACTION * (brighter + darker))
 
 
+def show_same_scene(first: Image, second: Image) -> bool:
+    """Return whether two images of any size show one scene, even after fast motion or in other light."""
+    one, other = (resize_fast(image, _THUMBNAIL_SIZE[::-1]) for image in (first, second))
+    return cv2.absdiff(one, other).mean() < _MIN_CHANGE or _same_scene(one, other, is_fast=True)
+
+
 def _same_scene(first: Image, second: Image, *, is_fast: bool) -> bool:
     first, second = _without_bars(first, second)
     is_grey = max(np.ptp(image, axis=-1).mean() for image in (first, second)) < 2

@@ -27,7 +27,7 @@ File = tuple[str, str | None]
 
 def find_stacks(files: Iterable[File]) -> set[str]:
     """Return the URIs of multi-frame image files: animations and TIFF stacks."""
-    with _ImageInspector() as inspector:
+    with ImageInspector() as inspector:
         return {
             uri for uri, within in files if extension(uri) in _STACK_EXTENSIONS and inspector.count(uri, within) > 1
         }
@@ -41,7 +41,7 @@ def folder_of_frames(files: Sequence[File]) -> str | None:
     files = sorted(files, key=lambda file: natural_key(file[0]))
     if len(files) < _MIN_FRAMES or not all(_follows(a, b) for (a, _), (b, _) in pairwise(files)):
         return None
-    with _ImageInspector() as inspector:
+    with ImageInspector() as inspector:
         first, second = (inspector.thumbnail(*file) for file in files[:2])
     if first is None or second is None or first.shape != second.shape:
         return None
@@ -61,14 +61,14 @@ def _follows(first: str, second: str) -> bool:
     return (head, tail) == (other_head, other_tail) and int(other_number) == int(number) + 1
 
 
-class _ImageInspector:
+class ImageInspector:
     """Queries a sandboxed decoder about images. Errors are ignored here and reported when the file is decoded."""
 
     def __init__(self) -> None:
         self._limits: DecodeLimits = Settings().decode
         self._session: DecodeSession | None = None
 
-    def __enter__(self) -> _ImageInspector:
+    def __enter__(self) -> ImageInspector:
         return self
 
     def __exit__(self, *exception: object) -> None:
@@ -85,9 +85,9 @@ class _ImageInspector:
             self.__exit__()
             return 1
 
-    def thumbnail(self, uri: str, within: str | None) -> NDArray[np.uint8] | None:
+    def thumbnail(self, uri: str, within: str | None, max_side_px: int = _SMALL_SIDE) -> NDArray[np.uint8] | None:
         """Return a thumbnail of an image; None if it cannot be decoded."""
-        request = {"want": "picture", "max_side": _SMALL_SIDE, "levels": None}
+        request = {"want": "picture", "max_side": max_side_px, "levels": None}
         try:
             with open_footage(uri, within) as stream:
                 message = self._ask(request, uri, stream)

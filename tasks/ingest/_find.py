@@ -3,7 +3,8 @@
 An unmounted disk must never cause rows to be removed. So a stored video counts as missing only if
 
 - its source lies under a given folder or glob in which this run found other footage (an empty mount point or a mistyped
-  bucket has none), and
+  bucket has none),
+- what remains of its path is not an empty folder, which may be the mount point of a further drive, and
 - the storage explicitly reports that the source does not exist. After any other error the video is kept.
 
 The same check distinguishes a renamed video, whose old source is missing, from a copy, whose original still exists.
@@ -11,20 +12,26 @@ The same check distinguishes a renamed video, whose old source is missing, from 
 
 from __future__ import annotations
 
+import logging
 import re
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from concurrent.futures import ThreadPoolExecutor
+from contextlib import suppress
 from dataclasses import dataclass, replace
-from pathlib import PurePosixPath
+from functools import cache
+from itertools import compress
+from pathlib import Path, PurePosixPath
 
 from fsspec.utils import glob_translate
 
 from tasks.dataset import StoredVideo
-from tasks.errors import FootageError, Rejection, StorageError, describe_unavailable
-from tasks.footage import FootageItem, discover, source_uri
+from tasks.errors import FootageError, InputError, Rejection, StorageError, describe_unavailable
+from tasks.footage import ALBUMS, FootageItem, discover, find_albums, source_uri
 from tasks.ingest._hashes import HashCache
 from tasks.ingest._plan import WantedVideo
 from tasks.storage import fsspec_view, with_retries
+
+logger = logging.getLogger(__name__)
 
 _HASHING_THREADS = 8
 """Files hashed in parallel, each with 1 MiB of memory. This hides remote latency, and hashing releases the GIL."""
@@ -46,7 +53,12 @@ class Found:
 
 
 def find_footage(
-    sources: Sequence[str], hashes: HashCache, on_progress: HashProgress | None = None, *, retry: bool = False
+    sources: Sequence[str],
+    hashes: HashCache,
+    on_progress: HashProgress | None = None,
+    *,
+    retry: bool = False,
+    exclude: Sequence[str] = (),
 ) -> Found:
     """Find the footage in ``sources`` and hash it. Raises InputError when there is none.
 
@@ -55,7 +67,14 @@ def find_footage(
     identified: dict[str, WantedVideo] = {}
 
     def look() -> Found:
-        found = discover(sources)
+        found = discover(sources, exclude=exclude)
+        if albums := _skipped_albums(sources, [item for item in found.items if item.uri not in hashes]):
+            items = [item for item in found.items if item.uri not in albums]
+            found = replace(found, items=items, ignored_files={**found.ignored_files, ALBUMS: len(albums)})
+            if not (items or found.rejections):
+                raise InputError(
+                    f"no footage found, only {ALBUMS}, such as {min(albums)}: name one to ingest it anyway"
+                )
         rejections = list(found.rejections)
         left = [item for item in found.items if item.uri not in identified]
         for num_done, result in enumerate(_identified(left, hashes), start=len(found.items) - len(left) + 1):
@@ -72,15 +91,43 @@ def find_footage(
     return with_retries(look, lacks=lambda found: describe_unavailable(found.rejections)) if retry else look()
 
 
+def _skipped_albums(sources: Sequence[str], items: Sequence[FootageItem]) -> set[str]:
+    """Return the folders of unrelated photos. One that is all of a source is kept, with a warning."""
+    albums = find_albums(items)
+    for source in sources if albums else ():
+        with suppress(FootageError, StorageError):  # discovery has already reported it
+            if (uri := source_uri(str(source))) in albums and not any(i.uri.startswith(f"{uri}/") for i in items):
+                albums.remove(uri)
+                logger.warning("the images in %s show different scenes, so a model cannot learn from their motion", uri)
+    return albums
+
+
 def missing_sources(
-    sources: Sequence[str], wanted: Sequence[WantedVideo], present: Iterable[StoredVideo]
+    sources: Sequence[str], wanted: Sequence[WantedVideo], present: Sequence[StoredVideo]
 ) -> frozenset[str]:
     """Return the sources of stored videos that no longer exist, by the rules in the module docstring."""
     candidates = sources_to_look_for(sources, wanted, present)
     with ThreadPoolExecutor(_LOOKUP_THREADS) as threads:
-        return frozenset(
-            source for source, gone in zip(candidates, threads.map(_is_gone, candidates), strict=True) if gone
+        gone = set(compress(candidates, threads.map(_is_gone, candidates)))
+    wanted_ids = {video.video_id for video in wanted}
+    moved = {video.source for video in present if video.video_id in wanted_ids}
+    empty_ancestor = cache(_empty_ancestor)
+    offline = {source: folder for source in gone - moved if (folder := empty_ancestor(Path(source).parent))}
+    for folder in sorted(set(offline.values())):
+        logger.warning(
+            "%s is empty, like the mount point of a drive that is offline, so its videos stay in the dataset; "
+            "if they were deleted, delete that folder too",
+            folder,
         )
+    return frozenset(gone - offline.keys())
+
+
+def _empty_ancestor(folder: Path) -> Path | None:
+    """Return the deepest part of a local path that exists, if it has no visible entry."""
+    if not folder.is_absolute():  # a URI
+        return None
+    existing = next(each for each in (folder, *folder.parents) if each.exists() or each.is_symlink())
+    return None if any(existing.glob("[!.]*")) else existing
 
 
 def sources_to_look_for(

@@ -28,6 +28,10 @@ _COLUMNS = ("source_sha256", "stamp", "video_id", "num_bytes")  # a URI itself m
 _SAVE_EVERY_SECONDS = 300.0  # the most hashing that a kill can lose
 
 
+def _key(uri: str) -> str:
+    return hashlib.sha256(uri.encode(errors="surrogatepass")).hexdigest()
+
+
 class HashCache:
     """Identifies footage by its content, and reads it only if necessary. Thread-safe."""
 
@@ -37,9 +41,13 @@ class HashCache:
         self._is_saved, self._saved_at = True, time.monotonic()
         self._lock = threading.RLock()
 
+    def __contains__(self, uri: str) -> bool:
+        return _key(uri) in self._entries
+
     def identify(self, item: FootageItem) -> WantedVideo:
         """Return the footage with its id. Raises FootageError if it has to be read and cannot be."""
-        source, stamp = hashlib.sha256(item.uri.encode(errors="surrogatepass")).hexdigest(), stamp_of(item)
+        source = _key(item.uri)
+        stamp = stamp_of(item)
         known = self._entries.get(source)
         if known is not None and known[0] == stamp:
             return WantedVideo(item=item, video_id=known[1], num_bytes=known[2], stamp=stamp)

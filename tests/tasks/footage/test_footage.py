@@ -242,7 +242,7 @@ def test_an_absent_store_is_not_an_empty_one(monkeypatch: pytest.MonkeyPatch) ->
     def refuse(uri: str) -> None:
         raise ConnectionResetError("nobody there")
 
-    monkeypatch.setattr("tasks.footage._discovery.fsspec_view", refuse)
+    monkeypatch.setattr("tasks.footage._search.fsspec_view", refuse)
     with pytest.raises(TransientStorageError, match="no footage found: can not read s3://bucket/new: nobody there"):
         discover(["s3://bucket/new"])
 
