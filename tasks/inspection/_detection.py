@@ -20,10 +20,19 @@ import numpy as np
 
 from model.masks import Image
 from tasks.dataset import DatasetSnapshot
+from tasks.dataset.clips import read_clips
 from tasks.dataset.masks import read_masks, read_objects
 from tasks.dataset.rows import read_rows
 from tasks.errors import DatasetError, InputError
-from tasks.inspection._detection_frames import SPLITS, Frame, Splits, scan_clip, split_frames, within_budget
+from tasks.inspection._detection_frames import (
+    SPLITS,
+    Frame,
+    Splits,
+    scan_clip,
+    split_frames,
+    with_stored_times,
+    within_budget,
+)
 from tasks.inspection._outlines import Outline, outlines_in
 from tasks.inspection._visit import Progress, visit
 from tasks.storage import Location
@@ -67,14 +76,16 @@ def select_frames(snapshot: DatasetSnapshot, max_frames: int, on_progress: Progr
         raise DatasetError(f"{snapshot.pin} has no masks to make labels of: run gwm segment-dataset first")
     stride = sum(clip.num_frames for clip in clips) // (_CANDIDATES_PER_FRAME * max(max_frames, DEFAULT_MAX_FRAMES))
     scans = list(visit(partial(scan_clip, snapshot, stride), clips, on_progress, lambda clip: clip.clip))
-    frames = within_budget([kept for kept, _ in scans], max_frames)
+    chosen = groupby(within_budget([kept for kept, _ in scans], max_frames), lambda frame: frame.clip.key)
+    frames = [frame for _, part in chosen for frame in with_stored_times(snapshot, list(part))]
     counts = sum((left_out for _, left_out in scans), Counter(usable=sum(len(kept) for kept, _ in scans)))
     examined = f"Of {plural(counts.total(), 'examined frame')}: " + ", ".join(
-        f"{counts[kind]} {kind}" for kind in ("usable", "empty", "doubtful", "repetitive")
+        f"{counts[kind]} {kind}" for kind in dict.fromkeys(("usable", "empty", "doubtful", "repetitive", *counts))
     )
     if unsegmented := len(snapshot.clips) - len(clips):
         examined += f"; skipped {plural(unsegmented, 'clip')} without masks"
-    split_by, splits = split_frames(frames)
+    copies = read_clips(snapshot.uri, ["video_id", "like_video_id"]).drop_null().to_pylist()
+    split_by, splits = split_frames(frames, [(row["video_id"], row["like_video_id"]) for row in copies])
     if not all(splits.values()):
         advice = "Raise --max-frames" if len(frames) < counts["usable"] else "Ingest and segment more footage"
         raise DatasetError(
@@ -84,6 +95,8 @@ def select_frames(snapshot: DatasetSnapshot, max_frames: int, on_progress: Progr
     used = {snapshot.masks[frame.clip.key].shards[0].path for frame in frames}
     methods = ", ".join(sorted({str(masks.method) for masks in read_masks(snapshot.uri) if masks.paths & used}))
     sizes = ", ".join(f"{len(part)} {split}" for split, part in splits.items())
+    if num_unused := counts["usable"] - sum(map(len, splits.values())):
+        examined += f". Of the usable frames, {num_unused} exceed --max-frames or are too close to another split"
     return Selection(
         splits=splits,
         notice=f"Model-labelled by gwm ({methods}), not checked by a person. Stationary objects may have no label.",

@@ -7,6 +7,7 @@ from dataclasses import replace
 
 import cv2
 import numpy as np
+import pyarrow.parquet as pq
 import pytest
 import yaml
 from pycocotools import mask as coco_mask
@@ -16,7 +17,14 @@ from model.masks import iou
 from tasks.dataset import open_dataset
 from tasks.dataset.masks import MaskMethod, publish_masks, write_masks
 from tasks.errors import DatasetError, InputError, StorageError
-from tasks.inspection._detection_frames import SPLITS, Frame, is_doubtful, split_frames, within_budget
+from tasks.inspection._detection_frames import (
+    SPLITS,
+    Frame,
+    _frames_with_whole_objects,
+    is_doubtful,
+    split_frames,
+    within_budget,
+)
 from tasks.inspection._outlines import outlines_in
 from tasks.inspection.export import export_dataset
 from tasks.segmentation.measures import Seen
@@ -138,6 +146,7 @@ def test_a_dataset_without_masks_is_refused(snapshot, tmp_path):
     ("areas", "at_border", "whole", "expected"),
     [
         pytest.param((9, 10, 12), False, 1, False, id="approaches"),
+        pytest.param((17, 10, 6), False, 1, False, id="recedes fast"),
         pytest.param((0, 4, 10), True, 1, False, id="enters"),
         pytest.param((0, 10, 0), True, 1, True, id="flickers"),
         pytest.param((10, 0, 0), False, 1, True, id="is lost"),
@@ -187,3 +196,33 @@ def test_parts_are_bridged_and_specks_are_dropped():
     for each in outlines:
         drawn = coco_mask.decode(coco_mask.frPyObjects([each.bridged().ravel().tolist()], 80, 99))[..., 0]
         assert iou(drawn > 0, ids == each.track) > 0.96
+
+
+@pytest.mark.parametrize("num_pairs", [1, 5])
+def test_copies_of_a_video_share_its_split(snapshot, num_pairs):
+    copies = [(f"{number:02d}", f"{number + num_pairs:02d}") for number in range(num_pairs)]
+    split_by, splits = split_frames(within_budget(videos(snapshot, [40] * 2 * num_pairs), 999), copies)
+    ids = [{frame.clip.video_id for frame in frames} for frames in splits.values()]
+    if num_pairs == 1:
+        assert (split_by, ids) == ("time", [{"00"}] * 3)
+    else:
+        assert all((first in each) == (second in each) for each in ids for first, second in copies)
+
+
+def test_a_sliver_at_the_border_is_not_worth_a_frame():
+    track = [(0.01, True), (0.09, True), (0.1, False), (0.01, False), (0.009, True), (0.002, True)]
+    seen = {index: {1: Seen(area, 0, 1, at_border)} for index, (area, at_border) in enumerate(track)}
+    assert _frames_with_whole_objects(seen) == {1, 2, 3, 4}
+
+
+def test_times_are_read_only_for_the_chosen_frames(snapshot, tmp_path, monkeypatch):
+    read_row_group = pq.ParquetFile.read_row_group
+    reads = Counter()
+
+    def counted(file, group, columns, **options):
+        reads.update(columns)
+        return read_row_group(file, group, columns, **options)
+
+    monkeypatch.setattr(pq.ParquetFile, "read_row_group", counted)
+    export(snapshot, tmp_path, max_frames=3)
+    assert 3 <= reads["time_seconds"] <= 3 + 5
