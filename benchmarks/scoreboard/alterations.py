@@ -54,6 +54,14 @@ def _grey(frames: Images) -> Images:
     return [cv2.cvtColor(cv2.cvtColor(frame, cv2.COLOR_RGB2GRAY), cv2.COLOR_GRAY2RGB) for frame in frames]
 
 
+def _under_cloud(frames: Images) -> Images:
+    """Move the soft, slanted edge of a shadow across the view. It takes 45 % of the light."""
+    height, width = frames[0].shape[:2]
+    positions = np.arange(width) / width + 0.3 * np.arange(height)[:, None] / height
+    shades = (1 / (1 + np.exp((positions - edge) / 0.06)) for edge in np.linspace(-0.55, 1.85, len(frames)))
+    return [(frame * (1 - 0.45 * shade[..., None])).astype(np.uint8) for frame, shade in zip(frames, shades, strict=True)]
+
+
 def _compressed(frames: Images) -> Images:
     """Encode as H.264 with CRF 38, and decode again."""
     file = io.BytesIO()
@@ -73,6 +81,7 @@ ALTERATIONS = {
     "low-contrast": Alteration(appearance=_low_contrast),
     "grey": Alteration(appearance=_grey),
     "compressed": Alteration(appearance=_compressed),
+    "cloud": Alteration(appearance=_under_cloud),
     "shake": Alteration(geometry=_shaken),
     "double-size": Alteration(geometry=lambda images: _resized(images, 2)),
 }

@@ -12,8 +12,9 @@ import cv2
 import numpy as np
 from jaxtyping import Bool, Float
 
-from model.masks import Image, resize_area
+from model.masks import Image, resize_area, resize_linear
 from model.networks.foreground_network import CELL_PX, NUM_FEATURES, SIZE_MULTIPLE
+from model.video.illumination import GRID, local_light
 from model.video.registration import CameraStep, warp_plane
 
 Window = tuple[slice, slice]
@@ -30,7 +31,6 @@ _NOISE = 0.01
 _MAX_SMEAR_PX = 3.0  # a moving camera's plate remembers as many frames as parallax takes to displace it so far
 _MOVING_MEMORY_FRAMES = (6.0, 12.0)
 _SMALL_ERROR_PX = 0.15
-_SPARSE = (..., slice(3, None, 8), slice(3, None, 8))  # the pixels from which exposure and contrast are estimated
 _SUSPECTED = 0.1  # a probability that may grow into an object within the next frames
 _NUM_PLANES = 16  # the features and one of padding, with which the transposition is three times as fast
 _NUM_SHARP_PLANES = 4  # of the state: the plate and the previous frame
@@ -72,13 +72,16 @@ class RunningPlate:
         """Take the next frame, which is aligned with the plate, and match the model's exposure to it."""
         self.levels = _levels(image)
         self._grey = _grey(self.levels)
-        is_background = self.probability[_SPARSE] < 0.5
+        is_background = self.probability[GRID] < 0.5
         if 4 * np.count_nonzero(is_background) > is_background.size:
-            changes = np.sort((self.levels[_SPARSE] - self.plate[_SPARSE])[:, is_background])
+            changes = np.sort((self.levels[GRID] - self.plate[GRID])[:, is_background])
             exposure = changes[:, changes.shape[1] // 2]
             self.plate += exposure[:, None, None]
             self.state[3:5] += exposure.mean()
-        sample = _grey(self.plate[_SPARSE]) if is_background.size else self._grey
+            residual = self._grey[GRID] - _grey(self.plate[GRID])
+            if self.error_px is None and (light := local_light(residual, is_background)) is not None:
+                self.state[:5] += resize_linear(light, self._grey.shape)
+        sample = _grey(self.plate[GRID]) if is_background.size else self._grey
         self._mean, self.gain = float(sample.mean()), float(np.clip(_CONTRAST / (sample.std() + 1e-3), *_GAIN))
         self.difference = self.levels - self.plate
         self.deviation = np.abs(self.difference).max(0)
@@ -151,8 +154,8 @@ class RunningPlate:
     @property
     def is_unrelated(self) -> bool:
         """Whether the observed frame shows another scene than the plate."""
-        deviation, spread = self.deviation[_SPARSE], self.spread[_SPARSE]
-        is_changed = (deviation > 3 * spread + 10 * _NOISE / self.gain) & (self.probability[_SPARSE] < 0.5)
+        deviation, spread = self.deviation[GRID], self.spread[GRID]
+        is_changed = (deviation > 3 * spread + 10 * _NOISE / self.gain) & (self.probability[GRID] < 0.5)
         return bool(is_changed.mean() > 0.7)
 
     def changed_tiles(self, min_change: float, prior: Float[np.ndarray, "h w"] | None) -> Bool[np.ndarray, "_ _"]:

@@ -20,6 +20,7 @@ from model.video._spool import FrameSpool, ProbabilitySpool
 from model.video.background import estimate_background, evenly_spaced
 from model.video.camera import CameraEstimation, CameraMotion, Stretch
 from model.video.foreground import ForegroundDetection, ForegroundDetector
+from model.video.illumination import in_one_light
 from model.video.scene_context import SceneContext
 
 _STILL_SECONDS = 0.5  # the time that is assumed between stills
@@ -150,6 +151,7 @@ class BackgroundSubtraction:
         found = np.array([mask.numpy() > 0.5 for mask in first])
         known = np.array([resize_linear(mask.numpy(), found.shape[1:]) > 0.5 for mask in prior])
         samples, objects = SceneContext(stretch).aligned_samples(list(known | found), has_margin=not chunk.is_burst)
+        samples = in_one_light(samples, objects)
         background = estimate_background(samples, objects)
         is_hidden = (known & (background.support == 0)).mean() > max(self.close_up_area, known.mean() / 2)
         if is_hidden and (known & found).sum() < _MOSTLY * known.sum():
