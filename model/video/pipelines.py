@@ -52,7 +52,7 @@ class Default(FromMotion):
 
     uses_objectness: ClassVar[bool] = True
 
-    camera: CameraEstimation | None = field(default_factory=lambda: CameraEstimation(min_static_fraction=0.5))
+    camera: CameraEstimation | None = CameraEstimation(min_static_fraction=0.5)  # noqa: RUF009
     """A camera counts as moving sooner than in other pipelines, which have no plate that follows it."""
     objectness: ObjectnessPrior = field(default_factory=ObjectnessPrior)
     """Scores how likely each patch of a keyframe shows a movable object."""

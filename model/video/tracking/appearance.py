@@ -13,7 +13,7 @@ from jaxtyping import Float
 from torch import Tensor, nn
 from torch.nn import functional as F
 
-from model.masks import RunLengthIds, ids_in, object_extents
+from model.masks import Region, RunLengthIds, ids_in, object_extents
 from model.masks.soft import crop_mask
 from model.video.cues.objectness import Keyframes
 from model.video.tracking.identities import ChunkTracks
@@ -48,10 +48,12 @@ def with_appearance(tracks: ChunkTracks, keyframes: Keyframes | None, network: n
     all tracks look alike.
     """
     areas = defaultdict[int, dict[int, float]](dict)
+    ends_inside = dict[int, bool]()
     contacts = Counter[frozenset[int]]()
     for frame, ids in enumerate(tracks.ids):
         for number, extent in object_extents(ids).items():
             areas[number][frame] = extent.area / ids.size
+            ends_inside[number] = Region(extent.left, extent.top, ids[extent.box()] > 0).is_inside(ids.shape)
             around = ids[extent.box(len(_CONTACT))]
             touched = np.unique(around[cv2.dilate((around == number).view(np.uint8), _CONTACT) > 0]).tolist()
             contacts.update(frozenset((number, other)) for other in touched if other > number)
@@ -60,7 +62,8 @@ def with_appearance(tracks: ChunkTracks, keyframes: Keyframes | None, network: n
     for pair, num_contacts in contacts.most_common():
         part, whole = sorted(pair, key=lambda number: len(areas[number]))
         similarity = float(embeddings[part] @ embeddings[whole])
-        if numbers[part] == part and _is_same_object(areas[part], areas[whole], num_contacts, similarity):
+        is_same = _is_same_object(areas[part], areas[whole], num_contacts, similarity, ends_inside[part])
+        if is_same and numbers[part] == part:
             numbers[numbers == part] = numbers[whole]
     kept = [number for number in areas if numbers[number] == number]
     subjects = [number for number in kept if 2 * len(areas[number]) >= len(tracks.ids) and embeddings[number].any()]
@@ -73,9 +76,12 @@ def with_appearance(tracks: ChunkTracks, keyframes: Keyframes | None, network: n
 
 
 def _is_same_object(
-    part: Mapping[int, float], whole: Mapping[int, float], num_contacts: int, similarity: float
+    part: Mapping[int, float], whole: Mapping[int, float], num_contacts: int, similarity: float, ends_inside: bool
 ) -> bool:
-    """Return whether a track splits off a longer one for a while, or takes over from it. Both map frames to areas."""
+    """Return whether a track splits off a longer one for a while, or takes over from it. Both map frames to areas.
+
+    A part begins after its whole, or ends away from the frame's border. A member of a passing herd does neither.
+    """
     shared = part.keys() & whole.keys()
     together = np.mean([part[frame] + whole[frame] for frame in shared])
     if together < _MIN_AREA or num_contacts < _MIN_CONTACT * len(shared):
@@ -83,7 +89,7 @@ def _is_same_object(
     if len(shared) < _HANDOVER * len(part):
         return num_contacts == len(shared) and similarity > _MIN_HANDOVER_SIMILARITY
     is_within = len(shared) > _WITHIN * len(part) and len(part) < _WITHIN * len(whole)
-    return is_within and min(part) > min(whole) and similarity > _MIN_PART_SIMILARITY
+    return is_within and (min(part) > min(whole) or ends_inside) and similarity > _MIN_PART_SIMILARITY
 
 
 @torch.no_grad()

@@ -154,9 +154,13 @@ def test_an_object_keeps_its_id_in_a_chunk_whose_rois_do_not_show_it():
         assert list(identities.add_chunk(with_appearance(tracks, keyframes, network))) == [1]
 
 
-@pytest.mark.parametrize(("frames", "left", "count"), [(range(3, 7), 30, 1), (range(6), 30, 2), (range(3, 7), 60, 2)])
-def test_a_passing_split_is_joined_unlike_a_companion_or_a_distant_object(frames, left, count):
-    ids = ((square(10, side=20) + 2 * square(left, side=20) * (time in frames)).byte().numpy() for time in range(10))
+@pytest.mark.parametrize(
+    ("frames", "left", "count"),
+    [(range(3, 7), 40, 1), (range(6), 40, 1), (range(10), 40, 2), (range(6), 0, 2), (range(3, 7), 70, 2)],
+    ids=["splits off", "merges", "companion", "leaves the frame", "distant"],
+)
+def test_only_a_passing_split_is_joined(frames, left, count):
+    ids = ((square(20, side=20) + 2 * square(left, side=20) * (time in frames)).byte().numpy() for time in range(10))
     tracks = with_appearance(ChunkTracks(ids=RunLengthIds(ids), confidence={1: 1.0, 2: 1.0}, embeddings={}), None, None)
     assert len(tracks.confidence) == tracks.ids[4].max() == count
 
