@@ -113,6 +113,7 @@ class Stream:
             self._tracker, self._size = Tracker(self._config.tracker), small.shape[:2]
             self._id_of_track = {}
         detections = detect(small, mask := found.probability > 0.5, self._instances, self._config.tracker.min_area)
+        detections = self._tracker.without_splits(detections)
         regions = detections.divide(self._tracker.update(detections, found.step or found.shift_px, seconds))
         tracks = {track.number: track for track in self._tracker.tracks}
         known = self._id_of_track = {n: self._id_of_track[n] for n in tracks.keys() & self._id_of_track.keys()}

@@ -8,12 +8,12 @@ the square root of its box's area.
 from __future__ import annotations
 
 import math
-from dataclasses import InitVar, dataclass
+from dataclasses import InitVar, dataclass, replace
 
 import numpy as np
 from jaxtyping import Float
 
-from model.masks.boxes import Box, box_areas, box_iou, intersections, translation, union
+from model.masks.boxes import Box, box_areas, box_iou, boxes_of, intersections, translation, union
 from model.video._former import WithFormerSettings
 from model.video.registration import Shift, shift_at
 from model.video.tracking._boxes import BoxVoting
@@ -35,6 +35,9 @@ _PERFECT, _SHAPE, _COLOUR, _IOU, _SCORE, _TENTATIVE = 9.0, 3.5, 25.0, 2.0, 2.0, 
 _OVERLAP, _CURRENT_SECONDS = 3.0, 0.21  # its least value per IoU, for a track that was detected so recently
 _HALF_BRIGHTNESS = np.eye(3) - 0.5 / 3  # the light changes brightness more than hue
 
+_MAX_GROWTH = 1.2  # of the box of a single object, since its last sure detection
+_SAME_IOU = 0.45  # of that box with the foreground's
+_APART_IOU = 0.05  # of the boxes of all other tracks with it
 _SPLIT_SCORE = 0.65  # with less, a track takes far longer to get a share of the component of another
 _COAST_SECONDS = 0.6  # for which a track without a detection keeps its pixels
 _INSIDE, _PART_EVIDENCE = 0.7, 0.4  # a detection that lies this far within a track's reach counts this much
@@ -81,6 +84,8 @@ class Track:
     lost_seconds: float = 0.0
     is_confirmed: bool = False
     is_cut: bool = False
+    single_area_px: float = 0.0
+    """The area of its last sure detection."""
 
     @property
     def travel_px(self) -> float:
@@ -114,8 +119,24 @@ class Track:
         self.box = box if is_cut else self.box + gain * error + shape * (box - self.box - error)
         self.reach = union(box, self.reach + min(1.0, seconds / _REACH_SECONDS) * (box - self.reach))
         self.is_cut = is_cut
+        if score > _SURE_SCORE:
+            self.single_area_px = (right - left) * (bottom - top)
         self.velocity = self.velocity + speed_gain * error
         self.appearance = self.appearance + colour * (found.appearances[index] - self.appearance)
+
+
+def _joined(found: Detections, box: Box) -> Detections:
+    """Replace the detections within a box by the box itself, unless two of them are sure."""
+    is_part = intersections(found.boxes, box[None])[:, 0] > _INSIDE * box_areas(found.boxes)
+    scores = found.scores[is_part]
+    if len(scores) < 2 or np.count_nonzero(scores > _SURE_SCORE) > 1:
+        return found
+    return replace(
+        found,
+        boxes=np.vstack([found.boxes[~is_part], box]),
+        scores=np.append(found.scores[~is_part], min(_SURE_SCORE, scores.max())),
+        appearances=np.vstack([found.appearances[~is_part], found.appearances[is_part].mean(0)]),
+    )
 
 
 class Tracker:
@@ -124,6 +145,22 @@ class Tracker:
     def __init__(self, config: TrackerConfig) -> None:
         self._config, self._num_tracks = config, 0
         self.tracks: list[Track] = []
+
+    def without_splits(self, found: Detections) -> Detections:
+        """Join the unsure detections on an object that is alone and was surely one. Call it before ``update``.
+
+        A second object can only come out from behind it if their foreground grows.
+        """
+        tracks = [track for track in self.tracks if track.is_confirmed]
+        if len(found.boxes) < 2 or not tracks:
+            return found
+        wholes = boxes_of(list(dict.fromkeys([*(group for group, _ in found.votes.values()), *found.votes])))
+        overlaps = box_iou(wholes, np.array([track.box for track in tracks]))
+        is_alone = ((overlaps > _APART_IOU).sum(1) == 1) & (overlaps.max(1) > _SAME_IOU)
+        limits_px = _MAX_GROWTH * np.array([track.single_area_px for track in tracks])[overlaps.argmax(1)]
+        for box in wholes[is_alone & (box_areas(wholes) < limits_px)]:
+            found = _joined(found, box)
+        return found
 
     def update(self, found: Detections, shift_px: Shift, seconds: float) -> dict[int, Box]:
         """Return the boxes of the objects in the next frame, by track number.

@@ -15,6 +15,7 @@ from model.masks import Image, Region, resize_area, resize_fast
 from model.networks.foreground_network import CELL_PX
 
 _REACH = 0.15  # of the square root of a component's area: the gap that an occluder may leave on each side
+_MIN_BAR_LENGTH_PX = 16  # narrower components are more often members of a crowd
 _HEIGHT_PX, _NORMALISATION = 40, 0.75  # a crowd is taller than its members, so it stays larger
 _MAX_HEIGHT_PX, _MAX_SCALE = 48, 1.5
 _SIZE_STEP_PX = 32  # few distinct sizes, because the convolution library prepares its kernels for each
@@ -74,12 +75,19 @@ class Atlas(NamedTuple):
 
 
 def nearby_groups(parts: Sequence[Region]) -> list[list[Region]]:
-    """Group the connected components that are close enough to belong to one object."""
+    """Group the connected components that are close enough to belong to one object.
+
+    A bar may hide more of an object: between two components above each other, as much as their common width.
+    """
     boxes = np.array([part.xywh for part in parts]).reshape(-1, 4)
     reach = 1 + _REACH * np.sqrt([part.area for part in parts])[:, None]
     is_before = ((boxes[:, :2] - reach)[:, None] < boxes[:, :2] + boxes[:, 2:] + reach).all(2)
+    ends = boxes[:, :2] + boxes[:, 2:]
+    across, down = (np.minimum(ends[:, None], ends) - np.maximum(boxes[:, None, :2], boxes[:, :2])).T
+    is_aligned = across >= np.maximum(boxes[:, None, 2], boxes[:, 2]).clip(3 * _MIN_BAR_LENGTH_PX) / 3
+    is_near = (is_before & is_before.T) | (is_aligned & (-down < across))
     labels = np.arange(len(parts))
-    for first, second in np.argwhere(np.triu(is_before & is_before.T, 1)):
+    for first, second in np.argwhere(np.triu(is_near, 1)):
         labels[labels == labels[second]] = labels[first]
     return [[parts[index] for index in np.flatnonzero(labels == label).tolist()] for label in sorted(set(labels))]
 

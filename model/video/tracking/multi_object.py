@@ -134,7 +134,7 @@ class MultiObjectTracking:
         centre = np.array(next(iter(detections)).size[::-1]) / 2
         camera_px = np.cumsum([shift_at(centre, shift) for shift in shifts], 0)
         confirmed = dict[int, list[Sighting]]()
-        for frame, found in enumerate(detections):
+        for frame, found in enumerate(map(tracker.without_splits, detections)):
             online.append(tracker.update(found, shifts[frame], 1 / frame_rate))
             tracks = {track.detection: track for track in tracker.tracks if track.detection is not None}
             for track, each in zip(
