@@ -31,11 +31,18 @@ class RoiSelection:
 
     def select(self, motion: Float[Tensor, "t h w"], frame_rate: float) -> Float[Tensor, "t 4"]:
         """Return the ROI of each frame; the whole frame if nothing moves in the clip."""
-        confident = motion * (motion > 0.5)
-        moving = (confident.mean((1, 2)) > self.min_area_fraction).nonzero()[:, 0]
+        height, width = motion.shape[1:]
+        by_column = motion.new_empty(len(motion), width)
+        by_row = motion.new_empty(len(motion), height)
+        for frame, mask in enumerate(motion):  # a copy of all masks would take 170 MB per minute
+            confident = mask * (mask > 0.5)
+            by_column[frame] = confident.sum(0)
+            by_row[frame] = confident.sum(1)
+        moving = (by_row.sum(1) > self.min_area_fraction * height * width).nonzero()[:, 0]
         if not len(moving):
             return WHOLE_FRAME.repeat(len(motion), 1)
-        (left, right), (top, bottom) = (self._extent(confident[moving].sum(axis)) for axis in (1, 2))
+        left, right = self._extent(by_column[moving])
+        top, bottom = self._extent(by_row[moving])
         nearest = (torch.arange(len(motion))[:, None] - moving).abs().argmin(1)
         boxes, smooth = torch.stack([left, top, right, bottom], 1)[nearest], []
         radius = round(self.smoothing_seconds * frame_rate)

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import math
+from collections.abc import Iterable
 from dataclasses import InitVar, dataclass, field, replace
 from typing import cast
 
@@ -139,7 +140,7 @@ class ObjectnessPrior(WithFormerSettings):
         """Compute the patch features and the objectness of each ROI. All ROIs are resized to their median shape."""
         if networks.objectness is None:
             raise InputError("the objectness prior got no network: set Networks.objectness, or choose another preset")
-        network, outputs = networks.objectness(), []
+        network = networks.objectness()
         height, width = chunk.images[0].shape[:2]
         sides = (rois[:, 2:] - rois[:, :2]).median(0).values
         rows, columns = round(float(sides[1]) * height) or 1, round(float(sides[0]) * width) or 1
@@ -152,19 +153,31 @@ class ObjectnessPrior(WithFormerSettings):
             crops = np.stack([_crop(chunk.images[index], roi, shape) for index, roi in batch])
             return _run_heads(torch.from_numpy(crops).permute(0, 3, 1, 2), network, head)
 
-        for output in on_device(segment, batches(zip(indices, rois, strict=True), count), networks.device):
-            outputs.append(output)
-            on_progress(min(1.0, len(outputs) * count / len(indices)))
-        features, objectness, *trained = map(torch.cat, zip(*outputs, strict=True))
+        outputs = on_device(segment, batches(zip(indices, rois, strict=True), count), networks.device)
+        features, objectness, *trained = _concatenated(outputs, len(indices), on_progress)
         return Keyframes(
             indices=indices,
             rois=rois,
             features=features,
-            objectness=objectness.cpu(),
-            trained=trained[0].cpu() if trained else None,
+            objectness=objectness.cpu().contiguous(),
+            trained=trained[0].cpu().contiguous() if trained else None,
             size=size,
             warning=_TOO_MANY_STILLS if chunk.flow.fails and len(chunk) > _MAX_KEYFRAMES else None,
         )
+
+
+def _concatenated(outputs: Iterable[tuple[Tensor, ...]], length: int, on_progress: OnProgress) -> list[Tensor]:
+    """Join the maps of all batches as they arrive. A list of them would double the memory, and fragment the heap."""
+    joined = list[Tensor]()
+    done = 0
+    for output in outputs:
+        if not joined:  # with channels last, as the heads read them
+            joined = [each.new_empty(length, *each.shape[2:], each.shape[1]).movedim(-1, 1) for each in output]
+        for whole, part in zip(joined, output, strict=True):
+            whole[done : done + len(part)] = part
+        done += len(output[0])
+        on_progress(done / length)
+    return joined
 
 
 def crop_objectness(image: Image, roi: Float[Tensor, " 4"], networks: Networks) -> Float[Tensor, "rows columns"]:

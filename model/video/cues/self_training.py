@@ -67,7 +67,8 @@ class SelfTraining:
         def learned(labels: Tensor) -> Cue:
             head = self.fine_tune(pretrained, features, labels, torch.as_tensor(priors[1].weight))
             with torch.no_grad():
-                return Cue(keyframes.to_masks(head(features).sigmoid()), prior.weight)
+                logits = torch.cat([head(batch) for batch in features.split(self.batch_size)])
+            return Cue(keyframes.to_masks(logits.sigmoid()), prior.weight)
 
         first = learned((keyframes.to_patches(logit_mean(priors)) > self.first_threshold).float())
         frames = zip((chunk.images[index] for index in keyframes.indices), logit_mean([*priors, first]), strict=True)
