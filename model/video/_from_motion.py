@@ -10,11 +10,10 @@ from jaxtyping import Float
 from torch import Tensor
 
 from model.masks import Image
-from model.masks.soft import resize_mask
 from model.video._chunk import Chunk, ChunkResult, Networks, Observer, OnProgress, Pipeline
 from model.video._flow import ChunkFlow
 from model.video._former import WithFormerSettings
-from model.video._spool import FrameSpool, ProbabilitySpool
+from model.video._spool import FrameSpool
 from model.video.camera import CameraEstimation, CameraMotion
 from model.video.cues.change import BackgroundSubtraction, Change
 from model.video.cues.motion import Motion, MotionSegmentation
@@ -76,16 +75,14 @@ class FromMotion(Pipeline, WithFormerSettings):
         """Return the foreground at the size of the camera's images, by background subtraction where that applies."""
         if first and networks.foreground:
             return self.change.complete(chunk, first, foreground, networks.foreground, on_progress).registered()
-        size = chunk.camera.stretches[0].images[0].shape[:2]
-        masks = ProbabilitySpool(resize_mask(mask, size) for mask in foreground)
-        return Change(camera=chunk.camera, masks=masks).registered()
+        return Change.of(chunk.camera, foreground)
 
     def _track(
         self, chunk: Chunk, found: Change, prior: Iterable[Tensor], keyframes: Keyframes | None, networks: Networks
     ) -> ChunkResult:
         """Assign the ids. ``prior`` has the other cues' masks, by which background subtraction's scenery is removed."""
         sharp = found.sharp_frames
-        detector = networks.instances if sharp else networks.close_ups
+        detector = networks.instances if sharp else networks.close_ups or networks.instances
         tracks = self.static_tracking.track(found.masks, found.camera, chunk.frame_rate, detector)
         if sharp:
             known = (mask if frame in sharp else torch.ones(1, 1) for frame, mask in enumerate(prior))

@@ -17,6 +17,7 @@ from torch import Tensor
 
 from model.errors import InputError
 from model.masks import Image
+from model.memory import return_free_memory
 from model.methods import Method
 from model.video._chunk import (
     Chunk,
@@ -113,13 +114,23 @@ class Default(FromMotion):
         return found
 
     def _add_small_objects(self, chunk: Chunk, found: Change, networks: Networks, on_progress: OnProgress) -> Change:
+        """Subtract a plate that follows the camera, and again at a higher resolution if the objects are tiny."""
         can_follow = self.subtracts_background and any(stretch.steps for stretch in found.camera.stretches)
-        if not (self.small_objects and networks.following and can_follow) or chunk.is_stills:
+        verification = self.small_objects
+        network = networks.following
+        if not (verification and network and can_follow) or chunk.is_stills:
             return found
-        followed = self.change.follow(chunk, found, networks.following, on_progress)
-        tracks = self.static_tracking.track(followed.masks, followed.camera, chunk.frame_rate, networks.close_ups)
-        small = self.small_objects.select(chunk, followed, tracks, found, networks)
-        return replace(found, masks=ProbabilitySpool(map(with_small_objects, found.masks.groups(), small)))
+
+        def added_to(known: Change, report: OnProgress) -> Change:
+            followed = self.change.follow(chunk, known, network, report)
+            tracks = self.static_tracking.track(followed.masks, followed.camera, chunk.frame_rate, networks.close_ups)
+            small = verification.select(chunk, followed, tracks, known, networks)
+            return replace(known, masks=ProbabilitySpool(map(with_small_objects, known.masks.groups(), small)))
+
+        first = added_to(found, lambda fraction: on_progress(fraction / 2))
+        if found.sharp_frames or not (camera := self.change.zoomed_camera(chunk, first.masks)):
+            return first
+        return added_to(Change.of(camera, found.masks.groups()), lambda fraction: on_progress((1 + fraction) / 2))
 
     def _add_paused_objects(
         self, chunk: Chunk, found: Change, size: tuple[int, ...], networks: Networks
@@ -162,6 +173,7 @@ class Default(FromMotion):
         """Return the foreground that appearance makes of the seeds. Without seeds, DINOv2 does not run."""
         if not seeds.masks.any():
             return seeds.masks, None
+        return_free_memory()
         keyframes = self.objectness.around(chunk, seeds.masks, networks, on_progress)
         if not chunk.camera.is_static:  # with the seeds of background subtraction, the second head adds spectators
             keyframes = keyframes.with_both_heads()
@@ -169,6 +181,7 @@ class Default(FromMotion):
         learned = self.self_training.cues(
             chunk, keyframes, prior, seeds.cue, self.objectness, self.refinement, networks
         )
+        return_free_memory()
         return self.fusion.fuse(seeds.evidence, [prior, *learned], keyframes.indices, chunk.flow), keyframes
 
     def _seeds(self, chunk: Chunk, motion: Motion, change: Change | None, networks: Networks) -> Seeds:

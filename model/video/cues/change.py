@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterator, Sequence
+from collections.abc import Callable, Iterable, Iterator, Sequence
 from dataclasses import dataclass, field, replace
 
 import cv2
@@ -24,6 +24,7 @@ from model.video.illumination import in_one_light
 from model.video.scene_context import SceneContext
 
 _STILL_SECONDS = 0.5  # the time that is assumed between stills
+_WARP_BLUR = 1.4  # objects must be so much larger to stand out against a plate that is warped in every frame
 _MOSTLY = 0.8  # of the prior
 
 _StartDetector = Callable[[Image], ForegroundDetector]
@@ -39,6 +40,12 @@ class Change:
     masks: ProbabilitySpool
     sharp_frames: frozenset[int] = frozenset()
     """The frames whose masks come from the plate. The others show a close-up or a moving camera, and need refining."""
+
+    @classmethod
+    def of(cls, camera: CameraMotion, masks: Iterable[Float[Tensor, "h w"]]) -> Change:
+        """Return the masks of other cues at the size of the camera's images, and register the camera."""
+        size = camera.stretches[0].images[0].shape[:2]
+        return cls(camera=camera, masks=ProbabilitySpool(resize_mask(mask, size) for mask in masks)).registered()
 
     def registered(self) -> Change:
         """Return a copy whose camera has its steps, which are estimated outside the masks."""
@@ -67,13 +74,20 @@ class BackgroundSubtraction:
     def find(self, chunk: Chunk, network: ForegroundNetwork) -> Change:
         """Return what the network finds without a prior; nothing while the camera moves."""
         change = self._find(chunk, chunk.camera, network)
-        size, images = chunk.camera.stretches[0].images[0].shape, chunk.images
-        zoom = images[0].shape[1] / size[1] if self.detection.zooms else 1.0
-        if zoom < 1.4 or (typical := _typical_size_px(change.masks)) >= self.min_object_px:
-            return change
-        pixels = round(size[0] * size[1] * min(zoom, 2 * self.min_object_px / typical) ** 2)
-        larger = replace(self.detection, max_pixels=pixels).working_size(*images[0].shape[:2])
-        return self._find(chunk, _resized(chunk.camera, images, larger), network)
+        camera = self.zoomed_camera(chunk, change.masks)
+        return self._find(chunk, camera, network) if camera else change
+
+    def zoomed_camera(self, chunk: Chunk, masks: ProbabilitySpool) -> CameraMotion | None:
+        """Return the camera with larger images, if ``masks`` has small objects and the frames have more detail."""
+        _, rows, columns = masks.frame_shape
+        height, width = chunk.images[0].shape[:2]
+        zoom = width / columns if self.detection.zooms else 1.0
+        min_px = self.min_object_px * (1.0 if chunk.camera.is_static else _WARP_BLUR)
+        if zoom < 1.4 or (typical_px := _typical_size_px(masks)) >= min_px:
+            return None
+        pixels = round(rows * columns * min(zoom, 2 * self.min_object_px / typical_px) ** 2)
+        larger = replace(self.detection, max_pixels=pixels).working_size(height, width)
+        return _resized(chunk.camera, chunk.images, larger)
 
     def _find(self, chunk: Chunk, camera: CameraMotion, network: ForegroundNetwork) -> Change:
         masks, seconds = ProbabilitySpool(), _frame_seconds(chunk)
