@@ -59,9 +59,7 @@ def _under_cloud(frames: Images) -> Images:
     height, width = frames[0].shape[:2]
     positions = np.arange(width) / width + 0.3 * np.arange(height)[:, None] / height
     shades = (1 / (1 + np.exp((positions - edge) / 0.06)) for edge in np.linspace(-0.55, 1.85, len(frames)))
-    return [
-        (frame * (1 - 0.45 * shade[..., None])).astype(np.uint8) for frame, shade in zip(frames, shades, strict=True)
-    ]
+    return [(x * (1 - 0.45 * shade[..., None])).astype(np.uint8) for x, shade in zip(frames, shades, strict=True)]
 
 
 def _compressed(frames: Images) -> Images:

@@ -36,8 +36,9 @@ def logit_mean(cues: Iterable[Cue], max_probability: float = 0.98) -> Float[Tens
     total, weights = torch.zeros(()), torch.zeros(())
     for masks, weight in cues:
         each = torch.as_tensor(weight).view(-1, 1, 1)
-        total, weights = total + each * torch.logit(masks.clamp(1 - max_probability, max_probability)), weights + each
-    return torch.sigmoid(total / weights)
+        total = masks.clamp(1 - max_probability, max_probability).logit_().mul_(each).add_(total)
+        weights = weights + each
+    return total.div_(weights).sigmoid_()
 
 
 def mask_area(masks: Iterable[Float[Tensor, "h w"]], threshold: float = 0.5) -> Float[Tensor, " t"]:

@@ -99,11 +99,14 @@ class Default(FromMotion):
         warning = seeds.warning or (keyframes.warning if keyframes else None)
         del motion, seeds  # frees their masks
         found = self._sharpen(chunk, foreground, change, networks, observer.between(0.7, 0.85))
-        found = self._correct(chunk, found, foreground, keyframes, networks)
+        prior = ProbabilitySpool(foreground)
+        del foreground
+        return_free_memory()
+        found = self._correct(chunk, found, prior.groups(), keyframes, networks)
         found = self._add_small_objects(chunk, found, networks, observer.between(0.85, 0.95))
-        found, whole = self._add_paused_objects(chunk, found, foreground.shape[1:], networks)
+        found, whole = self._add_paused_objects(chunk, found, prior.frame_shape[1:], networks)
         references = remembered(whole, found.masks) if whole else ()
-        result = self._track(chunk, found, foreground, keyframes or whole, networks)
+        result = self._track(chunk, found, prior.groups(), keyframes or whole, networks)
         observer.on_progress(1.0)
         return replace(result, references=references, warning=None if result.has_static_camera else warning)
 

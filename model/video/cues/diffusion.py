@@ -38,15 +38,16 @@ class FeatureDiffusion:
         are_labels: bool = False,
     ) -> Float[Tensor, "n rows columns"]:
         """Return the diffused masks, on the CPU. Walking across neighbouring keyframes too gained nothing."""
-        results, mean = [], features.mean((0, 2, 3), dtype=torch.float32)[:, None] if are_labels else 0.0
+        results = torch.empty(len(masks), masks[0].numel())  # a list would fragment the heap
+        mean = features.mean((0, 2, 3), dtype=torch.float32)[:, None] if are_labels else 0.0
         temperature, threshold = (
             (self.label_temperature, self.label_threshold) if are_labels else (self.temperature, 0.5)
         )
-        for mask, patches in zip(masks.flatten(1), features.flatten(2), strict=True):
+        for result, mask, patches in zip(results, masks.flatten(1), features.flatten(2), strict=True):
             unit = F.normalize(patches.float() - mean, dim=0)
             transitions, walked = torch.softmax(unit.T @ unit / temperature, 1), mask.to(unit.device)
             for _ in range(self.num_steps):
                 walked = transitions @ walked
-            results.append(walked.cpu())
-        logits = torch.logit(torch.stack(results), 1e-4) - math.log(threshold / (1 - threshold))
+            result[:] = walked.cpu()
+        logits = torch.logit(results, 1e-4) - math.log(threshold / (1 - threshold))
         return torch.sigmoid(self.gain * logits).view_as(masks)

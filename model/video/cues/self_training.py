@@ -11,6 +11,7 @@ from torch import Tensor, nn
 
 from model.fitting import fit, mask_loss, seeded
 from model.masks.soft import crop_mask
+from model.memory import return_free_memory
 from model.methods import ObjectnessHead
 from model.video._chunk import Chunk, Networks
 from model.video._masks import Cue, logit_mean
@@ -66,14 +67,19 @@ class SelfTraining:
 
         def learned(labels: Tensor) -> Cue:
             head = self.fine_tune(pretrained, features, labels, torch.as_tensor(priors[1].weight))
+            logits = torch.empty_like(features[:, 0])
             with torch.no_grad():
-                logits = torch.cat([head(batch) for batch in features.split(self.batch_size)])
+                for part, batch in zip(logits.split(self.batch_size), features.split(self.batch_size), strict=True):
+                    part[:] = head(batch)
+            return_free_memory()
             return Cue(keyframes.to_masks(logits.sigmoid()), prior.weight)
 
         first = learned((keyframes.to_patches(logit_mean(priors)) > self.first_threshold).float())
         frames = zip((chunk.images[index] for index in keyframes.indices), logit_mean([*priors, first]), strict=True)
         refined = zip(refine_all(refinement, frames, networks.refiner), keyframes.rois, strict=True)
-        labels = torch.stack([crop_mask(mask, roi, features.shape[-2:]) for mask, roi in refined])
+        labels = torch.empty_like(keyframes.objectness)  # a list would fragment the heap
+        for label, (mask, roi) in zip(labels, refined, strict=True):
+            label[:] = crop_mask(mask, roi, label.shape)
         return [
             learned(labels),
             Cue(keyframes.to_masks(prior.diffusion.diffuse(labels, features, are_labels=True)), prior.weight),
