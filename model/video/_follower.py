@@ -9,11 +9,12 @@ import numpy as np
 from model.masks import Image
 from model.video._stabiliser import Stabiliser
 from model.video.background import IDENTITY
-from model.video.camera import CameraEstimation, Transform, displacement_px
+from model.video.camera import CameraEstimation, Transform, displacement_px, relative
 from model.video.plate import RunningPlate
 from model.video.registration import CameraStep, Homography, Shift, register, transformed
 
 _MIN_SUPPORT = 0.4  # with less, what moves may be a near object before a plain wall
+_SLOW_PX = 0.9  # per frame; a slower camera has its plate warped only now and then, which keeps it sharp
 _CREEP_SECONDS = 4.0  # a small drift that takes longer is a mount that settles, not a moving camera
 
 
@@ -36,19 +37,26 @@ class CameraFollower:
         self._camera = camera
         self._previous = image
         self._seconds_in_place = 0.0
+        self._drifting_seconds = 0.0
         self._rest_at(image)
 
     @property
     def is_moving(self) -> bool:
         """Whether the camera has left its position within ``CameraEstimation.min_seconds``."""
+        return self.is_following or self._drifting_seconds > 0
+
+    @property
+    def is_following(self) -> bool:
+        """Whether the plate is warped in every frame."""
         return self._plate.error_px is not None
 
     def align(self, image: Image, seconds: float, step: CameraStep | None = None) -> Alignment:
         """Take the next frame. With a ``step``, the camera is known to move, and nothing is estimated."""
         self._seconds_in_place += seconds
+        self._drifting_seconds -= seconds
         if step is not None:
             self._seconds_in_place = 0.0
-        alignment = self._follow(image, step) if step or self.is_moving else self._stabilise(image, seconds)
+        alignment = self._follow(image, step) if step or self.is_following else self._stabilise(image, seconds)
         self._previous = image
         return alignment
 
@@ -90,10 +98,12 @@ class CameraFollower:
         if not has_drifted and distance <= camera.max_shake:
             return Alignment(transform, shift)
         homography = np.vstack([transform, (0, 0, 1)])
-        if distance > camera.max_shake / 2 or self._seconds_in_place < _CREEP_SECONDS:
+        has_left = distance > camera.max_shake / 2 or self._seconds_in_place < _CREEP_SECONDS
+        if has_left and displacement_px(relative(before, transform), image.shape) > _SLOW_PX:
             self._plate.follow(CameraStep(homography, 0.0), image)
             self._seconds_in_place = 0.0
         else:
+            self._drifting_seconds = camera.min_seconds * has_left
             self._plate.move(homography, image)
             self._rest_at(self._plate.image())
         return Alignment(IDENTITY, shift)

@@ -179,7 +179,7 @@ class ForegroundDetector:
         self, plate: RunningPlate, prior: Float[np.ndarray, "H W"] | None, tiles: Bool[np.ndarray, "rows columns"]
     ) -> tuple[Float[np.ndarray, "H W"], Float[np.ndarray, "H W"]]:
         """Return the foreground and the ghosts. They are 0 where nothing has changed."""
-        network = self._following if self._following and self._follower.is_moving else self.network
+        network = self._following if self._following and self._follower.is_following else self.network
         size, device = plate.weight.shape, network.cell_head.weight.device
         probability, stale = (np.zeros((size[0] // step, size[1] // step), np.float32) for step in (1, CELL_PX))
         for window in windows_around(tiles):

@@ -13,7 +13,8 @@ GRID = (..., slice(3, None, 8), slice(3, None, 8))
 
 _WINDOW = 11  # in grid points. An object that fills less than half of it is not taken for light
 _STEP = 0.005  # OpenCV's large median filters need 8 bits, so the logarithms are quantised
-_MIN_CHANGE = 0.025  # waves and foliage change the local median by less
+_BLACK = np.float32(4)  # grey levels that are added before the logarithm, which limits the noise of dark pixels
+_MIN_CHANGE = 0.035  # waves and foliage change the local median by less
 _MIN_FRACTION = 0.12  # of the view; a smaller change may be the shadow of an object
 
 
@@ -40,7 +41,7 @@ def in_one_light(
     frames: UInt8[np.ndarray, "n H W 3"], objects: Bool[np.ndarray, "n H W"]
 ) -> UInt8[np.ndarray, "n H W 3"]:
     """Return aligned frames in the light of the first, if it changes locally. Their median then has no seams."""
-    levels = np.log(np.moveaxis(frames, -1, 0)[GRID].mean(0, np.float32) + 4)
+    levels = np.log(np.moveaxis(frames, -1, 0)[GRID].mean(0, np.float32) + _BLACK)
     exposures = np.median(levels - levels[0], (1, 2), keepdims=True)
     lights = list(map(local_light, levels - levels[0] - exposures, ~(objects[GRID] | objects[0][GRID])))
     if all(light is None for light in lights):
@@ -48,5 +49,5 @@ def in_one_light(
     relit = np.empty_like(frames)
     for index, (exposure, light) in enumerate(zip(exposures, lights, strict=True)):
         gain = resize_linear(np.exp(-exposure if light is None else -exposure - light), objects.shape[1:])
-        relit[index] = cv2.convertScaleAbs(frames[index] * gain[..., None])
+        relit[index] = np.rint((frames[index] + _BLACK) * gain[..., None] - _BLACK).clip(0, 255)
     return relit

@@ -36,7 +36,8 @@ _OVERLAP, _CURRENT_SECONDS = 3.0, 0.21  # its least value per IoU, for a track t
 _HALF_BRIGHTNESS = np.eye(3) - 0.5 / 3  # the light changes brightness more than hue
 
 _MAX_GROWTH = 1.2  # of the box of a single object, since its last sure detection
-_SAME_IOU = 0.45  # of that box with the foreground's
+_SAME_IOU = 0.3  # of that box with the foreground's
+_UPRIGHT = 1.5  # height over width; in such a component, one pedestrian may hide another
 _APART_IOU = 0.05  # of the boxes of all other tracks with it
 _SPLIT_SCORE = 0.65  # with less, a track takes far longer to get a share of the component of another
 _COAST_SECONDS = 0.6  # for which a track without a detection keeps its pixels
@@ -154,7 +155,8 @@ class Tracker:
         tracks = [track for track in self.tracks if track.is_confirmed]
         if len(found.boxes) < 2 or not tracks:
             return found
-        wholes = boxes_of(list(dict.fromkeys([*(group for group, _ in found.votes.values()), *found.votes])))
+        groups = dict.fromkeys(group for group, _ in found.votes.values() if group not in found.votes)
+        wholes = boxes_of([*groups, *(part for part in found.votes if len(part.mask) < _UPRIGHT * part.mask.shape[1])])
         overlaps = box_iou(wholes, np.array([track.box for track in tracks]))
         is_alone = ((overlaps > _APART_IOU).sum(1) == 1) & (overlaps.max(1) > _SAME_IOU)
         limits_px = _MAX_GROWTH * np.array([track.single_area_px for track in tracks])[overlaps.argmax(1)]

@@ -12,6 +12,8 @@ import torch
 from model.masks import RunLengthIds
 from model.masks.soft import WHOLE_FRAME
 from model.video import ChunkTracks, ProbabilitySpool, Stream, presets
+from model.video._follower import CameraFollower
+from model.video.camera import CameraEstimation
 from model.video.cues.correspondence import PausedObjects, remembered
 from model.video.cues.objectness import Keyframes, ObjectnessPrior
 from model.video.cues.parallax import independence
@@ -177,3 +179,13 @@ def test_only_a_passing_split_is_joined(frames, left, count):
 def test_former_settings_are_accepted_with_a_warning(settings, change):
     with pytest.warns(DeprecationWarning, match=next(iter(change))):
         assert replace(settings, **change) == settings
+
+
+@pytest.mark.parametrize(("speed_px", "is_following"), [(0.5, False), (2.0, True)])
+def test_a_slow_camera_counts_as_moving_but_its_plate_is_not_warped_in_every_frame(speed_px, is_following):
+    follower = CameraFollower(RunningPlate(texture(0)), texture(0), CameraEstimation())
+    for frame in range(1, 26):
+        shift = np.array([[1, 0, speed_px * frame], [0, 1, 0]])
+        follower.align(cv2.warpAffine(texture(0), shift, (300, 200), borderMode=cv2.BORDER_REFLECT), 0.04)
+    assert follower.is_moving
+    assert follower.is_following == is_following
