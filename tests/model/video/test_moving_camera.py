@@ -183,9 +183,10 @@ def test_former_settings_are_accepted_with_a_warning(settings, change):
 
 @pytest.mark.parametrize(("speed_px", "is_following"), [(0.5, False), (2.0, True)])
 def test_a_slow_camera_counts_as_moving_but_its_plate_is_not_warped_in_every_frame(speed_px, is_following):
-    follower = CameraFollower(RunningPlate(texture(0)), texture(0), CameraEstimation())
+    image = texture(0)[:192, :288].copy()
+    follower = CameraFollower(RunningPlate(image), image, CameraEstimation())
     for frame in range(1, 26):
         shift = np.array([[1, 0, speed_px * frame], [0, 1, 0]])
-        follower.align(cv2.warpAffine(texture(0), shift, (300, 200), borderMode=cv2.BORDER_REFLECT), 0.04)
+        follower.align(cv2.warpAffine(image, shift, (288, 192), borderMode=cv2.BORDER_REFLECT), 0.04)
     assert follower.is_moving
     assert follower.is_following == is_following

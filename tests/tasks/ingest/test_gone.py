@@ -58,6 +58,7 @@ def test_a_source_lies_under_a_given_one(
 def test_only_sources_that_may_be_gone_are_checked(tmp_path: Path) -> None:
     for folder in ("f", "mount"):
         (tmp_path / folder).mkdir()
+    (tmp_path / "f/here.mp4").touch()
     footage, mount = str(tmp_path / "f"), str(tmp_path / "mount")
     present = [
         _stored(f"{footage}/here.mp4", "H"),
