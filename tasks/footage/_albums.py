@@ -18,7 +18,7 @@ _SIDE_PX = 128
 def find_albums(items: Iterable[FootageItem]) -> set[str]:
     """Return the URIs of the image folders in which most neighbouring images show different scenes.
 
-    A folder that cannot be read is no album, so that decoding it reports the reason.
+    A folder that cannot be read, or has one image, is no album, so that decoding it reports the reason.
     """
     folders = (item for item in items if item.kind == "frames" and f"/{DAVIS_FRAMES}/" not in item.uri)
     with ImageInspector() as inspector:
@@ -38,4 +38,4 @@ def _is_album(item: FootageItem, inspector: ImageInspector) -> bool:
         num_related += first is None or second is None or show_same_scene(first, second)
         if 2 * num_related >= len(sample):
             return False
-    return inspector.count(images[0], item.within) == 1
+    return bool(sample)
