@@ -59,16 +59,20 @@ def find_footage(
     *,
     retry: bool = False,
     exclude: Sequence[str] = (),
+    read_stored: Callable[[], Iterable[StoredVideo]] = tuple,
 ) -> Found:
     """Find the footage in ``sources`` and hash it. Raises InputError when there is none.
 
     With ``retry``, temporarily unavailable sources are retried a few times after all others have been read.
+    Folders that were hashed before, or that ``read_stored`` returns, are not tested for being photo albums.
     """
     identified: dict[str, WantedVideo] = {}
 
     def look() -> Found:
         found = discover(sources, exclude=exclude)
-        if albums := _skipped_albums(sources, [item for item in found.items if item.uri not in hashes]):
+        new = [item for item in found.items if item.uri not in hashes]
+        stored = {video.source for video in read_stored()} if any(item.kind == "frames" for item in new) else set()
+        if albums := _skipped_albums(sources, [item for item in new if item.uri not in stored], found.items):
             items = [item for item in found.items if item.uri not in albums]
             found = replace(found, items=items, ignored_files={**found.ignored_files, ALBUMS: len(albums)})
             if not (items or found.rejections):
@@ -91,9 +95,9 @@ def find_footage(
     return with_retries(look, lacks=lambda found: describe_unavailable(found.rejections)) if retry else look()
 
 
-def _skipped_albums(sources: Sequence[str], items: Sequence[FootageItem]) -> set[str]:
-    """Return the folders of unrelated photos. One that is all of a source is kept, with a warning."""
-    albums = find_albums(items)
+def _skipped_albums(sources: Sequence[str], new: Sequence[FootageItem], items: Sequence[FootageItem]) -> set[str]:
+    """Return the ``new`` folders of unrelated photos. One that is all of a source is kept, with a warning."""
+    albums = find_albums(new)
     for source in sources if albums else ():
         with suppress(FootageError, StorageError):  # discovery has already reported it
             if (uri := source_uri(str(source))) in albums and not any(i.uri.startswith(f"{uri}/") for i in items):

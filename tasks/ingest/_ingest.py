@@ -56,7 +56,14 @@ def prepare_ingest(
     if not read_only:
         prove_writable(location(dataset_uri))
     hashes = with_retries(lambda: HashCache(dataset_uri, read_only=read_only))
-    found = find_footage(sources, hashes, on_progress, retry=not read_only, exclude=policy.exclude if policy else ())
+    found = find_footage(
+        sources,
+        hashes,
+        on_progress,
+        retry=not read_only,
+        exclude=policy.exclude if policy else (),
+        read_stored=lambda: present_videos(dataset_uri),
+    )
     present, rejected = with_retries(lambda: (present_videos(dataset_uri), read_rejected(dataset_uri)))
     plan = plan_ingest(
         found.wanted,
