@@ -7,6 +7,7 @@ VENV := .venv
 BIN := $(VENV)/bin
 STAMP := $(VENV)/.installed
 MEDIAMTX := $(VENV)/mediamtx/bin/mediamtx
+KUSTOMIZE := $(VENV)/kustomize/bin/kustomize
 DEMO_DIR ?= .demo
 # The test processes already fill the cores, where further OpenMP and OpenBLAS threads would only spin.
 PYTEST := OMP_NUM_THREADS=1 $(BIN)/python -m pytest --no-loadscope-reorder
@@ -46,9 +47,10 @@ endif
 	$(UV) pip install --quiet --python $(BIN)/python --no-deps --no-build-isolation -e .
 	@touch $@
 
-# The RTSP server that gwm watch is tested against. Without it those tests are skipped, and fail where CI=true.
-$(MEDIAMTX): | $(STAMP)
-	-micromamba create --quiet --yes --prefix $(abspath $(VENV))/mediamtx --override-channels --channel conda-forge mediamtx
+# The RTSP server that gwm watch is tested against, and the builder of the Kubernetes manifests. Without them those tests
+# are skipped, and fail where CI=true.
+$(MEDIAMTX) $(KUSTOMIZE): | $(STAMP)
+	-micromamba create --quiet --yes --prefix $(abspath $(VENV))/$(@F) --override-channels --channel conda-forge $(@F)
 
 demo: $(STAMP) ## Render footage, then ingest, train, evaluate and segment it (up to 10 minutes)
 	$(BIN)/python -m pipelines.demo $(DEMO_DIR)
@@ -57,10 +59,10 @@ test: $(STAMP) ## Unit tests, and one path from ingest to masks (under 5 minutes
 	$(PYTEST) --dist=loadfile --numprocesses=logical --maxprocesses=4 -m "not slow and not minutes" --ignore=tests/test_architecture.py $(PYTEST_ARGS)
 
 # Three processes also on two cores, because these tests often wait.
-test-slow: $(STAMP) $(MEDIAMTX) ## Tests of real servers, the browser, learning, upgrades and killed processes
+test-slow: $(STAMP) $(MEDIAMTX) $(KUSTOMIZE) ## Tests of real servers, the browser, learning, upgrades and killed processes
 	$(PYTEST) --dist=loadscope --numprocesses=3 -m "slow and not minutes" $(PYTEST_ARGS)
 
-test-all: $(STAMP) $(MEDIAMTX) ## All tests, also those that take minutes each, such as clusters of several nodes
+test-all: $(STAMP) $(MEDIAMTX) $(KUSTOMIZE) ## All tests, also those that take minutes each, such as clusters of several nodes
 	$(PYTEST) --dist=loadscope --numprocesses=3 $(PYTEST_ARGS)
 
 check: $(STAMP) docs ## Format, lint, strict types, architecture, links

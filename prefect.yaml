@@ -38,7 +38,8 @@ deployments:
     entrypoint: pipelines/ingest.py:ingest_footage
     parameters:
       <<: *footage
-      recipe: {keep_recipe: true, keyframes: true} # a new dataset gets RAFT flow on keyframes; others keep their recipe
+      recipe: {keep_recipe: true, excerpts: true} # a new dataset gets excerpts with RAFT flow; others keep their recipe
+      keep_everything: false # true stores all frames of long videos
       policy:
         prune: false # true removes videos whose source is gone
         retry: [] # rejection reasons (see gwm rejected) to retry, or all

@@ -42,7 +42,6 @@ from tasks.storage import location
 
 NODE = {"CPU": 16.0, "memory": 64e9}
 NUM_FRAMES, WARM_UP_CLIPS = 250, 200
-CLIPS_PER_COMMIT = 400  # what 1024 workers finish in half a minute at 0.3 s per frame
 
 
 def fake_segment_task(out: str, options: object, loaded: object, task: ClipTask) -> ClipCard:
@@ -136,11 +135,8 @@ def segment_dataset(folder: Path, num_nodes: int) -> tuple[int, int]:
     """Do the work of ``gwm segment-dataset``; return how many clips have masks, and the bytes of their log."""
     settings = Settings(ray_address="simulated") if num_nodes else Settings(ingest_actors=0)
 
-    def tell(clip: StoredClip, done: int, total: int) -> None:
-        dataset.PUBLISH_SECONDS = float("inf") if done % CLIPS_PER_COMMIT else 0.0
-
     with patch.object(dataset, "mask_clip", fake_mask_clip), patch.object(dataset, "PUBLISH_SECONDS", 0.0):
-        found = dataset.segment_dataset(str(folder), PredictorSpec(), settings, on_clip=tell)
+        found = dataset.segment_dataset(str(folder), PredictorSpec(), settings)
     return found.num_made + found.num_there, sum(file.stat().st_size for file in folder.glob("masks/_delta_log/*"))
 
 

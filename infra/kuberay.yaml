@@ -1,9 +1,8 @@
 # A Ray cluster on Kubernetes with the KubeRay operator (1.5.1 or newer, for token authentication).
 #   kubectl apply -f infra/kuberay.yaml
 # Push the image to a registry that the cluster can pull from, and enter its name below. The operator creates the token's
-# Secret (gwm-ray) and sets RAY_AUTH_MODE and RAY_AUTH_TOKEN in the pods. Give the Prefect worker's pod the same image,
-# the same token and variables, and GWM_RAY_ADDRESS=gwm-ray-head-svc:6379. A Ray driver must run on a node of its cluster,
-# so that pod has to join first: ray start --address gwm-ray-head-svc:6379 --num-cpus 0
+# Secret (gwm-ray) and sets RAY_AUTH_MODE and RAY_AUTH_TOKEN in the pods. For Prefect, MLflow and the deployments as well,
+# leave this file as it is and use kustomization.yaml.
 # Commands that use the whole cluster can also be started on the head:
 #   kubectl exec svc/gwm-ray-head-svc -- gwm segment s3://bucket/raw --out s3://bucket/masks
 #   kubectl exec svc/gwm-ray-head-svc -- gwm ingest s3://bucket/raw --dataset s3://bucket/dataset
@@ -44,7 +43,7 @@ spec:
               limits: {cpu: "2", memory: 8Gi}
   workerGroupSpecs:
     - groupName: gpu
-      replicas: 1 # the autoscaler adds more for ingest and masks, and removes them afterwards
+      replicas: 1 # the autoscaler adds more for work that fills a GPU, and removes them afterwards
       minReplicas: 1 # commands detect GPUs from the running nodes, so one must stay
       maxReplicas: 16
       rayStartParams: {}
@@ -60,7 +59,7 @@ spec:
                 limits: {cpu: "8", memory: 48Gi, nvidia.com/gpu: 1}
           tolerations:
             - {key: nvidia.com/gpu, operator: Exists, effect: NoSchedule}
-    - groupName: cpu # for work that does not use a GPU, such as an ingest with DIS optical flow
+    - groupName: cpu # the autoscaler adds these for hashing, decoding, pseudo-labels and masks
       replicas: 0
       minReplicas: 0
       maxReplicas: 64

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import logging
 import time
 from collections import Counter
 from collections.abc import Callable, Iterator
@@ -27,11 +28,22 @@ from pipelines.runtime import (
 from tasks.dataset import Recipe
 from tasks.errors import ErrorBudgetError, GwmError, InputError
 from tasks.footage import SKIP_REASONS
-from tasks.ingest import IngestPlan, IngestSummary, VideoOutcome, make_recipe, over_budget, prepare_ingest, run_ingest
+from tasks.ingest import (
+    IngestPlan,
+    IngestSummary,
+    VideoOutcome,
+    make_recipe,
+    over_budget,
+    prepare_ingest,
+    run_ingest,
+    size_notice,
+)
 from tasks.ingest_options import IngestPolicy, RecipeRequest
 
 if TYPE_CHECKING:
     from tasks.inspection.drift import DriftReport
+
+logger = logging.getLogger(__name__)
 
 Value = TypeVar("Value")
 MAX_ROWS = 500
@@ -46,6 +58,7 @@ def ingest_footage(
     recipe: RecipeRequest = RecipeRequest(),  # noqa: B008 - it is frozen, and Prefect's form shows its defaults
     policy: IngestPolicy = IngestPolicy(),  # noqa: B008
     allow_empty: bool = False,
+    keep_everything: bool = False,
 ) -> dict[str, Any]:
     """Ingest the new footage in ``sources`` into ``dataset``.
 
@@ -57,6 +70,7 @@ def ingest_footage(
         recipe: How frames are decoded and optical flow is computed.
         policy: What to prune and retry, and how many rejections to tolerate.
         allow_empty: Do not fail if there is no footage; for schedules that watch a folder.
+        keep_everything: Store all frames of long videos instead of excerpts, even if the dataset has excerpts so far.
 
     Returns:
         Counts, the dataset version, the outcomes of up to ``MAX_ROWS`` videos, and the drift of the new footage from
@@ -65,22 +79,27 @@ def ingest_footage(
     Raises:
         ErrorBudgetError: More videos were rejected than the policy allows. Everything is recorded first.
     """
-    with ingested(sources, dataset, recipe, policy, allow_empty) as summary:
+    with ingested(sources, dataset, recipe, policy, allow_empty, keep_everything) as summary:
         return summary
 
 
 @contextmanager
 def ingested(
-    sources: list[str], dataset: str, recipe: RecipeRequest, policy: IngestPolicy, allow_empty: bool
+    sources: list[str],
+    dataset: str,
+    recipe: RecipeRequest,
+    policy: IngestPolicy,
+    allow_empty: bool,
+    keep_everything: bool = False,
 ) -> Iterator[dict[str, Any]]:
     """Ingest and yield the summary. If footage was added, emit ``dataset.grown`` when the block ends, also in an error.
 
-    The event starts ``segment-dataset``, which would take the GPUs that a training in the block needs. This is not a
+    The event starts ``segment-dataset``, which would compete with a training in the block. This is not a
     subflow, which would block at its end while the Prefect server is down.
     """
     sources = add_unseen(sources, dataset)
     with dataset_lock(dataset):
-        plan = plan_videos(sources, dataset, choose_recipe(recipe, dataset), policy, allow_empty)
+        plan = plan_videos(sources, dataset, choose_recipe(recipe, dataset, keep_everything), policy, allow_empty)
         summary = describe_ingest(ingest_videos(_quoted(plan), dataset, recipe.weights))
     publish_ingest(summary, dataset)
     try:
@@ -102,9 +121,9 @@ def add_unseen(sources: list[str], dataset: str) -> list[str]:
 
 
 @task(**retried(2, 10))
-def choose_recipe(request: RecipeRequest, dataset: str) -> Recipe:
+def choose_recipe(request: RecipeRequest, dataset: str, keep_everything: bool = False) -> Recipe:
     """Resolve the recipe. This fetches the estimator's weights, so that missing weights fail the flow early."""
-    return make_recipe(request, dataset)
+    return make_recipe(request, dataset, keep_everything=keep_everything)
 
 
 @task(persist_result=False, **retried(5, 30))  # a pickled plan holds the secrets of its URIs
@@ -114,7 +133,9 @@ def plan_videos(
     """Find and hash the footage, and compare it with the dataset."""
     try:
         with Progress("read footage", key="plan") as progress:
-            return prepare_ingest(sources, dataset, recipe, policy=policy, on_progress=progress)
+            return prepare_ingest(
+                sources, dataset, recipe, policy=policy, on_progress=progress, settings=load_settings()
+            )
     except InputError as error:
         if not allow_empty:
             raise
@@ -126,14 +147,16 @@ def plan_videos(
 def ingest_videos(plan: IngestPlan, dataset: str, weights: str | None) -> IngestSummary:
     """Run the plan in Ray actors; a retry processes only the videos that are not published yet."""
     rates, total = IngestRates(), len(plan.to_ingest)
+    if notice := size_notice(plan.to_ingest, plan.recipe):
+        logger.warning("%s", notice)
     with Progress("ingest", key="ingest") as progress:
-        return run_ingest(
-            plan,
-            dataset,
-            load_settings(),
-            weights=weights,
-            on_video=lambda outcome: progress(rates.add(outcome), total, f"{rates.line(total)}, {outcome.clip}"),
-        )
+
+        def report(outcome: VideoOutcome) -> None:
+            if outcome.kept:
+                get_run_logger().info("%s: %s", outcome.clip, outcome.kept)
+            progress(rates.add(outcome), total, f"{rates.line(total)}, {outcome.clip}")
+
+        return run_ingest(plan, dataset, load_settings(), weights=weights, on_video=report)
 
 
 @task

@@ -84,6 +84,7 @@ def retrain_on_new_footage(
     allow_empty: bool = False,
     weights: str | None = None,
     exclude: list[str] | None = None,
+    keep_everything: bool = False,
 ) -> dict[str, Any]:
     """Train a challenger if the dataset has enough new footage, and make it the champion if it is better.
 
@@ -103,13 +104,15 @@ def retrain_on_new_footage(
         allow_empty: Do not fail if there is no footage; for schedules that watch a folder.
         weights: Path or URI of custom weights for the optical flow estimator.
         exclude: Globs of the files and folders in ``sources`` to skip.
+        keep_everything: Store all frames of long videos instead of excerpts, even if the dataset has excerpts so far.
 
     Returns:
         The outcome and its reason.
     """
     named = check_request(experiment, overrides, benchmark, root)
-    recipe = RecipeRequest(weights=weights, keep_recipe=True, keyframes=True)
-    with ingested(sources, dataset, recipe, IngestPolicy(exclude=tuple(exclude or ())), allow_empty) as summary:
+    recipe = RecipeRequest(weights=weights, keep_recipe=True, excerpts=True)
+    policy = IngestPolicy(exclude=tuple(exclude or ()))
+    with ingested(sources, dataset, recipe, policy, allow_empty, keep_everything) as summary:
         version, given = summary["version"], overrides or []
         retrain = partial(_retrain, dataset, version, min_new_percent, anew, force)
         result = retrain(model, named, given, benchmark, root)

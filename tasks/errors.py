@@ -46,7 +46,7 @@ RejectionReason = Literal[
     "too_large",  # exceeds a limit on pixels, frames or bytes
     "too_small",  # below the minimum size of the optical flow estimator
     "changed",  # the file was modified during the ingest
-    "near_duplicate",  # of footage in the dataset, with --near-duplicates skip
+    "near_duplicate",  # of footage in the dataset, with --near-duplicates skip or --excerpts
     "timeout",
     "crashed",  # the decoder process died
     "internal",  # a bug in this project
@@ -137,6 +137,10 @@ class TrainingError(_RedactingError):
 
 class ServiceError(_RedactingError):
     """A local server did not start, or its port is in use."""
+
+
+class DeviceError(RuntimeError):
+    """A worker's GPU failed. Its input is not to blame, so the error counts as transient."""
 
 
 class ErrorBudgetError(GwmError):

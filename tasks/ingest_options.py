@@ -34,17 +34,29 @@ class RecipeRequest:
 
     keyframes: bool = _option(
         False,
-        "Store what training needs, as the deployments do: frames of up to 854 pixels, and RAFT flow of 448 pixels "
-        "for every 8th frame.",
+        "Store all frames at up to 854 pixels, and RAFT flow of 448 pixels for every 8th frame.",
+    )
+    excerpts: bool = _option(
+        False,
+        "Store what training needs, as the deployments do: like --keyframes with flow for every 24th frame, and of "
+        "videos over 30 seconds only excerpts in which something moves.",
+    )
+    excerpt_budget: int | None = _option(
+        None, "Seconds per hour to keep of a long video; implies --excerpts. Default: 240.", ge=1, le=3600
     )
     fps: float | None = _option(None, "Resample to this frame rate; default: every frame.", gt=0, allow_inf_nan=False)
     max_side: int | None = _option(
         None, "Downscale frames whose longer side exceeds this many pixels; default: keep the size.", ge=16
     )
-    jpeg_quality: int = _option(95, "JPEG quality of stored frames; JPEG sources are stored as they are.", ge=1, le=100)
+    jpeg_quality: int | None = _option(
+        None,
+        "JPEG quality of stored frames; default: 95, or 85 with --excerpts. JPEG sources are stored as they are.",
+        ge=1,
+        le=100,
+    )
     estimator: Literal["auto", EstimatorName] = _option(
         "auto",
-        "Optical flow estimator. auto: dis, which needs no weights, or raft-small with --keyframes. "
+        "Optical flow estimator. auto: dis, which needs no weights, or raft-small with --keyframes or --excerpts. "
         "none stores only frames, which is enough for AMD.",
     )
     weights: str | None = _option(None, "Weights of the estimator: a name listed by gwm weights, a file or a URI.")

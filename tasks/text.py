@@ -30,3 +30,13 @@ def decode_text(data: bytes, name: str) -> str:
         raise InputError(
             f"{name}, line {line}: byte 0x{data[error.start]:02x} is not {encoding}; save the file as UTF-8"
         ) from error
+
+
+def clock_time(seconds: float) -> str:
+    """Format a position in a video as players do.
+
+    >>> clock_time(9.6), clock_time(3725)
+    ('0:10', '1:02:05')
+    """
+    minutes, rest = divmod(round(seconds), 60)
+    return f"{minutes // 60}:{minutes % 60:02d}:{rest:02d}" if minutes >= 60 else f"{minutes}:{rest:02d}"

@@ -72,6 +72,7 @@ class Containers:
         self.environment = dict(environment)
         self.hosts = tuple(hosts)
         self._folder = folder
+        self._own_folders: dict[str, Sequence[str]] = {}
         self._started: list[subprocess.Popen[Any]] = []
         (folder / "mounts").mkdir(parents=True)
         own = ["unshare", *NAMESPACES, "--kill-child", "--mount-proc"]
@@ -90,6 +91,12 @@ class Containers:
             process.kill()
             process.communicate()
 
+    def separate_folders(self, hosts: Iterable[str], folders: Sequence[str]) -> None:
+        """Give each of these hosts empty folders of its own, for the commands that start from now on."""
+        for host in hosts:
+            self.run(host, ["mkdir", "--parents", "--mode=1777", *(f"/hosts/{host}{folder}" for folder in folders)])
+            self._own_folders[host] = folders
+
     def start(
         self,
         host: str,
@@ -104,7 +111,8 @@ class Containers:
 
         restarts: whenever it fails, end all that it started and start it again, as Docker and Kubernetes do.
         """
-        named = ["unshare", "--uts", "sh", "-c", 'hostname "$0" && exec "$@"', host]
+        mounts = "".join(f"mount --bind /hosts/{host}{it} {it} && " for it in self._own_folders.get(host, ()))
+        named = ["unshare", "--uts", "sh", "-c", f'{mounts}hostname "$0" && exec "$@"', host]
         again = ["sh", "-c", 'until unshare --pid --fork --kill-child --mount-proc "$@"; do sleep 1; done', "sh"]
         as_user = ["setpriv", f"--reuid={user}", f"--regid={user}", "--init-groups"]
         variables = [f"{name}={value}" for name, value in {**self.environment, **more}.items()]

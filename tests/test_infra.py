@@ -47,7 +47,10 @@ needs_namespaces = pytest.mark.skipif(not can_isolate(), reason="needs root on L
 
 def complaints(name: str, document: object) -> list[str]:
     """What a schema of the folder has against a document."""
-    schemas = {file.name: yaml.safe_load(file.read_text()) for file in SCHEMAS.iterdir()}
+    schemas = {
+        file.name: (json.loads if file.suffix == ".json" else yaml.safe_load)(file.read_text())
+        for file in SCHEMAS.iterdir()
+    }
     registry = Registry().with_resources((key, DRAFT202012.create_resource(it)) for key, it in schemas.items())
     found = validator_for(schemas[name])(schemas[name], registry=registry).iter_errors(document)
     return [f"{error.json_path}: {error.message}" for error in found]

@@ -33,6 +33,7 @@ A frame that the stride skips has at most a coarse forward flow.
 """
 
 _BATCH_SIZE, _BATCH_PIXELS = 8, 4_000_000  # 12 bytes per pixel; bounds the memory for 4K footage
+_ORDINARY_RATE = 30.0  # frames per second
 _MIN_SIDE_PX = 32  # DIS needs this many
 _STORED_SIZE = (64, 112)  # the flow of one minute of video then takes 80 MB
 _TEST_SIDE_PX = 214  # of the images on which the flow is tested
@@ -124,6 +125,23 @@ def batches_with_flow(
             start, images, flows = start + len(images), [], []
     if images:
         yield FrameBatch(start=start, images=images, flows=flows)
+
+
+def flow_gap(frame_rate: float) -> int:
+    """Return over how many frames motion is measured. In slow motion, one frame's is below the flow's error."""
+    return round(frame_rate / _ORDINARY_RATE) if frame_rate > 2.5 * _ORDINARY_RATE else 1
+
+
+def flow_over(
+    gap: int, images: Sequence[Image], frame: int, estimator: OpticalFlowEstimator, config: FlowConfig
+) -> FlowByGap:
+    """Return the flow of one frame over up to ``gap`` frames, forwards (1) and backwards (-1)."""
+
+    def flow_to(other: int) -> Tensor | None:
+        pair = map(config.resize, (images[frame], images[other]))
+        return None if other == frame else next(clip_flows(estimator, pair, (1,)))[1]
+
+    return {1: flow_to(min(frame + gap, len(images) - 1)), -1: flow_to(max(frame - gap, 0))}
 
 
 class ChunkFlow:

@@ -183,6 +183,9 @@ def retrain(
     exclude: Annotated[
         list[str] | None, typer.Option(help="Skip the files and folders that match this glob; repeatable.")
     ] = None,
+    keep_everything: Annotated[
+        bool, typer.Option("--keep-everything", help="Store all frames of long videos instead of excerpts.")
+    ] = False,
 ) -> None:
     """Ingest new footage, fine-tune the champion model, and promote the result if it is better.
 
@@ -206,6 +209,7 @@ def retrain(
         force=force,
         weights=weights,
         exclude=exclude,
+        keep_everything=keep_everything,
     )
     print_facts(result, title="retraining")
 

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from dataclasses import asdict
+from dataclasses import asdict, replace
 from typing import Any
 
 from pipelines.commands.cost import cost_lines
@@ -23,10 +23,14 @@ def plan_footage(
     """
     recipe = make_recipe(request, dataset)
     with ConsoleProgress("read footage") as progress:
-        plan = prepare_ingest(sources, dataset, recipe, policy=policy, read_only=True, on_progress=progress)
+        plan = prepare_ingest(
+            sources, dataset, recipe, policy=policy, read_only=True, on_progress=progress, settings=load_settings()
+        )
     with ConsoleProgress("read headers") as progress:
         footage = read_headers(plan.to_ingest, recipe, progress)
     estimated = estimate_cost(plan, dataset, footage, load_settings(), weights=request.weights) if cost else None
+    if estimated:
+        footage = {source: replace(it, kept=estimated.kept.get(source, it.kept)) for source, it in footage.items()}
     lines = plan_lines(plan, footage, present_videos(dataset))
     return {
         "dataset": dataset,

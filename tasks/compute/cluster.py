@@ -10,7 +10,7 @@ from __future__ import annotations
 import logging
 import os
 from collections.abc import Callable, Iterable, Iterator, Mapping
-from contextlib import ExitStack, contextmanager, suppress
+from contextlib import ExitStack, contextmanager, nullcontext, suppress
 from pathlib import Path
 from typing import Any
 
@@ -20,6 +20,7 @@ import ray
 from tasks.compute._allocation import available_memory, num_cpus
 from tasks.compute._devices import gpu_problem_of_worker, select_device
 from tasks.compute._ray_start import long_start_timeout, reload_ray_config, without_usage_stats_process
+from tasks.compute.driver import WORKER_VARIABLE, serving_workers
 from tasks.compute.shares import HERE, Needs, Node, PoolResources, size_pool
 from tasks.errors import ServiceError
 from tasks.release import VERSION, VERSION_VARIABLE
@@ -65,7 +66,8 @@ def ray_session(settings: Settings) -> Iterator[None]:
             "in /tmp and /dev/shm, and whether the machine is overloaded"
         ) from error
     try:
-        yield
+        with serving_workers(settings) if settings.ray_address else nullcontext():
+            yield
     finally:
         ray.shutdown()  # a cluster keeps running
 
@@ -125,7 +127,7 @@ def usable_nodes(nodes: Iterable[Mapping[str, Any]], here: str, computes_on_gpu:
 
 def _connect(settings: Settings) -> None:
     packages = [str(PROJECT_ROOT / name) for name in _SHIPPED_PACKAGES]
-    variables = {**job_environment(), **_worker_environment(settings)}
+    variables = {**job_environment(), **_worker_environment(settings), WORKER_VARIABLE: "1"}
     ray.init(address=settings.ray_address, runtime_env={"py_modules": packages, "env_vars": variables}, **_quiet())
 
 

@@ -44,7 +44,8 @@ class PoolResources:
     With ``num_actors=0`` the calling process does the work. Up to ``num_waiting`` additional actors are kept pending in
     Ray's queue, and join the pool when the cluster has capacity for them. In a pool with GPUs, ``num_without_gpu`` of
     the ``num_actors`` see no GPU and use the remaining CPUs. ``requires_gpu`` makes an unusable GPU an error, and
-    ``is_cluster`` says that actors may run on other machines.
+    ``is_cluster`` says that actors may run on other machines. With ``grows_on_cpus`` the additional actors ask for no
+    GPU. ``purpose`` names the work in the messages of waiting jobs, and background work yields its actors to them.
     """
 
     num_actors: int
@@ -55,6 +56,9 @@ class PoolResources:
     num_without_gpu: int = 0
     requires_gpu: bool = False
     is_cluster: bool = False
+    grows_on_cpus: bool = False
+    purpose: str = "a worker pool"
+    is_background: bool = False
 
     @property
     def device(self) -> str:
@@ -78,8 +82,8 @@ def size_pool(needs: Needs, nodes: Sequence[Node], num_items: int, settings: Set
     the remaining CPUs get actors without a GPU, unless ``GWM_DEVICE=cuda``. Work that needs a whole GPU gets none,
     because the job would wait for their items long after the GPUs had finished.
 
-    On a cluster, additional actors are left pending so that the autoscaler can add nodes. ``settings.ingest_actors``
-    overrides the number of actors, which then all share the GPUs.
+    On a cluster, additional actors are left pending so that the autoscaler can add nodes: GPU nodes only for work that
+    fills a GPU. ``settings.ingest_actors`` overrides the number of actors, which then all share the GPUs.
 
     Raises:
         ConfigError: The settings require CUDA and the work could use it, but no node has a GPU.
@@ -91,7 +95,8 @@ def size_pool(needs: Needs, nodes: Sequence[Node], num_items: int, settings: Set
     if needs.gpu and settings.device == "cuda" and not with_gpu:
         raise ConfigError("GWM_DEVICE=cuda, but Ray sees no GPU; use auto or cpu, or start Ray with GPUs")
     gpu = needs.gpu if with_gpu and settings.device != "cpu" else 0.0
-    if 0 < gpu < 1 and settings.device == "auto" and not settings.ingest_actors:
+    is_mixed = 0 < gpu < 1 and settings.device == "auto" and not settings.ingest_actors
+    if is_mixed:
         spare = [_capacity(node, needs.memory, 0) - _gpu_capacity(node, needs) for node in workers]
     else:
         workers = (with_gpu if gpu else workers) or [{"CPU": 1}]  # a cluster may scale up from no worker nodes
@@ -114,6 +119,7 @@ def size_pool(needs: Needs, nodes: Sequence[Node], num_items: int, settings: Set
         num_without_gpu=without_gpu,
         requires_gpu=bool(gpu) and settings.device == "cuda",
         is_cluster=is_cluster,
+        grows_on_cpus=is_mixed and is_cluster,
     )
 
 

@@ -23,10 +23,12 @@ The rest is imported by module:
 """
 
 from tasks.dataset._catalog import dataset_exists, list_versions, open_dataset, present_videos
+from tasks.dataset._fingerprint import RecordingFingerprint
 from tasks.dataset._publish import publish, remove_videos
 from tasks.dataset._recipe import Recipe, flow_frames, recipe_difference
 from tasks.dataset._schema import SCHEMA_VERSION, flow_column
 from tasks.dataset._snapshot import (
+    ClipKey,
     DatasetPin,
     DatasetSnapshot,
     DatasetVersion,
@@ -41,10 +43,12 @@ from tasks.dataset._vacuum import vacuum
 __all__ = [
     "FRAMES_TABLE",
     "SCHEMA_VERSION",
+    "ClipKey",
     "DatasetPin",
     "DatasetSnapshot",
     "DatasetVersion",
     "Recipe",
+    "RecordingFingerprint",
     "StoredClip",
     "StoredShard",
     "StoredVideo",

@@ -63,6 +63,39 @@ class FingerprintBuilder:
         return b"".join(np.packbits(_phash(average)).tobytes() for average in averages)
 
 
+class RecordingFingerprint:
+    """The fingerprint of a long recording, which all its excerpts get.
+
+    All recordings of a fixed camera have the same average. So only a quarter of the bits are its pHash, and the others
+    are the signs of random projections of where and when something moved (SimHash; Charikar, STOC 2002).
+    """
+
+    def __init__(self) -> None:
+        self._sum = np.zeros((SIDE, SIDE))
+        self._count = 0
+        self._projections = np.zeros(NUM_BITS - 64)
+        self._random = np.random.RandomState(0)  # unlike that of a Generator, its stream never changes
+
+    def add_image(self, image: NDArray[np.uint8]) -> None:
+        """Add an RGB thumbnail."""
+        self._sum += cv2.resize(cv2.cvtColor(image, cv2.COLOR_RGB2GRAY), (SIDE, SIDE), interpolation=cv2.INTER_AREA)
+        self._count += 1
+
+    def add_activity(self, activity: NDArray[np.float32]) -> None:
+        """Add the activity [t, rows, columns] of the next thumbnails."""
+        from scipy.ndimage import gaussian_filter  # slow import
+
+        blurred = gaussian_filter(activity**2, 1).reshape(len(activity), -1)  # a copy has other noise and frame times
+        by_cell = np.random.RandomState(1).standard_normal((blurred.shape[1], len(self._projections)))
+        by_time = self._random.standard_normal((len(blurred), len(self._projections)))
+        self._projections += ((blurred - blurred.mean(0)) @ by_cell * by_time).sum(0)
+
+    def finish(self, *, has_motion: bool) -> bytes:
+        """Return the fingerprint. Recordings of one scene without motion are all near-duplicates."""
+        scene = _phash((self._sum / self._count).astype(np.float32)).ravel()
+        return np.packbits(np.r_[scene, self._projections > 0] if has_motion else ~np.tile(scene, NUM_PARTS)).tobytes()
+
+
 def near_duplicates(stored: NDArray[np.uint64], wanted: bytes) -> list[tuple[int, int]]:
     """Return (index, distance) of the stored fingerprints within MAX_DISTANCE of ``wanted``, nearest first.
 

@@ -31,6 +31,7 @@ class Recipe(BaseModel):
         flow_weights_sha256: hash of the estimator's weights, if it has any.
         flow_stride: every this many frames of a clip is a keyframe, and only keyframes have flow; see ``flow_frames``.
         flow_max_side: flow is estimated and stored at about this longer side; None uses the size of the frames.
+        excerpt_budget: seconds per hour that are kept of a long video, as excerpts; None keeps everything.
         shots: how videos are split at cuts; see ``RecipeRequest``.
         schema_version: version of the columns and of the code that fills them.
     """
@@ -47,6 +48,7 @@ class Recipe(BaseModel):
     schema_version: int = Field(ge=1)
     flow_stride: int = Field(default=1, ge=1)
     flow_max_side: int | None = Field(default=None, ge=16)
+    excerpt_budget: int | None = Field(default=None, ge=1, le=3600)
 
     @property
     def is_dense(self) -> bool:
@@ -60,8 +62,9 @@ class Recipe(BaseModel):
 
     @model_serializer(mode="wrap")
     def _without_unused_fields(self, serialise: SerializerFunctionWrapHandler) -> dict[str, Any]:
-        """Keep the JSON and the hash that dense recipes had before there were keyframes."""
-        unused = ("flow_stride", "flow_max_side") if self.is_dense else ()
+        """Keep the JSON and the hash that recipes had before there were keyframes and excerpts."""
+        unused = ["flow_stride", "flow_max_side"] if self.is_dense else []
+        unused += [] if self.excerpt_budget else ["excerpt_budget"]
         return {name: value for name, value in serialise(self).items() if name not in unused}
 
     @field_validator("gaps")

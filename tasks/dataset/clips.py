@@ -66,7 +66,7 @@ class ClipFacts:
     """Measurements of one clip.
 
     Attributes:
-        first_frame: index of the clip's first frame in the video.
+        first_frame: index of the clip's first frame in the video, or among the frames of its excerpts.
         seconds: time from the first to the last frame.
         mean_motion: displacement per frame as a fraction of the frame's diagonal, averaged over all pixels and frames;
             None without optical flow.
@@ -210,22 +210,35 @@ class ClipHistory:
             replaced: ids of the videos that it replaces.
             skip: drop the clip if the dataset has a near-duplicate, or is about to get one.
         """
-        like, is_there = self._nearest(facts, replaced)
+        like, is_there = self._nearest(facts.fingerprint, facts.video_id, facts.source, replaced)
         judged = JudgedClip(facts=facts, like=like, kept=not (skip and is_there))
-        if judged.kept:
-            self._judged.add(facts.video_id)
-        if facts.fingerprint is not None:
-            self._clips.append((facts.video_id, facts.shot, facts.source, judged.kept))
-            self._fingerprints = np.concatenate([self._fingerprints, _matrix([facts.fingerprint])], axis=1)
+        self._remember(facts.fingerprint, facts.video_id, facts.shot, facts.source, judged.kept)
         return judged
 
-    def _nearest(self, facts: ClipFacts, replaced: Collection[str]) -> tuple[Likeness | None, bool]:
+    def original_of(self, fingerprint: bytes, video_id: str, source: str, replaced: Collection[str]) -> str | None:
+        """Return the source of a near-duplicate of a recording that is kept; without one, remember this recording."""
+        like, is_there = self._nearest(fingerprint, video_id, source, replaced)
+        if like and is_there:
+            return like.source
+        self._remember(fingerprint, video_id, 0, source, True)
+        return None
+
+    def _remember(self, fingerprint: bytes | None, video_id: str, shot: int, source: str, is_kept: bool) -> None:
+        if is_kept:
+            self._judged.add(video_id)
+        if fingerprint is not None:
+            self._clips.append((video_id, shot, source, is_kept))
+            self._fingerprints = np.concatenate([self._fingerprints, _matrix([fingerprint])], axis=1)
+
+    def _nearest(
+        self, fingerprint: bytes | None, own_id: str, own_source: str, replaced: Collection[str]
+    ) -> tuple[Likeness | None, bool]:
         """Return the nearest clip of another video and whether it is in the dataset, preferring clips that are."""
         nearest = None
-        found = [] if facts.fingerprint is None else near_duplicates(self._fingerprints, facts.fingerprint)
+        found = [] if fingerprint is None else near_duplicates(self._fingerprints, fingerprint)
         for number, distance in found:
             video_id, shot, source, is_kept = self._clips[number]
-            if video_id == facts.video_id or source == facts.source:
+            if video_id == own_id or source == own_source:
                 continue
             like = Likeness(video_id=video_id, shot=shot, source=source, distance=distance)
             if is_kept and video_id not in replaced and (video_id in self._judged or video_id in self._present):

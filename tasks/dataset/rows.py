@@ -62,6 +62,12 @@ def read_footer(shard: Location) -> ShardFooter:
     return ShardFooter(num_rows=metadata.num_rows, column_bytes=sizes)
 
 
+def time_range(folder: Location, clip: StoredClip) -> tuple[float, float]:
+    """Return the times of a clip's first and last frame, in seconds since the start of its video."""
+    rows = list(read_rows(folder, clip, ["time_seconds"], frames={0, clip.num_frames - 1}))
+    return rows[0]["time_seconds"], rows[-1]["time_seconds"]
+
+
 def read_shard_rows(
     shard: Location, columns: Sequence[str], rows: Collection[int] | None = None
 ) -> Iterator[StoredRow]:

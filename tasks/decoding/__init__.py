@@ -9,6 +9,7 @@ from tasks.decoding._packets import LIVE_PROTOCOLS, Packet, PacketFormat
 from tasks.decoding._raw_streams import RAW_EXTENSIONS
 from tasks.decoding._resampling import resample
 from tasks.decoding._session import DecodeSession, confinement
+from tasks.decoding._spans import Span
 
 __all__ = [
     "LIVE_PROTOCOLS",
@@ -20,6 +21,7 @@ __all__ = [
     "FeedFrame",
     "Packet",
     "PacketFormat",
+    "Span",
     "VideoInfo",
     "confinement",
     "mux_clip",

@@ -29,8 +29,8 @@ _F_ADD_SEALS = 1033
 _SEALS = 1 | 2 | 4  # F_SEAL_SEAL, F_SEAL_SHRINK, F_SEAL_GROW
 
 _HEADER = struct.Struct(">I")
-MAX_MESSAGE_BYTES = 1 << 16
-"""Messages contain sizes, times, names and errors; a path has at most 4096 bytes (PATH_MAX)."""
+MAX_MESSAGE_BYTES = 1 << 20
+"""Messages contain sizes, times, names and errors. The longest lists the excerpts of a recording."""
 
 MAX_AUDIO_TRACKS = 8
 AUDIO_RATES = (44_100, 48_000)
@@ -155,6 +155,7 @@ class VideoInfo:
         is_rate_assumed: Whether ``frame_rate`` is ``DecodeLimits.assumed_frame_rate``, because the file has none.
         pixel_aspect: Sample aspect ratio: the displayed width of a pixel divided by its height.
         num_audio_tracks: Audio tracks that can be decoded.
+        unread_streams: Numbers and sizes of the further video streams, such as a 360° camera's second lens.
         timecode: SMPTE timecode of the first frame, such as ``15:12:35:21``; drop-frame ends in ``;21``.
     """
 
@@ -167,6 +168,20 @@ class VideoInfo:
     pixel_aspect: float = 1.0
     num_audio_tracks: int = 0
     timecode: str | None = None
+    unread_streams: str | None = None
+
+    @property
+    def stretch(self) -> float:
+        """The factor of the width that makes the pixels square; 1 if they nearly are, or if the tag is absurd."""
+        return self.pixel_aspect if 1.02 < max(self.pixel_aspect, 1 / self.pixel_aspect) <= 4 else 1.0
+
+    @property
+    def stream_notice(self) -> str | None:
+        """The warning about ``unread_streams``."""
+        return self.unread_streams and (
+            f"only one video stream is read, so stream {self.unread_streams} is left out; to use it, copy it into a "
+            "file of its own with ffmpeg -i VIDEO -map 0:NUMBER -c copy NEW.mp4"
+        )
 
 
 class AudioChunk(NamedTuple):

@@ -31,6 +31,7 @@ from typing import Any, NoReturn
 import av
 import cv2
 import numpy as np
+from numpy.typing import NDArray
 from PIL import Image
 
 from model.masks import downscale, resize_nearest, scaled_size
@@ -124,10 +125,21 @@ def _probe(job: dict[str, Any], limits: DecodeLimits, link: Link) -> None:
 
 def _video(job: dict[str, Any], limits: DecodeLimits, link: Link) -> None:
     with _reader(job, limits, link) as video:
-        for seconds, image, is_damaged in video.frames(job["fps"], on_decoded=_heartbeat(link.channel)):
-            shrunk = downscale(image, job["max_side"])
+        spans = [(start, end) for start, end in job.get("spans", ())]
+        side = job["max_side"] if job.get("is_rough") else None
+        frames = video.frames(job["fps"], on_decoded=_heartbeat(link.channel), spans=spans, thumbnail_side=side)
+        for seconds, image, is_damaged in frames:
+            shrunk = downscale(_stretched(image, job.get("pixel_aspect", 1)), job["max_side"])
             link.send_picture(shrunk, {"seconds": seconds, "is_damaged": is_damaged})
     link.channel.send({"end": True})
+
+
+def _stretched(image: NDArray[np.uint8], pixel_aspect: float) -> NDArray[np.uint8]:
+    height, width = image.shape[:2]
+    if pixel_aspect == 1:
+        return image
+    size = max(1, round(width * pixel_aspect)), height
+    return np.asarray(cv2.resize(image, size, interpolation=cv2.INTER_CUBIC), np.uint8)
 
 
 def _audio(job: dict[str, Any], limits: DecodeLimits, link: Link) -> None:

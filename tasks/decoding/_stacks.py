@@ -3,15 +3,17 @@
 from __future__ import annotations
 
 import io
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Iterator, Sequence
 from typing import BinaryIO
 
 import numpy as np
 from numpy.typing import NDArray
 from PIL import Image
 
+from model.masks import downscale
 from tasks.decoding._channel import VideoInfo
 from tasks.decoding._resampling import resample
+from tasks.decoding._spans import Span, is_within
 from tasks.decoding.checkerboard import Checkerboard
 from tasks.decoding.images import (
     STACK_FORMATS,
@@ -57,14 +59,20 @@ class StackReader:
         self._picture.close()
 
     def frames(
-        self, fps: float | None, *, on_decoded: Callable[[int, float], None] | None = None
+        self,
+        fps: float | None,
+        *,
+        on_decoded: Callable[[int, float], None] | None = None,
+        spans: Sequence[Span] = (),
+        thumbnail_side: int | None = None,
     ) -> Iterator[tuple[float, NDArray[np.uint8], bool]]:
-        """Yield (seconds since the first frame, RGB uint8 [H, W, 3], whether it is damaged)."""
+        """Yield (seconds since the first frame, RGB uint8 [H, W, 3], whether it is damaged), as ``VideoReader``."""
         with explained(self._name):
             levels = self._common_levels()
             shown = self._shown(levels, on_decoded)
             for seconds, image in shown if fps is None else resample(shown, fps):
-                yield seconds, image, False
+                if not spans or is_within(seconds, spans):
+                    yield seconds, downscale(image, thumbnail_side), False
 
     def header_with_first_frame(self) -> VideoInfo:
         """Return size, length and rate."""

@@ -7,7 +7,7 @@ cannot make it open another one. Only the few frames that the decoder needs are 
 from __future__ import annotations
 
 import struct
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Iterator, Sequence
 from contextlib import ExitStack, contextmanager
 from typing import Any, BinaryIO
 
@@ -15,14 +15,17 @@ import av
 import cv2
 import numpy as np
 from av.sidedata.sidedata import Type as SideDataType
+from av.video.reformatter import VideoReformatter
 from numpy.typing import NDArray
 
+from model.masks import scaled_size
 from tasks.decoding._audio import audio_streams, decode_audio
 from tasks.decoding._channel import AudioChunk, VideoInfo
 from tasks.decoding._decoded import DecodedFrame, decoded_frames, with_damaged_end
 from tasks.decoding._demuxer import Demuxer
 from tasks.decoding._interlaced import deinterlaced
 from tasks.decoding._resampling import resample
+from tasks.decoding._spans import Span, is_within, packets_for
 from tasks.decoding.checkerboard import Checkerboard
 from tasks.decoding.colours import RgbConverter
 from tasks.decoding.images import Levels, common_levels, grey_to_rgb, levels_of_values
@@ -33,6 +36,8 @@ _HIGH_DEPTH_GREY = ("gray14", "gray16", "grayf32")
 """Pixel formats of thermal and scientific cameras, whose values cover only a part of the range."""
 _ALPHA_DECODERS = {"vp8": "libvpx", "vp9": "libvpx-vp9"}
 """WebM stores alpha as side data, which FFmpeg's default decoders ignore."""
+_STREAMS_LISTED = 8
+_MIN_SKIPPING_RATE = 10.0  # frames per second, from which the reference frames alone are enough for thumbnails
 _ASPECT_TOLERANCE = 0.02  # 854x480 and 640x360 are both 16:9
 
 
@@ -67,21 +72,36 @@ class VideoReader:
         self._resources.close()
 
     def frames(
-        self, fps: float | None, *, on_decoded: Callable[[int, float], None] | None = None
+        self,
+        fps: float | None,
+        *,
+        on_decoded: Callable[[int, float], None] | None = None,
+        spans: Sequence[Span] = (),
+        thumbnail_side: int | None = None,
     ) -> Iterator[tuple[float, NDArray[np.uint8], bool]]:
         """Yield (seconds since the first frame, RGB uint8 [H, W, 3], whether the frame is damaged).
 
         Args:
             fps: Target frame rate for ``resample``; None keeps all frames.
             on_decoded: Called with the count and time of every decoded frame, including dropped ones.
+            spans: If any are given, only their frames are yielded, and little else is decoded.
+            thumbnail_side: Allows rough frames of this longer side, near the times that ``fps`` asks for.
         """
         with _as_footage_error(self._name):
             levels, uses_alpha = self._levels(on_decoded), self._uses_alpha(on_decoded)
-            frames = ((each.seconds, each) for each in deinterlaced(self._timed(on_decoded)))
+            side = thumbnail_side if levels is None and not uses_alpha else None
+            if side and self._demuxer.has_timestamps(self._stream) and self._rate >= _MIN_SKIPPING_RATE:
+                self._decoder.skip_frame = "NONREF"
+            timed = self._timed(on_decoded, spans)
+            frames = ((each.seconds, each) for each in (timed if side else deinterlaced(timed)))
             converter = _Converter(self._stream.codec_context, levels, uses_alpha=uses_alpha)
             for seconds, each in frames if fps is None else resample(frames, fps):
                 self._limits.check_frame_size(each.frame.width, each.frame.height, self._name)
-                yield seconds, converter.to_upright_rgb(each.frame), each.is_damaged
+                if not spans or is_within(seconds, spans):
+                    image = converter.to_thumbnail(each.frame, side) if side else converter.to_upright_rgb(each.frame)
+                    yield seconds, image, each.is_damaged
+                elif seconds >= spans[-1][1]:
+                    return
 
     def audio(self, track: int) -> Iterator[AudioChunk]:
         """Yield the chunks of an audio track, as ``decode_audio`` does."""
@@ -132,9 +152,16 @@ class VideoReader:
             duration_seconds=self._demuxer.declared_seconds(stream),
             is_rate_assumed=is_raw and self._declared_rate is None,
             pixel_aspect=1 / aspect if converter.is_transposed else aspect,
+            unread_streams=self._unread_streams(),
             num_audio_tracks=len(audio_streams(self._container)),
             timecode=next((timecode[:16] for each in tagged if (timecode := _tag(each, "timecode"))), None),
         )
+
+    def _unread_streams(self) -> str | None:
+        others = (each for each in self._container.streams.video if each.index != self._stream.index)
+        moving = (each for each in others if not each.disposition & av.stream.Disposition.attached_pic)
+        names = [f"{each.index} ({each.width}x{each.height})" for each in moving if each.codec_context]
+        return ", ".join(names[:_STREAMS_LISTED]) or None
 
     def _video_stream(self) -> Any:
         """Return the video stream that players show: the default one, else the largest.
@@ -167,14 +194,26 @@ class VideoReader:
         decoder.options = {"max_pixels": str(self._limits.max_frame_pixels)}  # the size may change in mid-stream
         return decoder
 
-    def _timed(self, on_decoded: Callable[[int, float], None] | None) -> Iterator[DecodedFrame]:
+    def _timed(
+        self, on_decoded: Callable[[int, float], None] | None, spans: Sequence[Span] = ()
+    ) -> Iterator[DecodedFrame]:
         """Yield frames with non-decreasing times. Missing timestamps are derived from the frame rate."""
         stream, demuxer, rate = self._stream, self._demuxer, self._rate
         self._limits.check_length(stream.frames, demuxer.declared_seconds(stream) or 0.0, self._name)
         has_timestamps = demuxer.has_timestamps(stream)
         start: float | None = None
         previous = -1.0 / rate
-        decoded = decoded_frames(demuxer.packets(stream, 1 / rate), stream, self._decoder, self._name)
+        number = 0
+
+        def seconds_of(packet: Any) -> float | None:
+            if on_decoded is not None:
+                on_decoded(number, previous)  # skipping hours of packets is no stall
+            return None if start is None or packet.pts is None else float(packet.pts * stream.time_base) - start
+
+        packets = demuxer.packets(stream, 1 / rate)
+        if spans and has_timestamps:
+            packets = packets_for(packets, spans, seconds_of)
+        decoded = decoded_frames(packets, stream, self._decoder, self._name)
         decoded = with_damaged_end(decoded) if demuxer.is_cut_off else decoded
         for number, (frame, is_damaged) in enumerate(decoded, start=1):
             if frame.pts is None or not has_timestamps:
@@ -223,12 +262,21 @@ class _Converter:
         self._codec, self._levels, self._uses_alpha = codec, levels, uses_alpha
         self._to_rgb, self._board = RgbConverter(), Checkerboard()
         self._pixel_aspects: dict[tuple[int, int], float] = {}  # by (width, height), in order of appearance
+        self._scaler = VideoReformatter()
+        self._thumbnail_size: tuple[int, int] | None = None
         self._matrix: tuple[int, ...] | None = None
 
     @property
     def is_transposed(self) -> bool:
         """Whether the display matrix swaps rows and columns."""
         return self._matrix is not None and _swaps_sides(self._matrix)
+
+    def to_thumbnail(self, frame: Any, side: int) -> NDArray[np.uint8]:
+        """Return a small RGB image [h, w, 3] quickly: neither rotated nor in accurate colours."""
+        self._thumbnail_size = self._thumbnail_size or scaled_size(frame.height, frame.width, side)
+        height, width = self._thumbnail_size
+        small = self._scaler.reformat(frame, width, height, "rgb24", interpolation="AREA", threads=1)
+        return np.asarray(small.to_ndarray(), np.uint8)
 
     def to_upright_rgb(self, frame: Any) -> NDArray[np.uint8]:
         """Return a decoded frame as uint8 [H, W, 3], possibly a non-contiguous view."""

@@ -9,6 +9,7 @@ import logging
 from collections import deque
 from collections.abc import Callable, Sequence
 from dataclasses import replace
+from functools import partial
 from typing import NamedTuple
 
 import torch
@@ -24,7 +25,7 @@ from model.video.cues.trained import rois_around
 from tasks.dataset import DatasetPin, open_dataset
 from tasks.dataset.frames import FrameReader
 from tasks.dataset.keyframes import View, cached_files, evict, read_keyframe, training_views, write_view
-from tasks.dataset.masks import complete_masks, publish_masks
+from tasks.dataset.masks import WrittenMasks, complete_masks
 from tasks.dataset.pseudo_labels import label_file, read_pseudo_labels
 from tasks.dataset.windows import Window, count_frames
 from tasks.distillation._labelling import predict_window, teacher_preset
@@ -38,7 +39,8 @@ from tasks.prediction import (
     stored_clip,
     storing_pseudo_labels,
 )
-from tasks.segmentation.dataset import mask_clip, mask_method
+from tasks.segmentation.dataset import PUBLISH_SECONDS, mask_clip, mask_method
+from tasks.segmentation.mask_commits import MaskCommitter
 from tasks.settings import Settings
 from tasks.storage import prove_writable, with_retries
 from tasks.text import plural
@@ -54,6 +56,11 @@ class _Missing(NamedTuple):
     window: Window
     needs_labels: bool
     views: list[View]
+    needs_masks: bool = False
+
+
+_Masks = tuple[WrittenMasks, str | None]
+"""The uncommitted masks of a clip, and the warning about them."""
 
 
 def label_datasets(
@@ -89,7 +96,7 @@ def label_datasets(
     if missing := [each for each in wanted if each.needs_labels or each.views]:
         prove_writable(label_file(missing[0].window, teacher).parent)
         work = _Work(teacher, producer or "", plan.experiment.method.frozen_tokens)
-        _compute(missing, PredictorSpec(preset=teacher_preset(plan.teacher)), work, settings, on_progress)
+        _compute(_with_masks(missing), PredictorSpec(preset=teacher_preset(plan.teacher)), work, settings, on_progress)
     return count_frames(each.window for each in missing if each.needs_labels)
 
 
@@ -110,6 +117,16 @@ def coarse_masks(window: Window, teacher: str) -> tuple[Float[Tensor, "t h w"], 
     return masks, rois_around(masks, rate or FRAME_RATE)
 
 
+def _with_masks(missing: Sequence[_Missing]) -> list[_Missing]:
+    """Mark the whole clips that have no masks. They get them with their labels, and ``segment-dataset`` skips them."""
+    whole = [it.window for it in missing if it.needs_labels and len(it.window.frames) == it.window.clip.num_frames]
+    unmasked = {(window.dataset.uri, window.clip.key) for window in whole}
+    for uri in {window.dataset.uri for window in whole}:
+        present = with_retries(partial(complete_masks, uri, [window.clip for window in whole]))
+        unmasked -= {(uri, masks.clip) for masks in present}
+    return [it._replace(needs_masks=(it.window.dataset.uri, it.window.clip.key) in unmasked) for it in missing]
+
+
 def _compute(
     missing: Sequence[_Missing],
     spec: PredictorSpec,
@@ -117,18 +134,29 @@ def _compute(
     settings: Settings,
     on_progress: Callable[[int, int], None],
 ) -> None:
-    total, done, errors = count_frames(each.window for each in missing), 0, list[BaseException]()
+    total = count_frames(each.window for each in missing)
+    done = 0
+    errors: list[BaseException] = []
+    commits = {uri: MaskCommitter(uri, PUBLISH_SECONDS) for uri in {each.window.dataset.uri for each in missing}}
 
-    def take(item: _Missing, error: BaseException | None) -> None:
+    def take(item: _Missing, outcome: _Masks | BaseException | None) -> None:
         nonlocal done
-        if isinstance(error, WorkerDiedError):
-            error = DatasetError(f"the teacher failed on {item.window}: {error}; ingest it with --max-side 854")
-        errors.extend([error] if error else [])
+        if isinstance(outcome, WorkerDiedError):
+            outcome = DatasetError(f"the teacher failed on {item.window}: {outcome}; ingest it with --max-side 854")
+        if isinstance(outcome, BaseException):
+            errors.append(outcome)
+        elif outcome:
+            masks, warning = outcome
+            commits[item.window.dataset.uri].add(masks)
+            if warning:
+                logger.warning("%s: %s", item.window.clip.clip, warning)
         done += len(item.window.frames)
         on_progress(done, total)
 
     on_progress(0, total)
-    map_items(spec, missing, work, take, settings, reads={"the dataset": {each.window.dataset.uri for each in missing}})
+    map_items(spec, missing, work, take, settings, reads={"the dataset": commits}, purpose="pseudo-labelling")
+    for committer in commits.values():
+        committer.flush()
     if errors:
         raise errors[0]
 
@@ -140,14 +168,16 @@ class _Work:
         self._teacher, self._producer, self._tokens = teacher, producer, tokens
         self._backbone: DinoSegmenter | None = None
 
-    def __call__(self, teacher: LoadedPredictor, item: _Missing) -> None:
+    def __call__(self, teacher: LoadedPredictor, item: _Missing) -> _Masks | None:
+        labels = label_file(item.window, self._teacher)
+        is_unlabelled = item.needs_labels and not with_retries(labels.exists)  # segment-dataset may run too
+        masks = self._label(teacher, item) if is_unlabelled else None
+        if item.views:
+            self._cache_views(teacher, item)
+        return masks
+
+    def _cache_views(self, teacher: LoadedPredictor, item: _Missing) -> None:
         window = item.window
-        if item.needs_labels and not with_retries(
-            label_file(window, self._teacher).exists
-        ):  # segment-dataset may run too
-            self._label(teacher, window)
-        if not item.views:
-            return
         labels, (_, rois) = read_pseudo_labels(window, self._teacher), coarse_masks(window, self._teacher)
         for view in item.views:
             index = window.frames.index(view.frame)
@@ -155,17 +185,13 @@ class _Work:
             cropped = self._crop(pair, rois[index] if view.is_crop else WHOLE_FRAME, teacher.predictor.networks.device)
             write_view(view, self._producer, cropped)
 
-    def _label(self, teacher: LoadedPredictor, window: Window) -> None:
-        """Store the pseudo-labels. A whole clip without masks gets them too, so that ``segment-dataset`` skips it."""
-        clip, uri = window.clip, window.dataset.uri
-        if len(window.frames) < clip.num_frames or with_retries(lambda: complete_masks(uri, [clip])):
-            predictions = (found for _, found in predict_window(teacher.predictor, window))
-            deque(storing_pseudo_labels(predictions, [window], self._teacher, window.frames.start), maxlen=0)
-            return
-        masks, warning = mask_clip(window.dataset, mask_method(teacher.spec), teacher, clip, [window])
-        with_retries(lambda: publish_masks(uri, [masks]))
-        if warning:
-            logger.warning("%s: %s", clip.clip, warning)
+    def _label(self, teacher: LoadedPredictor, item: _Missing) -> _Masks | None:
+        window = item.window
+        if item.needs_masks:
+            return mask_clip(window.dataset, mask_method(teacher.spec), teacher, window.clip, [window])
+        predictions = (found for _, found in predict_window(teacher.predictor, window))
+        deque(storing_pseudo_labels(predictions, [window], self._teacher, window.frames.start), maxlen=0)
+        return None
 
     def _crop(self, pair: FramePair, roi: Float[Tensor, " 4"], device: torch.device) -> FramePair:
         image, later, flow = (

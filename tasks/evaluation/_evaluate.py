@@ -172,7 +172,9 @@ def _score_all(
 
     of_images, reads = benchmark.family.of_images, {"the benchmark": [each.footage.uri for each in left]}
     spec, scorer, limit = job.spec(of_images=of_images), SequenceScorer(job, of_images), min(parallel or 0, len(left))
-    map_items(spec, left, scorer, collect, settings, limit=limit, device=usable(job.device), reads=reads)
+    map_items(
+        spec, left, scorer, collect, settings, limit=limit, device=usable(job.device), reads=reads, purpose="evaluation"
+    )
     return [found[sequence.name] for sequence in benchmark.sequences]
 
 

@@ -14,7 +14,7 @@ from tasks.footage._files import (
     natural_key,
     open_footage,
 )
-from tasks.footage._frames import DecodeOptions, Frame, iterate_audio, iterate_frames, probe
+from tasks.footage._frames import DecodeOptions, Frame, iterate_audio, iterate_frames, iterate_thumbnails, probe
 from tasks.footage._identity import check_source, read_content, require_unchanged, stamp_of, video_id
 from tasks.footage._libraries import ALBUMS, OWN_RESULTS, SKIP_REASONS
 from tasks.footage._names import possible_names
@@ -39,6 +39,7 @@ __all__ = [
     "find_albums",
     "iterate_audio",
     "iterate_frames",
+    "iterate_thumbnails",
     "list_folder",
     "natural_key",
     "open_footage",

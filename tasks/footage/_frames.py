@@ -21,7 +21,7 @@ from typing import Any
 import numpy as np
 from numpy.typing import NDArray
 
-from tasks.decoding import AudioChunk, DecodeSession, VideoInfo, resample
+from tasks.decoding import AudioChunk, DecodeSession, Span, VideoInfo, resample
 from tasks.decoding.images import Levels, common_levels
 from tasks.errors import UNREAD_REASONS, FootageError, InputError
 from tasks.footage._files import base_name, list_images, open_footage, unreadable
@@ -42,11 +42,15 @@ class DecodeOptions:
         fps: Frames per second to keep, selected by timestamp; None keeps all.
         max_side: Frames with a longer side are downscaled to it; None keeps the size. Frames are never enlarged.
         assumed_frame_rate: Replaces ``DecodeLimits.frame_rate``, to read a raw stream as an earlier run has.
+        spans: If any are given, only these sorted parts of a video are read.
+        pixel_aspect: Stretches the width of a video by this factor, before ``max_side`` applies.
     """
 
     fps: float | None = None
     max_side: int | None = None
     assumed_frame_rate: float | None = field(default=None, repr=False)  # the repr is a part of the results' cache key
+    spans: tuple[Span, ...] = field(default=(), repr=False)
+    pixel_aspect: float = field(default=1.0, repr=False)
 
     def __post_init__(self) -> None:
         if self.fps is not None and not (math.isfinite(self.fps) and self.fps > 0):
@@ -101,6 +105,12 @@ def iterate_frames(
     """
     limits = options.limits(limits)
     yield from _video_frames(item, options, limits) if item.kind == "video" else _image_frames(item, options, limits)
+
+
+def iterate_thumbnails(item: FootageItem, fps: float, side: int, limits: DecodeLimits | None = None) -> Iterator[Frame]:
+    """Yield about ``fps`` small frames per second of a video, as fast as possible. They may not be upright."""
+    options = DecodeOptions(fps=fps, max_side=side)
+    return _video_frames(item, options, options.limits(limits), is_rough=True)
 
 
 def iterate_audio(
@@ -161,9 +171,11 @@ def _video_session(item: FootageItem, limits: DecodeLimits, **job: object) -> It
         yield session
 
 
-def _video_frames(item: FootageItem, options: DecodeOptions, limits: DecodeLimits) -> Iterator[Frame]:
+def _video_frames(
+    item: FootageItem, options: DecodeOptions, limits: DecodeLimits, *, is_rough: bool = False
+) -> Iterator[Frame]:
     name = base_name(item.uri)
-    with _video_session(item, limits, do="video", fps=options.fps, max_side=options.max_side) as session:
+    with _video_session(item, limits, do="video", is_rough=is_rough, **vars(options)) as session:
         index = 0
         while "end" not in (message := session.answer()):
             seconds = _seconds(session, message)

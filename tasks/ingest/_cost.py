@@ -11,7 +11,7 @@ import math
 import tempfile
 import time
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, field, replace
 from itertools import islice
 from typing import Protocol, TypeVar
 
@@ -23,11 +23,13 @@ from tasks.dataset.writer import FrameRow, Outbox, write_video
 from tasks.decoding import VideoInfo
 from tasks.errors import FootageError, InputError
 from tasks.footage import DecodeOptions, FootageItem, probe
+from tasks.ingest._excerpts import EXCERPT_SECONDS, excerpt_budget, is_short, max_excerpts
 from tasks.ingest._plan import IngestPlan, PlannedVideo
 from tasks.ingest._recipes import recipe_for
 from tasks.ingest._reuse import StaleRowsError, copied_gaps, find_stored
 from tasks.ingest._worker import IngestJob, IngestWorker, ingest_pool, is_small_job
 from tasks.settings import Settings
+from tasks.text import clock_time
 
 SAMPLE_PERCENT = 1.0
 MIN_SAMPLES, MAX_SAMPLES = 3, 8
@@ -37,6 +39,8 @@ SAMPLE_FRAMES = 48
 """Frames processed per sampled video, about two seconds of footage."""
 
 _MAX_SMALL_VIDEOS = 32  # the headers of more are not read before Ray starts
+_JPEG_BYTES_PER_PIXEL = 0.2  # typical of 1080p video, like the next
+_FLOW_BYTES_PER_PIXEL = 0.3
 _AS_RECORDED = DecodeOptions()
 _THREADS = 4  # reading headers is I/O-bound
 _PER_VIDEO_ERRORS = (FootageError, InputError, StaleRowsError)
@@ -65,12 +69,14 @@ class Footage:
         num_frames: None if the header does not give it.
         num_pixels: Pixels per frame.
         seconds: Duration of the footage.
+        kept: What is kept of a long video; ``num_frames`` is then an upper bound.
         problem: Why the video cannot be opened; the other fields are then zero or None.
     """
 
     num_frames: int | None = None
     num_pixels: int = 0
     seconds: float | None = None
+    kept: str | None = None
     problem: str | None = None
 
     @property
@@ -83,13 +89,15 @@ class Footage:
 class Sample:
     """The measured cost of the first frames of one video; ``num_pixels`` is the total over these frames.
 
-    In an ingest the first frame includes the start-up time, so it is counted only in ``num_frames``.
+    In an ingest the first frame includes the start-up time, so it is counted only in ``num_frames``. A long video
+    is scanned whole: ``kept`` describes its excerpts, and ``seconds`` includes these frames' part of the scan.
     """
 
     num_frames: int
     num_pixels: int
     seconds: float
     num_bytes: int
+    kept: str | None = None
 
 
 @dataclass(frozen=True, kw_only=True)
@@ -112,6 +120,7 @@ class Cost:
         worker_seconds: Total time over all workers; ``num_workers`` of them will run in parallel.
         num_unknown: Videos not included, because their length is unknown or no sample of their group succeeded.
         problems: Errors of the samples that could not be processed.
+        kept: The excerpts of the sampled videos, by source.
     """
 
     worker_seconds: Range
@@ -122,6 +131,7 @@ class Cost:
     num_videos: int
     num_unknown: int
     problems: tuple[str, ...] = ()
+    kept: Mapping[str, str] = field(default_factory=dict)
 
 
 def read_headers(
@@ -142,14 +152,21 @@ def read_headers(
 
 def _read(video: Clip, recipe: Recipe | DecodeOptions) -> Footage:
     try:
-        return rows_of(probe(video.item), recipe)
+        whole = rows_of(probe(video.item), recipe)
     except FootageError as error:
         return Footage(problem=str(error))
+    budget = excerpt_budget(video.item, recipe) if isinstance(recipe, Recipe) else None
+    if not (budget and whole.seconds and whole.num_frames) or is_short(whole.seconds):
+        return whole
+    seconds = EXCERPT_SECONDS * max_excerpts(whole.seconds, budget)
+    kept = f"keeps at most {clock_time(seconds)} of {clock_time(whole.seconds)}"
+    return replace(whole, num_frames=round(whole.num_frames * seconds / whole.seconds), kept=kept)
 
 
 def rows_of(info: VideoInfo, recipe: Recipe | DecodeOptions) -> Footage:
     """Return the number and size of the frames that a video with this header will have under a recipe."""
-    height, width = scaled_size(info.height, info.width, recipe.max_side)
+    stretch = info.stretch if isinstance(recipe, Recipe) else 1
+    height, width = scaled_size(info.height, round(info.width * stretch), recipe.max_side)
     seconds, num_frames = info.duration_seconds, info.num_frames
     if info.frame_rate:
         seconds = num_frames / info.frame_rate if seconds is None and num_frames is not None else seconds
@@ -172,6 +189,22 @@ def settings_for(videos: Sequence[Clip], recipe: Recipe, settings: Settings) -> 
     return settings.model_copy(update={"ingest_actors": 0}) if is_small else settings
 
 
+def size_notice(videos: Sequence[PlannedVideo], recipe: Recipe) -> str | None:
+    """Return a warning if the headers of a sample of the videos announce gigabytes that excerpts would save."""
+    videos = [video for video in videos if video.wanted.num_bytes]
+    if recipe.excerpt_budget or not videos:
+        return None
+    sample = videos[:: math.ceil(len(videos) / MAX_SAMPLES)]
+    num_pixels = sum(_read(video, recipe).work for video in sample) * len(videos) / len(sample)
+    num_bytes = num_pixels * (_JPEG_BYTES_PER_PIXEL + len(recipe.gaps) * _FLOW_BYTES_PER_PIXEL / recipe.flow_stride)
+    if num_bytes < 1e9:
+        return None
+    return (
+        f"this ingest keeps every frame, and may write about {num_bytes / 1e9:.0f} GB; --excerpts stores only what "
+        "training needs, and gwm plan measures the size of either"
+    )
+
+
 class SampleWorker:
     """An actor that ingests the first frames of a video to measure the cost."""
 
@@ -182,6 +215,10 @@ class SampleWorker:
     def run(self, video: PlannedVideo) -> Sample:
         """Write the first rows of a video into a temporary folder. Raises FootageError."""
         sizes: list[tuple[int, int]] = []
+        stored = find_stored(video, self._recipe)
+        before_scan = time.perf_counter()
+        video = replace(video, excerpts=self._worker.scan(video, stored))
+        scan_seconds = time.perf_counter() - before_scan
         started = 0.0
 
         def counted(rows: Iterator[FrameRow]) -> Iterator[FrameRow]:
@@ -192,13 +229,16 @@ class SampleWorker:
                 sizes.append((row.width * row.height, _row_bytes(row)))
 
         with tempfile.TemporaryDirectory(prefix="gwm-plan-") as folder, Outbox() as outbox:
-            for label, rows, _ in self._worker.clips(video, find_stored(video, self._recipe)):
+            for label, rows, _ in self._worker.clips(video, stored):
                 write_video(folder, label, counted(rows), outbox=outbox)
                 if len(sizes) == SAMPLE_FRAMES:
                     break
         pixels, num_bytes = (sum(column) for column in zip(*sizes[1:], strict=True)) if sizes[1:] else (0, 0)
         seconds = time.perf_counter() - started
-        return Sample(num_frames=len(sizes), num_pixels=pixels, seconds=seconds, num_bytes=num_bytes)
+        if video.excerpts:
+            seconds += scan_seconds * pixels / (_read(video, self._recipe).work or 1)
+        kept = str(video.excerpts) if video.excerpts else None
+        return Sample(num_frames=len(sizes), num_pixels=pixels, seconds=seconds, num_bytes=num_bytes, kept=kept)
 
 
 def _row_bytes(row: FrameRow) -> int:
@@ -304,6 +344,7 @@ def total_cost(
         num_videos=num_videos,
         num_unknown=num_unknown,
         problems=tuple(problems),
+        kept={source: sample.kept for source, sample in samples.items() if sample.kept},
     )
 
 

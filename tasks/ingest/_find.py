@@ -14,12 +14,12 @@ from __future__ import annotations
 
 import logging
 import re
-from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
+from collections.abc import Callable, Iterable, Mapping, Sequence
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import suppress
 from dataclasses import dataclass, replace
 from functools import cache
-from itertools import compress
+from itertools import compress, count
 from pathlib import Path, PurePosixPath
 
 from fsspec.utils import glob_translate
@@ -28,16 +28,14 @@ from tasks.dataset import StoredVideo
 from tasks.errors import FootageError, InputError, Rejection, StorageError, describe_unavailable
 from tasks.footage import ALBUMS, FootageItem, discover, find_albums, source_uri
 from tasks.ingest._hashes import HashCache
+from tasks.ingest._identify import identify
 from tasks.ingest._plan import WantedVideo
+from tasks.settings import Settings
 from tasks.storage import fsspec_view, with_retries
 
 logger = logging.getLogger(__name__)
 
-_HASHING_THREADS = 8
-"""Files hashed in parallel, each with 1 MiB of memory. This hides remote latency, and hashing releases the GIL."""
-
 _LOOKUP_THREADS = 16  # existence checks are I/O-bound
-_CHUNK_ITEMS = 256  # submitting a million futures at once would take a gigabyte
 
 HashProgress = Callable[[int, int], None]
 """Called with the number of videos hashed so far and their total."""
@@ -60,11 +58,13 @@ def find_footage(
     retry: bool = False,
     exclude: Sequence[str] = (),
     read_stored: Callable[[], Iterable[StoredVideo]] = tuple,
+    settings: Settings | None = None,
 ) -> Found:
     """Find the footage in ``sources`` and hash it. Raises InputError when there is none.
 
     With ``retry``, temporarily unavailable sources are retried a few times after all others have been read.
     Folders that were hashed before, or that ``read_stored`` returns, are not tested for being photo albums.
+    If ``settings`` name a cluster, its workers read the footage.
     """
     identified: dict[str, WantedVideo] = {}
 
@@ -81,13 +81,17 @@ def find_footage(
                 )
         rejections = list(found.rejections)
         left = [item for item in found.items if item.uri not in identified]
-        for num_done, result in enumerate(_identified(left, hashes), start=len(found.items) - len(left) + 1):
+        numbers = count(len(found.items) - len(left) + 1)
+
+        def take(result: WantedVideo | Rejection) -> None:
             if isinstance(result, WantedVideo):
                 identified[result.item.uri] = result
             else:
                 rejections.append(result)
             if on_progress:
-                on_progress(num_done, len(found.items))
+                on_progress(next(numbers), len(found.items))
+
+        identify(left, hashes, take, settings)
         hashes.save()
         named = (replace(identified[item.uri], item=item) for item in found.items if item.uri in identified)
         return Found(wanted=tuple(named), rejections=tuple(rejections), ignored_files=found.ignored_files)
@@ -179,16 +183,3 @@ def _is_gone(source: str) -> bool:
     except Exception:  # permissions, network, missing archive: every file system raises its own types
         return False
     return False
-
-
-def _identified(items: Sequence[FootageItem], hashes: HashCache) -> Iterator[WantedVideo | Rejection]:
-    with ThreadPoolExecutor(_HASHING_THREADS) as threads:
-        for start in range(0, len(items), _CHUNK_ITEMS):
-            yield from threads.map(lambda item: _identify(item, hashes), items[start : start + _CHUNK_ITEMS])
-
-
-def _identify(item: FootageItem, hashes: HashCache) -> WantedVideo | Rejection:
-    try:
-        return hashes.identify(item)
-    except FootageError as error:
-        return Rejection(source=item.uri, stage="hash", reason=error.reason, detail=error.detail)

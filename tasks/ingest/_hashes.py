@@ -8,13 +8,13 @@ from __future__ import annotations
 
 import hashlib
 import logging
-import threading
 import time
+from typing import NamedTuple
 
 import pyarrow as pa
 import pyarrow.parquet as pq
 
-from tasks.errors import StorageError
+from tasks.errors import FootageError, Rejection, StorageError
 from tasks.footage import FootageItem, read_content, stamp_of
 from tasks.ingest._plan import WantedVideo
 from tasks.storage import location
@@ -32,48 +32,65 @@ def _key(uri: str) -> str:
     return hashlib.sha256(uri.encode(errors="surrogatepass")).hexdigest()
 
 
+class Hashed(NamedTuple):
+    """Footage that was read. ``is_stable`` says that its stamp was the same before and afterwards."""
+
+    video: WantedVideo
+    is_stable: bool
+
+
+def hash_footage(item: FootageItem) -> Hashed | Rejection:
+    """Read and hash footage."""
+    stamp = stamp_of(item)
+    try:
+        content = read_content(item)
+    except FootageError as error:
+        return Rejection(source=item.uri, stage="hash", reason=error.reason, detail=error.detail)
+    video = WantedVideo(item=item, video_id=content.video_id, num_bytes=content.num_bytes, stamp=stamp)
+    return Hashed(video, is_stable=stamp == stamp_of(item, fresh=True))
+
+
 class HashCache:
-    """Identifies footage by its content, and reads it only if necessary. Thread-safe."""
+    """The ids of the footage that earlier ingests of a dataset have read."""
 
     def __init__(self, dataset_uri: str, *, read_only: bool = False) -> None:
         self._file, self._read_only = location(dataset_uri) / FILE_NAME, read_only
         self._entries = self._load()
         self._is_saved, self._saved_at = True, time.monotonic()
-        self._lock = threading.RLock()
 
     def __contains__(self, uri: str) -> bool:
         return _key(uri) in self._entries
 
-    def identify(self, item: FootageItem) -> WantedVideo:
-        """Return the footage with its id. Raises FootageError if it has to be read and cannot be."""
-        source = _key(item.uri)
-        stamp = stamp_of(item)
-        known = self._entries.get(source)
-        if known is not None and known[0] == stamp:
-            return WantedVideo(item=item, video_id=known[1], num_bytes=known[2], stamp=stamp)
-        content = read_content(item)
-        if stamp is not None and stamp == stamp_of(item, fresh=True):  # otherwise it changed while it was read
-            with self._lock:
-                self._entries[source], self._is_saved = (stamp, content.video_id, content.num_bytes), False
-                if time.monotonic() - self._saved_at > _SAVE_EVERY_SECONDS:
-                    self.save()
-        return WantedVideo(item=item, video_id=content.video_id, num_bytes=content.num_bytes, stamp=stamp)
+    def look_up(self, item: FootageItem) -> WantedVideo | None:
+        """Return the footage with its id, if it is unchanged since it was hashed."""
+        known = self._entries.get(_key(item.uri))
+        if known is None or known[0] != stamp_of(item):
+            return None
+        return WantedVideo(item=item, video_id=known[1], num_bytes=known[2], stamp=known[0])
+
+    def add(self, hashed: Hashed) -> None:
+        """Remember a hash, unless the footage changed while it was read."""
+        video = hashed.video
+        if hashed.is_stable and video.stamp is not None:
+            self._entries[_key(video.item.uri)] = (video.stamp, video.video_id, video.num_bytes)
+            self._is_saved = False
+            if time.monotonic() - self._saved_at > _SAVE_EVERY_SECONDS:
+                self.save()
 
     def save(self) -> None:
         """Replace the file atomically if there are new entries. A failure is only logged."""
-        with self._lock:
-            if self._is_saved or self._read_only:
-                return
-            columns = [self._entries, *zip(*self._entries.values(), strict=True)]
-            stream = pa.BufferOutputStream()
-            table = pa.table([list(column) for column in columns], names=list(_COLUMNS))
-            pq.write_table(table, stream, compression="zstd", write_page_checksum=True)
-            try:
-                self._file.write_bytes(stream.getvalue().to_pybytes())
-                self._is_saved = True
-            except StorageError as error:
-                _logger.warning("the next ingest may hash this footage again: %s", error)
-            self._saved_at = time.monotonic()
+        if self._is_saved or self._read_only:
+            return
+        columns = [self._entries, *zip(*self._entries.values(), strict=True)]
+        stream = pa.BufferOutputStream()
+        table = pa.table([list(column) for column in columns], names=list(_COLUMNS))
+        pq.write_table(table, stream, compression="zstd", write_page_checksum=True)
+        try:
+            self._file.write_bytes(stream.getvalue().to_pybytes())
+            self._is_saved = True
+        except StorageError as error:
+            _logger.warning("the next ingest may hash this footage again: %s", error)
+        self._saved_at = time.monotonic()
 
     def _load(self) -> dict[str, tuple[str, str, int]]:
         if not self._file.exists():

@@ -43,11 +43,12 @@ def prepare_ingest(
     policy: IngestPolicy | None = None,
     read_only: bool = False,
     on_progress: HashProgress | None = None,
+    settings: Settings | None = None,
 ) -> IngestPlan:
     """Hash the footage in ``sources``, compare it with the dataset and its rejections, and plan each video.
 
     ``read_only`` skips the check that the dataset is writable, and the retries. ``on_progress`` is called during
-    hashing, which reads the footage that is new or has changed since the last ingest.
+    hashing, which reads the footage that is new or has changed since the last ingest, on the cluster of ``settings``.
 
     Raises:
         InputError: If no footage is found.
@@ -63,6 +64,7 @@ def prepare_ingest(
         retry=not read_only,
         exclude=policy.exclude if policy else (),
         read_stored=lambda: present_videos(dataset_uri),
+        settings=settings,
     )
     present, rejected = with_retries(lambda: (present_videos(dataset_uri), read_rejected(dataset_uri)))
     plan = plan_ingest(
@@ -120,7 +122,17 @@ def _ingest_pending(publisher: Publisher, job: IngestJob, share: PoolResources) 
         num_before = len(publisher.pending)
         videos, writes = publisher.pending, {"the dataset": job.dataset_uri}
         reads = {"the footage": (video.source for video in videos)}
-        run_pool(IngestWorker, (job,), videos, resources=share, on_result=publisher.take, reads=reads, writes=writes)
+        run_pool(
+            IngestWorker,
+            (job,),
+            videos,
+            resources=share,
+            on_result=publisher.take,
+            reads=reads,
+            writes=writes,
+            is_wanted=publisher.is_pending,
+            next_step=publisher.next_step,
+        )
         return num_before - len(publisher.pending)
 
     def describe_stall(num_done: int) -> str | None:
@@ -162,6 +174,7 @@ def _contains_any(place: str, sources: Sequence[str]) -> bool:
 
 
 def _require_any(videos: Sequence[VideoOutcome], dataset_uri: str) -> None:
-    if videos and not any(video.is_in_dataset for video in videos):
+    has_original = any(video.status == "skipped" and "near_duplicate" in video.explanation for video in videos)
+    if videos and not has_original and not any(video.is_in_dataset for video in videos):
         listed = "; ".join(f"{video.source} ({video.explanation})" for video in videos[:_REASONS_LISTED])
         raise DatasetError(f"nothing was ingested into {dataset_uri}, because every source was rejected: {listed}")

@@ -18,6 +18,7 @@ class VideoOutcome:
     """The outcome for one source.
 
     ``reason`` is a ``Reason`` of the plan or a ``RejectionReason``. The counts describe the rows that were written.
+    ``kept`` describes the excerpts of a long video.
     """
 
     source: str
@@ -29,6 +30,7 @@ class VideoOutcome:
     num_bytes: int = 0
     seconds: float = 0.0
     num_near_duplicates: int = 0
+    kept: str | None = None
 
     @property
     def is_in_dataset(self) -> bool:

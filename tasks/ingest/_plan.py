@@ -30,6 +30,7 @@ from tasks.dataset import Recipe, StoredVideo, recipe_difference
 from tasks.dataset.rejections import RecordedRejection
 from tasks.errors import Rejection, is_retried
 from tasks.footage import FootageItem
+from tasks.ingest._excerpts import Excerpts
 from tasks.ingest._recipes import recipe_for
 from tasks.ingest_options import IngestPolicy
 from tasks.text import plural
@@ -72,6 +73,7 @@ class PlannedVideo:
         explanation: The reason and its details, for display.
         replaces: Stored videos that are removed in the commit that adds this one. If one of them has the same bytes,
             its data is reused as far as the recipe allows.
+        excerpts: What is kept of a long video, once a worker has scanned it.
     """
 
     wanted: WantedVideo
@@ -79,6 +81,7 @@ class PlannedVideo:
     reason: Reason
     explanation: str
     replaces: tuple[StoredVideo, ...] = ()
+    excerpts: Excerpts | None = None
 
     @property
     def item(self) -> FootageItem:

@@ -2,8 +2,11 @@
 
 from __future__ import annotations
 
+import logging
 import time
 from collections.abc import Sequence
+from dataclasses import replace
+from functools import cached_property
 from typing import Any
 
 from ray.exceptions import OutOfMemoryError
@@ -23,8 +26,13 @@ from tasks.ingest._worker import WorkDone, rejection_of
 from tasks.storage import is_transient, with_retries
 from tasks.text import plural
 
+logger = logging.getLogger(__name__)
+
 PUBLISH_SECONDS = 300.0
 """The longest time between commits, and so the most work that a kill can lose."""
+
+_CHECK_SECONDS = 30.0  # between looks at what other ingests have committed
+_CHECK_TIME_FRACTION = 0.05  # the most time that these take in a large dataset
 
 
 class Publisher:
@@ -35,7 +43,7 @@ class Publisher:
         self._pending = {video.wanted.video_id: video for video in plan.to_ingest}
         self._deferred: dict[str, Rejection] = {}
         self._num_attempts: dict[str, int] = {}
-        self._history: ClipHistory | None = None
+        self._next_check = 0.0
         self.outcomes: list[VideoOutcome] = []
         self._begin_batch()
 
@@ -51,9 +59,16 @@ class Publisher:
         """The videos that still need work."""
         return list(self._pending.values())
 
+    def is_pending(self, video: PlannedVideo) -> bool:
+        """Return whether a video still needs work. Another ingest may have finished it while this one was waiting."""
+        if (started := time.monotonic()) >= self._next_check:
+            with_retries(self.skip_finished)
+            self._next_check = started + max(_CHECK_SECONDS, (time.monotonic() - started) / _CHECK_TIME_FRACTION)
+        return video.wanted.video_id in self._pending
+
     def skip_finished(self) -> None:
-        """Finish the videos that a previous attempt committed or rejected after the plan was made."""
-        videos = self._plan.to_ingest
+        """Finish the videos that another attempt committed or rejected after the plan was made."""
+        videos = self.pending
         present = {
             stored.video_id: stored
             for stored in present_videos(self._dataset_uri, [video.wanted.video_id for video in videos])
@@ -75,12 +90,36 @@ class Publisher:
             if stored is not None and stored not in video.replaces:
                 self._finish(video, _success(video), "published by an earlier attempt", num_frames=stored.num_frames)
 
+    @cached_property
+    def _history(self) -> ClipHistory:
+        return ClipHistory(self._dataset_uri)
+
+    def next_step(self, result: PoolResult[PlannedVideo]) -> PlannedVideo | None:
+        """Return a scanned video with its excerpts, unless it is a near-duplicate, which is skipped from now on."""
+        video = result.item
+        excerpts = result.value.excerpts if result.status == "done" else None
+        if excerpts is None or video.wanted.video_id not in self._pending:
+            return None
+        replaced = {stored.video_id for stored in video.replaces}
+        original = with_retries(
+            lambda: self._history.original_of(excerpts.fingerprint, video.wanted.video_id, video.source, replaced)
+        )
+        if original is None or video.replaces or "near_duplicate" in self._plan.policy.retry:
+            return replace(video, excerpts=excerpts)
+        is_empty = excerpts.num_empty == len(excerpts.spans)
+        detail = f"nothing moves, and it shows the scene of {original}" if is_empty else f"a copy of {original}"
+        self._rejections.append(rejection_of(video, self._plan.recipe, FootageError("near_duplicate", detail)))
+        self._finish(video, "skipped", f"near_duplicate: {detail}", reason="near_duplicate", num_near_duplicates=1)
+        return None
+
     def take(self, result: PoolResult[PlannedVideo]) -> None:
         """Accept the result of one video, and commit if the batch is full or PUBLISH_SECONDS have passed.
 
         A video that is temporarily unavailable stays pending.
         """
-        if result.status == "done":
+        if result.item.wanted.video_id not in self._pending:
+            pass  # a near-duplicate, or another ingest has committed it meanwhile
+        elif result.status == "done":
             self._take_work(result.item, result.value)
         else:
             self._reject(result.item, self._classify_failure(result))
@@ -121,6 +160,8 @@ class Publisher:
             cause = FootageError("near_duplicate", describe_clips(clips))
             self._reject(video, rejection_of(video, self._plan.recipe, cause), work.seconds)
             return
+        if work.notice:
+            logger.warning("%s: %s", video.clip, work.notice)
         self._shards += shards
         self._replaced += video.replaces
         self._finish(
@@ -130,12 +171,12 @@ class Publisher:
             num_frames=sum(shard.num_rows for shard in shards),
             num_bytes=sum(shard.num_bytes for shard in shards),
             seconds=work.seconds,
+            kept=video.excerpts and str(video.excerpts),
             num_near_duplicates=sum(clip.like is not None for clip in clips),
         )
 
     def _check_duplicates(self, video: PlannedVideo, work: WorkDone) -> list[JudgedClip]:
         """Compare the clips with all earlier clips of the dataset and of this run."""
-        self._history = self._history or ClipHistory(self._dataset_uri)
         replaced = {stored.video_id for stored in video.replaces}
         skips = self._plan.policy.near_duplicates == "skip"
         clips = [self._history.judge(facts, replaced=replaced, skip=skips) for facts in work.clips]
@@ -191,7 +232,7 @@ def _success(video: PlannedVideo) -> Status:
 
 def _explain(video: PlannedVideo, clips: Sequence[JudgedClip], num_clamped: int) -> str:
     """Explain why the video was ingested, with remarks about its clips and its optical flow."""
-    notes = filter(None, (video.explanation, describe_clips(clips)))
+    notes = filter(None, (video.explanation, f"{video.excerpts or describe_clips(clips)}"))
     text = ("; " if ":" in video.explanation else ": ").join(notes)
     if num_clamped:
         text += f"; {plural(num_clamped, 'optical flow component')} clamped to {MAX_FLOW_PX:.0f} px"

@@ -19,28 +19,44 @@ _logger = logging.getLogger(__name__)
 _MAX_SIDE, _FLOW_STRIDE, _FLOW_MAX_SIDE, _RAFT = 854, 8, 448, "raft-small"
 """What ``RecipeRequest.keyframes`` stands for."""
 
+_JPEG_QUALITY = 95
+
+_EXCERPT_BUDGET = 240
+_EXCERPT_JPEG_QUALITY = 85
+_EXCERPT_FLOW_STRIDE = 24
+"""A multiple of the default training's stride. All gaps stay, because the presets of the three methods read them."""
+
 _CAMERA_SAMPLE = re.compile(r"-\d{8}-\d{4}-(event|quiet)\.mp4$")  # as gwm watch --record names them
 
 
-def make_recipe(request: RecipeRequest | None = None, dataset_uri: str | None = None) -> Recipe:
+def make_recipe(
+    request: RecipeRequest | None = None, dataset_uri: str | None = None, *, keep_everything: bool = False
+) -> Recipe:
     """Resolve a user's request into a recipe.
 
     The optical flow estimator is built once here, so that missing or altered weights fail before any footage is read.
     The recipe of the dataset at ``dataset_uri`` is used if the request has ``keep_recipe``. A keyframe recipe is also
     kept by a request without options, which would otherwise recompute all that the deployments have ingested.
+    ``keep_everything`` replaces a recipe with excerpts, requested or in use, by one with keyframes.
     """
     request = request or RecipeRequest()
+    if request.excerpts or request.excerpt_budget:
+        request = replace(request, excerpts=True, keyframes=True)
     is_plain = request == RecipeRequest(weights=request.weights, sha256=request.sha256)
     used = (
         recipe_in_use(dataset_uri) if dataset_uri and (request.keep_recipe or request.keyframes or is_plain) else None
     )
-    if used is None or not (request.keep_recipe or (is_plain and used.flow_stride > 1)):
+    if used is None or not (request.keep_recipe or (is_plain and (used.flow_stride > 1 or used.excerpt_budget))):
         recipe = _requested(request, used)
     elif used.has_flow_on_demand:  # camera samples say how frames are stored, but not how flow is
-        frames = used.model_dump(include={"fps", "max_side", "jpeg_quality", "shots"})
-        recipe = _requested(replace(request, keyframes=True, **frames), None)
+        frames = used.model_dump(include={"fps", "max_side", "jpeg_quality", "shots", "excerpt_budget"})
+        recipe = _requested(replace(request, keyframes=True, excerpts=bool(used.excerpt_budget), **frames), None)
     else:
         recipe = used.model_copy(update={"schema_version": SCHEMA_VERSION})
+    if keep_everything and recipe.excerpt_budget:
+        stride = min(recipe.flow_stride, _FLOW_STRIDE)
+        quality = request.jpeg_quality or _JPEG_QUALITY
+        recipe = recipe.model_copy(update={"excerpt_budget": None, "flow_stride": stride, "jpeg_quality": quality})
     if not recipe.gaps:
         if request.weights or request.sha256:
             raise InputError(
@@ -67,14 +83,17 @@ def recipe_for(source: str, recipe: Recipe) -> Recipe:
 def _requested(request: RecipeRequest, used: Recipe | None) -> Recipe:
     estimator, sha256 = _estimator(request, used)
     is_sparse = request.keyframes and estimator != "none"
+    stride = _EXCERPT_FLOW_STRIDE if request.excerpts else _FLOW_STRIDE
+    budget = request.excerpt_budget or (used.excerpt_budget if used else None) or _EXCERPT_BUDGET
     return Recipe(
         fps=request.fps,
         max_side=request.max_side or (_MAX_SIDE if request.keyframes else None),
-        jpeg_quality=request.jpeg_quality,
+        jpeg_quality=request.jpeg_quality or (_EXCERPT_JPEG_QUALITY if request.excerpts else _JPEG_QUALITY),
         gaps=() if estimator == "none" else parse_gaps(request.gaps),
         flow_estimator=estimator,
         flow_weights_sha256=sha256,
-        flow_stride=_FLOW_STRIDE if is_sparse else 1,
+        excerpt_budget=budget if request.excerpts else None,
+        flow_stride=stride if is_sparse else 1,
         flow_max_side=_FLOW_MAX_SIDE if is_sparse else None,
         shots=request.shots,
         schema_version=SCHEMA_VERSION,
@@ -94,8 +113,8 @@ def _estimator(request: RecipeRequest, used: Recipe | None) -> tuple[str, str | 
     if problem := _why_no_raft():
         _logger.warning(
             "optical flow is computed with DIS instead of RAFT: %s. The dataset keeps DIS until you ingest its "
-            "footage with --keyframes --estimator %s",
-            *(problem, _RAFT),
+            "footage with %s --estimator %s",
+            *(problem, "--excerpts" if request.excerpts else "--keyframes", _RAFT),
         )
         return "dis", None
     return _RAFT, None

@@ -102,6 +102,8 @@ def _line(video: PlannedVideo, footage: Footage | None, stored_frames: Mapping[s
     why = video.explanation
     if footage is not None and footage.problem:
         why = f"{why}; will be rejected: {footage.problem}"
+    if footage is not None and footage.kept:
+        why = f"{why}; {footage.kept}"
     return PlanLine(
         what=video.reason.replace("_", " "),
         source=video.source,

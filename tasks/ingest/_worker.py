@@ -8,30 +8,23 @@ from __future__ import annotations
 
 import logging
 import time
-from collections import deque
+from bisect import bisect_right
 from collections.abc import Iterable, Iterator
 from contextlib import contextmanager
 from dataclasses import dataclass, field, replace
-from functools import partial
-
-import cv2
-import numpy as np
-import torch
-from numpy.typing import NDArray
-from torch import Tensor
+from functools import lru_cache
+from itertools import groupby
 
 from model.errors import WeightsError
-from model.optical_flow import OpticalFlowEstimator, clip_flows
-from model.optical_flow.keyframes import keyframe_flows
-from tasks.compute import prefetched, usable, use_threads
+from model.optical_flow import OpticalFlowEstimator
+from tasks.compute import usable, use_threads
 from tasks.compute.cluster import resources
 from tasks.compute.pool import pool_session
 from tasks.compute.shares import Needs, PoolResources
 from tasks.dataset import FRAMES_TABLE, Recipe, StoredVideo, WrittenShard
 from tasks.dataset.clips import ClipFacts, ClipObserver
-from tasks.dataset.flow_codec import decode_flow, encode_flow
 from tasks.dataset.writer import FrameRow, Outbox, VideoLabel, remove_abandoned, require_length, write_video
-from tasks.errors import FootageError, InputError, Rejection, StorageError, TransientStorageError
+from tasks.errors import FootageError, Rejection, StorageError, TransientStorageError
 from tasks.footage import (
     DecodeOptions,
     FootageKind,
@@ -42,9 +35,11 @@ from tasks.footage import (
     split_into_shots,
     stamp_of,
 )
+from tasks.ingest._excerpts import Excerpts, excerpt_budget, find_excerpts, is_short
 from tasks.ingest._plan import IngestPlan, PlannedVideo
 from tasks.ingest._recipes import recipe_for
 from tasks.ingest._reuse import StaleRowsError, StoredFlows, copied_gaps, copied_rows, find_stored
+from tasks.ingest._rows import frame_rows
 from tasks.ingest_options import ShotDetection
 from tasks.limits import DecodeLimits
 from tasks.settings import Settings
@@ -53,10 +48,8 @@ from tasks.weights.optical_flow import build_estimator, uses_device
 
 _logger = logging.getLogger(__name__)
 
-FLOWS_AHEAD = 2
-"""Optical flow is estimated this many frames ahead of encoding, so that the two overlap."""
-
 _MEMORY = 1.3e9  # bytes per actor, enough for an hour of 1080p video
+_GPU_FRACTION = 0.25  # with flow on keyframes, an actor mostly decodes video and encodes JPEG
 
 # Rough CPU times; only their ratios matter, so they also hold on a slower or busier machine.
 _SECONDS_PER_PIXEL, _FLOW_SECONDS_PER_PIXEL, _RAY_START_SECONDS = 5e-8, 1.5e-7, 20.0
@@ -99,14 +92,15 @@ def ingest_pool(
             num_threads=share.num_threads,
             limits=settings.decode,
         )
-        yield job, share
+        yield job, replace(share, purpose=f"the ingest into {location(dataset_uri).uri}")
 
 
 @dataclass(frozen=True, kw_only=True)
 class WorkDone:
     """The shards of one video and the statistics of its clips, or a rejection.
 
-    ``num_clamped`` counts the optical flow components that exceeded the range of the storage format.
+    ``num_clamped`` counts the optical flow components that exceeded the range of the storage format. With ``excerpts``
+    nothing is written yet: the driver first tests whether the dataset has a copy of the recording.
     """
 
     shards: tuple[WrittenShard, ...]
@@ -115,11 +109,13 @@ class WorkDone:
     clips: tuple[ClipFacts, ...] = ()
     num_clamped: int = 0
     notice: str | None = None
+    excerpts: Excerpts | None = None
 
 
 def needs_of(recipes: Iterable[Recipe]) -> Needs:
-    """Return the resources that one actor needs for these recipes; a flow network takes a whole GPU."""
-    return Needs(memory=_MEMORY, gpu=any(recipe.gaps and uses_device(recipe.flow_estimator) for recipe in recipes))
+    """Return the resources that one actor needs for these recipes. Only dense flow by a network fills a GPU."""
+    with_network = [recipe for recipe in recipes if recipe.gaps and uses_device(recipe.flow_estimator)]
+    return Needs(memory=_MEMORY, gpu=max((1 if it.is_dense else _GPU_FRACTION for it in with_network), default=0))
 
 
 def is_small_job(videos: Iterable[tuple[Recipe, float]], settings: Settings) -> bool:
@@ -146,9 +142,10 @@ class IngestWorker:
         remove_abandoned(job.dataset_uri)
         self._estimator = estimator_of(job)
         self._frames = location(job.dataset_uri) / FRAMES_TABLE
+        self._header = lru_cache(1)(lambda wanted: probe(wanted.item, job.limits))
 
     def run(self, video: PlannedVideo) -> WorkDone:
-        """Write the shards of one video. Faulty footage becomes a rejection; other errors are raised.
+        """Write the shards of a video, or scan a long one. Faulty footage becomes a rejection; other errors are raised.
 
         Raises TransientStorageError if the dataset is temporarily not writable.
         """
@@ -170,6 +167,8 @@ class IngestWorker:
 
     def _write(self, video: PlannedVideo, stored: StoredVideo | None) -> WorkDone:
         """Write each shot as a separate clip. The minimum length applies to the whole video, not to a shot."""
+        if excerpts := self.scan(video, stored):
+            return WorkDone(shards=(), rejection=None, seconds=0, excerpts=excerpts)
         shards: list[WrittenShard] = []
         observers: list[ClipObserver] = []
         with Outbox() as outbox:
@@ -179,22 +178,33 @@ class IngestWorker:
             require_length(sum(shard.num_rows for shard in shards))
             if observers:  # otherwise all rows were copied and the footage was not read
                 _require_unchanged(video)
-            notice = self._frame_rate_notice(video) if observers else None
+            notice = self._notice(video) if observers else None
             outbox.flush()
         return WorkDone(
             shards=tuple(shards),
-            clips=tuple(observer.facts() for observer in observers),
+            clips=tuple(_with_fingerprint(observer.facts(), video) for observer in observers),
             rejection=None,
             seconds=0,
             num_clamped=sum(observer.num_clamped for observer in observers),
             notice=notice,
         )
 
-    def _frame_rate_notice(self, video: PlannedVideo) -> str | None:
-        item, limits = video.wanted.item, self._job.limits
-        notice = limits.frame_rate_notice()
-        is_assumed = notice and item.kind == "video" and probe(item, limits).is_rate_assumed
-        return f"{notice}, and ingest it into a new dataset" if is_assumed else None
+    def scan(self, video: PlannedVideo, stored: StoredVideo | None) -> Excerpts | None:
+        """Return the excerpts of a video; None if it has them already, is kept whole, or its rows are copied."""
+        recipe = recipe_for(video.source, self._job.recipe)
+        budget = excerpt_budget(video.item, recipe)
+        if not budget or video.excerpts or (stored and stored.recipe == recipe):
+            return None
+        if is_short(self._header(video.wanted).duration_seconds):
+            return None
+        return find_excerpts(video.item, budget, self._job.limits)
+
+    def _notice(self, video: PlannedVideo) -> str | None:
+        if video.item.kind != "video":
+            return None
+        header = self._header(video.wanted)
+        rate = self._job.limits.frame_rate_notice() if header.is_rate_assumed else None
+        return "; ".join(filter(None, (rate and f"{rate}, and ingest it into a new dataset", header.stream_notice)))
 
     def clips(self, video: PlannedVideo, stored: StoredVideo | None = None) -> Iterator[Clip]:
         """Yield each shot with its rows, which the caller must consume before advancing to the next shot.
@@ -215,61 +225,22 @@ class IngestWorker:
             yield observer.label, frame_rows(self._estimator, frames, recipe, stored=flows, observer=observer), observer
             num_frames += observer.num_frames
 
-    def _shots(self, video: PlannedVideo) -> Iterable[Iterator[Frame]]:
-        recipe, item = self._job.recipe, video.wanted.item
-        frames = iterate_frames(item, DecodeOptions(fps=recipe.fps, max_side=recipe.max_side), self._job.limits)
-        return split_into_shots(frames) if splits_shots(recipe.shots, item.kind) else (frames,)
+    def _shots(self, video: PlannedVideo) -> Iterator[Iterator[Frame]]:
+        recipe = self._job.recipe
+        options = DecodeOptions(
+            fps=recipe.fps,
+            max_side=recipe.max_side,
+            spans=video.excerpts.spans if video.excerpts else (),
+            pixel_aspect=self._header(video.wanted).stretch if video.item.kind == "video" else 1.0,
+        )
+        frames = iterate_frames(video.item, options, self._job.limits)
+        starts = [start for start, _ in options.spans]
+        for _, excerpt in groupby(frames, lambda frame: bisect_right(starts, frame.time_seconds)):
+            yield from split_into_shots(excerpt) if splits_shots(recipe.shots, video.item.kind) else (excerpt,)  # noqa: B031
 
 
-def frame_rows(
-    estimator: OpticalFlowEstimator | None,
-    frames: Iterator[Frame],
-    recipe: Recipe,
-    *,
-    stored: StoredFlows | None = None,
-    observer: ClipObserver | None = None,
-) -> Iterator[FrameRow]:
-    """Yield the encoded rows of ``frames``, in order.
-
-    Optical flow is estimated in a thread, ``FLOWS_AHEAD`` frames ahead of encoding. Memory holds as many frames as the
-    longest gap.
-
-    The gaps that ``stored`` provides are copied instead of estimated. ``observer`` receives every frame.
-    """
-    waiting: deque[Frame] = deque()
-    gaps = tuple(gap for gap in recipe.gaps if stored is None or gap not in stored.gaps)
-
-    def images() -> Iterator[Tensor]:
-        for frame in frames:
-            waiting.append(frame)
-            # Copies only when necessary: torch accepts neither negative strides nor read-only arrays.
-            yield torch.from_numpy(np.require(frame.image, requirements=["C", "W"])).permute(2, 0, 1)
-
-    sparse_flows = partial(keyframe_flows, stride=recipe.flow_stride, max_side=recipe.flow_max_side)
-    estimate = clip_flows if recipe.is_dense else sparse_flows
-    estimated = estimate(estimator, images(), gaps) if estimator and gaps else ({} for _ in images())
-    with prefetched(_with_rejections(estimated), FLOWS_AHEAD) as ahead:
-        for tensors in ahead:
-            frame = waiting.popleft()
-            size = frame.image.shape[0], frame.image.shape[1]
-            flows = {gap: None if flow is None else flow.numpy() for gap, flow in tensors.items()}
-            encoded = {gap: None if flow is None else encode_flow(flow, size) for gap, flow in flows.items()}
-            row = _row(frame, recipe, encoded | (stored.of(frame) if stored else {}))
-            if observer is not None:
-                copied = None if observer.gap in flows else row.flows.get(observer.gap)
-                flow = decode_flow(copied) if copied else flows.get(observer.gap)
-                observer.see(row, frame.image, flow, is_damaged=frame.is_damaged)
-            yield row
-    if stored is not None:
-        stored.require_end()
-
-
-def _with_rejections(flows: Iterator[dict[int, Tensor | None]]) -> Iterator[dict[int, Tensor | None]]:
-    """Yield ``flows``; an InputError of the estimator means that the frames are too small, so reject the footage."""
-    try:
-        yield from flows
-    except InputError as error:
-        raise FootageError("too_small", str(error)) from error
+def _with_fingerprint(facts: ClipFacts, video: PlannedVideo) -> ClipFacts:
+    return replace(facts, fingerprint=video.excerpts.fingerprint) if video.excerpts else facts
 
 
 def estimator_of(job: IngestJob) -> OpticalFlowEstimator | None:
@@ -321,25 +292,3 @@ def _root_cause(video: PlannedVideo, error: FootageError) -> FootageError:
     except FootageError as change:
         return change if change.reason == "changed" else error
     return error
-
-
-def _row(frame: Frame, recipe: Recipe, flows: dict[int, bytes | None]) -> FrameRow:
-    """Encode a frame; if its source file is a JPEG of exactly these pixels, store that file unchanged."""
-    height, width = frame.image.shape[:2]
-    quality = [cv2.IMWRITE_JPEG_QUALITY, recipe.jpeg_quality]
-    mask = frame.annotation
-    return FrameRow(
-        time_seconds=frame.time_seconds,
-        width=width,
-        height=height,
-        jpeg=frame.jpeg or _encode(".jpg", cv2.cvtColor(frame.image, cv2.COLOR_RGB2BGR), quality),
-        annotation=None if mask is None else _encode(".png", mask.astype(np.uint8) * 255, []),
-        flows=flows,
-    )
-
-
-def _encode(extension: str, image: NDArray[np.uint8], options: list[int]) -> bytes:
-    is_encoded, data = cv2.imencode(extension, image, options)
-    if not is_encoded:
-        raise FootageError("internal", f"OpenCV could not encode a {image.shape} frame as {extension}")
-    return bytes(data)

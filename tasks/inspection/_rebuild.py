@@ -9,21 +9,22 @@ from __future__ import annotations
 
 import time
 from collections.abc import Iterator
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 from itertools import dropwhile, islice, zip_longest
 
 import cv2
 import numpy as np
 from numpy.typing import NDArray
 
+from model.masks import scaled_size
 from model.optical_flow import OpticalFlowEstimator
 from tasks.compute import use_threads
 from tasks.dataset import FRAMES_TABLE, Recipe, StoredVideo, flow_column
 from tasks.dataset.flow_codec import STEPS_PER_PIXEL, decode_flow
-from tasks.dataset.rows import StoredRow, read_rows
+from tasks.dataset.rows import StoredRow, read_rows, time_range
 from tasks.dataset.writer import FrameRow
 from tasks.errors import DatasetError, FootageError
-from tasks.footage import DecodeOptions, FootageItem, Frame, check_source, iterate_frames
+from tasks.footage import DecodeOptions, FootageItem, Frame, check_source, iterate_frames, probe
 from tasks.ingest import IngestJob, estimator_of, frame_rows
 from tasks.inspection._shards import Problem, ProblemKind
 from tasks.limits import DecodeLimits
@@ -112,7 +113,8 @@ class RebuildWorker:
     def _rows(self, wanted: VideoToRebuild, item: FootageItem) -> Iterator[tuple[StoredRow | None, FrameRow | None]]:
         """Yield pairs of a stored and a rebuilt row; None where one side has no such row."""
         video, recipe = wanted.video, wanted.video.recipe
-        frames = iterate_frames(item, DecodeOptions(fps=recipe.fps, max_side=recipe.max_side), self._job.limits)
+        options = self._options(video, item)
+        frames = iterate_frames(item, options, self._job.limits)
         columns = (*_COLUMNS, *(flow_column(gap) for gap in recipe.gaps))
         folder, estimator = location(self._job.dataset_uri) / FRAMES_TABLE, self._estimator(recipe)
         # Split at the stored shot boundaries: the release that ingested the video may have detected other cuts.
@@ -124,6 +126,18 @@ class RebuildWorker:
             yield from zip_longest(read_rows(folder, clip, columns), rebuilt)
         if video.clips[-1].shot + 1 not in wanted.left_out:
             yield from ((None, row) for row in frame_rows(estimator, frames, recipe))
+
+    def _options(self, video: StoredVideo, item: FootageItem) -> DecodeOptions:
+        """Return how the ingest decoded a video. Earlier releases did not make its pixels square."""
+        options = DecodeOptions(fps=video.recipe.fps, max_side=video.recipe.max_side)
+        if item.kind != "video":
+            return options
+        header = probe(item, self._job.limits)
+        if scaled_size(header.height, header.width, options.max_side) != (video.height, video.width):
+            options = replace(options, pixel_aspect=header.stretch)
+        folder = location(self._job.dataset_uri) / FRAMES_TABLE
+        times = (time_range(folder, clip) for clip in video.clips if video.recipe.excerpt_budget)
+        return replace(options, spans=tuple((first, last + _SAME_TIME_SECONDS) for first, last in times))
 
     def _estimator(self, recipe: Recipe) -> OpticalFlowEstimator | None:
         key, job = f"{recipe.flow_estimator} {recipe.flow_weights_sha256}", self._job

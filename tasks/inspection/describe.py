@@ -99,6 +99,7 @@ def _recipe_rows(clips: Sequence[StoredClip]) -> tuple[Row, ...]:
             "weights": (recipes[name].flow_weights_sha256 or "")[:12],
             "gaps": ",".join(map(str, recipes[name].gaps)),
             "flow stride": recipes[name].flow_stride,
+            "s per hour": recipes[name].excerpt_budget or "all",
             "fps": recipes[name].fps or "all",
             "max side": recipes[name].max_side or "unlimited",
             "JPEG": recipes[name].jpeg_quality,

@@ -15,10 +15,11 @@ from model.masks import Image
 from tasks.dataset import DatasetSnapshot, StoredClip, flow_column, flow_frames
 from tasks.dataset.flow_codec import decode_flow
 from tasks.dataset.masks import read_objects, with_masks
-from tasks.dataset.rows import read_rows
+from tasks.dataset.rows import read_rows, time_range
 from tasks.errors import DatasetError
 from tasks.inspection._visit import Progress, no_progress, visit
 from tasks.storage import Location
+from tasks.text import clock_time
 from tasks.visualisation.pages import data_uri, render
 from tasks.visualisation.pictures import contact_sheet, flow_picture, flow_wheel, jpeg_bytes, objects_overlay, overlay
 
@@ -36,6 +37,7 @@ class ClipPreview:
 
     Attributes:
         seconds: Time from the first frame shown to the last.
+        place: Where in its video the clip begins and ends.
         scale_px: Flow magnitude that is drawn at full saturation.
         picture: Data URI of a contact sheet with rows of frames, flow over ``gap``, annotations and predicted masks.
         problem: Why there is no picture.
@@ -43,6 +45,7 @@ class ClipPreview:
 
     clip: StoredClip
     seconds: float = 0.0
+    place: str = ""
     gap: int | None = None
     scale_px: float = 0.0
     picture: str | None = None
@@ -89,6 +92,7 @@ def _preview(snapshot: DatasetSnapshot, clip: StoredClip) -> ClipPreview:
     chosen = spread_frames(clip.num_frames, gap, stride=clip.recipe.flow_stride)
     try:
         rows = list(read_rows(snapshot.frames, clip, ("jpeg", "annotation", "time_seconds", *columns), frames=chosen))
+        place = " to ".join(map(clock_time, time_range(snapshot.frames, clip)))
         found = list(read_objects(snapshot, clip, frames=chosen))
         pictures = [_decoded(row["jpeg"], cv2.IMREAD_COLOR_RGB) for row in rows]
         masks = [row["annotation"] and _decoded(row["annotation"], cv2.IMREAD_GRAYSCALE) for row in rows]
@@ -105,6 +109,7 @@ def _preview(snapshot: DatasetSnapshot, clip: StoredClip) -> ClipPreview:
     return ClipPreview(
         clip=clip,
         seconds=rows[-1]["time_seconds"] - rows[0]["time_seconds"],
+        place=place,
         gap=gap or None,
         scale_px=scale,
         picture=data_uri(jpeg_bytes(contact_sheet(sheet, height=TILE_HEIGHT))),

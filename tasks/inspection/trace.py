@@ -29,7 +29,7 @@ from tasks.registry import ARTIFACT_NAME, Provenance, is_model, read_description
 from tasks.segmentation.provenance import PROVENANCE_FILE, MaskProvenance, parse_provenance, read_chunk
 from tasks.settings import Settings
 from tasks.storage import Location, location
-from tasks.text import plural
+from tasks.text import clock_time, plural
 from tasks.weights import model_location
 
 LinkKind = Literal["mask", "frame", "footage", "model", "run", "dataset", "shard", "video", "source"]
@@ -164,6 +164,7 @@ def _trace_frame(snapshot: DatasetSnapshot, clip: StoredClip, frame: int) -> Tra
         facts |= next(iter(read_rows(snapshot.frames, clip, ("time_seconds",), frames=(frame,))))
     except GwmError as error:
         problem = str(error)
+    place = {"at": clock_time(facts["time_seconds"])} if "time_seconds" in facts else {}
     rows = {"row": frame - shard.first_frame, "rows": shard.num_rows, "bytes": shard.num_bytes}
     recipe = clip.recipe.model_dump(mode="json", exclude_none=True)
     links = (
@@ -171,7 +172,7 @@ def _trace_frame(snapshot: DatasetSnapshot, clip: StoredClip, frame: int) -> Tra
         Link(kind="dataset", name=str(snapshot.pin), facts=_totals(snapshot)),
         Link(kind="shard", name=(snapshot.frames / shard.path).uri, facts=rows, problem=problem),
         Link(kind="video", name=clip.video_id, facts={"shot": clip.shot, "recipe": clip.recipe_hash, **recipe}),
-        _footage_link("source", clip.source, clip.video_id, {}),
+        _footage_link("source", clip.source, clip.video_id, place),
     )
     return Trace(target=links[0].name, links=links)
 

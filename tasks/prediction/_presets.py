@@ -148,8 +148,8 @@ def build_predictor(
     if config.pipeline.uses_objectness:
         if isinstance(head := method, Things):
             method, objectness = load_motion_model(device).method, lambda: head
-        else:  # loading takes seconds, which overlap with the motion segmentation
-            objectness = ThreadPoolExecutor(1, "objectness").submit(load_things_model, device).result
+        else:
+            objectness = _preloaded_objectness(device)
     networks = Networks(
         segmenter=method,
         flow_estimator=estimator if config.pipeline.uses_flow else None,
@@ -167,6 +167,12 @@ def build_predictor(
         device=torch.device(device),
     )
     return VideoPredictor(config, networks)
+
+
+def _preloaded_objectness(device: str) -> Callable[[], Things]:
+    """Start loading the bundled head, which overlaps with the motion segmentation. A failed load is tried again."""
+    loading = ThreadPoolExecutor(1, "objectness").submit(load_things_model, device)
+    return cache(lambda: load_things_model(device) if loading.exception() else loading.result())
 
 
 def _bundled_cue(objectness: Callable[[], Things], device: str) -> Method | None:

@@ -56,6 +56,9 @@ def map_items(
     device: str | None = None,
     reads: Mapping[str, Iterable[str]] | None = None,
     writes: Mapping[str, str] | None = None,
+    is_wanted: Callable[[Item], bool] = lambda item: True,
+    purpose: str = "segmentation",
+    is_background: bool = False,
 ) -> int:
     """Call ``work`` for every item, and return the number of processes that did so.
 
@@ -65,7 +68,8 @@ def map_items(
         limit: the most workers to start. With 0, or if a local Ray does not start, this process does the work. None
             decides by ``should_parallelise``.
         device: for work in this process; None follows the settings.
-        reads, writes: the places that the workers must see, as in ``run_pool``.
+        reads, writes, is_wanted: as in ``run_pool``.
+        purpose, is_background: as in ``PoolResources``.
     """
     if limit is None:
         limit = len(items) if should_parallelise(spec, len(items), settings) else 0
@@ -76,11 +80,21 @@ def map_items(
             def take(result: PoolResult[Item]) -> None:
                 on_result(result.item, _outcome(result))
 
+            shares = replace(shares, purpose=purpose, is_background=is_background)
             arguments = (spec.for_workers(), work, shares)
-            run_pool(_Worker, arguments, items, resources=shares, on_result=take, reads=reads, writes=writes)
+            run_pool(
+                _Worker,
+                arguments,
+                items,
+                resources=shares,
+                on_result=take,
+                reads=reads,
+                writes=writes,
+                is_wanted=is_wanted,
+            )
             return shares.num_actors
     loaded = None
-    for item in items:
+    for item in filter(is_wanted, items):
         loaded = loaded or spec.load(device or select_device(settings))
         try:
             outcome: Value | BaseException = work(loaded, item)
@@ -106,6 +120,7 @@ def map_in_order(
         if shares is None:
             yield None
             return
+        shares = replace(shares, purpose="segmentation", is_background=True)
         with closing(run_in_order(_Worker, (spec.for_workers(), work, shares), resources=shares, reads=reads)) as found:
             yield map(_outcome, found)
 

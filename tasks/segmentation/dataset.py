@@ -1,20 +1,19 @@
 """Segments the clips of a dataset and stores the results in its masks table.
 
 The input is the stored frames, not the original footage: they are always available, and the masks then match them pixel
-for pixel. Each worker writes the mask files of its clips, and the driver commits the finished ones every 30 seconds, so
-a killed run loses little more than the clips in progress.
+for pixel. Each worker writes the mask files of its clips, and the driver commits the finished ones in batches, so
+a killed run loses little more than the clips in progress. On a cluster, the workers yield to other jobs.
 """
 
 from __future__ import annotations
 
-import time
-from collections.abc import Callable, Iterable, Sequence
+from collections.abc import Callable, Iterable, Mapping, Sequence
 from contextlib import closing
 from dataclasses import dataclass, field, replace
 from functools import partial
 
 from model.video import FramePrediction, presets
-from tasks.dataset import DatasetPin, DatasetSnapshot, StoredClip, open_dataset
+from tasks.dataset import ClipKey, DatasetPin, DatasetSnapshot, StoredClip, open_dataset
 from tasks.dataset.frames import FrameReader
 from tasks.dataset.masks import (
     ClipMasks,
@@ -32,6 +31,7 @@ from tasks.errors import DatasetError, GwmError, WeightsError
 from tasks.experiment import TeacherConfig
 from tasks.prediction import LoadedPredictor, PredictorSpec, map_items, predict_clip, stored_clip, storing_pseudo_labels
 from tasks.release import RELEASE
+from tasks.segmentation.mask_commits import MaskCommitter
 from tasks.segmentation.runs import Findings
 from tasks.settings import Settings
 from tasks.storage import is_transient, prove_writable, with_retries
@@ -177,15 +177,10 @@ def mask_clip(
     return masks, findings.warning(loaded.predictor.config.track_filter)
 
 
-def _mask_missing_clip(
+def _mask_and_label(
     dataset: DatasetPin, method: MaskMethod, labelled: Sequence[Window], loaded: LoadedPredictor, clip: StoredClip
-) -> tuple[WrittenMasks, str | None] | None:
-    """Like ``mask_clip``, but return None if a concurrent training has stored the masks with its pseudo-labels."""
-    windows = [window for window in labelled if window.clip.key == clip.key]
-    is_labelled = any(label_file(window, teacher_key(loaded.spec.preset.name)).exists() for window in windows)
-    if is_labelled and not plan_masks([clip], complete_masks(dataset.uri, [clip]), method):
-        return None
-    return mask_clip(dataset, method, loaded, clip, windows)
+) -> tuple[WrittenMasks, str | None]:
+    return mask_clip(dataset, method, loaded, clip, [window for window in labelled if window.clip.key == clip.key])
 
 
 @dataclass(kw_only=True)
@@ -199,49 +194,64 @@ class _Work:
     settings: Settings
     redo: bool
     on_clip: OnClip
-    _finished: list[WrittenMasks] = field(default_factory=list)
-    _published_at: float = field(default_factory=time.monotonic)
+    _commits: MaskCommitter = field(init=False)
+    _left: dict[ClipKey, StoredClip] = field(default_factory=dict)
+    _transient: BaseException | None = None
+
+    def __post_init__(self) -> None:
+        self._commits = MaskCommitter(self.dataset.uri, PUBLISH_SECONDS)
 
     def do_rest(self) -> None:
         """Segment all remaining clips. A transient error of one clip is raised after the others have finished."""
-        self._publish()
-        uri, found = self.dataset.uri, self.found
-        whole = complete_masks(uri, self.clips)  # the user may have deleted a damaged file
-        planned = plan_masks(self.clips, whole, found.method, redo=self.redo)
-        left = [clip for clip in planned if clip.clip not in found.failed]
-        total = found.num_made + len(found.failed) + len(left)
-        transient: list[BaseException] = []
+        self._commits.flush()
+        self._transient = None
+        self._plan([clip for clip in self.clips if clip.clip not in self.found.failed])
+        if not self._left:
+            return
+        uri = self.dataset.uri
+        prove_writable(mask_folder(uri))  # fail now, not after an hour of work
+        windows = _teacher_windows(self.spec, self.dataset)
+        whole = {window.clip.key: window for window in windows if len(window.frames) == window.clip.num_frames}
+        map_items(
+            self.spec,
+            list(self._left.values()),
+            partial(_mask_and_label, self.dataset, self.found.method, windows),
+            self._take,
+            self.settings,
+            writes={"the dataset": uri},
+            is_wanted=partial(self._lacks_masks, whole),
+            purpose=f"segment-dataset of {uri}",
+            is_background=True,
+        )
+        self._commits.flush()
+        if self._transient:
+            raise self._transient
 
-        def take(clip: StoredClip, outcome: tuple[WrittenMasks, str | None] | BaseException | None) -> None:
-            nonlocal total
-            if outcome is None:
-                total -= 1
-            elif not isinstance(outcome, BaseException):
-                self._finish(clip, *outcome)
-            elif is_transient(outcome):
-                transient[:] = transient or [outcome]
-                return
-            else:
-                found.failed[clip.clip] = str(outcome) if isinstance(outcome, GwmError) else repr(outcome)
-            self.on_clip(clip, found.num_made + len(found.failed), total)
+    def _plan(self, clips: Sequence[StoredClip]) -> None:
+        present = complete_masks(self.dataset.uri, clips)  # the user may have deleted a damaged file
+        self._left = {clip.key: clip for clip in plan_masks(clips, present, self.found.method, redo=self.redo)}
 
-        if left:
-            prove_writable(mask_folder(uri))  # fail now, not after an hour of work
-            work = partial(_mask_missing_clip, self.dataset, found.method, _teacher_windows(self.spec, self.dataset))
-            map_items(self.spec, left, work, take, self.settings, writes={"the dataset": uri})
-        self._publish()
-        if transient:
-            raise transient[0]
+    def _lacks_masks(self, windows: Mapping[ClipKey, Window], clip: StoredClip) -> bool:
+        """Return False if a concurrent training has stored the masks, as it does for a clip that is one window."""
+        window = windows.get(clip.key)
+        if window and clip.key in self._left and label_file(window, teacher_key(self.spec.preset.name)).exists():
+            self._plan(list(self._left.values()))
+        return clip.key in self._left
 
-    def _finish(self, clip: StoredClip, masks: WrittenMasks, warning: str | None) -> None:
-        if warning:
-            self.found.warnings[clip.clip] = warning
-        self._finished.append(masks)
-        self.found.num_made += 1
-        self.found.num_frames += masks.num_frames
-        if time.monotonic() - self._published_at > PUBLISH_SECONDS:
-            self._publish()
-
-    def _publish(self) -> None:
-        with_retries(lambda: publish_masks(self.dataset.uri, self._finished))
-        self._finished, self._published_at = [], time.monotonic()
+    def _take(self, clip: StoredClip, outcome: tuple[WrittenMasks, str | None] | BaseException) -> None:
+        found = self.found
+        if not isinstance(outcome, BaseException):
+            masks, warning = outcome
+            if warning:
+                found.warnings[clip.clip] = warning
+            found.num_made += 1
+            found.num_frames += masks.num_frames
+            self._commits.add(masks)
+        elif is_transient(outcome):
+            self._transient = self._transient or outcome
+            return
+        else:
+            found.failed[clip.clip] = str(outcome) if isinstance(outcome, GwmError) else repr(outcome)
+        self._left.pop(clip.key, None)
+        num_done = found.num_made + len(found.failed)
+        self.on_clip(clip, num_done, num_done + len(self._left))

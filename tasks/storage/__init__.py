@@ -9,7 +9,7 @@ from tasks.storage._filesystems import fsspec_view, storage_options
 from tasks.storage._hashing import hash_bytes, hash_file, read_digest
 from tasks.storage._links import TEMPORARY_SUFFIX, commit_lock
 from tasks.storage._location import PART_BYTES, Location, location
-from tasks.storage._retries import is_folder_missing, is_transient, with_retries
+from tasks.storage._retries import is_folder_missing, is_transient, keep_transience, with_retries
 
 __all__ = [
     "PART_BYTES",
@@ -23,6 +23,7 @@ __all__ = [
     "hash_file",
     "is_folder_missing",
     "is_transient",
+    "keep_transience",
     "location",
     "partial_of",
     "prove_writable",

@@ -15,11 +15,12 @@ import errno
 import logging
 import os
 import time
-from collections.abc import Callable
+from collections.abc import Callable, Iterator
+from contextlib import contextmanager
 from pathlib import Path
 from typing import TypeVar
 
-from tasks.errors import FootageError, TransientStorageError
+from tasks.errors import DeviceError, FootageError, TransientStorageError
 
 Result = TypeVar("Result")
 
@@ -27,6 +28,8 @@ PAUSES_SECONDS: tuple[float, ...] = (5.0, 30.0, 120.0)
 """A restarting server or a reconnected disk is usually back within these few minutes."""
 
 _logger = logging.getLogger(__name__)
+
+_MARK = "has_transient_cause"
 
 _CLIENTS = frozenset({"botocore", "aiobotocore", "aiohttp", "azure", "gcsfs", "google", "http", "requests", "urllib3"})
 """Packages whose exceptions indicate a problem with a server."""
@@ -84,7 +87,7 @@ def is_transient(error: BaseException) -> bool:
     """Return whether an error is transient: a retry may succeed without any change to the file or the settings."""
     if isinstance(error, FootageError):
         return error.reason == "unavailable"
-    if isinstance(error, EOFError | MemoryError | TransientStorageError):
+    if isinstance(error, EOFError | MemoryError | TransientStorageError | DeviceError) or _MARK in vars(error):
         return True
     if (code := error_code(error)) is not None:
         return code not in _PERMANENT_CODES
@@ -97,6 +100,17 @@ def is_transient(error: BaseException) -> bool:
     if type(error).__module__.partition(".")[0] in _CLIENTS:
         return type(error).__name__ not in _PERMANENT_NAMES
     return error.__cause__ is not None and is_transient(error.__cause__)
+
+
+@contextmanager
+def keep_transience() -> Iterator[None]:
+    """Mark a transient error of the block, so that it stays transient in another process; pickling drops its cause."""
+    try:
+        yield
+    except Exception as error:
+        if is_transient(error):
+            setattr(error, _MARK, True)
+        raise
 
 
 def error_code(error: BaseException | None) -> str | None:

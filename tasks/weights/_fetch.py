@@ -8,6 +8,7 @@
 
 Downloads are cached in ``Settings.weights_path``. A file placed there by hand, under the name that ``gwm weights``
 shows, counts as downloaded. Weights from the Hugging Face hub are also read from the Hugging Face cache (``HF_HOME``).
+The workers of a cluster download nothing: they copy what they lack from the driver's machine.
 """
 
 from __future__ import annotations
@@ -19,10 +20,11 @@ from pathlib import Path, PurePosixPath
 from urllib.parse import unquote, urlsplit
 
 from model.weights import saved_source, sha256_of
+from tasks.compute.driver import is_cluster_worker, on_driver
 from tasks.credentials import conceal
 from tasks.errors import WeightsError
 from tasks.settings import Settings
-from tasks.storage import OnBytes, download, require_weights_bytes
+from tasks.storage import OnBytes, download, publish, require_weights_bytes
 from tasks.weights._catalogue import NAMED_WEIGHTS, names_for, web_address
 
 IMPORTED_NAME = re.compile(r"[A-Za-z0-9][A-Za-z0-9._-]*")
@@ -79,8 +81,20 @@ def fetch_weights(
         path = _find_file(reference, networks, cache)
         return LocalWeights(path=path, sha256=_check(path, wanted, None))
     path = _existing_copy(path, url, wanted or published)
+    if is_cluster_worker():
+        _copy_from_driver(reference, wanted, path)
     digest = _check(path, wanted, published) if _is_file(path) else _download(url, path, wanted, published, on_bytes)
     return LocalWeights(path=path, sha256=digest, network=None if entry is None else entry.network)
+
+
+def _copy_from_driver(reference: str, sha256: str | None, path: Path) -> None:
+    """Write the driver's weights to ``path`` unless it exists."""
+    if not _is_file(path):
+        publish(path, on_driver(_read_weights, reference, sha256))
+
+
+def _read_weights(reference: str, sha256: str | None) -> bytes:
+    return fetch_weights(reference, sha256).path.read_bytes()
 
 
 def cached_file(name: str, cache: Path | None = None) -> Path:
@@ -139,6 +153,10 @@ def _find_file(reference: str, networks: tuple[str, ...], cache: Path) -> Path:
     path = Path(unquote(urlsplit(reference).path) if reference.startswith("file:") else reference)
     if reference.startswith("~/"):
         path = path.expanduser()
+    if not _is_file(path) and is_cluster_worker():
+        original = on_driver(fetch_weights, reference)
+        path = cache / f"{original.sha256[:16]}-{original.path.name}"
+        _copy_from_driver(reference, original.sha256, path)
     if not _is_file(path):
         purpose = f" for {' or '.join(networks)}" if networks else ""
         raise WeightsError(

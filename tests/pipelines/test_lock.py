@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+from concurrent.futures import ThreadPoolExecutor
+from contextvars import copy_context
 from pathlib import Path
 
 import pytest
@@ -37,3 +39,24 @@ def test_without_a_server_nothing_is_locked(tmp_path: Path) -> None:
         dataset_lock(str(tmp_path)),
     ):
         pass
+
+
+@pytest.mark.minutes
+@pytest.mark.usefixtures("prefect_server")
+def test_a_live_holder_is_waited_for_and_a_silent_one_is_not(tmp_path, monkeypatch, caplog) -> None:
+    monkeypatch.setattr("pipelines.runtime._lock.HEARTBEAT_SECONDS", 0.2)
+    monkeypatch.setattr("pipelines.runtime._lock.WAIT_SECONDS", 4.0)
+
+    def write() -> None:
+        with dataset_lock(str(tmp_path)):
+            pass
+
+    with ThreadPoolExecutor() as threads, dataset_lock(str(tmp_path)):
+        second = threads.submit(copy_context().run, write)
+        with pytest.raises(TimeoutError):
+            second.result(timeout=10)
+    assert "waiting for the flow run" in caplog.text
+    assert "continuing without" not in caplog.text
+    with concurrency(locked(tmp_path)[0][0]):
+        write()
+    assert "no heartbeat" in caplog.text

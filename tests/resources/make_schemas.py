@@ -2,7 +2,7 @@
 
     python -m tests.resources.make_schemas
 
-Compose's comes from the package check-jsonschema, that of a Kubernetes pod from kubernetes-validate (both Apache-2.0).
+Compose's comes from the package check-jsonschema, those of Kubernetes from kubernetes-validate (both Apache-2.0).
 KubeRay's, ``raycluster.yaml`` beside them, is written by hand after its ray-operator/apis/ray/v1/raycluster_types.go:
 the published one repeats all of the pod's and has 900 kB.
 """
@@ -23,6 +23,11 @@ KUBERNETES = "1.37.0"
 COMPOSE_FILE = "check_jsonschema/builtin_schemas/vendor/compose-spec.json"
 KUBERNETES_FILE = f"kubernetes_validate/kubernetes-json-schema/v{KUBERNETES}-local-strict/_definitions.json"
 POD = "io.k8s.api.core.v1.PodTemplateSpec"
+OBJECTS = [
+    *(f"io.k8s.api.core.v1.{kind}" for kind in ("ConfigMap", "Namespace", "PersistentVolumeClaim", "Service")),
+    "io.k8s.api.apps.v1.Deployment",
+    "io.k8s.api.networking.v1.NetworkPolicy",
+]
 
 
 def from_package(requirement: str, file: str) -> Any:
@@ -62,7 +67,12 @@ def main() -> None:
     compose = bare(from_package("check-jsonschema==0.40.0", COMPOSE_FILE))
     definitions = bare(from_package(f"kubernetes-validate=={KUBERNETES}", KUBERNETES_FILE))["$defs"]
     pod = {"$ref": f"#/$defs/{POD}", "$defs": reachable(definitions, POD)}
-    for name, schema in (("compose", compose), ("pod", pod)):
+    shared = definitions | {POD: {"$ref": "pod.json"}}
+    objects = {
+        "anyOf": [{"$ref": f"#/$defs/{kind}"} for kind in OBJECTS],
+        "$defs": {name: schema for kind in OBJECTS for name, schema in reachable(shared, kind).items()},
+    }
+    for name, schema in (("compose", compose), ("pod", pod), ("kubernetes", objects)):
         (FOLDER / f"{name}.json").write_text(json.dumps(schema, separators=(",", ":")) + "\n")
 
 

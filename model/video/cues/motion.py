@@ -7,7 +7,7 @@ from __future__ import annotations
 
 from collections import deque
 from collections.abc import Iterator, Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from itertools import chain, repeat
 
 import torch
@@ -21,7 +21,16 @@ from model.threads import prefetched
 from model.types import Segmentation
 from model.video._batching import on_device
 from model.video._chunk import MAX_BURST_FRAMES, Networks, Observer, frames_in
-from model.video._flow import ChunkFlow, FlowByGap, FlowConfig, FrameBatch, batches_with_flow, flow_fails
+from model.video._flow import (
+    ChunkFlow,
+    FlowByGap,
+    FlowConfig,
+    FrameBatch,
+    batches_with_flow,
+    flow_fails,
+    flow_gap,
+    flow_over,
+)
 from model.video._masks import mask_area
 from model.video.camera import CameraMotion
 from model.video.cues.fusion import propagate_keyframes
@@ -85,7 +94,7 @@ class MotionSegmentation:
             config = flow_config.for_static_camera() if stretch.is_static else flow_config
             stride = config.stride(frame_rate) if len(own) > MAX_BURST_FRAMES else 1
             stride = 1 if stride > 1 and flow_fails(own, networks.flow_estimator, config) else stride
-            masks = self._masks(own, config, stride, flow, networks, observer)
+            masks = self._masks(own, config, stride, flow, networks, observer, gap=flow_gap(frame_rate))
             min_area = self.static_camera_area if stretch.is_static else self.moving_camera_area
             if stretch.is_static:
                 masks = self.remove_noise(masks, flow, window)
@@ -111,13 +120,17 @@ class MotionSegmentation:
         flow: ChunkFlow,
         networks: Networks,
         observer: Observer,
+        gap: int = 1,
     ) -> Float[Tensor, "t h w"]:
-        """Append the flow of the images to ``flow``, and return the network's masks."""
+        """Append the flow of the images to ``flow``, and return the network's masks for flow over ``gap`` frames."""
         masks, before = list[Tensor](), len(flow)
 
         def segment(batch: FrameBatch) -> tuple[FrameBatch, FrameBatch, Segmentation | None]:
             own = slice(-batch.start % stride, None, stride)
             part = FrameBatch(start=before + batch.start + own.start, images=batch.images[own], flows=batch.flows[own])
+            if gap > 1 and (estimator := networks.flow_estimator):
+                frames = range(batch.start, batch.start + len(batch.images))[own]
+                part = replace(part, flows=[flow_over(gap, images, frame, estimator, config) for frame in frames])
             return batch, part, self._segment_batch(part, networks) if part.images else None
 
         with prefetched(batches_with_flow(images, networks.flow_estimator, config, stride)) as batches:

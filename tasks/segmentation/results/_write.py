@@ -224,6 +224,8 @@ def write_drawn(
         counts=tuple(masks.counts),
         notices=video.audio_notices if video else (),
     )
+    if header and header.stream_notice:
+        summary = replace(summary, notices=(header.stream_notice, *summary.notices))
     return _with_assumed_rate(summary, decode.limits()) if header and header.is_rate_assumed else summary
 
 

@@ -93,7 +93,9 @@ def segment(
             uri = run.results.place.uri
             reads, writes = {"the footage": (task.source for task in left)}, {"the output folder": uri}
             work = partial(segment_task, uri, options)
-            map_items(loaded.spec, left, work, outcomes.report, settings, reads=reads, writes=writes)
+            map_items(
+                loaded.spec, left, work, outcomes.report, settings, reads=reads, writes=writes, is_background=True
+            )
         else:
             for task in left:
                 outcomes.record(task, run.segment_or_reject(task))

@@ -47,10 +47,7 @@ def nodes_with_unusable_gpus(nodes: Nodes, settings: Settings) -> list[str]:
 
 def inputs_of(job: TrainingJob) -> list[SharedPath]:
     """Return the local paths that workers read."""
-    paths = [path for pin in job.datasets for path in read_paths("the dataset", [pin.uri])]
-    if (model := job.initial_model) and model.startswith(("models:/", "runs:/")):
-        return paths + _mlflow_file(job.settings, "the MLflow store of the initial model (GWM_MLFLOW_TRACKING_URI)")
-    return paths + read_paths("the initial model", [model] if model else [])
+    return [path for pin in job.datasets for path in read_paths("the dataset", [pin.uri])]
 
 
 def check_paths(nodes: Sequence[str], paths: Sequence[SharedPath], settings: Settings) -> None:

@@ -12,6 +12,7 @@ import threading
 import time
 from collections.abc import Iterator, Sequence
 from contextlib import contextmanager, suppress
+from dataclasses import replace
 from typing import Any
 
 import ray
@@ -20,6 +21,7 @@ import ray.train.torch
 from ray.train import FailureConfig, RunConfig, ScalingConfig
 from torch import distributed as dist
 
+from tasks.compute.contention import TRAINING, explained_waits
 from tasks.compute.shared_paths import SharedPath, marked_folders, require_visible
 from tasks.errors import ConfigError, GwmError, StorageError, TrainingError
 from tasks.settings import Settings
@@ -119,6 +121,9 @@ def train_on_ray(job: TrainingJob, on_progress: ProgressCallback | None) -> None
         ConfigError: if Ray has too few CPUs or GPUs for them, or they do not see the run's folder or its inputs.
     """
     nodes, settings = live_nodes(), job.settings
+    if settings.ray_address and job.initial_model:
+        with suppress(GwmError):  # a training that resumes may not need it; otherwise the workers report the error
+            job = replace(job, initial_files=job.read_initial_model())
     unusable = nodes_with_unusable_gpus(nodes, settings)
     cluster = {
         "CPU": sum(has.get("CPU", 0) for has in nodes.values()),
@@ -152,7 +157,7 @@ def _fit(
         ),
     )
     try:
-        with ProgressWatcher(job.run, on_progress), _own_interrupt_handler():
+        with ProgressWatcher(job.run, on_progress), _own_interrupt_handler(), explained_waits(TRAINING):
             unseen = trainer.fit().return_value
     except ray.train.TrainingFailedError as error:
         raise TrainingError(

@@ -29,8 +29,7 @@ from model.objective import Objective
 from model.refinement import FOREGROUND, Refinement, RefinementConfig
 from model.weights import fit_state_dict
 from tasks.compute import num_cpus
-from tasks.registry import load_model, read_description, resolve_model, unpack_weights
-from tasks.storage import location
+from tasks.registry import load_model, unpack_weights
 from tasks.training.data import (
     PairReader,
     Sample,
@@ -159,7 +158,7 @@ def _with_foregrounds(
 ) -> Generator[tuple[int, Sample]]:
     """Add to each sample the foreground segments of its clip, as chosen by the model of the first stage."""
     device = str(worker.device)
-    first_stage = load_model(_initial_model(job), device=device)
+    first_stage = load_model(job.read_initial_model(), device=device)
     find = foreground_finder(first_stage, reader, device=device)
     last = torch.eye(first_stage.method.num_segments)[-1]  # which a teacher's masks make the foreground
     with closing(batches):
@@ -168,16 +167,11 @@ def _with_foregrounds(
             yield step, {**batch, FOREGROUND: torch.stack(chosen)}
 
 
-def _initial_model(job: TrainingJob) -> str:
-    """Return a local folder with the initial model, which is downloaded into this node's home if necessary."""
-    return str(resolve_model(str(job.initial_model), job.settings.on_this_node()))
-
-
 def _seconds_before(job: TrainingJob) -> float:
     """Return the training time of the preceding stage if this is a refinement stage, otherwise 0."""
     if job.initial_model is None or not job.recorded.refinement.enabled:
         return 0.0
-    first = read_description(location(_initial_model(job)))
+    first = job.read_initial_model().description
     return first["provenance"].get("training_seconds") or 0.0
 
 
@@ -202,7 +196,7 @@ def _load_starting_weights(method: Method, job: TrainingJob, plan: TrainingPlan,
     elif job.initial_model is None:
         method.load_pretrained(fetch)
     else:
-        loaded = load_model(_initial_model(job))
+        loaded = load_model(job.read_initial_model())
         fit_state_dict(method, plan.starting_state(method, loaded.method.state_dict()), source=job.initial_model)
 
 

@@ -7,7 +7,7 @@ from dataclasses import dataclass
 from tasks.dataset import DatasetPin
 from tasks.errors import TrainingError
 from tasks.experiment import ExperimentConfig
-from tasks.registry import Provenance, code_version
+from tasks.registry import ModelFiles, Provenance, code_version, read_model_files, resolve_model
 from tasks.settings import Settings
 from tasks.storage import Location
 from tasks.text import plural
@@ -25,6 +25,7 @@ class TrainingJob:
         experiment: the config of this stage.
         recorded: the config as requested, which is stored with the models.
         mlflow_run_id: None if MLflow was unreachable when the attempt started.
+        initial_files: the contents of ``initial_model``, for the workers of a cluster, which may not see its store.
     """
 
     training_id: str
@@ -36,11 +37,18 @@ class TrainingJob:
     initial_model: str | None
     mlflow_run_id: str | None
     settings: Settings
+    initial_files: ModelFiles | None = None
 
     @property
     def run(self) -> RunFolder:
         """The run's folder."""
         return RunFolder(root=Location(uri=self.run_uri))
+
+    def read_initial_model(self) -> ModelFiles:
+        """Return the model that the training starts from."""
+        if self.initial_files:
+            return self.initial_files
+        return read_model_files(str(resolve_model(str(self.initial_model), self.settings.on_this_node())))
 
     def provenance(self, step: int, seconds: float) -> Provenance:
         """Return the provenance of a model that this job saves after ``step`` updates."""

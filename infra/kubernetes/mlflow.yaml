@@ -1,0 +1,52 @@
+# MLflow's server. Its SQLite database and the registered models are on a volume.
+apiVersion: v1
+kind: Service
+metadata:
+  name: mlflow
+spec:
+  selector: {app: mlflow}
+  ports: [{port: 5000}]
+---
+apiVersion: v1
+kind: PersistentVolumeClaim
+metadata:
+  name: mlflow
+spec:
+  accessModes: [ReadWriteOnce]
+  resources: {requests: {storage: 50Gi}}
+---
+apiVersion: apps/v1
+kind: Deployment
+metadata:
+  name: mlflow
+spec:
+  strategy: {type: Recreate} # two pods must never share the volume
+  selector: {matchLabels: {app: mlflow}}
+  template:
+    metadata:
+      labels: {app: mlflow}
+    spec:
+      enableServiceLinks: false # variables such as MLFLOW_PORT=tcp://... would be taken for settings
+      securityContext: {fsGroup: 1000} # lets the image's user write to the volume
+      containers:
+        - name: mlflow
+          image: gwm:0.3.0
+          command:
+            - mlflow
+            - server
+            - --host=0.0.0.0
+            - --port=5000
+            - --workers=1
+            - --allowed-hosts=mlflow:5000,127.0.0.1:5000,localhost:5000
+            - --backend-store-uri=sqlite:////data/mlflow.db
+            - --artifacts-destination=/data/mlflow_artifacts
+          env:
+            - {name: MLFLOW_SERVER_ENABLE_JOB_EXECUTION, value: "false"}
+          readinessProbe:
+            httpGet: {path: /health, port: 5000}
+            timeoutSeconds: 10
+          resources:
+            requests: {cpu: "1", memory: 2Gi}
+          volumeMounts: [{name: data, mountPath: /data}]
+      volumes:
+        - {name: data, persistentVolumeClaim: {claimName: mlflow}}

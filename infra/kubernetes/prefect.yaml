@@ -1,0 +1,50 @@
+# Prefect's server. Its SQLite database and its leases are on a volume.
+apiVersion: v1
+kind: Service
+metadata:
+  name: prefect
+spec:
+  selector: {app: prefect}
+  ports: [{port: 4200}]
+---
+apiVersion: v1
+kind: PersistentVolumeClaim
+metadata:
+  name: prefect
+spec:
+  accessModes: [ReadWriteOnce]
+  resources: {requests: {storage: 10Gi}}
+---
+apiVersion: apps/v1
+kind: Deployment
+metadata:
+  name: prefect
+spec:
+  strategy: {type: Recreate} # two pods must never share the volume
+  selector: {matchLabels: {app: prefect}}
+  template:
+    metadata:
+      labels: {app: prefect}
+    spec:
+      enableServiceLinks: false # variables such as MLFLOW_PORT=tcp://... would be taken for settings
+      securityContext: {fsGroup: 1000} # lets the image's user write to the volume
+      containers:
+        - name: prefect
+          image: gwm:0.3.0
+          command: [prefect, server, start, --host=0.0.0.0, --port=4200]
+          env:
+            - {name: PREFECT_HOME, value: /data/prefect}
+            - {name: PREFECT_API_URL, value: "http://127.0.0.1:4200/api"} # also the browser's, through a forwarded port
+            # By default leases are kept in memory, so after a restart their locks would never be released.
+            - {name: PREFECT_SERVER_CONCURRENCY_LEASE_STORAGE, value: prefect.server.concurrency.lease_storage.filesystem}
+            # These two let `--watch` show a run's log.
+            - {name: PREFECT_SERVER_LOGS_STREAM_OUT_ENABLED, value: "true"}
+            - {name: PREFECT_SERVER_LOGS_STREAM_PUBLISHING_ENABLED, value: "true"}
+          readinessProbe:
+            httpGet: {path: /api/health, port: 4200}
+            timeoutSeconds: 10
+          resources:
+            requests: {cpu: "1", memory: 2Gi}
+          volumeMounts: [{name: data, mountPath: /data}]
+      volumes:
+        - {name: data, persistentVolumeClaim: {claimName: prefect}}

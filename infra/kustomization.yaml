@@ -1,0 +1,24 @@
+# The whole platform on Kubernetes; see docs/kubernetes.md. Enter your image and your bucket below, then:
+#   kubectl apply -k infra
+apiVersion: kustomize.config.k8s.io/v1beta1
+kind: Kustomization
+
+images:
+  - name: gwm
+    newName: YOUR_REGISTRY/gwm
+
+configMapGenerator:
+  - name: gwm # the variables of the Prefect worker and of all Ray pods
+    literals:
+      - GWM_FOOTAGE=s3://YOUR_BUCKET/footage
+      - GWM_DATASET=s3://YOUR_BUCKET/dataset
+      - GWM_MASKS=s3://YOUR_BUCKET/masks
+      - GWM_RUNS_URI=s3://YOUR_BUCKET/runs
+      - GWM_EXPERIMENT=auto
+      - GWM_TRAIN_WORKERS=1 # the most GPUs that a training asks the autoscaler for
+      - GWM_MLFLOW_TRACKING_URI=http://mlflow:5000
+      - PREFECT_API_URL=http://prefect:4200/api
+
+namespace: gwm
+resources: [kuberay.yaml]
+components: [kubernetes]

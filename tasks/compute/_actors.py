@@ -1,0 +1,164 @@
+"""The Ray actors of a pool: creates them, sends them items, and reads their answers."""
+
+from __future__ import annotations
+
+import logging
+import re
+from collections.abc import Callable, Sequence
+from contextlib import suppress
+from dataclasses import dataclass
+from typing import Any, Protocol
+
+import ray
+from ray.actor import ActorHandle
+from ray.exceptions import RayError, RayTaskError
+
+from tasks.compute._devices import gpu_problem_of_worker
+from tasks.compute.contention import actor_name
+from tasks.compute.shared_paths import SharedPath, require_visible
+from tasks.compute.shares import PoolResources
+from tasks.errors import ConfigError, DeviceError, GwmError, ServiceError
+from tasks.storage import keep_transience
+
+logger = logging.getLogger(__name__)
+
+_WITHOUT_GPU = {"num_gpus": 0, "runtime_env": {"env_vars": {"CUDA_VISIBLE_DEVICES": ""}}}
+"""Options of an actor. Ray does not hide a node's GPUs from an actor that reserves none."""
+
+_CUDA_ERROR = re.compile(r"CUDA (driver )?error|CU(BLAS|DNN|FFT|SOLVER)_")
+"""After such an error, CUDA works again only in a new process."""
+
+
+class Worker(Protocol):
+    """The object that does a pool's work. It is constructed once per process, and called once per item."""
+
+    def run(self, item: Any, /) -> Any:
+        """Process one item. The item and the result are sent between processes, so keep both small."""
+        ...
+
+
+@dataclass(frozen=True)
+class WorkerFactory:
+    """Constructs a worker, if its node sees ``paths``."""
+
+    worker_class: Callable[..., Worker]
+    arguments: tuple[Any, ...]
+    paths: Sequence[SharedPath]
+
+    def __call__(self) -> Worker:
+        require_visible(self.paths)
+        return self.worker_class(*self.arguments)
+
+
+@dataclass(eq=False)
+class Actor:
+    """The driver's record of an actor.
+
+    Attributes:
+        place: Its node and GPU, once it has started.
+        num_failures: Consecutive items that it failed on with an unexpected error.
+    """
+
+    handle: ActorHandle
+    has_gpu: bool
+    place: str = ""
+    num_failures: int = 0
+
+
+class ActorGroup:
+    """The live actors of a pool. ``starting`` maps each unfinished ``start`` call to its actor."""
+
+    def __init__(self, factory: WorkerFactory, share: PoolResources, max_attempts: int) -> None:
+        # Passed with every call, because Ray warns about stored constructor arguments of a restartable actor. The list
+        # keeps Ray from fetching the object for each call.
+        self._factory = [ray.put(factory)]
+        self._share = share
+        self._max_attempts = max_attempts
+        self._reported: set[str] = set()
+        self.alive: set[Actor] = set()
+        self.starting: dict[ray.ObjectRef, Actor] = {}
+
+    def add(self) -> None:
+        """Create an actor. Those with a GPU come first, so that the others cannot take the CPUs beside the GPUs."""
+        share = self._share
+        lacks_gpus = sum(actor.has_gpu for actor in self.alive) < share.num_actors - share.num_without_gpu
+        has_gpu = lacks_gpus or (len(self.alive) >= share.num_actors and not share.grows_on_cpus)
+        options = {
+            "name": actor_name(share.purpose, is_background=share.is_background),
+            "num_cpus": share.num_cpus,
+            "num_gpus": share.num_gpus,
+            "memory": share.memory or None,
+            "scheduling_strategy": "SPREAD",  # Ray's default fills half of a node before it takes the next
+            "max_restarts": -1,
+            "max_task_retries": self._max_attempts - 1,
+            "enable_task_events": False,  # Ray's head would keep 3 kB for each item
+        }
+        actor = Actor(ray.remote(_Host).options(**options | ({} if has_gpu else _WITHOUT_GPU)).remote(), has_gpu)
+        self.alive.add(actor)
+        self.starting[actor.handle.start.remote(self._factory)] = actor
+
+    def finish_start(self, call: ray.ObjectRef) -> Actor:
+        """Return the actor of a finished ``start`` call, or raise its error. The driver shows no actor's own log."""
+        actor = self.starting.pop(call)
+        try:
+            actor.place, problem = ray.get(call)
+        except RayTaskError as error:
+            raise cause_of(error) from error
+        except RayError as error:
+            reason = (str(error).strip().splitlines() or [type(error).__name__])[0]
+            raise ServiceError(
+                f"processes died before their first item ({reason}); check for a lack of memory, and see Ray's logs in "
+                "/tmp/ray/session_latest/logs"
+            ) from error
+        if problem and self._share.requires_gpu:
+            raise ConfigError(f"GWM_DEVICE=cuda, but {problem}; use auto or cpu")
+        if problem and problem not in self._reported:
+            self._reported.add(problem)
+            logger.warning("%s; that node computes on its CPUs", problem)
+        return actor
+
+    def send(self, actor: Actor, item: object) -> ray.ObjectRef:
+        """Start work on an item."""
+        call: ray.ObjectRef = actor.handle.run.remote(self._factory, item)
+        return call
+
+    def stop(self, *actors: Actor) -> None:
+        """Stop actors, whatever they are doing, which frees their resources."""
+        for actor in actors:
+            self.alive.discard(actor)
+            with suppress(RayError):
+                ray.kill(actor.handle)
+        self.starting = {call: actor for call, actor in self.starting.items() if actor in self.alive}
+
+
+def cause_of(error: RayTaskError) -> BaseException:
+    """Return the exception that an actor raised."""
+    return error.cause if isinstance(error.cause, BaseException) else error
+
+
+class _Host:
+    """Hosts a worker in a Ray actor. ``start`` constructs it, since Ray hides the type of an error in ``__init__``."""
+
+    _worker: Worker | None = None
+
+    def start(self, factory: list[ray.ObjectRef]) -> tuple[str, str | None]:
+        """Construct the worker. Return its place, and why it cannot use the GPU that it was given."""
+        with keep_transience():
+            self._construct(factory)
+        gpus = ray.get_gpu_ids()
+        node = f"node {ray.util.get_node_ip_address()}"
+        return (f"GPU {gpus[0]} of {node}", gpu_problem_of_worker()) if gpus else (node, None)
+
+    def run(self, factory: list[ray.ObjectRef], item: object) -> object:
+        try:
+            with keep_transience():
+                return self._construct(factory).run(item)  # constructs it again if Ray has restarted the process
+        except RuntimeError as error:
+            if isinstance(error, GwmError) or not _CUDA_ERROR.search(str(error)):
+                raise
+            raise DeviceError(str(error).splitlines()[0]) from error
+
+    def _construct(self, factory: list[ray.ObjectRef]) -> Worker:
+        if self._worker is None:
+            self._worker = ray.get(factory[0])()
+        return self._worker
