@@ -16,7 +16,9 @@ _HELPERS |= {"camera_only", "doc_pictures", "readme_film", "stage_figure", "watc
 KNOWN = sorted(module.name for module in pkgutil.iter_modules(benchmarks.__path__) if module.name not in _HELPERS)
 ONLY_BY_NAME = {
     **dict.fromkeys(("clicks", "keyframes", "long_recording", "mask_storage", "promotion", "speed"), "needs options"),
-    **dict.fromkeys(("cluster", "excerpts", "long_videos", "month", "scoreboard", "segment_workers"), "takes long"),
+    **dict.fromkeys(
+        ("cluster", "excerpts", "long_videos", "month", "scoreboard", "segment_workers", "thousand_hours"), "takes long"
+    ),
 }
 
 

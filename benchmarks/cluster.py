@@ -137,7 +137,7 @@ def run(folder: Path, *, is_small: bool) -> dict[str, float]:
     with Containers(folder / "logs", ("s3", *HOSTS), environment) as containers:
         build_image(containers)
         weights = None
-        containers.separate_folders(HOSTS, ("/data", "/home/gwm", "/tmp"))
+        containers.separate_folders(HOSTS, ("/data", "/home", tempfile.gettempdir()))
         if not is_small:
             weights = RAFT
             dinov2 = fetch_weights(THINGS_FEATURES).path

@@ -29,7 +29,7 @@ import ray
 
 from benchmarks.million_videos import RECIPE, peak_megabytes
 from pipelines.commands.output import segment
-from tasks.compute import pool
+from tasks.compute._actors import ActorGroup, _Host
 from tasks.compute.cluster import ray_session
 from tasks.dataset import DatasetPin, StoredClip, WrittenShard, publish
 from tasks.dataset.masks import MaskMethod, WrittenMasks
@@ -70,17 +70,17 @@ def fake_mask_clip(
     return WrittenMasks(clip=clip.key, method=method, shards=clip.shards, width=854, height=480, formats=formats), None
 
 
-class SimulatedActors(pool._ActorGroup):
+class SimulatedActors(ActorGroup):
     """Two actors that pose as many. Actors beyond the capacity of the nodes never start."""
 
-    def __init__(self, worker_class: Any, arguments: tuple[Any, ...], share: Any, max_attempts: int) -> None:
-        super().__init__(worker_class, arguments, share, max_attempts)
+    def __init__(self, factory: Any, share: Any, max_attempts: int) -> None:
+        super().__init__(factory, share, max_attempts)
         options = {"num_cpus": 0, "max_concurrency": 8, "enable_task_events": False}
-        self._real = [ray.remote(pool._Actor).options(**options).remote() for _ in range(2)]
-        no_room = ray.remote(pool._Actor).options(**options, resources={"room": 1}).remote()
+        self._real = [ray.remote(_Host).options(**options).remote() for _ in range(2)]
+        no_room = ray.remote(_Host).options(**options, resources={"room": 1}).remote()
         with_room = itertools.islice(itertools.cycle(self._real), share.num_actors)
         turns = itertools.chain(with_room, itertools.repeat(no_room))
-        self._new = lambda: SimpleNamespace(start=(each := next(turns)).start, run=each.run)
+        self._new = lambda has_gpu: SimpleNamespace(start=(each := next(turns)).start, run=each.run)
 
 
 def write_footage(folder: Path, num_clips: int) -> None:
@@ -109,7 +109,7 @@ def simulated_cluster(num_nodes: int) -> Iterator[None]:
     """Make worker pools see ``num_nodes`` nodes."""
     with (
         patch("tasks.compute.cluster.running_nodes", lambda settings: [NODE] * num_nodes),
-        patch("tasks.compute.pool._ActorGroup", SimulatedActors),
+        patch("tasks.compute.pool.ActorGroup", SimulatedActors),
         patch("ray.kill", lambda actor: None),
     ):
         yield

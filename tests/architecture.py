@@ -46,7 +46,7 @@ ROOMS = (
 
 INNER_ROOMS = {
     "training": ("data", "plans", "state", "loop", "driver", "adaptation"),
-    "segmentation": ("objects", "provenance", "measures", "results", "runs", "dataset"),
+    "segmentation": ("objects", "provenance", "measures", "results", "runs", "mask_commits", "dataset"),
     "review": ("corrections", "local_edits", "prompted", "session", "learn_clicks"),
 }
 """The rooms and files in large rooms: each may import those before it."""

@@ -83,6 +83,12 @@ class ActorGroup:
         share = self._share
         lacks_gpus = sum(actor.has_gpu for actor in self.alive) < share.num_actors - share.num_without_gpu
         has_gpu = lacks_gpus or (len(self.alive) >= share.num_actors and not share.grows_on_cpus)
+        actor = Actor(self._new(has_gpu), has_gpu)
+        self.alive.add(actor)
+        self.starting[actor.handle.start.remote(self._factory)] = actor
+
+    def _new(self, has_gpu: bool) -> ActorHandle:
+        share = self._share
         options = {
             "name": actor_name(share.purpose, is_background=share.is_background),
             "num_cpus": share.num_cpus,
@@ -93,9 +99,8 @@ class ActorGroup:
             "max_task_retries": self._max_attempts - 1,
             "enable_task_events": False,  # Ray's head would keep 3 kB for each item
         }
-        actor = Actor(ray.remote(_Host).options(**options | ({} if has_gpu else _WITHOUT_GPU)).remote(), has_gpu)
-        self.alive.add(actor)
-        self.starting[actor.handle.start.remote(self._factory)] = actor
+        handle: ActorHandle = ray.remote(_Host).options(**options | ({} if has_gpu else _WITHOUT_GPU)).remote()
+        return handle
 
     def finish_start(self, call: ray.ObjectRef) -> Actor:
         """Return the actor of a finished ``start`` call, or raise its error. The driver shows no actor's own log."""

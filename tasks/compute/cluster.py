@@ -66,7 +66,7 @@ def ray_session(settings: Settings) -> Iterator[None]:
             "in /tmp and /dev/shm, and whether the machine is overloaded"
         ) from error
     try:
-        with serving_workers(settings) if settings.ray_address else nullcontext():
+        with serving_workers(settings) if settings.ray_address and ray.is_initialized() else nullcontext():
             yield
     finally:
         ray.shutdown()  # a cluster keeps running

@@ -29,8 +29,8 @@ _F_ADD_SEALS = 1033
 _SEALS = 1 | 2 | 4  # F_SEAL_SEAL, F_SEAL_SHRINK, F_SEAL_GROW
 
 _HEADER = struct.Struct(">I")
-MAX_MESSAGE_BYTES = 1 << 20
-"""Messages contain sizes, times, names and errors. The longest lists the excerpts of a recording."""
+MAX_MESSAGE_BYTES = 1 << 16
+"""Messages contain sizes, times, names and errors; a path has at most 4096 bytes (PATH_MAX)."""
 
 MAX_AUDIO_TRACKS = 8
 AUDIO_RATES = (44_100, 48_000)
@@ -62,18 +62,18 @@ class Channel:
         except OSError as error:
             raise ChannelError(f"has ended: {error}") from error
 
-    def receive(self, timeout: float | None = None) -> tuple[dict[str, Any], int | None]:
+    def receive(self, timeout: float | None = None, *, is_trusted: bool = False) -> tuple[dict[str, Any], int | None]:
         """Return the next message, and the file descriptor that came with it; the caller closes that.
 
         Raises TimeoutError if the message is incomplete after ``timeout`` seconds, and ChannelError if the other
-        process has ended.
+        process has ended. A trusted message may have any size.
         """
         deadline = None if timeout is None else time.monotonic() + timeout
         fds: list[int] = []
         (num_bytes,) = _HEADER.unpack(self._read(_HEADER.size, deadline, fds))
         for surplus in fds[1:]:
             os.close(surplus)
-        if num_bytes > MAX_MESSAGE_BYTES:
+        if num_bytes > MAX_MESSAGE_BYTES and not is_trusted:
             raise ChannelError(f"sent a message of {num_bytes} bytes; expected at most {MAX_MESSAGE_BYTES}")
         try:
             message = json.loads(self._read(num_bytes, deadline))

@@ -80,7 +80,7 @@ def serve(end: socket.socket) -> NoReturn:
     """Run one job for the caller connected to ``end``, then exit the process."""
     channel = Channel(end)
     try:
-        job, window = channel.receive()
+        job, window = channel.receive(is_trusted=True)  # it may list thousands of spans
         if window is not None:
             limits = DecodeLimits(**job["limits"])
             link = Link(channel, SharedBlock(window, int(job["window_bytes"])))

@@ -43,6 +43,7 @@ class Publisher:
         self._pending = {video.wanted.video_id: video for video in plan.to_ingest}
         self._deferred: dict[str, Rejection] = {}
         self._num_attempts: dict[str, int] = {}
+        self._dropped: set[str] = set()
         self._next_check = 0.0
         self.outcomes: list[VideoOutcome] = []
         self._begin_batch()
@@ -89,6 +90,7 @@ class Publisher:
                     continue
             if stored is not None and stored not in video.replaces:
                 self._finish(video, _success(video), "published by an earlier attempt", num_frames=stored.num_frames)
+        self._dropped |= {video.wanted.video_id for video in videos} - self._pending.keys()
 
     @cached_property
     def _history(self) -> ClipHistory:
@@ -109,6 +111,7 @@ class Publisher:
         is_empty = excerpts.num_empty == len(excerpts.spans)
         detail = f"nothing moves, and it shows the scene of {original}" if is_empty else f"a copy of {original}"
         self._rejections.append(rejection_of(video, self._plan.recipe, FootageError("near_duplicate", detail)))
+        self._dropped.add(video.wanted.video_id)
         self._finish(video, "skipped", f"near_duplicate: {detail}", reason="near_duplicate", num_near_duplicates=1)
         return None
 
@@ -117,7 +120,7 @@ class Publisher:
 
         A video that is temporarily unavailable stays pending.
         """
-        if result.item.wanted.video_id not in self._pending:
+        if result.item.wanted.video_id in self._dropped:
             pass  # a near-duplicate, or another ingest has committed it meanwhile
         elif result.status == "done":
             self._take_work(result.item, result.value)

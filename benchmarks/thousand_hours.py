@@ -1,0 +1,82 @@
+"""Time and memory to open a dataset of 1000 hours and to plan a night's ingest into it, and the same for a tenth.
+
+    python -m benchmarks thousand_hours [--hours 1000]
+
+The rows are simulated. They are videos of ten seconds, which are kept whole and so make the largest tables. Each has a
+tiny file in the watched folder, and a hundredth of the files are new.
+"""
+
+from __future__ import annotations
+
+import argparse
+import tempfile
+import time
+from collections.abc import Callable, Sequence
+from concurrent.futures import ProcessPoolExecutor
+from multiprocessing import get_context
+from pathlib import Path
+
+from benchmarks.million_videos import RECIPE, peak_megabytes
+from tasks.dataset import WrittenShard, open_dataset, publish
+from tasks.ingest import make_recipe, prepare_ingest
+from tasks.ingest_options import RecipeRequest
+
+VIDEOS_PER_HOUR = 360
+
+
+def write_files(folder: Path, hours: range) -> None:
+    for hour in hours:
+        (folder / f"footage/{hour:04d}").mkdir(parents=True)
+        for number in range(VIDEOS_PER_HOUR):
+            (folder / f"footage/{hour:04d}/{hour}_{number}.mp4").write_text(f"{hour} {number}")
+
+
+def simulate(folder: Path) -> None:
+    shards = [
+        WrittenShard(
+            path=f"{video.wanted.video_id[:16]}-0000-000000-{video.wanted.video_id[-24:]}.parquet",
+            num_bytes=0,
+            num_rows=250,
+            first_frame=0,
+            video_id=video.wanted.video_id,
+            recipe=RECIPE,
+            clip=video.clip,
+            source=video.source,
+            width=854,
+            height=480,
+            time_range=(0.0, 10.0),
+        )
+        for video in prepare_ingest([f"{folder}/footage"], f"{folder}/dataset", RECIPE).videos
+    ]
+    for start in range(12):
+        publish(f"{folder}/dataset", shards[start::12])
+
+
+def opening(folder: Path) -> str:
+    return f"opening {len(open_dataset(f'{folder}/dataset').clips)} clips"
+
+
+def planning(folder: Path) -> str:
+    recipe = make_recipe(RecipeRequest(keep_recipe=True), f"{folder}/dataset")
+    plan = prepare_ingest([f"{folder}/footage"], f"{folder}/dataset", recipe)
+    return f"planning {len(plan.to_ingest)} new videos"
+
+
+def measure(step: Callable[[Path], str], folder: Path) -> str:
+    started = time.monotonic()
+    return f"{step(folder)}: {time.monotonic() - started:.1f} s, {peak_megabytes():.0f} MB with the imports"
+
+
+def main(options: Sequence[str] = ()) -> None:
+    parser = argparse.ArgumentParser(prog="python -m benchmarks thousand_hours")
+    parser.add_argument("--hours", type=int, default=1000)
+    total = parser.parse_args(options).hours
+    for hours in (total // 10, total):
+        fresh_process = ProcessPoolExecutor(1, get_context("spawn"), max_tasks_per_child=1)
+        with tempfile.TemporaryDirectory() as name, fresh_process:
+            folder = Path(name)
+            write_files(folder, range(hours))
+            fresh_process.submit(simulate, folder).result()
+            write_files(folder, range(hours, hours + max(1, hours // 100)))
+            for step in (opening, planning):
+                print(fresh_process.submit(measure, step, folder).result(), flush=True)
