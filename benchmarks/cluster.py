@@ -68,7 +68,7 @@ class Cluster:
         self._pods = pods() | dict.fromkeys(NODES, pods()["cpu"])
         self._user: dict[str, Any] = {**AS_GWM, **self._pods["worker"].variables, "COLUMNS": "200"}
         store = [sys.executable, "-W", "ignore", f"{INFRA}/object_store.py", "--folder=/store", "--host=0.0.0.0"]
-        s3 = containers.start("s3", store)
+        s3 = containers.start("s3", store, **SECRETS["gwm-s3"])
         started = {host: self.start_pod(host) for host in ("prefect", "mlflow", HEAD)}
         containers.wait_until("s3", ["python", "-c", MAKE_BUCKET], s3, **SECRETS["gwm-s3"])
         for host in ("prefect", "mlflow"):  # the kubelet asks by IP address
@@ -82,7 +82,9 @@ class Cluster:
         self.run("python", "-m", "tasks.compute.start_node", "--wait-for", str(len(NODES) + 2))
 
     def start_pod(self, host: str) -> Started:
-        return self.containers.start(host, self._pods[host].command, **AS_GWM, **self._pods[host].variables)
+        """Start a pod with processes of its own; a Ray driver that saw those of the head would take its address."""
+        pod = self._pods[host]
+        return self.containers.start(host, pod.command, restarts=True, **AS_GWM, **pod.variables)
 
     def kill(self, host: str) -> None:
         self.containers.run("s3", ["sh", "-c", f"kill -KILL $(ip netns pids {host}); true"])
@@ -137,7 +139,8 @@ def run(folder: Path, *, is_small: bool) -> dict[str, float]:
     with Containers(folder / "logs", ("s3", *HOSTS), environment) as containers:
         build_image(containers)
         weights = None
-        containers.separate_folders(HOSTS, ("/data", "/home", tempfile.gettempdir()))
+        home = containers.run("worker", ["sh", "-c", "echo ~gwm"]).strip()
+        containers.separate_folders(HOSTS, ("/data", home, tempfile.gettempdir()))
         if not is_small:
             weights = RAFT
             dinov2 = fetch_weights(THINGS_FEATURES).path

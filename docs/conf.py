@@ -30,6 +30,7 @@ docs/training
 docs/retraining
 docs/evaluation
 docs/clusters
+docs/kubernetes
 docs/serving
 docs/object-storage
 docs/transcript-s3

@@ -69,11 +69,10 @@ class ActorGroup:
     """The live actors of a pool. ``starting`` maps each unfinished ``start`` call to its actor."""
 
     def __init__(self, factory: WorkerFactory, share: PoolResources, max_attempts: int) -> None:
-        # Passed with every call, because Ray warns about stored constructor arguments of a restartable actor. The list
-        # keeps Ray from fetching the object for each call.
-        self._factory = [ray.put(factory)]
+        self._factory = [ray.put(factory)]  # in a list, so that ``start`` unpickles it and raises the errors of that
         self._share = share
-        self._max_attempts = max_attempts
+        self._max_failed_starts = max_attempts * share.num_actors
+        self._num_failed_starts = 0  # in a row
         self._reported: set[str] = set()
         self.alive: set[Actor] = set()
         self.starting: dict[ray.ObjectRef, Actor] = {}
@@ -95,26 +94,29 @@ class ActorGroup:
             "num_gpus": share.num_gpus,
             "memory": share.memory or None,
             "scheduling_strategy": "SPREAD",  # Ray's default fills half of a node before it takes the next
-            "max_restarts": -1,
-            "max_task_retries": self._max_attempts - 1,
             "enable_task_events": False,  # Ray's head would keep 3 kB for each item
         }
         handle: ActorHandle = ray.remote(_Host).options(**options | ({} if has_gpu else _WITHOUT_GPU)).remote()
         return handle
 
-    def finish_start(self, call: ray.ObjectRef) -> Actor:
-        """Return the actor of a finished ``start`` call, or raise its error. The driver shows no actor's own log."""
+    def finish_start(self, call: ray.ObjectRef) -> Actor | None:
+        """Return the actor of a finished ``start`` call, or raise its error; None if it died, as with a lost node."""
         actor = self.starting.pop(call)
         try:
             actor.place, problem = ray.get(call)
         except RayTaskError as error:
             raise cause_of(error) from error
         except RayError as error:
+            self.stop(actor)
+            self._num_failed_starts += 1
+            if self._num_failed_starts < self._max_failed_starts:
+                return None
             reason = (str(error).strip().splitlines() or [type(error).__name__])[0]
             raise ServiceError(
                 f"processes died before their first item ({reason}); check for a lack of memory, and see Ray's logs in "
                 "/tmp/ray/session_latest/logs"
             ) from error
+        self._num_failed_starts = 0
         if problem and self._share.requires_gpu:
             raise ConfigError(f"GWM_DEVICE=cuda, but {problem}; use auto or cpu")
         if problem and problem not in self._reported:
@@ -124,7 +126,7 @@ class ActorGroup:
 
     def send(self, actor: Actor, item: object) -> ray.ObjectRef:
         """Start work on an item."""
-        call: ray.ObjectRef = actor.handle.run.remote(self._factory, item)
+        call: ray.ObjectRef = actor.handle.run.remote(item)
         return call
 
     def stop(self, *actors: Actor) -> None:
@@ -144,26 +146,19 @@ def cause_of(error: RayTaskError) -> BaseException:
 class _Host:
     """Hosts a worker in a Ray actor. ``start`` constructs it, since Ray hides the type of an error in ``__init__``."""
 
-    _worker: Worker | None = None
-
     def start(self, factory: list[ray.ObjectRef]) -> tuple[str, str | None]:
         """Construct the worker. Return its place, and why it cannot use the GPU that it was given."""
         with keep_transience():
-            self._construct(factory)
+            self._worker: Worker = ray.get(factory[0])()
         gpus = ray.get_gpu_ids()
         node = f"node {ray.util.get_node_ip_address()}"
         return (f"GPU {gpus[0]} of {node}", gpu_problem_of_worker()) if gpus else (node, None)
 
-    def run(self, factory: list[ray.ObjectRef], item: object) -> object:
+    def run(self, item: object) -> object:
         try:
             with keep_transience():
-                return self._construct(factory).run(item)  # constructs it again if Ray has restarted the process
+                return self._worker.run(item)
         except RuntimeError as error:
             if isinstance(error, GwmError) or not _CUDA_ERROR.search(str(error)):
                 raise
             raise DeviceError(str(error).splitlines()[0]) from error
-
-    def _construct(self, factory: list[ray.ObjectRef]) -> Worker:
-        if self._worker is None:
-            self._worker = ray.get(factory[0])()
-        return self._worker

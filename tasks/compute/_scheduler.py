@@ -1,7 +1,8 @@
 """Assigns the items of a pool to its actors, replaces broken actors, and yields to other jobs.
 
-An unexpected exception may be the fault of the item or of the actor. The item therefore gets a second try, if possible
-on an actor whose last item succeeded, and only a second failure is its result.
+A crash or an unexpected exception may be the fault of the item or of the actor. The item is therefore tried again, if
+possible on an actor whose last item succeeded. Ray's own retries would all go to the same actor, and fail within
+milliseconds if its node is lost.
 """
 
 from __future__ import annotations
@@ -35,8 +36,8 @@ _MAX_FAILURES = 3  # in a row, before an actor is replaced
 class PoolResult(Generic[Item]):
     """The result of one item.
 
-    ``status`` is ``done`` (see ``value``), ``raised`` (see ``error``), or ``died`` if the process crashed in each of
-    ``attempts`` tries.
+    ``status`` is ``done`` (see ``value``), ``raised`` (see ``error``), or ``died`` if the process crashed in the last
+    of ``attempts`` tries.
     """
 
     item: Item
@@ -50,7 +51,7 @@ class PoolResult(Generic[Item]):
 class _Assignment(Generic[Item]):
     actor: Actor
     item: Item
-    is_retry: bool
+    attempt: int
 
 
 class Scheduler(Generic[Item]):
@@ -58,7 +59,7 @@ class Scheduler(Generic[Item]):
 
     def __init__(self, actors: ActorGroup, share: PoolResources, max_attempts: int) -> None:
         self.queue = deque[Item]()
-        self._retries = deque[Item]()
+        self._retries = deque[tuple[Item, int]]()  # with the number of the next attempt
         self._actors = actors
         self._share = share
         self._max_attempts = max_attempts
@@ -78,14 +79,16 @@ class Scheduler(Generic[Item]):
         if self._share.is_background and time.monotonic() >= self._next_poll:
             self._yield_to_others()
         for actor in list(self._idle):
-            is_retry = bool(self._retries) and self._may_retry(actor)
-            items = self._retries if is_retry else self.queue
-            while items and not is_wanted(items[0]):
-                items.popleft()
-            if items:
-                self._idle.remove(actor)
-                item = items.popleft()
-                self._busy[self._actors.send(actor, item)] = _Assignment(actor, item, is_retry)
+            while self.queue and not is_wanted(self.queue[0]):
+                self.queue.popleft()
+            if self._retries and self._may_retry(actor):
+                work = _Assignment(actor, *self._retries.popleft())
+            elif self.queue:
+                work = _Assignment(actor, self.queue.popleft(), attempt=1)
+            else:
+                continue
+            self._idle.remove(actor)
+            self._busy[self._actors.send(actor, work.item)] = work
         if not self._num_contended_polls:
             num_started = len(self._busy) + len(self._idle)
             num_wanted = max(0, self._share.num_actors - num_started) + self._share.num_waiting
@@ -104,14 +107,13 @@ class Scheduler(Generic[Item]):
             time.sleep(POLL_SECONDS if self._num_contended_polls else 0)
             return []
         first, _ = ray.wait(calls, num_returns=1, timeout=POLL_SECONDS)
-        results = []
+        results: list[PoolResult[Item]] = []
         for call in ray.wait(calls, num_returns=len(calls), timeout=0)[0] or first:  # one wait per call would be slow
-            if call in self._actors.starting:
-                actor = self._actors.finish_start(call)
+            if call in self._busy:
+                results += filter(None, [self._finish(call)])
+            elif actor := self._actors.finish_start(call):
                 actor.num_failures = int(actor.place in self._failed_places)  # it may have the same broken GPU
                 self._idle.append(actor)
-            elif result := self._finish(call):
-                results.append(result)
         return results
 
     def _may_retry(self, actor: Actor) -> bool:
@@ -123,23 +125,20 @@ class Scheduler(Generic[Item]):
     def _finish(self, call: ray.ObjectRef) -> PoolResult[Item] | None:
         """Return the result of a finished call, or None if its item is tried again."""
         work = self._busy.pop(call)
-        self._idle.append(work.actor)
-        try:
-            value = ray.get(call)
-        except RayTaskError as failure:
-            error = cause_of(failure)
-        except RayError as failure:
-            return PoolResult(item=work.item, status="died", attempts=self._max_attempts, error=failure)
-        else:
+        result = _result(call, work)
+        is_unexpected = result.error is not None and not isinstance(result.error, GwmError)
+        is_retried = is_unexpected and work.attempt < self._max_attempts
+        if result.status == "died":
+            self._actors.stop(work.actor)
+        elif result.error is None:
             work.actor.num_failures = 0
-            return PoolResult(item=work.item, status="done", value=value)
-        is_retried = not (work.is_retry or isinstance(error, GwmError))
-        if is_retried or isinstance(error, DeviceError):
-            self._count_failure(work.actor, error)
+        elif is_retried or isinstance(result.error, DeviceError):
+            self._count_failure(work.actor, result.error)
+        if work.actor in self._actors.alive:
+            self._idle.append(work.actor)
         if is_retried:
-            self._retries.append(work.item)
-            return None
-        return PoolResult(item=work.item, status="raised", attempts=1 + work.is_retry, error=error)
+            self._retries.append((work.item, work.attempt + 1))
+        return None if is_retried else result
 
     def _count_failure(self, actor: Actor, error: BaseException) -> None:
         actor.num_failures += 1
@@ -147,7 +146,6 @@ class Scheduler(Generic[Item]):
             if actor.place not in self._failed_places:
                 logger.warning("replacing a worker on %s, and giving its work to others: %r", actor.place, error)
             self._failed_places.add(actor.place)
-            self._idle.remove(actor)
             self._actors.stop(actor)
 
     def _yield_to_others(self) -> None:
@@ -172,3 +170,12 @@ class Scheduler(Generic[Item]):
     def _stop_unused(self) -> None:
         self._actors.stop(*self._actors.starting.values(), *self._idle)
         self._idle.clear()
+
+
+def _result(call: ray.ObjectRef, work: _Assignment[Item]) -> PoolResult[Item]:
+    try:
+        return PoolResult(item=work.item, status="done", attempts=work.attempt, value=ray.get(call))
+    except RayTaskError as error:
+        return PoolResult(item=work.item, status="raised", attempts=work.attempt, error=cause_of(error))
+    except RayError as error:
+        return PoolResult(item=work.item, status="died", attempts=work.attempt, error=error)

@@ -1,7 +1,7 @@
 """A pool of Ray actors that processes many items and returns exactly one result for each.
 
-An exception becomes a result. So does a crash, such as a segmentation fault or an out-of-memory kill, after Ray has
-restarted the actor and tried the item ``max_attempts`` times. An actor is stopped as soon as no item is left for it,
+An exception becomes a result. So does a crash, such as a segmentation fault or an out-of-memory kill, after the
+item was tried ``max_attempts`` times. An actor is stopped as soon as no item is left for it,
 even if it is still starting, which frees its GPU. All actors stop with the pool, also on Ctrl-C or a cancelled flow.
 """
 
@@ -10,6 +10,7 @@ from __future__ import annotations
 from collections.abc import Callable, Generator, Iterable, Iterator, Mapping
 from contextlib import contextmanager
 from dataclasses import replace
+from functools import partial
 from itertools import count, islice
 from typing import Any
 
@@ -45,7 +46,7 @@ def run_pool(
         arguments: Arguments of ``worker_class``. They may be large, such as a model's weights.
         items: Consumed lazily, at most one item per actor ahead.
         resources: The pool's size. With ``num_actors=0`` this process does the work, without crash isolation.
-        max_attempts: Tries per item if its process crashes.
+        max_attempts: Tries per item after a crash, or an exception that is no GwmError.
         on_result: Called in this process once per item, in order of completion. If it raises, the pool stops.
         reads: URIs that the workers read, by their name in a message, such as ``the footage``.
         writes: Folders that they write to, likewise.
@@ -91,13 +92,13 @@ def run_in_order(
 ) -> Generator[PoolResult[int]]:
     """Yield the results of ``run(0)``, ``run(1)``, ... in order, until one returns None.
 
-    This is for work whose length is not known in advance. Each actor receives increasing indices, unless it takes over
-    the item of a stopped actor. At most two results per actor are buffered. Close the generator to stop the actors.
+    This is for work whose length is not known in advance. Each worker receives increasing indices, and at most two
+    results per actor are buffered. Close the generator to stop the actors early.
     """
     finished: dict[int, PoolResult[int]] = {}
     num_ahead = 2 * resources.num_actors
     fixed_size = replace(resources, num_waiting=0)
-    with _scheduler(worker_class, arguments, fixed_size, max_attempts, reads or {}, {}) as pool:
+    with _scheduler(_Ascending, (worker_class, arguments), fixed_size, max_attempts, reads or {}, {}) as pool:
         pool.queue.extend(range(num_ahead))
         for number in count():
             pool.assign()
@@ -109,6 +110,21 @@ def run_in_order(
                 return
             pool.queue.append(number + num_ahead)
             yield result
+
+
+class _Ascending:
+    """Constructs its worker anew when it takes over an earlier index from a stopped actor."""
+
+    def __init__(self, worker_class: Callable[..., Worker], arguments: tuple[Any, ...]) -> None:
+        self._new = partial(worker_class, *arguments)
+        self._worker = self._new()
+        self._last = -1
+
+    def run(self, number: int) -> Any:
+        if number <= self._last:
+            self._worker = self._new()
+        self._last = number
+        return self._worker.run(number)
 
 
 @contextmanager
