@@ -1,9 +1,9 @@
 """Time and memory to open a dataset of 1000 hours and to plan a night's ingest into it, and the same for a tenth.
 
-    python -m benchmarks thousand_hours [--hours 1000]
+    python -m benchmarks thousand_hours [--videos-per-hour 60]
 
-The rows are simulated. They are videos of ten seconds, which are kept whole and so make the largest tables. Each has a
-tiny file in the watched folder, and a hundredth of the files are new.
+The rows are simulated, with one clip per video. Each video has a tiny file in the watched folder, and a hundredth of
+the files are new. The cost depends on the number of videos and clips, not on their length.
 """
 
 from __future__ import annotations
@@ -21,13 +21,11 @@ from tasks.dataset import WrittenShard, open_dataset, publish
 from tasks.ingest import make_recipe, prepare_ingest
 from tasks.ingest_options import RecipeRequest
 
-VIDEOS_PER_HOUR = 360
 
-
-def write_files(folder: Path, hours: range) -> None:
+def write_files(folder: Path, hours: range, videos_per_hour: int) -> None:
     for hour in hours:
         (folder / f"footage/{hour:04d}").mkdir(parents=True)
-        for number in range(VIDEOS_PER_HOUR):
+        for number in range(videos_per_hour):
             (folder / f"footage/{hour:04d}/{hour}_{number}.mp4").write_text(f"{hour} {number}")
 
 
@@ -69,14 +67,14 @@ def measure(step: Callable[[Path], str], folder: Path) -> str:
 
 def main(options: Sequence[str] = ()) -> None:
     parser = argparse.ArgumentParser(prog="python -m benchmarks thousand_hours")
-    parser.add_argument("--hours", type=int, default=1000)
-    total = parser.parse_args(options).hours
-    for hours in (total // 10, total):
+    parser.add_argument("--videos-per-hour", type=int, default=60)
+    rate = parser.parse_args(options).videos_per_hour
+    for hours in (100, 1000):
         fresh_process = ProcessPoolExecutor(1, get_context("spawn"), max_tasks_per_child=1)
         with tempfile.TemporaryDirectory() as name, fresh_process:
             folder = Path(name)
-            write_files(folder, range(hours))
+            write_files(folder, range(hours), rate)
             fresh_process.submit(simulate, folder).result()
-            write_files(folder, range(hours, hours + max(1, hours // 100)))
+            write_files(folder, range(hours, hours + hours // 100), rate)
             for step in (opening, planning):
                 print(fresh_process.submit(measure, step, folder).result(), flush=True)

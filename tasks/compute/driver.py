@@ -17,7 +17,7 @@ WORKER_VARIABLE = "IS_GWM_CLUSTER_WORKER"
 """Set in the workers of a job whose driver runs ``serving_workers``."""
 
 _NAME = "driver"  # each job has a namespace of its own
-_SHARED_PREFIXES = ("HF_HOME", "HF_HUB_", "HF_ENDPOINT", "XDG_CACHE_HOME", "HOME")
+_SHARED_VARIABLES = ("HF_HOME", "HF_HUB_CACHE", "HF_HUB_OFFLINE", "HF_ENDPOINT", "XDG_CACHE_HOME", "HOME")
 
 
 def is_cluster_worker() -> bool:
@@ -43,7 +43,7 @@ def serving_workers(settings: Settings) -> Iterator[None]:
     from ray.util.scheduling_strategies import NodeAffinitySchedulingStrategy
 
     here = NodeAffinitySchedulingStrategy(ray.get_runtime_context().get_node_id(), soft=False)
-    variables = {name: value for name, value in os.environ.items() if name.startswith(_SHARED_PREFIXES)}
+    variables = {name: value for name, value in os.environ.items() if name in _SHARED_VARIABLES}
     variables["GWM_WEIGHTS_DIR"] = str(settings.weights_path)
     options = {"name": _NAME, "num_cpus": 0, "scheduling_strategy": here, "max_restarts": -1, "max_task_retries": 1}
     actor = ray.remote(_Driver).options(**options).remote(Path.cwd(), variables)

@@ -22,7 +22,7 @@ The rest is imported by module:
 ==============  ==================================================================
 """
 
-from tasks.dataset._catalog import dataset_exists, list_versions, open_dataset, present_videos
+from tasks.dataset._catalog import dataset_exists, list_versions, open_dataset, present_recipes, present_videos
 from tasks.dataset._fingerprint import RecordingFingerprint
 from tasks.dataset._publish import publish, remove_videos
 from tasks.dataset._recipe import Recipe, flow_frames, recipe_difference
@@ -58,6 +58,7 @@ __all__ = [
     "flow_frames",
     "list_versions",
     "open_dataset",
+    "present_recipes",
     "present_videos",
     "publish",
     "recipe_difference",

@@ -6,15 +6,23 @@
 
 from __future__ import annotations
 
-from collections.abc import Collection, Sequence
+from collections.abc import Collection, Mapping, Sequence
 from datetime import UTC, datetime
 
 import pyarrow as pa
 import pyarrow.compute as pc
 
 from tasks.dataset._entries import entries_of, find_entries, read_entries
+from tasks.dataset._recipe import Recipe
 from tasks.dataset._schema import require_frame_columns
-from tasks.dataset._snapshot import DatasetSnapshot, DatasetVersion, StoredVideo, WrittenShard, videos_of_entries
+from tasks.dataset._snapshot import (
+    DatasetSnapshot,
+    DatasetVersion,
+    StoredVideo,
+    WrittenShard,
+    recipes_of_entries,
+    videos_of_entries,
+)
 from tasks.dataset._tables import FRAMES_TABLE, find_table, open_table, table_exists, table_uri
 from tasks.errors import DatasetError
 from tasks.storage import location
@@ -37,27 +45,40 @@ def open_dataset(uri: str, version: int | None = None) -> DatasetSnapshot:
     table = open_table(frames, version)
     entries = read_entries(table, frames)
     require_frame_columns((field.name for field in table.schema().fields), uri)
+    version = table.version()
+    created = datetime.fromtimestamp(table.metadata().created_time / 1000, UTC)
+    del table  # it holds 2 kB per shard
     return DatasetSnapshot(
         uri=location(uri).uri,  # absolute, since other processes have other working directories
-        version=table.version(),
+        version=version,
         videos=videos_of_entries(entries, uri),
-        created=datetime.fromtimestamp(table.metadata().created_time / 1000, UTC),
+        created=created,
     )
 
 
 def present_videos(uri: str, video_ids: Collection[str] | None = None) -> tuple[StoredVideo, ...]:
     """Return the videos of the newest version, optionally only ``video_ids``; empty if there is no dataset yet."""
-    table = find_table(frames := table_uri(uri, FRAMES_TABLE))
-    if table is None:
+    entries = _newest_entries(uri)
+    if entries is None:
         return ()
-    entries = read_entries(table, frames)
     return videos_of_entries(entries if video_ids is None else entries_of(entries, video_ids), uri)
+
+
+def present_recipes(uri: str) -> Mapping[Recipe, int]:
+    """Return how many videos of the newest version have each recipe."""
+    entries = _newest_entries(uri)
+    return {} if entries is None else recipes_of_entries(entries, uri)
 
 
 def present_ids(uri: str) -> set[str]:
     """Return the ids of the videos in the newest version."""
+    entries = _newest_entries(uri)
+    return set() if entries is None else set(entries["min.video_id"].to_pylist())
+
+
+def _newest_entries(uri: str) -> pa.Table | None:
     table = find_table(frames := table_uri(uri, FRAMES_TABLE))
-    return set() if table is None else set(read_entries(table, frames)["min.video_id"].to_pylist())
+    return None if table is None else read_entries(table, frames)
 
 
 def list_versions(uri: str) -> list[DatasetVersion]:

@@ -67,7 +67,9 @@ def find_entries(table: DeltaTable, uri: str) -> pa.Table | None:
     """Return the result of ``read_entries``, or None if another program rewrote rows of this table version."""
     if _has_deleted_rows(table):  # first, since deltalake 1.7 can not list the entries of such a table
         return None
-    entries, columns = pa.table(table.get_add_actions(flatten=True)), {field.name for field in table.schema().fields}
+    entries = pa.table(table.get_add_actions(flatten=True))
+    entries = entries.drop_columns([name for name in entries.column_names if name.startswith(("max.", "null_count."))])
+    columns = {field.name for field in table.schema().fields}
     _refuse_newer_format(entries, uri)
     has_foreign_files = pc.any(pc.invert(pc.match_substring_regex(entries["path"], _SHARD_NAME))).as_py()
     if has_foreign_files or not {"video_id", "recipe_hash", "frame_index"} <= columns:

@@ -2,8 +2,9 @@
 
 from __future__ import annotations
 
-from collections import Counter, defaultdict
-from collections.abc import Mapping
+import sys
+from collections import Counter
+from collections.abc import Iterator, Mapping
 from dataclasses import dataclass, field, replace
 from datetime import datetime
 from functools import cache, cached_property
@@ -13,11 +14,14 @@ from typing import Any
 import pyarrow as pa
 from pydantic import ValidationError
 
+from model.memory import return_free_memory
 from tasks.credentials import conceal
 from tasks.dataset._recipe import Recipe, flow_frames
 from tasks.dataset._tables import FRAMES_TABLE, MASKS_TABLE
 from tasks.errors import DatasetError
 from tasks.storage import Location, location
+
+_BATCH_ROWS = 4096
 
 ClipKey = tuple[str, str, int]
 """Identity of a clip: video_id, recipe_hash, shot."""
@@ -221,18 +225,29 @@ def videos_of_entries(entries: pa.Table, place: str) -> tuple[StoredVideo, ...]:
 
     Raises DatasetError for an unknown recipe.
     """
-    groups = defaultdict(list)
-    for entry in entry_rows(entries):
-        groups[entry["min.video_id"], entry["min.recipe_hash"]].append(entry)
+    if len(entries) > _BATCH_ROWS:
+        return_free_memory()  # of reading the log
+    ordered = entries.sort_by([("min.video_id", "ascending"), ("min.recipe_hash", "ascending")])
+    by_video = groupby(entry_rows(ordered), lambda entry: (entry["min.video_id"], sys.intern(entry["min.recipe_hash"])))
+    groups = ((key, list(rows)) for key, rows in by_video)
     recipe_of = cache(lambda text: _recipe(text, place))
-    videos = (_video(key, rows, recipe_of(rows[0]["min.recipe"])) for key, rows in groups.items())
+    videos = (_video(key, rows, recipe_of(rows[0]["min.recipe"])) for key, rows in groups)
     return tuple(sorted(videos, key=lambda video: (video.clip, video.video_id)))
 
 
-def entry_rows(entries: pa.Table) -> list[dict[str, Any]]:
-    """Convert log entries to dictionaries, without the maxima and null counts, which would double the memory."""
-    unused = [name for name in entries.column_names if name.startswith(("max.", "null_count."))]
-    return list(entries.drop_columns(unused).to_pylist())
+def entry_rows(entries: pa.Table) -> Iterator[dict[str, Any]]:
+    """Yield log entries as dictionaries. Converting all at once would take 2 kB for each."""
+    for batch in entries.to_batches(_BATCH_ROWS):
+        yield from batch.to_pylist()
+
+
+def recipes_of_entries(entries: pa.Table, place: str) -> Counter[Recipe]:
+    """Count the videos of each recipe, in the order of their first clip names."""
+    groups = entries.group_by("min.recipe").aggregate([("min.video_id", "count_distinct"), ("min.clip", "min")])
+    counts = Counter[Recipe]()
+    for group in groups.sort_by("min.clip_min").to_pylist():
+        counts[_recipe(group["min.recipe"], place)] += group["min.video_id_count_distinct"]
+    return counts
 
 
 def _video(key: tuple[str, str], rows: list[dict[str, Any]], recipe: Recipe) -> StoredVideo:

@@ -15,7 +15,7 @@ from tasks.footage._files import (
     open_footage,
 )
 from tasks.footage._frames import DecodeOptions, Frame, iterate_audio, iterate_frames, iterate_thumbnails, probe
-from tasks.footage._identity import check_source, read_content, require_unchanged, stamp_of, video_id
+from tasks.footage._identity import check_source, read_content, require_unchanged, stamp_of, stamps_of, video_id
 from tasks.footage._libraries import ALBUMS, OWN_RESULTS, SKIP_REASONS
 from tasks.footage._names import possible_names
 from tasks.footage._search import FootageItem, FootageKind, source_uri
@@ -51,5 +51,6 @@ __all__ = [
     "source_uri",
     "split_into_shots",
     "stamp_of",
+    "stamps_of",
     "video_id",
 ]

@@ -12,7 +12,7 @@ from collections.abc import Iterator, Mapping, Sequence
 from contextlib import suppress
 from dataclasses import dataclass
 from itertools import chain, takewhile
-from pathlib import Path, PurePosixPath
+from pathlib import Path
 from typing import Any, BinaryIO
 from urllib.parse import urlsplit
 from weakref import WeakKeyDictionary
@@ -56,12 +56,13 @@ class FolderListing:
 def base_name(uri: str) -> str:
     """Return the file name at the end of a path or URI, without the query of a web address."""
     first = uri.partition("::")[0]
-    return PurePosixPath(urlsplit(first).path if is_web(first) else first).name
+    return (urlsplit(first).path if is_web(first) else first).rstrip("/").rpartition("/")[2]  # pathlib is slow
 
 
 def extension(uri: str) -> str:
     """Return the extension in lower case, with its dot."""
-    return PurePosixPath(base_name(uri)).suffix.lower()
+    stem, _, ending = base_name(uri).rpartition(".")
+    return f".{ending.lower()}" if stem and ending else ""
 
 
 def is_web(uri: str) -> bool:
@@ -76,12 +77,12 @@ def natural_key(uri: str) -> bytes:
     return "\0".join(keys).encode(errors="surrogatepass")
 
 
-def child_uri(uri: str, path: str) -> str:
+def child_uri(uri: str, path: str, filesystem: Any = None) -> str:
     """Return the URI of a path that the file system of ``uri`` listed; keeps chains such as ``zip://a::s3://b``."""
     first, link, rest = uri.partition("::")
     if link:
         return f"{first.partition('://')[0]}://{path.lstrip('/')}::{rest}"
-    filesystem, _ = fsspec_view(uri)
+    filesystem = filesystem or fsspec_view(uri)[0]
     protocols = filesystem.protocol if isinstance(filesystem.protocol, tuple | list) else (filesystem.protocol,)
     return path if "file" in protocols else str(filesystem.unstrip_protocol(path))
 
@@ -118,7 +119,7 @@ def _entries(uri: str, within: str | None) -> Iterator[tuple[str, str | Rejectio
         if _is_local(filesystem) and (why := _why_outside(os.path.realpath(path), uri, within)):
             raise FootageError("forbidden", why)
         for entry in filesystem.ls(path, detail=True):
-            child = child_uri(uri, str(entry["name"]).rstrip("/"))
+            child = child_uri(uri, str(entry["name"]).rstrip("/"), filesystem)
             if not base_name(child).startswith(".") and str(entry["name"]).strip("/") != path.strip("/"):
                 yield child, _kind_of(child, entry, filesystem, within)
     except FootageError:

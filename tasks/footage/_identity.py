@@ -10,7 +10,8 @@ from __future__ import annotations
 import hashlib
 import io
 import os
-from collections.abc import Iterable, Mapping
+from collections.abc import Iterable, Mapping, Sequence
+from contextlib import suppress
 from dataclasses import dataclass
 from typing import BinaryIO, Literal
 
@@ -18,7 +19,7 @@ from fsspec.implementations.local import LocalFileSystem
 
 from tasks.errors import FootageError, InputError, TransientStorageError
 from tasks.footage._discovery import discover
-from tasks.footage._files import base_name, child_uri, list_images, open_footage, unreadable
+from tasks.footage._files import base_name, child_uri, is_web, list_images, open_footage, unreadable
 from tasks.footage._search import FootageItem
 from tasks.storage import fsspec_view, read_digest
 
@@ -84,6 +85,7 @@ def _opened(files: Iterable[tuple[str, str]], within: str | None) -> Iterable[tu
             yield name, stream
 
 
+_MIN_LISTED = 16  # a few videos may have been named in a huge folder
 _CONTENT_MARKS = ("etag", "md5hash", "content-md5")  # S3, Azure and web servers; Google Cloud; other web servers
 
 
@@ -101,6 +103,25 @@ def stamp_of(item: FootageItem, *, fresh: bool = False) -> str | None:
         return None
     if any(stamp is None for _, stamp in stamps):
         return None
+    return _digest(stamps)
+
+
+def stamps_of(items: Sequence[FootageItem]) -> list[str | None]:
+    """Return the stamps of clips in one folder. Many remote videos cost one listing instead of a request each."""
+    listed: dict[str, str | None] = {}
+    first = items[0].uri
+    if len(items) >= _MIN_LISTED and "://" in first and "::" not in first and not is_web(first):
+        with suppress(Exception):  # the credentials may allow reading but not listing
+            listed = _folder_stamps(first.rpartition("/")[0], fresh=False)
+    return [
+        _digest([(base_name(item.uri), stamp)])
+        if item.kind != "frames" and (stamp := listed.get(item.uri))
+        else stamp_of(item)
+        for item in items
+    ]
+
+
+def _digest(stamps: Sequence[tuple[str, str | None]]) -> str:
     return hashlib.sha256(repr(stamps).encode()).hexdigest()
 
 
@@ -123,20 +144,23 @@ def require_unchanged(item: FootageItem, video_id: str, stamp: str | None) -> No
 
 def _listed_stamps(item: FootageItem, fresh: bool) -> dict[str, str | None]:
     """Return the stamps of a remote folder's files by URI, from its listing instead of one request per frame."""
-    stamps = {}
+    stamps: dict[str, str | None] = {}
     if item.kind == "frames" and "://" in item.uri and "::" not in item.uri:
         for folder in filter(None, (item.uri, item.annotation_uri)):
-            filesystem, path = fsspec_view(folder)
-            if fresh:
-                filesystem.invalidate_cache(path)
-            for info in filesystem.ls(path, detail=True):
-                stamps[child_uri(folder, info["name"])] = _remote_stamp(info)
+            stamps |= _folder_stamps(folder, fresh)
     return stamps
 
 
+def _folder_stamps(folder: str, fresh: bool) -> dict[str, str | None]:
+    filesystem, path = fsspec_view(folder)
+    if fresh:
+        filesystem.invalidate_cache(path)
+    return {child_uri(folder, it["name"], filesystem): _remote_stamp(it) for it in filesystem.ls(path, detail=True)}
+
+
 def _stamp(uri: str, fresh: bool) -> str | None:
-    filesystem, path = fsspec_view(uri)
-    if isinstance(filesystem, LocalFileSystem):
+    filesystem, path = (None, uri) if uri.startswith("/") else fsspec_view(uri)
+    if filesystem is None or isinstance(filesystem, LocalFileSystem):
         info = os.stat(path)  # noqa: PTH116 - follows links
         return f"{info.st_size} {info.st_ino} {info.st_mtime_ns} {info.st_ctime_ns}"
     if fresh:

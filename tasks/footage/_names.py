@@ -53,7 +53,7 @@ def _name_with_folder(uri: str) -> str:
 
 def _stem(uri: str) -> str:
     name = base_name(uri)
-    return PurePosixPath(name).stem if extension(uri) in VIDEO_EXTENSIONS | IMAGE_EXTENSIONS else name
+    return name.rpartition(".")[0] if extension(uri) in VIDEO_EXTENSIONS | IMAGE_EXTENSIONS else name
 
 
 def _hashed_name(uri: str) -> str:

@@ -93,7 +93,8 @@ def find_footage(
 
         identify(left, hashes, take, settings)
         hashes.save()
-        named = (replace(identified[item.uri], item=item) for item in found.items if item.uri in identified)
+        pairs = ((identified[item.uri], item) for item in found.items if item.uri in identified)
+        named = (video if video.item is item else replace(video, item=item) for video, item in pairs)
         return Found(wanted=tuple(named), rejections=tuple(rejections), ignored_files=found.ignored_files)
 
     return with_retries(look, lacks=lambda found: describe_unavailable(found.rejections)) if retry else look()

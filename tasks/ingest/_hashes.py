@@ -9,13 +9,14 @@ from __future__ import annotations
 import hashlib
 import logging
 import time
+from collections.abc import Sequence
 from typing import NamedTuple
 
 import pyarrow as pa
 import pyarrow.parquet as pq
 
 from tasks.errors import FootageError, Rejection, StorageError
-from tasks.footage import FootageItem, read_content, stamp_of
+from tasks.footage import FootageItem, read_content, stamp_of, stamps_of
 from tasks.ingest._plan import WantedVideo
 from tasks.storage import location
 
@@ -61,12 +62,15 @@ class HashCache:
     def __contains__(self, uri: str) -> bool:
         return _key(uri) in self._entries
 
-    def look_up(self, item: FootageItem) -> WantedVideo | None:
-        """Return the footage with its id, if it is unchanged since it was hashed."""
-        known = self._entries.get(_key(item.uri))
-        if known is None or known[0] != stamp_of(item):
-            return None
-        return WantedVideo(item=item, video_id=known[1], num_bytes=known[2], stamp=known[0])
+    def look_up(self, items: Sequence[FootageItem]) -> list[WantedVideo | FootageItem]:
+        """Return footage of one folder: with its id if it is unchanged since it was hashed, otherwise as it is."""
+        known = [item for item in items if item.uri in self]
+        unchanged = {}
+        for item, stamp in zip(known, stamps_of(known) if known else (), strict=True):
+            hashed_stamp, video_id, num_bytes = self._entries[_key(item.uri)]
+            if stamp == hashed_stamp:
+                unchanged[item.uri] = WantedVideo(item=item, video_id=video_id, num_bytes=num_bytes, stamp=hashed_stamp)
+        return [unchanged.get(item.uri, item) for item in items]
 
     def add(self, hashed: Hashed) -> None:
         """Remember a hash, unless the footage changed while it was read."""

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Callable, Sequence
 from dataclasses import replace
+from itertools import chain, groupby
 
 from tasks.compute import mapped
 from tasks.compute.cluster import ray_session, resources
@@ -37,16 +38,23 @@ def identify(
         on_result(result.video if isinstance(result, Hashed) else result)
 
     unknown = []
-    for item, known in zip(items, mapped(hashes.look_up, items, _THREADS), strict=True):
-        if known:
-            on_result(known)
+    folders = (list(group) for _, group in groupby(items, _listed_folder))
+    is_local = all(item.uri.startswith("/") for item in items)
+    for each in chain.from_iterable(mapped(hashes.look_up, folders, 1 if is_local else _THREADS)):
+        if isinstance(each, WantedVideo):
+            on_result(each)
         else:
-            unknown.append(item)
+            unknown.append(each)
     if unknown and settings and settings.ray_address and settings.ingest_actors != 0:
         _hash_on_workers(unknown, take, settings)
     else:
         for result in mapped(hash_footage, unknown, _THREADS):
             take(result)
+
+
+def _listed_folder(item: FootageItem) -> str:
+    is_alone = item.kind == "frames" or item.uri.startswith("http")
+    return item.uri if is_alone else item.uri.rpartition("/")[0]
 
 
 def _hash_on_workers(items: Sequence[FootageItem], on_hashed: OnHashed, settings: Settings) -> None:

@@ -66,6 +66,7 @@ def prepare_ingest(
         read_stored=lambda: present_videos(dataset_uri),
         settings=settings,
     )
+    del hashes  # frees 400 bytes per video
     present, rejected = with_retries(lambda: (present_videos(dataset_uri), read_rejected(dataset_uri)))
     plan = plan_ingest(
         found.wanted,

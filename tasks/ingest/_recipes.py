@@ -4,10 +4,9 @@ from __future__ import annotations
 
 import logging
 import re
-from collections import Counter
 from dataclasses import replace
 
-from tasks.dataset import SCHEMA_VERSION, Recipe, present_videos
+from tasks.dataset import SCHEMA_VERSION, Recipe, present_recipes
 from tasks.errors import InputError, WeightsError
 from tasks.ingest_options import RecipeRequest
 from tasks.settings import Settings
@@ -69,7 +68,7 @@ def make_recipe(
 
 def recipe_in_use(dataset_uri: str) -> Recipe | None:
     """Return the most common recipe of a dataset, or None if it has no videos. That of camera samples comes last."""
-    counts = Counter(video.recipe for video in present_videos(dataset_uri))
+    counts = present_recipes(dataset_uri)
     return max(counts, key=lambda recipe: (not recipe.has_flow_on_demand, counts[recipe]), default=None)
 
 

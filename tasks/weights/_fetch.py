@@ -13,8 +13,11 @@ The workers of a cluster download nothing: they copy what they lack from the dri
 
 from __future__ import annotations
 
+import fcntl
+import os
 import re
-from contextlib import suppress
+import tempfile
+from contextlib import ExitStack, suppress
 from dataclasses import dataclass
 from pathlib import Path, PurePosixPath
 from urllib.parse import unquote, urlsplit
@@ -88,9 +91,15 @@ def fetch_weights(
 
 
 def _copy_from_driver(reference: str, sha256: str | None, path: Path) -> None:
-    """Write the driver's weights to ``path`` unless it exists."""
-    if not _is_file(path):
-        publish(path, on_driver(_read_weights, reference, sha256))
+    """Write the driver's weights to ``path`` unless it exists. The workers of a node take turns, so only one does."""
+    if _is_file(path):
+        return
+    with ExitStack() as stack:
+        with suppress(OSError):  # without the lock, several workers write the same file
+            lock = stack.enter_context(Path(tempfile.gettempdir(), f"gwm-weights-{os.getuid()}.lock").open("a"))
+            fcntl.flock(lock, fcntl.LOCK_EX)
+        if not _is_file(path):
+            publish(path, on_driver(_read_weights, reference, sha256))
 
 
 def _read_weights(reference: str, sha256: str | None) -> bytes:

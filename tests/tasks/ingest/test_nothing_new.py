@@ -48,6 +48,8 @@ def test_no_footage_is_downloaded_again(footage: Path, s3_root: str, monkeypatch
     settled = ["unchanged", "duplicate", "rejected_before", "unchanged"]
     assert ingest() == (settled, 0)
     assert not any(url.endswith(".png") for _, url, _ in responses)
+    monkeypatch.setattr("tasks.footage._identity._MIN_LISTED", 2)
+    assert (ingest(), responses) == ((settled, 0), [])
 
     (location(s3_root) / "dataset/source_hashes.v1.parquet").delete()  # as earlier releases left a dataset
     assert [ingest(), ingest()] == [(settled, total), (settled, 0)]
