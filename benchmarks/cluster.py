@@ -132,20 +132,19 @@ def make_footage(folder: Path, seeds: range) -> Path:
 
 
 def run(folder: Path, *, is_small: bool) -> dict[str, float]:
-    """Return what was observed. The small version trains the preset ``debug``, and needs no pretrained weights."""
-    first = make_footage(folder / "2026-01-01", range(4))
+    """Return what was observed. The small version has less footage and DIS flow, and trains the preset ``debug``."""
+    first = make_footage(folder / "2026-01-01", range(3 if is_small else 4))
     second = make_footage(folder / "2026-01-02", range(4, 6))
-    environment = HERE | ({"GWM_FEATURES": "none"} if is_small else {})
-    with Containers(folder / "logs", ("s3", *HOSTS), environment) as containers:
+    with Containers(folder / "logs", ("s3", *HOSTS), HERE) as containers:
         build_image(containers)
         weights = None
         home = containers.run("worker", ["sh", "-c", "echo ~gwm"]).strip()
         containers.separate_folders(HOSTS, ("/data", home, tempfile.gettempdir()))
+        dinov2 = fetch_weights(THINGS_FEATURES).path
+        containers.run("worker", ["mkdir", "--parents", "/data/home/weights"], **AS_GWM)
+        containers.run("worker", ["install", str(dinov2), "/data/home/weights/dinov2-small.safetensors"])
         if not is_small:
             weights = RAFT
-            dinov2 = fetch_weights(THINGS_FEATURES).path
-            containers.run("worker", ["mkdir", "--parents", "/data/home/weights"], **AS_GWM)
-            containers.run("worker", ["install", str(dinov2), "/data/home/weights/dinov2-small.safetensors"])
             containers.run("worker", ["install", str(require(DATA / "optical_flow/raft-small.pth")), RAFT])
         training = {"experiment": "debug"} if is_small else {"overrides": ["teacher.max_frames=120"]}
         return _scenario(Cluster(containers), first, second, weights, training)
@@ -187,7 +186,7 @@ def _scenario(cluster: Cluster, first: Path, second: Path, weights: str | None, 
 
 def main(options: Sequence[str] = ()) -> None:
     parser = argparse.ArgumentParser(prog="python -m benchmarks cluster")
-    parser.add_argument("--small", action="store_true", help="train the preset debug, without pretrained weights")
+    parser.add_argument("--small", action="store_true", help="less footage, DIS flow and the preset debug")
     parser.add_argument("--folder", type=Path, help="an empty folder that keeps the logs")
     given = parser.parse_args(options)
     if not (KUSTOMIZE and can_isolate()):

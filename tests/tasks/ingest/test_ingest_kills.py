@@ -213,7 +213,7 @@ def test_actors_that_are_killed_cost_an_attempt_and_no_video(
 
 def is_actor(process: psutil.Process) -> bool:
     with suppress(psutil.Error):
-        return "ray::_Actor" in " ".join(process.cmdline())
+        return "ray::_Host" in " ".join(process.cmdline())
     return False
 
 
