@@ -16,6 +16,7 @@ from typing import ClassVar
 import torch
 from jaxtyping import Bool, Float
 from torch import Tensor, nn
+from torch import distributed as dist
 from torch.nn import functional as F
 
 from model.dense_crf import DenseCrf, crf_preset
@@ -131,6 +132,7 @@ class Objective(nn.Module):
             if not (usable := term.is_usable(targets)).all():
                 found, target = found[usable], target[usable]
             loss = mask_loss(found, target) if len(found) else 0 * result.total
+            loss = loss * _worker_weight(usable)
             parts = {**result.parts, term.name: loss.detach()}
             result = replace(result, total=result.total + term.weight * loss, parts=parts)
         return result
@@ -138,6 +140,15 @@ class Objective(nn.Module):
     def after_step(self) -> None:
         """Forward the hook."""
         self.trained.after_step()
+
+
+def _worker_weight(usable: Bool[Tensor, " b"]) -> Float[Tensor, ""]:
+    """Return the factor that turns the workers' weighted mean of a loss into its mean over all usable samples."""
+    counts = torch.stack([usable, torch.ones_like(usable)]).float().sum(1)
+    own_fraction = counts[0] / counts[1]
+    if dist.is_available() and dist.is_initialized():
+        dist.all_reduce(counts)
+    return own_fraction / (counts[0].clamp_min(1) / counts[1])
 
 
 def _crop(
