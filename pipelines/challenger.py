@@ -16,14 +16,14 @@ from tasks.distillation import has_static_cameras, is_teacher_available
 from tasks.errors import ConfigError
 from tasks.experiment import ExperimentConfig, available_presets, load_experiment
 from tasks.ingest import is_camera_sample
-from tasks.promotion import read_decisions
+from tasks.promotion import last_judged_version, read_decisions
 from tasks.registry import CHAMPION, REALTIME, find_alias, find_version, is_no_model, read_experiment, resolve_model
 from tasks.storage import location
 from tasks.training import (
     Pins,
     can_fine_tune,
     continued_overrides,
-    default_training_id,
+    generated_id,
     held_out_overrides,
     interrupted_pins,
 )
@@ -98,18 +98,17 @@ def version_to_train(
     """Return the version of the same retraining if it was interrupted since the last decision, else ``latest``."""
 
     def stages_of(pins: Pins) -> tuple[ExperimentConfig, ...]:
-        if not judged < pins[0].version <= latest:
+        if not (-1 if judged is None else judged) < pins[0].version <= latest:
             return ()
         return training_stages(
             experiment, challenger_overrides(model, experiment, overrides, dataset, pins[0].version), pins, initial
         )
 
-    settings, uri = load_settings(), open_dataset(dataset, latest).uri
-    judged = next(
-        (record.dataset_version or 0 for record in read_decisions(model, settings) if record.dataset == uri), -1
-    )
+    settings = load_settings()
+    snapshot = open_dataset(dataset, latest)
+    judged = last_judged_version(read_decisions(model, settings), snapshot)
     name = training_id_prefix(model) + load_experiment(experiment, EXPERIMENTS, overrides).name
-    started = interrupted_pins(settings.runs_root, name, [uri], stages_of, initial)
+    started = interrupted_pins(settings.runs_root, name, [snapshot.uri], stages_of, initial)
     if started and started[0].version != latest:
         log_step(f"resuming the interrupted retraining on {started[0]}; newer footage is left for the next run")
     return started[0].version if started else latest
@@ -122,7 +121,7 @@ def train_challenger(
     log_step(f"training a challenger of the preset {experiment}{f', starting from {initial}' if initial else ''}")
     settings = challenger_overrides(model, experiment, overrides, dataset, version)
     config = load_experiment(experiment, EXPERIMENTS, settings)
-    training = flow_run.id if force else default_training_id(config, dataset, version, initial)
+    training = flow_run.id if force else generated_id(config, [open_dataset(dataset, version).pin], initial)
     name = f"{training_id_prefix(model)}{training}"
     return run_training(
         experiment, settings, dataset, version, initial, model, name, must_register=True, is_judged=True

@@ -16,6 +16,7 @@ from typing import Any, TypeVar
 from pipelines.interrupt import interruptible
 from pipelines.runtime import ConsoleProgress, default_preset, load_settings, prepare_environment
 from pipelines.runtime.servers import MLFLOW_PORT, mlflow_command
+from tasks.errors import WeightsError
 from tasks.footage.rendering import render_footage
 from tasks.ingest_options import RecipeRequest
 from tasks.settings import Settings
@@ -43,7 +44,7 @@ def run_demo(folder: Path) -> None:
     clips = _step("1/6 render footage", lambda: _render(footage))
     instant = str(folder / "instant")
     _step("2/6 segment with the default pipeline", lambda: segment_footage([str(clips[-1])], out=instant, quick=True))
-    preset = PRESET if default_preset(settings) == PRESET else WITHOUT_DINOV2
+    preset = _choose_preset(settings)
     recipe = RecipeRequest(keyframes=True, gaps="2") if preset == PRESET else RecipeRequest()
     with ray_session(settings):  # one local Ray for all steps; each would start its own otherwise
         dataset = str(folder / "dataset")
@@ -59,6 +60,16 @@ def run_demo(folder: Path) -> None:
     _step("6/6 segment", lambda: segment_footage([str(clips[0])], model, str(masks)))
     _print_results(folder, clips[0].stem, scores, settings, time.monotonic() - started)
     _say(f"\n{trained['verdict']}\nopen the training's page: {trained['page']}")
+
+
+def _choose_preset(settings: Settings) -> str:
+    """Return the default training, or switch DINOv2 off for this demo if it can not be downloaded."""
+    try:
+        return PRESET if default_preset(settings) == PRESET else WITHOUT_DINOV2
+    except WeightsError:
+        _say(f"DINOv2 is unavailable, so the demo trains {WITHOUT_DINOV2}")
+        os.environ["GWM_FEATURES"] = "none"
+        return WITHOUT_DINOV2
 
 
 def isolate_in(folder: Path) -> Settings:

@@ -1,19 +1,25 @@
-"""Chooses the dataset versions of a training that resumes: those it was started with, unless the call names others."""
+"""Resolves a call into a ``TrainingRun``. One that resumes keeps its dataset versions, unless the call names others."""
 
 from __future__ import annotations
 
 from prefect import task
 
 from pipelines.runtime import EXPERIMENTS, load_settings, log_step
+from tasks.dataset.windows import WindowSample
 from tasks.experiment import ExperimentConfig, load_experiment
+from tasks.registry import absolute_reference
 from tasks.training import (
     Pins,
+    Training,
+    TrainingRun,
+    config_as_started,
     interrupted_pins,
     legacy_overrides,
     pin_dataset,
     plan_training,
     recorded_pins,
     refinement_stages,
+    unfinished_steps,
     with_weight_hashes,
 )
 
@@ -52,18 +58,56 @@ def training_stages(
     experiment: str, overrides: list[str], pins: Pins, initial_model: str | None
 ) -> tuple[ExperimentConfig, ...]:
     """Return the stages of a preset as their runs record them."""
-    return with_weight_hashes(configure(experiment, overrides, pins, initial_model), load_settings()).stages()
+    return resolve_training(experiment, overrides, pins, initial_model).stages
 
 
 def configure(experiment: str, overrides: list[str], pins: Pins, initial_model: str | None) -> ExperimentConfig:
     """Return what a call trains: the preset, with the steps that the footage calls for, and then the overrides."""
-    restored = legacy_overrides(
-        load_experiment(experiment, EXPERIMENTS), overrides, pins, initial_model, load_settings()
+    return _config_and_sample(experiment, overrides, pins, initial_model)[0]
+
+
+def resolve_training(
+    experiment: str, overrides: list[str], pins: Pins, initial_model: str | None, training_id: str | None = None
+) -> TrainingRun:
+    """Return the run of a preset. A run that was started under ``training_id`` keeps its settings."""
+    settings = load_settings()
+    config, sample = _config_and_sample(experiment, overrides, pins, initial_model)
+    if training_id and (started := config_as_started(training_id, config, overrides, settings.runs_root)) != config:
+        config = started
+        sample = _sample(started, pins)
+    return TrainingRun(
+        stages=with_weight_hashes(config, settings).stages(),
+        datasets=pins,
+        initial_model=initial_model,
+        training_id=training_id,
+        sample=sample,
     )
+
+
+def resolve_refinement(model: str, overrides: list[str], pins: Pins) -> TrainingRun:
+    """Return the run that refines a model."""
+    stages = refinement_stages(model, overrides, load_settings())
+    return TrainingRun(stages=stages, datasets=pins, initial_model=model, sample=_sample(stages[0], pins))
+
+
+def _sample(config: ExperimentConfig, pins: Pins) -> WindowSample | None:
+    plan = plan_training(config)
+    return plan.windows(pins) if plan.teacher else None
+
+
+def _config_and_sample(
+    experiment: str, overrides: list[str], pins: Pins, initial_model: str | None
+) -> tuple[ExperimentConfig, WindowSample | None]:
+    settings = load_settings()
+    restored = legacy_overrides(load_experiment(experiment, EXPERIMENTS), overrides, pins, initial_model, settings)
     config = load_experiment(experiment, EXPERIMENTS, restored)
-    if (num_steps := plan_training(config).num_steps(pins)) == config.optimisation.num_steps:
-        return config
-    return load_experiment(experiment, EXPERIMENTS, [f"optimisation.num_steps={num_steps}", *restored])
+    sample = _sample(config, pins)
+    if not config.teacher.steps_per_keyframe:
+        return config, sample
+    initial_model = initial_model and absolute_reference(initial_model)
+    wanted = Training(experiment=config.stages()[0], datasets=pins, initial_model=initial_model)
+    num_steps = unfinished_steps(settings.runs_root, wanted) or plan_training(config, sample).num_steps(pins)
+    return load_experiment(experiment, EXPERIMENTS, [f"optimisation.num_steps={num_steps}", *restored]), sample
 
 
 def _filled(wanted: Versions, started: Pins) -> Versions:

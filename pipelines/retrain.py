@@ -49,6 +49,7 @@ from tasks.promotion import (
     decide,
     delete_rejected_versions,
     gather_evidence,
+    last_judged_version,
     new_share,
     read_decisions,
 )
@@ -185,8 +186,7 @@ def should_retrain(model: str, dataset: str, version: int | None, min_new_percen
     if version is None:
         return False, "there is no footage yet"
     now = open_dataset(dataset, version)
-    seen = [record.dataset_version for record in read_decisions(model, load_settings()) if record.dataset == now.uri]
-    new = 100 * new_share(now, seen[0] if seen else None)
+    new = 100 * new_share(now, last_judged_version(read_decisions(model, load_settings()), now))
     if not 0 < new < min_new_percent:
         return new > 0, f"{new:.1f} % of the frames are new"
     report = compare_footage(dataset)
@@ -257,6 +257,7 @@ def decide_promotion(
     """Apply the promotion gate, record the decision, move the aliases, and emit an event."""
     rule = GateRule()
     decision = decide(evidence, rule)
+    pin = open_dataset(dataset, version).pin
     record = apply_decision(
         DecisionRecord(
             key=challenger,
@@ -266,8 +267,9 @@ def decide_promotion(
             champion=champion,
             promoted=decision.promote,
             reason=decision.reason,
-            dataset=open_dataset(dataset, version).uri,
+            dataset=pin.uri,
             dataset_version=version,
+            dataset_content=pin.content,
             evidence=evidence,
             rule=rule,
         ),

@@ -14,7 +14,7 @@ from prefect import flow, get_run_logger, task
 from prefect.events import emit_event
 
 from pipelines.evaluate import BenchmarkName, evaluate_model, require_benchmark
-from pipelines.resume import configure, resumed_refinement, resumed_versions
+from pipelines.resume import resolve_refinement, resolve_training, resumed_refinement, resumed_versions
 from pipelines.runtime import (
     AUTO,
     MethodName,
@@ -30,19 +30,16 @@ from pipelines.segment import pin_model_version
 from tasks.compute import select_device
 from tasks.distillation import describe_sample, label_datasets
 from tasks.errors import ConfigError, StorageError
-from tasks.experiment import ExperimentConfig
 from tasks.promotion import DecisionRecord, Evidence, Verdict, judge_training, measure_collapse, promote_if_first
 from tasks.registry import resolve_model
 from tasks.text import plural
 from tasks.training import (
-    Pins,
     TrainingProgress,
     TrainingResult,
-    config_as_started,
+    TrainingRun,
     pin_dataset,
-    plan_training,
-    refine,
-    train,
+    pin_datasets,
+    train_stages,
 )
 
 MODEL_NAME = re.compile(r"\w[\w .\-]*")
@@ -85,7 +82,7 @@ def train_gwm(
         Ids, model references, the final metrics and, with a benchmark, the ``scores`` of ``evaluate_model``.
     """
     require_benchmark(benchmark, root)
-    experiment = default_preset(load_settings(), method) if not experiment or experiment == AUTO else experiment
+    experiment = choose_default(method) if not experiment or experiment == AUTO else experiment
     wanted = [(dataset, version), *paired(joint or [], joint_versions)]
     wanted = resumed_versions(wanted, experiment, overrides or [], initial_model, training_id)
     (_, pinned), *others = [(uri, pin_version(uri, number)) for uri, number in wanted]
@@ -128,6 +125,12 @@ def refine_model(
     return result
 
 
+@task(**retried(2, 10))
+def choose_default(method: MethodName) -> str:
+    """Return the method's default preset. A transient failure to download its weights is retried."""
+    return default_preset(load_settings(), method)
+
+
 @task
 def pin_version(dataset: str, version: int | None) -> int:
     """Resolve the dataset version once, so that retries train on the same data."""
@@ -168,44 +171,39 @@ def run_training(
             first model of a name has to win that comparison, it is added as ``first_evidence``.
     """
     require_model_name(register_as)
-    pins = tuple(pin_dataset(*each) for each in [(dataset, version), *(joint or [])])
-    config = configure(experiment, overrides, pins, initial_model)
-    if training_id is not None:
-        config = config_as_started(training_id, config, overrides, load_settings().runs_root)
-    warning = _fill_cache(config, pins)
-    with Progress(f"train {experiment}", key="train") as progress:
-        result = train(
-            config,
-            dataset,
-            version,
-            load_settings(),
-            joint=joint or [],
-            training_id=training_id,
-            initial_model=initial_model,
-            register_as=register_as,
-            on_progress=lambda now: progress(now.step, now.num_steps, _note(now)),
-        )
+    pins = pin_datasets([(dataset, version), *(joint or [])])
+    run = resolve_training(experiment, overrides, pins, initial_model, training_id)
+    warning = _fill_cache(run)
+    result = _train(run, register_as, Progress(f"train {experiment}", key="train"))
     if result.unsent and must_register:
         raise StorageError(result.unsent)
     summary = _summarise(result) | ({"warning": warning} if warning else {})
     if not is_judged or dataset.startswith("scenes:"):  # synthetic scenes are not stored
         return summary
     verdict = _judge(result)
-    first = {"first_evidence": verdict.evidence} if plan_training(config).must_beat_no_model else {}
+    first = {"first_evidence": verdict.evidence} if run.plan.must_beat_no_model else {}
     return {**summary, "verdict": verdict.sentence, "page": verdict.page, **first}
 
 
-def _fill_cache(config: ExperimentConfig, pins: Pins) -> str | None:
+def _fill_cache(run: TrainingRun) -> str | None:
     """Compute the stored inputs that are missing. Before that, log and return the plan's warning, if there is one."""
-    plan = plan_training(config)
+    plan = run.plan
+    pins = run.datasets
     if warning := plan.warning(pins):
         get_run_logger().warning(warning)
     if plan.teacher:
         log_step(describe_sample(plan, pins))
         with Progress("pseudo-label frames", key="pseudo-labels") as progress:
-            num_labelled = label_datasets(config, pins, load_settings(), progress)
+            num_labelled = label_datasets(plan.experiment, pins, load_settings(), progress, run.sample)
         log_step(f"the teacher labelled {plural(num_labelled, 'new frame')}")
     return warning
+
+
+def _train(run: TrainingRun, register_as: str | None, progress: Progress) -> TrainingResult:
+    with progress:
+        return train_stages(
+            run, load_settings(), register_as, lambda now: progress(now.step, now.num_steps, _note(now))
+        )
 
 
 def _judge(result: TrainingResult) -> Verdict:
@@ -221,17 +219,9 @@ def run_refinement(
 ) -> dict[str, Any]:
     """Refine to the end, resuming from the last checkpoint if there is one."""
     require_model_name(register_as)
-    with Progress(f"refine {model}", key="refine") as progress:
-        result = refine(
-            model,
-            dataset,
-            version,
-            load_settings(),
-            overrides=overrides,
-            register_as=register_as,
-            on_progress=lambda now: progress(now.step, now.num_steps, _note(now)),
-        )
-    return _summarise(result)
+    run = resolve_refinement(model, overrides, pin_datasets([(dataset, version)]))
+    _fill_cache(run)
+    return _summarise(_train(run, register_as, Progress(f"refine {model}", key="refine")))
 
 
 def _summarise(result: TrainingResult) -> dict[str, Any]:
@@ -282,12 +272,14 @@ def promote_first_model(
             str(resolve_model(registered, settings)), dataset, version, device=select_device(settings)
         )
 
+    pin = pin_dataset(dataset, version)
     decision = promote_if_first(
         registered,
         settings,
         measure=None if dataset.startswith("scenes:") else measure,  # synthetic scenes are not stored
-        dataset_uri=pin_dataset(dataset, version).uri,  # the normalised URI, which retraining searches by
+        dataset_uri=pin.uri,
         dataset_version=version,
+        dataset_content=pin.content,
     )
     if decision is None:
         return None

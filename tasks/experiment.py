@@ -117,7 +117,9 @@ class TeacherConfig(_Frozen):
         default=12_000, ge=1, description="The budget: frames that are labelled. Every eighth of them is a keyframe."
     )
     steps_per_keyframe: float = Field(
-        default=0.0, ge=0, description="Raises optimisation.num_steps with the footage, unless --set names the steps."
+        default=0.0,
+        ge=0,
+        description="Steps of 8 samples. Raises optimisation.num_steps with the footage, unless --set names the steps.",
     )
 
 

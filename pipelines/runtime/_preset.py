@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import logging
 from typing import Literal, NamedTuple
 
 from tasks.errors import WeightsError
@@ -31,8 +30,11 @@ _PRESETS = {
 def default_preset(settings: Settings, method: MethodName = "gwm") -> str:
     """Return the preset of a method to train when the user names none.
 
-    This is one on the DINOv2 weights, which are downloaded here. Without them it is a small network from scratch, which
-    takes longer and is less accurate. AMD and IMAS get their paper's preset with a local GPU or ``GWM_DEVICE=cuda``.
+    This is one on the DINOv2 weights, which are downloaded here. With ``GWM_FEATURES=none`` it is a small network from
+    scratch, which is less accurate. AMD and IMAS get their paper's preset with a local GPU or ``GWM_DEVICE=cuda``.
+
+    Raises:
+        WeightsError: if the download fails. A fallback would decide the preset of all later retrainings.
     """
     from tasks.compute import select_device  # torch takes seconds to import
     from tasks.weights import THINGS_FEATURES, fetch_weights
@@ -40,12 +42,10 @@ def default_preset(settings: Settings, method: MethodName = "gwm") -> str:
     presets = _PRESETS[method]
     if presets.for_gpu and "cuda" in (select_device(settings), settings.device):
         return presets.for_gpu
-    if settings.features == "auto":
-        try:
-            fetch_weights(THINGS_FEATURES, cache=settings.weights_path)
-            return presets.on_dinov2
-        except WeightsError as error:
-            logging.getLogger(__name__).warning(
-                "training %s, which needs no DINOv2: %s", presets.without_features, error
-            )
-    return presets.without_features
+    if settings.features == "none":
+        return presets.without_features
+    try:
+        fetch_weights(THINGS_FEATURES, cache=settings.weights_path)
+    except WeightsError as error:
+        raise WeightsError(f"{error}; or set GWM_FEATURES=none to train a far less accurate model") from error
+    return presets.on_dinov2

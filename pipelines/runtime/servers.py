@@ -83,6 +83,9 @@ def up(
     started = [start_prefect(settings, prefect_port)]
     if settings.tracking_uri.startswith("sqlite:"):  # otherwise there is a server already
         env = {"MLFLOW_SERVER_ENABLE_JOB_EXECUTION": "false"}  # saves 1.4 GB of processes that nothing uses
+        from tasks.registry import follow_moved_home  # torch takes seconds to import
+
+        follow_moved_home(settings)
         command, url = mlflow_command(settings, mlflow_port), f"http://{_LOOPBACK}:{mlflow_port}"
         started.append(start("mlflow", command, url=url, env=env, settings=settings, port=mlflow_port))
     for server in started:  # both are starting by now

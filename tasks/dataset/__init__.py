@@ -24,6 +24,7 @@ The rest is imported by module:
 
 from tasks.dataset._catalog import dataset_exists, list_versions, open_dataset, present_recipes, present_videos
 from tasks.dataset._fingerprint import RecordingFingerprint
+from tasks.dataset._identity import earlier_state
 from tasks.dataset._publish import publish, remove_videos
 from tasks.dataset._recipe import Recipe, flow_frames, recipe_difference
 from tasks.dataset._schema import SCHEMA_VERSION, flow_column
@@ -54,6 +55,7 @@ __all__ = [
     "StoredVideo",
     "WrittenShard",
     "dataset_exists",
+    "earlier_state",
     "flow_column",
     "flow_frames",
     "list_versions",

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import hashlib
 import sys
 from collections import Counter
 from collections.abc import Iterator, Mapping
@@ -9,10 +10,10 @@ from dataclasses import dataclass, field, replace
 from datetime import datetime
 from functools import cache, cached_property
 from itertools import groupby
-from typing import Any
+from typing import Annotated, Any
 
 import pyarrow as pa
-from pydantic import ValidationError
+from pydantic import Field, ValidationError
 
 from model.memory import return_free_memory
 from tasks.credentials import conceal
@@ -146,6 +147,8 @@ class DatasetPin:
 
     uri: str
     version: int
+    content: Annotated[str | None, Field(exclude=True)] = field(default=None, compare=False)
+    """A hash of the version's videos and their recipes, which tells it from another dataset at the same URI."""
 
     def __str__(self) -> str:
         return f"{self.uri} version {self.version}"
@@ -166,10 +169,12 @@ class DatasetSnapshot:
     created: datetime
     masks: Mapping[ClipKey, StoredClip] = field(default_factory=dict, hash=False)
 
-    @property
+    @cached_property
     def pin(self) -> DatasetPin:
-        """The URI and version of this snapshot."""
-        return DatasetPin(uri=self.uri, version=self.version)
+        """The URI, version and content hash of this snapshot."""
+        videos = sorted(f"{video.video_id} {video.recipe_hash} {video.num_frames}" for video in self.videos)
+        content = hashlib.sha256("\n".join(videos).encode()).hexdigest()[:16]
+        return DatasetPin(uri=self.uri, version=self.version, content=content)
 
     @property
     def frames(self) -> Location:

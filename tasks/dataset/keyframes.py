@@ -4,13 +4,17 @@ Every eighth frame of a window gives two views, the whole frame and a crop aroun
 file of about 1 MB, so training streams them::
 
     keyframes/<producer>/<window>-<frame>-<whole or crop>.safetensors
+    keyframes/leases/<hash>.json     the windows that a training reads, and until when
 
 The producer is a hash of the teacher, the backbone and the format. The folder can be deleted between trainings.
 """
 
 from __future__ import annotations
 
-from collections.abc import Iterable
+import hashlib
+import json
+from collections.abc import Iterable, Sequence
+from contextlib import suppress
 from dataclasses import dataclass, replace
 from datetime import UTC, datetime, timedelta
 
@@ -23,13 +27,15 @@ from model.optical_flow.dis import DisEstimator
 from model.types import FramePair, PairPart
 from tasks.dataset.frames import FrameReader
 from tasks.dataset.windows import Window
-from tasks.errors import DatasetError
+from tasks.errors import DatasetError, StorageError
+from tasks.release import stamped, unstamped
 from tasks.storage import Location, location, with_retries
 
 FORMAT = 1
 CACHED_PARTS: tuple[PairPart, ...] = ("image", "later_image", "flow", "pseudo_label", "tokens")
 
 _FOLDER, _STRIDE, _GAP = "keyframes", 8, 2
+_LEASES = "leases"
 _FLOW_SIZE = (256, 448)
 _HELD_OUT_FRACTION = 0.2
 _GRACE = timedelta(days=1)  # another training may be about to read a file that is younger
@@ -101,8 +107,32 @@ def read_view(view: View, producer: str) -> FramePair:
 
 
 def cached_files(uri: str) -> dict[str, Location]:
-    """Return the files in the cache of a dataset, by URI."""
-    return {file.uri: file for file in with_retries(lambda: (location(uri) / _FOLDER).list(recursive=True))}
+    """Return the views in the cache of a dataset, by URI."""
+    files = with_retries(lambda: (location(uri) / _FOLDER).list(recursive=True))
+    return {file.uri: file for file in files if file.parent.name != _LEASES}
+
+
+def renew_lease(windows: Sequence[Window], producer: str) -> None:
+    """Protect the views of these windows from eviction for the next day."""
+    for uri in {window.dataset.uri for window in windows}:
+        names = [f"{producer}/{window.key}" for window in windows if window.dataset.uri == uri]
+        file = location(uri) / _FOLDER / _LEASES / f"{hashlib.sha256(repr(names).encode()).hexdigest()[:16]}.json"
+        lease = stamped({"until": (datetime.now(UTC) + _GRACE).isoformat(), "windows": names})
+        with suppress(StorageError):  # a complete cache may be read-only
+            file.write_bytes(json.dumps(lease).encode())
+
+
+def without_leased(files: Iterable[Location], uri: str) -> list[Location]:
+    """Return those of a dataset's cached views that no training has leased, and delete the expired leases."""
+    leased = set()
+    for file in with_retries((location(uri) / _FOLDER / _LEASES).list):
+        lease = unstamped(json.loads(with_retries(file.read_bytes)), file.uri)
+        if datetime.fromisoformat(lease["until"]) > datetime.now(UTC):
+            leased.update(lease["windows"])
+        else:
+            with suppress(StorageError):
+                file.delete()
+    return [file for file in files if f"{file.parent.name}/{file.name.rsplit('-', 2)[0]}" not in leased]
 
 
 def evict(unused: Iterable[Location], num_kept: int) -> None:

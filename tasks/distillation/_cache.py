@@ -24,10 +24,19 @@ from model.video import FRAME_RATE
 from model.video.cues.trained import rois_around
 from tasks.dataset import DatasetPin, open_dataset
 from tasks.dataset.frames import FrameReader
-from tasks.dataset.keyframes import View, cached_files, evict, read_keyframe, training_views, write_view
+from tasks.dataset.keyframes import (
+    View,
+    cached_files,
+    evict,
+    read_keyframe,
+    renew_lease,
+    training_views,
+    without_leased,
+    write_view,
+)
 from tasks.dataset.masks import WrittenMasks, complete_masks
 from tasks.dataset.pseudo_labels import label_file, read_pseudo_labels
-from tasks.dataset.windows import Window, count_frames
+from tasks.dataset.windows import Window, WindowSample, count_frames
 from tasks.distillation._labelling import predict_window, teacher_preset
 from tasks.errors import DatasetError
 from tasks.experiment import ExperimentConfig
@@ -68,27 +77,33 @@ def label_datasets(
     datasets: Sequence[DatasetPin],
     settings: Settings,
     on_progress: Callable[[int, int], None] = lambda done, total: None,
+    sample: WindowSample | None = None,
 ) -> int:
     """Compute the pseudo-labels and keyframes that a training still lacks; return the number of frames labelled.
 
-    Finished work is kept if the call fails or is killed. Of the cached keyframes that the training does not use, as
-    many are kept as its budget holds.
+    Finished work is kept if the call fails or is killed. Of the cached keyframes that no training has leased, as
+    many are kept as the budget holds. ``sample`` has the windows, if they were chosen already.
 
     Raises:
         WeightsError: if the teacher's weights are unavailable.
         StorageError: if a dataset can not be written.
         DatasetError: if a window can not be segmented, after all others were.
     """
-    plan = plan_training(with_weight_hashes(experiment, settings))
+    plan = plan_training(with_weight_hashes(experiment, settings), sample)
     if plan.teacher is None:
         return 0
     sample, teacher, producer = plan.windows(datasets), teacher_key(plan.teacher), plan.producer
     views = dict[str, list[View]]()
     if producer:
-        unused = {uri: file for pin in datasets for uri, file in cached_files(pin.uri).items()}
+        renew_lease(sample.training, producer)
+        cached = {pin.uri: cached_files(pin.uri) for pin in datasets}
+        present = {uri for files in cached.values() for uri in files}
         for window in sample.training:
-            views[window.key] = [each for each in training_views(window) if not unused.pop(each.file(producer).uri, 0)]
-        evict(unused.values(), num_kept=plan.max_frames // 4)  # two views of every eighth frame
+            views[window.key] = [each for each in training_views(window) if each.file(producer).uri not in present]
+        needed = {each.file(producer).uri for window in sample.training for each in training_views(window)}
+        unleased = (file for uri, files in cached.items() for file in without_leased(files.values(), uri))
+        unused = (file for file in unleased if file.uri not in needed)
+        evict(unused, num_kept=plan.max_frames // 4)  # two views of every eighth frame
     wanted = [
         _Missing(window, not with_retries(label_file(window, teacher).exists), views.get(window.key, []))
         for window in sample.windows

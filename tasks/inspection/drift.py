@@ -24,7 +24,7 @@ from scipy.stats import ks_2samp
 from model.foreground import group_mask
 from model.masks import Image
 from tasks.compute import select_device
-from tasks.dataset import DatasetSnapshot, StoredVideo, open_dataset
+from tasks.dataset import DatasetPin, DatasetSnapshot, StoredVideo, earlier_state, open_dataset
 from tasks.dataset.clips import mean_motion
 from tasks.dataset.frames import FrameReader
 from tasks.dataset.rows import read_shard_rows
@@ -193,8 +193,9 @@ def footage_drift(dataset: str, settings: Settings, *, num_added: int = 0) -> Dr
     dataset, the ``num_added`` newest videos are compared with the rest. Returns None if either group has fewer than
     MIN_VIDEOS.
     """
-    snapshot, champion = open_dataset(dataset), _champion_of(dataset, settings)
-    seen = open_dataset(dataset, champion.dataset_version).videos if champion else None
+    snapshot = open_dataset(dataset)
+    champion = _champion_of(snapshot, settings)
+    seen = champion.trained_on.videos if champion else None
     known, latest, new = choose_videos(snapshot.videos, seen, num_added)
     if min(len(known), len(new)) < MIN_VIDEOS:
         return None
@@ -249,20 +250,24 @@ def look(frame: Image) -> tuple[float, float]:
 @dataclass(frozen=True, kw_only=True)
 class _Champion:
     reference: str
-    dataset_version: int
+    trained_on: DatasetSnapshot
 
 
-def _champion_of(dataset: str, settings: Settings) -> _Champion | None:
+def _champion_of(snapshot: DatasetSnapshot, settings: Settings) -> _Champion | None:
     """Return the champion that was trained on this dataset; of several, the one with its newest version."""
-    place, found = location(dataset).uri, []
+    found = []
     for model in list_models(settings):
         if CHAMPION in model.aliases and model.run_id:
-            tags = open_run(settings, model.run_id).tags()
-            trained_on = tags.get("gwm.dataset_uri", "scenes:")
-            if not trained_on.startswith("scenes:") and location(trained_on).uri == place:
-                version = int(tags["gwm.dataset_version"])
-                found.append(_Champion(reference=model.reference, dataset_version=version))
-    return max(found, key=lambda champion: champion.dataset_version, default=None)
+            run = open_run(settings, model.run_id)
+            tags = run.tags()
+            uri = tags.get("gwm.dataset_uri", "scenes:")
+            if uri.startswith("scenes:"):
+                continue
+            version = int(tags["gwm.dataset_version"])
+            pin = DatasetPin(uri=location(uri).uri, version=version, content=tags.get("gwm.dataset_content"))
+            if trained_on := earlier_state(snapshot, pin, run.finished_at()):
+                found.append(_Champion(reference=model.reference, trained_on=trained_on))
+    return max(found, key=lambda champion: champion.trained_on.version, default=None)
 
 
 def _measure(snapshot: DatasetSnapshot, model: LoadedModel | None, device: str) -> tuple[Sample, list[Image]]:

@@ -19,6 +19,7 @@ from __future__ import annotations
 import re
 from collections.abc import Mapping
 from dataclasses import dataclass, field
+from datetime import datetime
 from typing import Any, Literal
 
 from tasks.dataset import DatasetPin, DatasetSnapshot, StoredClip, dataset_exists, open_dataset
@@ -221,6 +222,9 @@ def _dataset_links(provenance: Provenance) -> tuple[list[Link], tuple[TrainedCli
             snapshot = open_dataset(pin.uri, pin.version)
         except GwmError as error:
             links.append(Link(kind="dataset", name=str(pin), problem=str(error)))
+            continue
+        if provenance.created and datetime.fromisoformat(provenance.created) < snapshot.created.replace(microsecond=0):
+            links.append(Link(kind="dataset", name=str(pin), problem="the dataset there was built after this model"))
             continue
         links.append(Link(kind="dataset", name=str(pin), facts=_totals(snapshot)))
         clips += [

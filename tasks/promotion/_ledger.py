@@ -8,8 +8,9 @@ next call with the same record completes it.
 from __future__ import annotations
 
 import uuid
-from collections.abc import Callable
+from collections.abc import Callable, Iterable
 
+from tasks.dataset import DatasetSnapshot
 from tasks.errors import InputError
 from tasks.promotion._decide import Decision, Evidence, GateRule, decide
 from tasks.promotion._former import former_decisions
@@ -35,6 +36,7 @@ from tasks.settings import Settings
 RECORD_FILE = "decision.json"
 KEY_TAG = "gwm.decision"
 MODEL_TAG = "gwm.model"
+_CONTENT_TAG = "gwm.dataset_content"
 
 REJECTED_KEPT = 10
 """Number of recently rejected versions that are kept, so that a user can inspect and promote one."""
@@ -48,7 +50,9 @@ def apply_decision(record: DecisionRecord, settings: Settings) -> DecisionRecord
     place = _ledger_settings(settings)
     for run in find_runs(place, KEY_TAG, record.key, "FINISHED"):
         return _read(run)
-    run = find_or_create_run(place, record.key, tags={}, params={}, identified_by=KEY_TAG)
+    run = find_or_create_run(
+        place, record.key, tags={_CONTENT_TAG: record.dataset_content}, params={}, identified_by=KEY_TAG
+    )
     if run.read_json(RECORD_FILE) is None:
         run.log_json(RECORD_FILE, stamped(record.stored()))
     else:
@@ -72,12 +76,18 @@ def read_decisions(name: str, settings: Settings) -> list[DecisionRecord]:
     return [*_decisions(name, settings), *former_decisions(name, settings)]
 
 
+def last_judged_version(records: Iterable[DecisionRecord], dataset: DatasetSnapshot) -> int | None:
+    """Return the version of a dataset that the first of these decisions on its footage is about, if there is one."""
+    return next((seen.version for record in records if (seen := record.footage_in(dataset))), None)
+
+
 def _decisions(name: str, settings: Settings) -> list[DecisionRecord]:
     return [_read(run) for run in find_runs(_ledger_settings(settings), MODEL_TAG, name, "FINISHED")]
 
 
 def _read(run: TrackedRun) -> DecisionRecord:
-    return DecisionRecord.model_validate(unstamped(run.read_json(RECORD_FILE) or {}, f"decision {run.run_id}", known=5))
+    record = unstamped(run.read_json(RECORD_FILE) or {}, f"decision {run.run_id}", known=5)
+    return DecisionRecord.model_validate({**record, "dataset_content": run.tags().get(_CONTENT_TAG)})
 
 
 def promote(reference: str, reason: str, settings: Settings) -> DecisionRecord:
@@ -124,6 +134,7 @@ def promote_if_first(
     measure: Callable[[], Evidence] | None = None,
     dataset_uri: str | None = None,
     dataset_version: int | None = None,
+    dataset_content: str | None = None,
 ) -> DecisionRecord | None:
     """Make a registered version the champion if its name has none yet, or only the bundled weights.
 
@@ -133,6 +144,7 @@ def promote_if_first(
         measure: Measures the model's masks, so that a collapsed model is rejected. None skips that check.
         dataset_uri: The training dataset, if the model was trained here.
         dataset_version: Its version.
+        dataset_content: The hash of its footage.
 
     Returns:
         The decision; None if there is a champion already.
@@ -154,6 +166,7 @@ def promote_if_first(
             reason=decision.reason,
             dataset=dataset_uri,
             dataset_version=dataset_version,
+            dataset_content=dataset_content,
             evidence=evidence,
             rule=rule if evidence else None,
         ),

@@ -7,6 +7,7 @@ from typing import Any, Literal
 
 from pydantic import BaseModel, ConfigDict, Field
 
+from tasks.dataset import DatasetPin, DatasetSnapshot, earlier_state
 from tasks.promotion._decide import Decision, Evidence, GateRule, decide
 
 Kind = Literal["first model", "gate", "by hand", "rollback"]
@@ -24,6 +25,7 @@ class DecisionRecord(BaseModel):
         champion: The champion before the decision; None for the first model.
         promoted: Whether the challenger became the champion.
         dataset: The challenger's training dataset, at ``dataset_version``; None for manual decisions.
+        dataset_content: ``DatasetPin.content``. It is stored as a tag, so that earlier releases can read the record.
         evidence: The gate's inputs, judged by ``rule``; None for manual decisions.
     """
 
@@ -40,6 +42,7 @@ class DecisionRecord(BaseModel):
     time: datetime = Field(default_factory=lambda: datetime.now(UTC).replace(microsecond=0))
     dataset: str | None = None
     dataset_version: int | None = None
+    dataset_content: str | None = Field(default=None, exclude=True)
     evidence: Evidence | None = None
     rule: GateRule | None = None
 
@@ -57,6 +60,13 @@ class DecisionRecord(BaseModel):
             later["evidence"] |= {"reference": True, "champion_is_teacher": True}
             later["rule"] |= {"teacher_parity": True}
         return {**self.model_dump(mode="json", exclude=later), "format": number}
+
+    def footage_in(self, dataset: DatasetSnapshot) -> DatasetSnapshot | None:
+        """Return the state of a dataset that the challenger was trained on; None if it saw other footage."""
+        if self.dataset is None or self.dataset_version is None:
+            return None
+        pin = DatasetPin(uri=self.dataset, version=self.dataset_version, content=self.dataset_content)
+        return earlier_state(dataset, pin, self.time)
 
     def replayed(self) -> Decision | None:
         """Apply the recorded rule to the recorded evidence again; None for manual decisions."""

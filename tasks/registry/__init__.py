@@ -25,6 +25,7 @@ from tasks.registry._model_files import (
     save_model,
     unpack_weights,
 )
+from tasks.registry._moved_home import follow_moved_home
 from tasks.registry._pyfunc import ARTIFACT_NAME, log_model
 from tasks.registry._registry import (
     CHAMPION,
@@ -84,6 +85,7 @@ __all__ = [
     "find_runs",
     "find_version",
     "flatten",
+    "follow_moved_home",
     "is_bundled",
     "is_model",
     "is_no_model",

@@ -26,6 +26,7 @@ from typing import Any
 from tasks.errors import ModelNotFoundError, StorageError
 from tasks.registry._bundled import NO_MODEL, REALTIME, bundled_files, is_bundled, no_model_files
 from tasks.registry._model_files import DESCRIPTION_FILE, copy_model, is_model
+from tasks.registry._moved_home import follow_moved_home
 from tasks.registry._pyfunc import ARTIFACT_NAME, log_model
 from tasks.registry._quick_lookup import quick_version
 from tasks.registry._runs import find_or_create_run, mlflow_client, mlflow_errors, open_run
@@ -183,6 +184,7 @@ def find_version(reference: str, settings: Settings) -> RegisteredModel:
 
     Raises ModelNotFoundError, which lists the existing models.
     """
+    follow_moved_home(settings)
     if fields := quick_version(reference, settings.tracking_uri):
         return RegisteredModel(**fields)
     name = re.split("[/@]", reference.removeprefix("models:/"))[0]

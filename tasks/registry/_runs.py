@@ -27,6 +27,7 @@ from urllib.parse import urlsplit
 from tasks.credentials import conceal, map_strings
 from tasks.dataset import DatasetPin
 from tasks.errors import ConfigError, StorageError
+from tasks.registry._moved_home import follow_moved_home
 from tasks.settings import Settings, bypass_proxy_for_loopback
 
 TRAINING_ID_TAG = "gwm.training_id"
@@ -74,7 +75,7 @@ class TrackedRun:
             kind, source = "delta_table", {"path": f"{pin.uri}/frames", "delta_table_version": pin.version}
             if pin.uri.startswith("scenes:"):  # rendered during training, not stored
                 kind, source = "code", {"tags": {"scenes": pin.uri}}
-            digest = f"v{pin.version}-{hashlib.sha256(pin.uri.encode()).hexdigest()[:8]}"
+            digest = f"v{pin.version}-{hashlib.sha256((pin.content or pin.uri).encode()).hexdigest()[:8]}"
             dataset = Dataset(pin.uri.rpartition("/")[2], digest, kind, json.dumps(source))
             inputs.append(DatasetInput(dataset, [InputTag("mlflow.data.context", "training")]))
         with self._request("log datasets"):
@@ -131,9 +132,10 @@ class TrackedRun:
             return dict(self._client.get_run(self.run_id).data.tags)
 
     def finished_at(self) -> datetime:
-        """Return when the run ended, in UTC."""
+        """Return when the run ended, in UTC; for one that has not, when it started."""
         with self._request("read a run"):
-            return datetime.fromtimestamp(self._client.get_run(self.run_id).info.end_time // 1000, UTC)
+            info = self._client.get_run(self.run_id).info
+        return datetime.fromtimestamp((info.end_time or info.start_time) // 1000, UTC)
 
     def set_status(self, status: RunStatus) -> None:
         """Set the run's status; all but RUNNING end it."""
@@ -266,6 +268,7 @@ def mlflow_client(settings: Settings) -> Any:
     silence_mlflow()
     bypass_proxy_for_loopback()
     require_reachable(settings.tracking_uri)
+    follow_moved_home(settings)
     import mlflow
 
     with mlflow_errors(f"reach MLflow at {settings.tracking_uri}"):

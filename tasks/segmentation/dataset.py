@@ -154,11 +154,12 @@ def _copy_renamed(snapshot: DatasetSnapshot, method: MaskMethod, redo: bool) -> 
 
 
 def _teacher_windows(spec: PredictorSpec, dataset: DatasetPin) -> tuple[Window, ...]:
-    """If the predictor is a teacher, return the windows for which the default training would have to run it again."""
+    """If the predictor is a teacher, return the whole clips on which the default training would run it again."""
     teacher = TEACHERS.get(spec.preset.name)
     if teacher is None or spec.digest != PredictorSpec(preset=teacher).digest:
         return ()
-    return sample_windows([open_dataset(dataset.uri, dataset.version)], TeacherConfig().max_frames).windows
+    sample = sample_windows([open_dataset(dataset.uri, dataset.version)], TeacherConfig().max_frames)
+    return tuple(window for window in sample.windows if len(window.frames) == window.clip.num_frames)
 
 
 def mask_clip(
@@ -211,7 +212,7 @@ class _Work:
         uri = self.dataset.uri
         prove_writable(mask_folder(uri))  # fail now, not after an hour of work
         windows = _teacher_windows(self.spec, self.dataset)
-        whole = {window.clip.key: window for window in windows if len(window.frames) == window.clip.num_frames}
+        whole = {window.clip.key: window for window in windows}
         map_items(
             self.spec,
             list(self._left.values()),

@@ -24,14 +24,18 @@ from tasks.training.data import (
 )
 from tasks.training.driver import (
     TrainingResult,
+    TrainingRun,
     can_fine_tune,
     continued_overrides,
     default_training_id,
+    generated_id,
     held_out_overrides,
     legacy_overrides,
+    pin_datasets,
     refine,
     refinement_stages,
     train,
+    train_stages,
     with_weight_hashes,
 )
 from tasks.training.loop import ClipProbe, foreground_of, probe_clip, probe_clips
@@ -39,12 +43,14 @@ from tasks.training.plans import Reference, TrainingPlan, plan_training
 from tasks.training.state import (
     Pins,
     RunFolder,
+    Training,
     TrainingProgress,
     config_as_started,
     discard_idle_trainings,
     discard_training,
     interrupted_pins,
     recorded_pins,
+    unfinished_steps,
 )
 
 __all__ = [
@@ -53,9 +59,11 @@ __all__ = [
     "Pins",
     "Reference",
     "RunFolder",
+    "Training",
     "TrainingPlan",
     "TrainingProgress",
     "TrainingResult",
+    "TrainingRun",
     "can_fine_tune",
     "config_as_started",
     "continued_overrides",
@@ -64,6 +72,7 @@ __all__ = [
     "discard_idle_trainings",
     "discard_training",
     "foreground_of",
+    "generated_id",
     "has_static_cameras",
     "held_out",
     "held_out_overrides",
@@ -72,6 +81,7 @@ __all__ = [
     "legacy_overrides",
     "percent_to_hold_out",
     "pin_dataset",
+    "pin_datasets",
     "plan_training",
     "probe_clip",
     "probe_clips",
@@ -83,6 +93,8 @@ __all__ = [
     "student_windows",
     "teacher_key",
     "train",
+    "train_stages",
+    "unfinished_steps",
     "window_objects",
     "with_weight_hashes",
 ]

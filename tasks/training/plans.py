@@ -36,6 +36,8 @@ from tasks.weights import GWM_MODEL, INSTANCE_NETWORK
 
 Pins = Sequence[DatasetPin]
 
+_REFERENCE_BATCH = 8  # of teacher.steps_per_keyframe
+
 Reference = Literal["motion", "teacher", "fit", "coherence"]
 """What masks are scored by: IoU with motion masks or with the teacher's, ``mask_fit``, or ``feature_coherence``."""
 
@@ -45,6 +47,8 @@ class TrainingPlan:
     """What an experiment needs around the training loop."""
 
     experiment: ExperimentConfig
+    sample: WindowSample | None = None
+    """The windows of a run that has chosen them already."""
     pairs: Callable[[Pins], PairReader]
     """Opens the frame pairs that are trained on."""
     episodes: Callable[[Pins, Method], FineTuning] | None = None
@@ -66,15 +70,16 @@ class TrainingPlan:
 
     def windows(self, pins: Pins) -> WindowSample:
         """Return the windows that get pseudo-labels."""
-        return labelled_windows(pins, self.experiment.data, self.max_frames)
+        return self.sample or labelled_windows(pins, self.experiment.data, self.max_frames)
 
     def num_keyframes(self, pins: Pins) -> int:
         """Return the number of cached keyframes that are trained on."""
         return sum(len(split_keyframes(each)[0]) for each in self.windows(pins).training) if self.producer else 0
 
     def num_steps(self, pins: Pins) -> int:
-        """Return the experiment's steps, or more if they grow with the footage."""
-        grown = round(self.experiment.teacher.steps_per_keyframe * self.num_keyframes(pins))
+        """Return the experiment's steps, or more if they grow with the footage. A larger batch needs fewer."""
+        num_samples = _REFERENCE_BATCH * self.experiment.teacher.steps_per_keyframe * self.num_keyframes(pins)
+        grown = round(num_samples / self.experiment.optimisation.global_batch_size)
         return max(self.experiment.optimisation.num_steps, grown)
 
     def mask_terms(self, method: Method) -> list[MaskTerm]:
@@ -92,10 +97,11 @@ class TrainingPlan:
         return terms
 
 
-def plan_training(experiment: ExperimentConfig) -> TrainingPlan:
+def plan_training(experiment: ExperimentConfig, sample: WindowSample | None = None) -> TrainingPlan:
     """Return the plan of an experiment; raises ConfigError for settings that exclude each other."""
     plan = TrainingPlan(
         experiment=experiment,
+        sample=sample,
         pairs=lambda pins: open_pairs(pins, experiment.data),
         warning=lambda pins: _flow_warning(experiment, pins),
     )
@@ -146,7 +152,7 @@ def _student(plan: TrainingPlan, config: StudentConfig) -> TrainingPlan:
         return FineTuning(method, window_material(plan.windows(pins).training, config))
 
     plan = replace(plan, teacher=config.teacher, max_frames=config.labelled_frames, reference="teacher")
-    plan = replace(plan, warning=lambda pins: student_warning(experiment, pins))
+    plan = replace(plan, warning=lambda pins: student_warning(experiment, pins, plan.sample))
     if config.is_causal:
         return replace(
             plan, episodes=episodes, bundled=realtime_files, starting_state=_student_state, must_beat_no_model=True

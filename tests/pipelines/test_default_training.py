@@ -27,7 +27,16 @@ from tasks.promotion import read_decisions
 from tasks.registry import find_version, read_model_files
 from tasks.segmentation.dataset import segment_dataset
 from tasks.storage import location
-from tasks.training import TEACHERS, continued_overrides, held_out_overrides, plan_training, teacher_key, train
+from tasks.training import (
+    TEACHERS,
+    RunFolder,
+    Training,
+    continued_overrides,
+    held_out_overrides,
+    plan_training,
+    teacher_key,
+    train,
+)
 from tests.tasks.distillation.test_student import frame_of as textured_frame
 from tests.tasks.support.checkpoints import save_small_vit
 from tests.tasks.support.training_data import frame_of, square_of, write_clip, write_dataset
@@ -121,6 +130,32 @@ def test_steps_grow_with_the_footage_unless_they_are_named(tmp_path):
     pins = (open_dataset(write_dataset(tmp_path, num_frames=(20, 20), gaps=(2,))).pin,)
     for given, steps in (([], 800), (["teacher.max_frames=20"], 400), (["optimisation.num_steps=7"], 7)):
         assert configure("gwm", ["teacher.steps_per_keyframe=200", *given], pins, None).optimisation.num_steps == steps
+
+
+def test_steps_are_counted_in_samples_except_in_an_unfinished_run_of_an_earlier_release(tmp_path):
+    pins = (open_dataset(write_dataset(tmp_path / "dataset", num_frames=(20, 20), gaps=(2,))).pin,)
+    given = ["teacher.steps_per_keyframe=200", "optimisation.global_batch_size=32"]
+    assert configure("gwm", given, pins, None).optimisation.num_steps == 200
+    earlier = load_experiment("gwm", EXPERIMENTS, [*given, "optimisation.num_steps=800"])
+    record = Training(experiment=earlier, datasets=pins).record()
+    del record["dataset_contents"]
+    RunFolder(root=location(load_settings().runs_root) / "gwm-v0-0123456789ab").write("training", record)
+    assert configure("gwm", given, pins, None) == earlier
+
+
+def test_a_smaller_training_spares_the_keyframes_that_another_has_leased(tiny, tmp_path):
+    dataset = write_dataset(tmp_path / "dataset", num_frames=(6, 7), gaps=(2,))
+    pins = [open_dataset(dataset).pin]
+    label_datasets(load_experiment("gwm", EXPERIMENTS, tiny), pins, load_settings())
+    for file in cache_of(dataset):
+        os.utime(file, (0, 0))
+    small = load_experiment("gwm", EXPERIMENTS, [*tiny, "teacher.max_frames=1"])
+    label_datasets(small, pins, load_settings())
+    assert len(cache_of(dataset)) == 4
+    for lease in Path(dataset, "keyframes/leases").iterdir():
+        lease.write_text(re.sub(r'"until": "\d+', '"until": "2000', lease.read_text()))
+    label_datasets(small, pins, load_settings())
+    assert len(cache_of(dataset)) == 2
 
 
 def test_a_teachers_key_follows_its_settings(tiny, monkeypatch):

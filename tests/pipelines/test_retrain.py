@@ -19,7 +19,7 @@ from tasks.dataset import open_dataset, publish
 from tasks.errors import ConfigError, DatasetError
 from tasks.ingest import make_recipe
 from tasks.ingest_options import RecipeRequest
-from tasks.promotion import Decision, read_decisions
+from tasks.promotion import Decision, DecisionRecord, apply_decision, read_decisions
 from tasks.registry import find_alias, find_version, open_run
 from tasks.training.driver._train import _TRAINING_ID
 from tests.architecture import ROOT
@@ -57,10 +57,31 @@ def test_a_wrong_request_is_an_error_before_training(
         check_request.fn("debug", overrides, benchmark, root)
 
 
+def decision_on(dataset: str) -> DecisionRecord:
+    pin = open_dataset(dataset).pin
+    footage = {"dataset": pin.uri, "dataset_version": pin.version, "dataset_content": pin.content}
+    return DecisionRecord(
+        key="1", kind="gate", model="cats", challenger="", champion=None, promoted=False, reason="", **footage
+    )
+
+
+@pytest.mark.parametrize("is_legacy", [False, True])
+def test_all_footage_of_a_rebuilt_dataset_is_new(is_legacy: bool, tmp_path: Path) -> None:
+    dataset = write_dataset(tmp_path / "dataset", num_frames=(4,))
+    decided = decision_on(dataset)
+    apply_decision(decided.model_copy(update={"dataset_content": None}) if is_legacy else decided, load_settings())
+    assert retrain.should_retrain.fn("cats", dataset, 0, 25.0) == (False, "0.0 % of the frames are new")
+    moved = Path(dataset).rename(tmp_path / "moved")
+    assert retrain.should_retrain.fn("cats", str(moved), 0, 25.0)[0] == is_legacy
+    time.sleep(is_legacy)  # a record's time has whole seconds
+    publish(dataset, write_clip(Path(dataset), 1, 4, GAPS))
+    assert retrain.should_retrain.fn("cats", dataset, 0, 25.0) == (True, "100.0 % of the frames are new")
+
+
 def test_little_new_footage_triggers_retraining_on_drift(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     """Also when another run ingested it, and ended before it could train."""
     dataset = write_dataset(tmp_path / "dataset", num_frames=(4,) * 6)
-    decided = SimpleNamespace(dataset=open_dataset(dataset).uri, dataset_version=open_dataset(dataset).version)
+    decided = decision_on(dataset)
     monkeypatch.setattr(retrain, "read_decisions", lambda model, settings: [decided])
     report = SimpleNamespace(has_drifted=True, sentence="frames are darker")
     monkeypatch.setattr(retrain, "compare_footage", lambda dataset: report)

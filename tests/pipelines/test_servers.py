@@ -16,8 +16,9 @@ import psutil
 import pytest
 
 from pipelines.runtime import default_preset, servers
-from tasks.errors import ServiceError
+from tasks.errors import ServiceError, WeightsError
 from tasks.settings import Settings
+from tasks.storage import is_transient
 
 SLEEP = [sys.executable, "-c", "import time; time.sleep(600)"]
 # A server whose child ignores SIGTERM, as a Prefect worker does while flow runs are active.
@@ -136,6 +137,18 @@ def test_each_method_has_a_default_preset_for_the_machine(method, settings, monk
     assert default_preset(cpu, method) == f"{method}_dinov2"
     assert default_preset(cpu.model_copy(update={"features": settings.features}), method) == f"{method}_davis16"
     assert default_preset(cpu.model_copy(update={"device": "cuda", "ray_address": "head:6379"}), method) == method
+
+
+def test_a_failed_download_does_not_change_the_default_training(
+    settings: Settings, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    def fail(*_: object, **__: object) -> None:
+        raise WeightsError("can not download DINOv2") from ConnectionResetError()
+
+    monkeypatch.setattr("tasks.weights.fetch_weights", fail)
+    with pytest.raises(WeightsError, match="GWM_FEATURES=none") as failure:
+        default_preset(settings.model_copy(update={"features": "auto"}))
+    assert is_transient(failure.value)
 
 
 def test_schedules_have_defaults_that_the_environment_overrides(

@@ -45,7 +45,9 @@ def has_static_cameras(snapshot: DatasetSnapshot) -> bool:
     return bool(windows) and fmean(map(is_static, windows)) >= _MIN_STATIC_FRACTION
 
 
-def student_warning(experiment: ExperimentConfig, datasets: Sequence[DatasetPin]) -> str | None:
+def student_warning(
+    experiment: ExperimentConfig, datasets: Sequence[DatasetPin], sample: WindowSample | None = None
+) -> str | None:
     """Return why a student will gain little from its training, judged on a sample of its windows; else None."""
     student = experiment.method
     assert isinstance(student, StudentConfig)
@@ -54,7 +56,7 @@ def student_warning(experiment: ExperimentConfig, datasets: Sequence[DatasetPin]
             "this is the legacy student, which starts from random weights unless it continues a model or a checkpoint: "
             "a new training with --experiment realtime fine-tunes the bundled model instead"
         )
-    windows = student_windows(datasets, experiment.data, student).training
+    windows = (sample or student_windows(datasets, experiment.data, student)).training
     tested = windows[:: len(windows) // _NUM_WINDOWS + 1]
     if (count := sum(map(is_static, tested))) >= _MIN_STATIC_FRACTION * len(tested):
         return None

@@ -6,16 +6,24 @@ model nor any model fine-tuned from it has seen that video.
 
 from __future__ import annotations
 
+import math
 from collections.abc import Sequence
 from dataclasses import replace
+from functools import cache
 
+from model.masks import downscale
+from model.video.activity import cell_changes
 from tasks.dataset import DatasetPin, DatasetSnapshot, StoredClip, open_dataset
 from tasks.dataset.clips import mean_motion
-from tasks.dataset.windows import HELD_OUT_PERCENT, WindowSample, hash_bucket, sample_windows
+from tasks.dataset.frames import FrameReader
+from tasks.dataset.windows import HELD_OUT_PERCENT, Window, WindowSample, hash_bucket, sample_windows
 from tasks.errors import ConfigError, DatasetError
 from tasks.experiment import DataConfig
 
 _MIN_PERCENT, _MAX_PERCENT = HELD_OUT_PERCENT, 33
+_NUM_THUMBNAILS = 5
+_THUMBNAIL_PX = 320
+_MIN_CHANGE_LEVELS = 15  # of 255: three times what noise and compression change
 _ENOUGH_VIDEOS = 32
 """With 32 held-out videos the promotion gate almost always detects a gain of 5 J; with 16 it often misses one."""
 
@@ -69,8 +77,18 @@ def training_clips(snapshot: DatasetSnapshot, config: DataConfig) -> DatasetSnap
     return replace(snapshot, videos=tuple(video for video in kept if video.shards))
 
 
+def shows_motion(window: Window) -> bool:
+    """Return whether something other than the camera moves in a window, by differencing a few thumbnails."""
+    reader = FrameReader.of_clip(window.dataset, window.clip)
+    frames = window.frames[:: math.ceil(len(window.frames) / _NUM_THUMBNAILS)]
+    images = (reader.read_image(0, frame).permute(1, 2, 0).contiguous().numpy() for frame in frames)
+    changes = cell_changes(downscale(image, _THUMBNAIL_PX) for image in images)
+    return any(change.max() >= _MIN_CHANGE_LEVELS for change in changes)
+
+
 def labelled_windows(pins: Sequence[DatasetPin], data: DataConfig, max_frames: int) -> WindowSample:
-    """Return the windows of the datasets that a training with this budget needs pseudo-labels for."""
+    """Return the sample of a training with this budget."""
     if scenes := [pin.uri for pin in pins if pin.uri.startswith("scenes:")]:
         raise ConfigError(f"{scenes[0]}: a teacher labels footage; name a dataset that gwm ingest wrote")
-    return sample_windows([training_clips(open_dataset(pin.uri, pin.version), data) for pin in pins], max_frames)
+    snapshots = [training_clips(open_dataset(pin.uri, pin.version), data) for pin in pins]
+    return sample_windows(snapshots, max_frames, shows_motion=cache(shows_motion))

@@ -20,6 +20,7 @@ TEACHERS: dict[str, PredictorConfig] = {
         replace(presets.DEFAULT, name="default-sam2", sam2=Sam2Tracking()),
     )
 }
+_CONTEXT = "window"  # the footage that a teacher sees; under earlier keys it was sometimes the whole clip
 
 
 def teacher_key(name: str) -> str:
@@ -27,7 +28,7 @@ def teacher_key(name: str) -> str:
     preset, motion = TEACHERS[name], location(MOTION_MODEL)
     weights = read_description(motion)["weights_sha256"]
     networks = describe_networks(preset, read_experiment(motion).method, weights, None)
-    return f"{name}-{_digest(RELEASE, values_of(preset), networks)}"
+    return f"{name}-{_digest(RELEASE, values_of(preset), networks, _CONTEXT)}"
 
 
 def producer_key(teacher: str, tokens: FrozenTokens | None) -> str:

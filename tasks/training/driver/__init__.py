@@ -2,24 +2,29 @@
 
 from tasks.training.driver._continuation import can_fine_tune, continued_overrides, held_out_overrides
 from tasks.training.driver._former import legacy_overrides
+from tasks.training.driver._run import TrainingRun, default_training_id, generated_id, pin_datasets
 from tasks.training.driver._train import (
     TrainingResult,
-    default_training_id,
     refine,
     refinement_stages,
     train,
+    train_stages,
     with_weight_hashes,
 )
 
 __all__ = [
     "TrainingResult",
+    "TrainingRun",
     "can_fine_tune",
     "continued_overrides",
     "default_training_id",
+    "generated_id",
     "held_out_overrides",
     "legacy_overrides",
+    "pin_datasets",
     "refine",
     "refinement_stages",
     "train",
+    "train_stages",
     "with_weight_hashes",
 ]

@@ -11,7 +11,8 @@ from tasks.former import tell
 from tasks.registry import read_experiment, resolve_model
 from tasks.settings import Settings
 from tasks.storage import location
-from tasks.training.driver._train import default_training_id, with_weight_hashes
+from tasks.training.driver._run import generated_id
+from tasks.training.driver._train import with_weight_hashes
 from tasks.training.state import Training, find_run_folder, latest_checkpoint
 from tasks.weights import imported_path
 
@@ -60,8 +61,8 @@ def legacy_overrides(
         is_earlier = _network_of(method) == _network_of(_restored(preset, earlier).method)
         is_continued = is_earlier and method.name == preset.method.name
     else:
-        legacy, first = with_weight_hashes(_restored(preset, restored), settings).stages()[0], datasets[0]
-        name = default_training_id(legacy, first.uri, first.version, None, datasets[1:])
+        legacy = with_weight_hashes(_restored(preset, restored), settings).stages()[0]
+        name = generated_id(legacy, datasets, None)
         run = find_run_folder(settings.runs_root, name, Training(experiment=legacy, datasets=tuple(datasets)))
         is_continued = run.read("result") is None and latest_checkpoint(run.checkpoints) is not None
     if is_continued:

@@ -6,7 +6,6 @@ returns the result of a finished one.
 
 from __future__ import annotations
 
-import hashlib
 import re
 import uuid
 from collections.abc import Iterator, Sequence
@@ -18,7 +17,6 @@ import torch
 from model.foreground import count_roles
 from model.methods import build_method
 from tasks.compute import select_device
-from tasks.dataset import DatasetPin
 from tasks.errors import ConfigError, StorageError
 from tasks.experiment import ExperimentConfig, resolve_experiment
 from tasks.registry import (
@@ -36,7 +34,8 @@ from tasks.registry import (
 )
 from tasks.settings import Settings
 from tasks.storage import location, prove_writable
-from tasks.training.data import pin_dataset, require_flow
+from tasks.training.data import require_flow
+from tasks.training.driver._run import TrainingRun, generated_id, pin_datasets
 from tasks.training.loop import ProgressCallback, WorkerContext, find_roles, training_loop
 from tasks.training.plans import plan_training
 from tasks.training.state import (
@@ -120,18 +119,10 @@ def train(
         DatasetError, ConfigError, StorageError, ModelNotFoundError: for bad input, before training starts.
         TrainingError: if training diverges or its workers die too often.
     """
-    pins, (first_stage, *refinements) = (
-        _pinned([(dataset_uri, version), *joint]),
-        with_weight_hashes(experiment, settings).stages(),
-    )
-    if not refinements:
-        return _train_stage(first_stage, pins, settings, training_id, initial_model, register_as, on_progress)
-    steps = experiment.optimisation.num_steps, len(refinements) * experiment.second_stage().optimisation.num_steps
-    first_id = training_id and training_id.partition(SECOND_STAGE)[0]
-    progress = _overall_progress(on_progress, 0, sum(steps))
-    first = _train_stage(first_stage, pins, settings, first_id, initial_model, None, progress)
-    progress = _overall_progress(on_progress, steps[0], sum(steps))
-    return _refine_in_stages(refinements, pins, settings, first.training_id, first.model_uri, register_as, progress)
+    stages = with_weight_hashes(experiment, settings).stages()
+    pins = pin_datasets([(dataset_uri, version), *joint])
+    run = TrainingRun(stages=stages, datasets=pins, training_id=training_id, initial_model=initial_model)
+    return train_stages(run, settings, register_as, on_progress)
 
 
 def refine(
@@ -148,8 +139,9 @@ def refine(
 
     ``model`` must always refer to the same model, so it can not be an alias.
     """
-    stages, pins = refinement_stages(model, overrides, settings), _pinned([(dataset_uri, version)])
-    return _refine_in_stages(stages, pins, settings, None, model, register_as, on_progress)
+    stages = refinement_stages(model, overrides, settings)
+    run = TrainingRun(stages=stages, datasets=pin_datasets([(dataset_uri, version)]), initial_model=model)
+    return train_stages(run, settings, register_as, on_progress)
 
 
 def refinement_stages(model: str, overrides: Sequence[str], settings: Settings) -> tuple[ExperimentConfig, ...]:
@@ -158,40 +150,37 @@ def refinement_stages(model: str, overrides: Sequence[str], settings: Settings) 
     return resolve_experiment(trained.model_dump(mode="json"), ["refinement.enabled=true", *overrides]).stages()[1:]
 
 
-def _refine_in_stages(
-    stages: Sequence[ExperimentConfig],
-    pins: Sequence[DatasetPin],
-    settings: Settings,
-    first_id: str | None,
-    model: str,
-    register_as: str | None,
-    on_progress: ProgressCallback | None,
+def train_stages(
+    run: TrainingRun, settings: Settings, register_as: str | None = None, on_progress: ProgressCallback | None = None
 ) -> TrainingResult:
-    """Train each stage from the model of the one before it, and return the last result.
-
-    The stages' ids are derived from ``first_id``, the id of the run without refinement; for None, from their settings.
-    """
-    steps = stages[0].second_stage().optimisation.num_steps
-    for number, stage in enumerate(stages, 1):
-        progress = _overall_progress(on_progress, (number - 1) * steps, len(stages) * steps)
-        name = first_id and f"{first_id}{SECOND_STAGE}{stage.fingerprint()}"
-        register = register_as if number == len(stages) else None
-        result = _train_stage(stage, pins, settings, name, model, register, progress)
-        model = result.model_uri
+    """Train each stage from the model of the one before it, and return the last result."""
+    steps = [_as_trained(stage).optimisation.num_steps for stage in run.stages]
+    first_id = run.training_id and run.training_id.partition(SECOND_STAGE)[0]
+    for number, stage in enumerate(run.stages):
+        is_refinement = stage.refinement.enabled
+        name = f"{first_id}{SECOND_STAGE}{stage.fingerprint()}" if first_id and is_refinement else first_id
+        progress = _overall_progress(on_progress, sum(steps[:number]), sum(steps)) if len(steps) > 1 else on_progress
+        register = register_as if number + 1 == len(steps) else None
+        result = _train_stage(stage, replace(run, training_id=name), settings, register, progress)
+        first_id = first_id if is_refinement else result.training_id
+        run = replace(run, initial_model=result.model_uri)
     return result
+
+
+def _as_trained(stage: ExperimentConfig) -> ExperimentConfig:
+    return stage.second_stage() if stage.refinement.enabled else stage
 
 
 def _train_stage(
     experiment: ExperimentConfig,
-    pins: Sequence[DatasetPin],
+    inputs: TrainingRun,
     settings: Settings,
-    training_id: str | None,
-    initial_model: str | None,
     register_as: str | None,
     on_progress: ProgressCallback | None,
 ) -> TrainingResult:
-    initial_model = initial_model and absolute_reference(initial_model)
-    name = training_id or default_training_id(experiment, pins[0].uri, pins[0].version, initial_model, pins[1:])
+    pins = inputs.datasets
+    initial_model = inputs.initial_model and absolute_reference(inputs.initial_model)
+    name = inputs.training_id or generated_id(experiment, pins, initial_model)
     if not _TRAINING_ID.match(name):
         raise ConfigError(f"training id {name!r}: expected letters, digits, '_', '-' and '.', 128 at most")
     wanted = Training(experiment=experiment, datasets=tuple(pins), initial_model=initial_model)
@@ -200,19 +189,20 @@ def _train_stage(
     name, experiment = run.root.name, run.agree(wanted).experiment
     finished = run.read("result")
     if finished is not None:
-        result = known_fields(TrainingResult, {**finished, "already_finished": True})
+        result = known_fields(TrainingResult, {**finished, "already_finished": True, "model_uri": run.model.uri})
         return _registered(result, run, settings, register_as)
     job = with_mlflow_run(
         TrainingJob(
             training_id=name,
             attempt=uuid.uuid4().hex,
             run_uri=run.root.uri,
-            experiment=experiment.second_stage() if experiment.refinement.enabled else experiment,
+            experiment=_as_trained(experiment),
             recorded=experiment,
             datasets=tuple(pins),
             initial_model=initial_model,
             mlflow_run_id=None,
             settings=settings,
+            sample=inputs.sample,
         )
     )
     with _failure_recorded(job):
@@ -237,29 +227,6 @@ def _overall_progress(on_progress: ProgressCallback | None, done: int, num_steps
         on_progress(replace(now, step=step, num_steps=num_steps, eta_seconds=(num_steps - step) / now.steps_per_second))
 
     return tell
-
-
-def default_training_id(
-    experiment: ExperimentConfig,
-    dataset_uri: str,
-    dataset_version: int,
-    initial_model: str | None = None,
-    joint: Sequence[DatasetPin] = (),
-) -> str:
-    """Return an id made of the experiment's name, the dataset's version and a digest of config and data."""
-    others = "".join(f" {pin}" for pin in joint)
-    what = f"{experiment.fingerprint()} {dataset_uri} {dataset_version} {initial_model}{others}"
-    return f"{experiment.name}-v{dataset_version}-{hashlib.sha256(what.encode()).hexdigest()[:12]}"
-
-
-def _pinned(datasets: Sequence[tuple[str, int | None]]) -> tuple[DatasetPin, ...]:
-    """Fix the version of every dataset; raise ConfigError when one is named twice."""
-    pins = tuple(pin_dataset(uri, version) for uri, version in datasets)
-    uris = [pin.uri for pin in pins]
-    twice = sorted({uri for uri in uris if uris.count(uri) > 1})
-    if twice:
-        raise ConfigError(f"dataset {', '.join(twice)} is named twice: expected each dataset once, in one version")
-    return pins
 
 
 def _train(job: TrainingJob, on_progress: ProgressCallback | None) -> TrainingResult:
@@ -301,7 +268,7 @@ def _log_result(job: TrainingJob, result: TrainingResult) -> TrainingResult:
 def _launch(job: TrainingJob, on_progress: ProgressCallback | None) -> None:
     """Run the training loop in this process, or on as many Ray workers as the settings ask for."""
     if "flow" in (reads := build_method(job.experiment.method).reads):  # before a cluster starts any worker
-        require_flow(plan_training(job.experiment).pairs(job.datasets), reads, job.experiment.data)
+        require_flow(plan_training(job.experiment, job.sample).pairs(job.datasets), reads, job.experiment.data)
     before_sigterm = checkpoint_before_sigterm(job.run, job.attempt, job.settings.train_stop_seconds)
     if job.settings.train_workers == 0:
         with before_sigterm:

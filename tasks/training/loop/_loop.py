@@ -70,8 +70,8 @@ def training_loop(job: TrainingJob, worker: WorkerContext, on_progress: Progress
     torch.set_num_threads(job.settings.train_threads or max(1, num_cpus() // worker.local_world_size))
     cv2.setNumThreads(1)  # the loader has threads of its own
     checkpoint = _agreed_checkpoint(job, worker)
-    plan = plan_training(job.experiment)
-    method = _build(job, worker, begins=checkpoint is None)
+    plan = plan_training(job.experiment, job.sample)
+    method = _build(job, plan, worker, begins=checkpoint is None)
     optimiser = build_optimiser(method, config)
     refinement = _refinement(method, job.experiment.refinement, worker)
     teacher = refinement.teacher if refinement else None
@@ -175,14 +175,14 @@ def _seconds_before(job: TrainingJob) -> float:
     return first["provenance"].get("training_seconds") or 0.0
 
 
-def _build(job: TrainingJob, worker: WorkerContext, *, begins: bool) -> Method:
+def _build(job: TrainingJob, plan: TrainingPlan, worker: WorkerContext, *, begins: bool) -> Method:
     """Build the method. In a new run, its weights depend only on the seed and on the initial weights."""
     torch.manual_seed(job.experiment.optimisation.seed)
     method = build_method(job.experiment.method)
     fetch = partial(fetch_backbone, cache=job.settings.on_this_node().weights_path)
     method.attach_backbone(fetch)
     if begins:
-        _load_starting_weights(method, job, plan_training(job.experiment), fetch)
+        _load_starting_weights(method, job, plan, fetch)
     if worker.world_size > 1 and worker.device.type == "cuda":
         method = nn.SyncBatchNorm.convert_sync_batchnorm(method)
     return method.to(memory_format=torch.channels_last).to(worker.device).train()

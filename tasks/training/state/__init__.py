@@ -8,7 +8,7 @@ from tasks.training.state._checkpoint import (
     restore_checkpoint,
     write_checkpoint,
 )
-from tasks.training.state._interrupted import Pins, interrupted_pins, recorded_pins
+from tasks.training.state._interrupted import Pins, interrupted_pins, recorded_pins, unfinished_steps
 from tasks.training.state._job import TrainingJob
 from tasks.training.state._mlflow import (
     MlflowUploader,
@@ -59,6 +59,7 @@ __all__ = [
     "restore_checkpoint",
     "send_pictures",
     "store_picture",
+    "unfinished_steps",
     "with_mlflow_run",
     "write_checkpoint",
 ]

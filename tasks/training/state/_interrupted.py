@@ -40,9 +40,15 @@ def interrupted_pins(
         name: the part of the generated training ids that precedes the dataset version.
         uris: the normalised URIs of the call's datasets.
     """
-    runs = _runs_named(runs_root, name)
-    candidates = {started.datasets for _, started in runs if [pin.uri for pin in started.datasets] == list(uris)}
-    for pins in sorted(candidates, key=lambda pins: [pin.version for pin in pins], reverse=True):
+    runs = _runs_named(runs_root, re.escape(name))
+    candidates = [(run, started) for run, started in runs if [pin.uri for pin in started.datasets] == list(uris)]
+    candidates.sort(key=lambda each: [pin.version for pin in each[1].datasets], reverse=True)
+    tried = set[Pins]()
+    for run, started in candidates:
+        pins = started.datasets
+        if pins in tried or not run.has_same_footage(started):
+            continue
+        tried.add(pins)
         if stages := _started_stages(runs, stages_of(pins), pins, initial_model):
             last = stages[-1]
             has_progress = len(stages) > 1 or latest_checkpoint(last.checkpoints) is not None
@@ -50,8 +56,21 @@ def interrupted_pins(
     return ()
 
 
-def _runs_named(runs_root: str, name: str) -> _Runs:
-    generated = re.compile(rf"{re.escape(name)}-v\d+-[0-9a-f]{{12}}({SECOND_STAGE}.*)?")
+def unfinished_steps(runs_root: str, wanted: Training) -> int | None:
+    """Return the steps of an earlier release's unfinished run that differs from ``wanted`` in nothing else.
+
+    Those releases drew another sample of a large dataset, and did not count the steps in samples.
+    """
+    for run, started in _runs_named(runs_root, f"(.*-)?{re.escape(wanted.experiment.name)}"):
+        changed = {each.split()[0].rpartition(".")[2] for each in started.differences(wanted)}
+        is_same = changed <= {"num_steps", "features_sha256"}  # the hash is filled in when a run starts
+        if is_same and not started.datasets[0].content and not run.read("result") and run.has_same_footage(started):
+            return started.experiment.optimisation.num_steps
+    return None
+
+
+def _runs_named(runs_root: str, pattern: str) -> _Runs:
+    generated = re.compile(rf"{pattern}-v\d+-[0-9a-f]{{12}}({SECOND_STAGE}.*)?")
     runs = []
     for folder in location(runs_root).list_folders():
         run = RunFolder(root=folder)

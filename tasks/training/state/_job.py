@@ -5,6 +5,7 @@ from __future__ import annotations
 from dataclasses import dataclass
 
 from tasks.dataset import DatasetPin
+from tasks.dataset.windows import WindowSample
 from tasks.errors import TrainingError
 from tasks.experiment import ExperimentConfig
 from tasks.registry import ModelFiles, Provenance, code_version, read_model_files, resolve_model
@@ -26,6 +27,7 @@ class TrainingJob:
         recorded: the config as requested, which is stored with the models.
         mlflow_run_id: None if MLflow was unreachable when the attempt started.
         initial_files: the contents of ``initial_model``, for the workers of a cluster, which may not see its store.
+        sample: the windows of a training with a teacher.
     """
 
     training_id: str
@@ -38,6 +40,7 @@ class TrainingJob:
     mlflow_run_id: str | None
     settings: Settings
     initial_files: ModelFiles | None = None
+    sample: WindowSample | None = None
 
     @property
     def run(self) -> RunFolder:

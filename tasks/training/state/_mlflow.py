@@ -151,6 +151,7 @@ def _tags(job: TrainingJob) -> dict[str, Any]:
         "gwm.fingerprint": job.recorded.fingerprint(),
         "gwm.dataset_uri": first.uri,
         "gwm.dataset_version": first.version,
+        "gwm.dataset_content": first.content,
         "gwm.joint_datasets": "; ".join(map(str, joint)) or None,
         "gwm.initial_model": job.initial_model,
         "gwm.code_version": code_version(),

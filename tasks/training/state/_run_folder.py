@@ -27,8 +27,8 @@ from typing import Any, TypeVar
 from pydantic import ValidationError
 
 from tasks import errors
-from tasks.dataset import DatasetPin
-from tasks.errors import ConfigError, FootageError, GwmError, StorageError, TrainingError
+from tasks.dataset import DatasetPin, earlier_state, open_dataset
+from tasks.errors import ConfigError, DatasetError, FootageError, GwmError, StorageError, TrainingError
 from tasks.experiment import ExperimentConfig, resolve_experiment
 from tasks.registry import flatten
 from tasks.release import VERSION, stamped, unstamped
@@ -63,7 +63,8 @@ class Training:
             "dataset_uri": first.uri,
             "dataset_version": first.version,
             "initial_model": self.initial_model,
-            **({"joint_datasets": [asdict(pin) for pin in joint]} if joint else {}),
+            "dataset_contents": {str(number): pin.content or _AUTO for number, pin in enumerate(self.datasets)},
+            **({"joint_datasets": [{"uri": pin.uri, "version": pin.version} for pin in joint]} if joint else {}),
         }
 
     @classmethod
@@ -71,9 +72,13 @@ class Training:
         """Read a record of this release or an earlier one; missing settings get their defaults."""
         pins = [(record["dataset_uri"], record["dataset_version"])]
         pins += [(pin["uri"], pin["version"]) for pin in record.get("joint_datasets", ())]
+        contents = {int(key): value for key, value in record.get("dataset_contents", {}).items() if value != _AUTO}
         return cls(
             experiment=ExperimentConfig.model_validate(record["experiment"]),
-            datasets=tuple(DatasetPin(uri=_absolute(uri), version=version) for uri, version in pins),
+            datasets=tuple(
+                DatasetPin(uri=_absolute(uri), version=version, content=contents.get(number))
+                for number, (uri, version) in enumerate(pins)
+            ),
             initial_model=record["initial_model"],
         )
 
@@ -166,6 +171,9 @@ class RunFolder:
     def begun(self) -> Training | None:
         """Return the run's recorded config and data, or None before the first attempt."""
         record = self.read("training")
+        if record and SECOND_STAGE in self.root.name and record["initial_model"]:  # the runs may have been moved
+            earlier_stage = location(record["initial_model"]).parent.name
+            record["initial_model"] = RunFolder(root=self.root.parent / earlier_stage).model.uri
         try:
             return Training.of_record(record) if record else None
         except ValidationError as error:
@@ -173,6 +181,15 @@ class RunFolder:
                 f"training {self.root.name!r} was started by another release, with settings that gwm {VERSION} does "
                 f"not know: {error}"
             ) from error
+
+    def has_same_footage(self, begun: Training) -> bool:
+        """Return whether the datasets of the run's record still hold what it was started on."""
+        recorded = (self.root / "training.json").modified()
+        stored = [pin for pin in begun.datasets if not pin.uri.startswith("scenes:")]
+        try:
+            return all(earlier_state(open_dataset(pin.uri, pin.version), pin, recorded) for pin in stored)
+        except DatasetError:
+            return False
 
     def claim(self, attempt: str) -> None:
         """Make ``attempt`` the only one that may write from now on."""
@@ -221,9 +238,10 @@ def find_run_folder(runs_root: str, name: str, training: Training) -> RunFolder:
         other = _GENERATED_ID.fullmatch(folder.name)
         if other is not None and other[1] == generated[1]:
             with suppress(GwmError):  # a damaged record must not block other runs
-                begun = RunFolder(root=folder).begun()
-                if begun is not None and not begun.differences(training):
-                    return RunFolder(root=folder)
+                candidate = RunFolder(root=folder)
+                begun = candidate.begun()
+                if begun is not None and not begun.differences(training) and candidate.has_same_footage(begun):
+                    return candidate
     return run
 
 

@@ -4,14 +4,18 @@ import hashlib
 import io
 import random
 from types import SimpleNamespace
+from unittest.mock import Mock
 
 import numpy as np
 import pytest
 
-from tasks.dataset import DatasetPin
+from tasks.dataset import DatasetPin, open_dataset
 from tasks.dataset.pseudo_labels import label_file, read_pseudo_labels, write_pseudo_labels
 from tasks.dataset.windows import count_frames, sample_windows
 from tasks.errors import DatasetError, NewerReleaseError
+from tasks.training.data._selection import shows_motion
+from tests.tasks.distillation.test_student import frame_of as textured_frame
+from tests.tasks.support import training_data
 
 
 def dataset(lengths, uri="somewhere", camera_of=lambda n: "yard"):
@@ -70,6 +74,47 @@ def test_new_footage_and_a_rare_camera_are_trained_and_judged_on():
         assert any(window.clip.published_ms >= 1800 for window in windows)
         assert any(3 <= window.clip.published_ms < 1800 for window in windows)
         assert any(window.clip.source.startswith("gate") for window in windows)
+
+
+@pytest.mark.parametrize("num_folders", [1, 30, 180])
+def test_new_footage_gets_its_quarter_whatever_the_folders(num_folders):
+    footage = dataset([250] * 2400, camera_of=lambda n: f"day{n % num_folders}" if n < 1800 else "today")
+    sample = sample_windows(footage, 12_000)
+    for windows in (sample.training, sample.held_out):
+        assert sum(window.clip.published_ms >= 1800 for window in windows) >= len(windows) / 4
+
+
+def test_quiet_footage_does_not_use_up_the_budget():
+    def is_busy(window):
+        return random.Random(window.key).random() < 0.03
+
+    windows = sample_windows(dataset([15_000] * 200), 12_000, shows_motion=is_busy).windows
+    assert sum(map(is_busy, windows)) > 0.9 * len(windows) > 130
+
+
+@pytest.mark.parametrize("speed_px", [0, 2])
+def test_a_small_object_counts_as_motion_and_noise_does_not(speed_px, tmp_path, monkeypatch):
+    def frame_of(clip, index):
+        noise = np.random.default_rng(index).normal(textured_frame(0, 0), 4)
+        noise[20:26, speed_px * index : speed_px * index + 6] = 200
+        return noise.astype(np.uint8)
+
+    monkeypatch.setattr(training_data, "frame_of", frame_of)
+    footage = open_dataset(training_data.write_dataset(tmp_path, num_frames=(20,), gaps=()))
+    assert shows_motion(*sample_windows([footage], 100).windows) == bool(speed_px)
+
+
+def test_a_large_dataset_builds_only_the_windows_that_it_samples(monkeypatch):
+    counted = Mock(wraps=hashlib.sha256)
+    footage = dataset([15_000] * 2000)  # 376 000 windows
+    monkeypatch.setattr(hashlib, "sha256", counted)
+    sample_windows(footage, 2400)
+    assert counted.call_count < 10_000
+
+
+def test_a_video_of_two_datasets_is_sampled_once():
+    first = dataset([80, 250], "first")
+    assert sample_windows(first + dataset([80, 250], "copy"), 2400) == sample_windows(first, 2400)
 
 
 def test_the_sample_grows_with_the_dataset_up_to_its_budget():

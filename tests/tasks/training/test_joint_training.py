@@ -18,8 +18,8 @@ from tasks.evaluation._evaluate import describe_model
 from tasks.registry import load_model
 from tasks.registry._runs import mlflow_client
 from tasks.settings import Settings
+from tasks.training import TrainingResult, default_training_id, train
 from tasks.training.data._loader import TrainingLoader
-from tasks.training.driver._train import TrainingResult, default_training_id, train
 from tests.tasks.support.training_data import (
     flow_of,
     local_settings,

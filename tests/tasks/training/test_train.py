@@ -18,7 +18,7 @@ from tasks.registry._runs import mlflow_client
 from tasks.release import VERSION
 from tasks.settings import Settings
 from tasks.storage import location
-from tasks.training.driver._train import TrainingResult, default_training_id, train
+from tasks.training import TrainingResult, default_training_id, train
 from tasks.training.state._checkpoint import list_checkpoint_steps
 from tasks.training.state._run_folder import ProgressWatcher, RunFolder, TrainingProgress, discard_idle_trainings
 from tests.tasks.support.training_data import tiny_experiment, write_dataset
