@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 from pathlib import Path
-from types import SimpleNamespace
 
 import pytest
 
@@ -20,6 +19,7 @@ from tasks.storage import location
 from tasks.training import RunFolder, TrainingProgress, default_training_id, train
 from tasks.training.state import Training
 from tasks.weights import NAMED_WEIGHTS, imported_path
+from tests.pipelines.test_retrain import decision_on
 from tests.tasks.support.training_data import GAPS, write_clip, write_dataset
 
 LATEST_CHECKPOINT = "tasks.training.state._interrupted.latest_checkpoint"
@@ -98,7 +98,7 @@ def test_an_interrupted_retraining_resumes_unless_a_later_one_was_judged(
     interrupt(grown, challenger.training_id_prefix("cats"))
     assert challenger.version_to_train.fn("cats", "debug", SHORT, grown, 1, None) == 0
     assert challenger.version_to_train.fn("dogs", "debug", SHORT, grown, 1, None) == 1
-    decisions.append(SimpleNamespace(dataset=open_dataset(grown).uri, dataset_version=1))
+    decisions.append(decision_on(grown))
     assert challenger.version_to_train.fn("cats", "debug", SHORT, grown, 1, None) == 1
 
 

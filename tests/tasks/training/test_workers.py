@@ -11,6 +11,7 @@ import torch
 from model.methods import build_method
 from tasks.errors import ConfigError
 from tasks.settings import Settings
+from tasks.training import plan_training
 from tasks.training.driver import _nodes
 from tasks.training.driver._ray_train import worker_scaling
 from tasks.training.loop._loop import WorkerContext, _build
@@ -64,7 +65,7 @@ def test_a_worker_fetches_a_backbone_from_its_own_folder(tmp_path: Path, monkeyp
     folders = []
     monkeypatch.setattr("tasks.training.loop._loop.fetch_backbone", lambda cache: folders.append(cache))
     monkeypatch.setattr(type(build_method(job.experiment.method)), "attach_backbone", lambda _, fetch: fetch())
-    _build(job, WorkerContext(device=torch.device("cpu")), begins=False)
+    _build(job, plan_training(job.experiment), WorkerContext(device=torch.device("cpu")), begins=False)
     assert folders == [tmp_path / "worker"]
     assert not (tmp_path / "driver").exists()
 
