@@ -57,8 +57,9 @@ def test_the_flow_pins_every_version_before_training(tmp_path: Path, monkeypatch
     first, second = (write_dataset(tmp_path / name, num_frames=(3,)) for name in ("first", "second"))
     calls: list[tuple[Any, ...]] = []
 
-    def record(config: Any, dataset: str, version: int, settings: Any, **options: Any) -> TrainingResult:
-        calls.append((dataset, version, options["joint"]))
+    def record(run: Any, *_: Any) -> TrainingResult:
+        (dataset, version), *joint = [(pin.uri, pin.version) for pin in run.datasets]
+        calls.append((dataset, version, joint))
         return TrainingResult(
             training_id="joint",
             run_id="r",
@@ -68,11 +69,11 @@ def test_the_flow_pins_every_version_before_training(tmp_path: Path, monkeypatch
             metrics={},
             dataset_uri=dataset,
             dataset_version=version,
-            joint_datasets=[f"{uri} version {number}" for uri, number in options["joint"]],
+            joint_datasets=[f"{uri} version {number}" for uri, number in joint],
         )
 
     monkeypatch.setattr("pipelines.train.judge_training", lambda *_: Verdict(has_paid=True, sentence="", page=""))
-    monkeypatch.setattr(train_flow, "train", record)
+    monkeypatch.setattr(train_flow, "train_stages", record)
     result = train_flow.train_gwm(first, "debug", joint=[second])
     assert calls == [(first, 0, [(second, 0)])]
     assert result["joint_datasets"] == f"{second} version 0"
