@@ -75,7 +75,7 @@ def test_passages_and_one_empty_excerpt_are_kept_and_can_be_found_again(tmp_path
     assert problems(snapshot) == []
     start = trace(f"{snapshot.uri}/yard_shot001/0", Settings()).links[-1].facts["at"]
     assert start in outcome.kept
-    assert f"<b>{start} to 0:4" in write_preview(snapshot, location(tmp_path), max_clips=3).read_bytes().decode()
+    assert f"<strong>{start} to 0:4" in write_preview(snapshot, location(tmp_path), max_clips=3).read_bytes().decode()
     assert ingest([video], tmp_path / "d", RecipeRequest()).videos[0].reason == "unchanged"
 
 
