@@ -155,7 +155,9 @@ def train_stages(
 ) -> TrainingResult:
     """Train each stage from the model of the one before it, and return the last result."""
     steps = [_as_trained(stage).optimisation.num_steps for stage in run.stages]
-    first_id = run.training_id and run.training_id.partition(SECOND_STAGE)[0]
+    first_id = run.training_id
+    if first_id and len(run.stages) > 1:
+        first_id = first_id.partition(SECOND_STAGE)[0]
     for number, stage in enumerate(run.stages):
         is_refinement = stage.refinement.enabled
         name = f"{first_id}{SECOND_STAGE}{stage.fingerprint()}" if first_id and is_refinement else first_id

@@ -171,7 +171,9 @@ class RunFolder:
     def begun(self) -> Training | None:
         """Return the run's recorded config and data, or None before the first attempt."""
         record = self.read("training")
-        if record and SECOND_STAGE in self.root.name and record["initial_model"]:  # the runs may have been moved
+        is_refinement = record and record.get("experiment", {}).get("refinement", {}).get("enabled")
+        # The runs may have been moved since the earlier stage was recorded.
+        if record and is_refinement and SECOND_STAGE in self.root.name and record["initial_model"]:
             earlier_stage = location(record["initial_model"]).parent.name
             record["initial_model"] = RunFolder(root=self.root.parent / earlier_stage).model.uri
         try:
