@@ -7,57 +7,45 @@ twice.
 
 from __future__ import annotations
 
-from dataclasses import replace
 from datetime import timedelta
 from functools import partial
 from typing import Any
 
 from prefect import flow, task
+from prefect.runtime import flow_run
 
-from pipelines.challenger import (
-    camera_overrides,
-    choose_experiment,
-    choose_initial_model,
-    inherit_overrides,
-    needs_camera_model,
-    train_challenger,
-    training_id_prefix,
-    version_to_train,
-)
-from pipelines.evaluate import BenchmarkName, find_model, require_benchmark, score_sequences
+from pipelines.evaluate import BenchmarkName, require_benchmark
 from pipelines.ingest import compare_footage, ingested
+from pipelines.request import (
+    Retraining,
+    TrainingRequest,
+    camera_overrides,
+    experiment_of,
+    suits_realtime,
+    training_id_prefix,
+)
 from pipelines.runtime import (
     AUTO,
     EXPERIMENTS,
-    Progress,
     load_settings,
     publish_facts,
     retried,
 )
 from pipelines.runtime.parameters import PresetOrAuto
-from pipelines.train import emit_decision, explain
-from tasks.compute import select_device
+from pipelines.train import explain, find_champion, train_and_judge
 from tasks.dataset import open_dataset
 from tasks.experiment import load_experiment
+from tasks.ingest import is_camera_sample
 from tasks.ingest_options import IngestPolicy, RecipeRequest
 from tasks.promotion import (
-    BenchmarkScores,
-    DecisionRecord,
-    Evidence,
-    GateRule,
-    apply_decision,
-    decide,
     delete_rejected_versions,
-    gather_evidence,
     last_judged_version,
     new_share,
     read_decisions,
 )
 from tasks.registry import (
-    CHAMPION,
     REALTIME,
     camera_model_name,
-    find_alias,
 )
 from tasks.training import (
     discard_idle_trainings,
@@ -140,18 +128,27 @@ def _retrain(
     is_due, cause = should_retrain(model, dataset, version, min_new_percent)
     if version is None or not (is_due or force):
         return {"outcome": "nothing new", "reason": cause, "dataset_version": version, "champion": champion}
-    experiment = named or choose_experiment(champion, dataset, version, overrides)
-    overrides = overrides if named else inherit_overrides(champion, experiment, overrides)
-    initial = (
-        None if anew or champion is None else choose_initial_model(champion, experiment, overrides, dataset, version)
+    request = TrainingRequest(
+        datasets=[(dataset, version if force else None)],
+        preset=named or AUTO,
+        overrides=overrides,
+        retraining=Retraining(name=model, champion=champion, anew=anew),
+        training_id=flow_run.id if force else None,  # trains again even if the same training has finished
+        register_as=model,
     )
-    if not force:
-        version = version_to_train(model, experiment, overrides, dataset, version, initial)
-    trained = train_challenger(model, experiment, overrides, dataset, version, initial, force)
-    decision = judge(model, trained["registered"], dataset, version, benchmark, root, trained.get("first_evidence"))
+    trained, record = train_and_judge(request, benchmark, root)
+    assert record is not None
     clean_up(model, trained["model"])
-    page = f"runs:/{trained['mlflow_run']}/report/{trained['page'].rpartition('/')[2]}"  # the run's folder is gone
-    return {**decision, "cause": cause if is_due else "asked for", "verdict": trained["verdict"], "page": page}
+    return {
+        "outcome": "promoted" if record.promoted else "kept",
+        "reason": explain(record),
+        "challenger": record.challenger,
+        "champion": record.champion,
+        "dataset_version": record.dataset_version,
+        "cause": cause if is_due else "asked for",
+        "verdict": trained["verdict"],
+        "page": f"runs:/{trained['mlflow_run']}/report/{trained['page'].rpartition('/')[2]}",  # its folder is gone
+    }
 
 
 @task(**retried(2, 10))
@@ -170,10 +167,15 @@ def check_request(
 
 
 @task(**retried(2, 10))
-def find_champion(model: str) -> str | None:
-    """Return the champion as ``models:/NAME/VERSION``, which unlike the alias can not move; None if there is none."""
-    found = find_alias(load_settings(), name=model, alias=CHAMPION)
-    return found.reference if found else None
+def needs_camera_model(champion: str | None, dataset: str, version: int, overrides: list[str]) -> bool:
+    """Return whether the dataset has samples of ``gwm watch --record``, but a champion of another preset."""
+    has_samples = any(is_camera_sample(video.source) for video in open_dataset(dataset, version).videos)
+    return (
+        has_samples
+        and champion is not None
+        and experiment_of(champion, load_settings()).name != REALTIME
+        and suits_realtime(camera_overrides(overrides))
+    )
 
 
 @task(**retried(2, 10))
@@ -196,92 +198,6 @@ def should_retrain(model: str, dataset: str, version: int | None, min_new_percen
         False,
         f"{new:.1f} % of the frames are new; retraining needs {min_new_percent:g} % (--min-new, min_new_percent)",
     )
-
-
-def judge(
-    model: str,
-    challenger: str,
-    dataset: str,
-    version: int,
-    benchmark: str | None,
-    root: str | None,
-    first_evidence: Evidence | None = None,
-) -> dict[str, Any]:
-    """Compare the challenger with the champion, and apply the gate. Without one, ``first_evidence`` decides."""
-    champion = find_champion(model)  # a user may have promoted another version during the training
-    evidence = (None if champion else first_evidence) or compare(
-        challenger, champion, dataset, version, benchmark, root
-    )
-    return decide_promotion(model, challenger, champion, dataset, version, evidence)
-
-
-def compare(
-    challenger: str,
-    champion: str | None,
-    dataset: str,
-    version: int,
-    benchmark: str | None,
-    root: str | None,
-) -> Evidence:
-    """Measure both models on the same held-out footage, and on the benchmark if there is one."""
-    references = [challenger, *([champion] if champion else [])]
-    folders = [find_model.with_options(**retried(2, 10))(reference) for reference in references]
-    evidence = measure_models(folders, dataset, version)
-    if benchmark is None or root is None:
-        return evidence
-    challenger_j, *champion_j = [
-        score_sequences(folder, reference, benchmark, root, None, None, None)["by_name"]
-        for folder, reference in zip(folders, references, strict=True)
-    ]
-    labelled = BenchmarkScores(name=benchmark, challenger=challenger_j, champion=champion_j[0] if champion_j else {})
-    return replace(evidence, benchmark=labelled)
-
-
-@task(**retried(10))
-def measure_models(folders: list[str], dataset: str, version: int) -> Evidence:
-    """Measure the masks of the models on the held-out footage."""
-    with Progress("compare models", key="compare") as progress:
-        return gather_evidence(
-            folders,
-            dataset,
-            version,
-            device=select_device(load_settings()),
-            on_progress=progress,
-        )
-
-
-@task(**retried(2, 10))
-def decide_promotion(
-    model: str, challenger: str, champion: str | None, dataset: str, version: int, evidence: Evidence
-) -> dict[str, Any]:
-    """Apply the promotion gate, record the decision, move the aliases, and emit an event."""
-    rule = GateRule()
-    decision = decide(evidence, rule)
-    pin = open_dataset(dataset, version).pin
-    record = apply_decision(
-        DecisionRecord(
-            key=challenger,
-            kind="gate",
-            model=model,
-            challenger=challenger,
-            champion=champion,
-            promoted=decision.promote,
-            reason=decision.reason,
-            dataset=pin.uri,
-            dataset_version=version,
-            dataset_content=pin.content,
-            evidence=evidence,
-            rule=rule,
-        ),
-        load_settings(),
-    )
-    return {
-        "outcome": emit_decision(record),
-        "reason": explain(record),
-        "challenger": challenger,
-        "champion": champion,
-        "dataset_version": version,
-    }
 
 
 @task(**retried(2, 10))

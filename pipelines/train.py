@@ -1,6 +1,9 @@
 """Flows ``train-gwm`` and ``refine-model``: train a preset, or refine a model, on a dataset version.
 
 ``train-gwm`` trains every method; the deployments ``train-amd`` and ``train-imas`` call it with another ``method``.
+Both flows and the retraining differ only in their request, and share ``train_and_judge``::
+
+    request -> resolve -> fill the cache -> train -> compare -> decide
 """
 
 from __future__ import annotations
@@ -13,13 +16,12 @@ from uuid import NAMESPACE_URL, uuid5
 from prefect import flow, get_run_logger, task
 from prefect.events import emit_event
 
-from pipelines.evaluate import BenchmarkName, evaluate_model, require_benchmark
-from pipelines.resume import resolve_refinement, resolve_training, resumed_refinement, resumed_versions
+from pipelines.evaluate import BenchmarkName, evaluate_model, find_model, require_benchmark, score_sequences
+from pipelines.request import TrainingRequest, resolve
 from pipelines.runtime import (
     AUTO,
     MethodName,
     Progress,
-    default_preset,
     load_settings,
     log_step,
     publish_facts,
@@ -27,18 +29,24 @@ from pipelines.runtime import (
 )
 from pipelines.runtime.parameters import Natural, PresetOrAuto
 from pipelines.segment import pin_model_version
-from tasks.compute import select_device
-from tasks.distillation import describe_sample, label_datasets
+from tasks.distillation import describe_sample, label_datasets, report_speed
 from tasks.errors import ConfigError, StorageError
-from tasks.promotion import DecisionRecord, Evidence, Verdict, judge_training, measure_collapse, promote_if_first
-from tasks.registry import resolve_model
+from tasks.promotion import (
+    BenchmarkScores,
+    DecisionRecord,
+    Evidence,
+    Verdict,
+    apply_gate,
+    can_register_baseline,
+    judge_training,
+)
+from tasks.registry import CHAMPION, find_alias, find_version, is_no_model
 from tasks.text import plural
 from tasks.training import (
     TrainingProgress,
     TrainingResult,
     TrainingRun,
     pin_dataset,
-    pin_datasets,
     train_stages,
 )
 
@@ -68,8 +76,8 @@ def train_gwm(
         experiment: The preset; by default ``gwm``, which suits ordinary videos.
         version: Dataset version; by default the latest, or that of the training that is resumed.
         overrides: Changes to the preset, such as ``optimisation.num_steps=500``.
-        register_as: Name in MLflow's model registry. The first model of a name becomes its champion; with the default
-            preset, only if it beats using no model, and with ``realtime`` the bundled one.
+        register_as: Name in MLflow's model registry. The first model of a name becomes its champion, unless
+            it has collapsed, or is of the default preset or ``realtime`` and worse than the bundled weights.
         training_id: Resume this training. By default, the same parameters resume the same training.
         initial_model: Reference of a model to fine-tune; by default the bundled weights, or none.
         joint: Further datasets to train on. If their frame gaps differ, override ``data.gaps_from=recipe``.
@@ -82,14 +90,16 @@ def train_gwm(
         Ids, model references, the final metrics and, with a benchmark, the ``scores`` of ``evaluate_model``.
     """
     require_benchmark(benchmark, root)
-    experiment = choose_default(method) if not experiment or experiment == AUTO else experiment
-    wanted = [(dataset, version), *paired(joint or [], joint_versions)]
-    wanted = resumed_versions(wanted, experiment, overrides or [], initial_model, training_id)
-    (_, pinned), *others = [(uri, pin_version(uri, number)) for uri, number in wanted]
-    result = run_training(
-        experiment, overrides or [], dataset, pinned, initial_model, register_as, training_id, others, is_judged=True
+    request = TrainingRequest(
+        datasets=[(dataset, version), *paired(joint or [], joint_versions)],
+        preset=experiment or AUTO,
+        method=method,
+        overrides=overrides or (),
+        initial_model=initial_model,
+        training_id=training_id,
+        register_as=register_as,
     )
-    result["decision"] = promote_first_model(result["registered"], dataset, pinned, result.pop("first_evidence", None))
+    result, _ = train_and_judge(request)
     publish_training(result)
     if benchmark and root:
         result["scores"] = evaluate_model(result["registered"] or result["model"], benchmark, root)
@@ -117,18 +127,117 @@ def refine_model(
     Returns:
         The same as ``train_gwm``.
     """
-    model = pin_model_version(model)
-    pinned = pin_version(dataset, resumed_refinement(dataset, version, model, overrides or []))
-    result = run_refinement(model, overrides or [], dataset, pinned, register_as)
-    result["decision"] = promote_first_model(result["registered"], dataset, pinned)
+    request = TrainingRequest(
+        datasets=[(dataset, version)],
+        refined_model=pin_model_version(model),
+        overrides=overrides or (),
+        register_as=register_as,
+    )
+    result, _ = train_and_judge(request)
     publish_training(result)
     return result
 
 
+def train_and_judge(
+    request: TrainingRequest, benchmark: str | None = None, root: str | None = None
+) -> tuple[dict[str, Any], DecisionRecord | None]:
+    """Take a request to its decision, which a labelled ``benchmark`` makes if there is one.
+
+    Returns:
+        The flow's result, and the decision. There is none for an unregistered model, and beside a trained champion
+        only in a retraining.
+    """
+    run = resolve_request(request)
+    result, summary = train_run(run, request.register_as, must_register=request.retraining is not None)
+    # The champion is read only now, because a user may have promoted another version during the training.
+    champion = find_champion(result.registered_as) if result.registered_as else None
+    evidence = None
+    if not any(pin.uri.startswith("scenes:") for pin in run.datasets):  # synthetic scenes are not stored
+        labelled = None
+        if benchmark and root and champion and result.reference:
+            own, other = (_benchmark_j(each, benchmark, root) for each in (result.reference, champion))
+            labelled = BenchmarkScores(name=benchmark, challenger=own, champion=other)
+        is_decisive = request.wants_best_masks or bool(request.retraining and champion)
+        verdict = compare_with_baseline(run, result, champion, labelled, is_decisive)
+        summary |= {"verdict": verdict.sentence, "page": verdict.page}
+        evidence = verdict.evidence
+    record = decide_promotion(request, run, result.reference, champion, evidence) if result.reference else None
+    decision = record and f"{'promoted' if record.promoted else 'not promoted'}: {explain(record)}"
+    return {**summary, "decision": decision}, record
+
+
 @task(**retried(2, 10))
-def choose_default(method: MethodName) -> str:
-    """Return the method's default preset. A transient failure to download its weights is retried."""
-    return default_preset(load_settings(), method)
+def resolve_request(request: TrainingRequest) -> TrainingRun:
+    """Resolve the request once, so that retries train on the same data."""
+    require_model_name(request.register_as)
+    run = resolve(request, load_settings())
+    for pin in run.datasets:
+        log_step(f"using {pin}")
+    start = f", starting from {run.initial_model}" if run.initial_model else ""
+    log_step(f"training {'a challenger of ' if request.retraining else ''}the preset {run.stages[0].name}{start}")
+    return run
+
+
+@task(**retried(5, 60))
+def train_run(run: TrainingRun, register_as: str | None, must_register: bool) -> tuple[TrainingResult, dict[str, Any]]:
+    """Fill the cache and train to the end, from the last checkpoint if there is one; also return a summary.
+
+    With ``must_register``, an unreachable MLflow raises StorageError, so that a retry registers the model.
+    """
+    warning = _fill_cache(run)
+    verb = "refine" if run.stages[0].refinement.enabled else "train"
+    with Progress(f"{verb} {run.stages[0].name}", key=verb) as progress:
+        result = train_stages(
+            run, load_settings(), register_as, lambda now: progress(now.step, now.num_steps, _note(now))
+        )
+    if result.unsent and must_register:
+        raise StorageError(result.unsent)
+    return result, _summarise(result) | ({"warning": warning} if warning else {})
+
+
+@task(**retried(2, 10))
+def find_champion(model: str) -> str | None:
+    """Return the champion as ``models:/NAME/VERSION``, which unlike the alias can not move; None if there is none."""
+    found = find_alias(load_settings(), name=model, alias=CHAMPION)
+    return found.reference if found else None
+
+
+def _benchmark_j(reference: str, benchmark: str, root: str) -> dict[str, float]:
+    folder = find_model.with_options(**retried(2, 10))(reference)
+    return dict(score_sequences(folder, reference, benchmark, root, None, None, None)["by_name"])
+
+
+@task(**retried(5, 60))
+def compare_with_baseline(
+    run: TrainingRun, result: TrainingResult, champion: str | None, benchmark: BenchmarkScores | None, is_decisive: bool
+) -> Verdict:
+    """Compare the model with what the user would otherwise run, and write its page."""
+    settings = load_settings()
+    with Progress("compare with the baseline", key="verdict") as progress:
+        verdict = judge_training(
+            result, settings, progress, plan=run.plan, champion=champion, benchmark=benchmark, is_decisive=is_decisive
+        )
+    (get_run_logger().warning if verdict.outcome == "worse" else log_step)(verdict.sentence)
+    if speed := report_speed(result, run.plan, settings):
+        log_step(speed)
+    return verdict
+
+
+@task(**retried(2, 10))
+def decide_promotion(
+    request: TrainingRequest, run: TrainingRun, challenger: str, champion: str | None, evidence: Evidence | None
+) -> DecisionRecord | None:
+    """Apply the gate and emit its event. Only a retraining challenges a trained champion."""
+    settings = load_settings()
+    if not request.retraining:
+        champion = find_champion.fn(find_version(challenger, settings).name)  # the comparison may have taken long
+        if champion and not is_no_model(settings, find_version(champion, settings)):
+            return None
+    record = apply_gate(
+        challenger, champion, evidence, run.datasets[0], "gate" if request.retraining else "first model", settings
+    )
+    emit_decision(record)
+    return record
 
 
 @task
@@ -150,7 +259,7 @@ def paired(datasets: list[str], versions: list[int] | None) -> list[tuple[str, i
     return list(zip(datasets, wanted, strict=True))
 
 
-@task(**retried(5, 60))
+@task
 def run_training(
     experiment: str,
     overrides: list[str],
@@ -163,26 +272,21 @@ def run_training(
     must_register: bool = False,
     is_judged: bool = False,
 ) -> dict[str, Any]:
-    """Train to the end, resuming from the last checkpoint if there is one.
-
-    Args:
-        must_register: Raise StorageError if MLflow was unreachable, so that a retry registers the model.
-        is_judged: Compare the model with using none, and add the ``verdict`` and its ``page`` to the result. If the
-            first model of a name has to win that comparison, it is added as ``first_evidence``.
-    """
-    require_model_name(register_as)
-    pins = pin_datasets([(dataset, version), *(joint or [])])
-    run = resolve_training(experiment, overrides, pins, initial_model, training_id)
-    warning = _fill_cache(run)
-    result = _train(run, register_as, Progress(f"train {experiment}", key="train"))
-    if result.unsent and must_register:
-        raise StorageError(result.unsent)
-    summary = _summarise(result) | ({"warning": warning} if warning else {})
-    if not is_judged or dataset.startswith("scenes:"):  # synthetic scenes are not stored
-        return summary
-    verdict = _judge(result)
-    first = {"first_evidence": verdict.evidence} if run.plan.must_beat_no_model else {}
-    return {**summary, "verdict": verdict.sentence, "page": verdict.page, **first}
+    """Train a preset without deciding on a promotion. ``is_judged`` adds the ``verdict`` and its ``page``."""
+    request = TrainingRequest(
+        datasets=[(dataset, version), *(joint or [])],
+        preset=experiment,
+        overrides=overrides,
+        initial_model=initial_model,
+        training_id=training_id,
+        register_as=register_as,
+    )
+    run = resolve_request(request)
+    result, summary = train_run(run, register_as, must_register)
+    if is_judged and not dataset.startswith("scenes:"):
+        verdict = compare_with_baseline(run, result, None, None, is_decisive=False)
+        summary |= {"verdict": verdict.sentence, "page": verdict.page}
+    return summary
 
 
 def _fill_cache(run: TrainingRun) -> str | None:
@@ -199,34 +303,9 @@ def _fill_cache(run: TrainingRun) -> str | None:
     return warning
 
 
-def _train(run: TrainingRun, register_as: str | None, progress: Progress) -> TrainingResult:
-    with progress:
-        return train_stages(
-            run, load_settings(), register_as, lambda now: progress(now.step, now.num_steps, _note(now))
-        )
-
-
-def _judge(result: TrainingResult) -> Verdict:
-    with Progress("compare with no model", key="verdict") as progress:
-        verdict = judge_training(result, load_settings(), progress)
-    (log_step if verdict.has_paid else get_run_logger().warning)(verdict.sentence)
-    return verdict
-
-
-@task(**retried(5, 60))
-def run_refinement(
-    model: str, overrides: list[str], dataset: str, version: int, register_as: str | None
-) -> dict[str, Any]:
-    """Refine to the end, resuming from the last checkpoint if there is one."""
-    require_model_name(register_as)
-    run = resolve_refinement(model, overrides, pin_datasets([(dataset, version)]))
-    _fill_cache(run)
-    return _summarise(_train(run, register_as, Progress(f"refine {model}", key="refine")))
-
-
 def _summarise(result: TrainingResult) -> dict[str, Any]:
     """Log the outcome of a training, and return it as plain values."""
-    registered = f"models:/{result.registered_as}/{result.registered_version}" if result.registered_as else None
+    registered = result.reference
     if result.unsent:
         get_run_logger().warning(result.unsent)
     if result.already_finished:
@@ -254,46 +333,17 @@ def require_model_name(name: str | None) -> None:
         raise ConfigError(f"model name {name!r}: expected letters, digits, spaces, dots, dashes and underscores")
 
 
-@task(**retried(2, 10))
-def promote_first_model(
-    registered: str | None, dataset: str, version: int, evidence: Evidence | None = None
-) -> str | None:
-    """Make the first version of a registered model its champion, unless it loses by ``evidence`` or has collapsed.
-
-    Returns:
-        The decision and its reason; None if the model is not registered or its name already has a champion.
-    """
-    if registered is None:
-        return None
-    settings = load_settings()
-
-    def measure() -> Evidence:
-        return evidence or measure_collapse(
-            str(resolve_model(registered, settings)), dataset, version, device=select_device(settings)
-        )
-
-    pin = pin_dataset(dataset, version)
-    decision = promote_if_first(
-        registered,
-        settings,
-        measure=None if dataset.startswith("scenes:") else measure,  # synthetic scenes are not stored
-        dataset_uri=pin.uri,
-        dataset_version=version,
-        dataset_content=pin.content,
-    )
-    if decision is None:
-        return None
-    emit_decision(decision)
-    return f"{'promoted' if decision.promoted else 'not promoted'}: {explain(decision)}"
-
-
 def explain(record: DecisionRecord) -> str:
-    """Return the reason for a decision, and what the champion is if using no model has won."""
-    if not (record.promoted or record.champion) and record.evidence and record.evidence.champion_is_bundled:
-        return f"{record.reason}. So models:/{record.model}@champion is the bundled model realtime"
-    if record.promoted or not (record.evidence and record.evidence.is_against_no_model):
+    """Return the reason for a decision, and what to use if a bundled baseline has won."""
+    evidence = record.evidence
+    if record.promoted or evidence is None or evidence.challenges_trained or not evidence.has_champion:
         return record.reason
-    return f"{record.reason}. So models:/{record.model}@champion has the bundled weights, and equals using no model"
+    if not can_register_baseline(evidence, load_settings()):
+        return f"{record.reason}. So segment without --model, or overrule this with `gwm promote {record.challenger}`"
+    if not evidence.champion_is_bundled:
+        return f"{record.reason}. So models:/{record.model}@champion has the bundled weights, and equals using no model"
+    outcome = f"stays {record.champion}" if record.champion else "is the bundled model realtime"
+    return f"{record.reason}. So models:/{record.model}@champion {outcome}"
 
 
 def emit_decision(record: DecisionRecord) -> str:

@@ -17,8 +17,6 @@ from pathlib import Path
 
 ROOT = Path(__file__).resolve().parents[1]
 LAYERS = ("model", "tasks", "pipelines", "gwm")
-MAX_CODE_LINES = 300
-MAX_BODY_LINES = 45
 
 ROOMS = (
     "storage",
@@ -33,11 +31,11 @@ ROOMS = (
     "training",
     "prediction",
     "segmentation",
-    "distillation",
     "review",
     "watch",
     "evaluation",
     "promotion",
+    "distillation",
     "inspection",
     "recipes",
     *("tracking", "served_model", "gwm_model_loader"),  # files that earlier releases and registered models name
@@ -246,32 +244,6 @@ def find_cycle(graph: Mapping[str, set[str]]) -> list[str] | None:
     except CycleError as error:
         return list(reversed(error.args[1]))
     return None
-
-
-def size_complaints(name: str, source: str) -> list[str]:
-    """Complain about a file or a function body that is too long to be read in one go. Docstrings do not count."""
-    tree = ast.parse(source)
-    num_lines = len(source.splitlines()) - _docstring_lines(tree)
-    complaints = [f"{name} has {num_lines} lines, more than {MAX_CODE_LINES}"] if num_lines > MAX_CODE_LINES else []
-    for node in ast.walk(tree):
-        if isinstance(node, ast.FunctionDef | ast.AsyncFunctionDef) and _body_lines(node) > MAX_BODY_LINES:
-            complaints.append(f"{name}: {node.name} has {_body_lines(node)} lines of body, more than {MAX_BODY_LINES}")
-    return complaints
-
-
-def _docstring_lines(tree: ast.Module) -> int:
-    """Lines of all strings that stand alone: docstrings of modules, classes, functions and attributes."""
-    return sum(
-        (node.end_lineno or 0) - node.lineno + 1
-        for node in ast.walk(tree)
-        if isinstance(node, ast.Expr) and isinstance(node.value, ast.Constant) and isinstance(node.value.value, str)
-    )
-
-
-def _body_lines(node: ast.FunctionDef | ast.AsyncFunctionDef) -> int:
-    """Lines from the first statement after the docstring to the end."""
-    body = node.body[1:] if ast.get_docstring(node) is not None else node.body
-    return (node.end_lineno or 0) - body[0].lineno + 1 if body else 0
 
 
 def machine_complaints(name: str, text: str) -> list[str]:

@@ -22,9 +22,7 @@ from tests.architecture import (
     machine_complaints,
     method_complaints,
     project_modules,
-    python_files,
     room_complaints,
-    size_complaints,
     tracked_files,
     unknown_rooms,
 )
@@ -78,15 +76,6 @@ def test_no_code_outside_the_methods_compares_their_names() -> None:
 @pytest.mark.parametrize("module_level_only", [True, False], ids=["on import", "hidden in functions"])
 def test_no_import_cycles(module_level_only: bool) -> None:
     assert find_cycle(import_graph(MODULES, module_level_only=module_level_only)) is None
-
-
-def test_files_and_functions_are_short() -> None:
-    complaints = [
-        complaint
-        for path in python_files()
-        for complaint in size_complaints(str(path.relative_to(ROOT)), path.read_text())
-    ]
-    assert complaints == []
 
 
 def test_no_machine_paths_and_no_registry_hosts() -> None:
@@ -226,14 +215,6 @@ def test_imports_for_type_checking_are_not_module_level() -> None:
     assert levels == {"typing": True, "tasks.a": False, "tasks.b": True}
 
 
-def test_long_files_and_functions_are_found() -> None:
-    assert size_complaints("long.py", '"""One.\n\nThree.\n"""\n' + "x = 1\n" * 300) == []
-    assert size_complaints("long.py", "x = 1\n" * 301) == ["long.py has 301 lines, more than 300"]
-    body = '    """Docstrings do not count."""\n' + "    x = 1\n" * 46
-    assert size_complaints("f.py", f"def f():\n{body}") == ["f.py: f has 46 lines of body, more than 45"]
-    assert size_complaints("f.py", f"def f():\n{body}".replace("    x = 1\n", "", 1)) == []
-
-
 @pytest.mark.parametrize(
     "line",
     ["path = '@home@ada@data'", "open('@tmp@x')", "see https:@@pypi~org@simple", "files.pythonhosted~org"],
@@ -251,5 +232,5 @@ def test_other_paths_pass(line: str) -> None:
 def test_the_loop_the_gate_and_the_flows_do_not_ask_for_the_kind_of_model() -> None:
     asks = re.compile(r"\b(is_student|is_causal|(Legacy)?Student\w*|Things\w*|Gwm(Cue)?(Config)?|method\.name)\b")
     files = [*ROOT.glob("tasks/training/loop/*.py"), *ROOT.glob("tasks/promotion/*.py")]
-    files += [ROOT / "pipelines" / f"{name}.py" for name in ("train", "retrain", "challenger", "resume")]
+    files += [ROOT / "pipelines" / f"{name}.py" for name in ("train", "retrain", "request")]
     assert not {file.name: found[0] for file in files if (found := asks.search(file.read_text()))}

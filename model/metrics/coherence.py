@@ -2,7 +2,7 @@
 
 A mask loses by a part of an object that it leaves out, and by water, smoke or shadow that it takes in. Optical flow and
 a teacher's masks have these errors themselves, so scores that rest on them prefer the teacher to a better model.
-Patches do not resolve boundaries, so a mask that is a few pixels too wide loses nothing (docs/results.md).
+Patches do not resolve boundaries, so a mask that is a few pixels too wide loses nothing.
 """
 
 from __future__ import annotations
@@ -21,7 +21,7 @@ def feature_coherence(
     mask: Bool[Tensor, "h w"],
     features: Float[Tensor, "c rows columns"],
     roi: Float[Tensor, " 4"],
-    moving: Bool[Tensor, "h w"],
+    moving: Bool[Tensor, "h w"] | None = None,
 ) -> float:
     """Return the soft IoU of a mask with its leave-one-out prediction from similar patches, 0..1.
 
@@ -35,7 +35,8 @@ def feature_coherence(
     unit = F.normalize(features.float().flatten(1), dim=0).cpu()
     patches = crop_mask(mask.float(), roi, features.shape[1:]).flatten()
     predicted = (unit.T @ unit / _TEMPERATURE).fill_diagonal_(-float("inf")).softmax(1) @ patches
-    return _iou(patches, predicted) * min(1.0, _iou(mask, moving) / _MIN_OVERLAP)
+    overlap = 1.0 if moving is None else min(1.0, _iou(mask, moving) / _MIN_OVERLAP)
+    return _iou(patches, predicted) * overlap
 
 
 def _iou(first: Tensor, second: Tensor) -> float:

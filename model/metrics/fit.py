@@ -1,8 +1,7 @@
 """A label-free score of a mask: how well it fits the edges of its image and explains its optical flow.
 
 Either part misleads on its own. Optical flow is blurred and includes shadows and spray, so it favours oversized masks;
-any object has edges, whether it moves or not. The score does not rank masks that are already good, so it serves
-only for networks without the pretrained features that ``feature_coherence`` needs.
+any object has edges, whether it moves or not. The gate uses ``edge_contrast`` as a part of ``mask_quality``.
 """
 
 from __future__ import annotations

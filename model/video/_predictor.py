@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections import deque
-from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence, Set
+from collections.abc import Callable, Container, Iterable, Iterator, Mapping, Sequence, Set
 from dataclasses import dataclass, field, replace
 from itertools import chain, groupby
 
@@ -146,6 +146,7 @@ class VideoPredictor:
         *,
         frame_rate: float = FRAME_RATE,
         duplicates: Set[int] = frozenset(),
+        only: Container[int] | None = None,
     ) -> Iterator[FramePrediction]:
         """Link the tracks of a clip's chunks, and yield a refined prediction for every frame.
 
@@ -154,11 +155,14 @@ class VideoPredictor:
             frames: all frames of the clip at full resolution.
             frame_rate: of the frames that were segmented.
             duplicates: indices of frames that were not segmented because they repeat the previous frame.
+            only: indices of the frames to yield, which saves refining the others; None yields all.
 
         Raises:
             MissingFramesError: if ``frames`` ends before the chunks do.
         """
         pairs = _with_images(self._coarse_frames(chunks, frame_rate), frames, duplicates)
+        if only is not None:
+            pairs = (pair for index, pair in enumerate(pairs) if index in only)
         if self.config.refinement is None:
             return map(_upsampled, pairs)
         runs = groupby(pairs, lambda pair: pair[0].is_sharp)

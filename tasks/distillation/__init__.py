@@ -3,21 +3,15 @@
 ::
 
     label_datasets           run the teacher over a sample of the datasets, and cache pseudo-labels and keyframes
-    compare_with_teacher     report whether the training paid: agreement, speed, and a page with both side by side
+    compare_with_teacher     write a student's agreement with its teacher and the speed of both
     has_static_cameras       whether a dataset is the kind of footage on which a student wins
 """
 
+from model.metrics.quality import agreement
 from tasks.distillation._cache import coarse_masks, describe_sample, label_datasets
-from tasks.distillation._keyframe_masks import keyframe_masks
+from tasks.distillation._former import comparison_windows, judged_preset, keyframe_masks, window_masks
 from tasks.distillation._labelling import is_teacher_available
-from tasks.distillation._report import (
-    StudentReport,
-    agreement,
-    compare_with_teacher,
-    comparison_windows,
-    judged_preset,
-    window_masks,
-)
+from tasks.distillation._report import StudentReport, compare_with_teacher, report_speed
 from tasks.training import has_static_cameras, student_warning
 
 __all__ = [
@@ -32,6 +26,7 @@ __all__ = [
     "judged_preset",
     "keyframe_masks",
     "label_datasets",
+    "report_speed",
     "student_warning",
     "window_masks",
 ]

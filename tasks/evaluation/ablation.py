@@ -22,8 +22,8 @@ from tasks.evaluation._evaluate import describe_model
 from tasks.evaluation._job import ClusteringBaseline
 from tasks.evaluation.benchmarks import check_annotations, open_benchmark
 from tasks.experiment import ExperimentConfig
-from tasks.storage import Location
-from tasks.training import default_training_id
+from tasks.storage import Location, location
+from tasks.training import default_training_id, generated_id
 from tasks.weights.features import MergingFeatures
 
 GWM_PROCEDURE = (
@@ -201,12 +201,15 @@ def plan_ablation(request: AblationRequest, resolve: Resolve, folder: Location) 
             return PlannedRow(row=row, experiment=experiment, overrides=(), scores=scores_file(model, row))
         own = request.datasets.get(row.estimator or "")
         given = open_dataset(own) if own else reference
-        training_id = default_training_id(resolve(experiment, overrides), given.uri, given.version)
+        config = resolve(experiment, overrides)
+        scores = location(scores_file(default_training_id(config, given.uri, given.version), row))
+        if not scores.exists() or scores.modified() < given.created:  # earlier releases ignored the footage
+            scores = location(scores_file(generated_id(config, [given.pin], None), row))
         return PlannedRow(
             row=row,
             experiment=experiment,
             overrides=overrides,
-            scores=scores_file(training_id, row),
+            scores=scores.uri,
             dataset=given.uri,
             version=given.version,
             rejection=why_unfit(row, given, reference, sequences),

@@ -29,7 +29,7 @@ from tasks.prediction._presets import (
     instances_of,
     preset_of_method,
 )
-from tasks.prediction._pseudo_labels import storing_pseudo_labels
+from tasks.prediction._pseudo_labels import as_pseudo_label, storing_pseudo_labels
 from tasks.prediction._spec import LoadedPredictor, PredictorSpec
 from tasks.prediction._workers import (
     MIN_ITEMS,
@@ -51,6 +51,7 @@ __all__ = [
     "LoadedPredictor",
     "PredictorSpec",
     "WorkerDiedError",
+    "as_pseudo_label",
     "baseline_preset",
     "build_predictor",
     "bundled_foreground",

@@ -9,7 +9,7 @@ a causal pipeline gets every frame, as it would from live input.
 from __future__ import annotations
 
 from collections import deque
-from collections.abc import Callable, Generator, Iterable, Iterator, Sequence
+from collections.abc import Callable, Container, Generator, Iterable, Iterator, Sequence
 from contextlib import closing
 from dataclasses import dataclass, replace
 from functools import partial
@@ -166,9 +166,13 @@ def segment_chunks(
 
 
 def predict_clip(
-    predictor: VideoPredictor, clip: Clip, chunks: Iterator[ClipChunk] | None = None
+    predictor: VideoPredictor,
+    clip: Clip,
+    chunks: Iterator[ClipChunk] | None = None,
+    *,
+    only: Container[int] | None = None,
 ) -> Generator[tuple[Frame, FramePrediction]]:
-    """Yield every frame of a clip with its prediction.
+    """Yield every frame of a clip with its prediction, or ``only`` the frames with these indices.
 
     ``chunks`` are those of ``segment_chunks``, if the caller adds callbacks or other processes segment them.
 
@@ -178,8 +182,9 @@ def predict_clip(
     waiting, duplicates = deque[Frame](), set[int]()
 
     def images(frames: Iterable[Frame]) -> Iterator[Image]:
-        for frame in frames:
-            waiting.append(frame)
+        for index, frame in enumerate(frames):
+            if only is None or index in only:
+                waiting.append(frame)
             yield frame.image
 
     def result_of(chunk: ClipChunk) -> ChunkResult:
@@ -193,7 +198,9 @@ def predict_clip(
         results, frame_rate = map(result_of, chain(iter([first]), chunks)), first.frame_rate
         del first  # frees it once its frames are done
         try:
-            for found in predictor.render(results, images(frames), frame_rate=frame_rate, duplicates=duplicates):
+            for found in predictor.render(
+                results, images(frames), frame_rate=frame_rate, duplicates=duplicates, only=only
+            ):
                 yield waiting.popleft(), found
         except MissingFramesError as error:
             raise FootageError("changed", "the footage has fewer frames than when it was first read") from error

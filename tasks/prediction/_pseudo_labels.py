@@ -23,8 +23,7 @@ def storing_pseudo_labels(
     window_of, frames = {frame: window for window in windows for frame in window.frames}, []
     for index, found in enumerate(predictions, first_frame):
         if window := window_of.get(index):
-            mask = downscale(_levels(found.soft_mask), _LABEL_SIDE_PX)
-            frames.append((mask, _levels(found.segments[-1]), found.is_sharp))
+            frames.append((as_pseudo_label(found), _levels(found.segments[-1]), found.is_sharp))
             if index == window.frames[-1]:
                 masks, before, is_sharp = zip(*frames, strict=True)
                 coarse = np.stack([resize_area(each, before[0].shape) for each in before])  # chunks differ in size
@@ -33,6 +32,11 @@ def storing_pseudo_labels(
                 )
                 frames.clear()
         yield found
+
+
+def as_pseudo_label(found: FramePrediction) -> UInt8[np.ndarray, "h w"]:
+    """Return a frame's foreground probability as it is stored: downscaled, and from 0 to 255."""
+    return downscale(_levels(found.soft_mask), _LABEL_SIDE_PX)
 
 
 def _levels(soft: Float[Tensor, "h w"]) -> UInt8[np.ndarray, "h w"]:

@@ -2,30 +2,33 @@
 
 ::
 
-    gather_evidence    measure both models on the same footage, without labels
-    judge_training     compare a new model with using none, and write its page
-    measure_collapse   check the first model of a name for collapsed masks
+    judge_training     compare a new model with its baseline on held-out footage, and write its page
+    gather_evidence    the same comparison for any two models
     decide             Evidence, GateRule -> Decision: a pure function
-    apply_decision     record a decision in MLflow and move the aliases, exactly once
+    apply_gate         decide, record the decision in MLflow, and move the aliases, exactly once
     read_decisions     the history of decisions, with reasons
     promote, roll_back manual decisions
     delete_rejected_versions     delete old rejected versions
 """
 
-from tasks.promotion._decide import BenchmarkScores, Decision, Evidence, GateRule, MaskMeasures, MeasuredClip, decide
+from tasks.promotion._compare import gather_evidence, measure_collapse
+from tasks.promotion._decide import decide, paired_difference
+from tasks.promotion._evidence import BenchmarkScores, Decision, Evidence, GateRule, MaskMeasures, MeasuredClip
 from tasks.promotion._ledger import (
     REJECTED_KEPT,
     apply_decision,
+    apply_gate,
+    can_register_baseline,
     delete_rejected_versions,
     last_judged_version,
+    new_share,
     promote,
     promote_if_first,
     read_decisions,
     roll_back,
 )
-from tasks.promotion._measures import gather_evidence, measure_collapse, new_share
 from tasks.promotion._record import DecisionRecord
-from tasks.promotion._verdict import Verdict, judge_training
+from tasks.promotion._verdict import Verdict, judge_training, read_verdict
 
 __all__ = [
     "REJECTED_KEPT",
@@ -38,6 +41,8 @@ __all__ = [
     "MeasuredClip",
     "Verdict",
     "apply_decision",
+    "apply_gate",
+    "can_register_baseline",
     "decide",
     "delete_rejected_versions",
     "gather_evidence",
@@ -45,8 +50,10 @@ __all__ = [
     "last_judged_version",
     "measure_collapse",
     "new_share",
+    "paired_difference",
     "promote",
     "promote_if_first",
     "read_decisions",
+    "read_verdict",
     "roll_back",
 ]

@@ -22,6 +22,7 @@ def _record(run: TrackedRun) -> DecisionRecord:
     outcome, _, reason = tags[_DECISION_TAG].partition(": ")
     champion = tags.get("gwm.initial_model")  # that release always fine-tuned the champion, if there was one
     return DecisionRecord(
+        format=1,
         key=run.run_id,
         kind="gate" if champion else "first model",
         model=tags["gwm.registered_as"].removeprefix("models:/").rpartition("/")[0],

@@ -9,12 +9,14 @@ from __future__ import annotations
 
 import uuid
 from collections.abc import Callable, Iterable
+from contextlib import suppress
 
-from tasks.dataset import DatasetSnapshot
-from tasks.errors import InputError
-from tasks.promotion._decide import Decision, Evidence, GateRule, decide
+from tasks.dataset import DatasetPin, DatasetSnapshot, open_dataset
+from tasks.errors import DatasetError, InputError
+from tasks.promotion._decide import decide
+from tasks.promotion._evidence import Decision, Evidence, GateRule
 from tasks.promotion._former import former_decisions
-from tasks.promotion._record import DecisionRecord, Kind
+from tasks.promotion._record import FORMAT, DecisionRecord, Kind
 from tasks.registry import (
     CHAMPION,
     PREVIOUS,
@@ -62,13 +64,45 @@ def apply_decision(record: DecisionRecord, settings: Settings) -> DecisionRecord
         if record.champion is not None:
             set_alias(settings, name=record.model, alias=PREVIOUS, version=_number(record.champion))
         set_alias(settings, name=record.model, alias=CHAMPION, version=_number(record.challenger))
-    elif (
-        record.champion is None and (seen := record.evidence) and (seen.is_against_no_model or seen.champion_is_bundled)
-    ):
-        bundled = register_no_model(settings, name=record.model, realtime=seen.champion_is_bundled)
+    elif record.champion is None and record.evidence and can_register_baseline(record.evidence, settings):
+        bundled = register_no_model(settings, name=record.model, realtime=record.evidence.champion_is_bundled)
         set_alias(settings, name=record.model, alias=CHAMPION, version=bundled.version)
     run.set_status("FINISHED")
     return record
+
+
+def can_register_baseline(evidence: Evidence, settings: Settings) -> bool:
+    """Return whether the baseline becomes the champion if a first model loses. The default pipeline needs DINOv2."""
+    is_default = evidence.is_against_no_model and settings.features != "none"
+    return evidence.has_champion and (is_default or evidence.champion_is_bundled)
+
+
+def apply_gate(
+    reference: str,
+    champion: str | None,
+    evidence: Evidence | None,
+    pin: DatasetPin | None,
+    kind: Kind,
+    settings: Settings,
+) -> DecisionRecord:
+    """Decide on a registered version that was trained on ``pin``, and apply it. Without evidence it is promoted."""
+    rule = GateRule()
+    decision = decide(evidence, rule) if evidence else Decision(promote=True, reason="there was no champion yet")
+    record = DecisionRecord(
+        key=reference,
+        kind=kind,
+        model=find_version(reference, settings).name,
+        challenger=reference,
+        champion=champion,
+        promoted=decision.promote,
+        reason=decision.reason,
+        dataset=pin.uri if pin else None,
+        dataset_version=pin.version if pin else None,
+        dataset_content=pin.content if pin else None,
+        evidence=evidence,
+        rule=rule if evidence else None,
+    )
+    return apply_decision(record, settings)
 
 
 def read_decisions(name: str, settings: Settings) -> list[DecisionRecord]:
@@ -81,12 +115,25 @@ def last_judged_version(records: Iterable[DecisionRecord], dataset: DatasetSnaps
     return next((seen.version for record in records if (seen := record.footage_in(dataset))), None)
 
 
+def new_share(now: DatasetSnapshot, seen_version: int | None) -> float:
+    """Return the fraction of frames in videos that version ``seen_version`` did not have.
+
+    All frames count as new if there is no such version or its log is gone: a redundant training is the lesser harm.
+    """
+    known = set()
+    if seen_version is not None:
+        with suppress(DatasetError):
+            known = {video.video_id for video in open_dataset(now.uri, seen_version).videos}
+    return sum(video.num_frames for video in now.videos if video.video_id not in known) / max(now.num_frames, 1)
+
+
 def _decisions(name: str, settings: Settings) -> list[DecisionRecord]:
     return [_read(run) for run in find_runs(_ledger_settings(settings), MODEL_TAG, name, "FINISHED")]
 
 
 def _read(run: TrackedRun) -> DecisionRecord:
-    record = unstamped(run.read_json(RECORD_FILE) or {}, f"decision {run.run_id}", known=5)
+    stored = run.read_json(RECORD_FILE) or {}
+    record = unstamped(stored, f"decision {run.run_id}", known=FORMAT) | {"format": stored.get("format", 1)}
     return DecisionRecord.model_validate({**record, "dataset_content": run.tags().get(_CONTENT_TAG)})
 
 
@@ -153,25 +200,11 @@ def promote_if_first(
     champion = find_alias(settings, name=model.name, alias=CHAMPION)
     if champion is not None and not is_no_model(settings, champion):
         return None
-    evidence, rule = measure() if measure else None, GateRule()
-    decision = decide(evidence, rule) if evidence else Decision(promote=True, reason="there was no champion yet")
-    return apply_decision(
-        DecisionRecord(
-            key=reference,
-            kind="first model",
-            model=model.name,
-            challenger=reference,
-            champion=champion.reference if champion else None,
-            promoted=decision.promote,
-            reason=decision.reason,
-            dataset=dataset_uri,
-            dataset_version=dataset_version,
-            dataset_content=dataset_content,
-            evidence=evidence,
-            rule=rule if evidence else None,
-        ),
-        settings,
-    )
+    pin = None
+    if dataset_uri is not None and dataset_version is not None:
+        pin = DatasetPin(uri=dataset_uri, version=dataset_version, content=dataset_content)
+    evidence = measure() if measure else None
+    return apply_gate(reference, champion.reference if champion else None, evidence, pin, "first model", settings)
 
 
 def _manual_record(

@@ -3,17 +3,19 @@
 from __future__ import annotations
 
 from datetime import UTC, datetime
-from typing import Any, Literal
+from typing import Any, Final, Literal
 
 from pydantic import BaseModel, ConfigDict, Field
 
 from tasks.dataset import DatasetPin, DatasetSnapshot, earlier_state
-from tasks.promotion._decide import Decision, Evidence, GateRule, decide
+from tasks.promotion._decide import decide
+from tasks.promotion._evidence import Decision, Evidence, GateRule
+from tasks.promotion._former_rule import former_decision
 
 Kind = Literal["first model", "gate", "by hand", "rollback"]
 """What made the decision: the rule for a name's first model, the promotion gate, or a user."""
 
-_FORMATS = {"motion": 1, "teacher": 2, "fit": 3, "coherence": 4}
+FORMAT: Final = 6
 
 
 class DecisionRecord(BaseModel):
@@ -25,13 +27,13 @@ class DecisionRecord(BaseModel):
         champion: The champion before the decision; None for the first model.
         promoted: Whether the challenger became the champion.
         dataset: The challenger's training dataset, at ``dataset_version``; None for manual decisions.
-        dataset_content: ``DatasetPin.content``. It is stored as a tag, so that earlier releases can read the record.
+        dataset_content: ``DatasetPin.content``. It is stored as a tag of the run.
         evidence: The gate's inputs, judged by ``rule``; None for manual decisions.
     """
 
     model_config = ConfigDict(frozen=True, extra="forbid")
 
-    format: Literal[1, 2, 3, 4, 5] = 1
+    format: Literal[1, 2, 3, 4, 5, 6] = FORMAT
     key: str
     kind: Kind
     model: str
@@ -47,19 +49,8 @@ class DecisionRecord(BaseModel):
     rule: GateRule | None = None
 
     def stored(self) -> dict[str, Any]:
-        """Return the content of ``decision.json``. It has the oldest format whose readers can replay it."""
-        number, evidence = 1, self.evidence
-        if evidence is not None:
-            number = 5 if evidence.is_by_camera else max(_FORMATS[evidence.reference], 3 * evidence.is_against_no_model)
-        later: dict[str, dict[str, Any]] = {"evidence": {}, "rule": {}}
-        if number < 5:
-            clip = {"camera": True, **{side: {"instances"} for side in ("challenger", "rectangle", "champion")}}
-            later["evidence"] |= {"champion_is_bundled": True, "clips": {"__all__": clip}}
-            later["rule"] |= {"max_camera_loss": True, "min_gain": True}
-        if number < 2:
-            later["evidence"] |= {"reference": True, "champion_is_teacher": True}
-            later["rule"] |= {"teacher_parity": True}
-        return {**self.model_dump(mode="json", exclude=later), "format": number}
+        """Return the content of ``decision.json``."""
+        return self.model_dump(mode="json")
 
     def footage_in(self, dataset: DatasetSnapshot) -> DatasetSnapshot | None:
         """Return the state of a dataset that the challenger was trained on; None if it saw other footage."""
@@ -70,4 +61,6 @@ class DecisionRecord(BaseModel):
 
     def replayed(self) -> Decision | None:
         """Apply the recorded rule to the recorded evidence again; None for manual decisions."""
-        return None if self.evidence is None or self.rule is None else decide(self.evidence, self.rule)
+        if self.evidence is None or self.rule is None:
+            return None
+        return (decide if self.format == FORMAT else former_decision)(self.evidence, self.rule)

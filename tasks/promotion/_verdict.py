@@ -1,35 +1,34 @@
-"""Whether a training paid: the model against using none, as a sentence and a page, in its run folder and in MLflow."""
+"""The verdict on a training: its one comparison, as a record and a page in its run folder and in MLflow."""
 
 from __future__ import annotations
 
 import logging
-from collections.abc import Callable
 from dataclasses import dataclass, replace
 from statistics import fmean
 from typing import NamedTuple
 
 from pydantic import TypeAdapter
 
-from model.masks import resize_fast
-from tasks.compute import select_device
 from tasks.dataset import open_dataset
-from tasks.distillation import compare_with_teacher
 from tasks.errors import ConfigError, StorageError
-from tasks.promotion._clips import SegmentedClip
-from tasks.promotion._decide import MEASURES, Evidence, GateRule, decide
-from tasks.promotion._measures import COLLAPSE_CHECK_CLIPS, compare_models
-from tasks.registry import ModelFiles, list_models, load_model, open_run, read_experiment
+from tasks.promotion._compare import COMPARISONS, ComparedClip, Comparison, Model, OnProgress
+from tasks.promotion._decide import Outcome, describe, find_collapse, paired_difference
+from tasks.promotion._evidence import BenchmarkScores, Evidence, GateRule
+from tasks.promotion._pictures import ADDED, REMOVED, single_image_rows, video_rows
+from tasks.registry import list_models, load_model, open_run, read_model_files, resolve_model
 from tasks.settings import Settings
 from tasks.storage import location
-from tasks.training import RunFolder, TrainingResult, plan_training
-from tasks.visualisation.pages import jpeg_data_uri, render, scatter
-from tasks.visualisation.pictures import contact_sheet, overlay
+from tasks.training import RunFolder, TrainingPlan, TrainingResult, plan_training
+from tasks.visualisation.pages import render, scatter
 
 logger = logging.getLogger(__name__)
 
-_RECORD, _EVIDENCE, _PAGE = "verdict", "evidence", "training.html"
-_FRAMES_TAG, _GAIN_TAG = "gwm.dataset_frames", "gwm.gain_over_no_model"
-_PICTURE_HEIGHT, _MAX_VERSIONS = 240, 30
+_RECORD = "verdict"
+_FORMAT = 2
+_PAGE = "training.html"
+_FRAMES_TAG = "gwm.dataset_frames"
+_GAIN_TAG = "gwm.gain_over_baseline"
+_MAX_VERSIONS = 30
 
 
 @dataclass(frozen=True, kw_only=True)
@@ -37,9 +36,12 @@ class Verdict:
     """The outcome of a training.
 
     Attributes:
+        has_paid: whether the training itself improved the video masks, and not only the head that it started from.
         page: URI of the page with the frames.
-        evidence: the comparison with using no model, or of a student with the bundled one; None for a legacy student.
+        evidence: the comparison with the baseline, on which the gate decides.
         num_frames: in the datasets of the training.
+        outcome: of that comparison; None in a record of format 1.
+        champion: the reference of the champion at that time.
     """
 
     has_paid: bool
@@ -47,13 +49,13 @@ class Verdict:
     page: str
     evidence: Evidence | None = None
     num_frames: int = 0
+    outcome: Outcome | None = None
+    champion: str | None = None
 
     @property
     def gain(self) -> float | None:
-        """By how many points of 100 the model's mean score exceeds that of no model."""
-        clips = self.evidence.clips if self.evidence else ()
-        gains = [clip.challenger.agreement - clip.champion.agreement for clip in clips if clip.champion]
-        return 100 * fmean(gains) if gains else None
+        """By how many points of 100 the model's mean score exceeds the baseline's."""
+        return 100 * fmean(self.evidence.gains) if self.evidence and self.evidence.gains else None
 
 
 class _Version(NamedTuple):
@@ -63,79 +65,115 @@ class _Version(NamedTuple):
 
 
 def judge_training(
-    result: TrainingResult, settings: Settings, on_progress: Callable[[int, int], None] = lambda done, total: None
+    result: TrainingResult,
+    settings: Settings,
+    on_progress: OnProgress = lambda done, total: None,
+    *,
+    plan: TrainingPlan | None = None,
+    champion: str | None = None,
+    benchmark: BenchmarkScores | None = None,
+    is_decisive: bool = False,
 ) -> Verdict:
-    """Compare a finished model with using none, once. A later call reads the stored verdict, and repeats the upload."""
-    run, adapter = RunFolder(root=location(result.model_uri).parent), TypeAdapter(Verdict)
-    if (plan := plan_training(read_experiment(run.model))).reference == "teacher":  # which always agrees with itself
-        return _judge_student(run, result, settings, plan.bundled())
-    if run.read(_RECORD) is None:
-        run.write(_RECORD, adapter.dump_python(_judge(run, result, settings, on_progress), mode="json"))
-    verdict = replace(adapter.validate_python(run.read(_RECORD)), page=(run.root / _PAGE).uri)
+    """Compare a finished model with its baseline. The same call later reads the verdict, and repeats the upload.
+
+    Args:
+        plan: of the training, with its sample; None draws the sample again.
+        champion: reference of the model in use. If that is this model, the verdict that promoted it stands.
+        benchmark: labelled scores of both models, which then decide.
+        is_decisive: the outcome decides the promotion, even if the plan would accept any first model.
+    """
+    run = RunFolder(root=location(result.model_uri).parent)
+    model = read_model_files(result.model_uri)
+    plan = plan or plan_training(model.experiment)
+    is_decisive = is_decisive or plan.must_beat_no_model
+    verdict = read_verdict(result)
+    if champion and champion == result.reference:
+        champion = verdict.champion if verdict else None
+    seen = (
+        verdict and verdict.evidence and (verdict.champion, verdict.evidence.benchmark, verdict.evidence.has_champion)
+    )
+    if verdict is None or seen != (champion, benchmark, is_decisive):
+        pins = load_model(model).provenance.datasets
+        comparison = COMPARISONS[plan.reference](model, plan, pins, settings, on_progress, is_decisive=is_decisive)
+        current = read_model_files(str(resolve_model(champion, settings))) if champion else None
+        evidence, clips = comparison.against(current)
+        baseline = comparison.baseline_for(current)
+        head = None if baseline else plan.bundled()
+        verdict = _conclude(comparison, replace(evidence, benchmark=benchmark), head, (run.root / _PAGE).uri)
+        num_frames = sum(open_dataset(pin.uri, pin.version).num_frames for pin in pins)
+        verdict = replace(verdict, champion=champion, num_frames=num_frames)
+        _write_page(verdict, result, settings, comparison, clips, baseline, head)
+        run.write(_RECORD, {**TypeAdapter(Verdict).dump_python(verdict, mode="json"), "format": _FORMAT})
     if result.run_id is not None:
-        try:
-            record = open_run(settings, result.run_id)
-            record.log_file(f"report/{_PAGE}", (run.root / _PAGE).read_bytes())
-            gain = {} if verdict.gain is None else {_GAIN_TAG: round(verdict.gain, 3)}
-            record.set_tags({"gwm.verdict": verdict.sentence, _FRAMES_TAG: verdict.num_frames, **gain})
-        except (StorageError, ConfigError) as error:
-            logger.warning("the training's page is not in MLflow; run the command again: %s", error)
+        _upload(verdict, result.run_id, settings)
     return verdict
 
 
-def _judge_student(run: RunFolder, result: TrainingResult, settings: Settings, bundled: ModelFiles | None) -> Verdict:
-    if bundled is None:
-        report = compare_with_teacher(result, settings)
-        return Verdict(has_paid=report.has_paid, sentence=report.sentence, page=report.page)
-    adapter, device = TypeAdapter(Evidence), select_device(settings)
-    if run.read(_EVIDENCE) is None:
-        models = [load_model(each, device=device) for each in (run.model, bundled)]
-        measured = compare_models(models, models[0].provenance.datasets, 0, device)
-        run.write(_EVIDENCE, adapter.dump_python(measured, mode="json"))
-    evidence = adapter.validate_python(run.read(_EVIDENCE))
-    decision = decide(evidence, GateRule())
-    sentence = (
-        f"training {'paid' if decision.promote else 'did not pay, so --model realtime will do'}: {decision.reason}"
-    )
-    agreement = fmean(clip.champion.agreement for clip in evidence.clips if clip.champion)
-    report = compare_with_teacher(result, settings, verdict=sentence, bundled_agreement=agreement)
-    return Verdict(has_paid=decision.promote, sentence=sentence + report.advice, page=report.page, evidence=evidence)
+def read_verdict(result: TrainingResult) -> Verdict | None:
+    """Return the stored verdict of a training; None if it has none, or only one by an earlier release's score."""
+    run = RunFolder(root=location(result.model_uri).parent)
+    stored = run.read(_RECORD, known=_FORMAT) or {}
+    if "outcome" not in stored:
+        return None
+    return TypeAdapter(Verdict).validate_python({**stored, "page": (run.root / _PAGE).uri})
 
 
-def _judge(
-    run: RunFolder, result: TrainingResult, settings: Settings, on_progress: Callable[[int, int], None]
-) -> Verdict:
-    device, pictures = select_device(settings), list[str]()
-    model = load_model(run.model, device=device)
+def _conclude(comparison: Comparison, evidence: Evidence, head: Model, page: str) -> Verdict:
+    """State the outcome. If there is a difference, measure how much of it the bundled ``head`` had already."""
+    rule = GateRule()
+    outcome = paired_difference(evidence.gains, rule).outcome
+    has_paid = outcome == "better"
+    sentence = describe(evidence, rule)
+    if collapse := find_collapse(evidence, rule):
+        has_paid = False
+        sentence += f". The model has collapsed: {collapse}"
+    elif head and outcome != "no measurable difference":
+        of_training, _ = comparison.against(head)
+        has_paid = has_paid and paired_difference(of_training.gains, rule).outcome == "better"
+        sentence += f". Training alone: {describe(of_training, rule, 'the bundled head')}"
+    return Verdict(has_paid=has_paid, sentence=sentence, page=page, evidence=evidence, outcome=outcome)
 
-    def on_clip(clip: SegmentedClip, done: int, total: int) -> None:
-        pictures.append(_picture(clip))
-        on_progress(done, total)
 
-    pins, percent = model.provenance.datasets, model.experiment.data.held_out_percent
-    evidence = compare_models([model, None], pins, percent, device, on_clip, max_clips=COLLAPSE_CHECK_CLIPS)
-    decision = decide(evidence, GateRule())
-    verdict = Verdict(
-        has_paid=decision.promote,
-        sentence=f"training {'paid' if decision.promote else 'showed no gain'}: {decision.reason}",
-        page=(run.root / _PAGE).uri,
-        evidence=evidence,
-        num_frames=sum(open_dataset(pin.uri, pin.version).num_frames for pin in pins),
-    )
+def _write_page(
+    verdict: Verdict,
+    result: TrainingResult,
+    settings: Settings,
+    comparison: Comparison,
+    clips: list[ComparedClip],
+    baseline: Model,
+    head: Model,
+) -> None:
+    assert verdict.evidence
     versions = _earlier_versions(result, settings)
-    versions += [] if verdict.gain is None else [_Version("this one", verdict.num_frames, verdict.gain)]
+    if versions and verdict.gain is not None:
+        versions.append(_Version("this one", verdict.num_frames, verdict.gain))
     page = render(
         _PAGE,
-        title=f"Training of {result.registered_as or model.experiment.name}",
+        title=f"Training of {result.registered_as or comparison.challenger.experiment.name}",
         verdict=verdict,
-        measure=MEASURES[evidence.reference],
-        clips=list(zip(evidence.clips, pictures, strict=True)),
-        versions=versions,
-        plot=versions and scatter(versions, x_label="frames in the dataset", zero_label="no model"),
-        model=f"models:/{result.registered_as}/{result.registered_version}" if result.registered_as else run.model.uri,
+        min_gain=100 * GateRule().min_gain,
+        videos=video_rows(clips, verdict.evidence),
+        single_images=single_image_rows(comparison, clips, baseline or head),
+        before_training="the bundled head" if head else verdict.evidence.baseline,
+        colours={"added": ADDED, "removed": REMOVED},
+        plot=versions and scatter(versions, x_label="frames in the dataset", zero_label="its baseline"),
+        model=result.reference or result.model_uri,
     )
-    (run.root / _PAGE).write_bytes(page.encode())
-    return verdict
+    location(verdict.page).write_bytes(page.encode())
+
+
+def _upload(verdict: Verdict, run_id: str, settings: Settings) -> None:
+    tags: dict[str, object] = {"gwm.verdict": verdict.sentence, _FRAMES_TAG: verdict.num_frames}
+    if verdict.evidence and verdict.gain is not None:
+        tags[_GAIN_TAG] = round(verdict.gain, 3)
+        if verdict.evidence.is_against_no_model:
+            tags["gwm.gain_over_no_model"] = tags[_GAIN_TAG]
+    try:
+        record = open_run(settings, run_id)
+        record.log_file(f"report/{_PAGE}", location(verdict.page).read_bytes())
+        record.set_tags(tags)
+    except (StorageError, ConfigError) as error:
+        logger.warning("the training's page is not in MLflow; run the command again: %s", error)
 
 
 def _earlier_versions(result: TrainingResult, settings: Settings) -> list[_Version]:
@@ -150,9 +188,3 @@ def _earlier_versions(result: TrainingResult, settings: Settings) -> list[_Versi
         for number, found in tags.items()
         if _GAIN_TAG in found and number != result.registered_version
     ]
-
-
-def _picture(clip: SegmentedClip) -> str:
-    image = resize_fast(clip.images[0], (clip.reference.shape[1], clip.reference.shape[2]))
-    tiles = [overlay(image, masks[0].numpy()) for masks in reversed(clip.masks)]
-    return jpeg_data_uri(contact_sheet([tiles], height=_PICTURE_HEIGHT), height=_PICTURE_HEIGHT)

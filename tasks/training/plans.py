@@ -38,8 +38,9 @@ Pins = Sequence[DatasetPin]
 
 _REFERENCE_BATCH = 8  # of teacher.steps_per_keyframe
 
-Reference = Literal["motion", "teacher", "fit", "coherence"]
-"""What masks are scored by: IoU with motion masks or with the teacher's, ``mask_fit``, or ``feature_coherence``."""
+Reference = Literal["quality", "teacher", "fit", "motion", "coherence"]
+"""What masks are scored by: ``mask_quality``, or the IoU with the teacher's masks. A decision records ``fit`` for mask
+quality without DINOv2; the others occur only in old decisions."""
 
 
 @dataclass(frozen=True, kw_only=True)
@@ -62,9 +63,13 @@ class TrainingPlan:
     """Returns the model that a training without an initial model starts from."""
     starting_state: Callable[[Method, Mapping[str, Tensor]], Mapping[str, Tensor]] = lambda method, state: state
     """Fits the weights of the bundled or initial model to the method."""
-    reference: Reference = "motion"
+    reference: Reference = "quality"
+    baseline: Callable[[], ModelFiles | None] = lambda: None
+    """Returns the bundled model that a user would run without this training; None is the default pipeline."""
+    can_score: Callable[[ExperimentConfig], bool] = lambda champion: True
+    """Returns whether ``reference`` is fair to both sides against this champion; if not, ``baseline`` stands in."""
     must_beat_no_model: bool = False
-    """Whether the first model of a name becomes champion only if it is better than the bundled weights."""
+    """Whether the first model of a name is rejected if it is worse than ``baseline``."""
     warning: Callable[[Pins], str | None] = lambda pins: None
     """Returns why the training will gain little on these datasets."""
 
@@ -121,8 +126,7 @@ def _on_keyframes(plan: TrainingPlan) -> TrainingPlan:
             f"{', '.join(sorted(missing))}, which cached keyframes lack; use a preset on DINOv2"
         )
     producer = producer_key(teacher.preset, method.frozen_tokens)
-    reference: Reference = "coherence" if method.frozen_tokens else "fit"
-    plan = replace(plan, teacher=teacher.preset, max_frames=teacher.max_frames, producer=producer, reference=reference)
+    plan = replace(plan, teacher=teacher.preset, max_frames=teacher.max_frames, producer=producer)
     return replace(plan, pairs=lambda pins: KeyframeReader(plan.windows(pins).training, producer))
 
 
@@ -153,11 +157,17 @@ def _student(plan: TrainingPlan, config: StudentConfig) -> TrainingPlan:
 
     plan = replace(plan, teacher=config.teacher, max_frames=config.labelled_frames, reference="teacher")
     plan = replace(plan, warning=lambda pins: student_warning(experiment, pins, plan.sample))
+    plan = replace(plan, baseline=realtime_files, can_score=_runs_without_teacher)
     if config.is_causal:
         return replace(
             plan, episodes=episodes, bundled=realtime_files, starting_state=_student_state, must_beat_no_model=True
         )
     return replace(plan, pairs=lambda pins: PseudoLabelReader(plan.windows(pins).training, config))
+
+
+def _runs_without_teacher(champion: ExperimentConfig) -> bool:
+    """A model that runs inside the teacher's pipeline always agrees with the teacher."""
+    return champion.method.predictor not in ("objectness", "cue")
 
 
 def _student_state(method: Method, state: Mapping[str, Tensor]) -> Mapping[str, Tensor]:

@@ -4,6 +4,7 @@ import os
 import re
 from dataclasses import dataclass
 from pathlib import Path
+from unittest.mock import Mock
 
 import numpy as np
 import pytest
@@ -12,19 +13,17 @@ import torch
 import gwm
 from model.video import ChunkResult, Pipeline, PredictorConfig, ProbabilitySpool
 from model.video.tracking.identities import ChunkTracks
-from pipelines import challenger
-from pipelines.resume import configure
-from pipelines.retrain import retrain_on_new_footage
+from pipelines.request import Retraining, TrainingRequest, resolve
 from pipelines.runtime import EXPERIMENTS, load_settings
-from pipelines.train import train_gwm
+from pipelines.train import refine_model, train_gwm
 from tasks.dataset import open_dataset, publish
 from tasks.dataset.keyframes import evict
 from tasks.distillation import label_datasets
 from tasks.errors import ConfigError, DatasetError
 from tasks.experiment import load_experiment
 from tasks.prediction import PredictorSpec
-from tasks.promotion import read_decisions
-from tasks.registry import find_version, read_model_files
+from tasks.promotion import apply_gate
+from tasks.registry import find_version, read_model_files, register_model
 from tasks.segmentation.dataset import segment_dataset
 from tasks.storage import location
 from tasks.training import (
@@ -34,12 +33,16 @@ from tasks.training import (
     continued_overrides,
     held_out_overrides,
     plan_training,
+    plans,
     teacher_key,
     train,
 )
 from tests.tasks.distillation.test_student import frame_of as textured_frame
+from tests.tasks.promotion.test_decide import gains
 from tests.tasks.support.checkpoints import save_small_vit
-from tests.tasks.support.training_data import frame_of, square_of, write_clip, write_dataset
+from tests.tasks.support.training_data import square_of, write_clip, write_dataset
+
+KNOWN_BACKBONE = f"method.dino.features_sha256={64 * 'a'}"  # so that none is downloaded
 
 
 @dataclass(frozen=True, kw_only=True)
@@ -97,6 +100,32 @@ def test_the_cache_is_filled_once_and_shared_between_methods(tiny, tmp_path):
         train(config, dataset, None, settings)
 
 
+@pytest.mark.minutes
+def test_two_workers_have_the_loss_of_one_although_some_pseudo_labels_are_empty(tiny, tmp_path, monkeypatch):
+    monkeypatch.setattr("tests.tasks.support.training_data.frame_of", textured_frame)  # whose first frame is empty
+    dataset = write_dataset(tmp_path / "dataset", num_frames=(20, 20), gaps=(2,))
+    tiny += ["teacher.preset=no-features-quick"]  # which the workers know
+    config = load_experiment(
+        "gwm", EXPERIMENTS, [*tiny, "optimisation.num_steps=6", "optimisation.global_batch_size=4"]
+    )
+    label_datasets(config, [open_dataset(dataset).pin], load_settings())
+    losses = []
+    for count in (0, 2):
+        settings = load_settings().model_copy(update={"train_workers": count, "ray_cpus": 2})
+        losses.append(train(config, dataset, None, settings, training_id=f"w{count}").metrics["train/teacher_masks"])
+    assert losses[1] == pytest.approx(losses[0], rel=1e-3)
+
+
+@pytest.mark.minutes
+@pytest.mark.usefixtures("prefect_server")
+def test_a_refinement_labels_new_footage_and_gets_a_verdict(tiny, tmp_path):
+    dataset = write_dataset(tmp_path / "dataset", num_frames=(12,), gaps=(2,))
+    model = train_gwm(dataset, "gwm_dinov2", overrides=[*tiny, "teacher.mask_weight=1", "optimisation.num_steps=2"])
+    publish(dataset, write_clip(Path(dataset), 1, 12, (2,)))
+    assert "of 2 clips" in refine_model(model["model"], dataset)["verdict"]
+    assert len(cache_of(dataset)) == 4
+
+
 def test_segmenting_skips_what_a_concurrent_training_has_labelled(tiny, tmp_path):
     dataset, settings = write_dataset(tmp_path / "dataset", num_frames=(6, 7), gaps=(2,)), load_settings()
     config, pins, labelled = load_experiment("gwm", EXPERIMENTS, tiny), [open_dataset(dataset).pin], []
@@ -126,21 +155,26 @@ def test_only_old_unused_keyframes_beyond_the_bound_are_evicted(tmp_path):
         assert "".join(sorted(file.name for file in tmp_path.iterdir())) == left
 
 
+def configure(overrides, pins):
+    request = TrainingRequest(datasets=[(pins[0].uri, 0)], preset="gwm", overrides=[KNOWN_BACKBONE, *overrides])
+    return resolve(request, load_settings()).stages[0]
+
+
 def test_steps_grow_with_the_footage_unless_they_are_named(tmp_path):
     pins = (open_dataset(write_dataset(tmp_path, num_frames=(20, 20), gaps=(2,))).pin,)
     for given, steps in (([], 800), (["teacher.max_frames=20"], 400), (["optimisation.num_steps=7"], 7)):
-        assert configure("gwm", ["teacher.steps_per_keyframe=200", *given], pins, None).optimisation.num_steps == steps
+        assert configure(["teacher.steps_per_keyframe=200", *given], pins).optimisation.num_steps == steps
 
 
 def test_steps_are_counted_in_samples_except_in_an_unfinished_run_of_an_earlier_release(tmp_path):
     pins = (open_dataset(write_dataset(tmp_path / "dataset", num_frames=(20, 20), gaps=(2,))).pin,)
     given = ["teacher.steps_per_keyframe=200", "optimisation.global_batch_size=32"]
-    assert configure("gwm", given, pins, None).optimisation.num_steps == 200
-    earlier = load_experiment("gwm", EXPERIMENTS, [*given, "optimisation.num_steps=800"])
+    assert configure(given, pins).optimisation.num_steps == 200
+    earlier = load_experiment("gwm", EXPERIMENTS, [KNOWN_BACKBONE, *given, "optimisation.num_steps=800"])
     record = Training(experiment=earlier, datasets=pins).record()
     del record["dataset_contents"]
     RunFolder(root=location(load_settings().runs_root) / "gwm-v0-0123456789ab").write("training", record)
-    assert configure("gwm", given, pins, None) == earlier
+    assert configure(given, pins) == earlier
 
 
 def test_a_smaller_training_spares_the_keyframes_that_another_has_leased(tiny, tmp_path):
@@ -185,34 +219,35 @@ def test_a_champion_keeps_its_settings_and_its_held_out_videos():
 
 
 @pytest.mark.usefixtures("prefect_server", "pretrained_weights")
-def test_no_model_is_the_champion_until_a_training_beats_it(tiny, tmp_path):
-    dataset, settings = write_dataset(tmp_path / "dataset", num_frames=(20, 20), gaps=(2,)), load_settings()
+def test_a_first_model_that_is_no_worse_becomes_champion_without_a_claim(tiny, tmp_path, monkeypatch):
+    monkeypatch.setattr("tests.tasks.support.training_data.frame_of", textured_frame)
+    dataset, settings = write_dataset(tmp_path / "dataset", num_frames=(20,), gaps=(2,)), load_settings()
     tiny += [
         "method.num_patches=240",
         "method.flow_size=[48,80]",
         "optimisation.global_batch_size=4",
         "optimisation.num_steps=60",
     ]
-    lost = train_gwm(dataset, overrides=[*tiny, "teacher.preset=exact", "optimisation.num_steps=1"], register_as="cats")
-    assert "equals using no model" in lost["decision"]
-    assert Path(lost["page"]).read_text().count("<img") == 2
+    monkeypatch.setattr(plans, "labelled_windows", sampled := Mock(wraps=plans.labelled_windows))
+    first = train_gwm(dataset, overrides=[*tiny, "teacher.preset=exact"], register_as="cats")
+    assert sampled.call_count == 1
+    assert first["decision"].startswith("promoted: no measurable difference from the default pipeline")
+    assert Path(first["page"]).read_text().count("<img") == 3 + 3  # of the video, and of a single image
+    champion = find_version("models:/cats@champion", settings)
+    retraining = TrainingRequest(
+        datasets=[(dataset, 0)], retraining=Retraining(name="cats", champion=champion.reference)
+    )
+    assert resolve(retraining, settings).stages[0].teacher.preset == "exact"
+
+    loser = register_model(settings, name="dogs", run_id=champion.run_id).reference
+    apply_gate(loser, None, gains(-0.1, -0.1, champion_is_teacher=True), None, "first model", settings)
     frames = [textured_frame(0, index) for index in range(16)]
-    with_champion, without = (gwm.segment(frames, model=model) for model in ("models:/cats@champion", None))
+    with_champion, without = (gwm.segment(frames, model=model) for model in ("models:/dogs@champion", None))
     assert np.any(without.masks)
     assert np.array_equal(with_champion.masks, without.masks)
 
-    publish(dataset, write_clip(Path(dataset), 2, 20, (2,)))
-    won = retrain_on_new_footage([str(tmp_path / "nowhere")], dataset, "cats", overrides=tiny, allow_empty=True)
-    champion = find_version("models:/cats@champion", settings)
-    assert (won["outcome"], champion.version) == ("promoted", 3), won
-    assert [each.replayed().promote for each in read_decisions("cats", settings)] == [True, False]
-    page = location(champion.artifact_uri).parent / "report" / "training.html"
-    assert float(re.findall(r"v1: ([-+][\d.]+)", page.read_bytes().decode())[0]) <= 0
-    assert b"this one: +" in page.read_bytes()
-    assert challenger.choose_experiment.fn(champion.reference, dataset, 1, []) == "gwm"
-
     truth = np.zeros(frames[0].shape[:2], bool)
     truth[square_of(8)] = True
-    for footage, index in (([frame_of(0, 8)], 0), (frames, 8)):
+    for footage, index in (([frames[8]], 0), (frames, 8)):
         mask = gwm.segment(footage, model=champion.reference).masks[index]
         assert (mask & truth).sum() / (mask | truth).sum() > 0.7, len(footage)

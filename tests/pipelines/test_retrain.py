@@ -11,7 +11,7 @@ import pytest
 from prefect.blocks.notifications import CustomWebhookNotificationBlock
 from prefect.testing.cli import invoke_and_assert
 
-from pipelines import challenger, retrain
+from pipelines import request, retrain
 from pipelines.retrain import check_request, retrain_on_new_footage, training_id_prefix
 from pipelines.runtime import load_settings
 from pipelines.train import train_gwm
@@ -21,6 +21,7 @@ from tasks.ingest import make_recipe
 from tasks.ingest_options import RecipeRequest
 from tasks.promotion import Decision, DecisionRecord, apply_decision, read_decisions
 from tasks.registry import find_alias, find_version, open_run
+from tasks.training import TrainingRun
 from tasks.training.driver._train import _TRAINING_ID
 from tests.architecture import ROOT
 from tests.tasks.distillation.test_student import frame_of
@@ -96,27 +97,46 @@ def test_little_new_footage_triggers_retraining_on_drift(tmp_path: Path, monkeyp
     assert weigh("cats", dataset, version, 25.0) == (False, TOO_LITTLE)
 
 
+def challenger_of(champion: str | None, dataset: str, overrides: list[str], preset: str = "auto") -> TrainingRun:
+    retraining = request.Retraining(name="cats", champion=champion)
+    wanted = request.TrainingRequest(datasets=[(dataset, 0)], preset=preset, overrides=overrides, retraining=retraining)
+    return request.resolve(wanted, load_settings())
+
+
 def test_a_champion_of_another_architecture_is_not_fine_tuned(tmp_path: Path) -> None:
     champion = saved_model(tmp_path / "champion")  # a U-Net with two base channels
-    choose = challenger.choose_initial_model.fn
-    assert choose(champion, "gwm_unet", ["method.base_channels=2"], "unread", 0) == champion
-    assert choose(champion, "gwm_unet", ["method.base_channels=4"], "unread", 0) is None
+    dataset = write_dataset(tmp_path / "dataset", num_frames=(4,))
+    assert challenger_of(champion, dataset, ["method.base_channels=2"], "gwm_unet").initial_model == champion
+    assert challenger_of(champion, dataset, ["method.base_channels=4"], "gwm_unet").initial_model is None
+
+
+@pytest.mark.usefixtures("prefect_server")
+def test_the_fallback_without_dinov2_is_not_promoted_if_it_loses(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr("tests.tasks.support.training_data.frame_of", frame_of)
+    monkeypatch.setattr(request, "default_preset", lambda settings, method: "debug")
+    result = train_gwm(write_dataset(tmp_path / "dataset", num_frames=(16,)), register_as="cats")
+    assert "So segment without --model" in result["decision"]
+    assert find_alias(load_settings(), name="cats", alias="champion") is None
 
 
 def test_a_student_is_chosen_for_static_cameras_unless_another_model_is_in_use(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr("tests.tasks.support.training_data.frame_of", frame_of)
-    dataset, choose = write_dataset(tmp_path / "dataset", num_frames=(24,)), challenger.choose_experiment.fn
-    monkeypatch.setattr(challenger, "default_preset", lambda settings: "other")
+    dataset = write_dataset(tmp_path / "dataset", num_frames=(24,))
+    champion = saved_model(tmp_path / "champion")
+    monkeypatch.setattr(request, "default_preset", lambda settings: "debug")
     without_download = ["method.teacher=no-features"]
-    assert choose(None, dataset, 0, without_download) == "realtime"
-    assert choose(saved_model(tmp_path / "champion"), dataset, 0, without_download) == "other"
-    assert choose(None, dataset, 0, ["method.base_channels=2"]) == "other"
-    assert choose(None, dataset, 0, []) == "other"  # the tests switch DINOv2 off
-    needs_own, champion = challenger.needs_camera_model.fn, str(tmp_path / "champion")
+    assert challenger_of(None, dataset, without_download).stages[0].name == "realtime"
+    assert challenger_of(None, dataset, ["method.base_channels=2"]).stages[0].name == "debug"
+    assert challenger_of(None, dataset, []).stages[0].name == "debug"  # the tests switch DINOv2 off
+    monkeypatch.setattr(request, "is_teacher_available", lambda student: True)
+    assert challenger_of(champion, dataset, []).stages[0].name == "debug"
+    needs_own = retrain.needs_camera_model.fn
     assert not needs_own(champion, dataset, 0, without_download)
-    monkeypatch.setattr(challenger, "is_camera_sample", lambda source: True)
+    monkeypatch.setattr(retrain, "is_camera_sample", lambda source: True)
     assert needs_own(champion, dataset, 0, [*without_download, "teacher.max_frames=99"])
     assert not needs_own("realtime", dataset, 0, without_download)
 

@@ -16,7 +16,7 @@ from tasks.training.data._pseudo_labelled import (
     window_objects,
 )
 from tasks.training.data._sampling import random_seed_for
-from tasks.training.data._selection import held_out, labelled_windows, percent_to_hold_out, training_clips
+from tasks.training.data._selection import held_out, labelled_windows, percent_to_hold_out, shows_motion, training_clips
 from tasks.training.data._sources import open_pairs, pin_dataset, scenes_for
 from tasks.training.data._teachers import TEACHERS, producer_key, teacher_key
 
@@ -48,6 +48,7 @@ __all__ = [
     "random_seed_for",
     "require_flow",
     "scenes_for",
+    "shows_motion",
     "student_warning",
     "student_windows",
     "teacher_key",

@@ -90,6 +90,11 @@ class TrainingResult:
     already_finished: bool = False
     unsent: str | None = None
 
+    @property
+    def reference(self) -> str | None:
+        """``models:/NAME/VERSION``, if the model is registered."""
+        return f"models:/{self.registered_as}/{self.registered_version}" if self.registered_as else None
+
 
 def train(
     experiment: ExperimentConfig,

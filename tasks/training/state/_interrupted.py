@@ -42,6 +42,8 @@ def interrupted_pins(
     """
     runs = _runs_named(runs_root, re.escape(name))
     candidates = [(run, started) for run, started in runs if [pin.uri for pin in started.datasets] == list(uris)]
+    if all(run.read("result") for run, _ in candidates):
+        return ()
     candidates.sort(key=lambda each: [pin.version for pin in each[1].datasets], reverse=True)
     tried = set[Pins]()
     for run, started in candidates:
@@ -62,7 +64,7 @@ def unfinished_steps(runs_root: str, wanted: Training) -> int | None:
     Those releases drew another sample of a large dataset, and did not count the steps in samples.
     """
     for run, started in _runs_named(runs_root, f"(.*-)?{re.escape(wanted.experiment.name)}"):
-        changed = {each.split()[0].rpartition(".")[2] for each in started.differences(wanted)}
+        changed = {key.rpartition(".")[2] for key in started.changes(wanted)}
         is_same = changed <= {"num_steps", "features_sha256"}  # the hash is filled in when a run starts
         if is_same and not started.datasets[0].content and not run.read("result") and run.has_same_footage(started):
             return started.experiment.optimisation.num_steps

@@ -83,13 +83,15 @@ class Training:
         )
 
     def differences(self, other: Training) -> list[str]:
-        """Describe each setting that differs. ``auto`` on either side matches any value."""
-        before, now = flatten(self.record()), flatten(other.record())
-        return [
-            f"{key} was {before.get(key)!r}, now {now.get(key)!r}"
-            for key in sorted({*before, *now})
-            if before.get(key) != now.get(key) and _AUTO not in (before.get(key), now.get(key))
-        ]
+        """Describe each of the ``changes``."""
+        return [f"{key} was {before!r}, now {now!r}" for key, (before, now) in self.changes(other).items()]
+
+    def changes(self, other: Training) -> dict[str, tuple[Any, Any]]:
+        """Return both values of each setting that differs. ``auto`` on either side matches any value."""
+        before = flatten(self.record())
+        now = flatten(other.record())
+        values = {key: (before.get(key), now.get(key)) for key in sorted({*before, *now})}
+        return {key: both for key, both in values.items() if both[0] != both[1] and _AUTO not in both}
 
 
 def _absolute(uri: str) -> str:
@@ -131,13 +133,13 @@ class RunFolder:
         """Folder of the finished model."""
         return self.root / "model"
 
-    def read(self, name: str) -> dict[str, Any] | None:
+    def read(self, name: str, *, known: int = 1) -> dict[str, Any] | None:
         """Return the content of ``<name>.json``, None when it is absent.
 
-        Raises NewerReleaseError for a format that this release can not read.
+        Raises NewerReleaseError for a format above ``known``.
         """
         record = self._load(name)
-        return None if record is None else unstamped(record, (self.root / f"{name}.json").uri)
+        return None if record is None else unstamped(record, (self.root / f"{name}.json").uri, known=known)
 
     def _load(self, name: str) -> dict[str, Any] | None:
         file = self.root / f"{name}.json"

@@ -13,7 +13,7 @@ import torch
 import gwm
 from model.methods import StudentConfig
 from model.weights import load_state_dict
-from pipelines import challenger
+from pipelines.request import Retraining, TrainingRequest, resolve
 from pipelines.runtime import EXPERIMENTS
 from tasks.dataset import open_dataset, publish
 from tasks.distillation import compare_with_teacher, has_static_cameras, label_datasets, student_warning
@@ -24,11 +24,12 @@ from tasks.prediction import preset_of_method
 from tasks.promotion import GateRule, decide, gather_evidence, judge_training, promote_if_first
 from tasks.registry import load_model, open_run, realtime_files, register_model, resolve_model
 from tasks.served_model import ServedModel
-from tasks.training import continued_overrides, legacy_overrides, train
+from tasks.training import can_fine_tune, continued_overrides, legacy_overrides, train
 from tasks.training.data import FineTuning, _crowds, student_windows, window_material
 from tasks.training.loop import _loop
 from tasks.watch._models import load_watch_model
-from tasks.weights import FOREGROUND_NETWORK, INSTANCE_NETWORK
+from tasks.weights import FOREGROUND_NETWORK, GWM_MODEL, INSTANCE_NETWORK
+from tests.tasks.promotion.test_former_rule import students
 from tests.tasks.support import training_data
 from tests.tasks.support.trained_student import legacy_files
 from tests.tasks.support.training_data import HEIGHT, WIDTH, local_settings, square_of, write_clip, write_dataset
@@ -164,7 +165,7 @@ def test_a_legacy_training_and_a_legacy_model_are_continued(trained, monkeypatch
     assert (legacy.method, legacy.data) == (recorded.method, recorded.data)
     assert legacy.optimisation == recorded.optimisation.model_copy(update={"num_steps": 2, "global_batch_size": 2})
     assert gwm.Predictor.from_pretrained(tmp_path)._loaded.predictor.networks.foreground is None
-    assert challenger.choose_initial_model.fn(str(tmp_path), "realtime", [], trained.dataset, 1) is None
+    assert not can_fine_tune(recorded, preset, is_static=lambda: True)
 
     with interrupt_at(1, monkeypatch):
         train(legacy, trained.dataset, None, trained.settings)
@@ -188,11 +189,9 @@ def test_moving_cameras_give_no_videos_but_a_warning(trained, tmp_path, monkeypa
 def test_the_report_is_made_once_and_logged(trained):
     report = compare_with_teacher(trained.result, trained.settings)
     assert report.agreement > 0.5
-    assert replace(report, agreement=0.8, bundled_agreement=0.7).sentence.startswith("training paid")
-    assert replace(report, agreement=0.8, bundled_agreement=0.8).sentence.startswith("training did not pay")
     assert f"the bundled model has {report.bundled_agreement:.2f}" in report.sentence
     assert "too small to hold any out" in report.sentence
-    assert Path(report.page).read_text().count("<img") == 2
+    assert Path(report.page).read_text().count("<img") == 6
     assert compare_with_teacher(trained.result, trained.settings) == report
     run = open_run(trained.settings, trained.result.run_id)
     assert run._client.get_run(run.run_id).data.metrics["student/agreement"] == report.agreement
@@ -205,16 +204,22 @@ def test_the_gate_scores_a_student_against_its_teacher(trained):
     assert "too few to compare" in decide(evidence, GateRule()).reason
 
 
-def test_the_bundled_model_is_the_champion_if_the_first_training_did_not_pay(trained, monkeypatch):
-    verdict, settings = judge_training(trained.result, trained.settings), trained.settings
-    assert verdict.sentence.startswith("training did not pay")
+def test_the_bundled_model_stands_in_for_a_champion_that_runs_in_the_teacher(trained):
+    evidence = gather_evidence([trained.result.model_uri, str(GWM_MODEL)], trained.dataset, 0)
+    assert (evidence.baseline, evidence.challenges_trained) == ("the bundled model", True)
+
+
+def test_the_bundled_model_is_the_champion_if_the_first_student_is_worse(trained):
+    settings = trained.settings
+    verdict = judge_training(trained.result, settings)
+    assert verdict.sentence.startswith("no measurable difference from the bundled model")
     assert all(clip.challenger.instances > 0 < clip.champion.instances for clip in verdict.evidence.clips)
     first = register_model(settings, name="cameras", run_id=trained.result.run_id)
-    assert not promote_if_first(first.reference, settings, measure=lambda: verdict.evidence).promoted
+    assert not promote_if_first(first.reference, settings, measure=lambda: students((-0.1, 0))).promoted
     champion = "models:/cameras@champion"
     assert load_model(str(resolve_model(champion, settings))).weights_sha256 == realtime_files().weights_sha256
-    monkeypatch.setattr(challenger, "load_settings", lambda: settings)
-    assert challenger.inherit_overrides.fn(champion, "realtime", []) == []
+    request = TrainingRequest(datasets=[(trained.dataset, 1)], retraining=Retraining(name="cameras", champion=champion))
+    assert resolve(request, settings).stages == load_experiment("realtime", EXPERIMENTS).stages()
 
 
 def test_missing_pseudo_labels_and_a_missing_teacher_are_explained(trained):

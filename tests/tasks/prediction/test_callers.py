@@ -8,21 +8,23 @@ from pathlib import Path
 import cv2
 import numpy as np
 import pytest
-import torch
 
 import gwm
 from tasks.dataset import open_dataset
-from tasks.dataset.frames import FrameReader
 from tasks.evaluation import LABEL_FREE, EvaluationJob, evaluate
 from tasks.evaluation.benchmarks import open_benchmark
+from tasks.experiment import resolve_experiment
 from tasks.footage.rendering import random_scene
 from tasks.prediction import PredictorSpec
-from tasks.promotion._measures import segment_clips
-from tasks.registry import load_model
+from tasks.promotion._compare import Comparison
+from tasks.registry import load_model, read_model_files
 from tasks.segmentation.dataset import segment_dataset
 from tasks.served_model import ServedModel
-from tasks.weights import MOTION_MODEL, THINGS_MODEL
+from tasks.training import plan_training
+from tasks.weights import GWM_MODEL, MOTION_MODEL, THINGS_MODEL
+from tests.tasks.distillation.test_student import frame_of
 from tests.tasks.segmentation.test_dataset import HERE, ingest_here
+from tests.tasks.support import training_data
 from tests.tasks.support.moving_square import write_davis
 from tests.tasks.support.tiny_models import saved_model
 
@@ -71,5 +73,20 @@ def test_dataset_and_gate_get_the_masks_of_the_stored_frames(model: str | None, 
     assert masks.any()
     assert np.array_equal(np.stack([np.asarray(frame["objects"]) > 0 for frame in stored]), masks)
     if model is not None:
-        (gated,) = segment_clips([load_model(model)], FrameReader(open_dataset(uri)))
-        assert torch.equal(gated.masks[0], torch.from_numpy(masks[list(gated.frames)]))
+        gate = gate_of(model, uri)
+        assert np.array_equal(gate.segment(gate.challenger)[0].masks, masks)
+
+
+def gate_of(model: str, dataset: str) -> Comparison:
+    plan = plan_training(resolve_experiment({"name": "without_teacher"}))
+    return Comparison(read_model_files(model), plan, [open_dataset(dataset).pin], HERE)
+
+
+@pytest.mark.usefixtures("pretrained_weights")
+def test_the_gate_gets_the_masks_of_segment_on_a_clip_of_ten_seconds(tmp_path: Path, monkeypatch) -> None:
+    monkeypatch.setattr(training_data, "frame_of", lambda clip, index: frame_of(clip, 1 + abs(index % 48 - 24)))
+    gate = gate_of(str(GWM_MODEL), training_data.write_dataset(tmp_path, num_frames=(250,), gaps=()))
+    (excerpt,) = gate.excerpts
+    masks = np.asarray(gwm.segment(excerpt.read_images(range(250)), model=GWM_MODEL, fps=25).masks)
+    assert masks[list(excerpt.scored)].any((1, 2)).all()
+    assert np.array_equal(gate.segment(gate.challenger)[0].masks, masks[list(excerpt.scored)])

@@ -1,163 +1,65 @@
-"""The decision, branch by branch, from numbers made up for it."""
+"""The promotion rule, against SciPy's t-test and branch by branch."""
 
-from __future__ import annotations
-
-from collections.abc import Sequence
 from dataclasses import replace
 
+import numpy as np
 import pytest
+from scipy.stats import ttest_1samp
 
-from tasks.promotion import BenchmarkScores, DecisionRecord, Evidence, GateRule, MaskMeasures, MeasuredClip, decide
-from tasks.promotion._decide import confidence_in
+from tasks.promotion import BenchmarkScores, DecisionRecord, GateRule, decide, paired_difference
+from tests.tasks.promotion.test_former_rule import compared, students
 
 RULE = GateRule()
 
 
-def made(agreement: float, *, empty: float = 0.0, full: float = 0.0) -> MaskMeasures:
-    return MaskMeasures(agreement=agreement, empty=empty, full=full)
+def gains(*values, **fields):
+    return replace(compared([0.5 + each for each in values], [0.5] * len(values)), reference="quality", **fields)
 
 
-def clips(challenger: Sequence[float], champion: Sequence[float] | None = None) -> tuple[MeasuredClip, ...]:
-    """Clips on which the models have these scores, and a rectangle in the centre 0.1."""
-    others = [None] * len(challenger) if champion is None else [made(score) for score in champion]
-    return tuple(
-        MeasuredClip(clip=str(number), challenger=made(score), champion=other, rectangle=made(0.1))
-        for number, (score, other) in enumerate(zip(challenger, others, strict=True))
-    )
+def test_the_interval_is_that_of_the_t_test():
+    values = [0.03, -0.01, 0.02, 0.05, 0.0, 0.04]
+    assert paired_difference(values, RULE).interval == pytest.approx(ttest_1samp(values, 0).confidence_interval(0.9))
 
 
-def compared(challenger: Sequence[float], champion: Sequence[float]) -> Evidence:
-    return Evidence(has_champion=True, clips=clips(challenger, champion))
+@pytest.mark.parametrize("num_clips", [2, 5, 30])
+def test_an_equal_challenger_is_rarely_said_to_be_better(num_clips):
+    trials = np.random.default_rng(0).normal(0, 0.05, (1000, num_clips)).tolist()
+    assert 0.03 < np.mean([paired_difference(each, RULE).outcome == "better" for each in trials]) < 0.07
+
+
+LABELLED = BenchmarkScores(name="davis16", challenger=dict.fromkeys("abcde", 0.8), champion=dict.fromkeys("abcde", 0.7))
 
 
 @pytest.mark.parametrize(
     ("evidence", "promote", "reason"),
     [
-        (Evidence(has_champion=False, clips=()), True, "no champion yet"),
-        (Evidence(has_champion=False, clips=(), degenerate=0.9), True, "no champion yet"),  # empty masks may be right
-        (
-            Evidence(has_champion=False, clips=(), degenerate=1.0),
-            False,
-            "100% of its masks are empty or full; if its masks",
-        ),
-        (Evidence(has_champion=False, clips=clips([0.2])), True, "no champion yet"),
-        (Evidence(has_champion=False, clips=clips([0.05, 0.1])), False, "no better than a centred rectangle"),
-        (
-            compared([0.6] * 5, [0.5] * 5),
-            True,
-            "0.600 is better than the champion's 0.500 on 5 held-out clips: it leads in 100%",
-        ),
-        (compared([0.5] * 5, [0.6] * 5), False, "not significantly better"),
-        (compared([0.5] * 9, [0.5] * 9), False, "0% of bootstrap samples"),  # a tie keeps the champion
-        (compared([0.9] * 4, [0.2] * 4), False, "4 held-out clips are too few"),
-        (replace(compared([0.6] * 5, [0.5] * 5), held_out=False), False, "0 held-out clips are too few"),
-        (compared([], []), False, "0 held-out clips"),
-        # One clip that is much better does not outweigh many that are a little worse.
-        (compared([0.9, *[0.45] * 7], [0.2, *[0.5] * 7]), False, "not significantly better"),
+        (gains(*[0.1] * 5), True, "better than the champion: mask quality +10.00 points (90% interval +10.00 to"),
+        (gains(*[-0.01] * 5), False, "worse than the champion"),
+        (gains(*[0.001] * 20), False, "no measurable difference from the champion"),
+        (gains(0.4, *[-0.02] * 7), False, "no measurable difference"),
+        (gains(*[0.1] * 4), False, "too few to compare"),
+        (gains(*[0.1] * 5, held_out=False), False, "too few to compare"),
+        (gains(*[-0.1] * 5, benchmark=LABELLED, held_out=False), True, "J on davis16 +10.00"),
+        (gains(*[-0.45] * 5, benchmark=LABELLED), False, "no better than a centred rectangle"),
+        (gains(0.01, -0.01, champion_is_teacher=True), True, "no measurable difference from the default pipeline"),
+        (gains(0.3, champion_is_teacher=True), True, "no measurable difference"),
+        (gains(-0.01, -0.011, champion_is_teacher=True), False, "worse than the default pipeline"),
+        (gains(-0.3, -0.05, champion_is_teacher=True), False, "falls by 17.5 points on average"),
+        (gains(champion_is_teacher=True), False, "no held-out frame shows a moving object"),
+        (gains(-0.3, -0.3, has_champion=False), True, "no champion yet"),
+        (gains(has_champion=False, degenerate=1.0), False, "100% of its masks are empty or full"),
+        (students((0, 0.1), (0, 0.1)), True, "better than the bundled model: IoU with teacher masks averaged with"),
+        (students((0, 0.1), (0, 0.1), held_out=False), True, "no measurable difference"),
+        (students((0.1, 0.3), (0.1, -0.03)), False, "detection quality falls by 3.0 points on the camera 1"),
+        (students(*[(0, 0)] * 5, is_stand_in=True), False, "no measurable difference"),
+        (students(*[(0, 0.1)] * 5, is_stand_in=True), True, "better than the bundled model"),
     ],
 )
-def test_only_a_significantly_better_challenger_is_promoted(evidence: Evidence, promote: bool, reason: str) -> None:
+def test_decisions_and_their_replay(evidence, promote, reason):
     decision = decide(evidence, RULE)
     assert decision.promote is promote
     assert reason in decision.reason
-
-
-def test_a_collapsed_model_never_passes() -> None:
-    """Not as the first model, and not by its benchmark or its score."""
-    collapsed = tuple(replace(clip, challenger=made(0.9, empty=0.4, full=0.2)) for clip in clips([0.9] * 6, [0.2] * 6))
-    labelled = BenchmarkScores(name="davis16", challenger={"dog": 0.9}, champion={"dog": 0.1})
-    for evidence in (
-        Evidence(has_champion=False, clips=collapsed),
-        Evidence(has_champion=True, clips=collapsed),
-        Evidence(has_champion=True, clips=collapsed, benchmark=labelled),
-    ):
-        decision = decide(evidence, RULE)
-        assert not decision.promote
-        assert "60% of its masks are empty or full" in decision.reason
-
-
-@pytest.mark.parametrize(("better", "promote"), [(0.05, True), (-0.05, False)])
-def test_a_benchmark_decides_where_there_is_one(better: float, promote: bool) -> None:
-    champion = {str(sequence): 0.5 + sequence / 100 for sequence in range(6)}
-    challenger = {name: j + better for name, j in champion.items()}
-    labelled = BenchmarkScores(name="davis16", challenger=challenger, champion=champion)
-    evidence = replace(
-        compared([0.4] * 6, [0.4 + better] * 6), benchmark=labelled
-    )  # the label-free number says otherwise
-    decision = decide(evidence, RULE)
-    assert decision.promote is promote
-    assert "J on davis16" in decision.reason
-
-
-def test_confidence_is_that_of_the_bootstrap() -> None:
-    """Of n draws from n differences of which one is +n and the others -1, the mean is above 0 if any is the first."""
-    count = 6
-    expected = 1 - (1 - 1 / count) ** count
-    assert confidence_in([count, *[-1.0] * (count - 1)], 20_000) == pytest.approx(expected, abs=0.01)
-    assert confidence_in([1.0] * 5, 100) == 1
-    assert confidence_in([0.0] * 5, 100) == 0
-
-
-def test_a_decision_is_replayed_from_its_record() -> None:
-    evidence = compared([0.6, 0.7, 0.2, 0.5, 0.8, 0.4], [0.5, 0.6, 0.3, 0.4, 0.7, 0.5])
-    decision = decide(evidence, RULE)
-    record = DecisionRecord(
-        key="models:/gwm/2",
-        kind="gate",
-        model="gwm",
-        challenger="models:/gwm/2",
-        champion="models:/gwm/1",
-        promoted=decision.promote,
-        reason=decision.reason,
-        evidence=evidence,
-        rule=RULE,
-    )
-    read = DecisionRecord.model_validate_json(record.model_dump_json())
-    assert read.replayed() == decision
-    assert read == record
-
-
-@pytest.mark.parametrize(("agreement", "promote"), [(0.87, True), (0.81, False)])
-def test_a_student_replaces_the_pipeline_of_its_teacher_at_parity(agreement: float, promote: bool) -> None:
-    evidence = replace(compared([agreement] * 6, [0.98] * 6), reference="teacher", champion_is_teacher=True)
-    assert decide(evidence, RULE).promote == promote
-    assert "the teacher's parity level 0.840" in decide(evidence, RULE).reason
-
-
-def test_only_decisions_on_students_have_the_newer_format() -> None:
-    given = {"key": "k", "kind": "gate", "model": "m", "challenger": "c", "champion": None, "promoted": True}
-    for reference, number in (("motion", 1), ("teacher", 2)):
-        evidence = replace(compared([0.9] * 6, [0.8] * 6), reference=reference)
-        stored = DecisionRecord(**given, reason="", evidence=evidence, rule=RULE).stored()
-        assert (stored["format"], "reference" in stored["evidence"]) == (number, number == 2)
-        assert DecisionRecord.model_validate(stored).evidence == evidence
-
-
-def students(*gains: tuple[float, float], **fields: bool) -> Evidence:
-    """One camera for each pair of gains in pixels and in instances."""
-    own = (replace(made(0.8 + pixels), instances=0.5 + instances) for pixels, instances in gains)
-    others = {"champion": replace(made(0.8), instances=0.5), "rectangle": made(0.1)}
-    measured = tuple(MeasuredClip(clip=str(n), camera=str(n), challenger=each, **others) for n, each in enumerate(own))
-    return Evidence(has_champion=True, clips=measured, reference="teacher", **{"champion_is_bundled": True, **fields})
-
-
-@pytest.mark.parametrize(
-    ("evidence", "promote", "reason"),
-    [
-        (students((-0.01, 0.1)), True, "detection quality 0.600 against the bundled model's 0.500, on 1 held-out"),
-        (students((0, 0.1), held_out=False), False, "0.800, on 1 training window"),
-        (students((0.002, 0.002)), False, "0.802 against"),
-        (students((0.1, 0.3), (0.1, -0.03)), False, "0.470 is worse than the bundled model's 0.500 on the camera 1"),
-        (students((-0.03, 0.3)), False, "IoU with teacher masks 0.770 is worse"),
-        (students(*[(0, 0.1)] * 5, champion_is_bundled=False), True, "averaged with detection quality 0.700 is better"),
-        (students((0, 0.1), champion_is_bundled=False), False, "too few to compare"),
-    ],
-)
-def test_a_student_must_gain_and_lose_on_no_camera(evidence: Evidence, promote: bool, reason: str) -> None:
     fields = {"key": "", "kind": "gate", "model": "", "challenger": "", "champion": None, "reason": ""}
-    record = DecisionRecord(**fields, promoted=promote, evidence=evidence, rule=RULE)
-    decision = DecisionRecord.model_validate(record.stored()).replayed()
-    assert (decision.promote, record.stored()["format"]) == (promote, 5)
-    assert reason in decision.reason
-    older = str(record.model_copy(update={"evidence": compared([0.5], [0.5])}).stored())
-    assert not any(key in older for key in ("camera", "instances", "bundled", "min_gain"))
+    stored = DecisionRecord(**fields, promoted=promote, evidence=evidence, rule=RULE).stored()
+    assert stored["format"] == 6
+    assert DecisionRecord.model_validate(stored).replayed() == decision

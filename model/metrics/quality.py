@@ -1,0 +1,87 @@
+"""Mask quality: the label-free score by which the promotion gate ranks models.
+
+Each part misleads on its own. Feature coherence does not resolve boundaries, so it favours oversized masks and any head
+on the same features. Edge contrast does not notice a missing limb. Neither knows which objects move. Optical flow and a
+teacher's masks include shadows and spray, so they decide only where the objects are, and not where they end.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from dataclasses import dataclass
+from statistics import fmean
+
+import cv2
+import numpy as np
+import torch
+from jaxtyping import Bool, Float
+from torch import Tensor
+
+from model.masks import Image
+from model.metrics.coherence import feature_coherence
+from model.metrics.fit import edge_contrast
+
+Masks = Bool[np.ndarray, "t h w"]
+
+_EDGE_WEIGHT = 1 / 3  # more favours undersized masks, and less oversized ones
+_TOLERANCE = 0.05  # of the frame's longer side
+
+
+@dataclass(frozen=True, kw_only=True, eq=False)
+class RoiFeatures:
+    """Patch features of the region of interest of one frame, which is given by its index in ``QualityCues``."""
+
+    frame: int
+    roi: Float[Tensor, " 4"]
+    features: Float[Tensor, "c rows columns"]
+
+
+@dataclass(frozen=True, kw_only=True, eq=False)
+class QualityCues:
+    """What a few frames of a clip tell about their objects. Nothing here depends on the models that are scored.
+
+    Attributes:
+        moving: masks from optical flow alone.
+        objects: these, and the teacher's masks, which add objects that pause or are too small for optical flow.
+        features: of some frames. Without any, the IoU with ``moving`` replaces feature coherence.
+    """
+
+    images: Sequence[Image]
+    moving: Masks
+    objects: Masks
+    features: Sequence[RoiFeatures] = ()
+
+
+def mask_quality(masks: Masks, cues: QualityCues) -> float:
+    """Return the weighted mean of edge contrast and feature coherence, times ``localisation``; 0..1."""
+    frames = np.flatnonzero(cues.objects.any((1, 2))).tolist()
+    if not frames:
+        return 0.0
+    tensors = torch.from_numpy(masks)
+    edges = fmean(edge_contrast(tensors[frame], cues.images[frame]) for frame in frames)
+    if cues.features:
+        regions = fmean(feature_coherence(tensors[each.frame], each.features, each.roi) for each in cues.features)
+    else:
+        regions = agreement(masks, cues.moving)
+    return (_EDGE_WEIGHT * edges + (1 - _EDGE_WEIGHT) * regions) * localisation(masks, cues)
+
+
+def localisation(masks: Masks, cues: QualityCues) -> float:
+    """Return an F1 score that counts only gross errors: motion far from any mask, and masks far from any object."""
+    if not (masks.any() and cues.objects.any()):
+        return 0.0
+    recall = 1 - (cues.moving & ~_dilated(masks)).sum() / cues.objects.sum()
+    precision = (masks & _dilated(cues.objects)).sum() / masks.sum()
+    return float(2 * precision * recall / max(precision + recall, 1e-6))
+
+
+def agreement(first: Masks, second: Masks) -> float:
+    """Return the mean IoU over the frames in which either has a mask; 1 if neither has any."""
+    both = (first & second).sum((1, 2))
+    either = (first | second).sum((1, 2))
+    return float((both[either > 0] / either[either > 0]).mean()) if either.any() else 1.0
+
+
+def _dilated(masks: Masks) -> Masks:
+    side = 2 * round(_TOLERANCE * max(masks.shape[1:])) + 1
+    return np.stack([cv2.dilate(mask.astype(np.uint8), np.ones((side, side), np.uint8)) > 0 for mask in masks])

@@ -1,0 +1,172 @@
+"""The inputs and the result of a promotion decision, as its record stores them."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from dataclasses import dataclass, field
+from statistics import fmean
+
+from tasks.training import Reference
+
+MEASURES: dict[Reference, str] = {
+    "quality": "mask quality",
+    "teacher": "IoU with teacher masks",
+    "fit": "fit to edges and motion",
+    "motion": "IoU with motion masks",
+    "coherence": "feature coherence",
+}
+
+
+@dataclass(frozen=True, kw_only=True)
+class MaskMeasures:
+    """One model's measures on one clip: means over a few frames, each from 0 to 1.
+
+    Attributes:
+        agreement: The score of the model's foreground, which ``Evidence.reference`` names.
+        empty: Fraction of frames whose mask is almost empty.
+        full: Fraction of frames whose mask covers almost everything.
+        instances: How well it detects the clip's objects in pasted crowds; None if that was not measured.
+    """
+
+    agreement: float
+    empty: float
+    full: float
+    instances: float | None = None
+
+
+@dataclass(frozen=True, kw_only=True)
+class MeasuredClip:
+    """The measures of all models on one clip.
+
+    Attributes:
+        rectangle: A trivial baseline, a rectangle in the centre of each frame.
+        champion: The baseline, which may be a bundled model.
+        likeness: IoU between the two models' foregrounds. It shows how much a promotion changes, and is not used in
+            the decision.
+        camera: Set for the windows on which students are compared.
+    """
+
+    clip: str
+    challenger: MaskMeasures
+    rectangle: MaskMeasures
+    champion: MaskMeasures | None = None
+    likeness: float | None = None
+    camera: str | None = None
+
+
+@dataclass(frozen=True, kw_only=True)
+class BenchmarkScores:
+    """J of each annotated sequence, 0..1, with the foreground chosen without labels."""
+
+    name: str
+    challenger: Mapping[str, float]
+    champion: Mapping[str, float] = field(default_factory=dict)
+
+
+@dataclass(frozen=True, kw_only=True)
+class Evidence:
+    """All inputs of a decision.
+
+    Attributes:
+        has_champion: False for a first model that is accepted whatever its score, because the user named its preset.
+        clips: The clips that contain motion.
+        held_out: Whether the clips were held out of training. A small dataset has too few, so all its clips are used;
+            these reveal a collapsed model, but can not rank two models, since the challenger was trained on them.
+        benchmark: Scores on labelled data, which take precedence over ``clips`` for ranking.
+        degenerate: Fraction of the challenger's masks that are empty or full on any footage. If it is set,
+            it alone decides whether the challenger has collapsed.
+        reference: What ``clips`` are scored by.
+        champion_is_teacher: The baseline is the default pipeline.
+        champion_is_bundled: The baseline is the bundled real-time model.
+        is_stand_in: That baseline stands in for a trained champion, which the score would favour by construction.
+    """
+
+    has_champion: bool
+    clips: tuple[MeasuredClip, ...]
+    held_out: bool = True
+    benchmark: BenchmarkScores | None = None
+    degenerate: float | None = None
+    reference: Reference = "motion"
+    champion_is_teacher: bool = False
+    champion_is_bundled: bool = False
+    is_stand_in: bool = False
+
+    @property
+    def challenges_trained(self) -> bool:
+        """Whether a promotion would replace a trained model."""
+        return self.is_stand_in or not (self.champion_is_teacher or self.champion_is_bundled)
+
+    @property
+    def baseline(self) -> str:
+        """What the challenger is compared with, in words."""
+        if self.champion_is_teacher:
+            return "the default pipeline"
+        return "the bundled model" if self.champion_is_bundled and not self.benchmark else "the champion"
+
+    @property
+    def measure(self) -> str:
+        """What ``gains`` are measured in, in words."""
+        if self.benchmark:
+            return f"J on {self.benchmark.name}"
+        return " averaged with ".join(dict.fromkeys(name for clip in self.clips for name in self.gains_of(clip)))
+
+    @property
+    def gains(self) -> list[float]:
+        """The challenger's score minus the baseline's, on each labelled sequence or else on each clip."""
+        if labelled := self.benchmark:
+            return [j - labelled.champion[name] for name, j in labelled.challenger.items() if name in labelled.champion]
+        return [self.gain_of(clip) for clip in self.clips if clip.champion]
+
+    def gain_of(self, clip: MeasuredClip) -> float:
+        """Return the mean of ``gains_of``."""
+        return fmean(self.gains_of(clip).values())
+
+    def gains_of(self, clip: MeasuredClip) -> dict[str, float]:
+        """Return the gain in each measure of a clip. Objects that were trained on can only show a loss."""
+        if clip.champion is None:
+            return {}
+        gains = {MEASURES[self.reference]: clip.challenger.agreement - clip.champion.agreement}
+        if clip.challenger.instances is not None and clip.champion.instances is not None:
+            gain = clip.challenger.instances - clip.champion.instances
+            gains["detection quality"] = gain if self.held_out else min(gain, 0.0)
+        return gains
+
+    @property
+    def is_by_camera(self) -> bool:
+        """Whether two students are compared, so that no camera may lose. Earlier releases recorded no cameras."""
+        return not self.champion_is_teacher and any(clip.camera and clip.champion for clip in self.clips)
+
+    @property
+    def is_against_no_model(self) -> bool:
+        """Whether the default pipeline has the champion's place, and is scored like the challenger."""
+        return self.champion_is_teacher and self.reference != "teacher"
+
+
+@dataclass(frozen=True, kw_only=True)
+class GateRule:
+    """The thresholds of a decision. They are recorded with it, so that a later release can replay it.
+
+    Attributes:
+        confidence: Of each bound of the interval.
+        most_degenerate: Maximum fraction of empty or full masks on clips with motion.
+        most_degenerate_anywhere: The same on arbitrary footage, where some empty masks may be correct.
+        max_camera_loss: The largest mean loss of a promoted model, in any measure and on any recorded camera.
+        min_gain: The smallest mean difference that counts. It also covers the bias of a label-free score.
+        num_draws, teacher_parity: Read only by the rule of the record formats 1 to 5.
+    """
+
+    confidence: float = 0.95
+    most_degenerate: float = 0.5
+    most_degenerate_anywhere: float = 0.95
+    num_draws: int = 4000
+    teacher_parity: float = 0.84
+    max_camera_loss: float = 0.02
+    min_gain: float = 0.005
+
+
+@dataclass(frozen=True, kw_only=True)
+class Decision:
+    """Whether to promote, and the reason as a sentence with the numbers."""
+
+    promote: bool
+    reason: str

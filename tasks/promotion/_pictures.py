@@ -1,0 +1,90 @@
+"""The pictures of a training's page: the masks before, after, and what the new model added and removed."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from contextlib import suppress
+from typing import NamedTuple
+
+import cv2
+import numpy as np
+import torch
+
+from model.masks import Image, Mask, resize_fast, resize_nearest
+from model.masks.soft import roi_slices
+from model.video.cues.trained import rois_around
+from tasks.errors import InputError
+from tasks.promotion._compare import ComparedClip, Comparison, Model
+from tasks.promotion._evidence import Evidence
+from tasks.visualisation.pages import jpeg_data_uri
+from tasks.visualisation.pictures import objects_overlay, overlay
+
+ADDED = (0, 200, 255)
+REMOVED = (255, 160, 0)
+_KEPT = (255, 255, 255)
+_HEIGHT_PX = 256
+_MAX_SINGLE_IMAGES = 8
+
+
+class Row(NamedTuple):
+    """Three pictures of a frame as data URIs, and the gain of its clip in points."""
+
+    title: str
+    pictures: list[str]
+    gain: float | None = None
+
+
+def video_rows(clips: Sequence[ComparedClip], evidence: Evidence) -> list[Row]:
+    """Show the frame of each clip that changed most. The largest gains and losses come first."""
+    rows = []
+    for clip in sorted(clips, key=lambda clip: -abs(evidence.gain_of(clip.measured))):
+        index = int((clip.challenger.masks ^ clip.baseline.masks).sum((1, 2)).argmax())
+        frame = clip.excerpt.scored[index]
+        both = (clip.baseline, clip.challenger)
+        with_ids = clip.measured.challenger.instances is not None
+        before, after = (each.ids[index] if with_ids else each.masks[index] for each in both)
+        pictures = _pictures(clip.excerpt.read_images([frame])[0], before, after)
+        rows.append(Row(_title(clip, frame), pictures, 100 * evidence.gain_of(clip.measured)))
+    return rows
+
+
+def single_image_rows(comparison: Comparison, clips: Sequence[ComparedClip], earlier: Model) -> list[Row]:
+    """Show both models on one frame of the first clips, without the video around it."""
+    if not (clips and comparison.shows_single_images):
+        return []
+    predictors = [comparison.spec(each).load(comparison.device).predictor for each in (earlier, comparison.challenger)]
+    rows = []
+    with suppress(InputError):  # a model of optical flow refuses single images
+        for clip in clips[:_MAX_SINGLE_IMAGES]:
+            frame = clip.excerpt.scored[int(clip.baseline.masks.sum((1, 2)).argmax())]
+            (image,) = clip.excerpt.read_images([frame])
+            before, after = (next(each.predict([image])).mask for each in predictors)
+            rows.append(Row(_title(clip, frame), _pictures(image, before, after)))
+    return rows
+
+
+def difference_picture(image: Image, before: Mask, after: Mask) -> Image:
+    """Colour the added and the removed pixels on a dark grey copy of the image."""
+    grey = cv2.cvtColor(cv2.cvtColor(image, cv2.COLOR_RGB2GRAY) // 2, cv2.COLOR_GRAY2RGB)
+    picture = overlay(grey, before & after, colour=_KEPT, opacity=0.25)
+    picture[after & ~before] = ADDED
+    picture[before & ~after] = REMOVED
+    return picture
+
+
+def _title(clip: ComparedClip, frame: int) -> str:
+    return f"{clip.excerpt.window.clip.clip}, frame {frame}"
+
+
+def _pictures(image: Image, before: np.ndarray, after: np.ndarray) -> list[str]:
+    """Draw two masks or label maps and their difference, zoomed in on the objects."""
+    roi = rois_around([torch.from_numpy((before > 0) | (after > 0)).float()], 1.0)[0]
+    half = (roi[2:] - roi[:2]).max() / 2  # keeps the frame's aspect ratio
+    centre = ((roi[:2] + roi[2:]) / 2).clamp(half, 1 - half)
+    roi = torch.cat([centre - half, centre + half])
+    size = (_HEIGHT_PX, max(1, _HEIGHT_PX * image.shape[1] // image.shape[0]))
+    crop = resize_fast(np.ascontiguousarray(image[roi_slices(image.shape, roi)]), size)
+    old, new = (resize_nearest(ids[roi_slices(ids.shape, roi)].astype(np.uint16), size) for ids in (before, after))
+    pictures = [objects_overlay(crop, ids, numbered=False) for ids in (old, new)]
+    pictures.append(difference_picture(crop, old > 0, new > 0))
+    return [jpeg_data_uri(picture, height=_HEIGHT_PX) for picture in pictures]

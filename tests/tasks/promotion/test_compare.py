@@ -1,0 +1,73 @@
+"""Which frames the gate scores, what its score rewards, and what its page shows."""
+
+from types import SimpleNamespace
+
+import cv2
+import numpy as np
+import pytest
+
+from model.metrics.quality import mask_quality
+from pipelines.runtime import EXPERIMENTS
+from tasks.dataset import open_dataset
+from tasks.dataset.keyframes import training_views
+from tasks.experiment import load_experiment
+from tasks.promotion._cues import CueExtractor
+from tasks.promotion._excerpts import choose_excerpts
+from tasks.promotion._pictures import ADDED, REMOVED, difference_picture
+from tasks.promotion._verdict import _conclude
+from tasks.training import plan_training
+from tests.tasks.promotion.test_decide import gains
+from tests.tasks.support.training_data import write_dataset
+
+
+def test_excerpts_last_ten_seconds_and_no_scored_frame_was_trained_on(tmp_path):
+    pins = [open_dataset(write_dataset(tmp_path, num_frames=(330, 40, 1), gaps=())).pin]
+    plan = plan_training(load_experiment("gwm", EXPERIMENTS))
+    excerpts, is_held_out = choose_excerpts(plan, pins, max_excerpts=48, num_scored=8)
+    assert is_held_out
+    assert {len(each.frames) for each in excerpts} == {250, 40}
+    views = [view for window in plan.windows(pins).training for view in training_views(window)]
+    trained = {(view.window.clip.key, view.frame + gap) for view in views for gap in (0, 2)}
+    for excerpt in excerpts:
+        assert len(set(excerpt.scored) & set(excerpt.frames)) == 8
+        assert not trained & {(excerpt.window.clip.key, frame) for frame in excerpt.scored}
+
+
+def discs(frame):
+    """Return a frame and the masks of its three textured discs, of which the last stands still."""
+    texture = cv2.resize(np.random.default_rng(0).integers(0, 90, (32, 56, 3), np.uint8), (448, 256))
+    image = texture + 40
+    masks = []
+    for column, row, speed in ((90, 70, 5), (330, 180, -5), (380, 50, 0)):
+        mask = cv2.circle(np.zeros((256, 448), np.uint8), (column + speed * frame, row), 40, 1, -1) > 0
+        image[mask] = (np.roll(texture, speed * frame, 1) + np.uint8([160, 0, 0]))[mask]
+        masks.append(mask)
+    return image, masks
+
+
+@pytest.mark.parametrize("with_features", [False, pytest.param(True, marks=pytest.mark.slow)])
+def test_a_model_wins_by_a_moving_object_that_its_teacher_misses(with_features, request):
+    if with_features:
+        request.getfixturevalue("pretrained_weights")
+    first, second, still = (mask[None] for mask in discs(1)[1])
+    cues = CueExtractor(with_features=with_features)(lambda frames: [discs(each)[0] for each in frames], [1], first)
+    both = first | second
+    wide = cv2.dilate(both[0].astype(np.uint8), np.ones((11, 11)))[None] > 0
+    for wrong in (first, both | still, wide, ~both, np.ones_like(both), np.zeros_like(both)):
+        assert mask_quality(wrong, cues) < mask_quality(both, cues) - 0.05
+
+
+@pytest.mark.parametrize(("over_head", "has_paid"), [(0.0, False), (0.05, True)])
+def test_training_gets_no_credit_for_the_gain_of_the_bundled_head(over_head, has_paid):
+    comparison = SimpleNamespace(against=lambda head: (gains(*[over_head] * 5), []))
+    head = plan_training(load_experiment("gwm", EXPERIMENTS)).bundled()
+    verdict = _conclude(comparison, gains(*[0.1] * 5, champion_is_teacher=True), head, "")
+    assert (verdict.outcome, verdict.has_paid) == ("better", has_paid)
+    assert f"the bundled head: mask quality {100 * over_head:+.2f}" in verdict.sentence
+
+
+def test_added_and_removed_pixels_have_colours_of_their_own():
+    image, (removed, kept, added) = discs(0)
+    picture = difference_picture(image, removed | kept, kept | added)
+    assert np.array_equal((picture == ADDED).all(2), added)
+    assert np.array_equal((picture == REMOVED).all(2), removed)
