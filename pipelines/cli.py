@@ -7,11 +7,12 @@ imports its libraries when it runs, so ``gwm --help`` answers in a fraction of a
 from __future__ import annotations
 
 import inspect
+import textwrap
 from collections.abc import Callable
 from typing import Annotated, Any
 
 import typer
-from typer.core import TyperCommand, TyperGroup
+from typer.core import TyperCommand, TyperGroup, TyperOption
 
 from model.errors import GwmError
 from pipelines.commands import (
@@ -28,17 +29,53 @@ from pipelines.commands import (
     watch,
     weights,
 )
+from pipelines.commands.json_output import printing_json, with_json_value
 from tasks.credentials import conceal_argument, map_strings, redacted_errors, reveal
 from tasks.errors import printable
+
+_EVERYDAY = {
+    "ingest": "Add footage to a dataset",
+    "train": "Train a model, without labels",
+    "retrain": "Ingest, fine-tune, and promote the model if it is better",
+    "evaluate": "Score a model on an annotated benchmark",
+    "segment": "Write masks and tracks of moving objects; needs no model",
+    "review": "Correct masks in the browser",
+    "watch": "Turn fixed cameras into events",
+    "up": "Start the servers that ingest and retrain on a schedule",
+    "down": "Stop them",
+    "status": "Show runs, champions and datasets",
+    "doctor": "Check this machine",
+}
+"""The commands that ``gwm --help`` describes. It only names the others."""
+
+_COMMON_OPTIONS = {
+    "ingest": {"--dataset", "--excerpts", "--max-side", "--exclude"},
+    "train": {"--dataset", "--register", "--experiment", "--set"},
+    "retrain": {"--dataset", "--register", "--experiment", "--min-new", "--force"},
+    "evaluate": {"--benchmark", "--root", "--model", "--report", "--json"},
+    "segment": {"--out", "--model", "--quick", "--format", "--review"},
+    "watch": {"--out", "--model", "--record", "--keep"},
+}
+"""The other options of these commands follow in a panel of their own."""
 
 
 class _Command(TyperCommand):
     """A subcommand whose flags are listed without a value, and which gets URIs with their secrets concealed."""
 
     def get_params(self, ctx: Any) -> Any:
+        common = _COMMON_OPTIONS.get(self.name or "")
+        for parameter in self.params:
+            if common and isinstance(parameter, TyperOption) and common.isdisjoint(parameter.opts):
+                parameter.rich_help_panel = "More options"
         return _hide_flag_types(super().get_params(ctx))
 
+    def collect_usage_pieces(self, ctx: Any) -> list[str]:
+        shown = (parameter for parameter in self.params if not getattr(parameter, "hidden", False))
+        return ["[OPTIONS]", *(piece for parameter in shown for piece in parameter.get_usage_pieces(ctx))]
+
     def parse_args(self, ctx: Any, args: list[str]) -> Any:
+        if any(parameter.name == "json_file" for parameter in self.params):
+            args = with_json_value(args)
         return super().parse_args(ctx, [conceal_argument(argument) for argument in args])
 
     def invoke(self, ctx: Any) -> Any:
@@ -49,7 +86,8 @@ class _Command(TyperCommand):
         settle_environment()
         if ctx.obj:
             ctx.obj()
-        return super().invoke(ctx)
+        with printing_json(ctx.params):
+            return super().invoke(ctx)
 
 
 def _hide_flag_types(parameters: list[Any]) -> list[Any]:
@@ -63,8 +101,8 @@ def _hide_flag_types(parameters: list[Any]) -> list[Any]:
 class _Group(TyperGroup):
     """The root command, which prints expected errors as a message instead of a traceback."""
 
-    def get_params(self, ctx: Any) -> Any:
-        return _hide_flag_types(super().get_params(ctx))
+    def format_help(self, ctx: Any, formatter: Any) -> None:
+        typer.echo(_overview())
 
     def invoke(self, ctx: Any) -> Any:
         try:
@@ -78,6 +116,19 @@ class _Group(TyperGroup):
 
             Console(stderr=True, soft_wrap=True).print(f"error: {message}", style="bold red", markup=False)
             raise typer.Exit(1) from error
+
+
+def _overview() -> str:
+    """Return the help of the root command, which fits a screen of 80 by 24 characters."""
+    lines = ["Usage: gwm [--debug] [--version] COMMAND [--help] ...", ""]
+    lines += ["Label-free video object segmentation. To start: gwm segment holiday.mp4", ""]
+    for group, commands in _COMMANDS.items():
+        names = [command.__name__.replace("_", "-") for command, _ in commands]
+        described = [f"{name:10}{_EVERYDAY[name]}" for name in names if name in _EVERYDAY]
+        first, *others = described or textwrap.wrap(", ".join(names), 70, break_on_hyphens=False)
+        lines.append(typer.style(f"{group:10}", bold=True) + first)
+        lines += [" " * 10 + row for row in others]
+    return "\n".join(lines)
 
 
 app = typer.Typer(
@@ -118,44 +169,47 @@ def _root(
 
 
 _COMMANDS = {
-    "Train on your footage": (
-        (data.ingest, "gwm ingest ~/videos s3://bucket/raw --dataset ./dataset --keyframes"),
+    "Train": (
+        (data.ingest, "gwm ingest ~/videos s3://bucket/raw --dataset ./dataset --excerpts"),
         (models.train, "gwm train --dataset ./dataset --register gwm"),
+        (models.retrain, "gwm retrain ~/videos --dataset ./dataset --register gwm"),
         (models.evaluate, "gwm evaluate --model models:/gwm@champion --benchmark davis16 --root ./DAVIS"),
-        (models.retrain, "gwm retrain ~/videos --dataset ./dataset --model gwm"),
-        (data.segment_dataset, "gwm segment-dataset ./dataset --model models:/gwm@champion"),
     ),
-    "Segment videos": (
+    "Use": (
         (output.segment, "gwm segment holiday.mp4"),
         (review.review, "gwm review ./segmented"),
         (watch.watch, "gwm watch rtsp://gate.local/stream --out ./watch"),
     ),
-    "Servers and setup": (
+    "Operate": (
         (machine.up, "gwm up && export PREFECT_API_URL=http://127.0.0.1:4200/api"),
         (machine.down, "gwm down"),
         (machine.status, "gwm status"),
         (machine.doctor, "gwm doctor --place s3://bucket/dataset"),
-        (weights.weights, "gwm weights dinov2-vit-s14"),
     ),
-    "Manage datasets": (
-        (inspection.show, "gwm show ./dataset --version 3"),
-        (inspection.preview, "gwm preview ./dataset --out ./preview"),
-        (data.datasets, "gwm datasets ./dataset"),
+    "Datasets": (
+        (inspection.show, "gwm show --dataset ./dataset --version 3"),
+        (inspection.preview, "gwm preview --dataset ./dataset --out ./preview"),
+        (data.datasets, "gwm datasets --dataset ./dataset"),
         (data.plan, "gwm plan ~/videos s3://bucket/raw --dataset ./dataset --max-side 854"),
-        (data.rejected, "gwm rejected ./dataset --reason corrupt"),
-        (inspection.verify, "gwm verify ./dataset --sample 1%"),
-        (inspection.export_dataset, "gwm export-dataset ./dataset --format webdataset --out s3://bucket/tars"),
-        (data.vacuum, "gwm vacuum ./dataset --dry-run"),
+        (data.rejected, "gwm rejected --dataset ./dataset --reason corrupt"),
+        (inspection.verify, "gwm verify --dataset ./dataset --sample 1%"),
+        (
+            inspection.export_dataset,
+            "gwm export-dataset --dataset ./dataset --format webdataset --out s3://bucket/tars",
+        ),
+        (data.segment_dataset, "gwm segment-dataset --dataset ./dataset --model models:/gwm@champion"),
+        (data.vacuum, "gwm vacuum --dataset ./dataset --dry-run"),
         (output.render, "gwm render ./footage"),
     ),
-    "Manage models": (
+    "Models": (
         (decisions.decisions, "gwm decisions gwm"),
         (decisions.promote, "gwm promote models:/gwm/3 --reason 'better at night'"),
         (decisions.rollback, "gwm rollback gwm --reason 'empty masks since Monday'"),
+        (weights.weights, "gwm weights dinov2-vit-s14"),
         (weights.export_model, "gwm export-model models:/cameras@champion --out model.onnx"),
         (inspection.trace, "gwm trace ./segmented/holiday/masks/00000.png"),
     ),
-    "Reproduce the papers (GWM, AMD, IMAS, RCF)": (
+    "Papers": (
         (ablate.compare, "gwm compare --methods gwm,amd,imas --dataset ./dataset --root ./DAVIS --minutes 20"),
         (ablate.ablate, "gwm ablate segments --dataset ./dataset --root ./DAVIS --set optimisation.num_steps=1500"),
         (tune.tune, "gwm tune --param num_segments,object_channel --experiment imas_davis16 --dataset ./dataset"),
@@ -170,7 +224,8 @@ _COMMANDS = {
 def _register(command: Callable[..., None], example: str, **options: Any) -> None:
     paragraphs = (inspect.getdoc(command) or "").split("\n\n")
     text = "\n\n".join(" ".join(paragraph.split()) for paragraph in paragraphs)  # Typer would keep the line breaks
-    app.command(cls=_Command, help=text, epilog=f"Example: {example}", **options)(former.with_ignored_options(command))
+    compatible = former.with_former_spelling(former.with_ignored_options(command))
+    app.command(cls=_Command, help=text, epilog=f"Example: {example}", **options)(compatible)
 
 
 for _group, _commands in _COMMANDS.items():

@@ -50,7 +50,7 @@ INNER_ROOMS = {
 """The rooms and files in large rooms: each may import those before it."""
 
 LEAVES = (
-    *("errors", "release", "former", "text", "limits", "settings", "experiment"),
+    *("errors", "release", "former", "text", "lazy", "limits", "settings", "experiment"),
     *("ingest_options", "object_options", "credentials", "documents", "environment"),
 )
 """What lies loose in tasks/, for all rooms. These files import no room."""

@@ -18,6 +18,7 @@ from PIL import Image
 import gwm
 from pipelines.runtime import EXPERIMENTS
 from tasks.dataset import SCHEMA_VERSION, list_versions, open_dataset, present_videos
+from tasks.dataset.describe import describe_dataset
 from tasks.dataset.masks import MaskMethod, publish_masks, write_masks
 from tasks.dataset.pseudo_labels import read_pseudo_labels, sample_windows
 from tasks.dataset.rejections import read_rejected
@@ -26,7 +27,6 @@ from tasks.evaluation import describe_model
 from tasks.evaluation.comparison import read_scores
 from tasks.experiment import load_experiment
 from tasks.inspection import trace
-from tasks.inspection.describe import describe_dataset
 from tasks.promotion import read_decisions
 from tasks.registry import find_alias, load_model, resolve_model
 from tasks.release import RELEASE, VERSION

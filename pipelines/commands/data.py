@@ -7,6 +7,7 @@ from typing import Annotated, Any
 
 import typer
 
+from pipelines.commands.json_output import JsonFile
 from pipelines.commands.options import OptionalModel, Quick, Resting, Sam2, with_options
 from pipelines.commands.tables import print_ignored_files, print_table
 from tasks.ingest_options import IngestPolicy, RecipeRequest
@@ -19,10 +20,6 @@ Sources = Annotated[
 DatasetUri = Annotated[
     str, typer.Option("--dataset", help="The dataset: a folder or s3://bucket/key.", show_default=False)
 ]
-DatasetArgument = Annotated[
-    str, typer.Argument(metavar="DATASET", help="The dataset: a folder or s3://bucket/key.", show_default=False)
-]
-JsonFile = Annotated[str | None, typer.Option("--json", help="Also write the result to this JSON file.")]
 
 
 @with_options(recipe=RecipeRequest, policy=IngestPolicy)
@@ -92,7 +89,7 @@ def _print_summary(summary: Any, dataset: str) -> None:
 
 
 def segment_dataset(
-    dataset: DatasetArgument,
+    dataset: DatasetUri,
     model: OptionalModel = None,
     quick: Quick = False,
     resting: Resting = False,
@@ -109,22 +106,22 @@ def segment_dataset(
     warned = [{"clip": clip, "warning": warning} for clip, warning in found["warnings"].items()]
     print_table(warned, title="warnings (they name options of gwm segment)")
     counts = f"segmented {plural(found['num_made'], 'clip')} with {found['method']}, {found['num_there']} already done"
-    typer.echo(f"{counts}; to see the masks: gwm preview {dataset} --out ./preview")
+    typer.echo(f"{counts}; to see the masks: gwm preview --dataset {dataset} --out ./preview")
 
 
-def datasets(uri: DatasetArgument) -> None:
+def datasets(uri: DatasetUri) -> None:
     """List the versions of a dataset.
 
     To train on an earlier version, use `gwm train --version N`.
     """
     from tasks.dataset import list_versions
-    from tasks.inspection.describe import version_rows
+    from tasks.dataset.describe import version_rows
 
     print_table(version_rows(list_versions(uri)), title=f"versions of {uri}")
 
 
 def rejected(
-    uri: DatasetArgument,
+    uri: DatasetUri,
     reason: Annotated[list[str] | None, typer.Option(help="List only this rejection reason; repeatable.")] = None,
     json_file: JsonFile = None,
 ) -> None:
@@ -149,7 +146,7 @@ def _write_json(file: str | None, content: Any) -> None:
 
 
 def vacuum(
-    uri: DatasetArgument,
+    uri: DatasetUri,
     older_than: Annotated[
         float,
         typer.Option(min=0, help="Remove only files older than this many hours; must exceed your longest ingest."),

@@ -6,7 +6,7 @@ import functools
 import inspect
 from collections.abc import Callable, Mapping
 from dataclasses import replace
-from typing import TYPE_CHECKING, Annotated, Any
+from typing import TYPE_CHECKING, Annotated, Any, get_args
 
 import typer
 
@@ -15,7 +15,7 @@ from pipelines.commands.tables import print_table
 from tasks.former import notify_ignored, tell
 
 if TYPE_CHECKING:
-    from tasks.inspection.describe import DatasetDescription
+    from tasks.dataset.describe import DatasetDescription
 
 _LAST_CHECKPOINT = "the model is always the last checkpoint"
 _FINAL_RATE = "adaptation uses the final learning rate of the training run"
@@ -53,6 +53,44 @@ def with_ignored_options(command: Callable[..., None]) -> Callable[..., None]:
 
     call.__signature__ = own.replace(parameters=[*own.parameters.values(), *added])  # type: ignore[attr-defined]
     call.__annotations__ = {parameter.name: parameter.annotation for parameter in (*own.parameters.values(), *added)}
+    return call
+
+
+_FORMER_SPELLINGS: dict[str, tuple[str, str | None]] = {
+    **dict.fromkeys(("segment_dataset", "show", "preview", "verify", "export_dataset"), ("dataset", None)),
+    **dict.fromkeys(("datasets", "rejected", "vacuum"), ("uri", None)),
+    "status": ("datasets", None),
+    "retrain": ("model", "--model"),
+}
+"""For each command, a parameter and the option that it used to be; None if it was an argument."""
+
+
+def with_former_spelling(command: Callable[..., None]) -> Callable[..., None]:
+    """Make a command accept the former spelling of an option, which then supplies that option's default."""
+    if command.__name__ not in _FORMER_SPELLINGS:
+        return command
+    name, option = _FORMER_SPELLINGS[command.__name__]
+    own = inspect.signature(command, eval_str=True)
+
+    def supply(context: typer.Context, value: Any) -> Any:
+        if value:
+            context.default_map = {name: value}
+        return value
+
+    hidden: dict[str, Any] = {"hidden": True, "is_eager": True, "callback": supply}
+    spelling = typer.Option(option, **hidden) if option else typer.Argument(**hidden)
+    annotation: Any = Annotated[get_args(own.parameters[name].annotation)[0] | None, spelling]
+    added = inspect.Parameter(f"former_{name}", inspect.Parameter.KEYWORD_ONLY, default=None, annotation=annotation)
+
+    @functools.wraps(command)
+    def call(**values: Any) -> None:
+        if (former := values.pop(added.name)) and former != values[name]:
+            raise typer.BadParameter(f"got both {former} and {values[name]}: expected one of them")
+        command(**values)
+
+    parameters = [*own.parameters.values(), added]
+    call.__signature__ = own.replace(parameters=parameters)  # type: ignore[attr-defined]
+    call.__annotations__ = {parameter.name: parameter.annotation for parameter in parameters}
     return call
 
 

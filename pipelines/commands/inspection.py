@@ -6,7 +6,7 @@ from typing import Annotated
 
 import typer
 
-from pipelines.commands.data import DatasetArgument
+from pipelines.commands.data import DatasetUri
 from pipelines.commands.former import description_with_former_keys
 from pipelines.commands.tables import print_json, print_table, readable_bytes
 from tasks.text import plural
@@ -18,13 +18,13 @@ _INDENT = 9  # width of the first column of a trace: the longest link kind and t
 
 
 def show(
-    dataset: DatasetArgument,
+    dataset: DatasetUri,
     version: Version = None,
     clips: Annotated[int, typer.Option(min=0, help="Maximum number of clips to list; --json lists all.")] = 50,
     as_json: AsJson = False,
 ) -> None:
     """Describe a dataset: totals, recipes, clips, storage per column, rejections and history."""
-    from tasks.inspection.describe import describe_dataset
+    from tasks.dataset.describe import describe_dataset
 
     found = describe_dataset(dataset, version)
     if as_json:
@@ -94,7 +94,7 @@ def trace(
 
 
 def verify(
-    dataset: DatasetArgument,
+    dataset: DatasetUri,
     version: Version = None,
     sample: Annotated[str, typer.Option(help="Videos to recompute: a percentage such as 1%, or a count.")] = "1%",
     seed: Annotated[int, typer.Option(help="Random seed of the sample.")] = 0,
@@ -122,7 +122,7 @@ def verify(
 
 
 def preview(
-    dataset: DatasetArgument,
+    dataset: DatasetUri,
     out: Annotated[str, typer.Option(help="Output folder, or the path of an .html file.", show_default=False)],
     version: Version = None,
     clips: Annotated[int, typer.Option(min=1, help="Number of clips to show, sampled evenly in name order.")] = 24,
@@ -140,7 +140,7 @@ def preview(
 
 
 def export_dataset(
-    dataset: DatasetArgument,
+    dataset: DatasetUri,
     output: Annotated[str, typer.Option("--format", help="webdataset, frames, yolo or coco.", show_default=False)],
     out: Annotated[str, typer.Option(help="Empty folder or s3://bucket/key to write to.", show_default=False)],
     version: Version = None,

@@ -21,7 +21,7 @@ def up(
     The servers listen on loopback only.
 
     The deployments ingest GWM_FOOTAGE into GWM_DATASET and train the preset GWM_EXPERIMENT. By default these are
-    folders under GWM_HOME, and auto: the preset that fits the footage.
+    folders under GWM_HOME, and auto: gwm for train-gwm, and the champion's preset for retraining.
     """
     from pipelines.runtime import PROJECT_ROOT, load_settings, servers
 
@@ -59,7 +59,10 @@ def down() -> None:
 
 def status(
     datasets: Annotated[
-        list[str] | None, typer.Argument(help="Default: the datasets of deployments and champions.", show_default=False)
+        list[str] | None,
+        typer.Option(
+            "--dataset", help="Repeatable; default: those of the deployments and champions.", show_default=False
+        ),
     ] = None,
     as_json: Annotated[bool, typer.Option("--json", help="Print the complete result as JSON.")] = False,
 ) -> None:

@@ -7,6 +7,7 @@ from typing import Annotated
 import typer
 
 from pipelines.commands.data import DatasetUri, Sources
+from pipelines.commands.json_output import JsonFile
 from pipelines.commands.options import OptionalModel
 from pipelines.commands.tables import print_facts, print_table
 
@@ -112,7 +113,7 @@ def evaluate(
     root: Annotated[str, typer.Option(help="Folder of the benchmark.", show_default=False)],
     model: OptionalModel = None,
     sequences: Sequences = None,
-    json_file: Annotated[str | None, typer.Option("--json", help="Write the scores to this file.")] = None,
+    json_file: JsonFile = None,
     report: Annotated[str | None, typer.Option(help="Write an HTML report into this folder.")] = None,
     features: MergeFeatures = "decoder",
     feature_weights: FeatureWeights = None,
@@ -163,7 +164,7 @@ def evaluate(
 def retrain(
     sources: Sources,
     dataset: DatasetUri,
-    model: Annotated[str, typer.Option(help="Name of the registered model.", show_default=False)],
+    model: Annotated[str, typer.Option("--register", help="Name of the model in MLflow.", show_default=False)],
     experiment: Annotated[
         str | None, typer.Option(help="Preset; default: the champion's, else gwm, or realtime for fixed cameras.")
     ] = None,

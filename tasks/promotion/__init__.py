@@ -11,7 +11,9 @@
     delete_rejected_versions     delete old rejected versions
 """
 
-from tasks.promotion._compare import gather_evidence, measure_collapse
+from typing import TYPE_CHECKING
+
+from tasks.lazy import lazy_exports
 from tasks.promotion._decide import decide, paired_difference
 from tasks.promotion._evidence import BenchmarkScores, Decision, Evidence, GateRule, MaskMeasures, MeasuredClip
 from tasks.promotion._ledger import (
@@ -28,7 +30,10 @@ from tasks.promotion._ledger import (
     roll_back,
 )
 from tasks.promotion._record import DecisionRecord
-from tasks.promotion._verdict import Verdict, judge_training, read_verdict
+
+if TYPE_CHECKING:
+    from tasks.promotion._compare import gather_evidence, measure_collapse
+    from tasks.promotion._verdict import Verdict, judge_training, read_verdict
 
 __all__ = [
     "REJECTED_KEPT",
@@ -57,3 +62,6 @@ __all__ = [
     "read_verdict",
     "roll_back",
 ]
+
+if not TYPE_CHECKING:
+    __getattr__ = lazy_exports(__name__, __all__, "._compare", "._verdict")

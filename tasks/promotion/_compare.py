@@ -13,7 +13,7 @@ from tasks.compute import select_device
 from tasks.dataset import DatasetPin, open_dataset
 from tasks.prediction import PredictorSpec, instances_of, preset_of_method
 from tasks.promotion._cues import MIN_AREA, CueExtractor
-from tasks.promotion._evidence import Evidence, MaskMeasures, MeasuredClip
+from tasks.promotion._evidence import Evidence, MaskMeasures, Measure, MeasuredClip
 from tasks.promotion._excerpts import MIN_EXCERPTS, Excerpt, Segmented, choose_excerpts, segment_excerpts
 from tasks.registry import NO_MODEL, ModelFiles, load_model, read_model_files
 from tasks.settings import Settings
@@ -141,7 +141,7 @@ class Comparison:
         return [each.read_labels(teacher) for each in self.excerpts] if teacher else self.segment(None)
 
     @property
-    def _reference(self) -> Reference:
+    def _reference(self) -> Measure:
         return "quality" if self._default.preset.pipeline.uses_objectness else "fit"
 
     @cached_property
@@ -193,7 +193,7 @@ class _TeacherComparison(Comparison):
     shows_single_images = False
 
     @property
-    def _reference(self) -> Reference:
+    def _reference(self) -> Measure:
         return "teacher"
 
     @cached_property

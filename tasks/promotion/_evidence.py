@@ -5,10 +5,12 @@ from __future__ import annotations
 from collections.abc import Mapping
 from dataclasses import dataclass, field
 from statistics import fmean
+from typing import Literal
 
-from tasks.training import Reference
+Measure = Literal["quality", "teacher", "fit", "motion", "coherence"]
+"""``fit`` is mask quality without DINOv2. The last two occur only in old decisions."""
 
-MEASURES: dict[Reference, str] = {
+MEASURES: dict[Measure, str] = {
     "quality": "mask quality",
     "teacher": "IoU with teacher masks",
     "fit": "fit to edges and motion",
@@ -86,7 +88,7 @@ class Evidence:
     held_out: bool = True
     benchmark: BenchmarkScores | None = None
     degenerate: float | None = None
-    reference: Reference = "motion"
+    reference: Measure = "motion"
     champion_is_teacher: bool = False
     champion_is_bundled: bool = False
     is_stand_in: bool = False

@@ -29,7 +29,6 @@ from tasks.registry import (
     find_version,
     is_no_model,
     list_models,
-    register_no_model,
     set_alias,
 )
 from tasks.release import stamped, unstamped
@@ -65,6 +64,8 @@ def apply_decision(record: DecisionRecord, settings: Settings) -> DecisionRecord
             set_alias(settings, name=record.model, alias=PREVIOUS, version=_number(record.champion))
         set_alias(settings, name=record.model, alias=CHAMPION, version=_number(record.challenger))
     elif record.champion is None and record.evidence and can_register_baseline(record.evidence, settings):
+        from tasks.registry import register_no_model  # imports torch
+
         bundled = register_no_model(settings, name=record.model, realtime=record.evidence.champion_is_bundled)
         set_alias(settings, name=record.model, alias=CHAMPION, version=bundled.version)
     run.set_status("FINISHED")

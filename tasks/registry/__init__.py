@@ -3,49 +3,11 @@
 ``imports`` is imported by name, since it loads timm and torch.
 """
 
-from tasks.registry._bundled import NO_MODEL, REALTIME, is_bundled, realtime_files
+from typing import TYPE_CHECKING
+
+from tasks.lazy import lazy_exports
 from tasks.registry._code_version import code_version
-from tasks.registry._digest import describe_networks, values_of
-from tasks.registry._model_files import (
-    WEIGHTS_FILE,
-    LoadedModel,
-    ModelFiles,
-    Provenance,
-    is_model,
-    load_model,
-    load_motion_model,
-    load_things_model,
-    pack_model,
-    pack_weights,
-    publish_copy,
-    read_description,
-    read_experiment,
-    read_model_files,
-    same_architecture,
-    save_model,
-    unpack_weights,
-)
 from tasks.registry._moved_home import follow_moved_home
-from tasks.registry._pyfunc import ARTIFACT_NAME, log_model
-from tasks.registry._registry import (
-    CHAMPION,
-    PREVIOUS,
-    RegisteredModel,
-    absolute_reference,
-    camera_model_name,
-    delete_version,
-    find_alias,
-    find_version,
-    is_no_model,
-    list_models,
-    register_model,
-    register_no_model,
-    repair_models,
-    resolve_model,
-    set_alias,
-    versions_of_run,
-    warn_if_unsafe,
-)
 from tasks.registry._runs import (
     MetricPoint,
     PendingPoints,
@@ -56,7 +18,53 @@ from tasks.registry._runs import (
     flatten,
     open_run,
 )
-from tasks.weights import MOTION_MODEL, THINGS_MODEL
+from tasks.registry._versions import (
+    ARTIFACT_NAME,
+    CHAMPION,
+    PREVIOUS,
+    RegisteredModel,
+    camera_model_name,
+    delete_version,
+    find_alias,
+    find_version,
+    is_no_model,
+    list_models,
+    set_alias,
+    versions_of_run,
+    warn_if_unsafe,
+)
+
+if TYPE_CHECKING:
+    from tasks.registry._bundled import NO_MODEL, REALTIME, is_bundled, realtime_files
+    from tasks.registry._digest import describe_networks, values_of
+    from tasks.registry._model_files import (
+        WEIGHTS_FILE,
+        LoadedModel,
+        ModelFiles,
+        Provenance,
+        is_model,
+        load_model,
+        load_motion_model,
+        load_things_model,
+        pack_model,
+        pack_weights,
+        publish_copy,
+        read_description,
+        read_experiment,
+        read_model_files,
+        same_architecture,
+        save_model,
+        unpack_weights,
+    )
+    from tasks.registry._pyfunc import log_model
+    from tasks.registry._registry import (
+        absolute_reference,
+        register_model,
+        register_no_model,
+        repair_models,
+        resolve_model,
+    )
+    from tasks.weights import MOTION_MODEL, THINGS_MODEL
 
 __all__ = [
     "ARTIFACT_NAME",
@@ -114,3 +122,8 @@ __all__ = [
     "versions_of_run",
     "warn_if_unsafe",
 ]
+
+if not TYPE_CHECKING:
+    __getattr__ = lazy_exports(
+        __name__, __all__, "tasks.weights", "._model_files", "._bundled", "._digest", "._pyfunc", "._registry"
+    )

@@ -11,7 +11,7 @@ from safetensors.torch import save as save_safetensors
 from model.methods import StudentConfig
 from tasks.experiment import ExperimentConfig
 from tasks.registry._model_files import DESCRIPTION_FILE, WEIGHTS_FILE, ModelFiles, is_model, read_model_files
-from tasks.registry._pyfunc import ARTIFACT_NAME
+from tasks.registry._versions import ARTIFACT_NAME
 from tasks.storage import location
 from tasks.weights import FOREGROUND_NETWORK, THINGS_MODEL
 

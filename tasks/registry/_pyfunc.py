@@ -23,11 +23,9 @@ import numpy as np
 
 from tasks.registry._model_files import copy_model, read_experiment
 from tasks.registry._runs import TrackedRun, mlflow_errors
+from tasks.registry._versions import ARTIFACT_NAME
 from tasks.storage import Location
 from tasks.weights import MOTION_MODEL
-
-ARTIFACT_NAME = "model"
-"""Artifact path of the pyfunc folder in a run: ``runs:/<id>/model``."""
 
 REQUIREMENTS = (
     *("torch", "torchvision", "timm", "numpy", "jaxtyping", "opencv-python-headless", "numba", "scikit-learn", "scipy"),

@@ -38,9 +38,8 @@ Pins = Sequence[DatasetPin]
 
 _REFERENCE_BATCH = 8  # of teacher.steps_per_keyframe
 
-Reference = Literal["quality", "teacher", "fit", "motion", "coherence"]
-"""What masks are scored by: ``mask_quality``, or the IoU with the teacher's masks. A decision records ``fit`` for mask
-quality without DINOv2; the others occur only in old decisions."""
+Reference = Literal["quality", "teacher"]
+"""What masks are scored by: ``mask_quality``, or the IoU with the teacher's masks."""
 
 
 @dataclass(frozen=True, kw_only=True)

@@ -13,6 +13,7 @@ from typer.main import get_command
 from typer.testing import CliRunner
 
 from pipelines.cli import app
+from pipelines.commands.json_output import with_json_value
 from pipelines.commands.models import split
 from tasks.dataset.rejections import record_rejected
 from tasks.errors import Rejection
@@ -40,14 +41,37 @@ def test_every_command_explains_itself_with_an_example(command: str) -> None:
     assert "<bool>" not in result.output
 
 
-def test_help_lists_daily_commands_first_and_the_papers_last() -> None:
+def test_help_fits_one_screen_and_names_every_command() -> None:
     text = CliRunner().invoke(app, ["--help"]).output
-    listed = [name for name in re.findall(r"^\W ([a-z][a-z-]+)  ", text, re.MULTILINE) if name in COMMANDS]
-    assert listed[:5] == ["ingest", "train", "evaluate", "retrain", "segment-dataset"]
-    assert listed[5:8] == ["segment", "review", "watch"]
-    daily, papers = text.split("Reproduce the papers")
-    assert all(f" {name}  " in papers and f" {name}  " not in daily for name in ("ablate", "compare", "fine-tune"))
-    assert "<bool>" not in text
+    assert len(text.splitlines()) < 24
+    assert max(map(len, text.splitlines())) <= 80
+    assert set(COMMANDS) - set(re.findall(r"[a-z-]+", text)) <= {"adapt", "repair-models"}
+
+
+def test_common_options_come_first() -> None:
+    common, others = CliRunner().invoke(app, ["ingest", "--help"]).output.split("More options")
+    assert "--exclude" in common
+    assert "--jpeg-quality" in others
+
+
+def test_former_spellings_mean_the_same(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    dataset = write_dataset(tmp_path / "dataset", num_frames=(3,))
+    outputs = [CliRunner().invoke(app, ["datasets", *option, dataset]).stdout for option in ([], ["--dataset"])]
+    assert outputs[0] == outputs[1] != ""
+    assert CliRunner().invoke(app, ["datasets", "other", "--dataset", dataset]).exit_code == 2
+    monkeypatch.setattr("pipelines.retrain.retrain_on_new_footage", lambda model, **_: {"name": model})
+    for option in ("--register", "--model"):
+        assert "cats" in CliRunner().invoke(app, ["retrain", "videos", "--dataset", dataset, option, "cats"]).stdout
+
+
+def test_json_prints_unless_it_names_an_output_file(tmp_path: Path) -> None:
+    dataset = write_dataset(tmp_path / "dataset", num_frames=(3,))
+    for given in (["--json", dataset], ["--json", "--dataset", dataset], [dataset, "--json"]):
+        assert CliRunner().invoke(app, ["rejected", *given]).stdout.strip() == "[]"
+    CliRunner().invoke(app, ["rejected", dataset, "--json", str(tmp_path / "out")])
+    assert (tmp_path / "out").read_text() == "[]\n"
+    (video := tmp_path / "a.mp4").write_bytes(b"\0\0\0 ftyp")
+    assert with_json_value(["--json", str(video)]) == ["--json=-", str(video)]
 
 
 def test_piped_output_of_segment_names_the_page(monkeypatch: pytest.MonkeyPatch) -> None:

@@ -3,6 +3,8 @@
 from __future__ import annotations
 
 import json
+import subprocess
+import sys
 from pathlib import Path
 
 import pytest
@@ -70,3 +72,21 @@ def test_it_needs_no_server(tmp_path: Path) -> None:
     assert shown.exit_code == 0, shown.output
     assert "not running: gwm up starts it" in shown.output
     assert json.loads(told.output)["datasets"][0]["videos"] == 1
+
+
+ONLY_READS = """
+import sys
+from pipelines.cli import app
+for command in ("status", "show", "datasets"):
+    assert not app([command, "--dataset", sys.argv[1]], standalone_mode=False)
+assert not app(["decisions", "owls", "--replay"], standalone_mode=False)
+assert not {"torch", "ray"} & set(sys.modules)
+"""
+
+
+@pytest.mark.slow
+def test_commands_that_only_read_import_neither_torch_nor_ray(tmp_path: Path) -> None:
+    settings = load_settings()
+    run = find_or_create_run(settings, "training", tags={}, params={})
+    promote(register_model(settings, name="owls", run_id=run.run_id).reference, "better", settings)
+    subprocess.run([sys.executable, "-c", ONLY_READS, write_dataset(tmp_path, num_frames=(4,))], check=True)

@@ -37,7 +37,7 @@ def commands() -> Iterator[str]:
         kinds = inspect.signature(command.callback, eval_str=True).parameters
         for parameter in command.params:
             if parameter.param_type_name == "argument":
-                yield f"{called} {parameter.name.upper()}{'...' * (parameter.nargs < 0)}"
+                yield f"{called} {parameter.name.removeprefix('former_').upper()}{'...' * (parameter.nargs < 0)}"
                 continue
             for option in (*parameter.opts, *parameter.secondary_opts):
                 yield f"{called} {option}"

@@ -10,10 +10,10 @@ import pytest
 
 from model.methods.amd import AmdConfig
 from tasks.dataset import open_dataset
+from tasks.dataset.describe import describe_dataset
 from tasks.errors import DatasetError, InputError
 from tasks.ingest import make_recipe, prepare_ingest
 from tasks.ingest_options import RecipeRequest
-from tasks.inspection.describe import describe_dataset
 from tasks.inspection.export import export_dataset
 from tasks.inspection.preview import write_preview
 from tasks.inspection.verify import verify_dataset

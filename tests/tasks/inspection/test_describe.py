@@ -8,10 +8,10 @@ import pyarrow.parquet as pq
 import pytest
 
 from tasks.dataset import open_dataset
+from tasks.dataset.describe import describe_dataset
 from tasks.dataset.rejections import record_rejected
 from tasks.dataset.rows import read_rows
 from tasks.errors import DatasetError, Rejection
-from tasks.inspection.describe import describe_dataset
 from tests.decoded import frames_of, write_bytes
 from tests.tasks.decoding.test_damage import PACKET, scene
 from tests.tasks.support.small_footage import ingest_here, write_clip

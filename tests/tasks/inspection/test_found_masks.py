@@ -12,9 +12,9 @@ import pytest
 from PIL import Image
 
 from tasks.dataset import DatasetSnapshot, open_dataset
+from tasks.dataset.describe import describe_dataset
 from tasks.dataset.masks import MaskMethod, publish_masks, read_masks, write_masks
 from tasks.errors import DatasetError, StorageError
-from tasks.inspection.describe import describe_dataset
 from tasks.inspection.export import export_dataset
 from tasks.inspection.preview import TILE_HEIGHT, write_preview
 from tasks.inspection.verify import verify_dataset

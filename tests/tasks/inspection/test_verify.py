@@ -14,6 +14,7 @@ import pyarrow.parquet as pq
 import pytest
 
 from tasks.dataset import StoredVideo, open_dataset
+from tasks.dataset.describe import describe_dataset
 from tasks.dataset.flow_codec import encode_flow
 from tasks.dataset.writer import FrameRow
 from tasks.errors import FootageError, InputError
@@ -25,7 +26,6 @@ from tasks.inspection._rebuild import (
     VideoToRebuild,
 )
 from tasks.inspection._shards import Problem, check_shards
-from tasks.inspection.describe import describe_dataset
 from tasks.inspection.export import export_dataset
 from tasks.inspection.preview import write_preview
 from tasks.inspection.verify import choose_sample, sample_size, verify_dataset
