@@ -30,7 +30,7 @@ from tasks.settings import Settings
 from tasks.weights import GWM_MODEL
 
 _BANDS = {"2 or more higher": (2, 100), "within 0.3": (-0.3, 0.3), "1 or more lower": (-100, -1)}
-_SUBSET_SIZES = (15, 7)
+_SUBSET_SIZES = (15, 10)
 _NUM_SUBSETS = 100
 
 Table = NDArray[np.float64]

@@ -27,7 +27,7 @@ EXCERPT_SECONDS = 10.0
 MIN_EXCERPTS = 8
 """This many are compared even if they exceed the budget."""
 
-_BUDGET = 0.3  # of teacher.max_frames, for each model
+_BUDGET = 0.2  # of teacher.max_frames for each model; with moving cameras, that is almost a third of a night's work
 _MIN_POOL_FRAMES = 400  # fewer are done before a local Ray has started
 
 

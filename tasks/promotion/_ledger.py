@@ -186,7 +186,7 @@ def promote_if_first(
 ) -> DecisionRecord | None:
     """Make a registered version the champion if its name has none yet, or only the bundled weights.
 
-    If ``measure`` compares the model with using none and it loses, the bundled weights become the champion.
+    If ``measure`` compares the model with a bundled baseline and it loses, the bundled weights become the champion.
 
     Args:
         measure: Measures the model's masks, so that a collapsed model is rejected. None skips that check.
