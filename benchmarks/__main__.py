@@ -24,7 +24,8 @@ ONLY_BY_NAME = {
 
 def run(names: list[str], options: list[str]) -> dict[str, str]:
     """Run each benchmark's ``main`` in turn, and return why some could not run."""
-    threads, skipped = torch.get_num_threads(), {}
+    threads = torch.get_num_threads()
+    skipped = {}
     for name in names:
         print(f"\n== {name}", file=sys.stderr)
         torch.set_num_threads(threads)  # some set their own number

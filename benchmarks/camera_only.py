@@ -13,11 +13,14 @@ from tasks.prediction import build_predictor
 from tasks.registry import load_motion_model
 from tasks.weights.optical_flow import build_estimator
 
-FIRST_SEED, SIZE, NUM_FRAMES = 9000, (144, 256), 16
+FIRST_SEED = 9000
+SIZE = (144, 256)
+NUM_FRAMES = 16
 
 
 def main(num_scenes: int) -> None:
-    config, counts = presets.QUICK, []
+    config = presets.QUICK
+    counts = []
     predictor = build_predictor(config, load_motion_model(), build_estimator(config.flow.estimator))
     for seed in range(FIRST_SEED, FIRST_SEED + num_scenes):
         scene = random_scene(seed, SIZE, num_frames=NUM_FRAMES, num_objects=0)

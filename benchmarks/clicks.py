@@ -40,14 +40,16 @@ def clicked(opened: OpenClip, root: Path, num_clicks: int) -> Iterator[tuple[flo
     pictures, masks = (
         sorted((root / kind / "480p" / opened.clip.name).iterdir()) for kind in ("JPEGImages", "Annotations")
     )
-    truths, seconds = [np.asarray(Image.open(file).convert("L")) > 0 for file in masks], 0.0
+    truths = [np.asarray(Image.open(file).convert("L")) > 0 for file in masks]
+    seconds = 0.0
     for number in range(num_clicks + 1):
         found = [opened.clip.ids(frame) > 0 for frame in range(len(truths))]
         scores = [iou(*pair) if np.any(pair) else 1.0 for pair in zip(found, truths, strict=True)]
         yield 100 * float(np.mean(scores)), seconds
         if number < num_clicks:
             worst = int(np.argmin(scores))
-            point, started = largest_error(found[worst], truths[worst]), time.perf_counter()
+            point = largest_error(found[worst], truths[worst])
+            started = time.perf_counter()
             opened.click(worst, point, None, np.asarray(Image.open(pictures[worst])))
             while opened.start_worker().is_busy:
                 time.sleep(0.05)
@@ -63,7 +65,8 @@ def main(options: Sequence[str] = ()) -> None:
     parser.add_argument("--results", type=Path, required=True, help="output of gwm segment ROOT/JPEGImages/480p/*")
     parser.add_argument("--clicks", type=int, default=5)
     parser.add_argument("--missing", action="store_true", help="delete all objects first")
-    chosen, rows = parser.parse_args(options), []
+    chosen = parser.parse_args(options)
+    rows = []
     for name in sorted(folder.name for folder in (chosen.root / "Annotations/480p").iterdir()):
         with tempfile.TemporaryDirectory() as copy:
             shutil.copytree(chosen.results / name, Path(copy, name))

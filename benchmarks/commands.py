@@ -24,12 +24,15 @@ class Cost(NamedTuple):
 def segment(video: Path, out: Path, *options: str, checkout: Path | None = None) -> Cost:
     """Run ``gwm segment`` in a new process; with ``checkout``, the code in that folder."""
     command = [sys.executable, "-m", "gwm", "segment", str(video), "--out", str(out), *options]
-    started, before, peak = time.monotonic(), os.times(), 0
+    started = time.monotonic()
+    before = os.times()
+    peak = 0
     with psutil.Popen(command, stdout=subprocess.DEVNULL, cwd=checkout) as process:
         while process.poll() is None:  # ru_maxrss would count this process's memory, which the child starts with
             peak = max(peak, process.memory_info().rss)
             time.sleep(0.05)
     if process.returncode:
         sys.exit(f"{' '.join(command)} failed")
-    seconds, cpu_seconds = time.monotonic() - started, sum(os.times()[2:4]) - sum(before[2:4])
+    seconds = time.monotonic() - started
+    cpu_seconds = sum(os.times()[2:4]) - sum(before[2:4])
     return Cost(seconds, cpu_seconds, peak / 1e6, sum(file.stat().st_size for file in out.rglob("*")) / 1e6)

@@ -15,7 +15,10 @@ from benchmarks.timing import best_seconds, print_ratios
 from model.losses.flow_reconstruction import FoldedFlow, blended_loss, fold_flow, mixture_loss
 
 PEER = "QR per segment and component (peer)"
-BATCH, SEGMENTS, MASK_SIZE, FLOW_SIZE = 8, 4, (128, 224), (480, 854)
+BATCH = 8
+SEGMENTS = 4
+MASK_SIZE = (128, 224)
+FLOW_SIZE = (480, 854)
 
 
 def qr_per_segment_loss(logits: Tensor, flow: Tensor, *, shared: bool) -> Tensor:
@@ -55,7 +58,8 @@ def main() -> None:
     logits = torch.randn(BATCH, SEGMENTS, *MASK_SIZE).requires_grad_()
     flow = 3 * torch.randn(BATCH, 2, *FLOW_SIZE)
     folded = fold_samples(flow)
-    peer, ours = qr_per_segment_loss(logits, flow, shared=True), blended_loss(logits, flow)
+    peer = qr_per_segment_loss(logits, flow, shared=True)
+    ours = blended_loss(logits, flow)
     torch.testing.assert_close(ours, peer, rtol=1e-4, atol=0)
 
     def backward(loss: Tensor) -> None:

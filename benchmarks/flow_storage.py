@@ -23,7 +23,9 @@ from tasks.dataset.frames import FrameReader
 from tasks.ingest import IngestJob, IngestWorker, make_recipe, prepare_ingest
 from tasks.ingest_options import RecipeRequest
 
-SEQUENCES, NUM_FRAMES, GAP = ("blackswan", "breakdance", "scooter-black"), 5, 1
+SEQUENCES = ("blackswan", "breakdance", "scooter-black")
+NUM_FRAMES = 5
+GAP = 1
 PEER = "JPEG and .flo files (peer)"
 
 
@@ -33,7 +35,8 @@ def ingest(folder: Path) -> FrameReader:
         (folder / "footage" / sequence).mkdir(parents=True)
         for path in davis_frames(sequence, NUM_FRAMES):
             shutil.copy(path, folder / "footage" / sequence / path.name)
-    dataset, recipe = str(folder / "dataset"), make_recipe(RecipeRequest(gaps=f"{GAP},{-GAP}"))
+    dataset = str(folder / "dataset")
+    recipe = make_recipe(RecipeRequest(gaps=f"{GAP},{-GAP}"))
     worker = IngestWorker(IngestJob(dataset_uri=dataset, recipe=recipe))
     done = [worker.run(video) for video in prepare_ingest([str(folder / "footage")], dataset, recipe).to_ingest]
     publish(dataset, [shard for work in done for shard in work.shards])

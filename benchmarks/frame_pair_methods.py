@@ -54,8 +54,10 @@ def blend_by_segment(motions: Sequence[Tensor], masks: Tensor) -> Tensor:
 
 def segment_flow(network: SegmentFlow, target: Tensor, source: Tensor, masks: Tensor) -> list[Tensor]:
     """Return the flow from ``target`` to ``source`` at five resolutions, finest first."""
-    matcher, flows = network.matcher, []
-    flow, motions = torch.zeros(1), [torch.zeros(1)] * masks.shape[1]
+    matcher = network.matcher
+    flows = []
+    flow = torch.zeros(1)
+    motions = [torch.zeros(1)] * masks.shape[1]
     for level, (first, second) in enumerate(zip(matcher.pyramid(target), matcher.pyramid(source), strict=True)):
         size = first.shape[-2:]
         if level:
@@ -75,7 +77,8 @@ def segment_flow(network: SegmentFlow, target: Tensor, source: Tensor, masks: Te
 
 def difference(target: Tensor, source: Tensor, flows: Sequence[Tensor], opposite: Tensor) -> Tensor:
     """Compare the visible part of ``target`` with ``source``, warped, at four scales."""
-    total, seen = torch.zeros(()), (~occluded(opposite)).float()
+    total = torch.zeros(())
+    seen = (~occluded(opposite)).float()
     for flow in flows[:NUM_SCALES]:
         size = flow.shape[-2:]
         small, other = (F.interpolate(image, size, mode="area") for image in (target, source))
@@ -93,7 +96,8 @@ def difference(target: Tensor, source: Tensor, flows: Sequence[Tensor], opposite
 
 def straightforward_amd(method: Amd, batch: dict[str, Tensor]) -> Tensor:
     """AMD's released loss."""
-    config, pairs = method.config, batch["frames"].float()
+    config = method.config
+    pairs = batch["frames"].float()
     windows = random_windows(len(pairs), config.image_size, config.crop_size)[: len(pairs)]
     frames = [crop(frame, windows, config.crop_size) for frame in pairs.unbind(1)]
     images = [F.interpolate(frame / 255, config.flow_size, mode="bilinear", align_corners=True) for frame in frames]
@@ -107,7 +111,8 @@ def straightforward_amd(method: Amd, batch: dict[str, Tensor]) -> Tensor:
 
 def straightforward_imas(method: Imas, batch: dict[str, Tensor]) -> Tensor:
     """RCF's released loss for DAVIS2016."""
-    config, pairs = method.config, batch["frames"].float()
+    config = method.config
+    pairs = batch["frames"].float()
     windows = random_windows(len(pairs), config.image_size, config.crop_size)
     frames = crop(torch.cat(pairs.unbind(1)), windows, config.crop_size)
     varied = vary_colours(frames).chunk(2)

@@ -25,10 +25,14 @@ from tasks.ingest import VideoOutcome, make_recipe, prepare_ingest, run_ingest
 from tasks.ingest_options import RecipeRequest
 from tasks.settings import Settings
 
-NUM_VIDEOS, NUM_FRAMES, HEIGHT, WIDTH = 6, 24, 240, 427
+NUM_VIDEOS = 6
+NUM_FRAMES = 24
+HEIGHT = 240
+WIDTH = 427
 GAPS = (1, -1, 2, -2)
 RECIPE = RecipeRequest(gaps=",".join(map(str, GAPS)))
-NUM_TINY, TINY_FRAMES = 100, 3
+NUM_TINY = 100
+TINY_FRAMES = 3
 
 
 def write_video(path: Path, seed: int) -> None:
@@ -37,7 +41,9 @@ def write_video(path: Path, seed: int) -> None:
     texture = cv2.GaussianBlur(random.integers(0, 256, (HEIGHT, WIDTH - 1, 3), dtype=np.uint8), (0, 0), 2)
     with av.open(str(path), "w") as container:
         stream = container.add_stream("libx264", rate=24)
-        stream.width, stream.height, stream.pix_fmt = WIDTH - 1, HEIGHT, "yuv420p"
+        stream.width = WIDTH - 1
+        stream.height = HEIGHT
+        stream.pix_fmt = "yuv420p"
         for index in range(NUM_FRAMES):
             moved = np.roll(texture, 3 * index, axis=1) + random.normal(0, 3, texture.shape)
             frame = av.VideoFrame.from_ndarray(moved.clip(0, 255).astype(np.uint8), format="bgr24")
@@ -50,7 +56,8 @@ def straightforward(videos: list[Path], out: Path) -> float:
     dis = cv2.DISOpticalFlow_create(cv2.DISOPTICAL_FLOW_PRESET_MEDIUM)
     ends = []
     for video in videos:
-        capture, frames = cv2.VideoCapture(str(video)), []
+        capture = cv2.VideoCapture(str(video))
+        frames = []
         while (read := capture.read())[0]:
             frames.append(read[1])
         grey = [cv2.cvtColor(frame, cv2.COLOR_BGR2GRAY) for frame in frames]
@@ -119,7 +126,8 @@ def main() -> None:
     torch.set_num_threads(1)
     with tempfile.TemporaryDirectory() as name:
         folder = Path(name)
-        footage, pickles = folder / "footage", folder / "pickles"
+        footage = folder / "footage"
+        pickles = folder / "pickles"
         footage.mkdir()
         pickles.mkdir()
         for number in range(NUM_VIDEOS):

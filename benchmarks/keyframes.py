@@ -16,7 +16,8 @@ import psutil
 from tasks.ingest import IngestJob, IngestWorker, make_recipe, prepare_ingest
 from tasks.ingest_options import RecipeRequest
 
-NUM_FRAMES, FRAME_RATE = 48, 25
+NUM_FRAMES = 48
+FRAME_RATE = 25
 
 
 def enlarge(source: Path, target: Path, num_frames: int) -> str:
@@ -58,7 +59,8 @@ def main() -> None:
             before = cpu_seconds()
             shards = worker.run(video).shards
             minutes = sum(shard.num_rows for shard in shards) / FRAME_RATE / 60
-            seconds, megabytes = cpu_seconds() - before, sum(shard.num_bytes for shard in shards) / 1e6
+            seconds = cpu_seconds() - before
+            megabytes = sum(shard.num_bytes for shard in shards) / 1e6
             print(f"{name:30} {seconds / minutes:6.0f} CPU-seconds {megabytes / minutes:6.0f} MB per minute")
 
 

@@ -21,7 +21,9 @@ from benchmarks.commands import segment
 from tasks.prediction import MAX_CHUNK_FRAMES
 from tasks.visualisation.video import VideoWriter
 
-HEIGHT, WIDTH, NUM_LANES = 144, 256, 4
+HEIGHT = 144
+WIDTH = 256
+NUM_LANES = 4
 
 
 def traffic(num_frames: int, num_objects: int, speed_px: float, seed: int = 0) -> Iterator[tuple[NDArray, NDArray]]:
@@ -32,12 +34,15 @@ def traffic(num_frames: int, num_objects: int, speed_px: float, seed: int = 0) -
     colours = np.where(rng.random((num_objects, 3)) < 0.5, 30, 220) + rng.integers(-20, 20, (num_objects, 3))
     lengths = rng.integers(20, 30, num_objects)
     for frame in range(num_frames):
-        image, ids = road.copy(), np.zeros((HEIGHT, WIDTH), np.uint16)
+        image = road.copy()
+        ids = np.zeros((HEIGHT, WIDTH), np.uint16)
         for number in np.flatnonzero((starts <= frame) & (frame < starts + (WIDTH + 30) / speed_px)):
-            lane, front = number % NUM_LANES, round((frame - starts[number]) * speed_px)
+            lane = number % NUM_LANES
+            front = round((frame - starts[number]) * speed_px)
             left, top = (WIDTH - front if lane % 2 else front - lengths[number]), 14 + 32 * lane
             body = np.s_[top : top + 14, max(0, left) : max(0, left + lengths[number])]
-            image[body], ids[body] = colours[number], number + 1
+            image[body] = colours[number]
+            ids[body] = number + 1
             image[top + 3 : top + 11, max(0, left + 6) : max(0, left + 11)] = 50
         light = 1 + 0.15 * np.sin(2 * np.pi * frame / num_frames)
         yield (light * image + rng.normal(0, 2, image.shape)).clip(0, 255).astype(np.uint8), ids
@@ -53,7 +58,8 @@ def main(options: Sequence[str] = ()) -> None:
     given = parser.parse_args(options)
     total = round(60 * given.minutes * given.fps)
     for num_frames in sorted({min(total, count) for count in (round(60 * given.fps), MAX_CHUNK_FRAMES, total)}):
-        video, expected = given.out / f"traffic{num_frames}.mp4", round(given.objects * num_frames / total)
+        video = given.out / f"traffic{num_frames}.mp4"
+        expected = round(given.objects * num_frames / total)
         video.parent.mkdir(parents=True, exist_ok=True)
         with VideoWriter(video, fps=given.fps) as writer:
             for image, _ in traffic(num_frames, expected, speed_px=24 / given.fps):

@@ -19,7 +19,10 @@ from benchmarks.timing import peak_memory
 from tasks.visualisation.video import VideoWriter
 from tests.video_files import repeat_video
 
-FPS, ROUND = 25, 10  # frame rate, and length of the loop in seconds
+# frame rate, and length of the loop in seconds
+FPS = 25
+ROUND = 10
+
 HEIGHT, WIDTH = 1080, 1920
 
 

@@ -41,7 +41,8 @@ from tasks.settings import Settings
 from tasks.storage import location
 
 NODE = {"CPU": 16.0, "memory": 64e9}
-NUM_FRAMES, WARM_UP_CLIPS = 250, 200
+NUM_FRAMES = 250
+WARM_UP_CLIPS = 200
 
 
 def fake_segment_task(out: str, options: object, loaded: object, task: ClipTask) -> ClipCard:
@@ -117,7 +118,8 @@ def simulated_cluster(num_nodes: int) -> Iterator[None]:
 
 def segment_footage(folder: Path, num_nodes: int, pattern: str = "") -> tuple[int, int]:
     """Run ``gwm segment``; return the number of clips that it reports, and the size of its overview page."""
-    out, printed = folder / "out", folder / "printed"
+    out = folder / "out"
+    printed = folder / "printed"
     settings = Settings(ray_address="simulated") if num_nodes else Settings(ingest_actors=0)
     with (
         patch("pipelines.masks.load_settings", lambda: settings),
@@ -142,7 +144,8 @@ def segment_dataset(folder: Path, num_nodes: int) -> tuple[int, int]:
 
 def measure(run: Callable[[], tuple[int, int]], num_clips: int) -> dict[str, float]:
     """Check that a run reports every clip, and return its costs."""
-    started, cpu_started = time.monotonic(), time.process_time()
+    started = time.monotonic()
+    cpu_started = time.process_time()
     num_done, num_bytes = run()
     if num_done != num_clips:
         raise AssertionError(f"{num_done} results of {num_clips} clips")
@@ -167,7 +170,8 @@ def main(arguments: list[str] | None = None) -> None:
     run = segment_dataset if options.dataset else partial(segment_footage, pattern=options.pattern)
     ray_if_any = ray_session(Settings(ray_cpus=2)) if options.nodes else nullcontext()
     with tempfile.TemporaryDirectory() as folder, ray_if_any, simulated_cluster(options.nodes):
-        few, many = Path(folder) / "few", Path(folder) / "many"
+        few = Path(folder) / "few"
+        many = Path(folder) / "many"
         with ProcessPoolExecutor(1, multiprocessing.get_context("spawn")) as other:  # whose memory does not count
             list(other.map(write, (few, many), (WARM_UP_CLIPS, options.clips)))
         measure(partial(run, few, options.nodes), WARM_UP_CLIPS)

@@ -30,7 +30,8 @@ PEER = "PNG (peer)"
 
 def png_of(objects: NDArray[np.uint8]) -> bytes:
     """Encode an id map as a PNG of the smallest sufficient bit depth."""
-    stream, picture = io.BytesIO(), Image.fromarray(objects)
+    stream = io.BytesIO()
+    picture = Image.fromarray(objects)
     picture.putpalette([0, 0, 0, 255, 255, 255])
     bits = next(bits for bits in (1, 2, 4, 8) if objects.max() < 2**bits)
     picture.save(stream, "PNG", bits=bits, optimize=True)
@@ -72,7 +73,8 @@ def main(options: Sequence[str] = ()) -> None:
 
 def stored_clip(name: str, masks: Sequence[NDArray[np.uint8]]) -> StoredClip:
     """Return a dataset clip with one frame per mask."""
-    recipe, (height, width) = Recipe(schema_version=SCHEMA_VERSION), masks[0].shape
+    recipe = Recipe(schema_version=SCHEMA_VERSION)
+    height, width = masks[0].shape
     shard = StoredShard(path="", num_bytes=0, num_rows=len(masks), first_frame=0)
     return StoredClip(
         video_id=name.ljust(64, "0"),

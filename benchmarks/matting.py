@@ -19,7 +19,8 @@ from model.matting import MattingConfig, VideoMatting
 
 _Image = UInt8[np.ndarray, "H W c"]
 PAIRS = (("car-roundabout", "cows"), ("dog", "breakdance"), ("blackswan", "horsejump-high"))
-_MASK_COLUMNS, _NUM_FRAMES = 640, 4
+_MASK_COLUMNS = 640
+_NUM_FRAMES = 4
 
 
 @dataclass(frozen=True)
@@ -35,13 +36,16 @@ class Composite:
 
 def render(front: _Image, back: _Image, size: tuple[int, int], num_frames: int = _NUM_FRAMES) -> Iterator[Composite]:
     """Yield frames of ``size`` (rows, columns). The shape shows ``front``, and its edge is 1/640 of the width wide."""
-    rng, unit = np.random.default_rng(0), size[1] / _MASK_COLUMNS
+    rng = np.random.default_rng(0)
+    unit = size[1] / _MASK_COLUMNS
     y, x = np.indices(size, np.float32) - np.float32(size)[:, None, None] / 2
     distance = size[0] * (0.3 + 0.06 * np.sin(5 * np.arctan2(y, x))) - np.hypot(x, y)
-    shape, small = (0.5 + distance / unit).clip(0, 1), (_MASK_COLUMNS, round(size[0] / unit))
+    shape = (0.5 + distance / unit).clip(0, 1)
+    small = (_MASK_COLUMNS, round(size[0] / unit))
     front, back = (cv2.resize(each, size[::-1], interpolation=cv2.INTER_CUBIC) for each in (front, back))
     for shift in range(0, num_frames * round(3 * unit), round(3 * unit)):
-        alpha, foreground = np.roll(shape, shift, 1), np.roll(front, shift, 1)
+        alpha = np.roll(shape, shift, 1)
+        foreground = np.roll(front, shift, 1)
         image = cv2.blendLinear(foreground, back, alpha, 1 - alpha)
         image = cv2.add(image, rng.integers(-3, 4, image.shape, np.int8), dtype=cv2.CV_8U)
         error = cv2.resize(rng.standard_normal((small[1] // 8, small[0] // 8), np.float32), small)
@@ -62,17 +66,17 @@ def errors(frames: list[Composite], cut_out: Callable[[_Image, np.ndarray], _Ima
     """
     began = time.process_time()
     results = [cut_out(frame.image, frame.mask) for frame in frames]
-    seconds, totals, last = time.process_time() - began, np.zeros(3), None
+    seconds = time.process_time() - began
+    totals = np.zeros(3)
+    last = None
     for frame, rgba in zip(frames, results, strict=True):
         alpha = rgba[..., 3] / np.float32(255)
         near = np.nonzero((alpha + frame.alpha > 0) & (alpha * frame.alpha < 1))
         colour = rgba[near][:, :3] * alpha[near][:, None] - frame.foreground[near] * frame.alpha[near][:, None]
         still = np.roll(alpha, -frame.shift_px, 1)
         flicker = 0 if last is None else np.abs(still - last).sum() * len(frames) / (len(frames) - 1)
-        totals, last = (
-            totals + np.array([np.abs(alpha - frame.alpha).sum(), np.abs(colour).sum() / 765, flicker]),
-            still,
-        )
+        totals = totals + np.array([np.abs(alpha - frame.alpha).sum(), np.abs(colour).sum() / 765, flicker])
+        last = still
     outline = cv2.findContours((frames[0].alpha > 0.5).view(np.uint8), cv2.RETR_EXTERNAL, cv2.CHAIN_APPROX_NONE)[0][0]
     values = [*totals / cv2.arcLength(outline, True), seconds]
     return {name: value / len(frames) for name, value in zip(("alpha", "colour", "flicker", "s"), values, strict=True)}

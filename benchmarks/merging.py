@@ -13,7 +13,10 @@ from benchmarks.timing import best_seconds, print_ratios
 from model.foreground.merging import affinity_matrix, spectral_bipartition
 
 PEER = "scikit-learn, frame by frame (peer)"
-NUM_FRAMES, NUM_PEER_FRAMES, SEGMENTS, CHANNELS = 1024, 64, 4, 384
+NUM_FRAMES = 1024
+NUM_PEER_FRAMES = 64
+SEGMENTS = 4
+CHANNELS = 384
 
 
 def main() -> None:

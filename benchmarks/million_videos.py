@@ -117,7 +117,9 @@ def simulate(num_videos: int, actors: int, folder: Path, policy: IngestPolicy | 
     """Ingest, check that each video is stored or rejected, and return the costs. Prints ten lines on the way."""
     dataset = str(folder / "dataset")
     plan = fake_plan(num_videos, policy or IngestPolicy())
-    planned, started, part = peak_megabytes(), time.monotonic(), max(1, num_videos // NUM_LINES)
+    planned = peak_megabytes()
+    started = time.monotonic()
+    part = max(1, num_videos // NUM_LINES)
     started_cpu = last = time.process_time()
     num_done = 0
 
@@ -135,7 +137,8 @@ def simulate(num_videos: int, actors: int, folder: Path, policy: IngestPolicy | 
 
     with patch("tasks.ingest._ingest.IngestWorker", FakeWorker):
         summary = run_ingest(plan, dataset, Settings(ingest_actors=actors), on_video=tell)
-    seconds, cpu_seconds = time.monotonic() - started, time.process_time() - started_cpu
+    seconds = time.monotonic() - started
+    cpu_seconds = time.process_time() - started_cpu
     rejected = sum(map(is_rejected, plan.videos))
     num_there = len(open_dataset(dataset).videos)
     if (summary.num("ingested"), num_there, summary.num("rejected")) != (*2 * [num_videos - rejected], rejected):

@@ -10,11 +10,14 @@ import cv2
 import numpy as np
 import supervision
 
-_WIDTH, _MIN_AREA_PX = 400, 18  # as in the real-time model
+# as in the real-time model
+_WIDTH = 400
+_MIN_AREA_PX = 18
 
 
 def main(video: str, out: str) -> None:
-    subtractor, tracker = cv2.createBackgroundSubtractorMOG2(), supervision.ByteTrack()
+    subtractor = cv2.createBackgroundSubtractorMOG2()
+    tracker = supervision.ByteTrack()
     for name in ("masks", "objects"):
         Path(out, name).mkdir(parents=True)
     with av.open(video) as source, av.open(f"{out}/overlay.mp4", "w") as overlay:

@@ -40,8 +40,12 @@ from tasks.settings import Settings
 from tasks.visualisation.video import VideoWriter
 
 MODEL = "month"
-SIZE, NUM_FRAMES, HIDDEN_CLIPS = (144, 256), 16, 96
-FIRST_CLIPS, CLIPS_OF_A_BURST, NIGHTS_BETWEEN = 32, 8, 3
+SIZE = (144, 256)
+NUM_FRAMES = 16
+HIDDEN_CLIPS = 96
+FIRST_CLIPS = 32
+CLIPS_OF_A_BURST = 8
+NIGHTS_BETWEEN = 3
 LIGHT_AFTER_DUSK = 0.3  # brightness factor in the second half of the month
 SCENES_OF_A_MONTH = 10**7  # seed offset, so that months with different seeds share no scene
 TOLD_APART = 2.0  # the gate must pick the better model if their J differs by more points than this
@@ -78,7 +82,8 @@ def plan_nights(count: int, seed: int = 0) -> tuple[Night, ...]:
     draw = random.Random(seed)
     nights = []
     for number in range(count):
-        burst, has_burst = number // NIGHTS_BETWEEN, number % NIGHTS_BETWEEN == 0
+        burst = number // NIGHTS_BETWEEN
+        has_burst = number % NIGHTS_BETWEEN == 0
         nights.append(
             Night(
                 number=number,
@@ -203,7 +208,8 @@ def score_versions(folder: Path, settings: Settings, seed: int = 0) -> pd.DataFr
         write_video(scene, folder / f"hidden/footage/{index}.mp4", is_dark=index % 2 == 1)
         for frame in range(scene.num_frames):
             cv2.imwrite(str(truth / f"{frame:05d}.png"), 255 * scene.masks(frame).any(0).astype(np.uint8))
-    benchmark, scores = open_benchmark("rendered", str(folder / "hidden")), {}
+    benchmark = open_benchmark("rendered", str(folder / "hidden"))
+    scores = {}
     for model in list_models(settings, name=MODEL):
         folder = str(resolve_model(model.reference, settings))
         job = EvaluationJob(model_uri=folder, preset=choose_preset(folder), num_pictured=0)
@@ -235,7 +241,8 @@ def tabulate(rows: Sequence[Mapping[str, Any]], scores: pd.DataFrame) -> pd.Data
 
 def misjudged(table: pd.DataFrame) -> list[int]:
     """Return the nights in which a worse model was promoted, or one that is clearly better was not."""
-    ahead, was_promoted = table.challenger_j - table.champion_j, table.outcome == "promoted"
+    ahead = table.challenger_j - table.champion_j
+    was_promoted = table.outcome == "promoted"
     return list(table.index[(was_promoted & (ahead < 0)) | (~was_promoted & (ahead > TOLD_APART))])
 
 

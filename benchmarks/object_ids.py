@@ -125,7 +125,8 @@ class Sequence480:
 def compose(recipe: Recipe, roots: Sequence[Path], folder: Path) -> np.ndarray:
     """Write the frames of a clip and return its true ids [t, h, w]; 1 is the background sequence's own object."""
     folder.mkdir(parents=True)
-    ground, guests = Sequence480(roots, recipe.ground), [Sequence480(roots, each.sequence) for each in recipe.guests]
+    ground = Sequence480(roots, recipe.ground)
+    guests = [Sequence480(roots, each.sequence) for each in recipe.guests]
     truth = []
     for frame in range(NUM_FRAMES):
         picture, mask = ground.read(frame)
@@ -137,7 +138,8 @@ def compose(recipe: Recipe, roots: Sequence[Path], folder: Path) -> np.ndarray:
             ids[shape > 0.5] = number
         if recipe.tree:
             left, right = (round(side * picture.shape[1]) for side in recipe.tree)
-            picture[:, left:right], ids[:, left:right] = bark(picture.shape[0], right - left), 0
+            picture[:, left:right] = bark(picture.shape[0], right - left)
+            ids[:, left:right] = 0
         cv2.imwrite(str(folder / f"{frame:05d}.jpg"), picture, [cv2.IMWRITE_JPEG_QUALITY, 95])
         truth.append(ids)
     return np.stack(truth)
@@ -153,7 +155,8 @@ def placed(guest: Guest, sequence: Sequence480, frame: int, size: tuple[int, int
     """Return a pasted object's image and mask (0..1), shifted so that its first-frame centre lies at its place."""
     picture, mask = sequence.read(guest.time(frame))
     if guest.is_mirrored:
-        picture, mask = picture[:, ::-1], mask[:, ::-1]
+        picture = picture[:, ::-1]
+        mask = mask[:, ::-1]
     rows, columns = np.nonzero(mask)
     column, row = guest.place(frame)
     centre = (0.5 + column) * size[1], (0.5 + row) * size[0]

@@ -49,7 +49,8 @@ def main() -> None:
     """Print differences, then the time of a pair alone and of a pair in a clip."""
     torch.manual_seed(0)
     torch.set_num_threads(1)
-    frames, network = read_frames(), raft_large(weights=None).eval()
+    frames = read_frames()
+    network = raft_large(weights=None).eval()
     ours = {
         "float32": RaftEstimator("raft-large", network.state_dict()),
         "bfloat16": RaftEstimator("raft-large", network.state_dict(), bf16=True),
@@ -62,7 +63,8 @@ def main() -> None:
     print(f"mean motion {expected.norm(dim=1).mean():.2f} px; weights are random")
     for name, estimator in ours.items():
         difference = (pair(estimator) - expected).norm(dim=1)
-        mean, largest = difference.mean(), difference.max()
+        mean = difference.mean()
+        largest = difference.max()
         print(f"  {name}: end-point difference from torchvision {mean:.1e} px on average, at most {largest:.1e}")
         assert name != "float32" or largest <= 1e-4, "float32 must match torchvision within 1e-4 px"
 

@@ -19,7 +19,9 @@ from PIL import Image
 import gwm
 from model.matting import VideoMatting
 
-TILE, EVERY = (320, 180), 2  # tile width and height; frame stride
+# tile width and height; frame stride
+TILE = (320, 180)
+EVERY = 2
 
 
 def main(target: Path, videos: Sequence[str]) -> None:
@@ -32,7 +34,9 @@ def main(target: Path, videos: Sequence[str]) -> None:
 
 def film(video: str, out: Path) -> list[NDArray[np.uint8]]:
     """Return a clip's tiles: each overlay above the cut-out on white."""
-    clip, matting, tiles = gwm.segment(video, out=out), VideoMatting(), []
+    clip = gwm.segment(video, out=out)
+    matting = VideoMatting()
+    tiles = []
     with av.open(str(clip.folder / "overlay.mp4")) as container:
         for overlay, frame, mask in zip(container.decode(video=0), clip.frames, clip.masks, strict=True):
             cut_out = matting.cut_out(frame, mask)

@@ -45,7 +45,8 @@ def write_clip(source: Path, target: Path, size: tuple[int, int], num_frames: in
 
 def report(name: str, num_frames: int, cost: Cost) -> float:
     """Print one run, and return its frames per second."""
-    rate, cpu_ms = num_frames / cost.seconds, 1e3 * cost.cpu_seconds / num_frames
+    rate = num_frames / cost.seconds
+    cpu_ms = 1e3 * cost.cpu_seconds / num_frames
     print(
         f"  {name:<9}{num_frames:6} frames {rate:7.1f} frames/s {cpu_ms:7.1f} ms of CPU a frame {cost.peak_mb:6.0f} MB"
     )
@@ -57,7 +58,8 @@ def report_stream(model: str, clip: Path) -> None:
     torch.set_num_threads(1)
     cv2.setNumThreads(1)
     steps = (gwm.Predictor.from_pretrained(model).stream(fps=25).update, cv2.createBackgroundSubtractorMOG2().apply)
-    seconds, count = [0.0, 0.0], 0
+    seconds = [0.0, 0.0]
+    count = 0
     with av.open(str(clip)) as container:
         frames = (frame.to_ndarray(format="rgb24") for frame in container.decode(video=0))
         while block := list(islice(frames, _BLOCK_FRAMES)):
@@ -73,7 +75,8 @@ def report_stream(model: str, clip: Path) -> None:
 
 def report_start(model: str, clip: Path) -> None:
     """Print the shortest of three runs of the command and of ``import torch``."""
-    ours, theirs = list[float](), list[float]()
+    ours = list[float]()
+    theirs = list[float]()
     for number in range(3):
         ours.append(segment(clip, clip.with_name(f"start{number}"), "--model", model).seconds)
         started = time.monotonic()
@@ -94,7 +97,9 @@ def main(options: Sequence[str] = ()) -> None:
         raise MissingInput(f"no recording {given.video}: name one with --video")
     print(f"{given.video.name} at {given.size[0]} x {given.size[1]}")
     with tempfile.TemporaryDirectory() as name:
-        folder, model, short = Path(name), given.model, given.short_frames
+        folder = Path(name)
+        model = given.model
+        short = given.short_frames
         counts = [count for count in dict.fromkeys((short, given.frames)) if count]
         clips = {n: write_clip(given.video, folder / f"{n}.mp4", tuple(given.size), n) for n in {3, *counts}}
         report_start(model, clips[3])

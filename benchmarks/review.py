@@ -21,7 +21,9 @@ from benchmarks.long_videos import write_round
 from tests.browser import chromium, until
 from tests.video_files import repeat_video
 
-_PLAYED_SECONDS, _AIMED_SECONDS, _LATER_CLICKS = 5.0, 1.0, 7
+_PLAYED_SECONDS = 5.0
+_AIMED_SECONDS = 1.0
+_LATER_CLICKS = 7
 _BESIDE_MASK = """(() => {
   const canvas = document.querySelector("#masks"), { width, height } = canvas, box = canvas.getBoundingClientRect();
   const at = new Uint32Array(canvas.getContext("2d").getImageData(0, 0, width, height).data.buffer).findIndex(Boolean);
@@ -96,10 +98,12 @@ def _segment_a_minute(folder: Path) -> str:
 def _measure(results: str) -> None:
     with _served(results) as (address, server), chromium() as browser:
         page = browser.new_page(viewport={"width": 1280, "height": 800})
-        started, spent = time.perf_counter(), _processor_seconds()
+        started = time.perf_counter()
+        spent = _processor_seconds()
         page.goto(address)
         until(page, _IS_SHOWN)
-        taken, spent = time.perf_counter() - started, _processor_seconds() - spent
+        taken = time.perf_counter() - started
+        spent = _processor_seconds() - spent
         print(f"video, masks and objects are shown after {taken:.1f} s, {spent:.1f} s of processor time")
         frames, seconds = _play(page)
         print(f"{frames} frames, {seconds:.1f} s of video, are shown in {_PLAYED_SECONDS:.0f} s")

@@ -44,7 +44,8 @@ def serve(model: str, experiment: str, overrides: list[str]) -> None:
     def night(model: str, experiment: str, overrides: list[str], anew: bool = False) -> None:
         from pipelines.retrain import retrain_on_new_footage
 
-        footage, dataset = os.environ["GWM_FOOTAGE"], os.environ["GWM_DATASET"]
+        footage = os.environ["GWM_FOOTAGE"]
+        dataset = os.environ["GWM_DATASET"]
         retrain_on_new_footage([footage], dataset, model, experiment, overrides, anew, force=anew, allow_empty=True)
 
     night.serve(
@@ -70,11 +71,15 @@ class Schedule:
     """Observes scheduled runs through Prefect's client and the files that they write."""
 
     def __init__(self, settings: Settings, dataset: Path, client: SyncPrefectClient) -> None:
-        self._settings, self._dataset, self._client = settings, dataset, client
+        self._settings = settings
+        self._dataset = dataset
+        self._client = client
 
     def next_result(self, killed_at: Stage | None) -> dict[str, Any]:
         """Return the result of the next successful run, after killing one run at stage ``killed_at``, if given."""
-        began, before, was_killed = datetime.now(UTC), self._marks(), False
+        began = datetime.now(UTC)
+        before = self._marks()
+        was_killed = False
         used = {"memory_mb": 0.0, "open_files": 0}
         while (result := self._result_since(began)) is None:
             for process in self._working():
@@ -88,7 +93,8 @@ class Schedule:
 
     def train_anew(self, overrides: Sequence[str]) -> dict[str, Any]:
         """Force a training from scratch with other settings, and return its result."""
-        began, deployment = datetime.now(UTC), self._client.read_deployment_by_name("night/night")
+        began = datetime.now(UTC)
+        deployment = self._client.read_deployment_by_name("night/night")
         parameters = {**deployment.parameters, "overrides": [*deployment.parameters["overrides"], *overrides]}
         while True:  # the run is cancelled if it coincides with a scheduled one
             run = self._client.create_flow_run_from_deployment(deployment.id, parameters={**parameters, "anew": True})

@@ -25,7 +25,9 @@ from tasks.registry import LoadedModel, Provenance
 from tasks.segmentation import segment
 
 PEER = "one stage after the other (peer)"
-NUM_FRAMES, SIZE, WIDTH_OF_NETWORK = 48, (480, 854), 16
+NUM_FRAMES = 48
+SIZE = (480, 854)
+WIDTH_OF_NETWORK = 16
 STAGES = ("tasks.prediction._clips", "model.video.cues.segments", "tasks.segmentation.results._write")
 
 

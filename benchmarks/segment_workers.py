@@ -26,8 +26,14 @@ from tasks.segmentation.runs._segment import reject_crash
 from tasks.settings import Settings
 from tasks.visualisation.video import VideoWriter
 
-NUM_CLIPS, NUM_SHORT, SHORT_FRAMES, SHORT_SIZE = 40, 200, 8, (120, 214)
-FIRST_CLIPS, LAST_CLIPS = 6, 2  # are not timed
+NUM_CLIPS = 40
+NUM_SHORT = 200
+SHORT_FRAMES = 8
+SHORT_SIZE = (120, 214)
+
+# are not timed
+FIRST_CLIPS = 6
+LAST_CLIPS = 2
 
 
 def write_short(path: Path, seed: int) -> None:
@@ -45,7 +51,8 @@ def rate(footage: Path, out: Path, num_processes: int, num_cores: int) -> float:
     """Return clips per second for workers that share ``num_cores`` cores with Ray and this process."""
     ends: list[float] = []
     settings = Settings(ingest_actors=num_processes, ray_cpus=num_processes)
-    spec, work = PredictorSpec.choose(quick=True), partial(segment_task, str(out), SegmentOptions())
+    spec = PredictorSpec.choose(quick=True)
+    work = partial(segment_task, str(out), SegmentOptions())
     clips = clip_tasks(discover([str(footage)]).items)
 
     def take(clip: ClipTask, outcome: object) -> None:

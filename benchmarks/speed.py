@@ -88,7 +88,8 @@ def measure(case: Case, given: argparse.Namespace, folder: Path) -> None:
         long = write_clip(case._replace(num_frames=10 * case.num_frames), frames, folder)
         report("ten times as long", run(long, *case.options), ours)
     if given.peers_python and case.options:
-        script, started = Path(__file__).with_name("mog2_bytetrack.py"), time.monotonic()
+        script = Path(__file__).with_name("mog2_bytetrack.py")
+        started = time.monotonic()
         subprocess.run([given.peers_python, "-P", script, video, folder / "peer"], check=True)
         print(f"  MOG2 and ByteTrack: {(time.monotonic() - started) / ours.seconds:.2f} x the time")
 

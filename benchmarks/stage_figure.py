@@ -29,9 +29,11 @@ def main(video: str, frame: int) -> None:
     frames = [each.image for each in iterate_frames(discover([video]).items[0])]
     predictor = build_predictor(presets.DEFAULT, load_motion_model(), build_estimator(presets.DEFAULT.flow.estimator))
     with patch.object(Fusion, "fuse", autospec=True, side_effect=Fusion.fuse) as fuse:
-        final, image = list(predictor.predict(frames))[frame], frames[frame]
+        final = list(predictor.predict(frames))[frame]
+        image = frames[frame]
     _, motion, cues, indices, flow = fuse.call_args.args
-    key, chunk = indices.index(frame), final.chunk
+    key = indices.index(frame)
+    chunk = final.chunk
 
     def heat(soft: np.ndarray) -> np.ndarray:
         levels = cv2.resize((np.asarray(soft) * 255).astype(np.uint8), image.shape[1::-1])

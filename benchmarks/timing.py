@@ -37,7 +37,8 @@ def print_ratios(title: str, seconds: Mapping[str, float], *, peer: str) -> None
 @contextmanager
 def peak_memory() -> Iterator[list[int]]:
     """Yield the peak total resident memory of this process and its children, sampled ten times a second."""
-    peak, ended = [0], threading.Event()
+    peak = [0]
+    ended = threading.Event()
 
     def look() -> None:
         while not ended.wait(0.1):

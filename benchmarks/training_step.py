@@ -18,7 +18,8 @@ from model.losses.flow_reconstruction import blended_loss, mixture_loss
 from model.networks.unet import UNet
 from model.precision import computes_bfloat16
 
-BATCH, SEGMENTS = 16, 4
+BATCH = 16
+SEGMENTS = 4
 PEER = "float32, QR per segment and component (peer)"
 
 

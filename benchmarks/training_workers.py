@@ -32,7 +32,8 @@ from tasks.training.loop._loop import WorkerContext, training_loop
 from tasks.training.state._job import TrainingJob
 
 PRESETS = Path(__file__).parents[1] / "pipelines" / "experiments"
-NUM_STEPS, WARM_UP = 40, 10
+NUM_STEPS = 40
+WARM_UP = 10
 LAUNCH = "tasks.training.driver._train._launch"
 
 
@@ -92,7 +93,8 @@ class Stopwatch:
         """Wrap a generator function so that the time its consumer waits is recorded."""
 
         def iterate(*arguments: Any) -> Iterator[Any]:
-            following, end = self.around("waiting for data", next), object()
+            following = self.around("waiting for data", next)
+            end = object()
             source = function(*arguments)
             while (item := following(source, end)) is not end:
                 yield item

@@ -37,7 +37,8 @@ _GWM = [sys.executable, "-m", "gwm"]
 _PR_SET_CHILD_SUBREAPER = 36
 _NIGHTLY = "retrain-on-new-footage/retrain-on-new-footage"
 _PETS_LINES = {"x 0.3": [[0.3, 1], [0.3, 0]], "x 0.5": [[0.5, 1], [0.5, 0]], "x 0.7": [[0.7, 1], [0.7, 0]]}
-_CARRIAGEWAY_LINE, _CARRIAGEWAY_CARS = [[0, 0.7], [1, 0.7]], {"out": 23}
+_CARRIAGEWAY_LINE = [[0, 0.7], [1, 0.7]]
+_CARRIAGEWAY_CARS = {"out": 23}
 """21 cars, a lorry and a cyclist; model-labelled, from a space-time image of that row."""
 
 
@@ -105,7 +106,8 @@ def speed(folder: Path, options: argparse.Namespace) -> None:
 
 def crossings(folder: Path, options: argparse.Namespace) -> None:
     """Compare the counts with the annotation of PETS09-S2L1, and with a count of the cars on a dual carriageway."""
-    pets, truth = footage.DATA / "tracks/pets09-s2l1", Counter()
+    pets = footage.DATA / "tracks/pets09-s2l1"
+    truth = Counter()
     rows = np.loadtxt(pets / "gt.txt", delimiter=",")
     for person in np.unique(rows[:, 1]):
         _, _, left, _, width, *_ = rows[rows[:, 1] == person].T
@@ -129,7 +131,8 @@ class _Running:
     """``gwm watch --json`` in a process of its own."""
 
     def __init__(self, process: psutil.Popen) -> None:
-        self.process, self.latencies = process, list[float]()
+        self.process = process
+        self.latencies = list[float]()
         while not (found := re.search(r"http://\S+", line := process.stderr.readline())):
             assert line, "gwm watch has ended"
         self._address = found[0]
@@ -174,9 +177,11 @@ def live(folder: Path, options: argparse.Namespace) -> None:
             cameras = {str(number): {"source": server.url("public")} for number in range(options.cameras)}
             with running(_cameras_file(folder, cameras), "--out", folder / scene) as watcher:
                 time.sleep(10)
-                before, old = watcher.usage(), watcher.cameras()
+                before = watcher.usage()
+                old = watcher.cameras()
                 time.sleep(30)
-                after, new = watcher.usage(), watcher.cameras()
+                after = watcher.usage()
+                new = watcher.cameras()
         rates = [
             sum(b[key] - a[key] for a, b in zip(old, new, strict=True)) / 30 for key in ("num_analysed", "num_dropped")
         ]
@@ -194,7 +199,9 @@ def live(folder: Path, options: argparse.Namespace) -> None:
 
 def soak(folder: Path, options: argparse.Namespace) -> None:
     """Four cameras see a ball every 20 s, and their server is killed for 2 to 40 s every few minutes."""
-    video, out, outages = passing_ball.write(folder / "ball.mp4", passing_ball.frames(20)), folder / "out", []
+    video = passing_ball.write(folder / "ball.mp4", passing_ball.frames(20))
+    out = folder / "out"
+    outages = []
     with ExitStack() as stack:
         server = stack.enter_context(RtspServer(folder))
         starts = {f"public{n}": stack.enter_context(server.camera(f"public{n}", video)) for n in range(4)}

@@ -71,7 +71,8 @@ def with_passage(frames: Frames, rate: int, seconds: tuple[float, float] = PASSA
     left, top, width, height = cv2.boundingRect(mask)
     sprite = np.dstack([image, mask])[top : top + height, left : left + width]
     for number, frame in enumerate(frames):
-        (rows, columns), part = frame.shape[:2], (number / rate - seconds[0]) / (seconds[1] - seconds[0])
+        rows, columns = frame.shape[:2]
+        part = (number / rate - seconds[0]) / (seconds[1] - seconds[0])
         small = cv2.resize(sprite, None, fx=rows / 5 / height, fy=rows / 5 / height, interpolation=cv2.INTER_AREA)
         x = part * (columns + small.shape[1]) - small.shape[1]
         layer = cv2.warpAffine(small, np.array([[1, 0, x], [0, 1, (PASSAGE_Y - 0.2) * rows]]), (columns, rows))
@@ -91,7 +92,8 @@ def _rain(frames: Frames, rate: int) -> Iterator[NDArray[np.uint8]]:
 def _light(frames: Frames, rate: int) -> Iterator[NDArray[np.uint8]]:
     """Let the shadows of clouds pass, and switch a light every seven seconds."""
     for number, frame in enumerate(frames):
-        seconds, x = number / rate, np.linspace(0, 1, frame.shape[1])[None, :, None]
+        seconds = number / rate
+        x = np.linspace(0, 1, frame.shape[1])[None, :, None]
         cloud = 1 - 0.35 * np.clip(3 * np.sin(2 * x - 0.5 * seconds) - 1.5, 0, 1)
         yield np.clip(frame * cloud * (1.3 if seconds // 7 % 2 else 1.0), 0, 255).astype(np.uint8)
 
@@ -108,7 +110,8 @@ EMPTY_SCENES: dict[str, tuple[str, Callable[[Frames, int], Frames]]] = {
 
 def quiet_1080p(folder: Path) -> tuple[Path, int]:
     """Return two minutes of an enlarged empty office with one passage of four seconds, and the number of frames."""
-    office, size = read("nothing_moves/fixed_empty_office")[0], (1920, 1080)
+    office = read("nothing_moves/fixed_empty_office")[0]
+    size = (1920, 1080)
     quiet = write(folder / "quiet.mp4", back_and_forth(office[:26], 100), 25, size)
     busy = write(folder / "busy.mp4", with_passage(back_and_forth(office[:26], 100), 25, (0, 4)), 25, size)
     return concatenate(folder / "office.mp4", [quiet] * 15 + [busy] + [quiet] * 14), 3000

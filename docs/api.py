@@ -102,10 +102,12 @@ def _field_rows(node: ast.ClassDef) -> Iterator[str]:
 
 def _markdown(docstring: str | None) -> str:
     """Convert double backticks, and turn the sections of a Google-style docstring into lists."""
-    lines, in_section = [], False
+    lines = []
+    in_section = False
     for line in re.sub(r"(?<!`)``(?!`)", "`", docstring or "").splitlines():
         if line in ("Args:", "Returns:", "Raises:", "Attributes:"):
-            in_section, line = True, f"*{line}*\n"
+            in_section = True
+            line = f"*{line}*\n"
         elif in_section and line.startswith("    "):
             line = f"  {line.strip()}" if line.startswith("        ") else f"- {line.strip()}"
         elif line:

@@ -33,8 +33,12 @@ class ClipObject:
     """
 
     def __init__(self, found: FoundObject, masks: Masks) -> None:
-        self.id, self.colour, self.masks = found.id, found.colour, masks
-        self.share, self.confidence, self.name = found.mean_share, found.confidence, found.name
+        self.id = found.id
+        self.colour = found.colour
+        self.masks = masks
+        self.share = found.mean_share
+        self.confidence = found.confidence
+        self.name = found.name
         self._span = range(found.first_frame, found.last_frame + 1)
 
     def __repr__(self) -> str:
@@ -83,8 +87,10 @@ class Clip:
     def __init__(
         self, *, source: str, folder: str | Path, _temporary: TemporaryFolder | None = None, _uri: str | None = None
     ) -> None:
-        self.source, self._uri = source, _uri
-        self._folder, self._temporary = Path(folder).absolute(), _temporary
+        self.source = source
+        self._uri = _uri
+        self._folder = Path(folder).absolute()
+        self._temporary = _temporary
 
     def __getstate__(self) -> dict[str, Any]:
         return {name: value for name, value in vars(self).items() if name != "masks"}
@@ -122,7 +128,8 @@ class Clip:
         require_supported_system()
         from tasks.segmentation.objects import read_objects
 
-        place, found = self._folder / "objects", read_objects(self._folder)
+        place = self._folder / "objects"
+        found = read_objects(self._folder)
         if not place.exists():  # legacy results have a single object, which is the whole foreground
             return [ClipObject(each, self.masks) for each in found]
         maps = Masks(place, self._temporary)

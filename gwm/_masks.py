@@ -88,7 +88,8 @@ class Masks:
         if type(index) is int:
             return self._read(index)
         parts, position = _split_index(index)
-        first, rest = parts[position], tuple(parts[position + 1 :])
+        first = parts[position]
+        rest = tuple(parts[position + 1 :])
         if position == 0 and isinstance(first, slice) and not any(isinstance(part, np.ndarray) for part in rest):
             return self._stack(range(len(self))[first], shape[1:], rest)  # cropped frame by frame, to save memory
         frames, parts[position] = _select_frames(first, len(self))

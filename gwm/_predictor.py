@@ -161,7 +161,8 @@ class Predictor:
         from tasks.segmentation import Findings
         from tasks.segmentation.objects import object_boxes
 
-        predictor, findings = loaded.predictor, Findings()
+        predictor = loaded.predictor
+        findings = Findings()
         for frame, found in findings.collect(predict_clip(predictor, clip)):
             boxes = object_boxes(found.ids)
             yield Prediction(

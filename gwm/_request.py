@@ -33,7 +33,8 @@ def clip_request(
 ) -> ClipRequest:
     """Check the arguments of ``gwm.segment``, the cheap ones first, and prove that the output folder is writable."""
     limits = ObjectOptions(**check.as_numbers(min_size=min_size, min_seconds=min_seconds))
-    formats, chosen = check.as_formats(formats), check.as_object_ids(objects)
+    formats = check.as_formats(formats)
+    chosen = check.as_object_ids(objects)
     check.require(on_progress is None or callable(on_progress), "on_progress", on_progress, "a function or None")
     folder = None if out is None else location(check.as_path("out", out, "a local folder")).local_path
     footage: str | MemoryFootage
@@ -42,7 +43,8 @@ def clip_request(
         footage = check.as_path("source", source, "a path or URI")
         uri = check.single_clip(footage)
     else:
-        footage, uri = MemoryFootage(source, **check.as_numbers(fps=fps)), None
+        footage = MemoryFootage(source, **check.as_numbers(fps=fps))
+        uri = None
     check.known_formats(formats, chosen)
     temporary = None
     if folder is None:

@@ -52,7 +52,8 @@ class Stream:
     """
 
     def __init__(self, _segmenter: LiveSegmenter) -> None:
-        self._segmenter, self._has_warned = _segmenter, False
+        self._segmenter = _segmenter
+        self._has_warned = False
 
     @property
     def is_camera_moving(self) -> bool:

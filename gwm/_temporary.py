@@ -47,7 +47,8 @@ def _process_root(process: int, parent: str) -> Path:
     root = Path(tempfile.mkdtemp(prefix="gwm_", dir=parent)).resolve()
     weakref.finalize(_process_root, _remove, root, process)
     read_end, _write_end = os.pipe()  # the write end stays open on purpose
-    command, null = ["/bin/sh", "-c", _REMOVE_AT_END_OF_INPUT, str(root)], subprocess.DEVNULL
+    command = ["/bin/sh", "-c", _REMOVE_AT_END_OF_INPUT, str(root)]
+    null = subprocess.DEVNULL
     subprocess.run(command, stdin=read_end, stdout=null, stderr=null, start_new_session=True, check=False)
     os.close(read_end)
     return root

@@ -61,7 +61,8 @@ def watch(
     sources = source if isinstance(source, list | tuple) else [source]
     check.require(bool(sources), "source", source, expected)
     check.require(isinstance(keep, str), "keep", keep, 'a size such as "10GB"')
-    flags, settings = check.as_flags(starts=starts, record=record), Settings()
+    flags = check.as_flags(starts=starts, record=record)
+    settings = Settings()
     options = WatchOptions.parse(
         settings,
         out=None if out is None else check.as_path("out", out, "a local folder"),

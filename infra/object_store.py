@@ -193,7 +193,8 @@ def _run(conf_file: Path, kind: str, listener: Any) -> None:
     from swift.common.utils import NullLogger
     from swift.common.wsgi import loadapp
 
-    app, cache = _OneAtATime(loadapp(str(conf_file), global_conf={"log_name": f"{kind}-server"})), _Cache()
+    app = _OneAtATime(loadapp(str(conf_file), global_conf={"log_name": f"{kind}-server"}))
+    cache = _Cache()
     wsgi.server(
         listener,
         lambda environment, start: app({**environment, "swift.cache": cache}, start),

@@ -30,9 +30,12 @@ def k_means(
     if num_clusters == 1:  # OpenCV would read a single row as a list of scalars
         return torch.zeros(len(points), dtype=torch.long, device=points.device)
     data = (points - points.mean(0)).detach().float().cpu().contiguous().numpy()
-    labels, flags = np.zeros((len(data), 1), np.int32), cv2.KMEANS_PP_CENTERS
+    labels = np.zeros((len(data), 1), np.int32)
+    flags = cv2.KMEANS_PP_CENTERS
     if initial_labels is not None:
-        labels[:, 0], flags, num_starts = initial_labels.cpu().numpy(), cv2.KMEANS_USE_INITIAL_LABELS, 1
+        labels[:, 0] = initial_labels.cpu().numpy()
+        flags = cv2.KMEANS_USE_INITIAL_LABELS
+        num_starts = 1
     cv2.setRNGSeed(seed)  # OpenCV has one generator per thread
     criteria = (cv2.TERM_CRITERIA_MAX_ITER | cv2.TERM_CRITERIA_EPS, max_iterations, 0.0)
     _, labels, _ = cv2.kmeans(data, num_clusters, labels, criteria, num_starts, flags)

@@ -65,7 +65,8 @@ class VideoMatting:
 
     def cut_out(self, image: UInt8[np.ndarray, "H W 3"], mask: Bool[np.ndarray, "H W"]) -> UInt8[np.ndarray, "H W 4"]:
         """Return RGBA with straight alpha. Outside the soft edge, colours are those of ``image``."""
-        config, binary = self._config, mask.view(np.uint8) * np.uint8(255)
+        config = self._config
+        binary = mask.view(np.uint8) * np.uint8(255)
         rgba = np.asarray(cv2.cvtColor(image, cv2.COLOR_RGB2RGBA), np.uint8)
         rgba[..., 3] = binary
         scale = max(1.0, max(mask.shape) / config.max_side_px)
@@ -90,7 +91,8 @@ class VideoMatting:
 
     def _contour(self, image: _Image, coverage: UInt8[np.ndarray, "h w"], box: _Box) -> Float[np.ndarray, "r c"]:
         """Return the blurred mask inside ``box``, averaged recursively with those of earlier frames."""
-        config, whole = self._config, np.zeros(coverage.shape, np.float32)
+        config = self._config
+        whole = np.zeros(coverage.shape, np.float32)
         contour = _blur(coverage[box] / np.float32(255), config.smoothing_px)
         if not config.history_weight:
             return contour
@@ -109,7 +111,8 @@ class VideoMatting:
 
 def over_colour(rgba: UInt8[np.ndarray, "H W 4"], colour: tuple[int, int, int]) -> UInt8[np.ndarray, "H W 3"]:
     """Composite a cut-out over a plain background."""
-    alpha, plain = rgba[..., 3] / np.float32(255), np.tile(np.array(colour, np.uint8), (*rgba.shape[:2], 1))
+    alpha = rgba[..., 3] / np.float32(255)
+    plain = np.tile(np.array(colour, np.uint8), (*rgba.shape[:2], 1))
     return np.asarray(cv2.blendLinear(cv2.cvtColor(rgba, cv2.COLOR_RGBA2RGB), plain, alpha, 1 - alpha), np.uint8)
 
 
@@ -118,8 +121,10 @@ def _edge_maps(
 ) -> tuple[list[Float[np.ndarray, "h w c"]], Bool[np.ndarray, "h w"]]:
     """Return the arguments of ``_unmix`` as maps, and the band in which they apply."""
     disc = cv2.getStructuringElement(cv2.MORPH_ELLIPSE, (2 * config.band_px + 1,) * 2)
-    square, cover = np.ones((3, 3), np.uint8), coverage / np.float32(255)
-    lower, upper = cv2.erode(cover, disc), cv2.dilate(cover, disc)
+    square = np.ones((3, 3), np.uint8)
+    cover = coverage / np.float32(255)
+    lower = cv2.erode(cover, disc)
+    upper = cv2.dilate(cover, disc)
     band = upper > lower
     near = cv2.dilate(band.view(np.uint8), square).view(bool)  # interpolation also reads the band's neighbours
     (front, front_spread), (back, back_spread) = (
@@ -130,11 +135,13 @@ def _edge_maps(
     direction = np.linalg.solve(covariance, (front - back)[..., None])[..., 0]
     separation = (direction * (front - back)).sum(1)  # squared Mahalanobis distance, and the precision of alpha
     total = separation + config.colour_tolerance**-2
-    slope, weight = direction / total[:, None], separation / total
+    slope = direction / total[:, None]
+    weight = separation / total
     distance = (contour[near] - 0.5) * config.smoothing_px * math.sqrt(2 * math.pi)
     offset = 0.5 - (slope * (front + back)).sum(1) / 2 + (1 - weight) * distance / config.feather_px
     # Lines and gaps that the smoothing erases keep the mask's value.
-    solid, reach = (_blur(cover, config.smoothing_px) > 0.5).astype(np.float32), np.ones((5, 5), np.uint8)
+    solid = (_blur(cover, config.smoothing_px) > 0.5).astype(np.float32)
+    reach = np.ones((5, 5), np.uint8)
     lower = np.maximum(lower, cover - cv2.dilate(solid, reach))
     upper = np.minimum(upper, cover + 1 - cv2.erode(solid, reach))
     maps = [np.zeros((*near.shape, channels), np.float32) for channels in (4, 3, 3)]
@@ -147,13 +154,15 @@ def _colour_statistics(
     image: _Image, weights: _Map, at: Bool[np.ndarray, "h w"], window_px: int
 ) -> tuple[Float[np.ndarray, "n 3"], Float[np.ndarray, "n 3 3"]]:
     """Return the weighted mean and covariance of the colours around the pixels ``at``."""
-    window, where = (window_px, window_px), np.flatnonzero(at)
+    window = (window_px, window_px)
+    where = np.flatnonzero(at)
 
     def local_sum(values: _Map) -> Float[np.ndarray, " n"]:
         return np.take(cv2.blur(cv2.blur(values, window), window), where)
 
     planes = [plane.astype(np.float32) for plane in cv2.split(image)]
-    weighted, total = [plane * weights for plane in planes], local_sum(weights).clip(1e-9)[:, None]
+    weighted = [plane * weights for plane in planes]
+    total = local_sum(weights).clip(1e-9)[:, None]
     mean = np.column_stack([local_sum(plane) for plane in weighted]) / total
     products = [local_sum(weighted[row] * planes[column]) for row, column in zip(_ROWS, _COLUMNS, strict=True)]
     return mean, (np.column_stack(products) / total)[:, _SYMMETRIC] - mean[:, :, None] * mean[:, None]

@@ -13,7 +13,8 @@ from jaxtyping import Float
 from torch import Tensor
 
 _MOMENTUM = 0.95
-_NEWTON_SCHULZ, _ITERATIONS = (3.4445, -4.775, 2.0315), 5
+_NEWTON_SCHULZ = (3.4445, -4.775, 2.0315)
+_ITERATIONS = 5
 _ADAMW_RMS = 0.2  # updates are scaled to AdamW's size, so both share a learning rate (Liu et al., 2025)
 
 
@@ -44,7 +45,8 @@ def _orthogonalised(matrix: Float[Tensor, "m n"]) -> Float[Tensor, "m n"]:
     """Return the matrix with its singular values moved close to 1, by Newton-Schulz iterations."""
     if len(matrix) > matrix.shape[1]:
         return _orthogonalised(matrix.T).T
-    (linear, cubic, quintic), x = _NEWTON_SCHULZ, matrix / matrix.norm().clamp_min(1e-7)
+    linear, cubic, quintic = _NEWTON_SCHULZ
+    x = matrix / matrix.norm().clamp_min(1e-7)
     for _ in range(_ITERATIONS):
         gram = x @ x.T
         x = linear * x + (cubic * gram + quintic * gram @ gram) @ x

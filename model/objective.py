@@ -27,7 +27,8 @@ from model.methods.base import Method, Segmenter
 from model.refinement import Refinement
 from model.types import FramePair, LossTerms, PairPart
 
-_CONFIDENT, _MIN_CONFIDENT_FRACTION = 0.9, 0.005
+_CONFIDENT = 0.9
+_MIN_CONFIDENT_FRACTION = 0.005
 """The objectness head trains only on frames in which this fraction of the pixels exceeds this probability. A camera
 that follows a car gives weak masks that miss the car, and those would teach the head that cars are background."""
 
@@ -44,7 +45,8 @@ class MaskTerm(ABC):
 
     def __init__(self, weight: float, segments: Sequence[int] = (-1,)) -> None:
         """The sum of ``segments`` is compared with the pseudo-label."""
-        self.weight, self.segments = weight, list(segments)
+        self.weight = weight
+        self.segments = list(segments)
 
     @abstractmethod
     def target(self, pair: FramePair) -> Float[Tensor, "h w"]:
@@ -58,7 +60,8 @@ class MaskTerm(ABC):
 class TeacherMasks(MaskTerm):
     """The stored masks of a teacher, which come with the frame pair."""
 
-    name, reads = "teacher_masks", ("pseudo_label",)
+    name = "teacher_masks"
+    reads = ("pseudo_label",)
 
     def target(self, pair: FramePair) -> Float[Tensor, "h w"]:
         """Return the pair's pseudo-label."""
@@ -72,12 +75,15 @@ class TeacherMasks(MaskTerm):
 class MotionMasks(MaskTerm):
     """The masks of a frozen motion network, whose segment 1 is what moves."""
 
-    name, reads = "motion_masks", ("image", "flow")
+    name = "motion_masks"
+    reads = ("image", "flow")
 
     def __init__(self, motion: Segmenter, weight: float, *, is_only_loss: bool = False) -> None:
         """``is_only_loss`` is for the objectness head, which skips the CRF and the frames without clear motion."""
         super().__init__(weight)
-        self._motion, self._is_only_loss, self._crf = motion, is_only_loss, DenseCrf(crf_preset("gwm"))
+        self._motion = motion
+        self._is_only_loss = is_only_loss
+        self._crf = DenseCrf(crf_preset("gwm"))
 
     def target(self, pair: FramePair) -> Float[Tensor, "h w"]:
         """Return the mean of the motion mask and its dense CRF refinement."""
@@ -99,7 +105,8 @@ class Objective(nn.Module):
 
     def __init__(self, trained: Method | Refinement, terms: Sequence[MaskTerm] = ()) -> None:
         super().__init__()
-        self.trained, self._terms = trained, tuple(terms)
+        self.trained = trained
+        self._terms = tuple(terms)
 
     @property
     def _method(self) -> Method:
@@ -130,7 +137,8 @@ class Objective(nn.Module):
             found = result.masks[: len(targets), term.segments].float().sum(1)  # second frames may follow
             target = _crop(targets.float(), result.windows, (found.shape[-2], found.shape[-1]))
             if not (usable := term.is_usable(targets)).all():
-                found, target = found[usable], target[usable]
+                found = found[usable]
+                target = target[usable]
             loss = mask_loss(found, target) if len(found) else 0 * result.total
             loss = loss * _worker_weight(usable)
             parts = {**result.parts, term.name: loss.detach()}

@@ -179,7 +179,8 @@ def _follow_edges(soft: Float[Tensor, "n h w"], images: Float[Tensor, "n 3 H W"]
 
     The spatial kernel is scaled with the image height. Ten iterations give almost the same masks as RCF's 50.
     """
-    rcf, (height, width) = crf_preset("rcf"), images.shape[-2:]
+    rcf = crf_preset("rcf")
+    height, width = images.shape[-2:]
     near = rcf.position_px * height / RCF_HEIGHT
     crf = DenseCrf(replace(rcf, mask_gain=None, position_px=near, num_iterations=10))
     resized = F.interpolate(soft[:, None], (height, width), mode="bilinear")[:, 0].clamp(0, 1)

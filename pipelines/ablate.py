@@ -129,7 +129,8 @@ def train_and_score(request: AblationRequest, planned: PlannedRow) -> None:
     row = planned.row
     model = row.model or ""
     if planned.dataset is not None and planned.version is not None:
-        overrides, dataset = list(planned.overrides), planned.dataset
+        overrides = list(planned.overrides)
+        dataset = planned.dataset
         trained = run_training(planned.experiment, overrides, dataset, planned.version, None, None, None)
         model = trained["model"]
     score_sequences(
@@ -154,10 +155,12 @@ def publish_ablation(
     plan: AblationPlan, records: list[dict[str, Any]], folder: Location, json_file: str | None
 ) -> dict[str, Any]:
     """Write the table as JSON and as a page, and attach it to the flow run; raise AblationError if a row failed."""
-    document, rows = table_document(plan, records), table_rows(records)
+    document = table_document(plan, records)
+    rows = table_rows(records)
     table = plan.request.table
     stem = f"{table.name}-{plan.request.benchmark}"
-    text, page = json.dumps(document, indent=1).encode(), folder / f"{stem}.html"
+    text = json.dumps(document, indent=1).encode()
+    page = folder / f"{stem}.html"
     drawn = {planned.row.name: location(planned.pictures) for planned in plan.rows}
     pictures = {name: json.loads(file.read_bytes()) for name, file in drawn.items() if file.exists()}
     page.write_bytes(table_page(document, pictures).encode())

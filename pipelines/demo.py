@@ -21,7 +21,8 @@ from tasks.footage.rendering import render_footage
 from tasks.ingest_options import RecipeRequest
 from tasks.settings import Settings
 
-PRESET, WITHOUT_DINOV2 = "gwm", "demo"
+PRESET = "gwm"
+WITHOUT_DINOV2 = "demo"
 MODEL = "demo"
 NUM_FRAMES = 28  # per clip: three keyframes to train on, and one to judge on
 CLEARED_VARIABLES = ("GWM_MLFLOW_TRACKING_URI", "GWM_RUNS_URI", "PREFECT_API_URL", "PREFECT_HOME")
@@ -39,7 +40,9 @@ def run_demo(folder: Path) -> None:
     from pipelines.train import train_gwm
     from tasks.compute.cluster import ray_session
 
-    report, masks, footage = folder / "report", folder / "masks", folder / "rendered"
+    report = folder / "report"
+    masks = folder / "masks"
+    footage = folder / "rendered"
     started = time.monotonic()
     clips = _step("1/6 render footage", lambda: _render(footage))
     instant = str(folder / "instant")

@@ -102,7 +102,8 @@ def evaluate_model(
         how |= {"merging": merging, "network_size": network_size}
         result = score_sequences(*scored, json_file, report, **how)
     if adapt_steps:
-        adaptation, page = AdaptationOptions(num_steps=adapt_steps), report and f"{report}/adapted"
+        adaptation = AdaptationOptions(num_steps=adapt_steps)
+        page = report and f"{report}/adapted"
         adapted = score_sequences(*scored, None, page, **how, adaptation=adaptation, add_to=json_file)
         result = join_adapted(result, adapted)
     publish_scores(result)
@@ -213,7 +214,8 @@ def score_objects(
 
     ``folder`` holds the model; None uses the default pipeline. ``flags`` go to ``choose_predictor``.
     """
-    settings, began = load_settings(), time.monotonic()
+    settings = load_settings()
+    began = time.monotonic()
     loaded = choose_predictor(folder, **flags).load(select_device(settings))
     asked = (benchmark, root, sequences, loaded.digest)
     work = work_folder(settings.runs_uri or settings.home_path, *asked).uri  # workers write masks here
@@ -296,7 +298,8 @@ def publish_scores(result: dict[str, Any]) -> None:
 
 def _sequence_rows(report: EvaluationReport) -> list[dict[str, Any]]:
     listed = report.worst_first()[:_IMAGES_LISTED] if report.of_images else report.sequences
-    rows, cdnet = [], report.f_measures
+    rows = []
+    cdnet = report.f_measures
     for sequence in listed:
         row: dict[str, Any] = {"image, worst first" if report.of_images else "sequence": sequence.name}
         if not report.of_images:

@@ -146,7 +146,8 @@ def plan_videos(
 @task(**retried(5, 60))
 def ingest_videos(plan: IngestPlan, dataset: str, weights: str | None) -> IngestSummary:
     """Run the plan in Ray actors; a retry processes only the videos that are not published yet."""
-    rates, total = IngestRates(), len(plan.to_ingest)
+    rates = IngestRates()
+    total = len(plan.to_ingest)
     if notice := size_notice(plan.to_ingest, plan.recipe):
         logger.warning("%s", notice)
     with Progress("ingest", key="ingest") as progress:
@@ -245,7 +246,8 @@ class IngestRates:
     """Measures the speed of an ingest."""
 
     def __init__(self, clock: Callable[[], float] = time.monotonic) -> None:
-        self._clock, self._started = clock, clock()
+        self._clock = clock
+        self._started = clock()
         self._num_frames = self._num_bytes = self._num_rejected = self._num_done = 0
 
     def add(self, outcome: VideoOutcome) -> int:

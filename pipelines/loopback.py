@@ -62,14 +62,17 @@ class Guard:
     """Answers refused requests with 403 and the reason, and adds security headers to all other responses."""
 
     def __init__(self, app: ASGIApp, *, token: str, command: str) -> None:
-        self._app, self._token, self._command = app, token, command
+        self._app = app
+        self._token = token
+        self._command = command
 
     async def __call__(self, scope: Scope, receive: Receive, send: Send) -> None:
         """Handle one connection."""
         if scope["type"] != "http":
             return  # this closes a WebSocket
         headers = Request(scope).headers
-        host, origin = headers.get("host", ""), headers.get("origin")
+        host = headers.get("host", "")
+        origin = headers.get("origin")
         reason = refusal_reason(scope["method"], scope["path"], host, origin, token=self._token, command=self._command)
         if reason:
             await PlainTextResponse(f"{reason}\n", 403)(scope, receive, send)

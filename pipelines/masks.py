@@ -76,7 +76,8 @@ def write_masks(
     ``page`` is the overview page, ``ignored_files`` counts files that are not footage, and ``hint`` suggests naming
     the folder if the inputs look like the frames of one video.
     """
-    settings, began = load_settings(), time.monotonic()
+    settings = load_settings()
+    began = time.monotonic()
     with progress:
         result = segment(
             list(inputs),

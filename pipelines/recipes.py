@@ -62,8 +62,13 @@ _BUNDLED = {
 _CONTINUED_FROM = {FOLLOWING_NETWORK.stem: FOREGROUND_NETWORK, CLOSE_UP_NETWORK.stem: INSTANCE_NETWORK}
 _RESUMABLE = (FOREGROUND_NETWORK.stem, INSTANCE_NETWORK.stem, *_CONTINUED_FROM)
 _FORMER_NAME = "change_network"  # of what foreground_network has replaced
-_SHORT_CLIPS, _SHORT_STEPS, _SHORT_COMPOSITES = 4, 40, 20
-_THINGS_STEPS, _THINGS_FRAMES = 400, 490  # a head that saw two frames of each clip missed swimming birds
+_SHORT_CLIPS = 4
+_SHORT_STEPS = 40
+_SHORT_COMPOSITES = 20
+
+# a head that saw two frames of each clip missed swimming birds
+_THINGS_STEPS = 400
+_THINGS_FRAMES = 490
 
 
 def run_recipe(
@@ -79,11 +84,13 @@ def run_recipe(
     """Train the checkpoint ``name`` into the folder ``out`` and return its metrics. ``start`` has initial weights."""
     if start and not (start.is_file() and name in _RESUMABLE):
         raise InputError(f"--start {start} for {name}: expected a weights file of one of {', '.join(_RESUMABLE)}")
-    target, settings = out / _BUNDLED[name].name, load_settings()
+    target = out / _BUNDLED[name].name
+    settings = load_settings()
     recipe: dict[str, Any] = {"recipe": name, "short": short, "code_version": code_version()}
     prove_writable(location(str(out)))
     if name == MOTION_MODEL.name:
-        stages, preset = SHORT_STAGES if short else STAGES, load_experiment("motion", EXPERIMENTS)
+        stages = SHORT_STAGES if short else STAGES
+        preset = load_experiment("motion", EXPERIMENTS)
         results = train_motion_model(preset, stages, location(str(target)), settings)
         return _record(target, {**recipe, "stages": [asdict(stage) for stage in stages]}, results)
     own = (FOREGROUND_NETWORK if name == FOLLOWING_NETWORK.stem else _BUNDLED[name]).with_suffix(".csv")
@@ -138,7 +145,8 @@ def _train_gwm_head(files: list[str], dataset: str, target: Path, flow_weights: 
     """Run the default training from random weights."""
     weights = ("--weights", flow_weights) if flow_weights else ()
     _gwm("ingest", *files, "--dataset", dataset, "--keyframes", "--estimator", "raft-small", "--gaps", "2", *weights)
-    pins, settings = [pin_dataset(dataset)], load_settings()
+    pins = [pin_dataset(dataset)]
+    settings = load_settings()
     num_steps = plan_training(load_experiment("gwm", EXPERIMENTS)).num_steps(pins)
     changes = ["method.starts_from_bundled=false", f"optimisation.num_steps={num_steps}"]
     config = load_experiment("gwm", EXPERIMENTS, changes)

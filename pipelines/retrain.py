@@ -102,7 +102,8 @@ def retrain_on_new_footage(
     recipe = RecipeRequest(weights=weights, keep_recipe=True, excerpts=True)
     policy = IngestPolicy(exclude=tuple(exclude or ()))
     with ingested(sources, dataset, recipe, policy, allow_empty, keep_everything) as summary:
-        version, given = summary["version"], overrides or []
+        version = summary["version"]
+        given = overrides or []
         retrain = partial(_retrain, dataset, version, min_new_percent, anew, force)
         result = retrain(model, named, given, benchmark, root)
         if version is not None and needs_camera_model(find_champion(model), dataset, version, given):

@@ -111,7 +111,8 @@ def segment_clips(
 @task(persist_result=False)  # Prefect would hash and store all rows
 def publish_clips(result: dict[str, Any]) -> None:
     """Log the clips and attach them to the flow run; a truncated table lists rejected and flagged clips first."""
-    rows, num_rejected = result["clips"], result["num_rejected"]
+    rows = result["clips"]
+    num_rejected = result["num_rejected"]
     description = f"segmented {len(rows) - num_rejected}, rejected {num_rejected}; overview: {result['page']}"
     if len(rows) > _MAX_ROWS:
         description += f", with all {len(rows)} clips"

@@ -63,12 +63,14 @@ def has_dataset(dataset: str) -> bool:
 @task(**retried(10))
 def segment_clips(dataset: str, spec: PredictorSpec, redo: bool) -> dict[str, Any]:
     """Segment the clips without masks. A retry does only the remainder."""
-    began, num_frames = time.monotonic(), 0
+    began = time.monotonic()
+    num_frames = 0
     with Progress("segment", key="segment") as progress:
 
         def report(clip: StoredClip, done: int, total: int) -> None:
             nonlocal num_frames
-            seconds, num_frames = time.monotonic() - began, num_frames + clip.num_frames
+            seconds = time.monotonic() - began
+            num_frames = num_frames + clip.num_frames
             left = timedelta(seconds=round(seconds / done * (total - done)))
             progress(done, total, f"clips, {num_frames / seconds:.1f} frames/s, {left} left, {clip.clip}")
 

@@ -59,7 +59,8 @@ def tune_model(
         varied = {count: [f"method.num_segments={count}"] for count in segments or [3, 4, 5]}
     else:
         varied = {0: []}
-    by, scored = MergingFeatures(name=features, weights=feature_weights, sha256=feature_sha256), {}
+    by = MergingFeatures(name=features, weights=feature_weights, sha256=feature_sha256)
+    scored = {}
     for count, sets in varied.items():
         if experiment is None:
             folder = find_model(str(model))

@@ -45,7 +45,8 @@ def verify_stored(
 @task(retries=1, retry_delay_seconds=30, **RETRY_TRANSIENT)
 def check(dataset: str, version: int | None, sample: str, seed: int, weights: str | None) -> VerifyReport:
     """Read all shards, and ingest the sample again in Ray actors."""
-    snapshot, settings = open_dataset(dataset, version), load_settings()
+    snapshot = open_dataset(dataset, version)
+    settings = load_settings()
     with Progress("verify", key="verify") as progress:
         return verify_dataset(snapshot, settings, sample=sample, seed=seed, weights=weights, on_progress=progress)
 

@@ -146,9 +146,12 @@ def _scrub(error: BaseException, seen: dict[int, BaseException]) -> BaseExceptio
             error.filename = map_strings(error.filename, redact)
     if _has_secret(error):
         clean = RedactedError(redact(_text_of(error))).with_traceback(error.__traceback__)
-    seen[id(error)], is_suppressed = clean, error.__suppress_context__
+    seen[id(error)] = clean
+    is_suppressed = error.__suppress_context__
     cause, context = (each if each is None else _scrub(each, seen) for each in (error.__cause__, error.__context__))
-    clean.__cause__, clean.__context__, clean.__suppress_context__ = cause, context, is_suppressed
+    clean.__cause__ = cause
+    clean.__context__ = context
+    clean.__suppress_context__ = is_suppressed
     return clean
 
 
@@ -197,7 +200,9 @@ def _hide(parts: _Parts, keep: Callable[[str, str, str, bool], None] = lambda *_
         keep(parts.host, f"REDACTED-{digest[:8]}", secret, is_user)
         return f"REDACTED-{digest[:8]}"
 
-    scheme, user, rest = parts.scheme.partition(":")[0].lower(), parts.user, parts.rest
+    scheme = parts.scheme.partition(":")[0].lower()
+    user = parts.user
+    rest = parts.rest
     path = "" if STREAM_SCHEMES.fullmatch(scheme) else re.split(r"[?&;#]", rest)[0]  # files may differ in passwords
     if user and (":" in user or not _PUBLIC_USER_SCHEMES.fullmatch(scheme)):
         login, has_password, _ = user[:-1].partition(":")
@@ -213,7 +218,8 @@ def _hide(parts: _Parts, keep: Callable[[str, str, str, bool], None] = lambda *_
         is_password = re.search(rf"({_PASSWORD_NAME})$", name[1], re.IGNORECASE)
         if _SECRET_NAME.fullmatch(name[1]) or _holds_secret(unquote(value)):
             hidden = marker(value, f"{name[1]} {path if is_password else value}")
-            rest, at = f"{rest[:at]}{hidden}{rest[at + len(value) :]}", at + len(hidden)
+            rest = f"{rest[:at]}{hidden}{rest[at + len(value) :]}"
+            at = at + len(hidden)
     return f"{parts.scheme}{user}{parts.host}{rest}"
 
 

@@ -190,7 +190,8 @@ class ExperimentConfig(_Frozen):
 
     def second_stage(self) -> ExperimentConfig:
         """Return the config for a refinement stage: fewer steps, a lower learning rate and no warm-up."""
-        first, refinement = self.optimisation, self.refinement
+        first = self.optimisation
+        refinement = self.refinement
         changes = {
             "num_steps": max(1, round(refinement.step_share * first.num_steps)),
             "learning_rate": refinement.rate_share * first.learning_rate,

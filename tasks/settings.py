@@ -112,7 +112,8 @@ class Settings(BaseSettings):
 
         The MLflow store stays the driver's. A node that names no folder uses the driver's if it sees them.
         """
-        own, home = Settings(), self.home.expanduser().resolve()
+        own = Settings()
+        home = self.home.expanduser().resolve()
         is_shared = all(os.access(folder.expanduser(), os.R_OK) for folder in (home, self.weights_dir or home))
         if is_shared and not {"home", "weights_dir"} & own.model_fields_set:
             return self

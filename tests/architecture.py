@@ -156,7 +156,8 @@ def layer_complaints(modules: Mapping[str, str]) -> list[str]:
 
 
 def _why_banned(module: str, name: str) -> str | None:
-    layer, package = module.split(".")[0], name.split(".")[0]
+    layer = module.split(".")[0]
+    package = name.split(".")[0]
     if name.startswith("."):
         return "relative imports hide the layer; write the full name"
     if layer == "model" and package not in MODEL_MAY_IMPORT and package not in sys.stdlib_module_names:
@@ -189,7 +190,8 @@ def _why_not_from_there(module: str, name: str) -> str | None:
         return None
     shared = (it for it in INNER_ROOMS if module.startswith(f"tasks.{it}") and name.startswith(f"tasks.{it}."))
     depth, rooms = next(((3, INNER_ROOMS[it]) for it in shared), (2, ROOMS))
-    own, other = module.split(".")[:depth], name.split(".")[:depth]
+    own = module.split(".")[:depth]
+    other = name.split(".")[:depth]
     if own == other or own[0] == other[0] == "gwm":  # gwm is a single package
         return None
     if any(part.startswith("_") for part in name.split(".")):

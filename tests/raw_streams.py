@@ -22,7 +22,9 @@ def access_units(frames: Frames, codec: str = "h264", rate: int = 10, parameters
     """Return one Annex B packet per frame, in decoding order, with a keyframe every 6 frames."""
     encoder: Any = av.CodecContext.create("libx264" if codec == "h264" else "libx265", "w")
     encoder.height, encoder.width = frames[0].shape[:2]
-    encoder.pix_fmt, encoder.framerate, encoder.time_base = "yuv420p", Fraction(rate), Fraction(1, rate)
+    encoder.pix_fmt = "yuv420p"
+    encoder.framerate = Fraction(rate)
+    encoder.time_base = Fraction(1, rate)
     common = f"keyint=6:scenecut=0:open-gop=0:b-adapt=0:repeat-headers=1:qp=10:{parameters}"
     quiet = "log-level=none:pools=none:frame-threads=1"
     encoder.options = {"x264-params": common} if codec == "h264" else {"x265-params": f"{common}:{quiet}"}

@@ -19,7 +19,8 @@ import av
 import pytest
 import yaml
 
-USER, PASSWORD = "viewer", "dummy*Pass!7"
+USER = "viewer"
+PASSWORD = "dummy*Pass!7"
 """Needed to read the paths that start with ``private``."""
 
 
@@ -37,7 +38,8 @@ class RtspServer:
 
     def __init__(self, folder: Path) -> None:
         with socket.create_server(("127.0.0.1", 0)) as first, socket.create_server(("127.0.0.1", 0)) as second:
-            self.port, self.rtmp_port = first.getsockname()[1], second.getsockname()[1]
+            self.port = first.getsockname()[1]
+            self.rtmp_port = second.getsockname()[1]
         anybody = [{"action": "publish"}, {"action": "read", "path": "~^public"}]
         config = dict.fromkeys(("hls", "webrtc", "srt", "api", "metrics", "pprof", "playback"), False) | {
             "rtspAddress": f"127.0.0.1:{self.port}",
@@ -85,7 +87,8 @@ class RtspServer:
     @contextmanager
     def camera(self, path: str, *videos: Path) -> Iterator[list[float]]:
         """Publish videos in turn, in real time and in a loop. Yields the list of the times at which each one began."""
-        stop, starts = threading.Event(), list[float]()
+        stop = threading.Event()
+        starts = list[float]()
 
         def run() -> None:
             while not stop.is_set():
@@ -107,7 +110,8 @@ def _publish(url: str, videos: tuple[Path, ...], stop: threading.Event, starts: 
         with av.open(str(videos[0])) as first:
             stream = output.add_stream_from_template(first.streams.video[0], opaque=True)
         output.start_encoding()
-        began, offset = time.time(), Fraction(0)
+        began = time.time()
+        offset = Fraction(0)
         while True:
             for video in videos:
                 starts.append(began + float(offset))
@@ -115,7 +119,9 @@ def _publish(url: str, videos: tuple[Path, ...], stop: threading.Event, starts: 
                     track = source.streams.video[0]
                     for packet in filter(lambda each: each.size, source.demux(track)):
                         shift = round(offset / packet.time_base) - track.start_time
-                        packet.pts, packet.dts, packet.stream = packet.pts + shift, packet.dts + shift, stream
+                        packet.pts = packet.pts + shift
+                        packet.dts = packet.dts + shift
+                        packet.stream = stream
                         if stop.wait(began + float(packet.dts * packet.time_base) - time.time()):
                             return
                         output.mux(packet)

@@ -16,7 +16,8 @@ _SLOW_FIXTURES = {*_SERVERS, "s3_store", "s3_bucket", "browser", "pretrained_wei
 @cache
 def _servers(file: Path) -> dict[str, str]:
     """Return the server of each test that has one. This reads the source: the scheduling process collects nothing."""
-    text, servers = file.read_text(), {}
+    text = file.read_text()
+    servers = {}
     if not any(server in text for server in _SERVERS):
         return servers
     body = ast.parse(text).body

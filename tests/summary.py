@@ -7,11 +7,13 @@ from itertools import chain
 
 import pytest
 
-_NUM_FILES, _MIN_SECONDS = 20, 5
+_NUM_FILES = 20
+_MIN_SECONDS = 5
 
 
 def pytest_terminal_summary(terminalreporter: pytest.TerminalReporter) -> None:
-    seconds, skipped = Counter[str](), defaultdict[str, list[str]](list)
+    seconds = Counter[str]()
+    skipped = defaultdict[str, list[str]](list)
     for report in chain.from_iterable(terminalreporter.stats.values()):
         if isinstance(report, pytest.TestReport):
             seconds[report.fspath] += report.duration

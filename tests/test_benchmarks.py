@@ -34,7 +34,8 @@ def test_a_run_of_all_benchmarks_continues_after_a_missing_input(tmp_path: Path,
 @pytest.mark.slow
 def test_benchmarks_on_real_footage_name_what_is_absent(tmp_path: Path) -> None:
     names = ["day", "flow_storage", "matting", "object_ids", "raft", "realtime"]
-    command, environment = [sys.executable, "-m", "benchmarks", *names], os.environ | {"GWM_TEST_SHARED": str(tmp_path)}
+    command = [sys.executable, "-m", "benchmarks", *names]
+    environment = os.environ | {"GWM_TEST_SHARED": str(tmp_path)}
     finished = subprocess.run(command, cwd=ROOT, env=environment, capture_output=True, text=True, check=False)
     assert re.findall(rf"skipped (\w+): .*{re.escape(str(tmp_path))}", finished.stderr) == names, finished.stderr
     assert finished.returncode == 1

@@ -211,7 +211,9 @@ def test_results_outlive_a_killed_worker_which_leaves_no_folder(
 ) -> None:
     video = np.stack([np.asarray(Image.open(file)) for file in sorted(footage.iterdir())])
     clip = gwm.segment(video, quick=True, min_seconds=0)
-    expected, sent, objects = np.asarray(clip.masks), pickle.dumps(clip), pickle.dumps(clip.objects)
+    expected = np.asarray(clip.masks)
+    sent = pickle.dumps(clip)
+    objects = pickle.dumps(clip.objects)
     del clip
     monkeypatch.setenv("TMPDIR", str(tmp_path))
     worker = subprocess.run([sys.executable, "-c", RESEND_AND_DIE], input=sent, stdout=subprocess.PIPE, check=False)

@@ -26,7 +26,8 @@ GROUND = (110 + 4 * (_NOISE - 128)).clip(0, 255).astype(np.uint8)
 
 def passing(lefts: list[int | None]) -> tuple[np.ndarray, np.ndarray]:
     """Return frames of 64 x 112 pixels with a red box at these columns, and their true masks."""
-    frames, masks = np.stack([GROUND[:, :112]] * len(lefts)), np.zeros((len(lefts), 64, 112), bool)
+    frames = np.stack([GROUND[:, :112]] * len(lefts))
+    masks = np.zeros((len(lefts), 64, 112), bool)
     for mask, left in zip(masks, lefts, strict=True):
         if left is not None:
             mask[22:42, left : left + 16] = True
@@ -65,7 +66,8 @@ def test_a_file_gets_the_masks_of_the_stream_across_chunks(
     monkeypatch.setattr("tasks.prediction._clips.MAX_CHUNK_FRAMES", 12)
     frames = FRAMES.copy()
     frames[11:13] = frames[0]  # hidden at the first boundary; it rests at the second
-    stream, clip = predictor.stream(10, min_size=0), predictor.segment(frames, fps=10, min_size=0, min_seconds=0)
+    stream = predictor.stream(10, min_size=0)
+    clip = predictor.segment(frames, fps=10, min_size=0, min_seconds=0)
     live = np.stack([stream.update(frame).mask for frame in frames])
     assert (np.asarray(clip.masks) != live).sum() <= 2  # a chunk stores its probabilities in 16 bits
     assert iou(live[24:], TRUTH[24:]) > 0.7
@@ -73,8 +75,11 @@ def test_a_file_gets_the_masks_of_the_stream_across_chunks(
 
 
 def test_timestamps_replace_the_frame_rate_and_any_form_of_frame_is_taken(predictor: gwm.Predictor) -> None:
-    timed, plain, buffer = predictor.stream(), predictor.stream(), FRAMES[0].copy()
-    steps, update = [], timed._segmenter._stream.update
+    timed = predictor.stream()
+    plain = predictor.stream()
+    buffer = FRAMES[0].copy()
+    steps = []
+    update = timed._segmenter._stream.update
     timed._segmenter._stream.update = lambda image, seconds: steps.append(seconds) or update(image, None)
     for frame, timestamp in zip(FRAMES[4:10], (1e9, 1e9 + 0.5, 1e9 + 2.5, None, 7, 8), strict=True):
         buffer[:] = frame[..., ::-1]  # as OpenCV delivers it
@@ -142,7 +147,8 @@ def test_a_camera_that_cannot_be_followed_and_stills_get_advice(
 @pytest.mark.slow
 @pytest.mark.parametrize(("fps", "is_pan"), [(1, False), (12, True)])
 def test_a_mount_that_creeps_is_no_moving_camera(predictor: gwm.Predictor, fps: int, is_pan: bool) -> None:
-    stream, flags = predictor.stream(fps=fps), []
+    stream = predictor.stream(fps=fps)
+    flags = []
     for index in range(30):
         stream.update(cv2.warpAffine(GROUND, np.array([[1, 0, -0.1 * index], [0, 1, 0]]), (112, 64)))
         flags.append(stream.is_camera_moving)

@@ -26,7 +26,8 @@ from tasks.settings import Settings
 from tests.architecture import ROOT
 from tests.containers import Containers, Started, can_isolate
 
-INFRA, SCHEMAS = ROOT / "infra", ROOT / "tests" / "resources" / "schemas"
+INFRA = ROOT / "infra"
+SCHEMAS = ROOT / "tests" / "resources" / "schemas"
 COMPOSE, COMPOSE_GPU, KUBERAY, SSH = (
     yaml.safe_load((INFRA / name).read_text())
     for name in ("compose.yaml", "compose.gpu.yaml", "kuberay.yaml", "ray_cluster.yaml")
@@ -81,7 +82,8 @@ def test_versions_are_those_of_the_lock_and_the_project() -> None:
 
 
 def test_compose_chooses_the_device_and_the_workers_by_the_gpus_that_it_reserves() -> None:
-    plain, with_gpus = COMPOSE["services"], COMPOSE_GPU["services"]
+    plain = COMPOSE["services"]
+    with_gpus = COMPOSE_GPU["services"]
     assert not any("deploy" in it for it in plain.values())
     (gpus,) = with_gpus["ray-worker"]["deploy"]["resources"]["reservations"]["devices"]
     assert gpus["capabilities"] == ["gpu"]
@@ -124,7 +126,8 @@ def image_variables() -> dict[str, str]:
 
 def build_image(containers: Containers) -> None:
     """Do what the Dockerfile says, but for the system's packages: this machine and its environment are its base."""
-    host, folder = containers.hosts[0], "/"
+    host = containers.hosts[0]
+    folder = "/"
     for instruction, rest in instructions():
         if instruction == "ENV":
             containers.environment |= dict(part.split("=", 1) for part in shlex.split(rest))
@@ -170,7 +173,8 @@ def start_services(
         for other, needed in it.get("depends_on", {}).items():
             if needed["condition"] == "service_healthy":
                 wait_until_healthy(containers, other, started[other])
-        command, environment = shlex.split(it["command"]), filled(it["environment"], given or {})
+        command = shlex.split(it["command"])
+        environment = filled(it["environment"], given or {})
         started[name] = containers.start(name, command, restarts="restart" in it, **AS_GWM, **environment)
     return started
 
@@ -204,7 +208,8 @@ MAKE_BUCKET = "import boto3; boto3.client('s3').create_bucket(Bucket='gwm')"
 def test_flows_run_on_the_servers_of_compose_and_s3(tmp_path: Path) -> None:
     """Footage arrives, and somebody asks for a training. Prefect, its worker, Ray, MLflow and S3 are on hosts apart."""
     render_footage(tmp_path / "rendered", num_clips=4, num_frames=6, size=(64, 112))
-    services, given = COMPOSE["services"], {"GWM_EXPERIMENT": "debug", "GWM_DATASET": "s3://gwm/dataset"}
+    services = COMPOSE["services"]
+    given = {"GWM_EXPERIMENT": "debug", "GWM_DATASET": "s3://gwm/dataset"}
     here = {**HERE, **S3, "AWS_SECRET_ACCESS_KEY": "secret", "GWM_FEATURES": "none"}  # nothing can be downloaded there
     with Containers(tmp_path / "containers", [*services, "s3"], here) as containers:
         build_image(containers)

@@ -176,9 +176,12 @@ def run_deployment(name: str, api: str, package: Path, folder: Path, **parameter
 def test_the_package_starts_its_servers_and_its_deployments_train_and_segment(
     package: Path, video: Path, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    command, out, settings = str(package / "bin/gwm"), tmp_path / "out", load_settings()
+    command = str(package / "bin/gwm")
+    out = tmp_path / "out"
+    settings = load_settings()
     ports = free_port(), free_port()
-    api, mlflow = f"http://127.0.0.1:{ports[0]}/api", f"http://127.0.0.1:{ports[1]}"
+    api = f"http://127.0.0.1:{ports[0]}/api"
+    mlflow = f"http://127.0.0.1:{ports[1]}"
     write_dataset(tmp_path / "dataset", num_frames=(6, 6))
     monkeypatch.delenv("PREFECT_HOME", raising=False)
     given = {"GWM_DATASET": "dataset", "GWM_EXPERIMENT": "debug", "GWM_TRAIN_WORKERS": "0"}

@@ -65,7 +65,8 @@ def test_memory_is_shared_without_memfd(error: Exception, monkeypatch: pytest.Mo
 def test_the_socket_of_a_decoder_stays_open_until_its_receipt_is_confirmed() -> None:
     ours, theirs = socket.socketpair()
     with ThreadPoolExecutor(1) as pool, ours, theirs, socket.socket(socket.AF_UNIX) as end:
-        caller, children = Channel(ours), Mock(take=lambda _: _server._Spare(1, end))
+        caller = Channel(ours)
+        children = Mock(take=lambda _: _server._Spare(1, end))
         caller.send({"do": "start"})
         answering = pool.submit(_server._answer, Channel(theirs), children)
         os.close(caller.receive(60)[1])

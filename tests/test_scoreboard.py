@@ -118,7 +118,8 @@ def test_a_track_that_changes_its_id_halfway_has_half_the_association() -> None:
 @pytest.mark.slow
 @pytest.mark.shared
 def test_j_per_track_equals_the_reference_tool(tmp_path: Path) -> None:
-    tool, data = runpy.run_path(str(shared_or_skip(SHARED / "tools/tracks.py"))), SHARED / "data/fixed_cameras"
+    tool = runpy.run_path(str(shared_or_skip(SHARED / "tools/tracks.py")))
+    data = SHARED / "data/fixed_cameras"
     clip = Clip(set="fixed-cameras", source=data / "JPEGImages/480p/peds")
     found = list(linked_components(mask > 127 for mask in clip.masks().values()))
     (tmp_path / "objects").mkdir()

@@ -64,7 +64,8 @@ def test_a_watch_folder_keeps_its_events_and_regions(then: Path) -> None:
         events = page["events"]
         return [(each["camera"], each["zones"], [at["direction"] for at in each["crossings"]]) for each in events]
 
-    recorded, now = json.loads(Path("watch_page.json").read_bytes()), shown()
+    recorded = json.loads(Path("watch_page.json").read_bytes())
+    now = shown()
     assert [(each["camera"], each["drawn"]) for each in now["cameras"]] == [("gate", REGIONS)]
     assert sorted(passages(now)) == [("gate", ["yard"], ["in"]), ("gate", ["yard"], ["out"])]
     for before, event in zip(recorded["events"], now["events"], strict=True):
@@ -82,7 +83,8 @@ def test_a_corrected_result_opens_and_can_be_corrected_further(then: Path) -> No
     def objects() -> dict[int, tuple[str | None, list[int]]]:
         return {each.id: (each.name, each.frames) for each in gwm.Clip(source="", folder="corrected/c").objects}
 
-    saved, predicted = read("objects"), read("found")
+    saved = read("objects")
+    predicted = read("found")
     assert objects() == {1: ("square", [0, 1, 2, 3, 4]), 2: (None, [1, 2, 3, 4])}
     with review_page(then / "corrected") as page:
 

@@ -39,7 +39,11 @@ from tests.resources.make_release import HALF, TRAIN
 
 pytestmark = pytest.mark.slow
 
-FIRST, SECOND, THIRD, FOURTH, FIFTH = "fa3348c", "9380715", "4379383", "b47bc6c", "4a3253b"
+FIRST = "fa3348c"
+SECOND = "9380715"
+THIRD = "4379383"
+FOURTH = "b47bc6c"
+FIFTH = "4a3253b"
 SIXTH = "5ddf9ff"
 
 

@@ -93,7 +93,8 @@ def write_video(
         for number, image in enumerate(frames):
             frame = av.VideoFrame.from_ndarray(image, format="rgb24")
             if times_ms is not None:
-                frame.pts, frame.time_base = times_ms[number], _MILLISECONDS
+                frame.pts = times_ms[number]
+                frame.time_base = _MILLISECONDS
             container.mux(stream.encode(frame))
         container.mux(stream.encode())
         if sound is not None:
@@ -111,8 +112,11 @@ def repeat_video(source: Path, target: Path, times: int) -> Path:
         for number in range(times):
             for data, pts, dts, is_keyframe in packets:
                 packet = av.Packet(data)
-                packet.stream, packet.time_base, packet.is_keyframe = copy, stream.time_base, is_keyframe
-                packet.pts, packet.dts = pts + number * length, dts + number * length
+                packet.stream = copy
+                packet.time_base = stream.time_base
+                packet.is_keyframe = is_keyframe
+                packet.pts = pts + number * length
+                packet.dts = dts + number * length
                 container.mux(packet)
     return target
 
@@ -129,7 +133,9 @@ def write_audio_with_cover(path: Path) -> Path:
     with av.open(str(path), "w") as container:
         sound = container.add_stream("aac", rate=16000)
         cover = container.add_stream("mjpeg", rate=1)
-        cover.width, cover.height, cover.pix_fmt = 64, 48, "yuvj420p"
+        cover.width = 64
+        cover.height = 48
+        cover.pix_fmt = "yuvj420p"
         cover.disposition = av.stream.Disposition.attached_pic
         container.mux(cover.encode(av.VideoFrame.from_ndarray(numbered_frames(1)[0], format="rgb24")))
         container.mux(cover.encode())
@@ -156,6 +162,7 @@ def damage(source: Path, target: Path, num_bytes: int = 800) -> Path:
 def _encode_silence(container: Any, stream: Any, seconds: float) -> None:
     samples = np.zeros((1, int(16000 * seconds)), np.float32)
     frame = av.AudioFrame.from_ndarray(samples, format="fltp", layout="mono")
-    frame.sample_rate, frame.pts = 16000, 0
+    frame.sample_rate = 16000
+    frame.pts = 0
     container.mux(stream.encode(frame))
     container.mux(stream.encode())

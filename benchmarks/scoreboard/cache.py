@@ -41,7 +41,8 @@ def code_digest(places: Iterable[str], *, without: Iterable[str] = (), root: Pat
     Comments, docstrings and formatting do not count. Raises FileNotFoundError for a place that no longer exists, so
     that renamed code cannot drop out of the digest.
     """
-    files, excluded = set[Path](), [root / place for place in without]
+    files = set[Path]()
+    excluded = [root / place for place in without]
     for place in places:
         path = (root / place).resolve(strict=True)
         files |= {file for file in (path, *path.rglob("*")) if file.suffix in _SUFFIXES}

@@ -49,7 +49,8 @@ def _bytetrack(label_maps: NDArray[np.uint16]) -> Iterator[NDArray[np.uint16]]:
         blobs = {label: box for label, box in enumerate(find_objects(labels), 1) if box}
         boxes = np.array([(x.start, y.start, x.stop, y.stop) for y, x in blobs.values()], float).reshape(-1, 4)
         detections = supervision.Detections(boxes, confidence=np.ones(len(boxes)), class_id=np.array(list(blobs), int))
-        tracked, ids = tracker.update_with_detections(detections), np.zeros(int(labels.max()) + 1, np.uint16)
+        tracked = tracker.update_with_detections(detections)
+        ids = np.zeros(int(labels.max()) + 1, np.uint16)
         ids[tracked.class_id] = tracked.tracker_id
         yield ids[labels]
 

@@ -16,7 +16,8 @@ from benchmarks.scoreboard.product import Product, cpu_seconds, cpu_seconds_of
 from benchmarks.scoreboard.scores import Scores, score
 from tasks.segmentation.objects import read_clip_ids
 
-PRODUCT, GSOC = "gwm", "GSOC"
+PRODUCT = "gwm"
+GSOC = "GSOC"
 SETS_WITH_PEERS = ("fixed-cameras", "nothing-moves", "tracks", "crowds", "long-recordings")  # DAVIS's cameras move
 
 _SCORING = (
@@ -48,7 +49,8 @@ def measure(
 
     ``peers_python`` is the interpreter that runs GSOC and ByteTrack; without it, they are left out.
     """
-    scoring, peers = code_digest(_SCORING), [*PEERS, GSOC] if peers_python else list(PEERS)
+    scoring = code_digest(_SCORING)
+    peers = [*PEERS, GSOC] if peers_python else list(PEERS)
     for number, clip in enumerate(clips, 1):
         folder = product.folder(clip)
         if segment and not folder.exists():
@@ -70,9 +72,11 @@ def measure(
 
 def _score(clip: Clip, method: str, folder: Path, peers_python: str | None) -> Row:
     if method == PRODUCT:
-        found, seconds = list(read_clip_ids(folder)), cpu_seconds_of(folder)
+        found = list(read_clip_ids(folder))
+        seconds = cpu_seconds_of(folder)
     else:
-        started, frames = cpu_seconds(), clip.frames()
+        started = cpu_seconds()
+        frames = clip.frames()
         masks = external.run(peers_python, "gsoc", frames) if peers_python and method == GSOC else PEERS[method](frames)
         found = list(linked_components(masks))
         seconds = cpu_seconds() - started

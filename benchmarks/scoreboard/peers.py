@@ -17,7 +17,10 @@ from benchmarks.scoreboard.alterations import Images
 
 Masks = Iterable[NDArray[np.bool_]]
 
-_MIN_DIFFERENCE, _NOISE_FACTOR = 14, 2  # the median's threshold: grey levels, plus a multiple of the pixel's noise
+# the median's threshold: grey levels, plus a multiple of the pixel's noise
+_MIN_DIFFERENCE = 14
+_NOISE_FACTOR = 2
+
 _MEDIAN_FRAMES = 100
 _MIN_AREA_FRACTION = 0.0002  # the default of gwm segment
 _OPENING, _CLOSING = (cv2.getStructuringElement(cv2.MORPH_ELLIPSE, (side, side)) for side in (3, 7))
@@ -52,7 +55,8 @@ PEERS: dict[str, Callable[[Images], Masks]] = {
 
 def linked_components(masks: Masks) -> Iterator[NDArray[np.uint16]]:
     """Clean each mask, and yield label maps in which a component inherits the id of the one that it overlaps most."""
-    previous, num_ids = None, 0
+    previous = None
+    num_ids = 0
     for mask in masks:
         opened = cv2.morphologyEx(mask.astype(np.uint8), cv2.MORPH_OPEN, _OPENING)
         count, labels, stats, _ = cv2.connectedComponentsWithStats(cv2.morphologyEx(opened, cv2.MORPH_CLOSE, _CLOSING))

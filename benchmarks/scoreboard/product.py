@@ -53,7 +53,8 @@ class Product:
         folder.parent.mkdir(parents=True, exist_ok=True)
         with tempfile.TemporaryDirectory(dir=folder.parent) as scratch:
             footage = _footage(clip, Path(scratch))
-            formats, started = ["mot"] if clip.set in SETS_WITH_TRACKS else [], cpu_seconds()
+            formats = ["mot"] if clip.set in SETS_WITH_TRACKS else []
+            started = cpu_seconds()
             result = gwm.segment(**footage, out=Path(scratch, "out"), formats=formats, **self.options).folder
             (result / _CPU_FILE).write_text(f"{cpu_seconds() - started:.2f}")
             result.rename(folder)

@@ -24,7 +24,8 @@ Scores = dict[str, list[float]]
 """By measure, the headline first: one value for the clip, or one per object or track. A set's score is their mean."""
 
 FALSE_ALARMS = "frames with a mask"
-_MIN_TRACK_FRAMES, _MIN_TRACK_PIXELS = 8, 40
+_MIN_TRACK_FRAMES = 8
+_MIN_TRACK_PIXELS = 40
 
 
 def score(clip: Clip, found: LabelMaps) -> Scores:
@@ -61,7 +62,8 @@ def _mean_by_gwm(per_frame: Sequence[float]) -> float:
 def score_sparse_masks(annotated: Mapping[int, NDArray[np.uint8]], found: LabelMaps) -> Scores:
     """Return J over the frames that show an object, and CDnet's F-measure. Only the levels 0 and 255 are scored."""
     counts = np.array([np.bincount(truth[found[t] > 0], minlength=256)[[255, 0]] for t, truth in annotated.items()])
-    (right, extra), areas = counts.T, np.array([np.count_nonzero(truth == 255) for truth in annotated.values()])
+    right, extra = counts.T
+    areas = np.array([np.count_nonzero(truth == 255) for truth in annotated.values()])
     return {
         "J": [float(np.mean(right[areas > 0] / (areas + extra)[areas > 0]))],
         "F-measure": [float(2 * right.sum() / (right + extra + areas).sum())],
@@ -124,7 +126,8 @@ def score_derived_tracks(annotated: Sequence[Mask], found: LabelMaps) -> list[fl
 
 def _follow_components(masks: Sequence[Mask]) -> list[_Track]:
     """Follow each connected component for as long as it and one component of the next frame overlap only each other."""
-    tracks, active = list[_Track](), list[_Track]()
+    tracks = list[_Track]()
+    active = list[_Track]()
     for frame, mask in enumerate(masks):
         closed = cv2.morphologyEx(mask.astype(np.uint8), cv2.MORPH_CLOSE, np.ones((3, 3), np.uint8))
         labels = cv2.connectedComponents(closed)[1] * mask

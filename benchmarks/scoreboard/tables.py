@@ -25,11 +25,13 @@ def of_complete_sets(rows: Sequence[Row], clips: Sequence[Clip]) -> tuple[list[R
 
 def accuracy_table(rows: Sequence[Row]) -> str:
     """Return each set's scores by half, the peers' scores on all its clips, and the CPU time per frame."""
-    lines, methods = [], list(dict.fromkeys(row.method for row in rows if row.method != PRODUCT))
+    lines = []
+    methods = list(dict.fromkeys(row.method for row in rows if row.method != PRODUCT))
     for name in SOURCES:
         if not (ours := _select(rows, name)):
             continue
-        peers, title = [_select(rows, name, peer) for peer in methods], f"`{name}` ({len(ours)})"
+        peers = [_select(rows, name, peer) for peer in methods]
+        title = f"`{name}` ({len(ours)})"
         for index, measure in enumerate(dict.fromkeys(key for row in rows if row.set == name for key in row.scores)):
             values = [*_by_half(ours, measure), *(_mean(each, measure) for each in peers)]
             lines.append(["" if index else title, measure, *map(_text, values), "" if index else _worst_text(ours)])
@@ -59,7 +61,8 @@ def comparison_table(before: Sequence[Row], after: Sequence[Row]) -> str:
         earlier = {row.clip: row for row in _select(before, name)}
         if not (new := [row for row in _select(after, name) if row.clip in earlier]):
             continue
-        old, title = [earlier[row.clip] for row in new], f"`{name}` ({len(new)})"
+        old = [earlier[row.clip] for row in new]
+        title = f"`{name}` ({len(new)})"
         for measure in (measure for measure in new[0].scores if measure in old[0].scores):
             halves = zip(_by_half(old, measure), _by_half(new, measure), strict=True)
             changes = {b.clip: _change(_mean([a], measure), _mean([b], measure)) for a, b in zip(old, new, strict=True)}

@@ -120,7 +120,8 @@ class DenseCrf:
 
     def _terms(self, image: UInt8[Tensor, "3 H W"]) -> list[tuple[float, Lattice]]:
         """Return the weight and filter of each pairwise term whose weight is not 0."""
-        config, terms = self.config, []
+        config = self.config
+        terms = []
         height, width = image.shape[1:]
         if config.smoothness_weight:
             terms.append((config.smoothness_weight, _smoothness(height, width, config.smoothness_px)))

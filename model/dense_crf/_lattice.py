@@ -38,13 +38,17 @@ class Lattice:
         """Place points [n, d] with coordinates from 0 up. Raises InputError when they span too many lattice cells."""
         scales, strides = _geometry(points.max(0))
         self._strides = strides
-        num_points, num_corners = len(points), len(strides)
+        num_points = len(points)
+        num_corners = len(strides)
         self._weights = np.empty((num_points, num_corners), np.float32)
         keys = np.empty((num_points, num_corners), np.int64)
         _place(points, scales, strides, keys, self._weights)
         num_bits = math.ceil(math.log2(2 * keys.size))
-        table, shift = np.zeros(1 << num_bits, np.int32), np.uint64(64 - num_bits)  # at most half full
-        self._corners, distinct = np.empty(keys.shape, np.uint32), np.empty(keys.size, np.int64)
+        # at most half full
+        table = np.zeros(1 << num_bits, np.int32)
+        shift = np.uint64(64 - num_bits)
+        self._corners = np.empty(keys.shape, np.uint32)
+        distinct = np.empty(keys.size, np.int64)
         size = _number(keys, self._corners, distinct, table, shift)
         self._neighbours = np.full((2, num_corners, size), size, np.uint32)  # entry ``size`` of the lattice stays 0
         _find_neighbours(distinct[:size], table, shift, strides, self._neighbours)
@@ -54,7 +58,8 @@ class Lattice:
 
     def filter(self, values: Floats) -> Floats:
         """Return filtered values [n]."""
-        filtered, buffers = np.empty_like(values), np.zeros((2, self._neighbours.shape[2] + 1), np.float32)
+        filtered = np.empty_like(values)
+        buffers = np.zeros((2, self._neighbours.shape[2] + 1), np.float32)
         _filter(values, self._corners, self._weights, self._neighbours, buffers, self._strides, filtered)
         return filtered
 
@@ -89,8 +94,11 @@ def _geometry(largest: Floats) -> tuple[tuple[np.float32, ...], tuple[int, ...]]
 def _place(points, scales, strides, keys, weights):
     """Write keys [n, d + 1] and barycentric weights [n, d + 1] of the corners around each point."""
     size = len(strides)
-    lifted, offset = np.empty(size, np.float32), np.empty(size, np.float32)
-    whole, rank, order = np.empty(size, np.int32), np.empty(size, np.int32), np.empty(size, np.int32)
+    lifted = np.empty(size, np.float32)
+    offset = np.empty(size, np.float32)
+    whole = np.empty(size, np.int32)
+    rank = np.empty(size, np.int32)
+    order = np.empty(size, np.int32)
     diagonal = sum(strides)  # what a step of one along all coordinates adds to a key
     for point in range(len(points)):
         lifted[0] = 0
@@ -187,13 +195,15 @@ def _find_neighbours(keys, table, shift, strides, neighbours):
 @no_type_check
 def _filter(values, corners, weights, neighbours, buffers, strides, filtered):
     """Splat, blur and slice. ``strides`` is a tuple, whose length numba knows, so that short loops are unrolled."""
-    source, target = buffers[0], buffers[1]
+    source = buffers[0]
+    target = buffers[1]
     source[:] = 0
     for point in range(len(values)):
         for corner in range(len(strides)):
             source[corners[point, corner]] += weights[point, corner] * values[point]
     for axis in range(neighbours.shape[1]):
-        after, before = neighbours[0, axis], neighbours[1, axis]
+        after = neighbours[0, axis]
+        before = neighbours[1, axis]
         for number in range(len(source) - 1):
             target[number] = source[number] + np.float32(0.5) * (source[before[number]] + source[after[number]])
         source, target = target, source

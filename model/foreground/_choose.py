@@ -136,7 +136,8 @@ def choose_grouping(
         raise InputError("no frames in the clip: update the evidence at least once before choosing")
     if rule == "motion" and roles is not None and roles.rule is not None:
         rule = roles.rule
-    groupings, usual = all_groupings(evidence.num_segments), evidence.merged == evidence.merged.max()
+    groupings = all_groupings(evidence.num_segments)
+    usual = evidence.merged == evidence.merged.max()
     if rule == "fixed":
         if roles is not None and roles.object_segment is not None:
             holding = (group for group, is_usual in zip(groupings, usual, strict=True) if is_usual)

@@ -25,8 +25,15 @@ DILATION = 3
 _MAX_WIDTH, _MAX_HEIGHT = 0.8, 0.9
 """Fractions of the image's width and height that a match may span (IMAS)."""
 
-ALIKE, UNLIKE = 0.2, 1e-5  # minimum cosine of similar patches, and W between all others (RCF's released code)
-NUM_STEPS, RATE, DECAY = 10, 0.45, 1e-6  # Adam's settings (RCF's released code)
+# minimum cosine of similar patches, and W between all others (RCF's released code)
+ALIKE = 0.2
+UNLIKE = 1e-5
+
+
+# Adam's settings (RCF's released code)
+NUM_STEPS = 10
+RATE = 0.45
+DECAY = 1e-6
 
 
 def dilated_match(

@@ -75,7 +75,8 @@ def _energy_and_gradient(
     The maps on the refined grid enter linearly or squared and are differentiated by hand. Their sums are a few hundred
     numbers, which autograd differentiates.
     """
-    size, flow_size = probabilities.shape[-2:], flow.shape[-2:]
+    size = probabilities.shape[-2:]
+    flow_size = flow.shape[-2:]
     rows, columns = (
         folded_powers(full, small, 2 * model.degree, "midpoints", flow.device, flow.dtype)
         for full, small in zip(flow_size, size, strict=True)

@@ -12,14 +12,19 @@ from model.masks import object_extents
 from model.networks.foreground_network import CELL_PX, Foreground
 from model.types import LossTerms
 
-_CROSS_ENTROPY, _STALE, _BOXES = 4.0, 2.0, 0.5  # weights, relative to the soft IoU loss
+# weights, relative to the soft IoU loss
+_CROSS_ENTROPY = 4.0
+_STALE = 2.0
+_BOXES = 0.5
+
 _SMOOTHING_PX = 40.0  # so that a false object also counts in an empty frame
 
 
 def box_targets(ids: UInt8[np.ndarray, "H W"]) -> Float[np.ndarray, "5 h w"]:
     """Return each cell's distances to the left, top, right and bottom of its object's box, and then its loss weight."""
     middle = CELL_PX // 2
-    cells, table = ids[middle::CELL_PX, middle::CELL_PX], np.zeros((256, 5), np.float32)
+    cells = ids[middle::CELL_PX, middle::CELL_PX]
+    table = np.zeros((256, 5), np.float32)
     for number, extent in object_extents(ids).items():
         table[number] = -extent.left, -extent.top, extent.right, extent.bottom, (extent.area + 100) ** -0.5
     targets = table[cells].transpose(2, 0, 1)

@@ -14,7 +14,9 @@ from model.types import LossTerms
 
 NUM_TARGETS = 7
 _SPREAD = 0.14  # of a centre's Gaussian, in sides of the box
-_CENTRES, _BOXES, _QUALITY = 0.6, 3.0, 2.0
+_CENTRES = 0.6
+_BOXES = 3.0
+_QUALITY = 2.0
 
 
 def instance_targets(
@@ -26,14 +28,18 @@ def instance_targets(
     """
     targets = np.zeros((NUM_TARGETS, *ids.shape), np.float32)
     rows, columns = np.nonzero(ids * is_foreground)
-    own, points = ids[rows, columns], np.stack([columns, rows]) + 0.5
-    box, counts = boxes[own].T, np.bincount(own)[own]
-    centres, sides = np.stack([np.bincount(own, each)[own] for each in points]) / counts, box[2:] - box[:2]
+    own = ids[rows, columns]
+    points = np.stack([columns, rows]) + 0.5
+    box = boxes[own].T
+    counts = np.bincount(own)[own]
+    centres = np.stack([np.bincount(own, each)[own] for each in points]) / counts
+    sides = box[2:] - box[:2]
     squares = np.square((points - centres) / np.maximum(_SPREAD * sides, 0.6)).sum(0)
     nearest = np.full(len(boxes), np.inf)
     np.minimum.at(nearest, own, squares)
     heat = np.exp((nearest[own] - squares) / 2) * np.minimum(1, 6 * counts / sides.prod(0))  # less if mostly hidden
-    targets[0], targets[1:3, rows, columns] = is_foreground, (heat, (0.5 + 2 * heat) / (counts + 8))
+    targets[0] = is_foreground
+    targets[1:3, rows, columns] = (heat, (0.5 + 2 * heat) / (counts + 8))
     targets[3:, rows, columns] = CELL_PX * np.maximum(np.concatenate([points - box[:2], box[2:] - points]), 0.1)
     return targets
 
@@ -42,9 +48,12 @@ def instance_loss(found: Instances, targets: Float[Tensor, "7 h w"]) -> LossTerm
     """Return the quality focal loss of the centres (Li et al., 2020), and the losses of the boxes and their quality."""
     is_foreground = targets[0] > 0
     centres, quality, distances, wanted = (each[..., is_foreground] for each in (*found, targets))
-    heat, weights, true = wanted[1], wanted[2], wanted[3:]
+    heat = wanted[1]
+    weights = wanted[2]
+    true = wanted[3:]
     first, second, shared = ((d[0] + d[2]) * (d[1] + d[3]) for d in (distances, true, distances.minimum(true)))
-    iou, count = (shared + 1) / (first + second - shared + 1), weights.sum() + 1
+    iou = (shared + 1) / (first + second - shared + 1)
+    count = weights.sum() + 1
     focal = F.binary_cross_entropy_with_logits(centres, heat, reduction="none") * (centres.sigmoid() - heat).square()
     parts = {
         "centre_loss": focal.sum() / count,

@@ -17,8 +17,12 @@ from torch.nn import functional as F
 from model.optical_flow.warp import occluded, other_frames, pixel_grid, warp
 
 NUM_SCALES = 4  # the finest four of five, equally weighted; all constants here are from the released code
-L1_WEIGHT, SSIM_WEIGHT = 0.15, 0.85
-SSIM_C1, SSIM_C2 = 0.01**2, 0.03**2  # for colours in 0..1
+L1_WEIGHT = 0.15
+SSIM_WEIGHT = 0.85
+
+# for colours in 0..1
+SSIM_C1 = 0.01**2
+SSIM_C2 = 0.03**2
 
 PhotometricForm = Literal["released", "paper"]
 
@@ -44,7 +48,8 @@ def photometric_errors(
     """Return the L1 and SSIM error of each pixel but the outermost, at one scale; 0 where the flow leaves the image."""
     warped = warp(second, flow)
     errors = L1_WEIGHT * (first - warped).abs()[..., 1:-1, 1:-1] + SSIM_WEIGHT * ssim_distance(first, warped)
-    targets, last = pixel_grid(flow) + flow, flow.new_tensor([flow.shape[-1] - 1, flow.shape[-2] - 1])[:, None, None]
+    targets = pixel_grid(flow) + flow
+    last = flow.new_tensor([flow.shape[-1] - 1, flow.shape[-2] - 1])[:, None, None]
     return errors.mean(1) * ((targets >= 0) & (targets <= last)).all(1)[:, 1:-1, 1:-1]
 
 
@@ -52,7 +57,8 @@ def ssim_distance(first: Float[Tensor, "n c h w"], second: Float[Tensor, "n c h 
     """Return (1 - SSIM) / 2 of the 3x3 window around each pixel but the outermost: 0 for equal, 1 for opposite."""
     moments = (first, second, first * second, first.square() + second.square())
     mean_1, mean_2, mean_product, mean_squares = (_WindowSums.apply(moment) / 9 for moment in moments)
-    product, squares = mean_1 * mean_2, mean_1.square() + mean_2.square()
+    product = mean_1 * mean_2
+    squares = mean_1.square() + mean_2.square()
     likeness = (2 * product + SSIM_C1) * (2 * (mean_product - product) + SSIM_C2)
     likeness = likeness / ((squares + SSIM_C1) * (mean_squares - squares + SSIM_C2))
     return ((1 - likeness) / 2).clamp(0, 1)
@@ -86,7 +92,8 @@ def _visible_difference(
     visible = F.interpolate(visible, size, mode="nearest").unflatten(0, (2, -1))  # (2, b, 1, h, w)
     visible = visible.where(visible.sum((1, 2, 3, 4), keepdim=True) > 0, 1.0).flatten(0, 1)
     target, warped = target * visible, warp(other_frames(target), flow) * visible
-    l1, ssim = _of_each_direction((target - warped).abs()), _of_each_direction(ssim_distance(target, warped))
+    l1 = _of_each_direction((target - warped).abs())
+    ssim = _of_each_direction(ssim_distance(target, warped))
     return ((L1_WEIGHT * l1 + SSIM_WEIGHT * ssim) / _of_each_direction(visible)).mean()
 
 

@@ -19,7 +19,8 @@ from model.segments import blend, segment_averages
 
 MAX_RESIDUAL_PX = 10.0  # all constants here are from RCF's released code
 LOGIT_SCALE = 10.0
-ROBUST_OFFSET, ROBUST_POWER = 0.01, 0.4
+ROBUST_OFFSET = 0.01
+ROBUST_POWER = 0.4
 
 
 def explain_flow(

@@ -12,7 +12,8 @@ from numpy.typing import NDArray
 from model.masks._resize import resize_linear, resize_nearest
 from model.masks._shapes import Ids
 
-MAX_8_BIT_ID, MAX_ID = 255, 65_535
+MAX_8_BIT_ID = 255
+MAX_ID = 65_535
 
 _MAX_INTERPOLATED = 8  # objects in a frame; more would each cost a resize of the whole frame
 
@@ -40,7 +41,8 @@ class Extent(NamedTuple):
 def object_extents(ids: Ids) -> dict[int, Extent]:
     """Measure all objects of an id map, sorted by id, from its horizontal runs: one pass serves any number."""
     used = np.flatnonzero(ids.max(1, initial=0))
-    flat, width = ids[used].ravel(), ids.shape[1]
+    flat = ids[used].ravel()
+    width = ids.shape[1]
     is_start = np.ones(flat.size + 1, bool)
     np.not_equal(flat[1:], flat[:-1], out=is_start[1:-1])
     is_start[::width] = True  # so that every run ends within its row
@@ -50,7 +52,8 @@ def object_extents(ids: Ids) -> dict[int, Extent]:
     if not len(runs):
         return {}
     numbers, first = np.unique(values[runs], return_index=True)
-    (rows, starts), lengths = np.divmod(bounds[runs], width), bounds[runs + 1] - bounds[runs]
+    rows, starts = np.divmod(bounds[runs], width)
+    lengths = bounds[runs + 1] - bounds[runs]
     lowest = (np.minimum.reduceat(each, first) for each in (used[rows], starts))
     highest = (np.maximum.reduceat(each, first) for each in (used[rows] + 1, starts + lengths))
     measures = np.stack([np.add.reduceat(lengths, first), *lowest, *highest], 1).tolist()
@@ -79,7 +82,8 @@ def label_mask(mask: Bool[np.ndarray, "H W"], ids: Ids) -> Ids:
     if len(present) > _MAX_INTERPOLATED or ids.shape == mask.shape:
         return mask * resize_nearest(nearest, mask.shape)
     left, top, width, height = cv2.boundingRect(mask.view(np.uint8))
-    box, best = np.s_[top : top + height, left : left + width], np.zeros((height, width), np.uint8)
+    box = np.s_[top : top + height, left : left + width]
+    best = np.zeros((height, width), np.uint8)
     for number in present:  # interpolating each object's cell keeps the borders between objects smooth
         cell = resize_linear((nearest == number) * np.uint8(255), mask.shape)
         score = np.ascontiguousarray(cell[box])

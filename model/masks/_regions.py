@@ -120,7 +120,9 @@ def regions_in(ids: Ids) -> dict[int, Region]:
 def components(mask: Bool[np.ndarray, "h w"], min_area_px: int) -> tuple[Int[np.ndarray, "h w"], list[Region]]:
     """Return the connected components of at least this area: a label image from 1, and their regions."""
     pixels = mask.view(np.uint8)
-    found, labels, regions = cv2.connectedComponents(pixels)[1], np.zeros(mask.shape, np.int32), list[Region]()
+    found = cv2.connectedComponents(pixels)[1]
+    labels = np.zeros(mask.shape, np.int32)
+    regions = list[Region]()
     # Outer contours give the boxes several times as fast as connectedComponentsWithStats.
     contours, hierarchy = cv2.findContours(pixels, cv2.RETR_CCOMP, cv2.CHAIN_APPROX_SIMPLE)
     outer = (contour for index, contour in enumerate(contours) if hierarchy[0, index, 3] < 0)

@@ -59,7 +59,8 @@ class Roi:
 
     def truncates(self, mask: Mask) -> bool:
         """Return whether a mask reaches a side of the ROI that is not a border of the frame."""
-        crop, (height, width) = mask[self.rows, self.columns], mask.shape
+        crop = mask[self.rows, self.columns]
+        height, width = mask.shape
         beyond = (self.rows.start, height - self.rows.stop, self.columns.start, width - self.columns.stop)
         sides = (crop[0], crop[-1], crop[:, 0], crop[:, -1])
         return any(more and side.mean() > _TRUNCATED_FRACTION for more, side in zip(beyond, sides, strict=True))
@@ -101,6 +102,8 @@ def padded_roi(mask: Mask, margin: float = 0.4) -> Roi:
 def scaled_roi(mask: Mask, scale: float = 1.5) -> Roi:
     """Return a non-empty mask's bounding box, enlarged about its centre by ``scale`` and clipped to the frame."""
     left, top, width, height = cv2.boundingRect(mask.view(np.uint8))
-    x, half_width = left + width / 2, max(scale * width, _MIN_SIDE_FRACTION * mask.shape[1]) / 2
-    y, half_height = top + height / 2, max(scale * height, _MIN_SIDE_FRACTION * mask.shape[0]) / 2
+    x = left + width / 2
+    half_width = max(scale * width, _MIN_SIDE_FRACTION * mask.shape[1]) / 2
+    y = top + height / 2
+    half_height = max(scale * height, _MIN_SIDE_FRACTION * mask.shape[0]) / 2
     return Roi.covering(x - half_width, y - half_height, x + half_width, y + half_height, mask.shape)

@@ -23,7 +23,8 @@ def coco_run_lengths(region: Region, size: tuple[int, ...]) -> list[int]:
     columns, rows = region.pixels()
     pixels = columns * size[0] + rows
     gaps = np.flatnonzero(np.diff(pixels) > 1)
-    starts, ends = pixels[np.r_[0, gaps + 1]], pixels[np.r_[gaps, -1]] + 1
+    starts = pixels[np.r_[0, gaps + 1]]
+    ends = pixels[np.r_[gaps, -1]] + 1
     lengths: list[int] = np.diff(np.r_[0, np.column_stack([starts, ends]).ravel(), size[0] * size[1]]).tolist()
     return lengths if lengths[-1] else lengths[:-1]
 

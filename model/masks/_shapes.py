@@ -44,7 +44,8 @@ def click_disc(point: Pixel, size: tuple[int, int]) -> Mask:
 
 def inner_distance(mask: Mask) -> Float[np.ndarray, "H W"]:
     """Return the distance transform: each pixel's distance to the background or to the border of the frame."""
-    box, distance = _bounding_box(mask), np.zeros(mask.shape, np.float32)
+    box = _bounding_box(mask)
+    distance = np.zeros(mask.shape, np.float32)
     distance[box] = cv2.distanceTransform(np.pad(mask[box].view(np.uint8), 1), cv2.DIST_L2, 5)[1:-1, 1:-1]
     return distance
 
@@ -58,7 +59,8 @@ def component_at(mask: Mask, point: Pixel) -> Mask:
 
 def select_components(mask: Mask, other: Mask, keep: Callable[[_Counts, _Counts], Bool[np.ndarray, " n"]]) -> Mask:
     """Return the connected components of ``mask`` for which ``keep(area, overlap with other)`` is true."""
-    box, selected = _bounding_box(mask), np.zeros_like(mask)
+    box = _bounding_box(mask)
+    selected = np.zeros_like(mask)
     foreground = mask[box]
     count, label_map = cv2.connectedComponents(foreground.view(np.uint8), connectivity=4)
     labels = label_map[foreground]

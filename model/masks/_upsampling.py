@@ -22,7 +22,8 @@ def upsample_regions(
     An object keeps the pixels around it where the bilinearly resized ``probability`` exceeds 0.5. One that keeps no
     pixel is left out. The result does not depend on how the objects are numbered.
     """
-    is_taken, found = np.zeros(probability.shape, bool), {}
+    is_taken = np.zeros(probability.shape, bool)
+    found = {}
     step_y, step_x = (coarse / fine for coarse, fine in zip(probability.shape, size, strict=True))
     for region in regions.values():
         is_taken[region.box] |= region.mask

@@ -27,7 +27,8 @@ def box_areas(boxes: Boxes) -> Float[np.ndarray, " n"]:
 
 def intersections(first: Boxes, second: Boxes) -> Float[np.ndarray, "n m"]:
     """Return the shared area of all pairs."""
-    a, b = first.T.copy()[:, :, None], second.T.copy()[:, None]
+    a = first.T.copy()[:, :, None]
+    b = second.T.copy()[:, None]
     width, height = np.maximum(np.minimum(a[2:], b[2:]) - np.maximum(a[:2], b[:2]), 0)
     return np.asarray(width * height)
 
@@ -40,7 +41,8 @@ def box_iou(first: Boxes, second: Boxes) -> Float[np.ndarray, "n m"]:
 
 def union(first: Box, second: Box) -> Box:
     """Return the smallest box around both."""
-    a, b = first.tolist(), second.tolist()
+    a = first.tolist()
+    b = second.tolist()
     return np.array([min(a[0], b[0]), min(a[1], b[1]), max(a[2], b[2]), max(a[3], b[3])])
 
 

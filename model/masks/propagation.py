@@ -67,7 +67,8 @@ def interpolate_ids(keys: Sequence[tuple[Image, Ids, float]], image: Image) -> I
     """Return the id map of a frame, by a per-pixel vote of warped keyframes: image, id map and temporal proximity."""
     roi = padded_roi(np.any([ids > 0 for _, ids, _ in keys], 0), 0.2)
     numbers = np.unique(np.concatenate([[0], *(ids[ids > 0] for _, ids, _ in keys)])).astype(keys[0][1].dtype)
-    target, votes = roi.resized(image, _FLOW_SIZE), np.zeros((len(numbers), *_FLOW_SIZE), np.float32)
+    target = roi.resized(image, _FLOW_SIZE)
+    votes = np.zeros((len(numbers), *_FLOW_SIZE), np.float32)
     for source, ids, proximity in keys:
         flow, confidence = _backward_flow(target, roi.resized(source, _FLOW_SIZE))
         for vote, number in zip(votes, numbers, strict=True):
@@ -88,7 +89,8 @@ def _vote(
     """``weight`` maps the keyframes' votes and their warped change masks, both in 0..1, to the original's vote."""
     first, last = keys
     roi = padded_roi(first.mask | last.mask | first.original | last.original | original, 0.15)
-    target, (votes, warped, changed) = roi.resized(image, _FLOW_SIZE), np.empty((3, 2, *_FLOW_SIZE), np.float32)
+    target = roi.resized(image, _FLOW_SIZE)
+    votes, warped, changed = np.empty((3, 2, *_FLOW_SIZE), np.float32)
     for index, key in enumerate(keys):
         flow, confidence = _backward_flow(target, roi.resized(key.image, _FLOW_SIZE))
         votes[index] = confidence * (1 - abs((key.frame - frame) / (last.frame - first.frame)))

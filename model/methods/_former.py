@@ -20,8 +20,10 @@ from model.methods.realtime import StudentConfig
 from model.networks.student import FRAME, NUM_CHANNELS, StudentNetwork, without_context
 from model.types import FramePair, LossTerms, PairPart, Segmentation
 
-_MAX_PIXELS, _MAX_ENLARGEMENT = 192 * 320, 1.5
-_NUM_THUMBNAILS, _THUMBNAIL_SIZE = 256, (12, 16)
+_MAX_PIXELS = 192 * 320
+_MAX_ENLARGEMENT = 1.5
+_NUM_THUMBNAILS = 256
+_THUMBNAIL_SIZE = (12, 16)
 _ON_OBJECT = 0.6  # fraction of the crops that contain a randomly chosen foreground pixel
 _CROSS_ENTROPY_WEIGHT = 4.0
 
@@ -36,7 +38,8 @@ class LegacyStudent(Method):
 
     def __init__(self, config: StudentConfig) -> None:
         super().__init__(config)
-        self.config, self.max_pixels = config, config.max_pixels or _MAX_PIXELS
+        self.config = config
+        self.max_pixels = config.max_pixels or _MAX_PIXELS
         self.network = StudentNetwork()
         self.register_buffer("thumbnails", torch.zeros(_NUM_THUMBNAILS, 3, *_THUMBNAIL_SIZE, dtype=torch.uint8))
 
@@ -66,7 +69,8 @@ class LegacyStudent(Method):
                 for planes, on_object, (h, w) in zip(batch["planes"], on_objects, sizes, strict=True)
             ]
         )
-        logits, labels = self.network(crops[:, :NUM_CHANNELS]).float(), crops[:, -1].float() / 255
+        logits = self.network(crops[:, :NUM_CHANNELS]).float()
+        labels = crops[:, -1].float() / 255
         cross_entropy = F.binary_cross_entropy_with_logits(logits, labels)
         overlap = ((1 - soft_iou(logits.sigmoid(), (labels > 0.5).float())) * (labels > 0.5).flatten(1).any(1)).mean()
         parts = {"cross_entropy": cross_entropy.detach(), "soft_iou_loss": overlap.detach()}

@@ -92,14 +92,16 @@ class AmdDino(Method):
 
     def training_loss(self, batch: Mapping[str, Tensor], progress: float = 1.0) -> LossTerms:
         """Return the photometric loss between each first frame and the second one, warped by the segments' flow."""
-        images, frames = batch["image"].float(), batch["frames"] / 255
+        images = batch["image"].float()
+        frames = batch["frames"] / 255
         logits, _ = self.network(images, batch["tokens"])
         with torch.autocast(logits.device.type, enabled=False):
             masks = logits.float().softmax(1).contiguous()
             first, second = frames.mean(2, keepdim=True).unbind(1)
             flow = blend(segment_translations(first, second, batch["correlation"].float(), masks), masks)
             errors = photometric_errors(frames[:, 0], frames[:, 1], flow)
-            loss, outliers = errors.mean(), _outlier_loss(masks[:, :1], errors.detach())
+            loss = errors.mean()
+            outliers = _outlier_loss(masks[:, :1], errors.detach())
         parts = {"photometric": loss.detach(), "outliers": outliers.detach()}
         loss = loss + self.config.outlier_weight * max(0.0, 1 - progress / _WARM_UP_FRACTION) * outliers
         return LossTerms(total=loss, parts=parts, images=images, masks=masks, tokens=batch["tokens"])

@@ -151,7 +151,8 @@ class Method(nn.Module, ABC):
 
     def __init__(self, config: MethodConfig) -> None:
         super().__init__()
-        self.num_segments, self.frozen_tokens = config.num_segments, config.frozen_tokens
+        self.num_segments = config.num_segments
+        self.frozen_tokens = config.frozen_tokens
 
     @abstractmethod
     def prepare(self, pair: FramePair) -> dict[str, Tensor]:

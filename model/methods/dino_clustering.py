@@ -59,7 +59,8 @@ def leading_eigenvectors(matrix: Float[Tensor, "n n"], count: int) -> Float[Tens
         for _ in range(_MAX_ITERATIONS):
             image = matrix @ basis
             values, rotation = torch.linalg.eigh(basis.mT @ image)
-            vectors, mapped = (basis @ rotation)[:, -count:], (image @ rotation)[:, -count:]
+            vectors = (basis @ rotation)[:, -count:]
+            mapped = (image @ rotation)[:, -count:]
             if float((mapped - vectors * values[-count:]).norm(dim=0).max()) < _RESIDUAL:
                 return vectors
             basis = torch.linalg.qr(image).Q

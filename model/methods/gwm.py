@@ -153,7 +153,8 @@ class Gwm(Method):
 
     def training_loss(self, batch: Mapping[str, Tensor], progress: float = 1.0) -> LossTerms:
         """Return the weighted flow reconstruction loss; ``parts`` holds it unweighted, in px^2."""
-        images, tokens = batch["image"].float(), batch.get("tokens")
+        images = batch["image"].float()
+        tokens = batch.get("tokens")
         logits, _ = self.network(self._normalise(images)) if tokens is None else self.network(images, tokens)
         with torch.autocast(logits.device.type, enabled=False):  # bf16 moments cost 8 to 200 % of the gradient
             loss = self._flow_reconstruction(logits.float(), batch, progress)

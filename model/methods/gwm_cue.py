@@ -51,7 +51,8 @@ class GwmCue(Gwm):
 
     def __init__(self, config: GwmCueConfig) -> None:
         super().__init__(config)
-        self.foreground, self._tokens = (config.num_segments - 1,), config.frozen_tokens
+        self.foreground = (config.num_segments - 1,)
+        self._tokens = config.frozen_tokens
 
     def segment(self, images: Num[Tensor, "b 3 H W"], flow: Num[Tensor, "b 2 Hf Wf"] | None = None) -> Segmentation:
         """Segment images at their own aspect ratio; ``flow`` is ignored."""

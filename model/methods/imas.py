@@ -133,7 +133,8 @@ class Imas(Method):
         masks = logits.float().softmax(1)[: len(images)]
         seen = torch.stack([resize_flow(one, FLOW_SIZE, "nearest") for one in flow]).clamp(-MAX_FLOW_PX, MAX_FLOW_PX)
         seen = F.interpolate(seen, masks.shape[-2:], mode="bilinear")
-        residual, motions = self._residual_logits(features), self.motion(seen, masks)
+        residual = self._residual_logits(features)
+        motions = self.motion(seen, masks)
         segments = explain_flow(seen, masks, motions, None, affine=config.affine)
         forward = None if residual is None else residual[: len(images)]
         whole = explain_flow(seen, masks, motions, forward, scaling=config.residual == "scaling", affine=config.affine)

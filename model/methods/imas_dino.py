@@ -78,7 +78,8 @@ class ImasDino(Method):
         super().__init__(config)
         self.config = config
         self.network = DinoSegmenter(config.dino, config.num_segments)
-        dino, num_logits = config.dino, 4 * config.num_segments
+        dino = config.dino
+        num_logits = 4 * config.num_segments
         if dino.decoder == "linear":
             self.residual = nn.Sequential(nn.Conv2d(len(dino.blocks) * dino.channels, num_logits, 1))
         else:
@@ -102,7 +103,8 @@ class ImasDino(Method):
 
     def training_loss(self, batch: Mapping[str, Tensor], progress: float = 1.0) -> LossTerms:
         """Return the flow reconstruction error in scaled pixels, plus the entropy loss."""
-        images, flow = batch["image"].float(), batch["flow"]
+        images = batch["image"].float()
+        flow = batch["flow"]
         logits, features = self.network(images, batch["tokens"])
         forward, backward = self.residual(features).float().chunk(2, dim=1)
         with torch.autocast(logits.device.type, enabled=False):

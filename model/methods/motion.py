@@ -42,7 +42,8 @@ Lower values lose objects that move in the same direction as the background."""
 
 _MIN_CAMERA_MOTION = 0.5  # pixels per frame; below it the direction of the camera's motion is noise
 
-_VOTES_OF_NOISE, _VOTES_OF_LENGTH = 0.01, 1.0
+_VOTES_OF_NOISE = 0.01
+_VOTES_OF_LENGTH = 1.0
 """Squared normalised magnitude above which vectors weigh the same in the epipole fit; shorter ones weigh less. The
 network was trained with the first value, at which thousands of noisy vectors outweigh a few long ones."""
 _SALIENT = 1.15  # times the 95th percentile: counts as fully salient
@@ -136,7 +137,8 @@ def _may_be_parallax(
     scene = (flow * still).sum((2, 3), keepdim=True) / still.sum((2, 3), keepdim=True).clamp_min(1)
     travel = scene.square().sum(1, keepdim=True).sqrt()
     along = (motion[:, :2] * scene / travel.clamp_min(NOISE_PX)).sum(1)
-    length, off_line = motion[:, 2], distance_from_parallax(motion[:, :2], _VOTES_OF_LENGTH)
+    length = motion[:, 2]
+    off_line = distance_from_parallax(motion[:, :2], _VOTES_OF_LENGTH)
     return (travel[:, 0] > _MIN_CAMERA_MOTION) & (along > 0.8 * length) & (off_line < 0.25 * length)
 
 
@@ -194,7 +196,9 @@ def _epipolar_terms(residual: Float[Tensor, "n 2 h w"]) -> tuple[Float[Tensor, "
     y = (torch.arange(height, device=residual.device) + 0.5 - height / 2) / (width / 2)
     x = (torch.arange(width, device=residual.device) + 0.5 - width / 2) / (width / 2)
     y, x = (grid.flatten() for grid in torch.meshgrid(y, x, indexing="ij"))
-    zero, one, (u, v) = torch.zeros_like(x), torch.ones_like(x), residual.flatten(2).unbind(1)
+    zero = torch.zeros_like(x)
+    one = torch.ones_like(x)
+    u, v = residual.flatten(2).unbind(1)
     gradients = torch.stack([zero, one, -y, -one, zero, x]).view(2, 3, -1)
     return torch.stack([-v, u, x * v - y * u], 1).mT, gradients.mT  # the long axis is contiguous, for speed
 

@@ -96,7 +96,8 @@ class Student(Method):
 
     def __init__(self, config: StudentConfig) -> None:
         super().__init__(config)
-        self.config, self.network = config, ForegroundNetwork()
+        self.config = config
+        self.network = ForegroundNetwork()
         self.instances = InstanceNetwork(for_cameras=True) if config.crowds else None
 
     def rate_factors(self, backbone: float) -> Mapping[str, float]:

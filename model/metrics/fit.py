@@ -17,7 +17,8 @@ from model.losses.flow_reconstruction import fold_flow, mixture_loss
 from model.masks import Image
 from model.masks.soft import WHOLE_FRAME, crop_mask
 
-_EDGE_SIZE, _FLOW_SIZE = (256, 448), (64, 96)
+_EDGE_SIZE = (256, 448)
+_FLOW_SIZE = (64, 96)
 _HALF_CONTRAST = 60.0  # the Sobel response that scores 0.5: a step of 15 levels in 8-bit CIELAB
 _EDGE_WEIGHT = 2 / 3
 

@@ -71,7 +71,8 @@ class TrackingCounts:
 
 def box_iou(first: Float[np.ndarray, "m 4"], second: Float[np.ndarray, "n 4"]) -> Float[np.ndarray, "m n"]:
     """Return the IoU of all pairs of boxes, given as left, top, width and height. Empty boxes have IoU 0."""
-    starts, ends = (first[:, None, :2], second[:, :2]), [box[:, :2] + box[:, 2:] for box in (first, second)]
+    starts = (first[:, None, :2], second[:, :2])
+    ends = [box[:, :2] + box[:, 2:] for box in (first, second)]
     shared = (np.minimum(ends[0][:, None], ends[1]) - np.maximum(*starts)).clip(0).prod(-1)
     union = (ends[0][:, None] - starts[0]).prod(-1) + (ends[1] - starts[1]).prod(-1) - shared
     return np.divide(shared, union, out=np.zeros_like(shared), where=shared > 0)
@@ -142,7 +143,8 @@ def _clear(frames: Sequence[FrameOverlaps], num_tracks: int) -> tuple[int, int]:
     num_matches = num_switches = 0
     for annotated, predicted, iou in frames:
         rows, columns = match_boxes(iou, _CONTINUATION_BONUS * (in_previous_frame[annotated, None] == predicted))
-        tracks, ids = annotated[rows], predicted[columns]
+        tracks = annotated[rows]
+        ids = predicted[columns]
         num_matches += len(tracks)
         num_switches += int(np.count_nonzero((latest[tracks] >= 0) & (latest[tracks] != ids)))
         in_previous_frame[:] = -1

@@ -205,7 +205,9 @@ def boundary_map(mask: Bool[np.ndarray, "H W"]) -> Bool[np.ndarray, "H W"]:
     The last row looks only right, the last column only below, and the corner is never marked (``seg2bmap``).
     """
     boundary = np.zeros_like(mask)
-    inner, right, below = mask[:-1, :-1], mask[:-1, 1:], mask[1:, :-1]
+    inner = mask[:-1, :-1]
+    right = mask[:-1, 1:]
+    below = mask[1:, :-1]
     boundary[:-1, :-1] = (inner ^ right) | (inner ^ below) | (inner ^ mask[1:, 1:])
     boundary[-1, :-1] = mask[-1, :-1] ^ mask[-1, 1:]
     boundary[:-1, -1] = mask[:-1, -1] ^ mask[1:, -1]
@@ -225,7 +227,9 @@ def _pack(image: Bool[np.ndarray, "H W"], stride: int) -> int:
 
 def _dilate(bits: int, radius: int, stride: int) -> int:
     """Dilate by the disk of x^2 + y^2 <= radius^2, one horizontal stroke for each of its rows."""
-    stroke, half_width, dilated = bits, 0, 0
+    stroke = bits
+    half_width = 0
+    dilated = 0
     for rows_away in range(radius, -1, -1):
         while (half_width + 1) ** 2 + rows_away**2 <= radius**2:
             half_width += 1

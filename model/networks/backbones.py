@@ -24,10 +24,16 @@ DINOV2_HEADS = {"dinov2-vit-b14": 12, "dinov2-vit-s14": 6}
 NUM_DINO_BLOCKS = 12
 KEY_BLOCKS = (6, 8, 10, 12)  # GWM's released configuration, counted from 1; the first counts as the finest level
 
-SWIN_CHANNELS, SWIN_DEPTHS, SWIN_HEADS, SWIN_WINDOW = 96, (2, 2, 6, 2), (3, 6, 12, 24), 7  # Swin-T
+# Swin-T
+SWIN_CHANNELS = 96
+SWIN_DEPTHS = (2, 2, 6, 2)
+SWIN_HEADS = (3, 6, 12, 24)
+SWIN_WINDOW = 7
+
 SWIN_DROP_PATH = 0.3  # GWM's released configuration
 
-RESNET50_BLOCKS, RESNET_CHANNELS = (3, 4, 6, 3), (64, 128, 256, 512)
+RESNET50_BLOCKS = (3, 4, 6, 3)
+RESNET_CHANNELS = (64, 128, 256, 512)
 
 
 def build_backbone(config: MaskFormerConfig) -> Backbone:

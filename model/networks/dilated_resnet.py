@@ -17,7 +17,10 @@ from model.images import IMAGENET_MEAN, IMAGENET_STD
 from model.networks.backbones import RESNET_CHANNELS, ResNetBackbone
 from model.types import Segmentation
 
-HEAD_CHANNELS, HEAD_DILATION, HEAD_DROPOUT = 256, 6, 0.1  # released code of AMD and RCF
+# released code of AMD and RCF
+HEAD_CHANNELS = 256
+HEAD_DILATION = 6
+HEAD_DROPOUT = 0.1
 
 Dilations = tuple[tuple[int, int], tuple[int, int]]
 """Dilations of stages 3 and 4: for the first block's 3x3 convolution, and for those of the later blocks."""

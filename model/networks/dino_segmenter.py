@@ -112,7 +112,8 @@ class DinoSegmenter(nn.Module):
             self.embed.weight.data *= _INITIAL_GAIN
             self.embed.bias.data *= _INITIAL_GAIN
             return
-        wide, narrow = config.hidden_channels, config.hidden_channels // 3
+        wide = config.hidden_channels
+        narrow = config.hidden_channels // 3
         self.embed = nn.Linear(len(config.blocks) * config.channels, wide)
         self.context = nn.Sequential(nn.GroupNorm(_GROUPS, wide), nn.ReLU(), _block(wide, wide), _block(wide, wide))
         self.stem = nn.ModuleList([_block(3, narrow, stride=2), _block(narrow, 2 * narrow, stride=2)])

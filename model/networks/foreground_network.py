@@ -69,7 +69,8 @@ class ForegroundNetwork(nn.Module):
             x = self.up[level](_upsampled(_pointwise(self.reduce[level], x), skip).add_(skip)) + skip
         fine = _pointwise(self.pixel_head[0], _upsampled(_pointwise(self.to_stem, x), stem).add_(stem)).relu_()
         quads = _pointwise(self.pixel_head[2], fine)
-        logits, cells = _pixel_shuffle(quads), _pointwise(self.cell_head, x)
+        logits = _pixel_shuffle(quads)
+        cells = _pointwise(self.cell_head, x)
         return Foreground(logits, cells[:, 0], _BOX_UNIT_PX * (cells[:, 1:] / 2).clamp(max=4).exp())
 
     def _stem(self, planes: Float[Tensor, "b c H W"]) -> Float[Tensor, "b d h w"]:

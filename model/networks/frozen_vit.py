@@ -25,7 +25,8 @@ class FrozenVit(nn.Module):
     def __init__(self, state: Mapping[str, Tensor]) -> None:
         super().__init__()
         self.channels, _, self.patch_size, _ = state["patch_embed.proj.weight"].shape
-        channels, num_positions = self.channels, state["pos_embed"].shape[1]
+        channels = self.channels
+        num_positions = state["pos_embed"].shape[1]
         self._side = math.isqrt(num_positions)  # of the grid; one more position may be the class token's
         depth = 1 + max(int(name.split(".")[1]) for name in state if name.startswith("blocks."))
         self.cls_token = _tokens(1, channels)
@@ -38,13 +39,15 @@ class FrozenVit(nn.Module):
 
     def forward(self, images: Float[Tensor, "b 3 H W"], blocks: Sequence[int]) -> Float[Tensor, "b h w c"]:
         """Return the concatenated, normalised patch tokens of ``blocks``, which count from 1 and ascend."""
-        patches, num_cells = self.patch_embed["proj"](images), self._side**2
+        patches = self.patch_embed["proj"](images)
+        num_cells = self._side**2
         grid = [int(side) for side in patches.shape[2:]]
         positions = self.pos_embed[:, -num_cells:].unflatten(1, (self._side, self._side)).permute(0, 3, 1, 2)
         patches = patches + F.interpolate(positions, grid, mode="bicubic", antialias=True)
         prefix = self.cls_token if self.reg_token is None else torch.cat([self.cls_token, self.reg_token], 1)
         prefix = prefix + self.pos_embed[:, :-num_cells] if self.pos_embed.shape[1] > num_cells else prefix
-        tokens, found = torch.cat([prefix.expand(images.shape[0], -1, -1), patches.flatten(2).transpose(1, 2)], 1), []
+        tokens = torch.cat([prefix.expand(images.shape[0], -1, -1), patches.flatten(2).transpose(1, 2)], 1)
+        found = []
         for number, block in enumerate(self.blocks[: blocks[-1]], start=1):
             tokens = block(tokens)
             if number in blocks:
@@ -65,7 +68,8 @@ class _Convolution(nn.Conv2d):
 class _Block(nn.Module):
     def __init__(self, channels: int, has_layer_scale: bool) -> None:
         super().__init__()
-        self._num_heads, wide = max(1, channels // HEAD_CHANNELS), 4 * channels
+        self._num_heads = max(1, channels // HEAD_CHANNELS)
+        wide = 4 * channels
         self.norm1, self.norm2 = (nn.LayerNorm(channels, _NORM_EPSILON) for _ in range(2))
         self.attn = nn.ModuleDict({"qkv": _Linear(channels, 3 * channels), "proj": _Linear(channels, channels)})
         self.mlp = nn.Sequential(OrderedDict(fc1=_Linear(channels, wide), act=nn.GELU(), fc2=_Linear(wide, channels)))

@@ -11,7 +11,8 @@ from torch.nn import functional as F
 from model.networks.small_unet import convolution
 
 _BOX_UNIT_PX = 12.0
-_NUM_EXTENTS, _NUM_POSITIONS = 9, 3
+_NUM_EXTENTS = 9
+_NUM_POSITIONS = 3
 _CAMERA_ZOOM = 1.4
 
 

@@ -34,7 +34,8 @@ class MaskRefiner(SmallUNet):
         """Return a faster copy for inference, whose first convolution also does the pixel unshuffling."""
         network = folded(self)
         first = cast(nn.Conv2d, network.get_submodule("stem.0.0"))
-        first.weight.data, first.stride = first.weight.reshape(-1, _NUM_FEATURES, 2, 2), (2, 2)
+        first.weight.data = first.weight.reshape(-1, _NUM_FEATURES, 2, 2)
+        first.stride = (2, 2)
         network.unshuffle = nn.Identity()
         return network
 
@@ -46,7 +47,8 @@ def _features(images: Float[Tensor, "b 3 h w"], masks: Float[Tensor, "b 1 h w"])
     )  # the square root separates dark objects from their shadows
     colours = torch.stack([(red + green + blue) / 1.5 - 1.2, 4 * (red - green), 2 * (red + green) - 4 * blue], 1)
     padded = F.pad(colours, (1, 1, 1, 1), mode="replicate")
-    across, down = padded[..., 1:-1, 2:] - padded[..., 1:-1, :-2], padded[..., 2:, 1:-1] - padded[..., :-2, 1:-1]
+    across = padded[..., 1:-1, 2:] - padded[..., 1:-1, :-2]
+    down = padded[..., 2:, 1:-1] - padded[..., :-2, 1:-1]
     edges = (across * across + down * down).sum(1, keepdim=True).sqrt().sqrt()
     weights = torch.cat([masks, 1 - masks], 1).square().square()  # uncertain pixels hardly count
     parts = [2 * colours, 4 * edges - 1, 4 * masks - 2, _histogram_log_ratios(colours, weights)]

@@ -31,7 +31,8 @@ class PatchFeatures(nn.Module):
         super().__init__()
         own = vit if isinstance(vit, FrozenVit) else self.from_state(vit.state_dict(), type(vit).__name__).vit
         self.vit: FrozenVit = own.eval().requires_grad_(False)
-        self.patch_size, self.num_channels = own.patch_size, own.channels
+        self.patch_size = own.patch_size
+        self.num_channels = own.channels
         self.register_buffer("mean", torch.tensor(IMAGENET_MEAN).view(3, 1, 1), persistent=False)
         self.register_buffer("std", torch.tensor(IMAGENET_STD).view(3, 1, 1), persistent=False)
 

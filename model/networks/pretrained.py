@@ -176,7 +176,8 @@ def _from_torchvision_swin(name: str) -> str:
     match = re.match(r"^features\.(\d+)\.(.+)$", name)
     if match is None:
         return name
-    part, rest = int(match[1]), match[2]
+    part = int(match[1])
+    rest = match[2]
     if part == 0:
         return "patch_embed." + re.sub(r"^[02]\.", lambda index: {"0.": "proj.", "2.": "norm."}[index[0]], rest)
     if part % 2 == 0:
@@ -228,7 +229,8 @@ def build_vit(state: State) -> nn.Module:
     """Build timm's trainable transformer of the sizes that ``state`` has; its own weights are random."""
     import timm
 
-    sizes, side = FrozenVit(state), math.isqrt(state["pos_embed"].shape[1])
+    sizes = FrozenVit(state)
+    side = math.isqrt(state["pos_embed"].shape[1])
     return timm.models.VisionTransformer(
         img_size=side * sizes.patch_size,
         patch_size=sizes.patch_size,

@@ -39,7 +39,8 @@ class SmallUNet(nn.Module):
 
     def __init__(self, num_features: int) -> None:
         super().__init__()
-        first, last = WIDTHS[0], WIDTHS[-1]
+        first = WIDTHS[0]
+        last = WIDTHS[-1]
         self.unshuffle: nn.Module = nn.PixelUnshuffle(2)
         self.stem = nn.Sequential(convolution(4 * num_features, first, 1), convolution(first, first))
         self.down = nn.ModuleList(

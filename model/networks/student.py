@@ -10,7 +10,11 @@ from torch.nn import functional as F
 from model.networks.change_network import ChangeNetwork
 from model.networks.small_unet import WIDTHS, convolution
 
-FRAME, PLATE, SPREAD, CHANGES, SUPPORT = slice(0, 3), slice(3, 6), slice(6, 7), slice(7, 9), slice(9, 10)
+FRAME = slice(0, 3)
+PLATE = slice(3, 6)
+SPREAD = slice(6, 7)
+CHANGES = slice(7, 9)
+SUPPORT = slice(9, 10)
 """The channels of the input; ``model.video.scene_context`` builds it."""
 NUM_CHANNELS = 10
 
@@ -22,7 +26,8 @@ class _WideContext(nn.Module):
 
     def __init__(self, narrow: nn.Module, channels: int) -> None:
         super().__init__()
-        self.narrow, self.out = narrow, nn.Conv2d(_WIDE_CHANNELS, channels, 1)
+        self.narrow = narrow
+        self.out = nn.Conv2d(_WIDE_CHANNELS, channels, 1)
         self.wide = nn.Sequential(
             convolution(channels, _WIDE_CHANNELS, stride=2), convolution(_WIDE_CHANNELS, _WIDE_CHANNELS)
         )

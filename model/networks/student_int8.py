@@ -25,7 +25,8 @@ from model.networks.student import StudentNetwork
 
 _MAX_WEIGHT = 63  # without VNNI, sums of two products saturate at 16 bits, so weights have 7 bits
 _LEVELS = np.arange(256.0)
-_DIFFERENCE_STEP, _RATIO_STEP = 1 / 32, 1 / 22
+_DIFFERENCE_STEP = 1 / 32
+_RATIO_STEP = 1 / 22
 _DIFFERENCE = np.rint(_LEVELS / np.sqrt(_LEVELS + 4) / 4 / _DIFFERENCE_STEP).astype(np.uint8)
 _ROOT = np.rint(np.sqrt(255 * _LEVELS)).astype(np.uint8)
 _INVERSE_ROOT = np.rint(255 * np.sqrt(2 / (_LEVELS + 2))).astype(np.uint8)
@@ -78,7 +79,8 @@ class _FromFloat(nn.Module):
 
     def __init__(self, layer: nn.Module, grid: _Grid, out_grid: _Grid = _FLOAT) -> None:
         super().__init__()
-        self._convolution, (self._scale, self._zero) = _Convolution(layer, grid, out_grid), grid
+        self._convolution = _Convolution(layer, grid, out_grid)
+        self._scale, self._zero = grid
 
     def forward(self, x: Tensor) -> Tensor:
         return self._convolution(torch.from_numpy((x.numpy() / self._scale + (self._zero + 0.5)).clip(0, 255)).byte())
@@ -129,7 +131,8 @@ class Int8Student:
     @torch.no_grad()
     def __call__(self, inputs: UInt8[np.ndarray, "10 h w"]) -> Float[Tensor, "h w"]:
         """Return the foreground logits of one frame."""
-        x, activations = _as_tensor(_feature_planes(inputs)), []
+        x = _as_tensor(_feature_planes(inputs))
+        activations = []
         for convolution in self._encoder:
             activations.append(x := convolution(x))
         x = self._deepest(x + self._context(x))
@@ -147,7 +150,8 @@ def _colour_chart(grey_level: int) -> UInt8[np.ndarray, "10 96 160"]:
     for (top, left), colour in zip(product((8, 56), (4, 44, 84, 124)), product((0, 255), repeat=3), strict=True):
         frame[:, top : top + 28, left : left + 28] = np.reshape(colour, (3, 1, 1))
     changes = [cv2.absdiff(frame, np.roll(frame, shift, 2)).max(0) for shift in (-12, 12)]
-    spread, support = np.ones_like(plate[0]), np.full_like(plate[0], 255)
+    spread = np.ones_like(plate[0])
+    support = np.full_like(plate[0], 255)
     return np.stack([*frame, *plate, spread, *changes, support])
 
 
@@ -184,7 +188,8 @@ def _feature_planes(inputs: UInt8[np.ndarray, "10 h w"]) -> UInt8[np.ndarray, "H
     signed = 128 - steps + (frame > plate) * (2 * steps)
     largest = cv2.LUT(magnitude.reshape(3, *inputs.shape[1:]).max(0), _ROOT)
     ratio = cv2.multiply(largest, cv2.LUT(inputs[6], _INVERSE_ROOT), scale=1 / (255 * 510**0.5 * _RATIO_STEP))
-    roots, nothing = [cv2.LUT(plane, _ROOT) for plane in inputs[6:9]], np.zeros_like(ratio)
+    roots = [cv2.LUT(plane, _ROOT) for plane in inputs[6:9]]
+    nothing = np.zeros_like(ratio)
     planes = [*inputs[:6], *np.split(signed, 3), ratio, *roots, nothing, inputs[9], nothing]
     # OpenCV interleaves four planes with SIMD instructions, but not sixteen.
     fours = [cv2.merge(planes[start : start + 4]).view(np.int32) for start in range(0, len(planes), 4)]
@@ -206,10 +211,12 @@ def _on_feature_planes(layer: nn.Module) -> nn.Sequential:
 
 def _add_upsampled(fine: tuple[Tensor, _Grid], coarse: tuple[Tensor, _Grid], grid: _Grid) -> UInt8[Tensor, "1 c h w"]:
     """Return the sum of a quantised tensor and one of half its size, on ``grid``."""
-    (first, (first_scale, first_zero)), (second, (second_scale, second_zero)) = fine, coarse
+    first, (first_scale, first_zero) = fine
+    second, (second_scale, second_zero) = coarse
     rows = first[0].permute(1, 2, 0).numpy()
     doubled = second[0].permute(1, 2, 0).numpy().repeat(2, 1).repeat(2, 0)
-    alpha, beta = first_scale / grid[0], second_scale / grid[0]
+    alpha = first_scale / grid[0]
+    beta = second_scale / grid[0]
     offset = grid[1] - alpha * first_zero - beta * second_zero
     total = cv2.addWeighted(rows.reshape(len(rows), -1), alpha, doubled.reshape(len(rows), -1), beta, offset)
     return _as_tensor(total.reshape(rows.shape))

@@ -80,9 +80,11 @@ def clip_flows(
 def _stream(
     estimator: OpticalFlowEstimator, frames: Iterable[UInt8[Tensor, "3 H W"]], gaps: tuple[int, ...], stride: int
 ) -> Iterator[dict[int, Float[Tensor, "2 H W"] | None]]:
-    reach_ahead, reach_back = max(0, *gaps), max(0, *(-gap for gap in gaps))
+    reach_ahead = max(0, *gaps)
+    reach_back = max(0, *(-gap for gap in gaps))
     encoded: dict[int, object] = {}
-    num_frames, size = 0, None
+    num_frames = 0
+    size = None
     for frame in frames:
         size = size or frame.shape
         if frame.shape != size:

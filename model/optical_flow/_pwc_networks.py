@@ -39,7 +39,8 @@ def local_correlation(
     Each row is cut into short stretches, and a matrix product correlates a stretch with its whole neighbourhood. This
     computes some unused products, but is faster than one pass over memory per displacement.
     """
-    (channels, _, width), reach = first.shape[1:], 2 * radius + 1
+    channels, _, width = first.shape[1:]
+    reach = 2 * radius + 1
     stretch = min(width, CORRELATED_STRETCH)
     missing = -width % stretch
     dtype = torch.promote_types(first.dtype, torch.float32)  # on a CPU bfloat16 takes several times as long
@@ -80,10 +81,12 @@ class _NearProducts(torch.autograd.Function):
         here, there = ctx.saved_tensors
         reach = len(there) - len(here) + 1
         of_products = here.new_zeros(*here.shape[:-1], there.shape[-1])
-        of_here, of_there = torch.zeros_like(here), torch.zeros_like(there)
+        of_here = torch.zeros_like(here)
+        of_there = torch.zeros_like(there)
         for row, part in enumerate(gradient.split(reach, dim=-1)):
             _diagonals(of_products, reach).copy_(part)
-            products, rows = of_products.flatten(0, 2), slice(row, row + len(here))
+            products = of_products.flatten(0, 2)
+            rows = slice(row, row + len(here))
             of_here.flatten(0, 2).baddbmm_(products, there[rows].flatten(0, 2).mT)
             of_there[rows].flatten(0, 2).baddbmm_(here.flatten(0, 2).mT, products)
         return of_here, of_there
@@ -242,7 +245,8 @@ class PwcLite(nn.Module):
 
     def forward(self, first: Sequence[Tensor], second: Sequence[Tensor]) -> list[Tensor]:
         """Return flows from the first to the second pyramid at strides 64 to 4, in pixels of their own grids."""
-        flow, flows = start_flow(first[0]), []
+        flow = start_flow(first[0])
+        flows = []
         for level, (here, there) in enumerate(zip(first, second, strict=True)):
             if level:
                 flow = enlarge_flow(flow, 2)

@@ -128,7 +128,8 @@ class _InstanceNorm(nn.Module):
 
     def __init__(self, norm: nn.InstanceNorm2d) -> None:
         super().__init__()
-        self.num_channels, self.eps = norm.num_features, norm.eps
+        self.num_channels = norm.num_features
+        self.eps = norm.eps
 
     def forward(self, x: Float[Tensor, "n c h w"]) -> Float[Tensor, "n c h w"]:
         if x.dtype != torch.float32 or x.is_cuda:
@@ -152,9 +153,11 @@ def _arrange_norms(encoder: nn.Module) -> None:
     for module in encoder.modules():
         if not isinstance(module, nn.Sequential) or len(module) < 2:
             continue
-        convolution, norm = module[0], module[1]
+        convolution = module[0]
+        norm = module[1]
         if isinstance(convolution, nn.Conv2d) and isinstance(norm, nn.BatchNorm2d):
-            module[0], module[1] = fuse_conv_bn_eval(convolution, norm), nn.Identity()
+            module[0] = fuse_conv_bn_eval(convolution, norm)
+            module[1] = nn.Identity()
         elif isinstance(norm, nn.InstanceNorm2d):
             module[1] = _InstanceNorm(norm)
 

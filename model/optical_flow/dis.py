@@ -82,7 +82,8 @@ class DisEstimator:
                 calculator.setPatchStride(5)
                 calculator.setGradientDescentIterations(12)
                 calculator.setVariationalRefinementIterations(0)
-            self._of_thread.size, self._of_thread.calculator = size, calculator
+            self._of_thread.size = size
+            self._of_thread.calculator = calculator
         return self._of_thread.calculator
 
     def __reduce__(self) -> tuple[type[DisEstimator], tuple[str]]:

@@ -20,7 +20,9 @@ from torch import Tensor
 from model.masks import scaled_size
 from model.optical_flow._estimator import OpticalFlowEstimator
 
-_MIN_SIDE_PX, _MULTIPLE_PX = 128, 8  # what RAFT needs
+# what RAFT needs
+_MIN_SIDE_PX = 128
+_MULTIPLE_PX = 8
 
 
 def flow_size(height: int, width: int, max_side: int | None) -> tuple[int, int]:
@@ -42,9 +44,11 @@ def keyframe_flows(
     The fields have the size ``flow_size``, and their vectors are in pixels of the frames. Only the frames of a pair are
     encoded, and they are kept no longer than the longest gap needs them.
     """
-    ahead, back = max(0, *gaps), -min(0, *gaps)
+    ahead = max(0, *gaps)
+    back = -min(0, *gaps)
     encoded: dict[int, object] = {}
-    index, scale = -1, torch.ones(2, 1, 1)
+    index = -1
+    scale = torch.ones(2, 1, 1)
 
     def flows_of(first: int) -> dict[int, Tensor | None]:
         flows: dict[int, Tensor | None] = dict.fromkeys(gaps)

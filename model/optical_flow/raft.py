@@ -176,7 +176,8 @@ class RaftEstimator:
     def _context_of(self, frame: EncodedFrame) -> Context:
         if frame.context is None:
             assert frame.image is not None
-            frame.context, frame.image = self._network.context(frame.image), None
+            frame.context = self._network.context(frame.image)
+            frame.image = None
         return frame.context
 
     def _uploaded(self, frame: Real[Tensor, "1 3 H W"]) -> Real[Tensor, "1 3 H W"]:

@@ -42,7 +42,8 @@ def warp_mask(mask: Mask, backward_flow: Tensor | NDArray[Any]) -> Mask:
     A float mask is sampled bilinearly, with replicated borders. Integer ids and boolean masks are sampled at the
     nearest pixel, and are 0 where the flow leaves the frame.
     """
-    values, flow = torch.as_tensor(mask), torch.as_tensor(backward_flow)[None].float()
+    values = torch.as_tensor(mask)
+    flow = torch.as_tensor(backward_flow)[None].float()
     if values.is_floating_point():
         warped = warp(values[None, None].float(), flow)[0, 0]
     else:

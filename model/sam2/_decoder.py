@@ -16,7 +16,9 @@ from model.sam2._encoder import Features
 from model.sam2._layers import Layers, attend
 
 _Kind = Literal["outside", "inside", "top left", "bottom right"]
-_NUM_HEADS, _NUM_MASKS, _EPS = 8, 4, 1e-6
+_NUM_HEADS = 8
+_NUM_MASKS = 4
+_EPS = 1e-6
 
 
 class Point(NamedTuple):
@@ -48,7 +50,8 @@ def decode(
     layers: Layers, features: Features, points: Sequence[Point], before: Float[Tensor, "h w"] | None
 ) -> Outlines:
     """Return candidate masks for zero or more points. ``before`` holds the logits of the mask that they correct."""
-    decoder, prompts = layers / "mask_decoder", layers / "prompt_encoder"
+    decoder = layers / "mask_decoder"
+    prompts = layers / "prompt_encoder"
     queries = [decoder[f"{name}.weight"] for name in ("obj_score_token", "iou_token", "mask_tokens")]
     image = features.coarse + (prompts["no_mask_embed.weight"] if before is None else _mask(prompts, before))
     rows, columns = ((torch.arange(side, device=image.device) + 0.5) / side for side in image.shape[:2])
@@ -82,7 +85,8 @@ def _points(prompts: Layers, points: Sequence[Point]) -> Float[Tensor, "n 256"]:
 
 
 def _mask(prompts: Layers, logits: Float[Tensor, "H W"]) -> Float[Tensor, "h w 256"]:
-    layers, x = prompts / "mask_embed", logits[..., None]
+    layers = prompts / "mask_embed"
+    x = logits[..., None]
     for number in (1, 2):
         x = F.gelu(layers.norm(f"layer_norm{number}", layers.conv(f"conv{number}", x, 2), _EPS))
     return layers.linear("conv3", x)
@@ -108,5 +112,7 @@ def _two_way_transformer(
 
 
 def _attend(layers: Layers, query: Tensor, key: Tensor, value: Tensor) -> Tensor:
-    query, key, value = layers.linear("q_proj", query), layers.linear("k_proj", key), layers.linear("v_proj", value)
+    query = layers.linear("q_proj", query)
+    key = layers.linear("k_proj", key)
+    value = layers.linear("v_proj", value)
     return layers.linear("o_proj", attend(query[None], key[None], value[None], _NUM_HEADS)[0])

@@ -63,8 +63,10 @@ class ObjectDiscovery:
     def propose(self, embedding: Embedding, image: Image, ids: Ids) -> Proposals:
         """Return the objects of a frame, given its label-free id map."""
         ids = embedding.roi.paste(embedding.roi.crop(ids), embedding.size)
-        foreground, least = ids > 0, self.min_area_fraction * embedding.roi.area
-        pointed, objects = self._point_masks(embedding, foreground, least), list[Candidate]()
+        foreground = ids > 0
+        least = self.min_area_fraction * embedding.roi.area
+        pointed = self._point_masks(embedding, foreground, least)
+        objects = list[Candidate]()
         nothing = np.zeros_like(foreground)
         instances = self._disjoint((each for each in pointed if each.quality >= self.min_quality), nothing)
         edges = _edge_strength(image, embedding.roi)
@@ -105,7 +107,8 @@ class ObjectDiscovery:
 
     def _point_masks(self, embedding: Embedding, foreground: Mask, least: float) -> list[Candidate]:
         """Prompt with single points, each as deep as possible in the foreground that is still unexplained."""
-        open_area, found = foreground.copy(), []
+        open_area = foreground.copy()
+        found = []
         for _ in range(self.max_points):
             depth = inner_distance(open_area)
             _, radius, _, point = cv2.minMaxLoc(depth)
@@ -174,7 +177,8 @@ class ObjectDiscovery:
 def _groups(ids: Ids, least: float) -> list[Mask]:
     """Return the connected components above an area, joined where they mostly have the same id, largest first."""
     _, components, stats, _ = cv2.connectedComponentsWithStats((ids > 0).view(np.uint8))
-    sizes, groups = stats[1:, cv2.CC_STAT_AREA], dict[int, Mask]()
+    sizes = stats[1:, cv2.CC_STAT_AREA]
+    groups = dict[int, Mask]()
     for number in np.flatnonzero(sizes > max(least, 0.1 * sizes.max(initial=0))) + 1:
         mask = components == number
         owner = int(np.bincount(ids[mask]).argmax())

@@ -19,7 +19,11 @@ from model.sam2._network import Sam2
 
 _INPUT_SIZE = (448, 448)  # a multiple of the encoder's attention windows; smaller inputs are faster but less accurate
 _MASK_SIZE = (_INPUT_SIZE[0] // 4, _INPUT_SIZE[1] // 4)
-_MIN_STABILITY, _HIGH_STABILITY = 0.5, 0.8  # objects have a stable boundary; patches of background do not
+
+# objects have a stable boundary; patches of background do not
+_MIN_STABILITY = 0.5
+_HIGH_STABILITY = 0.8
+
 _CONFIDENT_LOGIT = 2.0
 
 
@@ -102,7 +106,8 @@ class Embedding:
         points = [Point(*self.roi.normalise(at), "inside" if label else "outside") for at, label in clicks.items()]
         if not may_grow:
             left, top, width, height = cv2.boundingRect(mask.view("uint8"))
-            first, last = self.roi.normalise((left, top)), self.roi.normalise((left + width, top + height))
+            first = self.roi.normalise((left, top))
+            last = self.roi.normalise((left + width, top + height))
             points = [Point(*first, "top left"), Point(*last, "bottom right"), *points]
         return self._candidate(self.network.outline(self.features, points, self._logits(mask, mask_logit)), 0)
 

@@ -46,7 +46,8 @@ def encode(layers: Layers, image: UInt8[Tensor, "H W 3"]) -> Features:
 
 def _project(layers: Layers, x: Float[Tensor, "H W c"], stage: int) -> Float[Tensor, "H W d"]:
     """Project a stage's output for the decoder. Two linear layers are fused to avoid a wide intermediate map."""
-    first, second = f"vision_encoder.neck.convs.{3 - stage}", f"mask_decoder.conv_s{stage}"
+    first = f"vision_encoder.neck.convs.{3 - stage}"
+    second = f"mask_decoder.conv_s{stage}"
     if not layers.has(second):
         return layers.linear(first, x)
     weight = layers[f"{second}.weight"].flatten(1) @ layers[f"{first}.weight"].flatten(1)
@@ -72,7 +73,8 @@ def _attended(layers: Layers, x: Float[Tensor, "H W c"], window: tuple[int, int]
     windows = padded.unflatten(1, (-1, window[1])).unflatten(0, (-1, window[0])).transpose(1, 2)
     query, key, value = layers.linear("attn.qkv", windows.flatten(0, 1)).chunk(3, -1)
     if layers.has("proj"):  # a stage begins
-        x, query = _max_pool(layers.linear("proj", normed)[None])[0], _max_pool(query)
+        x = _max_pool(layers.linear("proj", normed)[None])[0]
+        query = _max_pool(query)
     mixed = attend(query.flatten(1, 2), key.flatten(1, 2), value.flatten(1, 2), x.shape[2] // _HEAD_CHANNELS)
     mixed = mixed.reshape(*windows.shape[:2], *query.shape[1:]).transpose(1, 2).flatten(2, 3).flatten(0, 1)
     return x + layers.linear("attn.proj", mixed[: x.shape[0], : x.shape[1]])

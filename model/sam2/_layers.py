@@ -42,7 +42,8 @@ class Layers:
 
     def conv(self, name: str, x: Float[Tensor, "H W c"], stride: int = 1, padding: int = 0) -> Float[Tensor, "h w d"]:
         """Apply a convolution, which may be depthwise."""
-        weight, planes = self[f"{name}.weight"], x[None].permute(0, 3, 1, 2)
+        weight = self[f"{name}.weight"]
+        planes = x[None].permute(0, 3, 1, 2)
         groups = x.shape[-1] // weight.shape[1]
         return F.conv2d(planes, weight, self[f"{name}.bias"], stride, padding, groups=groups)[0].permute(1, 2, 0)
 

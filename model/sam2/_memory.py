@@ -14,7 +14,9 @@ from torch.nn import functional as F
 
 from model.sam2._layers import Layers, attend
 
-_EPS, _LONGEST_WAVE, _OLDEST_POINTER = 1e-6, 10_000, 15
+_EPS = 1e-6
+_LONGEST_WAVE = 10_000
+_OLDEST_POINTER = 15
 
 
 @dataclass(frozen=True)
@@ -27,7 +29,8 @@ class Memory:
 
 def memorise(layers: Layers, coarse: Float[Tensor, "h w 256"], mask: Float[Tensor, "H W"]) -> Float[Tensor, "h w 64"]:
     """Encode image features and a full-resolution mask in 0..1 as memory features."""
-    layers, x = layers / "memory_encoder", 20 * mask[..., None] - 10
+    layers = layers / "memory_encoder"
+    x = 20 * mask[..., None] - 10
     for number in range(4):
         layer = layers / f"mask_downsampler.layers.{number}"
         x = F.gelu(layer.norm("layer_norm", layer.conv("conv", x, 2, 1), _EPS))
@@ -43,7 +46,8 @@ def recall(
     layers: Layers, coarse: Float[Tensor, "h w 256"], given: Sequence[Memory], recent: Sequence[Memory]
 ) -> Float[Tensor, "h w 256"]:
     """Condition features on memories: ``given`` of prompted frames, ``recent`` of up to six frames, latest first."""
-    size, device = (coarse.shape[0], coarse.shape[1]), coarse.device
+    size = (coarse.shape[0], coarse.shape[1])
+    device = coarse.device
     values, keys = _bank(layers, given, recent)
     turns = _rope(*size, device)
     key_turns = turns.repeat(len(given) + len(recent), 1)
@@ -51,7 +55,9 @@ def recall(
     x = coarse.flatten(0, 1) + 0.1 * _position_encoding(*size, 256, device)
     for number in range(4):
         layer = layers / f"memory_attention.layers.{number}"
-        own, other, normed = layer / "self_attn", layer / "cross_attn_image", layer.norm("layer_norm1", x)
+        own = layer / "self_attn"
+        other = layer / "cross_attn_image"
+        normed = layer.norm("layer_norm1", x)
         query, key = (_apply_rope(own.linear(name, normed), turns)[None] for name in ("q_proj", "k_proj"))
         x = x + own.linear("o_proj", attend(query, key, own.linear("v_proj", normed)[None], 1)[0])
         query = _apply_rope(other.linear("q_proj", layer.norm("layer_norm2", x)), turns) / math.sqrt(x.shape[1])

@@ -51,7 +51,8 @@ class KeyframeTracker:
         """Enter an object in the frame in which it was discovered, and return its track."""
         embedding = self.embedding(frame)
         self._claim(frame, found.mask, number)
-        memory, is_cut_off = embedding.encode_memory(found.mask), found.roi.truncates(found.mask)
+        memory = embedding.encode_memory(found.mask)
+        is_cut_off = found.roi.truncates(found.mask)
         return Track(number=number, prompted=memory, mask=found.mask, is_cut_off=is_cut_off)
 
     def follow(self, tracks: Sequence[Track], frames: Sequence[int]) -> list[Track]:
@@ -67,7 +68,9 @@ class KeyframeTracker:
                 track.misses += 1
                 if each is not None and (mask := self._claim(frame, each.mask, track.number)).any():
                     track.recent = [embedding.encode_candidate(each, each.mask & ~mask)]
-                    track.mask, track.is_cut_off, track.misses = mask, embedding.roi.truncates(mask), 0
+                    track.mask = mask
+                    track.is_cut_off = embedding.roi.truncates(mask)
+                    track.misses = 0
             alive = [track for track in alive if track.misses < _MAX_MISSES]
         return alive
 

@@ -65,7 +65,8 @@ class PredictorConfig:
         Raises:
             InputError: if the pipeline does not use ``ForegroundNetwork``.
         """
-        pipeline, fixed = self.pipeline, dict[str, Any](max_pixels=max_pixels, zooms=False)
+        pipeline = self.pipeline
+        fixed = dict[str, Any](max_pixels=max_pixels, zooms=False)
         if isinstance(pipeline, Realtime):
             stream = pipeline.stream
             return self.with_settings(stream=replace(stream, detection=replace(stream.detection, **fixed)))

@@ -32,7 +32,10 @@ FlowByGap = Mapping[int, Tensor | None]
 A frame that the stride skips has at most a coarse forward flow.
 """
 
-_BATCH_SIZE, _BATCH_PIXELS = 8, 4_000_000  # 12 bytes per pixel; bounds the memory for 4K footage
+# 12 bytes per pixel; bounds the memory for 4K footage
+_BATCH_SIZE = 8
+_BATCH_PIXELS = 4_000_000
+
 _ORDINARY_RATE = 30.0  # frames per second
 _MIN_SIDE_PX = 32  # DIS needs this many
 _STORED_SIZE = (64, 112)  # the flow of one minute of video then takes 80 MB
@@ -101,7 +104,8 @@ def batches_with_flow(
     frames: Iterable[Image], estimator: OpticalFlowEstimator | None, config: FlowConfig, stride: int = 1
 ) -> Iterator[FrameBatch]:
     """Group frames into batches and add the flow of every ``stride``-th. Only the neighbouring frames wait."""
-    waiting, coarse = deque[Image](), config.for_static_camera()
+    waiting = deque[Image]()
+    coarse = config.for_static_camera()
 
     def tensors() -> Iterator[Tensor]:
         for frame in frames:
@@ -116,13 +120,17 @@ def batches_with_flow(
             yield image, by_gap
 
     pairs: Iterator[tuple[Image, FlowByGap]] = with_flow(estimator) if estimator else ((frame, {}) for frame in frames)
-    start, images, flows = 0, list[Image](), list[FlowByGap]()
+    start = 0
+    images = list[Image]()
+    flows = list[FlowByGap]()
     for image, by_gap in pairs:
         images.append(image)
         flows.append(by_gap)
         if len(images) >= min(_BATCH_SIZE, _BATCH_PIXELS // (image.shape[0] * image.shape[1])):
             yield FrameBatch(start=start, images=images, flows=flows)
-            start, images, flows = start + len(images), [], []
+            start = start + len(images)
+            images = []
+            flows = []
     if images:
         yield FrameBatch(start=start, images=images, flows=flows)
 
@@ -176,7 +184,8 @@ class ChunkFlow:
             if (forward := by_gap.get(1)) is not None:
                 self._unexplained.append(_unexplained_change(*pair, forward))
                 break
-        forwards, backwards = self.by_gap[1], self.by_gap[-1]
+        forwards = self.by_gap[1]
+        backwards = self.by_gap[-1]
         for by_gap in flows:
             forward, backward = (self._downscale(by_gap.get(gap)) for gap in (1, -1))
             if forwards and forwards[-1] is None and backward is not None:
@@ -210,20 +219,23 @@ class ChunkFlow:
 
     def propagate(self, masks: Float[Tensor, "*k h w"], frame: int, direction: int) -> Float[Tensor, "*k h w"]:
         """Warp soft masks from ``frame`` to the next (1) or previous (-1) frame. Disoccluded pixels become 0."""
-        there, back = self.by_gap[direction][frame], self.by_gap[-direction][frame + direction]
+        there = self.by_gap[direction][frame]
+        back = self.by_gap[-direction][frame + direction]
         if there is None or back is None:
             return torch.zeros_like(masks)
         size = masks.shape[-2:]
         if there not in self._visible:
             self._visible[there] = ~occluded(there[None].float())[0, 0].numpy()
-        visible, sources = resize_linear(self._visible[there].astype(np.float32), size), _sources(back, size)
+        visible = resize_linear(self._visible[there].astype(np.float32), size)
+        sources = _sources(back, size)
         planes = masks.reshape(-1, *size).numpy()
         warped = [cv2.remap(each, *sources, cv2.INTER_LINEAR, borderMode=cv2.BORDER_REPLICATE) for each in planes]
         return torch.from_numpy(np.array(warped) * visible).view(masks.shape)
 
     def propagate_ids(self, ids: Int[Tensor, "h w"], start: int, end: int) -> Int[Tensor, "h w"]:
         """Warp an id map of shape ``size`` from frame ``start`` to frame ``end``, one frame at a time."""
-        direction, warped = 1 if end > start else -1, ids.numpy().astype(np.float32)
+        direction = 1 if end > start else -1
+        warped = ids.numpy().astype(np.float32)
         for frame in range(start + direction, end + direction, direction):
             if (back := self.by_gap[-direction][frame]) is not None:
                 warped = np.asarray(cv2.remap(warped, *_sources(back, ids.shape), cv2.INTER_NEAREST))

@@ -47,7 +47,8 @@ class FromMotion(Pipeline, WithFormerSettings):
 
     def _store(self, images: Iterable[Image], frame_rate: float) -> Chunk:
         """Store the frames, and estimate the camera's motion. The result has no optical flow yet."""
-        large, small = FrameSpool(as_jpeg=True), FrameSpool(as_jpeg=False)
+        large = FrameSpool(as_jpeg=True)
+        small = FrameSpool(as_jpeg=False)
         for image in images:
             large.append(image)
             small.append(self.change.detection.resize(image))

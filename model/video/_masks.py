@@ -33,7 +33,8 @@ def logit_mean(cues: Iterable[Cue], max_probability: float = 0.98) -> Float[Tens
 
     Probabilities are first clamped to ``max_probability`` and its complement, so that no cue has a veto.
     """
-    total, weights = torch.zeros(()), torch.zeros(())
+    total = torch.zeros(())
+    weights = torch.zeros(())
     for masks, weight in cues:
         each = torch.as_tensor(weight).view(-1, 1, 1)
         total = masks.clamp(1 - max_probability, max_probability).logit_().mul_(each).add_(total)
@@ -68,7 +69,8 @@ def otsu_threshold(soft: Float[Tensor, "*n"]) -> float:
 
 def recentre(soft: Float[Tensor, "*n"], threshold: float) -> Float[Tensor, "*n"]:
     """Rescale probabilities piecewise linearly so that ``threshold`` maps to 0.5, while 0 and 1 stay."""
-    below, above = 0.5 * soft / threshold, 0.5 + 0.5 * (soft - threshold) / (1 - threshold)
+    below = 0.5 * soft / threshold
+    above = 0.5 + 0.5 * (soft - threshold) / (1 - threshold)
     return torch.where(soft < threshold, below, above)
 
 

@@ -87,7 +87,8 @@ class VideoPredictor:
     """
 
     def __init__(self, config: PredictorConfig, networks: Networks) -> None:
-        self.config, self.networks = config, networks
+        self.config = config
+        self.networks = networks
         if isinstance(networks.segmenter, torch.nn.Module):
             networks.segmenter.to(networks.device).eval()
 
@@ -123,7 +124,9 @@ class VideoPredictor:
         Raises:
             InputError: if there is no frame.
         """
-        config, sam2, stored = self.config, self.config.sam2, FrameSpool(as_jpeg=True)
+        config = self.config
+        sam2 = self.config.sam2
+        stored = FrameSpool(as_jpeg=True)
 
         def images() -> Iterator[Image]:
             frame = None
@@ -192,7 +195,8 @@ class VideoPredictor:
             for index, segments in enumerate(chunk.segments):
                 foreground = chunk.segments.group(index, chunk.grouping.segments)
                 if chunk.tracks.is_exact:
-                    ids, soft = identities.renumber(chunk.tracks.ids[index]), foreground.numpy()
+                    ids = identities.renumber(chunk.tracks.ids[index])
+                    soft = foreground.numpy()
                     foreground = torch.from_numpy(soft * ((ids > 0) | (soft <= 0.5)))
                 else:
                     ids, keep = identities.relabel(chunk.tracks.ids[index])

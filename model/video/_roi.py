@@ -44,17 +44,20 @@ class RoiSelection:
         left, right = self._extent(by_column[moving])
         top, bottom = self._extent(by_row[moving])
         nearest = (torch.arange(len(motion))[:, None] - moving).abs().argmin(1)
-        boxes, smooth = torch.stack([left, top, right, bottom], 1)[nearest], []
+        boxes = torch.stack([left, top, right, bottom], 1)[nearest]
+        smooth = []
         radius = round(self.smoothing_seconds * frame_rate)
         for frame in range(len(boxes)):
             near = boxes[max(0, frame - radius) : frame + radius + 1]
             low, high = near[:, :2].quantile(0.2, 0), near[:, 2:].quantile(0.8, 0)
-            centre, half = (low + high) / 2, ((high - low) * self.enlargement).clamp_min(self.min_side_fraction) / 2
+            centre = (low + high) / 2
+            half = ((high - low) * self.enlargement).clamp_min(self.min_side_fraction) / 2
             smooth.append(torch.cat([centre - half, centre + half]).clamp(0, 1))
         return torch.stack(smooth)
 
     def _extent(self, profile: Float[Tensor, "n s"]) -> tuple[Float[Tensor, " n"], Float[Tensor, " n"]]:
         """Return where the mass of each projection begins and ends, as fractions of its length."""
         mass = profile.cumsum(1) / profile.sum(1, keepdim=True)
-        begins, ends = (mass < self.outlier_fraction).sum(1), (mass < 1 - self.outlier_fraction).sum(1) + 1
+        begins = (mass < self.outlier_fraction).sum(1)
+        ends = (mass < 1 - self.outlier_fraction).sum(1) + 1
         return begins / profile.shape[1], ends / profile.shape[1]

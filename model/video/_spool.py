@@ -34,7 +34,8 @@ class FrameSpool(Sequence[Image]):
     def __init__(self, *, as_jpeg: bool) -> None:
         self._file = tempfile.TemporaryFile(prefix="gwm_frames_")  # noqa: SIM115 - closed by the finaliser
         weakref.finalize(self, self._file.close)
-        self._as_jpeg, self._spans = as_jpeg, list[tuple[int, int]]()
+        self._as_jpeg = as_jpeg
+        self._spans = list[tuple[int, int]]()
         self._shape: tuple[int, ...] = ()
         self._whole: FrameSpool | None = None  # keeps the file of a slice open
 
@@ -56,7 +57,8 @@ class FrameSpool(Sequence[Image]):
     def __getitem__(self, index: int | slice) -> Image | FrameSpool:
         if isinstance(index, slice):
             part = copy(self)
-            part._spans, part._whole = self._spans[index], self
+            part._spans = self._spans[index]
+            part._whole = self
             return part
         data = np.frombuffer(os.pread(self._file.fileno(), *self._spans[index]), np.uint8)
         return np.asarray(cv2.imdecode(data, cv2.IMREAD_COLOR_RGB) if self._as_jpeg else data.reshape(self._shape))

@@ -25,7 +25,8 @@ class Stabiliser:
     """
 
     def __init__(self, reference: Image, camera: CameraEstimation) -> None:
-        self._camera, self.transform = camera, IDENTITY
+        self._camera = camera
+        self.transform = IDENTITY
         self.is_lost = False
         self.set_reference(reference)
 
@@ -39,7 +40,8 @@ class Stabiliser:
         cells = slopes.reshape(rows, _CELL_PX, columns, _CELL_PX).swapaxes(1, 2).reshape(rows, columns, -1)
         y, x = np.divmod(cells.argmax(2), _CELL_PX)
         self._edges = (y + _CELL_PX * np.arange(rows)[:, None]).ravel(), (x + _CELL_PX * np.arange(columns)).ravel()
-        self._levels, self._slopes = reference[self._edges][:, 1].astype(np.float32), slopes[self._edges] / 2
+        self._levels = reference[self._edges][:, 1].astype(np.float32)
+        self._slopes = slopes[self._edges] / 2
 
     def update(self, image: Image) -> Transform:
         """Return the transform to a frame. If too little of the frame supports one, the last transform stays."""

@@ -140,7 +140,8 @@ class CameraEstimation:
 
     def _static_stretches(self, images: Sequence[Image], frame_rate: float) -> Iterator[Stretch]:
         min_frames = min(len(images), max(2, round(self.min_seconds * frame_rate)))
-        start, step = 0, max(1, min_frames // _SAMPLES_PER_WINDOW)
+        start = 0
+        step = max(1, min_frames // _SAMPLES_PER_WINDOW)
         while start + max(2, min_frames) <= len(images):
             samples = self._samples_in_place(images[start:], step, min_frames)
             for rest in self._rests(samples, images[0].shape):
@@ -151,7 +152,8 @@ class CameraEstimation:
 
     def _samples_in_place(self, images: Sequence[Image], step: int, patience: int) -> dict[int, Transform]:
         """Return the transforms from the first image to every ``step``-th one, as long as the camera stays."""
-        samples, size = {0: IDENTITY}, images[0].shape
+        samples = {0: IDENTITY}
+        size = images[0].shape
         last = reference = 0
         register = registration_to(images[reference])
         for index in [*range(step, len(images) - 1, step), len(images) - 1]:
@@ -177,7 +179,9 @@ class CameraEstimation:
 
         The camera moves in a window of ``min_seconds`` if its net displacement exceeds half of its path, unlike shake.
         """
-        indices, transforms, count = list(samples), list(samples.values()), _SAMPLES_PER_WINDOW
+        indices = list(samples)
+        transforms = list(samples.values())
+        count = _SAMPLES_PER_WINDOW
         steps = [displacement_px(relative(*pair), size) for pair in pairwise(transforms)]
         travels = []
         for start in range(max(1, len(transforms) - count)):

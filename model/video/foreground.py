@@ -86,7 +86,10 @@ class ForegroundDetector:
         search_seconds: float = 0.0,
         following: ForegroundNetwork | None = None,
     ) -> None:
-        self.network, self._settings, self._camera, self._search_seconds = network, settings, camera, search_seconds
+        self.network = network
+        self._settings = settings
+        self._camera = camera
+        self._search_seconds = search_seconds
         self._following = following
         self._plate: RunningPlate | None = None
 
@@ -180,7 +183,8 @@ class ForegroundDetector:
     ) -> tuple[Float[np.ndarray, "H W"], Float[np.ndarray, "H W"]]:
         """Return the foreground and the ghosts. They are 0 where nothing has changed."""
         network = self._following if self._following and self._follower.is_following else self.network
-        size, device = plate.weight.shape, network.cell_head.weight.device
+        size = plate.weight.shape
+        device = network.cell_head.weight.device
         probability, stale = (np.zeros((size[0] // step, size[1] // step), np.float32) for step in (1, CELL_PX))
         for window in windows_around(tiles):
             found = network(

@@ -156,7 +156,8 @@ class Default(FromMotion):
     def _segment_by_samples(self, chunk: Chunk, networks: Networks, observer: Observer) -> ChunkResult | None:
         """Segment a time lapse of the chunk, and subtract its plate from all frames. A close-up has none."""
         indices = evenly_spaced(len(chunk))
-        images, step = [chunk.images[index] for index in indices], indices[-1] / (len(indices) - 1)
+        images = [chunk.images[index] for index in indices]
+        step = indices[-1] / (len(indices) - 1)
         samples = replace(chunk, images=images, frame_rate=chunk.frame_rate / step, camera=chunk.camera.at(indices))
         if not (networks.foreground and (first := self._subtract(samples, networks))):
             return None

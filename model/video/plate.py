@@ -24,9 +24,14 @@ WHOLE: Window = (slice(None), slice(None))
 
 # The network was trained with these values, so they belong to its weights and are no settings.
 _LEVELS = np.log((np.arange(256) + 24) / 128).astype(np.float32)  # the offset limits the noise of dark pixels
-_MEMORY_SECONDS, _MEMORY_FRAMES = 4.0, (12.0, 100.0)
+_MEMORY_SECONDS = 4.0
+_MEMORY_FRAMES = (12.0, 100.0)
 _RECENT_SECONDS = 0.3
-_CONTRAST, _GAIN = 0.4, (0.8, 4.0)  # the standard deviation to which a frame is stretched, and the factor's limits
+
+# the standard deviation to which a frame is stretched, and the factor's limits
+_CONTRAST = 0.4
+_GAIN = (0.8, 4.0)
+
 _NOISE = 0.01
 _MAX_SMEAR_PX = 3.0  # a moving camera's plate remembers as many frames as parallax takes to displace it so far
 _MOVING_MEMORY_FRAMES = (6.0, 12.0)
@@ -63,7 +68,8 @@ class RunningPlate:
         """All planes that persist between frames, for moving them together."""
         self.plate = self.state[:3]
         self._previous, self._recent, self.spread, self.activity, self.weight, self.probability = self.state[3:]
-        self.plate[:], self.state[3:5] = self.levels, _grey(self.levels)
+        self.plate[:] = self.levels
+        self.state[3:5] = _grey(self.levels)
         self.num_frames = 0.0
         self.error_px: float | None = None
         self.observe(image)
@@ -82,7 +88,8 @@ class RunningPlate:
             if self.error_px is None and (light := local_light(residual, is_background)) is not None:
                 self.state[:5] += resize_linear(light, self._grey.shape)
         sample = _grey(self.plate[GRID]) if is_background.size else self._grey
-        self._mean, self.gain = float(sample.mean()), float(np.clip(_CONTRAST / (sample.std() + 1e-3), *_GAIN))
+        self._mean = float(sample.mean())
+        self.gain = float(np.clip(_CONTRAST / (sample.std() + 1e-3), *_GAIN))
         self.difference = self.levels - self.plate
         self.deviation = np.abs(self.difference).max(0)
 
@@ -106,10 +113,15 @@ class RunningPlate:
     def _planes(
         self, prior: Float[np.ndarray, "h w"] | None, window: Window, with_error: bool
     ) -> Float[np.ndarray, "c rows columns"]:
-        planes, grey, gain = (..., *window), self._grey[window], self.gain
+        planes = (..., *window)
+        grey = self._grey[window]
+        gain = self.gain
         out = np.empty((_NUM_PLANES, *grey.shape), np.float32)
-        colours, signed, magnitudes = out[:4], out[4:9], out[9:12]
-        colours[:3], colours[3] = self.levels[planes], _grey(self.plate[planes])
+        colours = out[:4]
+        signed = out[4:9]
+        magnitudes = out[9:12]
+        colours[:3] = self.levels[planes]
+        colours[3] = _grey(self.plate[planes])
         colours -= self._mean
         colours *= gain / _CONTRAST
         signed[:3] = self.difference[planes]
@@ -154,7 +166,8 @@ class RunningPlate:
     @property
     def is_unrelated(self) -> bool:
         """Whether the observed frame shows another scene than the plate."""
-        deviation, spread = self.deviation[GRID], self.spread[GRID]
+        deviation = self.deviation[GRID]
+        spread = self.spread[GRID]
         is_changed = (deviation > 3 * spread + 10 * _NOISE / self.gain) & (self.probability[GRID] < 0.5)
         return bool(is_changed.mean() > 0.7)
 

@@ -86,14 +86,19 @@ class _Shot:
     """The state that the chunks of a shot share: the stream with its plate and its tracks."""
 
     def __init__(self, pipeline: Realtime) -> None:
-        self._pipeline, self._local_before = pipeline, dict[int, int]()
+        self._pipeline = pipeline
+        self._local_before = dict[int, int]()
         self._stream: Stream | None = None
 
     def __call__(
         self, images: Iterable[Image], frame_rate: float, networks: Networks, observer: Observer
     ) -> ChunkResult:
-        is_first, stream = self._stream is None, self._stream or self._pipeline.open_stream(networks, frame_rate)
-        masks, ids, local, num_moving = ProbabilitySpool(), RunLengthIds(), dict[int, int](), 0
+        is_first = self._stream is None
+        stream = self._stream or self._pipeline.open_stream(networks, frame_rate)
+        masks = ProbabilitySpool()
+        ids = RunLengthIds()
+        local = dict[int, int]()
+        num_moving = 0
         num_unreliable = 0
         confidences = defaultdict[int, list[float]](list)
         for found in stream.update_all(images, 1 / frame_rate):
@@ -115,7 +120,9 @@ class _Shot:
             is_exact=True,
             continued={local[number]: before for number, before in self._local_before.items() if number in local},
         )
-        self._stream, self._local_before, is_burst = stream, local, is_first and len(ids) <= MAX_BURST_FRAMES
+        self._stream = stream
+        self._local_before = local
+        is_burst = is_first and len(ids) <= MAX_BURST_FRAMES
         return ChunkResult(
             segments=masks,
             tracks=tracks,

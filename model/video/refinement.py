@@ -99,7 +99,8 @@ class CrfRefinement:
         refined = torch.zeros_like(soft)
         bounds = cv2.boundingRect((soft > 0.5).numpy().view(np.uint8))
         if bounds[2]:
-            margin, scale = round(self.margin_fraction * max(soft.shape)), min(1.0, self.max_side_px / max(soft.shape))
+            margin = round(self.margin_fraction * max(soft.shape))
+            scale = min(1.0, self.max_side_px / max(soft.shape))
             box, crop, coarse = _crop(image, soft, bounds, margin, scale)
             refined[box] = resize_mask(crf.refine_mask(crop, coarse), soft[box].shape)
         return refined
@@ -132,7 +133,8 @@ def refine_all(
 
 
 def _logits(network: nn.Module, crops: Sequence[_Crop | None]) -> list[Float[Tensor, "h w"] | None]:
-    samples, device = [crop[1:] for crop in crops if crop], next(network.parameters()).device
+    samples = [crop[1:] for crop in crops if crop]
+    device = next(network.parameters()).device
     found = iter(run_batch(lambda images, masks: network(images.float(), masks), samples, device))
     return [next(found) if crop else None for crop in crops]
 

@@ -34,7 +34,8 @@ class SceneContext:
     """
 
     def __init__(self, stretch: Stretch) -> None:
-        self.frames, self._transforms = stretch.images, stretch.transforms
+        self.frames = stretch.images
+        self._transforms = stretch.transforms
         self.samples = evenly_spaced(len(self.frames))
         self.has_plate = stretch.is_static and len(self.frames) >= _MIN_FRAMES
 
@@ -61,7 +62,9 @@ class SceneContext:
         The neighbours are an earlier and a later frame; at an end, the one on the other side stands in. Stills get
         two different ones if possible, since the objects of one that is used twice would look present.
         """
-        frame, transform, inside = self.frames[index], self._transforms[index], range(len(self.frames))
+        frame = self.frames[index]
+        transform = self._transforms[index]
+        inside = range(len(self.frames))
         steps = (-1, 1, -2, 2) if is_stills else (-_NEIGHBOUR_GAP, _NEIGHBOUR_GAP)
         others = (2 * ([index + step for step in steps if index + step in inside] or [index]))[:2]
         neighbours = [warp_affine(self.frames[i], relative(self._transforms[i], transform), frame) for i in others]
@@ -73,6 +76,8 @@ class SceneContext:
         if here is None:
             plate, spread, support = neighbours[0], *np.zeros((2, *frame.shape[:2]), np.uint8)
         else:
-            plate, spread, support = match_exposure(here.plate, frame), here.spread, here.support
+            plate = match_exposure(here.plate, frame)
+            spread = here.spread
+            support = here.support
         changes = [difference(frame, neighbour) for neighbour in neighbours]
         return np.stack([*cv2.split(frame), *cv2.split(plate), spread, *changes, support])

@@ -19,9 +19,13 @@ from model.video.tracking._tracker import Tracker, TrackerConfig
 from model.video.tracking.detection import detect
 
 _FRAMES_AHEAD = 8
-_SPECK_AREA, _MIN_TRAVEL_PX = 0.001, 1.5
+_SPECK_AREA = 0.001
+_MIN_TRAVEL_PX = 1.5
 _MIN_FOLLOWED_TRAVEL_PX = 4.0  # against the scene, before a moving camera
-_FAINT, _FAINT_SPECK = 0.65, 0.75  # mean probabilities
+
+# mean probabilities
+_FAINT = 0.65
+_FAINT_SPECK = 0.75
 
 
 @dataclass(frozen=True, kw_only=True)
@@ -78,17 +82,22 @@ class Stream:
         instances: InstanceNetwork | None = None,
         following: ForegroundNetwork | None = None,
     ) -> None:
-        self._config, self._frame_rate, self._min_area = config or StreamConfig(), frame_rate, min_area_fraction
+        self._config = config or StreamConfig()
+        self._frame_rate = frame_rate
+        self._min_area = min_area_fraction
         self._detector = ForegroundDetector(
             network, self._config.detection, self._config.camera, self._config.search_seconds, following
         )
-        self._tracker, self._size = Tracker(self._config.tracker), (0, 0)
+        self._tracker = Tracker(self._config.tracker)
+        self._size = (0, 0)
         self._id_of_track: dict[int, int] = {}
-        self._num_ids, self._instances = 0, instances
+        self._num_ids = 0
+        self._instances = instances
 
     def switch_to(self, network: ForegroundNetwork, instances: InstanceNetwork | None = None) -> None:
         """Use other weights from the next frame on. The plate and the tracks stay."""
-        self._detector.network, self._instances = network, instances or self._instances
+        self._detector.network = network
+        self._instances = instances or self._instances
 
     def update(self, image: Image, seconds: float | None = None) -> StreamFrame:
         """Return the objects in the next RGB frame. The first frame has none.
@@ -105,12 +114,14 @@ class Stream:
             yield from starmap(self._track, frames)
 
     def _segment(self, image: Image, seconds: float | None) -> tuple[Image, Detection, float]:
-        small, seconds = self._config.detection.resize(image), seconds or 1 / self._frame_rate
+        small = self._config.detection.resize(image)
+        seconds = seconds or 1 / self._frame_rate
         return small, self._detector.update(small, seconds), seconds
 
     def _track(self, small: Image, found: Detection, seconds: float) -> StreamFrame:
         if small.shape[:2] != self._size:
-            self._tracker, self._size = Tracker(self._config.tracker), small.shape[:2]
+            self._tracker = Tracker(self._config.tracker)
+            self._size = small.shape[:2]
             self._id_of_track = {}
         detections = detect(small, mask := found.probability > 0.5, self._instances, self._config.tracker.min_area)
         detections = self._tracker.without_splits(detections)

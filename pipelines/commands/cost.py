@@ -51,7 +51,8 @@ def plan_masks(inputs: list[str], spec: PredictorSpec, options: SegmentOptions) 
 
 def cost_lines(cost: Cost) -> list[str]:
     """Format the expected cost, its range, and the size of the sample that it was measured on."""
-    seconds, percent = cost.worker_seconds, 100.0 * cost.num_samples / cost.num_videos
+    seconds = cost.worker_seconds
+    percent = 100.0 * cost.num_samples / cost.num_videos
     lines = [
         f"sample:  {cost.num_samples} of {plural(cost.num_videos, 'video')} ({percent:.1f} %), "
         f"{plural(cost.num_sampled_frames, 'frame')} processed",

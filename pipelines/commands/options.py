@@ -72,7 +72,8 @@ def _checked(group: type, values: Mapping[str, Any]) -> Any:
 def _option(field: Field[Any], kind: Any) -> inspect.Parameter:
     default: Any = field.default
     if get_origin(kind) is tuple:  # for a tuple, Typer would expect a fixed number of values
-        kind, default = list[get_args(kind)[0]], list(default)  # type: ignore[misc]
+        kind = list[get_args(kind)[0]]  # type: ignore[misc]
+        default = list(default)
     names = [f"--{field.name.replace('_', '-')}"] if kind is bool else []  # no --no-... counterpart
     annotation = Annotated[kind, typer.Option(*names, help=field.metadata["description"])]
     return inspect.Parameter(field.name, inspect.Parameter.KEYWORD_ONLY, default=default, annotation=annotation)

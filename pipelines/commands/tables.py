@@ -64,7 +64,8 @@ def readable_bytes(number: float) -> str:
         return "1 byte"
     unit = 0
     while number >= 999.5 and unit < len(_UNITS) - 1:
-        number, unit = number / 1000, unit + 1
+        number = number / 1000
+        unit = unit + 1
     return f"{number:.0f} {_UNITS[unit]}" if unit == 0 or number >= 99.5 else f"{number:.3g} {_UNITS[unit]}"
 
 

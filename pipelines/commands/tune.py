@@ -73,7 +73,8 @@ def fine_tune(
     from tasks.evaluation.pascal_voc import FineTuning, fine_tune_on_voc
     from tasks.registry import resolve_model
 
-    settings, options = load_settings(), FineTuning(num_steps=steps, batch_size=batch)
+    settings = load_settings()
+    options = FineTuning(num_steps=steps, batch_size=batch)
     folder = str(resolve_model(model, settings))
     with ConsoleProgress("fine-tune with labels") as progress:
         scores = fine_tune_on_voc(folder, root, out, options, device=select_device(settings), on_progress=progress)

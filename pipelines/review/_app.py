@@ -31,7 +31,8 @@ class _VideoResponse(FileResponse):
 
 
 async def _read_body(request: Request) -> bytes:
-    chunks, length = [], 0
+    chunks = []
+    length = 0
     async for chunk in request.stream():
         length += len(chunk)
         if length > _MAX_BODY_BYTES:

@@ -51,9 +51,13 @@ def is_video(source: str) -> bool:
 
 def describe_state(opened: OpenClip, known_revision: int) -> dict[str, Any]:
     """Return the whole state of a clip; ``changed`` lists the frames that changed since ``known_revision``."""
-    clip, worker = opened.clip, opened.worker
+    clip = opened.clip
+    worker = opened.worker
     is_busy = bool(worker and worker.is_busy)  # read first: if it is false, the revision below is the final one
-    revision, corrections, undone, overview = clip.revision, clip.corrections, clip.last_undone, opened.monitor.overview
+    revision = clip.revision
+    corrections = clip.corrections
+    undone = clip.last_undone
+    overview = opened.monitor.overview
     frames = edited_frames(corrections)
     return {
         "revision": revision,

@@ -27,11 +27,13 @@ def _redacted(record: logging.LogRecord) -> logging.LogRecord:
     """Return a record whose message and traceback have no secrets; other records keep their arguments."""
     with suppress(TypeError, ValueError):  # arguments that do not fit the format: the handler reports them
         if (clean := redact(message := record.getMessage())) != message:
-            record.msg, record.args = clean, ()
+            record.msg = clean
+            record.args = ()
     if isinstance(record.exc_info, tuple):
         trace = logging.Formatter().formatException(record.exc_info)
         if (clean := redact(trace)) != trace:
-            record.exc_info, record.exc_text = None, clean
+            record.exc_info = None
+            record.exc_text = clean
     return record
 
 

@@ -102,7 +102,8 @@ def _accelerators(settings: Settings) -> Iterator[Finding]:
 
 
 def _machine(settings: Settings) -> Iterator[Finding]:
-    memory_gb, disk_gb = total_memory() / 2**30, shutil.disk_usage(settings.home_path).free / 2**30
+    memory_gb = total_memory() / 2**30
+    disk_gb = shutil.disk_usage(settings.home_path).free / 2**30
     yield Finding("machine", "cpus", "ok", str(num_cpus()))
     detail = f"{memory_gb:.1f} GB (the demo takes up to {MIN_MEMORY_GB})"
     yield Finding("machine", "memory", "ok" if memory_gb >= MIN_MEMORY_GB else "warn", detail)
@@ -142,7 +143,8 @@ def _weights(settings: Settings, offline: bool) -> list[Finding]:
 
 def _weights_file(name: str, cache: Path, offline: bool, otherwise: str) -> Finding:
     """Verify the hash of cached weights. Only missing ones are looked up on the network."""
-    file, url = cached_file(name, cache), web_address(NAMED_WEIGHTS[name].url)
+    file = cached_file(name, cache)
+    url = web_address(NAMED_WEIGHTS[name].url)
     if file.is_file():
         try:
             fetch_weights(name, cache=cache)

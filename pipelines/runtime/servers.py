@@ -86,7 +86,8 @@ def up(
         from tasks.registry import follow_moved_home  # torch takes seconds to import
 
         follow_moved_home(settings)
-        command, url = mlflow_command(settings, mlflow_port), f"http://{_LOOPBACK}:{mlflow_port}"
+        command = mlflow_command(settings, mlflow_port)
+        url = f"http://{_LOOPBACK}:{mlflow_port}"
         started.append(start("mlflow", command, url=url, env=env, settings=settings, port=mlflow_port))
     for server in started:  # both are starting by now
         tell(f"waiting for {server.name} (process {server.pid})")
@@ -216,7 +217,8 @@ def start(
         process = subprocess.Popen(
             command, env={**os.environ, **env}, stdin=subprocess.DEVNULL, stdout=log, stderr=log, start_new_session=True
         )
-    pid, process.returncode = process.pid, 0  # otherwise Popen warns that the server outlives it
+    pid = process.pid
+    process.returncode = 0  # otherwise Popen warns that the server outlives it
     server = Server(name=name, pid=pid, created=psutil.Process(pid).create_time(), url=url)
     temporary = folder / f"{name}.{pid}.tmp"
     temporary.write_text(json.dumps(stamped(asdict(server))))

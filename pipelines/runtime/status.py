@@ -166,7 +166,8 @@ def _ray(settings: Settings) -> Row:
 def _dataset(uri: str) -> Row:
     row: Row = dict.fromkeys(("dataset", "version", "time", "videos", "frames", "rejected", "problem"))
     try:
-        newest, rejected = list_versions(uri)[-1], len(read_rejected(uri))
+        newest = list_versions(uri)[-1]
+        rejected = len(read_rejected(uri))
     except GwmError as error:
         return {**row, "dataset": uri, "problem": str(error)}
     return {

@@ -44,7 +44,8 @@ def limited_threads(number: int) -> Iterator[None]:
     import cv2
     import torch
 
-    of_torch, of_opencv = torch.get_num_threads(), cv2.getNumThreads()
+    of_torch = torch.get_num_threads()
+    of_opencv = cv2.getNumThreads()
     use_threads(number)
     try:
         yield

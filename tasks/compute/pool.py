@@ -138,7 +138,8 @@ def _scheduler(
 ) -> Iterator[Scheduler[Any]]:
     """Provide an empty pool whose actors check the paths before they construct a worker, and stop it afterwards."""
     if not resources.is_cluster:
-        reads, writes = {}, {}
+        reads = {}
+        writes = {}
     with marked_folders(writes) as marked, explained_waits(resources.purpose):
         paths = [*marked, *(path for role, uris in reads.items() for path in read_paths(role, uris))]
         actors = ActorGroup(WorkerFactory(worker_class, arguments, paths), resources, max_attempts)

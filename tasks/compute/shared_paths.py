@@ -18,7 +18,9 @@ from pathlib import Path
 from tasks.errors import ConfigError, StorageError
 from tasks.storage import Location, location
 
-_MAX_FOLDERS, _MAX_FILES = 64, 8  # a sample is enough to find a missing mount
+# a sample is enough to find a missing mount
+_MAX_FOLDERS = 64
+_MAX_FILES = 8
 
 
 @dataclass(frozen=True, kw_only=True)

@@ -106,7 +106,8 @@ def size_pool(needs: Needs, nodes: Sequence[Node], num_items: int, settings: Set
     without_gpu = max(0, min(num_items - first, sum(spare)))
     loads = list(zip(workers, _spread(first, capacities), _spread(without_gpu, spare), strict=True))
     counts = [(node, count + others) for node, count, others in loads if count + others]
-    number, is_cluster = first + without_gpu, settings.ray_address is not None
+    number = first + without_gpu
+    is_cluster = settings.ray_address is not None
     return PoolResources(
         num_actors=number,
         num_cpus=min(

@@ -23,7 +23,8 @@ from tasks.settings import START_SECONDS, Settings, prepare_process
 
 def wait_for_nodes(address: str, number: int, seconds: float = START_SECONDS) -> None:
     """Wait until ``number`` nodes have joined, since a pool is sized by the nodes that exist when it starts."""
-    head, deadline = GcsClient(address=address), time.monotonic() + seconds
+    head = GcsClient(address=address)
+    deadline = time.monotonic() + seconds
     while (joined := len(head.get_all_node_info())) < number:
         if time.monotonic() > deadline:
             sys.stderr.write(f"only {joined} of {number} Ray nodes have joined after {seconds:.0f} s; continuing\n")

@@ -54,7 +54,8 @@ class Outbox:
 
     def put(self, shard: FinishedShard) -> None:
         """Add a shard and start delivering the previous one. Raises the error of an earlier delivery."""
-        before, self._newest = self._newest, shard
+        before = self._newest
+        self._newest = shard
         if before is not None:
             self._begin(before)
 
@@ -82,7 +83,8 @@ class Outbox:
         self._pending = self._thread.submit(shard.deliver)
 
     def _wait(self) -> None:
-        pending, self._pending = self._pending, None
+        pending = self._pending
+        self._pending = None
         if pending is not None:
             pending.result()
 
@@ -112,7 +114,8 @@ def etags(file: Path, part_bytes: int = PART_BYTES) -> set[str]:
 
     With server-side encryption the ETag is neither. https://docs.aws.amazon.com/AmazonS3/latest/API/API_Object.html
     """
-    whole, parts = hashlib.md5(usedforsecurity=False), []
+    whole = hashlib.md5(usedforsecurity=False)
+    parts = []
     with file.open("rb") as stream:
         while piece := stream.read(part_bytes):
             whole.update(piece)

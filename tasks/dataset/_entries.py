@@ -85,11 +85,13 @@ def entries_of(entries: pa.Table, video_ids: Collection[str]) -> pa.Table:
 
 def _refuse_newer_format(entries: pa.Table, uri: str) -> None:
     if "min.format" in entries.column_names:
-        found, known = pc.max(entries["min.format"]).as_py(), MASKS_FORMAT
+        found = pc.max(entries["min.format"]).as_py()
+        known = MASKS_FORMAT
         what = uri
     elif "min.recipe" in entries.column_names:  # a newer recipe may have unknown fields, so it is not parsed
         versions = pc.extract_regex(entries["min.recipe"].unique(), r'"schema_version": ?(?P<number>\d+)')
-        found, known = pc.max(pc.struct_field(versions, "number").cast(pa.int64())).as_py(), SCHEMA_VERSION
+        found = pc.max(pc.struct_field(versions, "number").cast(pa.int64())).as_py()
+        known = SCHEMA_VERSION
         what = f"dataset {location(uri).parent.uri}"
     else:
         return

@@ -61,7 +61,8 @@ def plan_commit(
         wanted.setdefault((shard.video_id, shard.recipe.hash()), set()).add(shard.path)
     video_ids = {video_id for video_id, _ in wanted}
     obsolete = [_paths(video) for video in replaced]
-    gone, kept = [], set()
+    gone = []
+    kept = set()
     for video in present:
         key = video.video_id, video.recipe_hash
         is_obsolete = _paths(video) in obsolete and _paths(video) != wanted.get(key)

@@ -24,7 +24,10 @@ from tasks.storage import commit_lock, location, storage_options
 
 Result = TypeVar("Result")
 
-FRAMES_TABLE, CLIPS_TABLE, REJECTED_TABLE, MASKS_TABLE = "frames", "clips", "rejected", "masks"
+FRAMES_TABLE = "frames"
+CLIPS_TABLE = "clips"
+REJECTED_TABLE = "rejected"
+MASKS_TABLE = "masks"
 """Folders of the Delta tables in a dataset."""
 
 _COMMITS_PER_CHECKPOINT = 20

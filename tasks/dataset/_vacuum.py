@@ -40,7 +40,8 @@ def vacuum(uri: str, *, older_than_hours: float = DEFAULT_GRACE_HOURS, dry_run: 
     tables = [name for name in known if table_exists(table_uri(uri, name))]
     if not tables:
         raise DatasetError(f"no dataset at {uri}: give the folder that gwm ingest wrote")
-    sizes, latest = {}, datetime.now(UTC) - timedelta(hours=older_than_hours)
+    sizes = {}
+    latest = datetime.now(UTC) - timedelta(hours=older_than_hours)
     for path in [f"{name}/{file}" for name in tables for file in _unused_files(uri, name, int(older_than_hours))]:
         place = location(uri) / path
         # The log still lists files that an earlier vacuum deleted, and deltalake compares whole hours only.

@@ -103,9 +103,11 @@ class ClipObserver:
     """
 
     def __init__(self, label: VideoLabel, first_frame: int = 0) -> None:
-        self.label, self._first_frame = label, first_frame
+        self.label = label
+        self._first_frame = first_frame
         self._fingerprint = FingerprintBuilder()
-        self._motion, self._num_flows = 0.0, 0
+        self._motion = 0.0
+        self._num_flows = 0
         self._times: tuple[float, float] = (0.0, 0.0)
         self.num_frames = self.num_clamped = self._num_damaged = 0
 
@@ -130,7 +132,8 @@ class ClipObserver:
 
     def facts(self) -> ClipFacts:
         """Return the measurements after the last row."""
-        label, recipe = self.label, self.label.recipe
+        label = self.label
+        recipe = self.label.recipe
         motion = self._motion / self._num_flows if self._num_flows else None
         return ClipFacts(
             video_id=label.video_id,

@@ -53,8 +53,10 @@ def describe_dataset(uri: str, version: int | None = None) -> DatasetDescription
 
     Raises DatasetError when the dataset or the version does not exist, or a shard that is measured can not be read.
     """
-    snapshot, versions = open_dataset(uri, version), list_versions(uri)
-    motion, damaged = mean_motion(uri), num_damaged(uri)
+    snapshot = open_dataset(uri, version)
+    versions = list_versions(uri)
+    motion = mean_motion(uri)
+    damaged = num_damaged(uri)
     return DatasetDescription(
         uri=uri,
         version=next(entry for entry in versions if entry.version == snapshot.version),
@@ -145,7 +147,8 @@ def _column_rows(snapshot: DatasetSnapshot) -> tuple[Row, ...]:
 
 def _mask_rows(found: Sequence[ClipMasks], clips: Sequence[StoredClip]) -> tuple[Row, ...]:
     """Return a row for each version of each method, the latest first."""
-    present, of_method = {clip.key for clip in clips}, dict[MaskMethod, list[ClipMasks]]()
+    present = {clip.key for clip in clips}
+    of_method = dict[MaskMethod, list[ClipMasks]]()
     for masks in reversed(found):
         if masks.clip in present:
             of_method.setdefault(masks.method, []).append(masks)

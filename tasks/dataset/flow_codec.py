@@ -63,7 +63,8 @@ def encode_flow(flow: Flow, size: tuple[int, int] | None = None) -> bytes:
         version, grid = (1, b"") if stride == 1 else (2, _STRIDE.pack(stride))
     else:
         planes, num_clamped = _encode_pixels(flow)
-        version, grid = 3, _GRID.pack(*flow.shape[1:])
+        version = 3
+        grid = _GRID.pack(*flow.shape[1:])
     header = _HEADER.pack(_MAGIC, version, STEPS_PER_PIXEL, *(size or flow.shape[1:]), num_clamped) + grid
     return header + bytes(pa.Codec("zstd", 1).compress(planes, asbytes=True))
 
@@ -74,7 +75,8 @@ def decode_flow(data: bytes | memoryview) -> Flow:
     Raises DatasetError when the bytes are damaged or of an unknown version.
     """
     version, steps_per_pixel, height, width, _ = _read_header(data)
-    start, stride = _HEADER.size, 1
+    start = _HEADER.size
+    stride = 1
     if version == 2:
         start += _STRIDE.size
         stride = _STRIDE.unpack_from(data, _HEADER.size)[0] if len(data) >= start else 0
@@ -196,7 +198,9 @@ def _split(flow: Flow, steps_per_pixel: np.float32, planes: Planes) -> int:
     for channel in range(flow.shape[0]):
         above[:] = 0
         for row in range(flow.shape[1]):
-            pixels, low, high = flow[channel, row], planes[0, channel, row], planes[1, channel, row]
+            pixels = flow[channel, row]
+            low = planes[0, channel, row]
+            high = planes[1, channel, row]
             for column in range(num_columns):
                 step = np.rint(pixels[column] * steps_per_pixel)
                 num_clamped += abs(step) > largest
@@ -221,7 +225,9 @@ def _join(planes: Planes, pixels_per_step: np.float32, flow: Flow) -> None:
     for channel in range(planes.shape[1]):
         above[:] = 0
         for row in range(planes.shape[2]):
-            low, high, pixels = planes[0, channel, row], planes[1, channel, row], flow[channel, row]
+            low = planes[0, channel, row]
+            high = planes[1, channel, row]
+            pixels = flow[channel, row]
             for column in range(num_columns):
                 zigzag = np.uint16(low[column]) | (np.uint16(high[column]) << np.uint16(8))
                 slopes[column] = np.int16((zigzag >> np.uint16(1)) ^ np.uint16(-np.int16(zigzag & np.uint16(1))))

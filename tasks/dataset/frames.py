@@ -187,7 +187,8 @@ class FrameReader:
 
     def _read_from(self, folder: Location, clip: StoredClip, frame: int, columns: tuple[str, ...]) -> StoredRow:
         stored = clip.shard_of(frame)
-        shard, row = folder / stored.path, frame - stored.first_frame
+        shard = folder / stored.path
+        row = frame - stored.first_frame
         try:
             return with_retries(lambda: self._read_shard_row(shard, row, columns))
         except DatasetError as error:
@@ -309,7 +310,8 @@ class FrameDataset(torch.utils.data.Dataset[dict[str, Any]]):
         clip = bisect_right(self._ends, index)
         info = self._reader.clips[clip]
         frame = index - self._ends[clip] + info.num_frames
-        image, mask = self._reader.read_image(clip, frame), self._reader.read_annotation(clip, frame)
+        image = self._reader.read_image(clip, frame)
+        mask = self._reader.read_annotation(clip, frame)
         objects = self._reader.read_objects(clip, frame)
         size = image.shape[1:]
         return FrameSample(

@@ -34,7 +34,9 @@ from tasks.storage import Location, location, with_retries
 FORMAT = 1
 CACHED_PARTS: tuple[PairPart, ...] = ("image", "later_image", "flow", "pseudo_label", "tokens")
 
-_FOLDER, _STRIDE, _GAP = "keyframes", 8, 2
+_FOLDER = "keyframes"
+_STRIDE = 8
+_GAP = 2
 _LEASES = "leases"
 _FLOW_SIZE = (256, 448)
 _HELD_OUT_FRACTION = 0.2
@@ -70,11 +72,13 @@ def training_views(window: Window) -> list[View]:
 
 def read_keyframe(window: Window, frame: int) -> FramePair:
     """Return both images and the optical flow of a keyframe from the dataset. DIS computes flow that is not stored."""
-    reader, gap = FrameReader.of_clip(window.dataset, window.clip), _gap(window)
+    reader = FrameReader.of_clip(window.dataset, window.clip)
+    gap = _gap(window)
     pair = reader.read_pair(0, frame, gap, ("image", "later_image"))
     if frame in window.clip.flow_frames(gap):
         return replace(pair, flow=reader.read_flow(0, frame, gap))
-    estimator, size = DisEstimator(), (window.clip.height, window.clip.width)
+    estimator = DisEstimator()
+    size = (window.clip.height, window.clip.width)
     first, second = (
         estimator.encode(
             F.interpolate(image[None], similar_size(*size, _FLOW_SIZE), mode="bilinear", antialias=True)[0]

@@ -134,7 +134,8 @@ def _covering(published: Iterable[ClipMasks], clips: Iterable[StoredClip]) -> li
 
 def complete_masks(uri: str, clips: Iterable[StoredClip]) -> list[ClipMasks]:
     """Return the published masks of ``clips`` that cover all frames and whose files all exist."""
-    published, files = read_masks(uri), file_names(table_uri(uri, MASKS_TABLE))
+    published = read_masks(uri)
+    files = file_names(table_uri(uri, MASKS_TABLE))
     return [masks for masks in _covering(published, clips) if masks.paths <= files]
 
 
@@ -229,7 +230,8 @@ def _rows(clip: ClipKey, method: MaskMethod, masks: Iterable[Ids]) -> Iterator[d
 
 def encode_objects(mask: Ids) -> dict[str, Any]:
     """Run-length encode a label map into the columns MASK_COLUMNS."""
-    (height, width), (objects, lengths) = mask.shape, run_lengths(mask.T)
+    height, width = mask.shape
+    objects, lengths = run_lengths(mask.T)
     return {"width": width, "height": height, "objects": objects.astype(np.int16), "run_lengths": lengths}
 
 
@@ -241,7 +243,8 @@ def decode_objects(row: Mapping[str, Any]) -> Ids:
 
 def _parquet(rows: Iterator[Mapping[str, Any]]) -> tuple[bytes, int]:
     """Return the bytes of a Parquet file with ``rows``, and the number of rows."""
-    stream, num_rows = io.BytesIO(), 0
+    stream = io.BytesIO()
+    num_rows = 0
     # Run lengths rarely repeat: no dictionary and a higher zstd level make the file a fifth smaller.
     with pq.ParquetWriter(
         stream, MASKS_SCHEMA, compression="zstd", compression_level=9, use_dictionary=False, write_statistics=False

@@ -45,7 +45,8 @@ def read_pseudo_labels(window: Window, teacher: str, array: str = "probabilities
 
     The bare name of a teacher, in place of its key, reads what release 0.2.0 stored.
     """
-    file, legacy = label_file(window, teacher), label_file(window, f"{teacher}-0.2.0")
+    file = label_file(window, teacher)
+    legacy = label_file(window, f"{teacher}-0.2.0")
     file = legacy if with_retries(legacy.exists) else file
     if not with_retries(file.exists):
         raise DatasetError(f"{window} has no pseudo-labels at {file.uri}: gwm train and gwm retrain compute them")

@@ -21,7 +21,10 @@ WINDOW_FRAMES = 80
 HELD_OUT_PERCENT = 10
 """Of the videos that are too short to spare a window."""
 
-_HELD_OUT_RANK, _HELD_OUT_EVERY = 2, 4  # of a longer clip: the third window to be sampled, the seventh, and so on
+# of a longer clip: the third window to be sampled, the seventh, and so on
+_HELD_OUT_RANK = 2
+_HELD_OUT_EVERY = 4
+
 _HELD_OUT_BUDGET = 0.25
 _TIERS = ((1 / 32, 1 / 8), (1 / 4, 1 / 4), (1.0, 1.0))
 """The newest fraction of the footage, and the fraction of the budget that is filled from it. A retraining usually

@@ -142,7 +142,9 @@ class _ShardWriter:
     """Writes one shard to a temporary file."""
 
     def __init__(self, folder: Location, label: VideoLabel, first_frame: int) -> None:
-        self._folder, self._label, self._first_frame = folder, label, first_frame
+        self._folder = folder
+        self._label = label
+        self._first_frame = first_frame
         self._schema = frame_schema(label.recipe.gaps, recipe_json=label.recipe.model_dump_json())
         self._constant = vars(label) | {"recipe_hash": label.recipe.hash(), "recipe": label.recipe.model_dump_json()}
         self._size = (0, 0)
@@ -181,7 +183,8 @@ class _ShardWriter:
             os.fsync(self._stream.fileno())  # after a power cut, the final name must not point to missing data
             self._stream.close()
             with self._file.open("rb") as stream:
-                sha256, num_bytes = hash_file(stream), stream.tell()
+                sha256 = hash_file(stream)
+                num_bytes = stream.tell()
         name = f"{self._label.video_id[:16]}-{self._label.shot:04d}-{self._first_frame:06d}-{sha256[:24]}.parquet"
         outbox.put(FinishedShard(file=self._file, sha256=sha256, target=self._folder / name))
         return WrittenShard(

@@ -57,12 +57,15 @@ def _decoded(packets: Iterator[Any]) -> Iterator[Any]:
 
 def _resampled(frames: Iterator[Any]) -> Iterator[Any]:
     """Convert frames to one output format; broadcasts switch between stereo and 5.1 in mid-stream."""
-    source, target, resampler = None, None, av.AudioResampler()
+    source = None
+    target = None
+    resampler = av.AudioResampler()
     for frame in frames:
         if source != (current := (frame.format.name, frame.layout.name, frame.sample_rate)):
             yield from resampler.resample(None)
             rate = frame.sample_rate if frame.sample_rate in AUDIO_RATES else AUDIO_RATES[-1]
             target = target or (frame.layout.name, rate)
-            source, resampler = current, av.AudioResampler("s32", *target)
+            source = current
+            resampler = av.AudioResampler("s32", *target)
         yield from resampler.resample(frame)
     yield from resampler.resample(None)

@@ -121,7 +121,8 @@ class SharedBlock:
     """Memory that two processes share."""
 
     def __init__(self, fd: int, num_bytes: int) -> None:
-        self.fd, self.num_bytes = fd, num_bytes
+        self.fd = fd
+        self.num_bytes = num_bytes
         self.memory = mmap.mmap(fd, num_bytes)
 
     @classmethod

@@ -35,8 +35,15 @@ from pathlib import Path
 
 from tasks.limits import DecodeLimits
 
-_CLONE_NEWUSER, _CLONE_NEWNET = 0x10000000, 0x40000000  # linux/sched.h
-_PR_SET_PDEATHSIG, _PR_SET_DUMPABLE = 1, 4  # linux/prctl.h
+# linux/sched.h
+_CLONE_NEWUSER = 0x10000000
+_CLONE_NEWNET = 0x40000000
+
+
+# linux/prctl.h
+_PR_SET_PDEATHSIG = 1
+_PR_SET_DUMPABLE = 4
+
 _MAX_OPEN_FILES = 16  # standard streams, one channel and its shared memory
 _MEBIBYTE = 1 << 20
 _KILLED_FIRST = "1000"  # the highest value of proc(5), oom_score_adj
@@ -90,10 +97,29 @@ def _address_space() -> int:
     return 1 << 30
 
 
-_PR_SET_NO_NEW_PRIVS, _PR_SET_SECCOMP, _SECCOMP_MODE_FILTER = 38, 22, 2  # linux/prctl.h, linux/seccomp.h
-_LOAD, _JUMP_EQUAL, _JUMP_ANY_BIT, _RETURN = 0x20, 0x15, 0x45, 0x06  # linux/bpf_common.h: LD|W|ABS, JMP|JEQ|K, ...
-_ALLOW, _FAIL = 0x7FFF0000, 0x00050000  # linux/seccomp.h: SECCOMP_RET_ALLOW, SECCOMP_RET_ERRNO
-_NR_OFFSET, _ARCH_OFFSET, _FIRST_ARGUMENT_OFFSET = 0, 4, 16  # struct seccomp_data, little endian
+# linux/prctl.h, linux/seccomp.h
+_PR_SET_NO_NEW_PRIVS = 38
+_PR_SET_SECCOMP = 22
+_SECCOMP_MODE_FILTER = 2
+
+
+# linux/bpf_common.h: LD|W|ABS, JMP|JEQ|K, ...
+_LOAD = 0x20
+_JUMP_EQUAL = 0x15
+_JUMP_ANY_BIT = 0x45
+_RETURN = 0x06
+
+
+# linux/seccomp.h: SECCOMP_RET_ALLOW, SECCOMP_RET_ERRNO
+_ALLOW = 0x7FFF0000
+_FAIL = 0x00050000
+
+
+# struct seccomp_data, little endian
+_NR_OFFSET = 0
+_ARCH_OFFSET = 4
+_FIRST_ARGUMENT_OFFSET = 16
+
 _CLONE_THREAD = 0x00010000  # linux/sched.h
 
 _MACHINES = {"x86_64": (0, 0xC000003E), "aarch64": (1, 0xC00000B7)}

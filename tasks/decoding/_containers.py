@@ -23,12 +23,11 @@ _MP4_INDICES = frozenset({b"moov", b"moof"})
 _MAX_PARTS = 64
 """Top-level boxes or chunks to inspect. A fragmented MP4 has thousands, and FFmpeg detects its truncation itself."""
 
-_EBML_ID, _SEGMENT_ID = bytes.fromhex("1a45dfa3"), bytes.fromhex("18538067")
+_EBML_ID = bytes.fromhex("1a45dfa3")
+_SEGMENT_ID = bytes.fromhex("18538067")
 _AVI_UNKNOWN_SIZES = (0, 0xFFFFFFFF)  # left by recorders that were interrupted before writing the size
-_ASF_ID, _ASF_PROPERTIES_ID = (
-    bytes.fromhex("3026b2758e66cf11a6d900aa0062ce6c"),
-    bytes.fromhex("a1dcab8c47a9cf118ee400c00c205365"),
-)
+_ASF_ID = bytes.fromhex("3026b2758e66cf11a6d900aa0062ce6c")
+_ASF_PROPERTIES_ID = bytes.fromhex("a1dcab8c47a9cf118ee400c00c205365")
 _ASF_HEADER_BYTES = 1 << 13  # enough to include the File Properties object
 _BY_MAGIC = {
     _EBML_ID: "matroska",

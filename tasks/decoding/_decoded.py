@@ -44,7 +44,8 @@ def decoded_frames(packets: Iterator[Any], stream: Any, decoder: Any, name: str)
         for frame in frames:
             is_damaged = frame.is_corrupt or (frame.pts is not None and frame.pts in suspects)
             suspects.discard(frame.pts)
-            num_damaged, num_whole = num_damaged + is_damaged, num_whole + (not is_damaged)
+            num_damaged = num_damaged + is_damaged
+            num_whole = num_whole + (not is_damaged)
             decoder_agrees = decoder_agrees or frame.is_corrupt
             yield frame, is_damaged
     if num_whole + num_damaged == 0:

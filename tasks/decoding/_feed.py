@@ -67,7 +67,8 @@ def _serve_file(job: dict[str, Any], limits: DecodeLimits, link: Link) -> None:
     duration = demuxer.declared_seconds(stream)
     link.channel.send({"opened": True, "duration": duration, "created": created})
     timeline = Timeline(1 / rate, duration if duration and duration <= limits.max_duration_seconds else 0.0)
-    sender, has_timestamps = _Sender(job, limits, link, stream, timeline), demuxer.has_timestamps(stream)
+    sender = _Sender(job, limits, link, stream, timeline)
+    has_timestamps = demuxer.has_timestamps(stream)
     for packet in demuxer.packets(stream, 1 / rate):
         if packet.size:
             sender.add(packet, sender.timeline.place(_timestamp(packet) if has_timestamps else None))
@@ -77,11 +78,13 @@ def _serve_file(job: dict[str, Any], limits: DecodeLimits, link: Link) -> None:
 def _serve_live(job: dict[str, Any], limits: DecodeLimits, link: Link) -> None:
     container = _connect(job, link)
     install(allows_ioctl=job["live"] == "device")
-    stream, is_pipe = _video_stream(container), job["live"] == "pipe"
+    stream = _video_stream(container)
+    is_pipe = job["live"] == "pipe"
     link.channel.send({"opened": True})
     sender = _Sender(job, limits, link, stream, Timeline(1 / limits.assumed_frame_rate))
     has_timestamps = not container.format.flags & av.format.Flags.no_timestamps.value
-    clock, previous = ClockOffset(), time.monotonic()
+    clock = ClockOffset()
+    previous = time.monotonic()
     arrivals = _arrivals(container, stream)
     if job["live"] == "url" and container.format.name == "mjpeg":
         arrivals = _require_motion(arrivals)
@@ -92,7 +95,8 @@ def _serve_live(job: dict[str, Any], limits: DecodeLimits, link: Link) -> None:
             sender.clock_offset = clock.update(seconds, arrival)
         elif sender.clock_offset is None:  # a pipe may deliver faster than real time, so it is anchored only once
             sender.clock_offset = arrival - seconds
-        waited, previous = time.monotonic() - max(arrival, sender.clock_offset + seconds), arrival
+        waited = time.monotonic() - max(arrival, sender.clock_offset + seconds)
+        previous = arrival
         sender.add(packet, seconds, is_late=waited > _MAX_DELAY_SECONDS)
     sender.finish()
 
@@ -103,9 +107,12 @@ def _connect(job: dict[str, Any], link: Link) -> Any:
     if job["live"] == "device":
         return av.open(job["address"], format="v4l2", container_options=options | {"protocol_whitelist": "none"})
     if job["live"] == "pipe":
-        source, protocols, demuxers = os.fdopen(link.wait_for("pipe")["fd"], "rb", 0), "none", _PIPE_DEMUXERS
+        source = os.fdopen(link.wait_for("pipe")["fd"], "rb", 0)
+        protocols = "none"
+        demuxers = _PIPE_DEMUXERS
     else:
-        source, (protocols, demuxers) = job["address"], LIVE_PROTOCOLS[job["address"].partition(":")[0]]
+        source = job["address"]
+        protocols, demuxers = LIVE_PROTOCOLS[job["address"].partition(":")[0]]
         options |= {"rtsp_transport": "tcp", "allowed_media_types": "video"}
         if source.startswith("rtmp") or "flv" in source:  # FLV declares no streams, and audio may come first
             options["analyzeduration"] = "500000"
@@ -170,18 +177,25 @@ class _Sender:
     """Decodes packets, and sends each sampled frame together with the packets since the previous one."""
 
     def __init__(self, job: dict[str, Any], limits: DecodeLimits, link: Link, stream: Any, timeline: Timeline) -> None:
-        self.timeline, self._sampler = timeline, Sampler(job["interval"])
+        self.timeline = timeline
+        self._sampler = Sampler(job["interval"])
         self.clock_offset: float | None = None
         """From the timeline to ``time.monotonic``; None for a file."""
-        self._link, self._decoder, self._scaler = link, stream.codec_context, _Scaler(job["max_side"])
-        self._decoder.thread_count, self._decoder.thread_type = limits.threads, "AUTO"
+        self._link = link
+        self._decoder = stream.codec_context
+        self._scaler = _Scaler(job["max_side"])
+        self._decoder.thread_count = limits.threads
+        self._decoder.thread_type = "AUTO"
         self._decoder.options = {"max_pixels": str(limits.max_frame_pixels)}
         self._copier = PacketCopier(stream) if self._decoder.name in COPIED_CODECS else None
         self._encoder: PacketEncoder | None = None
         self._unsent: list[Packet] = []
-        self._needs_keyframe, self._is_skipping = "live" in job, False
+        self._needs_keyframe = "live" in job
+        self._is_skipping = False
         self._num_dropped = self._num_damaged = 0
-        self._is_requested, self._has_decoded, self._frameless_seconds = False, False, 0
+        self._is_requested = False
+        self._has_decoded = False
+        self._frameless_seconds = 0
         self._last_message = time.monotonic()
 
     def add(self, packet: Any, seconds: float, *, is_late: bool = False) -> None:
@@ -191,7 +205,8 @@ class _Sender:
         elif packet.is_keyframe and self._needs_keyframe:
             self._needs_keyframe = self._is_skipping = False
             self._decoder.flush_buffers()
-        packet.pts, packet.dts = round(seconds * TICKS), None
+        packet.pts = round(seconds * TICKS)
+        packet.dts = None
         frames = [] if self._needs_keyframe else self._decode(packet)
         self._num_dropped += self._is_skipping and self._sampler.take(seconds)
         if self._copier:
@@ -224,29 +239,37 @@ class _Sender:
         return [frame for frame in frames if not frame.is_corrupt and frame.pts is not None]
 
     def _offer(self, frame: Any) -> None:
-        seconds, self._has_decoded = frame.pts / TICKS, True
+        seconds = frame.pts / TICKS
+        self._has_decoded = True
         captured = None if self.clock_offset is None else self.clock_offset + seconds
         if not self._is_requested:
             interval = self._link.next_request(None if captured is None else max(0.0, captured - time.monotonic()))
-            self._is_requested, self._sampler.interval = interval is not None, interval or self._sampler.interval
+            self._is_requested = interval is not None
+            self._sampler.interval = interval or self._sampler.interval
         if not self._sampler.take(seconds):
             return
         self._frameless_seconds = 0
         if not self._is_requested:
             self._num_dropped += 1
             return
-        self._is_requested, image = False, self._scaler.to_rgb(frame, self._decoder)
+        self._is_requested = False
+        image = self._scaler.to_rgb(frame, self._decoder)
         if self._copier and not self._scaler.is_rotated:
             packet_format = PacketFormat(self._decoder.name, frame.width, frame.height)
         else:
             if self._encoder is None:
-                self._copier, self._encoder, self._unsent = None, PacketEncoder(*image.shape[:2]), []
+                self._copier = None
+                self._encoder = PacketEncoder(*image.shape[:2])
+                self._unsent = []
             packet_format = self._encoder.format
             self._unsent += self._encoder.encode(image, seconds)
         self._link.send_bytes(pack(self._unsent))
         facts = {"seconds": seconds, "captured": captured, "format": packet_format}
         self._link.send_picture(image, facts | {"dropped": self._num_dropped, "damaged": self._num_damaged})
-        self._unsent, self._num_dropped, self._num_damaged, self._last_message = [], 0, 0, time.monotonic()
+        self._unsent = []
+        self._num_dropped = 0
+        self._num_damaged = 0
+        self._last_message = time.monotonic()
 
     def _report_progress(self, seconds: float) -> None:
         """Called once per second in which packets arrive but no frame is sent."""
@@ -263,7 +286,9 @@ class _Scaler:
     """Converts frames to upright RGB. They are downscaled first, which costs a fraction of converting them whole."""
 
     def __init__(self, max_side: int) -> None:
-        self._max_side, self._reformatter, self._converter = max_side, VideoReformatter(), RgbConverter()
+        self._max_side = max_side
+        self._reformatter = VideoReformatter()
+        self._converter = RgbConverter()
         self._matrix: tuple[int, ...] | None = None
 
     @property

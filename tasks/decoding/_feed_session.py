@@ -99,9 +99,11 @@ class Feed(DecodeSession):
         try:
             packets = [each for each in unpack(data) if math.isfinite(each.seconds)]
             if "end" in message:
-                self.duration_seconds, self.last_packets = _finite(message["end"]), packets
+                self.duration_seconds = _finite(message["end"])
+                self.last_packets = packets
                 return None
-            image, (codec, width, height) = self.picture(message), message["format"]
+            image = self.picture(message)
+            codec, width, height = message["format"]
             return FeedFrame(
                 seconds=_finite(message["seconds"]),
                 clock=message["captured"] and _finite(message["captured"]) + time.time() - time.monotonic(),

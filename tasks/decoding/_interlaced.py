@@ -17,7 +17,9 @@ def deinterlaced(frames: Iterable[DecodedFrame]) -> Iterator[DecodedFrame]:
 
     The output lags by one frame, because bwdif needs the next one.
     """
-    graph, layout, unsupported = None, None, None
+    graph = None
+    layout = None
+    unsupported = None
     waiting: deque[DecodedFrame] = deque()
     for each in frames:
         now = each.frame.width, each.frame.height, each.frame.format.name
@@ -26,7 +28,8 @@ def deinterlaced(frames: Iterable[DecodedFrame]) -> Iterator[DecodedFrame]:
             graph = None
         if graph is None and each.frame.interlaced_frame and now != unsupported:
             try:
-                graph, layout = deinterlacer(each.frame), now
+                graph = deinterlacer(each.frame)
+                layout = now
             except av.FFmpegError:  # a non-standard colour matrix: pass such frames through unchanged
                 unsupported = now
         if graph is None:

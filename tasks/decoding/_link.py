@@ -20,7 +20,8 @@ class Link:
     """The connection to the caller: requests file bytes, and returns arrays through a ring of shared-memory slots."""
 
     def __init__(self, channel: Channel, window: SharedBlock) -> None:
-        self.channel, self.window = channel, window
+        self.channel = channel
+        self.window = window
         self._ring: SharedBlock | None = None
         self._slot_bytes = 0
         self._num_slots = 0
@@ -47,7 +48,8 @@ class Link:
         target = np.frombuffer(self._ring.memory, np.uint8, picture.nbytes, start)
         np.copyto(target.reshape(picture.shape), picture.view(np.uint8))
         message = {**message, "shape": picture.shape, "slot": self._next_slot}
-        self._next_slot, self._free = (self._next_slot + 1) % self._num_slots, self._free - 1
+        self._next_slot = (self._next_slot + 1) % self._num_slots
+        self._free = self._free - 1
         self.channel.send(message)
 
     def send_bytes(self, data: bytes) -> None:
@@ -68,9 +70,11 @@ class Link:
             return
         self.channel.send({"reserve": num_bytes})
         answer = self.wait_for("slots")
-        self._slot_bytes, self._num_slots = int(answer["slot_bytes"]), int(answer["slots"])
+        self._slot_bytes = int(answer["slot_bytes"])
+        self._num_slots = int(answer["slots"])
         self._ring = SharedBlock(answer["fd"], self._slot_bytes * self._num_slots)
-        self._free, self._next_slot = self._num_slots, 0
+        self._free = self._num_slots
+        self._next_slot = 0
 
     def wait_for(self, key: str) -> dict[str, Any]:
         """Return the next message that has ``key``, with its file descriptor as ``fd``."""
@@ -91,7 +95,9 @@ class _RemoteFile(io.RawIOBase):
     """A read-only file whose bytes come from the caller on request."""
 
     def __init__(self, link: Link, num_bytes: int) -> None:
-        self._link, self._num_bytes, self._position = link, num_bytes, 0
+        self._link = link
+        self._num_bytes = num_bytes
+        self._position = 0
 
     def readable(self) -> bool:
         return True

@@ -26,7 +26,8 @@ class Timeline:
         self.latest = -frame_seconds
         """The highest time so far."""
         self._shift: float | None = None
-        self._count, self._longest_pause = 0, max(_MAX_FILE_JUMP_SECONDS, duration)
+        self._count = 0
+        self._longest_pause = max(_MAX_FILE_JUMP_SECONDS, duration)
         self._before_jump = 0.0, 0.0, -math.inf  # the shift, the latest time and the count
 
     def place(self, timestamp: float | None, elapsed: float | None = None) -> float:
@@ -64,7 +65,9 @@ class ClockOffset:
     def update(self, seconds: float, arrival: float) -> float:
         """Return the offset, given one more packet."""
         if arrival - self._window_start > _CLOCK_WINDOW_SECONDS:
-            self._previous, self._current, self._window_start = self._current, math.inf, arrival
+            self._previous = self._current
+            self._current = math.inf
+            self._window_start = arrival
         self._current = min(self._current, arrival - seconds)
         return min(self._previous, self._current)
 
@@ -73,14 +76,17 @@ class Sampler:
     """Selects frames at a mean ``interval`` in seconds, which may change at any time."""
 
     def __init__(self, interval: float) -> None:
-        self.interval, self._last_slot, self._last = interval, -math.inf, -math.inf
+        self.interval = interval
+        self._last_slot = -math.inf
+        self._last = -math.inf
 
     def take(self, seconds: float) -> bool:
         """Return whether the frame at this time is selected."""
         slot = self._last_slot + self.interval
         if seconds < slot - _EARLY * self.interval or seconds <= self._last:
             return False
-        self._last_slot, self._last = slot if seconds < slot + self.interval else seconds, seconds
+        self._last_slot = slot if seconds < slot + self.interval else seconds
+        self._last = seconds
         return True
 
 

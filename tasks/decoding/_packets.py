@@ -44,7 +44,8 @@ def pack(packets: Iterable[Packet]) -> bytes:
 
 def unpack(data: bytes) -> list[Packet]:
     """Return the packets of ``pack``. Raises struct.error if a header is incomplete."""
-    packets, at = [], 0
+    packets = []
+    at = 0
     while at < len(data):
         seconds, is_keyframe, length = _HEADER.unpack_from(data, at)
         at += _HEADER.size + length

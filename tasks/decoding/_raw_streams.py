@@ -33,10 +33,12 @@ _BEGINNINGS = {
 }
 _SEARCH_BYTES = (1 << 16, 32 << 20)  # the second holds 30 s between two keyframes at 8 Mbit/s
 _SAMPLE_BYTES = 8 << 20  # parsed to estimate the frame count
-_START_OF_SCAN, _END_OF_IMAGE = b"\xff\xda", b"\xff\xd9"
+_START_OF_SCAN = b"\xff\xda"
+_END_OF_IMAGE = b"\xff\xd9"
 _MULTI_PICTURE = re.compile(rb"\xff\xe2..MPF\0", re.DOTALL)  # CIPA DC-007: a photograph with further images
 
-_DAV_COUNTER_OFFSET, _DAV_COUNTER_PERIOD_MS = 20, 1 << 16
+_DAV_COUNTER_OFFSET = 20
+_DAV_COUNTER_PERIOD_MS = 1 << 16
 _DAV_CLOCK_ERROR_MS = 2000  # the wall clock has whole seconds
 _DAV_LONGEST_PAUSE_MS = 3_500_000  # below the hour by which daylight saving time moves the wall clock
 
@@ -67,7 +69,8 @@ def _has_second_segment(data: bytes, start: int) -> bool:
 
 def require_motion_jpeg(packets: Iterator[Any], name: str) -> None:
     """Raise FootageError for a photograph: a single JPEG, or one that lists further images (MPO, gain maps)."""
-    first, second = next(packets, None), next(packets, None)
+    first = next(packets, None)
+    second = next(packets, None)
     if first is None or second is None or not second.size or _MULTI_PICTURE.search(bytes(first)):
         raise FootageError("not_video", f"{name} is a still JPEG image; expected a video. Give it the extension .jpg")
 
@@ -107,7 +110,8 @@ class DavClock:
     """
 
     def __init__(self, file: BinaryIO, first: Any, interval_ms: int) -> None:
-        self._file, self._interval_ms = file, interval_ms
+        self._file = file
+        self._interval_ms = interval_ms
         self._wall_ms, self._counter_ms = first.pts, self._counter_of(first)
 
     def retimed(self, packets: Iterable[Any]) -> Iterator[Any]:
@@ -115,10 +119,12 @@ class DavClock:
         now_ms: int | None = None
         for packet in packets:
             if packet.size and packet.pts is not None:
-                wall_ms, counter_ms = packet.pts, self._counter_of(packet)
+                wall_ms = packet.pts
+                counter_ms = self._counter_of(packet)
                 step = dav_step_ms(wall_ms - self._wall_ms, counter_ms - self._counter_ms)
                 step = (step or 0) if now_ms is None else step  # a stream may start with the first video frame
-                self._wall_ms, self._counter_ms = wall_ms, counter_ms
+                self._wall_ms = wall_ms
+                self._counter_ms = counter_ms
                 now_ms = (now_ms or 0) + (self._interval_ms if step is None else step)
                 packet.pts = packet.dts = None if step is None else now_ms
             yield packet

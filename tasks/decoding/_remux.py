@@ -45,9 +45,13 @@ class PacketEncoder:
     def __init__(self, height: int, width: int) -> None:
         self.format = PacketFormat("h264", width + width % 2, height + height % 2)
         self._encoder = encoder = av.CodecContext.create("libx264", "w")
-        encoder.width, encoder.height, encoder.pix_fmt = self.format.width, self.format.height, "yuv420p"
-        encoder.time_base, encoder.framerate = Fraction(1, TICKS), Fraction(10)
-        encoder.gop_size, encoder.thread_count = 10, 1
+        encoder.width = self.format.width
+        encoder.height = self.format.height
+        encoder.pix_fmt = "yuv420p"
+        encoder.time_base = Fraction(1, TICKS)
+        encoder.framerate = Fraction(10)
+        encoder.gop_size = 10
+        encoder.thread_count = 1
         encoder.options = {"preset": "ultrafast", "tune": "zerolatency", "crf": "25"}
 
     def encode(self, image: NDArray[np.uint8], seconds: float) -> list[Packet]:
@@ -64,13 +68,18 @@ def serve_mux(job: dict[str, Any], limits: DecodeLimits, link: Link) -> None:
     packets = [first, *(each for each in others if each.seconds > first.seconds)]  # earlier ones need the previous GOP
     shown = [round(seconds * TICKS) for seconds in without_pauses([each.seconds for each in packets])]
     codec, width, height = job["format"]
-    file, period = io.BytesIO(), max(shown) // max(1, len(shown) - 1)
+    file = io.BytesIO()
+    period = max(shown) // max(1, len(shown) - 1)
     with av.open(file, "w", format="mp4") as container:
         stream = container.add_mux_stream(codec, width=width, height=height, time_base=Fraction(1, TICKS))
         for each, pts, dts in zip(packets, shown, decoding_times(shown), strict=True):
             packet = av.Packet(each.data)
-            packet.stream, packet.time_base, packet.is_keyframe = stream, Fraction(1, TICKS), each.is_keyframe
-            packet.pts, packet.dts, packet.duration = pts, dts, period
+            packet.stream = stream
+            packet.time_base = Fraction(1, TICKS)
+            packet.is_keyframe = each.is_keyframe
+            packet.pts = pts
+            packet.dts = dts
+            packet.duration = period
             container.mux(packet)
     link.send_bytes(_tagged_hvc1(file.getvalue()) if codec == "hevc" else file.getvalue())
     link.channel.send({"end": True})

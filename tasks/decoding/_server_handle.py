@@ -115,7 +115,8 @@ def _bare_environment() -> dict[str, str]:
     """Return the environment that the server needs for its imports, without credentials."""
     kept = {name: os.environ[name] for name in _KEPT_ENVIRONMENT if name in os.environ} | _MEMORY
     one_thread = {"OPENBLAS_NUM_THREADS": "1", "OMP_NUM_THREADS": "1"}  # a process with threads can not be forked
-    own, started_in = str(Path(__file__).resolve().parents[2]), str(Path.cwd())
+    own = str(Path(__file__).resolve().parents[2])
+    started_in = str(Path.cwd())
     paths = [os.path.abspath(path) for path in sys.path]  # noqa: PTH100 - '' is the current folder
     # Ray workers put the working directory first, and it may contain another package called tasks.
     return {

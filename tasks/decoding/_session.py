@@ -24,7 +24,8 @@ from tasks.limits import DecodeLimits
 _WINDOW_BYTES = 1 << 20  # read from the file per request, at most
 _AHEAD_BYTES = 32 << 20
 """Shared memory for the frames that a child decodes ahead, divided into 2 to 8 slots."""
-_MIN_SLOTS, _MAX_SLOTS = 2, 8
+_MIN_SLOTS = 2
+_MAX_SLOTS = 8
 _BYTES_PER_PIXEL = 3
 
 
@@ -51,8 +52,10 @@ class DecodeSession:
 
     def __init__(self, job: dict[str, Any], limits: DecodeLimits, source: BinaryIO | None = None) -> None:
         """Start a job on the file ``source``, which stays open. Raises FootageError, ServiceError."""
-        self._limits, self._name = limits, str(job["name"])
-        self._source, self._num_bytes = source, 0
+        self._limits = limits
+        self._name = str(job["name"])
+        self._source = source
+        self._num_bytes = 0
         self._waited = self._stalled = 0.0
         self._ring: SharedBlock | None = None
         self._slot_bytes = 0
@@ -79,7 +82,8 @@ class DecodeSession:
 
     def ask(self, request: dict[str, Any], source: BinaryIO, num_bytes: int) -> dict[str, Any]:
         """Send a request about another file, and wait for its answer."""
-        self._source, self._num_bytes = source, num_bytes
+        self._source = source
+        self._num_bytes = num_bytes
         self.send({**request, "num_bytes": num_bytes})
         return self.answer()
 
@@ -116,7 +120,8 @@ class DecodeSession:
     def picture(self, message: dict[str, Any]) -> NDArray[np.uint8]:
         """Return a copy of the array that ``message`` refers to, uint8 [H, W] or [H, W, 3], and free its slot."""
         try:
-            shape, slot = tuple(int(side) for side in message["shape"]), int(message["slot"])
+            shape = tuple(int(side) for side in message["shape"])
+            slot = int(message["slot"])
             num_bytes = int(np.prod(shape))
             is_picture = len(shape) in (2, 3) and min(shape) > 0 and shape[2:] in ((), (_BYTES_PER_PIXEL,))
             if self._ring is None or not is_picture or num_bytes > self._slot_bytes:
@@ -131,7 +136,8 @@ class DecodeSession:
     def audio_chunk(self, message: dict[str, Any]) -> AudioChunk:
         """Return a copy of the audio samples that ``message`` refers to, and free their slot."""
         try:
-            samples, mask = self.picture(message).view(np.int32), int(message["channel_mask"])
+            samples = self.picture(message).view(np.int32)
+            mask = int(message["channel_mask"])
             chunk = AudioChunk(int(message["rate"]), int(message["position"]), samples, mask)
             if chunk.sample_rate not in AUDIO_RATES or samples.shape[1] > MAX_AUDIO_CHANNELS:
                 raise ValueError(f"audio of shape {samples.shape} at {chunk.sample_rate} Hz")
@@ -182,7 +188,8 @@ class DecodeSession:
         return FootageError("timeout", f"{self._name} took too long in all; {limits.expected('wall_seconds', 's')}")
 
     def _exit_error(self, cause: str) -> FootageError:
-        pid, self._pid = self._pid, 0
+        pid = self._pid
+        self._pid = 0
         status = self.server.end_and_wait(pid)
         if status == -signal.SIGXCPU:
             return FootageError("timeout", f"{self._name}: {self._limits.expected('cpu_seconds', 's of CPU time')}")
@@ -230,7 +237,8 @@ def _lack_of_memory(name: str, limits: DecodeLimits) -> FootageError:
     import psutil  # imported late: the decoder process imports this module and must stay small
 
     memory = psutil.virtual_memory()
-    free, wanted = memory.available >> 20, min(limits.memory_mb, memory.total // 2 >> 20)
+    free = memory.available >> 20
+    wanted = min(limits.memory_mb, memory.total // 2 >> 20)
     needs = f"{name} needs more memory to be decoded"
     if free < wanted:
         return FootageError("unavailable", f"{needs} than the {free} MB that this machine has left")

@@ -42,7 +42,8 @@ class StackReader:
     """A multi-frame image file that is open inside a ``with`` block. Has the interface of ``VideoReader``."""
 
     def __init__(self, file: BinaryIO, name: str, limits: DecodeLimits) -> None:
-        self._name, self._limits = name, limits
+        self._name = name
+        self._limits = limits
         num_bytes = file.seek(0, io.SEEK_END)
         file.seek(0)
         # Pillow rereads a compressed TIFF for every page unless it is in memory

@@ -49,7 +49,9 @@ class VideoReader:
     """
 
     def __init__(self, file: BinaryIO, name: str, limits: DecodeLimits) -> None:
-        self._file, self._name, self._limits = file, name, limits
+        self._file = file
+        self._name = name
+        self._limits = limits
         self._resources = ExitStack()
 
     def __enter__(self) -> VideoReader:
@@ -88,7 +90,8 @@ class VideoReader:
             thumbnail_side: Allows rough frames of this longer side, near the times that ``fps`` asks for.
         """
         with _as_footage_error(self._name):
-            levels, uses_alpha = self._levels(on_decoded), self._uses_alpha(on_decoded)
+            levels = self._levels(on_decoded)
+            uses_alpha = self._uses_alpha(on_decoded)
             side = thumbnail_side if levels is None and not uses_alpha else None
             if side and self._demuxer.has_timestamps(self._stream) and self._rate >= _MIN_SKIPPING_RATE:
                 self._decoder.skip_frame = "NONREF"
@@ -136,10 +139,12 @@ class VideoReader:
     def header_with_first_frame(self) -> VideoInfo:
         """Return the video's properties. Decodes the first frame, which carries the rotation."""
         with _as_footage_error(self._name):
-            num_frames, is_raw = self._demuxer.count_frames(self._stream), self._demuxer.is_raw
+            num_frames = self._demuxer.count_frames(self._stream)
+            is_raw = self._demuxer.is_raw
             if is_raw:
                 self._open()
-            stream, first = self._stream, next(self._timed(None))
+            stream = self._stream
+            first = next(self._timed(None))
             converter = _Converter(stream.codec_context)
             height, width, _ = converter.to_upright_rgb(first.frame).shape
         aspect = float(stream.sample_aspect_ratio or 1)
@@ -198,7 +203,9 @@ class VideoReader:
         self, on_decoded: Callable[[int, float], None] | None, spans: Sequence[Span] = ()
     ) -> Iterator[DecodedFrame]:
         """Yield frames with non-decreasing times. Missing timestamps are derived from the frame rate."""
-        stream, demuxer, rate = self._stream, self._demuxer, self._rate
+        stream = self._stream
+        demuxer = self._demuxer
+        rate = self._rate
         self._limits.check_length(stream.frames, demuxer.declared_seconds(stream) or 0.0, self._name)
         has_timestamps = demuxer.has_timestamps(stream)
         start: float | None = None
@@ -259,8 +266,11 @@ class _Converter:
     """
 
     def __init__(self, codec: Any, levels: Levels | None = None, *, uses_alpha: bool = False) -> None:
-        self._codec, self._levels, self._uses_alpha = codec, levels, uses_alpha
-        self._to_rgb, self._board = RgbConverter(), Checkerboard()
+        self._codec = codec
+        self._levels = levels
+        self._uses_alpha = uses_alpha
+        self._to_rgb = RgbConverter()
+        self._board = Checkerboard()
         self._pixel_aspects: dict[tuple[int, int], float] = {}  # by (width, height), in order of appearance
         self._scaler = VideoReformatter()
         self._thumbnail_size: tuple[int, int] | None = None

@@ -91,7 +91,8 @@ def _read_picture(picture: Image.Image, is_jpeg: bool, soft: bool) -> Labels:
     if picture.mode == "P" and (labels := _read_indices(picture)) is not None:
         return labels
     rgba = np.asarray(picture.convert("RGBA"))
-    rgb, alpha = rgba[..., :3], rgba[..., 3]
+    rgb = rgba[..., :3]
+    alpha = rgba[..., 3]
     opaque = alpha > alpha.max() / 2
     if not opaque.all():
         colours = np.unique(_packed(rgb[opaque] if opaque.any() else rgb))
@@ -142,7 +143,8 @@ def _read_deep(values: NDArray[Any], soft: bool) -> Labels:
 
 def _read_grey(values: NDArray[Any], white_level: int, is_jpeg: bool, soft: bool) -> Labels:
     """Tell a binary mask with soft edges from a map of ids: ids form flat regions, soft edges do not."""
-    peak, white = int(values.max()), values == white_level
+    peak = int(values.max())
+    white = values == white_level
     greys = (values > 0) & ~white
     if not greys.any():
         return _binary(white)
@@ -190,7 +192,8 @@ def _read_colours(rgb: NDArray[np.uint8], is_jpeg: bool) -> Labels:
 
 def _read_blended(rgb: NDArray[np.uint8]) -> Labels:
     """Read one colour on black, with antialiased edges or JPEG artefacts, as a binary mask."""
-    pixels, lit = rgb.astype(np.float32), rgb.max(-1) > _MAX_GREY_ID
+    pixels = rgb.astype(np.float32)
+    lit = rgb.max(-1) > _MAX_GREY_ID
     if lit.any() and not lit.all():
         colour = np.median(pixels[lit], axis=0)
         coverage = np.clip(pixels @ colour / max(colour @ colour, 1), 0, 1)

@@ -15,15 +15,22 @@ from av.video.reformatter import Colorspace, VideoReformatter
 from numpy.typing import NDArray
 
 # Code points of ITU-T H.273, which FFmpeg uses
-_RGB, _UNSPECIFIED, _RESERVED, _BT2020, _CONSTANT_LUMINANCE = 0, 2, 3, 9, 10
-_PQ, _HLG = 16, 18
+_RGB = 0
+_UNSPECIFIED = 2
+_RESERVED = 3
+_BT2020 = 9
+_CONSTANT_LUMINANCE = 10
+_PQ = 16
+_HLG = 18
 _TO_BT709 = {
     9: ((1.6605, -0.5876, -0.0728), (-0.1246, 1.1329, -0.0083), (-0.0182, -0.1006, 1.1187)),  # BT.2020
     12: ((1.2249, -0.2249, 0.0000), (-0.0421, 1.0421, 0.0000), (-0.0196, -0.0786, 1.0983)),  # Display P3
 }
 """Matrices from linear RGB in wide-gamut primaries to linear BT.709, derived from the chromaticities."""
 
-_WHITE_NITS, _HLG_NITS, _PQ_NITS = 203.0, 1000.0, 10_000.0
+_WHITE_NITS = 203.0
+_HLG_NITS = 1000.0
+_PQ_NITS = 10_000.0
 _HLG_GAMMA = 1.2  # BT.2100, table 5, of a display of 1000 nits
 _HLG_WEIGHTS = (0.2627, 0.6780, 0.0593)  # of red, green and blue in the luminance of BT.2020
 _NUM_CODES = 1024  # of 10 bits
@@ -67,7 +74,8 @@ def _set_matrix(frame: Any, assumed: Colorspace) -> None:
 
 def _srgb_of(codes: NDArray[np.uint16], transfer: int, primaries: int) -> NDArray[np.uint8]:
     """Convert 10-bit RGB code values [H, W, 3] to sRGB."""
-    light_of, code_of = _light(transfer), _srgb_codes()
+    light_of = _light(transfer)
+    code_of = _srgb_codes()
     full = len(code_of) - 1
     gamut = full * np.array(_TO_BT709.get(primaries, np.eye(3)), np.float32)
     shown = np.empty(codes.shape, np.uint8)

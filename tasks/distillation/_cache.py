@@ -92,7 +92,9 @@ def label_datasets(
     plan = plan_training(with_weight_hashes(experiment, settings), sample)
     if plan.teacher is None:
         return 0
-    sample, teacher, producer = plan.windows(datasets), teacher_key(plan.teacher), plan.producer
+    sample = plan.windows(datasets)
+    teacher = teacher_key(plan.teacher)
+    producer = plan.producer
     views = dict[str, list[View]]()
     if producer:
         renew_lease(sample.training, producer)
@@ -117,7 +119,8 @@ def label_datasets(
 
 def describe_sample(plan: TrainingPlan, datasets: Sequence[DatasetPin]) -> str:
     """Return how much of the footage a training with a teacher uses, for the log."""
-    sample, total = plan.windows(datasets), sum(open_dataset(pin.uri, pin.version).num_frames for pin in datasets)
+    sample = plan.windows(datasets)
+    total = sum(open_dataset(pin.uri, pin.version).num_frames for pin in datasets)
     keyframes = f" on {plural(plan.num_keyframes(datasets), 'keyframe')}" if plan.producer else ""
     return (
         f"using {count_frames(sample.windows)} of {total} frames, {count_frames(sample.held_out)} of them held out; "
@@ -180,7 +183,9 @@ class _Work:
     """What a worker does with a window. It loads the backbone on first use."""
 
     def __init__(self, teacher: str, producer: str, tokens: FrozenTokens | None) -> None:
-        self._teacher, self._producer, self._tokens = teacher, producer, tokens
+        self._teacher = teacher
+        self._producer = producer
+        self._tokens = tokens
         self._backbone: DinoSegmenter | None = None
 
     def __call__(self, teacher: LoadedPredictor, item: _Missing) -> _Masks | None:
@@ -193,7 +198,8 @@ class _Work:
 
     def _cache_views(self, teacher: LoadedPredictor, item: _Missing) -> None:
         window = item.window
-        labels, (_, rois) = read_pseudo_labels(window, self._teacher), coarse_masks(window, self._teacher)
+        labels = read_pseudo_labels(window, self._teacher)
+        _, rois = coarse_masks(window, self._teacher)
         for view in item.views:
             index = window.frames.index(view.frame)
             pair = replace(read_keyframe(window, view.frame), pseudo_label=torch.from_numpy(labels[index]))
@@ -223,7 +229,8 @@ class _Work:
         if self._tokens is None:
             return small
         if self._backbone is None:
-            config, backbone = self._tokens.config, DinoSegmenter(self._tokens.config, 2).to(device)
+            config = self._tokens.config
+            backbone = DinoSegmenter(self._tokens.config, 2).to(device)
             backbone.attach_backbone(fetch_backbone(config.features, config.features_sha256, ()))
             self._backbone = backbone
         tokens = self._backbone.tokens(image[None], self._tokens.input_size(image.shape[1], image.shape[2]))

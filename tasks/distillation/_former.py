@@ -39,7 +39,8 @@ def judged_preset(method: MethodConfig) -> PredictorConfig:
 
     It then runs in 8 bits and skips frames, so that an error of either shortcut lowers its score.
     """
-    preset, is_student = preset_of_method(method), isinstance(method, StudentConfig) and not method.is_causal
+    preset = preset_of_method(method)
+    is_student = isinstance(method, StudentConfig) and not method.is_causal
     return preset.with_settings(student=StudentSegmentation(min_long_frames=0)) if is_student else preset
 
 

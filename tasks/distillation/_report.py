@@ -28,7 +28,8 @@ MIN_AGREEMENT = 0.7
 """Below this IoU with the teacher, the student is not recommended."""
 
 _MIN_GAIN = 0.005  # of IoU, over the bundled model
-_RECORD, _PAGE = "student", "student.html"
+_RECORD = "student"
+_PAGE = "student.html"
 _TIMED_FRAMES = 32
 
 
@@ -102,7 +103,8 @@ def compare_with_teacher(
         report = _write_report(run, judged, plan, settings)
     if result.run_id is not None:
         try:
-            record, now_ms = open_run(settings, result.run_id), round(1000 * (run.root / _PAGE).modified().timestamp())
+            record = open_run(settings, result.run_id)
+            now_ms = round(1000 * (run.root / _PAGE).modified().timestamp())
             values = {name: getattr(report, name) for name in ("agreement", "student_fps", "teacher_fps")}
             points = [
                 MetricPoint(key=f"student/{name}", value=value, step=result.num_steps, timestamp_ms=now_ms)

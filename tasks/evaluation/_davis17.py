@@ -68,7 +68,8 @@ class Davis17:
 
     def _check(self, name: str) -> Iterator[str]:
         """Validate the annotations of a sequence; yield a note for each departure from the official tool."""
-        size, by_frame = frame_size(self.footage[name]), []
+        size = frame_size(self.footage[name])
+        by_frame = []
         for files in self._annotations[name]:
             labels = _read(files)
             require_size(files.addresses[0], labels.shape, size)

@@ -41,7 +41,9 @@ from tasks.training.adaptation import AdaptationRecord
 from tasks.visualisation.pages import data_uri
 from tasks.weights.features import build_features
 
-_IMAGES_DRAWN, _BEST_DRAWN = 48, 3  # on a page of still images: the worst, and a few of the best
+# on a page of still images: the worst, and a few of the best
+_IMAGES_DRAWN = 48
+_BEST_DRAWN = 3
 
 
 @dataclass(frozen=True, kw_only=True)
@@ -75,7 +77,8 @@ class SequenceScorer:
     """Scores one sequence or still image per call. The first call loads the features or the baseline."""
 
     def __init__(self, job: EvaluationJob, of_images: bool = False) -> None:
-        self._job, self._of_images = job, of_images
+        self._job = job
+        self._of_images = of_images
         self._prepared: tuple[LoadedPredictor, FeatureSource | None] | None = None
 
     def __call__(self, loaded: LoadedPredictor, sequence: BenchmarkSequence) -> SequenceResult:
@@ -86,7 +89,8 @@ class SequenceScorer:
         return replace(result, adaptation=record)
 
     def _prepare(self, loaded: LoadedPredictor) -> tuple[LoadedPredictor, FeatureSource | None]:
-        job, own = self._job, loaded.predictor.networks
+        job = self._job
+        own = loaded.predictor.networks
         if job.baseline is None:
             features = build_features(job.merging, device=str(own.device))
             return loaded, at_network_size(job.network_size, job.preset, features)[1] if self._of_images else features
@@ -158,7 +162,8 @@ def _score_all(
     left = [sequence for sequence in benchmark.sequences if sequence.name not in found]
 
     def collect(sequence: BenchmarkSequence, result: SequenceResult | BaseException) -> None:
-        name, protocol = sequence.name, benchmark.family.headline_protocol
+        name = sequence.name
+        protocol = benchmark.family.headline_protocol
         if isinstance(result, GwmError) and not isinstance(result, WorkerDiedError):
             raise result
         if isinstance(result, BaseException):
@@ -170,8 +175,11 @@ def _score_all(
             _drop_middling_pictures(found)
         on_progress(len(found), len(benchmark.sequences), f"{name} J {j:.3f}")
 
-    of_images, reads = benchmark.family.of_images, {"the benchmark": [each.footage.uri for each in left]}
-    spec, scorer, limit = job.spec(of_images=of_images), SequenceScorer(job, of_images), min(parallel or 0, len(left))
+    of_images = benchmark.family.of_images
+    reads = {"the benchmark": [each.footage.uri for each in left]}
+    spec = job.spec(of_images=of_images)
+    scorer = SequenceScorer(job, of_images)
+    limit = min(parallel or 0, len(left))
     map_items(
         spec, left, scorer, collect, settings, limit=limit, device=usable(job.device), reads=reads, purpose="evaluation"
     )
@@ -194,7 +202,8 @@ def describe_model(model_uri: str, reference: str | None = None) -> EvaluatedMod
     """
     place = location(model_uri)
     description = read_description(place)
-    experiment, provenance = description["experiment"], description["provenance"]
+    experiment = description["experiment"]
+    provenance = description["provenance"]
     roles = description.get("segment_roles", {})  # not in models of earlier releases
     return EvaluatedModel(
         reference=reference or place.uri,
@@ -239,7 +248,8 @@ def log_evaluation(evaluation: Evaluation, settings: Settings) -> str | None:
     kind = "adapted/" if evaluation.adaptations else ""  # beside the scores of the model as it is, not over them
     refined = f"crf-{report.job.crf}/" if report.job.crf else ""  # in the names of metrics already
     refined = "sam2/" if report.job.preset.supervised_model else refined
-    step, now = report.model.step or 0, time.time_ns() // 1_000_000
+    step = report.model.step or 0
+    now = time.time_ns() // 1_000_000
     run.send(
         [
             MetricPoint(key=f"{kind}{key}", value=value, step=step, timestamp_ms=now)

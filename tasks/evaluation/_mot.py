@@ -31,7 +31,8 @@ from tasks.text import decode_text, plural
 
 _LAYOUT = "<sequence>/gt/gt.txt with <sequence>/img1/*.jpg, or <sequence>/gt.txt with one video"
 _COLUMNS = "frame,id,left,top,width,height,mark"
-_PEDESTRIAN, _NUM_CLASSES = 1, 13
+_PEDESTRIAN = 1
+_NUM_CLASSES = 13
 _DISTRACTORS = (2, 7, 8, 12)  # person on a vehicle, static person, distractor, reflection
 _MOT20_DISTRACTORS = (*_DISTRACTORS, 6)  # also non-motorised vehicles
 
@@ -60,7 +61,8 @@ class MotChallenge:
             FootageError: The footage is unreadable, or does not have the size that ``seqinfo.ini`` states.
         """
         folders = _sequence_folders(root)
-        self.footage, self._annotations = dict[str, FootageItem](), dict[str, AnnotatedBoxes]()
+        self.footage = dict[str, FootageItem]()
+        self._annotations = dict[str, AnnotatedBoxes]()
         for name in choose_sequences("mot", root, folders, names):
             self.footage[name], self._annotations[name] = _open_sequence(name, location(folders[name]))
         self.coverage = f"{len(self.footage)} of {plural(len(folders), 'sequence')}"
@@ -85,7 +87,8 @@ class MotChallenge:
 def frame_overlaps(annotated: AnnotatedBoxes, label_maps: Iterable[Ids]) -> Iterator[FrameOverlaps]:
     """Yield the scored boxes of each frame, without the predictions that match a distractor."""
     for frame, label_map in enumerate(label_maps):
-        extents, rows = object_extents(label_map), np.flatnonzero(annotated.frames == frame)
+        extents = object_extents(label_map)
+        rows = np.flatnonzero(annotated.frames == frame)
         boxes = [(e.left + 1, e.top + 1, e.right - e.left, e.bottom - e.top) for e in extents.values()]
         iou = box_iou(annotated.boxes[rows], np.array(boxes, float).reshape(-1, 4))
         matched_rows, matched_columns = match_boxes(iou)
@@ -97,7 +100,9 @@ def frame_overlaps(annotated: AnnotatedBoxes, label_maps: Iterable[Ids]) -> Iter
 def parse_boxes(text: str, file: str, *, is_mot20: bool = False) -> AnnotatedBoxes:
     """Parse the ``gt.txt`` named ``file``. Raises DatasetError if it is malformed or has no row to score."""
     table = _parse_table(text, file)
-    frames, ids, marks = table[:, 0].astype(int), table[:, 1].astype(int), table[:, 6]
+    frames = table[:, 0].astype(int)
+    ids = table[:, 1].astype(int)
+    marks = table[:, 6]
     pairs, counts = np.unique(np.stack([frames, ids], 1), axis=0, return_counts=True)
     if (counts > 1).any():
         frame, number = pairs[counts.argmax()]
@@ -171,8 +176,10 @@ def _sequence_folders(root: str) -> dict[str, str]:
 
 
 def _open_sequence(name: str, folder: Location) -> tuple[FootageItem, AnnotatedBoxes]:
-    info, file = _read_info(folder / "seqinfo.ini"), _annotation_file(folder)
-    images, videos = folder / info.get("imdir", "img1"), list_folder(folder.uri).videos
+    info = _read_info(folder / "seqinfo.ini")
+    file = _annotation_file(folder)
+    images = folder / info.get("imdir", "img1")
+    videos = list_folder(folder.uri).videos
     if file is None or not (is_folder(images.uri) or len(videos) == 1):
         raise DatasetError(
             f"{folder.uri} has no {'footage' if file else 'gt.txt'}; expected {_LAYOUT}, or name the other sequences"
@@ -189,7 +196,8 @@ def _open_sequence(name: str, folder: Location) -> tuple[FootageItem, AnnotatedB
     num_frames = probe(footage).num_frames or 0
     if footage.kind == "video":  # its header may be inexact
         num_frames = sum(1 for _ in iterate_frames(footage, DecodeOptions(max_side=16)))
-    stated, last = int(info.get("seqlength", num_frames)), int(annotated.frames.max()) + 1
+    stated = int(info.get("seqlength", num_frames))
+    last = int(annotated.frames.max()) + 1
     if stated != num_frames or last > num_frames:
         source = f"gt.txt annotates frame {last}" if last > num_frames else f"seqinfo.ini states {stated}"
         raise DatasetError(f"{footage.uri} has {plural(num_frames, 'frame')}, but {source}; expected all its frames")

@@ -61,7 +61,8 @@ def render_report(report: EvaluationReport, pictures: Mapping[str, Sequence[Pict
 
     pictures: by sequence. A video without any is shown by its numbers alone; a still image is left out then.
     """
-    published, ordered = published_scores(report.benchmark.name), report.worst_first()
+    published = published_scores(report.benchmark.name)
+    ordered = report.worst_first()
     shown = [sequence for sequence in ordered if sequence.name in pictures or not report.of_images]
     same = [
         name

@@ -43,13 +43,15 @@ def draw_frames(
     order = worst_frames(scores.values("J", LABEL_FREE), count)
     if scores.middle not in order:
         order.insert(-1, scores.middle)
-    wanted, rows = {scores.frames[row]: row for row in order}, dict[int, PictureRow]()
+    wanted = {scores.frames[row]: row for row in order}
+    rows = dict[int, PictureRow]()
     crf = predictor.config.crf
     for index, (frame, following) in enumerate(pairwise(chain(sequence.frames(), [None]))):
         annotation = sequence.annotation(index) if index in wanted else None
         if frame is None or annotation is None:
             continue
-        row, tiles = wanted[index], {"frame": frame}
+        row = wanted[index]
+        tiles = {"frame": frame}
         if following is not None:
             tiles |= _flow_pictures(predictor, frame, following)
         tiles["segments"] = segments_picture(segments[row].numpy(), frame=frame)
@@ -79,7 +81,8 @@ def worst_frames(scores: Sequence[float], count: int) -> list[int]:
 
 def _flow_pictures(predictor: VideoPredictor, frame: Image, following: Image) -> dict[str, Image]:
     """Draw the optical flow and the method's reconstruction of it on one scale; nothing without an estimator."""
-    networks, estimator = predictor.networks, predictor.networks.flow_estimator
+    networks = predictor.networks
+    estimator = predictor.networks.flow_estimator
     if estimator is None:
         return {}
     first, second = (estimator.encode(predictor.config.flow.resize(image)) for image in (frame, following))

@@ -31,7 +31,8 @@ from tasks.evaluation.benchmarks import Benchmark
 from tasks.release import VERSION
 
 IMAGES = "images"  # the averaging protocol of still images
-LAST_STEP, IMPORTED = "last step", "not known: imported"
+LAST_STEP = "last step"
+IMPORTED = "not known: imported"
 
 
 @dataclass(frozen=True, kw_only=True)

@@ -149,7 +149,8 @@ def f_measures(sequences: Sequence[SequenceScores], choice: str) -> FMeasures | 
     A video's F-measure is 2 TP / (2 TP + FP + FN), with the counts summed over its frames. It is 1 if all three are 0,
     which CDnet leaves undefined.
     """
-    videos, grouped = {}, dict[str, list[float]]()
+    videos = {}
+    grouped = dict[str, list[float]]()
     for sequence in sequences:
         if sequence.category is None:
             return None

@@ -80,7 +80,9 @@ def evaluate_sequence(
     """
     started = time.monotonic()
     first = _FirstPass(predictor, sequence, features)
-    seconds, roles, table = time.monotonic() - started, predictor.networks.roles, np.stack(first.table)
+    seconds = time.monotonic() - started
+    roles = predictor.networks.roles
+    table = np.stack(first.table)
     groupings = all_groupings(first.segments.frame_shape[0])
     label_free = np.array([groupings.index(chunk.grouping.segments) for chunk in first.chunks])
     chosen = choose_groupings(table, label_free, first.merged_groups())
@@ -108,11 +110,18 @@ class _FirstPass:
     """Runs the predictor. ``frames``, ``chunks``, ``segments``, ``scores`` and ``table`` cover the annotated frames."""
 
     def __init__(self, predictor: VideoPredictor, sequence: BenchmarkSequence, features: FeatureSource | None) -> None:
-        self._features, self._device = features, predictor.networks.device
-        self.is_still, self.num_frames, self.size = sequence.footage.kind == "image", 0, (0, 0)
-        self.frames, self.chunks, self.segments = list[int](), list[ChunkResult](), ProbabilitySpool()
-        self.scores, self.table = list[FrameScores](), list[NDArray[np.float64]]()
-        self._masks, self._merged = list[NDArray[np.uint8]](), list[tuple[int, int]]()
+        self._features = features
+        self._device = predictor.networks.device
+        self.is_still = sequence.footage.kind == "image"
+        self.num_frames = 0
+        self.size = (0, 0)
+        self.frames = list[int]()
+        self.chunks = list[ChunkResult]()
+        self.segments = ProbabilitySpool()
+        self.scores = list[FrameScores]()
+        self.table = list[NDArray[np.float64]]()
+        self._masks = list[NDArray[np.uint8]]()
+        self._merged = list[tuple[int, int]]()
         if self.is_still:  # decoded in this process: a confined process per image would take longer than the network
             images = list(sequence.frames())
             predictions = predictor.render([predictor.segment_chunk(images, on_batch=self._merge)], images)
@@ -121,10 +130,12 @@ class _FirstPass:
             pairs = predict_clip(predictor, clip, segment_chunks(predictor, clip, on_batch=self._merge))
             predictions = (prediction for _, prediction in pairs)
         for index, prediction in enumerate(predictions):
-            self.num_frames, self.size = index + 1, (prediction.mask.shape[0], prediction.mask.shape[1])
+            self.num_frames = index + 1
+            self.size = (prediction.mask.shape[0], prediction.mask.shape[1])
             if (annotation := _read_annotation(sequence, index)) is None:
                 continue
-            (truth, valid), foreground = annotation, prediction.chunk.grouping.segments
+            truth, valid = annotation
+            foreground = prediction.chunk.grouping.segments
             masks = grouping_masks(_upsample(prediction.segments, self.size)[None])[0]
             if predictor.config.refinement is None:  # differs only by the tracks that the predictor removed
                 masks[all_groupings(len(prediction.segments)).index(foreground)] = torch.from_numpy(prediction.mask)
@@ -146,7 +157,8 @@ class _FirstPass:
 
     def score(self, group: tuple[int, ...], soft: Tensor, annotation: Tensor, valid: Tensor) -> FrameScores:
         """Score the ``valid`` pixels of a soft mask by the measures of videos or of still images."""
-        mask, curve = (soft > 0.5) & valid, None
+        mask = (soft > 0.5) & valid
+        curve = None
         if self.is_still:
             measures = score_image(soft, annotation)
             curve = f_beta_above(soft, annotation, thresholds(soft.dtype, soft.device)).cpu().numpy()
@@ -161,7 +173,8 @@ class _FirstPass:
     @torch.no_grad()
     def _merge(self, batch: FrameBatch, segmentation: Segmentation) -> None:
         """Merge the segments of each frame into two groups by spectral clustering; more than two need features."""
-        soft, features = segmentation.probabilities, segmentation.features
+        soft = segmentation.probabilities
+        features = segmentation.features
         if self._features is not None and segmentation.num_segments > 2:
             images = batch.image_tensor(self._device).float()
             features = self._features(images, segmentation, batch.flow_tensor(self._device))
@@ -203,7 +216,8 @@ def score_rules(
     """
     if not evidence.num_frames:
         return {}  # the method defines its foreground
-    groupings, roles = all_groupings(evidence.num_segments), roles and replace(roles, rule=None)
+    groupings = all_groupings(evidence.num_segments)
+    roles = roles and replace(roles, rule=None)
     chosen = {rule: choose_grouping(evidence, rule, roles) for rule in get_args(ForegroundRule)}
     return {
         rule: tuple(table[:, groupings.index(grouping.segments)].tolist())
@@ -225,7 +239,8 @@ def _score_choices(
     predictor: VideoPredictor, sequence: BenchmarkSequence, first: _FirstPass, chosen: Mapping[str, NDArray[np.int64]]
 ) -> dict[str, tuple[FrameScores, ...]]:
     """Score the chosen groupings. Where a choice takes the predictor's grouping, it gets the predictor's score."""
-    groupings, refinement = all_groupings(first.segments.frame_shape[0]), predictor.config.refinement
+    groupings = all_groupings(first.segments.frame_shape[0])
+    refinement = predictor.config.refinement
     scored = [{scores.segments: scores} for scores in first.scores]
     missing = [{groupings[each[row]] for each in chosen.values()} - set(known) for row, known in enumerate(scored)]
     rows = {frame: row for row, frame in enumerate(first.frames) if missing[row]}

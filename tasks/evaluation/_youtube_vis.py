@@ -168,14 +168,16 @@ def average_precision(videos: Sequence[TrackOverlaps], threshold: float) -> floa
         return float("nan")
     order = np.argsort(-np.concatenate([video.confidence for video in videos]), kind="stable")
     hits = np.cumsum(np.concatenate([_true_positives(video, threshold) for video in videos])[order])
-    precision, recall = hits / np.arange(1, len(hits) + 1), hits / num_annotated
+    precision = hits / np.arange(1, len(hits) + 1)
+    recall = hits / num_annotated
     best_from_here = np.maximum.accumulate(precision[::-1])[::-1]
     return float(np.append(best_from_here, 0.0)[np.searchsorted(recall, _RECALLS)].mean())
 
 
 def _true_positives(video: TrackOverlaps, threshold: float) -> Bool[np.ndarray, " n"]:
     """Match greedily: in order of confidence, each prediction takes the unmatched annotation of highest IoU."""
-    right, free = np.zeros(len(video.confidence), bool), video.overlaps.copy()
+    right = np.zeros(len(video.confidence), bool)
+    free = video.overlaps.copy()
     for number in np.argsort(-video.confidence, kind="stable") if free.shape[1] else ():
         if free[number].max() >= threshold:
             right[number] = True

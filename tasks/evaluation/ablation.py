@@ -178,7 +178,8 @@ def plan_ablation(request: AblationRequest, resolve: Resolve, folder: Location) 
         DatasetError: The dataset or the benchmark does not exist.
         FootageError: An annotation of the benchmark is invalid.
     """
-    table, rows = request.table, _chosen_rows(request)
+    table = request.table
+    rows = _chosen_rows(request)
     benchmark = open_benchmark(request.benchmark, request.root, request.sequences)
     check_annotations(benchmark)
     sequences = tuple(sequence.name for sequence in benchmark.sequences)
@@ -195,7 +196,8 @@ def plan_ablation(request: AblationRequest, resolve: Resolve, folder: Location) 
         return (folder / f"{model}-{digest[:8]}.json").uri
 
     def planned(row: AblationRow) -> PlannedRow:
-        experiment, overrides = row.experiment or request.experiment, (*request.overrides, *table.sets, *row.sets)
+        experiment = row.experiment or request.experiment
+        overrides = (*request.overrides, *table.sets, *row.sets)
         if not row.is_trained or reference is None:
             model = describe_model(row.model).weights_sha256[:16] if row.model else row.name
             return PlannedRow(row=row, experiment=experiment, overrides=(), scores=scores_file(model, row))

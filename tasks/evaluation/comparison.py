@@ -17,7 +17,8 @@ from tasks.storage import location
 from tasks.text import plural
 from tasks.visualisation.pages import render
 
-_FOREGROUND_PICTURE, _ANNOTATION_PICTURE = "label-free foreground", "annotation"
+_FOREGROUND_PICTURE = "label-free foreground"
+_ANNOTATION_PICTURE = "annotation"
 
 
 def row_record(plan: AblationPlan, planned: PlannedRow, status: str, reason: str = "") -> dict[str, Any]:

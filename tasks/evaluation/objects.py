@@ -97,7 +97,8 @@ def evaluate_objects(
         first = found.rejections[0]
         raise FootageError(first.reason, f"{first.source} can not be scored: {first.detail}")
     clips = {sources[clip.source]: clip for clip in found.clips}
-    compared, posters = {}, {}
+    compared = {}
+    posters = {}
     for name in opened.footage:
         with _on_local_disk(location(work) / clips[name].name) as result:
             compared[name] = opened.compare(name, result)

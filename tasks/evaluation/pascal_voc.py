@@ -34,7 +34,8 @@ from tasks.registry import load_model, read_description
 from tasks.storage import Location, location
 from tasks.text import decode_text
 
-NUM_CLASSES, NOT_ANNOTATED = 21, 255
+NUM_CLASSES = 21
+NOT_ANNOTATED = 255
 CHECKPOINT_EVERY_STEPS = 500
 
 
@@ -85,7 +86,8 @@ def fine_tune_on_voc(
         FootageError: An annotation is invalid.
     """
     settings = settings or FineTuning()
-    train, val = VocSplit(root, "train"), VocSplit(root, "val")
+    train = VocSplit(root, "train")
+    val = VocSplit(root, "val")
     for split in (train, val):  # a bad annotation must not surface after hours of training
         for name in split.names:
             split.read(name)
@@ -114,7 +116,8 @@ def checkpoint_of(out: Location, model_uri: str, names: Sequence[str], settings:
     """Return the checkpoint of this fine-tuning, named by a hash of weights, training images and settings."""
     weights = read_description(location(model_uri))["weights_sha256"]
     digest = hashlib.sha256(repr((weights, names, settings)).encode()).hexdigest()
-    checkpoint, nameless = out / f"voc2012-{digest[:12]}.pt", out / "voc2012.pt"
+    checkpoint = out / f"voc2012-{digest[:12]}.pt"
+    nameless = out / "voc2012.pt"
     if nameless.exists() and not checkpoint.exists():
         tell(
             f"{nameless.uri} does not record its model, so training restarts: if it belongs to {model_uri}, stop, "
@@ -198,13 +201,16 @@ def _augmented(
     pixels: NDArray[np.uint8], classes: NDArray[np.uint8], settings: FineTuning, random: np.random.Generator
 ) -> tuple[NDArray[np.uint8], NDArray[np.uint8]]:
     """Apply a random scale, flip and square crop; padding is black and void."""
-    scale, side = random.uniform(*settings.scales), settings.crop_px
+    scale = random.uniform(*settings.scales)
+    side = settings.crop_px
     pixels = np.asarray(cv2.resize(pixels, None, fx=scale, fy=scale), np.uint8)
     classes = np.asarray(cv2.resize(classes, pixels.shape[1::-1], interpolation=cv2.INTER_NEAREST_EXACT), np.uint8)
     if random.random() < 0.5:
-        pixels, classes = pixels[:, ::-1], classes[:, ::-1]
+        pixels = pixels[:, ::-1]
+        classes = classes[:, ::-1]
     top, left = (int(random.integers(max(0, length - side) + 1)) for length in classes.shape)
-    image, labels = np.zeros((side, side, 3), np.uint8), np.full((side, side), NOT_ANNOTATED, np.uint8)
+    image = np.zeros((side, side, 3), np.uint8)
+    labels = np.full((side, side), NOT_ANNOTATED, np.uint8)
     part = classes[top : top + side, left : left + side]
     labels[: part.shape[0], : part.shape[1]] = part
     image[: part.shape[0], : part.shape[1]] = pixels[top : top + side, left : left + side]

@@ -40,7 +40,10 @@ from tasks.storage import location
 from tasks.training import ClipProbe, probe_clips
 from tasks.weights.features import MergingFeatures, build_features
 
-NUM_SEGMENTS, OBJECT_CHANNEL, FOREGROUND_RULE, MERGING = "num_segments", "object_channel", "foreground_rule", "merging"
+NUM_SEGMENTS = "num_segments"
+OBJECT_CHANNEL = "object_channel"
+FOREGROUND_RULE = "foreground_rule"
+MERGING = "merging"
 PARAMETERS = (NUM_SEGMENTS, OBJECT_CHANNEL, FOREGROUND_RULE, MERGING)
 
 _RULES: tuple[ForegroundRule, ...] = ("motion", "appearance", "border")
@@ -74,7 +77,8 @@ def score_options(
     on_progress: called with the number of the clip that was looked at, and of all. by: features that tell what looks
     alike. Raises InputError when the model has none and ``by`` asks for its own.
     """
-    model, likeness = load_model(model_uri, device=device), build_features(by, device=device)
+    model = load_model(model_uri, device=device)
+    likeness = build_features(by, device=device)
     reader = FrameReader(open_dataset(dataset_uri, version))
     alignments: dict[tuple[str, str | int], list[float]] = {}
     scores: dict[tuple[str, str | int], list[float]] = {}
@@ -154,7 +158,8 @@ def _masks_of(model: LoadedModel, probe: ClipProbe) -> Iterator[tuple[tuple[str,
     for rule in _RULES:
         yield (FOREGROUND_RULE, rule), group_mask(soft, choose_grouping(probe.evidence, rule, roles).segments) > 0.5
     for name in _MERGED_BY:
-        evidence, merged = copy(probe.evidence), replace(roles, merging=name)
+        evidence = copy(probe.evidence)
+        merged = replace(roles, merging=name)
         count_merged(evidence, merged, probe.images, probe.segmentation, probe.flow)
         if evidence.merged.any():
             yield (MERGING, name), group_mask(soft, choose_grouping(evidence, "motion", merged).segments) > 0.5

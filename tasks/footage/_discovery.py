@@ -85,7 +85,8 @@ def discover(sources: Sequence[str], *, follow_links: bool | None = None, exclud
             search.scan(source)
         except FootageError as error:
             search.reject(source, error)
-    rejections, ignored_files = tuple(search.rejections), count_extensions(sorted(search.ignored_files))
+    rejections = tuple(search.rejections)
+    ignored_files = count_extensions(sorted(search.ignored_files))
     ignored_files |= Counter(search.skipped.values())
     if not search.items:
         details = "; ".join(rejection.detail for rejection in rejections[:_MAX_REASONS])

@@ -146,7 +146,8 @@ def list_matches(pattern: str) -> Sequence[tuple[str, bool]]:
     """
     filesystem, path = fsspec_view(pattern)
     closed = [PermissionError] if _is_local(filesystem) else []  # skip ``lost+found``, but report a store's denial
-    is_match, slash = re.compile(glob_translate(path)).match, "/" if path.endswith("/**") else ""
+    is_match = re.compile(glob_translate(path)).match
+    slash = "/" if path.endswith("/**") else ""
 
     def below(folder: str) -> Iterator[tuple[str, bool]]:
         with suppress(FileNotFoundError, NotADirectoryError, *closed):

@@ -211,7 +211,8 @@ def _image_frames(item: FootageItem, options: DecodeOptions, limits: DecodeLimit
             decoded = decoder.image(uri, options.max_side, levels, is_alone=is_folder and len(timed) == 1)
             height, width = decoded.size
             if size is not None and decoded.size != size:
-                got, before = f"{width}x{height}", f"{size[1]}x{size[0]}"
+                got = f"{width}x{height}"
+                before = f"{size[1]}x{size[0]}"
                 detail = f"{base_name(uri)} is {got}, frames before it are {before}; expected equal sizes"
                 raise FootageError("mixed_sizes", detail)
             size = decoded.size
@@ -239,7 +240,9 @@ class _ImageDecoder:
     """Decodes the image files of one clip, all in one process."""
 
     def __init__(self, session: DecodeSession, limits: DecodeLimits, within: str | None) -> None:
-        self._session, self._limits, self._within = session, limits, within
+        self._session = session
+        self._limits = limits
+        self._within = within
 
     def common_levels(self, uris: Sequence[str]) -> Levels | None:
         """Return the value range over all frames, so that they are scaled alike; None for 8-bit images."""

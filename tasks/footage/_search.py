@@ -38,9 +38,13 @@ from tasks.storage import fsspec_view, location
 
 FootageKind = Literal["video", "frames", "image"]
 
-DAVIS_FRAMES, DAVIS_ANNOTATIONS, DAVIS_RESOLUTION = "JPEGImages", "Annotations", "480p"
+DAVIS_FRAMES = "JPEGImages"
+DAVIS_ANNOTATIONS = "Annotations"
+DAVIS_RESOLUTION = "480p"
 
-_RESULT_RECORD, _RESULT_MASKS, _RESULTS_PAGE = "result.json", "masks", "index.html"
+_RESULT_RECORD = "result.json"
+_RESULT_MASKS = "masks"
+_RESULTS_PAGE = "index.html"
 """The file and folder that every release writes into a clip's result, and the overview page next to the results."""
 
 _RESULT_FRAMES = (_RESULT_MASKS, "objects", "found", "rgba")  # subfolders of a result with one image per frame

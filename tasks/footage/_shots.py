@@ -140,7 +140,8 @@ def _thumbnails(frames: Iterable[Frame]) -> Iterator[_Thumbnail]:
 def _is_flash(before: Image, after: Image) -> bool:
     """Return whether nearly all pixels that changed became brighter, or nearly all darker."""
     difference = after.mean(-1) - before.mean(-1)
-    brighter, darker = (difference > 1).sum(), (difference < -1).sum()
+    brighter = (difference > 1).sum()
+    darker = (difference < -1).sum()
     return bool(max(brighter, darker) >= _FLASH_FRACTION * (brighter + darker))
 
 
@@ -187,7 +188,8 @@ def _aligned_correlation(first: Image, second: Image) -> float:
     estimator.setFinestScale(0)
     grid = np.indices(source.shape, np.float32)[::-1].transpose(1, 2, 0)
     flow = estimator.calc(source, target, np.zeros(grid.shape, np.float32))
-    one, other = _local_contrast(source), cv2.remap(_local_contrast(target), grid + flow, None, cv2.INTER_LINEAR)
+    one = _local_contrast(source)
+    other = cv2.remap(_local_contrast(target), grid + flow, None, cv2.INTER_LINEAR)
     return float((one * other).sum() / np.sqrt((one**2).sum() * (other**2).sum() + 1e-3))
 
 

@@ -57,7 +57,8 @@ def _follows(first: str, second: str) -> bool:
     parts = [re.fullmatch(r"(.*?)(\d+)(\D*)", base_name(uri)) for uri in (first, second)]
     if parts[0] is None or parts[1] is None or _folder(first) != _folder(second):
         return False
-    (head, number, tail), (other_head, other_number, other_tail) = parts[0].groups(), parts[1].groups()
+    head, number, tail = parts[0].groups()
+    other_head, other_number, other_tail = parts[1].groups()
     return (head, tail) == (other_head, other_tail) and int(other_number) == int(number) + 1
 
 

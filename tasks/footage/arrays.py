@@ -84,7 +84,9 @@ class MemoryFootage:
             rate = Fraction(self.fps).limit_denominator(1001)
             stream = container.add_stream("ffvhuff", rate=rate, options={"context": "1"})  # Huffman tables per frame
             assert isinstance(stream, av.VideoStream)
-            stream.width, stream.height, stream.pix_fmt = width, height, "gbrap" if channels == 4 else "gbrp"
+            stream.width = width
+            stream.height = height
+            stream.pix_fmt = "gbrap" if channels == 4 else "gbrp"
             for pixels in chain(self._first, self._rest):
                 frame = av.VideoFrame.from_ndarray(pixels, format="rgba" if channels == 4 else "rgb24")
                 container.mux(stream.encode(frame))
@@ -92,7 +94,8 @@ class MemoryFootage:
 
     def _validated(self, source: Any) -> Iterator[Pixels]:
         """Yield the frames as uint8 arrays with the size and the channels (RGB or RGBA) of the first one."""
-        limits, first = Settings().decode, None
+        limits = Settings().decode
+        first = None
         for index, frame in enumerate(_split(source)):
             name = f"frame {index} of source"
             pixels = _to_uint8(_channels_last(_to_array(frame, name), name), name)
@@ -199,7 +202,9 @@ def _to_uint8(frame: NDArray[Any], name: str) -> Pixels:
     expected = "expected integers from 0 to 255 or floats from 0 to 1"
     if frame.dtype.kind not in "iuf":
         raise InputError(f"{name} has dtype {frame.dtype}: {expected}")
-    low, high, is_float = frame.min(), frame.max(), frame.dtype.kind == "f"
+    low = frame.min()
+    high = frame.max()
+    is_float = frame.dtype.kind == "f"
     if not -_ROUNDING <= low <= high <= (1 + _ROUNDING if is_float else 255):  # also true for NaN
         advice = "divide by 255" if is_float and low >= 0 and high <= 255 else "undo any normalisation, or rescale"
         raise InputError(f"{name} has {frame.dtype} values from {low:.6g} to {high:.6g}: {expected}; {advice}")

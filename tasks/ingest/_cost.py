@@ -32,7 +32,8 @@ from tasks.settings import Settings
 from tasks.text import clock_time
 
 SAMPLE_PERCENT = 1.0
-MIN_SAMPLES, MAX_SAMPLES = 3, 8
+MIN_SAMPLES = 3
+MAX_SAMPLES = 8
 """Three videos are enough to show a spread; a cap of eight keeps the plan for a million videos within minutes."""
 
 SAMPLE_FRAMES = 48
@@ -167,7 +168,8 @@ def rows_of(info: VideoInfo, recipe: Recipe | DecodeOptions) -> Footage:
     """Return the number and size of the frames that a video with this header will have under a recipe."""
     stretch = info.stretch if isinstance(recipe, Recipe) else 1
     height, width = scaled_size(info.height, round(info.width * stretch), recipe.max_side)
-    seconds, num_frames = info.duration_seconds, info.num_frames
+    seconds = info.duration_seconds
+    num_frames = info.num_frames
     if info.frame_rate:
         seconds = num_frames / info.frame_rate if seconds is None and num_frames is not None else seconds
         num_frames = round(seconds * info.frame_rate) if num_frames is None and seconds is not None else num_frames
@@ -285,7 +287,8 @@ def by_kind(plan: IngestPlan) -> dict[object, list[PlannedVideo]]:
     """Group the videos to ingest by their recipe and the stored data that can be copied for them."""
     kinds: dict[object, list[PlannedVideo]] = {}
     for video in plan.to_ingest:
-        stored, recipe = find_stored(video, plan.recipe), recipe_for(video.source, plan.recipe)
+        stored = find_stored(video, plan.recipe)
+        recipe = recipe_for(video.source, plan.recipe)
         kind = recipe, stored and (stored.recipe == recipe, copied_gaps(stored.recipe, recipe))
         kinds.setdefault(kind, []).append(video)
     return kinds

@@ -55,9 +55,11 @@ class HashCache:
     """The ids of the footage that earlier ingests of a dataset have read."""
 
     def __init__(self, dataset_uri: str, *, read_only: bool = False) -> None:
-        self._file, self._read_only = location(dataset_uri) / FILE_NAME, read_only
+        self._file = location(dataset_uri) / FILE_NAME
+        self._read_only = read_only
         self._entries = self._load()
-        self._is_saved, self._saved_at = True, time.monotonic()
+        self._is_saved = True
+        self._saved_at = time.monotonic()
 
     def __contains__(self, uri: str) -> bool:
         return _key(uri) in self._entries

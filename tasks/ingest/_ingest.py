@@ -121,7 +121,8 @@ def _ingest_pending(publisher: Publisher, job: IngestJob, share: PoolResources) 
 
     def process_pending() -> int:
         num_before = len(publisher.pending)
-        videos, writes = publisher.pending, {"the dataset": job.dataset_uri}
+        videos = publisher.pending
+        writes = {"the dataset": job.dataset_uri}
         reads = {"the footage": (video.source for video in videos)}
         run_pool(
             IngestWorker,
@@ -163,7 +164,8 @@ def _clear_stale_rejections(plan: IngestPlan, dataset_uri: str) -> None:
     rejected = read_rejected(dataset_uri)
     settled = {video.wanted.video_id for video in plan.to_skip if video.reason == "unchanged"}
     forget_rejected(dataset_uri, [rejection.source for rejection in rejected if rejection.video_id in settled])
-    read, still_unread = sorted(video.source for video in plan.videos), {entry.source for entry in plan.rejections}
+    read = sorted(video.source for video in plan.videos)
+    still_unread = {entry.source for entry in plan.rejections}
     unread = {rejection.source for rejection in rejected if rejection.video_id is None} - still_unread
     forget_rejected(dataset_uri, [place for place in unread if _contains_any(place, read)], unread_only=True)
 

@@ -174,7 +174,8 @@ class _Planner:
         missing: Collection[str],
         policy: IngestPolicy,
     ) -> None:
-        self._recipe, self._policy = recipe, policy
+        self._recipe = recipe
+        self._policy = policy
         self._found = {(video.item.uri, video.video_id) for video in wanted}
         self._wanted_ids = {video.video_id for video in wanted}
         self._checked = {video.item.uri for video in wanted} | set(missing)
@@ -200,7 +201,8 @@ class _Planner:
     def _plan_stored(self, wanted: WantedVideo, stored: StoredVideo) -> PlannedVideo:
         """Plan a video whose bytes are already in the dataset."""
         recipe = recipe_for(wanted.item.uri, self._recipe)
-        is_moved, is_same = stored.source != wanted.item.uri, stored.recipe == recipe
+        is_moved = stored.source != wanted.item.uri
+        is_same = stored.recipe == recipe
         is_copy = (stored.source, wanted.video_id) in self._found or (is_same and stored.source not in self._checked)
         if is_moved and is_copy:
             return _skip(wanted, "copy", f"copy: the dataset has the same bytes from {stored.source}")

@@ -39,7 +39,9 @@ class Publisher:
     """Commits the shards of finished videos in batches, and collects their ``outcomes``."""
 
     def __init__(self, plan: IngestPlan, dataset_uri: str, on_video: OnVideo | None = None) -> None:
-        self._plan, self._dataset_uri, self._on_video = plan, dataset_uri, on_video
+        self._plan = plan
+        self._dataset_uri = dataset_uri
+        self._on_video = on_video
         self._pending = {video.wanted.video_id: video for video in plan.to_ingest}
         self._deferred: dict[str, Rejection] = {}
         self._num_attempts: dict[str, int] = {}
@@ -49,7 +51,8 @@ class Publisher:
         self._begin_batch()
 
     def _begin_batch(self) -> None:
-        self._num_in_batch, self._published_at = 0, time.monotonic()
+        self._num_in_batch = 0
+        self._published_at = time.monotonic()
         self._shards: list[WrittenShard] = []
         self._clips: list[JudgedClip] = []
         self._replaced: list[StoredVideo] = []
@@ -81,7 +84,8 @@ class Publisher:
             if rejection.recipe_hash == self._plan.recipe.hash()
         }
         for video in videos:
-            stored, rejection = present.get(video.wanted.video_id), rejected.get(video.wanted.video_id)
+            stored = present.get(video.wanted.video_id)
+            rejection = rejected.get(video.wanted.video_id)
             if rejection is not None:
                 is_new = rejection.last_seen >= self._plan.made_at
                 self._num_attempts[video.wanted.video_id] = rejection.attempts - is_new

@@ -15,7 +15,10 @@ from tasks.weights.optical_flow import DEFAULT_WEIGHTS, build_estimator
 
 _logger = logging.getLogger(__name__)
 
-_MAX_SIDE, _FLOW_STRIDE, _FLOW_MAX_SIDE, _RAFT = 854, 8, 448, "raft-small"
+_MAX_SIDE = 854
+_FLOW_STRIDE = 8
+_FLOW_MAX_SIDE = 448
+_RAFT = "raft-small"
 """What ``RecipeRequest.keyframes`` stands for."""
 
 _JPEG_QUALITY = 95

@@ -82,7 +82,8 @@ class StoredFlows:
 
     def of(self, frame: Frame) -> dict[int, bytes | None]:
         """Return the encoded optical flow of the next frame. Raises StaleRowsError if the stored frame differs."""
-        row, (height, width) = next(self._rows, None), frame.image.shape[:2]
+        row = next(self._rows, None)
+        height, width = frame.image.shape[:2]
         if row is None or (row["time_seconds"], row["width"], row["height"]) != (frame.time_seconds, width, height):
             raise StaleRowsError(f"frame {frame.index} differs in time or size from the stored one")
         # Earlier releases ignored transparency, so they stored the optical flow of other pixels.

@@ -52,7 +52,9 @@ _MEMORY = 1.3e9  # bytes per actor, enough for an hour of 1080p video
 _GPU_FRACTION = 0.25  # with flow on keyframes, an actor mostly decodes video and encodes JPEG
 
 # Rough CPU times; only their ratios matter, so they also hold on a slower or busier machine.
-_SECONDS_PER_PIXEL, _FLOW_SECONDS_PER_PIXEL, _RAY_START_SECONDS = 5e-8, 1.5e-7, 20.0
+_SECONDS_PER_PIXEL = 5e-8
+_FLOW_SECONDS_PER_PIXEL = 1.5e-7
+_RAY_START_SECONDS = 20.0
 
 Clip = tuple[VideoLabel, Iterator[FrameRow], ClipObserver | None]
 """A shot's label, its rows, and the observer that collects its statistics (None if the clips table has them)."""

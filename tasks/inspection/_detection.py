@@ -45,7 +45,9 @@ DEFAULT_MAX_FRAMES = 2000
 _CANDIDATES_PER_FRAME = 50  # bounds the masks that are read from a large dataset
 _DATA_YAML = "train: train/images\nval: valid/images\ntest: test/images\nnc: 1\nnames: [object]\n"
 _SHEET_ROWS, _SHEET_COLUMNS = {"train": 4, "valid": 1, "test": 1}, 5
-_TILE_WIDTH, _TILE_HEIGHT, _CAPTION_HEIGHT = 384, 240, 18
+_TILE_WIDTH = 384
+_TILE_HEIGHT = 240
+_CAPTION_HEIGHT = 18
 
 _Labelled = tuple[Frame, list[Outline]]
 
@@ -108,7 +110,8 @@ def write_detection(
     snapshot: DatasetSnapshot, selection: Selection, target: Location, output: str, on_progress: Progress
 ) -> int:
     """Write the missing frames, then the files that trainers open; return the number of parts that lacked any."""
-    parts, num_written = selection.parts, 0
+    parts = selection.parts
+    num_written = 0
     labelled = {split: list[_Labelled]() for split in SPLITS}
     results = visit(partial(_write_part, snapshot, target, output), parts, on_progress, lambda p: p[1][0].clip.clip)
     for (split, _), (frames, is_new) in zip(parts, results, strict=True):
@@ -156,7 +159,8 @@ def _yolo_lines(frame: Frame, outlines: Sequence[Outline]) -> bytes:
 
 
 def _coco_json(labelled: Sequence[_Labelled], notice: str) -> bytes:
-    images, annotations = [], list[dict[str, Any]]()
+    images = []
+    annotations = list[dict[str, Any]]()
     for number, (frame, outlines) in enumerate(labelled, 1):
         size = {"width": frame.clip.width, "height": frame.clip.height}
         images.append({"id": number, "file_name": f"{frame.name}.jpg", **size})

@@ -60,7 +60,8 @@ def scan_clip(snapshot: DatasetSnapshot, min_stride: int, clip: StoredClip) -> t
     # The ends of a clip can not be confirmed from both sides.
     candidates = indices[step:-step:stride] or indices[:1]
     needed = sorted({near for index in candidates for near in (index - step, index, index + step) if near in indices})
-    masks, rows = RunLengthIds(), {index: row for row, index in enumerate(needed)}
+    masks = RunLengthIds()
+    rows = {index: row for row, index in enumerate(needed)}
     seen = dict[int, dict[int, Seen]]()
     for index, ids in zip(needed, map(small, read_objects(snapshot, clip, frames=needed)), strict=True):
         masks.append(ids)
@@ -160,8 +161,10 @@ def split_frames(frames: Sequence[Frame], copies: Iterable[tuple[str, str]] = ()
 
 def _split_by_time(video: list[Frame]) -> Splits:
     """Hold out the end of a video, with a gap before each split. A video that is too short is all for training."""
-    count, gap = ceil(_HELD_OUT * len(video)), min(_GAP_SECONDS, _HELD_OUT * abs(video[-1].seconds - video[0].seconds))
-    rest, splits = video, {}
+    count = ceil(_HELD_OUT * len(video))
+    gap = min(_GAP_SECONDS, _HELD_OUT * abs(video[-1].seconds - video[0].seconds))
+    rest = video
+    splits = {}
     for name in ("test", "valid"):
         splits[name] = rest[-count:]
         first = splits[name][0]

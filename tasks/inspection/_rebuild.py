@@ -84,7 +84,9 @@ class RebuildWorker:
 
     def run(self, wanted: VideoToRebuild) -> VideoCheck:
         """Rebuild the rows of a stored video and compare them. Raises WeightsError if the flow weights differ."""
-        started, video, comparison = time.monotonic(), wanted.video, Comparison()
+        started = time.monotonic()
+        video = wanted.video
+        comparison = Comparison()
         source = check_source(video.source, video.video_id)
         if source.item is None:
             return _one_problem(video, "source_gone", source.detail)
@@ -112,11 +114,13 @@ class RebuildWorker:
 
     def _rows(self, wanted: VideoToRebuild, item: FootageItem) -> Iterator[tuple[StoredRow | None, FrameRow | None]]:
         """Yield pairs of a stored and a rebuilt row; None where one side has no such row."""
-        video, recipe = wanted.video, wanted.video.recipe
+        video = wanted.video
+        recipe = wanted.video.recipe
         options = self._options(video, item)
         frames = iterate_frames(item, options, self._job.limits)
         columns = (*_COLUMNS, *(flow_column(gap) for gap in recipe.gaps))
-        folder, estimator = location(self._job.dataset_uri) / FRAMES_TABLE, self._estimator(recipe)
+        folder = location(self._job.dataset_uri) / FRAMES_TABLE
+        estimator = self._estimator(recipe)
         # Split at the stored shot boundaries: the release that ingested the video may have detected other cuts.
         for clip in video.clips:
             if clip.shot - 1 in wanted.left_out:
@@ -140,7 +144,8 @@ class RebuildWorker:
         return replace(options, spans=tuple((first, last + _SAME_TIME_SECONDS) for first, last in times))
 
     def _estimator(self, recipe: Recipe) -> OpticalFlowEstimator | None:
-        key, job = f"{recipe.flow_estimator} {recipe.flow_weights_sha256}", self._job
+        key = f"{recipe.flow_estimator} {recipe.flow_weights_sha256}"
+        job = self._job
         if key not in self._estimators:
             self._estimators[key] = estimator_of(
                 IngestJob(dataset_uri=job.dataset_uri, recipe=recipe, weights=job.weights, device=job.device)
@@ -215,5 +220,6 @@ def _flow_difference(stored: bytes | None, made: bytes | None) -> float:
         return 0.0
     if stored is None or made is None:
         return float("inf")
-    before, after = decode_flow(stored), decode_flow(made)
+    before = decode_flow(stored)
+    after = decode_flow(made)
     return float(np.abs(before - after).max()) if before.shape == after.shape else float("inf")

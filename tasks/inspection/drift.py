@@ -69,7 +69,10 @@ EMPTY_MASKS = "empty masks"
 
 _SIDE = 224  # about the networks' input size; finer detail does not matter
 _EMPTY_SHARE = 1e-3  # of the pixels
-_TILE_HEIGHT, _NUM_TILES = 96, 7  # as wide as the page
+
+# as wide as the page
+_TILE_HEIGHT = 96
+_NUM_TILES = 7
 
 
 @dataclass(frozen=True, kw_only=True)
@@ -162,7 +165,8 @@ def _compare(measure: Measure, known: Sequence[float], new: Sequence[float]) -> 
         found = ks_2samp(known, new)
     # Most videos have no empty mask, so their median would hide the others.
     name, typical = ("mean", fmean) if measure.name == EMPTY_MASKS else ("median", median)
-    before, now = typical(known), typical(new)
+    before = typical(known)
+    now = typical(new)
     has_drifted = bool(found.pvalue < MAX_P_VALUE and found.statistic > MIN_DISTANCE)
     change = f"{measure.more if now > before else measure.less}: " if has_drifted else ""
     values = f"{name} {now:{measure.shown}} instead of {before:{measure.shown}} {measure.unit}".rstrip()
@@ -292,7 +296,8 @@ def _measure(snapshot: DatasetSnapshot, model: LoadedModel | None, device: str) 
 def _small_frames(folder: Location, video: StoredVideo) -> list[Image]:
     """Read NUM_FRAMES evenly spaced frames of a video, reduced to at most ``_SIDE`` pixels."""
     wanted = {(2 * number + 1) * video.num_frames // (2 * NUM_FRAMES) for number in range(NUM_FRAMES)}
-    frames, first = [], 0
+    frames = []
+    first = 0
     for shard in video.shards:
         inside = {number - first for number in wanted if first <= number < first + shard.num_rows}
         for row in read_shard_rows(folder / shard.path, ("jpeg",), inside) if inside else ():

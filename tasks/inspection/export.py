@@ -115,10 +115,12 @@ def _export_clips(
     on_progress: Progress,
 ) -> ExportSummary:
     if output == "webdataset":
-        parts, write = tar_parts(snapshot.clips, taken, max_tar_bytes), _write_tar
+        parts = tar_parts(snapshot.clips, taken, max_tar_bytes)
+        write = _write_tar
     else:
         whole = [(clip.clip, tuple((clip, shard) for shard in clip.shards)) for clip in snapshot.clips]
-        parts, write = tuple(ExportPart(name=name, shards=shards) for name, shards in whole), _write_clip
+        parts = tuple(ExportPart(name=name, shards=shards) for name, shards in whole)
+        write = _write_clip
     clips = [[clip.clip, *clip.key, clip.num_frames] for clip in snapshot.clips]
     plan = {
         "format": output,

@@ -159,7 +159,8 @@ def _trace_model(reference: str, settings: Settings) -> Trace:
 
 
 def _trace_frame(snapshot: DatasetSnapshot, clip: StoredClip, frame: int) -> Trace:
-    shard, problem = clip.shard_of(frame), None
+    shard = clip.shard_of(frame)
+    problem = None
     facts: dict[str, Any] = {"clip": clip.clip, "frame": frame, "size": f"{clip.width}x{clip.height}"}
     try:
         facts |= next(iter(read_rows(snapshot.frames, clip, ("time_seconds",), frames=(frame,))))
@@ -198,7 +199,8 @@ def _model_link(reference: str, weights_sha256: str, experiment: str, provenance
 
 def _run_link(provenance: Provenance, settings: Settings) -> Link:
     """The run that trained the model, with the names that it is registered under."""
-    run, facts = provenance.mlflow_run_id, _known({"training": provenance.training_id})
+    run = provenance.mlflow_run_id
+    facts = _known({"training": provenance.training_id})
     if run is None:
         return Link(kind="run", name="unknown", problem="the model names no MLflow run: gwm train did not make it")
     try:

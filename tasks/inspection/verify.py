@@ -78,7 +78,8 @@ def verify_dataset(
     ``sample`` is a percentage such as 1% or a number of videos; only videos with intact shards are sampled. ``weights``
     locates custom flow weights; raises WeightsError if they are not those of the recipe.
     """
-    started, size = time.monotonic(), sample_size(sample, len(snapshot.videos))
+    started = time.monotonic()
+    size = sample_size(sample, len(snapshot.videos))
     found = list(visit(partial(check_shards, snapshot.frames), snapshot.videos, on_progress, lambda video: video.clip))
     sound = [video for video, problems in zip(snapshot.videos, found, strict=True) if not problems]
     checks = _rebuild(snapshot, choose_sample(sound, size, seed), settings, weights, on_progress)

@@ -62,7 +62,8 @@ class ClipChunk:
 
 def footage_clip(item: FootageItem, decode: DecodeOptions | None = None) -> Clip:
     """Open a video, a folder of frames or an image. The result can be pickled."""
-    options, header = decode or DecodeOptions(), probe(item)
+    options = decode or DecodeOptions()
+    header = probe(item)
     return Clip(
         read=partial(_decoded, item, options),
         num_frames=header.num_frames,
@@ -123,7 +124,9 @@ def segment_chunks(
         on_read: receives the number of frames of the clip that have passed the first network.
         on_fitted: likewise for the work that follows it.
     """
-    scan, indices, nominal_rate = DuplicateScan(), list[int](), clip.frame_rate or FRAME_RATE
+    scan = DuplicateScan()
+    indices = list[int]()
+    nominal_rate = clip.frame_rate or FRAME_RATE
     pipeline = predictor.config.pipeline
 
     def images(first: Frame, shot: Iterator[Frame]) -> Iterator[Image]:
@@ -179,7 +182,8 @@ def predict_clip(
     Raises:
         FootageError: if the footage cannot be decoded, or changes between the two passes.
     """
-    waiting, duplicates = deque[Frame](), set[int]()
+    waiting = deque[Frame]()
+    duplicates = set[int]()
 
     def images(frames: Iterable[Frame]) -> Iterator[Image]:
         for index, frame in enumerate(frames):
@@ -195,7 +199,8 @@ def predict_clip(
         chunks = chunks or own
         if (first := next(chunks, None)) is None:
             return
-        results, frame_rate = map(result_of, chain(iter([first]), chunks)), first.frame_rate
+        results = map(result_of, chain(iter([first]), chunks))
+        frame_rate = first.frame_rate
         del first  # frees it once its frames are done
         try:
             for found in predictor.render(

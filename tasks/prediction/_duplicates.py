@@ -27,7 +27,11 @@ _DRIFT_STRIDE = 6  # frames
 _MIN_RUNS = 4  # needed to recognise a cadence
 _DISTINCT_RUN = 50  # this many distinct frames in a row show that the video has no duplicates
 _HISTORY_FRAMES = 6000  # whose changes give the cadence
-_MIN_WAITING_FRAMES, _MAX_WAITING_FRAMES = 16, 250  # that are read before the first of them is classified
+
+# that are read before the first of them is classified
+_MIN_WAITING_FRAMES = 16
+_MAX_WAITING_FRAMES = 250
+
 _WAITING_BYTES = 320_000_000  # 250 frames of 480p, or 51 of 1080p
 
 
@@ -42,7 +46,9 @@ class DuplicateScan:
     """
 
     def __init__(self) -> None:
-        self.num_frames, self.distinct_fraction, self.median_change = 0, 1.0, 0.0
+        self.num_frames = 0
+        self.distinct_fraction = 1.0
+        self.median_change = 0.0
         self._changes = deque[float](maxlen=_HISTORY_FRAMES)
         self.drift = 0.0
         self._first: Image | None = None
@@ -87,7 +93,8 @@ class DuplicateScan:
     def _classify(self, num_latest: int, count: int) -> deque[bool]:
         """Return whether the first ``count`` of the ``num_latest`` frames are distinct, and update the statistics."""
         changes = self._history()
-        found, start = find_duplicates(changes), len(changes) - num_latest
+        found = find_duplicates(changes)
+        start = len(changes) - num_latest
         distinct = np.delete(changes, [0, *found])
         self.median_change = float(np.median(distinct)) if len(distinct) else 0.0
         self.distinct_fraction = 1 - len(found) / len(changes)

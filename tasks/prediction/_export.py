@@ -49,8 +49,10 @@ def export_onnx(model: LoadedModel, target: Location) -> dict[str, str]:
     if isinstance(student := model.method, LegacyStudent):
         network, example, axes, max_pixels = legacy_graph(student)
     elif isinstance(student, Student):
-        network, example = _WithSigmoids(student.network.folded().cpu()), torch.zeros(1, 80, 112, NUM_FEATURES)
-        axes, max_pixels = _AXES, student.config.max_pixels or ForegroundDetection.max_pixels
+        network = _WithSigmoids(student.network.folded().cpu())
+        example = torch.zeros(1, 80, 112, NUM_FEATURES)
+        axes = _AXES
+        max_pixels = student.config.max_pixels or ForegroundDetection.max_pixels
     else:
         raise InputError(
             f"got a model of the method {model.experiment.method.name}, whose masks need more than one network pass: "
@@ -58,7 +60,8 @@ def export_onnx(model: LoadedModel, target: Location) -> dict[str, str]:
         )
     if target.is_folder():
         raise InputError(f"{target.uri} is a folder: expected a file name, such as {(target / 'model.onnx').uri}")
-    stream, (input_name, *output_names) = io.BytesIO(), axes
+    stream = io.BytesIO()
+    input_name, *output_names = axes
     with warnings.catch_warnings():
         # The tracing exporter is deprecated. Its successor takes ten times as long, and needs two more packages.
         warnings.simplefilter("ignore")

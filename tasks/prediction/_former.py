@@ -26,7 +26,8 @@ class _Portable(nn.Module):
         self.network = deepcopy(network).cpu()
         self.network.unshuffle = nn.Identity()
         first = next(layer for layer in self.network.stem.modules() if isinstance(layer, nn.Conv2d))
-        first.weight, first.stride = nn.Parameter(first.weight.reshape(first.out_channels, -1, 2, 2)), (2, 2)
+        first.weight = nn.Parameter(first.weight.reshape(first.out_channels, -1, 2, 2))
+        first.stride = (2, 2)
 
     def forward(self, inputs: UInt8[Tensor, "b 10 h w"]) -> Float[Tensor, "b h w"]:
         return self.network(inputs.float()).sigmoid()

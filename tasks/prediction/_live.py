@@ -41,16 +41,20 @@ class LiveSegmenter:
                 'from_pretrained("realtime") or a model that was fine-tuned from that one, without sam2'
             )
         check_frame_rate(frame_rate)
-        networks, min_area = predictor.networks, config.track_filter.min_area_fraction
-        self._stream, self._limits = config.pipeline.open_stream(networks, frame_rate, min_area), Settings().decode
+        networks = predictor.networks
+        min_area = config.track_filter.min_area_fraction
+        self._stream = config.pipeline.open_stream(networks, frame_rate, min_area)
+        self._limits = Settings().decode
         self._size: tuple[int, ...] | None = None
         self._timestamp: float | None = None
-        self.num_frames, self.is_camera_moving = 0, False
+        self.num_frames = 0
+        self.is_camera_moving = False
         self.is_unreliable = False
 
     def update(self, frame: Any, timestamp: float | None) -> LiveObjects:
         """Segment the next frame. If it is refused with InputError, the state is unchanged."""
-        name, last = f"frame {self.num_frames}", self._timestamp
+        name = f"frame {self.num_frames}"
+        last = self._timestamp
         image = rgb_frame(frame, name)
         height, width = size = image.shape[:2]
         if self._size is None:
@@ -62,10 +66,13 @@ class LiveSegmenter:
         if timestamp is not None and not (math.isfinite(timestamp) and (seconds is None or seconds > 0)):
             raise InputError(f"timestamp={timestamp} after {last}: expected increasing seconds, as of time.monotonic()")
         found = self._stream.update(image, seconds)
-        self._size, self._timestamp, self.is_camera_moving = size, timestamp, found.is_camera_moving
+        self._size = size
+        self._timestamp = timestamp
+        self.is_camera_moving = found.is_camera_moving
         self.is_unreliable = found.is_unreliable
         self.num_frames += 1
-        scaled, ids = upsample_regions(found.objects, found.probability, size), np.zeros(size, np.int32)
+        scaled = upsample_regions(found.objects, found.probability, size)
+        ids = np.zeros(size, np.int32)
         own = {(number - 1) % _MAX_ID + 1: number for number in scaled}
         return LiveObjects(
             mask=paint_regions({shown: scaled[number] for shown, number in own.items()}, ids),

@@ -147,7 +147,8 @@ def build_predictor(
     objectness: Callable[[], Things] | None = None
     if config.pipeline.uses_objectness:
         if isinstance(head := method, Things):
-            method, objectness = load_motion_model(device).method, lambda: head
+            method = load_motion_model(device).method
+            objectness = lambda: head
         else:
             objectness = _preloaded_objectness(device)
     networks = Networks(

@@ -20,7 +20,8 @@ def storing_pseudo_labels(
     predictions: Iterable[FramePrediction], windows: Sequence[Window], teacher: str, first_frame: int = 0
 ) -> Iterator[FramePrediction]:
     """Pass on the predictions of a clip from ``first_frame`` on, and store each window when it is complete."""
-    window_of, frames = {frame: window for window in windows for frame in window.frames}, []
+    window_of = {frame: window for window in windows for frame in window.frames}
+    frames = []
     for index, found in enumerate(predictions, first_frame):
         if window := window_of.get(index):
             frames.append((as_pseudo_label(found), _levels(found.segments[-1]), found.is_sharp))

@@ -73,7 +73,8 @@ class PredictorSpec:
     @property
     def identity(self) -> dict[str, Any]:
         """What the user asked for besides the model. Unlike ``digest``, it stays the same after an upgrade."""
-        limits, tuning = self.limits or ObjectOptions(), self.adaptation
+        limits = self.limits or ObjectOptions()
+        tuning = self.adaptation
         return {
             "preset": self.preset.name,
             "changed_preset": None if self.preset == self.shipped else values_of(self.config),
@@ -109,7 +110,8 @@ class PredictorSpec:
 
     def load(self, device: str = "cpu", model: LoadedModel | None = None) -> LoadedPredictor:
         """Load the networks onto a device. A ``model`` that is in memory already takes the place of ``folder``."""
-        model, name = model or load_model(self.files or self.folder, device=device), self.estimator_name
+        model = model or load_model(self.files or self.folder, device=device)
+        name = self.estimator_name
         estimator = build_estimator(name, self.weights, device=device) if name else None
         return LoadedPredictor(
             spec=self,

@@ -148,7 +148,8 @@ class _Worker:
 
     def __init__(self, spec: PredictorSpec, work: Callable[[LoadedPredictor, Any], Any], shares: PoolResources) -> None:
         use_threads(shares.num_threads)
-        self._loaded, self._work = spec.load(usable(shares.device)), work
+        self._loaded = spec.load(usable(shares.device))
+        self._work = work
 
     def run(self, item: object) -> object:
         return self._work(self._loaded, item)

@@ -30,7 +30,8 @@ def former_decision(evidence: Evidence, rule: GateRule) -> Decision:
     both = [(challenger.agreement, champion.agreement) for challenger, champion in clips]
     if evidence.is_against_no_model:
         return _compared_with_no_model(both, evidence)
-    both, what = both if evidence.held_out else [], MEASURES[evidence.reference]
+    both = both if evidence.held_out else []
+    what = MEASURES[evidence.reference]
     if evidence.champion_is_teacher:
         parity = [(challenger, rule.teacher_parity) for challenger, _ in both]
         return _compared(parity, rule, what, "held-out clips", "the teacher's parity level")
@@ -110,6 +111,7 @@ def confidence_in(differences: Sequence[float], num_draws: int) -> float:
 
     ``random.Random(seed).random()`` gives the same numbers in every version of Python, so decisions can be repeated.
     """
-    draw, count = random.Random(0).random, len(differences)
+    draw = random.Random(0).random
+    count = len(differences)
     ahead = sum(sum(differences[int(draw() * count)] for _ in range(count)) > 0 for _ in range(num_draws))
     return ahead / num_draws

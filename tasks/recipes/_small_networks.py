@@ -21,7 +21,10 @@ logger = logging.getLogger(__name__)
 
 _Network = TypeVar("_Network", bound=nn.Module)
 
-_LEARNING_RATE, _WEIGHT_DECAY, _WARMUP_STEPS, _DECAY_FRACTION = 4e-3, 0.03, 100, 0.8
+_LEARNING_RATE = 4e-3
+_WEIGHT_DECAY = 0.03
+_WARMUP_STEPS = 100
+_DECAY_FRACTION = 0.8
 _CONTINUED_RATE = 1.5e-3
 _CHECKPOINT_STEPS = 250
 
@@ -67,7 +70,8 @@ def train_resumably(
     if start:
         network.load_state_dict(load_state_dict(start))
         recipe = {**recipe, "continued_from_sha256": sha256_of(start)}
-    optimiser, losses = MuonAdamW(network.parameters(), weight_decay=_WEIGHT_DECAY), list[float]()
+    optimiser = MuonAdamW(network.parameters(), weight_decay=_WEIGHT_DECAY)
+    losses = list[float]()
     if checkpoint.exists():
         state = torch.load(checkpoint, weights_only=True)
         network.load_state_dict(state["network"])

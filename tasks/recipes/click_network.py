@@ -31,11 +31,18 @@ from tasks.recipes.data import pseudo_labelled_clips
 from tasks.registry import load_things_model
 from tasks.review.local_edits import CLICK_INPUT_SIZE, build_network, click_input, network_inputs, roi_features
 
-_FRAMES_PER_CLIP, _CLUSTERINGS_PER_FRAME = 3, 6
-_MIN_MASK_PIXELS, _MAX_MASK_FRACTION = 150, 0.8  # of the ROI
+_FRAMES_PER_CLIP = 3
+_CLUSTERINGS_PER_FRAME = 6
+
+# of the ROI
+_MIN_MASK_PIXELS = 150
+_MAX_MASK_FRACTION = 0.8
+
 _MIN_PART_PIXELS = 25
 _FEATURE_DROPOUT = 0.15  # fraction of the samples without features, so that clicks also work without DINOv2
-_NUM_STEPS, _BATCH_SIZE, _LEARNING_RATE = 2500, 8, 2e-3
+_NUM_STEPS = 2500
+_BATCH_SIZE = 8
+_LEARNING_RATE = 2e-3
 
 
 @dataclass(frozen=True, kw_only=True, eq=False)
@@ -63,7 +70,8 @@ def train_click_network(
     def batch_loss() -> Tensor:
         samples = [_draw_sample(examples, random) for _ in range(_BATCH_SIZE)]
         inputs, targets = map(torch.stack, zip(*samples, strict=True))
-        editable, logits = inputs[:, 3], network(inputs)[0][:, 0]
+        editable = inputs[:, 3]
+        logits = network(inputs)[0][:, 0]
         per_pixel = F.binary_cross_entropy_with_logits(logits, targets, reduction="none") * editable
         iou_loss = 1 - soft_iou(logits.sigmoid() * editable, targets)
         return (per_pixel.sum((1, 2)) / editable.sum((1, 2)).clamp_min(1)).mean() + 0.5 * iou_loss.mean()
@@ -131,7 +139,8 @@ def _draw_part(
 ) -> Bool[np.ndarray, "h w"] | None:
     """Return a connected component of one cluster within ``allowed``, preferably one that touches ``mask``."""
     clusters = example.clusterings[random.integers(len(example.clusterings))]
-    near, max_area = cv2.dilate(mask.astype(np.uint8), np.ones((5, 5), np.uint8)) > 0, 0.7 * np.count_nonzero(mask)
+    near = cv2.dilate(mask.astype(np.uint8), np.ones((5, 5), np.uint8)) > 0
+    max_area = 0.7 * np.count_nonzero(mask)
     parts = []
     for cluster in np.unique(clusters[allowed]):
         count, regions, stats, _ = cv2.connectedComponentsWithStats(((clusters == cluster) & allowed).astype(np.uint8))
@@ -157,7 +166,8 @@ def _draw_sample(
         depth = cv2.distanceTransform(np.pad(error.astype(np.uint8), 1), cv2.DIST_L2, 5)[1:-1, 1:-1]
         candidates = np.argwhere(depth >= random.uniform(0.4, 1) * depth.max())  # people miss the exact centre
         row, column = candidates[random.integers(len(candidates))].tolist()
-        adds, has_features = not mask[row, column], random.random() > _FEATURE_DROPOUT
+        adds = not mask[row, column]
+        has_features = random.random() > _FEATURE_DROPOUT
         jittered = (example.image - 118) * random.uniform(0.7, 1.3) + 118 + random.uniform(-25, 25)
         inputs = network_inputs(
             jittered.clamp(0, 255),

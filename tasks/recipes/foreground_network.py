@@ -25,7 +25,9 @@ NUM_STEPS = 20_000
 _BATCH_SIZE = 12
 _NUM_EPISODES = 240
 _MOVING_FRACTION = 0.5
-_MAX_FRAMES, _MAX_SIDE_PX, _PHOTO_STRIDE = 160, 480, 24
+_MAX_FRAMES = 160
+_MAX_SIDE_PX = 480
+_PHOTO_STRIDE = 24
 
 
 def read_material(uses: Mapping[str, str], folder: Path) -> Material:
@@ -34,11 +36,14 @@ def read_material(uses: Mapping[str, str], folder: Path) -> Material:
     ``uses`` tells by file what a clip provides besides photographs: ``video``, ``cut-outs``, both, or ``scenery``, a
     video in which nothing is an object. The camera of a ``moving video`` moves.
     """
-    photos, videos, figures = list[Image](), list[LabelledVideo](), []
+    photos = list[Image]()
+    videos = list[LabelledVideo]()
+    figures = []
     for file, use in uses.items():
         (item,) = discover([file]).items
         frames = islice(iterate_frames(item, DecodeOptions()), _MAX_FRAMES if use else 2 * _PHOTO_STRIDE)
-        images, rate = [downscale(frame.image, _MAX_SIDE_PX) for frame in frames], probe(item).frame_rate or 25.0
+        images = [downscale(frame.image, _MAX_SIDE_PX) for frame in frames]
+        rate = probe(item).frame_rate or 25.0
         photos += images[:: max(_PHOTO_STRIDE, len(images) // 2)]
         if use == "scenery":
             videos.append(LabelledVideo(images=images, labels=[0 * images[0][..., 0]] * len(images), frame_rate=rate))
@@ -80,7 +85,8 @@ def train_foreground_network(
 
 
 def _losses(material: Material, follows: bool, network: ForegroundNetwork, steps: range) -> Iterator[torch.Tensor]:
-    rng, seeds = np.random.default_rng(steps.start), count(steps.start << 16)
+    rng = np.random.default_rng(steps.start)
+    seeds = count(steps.start << 16)
     episodes: list[Episode | None] = [None] * _NUM_EPISODES
     for step in steps:
         batch = []

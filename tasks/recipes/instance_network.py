@@ -21,10 +21,20 @@ from tasks.recipes._small_networks import cached_labels, train_resumably
 from tasks.training.data import CrowdSample, crowd_loss, crowd_samples
 
 NUM_STEPS = 24_000
-_NUM_TILES, _NEW_TILES, _POOL_TILES = 24, 6, 12_000  # rendering takes as long as training, so tiles are replayed
+
+# rendering takes as long as training, so tiles are replayed
+_NUM_TILES = 24
+_NEW_TILES = 6
+_POOL_TILES = 12_000
+
 _WEIGHTS = {"people": 0.28, "vehicles": 0.13, "animals": 0.07, "from-above": 0.06, "close-ups": 0.07}
-_MIN_AREA_PX, _MAX_SPRITES = 150, 80  # of a clip
-_MAX_FRAMES, _MAX_SIDE_PX = 48, 512
+
+# of a clip
+_MIN_AREA_PX = 150
+_MAX_SPRITES = 80
+
+_MAX_FRAMES = 48
+_MAX_SIDE_PX = 512
 _UPRIGHT = 2.1  # height over width; a wider component in a clip of a crowd may be a group
 
 

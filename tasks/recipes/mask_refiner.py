@@ -24,8 +24,10 @@ from tasks.footage.rendering.close_ups import SIDE_PX, CloseUp, distort, render_
 from tasks.recipes._small_networks import save_network, train_network
 from tasks.recipes.data import read_photos
 
-NUM_SCENES, NUM_STEPS = 10000, 6000
-_BATCH_SIZE, _LEARNING_RATE = 8, 4e-3
+NUM_SCENES = 10000
+NUM_STEPS = 6000
+_BATCH_SIZE = 8
+_LEARNING_RATE = 4e-3
 
 
 def train_mask_refiner(
@@ -36,7 +38,8 @@ def train_mask_refiner(
     num_steps: int = NUM_STEPS,
 ) -> dict[str, float]:
     """Train on close-ups whose textures are frames of the clips ``files``, and save the network to ``path``."""
-    photos, rng = read_photos(files), np.random.default_rng(0)
+    photos = read_photos(files)
+    rng = np.random.default_rng(0)
     scenes = [render_close_up(seed, photos) for seed in range(num_scenes)]
     with seeded(0):
         network = MaskRefiner().to(memory_format=torch.channels_last)
@@ -53,14 +56,16 @@ def batch_loss(network: MaskRefiner, scenes: Sequence[CloseUp], rng: np.random.G
     layers = [[*scene.image.transpose(2, 0, 1)[order], coarse_mask(scene, rng), scene.mask] for scene in chosen]
     batch = torch.from_numpy(np.array(layers, np.float32))
     batch = batch.flip(-1) if rng.random() < 0.5 else batch
-    logits, masks = network(batch[:, :3], batch[:, 3]), batch[:, 4]
+    logits = network(batch[:, :3], batch[:, 3])
+    masks = batch[:, 4]
     overlap = soft_iou(logits.sigmoid(), masks)
     return 4 * F.binary_cross_entropy_with_logits(logits, masks) + ((1 - overlap) * masks.flatten(1).any(1)).mean()
 
 
 def coarse_mask(scene: CloseUp, rng: np.random.Generator) -> NDArray[np.float32]:
     """Return a soft mask [h, w] that fades at thin parts, includes side effects, and has blurred, displaced edges."""
-    mask, patch_px = scene.mask.astype(np.float32), rng.uniform(6, 18)
+    mask = scene.mask.astype(np.float32)
+    patch_px = rng.uniform(6, 18)
     thickness = cv2.blur(mask, (int(rng.uniform(15, 55)),) * 2)
     found = mask * np.clip(
         2.2 * thickness + rng.uniform(-0.7, 0.5) + 0.35 * smooth_noise(rng, 5), rng.uniform(0, 0.25), 1

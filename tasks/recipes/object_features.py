@@ -31,8 +31,13 @@ _FRAMES_PER_CLIP = 4
 _PATCHES_PER_EXAMPLE = 128
 _MIN_COVERAGE = 0.7  # fraction of a patch that its object covers; other patches show the background too
 _HELD_OUT_FRACTION = 0.2  # of the composites
-_BOUNDARY, _TEMPERATURE = 0.3, 0.1  # the tracker merges clusters above this cosine, so the loss separates pairs there
-_BATCH_SIZE, _LEARNING_RATE = 16, 3e-3
+
+# the tracker merges clusters above this cosine, so the loss separates pairs there
+_BOUNDARY = 0.3
+_TEMPERATURE = 0.1
+
+_BATCH_SIZE = 16
+_LEARNING_RATE = 3e-3
 
 Patches = tuple[Float[Tensor, "p c"], Int[Tensor, " p"]]
 """Features of patches, and the id of the object that each one lies on."""
@@ -60,7 +65,8 @@ def train_object_features(
         frame = composite(base[random.integers(len(base))], guest[random.integers(len(guest))], random)
         composites.append(_sample_patches([frame], things))
     split = max(1, round(_HELD_OUT_FRACTION * num_composites))
-    held_out, examples = composites[:split], composites[split:] + [_sample_patches(clip, things) for clip in single]
+    held_out = composites[:split]
+    examples = composites[split:] + [_sample_patches(clip, things) for clip in single]
     network = InstanceEmbedding(things.config.channels)
 
     def batch_loss() -> Tensor:
@@ -78,7 +84,8 @@ def train_object_features(
 
 def composite(base: LabelledFrame, guest: LabelledFrame, random: np.random.Generator) -> LabelledFrame:
     """Paste the object of ``guest`` (id 2) beside that of ``base`` (id 1), at a similar size and possibly mirrored."""
-    (image, ids), (guest_image, guest_ids) = base, guest
+    image, ids = base
+    guest_image, guest_ids = guest
     target, source = (np.argwhere(labels)[:, ::-1] for labels in (ids, guest_ids))  # columns and rows
     scale = np.sqrt(len(target) / len(source)) * random.uniform(0.5, 1)
     linear = np.diag([random.choice([-scale, scale]), scale])
@@ -92,7 +99,8 @@ def composite(base: LabelledFrame, guest: LabelledFrame, random: np.random.Gener
 
 def _sample_patches(frames: Sequence[LabelledFrame], things: Things) -> Patches:
     """Draw patches that lie on objects. Features come from the ROI around the objects, as in inference."""
-    features, labels = [], []
+    features = []
+    labels = []
     for image, ids in frames:
         roi = scaled_roi(ids > 0)
         grid, _ = roi_features(things, image, roi)

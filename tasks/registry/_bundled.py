@@ -42,7 +42,8 @@ def bundled_files() -> dict[str, bytes]:
 
 def realtime_files() -> ModelFiles:
     """Return the bundled real-time model in memory."""
-    files, folder = bundled_files(), location(FOREGROUND_NETWORK.parent)
+    files = bundled_files()
+    folder = location(FOREGROUND_NETWORK.parent)
     return ModelFiles(folder=folder, description=json.loads(files[DESCRIPTION_FILE]), weights=files[WEIGHTS_FILE])
 
 

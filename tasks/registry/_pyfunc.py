@@ -90,7 +90,8 @@ def _pinned(name: str) -> str:
 
 @cache
 def _source_archive(*, with_motion_network: bool) -> bytes:
-    root, content = Path(__file__).resolve().parents[2], io.BytesIO()
+    root = Path(__file__).resolve().parents[2]
+    content = io.BytesIO()
     with zipfile.ZipFile(content, "w", zipfile.ZIP_DEFLATED, strict_timestamps=False) as archive:
         for file in sorted(file for package in ("model", "tasks") for file in (root / package).rglob("*")):
             if "__pycache__" in file.parts or not file.is_file():

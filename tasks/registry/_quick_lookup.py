@@ -25,7 +25,8 @@ _TIMEOUT_SECONDS = 2.0
 
 def quick_version(reference: str, tracking_uri: str) -> dict[str, Any] | None:
     """Return the fields of the ``RegisteredModel`` that a reference names; None if MLflow's client has to find it."""
-    wanted, server = _REFERENCE.fullmatch(reference), urlsplit(tracking_uri)
+    wanted = _REFERENCE.fullmatch(reference)
+    server = urlsplit(tracking_uri)
     if wanted is None or os.environ.get("MLFLOW_WORKSPACE"):
         return None
     query = {key: value for key, value in wanted.groupdict().items() if value}
@@ -38,7 +39,8 @@ def quick_version(reference: str, tracking_uri: str) -> dict[str, Any] | None:
 
 
 def _from_database(file: Path, query: dict[str, str]) -> dict[str, Any]:
-    name, place = query["name"], f"{file.absolute().as_uri()}?mode=ro"
+    name = query["name"]
+    place = f"{file.absolute().as_uri()}?mode=ro"
     with closing(sqlite3.connect(place, _TIMEOUT_SECONDS, uri=True)) as database:
         aliases = dict(database.execute("SELECT alias, version FROM registered_model_aliases WHERE name = ?", [name]))
         version = int(query.get("version") or aliases[query["alias"]])

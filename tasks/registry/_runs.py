@@ -31,7 +31,11 @@ from tasks.registry._moved_home import follow_moved_home
 from tasks.settings import Settings, bypass_proxy_for_loopback
 
 TRAINING_ID_TAG = "gwm.training_id"
-_KIND_TAG, _TRAINING_KIND = "mlflow.experimentKind", "custom_model_development"  # selects the view in MLflow's UI
+
+# selects the view in MLflow's UI
+_KIND_TAG = "mlflow.experimentKind"
+_TRAINING_KIND = "custom_model_development"
+
 _BATCH_LIMIT = 1000  # metrics in a request (MLflow REST API, log-batch)
 _PARAMS_LIMIT = 100  # params in a request (the same page)
 _CONNECT_SECONDS = 5.0
@@ -72,9 +76,11 @@ class TrackedRun:
 
         inputs = []
         for pin in datasets:
-            kind, source = "delta_table", {"path": f"{pin.uri}/frames", "delta_table_version": pin.version}
+            kind = "delta_table"
+            source = {"path": f"{pin.uri}/frames", "delta_table_version": pin.version}
             if pin.uri.startswith("scenes:"):  # rendered during training, not stored
-                kind, source = "code", {"tags": {"scenes": pin.uri}}
+                kind = "code"
+                source = {"tags": {"scenes": pin.uri}}
             digest = f"v{pin.version}-{hashlib.sha256((pin.content or pin.uri).encode()).hexdigest()[:8]}"
             dataset = Dataset(pin.uri.rpartition("/")[2], digest, kind, json.dumps(source))
             inputs.append(DatasetInput(dataset, [InputTag("mlflow.data.context", "training")]))

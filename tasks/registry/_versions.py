@@ -110,7 +110,8 @@ def find_alias(settings: Settings, *, name: str, alias: str) -> RegisteredModel 
 
 def list_models(settings: Settings, *, name: str | None = None) -> tuple[RegisteredModel, ...]:
     """Return all registered versions, of one model or of all, by name and version."""
-    client, found = mlflow_client(settings), []
+    client = mlflow_client(settings)
+    found = []
     with mlflow_errors("list models"):
         for model in _every(client.search_registered_models, f"name='{name}'" if name else None):
             aliases = dict(client.get_registered_model(model.name).aliases)

@@ -100,7 +100,8 @@ def import_checkpoint(request: ImportRequest, settings: Settings) -> ImportedChe
 def _import_released(
     request: ImportRequest, file: LocalWeights, released: ReleasedModel, settings: Settings
 ) -> ImportedCheckpoint:
-    origin, weights = f"{request.source} (SHA-256 {file.sha256})", released.weights
+    origin = f"{request.source} (SHA-256 {file.sha256})"
+    weights = released.weights
     if released.outside is None:
         _reject_backbone_option(request, "a whole model")
     chosen = [f"{released.backbone_key}={request.backbone}"] if request.backbone else []

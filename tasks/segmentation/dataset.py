@@ -88,9 +88,11 @@ def mask_method(spec: PredictorSpec) -> MaskMethod:
     preset = spec.preset.name.removesuffix("-sam2")
     pipeline, flags = _STORED_NAMES.get(preset, (preset, ""))
     flags += " --sam2" if spec.preset.supervised_model else ""
-    name, version = spec.reference or spec.folder or pipeline, spec.digest[:_HASH_DIGITS]
+    name = spec.reference or spec.folder or pipeline
+    version = spec.digest[:_HASH_DIGITS]
     if spec.folder is None:
-        name, version = pipeline, f"{RELEASE}+{version}"
+        name = pipeline
+        version = f"{RELEASE}+{version}"
     elif name.startswith("models:/"):
         name, _, number = name.rpartition("/")
         version = f"{number}+{version}"
@@ -132,7 +134,9 @@ def segment_dataset(
             "run this again when they can be downloaded, or set GWM_FEATURES=none to use motion alone"
         )
     snapshot = with_retries(lambda: open_dataset(uri))
-    dataset, clips, method = snapshot.pin, snapshot.clips, mask_method(spec)
+    dataset = snapshot.pin
+    clips = snapshot.clips
+    method = mask_method(spec)
     found = SegmentedDataset(uri=dataset.uri, version=dataset.version, method=method)
     work = _Work(dataset=dataset, clips=clips, spec=spec, found=found, settings=settings, redo=redo, on_clip=on_clip)
     with_retries(lambda: _copy_renamed(snapshot, method, redo))
@@ -169,7 +173,9 @@ def mask_clip(
 
     The windows ``labelled`` of the clip get its masks as their pseudo-labels.
     """
-    reader, findings = FrameReader.of_clip(dataset, clip), Findings()  # a shared reader would cache every footer
+    # a shared reader would cache every footer
+    reader = FrameReader.of_clip(dataset, clip)
+    findings = Findings()
     with closing(predict_clip(loaded.predictor, stored_clip(reader, reader.number_of(clip.key)))) as frames:
         predictions: Iterable[FramePrediction] = (found for _, found in findings.collect(frames))
         if labelled:

@@ -51,7 +51,8 @@ def measure(ids: Ids, before: Ids | None) -> dict[int, Seen]:
     before = np.zeros_like(ids) if before is None else before
     seen = {}
     for number, extent in object_extents(ids).items():
-        mask, previous = ids[extent.box()] == number, before == number
+        mask = ids[extent.box()] == number
+        previous = before == number
         common = np.count_nonzero(mask & previous[extent.box()])
         count, pieces = cv2.connectedComponents(mask.view(np.uint8))
         largest = extent.area if count == 2 else np.bincount(pieces[mask]).max()

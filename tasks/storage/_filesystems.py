@@ -70,7 +70,8 @@ def fsspec_view(uri: str | Path) -> tuple[fsspec.AbstractFileSystem, str]:
 
     Raises StorageError when the scheme is unknown, its driver is not installed, or the bucket is unreachable.
     """
-    text, arguments = with_secrets(str(uri)), {}
+    text = with_secrets(str(uri))
+    arguments = {}
     if scheme_of(text) == "s3":
         _require_bucket(text)
         setting = s3_setting()

@@ -21,7 +21,8 @@ def hash_file(stream: BinaryIO | io.IOBase) -> str:
 
 def read_digest(stream: BinaryIO | io.IOBase) -> tuple[bytes, int]:
     """SHA-256 (32 bytes) of the rest of ``stream``, and its number of bytes."""
-    digest, num_bytes = hashlib.sha256(), 0
+    digest = hashlib.sha256()
+    num_bytes = 0
     while chunk := stream.read(_CHUNK_BYTES):
         digest.update(chunk)
         num_bytes += len(chunk)

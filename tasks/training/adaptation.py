@@ -127,8 +127,10 @@ class ClipAdapter:
         if estimator is None and "flow" in model.method.reads:
             raise InputError("adaptation needs optical flow and got no estimator: choose one, such as dis")
         self.options = options or AdaptationOptions()
-        self._method, self._experiment = model.method, model.experiment
-        self._estimator, self._anchor = estimator, anchor_term(model)
+        self._method = model.method
+        self._experiment = model.experiment
+        self._estimator = estimator
+        self._anchor = anchor_term(model)
         self._device = device
 
     def adapt(self, item: FootageItem, decode: DecodeOptions | None = None) -> tuple[Method, AdaptationRecord]:
@@ -221,7 +223,8 @@ def adapt_method(
 
 def anchor_term(model: LoadedModel) -> MaskTerm | None:
     """Return the mask loss that the method asks for, or that replaces the training's teacher; otherwise None."""
-    roles, weight = model.roles, model.method.anchor_weight or model.experiment.teacher.mask_weight
+    roles = model.roles
+    weight = model.method.anchor_weight or model.experiment.teacher.mask_weight
     if not (weight and roles and model.method.has_stable_roles):
         return None
     most = max(roles.num_foreground)

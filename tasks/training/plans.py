@@ -115,7 +115,8 @@ def plan_training(experiment: ExperimentConfig, sample: WindowSample | None = No
 
 
 def _on_keyframes(plan: TrainingPlan) -> TrainingPlan:
-    method, teacher = plan.experiment.method, plan.experiment.teacher
+    method = plan.experiment.method
+    teacher = plan.experiment.teacher
     label_free = [name for name, preset in TEACHERS.items() if not preset.supervised_model]
     if teacher.preset not in label_free:
         raise ConfigError(f"teacher.preset={teacher.preset}: expected one of {', '.join(label_free)}")

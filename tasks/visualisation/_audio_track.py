@@ -47,9 +47,11 @@ class AudioTrack:
     def __init__(
         self, container: av.container.OutputContainer, first: AudioChunk, rest: Iterator[AudioChunk], *, lossless: bool
     ) -> None:
-        self._container, self._rest = container, rest
+        self._container = container
+        self._rest = rest
         self._next: AudioChunk | None = first
-        self._rate, self._channels = first.sample_rate, first.samples.shape[1]
+        self._rate = first.sample_rate
+        self._channels = first.samples.shape[1]
         layouts, self.notice = output_layouts(self._channels, first.channel_mask, lossless=lossless)
         self._streams: list[av.AudioStream] = []
         for layout in layouts:
@@ -85,6 +87,8 @@ class AudioTrack:
             own, samples = np.hsplit(samples, [stream.layout.nb_channels])
             interleaved = np.ascontiguousarray(own).reshape(1, -1)
             frame = av.AudioFrame.from_ndarray(interleaved, format="s32", layout=stream.layout.name)
-            frame.sample_rate, frame.time_base, frame.pts = self._rate, Fraction(1, self._rate), self._position
+            frame.sample_rate = self._rate
+            frame.time_base = Fraction(1, self._rate)
+            frame.pts = self._position
             self._container.mux(stream.encode(frame))
         self._position += len(samples)

@@ -23,7 +23,9 @@ from tasks.visualisation.pictures import jpeg_bytes, resized
 TEMPLATES = Path(__file__).parent / "templates"
 
 _CURVE_WIDTH, _CURVE_HEIGHT = 320, 56
-_DOTS_WIDTH, _NAME_WIDTH, _ROW_HEIGHT = 760, 90, 24
+_DOTS_WIDTH = 760
+_NAME_WIDTH = 90
+_ROW_HEIGHT = 24
 _MAX_POINTS = 640  # two per unit of width; more are not visible, and a feature film has 200 000 frames
 
 
@@ -81,7 +83,8 @@ def curve(
 def dots(rows: Mapping[str, Sequence[float]], *, label: str) -> Markup:
     """Draw an SVG strip plot: one row of dots per name on a shared scale, with a bar at each median."""
     values = [value for row in rows.values() for value in row]
-    low, extent = min(values), max(values) - min(values) or 1.0
+    low = min(values)
+    extent = max(values) - min(values) or 1.0
     drawn = Markup()
     for number, (name, row) in enumerate(rows.items()):
         y = (number + 0.5) * _ROW_HEIGHT
@@ -95,7 +98,8 @@ def dots(rows: Mapping[str, Sequence[float]], *, label: str) -> Markup:
 
 def scatter(points: Sequence[tuple[str, int, float]], *, x_label: str, zero_label: str) -> Markup:
     """Draw named points (name, x, y) as an SVG scatter plot, with a line at y = 0."""
-    right, heights = max(x for _, x, _ in points) or 1, [0.0, *(y for *_, y in points)]
+    right = max(x for _, x, _ in points) or 1
+    heights = [0.0, *(y for *_, y in points)]
     scale = 120 / (max(heights) - min(heights) or 1.0)
     zero = 30 + scale * max(heights)
     drawn = Markup('<path d="M0 {0:.1f}H760"/><text y="{0:.1f}" dy="-6">{1}</text>').format(zero, zero_label)

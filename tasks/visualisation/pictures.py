@@ -31,7 +31,8 @@ _LABEL_HEIGHT = 0.05  # of an object's id label, as a fraction of the frame's sh
 
 def _object_palette() -> NDArray[np.uint8]:
     """Return the PASCAL VOC palette, which DAVIS also uses: the bits of each id spread over red, green and blue."""
-    ids, colours = np.arange(256), np.zeros((256, 3), np.uint8)
+    ids = np.arange(256)
+    colours = np.zeros((256, 3), np.uint8)
     for bit in range(7, -1, -1):
         for channel in range(3):
             colours[:, channel] |= ((ids >> channel & 1) << bit).astype(np.uint8)
@@ -62,7 +63,8 @@ def objects_overlay(frame: Image, ids: Ids, *, numbered: bool, extents: Mapping[
 
     A caller that has ``object_extents(ids)`` passes them as ``extents``.
     """
-    picture, outline = frame.copy(), _outline_width(frame)
+    picture = frame.copy()
+    outline = _outline_width(frame)
     extents = object_extents(ids) if extents is None else extents
     for number, extent in extents.items():
         box = extent.box(outline)
@@ -83,7 +85,8 @@ def _write_number(picture: Image, mask: NDArray[np.uint8], extent: Extent, numbe
     inside = cv2.copyMakeBorder(mask[::step, ::step], 1, 1, 1, 1, cv2.BORDER_CONSTANT)  # the frame's border counts too
     deepest = cv2.minMaxLoc(cv2.distanceTransform(inside, cv2.DIST_L2, cv2.DIST_MASK_3))[3]
     column, row = (step * (each - 1) + 1 for each in deepest)
-    font, thickness = cv2.FONT_HERSHEY_SIMPLEX, max(1, height // 10)
+    font = cv2.FONT_HERSHEY_SIMPLEX
+    thickness = max(1, height // 10)
     scale = cv2.getFontScaleFromHeight(font, height, thickness)
     (width, _), _ = cv2.getTextSize(str(number), font, scale, thickness)
     place = (extent.left + column - width // 2, extent.top + row + height // 2)
@@ -113,7 +116,8 @@ def _mark(picture: Image, mask: NDArray[np.uint8], colour: tuple[int, int, int],
         return
     # Draw only inside the bounding box: frames may be large and are mostly background.
     around = np.s_[max(0, top - outline) : top + height + outline, max(0, left - outline) : left + width + outline]
-    inside, region = mask[around], picture[around]
+    inside = mask[around]
+    region = picture[around]
     kernel = cv2.getStructuringElement(cv2.MORPH_ELLIPSE, (2 * outline + 1, 2 * outline + 1))
     border = inside - cv2.erode(inside, kernel, borderType=cv2.BORDER_CONSTANT, borderValue=1)
     solid = cv2.repeat(np.array([[colour]], np.uint8), *inside.shape)

@@ -28,7 +28,8 @@ _FAST_QP_STEP = 4  # offsets some of the size that the fastest preset adds
 _ENCODER_THREADS = 4  # each encodes a frame of its own while the caller draws the next
 _LARGEST_TERM = 65535  # of a sample aspect ratio in H.264
 
-_BT709, _BT601 = 1, 6
+_BT709 = 1
+_BT601 = 6
 """H.273 code points of HD and SD. Each has the same number for matrix, primaries and transfer."""
 
 
@@ -74,13 +75,16 @@ class VideoWriter:
         self._container = av.open(str(path), mode="w", format=container, options={"movflags": "+faststart"})
         self._codec = codec
         self._rate = exact_rate(fps)
-        self._crf, self._keyframe_every, self._fast = crf, keyframe_every, fast
+        self._crf = crf
+        self._keyframe_every = keyframe_every
+        self._fast = fast
         self._pixel_aspect = Fraction(pixel_aspect).limit_denominator(_LARGEST_TERM)
         self._reformatter = VideoReformatter()
         self._stream: av.VideoStream | None = None
         self._size: tuple[int, int] | None = None
         self._last_tick = -1
-        self._audio, self._timecode = audio, timecode
+        self._audio = audio
+        self._timecode = timecode
         self._tracks: list[AudioTrack] = []
         self.num_frames = 0
 
@@ -100,7 +104,8 @@ class VideoWriter:
         frame = self._converted(np.ascontiguousarray(even), stream)
         # Players require strictly increasing timestamps.
         self._last_tick = max(self._last_tick + 1, round(self._time_of(time_seconds) / _TIME_BASE))
-        frame.pts, frame.time_base = self._last_tick, _TIME_BASE
+        frame.pts = self._last_tick
+        frame.time_base = _TIME_BASE
         self._container.mux(stream.encode(frame))
         for track in self._tracks:
             track.write_until(float(self._last_tick * _TIME_BASE))
@@ -150,7 +155,8 @@ class VideoWriter:
         context.color_range = ColorRange.MPEG
         if self._codec == "h264":
             stream.pix_fmt = "yuv420p"
-            context.thread_type, context.thread_count = "FRAME", _ENCODER_THREADS
+            context.thread_type = "FRAME"
+            context.thread_count = _ENCODER_THREADS
             # "veryfast" looks 10 frames ahead instead of 40: less memory, a third of the time, 10 % larger files.
             stream.options = {"g": str(self._keyframe_every)} | (
                 {

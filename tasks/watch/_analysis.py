@@ -31,7 +31,11 @@ _MAX_LEAD_SECONDS = 12.0  # of a clip, before the event was confirmed; an object
 _MAX_CLIP_SECONDS = 120.0
 _MAX_WAITING_JOBS = 16  # of the muxing thread; with more, the analysis waits
 _MIN_PAUSE_SECONDS = 10.0  # between two frames; it ends the open events
-_THIN_RATIO, _MAX_THIN = 7.0, 0.06  # length over thickness, and thickness as a fraction of the frame
+
+# length over thickness, and thickness as a fraction of the frame
+_THIN_RATIO = 7.0
+_MAX_THIN = 0.06
+
 _QUIET_FPS = 3.0
 _QUIET_AFTER_SECONDS = 2.0
 
@@ -66,21 +70,26 @@ class Analysis:
     """Receives the frames of a connection or of consecutive files, and passes what it finds to ``report``."""
 
     def __init__(self, camera: Camera, model: WatchModel, outputs: Outputs, report: Callable[[Report], None]) -> None:
-        self._camera, self._model, self._outputs, self._report = camera, model, outputs, report
+        self._camera = camera
+        self._model = model
+        self._outputs = outputs
+        self._report = report
         max_pixels = camera.settings.max_pixels or model.max_pixels or ForegroundDetection.max_pixels
         config = StreamConfig(detection=ForegroundDetection(max_pixels=max_pixels))
-        self._stream, self._detector = (
-            Stream(model.network, camera.settings.fps, config, instances=model.instances, following=model.following),
-            EventDetector(camera.settings),
+        self._stream = Stream(
+            model.network, camera.settings.fps, config, instances=model.instances, following=model.following
         )
-        self._buffer, self._events = PacketBuffer(), list[_OpenEvent]()
+        self._detector = EventDetector(camera.settings)
+        self._buffer = PacketBuffer()
+        self._events = list[_OpenEvent]()
         self._best: dict[int, tuple[Image, Region, tuple[int, ...]]] = {}  # the arguments of each track's thumbnail
         self._seconds: float | None = None
         self._began = self._last_object = self._last_event = 0.0
         self._step = float("inf")
         self._format: PacketFormat | None = None
         self._sampled: dict[bool, str] = {}
-        self._muxer, self._jobs = ThreadPoolExecutor(1, "gwm-muxer"), deque[Future[None]]()
+        self._muxer = ThreadPoolExecutor(1, "gwm-muxer")
+        self._jobs = deque[Future[None]]()
 
     @property
     def is_quiet(self) -> bool:
@@ -100,7 +109,8 @@ class Analysis:
         if self._seconds is None:
             self._began = self._last_object = self._last_event = moment.seconds
         step = None if self._seconds is None else max(1e-3, moment.seconds - self._seconds)
-        self._seconds, self._format = moment.seconds, frame.format
+        self._seconds = moment.seconds
+        self._format = frame.format
         self.add_packets(frame.packets, moment.seconds - frame.seconds)
         if step and step > max(_MIN_PAUSE_SECONDS, 4 * self._step):  # unlike the steady steps of a time-lapse
             self._end_events()
@@ -208,7 +218,8 @@ def _thin_objects(found: StreamFrame) -> set[int]:
     """Return the objects that lie mostly on connected components in the shape of a thread."""
     if not found.objects:
         return set()
-    (labels, parts), is_thin = components(found.probability > 0.5, 1), [False]
+    labels, parts = components(found.probability > 0.5, 1)
+    is_thin = [False]
     for part in parts:
         thickness = 2 * cv2.distanceTransform(np.pad(part.mask, 1).view(np.uint8), cv2.DIST_L2, 3).max() - 1
         length = math.hypot(*part.mask.shape)
@@ -218,6 +229,8 @@ def _thin_objects(found: StreamFrame) -> set[int]:
 
 
 def _sighting(region: Region, size: tuple[int, ...], confidence: float, *, is_thin: bool) -> Sighting:
-    (rows, columns), (left, top, width, height), (x, y) = size, region.xywh, region.centre.tolist()
+    rows, columns = size
+    left, top, width, height = region.xywh
+    x, y = region.centre.tolist()
     box = left / columns, top / rows, width / columns, height / rows
     return Sighting(box, ((x + 0.5) / columns, (y + 0.5) / rows), region.area / (rows * columns), confidence, is_thin)

@@ -53,14 +53,20 @@ class CameraRunner:
     def __init__(
         self, camera: Camera, model: WatchModel, orders: Orders, outputs: Outputs, report: Callable[[Report], None]
     ) -> None:
-        self.camera, self.model, self.orders, self._outputs, self._report = camera, model, orders, outputs, report
-        self._status, self._stopped = Status(camera=camera.name), threading.Event()
+        self.camera = camera
+        self.model = model
+        self.orders = orders
+        self._outputs = outputs
+        self._report = report
+        self._status = Status(camera=camera.name)
+        self._stopped = threading.Event()
         self._feed: Feed | None = None
         self._analysis: Analysis | None = None
         self._last_image: Image | None = None
         self._scanned: list[FileReport] = []  # read to their end, but the analysis may still hold events of theirs
         self._reported = self._previewed = -math.inf
-        self._period, self._analysed = 0.0, time.monotonic()
+        self._period = 0.0
+        self._analysed = time.monotonic()
 
     def stop(self) -> None:
         """Make ``run`` end the open events and return."""
@@ -79,7 +85,8 @@ class CameraRunner:
         importlib.import_module("scipy.optimize")  # the tracker would drop seconds of frames to import it at first use
         num_failures = 0
         while not self._stopped.is_set():
-            began, problem = time.monotonic(), None
+            began = time.monotonic()
+            problem = None
             try:
                 with self._open(0 if address == STDIN else address, "the camera") as feed:
                     feed.open()
@@ -100,7 +107,10 @@ class CameraRunner:
             self._stopped.wait(retry_seconds(num_failures, is_refused=is_refused))
 
     def _scan(self) -> None:
-        seconds, span, items, problem = 0.0, None, self.camera.recordings, ""
+        seconds = 0.0
+        span = None
+        items = self.camera.recordings
+        problem = ""
         for number, item in enumerate(items):
             if self._stopped.is_set():
                 break
@@ -124,7 +134,8 @@ class CameraRunner:
         """Scan a file from the time ``shift`` on. Returns its end on the camera's timeline, and its span."""
         with ExitStack() as stack:
             file = stack.enter_context(item.open(self._outputs.limits))
-            content, feed = fingerprint(file), stack.enter_context(self._open(file, base_name(item.uri)))
+            content = fingerprint(file)
+            feed = stack.enter_context(self._open(file, base_name(item.uri)))
             duration, created = feed.open()
             span = recording_span(
                 item.facts, created=created, modified=item.modified(), duration=duration or 0.0, previous=previous
@@ -171,7 +182,9 @@ class CameraRunner:
         while frame:
             if not analysis.is_quiet:  # otherwise this frame may show an object, and the next one must follow sooner
                 feed.request(analysis.interval)
-            moment, old, model = moment_of(frame), self._status, self.model
+            moment = moment_of(frame)
+            old = self._status
+            model = self.model
             found = analysis.update(frame, moment, model, self.orders.regions[self.camera.name])
             now = time.monotonic()
             self._period += (now - self._analysed - self._period) / 8 if old.state == state else -self._period
@@ -191,12 +204,17 @@ class CameraRunner:
             self._status = replace(old, **changes)
             if old.state != state or now - self._reported >= _STATUS_SECONDS:
                 is_due = self.orders.wants_previews or now - self._previewed > _UNWATCHED_PREVIEW_SECONDS
-                self._reported, self._previewed = now, now if is_due else self._previewed
+                self._reported = now
+                self._previewed = now if is_due else self._previewed
                 self._report(StatusReport(self._status, analysis.preview(frame, found) if is_due else None))
-            self._last_image, frame = frame.image, feed.read(analysis.interval)
+            self._last_image = frame.image
+            frame = feed.read(analysis.interval)
 
     def _end_analysis(self, *, has_failed: bool = False) -> None:
-        analysis, self._analysis, scanned, self._scanned = self._analysis, None, self._scanned, []
+        analysis = self._analysis
+        self._analysis = None
+        scanned = self._scanned
+        self._scanned = []
         is_interrupted = has_failed or self._stopped.is_set()
         if analysis:
             analysis.finish(is_interrupted=is_interrupted)

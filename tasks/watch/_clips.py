@@ -52,7 +52,8 @@ class PacketBuffer:
 
 def preview(image: Image, objects: Mapping[int, Region], working_size: tuple[int, ...]) -> bytes:
     """Return a frame with the masks of its objects, as JPEG."""
-    filled, outlines = image.copy(), {n: _outlines(region, working_size, image) for n, region in objects.items()}
+    filled = image.copy()
+    outlines = {n: _outlines(region, working_size, image) for n, region in objects.items()}
     for number, each in outlines.items():
         cv2.fillPoly(filled, each, object_colour(number))
     picture = np.asarray(cv2.addWeighted(filled, _MASK_OPACITY, image, 1 - _MASK_OPACITY, 0), np.uint8)
@@ -63,7 +64,8 @@ def preview(image: Image, objects: Mapping[int, Region], working_size: tuple[int
 
 def thumbnail(image: Image, region: Region, working_size: tuple[int, ...]) -> bytes:
     """Return a 4:3 crop around an object, which is outlined while all else is dimmed, as JPEG."""
-    outlines, inside = _outlines(region, working_size, image), np.zeros_like(image)
+    outlines = _outlines(region, working_size, image)
+    inside = np.zeros_like(image)
     cv2.fillPoly(inside, outlines, (1, 1, 1))
     picture = np.where(inside, image, cv2.convertScaleAbs(image, alpha=_DIMMED))
     left, top, width, height = cv2.boundingRect(np.concatenate(outlines))

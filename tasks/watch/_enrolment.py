@@ -26,7 +26,8 @@ def enrol(
     legacy = {*drawn, *store.read_document("state")} - known.keys() - configured
     new = [each for each in named(cameras, known) if each.name not in known]
     files = {each["file"]: each["camera"] for each in store.recorded_events()} if legacy and new else {}
-    formers, inherited = former_names(new, legacy, files, warn), {}
+    formers = former_names(new, legacy, files, warn)
+    inherited = {}
     num_heirs = Counter(name for names in formers for name in names)
     for camera, names in zip(new, formers, strict=True):
         if camera.identity and len(names) == 1 and num_heirs[names[0]] == 1:

@@ -23,7 +23,8 @@ def former_names(
 ) -> list[list[str]]:
     """Return for each camera those of the ``stored`` names that it had. ``files`` maps a file to its events' camera."""
     uris = [each.uri for camera in cameras if camera.identity for each in camera.recordings] if stored else []
-    keys, homes = dict(zip(uris, _camera_keys(uris), strict=True)), defaultdict(set)
+    keys = dict(zip(uris, _camera_keys(uris), strict=True))
+    homes = defaultdict(set)
     for uri, name in files.items():
         if name in stored and ("://" in uri or Path(uri).parent.exists()):  # or else the footage has moved
             homes[name].add(_split(uri)[0])
@@ -84,7 +85,9 @@ def _camera_keys(uris: Sequence[str]) -> list[tuple[str, ...]]:
 
 
 def _split(uri: str) -> tuple[tuple[str, ...], str]:
-    path, folders, is_dated = PurePosixPath(uri.partition("?")[0] if "://" in uri else uri), [], False
+    path = PurePosixPath(uri.partition("?")[0] if "://" in uri else uri)
+    folders = []
+    is_dated = False
     for folder in path.parts[:-1]:
         is_dated = is_dated or bool(re.match(r"(19|20)\d\d", folder))
         if not (is_dated and _DIGITS.fullmatch(folder)):  # before a date, a number is a channel

@@ -41,7 +41,8 @@ class EventIndex:
 
     def add(self, offset: int, record: Mapping[str, Any]) -> None:
         """Index the event at an offset of the file. A crossing counts in its own hour, all else at the start."""
-        camera, start = record["camera"], datetime.fromisoformat(record["start"])
+        camera = record["camera"]
+        start = datetime.fromisoformat(record["start"])
         marks = [("event", "", start), *(("zone", zone, start) for zone in record["zones"])]
         marks += [
             (each["direction"], each["line"], datetime.fromisoformat(each["time"])) for each in record["crossings"]

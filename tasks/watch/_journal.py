@@ -34,7 +34,8 @@ class Journal:
     """Appends whole lines. Lines that do not fit on the disk wait in memory for the next ``flush``."""
 
     def __init__(self, path: Path) -> None:
-        self.path, self.num_bytes = path, 0
+        self.path = path
+        self.num_bytes = 0
         self._unwritten: deque[bytes] = deque(maxlen=_MAX_UNWRITTEN)
         path.touch()
 
@@ -68,7 +69,8 @@ class Journal:
         """Write the waiting lines, and yield each like ``load``. Raises OSError, and then leaves no part of a line."""
         while self._unwritten:
             with self.path.open("ab", buffering=0) as file:
-                offset, rest = file.seek(0, os.SEEK_END), self._unwritten[0]
+                offset = file.seek(0, os.SEEK_END)
+                rest = self._unwritten[0]
                 try:
                     while rest:
                         rest = rest[file.write(rest) :]
@@ -89,7 +91,8 @@ class Journal:
 
         Returns the records that ``changes`` applied to. New lines go to the end.
         """
-        changed, changes = [], changes or {}
+        changed = []
+        changes = changes or {}
         temporary = self.path.with_name(f".{self.path.name}{TEMPORARY_SUFFIX}")
         try:
             with self.path.open("rb") as old, temporary.open("wb") as new:

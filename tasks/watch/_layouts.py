@@ -134,7 +134,8 @@ def read_path(uri: str, layouts: tuple[Layout, ...] = LAYOUTS, zone: tzinfo | No
             fields = {name: value for name, value in found.groupdict().items() if value}
             with suppress(ValueError):
                 start = _time(fields, zone or layout.zone)
-                before, after = path[: found.start()], path[found.end() :]
+                before = path[: found.start()]
+                after = path[found.end() :]
                 if "/" in after:
                     folders, label, number = _undated(path)
                 else:
@@ -150,7 +151,8 @@ def _time(fields: dict[str, str], zone: tzinfo | None) -> datetime:
         if int(fields["s"]) < 1_262_304_000:  # before 2010, so rather a counter
             raise ValueError(fields["s"])
         return datetime.fromtimestamp(int(fields["s"]), UTC)
-    year, hour = int(fields.get("Y") or f"20{fields['y']}"), int(fields.get("H") or fields["I"])
+    year = int(fields.get("Y") or f"20{fields['y']}")
+    hour = int(fields.get("H") or fields["I"])
     month = _MONTHS.index(fields["b"].lower()) + 1 if "b" in fields else int(fields["m"])
     if "p" in fields:
         hour = hour % 12 + 12 * (fields["p"].lower() == "pm")
@@ -165,7 +167,8 @@ def _around(before: str, within: str, after: str) -> tuple[tuple[str, ...], str,
     folder, _, prefix = before.rpartition("/")
     inner = [each.strip("-_ ") for each in within.split("/")]
     hours = [each for each in inner[:-1] if re.fullmatch(r"\d\d", each)]
-    inner, (folders, numbers) = [each for each in inner if each not in hours], _folders(folder)
+    inner = [each for each in inner if each not in hours]
+    folders, numbers = _folders(folder)
     rest = _ID.sub(" ", re.sub(r"\(\d+\)|(?i:part|seg|segment)[-_ ]?\d+|\[\w\]\[\d+@.*", " ", _CHANNEL.sub(" ", after)))
     words = [re.sub(r"^\d*[NEPM]?([FRI])$", r"\1", word) for word in re.findall(r"[^\W_]+", rest)]  # dashcams
     words = [word for word in words if not (re.fullmatch(r"\d\d+", word) or _NO_CAMERA.fullmatch(word))]
@@ -187,7 +190,9 @@ def _undated(path: str) -> tuple[tuple[str, ...], str, str]:
 
 def _folders(path: str) -> tuple[tuple[str, ...], list[str]]:
     """Return the folders that identify a camera, and the short numbers below a date, which are mostly hours."""
-    kept, numbers, is_dated = [], [], False
+    kept = []
+    numbers = []
+    is_dated = False
     for folder in PurePosixPath(path).parts:
         is_dated = is_dated or bool(re.match(r"(19|20)\d\d", folder))
         if is_dated and re.fullmatch(r"(?!0\d\d$)\d[-\d_.:TZ ]*", folder):

@@ -53,7 +53,9 @@ class ModelFollower:
     """Holds the current model. For a reference to an alias it starts with the bundled one, until ``check`` finds it."""
 
     def __init__(self, reference: str | None, settings: Settings, warn: Callable[[str], None]) -> None:
-        self._alias, self._settings, self._warn = _ALIAS.fullmatch(reference or ""), settings, warn
+        self._alias = _ALIAS.fullmatch(reference or "")
+        self._settings = settings
+        self._warn = warn
         self.model = load_watch_model(None if self._alias else reference, settings)
         self._unusable = self._problem = ""
 
@@ -80,7 +82,8 @@ class ModelFollower:
                 self.model = load_watch_model(wanted, self._settings)
                 self._warn(f"now using {wanted}")
         except InputError as error:
-            problem, self._unusable = str(error), wanted
+            problem = str(error)
+            self._unusable = wanted
         except Exception as error:  # MLflow passes on the errors of its databases and stores; the next check retries
             problem = str(error) if isinstance(error, GwmError) else f"the registry failed with {type(error).__name__}"
         if problem and problem != self._problem:

@@ -34,14 +34,17 @@ class Identity(NamedTuple):
 def address_identity(address: str) -> Identity:
     """Return the identity of a live source. Its name has the host, the path and the channel, but no secret."""
     if "://" not in address:
-        name, exact = "stdin" if address == "-" else Path(address).name, _hash(address)
+        name = "stdin" if address == "-" else Path(address).name
+        exact = _hash(address)
         return Identity((name, f"{name} #{exact[:6]}"), (exact,))
     parts = urlsplit(address)
     host = f"{parts.hostname}{'' if parts.port in (None, _DEFAULT_PORTS[parts.scheme]) else f':{parts.port}'}"
     rest = address.partition(parts.netloc)[2]
     if parts.scheme.startswith("rtmp"):  # its path ends in a key
-        shown, hidden = [], [parts.path.strip("/")]
-        rest, query = parts.query, conceal(f"rtsp://host/?{parts.query}").partition("?")[2]
+        shown = []
+        hidden = [parts.path.strip("/")]
+        rest = parts.query
+        query = conceal(f"rtsp://host/?{parts.query}").partition("?")[2]
     else:
         path, _, query = conceal(f"rtsp://host{rest}").removeprefix("rtsp://host").partition("?")
         shown = [each for each in path.split("/") if _PLAIN.fullmatch(each)]
@@ -55,7 +58,8 @@ def address_identity(address: str) -> Identity:
 
 def folder_identity(folders: Sequence[str], label: str, out: Path | None) -> Identity:
     """Return the identity of a series of recordings. It is also recognised after it has moved together with ``out``."""
-    place, shown = str(Path(*folders)), [each for each in folders if each != "/"]
+    place = str(Path(*folders))
+    shown = [each for each in folders if each != "/"]
     parts = [*shown, label] if label else shown
     shortest = 1 + bool(label) + bool(shown and shown[-1].isdigit())
     names = ["/".join(parts[-count:]) or "camera" for count in range(shortest, max(shortest, len(parts)) + 1)]

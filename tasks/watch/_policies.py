@@ -47,9 +47,11 @@ def sample_path(camera: str, clock: float, *, has_event: bool, minutes_per_day: 
     The day is divided into equal slots, each with one path for a sample with an event and one for a sample without. A
     path is written only once. So the samples cover all hours, and no restart can exceed the budget.
     """
-    time, num_slots = local_time(clock), max(1, int(60 * minutes_per_day / SAMPLE_SECONDS / 2))
+    time = local_time(clock)
+    num_slots = max(1, int(60 * minutes_per_day / SAMPLE_SECONDS / 2))
     minute = (60 * time.hour + time.minute) * num_slots // 1440 * 1440 // num_slots
-    name, kind = file_name(camera), "event" if has_event else "quiet"
+    name = file_name(camera)
+    kind = "event" if has_event else "quiet"
     return f"{name}/{name}-{time:%Y%m%d}-{minute // 60:02d}{minute % 60:02d}-{kind}.mp4"
 
 
@@ -62,13 +64,15 @@ class GapFinder:
     """
 
     def __init__(self, covered: Mapping[str, float], now: float) -> None:
-        self.covered, self._started = dict(covered), now
+        self.covered = dict(covered)
+        self._started = now
         self._reasons = dict.fromkeys(covered, _NOT_RUNNING)
         self._offline: set[str] = set()
 
     def update(self, status: Status) -> list[Gap]:
         """Return the gaps that this status closes."""
-        camera, gaps = status.camera, []
+        camera = status.camera
+        gaps = []
         if status.state in ("offline", "refused"):
             if self._reasons.get(camera) == _NOT_RUNNING:
                 gaps = self._close(camera, self._started)
@@ -86,7 +90,8 @@ class GapFinder:
         return [gap for camera in sorted(self._offline) for gap in self._close(camera, now)]
 
     def _close(self, camera: str, end: float) -> list[Gap]:
-        start, reason = self.covered.get(camera, end), self._reasons.pop(camera, None)
+        start = self.covered.get(camera, end)
+        reason = self._reasons.pop(camera, None)
         self.covered[camera] = end
         self._offline.discard(camera)
         if reason is None or end <= start:

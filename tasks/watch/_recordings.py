@@ -77,7 +77,8 @@ def group_by_camera(recordings: Iterable[Recording]) -> dict[tuple[tuple[str, ..
 
     A number is a running number, unless many files that differ in it start together: then it is a channel.
     """
-    groups, cameras = defaultdict(list), defaultdict(list)
+    groups = defaultdict(list)
+    cameras = defaultdict(list)
     for each in recordings:
         groups[each.facts.folders, each.facts.label].append(each)
     for (folders, label), files in groups.items():
@@ -109,9 +110,11 @@ def recording_span(facts: PathFacts, *, created: str, modified: float, duration:
     stated = modified - duration
     with suppress(ValueError, OverflowError):
         if 1990 < (declared := datetime.fromisoformat(created)).year < 2200:  # else the clock was never set
-            stated, source = declared.timestamp(), "metadata"
+            stated = declared.timestamp()
+            source = "metadata"
     if facts.start is not None:
-        stated, source = facts.start, "path"
+        stated = facts.start
+        source = "path"
     if previous is None:
         return Span(stated, stated + duration, source, stated)
     earliest = previous.end - min(_MAX_SEAM_SECONDS, (previous.end - previous.start) / 2)

@@ -46,7 +46,8 @@ def validated(model: type[Model], values: object, name: str) -> Model:
         return model.model_validate(values)
     except ValidationError as error:
         problem = error.errors()[0]
-        place, message = ".".join(map(str, problem["loc"])) or "the top level", problem["msg"]
+        place = ".".join(map(str, problem["loc"])) or "the top level"
+        message = problem["msg"]
         if problem["type"] == "extra_forbidden":
             message = "no such key; docs/watch.md lists the keys"
         elif problem["type"] == "model_type":
@@ -58,7 +59,8 @@ def validated(model: type[Model], values: object, name: str) -> Model:
 
 def contains(polygon: Polygon, point: Point) -> bool:
     """Return whether a point lies in a polygon, by the even-odd rule."""
-    (x, y), is_inside = point, False
+    x, y = point
+    is_inside = False
     for (x0, y0), (x1, y1) in zip(polygon, (*polygon[1:], polygon[0]), strict=True):
         is_inside ^= (y0 > y) != (y1 > y) and x < x0 + (y - y0) / (y1 - y0) * (x1 - x0)
     return is_inside
@@ -83,7 +85,8 @@ class LineCounter:
         length = math.hypot(x1 - x0, y1 - y0)
         along = ((point[0] - x0) * (x1 - x0) + (point[1] - y0) * (y1 - y0)) / length**2
         distance = ((point[1] - y0) * (x1 - x0) - (point[0] - x0) * (y1 - y0)) / length
-        last, self._last = self._last, (seconds, along, distance)
+        last = self._last
+        self._last = (seconds, along, distance)
         if last is None:
             self._is_in = distance > 0
         elif (last[2] > 0) != (distance > 0):

@@ -51,7 +51,8 @@ class Rescans:
         self._recordings = {each.uri: each for camera in cameras for each in camera.recordings}
         self._identify = cache(identify)
         for each in records if self._scanned else ():
-            start, recording = datetime.fromisoformat(each["start"]).timestamp(), each.get("recording")
+            start = datetime.fromisoformat(each["start"]).timestamp()
+            recording = each.get("recording")
             points = tuple(map(tuple, each["path"][:_NUM_POINTS]))
             stored = _Stored(each["id"], each["camera"], recording, start, each["offset_seconds"], points)
             self._stored[each["file"]].append(stored)
@@ -71,8 +72,10 @@ class Rescans:
         place = file.uri
         for other in sorted(self._files[file.recording] - {file.uri}):  # it was moved, renamed or copied
             if not found and (not stated or read_path(other).start in (None, stated)) and self._is_free(other, file):
-                place, found = other, [each for each in self._stored[other] if each.recording == file.recording]
-        self._earlier[file.camera, file.uri], ids = found, {each.id for each in found}
+                place = other
+                found = [each for each in self._stored[other] if each.recording == file.recording]
+        self._earlier[file.camera, file.uri] = found
+        ids = {each.id for each in found}
         self._stored[place] = [each for each in self._stored[place] if each.id not in ids]
         return []
 

@@ -81,7 +81,9 @@ def find_cameras(sources: Sequence[str], *, out: Path | None = None) -> list[Cam
     Raises:
         InputError: A source is invalid or has no video, or two cameras have the same name.
     """
-    cameras, addresses, paths = list[Camera](), list[str](), list[str]()
+    cameras = list[Camera]()
+    addresses = list[str]()
+    paths = list[str]()
     for source in sources:
         if extension(source) in (".yaml", ".yml"):
             cameras += _read_cameras(source, out)

@@ -49,12 +49,17 @@ class EventStore:
     """
 
     def __init__(self, folder: Path, keep_bytes: int, warn: Callable[[str], None]) -> None:
-        self.folder, self._keep_bytes, self._warn, self._lock = folder, keep_bytes, warn, threading.RLock()
+        self.folder = folder
+        self._keep_bytes = keep_bytes
+        self._warn = warn
+        self._lock = threading.RLock()
         self._changes: dict[str, str | None] = {}  # by id, the line that replaces an event at the next rewrite
-        self._rewrite_due, self._num_rewrites = 0.0, 0
+        self._rewrite_due = 0.0
+        self._num_rewrites = 0
         if not (folder / ".lock").exists():  # a watcher must restart on a full disk too
             prove_writable(location(folder))
-        self._lock_file, self._index = (folder / ".lock").open("a"), EventIndex()
+        self._lock_file = (folder / ".lock").open("a")
+        self._index = EventIndex()
         try:
             fcntl.flock(self._lock_file, fcntl.LOCK_EX | fcntl.LOCK_NB)
             self._events, self._gaps = Journal(folder / "events.jsonl"), Journal(folder / "gaps.jsonl")
@@ -94,7 +99,8 @@ class EventStore:
 
         The event with the id ``replaces`` goes in the same atomic write. It stays instead if the new one is partial.
         """
-        event, stem = report.event, f"clips/{report.event.start:%Y-%m-%d}/{report.event.id}"
+        event = report.event
+        stem = f"clips/{report.event.start:%Y-%m-%d}/{report.event.id}"
         with self._lock:
             if replaces and report.is_partial:
                 self._delete_files([f"{stem}.jpg"])
@@ -155,7 +161,8 @@ class EventStore:
         except OSError as error:
             self._warn(f"cannot write to {self.folder} ({error.strerror}); the events of the earlier scan stay")
         else:
-            self._changes, self._num_rewrites = {}, self._num_rewrites + 1
+            self._changes = {}
+            self._num_rewrites = self._num_rewrites + 1
             self._delete_files(record[key] for record in replaced for key in ("clip", "thumbnail") if record[key])
             self._load()
         self._rewrite_due = began + (time.monotonic() - began) / _REWRITE_FRACTION

@@ -23,7 +23,8 @@ _ORIGINS = {
 
 def describe_recordings(camera: Camera, limits: DecodeLimits) -> str:
     """Return one line about a camera's recordings."""
-    files, spans = camera.recordings, list(_spans(camera.recordings, limits))
+    files = camera.recordings
+    spans = list(_spans(camera.recordings, limits))
     names = " to ".join(base_name(each.uri) for each in dict.fromkeys((files[0], files[-1])))
     text = f"{camera.name}: {plural(len(files), 'file')} ({names})"
     if not spans:
@@ -38,7 +39,9 @@ def _spans(files: Sequence[Recording], limits: DecodeLimits) -> Iterator[tuple[R
     """Read only the headers that matter: of files without a time in their path, and of the last recording."""
     span = None
     for each in files:
-        duration, created, modified = None, "", 0.0
+        duration = None
+        created = ""
+        modified = 0.0
         if each.facts.start in (None, files[-1].facts.start):
             try:
                 with (

@@ -19,10 +19,18 @@ _MAX_PATH_POINTS = 100
 _MAX_CROSSINGS = 1000  # of one object, such as an animal in a cage
 _MAX_SIZE = 0.1  # larger objects count as this size in distances, or they would have to cross half of the frame
 _MIN_SIZE = 0.02  # smaller ones likewise, since the outline of a speck jitters by more than its size
-_THIN_FRACTION, _THIN_SIZE = 0.25, 0.2  # an object that is thin in this many sightings counts as this size
+
+# an object that is thin in this many sightings counts as this size
+_THIN_FRACTION = 0.25
+_THIN_SIZE = 0.2
+
 _STEADY_AREA = 0.8  # the ratio between two sightings that show the same part of an object
 _REMNANT = 0.1  # of an object's recent area: so little of it does not tell where it stands
-_DEPTH_FRAMES, _STEADY_DEPTH = 9, 0.2  # of the distance from the centroid to the ground: its window and tolerance
+
+# of the distance from the centroid to the ground: its window and tolerance
+_DEPTH_FRAMES = 9
+_STEADY_DEPTH = 0.2
+
 _LINE_MARGIN = 0.3  # object sizes
 _MIN_BRIEF_FRAMES = 3  # of an object that was seen for less than min_seconds
 _MAX_UNSEEN_SECONDS = 0.5  # a longer step between two frames is a gap
@@ -91,14 +99,25 @@ class Track:
 
     def __init__(self, number: int, moment: Moment, sighting: Sighting, unseen_seconds: float = 0.0) -> None:
         self._unseen_seconds = unseen_seconds
-        self.number, self.first, self.last_seconds, self.best = number, moment, moment.seconds, sighting
+        self.number = number
+        self.first = moment
+        self.last_seconds = moment.seconds
+        self.best = sighting
         self.confirmed_seconds: float | None = None
         """When it became an event."""
-        self._origin, self._area, self._confidence_sum, self._num_frames = sighting.centre, 0.0, 0.0, 0
-        self._num_thin, self._glide, self._recent_area = 0, (0.0, 0.0), 0.0
-        self._depths, self._ground_point = deque[float](maxlen=_DEPTH_FRAMES), sighting.foot
+        self._origin = sighting.centre
+        self._area = 0.0
+        self._confidence_sum = 0.0
+        self._num_frames = 0
+        self._num_thin = 0
+        self._glide = (0.0, 0.0)
+        self._recent_area = 0.0
+        self._depths = deque[float](maxlen=_DEPTH_FRAMES)
+        self._ground_point = sighting.foot
         self._path: list[tuple[float, float, float]] = []
-        self._path_step, self._last, self._suffix = 0.01, sighting, uuid.uuid4().hex[:8]
+        self._path_step = 0.01
+        self._last = sighting
+        self._suffix = uuid.uuid4().hex[:8]
         self._zones: list[str] = []
         self._frames_in_zone: dict[str, int] = {}
         self._counters: dict[tuple[str, Line], LineCounter] = {}
@@ -124,8 +143,11 @@ class Track:
         if min(sighting.area, self._last.area) > _STEADY_AREA * max(sighting.area, self._last.area):
             x, y = translation(self._last.edges, sighting.edges)
             self._glide = self._glide[0] + x, self._glide[1] + y
-        self.last_seconds, self._last, self._area = seconds, sighting, max(self._area, sighting.area)
-        self._confidence_sum, self._num_frames = self._confidence_sum + sighting.confidence, self._num_frames + 1
+        self.last_seconds = seconds
+        self._last = sighting
+        self._area = max(self._area, sighting.area)
+        self._confidence_sum = self._confidence_sum + sighting.confidence
+        self._num_frames = self._num_frames + 1
         self.best = max(self.best, sighting, key=lambda each: each.prominence)
         self._recent_area = max(sighting.area, _STEADY_AREA * self._recent_area)
         if sighting.area < _REMNANT * self._recent_area:
@@ -133,7 +155,8 @@ class Track:
         if not self._path or math.dist(self._path[-1][1:], sighting.foot) >= self._path_step:
             self._path.append((seconds, *sighting.foot))
         if len(self._path) >= _MAX_PATH_POINTS:
-            self._path, self._path_step = self._path[::2], min(0.2, 2 * self._path_step)
+            self._path = self._path[::2]
+            self._path_step = min(0.2, 2 * self._path_step)
         inside = [name for name, polygon in regions.zones.items() if contains(polygon, sighting.foot)]
         self._frames_in_zone = {name: self._frames_in_zone.get(name, 0) + 1 for name in inside}
         self._zones += [n for n in inside if self._frames_in_zone[n] >= _ZONE_FRAMES and n not in self._zones]
@@ -147,7 +170,8 @@ class Track:
 
         The point lies below the centroid, which a trailing arm does not hold back as it does the box.
         """
-        (_, top, _, bottom), (x, y) = sighting.edges, sighting.centre
+        _, top, _, bottom = sighting.edges
+        x, y = sighting.centre
         if top <= 0 or bottom >= 0.999:
             self._depths.clear()
             return x, sighting.foot[1]
@@ -180,7 +204,8 @@ class Track:
 
     def event(self, camera: str, model: str, *, has_ended: bool) -> Event:
         """Return the event as it stands."""
-        first, start = self.first, local_time(self.first.clock)
+        first = self.first
+        start = local_time(self.first.clock)
         origin = first.clock - first.seconds
         path = dict.fromkeys([*self._path, (self.last_seconds, *self._last.foot)])
         left, top, width, height = (round(value, 4) for value in self.best.box)
@@ -210,7 +235,8 @@ class EventDetector:
     """Follows the tracks of one camera, and reports those that become events and the events that end."""
 
     def __init__(self, rules: EventRules) -> None:
-        self._rules, self._seconds = rules, math.inf
+        self._rules = rules
+        self._seconds = math.inf
         self.tracks: dict[int, Track] = {}
 
     def update(
@@ -224,7 +250,8 @@ class EventDetector:
             alive: The ids that the tracker may still show again.
             regions: They may change from frame to frame.
         """
-        started, step = [], min(_MAX_UNSEEN_SECONDS, max(0.0, moment.seconds - self._seconds))
+        started = []
+        step = min(_MAX_UNSEEN_SECONDS, max(0.0, moment.seconds - self._seconds))
         self._seconds = moment.seconds
         for number, sighting in sightings.items():
             if any(contains(polygon, sighting.centre) for polygon in regions.ignore.values()):

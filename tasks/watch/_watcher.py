@@ -58,7 +58,9 @@ class Watcher:
         announce: Callable[[str], None] | None = None,
     ) -> None:
         self._announce = announce
-        self.cameras, self._options, self._settings = {each.name: each for each in cameras}, options, settings
+        self.cameras = {each.name: each for each in cameras}
+        self._options = options
+        self._settings = settings
         self._notices = Notices(lambda text: (logger or logging.getLogger(__name__)).warning("%s", printable(text)))
         self.store: EventStore | None = None
         self.statuses = {name: Status(camera=name) for name in self.cameras}
@@ -66,9 +68,12 @@ class Watcher:
         self._regions = {name: self.configured_regions(name) for name in self.cameras}
         self._pictures: dict[str, bytes] = {}
         self._events: queue.SimpleQueue[Event | Exception | None] = queue.SimpleQueue()
-        self._lock, self._closed, self._should_stop = threading.Lock(), threading.Event(), False
+        self._lock = threading.Lock()
+        self._closed = threading.Event()
+        self._should_stop = False
         self._pumps: list[threading.Thread] = []
-        self._viewed, self._saved = -math.inf, time.monotonic()
+        self._viewed = -math.inf
+        self._saved = time.monotonic()
         self._gaps = GapFinder({}, time.time())
 
     def __enter__(self) -> Watcher:
@@ -149,14 +154,17 @@ class Watcher:
         store = self.store = EventStore(folder, self._options.keep_bytes, self._notices.say_hourly)
         stack.callback(store.close)
         cameras, self.drawn = enrol(list(self.cameras.values()), store, self._notices.say)
-        self.cameras, state = {each.name: each for each in cameras}, store.read_document("state")
+        self.cameras = {each.name: each for each in cameras}
+        state = store.read_document("state")
         self.statuses = {name: Status(camera=name) for name in self.cameras}
         self._gaps = GapFinder({name: clock for name, clock in state.items() if clock is not None}, time.time())
         self.statuses |= {name: Status(camera=name, state="done") for name in state if name not in self.cameras}
         self._rescans = Rescans(store.recorded_events(), cameras, lambda each: each.identify(self._settings.decode))
 
     def _groups(self, stack: ExitStack) -> list[CameraGroup | RemoteGroup]:
-        cameras, options, settings = list(self.cameras.values()), self._options, self._settings
+        cameras = list(self.cameras.values())
+        options = self._options
+        settings = self._settings
         here, actors = assign_cameras(cameras, num_cpus=num_cpus(), num_nodes=1 if settings.ray_address else None)
         if actors:
             from tasks.compute.cluster import ray_session, running_nodes  # importing Ray is slow
@@ -180,15 +188,18 @@ class Watcher:
 
     def _pump(self, group: CameraGroup | RemoteGroup) -> None:
         """Exchange orders for reports until the group's cameras have ended."""
-        sent, num_failures = None, 0
+        sent = None
+        num_failures = 0
         try:
             while not (self._should_stop and sent is None):
-                is_viewed, model = time.monotonic() - self._viewed < _PAGE_OPEN_SECONDS, self._follower.model
+                is_viewed = time.monotonic() - self._viewed < _PAGE_OPEN_SECONDS
+                model = self._follower.model
                 orders = Orders(regions=self._regions, wants_previews=is_viewed, should_stop=self._should_stop)
                 try:
                     reports = group.exchange(orders, None if model is sent else model)
                 except ServiceError as error:
-                    sent, num_failures = None, num_failures + 1
+                    sent = None
+                    num_failures = num_failures + 1
                     for each in group.cameras:
                         self._handle(
                             StatusReport(replace(self.statuses[each.name], state="offline", detail=str(error)))
@@ -197,7 +208,8 @@ class Watcher:
                     continue
                 if reports is None:
                     break
-                sent, num_failures = model, 0
+                sent = model
+                num_failures = 0
                 for report in reports:
                     self._handle(report)
         except Exception as error:
@@ -208,7 +220,8 @@ class Watcher:
         if isinstance(report, str):
             self._notices.say_hourly(report)
         elif isinstance(report, EventReport):
-            store, event = self.store, report.event
+            store = self.store
+            event = report.event
             self._events.put(store.add_event(report, self._rescans.take_earlier(event)) if store else event)
         elif isinstance(report, FileReport):
             self._notices.check_time(report)

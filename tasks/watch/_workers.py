@@ -46,7 +46,8 @@ class CameraGroup:
     """Runs each live camera in a thread, and as many scans at a time as there are CPUs."""
 
     def __init__(self, cameras: Sequence[Camera], outputs: Outputs) -> None:
-        self.cameras, self._outputs = cameras, outputs
+        self.cameras = cameras
+        self._outputs = outputs
         self._reports: queue.Queue[Report] = queue.Queue(_MAX_WAITING_REPORTS)
         self._runners: list[CameraRunner] = []
         self._threads: list[threading.Thread] = []
@@ -60,10 +61,12 @@ class CameraGroup:
         if model and not self._runners:
             self._start(orders, model)
         for runner in self._runners:
-            runner.orders, runner.model = orders, model or runner.model
+            runner.orders = orders
+            runner.model = model or runner.model
             if orders.should_stop or self._errors:
                 runner.stop()
-        is_running, reports = any(thread.is_alive() for thread in self._threads), []
+        is_running = any(thread.is_alive() for thread in self._threads)
+        reports = []
         with suppress(queue.Empty):
             reports.append(self._reports.get(is_running, _POLL_SECONDS))
             while len(reports) < _MAX_WAITING_REPORTS:
@@ -102,7 +105,8 @@ class RemoteGroup:
     """A ``CameraGroup`` in a Ray actor. If that dies or hangs, ``exchange`` raises ServiceError, then replaces it."""
 
     def __init__(self, cameras: Sequence[Camera], outputs: Outputs) -> None:
-        self.cameras, self._outputs = cameras, outputs
+        self.cameras = cameras
+        self._outputs = outputs
         self._actor: Any = None
 
     def exchange(self, orders: Orders, model: WatchModel | None) -> list[Report] | None:
@@ -116,7 +120,8 @@ class RemoteGroup:
         try:
             reports = ray.get(self._actor.exchange.remote(orders, model), timeout=_ANSWER_SECONDS)
         except ray.exceptions.RayError as error:
-            actor, self._actor = self._actor, None
+            actor = self._actor
+            self._actor = None
             with suppress(ray.exceptions.RayError):
                 ray.kill(actor)
             what = "did not answer; has the cluster a free CPU?" if isinstance(error, TimeoutError) else "died"

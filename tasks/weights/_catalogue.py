@@ -49,7 +49,9 @@ def web_address(url: str) -> str:
     return hf_hub_url(repository, file, revision=revision)
 
 
-_SYNTHETIC, _MEASURED, _CLASSES = "synthetic flow", "synthetic and measured flow", "image classes"
+_SYNTHETIC = "synthetic flow"
+_MEASURED = "synthetic and measured flow"
+_CLASSES = "image classes"
 _TORCHVISION = "https://download.pytorch.org/models"
 _TORCHVISION_LICENCE = "BSD-3-Clause (torchvision); of the training data: see https://github.com/pytorch/vision#readme"
 _DINO_LICENCE = "Apache-2.0 (facebookresearch/dino)"
@@ -87,7 +89,8 @@ def _dino(size: str, folder: str) -> NamedWeights:
 
 
 def _from_hub(network: str, what: str, repository: str, revision: str, sha256: str) -> NamedWeights:
-    url, saved_as = f"hf://{repository}@{revision}/model.safetensors", f"{PurePosixPath(repository).name}.safetensors"
+    url = f"hf://{repository}@{revision}/model.safetensors"
+    saved_as = f"{PurePosixPath(repository).name}.safetensors"
     licence = _DINOV2_LICENCE if network.startswith("dinov2") else _DINO_LICENCE
     return NamedWeights(network, what, "none", licence, url, sha256, saved_as)
 

@@ -66,7 +66,8 @@ def fetch_weights(
     Raises:
         WeightsError: The reference is unknown or for another architecture, the hash is wrong, or the download failed.
     """
-    reference, cache = conceal(reference), cache or Settings().weights_path
+    reference = conceal(reference)
+    cache = cache or Settings().weights_path
     wanted = _require_hash(sha256)
     entry = NAMED_WEIGHTS.get(reference)
     if entry is not None:
@@ -75,11 +76,15 @@ def fetch_weights(
                 f"{reference} are weights of {entry.network} for {' or '.join(networks)}: expected one of "
                 f"{', '.join(names_for(networks))}"
             )
-        path, url, published = cache / entry.file_name, entry.url, entry.sha256
+        path = cache / entry.file_name
+        url = entry.url
+        published = entry.sha256
     elif "://" in reference and not reference.startswith("file:"):
         if wanted is None:
             raise WeightsError(f"weights at {reference} need their SHA-256, so that a changed file is detected")
-        path, url, published = cache / f"{wanted[:16]}-{PurePosixPath(urlsplit(reference).path).name}", reference, None
+        path = cache / f"{wanted[:16]}-{PurePosixPath(urlsplit(reference).path).name}"
+        url = reference
+        published = None
     else:
         path = _find_file(reference, networks, cache)
         return LocalWeights(path=path, sha256=_check(path, wanted, None))

@@ -42,7 +42,8 @@ def main(arguments: Sequence[str] | None = None) -> int:
 
 def _check(name: str, path: Path, davis_root: Path) -> bool:
     """Check one archive, print its line, and return whether it passed."""
-    error, passed = "nothing compared", False
+    error = "nothing compared"
+    passed = False
     try:
         if name not in CHECKS:
             raise ValueError("no check is known for this file")

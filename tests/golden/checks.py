@@ -33,12 +33,21 @@ from tests.golden.comparison import Comparison, absolute, relative
 from tests.model.losses.reference import blended_reconstruction
 
 RAFT_TOLERANCE_PX = 1e-4
-J_TOLERANCE, F_TOLERANCE = 1e-9, 1e-6
-DINO_TOLERANCE, DINO_HEAD_CHANNELS = 1e-4, 16
-MASKFORMER_TOLERANCE, MASKFORMER_HEADS = 1e-4, 8
-LOSS_TOLERANCE, GRADIENT_TOLERANCE = 1e-9, 1e-7
-PAPER_LOSS_TOLERANCE, PAPER_GRADIENT_TOLERANCE = 1e-5, 1e-3  # recorded in float32
-FLOW_TOLERANCE_PX, WARP_TOLERANCE = 1e-4, 1e-6
+J_TOLERANCE = 1e-9
+F_TOLERANCE = 1e-6
+DINO_TOLERANCE = 1e-4
+DINO_HEAD_CHANNELS = 16
+MASKFORMER_TOLERANCE = 1e-4
+MASKFORMER_HEADS = 8
+LOSS_TOLERANCE = 1e-9
+GRADIENT_TOLERANCE = 1e-7
+
+# recorded in float32
+PAPER_LOSS_TOLERANCE = 1e-5
+PAPER_GRADIENT_TOLERANCE = 1e-3
+
+FLOW_TOLERANCE_PX = 1e-4
+WARP_TOLERANCE = 1e-6
 OTHER_LABELS_ALLOWED = 1e-3  # share of pixels; none was found to differ
 CRF_TOLERANCE = 1e-3  # 2.6e-4 was found after 50 iterations of float32, on a pixel between both labels
 CRF_LEVELS = 65535
@@ -83,7 +92,8 @@ def check_davis_metrics(folder: Path, davis_root: Path) -> list[Comparison]:
         for row in csv.DictReader(file):
             frames[row["sequence"]].append(row)
     summaries = json.loads((folder / "per_sequence.json").read_text())
-    listed, present = set(frames), {path.name for path in folder.iterdir() if path.is_dir()}
+    listed = set(frames)
+    present = {path.name for path in folder.iterdir() if path.is_dir()}
     if listed != present or listed != set(summaries):
         raise ValueError(
             f"per_frame.csv lists {sorted(listed)}, per_sequence.json {sorted(summaries)}, "
@@ -183,7 +193,9 @@ def check_flow_reconstruction(archive: Path, davis_root: Path) -> list[Compariso
     released = {name.replace("state.", "decode_head."): a for name, a in arrays.items() if name.startswith("state.")}
     motion = nn.ModuleDict({"motion": LearnedMotion()})
     fit_state_dict(motion, convert_released_segmenter(released), str(archive))
-    flow, masks, logits = arrays["flow"], arrays["masks"].requires_grad_(), arrays["residual_logits"].requires_grad_()
+    flow = arrays["flow"]
+    masks = arrays["masks"].requires_grad_()
+    logits = arrays["residual_logits"].requires_grad_()
     motions = motion["motion"](flow, masks)
     explained = explain_flow(flow, masks, motions, logits, affine="affine_flow" in arrays)
     error = flow_error(flow, explained)

@@ -69,7 +69,8 @@ def make_corpus(root: Path, canary: Path, port: int) -> list[Case]:
 
 def _not_videos(root: Path, canary: Path, port: int) -> list[Case]:
     folder = new_folder(root, "no_videos")
-    gif, mpegts = folder / "gif.mp4", folder / "stream.mp4"
+    gif = folder / "gif.mp4"
+    mpegts = folder / "stream.mp4"
     Image.fromarray(numbered_frames(1)[0]).save(gif, "GIF")
     valid = write_video(root / "valid.mp4", different_frames(1)).read_bytes()
     (root / "valid.mp4").unlink()
@@ -112,7 +113,8 @@ def _broken_videos(root: Path, canary: Path, port: int) -> list[Case]:
     unknown = save(folder / "unknown_codec.mp4", mp4.replace(b"avc1", b"zzzz"))
     for extension in (".3gp", ".wmv", ".flv", ".mpg", ".ts", ".mts"):
         other = write_video(root / f"whole{extension}", noise(24), codec_options={"g": "4"})
-        head, rest = other.read_bytes()[:400], np.random.default_rng(len(extension)).bytes(20_000)
+        head = other.read_bytes()[:400]
+        rest = np.random.default_rng(len(extension)).bytes(20_000)
         paths.append(save(folder / f"only_a_head{extension}", head + rest))
         if extension in (".3gp", ".wmv"):  # the others do not tell how long they were
             paths.append(cut_off(other, folder / f"cut_off{extension}", 0.3))
@@ -285,7 +287,8 @@ def _special_files(root: Path, canary: Path, port: int) -> list[Case]:
         (folder / name).symlink_to(target)
     (folder / "nowhere.mp4").symlink_to(folder / "gone.mp4")
     (folder / "itself.mp4").symlink_to(folder / "itself.mp4")
-    with_pipe, with_link = frame_folder(root / "frames_with_pipe", 120), frame_folder(root / "frames_with_link", 121)
+    with_pipe = frame_folder(root / "frames_with_pipe", 120)
+    with_link = frame_folder(root / "frames_with_link", 121)
     os.mkfifo(with_pipe / "9.png")
     (with_link / "9.png").symlink_to(canary)
     masks = davis_root(root / "mask_outside", 122)

@@ -58,7 +58,8 @@ def encode(
     with av.open(str(path), "w") as container:
         stream = container.add_stream(codec, rate=1000 if times_ms else 30)
         stream.height, stream.width = frames[0].shape[:2]
-        stream.pix_fmt, stream.options = pixel_format, options or {}
+        stream.pix_fmt = pixel_format
+        stream.options = options or {}
         for number, image in enumerate(frames):
             frame = av.VideoFrame.from_ndarray(image, format="rgb24")
             frame.pts = times_ms[number] if times_ms else number
@@ -69,7 +70,8 @@ def encode(
 
 def changing_size(path: Path) -> Path:
     """Motion JPEG whose pictures grow half-way: each is a picture of its own, so the container does not notice."""
-    small, large = numbered_frames(4), numbered_frames(4, 96, 64)
+    small = numbered_frames(4)
+    large = numbered_frames(4, 96, 64)
     packets = [jpeg(image) for image in (*small, *large)]
     return mux(path, "mjpeg", packets)
 
@@ -86,7 +88,10 @@ def mux(path: Path, codec: str, packets: list[bytes]) -> Path:
         stream.pix_fmt = "yuvj420p" if codec == "mjpeg" else "rgb24"
         for number, data in enumerate(packets):
             packet = av.Packet(data)
-            packet.stream, packet.pts, packet.dts, packet.is_keyframe = stream, number, number, True
+            packet.stream = stream
+            packet.pts = number
+            packet.dts = number
+            packet.is_keyframe = True
             packet.time_base = 1 / stream.average_rate
             container.mux(packet)
     return path
@@ -95,7 +100,9 @@ def mux(path: Path, codec: str, packets: list[bytes]) -> Path:
 def with_attachment(path: Path) -> Path:
     with av.open(str(path), "w") as container:
         stream = container.add_stream("libx264", rate=30)
-        stream.width, stream.height, stream.pix_fmt = 64, 48, "yuv420p"
+        stream.width = 64
+        stream.height = 48
+        stream.pix_fmt = "yuv420p"
         container.add_attachment("evil.ttf", "application/x-truetype-font", b"not a font" * 99)
         for image in different_frames(23):
             container.mux(stream.encode(av.VideoFrame.from_ndarray(image, format="rgb24")))

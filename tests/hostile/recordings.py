@@ -17,7 +17,8 @@ def recordings(canary: Path, port: int, max_frames: int) -> dict[str, tuple[byte
     junk = np.random.default_rng(1).bytes(20_000)
     h264, hevc = (raw_streams.access_units(different_frames(130), codec) for codec in ("h264", "hevc"))
     jpegs = [raw_streams.jpeg(frame) for frame in different_frames(131)]
-    dav, size = raw_streams.dav_frames(h264), jpegs[0].index(b"\xff\xc0") + 5
+    dav = raw_streams.dav_frames(h264)
+    size = jpegs[0].index(b"\xff\xc0") + 5
     playlist = bytes_of.playlists(str(canary), port)["ffconcat.mp4"]
     return {
         "noise.h264": (junk, "not_video"),

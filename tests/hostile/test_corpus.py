@@ -53,7 +53,8 @@ def canary(watch: Watch) -> Path:
 def ingested(tmp_path_factory: pytest.TempPathFactory, watch: Watch, canary: Path) -> Ingested:
     """Plan everything at once, and do it as an actor does."""
     base = tmp_path_factory.mktemp("hostile")
-    root, dataset = base / "corpus", str(base / "dataset")
+    root = base / "corpus"
+    dataset = str(base / "dataset")
     root.mkdir()
     cases = make_corpus(root, canary, watch.port)
     watch.was_opened()  # by what was written
@@ -71,7 +72,8 @@ def ingested(tmp_path_factory: pytest.TempPathFactory, watch: Watch, canary: Pat
         num_frames[video.source] = sum(shard.num_rows for shard in done.shards)
         if done.rejection is not None:
             rejections[video.source] = done.rejection
-    was_opened, was_connected = watch.was_opened(), watch.was_connected()
+    was_opened = watch.was_opened()
+    was_connected = watch.was_connected()
     record_rejected(dataset, list(rejections.values()))
     stored = {rejection.source: rejection for rejection in read_rejected(dataset)}
     assert {source: rejection.reason for source, rejection in stored.items()} == {

@@ -8,7 +8,10 @@ import select
 import socket
 from pathlib import Path
 
-_IN_ACCESS, _IN_OPEN = 0x1, 0x20  # linux/inotify.h
+# linux/inotify.h
+_IN_ACCESS = 0x1
+_IN_OPEN = 0x20
+
 _IN_NONBLOCK = os.O_NONBLOCK
 
 

@@ -18,11 +18,13 @@ from model.video.cues.colour import ColourNetwork, ColourSelfTraining
 @pytest.mark.slow
 def test_a_fitted_network_is_better_than_the_masks_it_learned_from() -> None:
     generator = torch.Generator().manual_seed(0)
-    images, truth = torch.randint(80, 100, (12, 3, 64, 96), generator=generator).byte(), torch.zeros(12, 64, 96)
+    images = torch.randint(80, 100, (12, 3, 64, 96), generator=generator).byte()
+    truth = torch.zeros(12, 64, 96)
     given = torch.zeros(12, 64, 96)
     for index in range(12):
         left = 8 + 10 * (index // 2)
-        images[index, 0, 20:44, left : left + 24], truth[index, 20:44, left : left + 24] = 230, 1
+        images[index, 0, 20:44, left : left + 24] = 230
+        truth[index, 20:44, left : left + 24] = 1
         rows = slice(20, 32) if index % 2 else slice(32, 44)  # half of the object rests, now one, now the other
         given[index, rows, left : left + 24] = 1
         given[index, :12, 8 * index : 8 * index + 8] = 1  # something else seems to move
@@ -44,7 +46,8 @@ def test_light_adamw_makes_the_same_steps_as_the_optimiser_of_torch() -> None:
     torch.manual_seed(0)
     network = torch.nn.Linear(3, 2)
     peer = copy.deepcopy(network)
-    optimiser, expected = LightAdamW(network.parameters()), torch.optim.AdamW(peer.parameters(), weight_decay=0.01)
+    optimiser = LightAdamW(network.parameters())
+    expected = torch.optim.AdamW(peer.parameters(), weight_decay=0.01)
     for rate in (0.1, 0.05, 0.02):
         x = torch.randn(5, 3)
         for trained in (network, peer):
@@ -85,7 +88,8 @@ def test_options_that_can_not_work_are_refused() -> None:
 
 
 def test_seeding_is_repeatable_and_restores_the_generator() -> None:
-    before, draws = torch.get_rng_state(), []
+    before = torch.get_rng_state()
+    draws = []
     for _ in range(2):
         with seeded(3):
             draws.append(torch.rand(4))

@@ -16,7 +16,8 @@ def texture(colour: tuple[int, int, int], seed: int) -> np.ndarray:
 
 def test_alpha_colours_and_stability_beat_the_mask() -> None:
     frames = list(render(texture((200, 90, 60), 0), texture((60, 140, 190), 1), (720, 1280), 3))
-    hard, soft = errors(frames, hard_cut_out), errors(frames, VideoMatting().cut_out)
+    hard = errors(frames, hard_cut_out)
+    soft = errors(frames, VideoMatting().cut_out)
     assert all(soft[name] < hard[name] / 3 for name in ("alpha", "colour", "flicker")), (hard, soft)
 
 
@@ -44,7 +45,8 @@ def test_the_edge_has_no_fringe_of_the_background() -> None:
 
 def test_alpha_follows_the_mask_of_each_frame_beyond_the_band() -> None:
     """A correction of one frame shows at once, and leaves no trace in the next. A thin line survives."""
-    image, matting = cv2.resize(texture((120, 120, 120), 0), (160, 90)), VideoMatting()
+    image = cv2.resize(texture((120, 120, 120), 0), (160, 90))
+    matting = VideoMatting()
     plain = np.zeros((90, 160), bool)
     plain[20:70, 20:70] = True
     corrected = plain.copy()
@@ -58,7 +60,8 @@ def test_alpha_follows_the_mask_of_each_frame_beyond_the_band() -> None:
 
 @pytest.mark.parametrize("size", [(1, 1), (3, 4), (2, 3000)])
 def test_tiny_and_narrow_frames(size: tuple[int, int]) -> None:
-    mask, matting = np.zeros(size, bool), VideoMatting()
+    mask = np.zeros(size, bool)
+    matting = VideoMatting()
     mask[:, : max(1, size[1] // 2)] = True
     for _ in range(2):
         assert np.array_equal(matting.cut_out(np.dstack([mask * np.uint8(200)] * 3), mask)[..., 3] > 127, mask)

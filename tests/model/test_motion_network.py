@@ -73,7 +73,8 @@ def test_a_camera_that_turns_and_noise_look_like_nothing() -> None:
 
 def test_flow_that_is_not_finite_spoils_nothing() -> None:
     flow = seen_by_a_travelling_camera((1.0, 0.0, 0.0))
-    flow[0, 0, 3, 5], flow[0, 1, 7, 9] = torch.nan, torch.inf
+    flow[0, 0, 3, 5] = torch.nan
+    flow[0, 1, 7, 9] = torch.inf
     assert describe_motion(flow).isfinite().all()
 
 
@@ -81,8 +82,10 @@ def test_flow_that_is_not_finite_spoils_nothing() -> None:
 def test_it_learns_what_moves_and_sees_frames_of_any_shape() -> None:
     torch.manual_seed(0)
     method = Motion(MotionConfig(base_channels=4, image_size=(32, 64)))
-    flow, mask = torch.zeros(2, 64, 128), torch.zeros(64, 128, dtype=torch.bool)
-    flow[0, 20:44, 40:80], mask[20:44, 40:80] = 6.0, True
+    flow = torch.zeros(2, 64, 128)
+    mask = torch.zeros(64, 128, dtype=torch.bool)
+    flow[0, 20:44, 40:80] = 6.0
+    mask[20:44, 40:80] = True
     sample = method.prepare(FramePair(gap=1, flow=flow, mask=mask))
     assert {name: tuple(value.shape) for name, value in sample.items()} == {"flow": (2, 32, 64), "mask": (32, 64)}
     assert float(sample["flow"].max()) == 3  # vectors shrink with the grid

@@ -11,17 +11,22 @@ from model.muon import MuonAdamW
 
 @pytest.mark.parametrize("shape", [(6, 4, 3, 3), (12, 5, 1, 1)])
 def test_kernels_follow_torchs_muon_and_biases_its_adamw(shape):
-    kernel, bias = nn.Parameter(torch.randn(shape).to(memory_format=torch.channels_last)), nn.Parameter(torch.randn(6))
+    kernel = nn.Parameter(torch.randn(shape).to(memory_format=torch.channels_last))
+    bias = nn.Parameter(torch.randn(6))
     start = kernel.detach().flatten(1).clone()
-    matrix, plain, settings = nn.Parameter(start.clone()), deepcopy(bias), {"lr": 0.02, "weight_decay": 0.1}
+    matrix = nn.Parameter(start.clone())
+    plain = deepcopy(bias)
+    settings = {"lr": 0.02, "weight_decay": 0.1}
     ours = MuonAdamW([kernel, bias], **settings)
     peers = (
         torch.optim.Muon([matrix], adjust_lr_fn="match_rms_adamw", **settings),
         torch.optim.AdamW([plain], **settings),
     )
     for _ in range(5):
-        kernel.grad, bias.grad = torch.randn_like(kernel), torch.randn_like(bias)
-        matrix.grad, plain.grad = kernel.grad.flatten(1).clone(), bias.grad.clone()
+        kernel.grad = torch.randn_like(kernel)
+        bias.grad = torch.randn_like(bias)
+        matrix.grad = kernel.grad.flatten(1).clone()
+        plain.grad = bias.grad.clone()
         for optimiser in (ours, *peers):
             optimiser.step()
     assert (kernel.flatten(1) - matrix).norm() < 0.03 * (matrix - start).norm()  # torch's iterates in bfloat16
@@ -34,7 +39,8 @@ def test_a_restored_optimiser_continues_exactly():
         optimiser.step()
         optimiser.zero_grad()
 
-    first, images = nn.Conv2d(3, 4, 3), torch.randn(2, 3, 8, 8)
+    first = nn.Conv2d(3, 4, 3)
+    images = torch.randn(2, 3, 8, 8)
     running = MuonAdamW(first.parameters(), lr=0.02, fused=True)
     step(first, running)
     second = deepcopy(first)

@@ -85,7 +85,8 @@ def test_every_method_can_be_refined(config: MethodConfig) -> None:
 def test_black_frames_unknown_flow_and_no_foreground_do_no_harm(
     config: MethodConfig, foreground: tuple[int, ...]
 ) -> None:
-    black, unknown = torch.zeros(3, 60, 90, dtype=torch.uint8), torch.full((2, 60, 90), torch.nan)
+    black = torch.zeros(3, 60, 90, dtype=torch.uint8)
+    unknown = torch.full((2, 60, 90), torch.nan)
     pair = FramePair(gap=1, image=black, later_image=black, flow=unknown, flow_back=unknown)
     terms = Refinement(build_method(config), RefinementConfig())(batch_of(config, pair, foreground))
     terms.total.backward()

@@ -26,7 +26,8 @@ from tests.tasks.support.small_footage import write_clip
 from tests.tasks.support.training_data import local_settings
 from tests.tasks.training.test_train import curves
 
-NUM_CLIPS, AWAY_SECONDS = 3, 3.0
+NUM_CLIPS = 3
+AWAY_SECONDS = 3.0
 OVERRIDES = ["data.gaps=[1,-1]", "optimisation.num_steps=12"]
 WORK = """
 import sys
@@ -57,7 +58,8 @@ train.train_gwm(dataset, "debug", overrides=overrides, training_id="away", regis
 
 def start(settings: Settings, ports: tuple[int, int]) -> tuple[servers.Server, servers.Server]:
     """Start Prefect and MLflow; the same ports find what they knew before."""
-    url, command = f"http://127.0.0.1:{ports[1]}", servers.mlflow_command(settings, ports[1])
+    url = f"http://127.0.0.1:{ports[1]}"
+    command = servers.mlflow_command(settings, ports[1])
     env = {"MLFLOW_SERVER_ENABLE_JOB_EXECUTION": "false"}
     mlflow = servers.start("mlflow", command, url=url, env=env, settings=settings, port=ports[1])
     prefect = servers.start_prefect(settings, ports[0])
@@ -92,7 +94,9 @@ def upload_footage(folder: Path, place: str) -> None:
 def test_footage_and_training_are_whole_after_everything_was_away(
     s3_store: S3Server, s3_root: str, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    settings, dataset, ports = load_settings(), f"{s3_root}/dataset", (free_port(), free_port())
+    settings = load_settings()
+    dataset = f"{s3_root}/dataset"
+    ports = (free_port(), free_port())
     for name, value in environment_defaults(settings).items():
         monkeypatch.setenv(name, value)
     upload_footage(tmp_path / "footage", f"{s3_root}/raw")

@@ -38,7 +38,8 @@ ingest_footage([sys.argv[1]], sys.argv[2], policy=IngestPolicy(batch_videos=1))
 @pytest.mark.slow
 @pytest.mark.usefixtures("prefect_server")
 def test_a_cancelled_ingest_keeps_published_videos_and_the_next_run_does_the_rest(tmp_path: Path) -> None:
-    footage, dataset = tmp_path / "footage", str(tmp_path / "dataset")
+    footage = tmp_path / "footage"
+    dataset = str(tmp_path / "dataset")
     for index in range(NUM_CLIPS):
         write_clip(footage / f"clip{index}", 3, index)
     environment = {**os.environ, "PYTHONPATH": python_path(ROOT), "PREFECT_API_URL": str(PREFECT_API_URL.value())}

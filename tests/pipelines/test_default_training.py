@@ -74,7 +74,8 @@ def cache_of(dataset):
 
 @pytest.mark.slow
 def test_the_cache_is_filled_once_and_shared_between_methods(tiny, tmp_path):
-    dataset, settings = write_dataset(tmp_path / "dataset", num_frames=(20,), gaps=(2,)), load_settings()
+    dataset = write_dataset(tmp_path / "dataset", num_frames=(20,), gaps=(2,))
+    settings = load_settings()
     config = load_experiment("gwm", EXPERIMENTS, [*tiny, "method.num_patches=240"])
     assert label_datasets(config, [open_dataset(dataset).pin], settings) == 20
     first = cache_of(dataset)
@@ -127,8 +128,11 @@ def test_a_refinement_labels_new_footage_and_gets_a_verdict(tiny, tmp_path):
 
 
 def test_segmenting_skips_what_a_concurrent_training_has_labelled(tiny, tmp_path):
-    dataset, settings = write_dataset(tmp_path / "dataset", num_frames=(6, 7), gaps=(2,)), load_settings()
-    config, pins, labelled = load_experiment("gwm", EXPERIMENTS, tiny), [open_dataset(dataset).pin], []
+    dataset = write_dataset(tmp_path / "dataset", num_frames=(6, 7), gaps=(2,))
+    settings = load_settings()
+    config = load_experiment("gwm", EXPERIMENTS, tiny)
+    pins = [open_dataset(dataset).pin]
+    labelled = []
     spec = PredictorSpec(preset=TEACHERS["halo"])
     found = segment_dataset(
         dataset, spec, settings, on_clip=lambda *_: labelled.append(label_datasets(config, pins, settings))
@@ -221,7 +225,8 @@ def test_a_champion_keeps_its_settings_and_its_held_out_videos():
 @pytest.mark.usefixtures("prefect_server", "pretrained_weights")
 def test_a_first_model_that_is_no_worse_becomes_champion_without_a_claim(tiny, tmp_path, monkeypatch):
     monkeypatch.setattr("tests.tasks.support.training_data.frame_of", textured_frame)
-    dataset, settings = write_dataset(tmp_path / "dataset", num_frames=(20,), gaps=(2,)), load_settings()
+    dataset = write_dataset(tmp_path / "dataset", num_frames=(20,), gaps=(2,))
+    settings = load_settings()
     tiny += [
         "method.num_patches=240",
         "method.flow_size=[48,80]",

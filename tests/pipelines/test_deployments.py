@@ -63,7 +63,8 @@ def test_one_run_at_a_time_and_the_others_wait(name: str, monkeypatch: pytest.Mo
     deployment = DEPLOYMENTS[name]
     assert "concurrency_limit" not in deployment  # its lease ends runs when the server was away
     assert deployment["schedules"]
-    pool, queue = deployment["work_pool"]["name"], deployment["work_pool"]["work_queue_name"]
+    pool = deployment["work_pool"]["name"]
+    queue = deployment["work_pool"]["work_queue_name"]
     assert queue in servers.SERIAL_QUEUES
     monkeypatch.chdir(ROOT)
     flow = load_flow_from_entrypoint(deployment["entrypoint"])
@@ -89,7 +90,8 @@ def test_a_worker_fills_in_the_secret_that_the_guide_refers_to() -> None:
     guide = (ROOT / "docs" / "clusters.md").read_text()
     (example,) = re.findall(r"```yaml\n(job_variables:.*?)```", guide, re.DOTALL)
     Secret(value="of the bucket").save("s3-key")
-    template, variables = ProcessWorker.get_default_base_job_template(), yaml.safe_load(example)["job_variables"]
+    template = ProcessWorker.get_default_base_job_template()
+    variables = yaml.safe_load(example)["job_variables"]
     made = asyncio.run(ProcessJobConfiguration.from_template_and_values(template, variables))
     assert made.env["AWS_SECRET_ACCESS_KEY"] == "of the bucket"
 

@@ -32,7 +32,8 @@ def events_about(resource: str) -> list[dict[str, Any]]:
 
 @pytest.mark.usefixtures("prefect_server")
 def test_darker_footage_recommends_retraining(tmp_path: Path) -> None:
-    footage, dataset = tmp_path / "footage", str(tmp_path / "dataset")
+    footage = tmp_path / "footage"
+    dataset = str(tmp_path / "dataset")
     for seed in range(NUM_CLIPS):
         write_clip(footage / f"day{seed}", 2, seed)
     assert ingest_footage([str(footage)], dataset)["drift"] is None  # there is nothing to compare with

@@ -21,8 +21,10 @@ from tests.tasks.support.tiny_models import saved_model
 
 @pytest.mark.usefixtures("prefect_server")
 def test_each_clip_is_segmented_by_a_model_adapted_to_it(rendered: Path, tmp_path: Path) -> None:
-    model, out = saved_model(tmp_path / "model"), tmp_path / "out"
-    clip, still = sorted((rendered / "footage").glob("*.mp4"))[0], tmp_path / "still"
+    model = saved_model(tmp_path / "model")
+    out = tmp_path / "out"
+    clip = sorted((rendered / "footage").glob("*.mp4"))[0]
+    still = tmp_path / "still"
     still.mkdir()
     shutil.copy(sorted((rendered / "truth").rglob("*.png"))[0], still / "0.png")
     moving, alone = segment_footage([str(clip), str(still)], model, str(out), adapt_steps=2, crf="gwm")["clips"]
@@ -36,7 +38,8 @@ def test_each_clip_is_segmented_by_a_model_adapted_to_it(rendered: Path, tmp_pat
 
 @pytest.mark.usefixtures("prefect_server")
 def test_scores_before_and_after_adaptation_stand_side_by_side(rendered: Path, tmp_path: Path) -> None:
-    model, file = saved_model(tmp_path / "model"), tmp_path / "scores.json"
+    model = saved_model(tmp_path / "model")
+    file = tmp_path / "scores.json"
     result = evaluate_model(model, "rendered", str(rendered), json_file=str(file), adapt_steps=2, crf="rcf")
     for row in result["sequences"]:
         assert all(", CRF rcf" in column for column in row if column[:2] in ("J ", "F "))
@@ -56,7 +59,8 @@ def test_still_images_are_scored_by_the_same_flow(tmp_path: Path) -> None:
     with pytest.raises(DatasetError, match=r"no folder .*; expected ECSSD/images"):
         evaluate_model(model, "ecssd", str(tmp_path))
     write_images(tmp_path, "ecssd", ["a", "b"], height=40, width=30)
-    file, report = tmp_path / "scores.json", tmp_path / "report"
+    file = tmp_path / "scores.json"
+    report = tmp_path / "report"
     result = evaluate_model(model, "ecssd", str(tmp_path), json_file=str(file), report=str(report), crf="rcf")
     assert result["coverage"] == "2 of 1000 images"
     assert {row["image, worst first"] for row in result["sequences"]} == {"a", "b"}
@@ -85,7 +89,9 @@ def test_objects_are_scored_by_the_same_flow(tmp_path: Path) -> None:
     root = write_davis(tmp_path / "davis", {"dog": (frames, masks)})
     for path in (root / "Annotations/480p/dog").iterdir():  # an object has its number there, not 255
         cv2.imwrite(str(path), cv2.imread(str(path), cv2.IMREAD_GRAYSCALE) // 255)
-    model, file, report = saved_model(tmp_path / "model"), tmp_path / "scores.json", tmp_path / "report"
+    model = saved_model(tmp_path / "model")
+    file = tmp_path / "scores.json"
+    report = tmp_path / "report"
     result = evaluate_model(model, "davis17", str(root), json_file=str(file), report=str(report))
     assert [(row["sequence"], row["object"]) for row in result["sequences"]] == [("dog", 1)]
     assert json.loads(file.read_text())["averages"]["J&F"] == result["headline"] == result["averages"][0]["J&F"]

@@ -50,7 +50,8 @@ def exported(tmp_path_factory: pytest.TempPathFactory) -> dict[str, str]:
 
 @pytest.mark.slow
 def test_the_documented_code_gives_the_masks_of_a_stream(exported: dict[str, str]) -> None:
-    folder, frames = Path(exported["features"]).parent, [frame[:64, :128] for frame, _ in traffic(28, 6, speed_px=14)]
+    folder = Path(exported["features"]).parent
+    frames = [frame[:64, :128] for frame, _ in traffic(28, 6, speed_px=14)]
     np.save(folder / "frames.npy", frames)
     (code,) = re.findall(r"```python\n(.*?)```", (ROOT / "docs/serving.md").read_text().partition("## ONNX")[2], re.S)
     environment = {**os.environ, "ORT_DISABLE_TELEMETRY": "1"}
@@ -72,8 +73,10 @@ def test_onnx_runtime_and_opencv_agree_with_torch(
     monkeypatch.setenv("ORT_DISABLE_TELEMETRY", "1")
     import onnxruntime
 
-    session, opencv = onnxruntime.InferenceSession(exported[name]), cv2.dnn.readNetFromONNX(exported[name])
-    names, legacy = [each.name for each in session.get_outputs()], legacy_student().network.requires_grad_(False)
+    session = onnxruntime.InferenceSession(exported[name])
+    opencv = cv2.dnn.readNetFromONNX(exported[name])
+    names = [each.name for each in session.get_outputs()]
+    legacy = legacy_student().network.requires_grad_(False)
     for batch, rows, columns in ((1, 48, 80), (2, 64, 96)):
         if name == "features":
             found = bundled_foreground()(inputs := torch.randn(batch, rows, columns, 15))

@@ -69,7 +69,8 @@ def test_ingesting_again_does_nothing_and_says_why(ingested: tuple[str, dict[str
 
 
 def test_too_many_rejections_fail_the_flow_once_all_is_recorded(tmp_path: Path, rendered: Path) -> None:
-    footage, dataset = tmp_path / "footage", str(tmp_path / "dataset")
+    footage = tmp_path / "footage"
+    dataset = str(tmp_path / "dataset")
     footage.mkdir()
     clip = sorted((rendered / "footage").glob("*.mp4"))[0]
     shutil.copy(clip, footage / "good.mp4")

@@ -21,7 +21,9 @@ from pipelines.ingest import ingest_footage
 from tasks.footage.rendering import RenderedClip, render_footage
 from tests.decoded import frames_of
 
-SIZE, NUM_FRAMES, NUM_STEPS = (128, 224), 20, 150
+SIZE = (128, 224)
+NUM_FRAMES = 20
+NUM_STEPS = 150
 WITH_MASKS = "optimisation.motion_mask_weight=1"
 SETTINGS = {
     "gwm": ("method.image_size=[64,112]", "method.flow_size=[64,112]"),

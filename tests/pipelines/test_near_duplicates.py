@@ -21,9 +21,12 @@ def gwm(*arguments: str) -> str:
 
 @pytest.mark.usefixtures("prefect_server")
 def test_copies_that_are_left_out_are_reported_and_not_missing(tmp_path: Path) -> None:
-    footage, dataset = tmp_path / "footage", str(tmp_path / "dataset")
+    footage = tmp_path / "footage"
+    dataset = str(tmp_path / "dataset")
     footage.mkdir()
-    first, second, third = scene(1, 8), scene(2, 7), scene(3, 8)
+    first = scene(1, 8)
+    second = scene(2, 7)
+    third = scene(3, 8)
     write_video(footage / "original.mp4", [*first, *second])
     ingest = ["ingest", str(footage), "--dataset", dataset, "--near-duplicates", "skip", "--gaps"]
     (footage / "raw.r3d").write_bytes(b"")

@@ -56,11 +56,13 @@ def interrupt(now: TrainingProgress) -> None:
 def test_everything_lies_on_s3_and_no_secret_is_left(
     root: str, rendered: Path, tmp_path: Path, capfd: pytest.CaptureFixture[str]
 ) -> None:
-    dataset, settings = f"{root}/dataset", load_settings()
+    dataset = f"{root}/dataset"
+    settings = load_settings()
     summary = ingest_footage([f"{root}/raw/footage"], dataset, RecipeRequest(gaps="1,-1"))
     assert (summary["num_ingested"], open_dataset(dataset).num_frames) == (2, 12)
 
-    config, here = load_experiment("debug", EXPERIMENTS, TRAINING), settings.model_copy(update={"train_workers": 0})
+    config = load_experiment("debug", EXPERIMENTS, TRAINING)
+    here = settings.model_copy(update={"train_workers": 0})
     with pytest.raises(KeyboardInterrupt):
         train(config, dataset, None, here, training_id="remote", on_progress=interrupt)
     trained = train_gwm(dataset, "debug", overrides=TRAINING, training_id="remote", register_as="remote")

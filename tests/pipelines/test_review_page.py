@@ -36,7 +36,8 @@ def browser() -> Iterator[Browser]:
 def page(browser: Browser) -> Iterator[Page]:
     """A window in which every error of the page fails the test."""
     context = browser.new_context(viewport={"width": 1100, "height": 760})
-    window, errors = context.new_page(), list[str]()
+    window = context.new_page()
+    errors = list[str]()
     window.on("pageerror", lambda error: errors.append(str(error)))
     window.on("dialog", lambda dialog: errors.append(dialog.message))
     window.on("console", lambda message: errors.append(message.text) if message.type == "error" else None)
@@ -276,7 +277,8 @@ def test_the_browser_and_the_masks_mean_the_same_frame(page: Page, tmp_path: Pat
         np.testing.assert_allclose(known, times, atol=0.0012)  # a clock in milliseconds
         for kind in ("source", "copy", "overlay"):
             seen = page.evaluate(READ_NUMBERS, [f"clips/0/{kind}.mp4", known])
-            stepped, played = seen[:11], seen[11:]
+            stepped = seen[:11]
+            played = seen[11:]
             assert all(frame == number for frame, number in stepped), kind
             assert len(played) > 1
             assert all(  # the video plays on while its picture is read

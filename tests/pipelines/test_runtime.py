@@ -76,7 +76,8 @@ logging.getLogger("tasks.storage").info("nothing")
 def test_defaults_never_replace_a_variable(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setenv("PREFECT_HOME", "mine")
     monkeypatch.delenv("DO_NOT_TRACK", raising=False)
-    settings, level = Settings(home=tmp_path), "PREFECT_LOGGING_HANDLERS_CONSOLE_LEVEL"
+    settings = Settings(home=tmp_path)
+    level = "PREFECT_LOGGING_HANDLERS_CONSOLE_LEVEL"
     prepare_environment(settings)
     assert (os.environ["PREFECT_HOME"], os.environ["DO_NOT_TRACK"]) == ("mine", "1")
     assert level in environment_defaults(settings)

@@ -39,7 +39,8 @@ def grown(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> str:
 
 def interrupt(dataset: str, prefix: str = "") -> RunFolder:
     """Record a training on version 0 that has no result."""
-    config, settings = load_experiment("debug", EXPERIMENTS, SHORT), load_settings()
+    config = load_experiment("debug", EXPERIMENTS, SHORT)
+    settings = load_settings()
     name = prefix + default_training_id(config, dataset, 0)
     run = RunFolder(root=location(settings.runs_root) / name)
     run.agree(Training(experiment=config, datasets=(open_dataset(dataset, 0).pin,)))
@@ -137,7 +138,8 @@ def test_a_retraining_ingests_keyframes_resumes_and_triggers_masks_when_it_ends(
             raise ConfigError("interrupted")
         return ""
 
-    events, dataset = [], str(tmp_path / "dataset")
+    events = []
+    dataset = str(tmp_path / "dataset")
     monkeypatch.setattr("pipelines.ingest.emit_event", lambda name, **_: events.append(name))
     monkeypatch.setattr("pipelines.train._note", note)
     first, second = (item.uri for item in discover([str(rendered / "footage")]).items)

@@ -19,7 +19,8 @@ from tests.tasks.support.small_footage import write_clip
 def test_each_ingest_tells_of_its_footage_which_then_gets_masks(
     tmp_path: Path, capsys: pytest.CaptureFixture[str]
 ) -> None:
-    footage, dataset = tmp_path / "footage", str(tmp_path / "dataset")
+    footage = tmp_path / "footage"
+    dataset = str(tmp_path / "dataset")
     assert segment_stored(dataset, quick=True, allow_empty=True)["num_made"] == 0
     write_clip(footage / "fox", 4, 1)
     ingest_footage([str(footage)], dataset)

@@ -101,7 +101,8 @@ def test_a_taken_port_is_an_error(settings: Settings, tmp_path: Path) -> None:
 
 
 def test_queues_are_made_though_prefect_is_busy_at_first(monkeypatch: pytest.MonkeyPatch) -> None:
-    made, refusals = dict[str, dict[str, object]](), [503, 503, 503]
+    made = dict[str, dict[str, object]]()
+    refusals = [503, 503, 503]
 
     class BusyPrefect(BaseHTTPRequestHandler):
         def do_POST(self) -> None:

@@ -45,7 +45,8 @@ ingest_footage([sys.argv[1]], sys.argv[2], policy=IngestPolicy(batch_videos=1))
 def test_an_ingest_goes_on_without_prefect_and_ends_well_when_it_is_back(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    settings, port = load_settings(), free_port()
+    settings = load_settings()
+    port = free_port()
     for name, value in environment_defaults(settings).items():
         monkeypatch.setenv(name, value)
     for index in range(NUM_CLIPS):
@@ -87,8 +88,11 @@ def test_a_training_goes_on_without_mlflow_which_has_all_of_it_in_the_end(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(_mlflow, "RETRY_FOR_SECONDS", servers.START_SECONDS)  # for a busy machine
-    dataset, experiment = write_dataset(tmp_path / "dataset"), tiny_experiment()  # 12 steps, a checkpoint every fourth
-    settings, port = local_settings(tmp_path / "home"), free_port()
+    # 12 steps, a checkpoint every fourth
+    dataset = write_dataset(tmp_path / "dataset")
+    experiment = tiny_experiment()
+    settings = local_settings(tmp_path / "home")
+    port = free_port()
     unbroken = train(experiment, dataset, None, settings, training_id="unbroken")
     url = f"http://127.0.0.1:{port}"
     far = settings.model_copy(update={"mlflow_tracking_uri": url})
@@ -98,7 +102,8 @@ def test_a_training_goes_on_without_mlflow_which_has_all_of_it_in_the_end(
         command = servers.mlflow_command(settings, port)
         return servers.start("mlflow", command, url=url, env=env, settings=settings, port=port)
 
-    server, seen = start(), dict[str, Any]()
+    server = start()
+    seen = dict[str, Any]()
     servers.wait_until_healthy(server, settings)
 
     def leave_and_return(progress: TrainingProgress) -> None:

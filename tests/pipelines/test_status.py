@@ -33,7 +33,8 @@ def waits(dataset: str) -> None:
 
 @pytest.mark.usefixtures("prefect_server")
 def test_it_shows_runs_champions_and_datasets(tmp_path: Path) -> None:
-    settings, dataset = load_settings(), write_dataset(tmp_path / "dataset", num_frames=(4, 4))
+    settings = load_settings()
+    dataset = write_dataset(tmp_path / "dataset", num_frames=(4, 4))
     tags = {"gwm.dataset_uri": dataset, "gwm.dataset_version": 0}
     run = find_or_create_run(settings, "training", tags=tags, params={})
     register_model(settings, name="owls", run_id=run.run_id)

@@ -25,7 +25,8 @@ HOSTILE = "=<img src=x onerror=alert(1)>&amp;'\"/.."
 def page() -> Iterator[Page]:
     """A window in which every error of the page fails the test."""
     with chromium() as browser:
-        window, errors = browser.new_page(viewport={"width": 1100, "height": 900}), list[str]()
+        window = browser.new_page(viewport={"width": 1100, "height": 900})
+        errors = list[str]()
         window.on("pageerror", lambda error: errors.append(str(error)))
         window.on("dialog", lambda dialog: errors.append(dialog.message))
         window.on("console", lambda message: errors.append(message.text) if message.type == "error" else None)

@@ -23,7 +23,10 @@ from tasks.footage import Frame
 from tasks.ingest import frame_rows
 from tasks.storage import hash_bytes
 
-HEIGHT, WIDTH, NUM_FRAMES, STEP_PX = 32, 48, 4, 2
+HEIGHT = 32
+WIDTH = 48
+NUM_FRAMES = 4
+STEP_PX = 2
 RECIPE = Recipe(gaps=(1, -1), jpeg_quality=80, schema_version=SCHEMA_VERSION)
 
 

@@ -34,7 +34,8 @@ import cv2
 import numpy as np
 
 PLACE = Path(tempfile.gettempdir()) / "gwm_release"
-CLIPS, NUM_FRAMES = {"a": 1, "b": 2}, 5
+CLIPS = {"a": 1, "b": 2}
+NUM_FRAMES = 5
 TRAIN = (
     *("train", "--experiment", "debug", "--dataset", "dataset", "--set", "method.base_channels=1"),
     *("--set", "data.gaps=[1,-1]", "--set", "recording.num_checkpoints_kept=1"),
@@ -100,9 +101,11 @@ def write_footage() -> None:
         noise = np.random.default_rng(seed).integers(0, 256, (40, 64, 3), np.uint8)
         background, square = (cv2.GaussianBlur(part, (0, 0), 1.5) for part in (noise, noise[::-1][:16, :16]))
         for index in range(NUM_FRAMES):
-            image, mask = background.copy(), np.zeros((40, 64), np.uint8)
+            image = background.copy()
+            mask = np.zeros((40, 64), np.uint8)
             where = slice(12, 28), slice(8 + 3 * index, 24 + 3 * index)
-            image[where], mask[where] = square, 255
+            image[where] = square
+            mask[where] = 255
             cv2.imwrite(str(images / clip / f"{index:05}.jpg"), image)
             cv2.imwrite(str(masks / clip / f"{index:05}.png"), mask)
     (PLACE / "broken").mkdir()

@@ -54,7 +54,8 @@ def bare(schema: Any) -> Any:
 
 def reachable(definitions: dict[str, Any], name: str) -> dict[str, Any]:
     """Return ``name`` and all definitions that it refers to."""
-    found, waiting = {}, [name]
+    found = {}
+    waiting = [name]
     while waiting:
         name = waiting.pop()
         if name not in found:

@@ -11,7 +11,9 @@ import torch
 from model.images import IMAGENET_MEAN, IMAGENET_STD
 
 RECORDING = Path(__file__).with_name("sam2.npz")
-SIDE, CLICK, STEP = 1024, (400, 520), 8
+SIDE = 1024
+CLICK = (400, 520)
+STEP = 8
 
 
 def picture(time):
@@ -30,7 +32,8 @@ def main():
     video = torch.stack([picture(time) for time in range(16)])
     video = ((video - torch.tensor(IMAGENET_MEAN)) / torch.tensor(IMAGENET_STD)).permute(0, 3, 1, 2)
     session = Sam2VideoInferenceSession(video=video, video_height=SIDE, video_width=SIDE, dtype=torch.float32)
-    points, labels = torch.tensor([[[CLICK]]]).float(), torch.tensor([[[1]]])
+    points = torch.tensor([[[CLICK]]]).float()
+    labels = torch.tensor([[[1]]])
     session.add_point_inputs(session.obj_id_to_idx(1), 0, {"point_coords": points, "point_labels": labels})
     session.obj_with_new_inputs = [1]
     logits = [network(session, frame_idx=time).pred_masks for time in range(3)]

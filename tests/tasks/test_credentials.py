@@ -92,7 +92,8 @@ def test_another_process_gets_secrets_from_a_pickle_or_the_variable(monkeypatch:
     uris = [f"https://a.test/{name}?token=hush-{name}" for name in ("pickled", "weights", "variable", "unknown")]
     experiment = resolve_experiment({"name": "any"}, [f"refinement.feature_weights={uris[1]}"])
     assert "hush" not in experiment.model_dump_json()
-    hidden, sent = [conceal(uri) for uri in uris], pickle.dumps((conceal(uris[0]), experiment))
+    hidden = [conceal(uri) for uri in uris]
+    sent = pickle.dumps((conceal(uris[0]), experiment))
     monkeypatch.setattr("tasks.credentials._secrets", {})  # as in a new process
     monkeypatch.setenv("GWM_SECRET_URIS", f"https://b.test/other?key=1 {uris[2]}")
     pickle.loads(sent)

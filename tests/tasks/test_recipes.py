@@ -57,7 +57,8 @@ def disc(colour: str, column: int) -> tuple[np.ndarray, np.ndarray]:
 def results(tmp_path: Path) -> Path:
     """Results as ``gwm segment`` writes them, of three clips with one coloured disc each."""
     for colour in COLOURS:
-        frames, masks = tmp_path / colour, tmp_path / "results" / colour / "masks"
+        frames = tmp_path / colour
+        masks = tmp_path / "results" / colour / "masks"
         frames.mkdir()
         masks.mkdir(parents=True)
         (masks.parent / "result.json").write_text(json.dumps({"source": str(frames)}))
@@ -107,7 +108,8 @@ def test_no_bundled_checkpoint_has_learned_from_a_scored_camera(path: Path) -> N
 def test_missing_and_altered_clips_stop_a_recipe_before_any_work(
     tmp_path: Path, capsys: pytest.CaptureFixture[str]
 ) -> None:
-    digest, manifest = hashlib.sha256(b"clip").hexdigest(), tmp_path / "clips.csv"
+    digest = hashlib.sha256(b"clip").hexdigest()
+    manifest = tmp_path / "clips.csv"
     manifest.write_text(f"file,sha256\ngood.mp4,{digest}\naltered.mp4,{digest}\nabsent.mp4,{digest}\n")
     (tmp_path / "good.mp4").write_bytes(b"clip")
     (tmp_path / "altered.mp4").write_bytes(b"other")
@@ -180,7 +182,8 @@ def test_the_foreground_network_learns_and_resumes(results: Path, tmp_path: Path
     for name, value in {"_WARMUP_STEPS": 1, "_CHECKPOINT_STEPS": 20}.items():
         monkeypatch.setattr(f"tasks.recipes._small_networks.{name}", value)
     material = read_material({str(tmp_path / "red"): "", str(tmp_path / "blue"): "scenery"}, tmp_path / "labels")
-    out, checkpoint = tmp_path / FOREGROUND_NETWORK.name, tmp_path / "checkpoint.pt"
+    out = tmp_path / FOREGROUND_NETWORK.name
+    checkpoint = tmp_path / "checkpoint.pt"
     metrics = train_foreground_network(material, out, checkpoint, {}, 20)
     assert metrics["last_loss"] < metrics["first_loss"]
     assert load_state_dict(out).keys() == load_state_dict(FOREGROUND_NETWORK).keys()
@@ -193,8 +196,10 @@ def test_the_foreground_network_learns_and_resumes(results: Path, tmp_path: Path
 def test_the_instance_network_learns(tmp_path: Path, monkeypatch) -> None:
     monkeypatch.setattr("tasks.recipes._small_networks._WARMUP_STEPS", 1)
     monkeypatch.setattr("tasks.recipes.instance_network._NUM_TILES", 8)
-    image, mask = np.random.default_rng(0).integers(0, 256, (90, 160, 3), np.uint8), np.zeros((90, 160), bool)
-    mask[20:60, 30:45], out = True, tmp_path / INSTANCE_NETWORK.name
+    image = np.random.default_rng(0).integers(0, 256, (90, 160, 3), np.uint8)
+    mask = np.zeros((90, 160), bool)
+    mask[20:60, 30:45] = True
+    out = tmp_path / INSTANCE_NETWORK.name
     metrics = train_instance_network([("people", [(image, mask)])], out, tmp_path / "checkpoint.pt", {}, 20)
     assert metrics["last_loss"] < 0.9 * metrics["first_loss"]
     assert load_state_dict(out).keys() == load_state_dict(INSTANCE_NETWORK).keys()

@@ -20,7 +20,8 @@ def test_versions_of_a_checkout_a_shallow_clone_and_an_archive(tmp_path: Path) -
     checkout = tmp_path / "checkout"
     (checkout / "tasks").mkdir(parents=True)
     git(checkout, "init")
-    versions, archives = [], []
+    versions = []
+    archives = []
     for number in (1, 2):
         (checkout / "tasks/code.py").write_text(f"x = {number}")
         git(checkout, "add", ".")

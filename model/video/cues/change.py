@@ -90,7 +90,8 @@ class BackgroundSubtraction:
         return _resized(chunk.camera, chunk.images, larger)
 
     def _find(self, chunk: Chunk, camera: CameraMotion, network: ForegroundNetwork) -> Change:
-        masks, seconds = ProbabilitySpool(), _frame_seconds(chunk)
+        masks = ProbabilitySpool()
+        seconds = _frame_seconds(chunk)
         for stretch in camera.stretches:
             images = stretch.images
             if not stretch.is_static:
@@ -127,9 +128,11 @@ class BackgroundSubtraction:
         self, chunk: Chunk, first: Change, prior: Float[Tensor, "t h w"], network: ForegroundNetwork, done: OnProgress
     ) -> Change:
         """Return the foreground of every frame, given that of ``find`` and that of the other cues."""
-        masks, sharp = ProbabilitySpool(), set[int]()
+        masks = ProbabilitySpool()
+        sharp = set[int]()
         for stretch in first.camera.stretches:
-            size, own = stretch.images[0].shape[:2], prior[stretch.frames.start : stretch.frames.stop]
+            size = stretch.images[0].shape[:2]
+            own = prior[stretch.frames.start : stretch.frames.stop]
             samples = evenly_spaced(len(own))
             found = [first.masks.group(stretch.frames[index]) for index in samples]
             if stretch.is_static and (start := self._from_plate(chunk, stretch, own[samples], found, network)):
@@ -144,7 +147,8 @@ class BackgroundSubtraction:
         self, chunk: Chunk, first: Change, prior: Float[Tensor, "n h w"], network: ForegroundNetwork, done: OnProgress
     ) -> Change | None:
         """Do the same for a single static stretch, given only its ``evenly_spaced`` frames; None for a close-up."""
-        camera, (_, rows, columns) = chunk.camera, first.masks.frame_shape
+        camera = chunk.camera
+        _, rows, columns = first.masks.frame_shape
         camera = camera if camera.num_pixels == rows * columns else _resized(camera, chunk.images, (rows, columns))
         (stretch,) = camera.stretches
         if not (start := self._from_plate(chunk, stretch, prior, list(first.masks.groups()), network)):
@@ -182,9 +186,11 @@ class BackgroundSubtraction:
         self, chunk: Chunk, stretch: Stretch, start: _StartDetector, priors: dict[int, Tensor], done: OnProgress
     ) -> Iterator[Float[Tensor, "H W"]]:
         """Yield the mean masks of a forward and a backward run. ``priors`` has the other cues' masks by position."""
-        images, positions = stretch.images, range(len(stretch.frames))
+        images = stretch.images
+        positions = range(len(stretch.frames))
         step = 2 if chunk.frame_rate > self.max_frame_rate and not chunk.is_stills else 1
-        orders, size = (positions[::step], positions[step - 1 :: step][::-1]), images[0].shape[:2]
+        orders = (positions[::step], positions[step - 1 :: step][::-1])
+        size = images[0].shape[:2]
 
         def run(order: range) -> Iterator[Tensor]:
             detector = start(images[order[0]])
@@ -208,7 +214,8 @@ def confirmed_motion(motion: Float[Tensor, "t h w"], change: Change) -> tuple[Te
 
     Optical flow also marks foliage, rain and insects. It adds the parts of an object that the plate has absorbed.
     """
-    kept, changes = motion.clone(), motion.clone()
+    kept = motion.clone()
+    changes = motion.clone()
     for frame in (frame for stretch in change.camera.stretches if stretch.is_static for frame in stretch.frames):
         changes[frame] = resize_mask(change.masks.group(frame), motion.shape[1:])
         labels = cv2.connectedComponents((motion[frame] > 0.5).numpy().view(np.uint8))[1].ravel()
@@ -238,7 +245,8 @@ def _typical_size_px(masks: ProbabilitySpool) -> float:
 
 
 def _resized(camera: CameraMotion, images: Sequence[Image], size: tuple[int, int]) -> CameraMotion:
-    frames, scale = FrameSpool(as_jpeg=False), np.divide(size, camera.stretches[0].images[0].shape[:2])[::-1]
+    frames = FrameSpool(as_jpeg=False)
+    scale = np.divide(size, camera.stretches[0].images[0].shape[:2])[::-1]
     for image in images:
         frames.append(resize_fast(image, size))
     factors = scale[:, None] / np.append(scale, 1)

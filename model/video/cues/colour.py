@@ -102,7 +102,9 @@ class ColourSelfTraining:
         reliability = motion_reliability(mask_area(motion))
         with seeded(self.seed):
             network = ColourNetwork(self.base_channels).to(memory_format=torch.channels_last).to(device)
-        inputs, seeds, weights = images[chosen].to(device), motion[chosen], reliability[chosen]
+        inputs = images[chosen].to(device)
+        seeds = motion[chosen]
+        weights = reliability[chosen]
         total = self.first_steps + self.second_steps
 
         def progress(done: int) -> Callable[[int, Tensor], None]:
@@ -127,7 +129,8 @@ class ColourSelfTraining:
         on_step: Callable[[int, Tensor], None] = lambda step, loss: None,
     ) -> None:
         """Train the network with colour jitter and flips. Frames are sampled in proportion to ``weights``."""
-        device, generator = images.device, torch.Generator().manual_seed(self.seed)
+        device = images.device
+        generator = torch.Generator().manual_seed(self.seed)
 
         def loss_at_step(_: int) -> Tensor:
             batch = torch.multinomial(weights, self.batch_size, replacement=True, generator=generator)
@@ -135,7 +138,8 @@ class ColourSelfTraining:
             image = images[batch].float() * (1 + self.contrast_jitter * contrast) + self.brightness_jitter * brightness
             label = labels[batch]
             if torch.rand((), generator=generator) < 0.5:
-                image, label = image.flip(-1), label.flip(-1)
+                image = image.flip(-1)
+                label = label.flip(-1)
             with torch.autocast(device.type, dtype=torch.bfloat16, enabled=computes_bfloat16(device)):
                 predicted = network(image)
             return mask_loss(predicted.float(), label)

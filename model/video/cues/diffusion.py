@@ -45,7 +45,8 @@ class FeatureDiffusion:
         )
         for result, mask, patches in zip(results, masks.flatten(1), features.flatten(2), strict=True):
             unit = F.normalize(patches.float() - mean, dim=0)
-            transitions, walked = torch.softmax(unit.T @ unit / temperature, 1), mask.to(unit.device)
+            transitions = torch.softmax(unit.T @ unit / temperature, 1)
+            walked = mask.to(unit.device)
             for _ in range(self.num_steps):
                 walked = transitions @ walked
             result[:] = walked.cpu()

@@ -87,7 +87,9 @@ class MotionSegmentation:
         observer: Observer,
     ) -> tuple[ChunkFlow, Motion]:
         """Return the optical flow and its masks."""
-        flow, parts, is_strong = ChunkFlow(), list[Tensor](), False
+        flow = ChunkFlow()
+        parts = list[Tensor]()
+        is_strong = False
         window = frames_in(self.window_seconds, frame_rate)
         for stretch in camera.stretches:
             own = images[stretch.frames.start : stretch.frames.stop]
@@ -123,7 +125,8 @@ class MotionSegmentation:
         gap: int = 1,
     ) -> Float[Tensor, "t h w"]:
         """Append the flow of the images to ``flow``, and return the network's masks for flow over ``gap`` frames."""
-        masks, before = list[Tensor](), len(flow)
+        masks = list[Tensor]()
+        before = len(flow)
 
         def segment(batch: FrameBatch) -> tuple[FrameBatch, FrameBatch, Segmentation | None]:
             own = slice(-batch.start % stride, None, stride)
@@ -145,7 +148,8 @@ class MotionSegmentation:
     def _time_lapse(
         self, images: Sequence[Image], frame_rate: float, config: FlowConfig, networks: Networks
     ) -> Float[Tensor, "t h w"]:
-        flow, stride = ChunkFlow(), frames_in(self.time_lapse_seconds, frame_rate)
+        flow = ChunkFlow()
+        stride = frames_in(self.time_lapse_seconds, frame_rate)
         masks = self._masks(images[::stride], config, 1, flow, networks, Observer())
         window = frames_in(self.window_seconds, frame_rate)
         return interpolate_frames(list(self.remove_noise(masks, flow, window)), len(images), stride)
@@ -158,7 +162,8 @@ class MotionSegmentation:
     @torch.no_grad()
     def _segment_batch(self, batch: FrameBatch, networks: Networks) -> Segmentation:
         """Return the network's output for each frame, averaged over the gaps. Without flow, nothing moves."""
-        network, images = networks.segmenter, batch.image_tensor(networks.device)
+        network = networks.segmenter
+        images = batch.image_tensor(networks.device)
         fields = [(index, flow) for index, by_gap in enumerate(batch.flows) for flow in self._informative(by_gap)]
         if not fields:
             return network.segment(images)

@@ -112,7 +112,8 @@ class ObjectnessPrior(WithFormerSettings):
         self, chunk: Chunk, seeds: Float[Tensor, "t h w"], networks: Networks, on_progress: OnProgress
     ) -> Keyframes:
         """Describe a ROI around the seeds in each keyframe."""
-        indices, size = self.keyframes(chunk), (seeds.shape[1], seeds.shape[2])
+        indices = self.keyframes(chunk)
+        size = (seeds.shape[1], seeds.shape[2])
         rois = self.roi.select(seeds, chunk.frame_rate)[indices]
         return self._describe(chunk, indices, rois, size, networks, on_progress)
 

@@ -42,7 +42,8 @@ class PauseFilling:
 
     def fill(self, chunk: Chunk, motion: Float[Tensor, "t h w"]) -> Float[Tensor, "t h w"]:
         """Return the motion masks together with the propagated ones."""
-        filled, is_paused = motion.clone(), self.find_pauses(mask_area(motion), chunk.frame_rate).tolist()
+        filled = motion.clone()
+        is_paused = self.find_pauses(mask_area(motion), chunk.frame_rate).tolist()
         for is_pause, start, end in _runs(is_paused):
             if not is_pause or chunk.flow.fails:
                 continue
@@ -65,8 +66,10 @@ class PauseFilling:
         return F.max_pool1d(lost.float()[None, None], 2 * margin + 1, stride=1, padding=margin)[0, 0] > 0
 
     def _drops_suddenly(self, area: Float[Tensor, " t"], start: int, end: int, span: int) -> bool:
-        before, first = area[max(0, start - span) : start], area[start:end][:span]
-        after, last = area[end : end + span], area[start:end][-span:]
+        before = area[max(0, start - span) : start]
+        first = area[start:end][:span]
+        after = area[end : end + span]
+        last = area[start:end][-span:]
         sides = [(inside, outside) for inside, outside in ((first, before), (last, after)) if len(outside)]
         return any(bool(inside.median() < self.drop_fraction * outside.median()) for inside, outside in sides)
 
@@ -76,7 +79,9 @@ class PauseFilling:
         """Return the mask of ``frame`` in the next ``count`` frames; no masks if ``frame`` is outside the chunk."""
         if not 0 <= frame < len(chunk):
             return []
-        mask, masks, max_speed = motion[frame], [], self.leaving_speed / chunk.frame_rate
+        mask = motion[frame]
+        masks = []
+        max_speed = self.leaving_speed / chunk.frame_rate
         is_open = not 0 <= frame + (count + 1) * direction < len(chunk)
         num_steps = min(count, frames_in(self.max_open_seconds if is_open else self.max_seconds, chunk.frame_rate))
         for source in range(frame, frame + direction * num_steps, direction):

@@ -63,7 +63,8 @@ def stationary_objects(chunk: Chunk, size: tuple[int, int], prior: ObjectnessPri
 
 def changed_objects(objects: Seeds, stills: Sequence[Image]) -> Seeds:
     """Return the objects of a static camera's burst without those that look the same in all stills."""
-    small, kept = [resize_area(still, objects.masks.shape[1:]) for still in stills], []
+    small = [resize_area(still, objects.masks.shape[1:]) for still in stills]
+    kept = []
     for soft, image in zip(objects.masks, small, strict=True):
         change = np.max([difference(image, match_exposure(other, image)) for other in small], 0) > VISIBLE_CHANGE
         labels = cv2.connectedComponents((soft > 0.5).numpy().view(np.uint8))[1]

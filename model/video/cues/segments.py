@@ -42,7 +42,9 @@ class ImageSegmentation:
         self, images: Iterable[Image], config: FlowConfig, networks: Networks, observer: Observer
     ) -> tuple[ChunkFlow, ProbabilitySpool, ClipEvidence]:
         """Return the optical flow, the segments of every frame, and the evidence for selecting among them."""
-        flow, segments, evidence = ChunkFlow(), ProbabilitySpool(), ClipEvidence(networks.segmenter.num_segments)
+        flow = ChunkFlow()
+        segments = ProbabilitySpool()
+        evidence = ClipEvidence(networks.segmenter.num_segments)
         with prefetched(batches_with_flow(images, networks.flow_estimator, config)) as batches:
             for batch in batches:
                 flow.extend(batch.flows, batch.images)
@@ -61,7 +63,8 @@ class ImageSegmentation:
 
     @torch.no_grad()
     def _segment_batch(self, batch: FrameBatch, evidence: ClipEvidence, networks: Networks) -> Segmentation:
-        images, flow = batch.image_tensor(networks.device).float(), batch.flow_tensor(networks.device)
+        images = batch.image_tensor(networks.device).float()
+        flow = batch.flow_tensor(networks.device)
         if self.input_size is None:
             segmentation = networks.segmenter.segment(images, flow)
         elif isinstance(networks.segmenter, AnySizeSegmenter):

@@ -62,7 +62,8 @@ class SelfTraining:
         assert networks.objectness is not None  # it computed the keyframes
         if isinstance(refinement, LearnedRefinement):  # the pseudo-labels should add what the priors do not know
             refinement = replace(refinement, adds_coarse_logits=False)
-        pretrained, features = networks.objectness().head, keyframes.features
+        pretrained = networks.objectness().head
+        features = keyframes.features
         priors = [objectness, motion.at(keyframes.indices)]
 
         def learned(labels: Tensor) -> Cue:

@@ -24,7 +24,10 @@ from model.video.cues.fusion import propagate_keyframes
 from model.video.cues.objectness import Keyframes
 
 _SIZE = (128, 224)  # of the model's masks in a frame of 16:9
-_MODEL_CLAMP, _PIPELINE_CLAMP = 0.002, 0.02  # so that a confident model can overrule the pipeline
+
+# so that a confident model can overrule the pipeline
+_MODEL_CLAMP = 0.002
+_PIPELINE_CLAMP = 0.02
 
 
 def rois_around(masks: Iterable[Float[Tensor, "h w"]], frame_rate: float) -> Float[Tensor, "t 4"]:
@@ -81,11 +84,13 @@ class TrainedCue:
 
         The model does not run again on ``keyframes`` that hold its masks.
         """
-        rois, has_mask = rois_around(masks.groups(), chunk.frame_rate), [each.max() > 0.5 for each in masks.groups()]
+        rois = rois_around(masks.groups(), chunk.frame_rate)
+        has_mask = [each.max() > 0.5 for each in masks.groups()]
         if not any(has_mask):
             return masks
         stride = 1 if chunk.is_stills else max(2, frames_in(self.interval_seconds, chunk.frame_rate))
-        indices, size = list(range(0, len(chunk), stride)), _mask_size(chunk.images[0].shape)
+        indices = list(range(0, len(chunk), stride))
+        size = _mask_size(chunk.images[0].shape)
         known: dict[int, Tensor] = {}
         if keyframes and keyframes.trained is not None:
             known.update(zip(keyframes.indices, paste_masks(keyframes.trained, keyframes.rois, size), strict=True))
@@ -104,10 +109,12 @@ class TrainedCue:
         self, mask: Float[Tensor, "h w"], found: Float[Tensor, "_h _w"], roi: Float[Tensor, " 4"], *, is_sharp: bool
     ) -> Float[Tensor, "h w"]:
         """Return the fusion of the pipeline's ``mask`` of one frame with what the model ``found``."""
-        inside, found = mask > 0.5, resize_mask(found, mask.shape)
+        inside = mask > 0.5
+        found = resize_mask(found, mask.shape)
         if not inside.any():
             return mask
-        trust, before = _ramp(found[inside].mean(), *self.coverage), mask.logit(_PIPELINE_CLAMP)
+        trust = _ramp(found[inside].mean(), *self.coverage)
+        before = mask.logit(_PIPELINE_CLAMP)
         if not is_sharp:
             change = self.weight * trust * (found.logit(_MODEL_CLAMP) - before)
             precision = (found[inside] > 0.5).sum() / (found > 0.5).sum().clamp_min(1)

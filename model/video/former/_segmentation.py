@@ -35,7 +35,8 @@ UNFAMILIAR = (
 _REPORT_INTERVAL = 8  # frames
 _NUM_CHECKED_FRAMES = 4
 _CLEAR_DIFFERENCE = 0.25  # of probability; rounding alone flips only pixels that are close to 0.5
-_MAX_WRONG_FRACTION, _MAX_WRONG_PIXELS = 0.1, 8
+_MAX_WRONG_FRACTION = 0.1
+_MAX_WRONG_PIXELS = 8
 
 _Network = Callable[[Sequence[UInt8[np.ndarray, "10 h w"]]], list[Float[Tensor, "h w"]]]
 """Returns the foreground probabilities of a batch of frames, on the CPU."""
@@ -60,7 +61,8 @@ class StudentSegmentation:
 
     def read(self, images: Iterable[Image], networks: Networks, on_frames: Callable[[int], None]) -> list[Image]:
         """Return every frame at the student's resolution."""
-        student, frames = _student(networks), list[Image]()
+        student = _student(networks)
+        frames = list[Image]()
         for image in images:
             frames.append(resize_fast(image, student.working_size(*image.shape[:2])))
             if len(frames) % _REPORT_INTERVAL == 0:
@@ -72,7 +74,9 @@ class StudentSegmentation:
         self, camera: CameraMotion, networks: Networks, on_progress: OnProgress
     ) -> tuple[ProbabilitySpool, set[int]]:
         """Return the foreground probability of every frame, and the frames that were compared with a plate."""
-        masks, with_plate, count = ProbabilitySpool(), set[int](), camera.stretches[-1].frames.stop
+        masks = ProbabilitySpool()
+        with_plate = set[int]()
+        count = camera.stretches[-1].frames.stop
         for stretch in camera.stretches:
             context = SceneContext(stretch)
             with_plate.update(stretch.frames if context.has_plate else ())
@@ -88,7 +92,8 @@ class StudentSegmentation:
         return UNFAMILIAR if float(familiarity.median()) < self.min_familiarity else None
 
     def _masks(self, context: SceneContext, networks: Networks, *, is_long: bool) -> Iterator[Float[Tensor, "h w"]]:
-        frames, background = context.frames, context.background() if context.has_plate else None
+        frames = context.frames
+        background = context.background() if context.has_plate else None
         network, size = _float32(networks), batch_size(networks.device, frames[0].shape)
         if is_long and networks.device.type == "cpu" and supports_int8():
             checked = [context.inputs(index, background) for index in _most_changed(frames, background)]
@@ -106,7 +111,8 @@ class StudentSegmentation:
 
 
 def _float32(networks: Networks) -> _Network:
-    network, device = _student(networks).network, networks.device
+    network = _student(networks).network
+    device = networks.device
     return lambda batch: run_batch(
         lambda inputs: network(inputs).sigmoid(), [[torch.from_numpy(each)] for each in batch], device
     )

@@ -48,7 +48,8 @@ class ComponentTracker:
         count = min(max_objects, int(((sizes[visible] > 0).float().mean(0) >= self.min_separate_fraction).sum()))
         if count < 2:
             return masks.long()
-        start, ids = int(sizes[:, count - 1].argmax()), torch.zeros_like(components)
+        start = int(sizes[:, count - 1].argmax())
+        ids = torch.zeros_like(components)
         for number, component in enumerate(areas[start].argsort(descending=True)[:count] + 1, 1):
             ids[start][components[start] == component] = number
         for step, keys in ((1, range(start, len(masks) - 1)), (-1, range(start, 0, -1))):
@@ -71,7 +72,8 @@ class ComponentTracker:
         num_components = int(components.max())
         pairs = (components * (count + 1) + warped).flatten().bincount(minlength=(num_components + 1) * (count + 1))
         table = pairs.view(num_components + 1, count + 1)
-        overlap, areas = table[1:, 1:], table[1:].sum(1)
+        overlap = table[1:, 1:]
+        areas = table[1:].sum(1)
         matches = assign((overlap * (overlap >= self.min_overlap * table[:, 1:].sum(0))).float())
         owners = {component: [owner] for component, owner in matches.items()}
         occluded = []
@@ -83,7 +85,8 @@ class ComponentTracker:
                 occluded.append(owner)
         ids = torch.zeros_like(components)
         for component in areas.argsort(descending=True).tolist():
-            inside, claimants = components == component + 1, owners.get(component, [])
+            inside = components == component + 1
+            claimants = owners.get(component, [])
             if not claimants and occluded and areas[component] >= min_area:
                 claimants = [occluded.pop(0)]
             if len(claimants) > 1:

@@ -24,15 +24,33 @@ from model.video.tracking.identities import assign
 _NOISE = 0.1  # of a detection's position
 _ACCELERATION = 0.3  # of the velocity after a second
 _SPEED_ERROR = 0.15  # per length moved
-_FIRST_SPEED, _FIRST_STEP = 2.0, 0.5  # of a new track: per second, and at least per frame
+
+# of a new track: per second, and at least per frame
+_FIRST_SPEED = 2.0
+_FIRST_STEP = 0.5
+
 _MANOEUVRE = 3.0  # how much an unexpected error widens the covariance
 _SURE_SCORE = 0.75  # a detection with less counts far less
-_SHAPE_SECONDS, _COLOUR_SECONDS, _REACH_SECONDS = 0.25, 0.7, 0.6  # time constants
+
+# time constants
+_SHAPE_SECONDS = 0.25
+_COLOUR_SECONDS = 0.7
+_REACH_SECONDS = 0.6
+
 _MIN_SIZE_PX = 10.0  # the boxes of smaller objects are no more precise
 
 # The log-likelihood ratio of a match: its value without any difference, and the weights of its terms.
-_PERFECT, _SHAPE, _COLOUR, _IOU, _SCORE, _TENTATIVE = 9.0, 3.5, 25.0, 2.0, 2.0, 3.0
-_OVERLAP, _CURRENT_SECONDS = 3.0, 0.21  # its least value per IoU, for a track that was detected so recently
+_PERFECT = 9.0
+_SHAPE = 3.5
+_COLOUR = 25.0
+_IOU = 2.0
+_SCORE = 2.0
+_TENTATIVE = 3.0
+
+# its least value per IoU, for a track that was detected so recently
+_OVERLAP = 3.0
+_CURRENT_SECONDS = 0.21
+
 _HALF_BRIGHTNESS = np.eye(3) - 0.5 / 3  # the light changes brightness more than hue
 
 _MAX_GROWTH = 1.2  # of the box of a single object, since its last sure detection
@@ -41,7 +59,10 @@ _UPRIGHT = 1.5  # height over width; in such a component, one pedestrian may hid
 _APART_IOU = 0.05  # of the boxes of all other tracks with it
 _SPLIT_SCORE = 0.65  # with less, a track takes far longer to get a share of the component of another
 _COAST_SECONDS = 0.6  # for which a track without a detection keeps its pixels
-_INSIDE, _PART_EVIDENCE = 0.7, 0.4  # a detection that lies this far within a track's reach counts this much
+
+# a detection that lies this far within a track's reach counts this much
+_INSIDE = 0.7
+_PART_EVIDENCE = 0.4
 
 
 @dataclass(frozen=True, kw_only=True)
@@ -95,21 +116,30 @@ class Track:
 
     def predict(self, shift: Float[np.ndarray, " 4"], seconds: float) -> None:
         """Move on to the next frame."""
-        (position, mixed, speed), noise = self.covariance, _ACCELERATION**2 * seconds
+        position, mixed, speed = self.covariance
+        noise = _ACCELERATION**2 * seconds
         position += seconds * (2 * mixed + seconds * (speed + noise / 3))
         self.covariance = position, mixed + seconds * (speed + noise / 2), speed + noise
-        self.box, self.detection = self.box + shift + seconds * self.velocity, None
+        self.box = self.box + shift + seconds * self.velocity
+        self.detection = None
         self.reach = self.reach + (shift if self.is_cut else shift + seconds * self.velocity)
-        self.origin, self.lost_seconds = self.origin + shift, self.lost_seconds + seconds
+        self.origin = self.origin + shift
+        self.lost_seconds = self.lost_seconds + seconds
 
     def correct(self, found: Detections, index: int, error: Float[np.ndarray, " 4"], *, is_cut: bool) -> None:
         """Take a detection that lies ``error`` from the prediction. The frame's border may cut it."""
-        (position, mixed, speed), seconds = self.covariance, self.lost_seconds
-        self.detection, self.lost_seconds, self.num_detections = index, 0.0, self.num_detections + 1
-        score, (left, top, right, bottom) = float(found.scores[index]), found.boxes[index].tolist()
+        position, mixed, speed = self.covariance
+        seconds = self.lost_seconds
+        self.detection = index
+        self.lost_seconds = 0.0
+        self.num_detections = self.num_detections + 1
+        score = float(found.scores[index])
+        left, top, right, bottom = found.boxes[index].tolist()
         surprise = float(error @ error) / 2 / ((right - left) * (bottom - top) + _MIN_SIZE_PX**2)
         turn = _MANOEUVRE * score**2 * max(0.0, surprise - 2 * (position + _NOISE**2))  # as when a fly darts off
-        position, mixed, speed = position + turn, mixed + 2 * turn, speed + 16 * turn
+        position = position + turn
+        mixed = mixed + 2 * turn
+        speed = speed + 16 * turn
         trust = min(1.0, score / _SURE_SCORE) ** 4
         gain, speed_gain = (each / (position + _NOISE**2 / trust) for each in (position, mixed))
         self.covariance = (1 - gain) * position, (1 - gain) * mixed, speed - speed_gain * mixed
@@ -144,7 +174,8 @@ class Tracker:
     """Tracks the detections of one camera. Its memory is proportional to the number of objects in view."""
 
     def __init__(self, config: TrackerConfig) -> None:
-        self._config, self._num_tracks = config, 0
+        self._config = config
+        self._num_tracks = 0
         self.tracks: list[Track] = []
 
     def without_splits(self, found: Detections) -> Detections:
@@ -180,12 +211,15 @@ class Tracker:
 
     def _likelihoods(self, found: Detections) -> tuple[np.ndarray, np.ndarray, np.ndarray]:
         """Return for each track and detection their log-likelihood ratio, their offset, and whether either is cut."""
-        tracks, limits = self.tracks, np.array(found.size[::-1] * 2)
-        own, other = np.array([track.box for track in tracks])[:, None], found.boxes
+        tracks = self.tracks
+        limits = np.array(found.size[::-1] * 2)
+        own = np.array([track.box for track in tracks])[:, None]
+        other = found.boxes
         sides = [np.maximum(each[..., 2:] - each[..., :2], 1) for each in (own, other)]
         is_free = (np.minimum(own, other) > 2) & (np.maximum(own, other) < limits - 2)
         is_free |= ~(is_free | is_free[..., [2, 3, 0, 1]])
-        edges, num_free = (other - own) * is_free, 1.0 * is_free[..., :2] + is_free[..., 2:]
+        edges = (other - own) * is_free
+        num_free = 1.0 * is_free[..., :2] + is_free[..., 2:]
         errors = (edges[..., :2] + edges[..., 2:]) / num_free  # an edge on the frame's border tells nothing
         extent = np.maximum(*sides)
         areas = (
@@ -197,7 +231,8 @@ class Tracker:
         change = np.abs(np.log((sides[0] + 3) / (sides[1] + 3))) * np.where(num_free < 2, 0.3, 1) @ (0.5, 1)
         colour = np.array([track.appearance for track in tracks])[:, None] - found.appearances
         colour = np.abs(colour.reshape(-1, 3) @ _HALF_BRIGHTNESS).reshape(colour.shape)
-        is_cut, iou = (num_free < 2).any(2), box_iou(own[:, 0], other)
+        is_cut = (num_free < 2).any(2)
+        iou = box_iou(own[:, 0], other)
         ratios = (
             _PERFECT
             - np.log(variance / _NOISE**2)
@@ -234,12 +269,14 @@ class Tracker:
         boxes = {t.number: t.box if t.detection is None else (found.boxes[t.detection] + t.box) / 2 for t in shown}
         if len(known) == len(found.boxes):
             return boxes
-        claims, is_explained = found.claims(found.boxes), found.claims(np.reshape([*boxes.values()], (-1, 4))).any(0)
+        claims = found.claims(found.boxes)
+        is_explained = found.claims(np.reshape([*boxes.values()], (-1, 4))).any(0)
         inside = (
             intersections(found.boxes, np.reshape([t.reach for t in shown], (-1, 4))) / box_areas(found.boxes)[:, None]
         )
         for index in sorted(set(range(len(claims))) - set(known), key=lambda n: (n not in matched, -found.scores[n])):
-            is_needed, box = (claims[index] & ~is_explained).any(), found.boxes[index]
+            is_needed = (claims[index] & ~is_explained).any()
+            box = found.boxes[index]
             if not is_needed and found.scores[index] < config.min_score:
                 continue
             track = matched.get(index) or self._start(found, index, seconds)
@@ -249,7 +286,8 @@ class Tracker:
             track.is_confirmed = track.evidence_seconds > config.confirmation_seconds
             if is_needed or track.is_confirmed:
                 number = whole.number if whole and not track.is_confirmed else track.number
-                boxes[number], is_explained = union(box, boxes.get(number, box)), is_explained | claims[index]
+                boxes[number] = union(box, boxes.get(number, box))
+                is_explained = is_explained | claims[index]
         return boxes
 
     def _start(self, found: Detections, index: int, seconds: float) -> Track:

@@ -26,7 +26,11 @@ _MAX_TRACKLETS = 4000  # more would take gigabytes; the online tracker's links t
 _NOISE = 0.03  # of the logarithm of a band's colour
 _APPEARANCE_WEIGHT = 0.75  # below 1, because the light also differs between two places
 _PERFECT_MOTION = 6.5  # the log-likelihood ratio of an object that appears at once where it is expected
-_JITTER, _WANDER, _SPEED_ERROR = 0.3, 0.3, 0.15  # the uncertainty of that place: at once, per second, per length moved
+
+# the uncertainty of that place: at once, per second, per length moved
+_JITTER = 0.3
+_WANDER = 0.3
+_SPEED_ERROR = 0.15
 
 
 @dataclass(frozen=True, kw_only=True, eq=False)
@@ -45,8 +49,10 @@ def sightings_in(
     frame: int, found: Detections, indices: list[int], camera_px: Float[np.ndarray, " 2"]
 ) -> Iterator[Sighting]:
     """Describe some detections of a frame, which the camera has displaced by ``camera_px`` since the first one."""
-    boxes, shift = found.boxes[indices], np.tile(camera_px, 2)
-    areas, is_cut = box_areas(boxes), (boxes < 2) | (boxes > np.array(found.size[::-1] * 2) - 2)
+    boxes = found.boxes[indices]
+    shift = np.tile(camera_px, 2)
+    areas = box_areas(boxes)
+    is_cut = (boxes < 2) | (boxes > np.array(found.size[::-1] * 2) - 2)
     is_alone = intersections(boxes, boxes).sum(1) < (1 + _MAX_OVERLAP) * areas
     for row, index in enumerate(indices):
         yield Sighting(
@@ -95,7 +101,8 @@ class TrackletLinking:
         if not 1 < len(tracklets) <= _MAX_TRACKLETS:
             return pieces
         successors = assign(self._scores(tracklets, frame_rate))
-        numbers, count = np.zeros(len(tracklets), int), max(tracks, default=0)
+        numbers = np.zeros(len(tracklets), int)
+        count = max(tracks, default=0)
         for index in sorted(range(len(tracklets)), key=lambda index: tracklets[index].sightings[0].frame):
             if not numbers[index]:
                 numbers[index] = count = count + 1
@@ -116,8 +123,11 @@ class TrackletLinking:
         rows, columns = np.nonzero(
             (gaps > 0) & (gaps <= self.max_gap_seconds * frame_rate) & ~leaves[:, None] & ~enters
         )
-        first, second, gap = ends[rows], starts[columns], gaps[rows, columns]
-        size, velocity = (first[:, 5] + second[:, 5]) / 2, (first[:, 3:5] + second[:, 3:5]) / 2
+        first = ends[rows]
+        second = starts[columns]
+        gap = gaps[rows, columns]
+        size = (first[:, 5] + second[:, 5]) / 2
+        velocity = (first[:, 3:5] + second[:, 3:5]) / 2
         error = np.linalg.norm(second[:, 1:3] - first[:, 1:3] - gap[:, None] * velocity, axis=1)
         speed, turn = (np.linalg.norm(each, axis=1) for each in (velocity, first[:, 3:5] - second[:, 3:5]))
         sigma = _JITTER + (_WANDER / frame_rate + _SPEED_ERROR * speed / size) * gap
@@ -138,7 +148,8 @@ class TrackletLinking:
 
 
 def _cut(track: int, sightings: Sequence[Sighting]) -> list[_Tracklet]:
-    areas, runs = np.array([each.area_px for each in sightings]), list[list[Sighting]]()
+    areas = np.array([each.area_px for each in sightings])
+    runs = list[list[Sighting]]()
     for index, each in enumerate(sightings):
         if each.is_alone and each.area_px > _WHOLE * np.median(areas[max(0, index - 15) : index + 16]):
             if not runs or runs[-1][-1].frame < each.frame - 1:
@@ -168,6 +179,7 @@ def _appearance_ratios(
     means = np.array([each.mean(0) for each in looks])
     changes = np.array([each[: len(each) // 2].mean(0) - each[len(each) // 2 :].mean(0) for each in looks])
     same = changes.T @ changes / len(changes) + _NOISE**2 * np.eye(means.shape[1])
-    other, differences = same + 2 * np.cov(means.T), means[rows] - means[columns]
+    other = same + 2 * np.cov(means.T)
+    differences = means[rows] - means[columns]
     squares = [(differences @ np.linalg.inv(each) * differences).sum(1) for each in (same, other)]
     return np.clip((squares[1] - squares[0] + np.linalg.slogdet(other)[1] - np.linalg.slogdet(same)[1]) / 2, -12, 8)

@@ -16,8 +16,13 @@ from model.networks.foreground_network import CELL_PX
 
 _REACH = 0.15  # of the square root of a component's area: the gap that an occluder may leave on each side
 _MIN_BAR_LENGTH_PX = 16  # narrower components are more often members of a crowd
-_HEIGHT_PX, _NORMALISATION = 40, 0.75  # a crowd is taller than its members, so it stays larger
-_MAX_HEIGHT_PX, _MAX_SCALE = 48, 1.5
+
+# a crowd is taller than its members, so it stays larger
+_HEIGHT_PX = 40
+_NORMALISATION = 0.75
+
+_MAX_HEIGHT_PX = 48
+_MAX_SCALE = 1.5
 _SIZE_STEP_PX = 32  # few distinct sizes, because the convolution library prepares its kernels for each
 _MARGIN_PX = CELL_PX
 _BORDER = (255, 0, 255, 0)  # marks the sides on which the frame ends
@@ -102,13 +107,15 @@ def pack(tiles: Sequence[Tile], *, with_positions: bool = False) -> Atlas:
     sizes = [(tile.cells[0] + 2, tile.cells[1] + 2) for tile in tiles]
     step = _SIZE_STEP_PX // CELL_PX
     width = max(*(columns for _, columns in sizes), int(sum(rows * columns for rows, columns in sizes) ** 0.5))
-    skyline, corners = [0] * (width + -width % step), {}
+    skyline = [0] * (width + -width % step)
+    corners = {}
     for index in sorted(range(len(tiles)), key=sizes.__getitem__, reverse=True):
         rows, columns = sizes[index]
         lefts = (x for x in range(len(skyline) - columns + 1) if x == 0 or skyline[x] != skyline[x - 1])
         top, left = corners[index] = min((max(skyline[x : x + columns]), x) for x in lefts)
         skyline[left : left + columns] = [top + rows] * columns
-    height, places = max(skyline), []
+    height = max(skyline)
+    places = []
     atlas = np.zeros((CELL_PX * (height + -height % step), CELL_PX * len(skyline), 4), np.uint8)
     for index, (tile, (rows, columns)) in enumerate(zip(tiles, sizes, strict=True)):
         top, left = corners[index]
@@ -117,7 +124,8 @@ def pack(tiles: Sequence[Tile], *, with_positions: bool = False) -> Atlas:
     planes = np.zeros((3, len(atlas) // CELL_PX, len(skyline)), np.float32)
     planes[0] = resize_area(atlas[..., 3], planes.shape[1:]) / np.float32(255)
     for tile, place in zip(tiles, places, strict=True):
-        planes[1][place], planes[2][place] = 1, min(1.3, np.log(tile.cell_size_px[1] / CELL_PX))
+        planes[1][place] = 1
+        planes[2][place] = min(1.3, np.log(tile.cell_size_px[1] / CELL_PX))
     positions = [_positions(tiles, places, planes.shape[1:])] if with_positions else []
     return Atlas(atlas, np.dstack([_extents(planes[:2]), 2 * planes[2], *positions]), planes[0], places)
 
@@ -128,7 +136,8 @@ def _positions(
     """Return each cell's row and height relative to its frame, and the frame's aspect, all with a spread near 1."""
     planes = np.zeros((*size, 3), np.float32)
     for tile, place in zip(tiles, places, strict=True):
-        (rows, columns), step = tile.frame_size, tile.cell_size_px[1]
+        rows, columns = tile.frame_size
+        step = tile.cell_size_px[1]
         planes[place] = 0, 2 * np.log(64 * step / rows), np.clip(6 * np.log(columns / rows / 1.55), -2, 2)
         planes[place][..., 0] = 6 * (tile.group.top + step * np.arange(0.5, tile.cells[0])[:, None]) / rows - 3
     return planes
@@ -138,7 +147,8 @@ def _extents(planes: Float[np.ndarray, "2 h w"]) -> Float[np.ndarray, "h w 8"]:
     """Measure the runs through each cell, which convolutions learn only slowly."""
     runs = []
     for lines in (planes, planes.swapaxes(1, 2)):
-        total, is_gap = lines.cumsum(2), lines < 0.2
+        total = lines.cumsum(2)
+        is_gap = lines < 0.2
         rest = total[..., -1:] - total + lines
         before = total - np.maximum.accumulate(total * is_gap, 2)
         after = rest - np.maximum.accumulate((rest * is_gap)[..., ::-1], 2)[..., ::-1]

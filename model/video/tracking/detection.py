@@ -19,7 +19,11 @@ from model.video.tracking.atlas import Tile, nearby_groups, pack
 
 _MIN_SCORE = 0.3
 _PLAIN_SCORE = 0.3  # of a connected component in which the network has found no centre
-_TUNED_POWER, _TUNED_MIN_SCORE = 0.6, 0.4  # calibrate a fine-tuned network, which is surer of its errors too
+
+# calibrate a fine-tuned network, which is surer of its errors too
+_TUNED_POWER = 0.6
+_TUNED_MIN_SCORE = 0.4
+
 _AGREEMENT = 0.7  # the IoU from which a cell's vote counts for a box
 _DUPLICATE = 0.5  # the IoU of non-maximum suppression
 _MIN_OVERLAP = 0.25  # of the smaller of a box and a component, for the box to claim pixels of the component
@@ -52,7 +56,9 @@ class Detections:
 
     def divide(self, boxes: Mapping[int, Box]) -> dict[int, Region]:
         """Give each foreground pixel to the box that it votes for. Boxes without a pixel are left out."""
-        numbers, table, objects = np.array(list(boxes)), np.reshape(list(boxes.values()), (-1, 4)), dict[int, Region]()
+        numbers = np.array(list(boxes))
+        table = np.reshape(list(boxes.values()), (-1, 4))
+        objects = dict[int, Region]()
         iou = box_iou(table, boxes_of(self.parts))
         fits = iou >= iou.max(1, keepdims=True, initial=_FIT)
         is_foreign = fits.any(1, keepdims=True) & fits.any(0) & ~fits  # two objects that do not touch share nothing
@@ -67,8 +73,10 @@ class Detections:
 
 def detect(image: Image, mask: Mask, network: InstanceNetwork | None, min_area: float) -> Detections:
     """Return the objects of a mask; without a network, its components. ``min_area`` is a fraction of the frame."""
-    parts, votes = components(mask, round(min_area * mask.size))[1], dict[Region, _Votes]()
-    boxes, scores = np.zeros((0, 4)), np.zeros(0)
+    parts = components(mask, round(min_area * mask.size))[1]
+    votes = dict[Region, _Votes]()
+    boxes = np.zeros((0, 4))
+    scores = np.zeros(0)
     if parts and network is not None:
         groups = nearby_groups(parts)
         tiles = [Tile.of(image, reduce(Region.joined, group), network.zoom) for group in groups]
@@ -77,7 +85,8 @@ def detect(image: Image, mask: Mask, network: InstanceNetwork | None, min_area: 
         for group, tile, own in zip(groups, tiles, cells, strict=True):
             votes |= dict.fromkeys(group, (tile.group, own))
     missed = boxes_of(parts)[~_claims(boxes, parts).any(0)]
-    boxes, scores = np.concatenate([boxes, missed]), np.append(scores, [_PLAIN_SCORE if votes else 1.0] * len(missed))
+    boxes = np.concatenate([boxes, missed])
+    scores = np.append(scores, [_PLAIN_SCORE if votes else 1.0] * len(missed))
     appearances = np.reshape([_band_colours(image, mask, box) for box in boxes.tolist()], (-1, _NUM_BANDS, 4))
     appearances = np.log(255 * appearances[..., :3] / (appearances[..., 3:] + 1e-3) + 24).reshape(-1, 3 * _NUM_BANDS)
     return Detections(size=mask.shape, boxes=boxes, scores=scores, appearances=appearances, parts=parts, votes=votes)
@@ -101,7 +110,8 @@ def _run(network: InstanceNetwork, tiles: Sequence[Tile]) -> tuple[Boxes, Float[
     heat = (heat * quality) ** (_TUNED_POWER if is_tuned else 0.5) * (coverage > 0)
     is_voter = heat > (_TUNED_MIN_SCORE if is_tuned else _MIN_SCORE)
     is_peak = is_voter & (heat == cv2.dilate(heat, _NEIGHBOURS))
-    order, voters = np.argsort(-heat[is_peak]), votes[is_voter]
+    order = np.argsort(-heat[is_peak])
+    voters = votes[is_voter]
     weights = (box_iou(votes[is_peak][order], voters) > _AGREEMENT) * heat[is_voter] ** 6
     boxes = weights @ voters / weights.sum(1, keepdims=True)
     is_kept = np.ones(len(boxes), bool)
@@ -111,7 +121,8 @@ def _run(network: InstanceNetwork, tiles: Sequence[Tile]) -> tuple[Boxes, Float[
 
 
 def _claims(boxes: Boxes, parts: Sequence[Region]) -> np.ndarray:
-    own, margins = boxes_of(parts), _PAD * (boxes[:, 2:] - boxes[:, :2])
+    own = boxes_of(parts)
+    margins = _PAD * (boxes[:, 2:] - boxes[:, :2])
     shared = intersections(boxes + np.hstack([-margins, margins]), own)
     return np.asarray(shared > _MIN_OVERLAP * np.minimum(box_areas(boxes)[:, None], box_areas(own)))
 
@@ -127,7 +138,8 @@ def _band_colours(image: Image, mask: Mask, box: Sequence[float]) -> np.ndarray:
 
 def _split(part: Region, boxes: Boxes, votes: _Votes | None) -> list[Region]:
     """Divide a component. Pixels outside all boxes go to the nearest object."""
-    lowest, owners = np.where(part.mask, np.float32(np.inf), np.float32(-1)), np.zeros(part.mask.shape, np.uint16)
+    lowest = np.where(part.mask, np.float32(np.inf), np.float32(-1))
+    owners = np.zeros(part.mask.shape, np.uint16)
     if votes:
         group, cells = votes
         inside = Region(part.left - group.left, part.top - group.top, part.mask).box
@@ -137,8 +149,11 @@ def _split(part: Region, boxes: Boxes, votes: _Votes | None) -> list[Region]:
     for number, (box, (left, top, right, bottom)) in enumerate(zip(boxes.tolist(), windows, strict=True), 1):
         if left == right or top == bottom:
             continue
-        window, width, height = np.s_[top:bottom, left:right], box[2] - box[0], box[3] - box[1]
-        across, down = (columns[left:right] - box[0]) / width - 0.5, (rows[top:bottom, None] - box[1]) / height - 0.5
+        window = np.s_[top:bottom, left:right]
+        width = box[2] - box[0]
+        height = box[3] - box[1]
+        across = (columns[left:right] - box[0]) / width - 0.5
+        down = (rows[top:bottom, None] - box[1]) / height - 0.5
         cost = _CENTRALITY * (np.square(across) + np.square(down))
         if votes:
             cost += cv2.transform(cv2.absdiff(voted[window], tuple(box)), np.array([[1 / width, 1 / height] * 2]) / 4)

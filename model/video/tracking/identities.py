@@ -90,7 +90,8 @@ class ClipIdentities:
     """
 
     def __init__(self, track_filter: TrackFilter, frame_rate: float) -> None:
-        self._filter, self._frame_rate = track_filter, frame_rate
+        self._filter = track_filter
+        self._frame_rate = frame_rate
         self._embeddings: dict[int, Tensor] = {}
         self._last_ids: Ids | None = None
         self._id_of_local: Ids = np.zeros(1, np.uint8)
@@ -102,16 +103,20 @@ class ClipIdentities:
         """Link and number the tracks of the next chunk; return their confidence by clip id."""
         runs = tracks.ids if isinstance(tracks.ids, RunLengthIds) else RunLengthIds(tracks.ids)
         size = max([*(len(counts) - 1 for counts in runs.areas()), *tracks.embeddings, *tracks.confidence]) + 1
-        total, num_visible, first = np.zeros(size), np.zeros(size, int), np.zeros(size, int)
+        total = np.zeros(size)
+        num_visible = np.zeros(size, int)
+        first = np.zeros(size, int)
         for frame, counts in enumerate(runs.areas()):
             areas = np.zeros(size)
             areas[: len(counts)] = counts / counts.sum()
             first[(areas > 0) & (num_visible == 0)] = frame
-            total, num_visible = total + areas, num_visible + (areas > 0)
+            total = total + areas
+            num_visible = num_visible + (areas > 0)
         mean_area = total / num_visible.clip(1)
         frame_rate = min(self._frame_rate, _STILLS_PER_SECOND) if is_stills else self._frame_rate
         min_frames = max(1.0, min(self._filter.min_seconds * frame_rate, len(tracks.ids) / 2))
-        self._is_small, self._is_counted = mean_area < self._filter.min_area(tracks.zoom), np.zeros(size, bool)
+        self._is_small = mean_area < self._filter.min_area(tracks.zoom)
+        self._is_counted = np.zeros(size, bool)
         self.removed = replace(self.removed, found_area=self.removed.found_area + float(total[1:].sum()))
         passes = ~self._is_small & (num_visible >= min_frames)
         id_of_local = np.zeros(size, np.uint16)
@@ -140,13 +145,16 @@ class ClipIdentities:
         if removed.any() and ((ids > 0) & cv2.dilate(removed.view(np.uint8), _NEIGHBOURS).view(bool)).any():
             components = cv2.connectedComponents((local > 0).view(np.uint8))[1]
             touches = np.isin(components, components[ids > 0])
-            ids, removed = np.where(removed & touches, nearest_id(ids), ids), removed & ~touches
+            ids = np.where(removed & touches, nearest_id(ids), ids)
+            removed = removed & ~touches
         if removed.any():
             self._count_removed(np.bincount(local[removed], minlength=len(self._is_small)) / local.size)
         return ids
 
     def _count_removed(self, areas: Float[np.ndarray, " n"]) -> None:
-        is_small, is_new, before = self._is_small, (areas > 0) & ~self._is_counted, self.removed
+        is_small = self._is_small
+        is_new = (areas > 0) & ~self._is_counted
+        before = self.removed
         self._is_counted |= is_new
         self.removed = replace(
             before,
@@ -166,7 +174,8 @@ class ClipIdentities:
 
     def _link(self, tracks: ChunkTracks) -> dict[int, int]:
         """Match local ids to clip ids by appearance, and among similar ones by overlap at the chunk boundary."""
-        first, last = tracks.ids[0], self._last_ids
+        first = tracks.ids[0]
+        last = self._last_ids
         if last is None:
             return {}
         last = last if last.shape == first.shape else cv2.resize(last, first.shape[::-1], None, 0, 0, cv2.INTER_NEAREST)

@@ -52,12 +52,15 @@ class InstanceTracking:
 
         Components are associated in the keyframes, or without any in every ``stride``-th frame.
         """
-        size, soft = flow.size, torch.empty(len(flow), *flow.size)
+        size = flow.size
+        soft = torch.empty(len(flow), *flow.size)
         for frame, mask in enumerate(masks):
             soft[frame] = F.interpolate(mask[None, None], size, mode="area")[0, 0]
-        foreground, network = soft > 0.5, networks.instance_embedding
+        foreground = soft > 0.5
+        network = networks.instance_embedding
         indices = list(range(0, len(soft), stride))
-        clusters, centres = torch.zeros(len(indices), *size, dtype=torch.long), torch.ones(1, 1)
+        clusters = torch.zeros(len(indices), *size, dtype=torch.long)
+        centres = torch.ones(1, 1)
         if isinstance(network, InstanceEmbedding):
             centres = F.normalize(torch.ones(1, network.layer.out_features))
             fits = keyframes is not None and keyframes.features.shape[1] == network.layer.in_features
@@ -75,9 +78,11 @@ class InstanceTracking:
         self, foreground: Bool[Tensor, "t h w"], clusters: Int[Tensor, "n h w"], indices: list[int], flow: ChunkFlow
     ) -> tuple[UInt8[Tensor, "t h w"], dict[int, int]]:
         """Return the id of each foreground pixel, and the cluster of each id, given the clusters in some frames."""
-        key_ids, cluster_of = torch.zeros_like(clusters), dict[int, int]()
+        key_ids = torch.zeros_like(clusters)
+        cluster_of = dict[int, int]()
         for cluster in range(int(clusters.max()) + 1):
-            mask, known = (clusters == cluster) & foreground[indices], len(cluster_of)
+            mask = (clusters == cluster) & foreground[indices]
+            known = len(cluster_of)
             if mask.any() and known < MAX_8_BIT_ID:
                 local = self.tracker.track(mask, indices, flow, MAX_8_BIT_ID - known)
                 key_ids += torch.where(local > 0, local + known, 0)
@@ -96,13 +101,15 @@ class InstanceTracking:
         """Return the unit centre of each appearance cluster, largest first, given each patch's foreground fraction."""
         coverage = coverage.clamp_min(1e-6)  # if no patch is covered, all count
         inside = coverage > self.min_patch_coverage * min(1.0, float(coverage.max()))
-        vectors, weights = embeddings.movedim(1, -1)[inside], coverage[inside]
+        vectors = embeddings.movedim(1, -1)[inside]
+        weights = coverage[inside]
         count = min(self.num_fragments, len(vectors))
         start = _farthest_point_labels(vectors, count)
         fragment = k_means(vectors, count, initial_labels=start)
         sums = torch.zeros(count, vectors.shape[1]).index_add_(0, fragment, vectors * weights[:, None])
         sizes = torch.zeros(count).index_add_(0, fragment, weights)
-        sums, sizes = sums[sizes > 0], sizes[sizes > 0]
+        sums = sums[sizes > 0]
+        sizes = sizes[sizes > 0]
         while len(sizes) > 1:
             means = sums / sizes[:, None]
             similarity = (means @ means.T).fill_diagonal_(-1)
@@ -112,7 +119,8 @@ class InstanceTracking:
             sums[first] += sums[second]
             sizes[first] += sizes[second]
             rest = torch.arange(len(sizes)) != second
-            sums, sizes = sums[rest], sizes[rest]
+            sums = sums[rest]
+            sizes = sizes[rest]
         centres = F.normalize(sums, dim=1)
         # partly covered patches count towards the area, because a thin object has hardly any others
         nearest = torch.einsum("ndrk,md->nrkm", embeddings, centres).argmax(-1)
@@ -126,7 +134,8 @@ class InstanceTracking:
         self, soft: Float[Tensor, "n h w"], keyframes: Keyframes, network: InstanceEmbedding
     ) -> tuple[Int[Tensor, "n h w"], Float[Tensor, "m d"]]:
         """Return the cluster of each pixel of the keyframes, and the cluster centres."""
-        embeddings, rois = network(keyframes.features.cpu()), keyframes.rois
+        embeddings = network(keyframes.features.cpu())
+        rois = keyframes.rois
         centres = self.cluster_centres(embeddings, keyframes.to_patches(soft))
         scores = torch.einsum("ndrk,md->mnrk", embeddings, centres) + 2  # positive, unlike the 0 outside the ROI
         return torch.stack([paste_masks(score, rois, soft.shape[1:]) for score in scores]).argmax(0), centres
@@ -134,7 +143,8 @@ class InstanceTracking:
 
 def _farthest_point_labels(vectors: Float[Tensor, "p d"], count: int) -> Int[Tensor, " p"]:
     """Assign unit vectors to seeds from farthest point sampling, which gives small, distinct objects a seed too."""
-    seeds, nearest = [], vectors @ vectors.mean(0)
+    seeds = []
+    nearest = vectors @ vectors.mean(0)
     for _ in range(count):
         seeds.append(vectors[nearest.argmin()])
         nearest = torch.maximum(nearest, vectors @ seeds[-1])

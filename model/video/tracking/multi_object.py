@@ -70,7 +70,8 @@ class MultiObjectTracking:
             return detect(images[index], masks.group(frame).numpy() > 0.5, detector, self.tracker.min_area)
 
         detections = ObjectSpool(in_parallel(detected, range(len(masks))))
-        ids, numbers = RunLengthIds(), dict[int, int]()
+        ids = RunLengthIds()
+        numbers = dict[int, int]()
         for found, boxes in zip(detections, self._boxes(detections, [*camera.shifts()], frame_rate), strict=True):
             labels = np.zeros(found.size, np.uint16)
             for number, region in found.divide(_covering(found, *boxes)).items():
@@ -130,7 +131,9 @@ class MultiObjectTracking:
         self, detections: Iterable[Detections], shifts: Sequence[Shift], frame_rate: float
     ) -> list[tuple[dict[int, Box], dict[int, Box]]]:
         """Return for each frame the boxes of the confirmed objects, and those that the online tracker has shown."""
-        tracker, seen, online = Tracker(self.tracker), defaultdict[int, list[Sighting]](list), []
+        tracker = Tracker(self.tracker)
+        seen = defaultdict[int, list[Sighting]](list)
+        online = []
         centre = np.array(next(iter(detections)).size[::-1]) / 2
         camera_px = np.cumsum([shift_at(centre, shift) for shift in shifts], 0)
         confirmed = dict[int, list[Sighting]]()
@@ -149,7 +152,8 @@ class MultiObjectTracking:
             starts, numbers = pieces.get(number, ([0], [-number]))
             return int(numbers[np.searchsorted(starts, frame, "right") - 1])
 
-        paths, sure = defaultdict[int, dict[int, Box]](dict), [dict[int, Box]() for _ in online]
+        paths = defaultdict[int, dict[int, Box]](dict)
+        sure = [dict[int, Box]() for _ in online]
         for number, sightings in confirmed.items():
             for each in sightings:
                 paths[linked(number, each.frame)][each.frame] = each.box
@@ -161,7 +165,8 @@ class MultiObjectTracking:
 
 def _smoothed(path: dict[int, Box], frame_rate: float) -> Iterator[tuple[int, Box]]:
     """Fill the short gaps of a track, and yield the moving average of its boxes by frame."""
-    boxes, radius = dict(path), round(_SMOOTHING_SECONDS * frame_rate)
+    boxes = dict(path)
+    radius = round(_SMOOTHING_SECONDS * frame_rate)
     for start, stop in pairwise(sorted(path)):
         if 1 < stop - start <= _MAX_FILLED_SECONDS * frame_rate:
             boxes.update(enumerate(np.linspace(path[start], path[stop], stop - start + 1), start))

@@ -80,14 +80,16 @@ class Sam2Tracking:
         """Return the label-free ``result`` of these frames with SAM 2's objects in the place of those that it takes."""
         if networks.sam2 is None:
             raise InputError("Sam2Tracking got no network: set Networks.sam2, or choose another preset")
-        before, foreground = result.tracks, result.grouping.segments
+        before = result.tracks
+        foreground = result.grouping.segments
         if not before.confidence or (result.has_static_camera and not self._has_few_large_objects(before)):
             return result
         image = lru_cache(8)(lambda frame: images[frame])
         size = image(0).shape[:2]
 
         def label_free(frame: int) -> Ids:
-            soft, ids = result.segments.group(frame, foreground), before.ids[frame]
+            soft = result.segments.group(frame, foreground)
+            ids = before.ids[frame]
             soft = soft * torch.from_numpy((ids > 0) | (soft.numpy() <= 0.5)) if before.is_exact else soft
             return label_mask(resize_mask(soft, size).numpy() > 0.5, ids)
 
@@ -120,7 +122,9 @@ class Sam2Tracking:
         factor = 2 if num_frames > self.long_chunk_seconds * frame_rate else 1
         all_probes = sorted({*range(0, num_frames, factor * frames_in(self.probe_seconds, frame_rate)), num_frames - 1})
         windows = np.array_split(all_probes, math.ceil(len(all_probes) / _PROBES_PER_WINDOW))
-        alive, numbers, last = list[Track](), count(1), list[int]()
+        alive = list[Track]()
+        numbers = count(1)
+        last = list[int]()
         for probes in (window.tolist() for window in windows):
             tracker = new_tracker()
             proposals = {
@@ -173,11 +177,13 @@ class Sam2Tracking:
         if not (offset := max(len(areas) for areas in found.areas()) - 1):
             return result
         shared = _overlaps(found, before.ids)
-        is_explained, ids = shared[1:].sum(0) >= self.min_explained * shared.sum(0), RunLengthIds()
+        is_explained = shared[1:].sum(0) >= self.min_explained * shared.sum(0)
+        ids = RunLengthIds()
         matting = VideoMatting(self.matting)
 
         def merged(frame: int) -> Float[Tensor, "h w"]:
-            new, old = found[frame], label_free(frame).astype(np.uint16)
+            new = found[frame]
+            old = label_free(frame).astype(np.uint16)
             tracked = new > 0
             apart = select_components(
                 old > 0, tracked, lambda size, inside: (inside < self.min_explained * size) & (2 * size > area(tracked))
@@ -220,7 +226,8 @@ def _all_frames(keyframes: Iterator[tuple[int, Ids]], image: Callable[[int], Ima
 
         yield from mapped(between, range(start + 1, end), torch.get_num_threads())
         yield last
-        start, first = end, last
+        start = end
+        first = last
 
 
 def _overlaps(new: RunLengthIds, old: UInt[np.ndarray, "t h w"] | RunLengthIds) -> Float[np.ndarray, "n m"]:

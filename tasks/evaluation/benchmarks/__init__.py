@@ -46,8 +46,10 @@ def open_benchmark(name: str, root: str, sequences: Sequence[str] | None = None)
             f"no benchmark {name!r} with binary masks: expected one of {', '.join(BENCHMARKS)}; gwm evaluate also "
             "scores each object of davis17, ytvis and mot"
         )
-    family, root = BENCHMARKS[name], location(root).uri
-    available, is_named = family.read(root), sequences is not None
+    family = BENCHMARKS[name]
+    root = location(root).uri
+    available = family.read(root)
+    is_named = sequences is not None
     if sequences is None:
         sequences = [sequence for sequence in family.published if sequence in available] or list(available)
     unknown = [sequence for sequence in sequences if sequence not in available]
@@ -83,7 +85,8 @@ def _compare(
     benchmark: str, copies: Mapping[str, Mapping[str, int]], chosen: Mapping[str, BenchmarkSequence], *, is_named: bool
 ) -> tuple[str, ...]:
     """Return notes on which release of the dataset this is and what it lacks; an unnamed split must be whole."""
-    fitting, complaints = set(copies), []
+    fitting = set(copies)
+    complaints = []
     for name, sequence in chosen.items():
         counts = {copy: frames[name] for copy, frames in copies.items() if name in frames}
         matching = {copy for copy, count in counts.items() if count == sequence.num_annotated}

@@ -19,7 +19,9 @@ from tasks.footage import FootageItem, list_folder
 from tasks.storage import location
 
 _LAYOUT = "<category>/<video>/ with input/in000001.jpg, groundtruth/gt000001.png, temporalROI.txt and ROI.bmp"
-_OUTSIDE, _UNKNOWN, _MOTION = 85, 170, 255
+_OUTSIDE = 85
+_UNKNOWN = 170
+_MOTION = 255
 
 
 def _grey(data: bytes, name: str) -> NDArray[np.uint8]:
@@ -61,7 +63,8 @@ def _read(root: str) -> dict[str, BenchmarkSequence]:
 def _video(category: str, name: str, folder: str) -> BenchmarkSequence:
     frames = [last_number(stem(frame)) for frame in list_folder(f"{folder}/input").images]
     images = list_folder(require_folder(f"{folder}/groundtruth", _LAYOUT)).images
-    masks, scored = {last_number(stem(mask)): mask for mask in images}, _temporal_roi(folder, len(frames))
+    masks = {last_number(stem(mask)): mask for mask in images}
+    scored = _temporal_roi(folder, len(frames))
     if missing := sorted(set(scored) - (set(frames) & set(masks))):
         raise DatasetError(
             f"{folder}: frames {shortened(missing)} are within temporalROI.txt but not in both input and groundtruth; "

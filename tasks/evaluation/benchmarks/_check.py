@@ -25,10 +25,13 @@ def check_annotations(benchmark: Benchmark) -> tuple[str, ...]:
     Raises:
         FootageError: An annotation is unreadable, ambiguous or of the wrong size, or a sequence has none that counts.
     """
-    empty, inverted = [], []
+    empty = []
+    inverted = []
     for sequence in benchmark.sequences:
         _check_frames(sequence, benchmark.family.headline_protocol)
-        size, any_foreground, borders = frame_size(sequence.footage), False, []
+        size = frame_size(sequence.footage)
+        any_foreground = False
+        borders = []
         for files in filter(None, sequence.annotations):
             mask = files.read()
             require_size(files.addresses[0], mask.shape, size)
@@ -74,7 +77,8 @@ def _check_ignored(sequence: BenchmarkSequence) -> None:
 
 def _check_frames(sequence: BenchmarkSequence, protocol: str) -> None:
     """Require that annotations pair up with frames, and that the headline's protocol counts at least one."""
-    count, footage = len(sequence.annotations), sequence.footage
+    count = len(sequence.annotations)
+    footage = sequence.footage
     num_frames = 1 if footage.kind == "image" else probe(footage).num_frames
     numbers = [index for index, files in enumerate(sequence.annotations) if files is not None]
     if not numbers:

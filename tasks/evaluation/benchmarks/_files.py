@@ -49,7 +49,8 @@ def paired_folders(images: str, masks: str, layout: str) -> dict[str, BenchmarkS
     A mask has the file name of its frame. Masks of separate objects may be in numbered subfolders.
     Raises DatasetError if a folder is missing or no name is in both.
     """
-    frames, annotated = subfolders(require_folder(images, layout)), subfolders(require_folder(masks, layout))
+    frames = subfolders(require_folder(images, layout))
+    annotated = subfolders(require_folder(masks, layout))
     found = {name: _paired_files(name, frames[name], annotated[name]) for name in frames if name in annotated}
     if not found:
         raise DatasetError(f"{images}: expected folders of frames, and folders of the same names in {masks}")

@@ -66,7 +66,8 @@ def _read_rendered(root: str) -> dict[str, BenchmarkSequence]:
     """Pair videos with the masks of their frames, in order."""
     layout = "footage/*.mp4 and truth/<clip>/masks/*.png"
     footage, truth = (require_folder(f"{root}/{name}", layout) for name in ("footage", "truth"))
-    annotated, sequences = subfolders(truth), {}
+    annotated = subfolders(truth)
+    sequences = {}
     for video in list_folder(footage).videos:
         if (name := stem(video)) in annotated:
             masks = list_folder(require_folder(f"{truth}/{name}/masks", layout)).images

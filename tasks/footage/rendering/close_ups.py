@@ -20,7 +20,11 @@ Bytes = NDArray[np.uint8]
 SIDE_PX = 160
 _SHAPE = (SIDE_PX, SIDE_PX)
 _NUM_MATERIALS = 5
-_VEHICLE, _DARK_MATERIAL = 1, 3  # as in ``sprites``
+
+# as in ``sprites``
+_VEHICLE = 1
+_DARK_MATERIAL = 3
+
 _GRID = np.dstack(list(np.indices(_SHAPE, np.float32)[::-1]))
 
 
@@ -56,14 +60,17 @@ def render_close_up(seed: int, photos: Sequence[Bytes]) -> CloseUp:
     bystanders = np.zeros(_SHAPE, np.bool_)
     for _ in range(rng.integers(3)):
         materials = _Figure(rng, rng.uniform(40, 200), spread_px=70).materials
-        image, bystanders = _paint(rng, photos, image, materials), bystanders | (materials > 0)
+        image = _paint(rng, photos, image, materials)
+        bystanders = bystanders | (materials > 0)
     image = _blur(rng, image, 5) if rng.random() < 0.3 else image
     figure = _Figure(rng, float(np.exp(rng.uniform(np.log(90), np.log(280)))), spread_px=25)
     side_effects = _draw_shadow(rng, image, figure) | _draw_smoke(rng, image, figure)
-    image, mask = _paint(rng, photos, image, figure.materials), figure.materials > 0
+    image = _paint(rng, photos, image, figure.materials)
+    mask = figure.materials > 0
     if rng.random() < 0.25:
         occluder = _occluder(rng)
-        image, mask = _paint(rng, photos, image, occluder), mask & (occluder == 0)
+        image = _paint(rng, photos, image, occluder)
+        mask = mask & (occluder == 0)
     image = image * _shade(rng)[..., None] if rng.random() < 0.2 else image
     return CloseUp(
         image=_record(rng, image), mask=mask, side_effects=side_effects & ~mask, bystanders=bystanders & ~mask
@@ -74,7 +81,8 @@ class _Figure:
     """A sprite with further limbs and wheels. ``materials`` [h, w] numbers its surfaces from 1."""
 
     def __init__(self, rng: np.random.Generator, size_px: float, spread_px: float) -> None:
-        self.kind, self.size_px = int(rng.choice(3, p=(0.35, 0.25, 0.4))), size_px
+        self.kind = int(rng.choice(3, p=(0.35, 0.25, 0.4)))
+        self.size_px = size_px
         parts = random_pose(rng, self.kind)(rng.uniform(0, 7))
         angle = rng.normal(0, 0.08 if self.kind == _VEHICLE else rng.choice([0.15, 0.8]))
         linear = size_px * np.array([[np.cos(angle), np.sin(angle)], [-np.sin(angle), np.cos(angle)]])
@@ -92,7 +100,8 @@ class _Figure:
 
     def _draw_appendage(self, rng: np.random.Generator, canvas: Bytes, joint: NDArray[np.float64]) -> None:
         """Draw a wheel, or a tapering limb of up to three bones."""
-        material, width_px = int(rng.choice([1, 1, 1, 2, 2, 3, 5])), self.size_px * 10 ** rng.uniform(-1.7, -0.85)
+        material = int(rng.choice([1, 1, 1, 2, 2, 3, 5]))
+        width_px = self.size_px * 10 ** rng.uniform(-1.7, -0.85)
         if rng.random() < 0.12:
             radius = round(self.size_px * rng.uniform(0.08, 0.2))
             cv2.circle(canvas, joint.tolist(), radius, (_DARK_MATERIAL + 1,), max(2, round(width_px / 2)))
@@ -101,7 +110,9 @@ class _Figure:
         for _ in range(rng.integers(1, 4)):
             end = joint + self.size_px * rng.uniform(0.08, 0.24) * np.array([np.cos(angle), np.sin(angle)])
             cv2.line(canvas, joint.astype(int).tolist(), end.astype(int).tolist(), (material,), max(2, round(width_px)))
-            joint, angle, width_px = end, angle + rng.normal(0, 0.6), width_px * rng.uniform(0.6, 1)
+            joint = end
+            angle = angle + rng.normal(0, 0.6)
+            width_px = width_px * rng.uniform(0.6, 1)
             material = material if rng.random() < 0.75 else int(rng.integers(_NUM_MATERIALS)) + 1
 
 
@@ -115,7 +126,8 @@ def _texture(rng: np.random.Generator, photos: Sequence[Bytes]) -> Array:
 def _material(rng: np.random.Generator, photos: Sequence[Bytes], background: Array) -> Array:
     """Return a photograph's detail on its own mean colour, on a random one, or on that of the background."""
     texture = _texture(rng, photos)
-    own, camouflage = np.array(cv2.mean(texture)[:3]), np.array(cv2.mean(background)[:3]) * rng.uniform(0.6, 1.3)
+    own = np.array(cv2.mean(texture)[:3])
+    camouflage = np.array(cv2.mean(background)[:3]) * rng.uniform(0.6, 1.3)
     random = 255 * rng.beta(0.9, 1.3) + rng.normal(0, rng.choice([5, 15, 50]), 3)
     colour = (own, random, camouflage + rng.normal(0, 6, 3))[rng.choice(3, p=(0.35, 0.45, 0.2))].clip(12, 245)
     contrast = rng.uniform(0.2, 1.4) * min(1.0, colour.mean() / 90 + 0.15)
@@ -124,7 +136,8 @@ def _material(rng: np.random.Generator, photos: Sequence[Bytes], background: Arr
 
 def _paint(rng: np.random.Generator, photos: Sequence[Bytes], image: Array, materials: Bytes) -> Array:
     """Return the image with a textured and shaded figure on it."""
-    surface, mask = _material(rng, photos, image), (materials > 0).astype(np.float32)
+    surface = _material(rng, photos, image)
+    mask = (materials > 0).astype(np.float32)
     for number in range(2, _NUM_MATERIALS + 1) if rng.random() < 0.75 else ():
         if (part := materials == number).any():
             is_dark = number == _DARK_MATERIAL + 1 and rng.random() < 0.8
@@ -166,7 +179,8 @@ def _draw_smoke(rng: np.random.Generator, image: Array, figure: _Figure) -> NDAr
     """Sometimes add smoke, dust or spray beside the figure's base, and return where."""
     if rng.random() > 0.16:
         return np.zeros(_SHAPE, np.bool_)
-    centre, radii = figure.base + figure.size_px * rng.normal((0, -0.1), (0.3, 0.1)), rng.uniform((30, 15), (90, 50))
+    centre = figure.base + figure.size_px * rng.normal((0, -0.1), (0.3, 0.1))
+    radii = rng.uniform((30, 15), (90, 50))
     density = 1.2 - np.square((_GRID - centre) / radii).sum(2) + 0.25 * smooth_noise(rng, 10)
     density += rng.uniform(0, 0.3) * smooth_noise(rng, int(rng.integers(30, 120)))
     image += (rng.uniform(170, 255) - image) * rng.uniform(0.5, 1) * density.clip(0, 1)[..., None]

@@ -74,7 +74,8 @@ def render_footage(
         def report(done: int, *, before: int = before, name: str = name) -> None:
             on_progress(before + done, num_clips * num_frames, name)
 
-        video, truth = out / "footage" / f"{name}.mp4", out / "truth" / name
+        video = out / "footage" / f"{name}.mp4"
+        truth = out / "truth" / name
         done = truth / "clip.json"
         reused = video.is_file() and done.is_file() and done.read_text() == record
         if reused:

@@ -57,7 +57,8 @@ class Painter:
         points = np.concatenate([np.asarray(outline) for piece in pieces for outline in piece.outlines])
         half_width, half_height = np.abs(points).max(0) + 2
         canvas = Canvas(half_width=float(half_width), half_height=float(half_height), density=self._density)
-        colour, alpha = np.zeros((*canvas.shape, 3), np.float32), np.zeros(canvas.shape, np.float32)
+        colour = np.zeros((*canvas.shape, 3), np.float32)
+        alpha = np.zeros(canvas.shape, np.float32)
         for piece in pieces:
             mask = coverage(canvas, piece.outlines)
             surface = paint(piece.material, canvas, self.rng)

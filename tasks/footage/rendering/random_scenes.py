@@ -84,7 +84,8 @@ def _grounds(rng: np.random.Generator, far: float) -> list[Ground]:
 
 def _water(rng: np.random.Generator, far: float) -> Ground:
     """Cover the lower part of the frame with a rippling surface."""
-    height, length = 10 ** rng.uniform(-0.3, 0.7), rng.uniform(8, 60)
+    height = 10 ** rng.uniform(-0.3, 0.7)
+    length = rng.uniform(8, 60)
     wave = (height, -2000.0, 2000.0, 2 * np.pi / length)  # starts far away, so its amplitude is uniform in the frame
     depth = (far + rng.uniform(0.0, 0.6), 0.0, 0.0)
     return Ground(
@@ -114,7 +115,8 @@ def _camera(rng: np.random.Generator, middle: float) -> Camera:
 
     One camera in five is static.
     """
-    speed, direction = 10 ** rng.uniform(-0.5, 1.2), rng.uniform(0, 2 * np.pi)
+    speed = 10 ** rng.uniform(-0.5, 1.2)
+    direction = rng.uniform(0, 2 * np.pi)
     speeds = np.array([speed * np.cos(direction), speed * np.sin(direction), *rng.normal(0, 0.006, 2)])
     speeds *= rng.random() > 0.2
     return Camera(sways=tuple((speed * _PERIOD / (2 * np.pi), _PERIOD, -middle / _PERIOD) for speed in speeds))

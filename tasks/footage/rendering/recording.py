@@ -46,7 +46,9 @@ def recorded(frames: Sequence[NDArray[np.uint8]], seed: int) -> list[NDArray[np.
 def _compressed(frames: Sequence[NDArray[np.uint8]], quality: float) -> list[NDArray[np.uint8]]:
     encoder = av.VideoCodecContext.create("libx264", "w")
     encoder.height, encoder.width = frames[0].shape[:2]
-    encoder.pix_fmt, encoder.time_base, encoder.thread_count = "yuv420p", Fraction(1, 25), 1
+    encoder.pix_fmt = "yuv420p"
+    encoder.time_base = Fraction(1, 25)
+    encoder.thread_count = 1
     # The macroblock tree is off because it reads uninitialised memory, which makes x264's output non-deterministic.
     encoder.options = {"crf": f"{quality:.1f}", "preset": "veryfast", "mbtree": "0"}
     packets = []

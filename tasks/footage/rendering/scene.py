@@ -361,7 +361,8 @@ class Scene:
 
 def moved(x: float, y: float, angle: float = 0.0) -> Matrix:
     """Return the matrix that rotates about the origin and then translates by (x, y)."""
-    c, s = np.cos(angle), np.sin(angle)
+    c = np.cos(angle)
+    s = np.sin(angle)
     return np.array([[c, -s, x], [s, c, y], [0, 0, 1]])
 
 

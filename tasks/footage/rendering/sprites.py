@@ -19,7 +19,8 @@ def _ellipse(x: float, y: float, half_width: float, half_height: float) -> Array
 
 
 def _limb(x: float, y: float, angle: float, length: float, half_width: float) -> Array:
-    along, across = np.array([np.sin(angle), np.cos(angle)]), np.array([np.cos(angle), -np.sin(angle)])
+    along = np.array([np.sin(angle), np.cos(angle)])
+    across = np.array([np.cos(angle), -np.sin(angle)])
     corners = [(0, -1), (0, 1), (1, 0.7), (1, -0.7)]
     return np.array([(x, y) + a * length * along + b * half_width * across for a, b in corners], np.float32)
 
@@ -34,13 +35,12 @@ def _jointed(x: float, y: float, angles: tuple[float, float], length: float, hal
 
 def _pedestrian(rng: np.random.Generator) -> Callable[[float], Parts]:
     profile = rng.uniform(0, 1)  # 0 from the front, 1 from the side
-    width, stride = rng.uniform(0.095, 0.135) * (1 - 0.3 * profile), rng.uniform(0.3, 0.5) * (0.1 + profile)
-    hem, flare, head, reach = (
-        -rng.uniform(0.3, 0.55),
-        rng.uniform(0.85, 1.15),
-        rng.uniform(0.05, 0.07),
-        rng.normal(0, 0.3),
-    )
+    width = rng.uniform(0.095, 0.135) * (1 - 0.3 * profile)
+    stride = rng.uniform(0.3, 0.5) * (0.1 + profile)
+    hem = -rng.uniform(0.3, 0.55)
+    flare = rng.uniform(0.85, 1.15)
+    head = rng.uniform(0.05, 0.07)
+    reach = rng.normal(0, 0.3)
     side = np.array(
         [(0.03, -0.87), (0.9 * width, -0.82), (1.05 * width, -0.74), (0.9 * width, -0.6), (flare * width, hem)]
     )
@@ -48,13 +48,18 @@ def _pedestrian(rng: np.random.Generator) -> Callable[[float], Parts]:
     bag = (
         [(_ellipse(rng.choice([-1, 1]) * width, -rng.uniform(0.35, 0.7), 0.06, 0.09), 4)] if rng.random() < 0.25 else []
     )
-    shins, sleeves, hair = int(rng.choice([1, 1, 1, 2])), int(rng.choice([0, 0, 2])), rng.uniform(0.03, 0.07)
+    shins = int(rng.choice([1, 1, 1, 2]))
+    sleeves = int(rng.choice([0, 0, 2]))
+    hair = rng.uniform(0.03, 0.07)
 
     def pose(phase: float) -> Parts:
-        legs, arms = Parts(), Parts()
+        legs = Parts()
+        arms = Parts()
         for sign in (-1, 1):
-            swing, knee = sign * stride * np.sin(phase), 1.4 * stride * max(0, sign * np.cos(phase))
-            hip, shoulder = sign * width * (1 - 0.8 * profile) / 2, sign * width * (1 - 0.8 * profile)
+            swing = sign * stride * np.sin(phase)
+            knee = 1.4 * stride * max(0, sign * np.cos(phase))
+            hip = sign * width * (1 - 0.8 * profile) / 2
+            shoulder = sign * width * (1 - 0.8 * profile)
             legs += zip(_jointed(hip, -0.51, (swing, swing - knee), 0.245, 0.058), (1, shins, 3), strict=True)
             angle = sign * 0.15 * (1 - profile) - 0.7 * swing
             arms += zip(_jointed(shoulder, -0.81, (angle, angle + reach), 0.17, 0.036), (0, sleeves, 2), strict=True)
@@ -65,7 +70,9 @@ def _pedestrian(rng: np.random.Generator) -> Callable[[float], Parts]:
 
 
 def _vehicle(rng: np.random.Generator) -> Callable[[float], Parts]:
-    height, waist, skew = rng.uniform(0.3, 1.1), rng.uniform(0.4, 0.7), rng.normal(0, 0.15)
+    height = rng.uniform(0.3, 1.1)
+    waist = rng.uniform(0.4, 0.7)
+    skew = rng.normal(0, 0.15)
     left, right = -rng.uniform(0.2, 0.48), rng.uniform(0.2, 0.48)
 
     def box(x0: float, x1: float, low: float, high: float, top0: float, top1: float) -> Array:
@@ -85,8 +92,11 @@ def _vehicle(rng: np.random.Generator) -> Callable[[float], Parts]:
 
 
 def _animal(rng: np.random.Generator) -> Callable[[float], Parts]:
-    leg, girth, num_legs = rng.uniform(0, 0.4), rng.uniform(0.12, 0.35), int(rng.choice([0, 2, 4]))
-    leg_width, centre = rng.uniform(0.012, 0.05), -leg - girth
+    leg = rng.uniform(0, 0.4)
+    girth = rng.uniform(0.12, 0.35)
+    num_legs = int(rng.choice([0, 2, 4]))
+    leg_width = rng.uniform(0.012, 0.05)
+    centre = -leg - girth
     body = _ellipse(0, centre, 0.42, girth) + rng.normal(0, 0.03, _CIRCLE.shape).astype(np.float32)
     lumps = [
         (_ellipse(*rng.normal((0, centre), (0.25, girth)), *rng.uniform(0.04, 0.2, 2)), part) for part in (0, 1, 2)
@@ -105,7 +115,9 @@ def _boat(rng: np.random.Generator) -> Callable[[float], Parts]:
     hull = np.array([(-0.42, 0), (rng.uniform(0.3, 0.45), 0), (0.5, -1.2 * depth), (0, -depth), (-0.5, -1.1 * depth)])
     parts = Parts()
     for _ in range(rng.integers(6)):  # passengers, a cabin or a sail
-        x, half_width, height = rng.uniform(-0.35, 0.35), rng.uniform(0.02, 0.12), rng.exponential(0.12) + 0.05
+        x = rng.uniform(-0.35, 0.35)
+        half_width = rng.uniform(0.02, 0.12)
+        height = rng.exponential(0.12) + 0.05
         parts += [(_limb(x, 0, np.pi + rng.normal(0, 0.1), depth + height, half_width), int(rng.integers(1, 5)))]
         parts += [(_ellipse(x, -depth - height, 0.025, 0.03), 2)]
     return lambda phase: [*parts, (hull.astype(np.float32), 0)]

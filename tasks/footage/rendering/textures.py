@@ -113,7 +113,9 @@ def smooth_outline(points: npt.ArrayLike, *, mirrored: bool = False) -> Array:
     if mirrored:
         back = p[::-1] * (1, -1)
         p = np.concatenate([p, back[np.abs(back[:, 1]) > 1e-6]])
-    before, after, later = np.roll(p, 1, 0), np.roll(p, -1, 0), np.roll(p, -2, 0)
+    before = np.roll(p, 1, 0)
+    after = np.roll(p, -1, 0)
+    later = np.roll(p, -2, 0)
     t = np.linspace(0, 1, 12, endpoint=False)[:, None, None]
     curve = p + (after - before) * t / 2 + (before - 2.5 * p + 2 * after - later / 2) * t**2
     curve += (3 * p - before - 3 * after + later) * t**3 / 2
@@ -177,7 +179,8 @@ def _dabs(canvas: Canvas, rng: np.random.Generator, size: float, *, shape: Array
     count = int(4 * canvas.half_width * canvas.half_height / (0.42 * size * np.abs(shape).max()) ** 2)
     places = rng.uniform(-1, 1, (count, 1, 2)) * (canvas.half_width, canvas.half_height)
     angles = rng.uniform(-turn, turn, count)
-    cosine, sine = np.cos(angles), np.sin(angles)
+    cosine = np.cos(angles)
+    sine = np.sin(angles)
     rotation = np.stack([np.stack([cosine, -sine], -1), np.stack([sine, cosine], -1)], -2)  # (m, 2, 2)
     dabs = np.einsum("mij,nj->mni", rotation, shape) * size * rng.uniform(0.6, 1.25, (count, 1, 1)) + places
     image = np.full((*canvas.shape, 3), 70, np.uint8)  # tone, shade, unused
@@ -195,7 +198,8 @@ def _bricks(canvas: Canvas, rng: np.random.Generator, size: float) -> tuple[Arra
     """Running bond; the mortar has the first colour."""
     x, y = canvas.grid()
     course = np.floor(y / (size / 2.4))
-    along, across = x / size + 0.5 * (course % 2), y / (size / 2.4) % 1
+    along = x / size + 0.5 * (course % 2)
+    across = y / (size / 2.4) % 1
     edge = np.minimum(np.minimum(along % 1, 1 - along % 1) * size, np.minimum(across, 1 - across) * size / 2.4)
     inside = step(0.5, 1.5, warp(edge, canvas, rng, 6, 0.7))
     rough = fractal(canvas, rng, 9, 1.2)

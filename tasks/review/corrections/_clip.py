@@ -64,9 +64,11 @@ class ClipReview:
     """The result folder of one clip and its corrections. Raises InputError if the corrections cannot be read."""
 
     def __init__(self, folder: Path) -> None:
-        self.folder, self.name = folder, folder.name
+        self.folder = folder
+        self.name = folder.name
         record = json.loads((folder / RESULT_FILE).read_bytes())
-        self.num_frames, self.source = int(record["num_frames"]), conceal(str(record["source"]))
+        self.num_frames = int(record["num_frames"])
+        self.source = conceal(str(record["source"]))
         self._lock = threading.RLock()
         self.is_reviewed = "review" in record  # saved at least once, with or without corrections
         self._saved_ids = tuple(record.get("review", {}).get("corrections", ()))
@@ -116,7 +118,8 @@ class ClipReview:
     def ids(self, frame: int, before: Correction | None = None) -> Ids:
         """Return the id map of a frame with all corrections, or only with those that precede ``before``."""
         with self._lock:
-            corrections, effects = self.before(before), dict(self._effects)
+            corrections = self.before(before)
+            effects = dict(self._effects)
         return apply_corrections(self.predicted_ids(frame), frame, corrections, effects)
 
     def before(self, correction: Correction | None) -> list[Correction]:
@@ -231,7 +234,8 @@ class ClipReview:
         refresh_gallery(results)
 
     def _write_results(self, results: ResultFolder, on_frame: Callable[[int], None]) -> None:
-        corrections, effects = self.corrections, dict(self._effects)
+        corrections = self.corrections
+        effects = dict(self._effects)
         clip = CorrectedClip(
             num_frames=self.num_frames,
             size=self.size,
@@ -248,7 +252,8 @@ class ClipReview:
                 with suppress(FileNotFoundError):
                     shutil.copytree(self.folder / CORRECTIONS_FOLDER, folder / CORRECTIONS_FOLDER)
                 results.publish(folder, self.name)
-                self._saved_ids, self.is_reviewed = tuple(each.id for each in corrections), True
+                self._saved_ids = tuple(each.id for each in corrections)
+                self.is_reviewed = True
 
     def _append(self, correction: Correction, effect: Effect | None) -> None:
         with self._lock:

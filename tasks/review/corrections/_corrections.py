@@ -173,7 +173,9 @@ def apply_corrections(
     """
     if not corrections:
         return predicted
-    ids, user_set, is_locked = predicted.astype(np.uint16), np.zeros(predicted.shape, bool), False
+    ids = predicted.astype(np.uint16)
+    user_set = np.zeros(predicted.shape, bool)
+    is_locked = False
     for each in corrections:
         match each:
             case Click() | Prompt() | Stroke():
@@ -193,7 +195,8 @@ def apply_corrections(
 
 def _paint(ids: Ids, user_set: Mask, edit: PixelEdit, region: PackedRegion, *, is_edited_frame: bool) -> None:
     """Apply an edit in place to ``ids`` and to ``user_set``, the pixels that the user has set directly."""
-    inside, box = region.inside(), region.box
+    inside = region.inside()
+    box = region.box
     if isinstance(edit, Prompt):
         if is_edited_frame and user_set[edit.y, edit.x]:  # a click on a stroke overrides that stroke
             user_set &= ~component_at(user_set, (edit.x, edit.y))

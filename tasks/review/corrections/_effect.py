@@ -51,9 +51,13 @@ class Effect:
         """Read the output of ``pack``; raises InputError, naming the file, if it is damaged."""
         try:
             with np.load(io.BytesIO(data), allow_pickle=False) as stored:
-                boxes, bits, predicted_ids = stored["boxes"], stored["bits"].tobytes(), stored["seen"]
-                is_propagated, keyframes = bool(stored["is_spread"]), tuple(map(int, stored.get("key_frames", ())))
-            regions, start = {}, 0
+                boxes = stored["boxes"]
+                bits = stored["bits"].tobytes()
+                predicted_ids = stored["seen"]
+                is_propagated = bool(stored["is_spread"])
+                keyframes = tuple(map(int, stored.get("key_frames", ())))
+            regions = {}
+            start = 0
             for frame, top, left, height, width, length in boxes.tolist():
                 packed = bits[start : start + length]
                 regions[frame] = PackedRegion(top=top, left=left, height=height, width=width, bits=packed)

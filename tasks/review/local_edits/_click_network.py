@@ -20,9 +20,11 @@ from model.networks.unet import BlockUNet
 from model.weights import load_state_dict
 from tasks.weights import CLICK_NETWORK
 
-_IN_CHANNELS, _BASE_CHANNELS = 8, 12
+_IN_CHANNELS = 8
+_BASE_CHANNELS = 12
 _CLICK_SIGMA = 10.0  # of the Gaussian that encodes the click, in pixels
-_IMAGE_MEAN, _IMAGE_STD = 118.0, 60.0
+_IMAGE_MEAN = 118.0
+_IMAGE_STD = 60.0
 
 CLICK_INPUT_SIZE = (128, 224)  # input height and width of the label-free click network
 
@@ -75,7 +77,8 @@ def network_inputs(
     click = torch.exp(-((rows - y).square() + (columns - x).square()) / (2 * _CLICK_SIGMA**2))
     similarity = prior = torch.zeros(CLICK_INPUT_SIZE)
     if features is not None and objectness is not None:
-        similarity, prior = _upsample(_similarity(features, point)), _upsample(objectness) - 0.5
+        similarity = _upsample(_similarity(features, point))
+        prior = _upsample(objectness) - 0.5
     sign = torch.full(CLICK_INPUT_SIZE, 1.0 if adds else -1.0)
     normalised = (image - _IMAGE_MEAN) / _IMAGE_STD
     return torch.cat([normalised, torch.stack([editable.float(), click, similarity, prior, sign])])

@@ -66,7 +66,8 @@ class LabelFreeClicks:
         return _fill_uniform_area(image, region, editable, point)
 
     def _predict(self, image: Image, editable: Mask, point: Pixel, roi: Roi, *, adds: bool) -> Mask:
-        model, crop = self._objectness_model, torch.from_numpy(click_input(roi, image)).permute(2, 0, 1).float()
+        model = self._objectness_model
+        crop = torch.from_numpy(click_input(roi, image)).permute(2, 0, 1).float()
         features, objectness = (None, None) if model is None else roi_features(model, image, roi)
         editable_crop = torch.from_numpy(click_input(roi, editable.astype(np.float32)) > 0.5)
         inputs = network_inputs(crop, editable_crop, click_position(roi, point), features, objectness, adds=adds)

@@ -34,7 +34,8 @@ def propagate_edit(
     """
     min_area = _MIN_AREA_FRACTION * area(region)
     for direction in (range(frame + 1, num_frames), range(frame - 1, -1, -1)):
-        source, source_mask = read(frame), region
+        source = read(frame)
+        source_mask = region
         for other in direction:
             image = read(other)
             mask = propagate_mask(source_mask, source, image)
@@ -45,5 +46,6 @@ def propagate_edit(
                 whole = select_components(current > 0, mask, lambda size, overlap: overlap > _MIN_SNAP_OVERLAP * size)
                 mask = whole if iou(whole, mask) > _MIN_SNAP_OVERLAP else mask
             if (other - frame) % _SOURCE_INTERVAL == 0:
-                source, source_mask = image, mask
+                source = image
+                source_mask = mask
             yield other, mask & (current != target)

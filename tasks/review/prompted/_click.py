@@ -12,7 +12,10 @@ from model.masks import Ids, Mask, Pixel, area, click_disc, component_at, neares
 from tasks.review.corrections import Click, Correction, Prompt, new_id, prompt_points
 from tasks.review.prompted._segmenter import FrameSegmenter
 
-_EDGE_DISTANCE, _NEAR_DISTANCE = 0.1, 0.6  # of a click from an object, in the units of ``nearest_object``
+# of a click from an object, in the units of ``nearest_object``
+_EDGE_DISTANCE = 0.1
+_NEAR_DISTANCE = 0.6
+
 _MAX_PART_FRACTION = 0.3  # of an object's area; a smaller region near it may be one of its parts
 _MAX_TAKEN_FRACTION = 0.8  # of an object's area; a click that moves pixels to another object prefers to leave the rest
 
@@ -60,7 +63,9 @@ class ClickContext:
         The result is a plain ``Click`` if a whole component is removed, or if there is no object at a positive click,
         which then marks a small disc.
         """
-        ids, (x, y), adds = self.ids, self.point, not self.removes
+        ids = self.ids
+        x, y = self.point
+        adds = not self.removes
         object_id, mask = self._object_to_extend(segmenter) if adds else (self.clicked, ids == self.clicked)
         if not adds and (component := segmenter.component_to_remove(mask, self.point)) is not None:
             mask = mask & ~component
@@ -80,7 +85,8 @@ class ClickContext:
     def _object_to_extend(self, segmenter: FrameSegmenter) -> tuple[int, Mask]:
         """Return the object that a positive click belongs to, and a rough mask to prompt with."""
         nearest, distance = nearest_object(self.ids, self.point)
-        nearest_mask, at_edge = self.ids == nearest, distance < _EDGE_DISTANCE
+        nearest_mask = self.ids == nearest
+        at_edge = distance < _EDGE_DISTANCE
         may_be_nearest = not self.clicked and self.target in (None, nearest)
 
         @cache

@@ -34,13 +34,23 @@ _CENTRE_DEPTH = 0.6  # a click is central if it lies this deep in a component, r
 _WHOLE_COMPONENT_IOU = 0.7
 _LARGE_PART = 0.25  # fraction of an object; a part this large is not removed unless it was clicked
 _MIN_CHANGE_DEPTH = 0.4  # a click nearer to the edge of a change (relative depth) meant something smaller
-_WEAK_MASK_LOGIT, _STRONG_MASK_LOGIT = 1.5, 6.0  # the stronger a mask prompt, the more SAM 2 copies it, errors included
-_NUM_ANCHORS, _ANCHOR_GRID = 4, 400  # anchors are chosen on a grid with this many steps along the longer side
+
+# the stronger a mask prompt, the more SAM 2 copies it, errors included
+_WEAK_MASK_LOGIT = 1.5
+_STRONG_MASK_LOGIT = 6.0
+
+
+# anchors are chosen on a grid with this many steps along the longer side
+_NUM_ANCHORS = 4
+_ANCHOR_GRID = 400
 
 # Telling a separate object from a missing part:
 _MAX_SHARED = 0.2  # a candidate mask with a larger fraction inside the object links the click to that object
 _MIN_CONTACT = 0.02  # fraction of a candidate's boundary from which it touches the object
-_MIN_QUALITY_APART, _MIN_QUALITY_TOUCHING = 0.5, 0.94  # predicted IoU; a limb also scores well, so touching needs more
+
+# predicted IoU; a limb also scores well, so touching needs more
+_MIN_QUALITY_APART = 0.5
+_MIN_QUALITY_TOUCHING = 0.94
 
 
 class _EncoderBudgetError(Exception):
@@ -51,7 +61,8 @@ class FrameSegmenter:
     """Segments objects in one frame. Embeddings are cached, so a click near an earlier or prefetched one is fast."""
 
     def __init__(self, network: Sam2, image: Image) -> None:
-        self._network, self._image = network, image
+        self._network = network
+        self._image = image
         self._size = (image.shape[0], image.shape[1])
         self._embeddings: deque[Embedding] = deque(maxlen=_CACHED_EMBEDDINGS)
         self._encoder_budget = math.inf
@@ -114,7 +125,8 @@ class FrameSegmenter:
             clicks: This and earlier clicks in the frame, True for positive ones.
             is_refined: Whether SAM 2 has refined the mask before. It is then mostly right and is changed cautiously.
         """
-        disc, adds = click_disc(point, self._size), clicks[point]
+        disc = click_disc(point, self._size)
+        adds = clicks[point]
         points = {**dict.fromkeys(_anchor_points(mask, point), True), **clicks}
         logit = _STRONG_MASK_LOGIT if is_refined and not adds else _WEAK_MASK_LOGIT
         result = self._embed(mask | disc).refine(mask, points, mask_logit=logit, may_grow=adds).mask
@@ -150,8 +162,10 @@ def _anchor_points(mask: Mask, point: Pixel) -> list[Pixel]:
     small = np.ascontiguousarray(mask[::stride, ::stride])
     depth = inner_distance(select_components(small, small, lambda size, _: size > _LARGE_PART * size.max()))
     is_interior = depth > depth.max() / 3
-    positions, weights = np.argwhere(is_interior)[:, ::-1] * stride, np.sqrt(depth[is_interior])
-    chosen, distances = [point], np.full(len(positions), np.inf)
+    positions = np.argwhere(is_interior)[:, ::-1] * stride
+    weights = np.sqrt(depth[is_interior])
+    chosen = [point]
+    distances = np.full(len(positions), np.inf)
     for _ in range(min(_NUM_ANCHORS, len(positions))):
         distances = np.minimum(distances, np.hypot(*(positions - chosen[-1]).T))
         x, y = positions[(weights * distances).argmax()].tolist()

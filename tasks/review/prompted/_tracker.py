@@ -37,7 +37,11 @@ from tasks.segmentation import cuts_of
 _NUM_KEYFRAMES = 10  # in a short shot
 _MAX_KEYFRAME_GAP = 10  # frames, in a long shot
 _MAX_MISSES = 8  # after this many keyframes without the object, only frames in which it has a mask are searched
-_PREDICTED_WEIGHT, _REFINED_WEIGHT = 0.1, 0.2  # vote of a frame's original mask, before and after an earlier click
+
+# vote of a frame's original mask, before and after an earlier click
+_PREDICTED_WEIGHT = 0.1
+_REFINED_WEIGHT = 0.2
+
 _REFINED_LOGIT = 1.0  # keeps the result of earlier clicks wherever SAM 2 is uncertain
 _THIN_DEPTH = 0.05  # of the ROI's side; no pixel of a rope or a stick lies deeper inside its mask
 _CUT_DIFFERENCE = 12  # mean absolute difference, in grey levels, above which a chunk boundary is a cut
@@ -108,8 +112,10 @@ class Tracker:
         is_thin = bool(inner_distance(last.mask).max() < _THIN_DEPTH * padded_roi(last.mask).area ** 0.5)
         track = Track(prompted=prompted, mask=last.mask, is_thin=is_thin)
         for frame in frames:
-            image, original = self.image(frame), self.original(frame)
-            mask, track.misses = original, track.misses + 1
+            image = self.image(frame)
+            original = self.original(frame)
+            mask = original
+            track.misses = track.misses + 1
             if track.misses <= _MAX_MISSES or original.any():
                 expected = propagate_mask(track.mask, last.image, image) | track.mask if track.misses == 1 else original
                 expected = expected | self._related_components(frame, original, expected)
@@ -120,7 +126,8 @@ class Tracker:
                     found = _respect_clicks(found, original, self.earlier_clicks.get(frame, {}))
                 if found is not None and found.any():
                     track.recent = [] if frame == frames[-1] else [embedding.encode_memory(found)]
-                    track.mask, track.misses = found, 0
+                    track.mask = found
+                    track.misses = 0
                     mask = found | _unrelated_components(original, found)
             yield last, (last := Keyframe(frame, image, mask, original))
 
@@ -150,7 +157,8 @@ class Tracker:
         frames = range(last.frame, first.frame, 1 if last.frame < first.frame else -1)
 
         def earlier_keyframe(frame: int) -> Keyframe:
-            image, original = self.image(frame), self.original(frame)
+            image = self.image(frame)
+            original = self.original(frame)
             mask = update_keyframe((first, last), frame, image, original)
             return Keyframe(frame, image, _respect_clicks(mask, original, self.earlier_clicks.get(frame, {})), original)
 
@@ -197,7 +205,8 @@ def propagate_prompt(
     ``image`` may return frames that are smaller than the masks.
     Other objects keep their pixels, unless the user has clicked on them to move pixels to this object.
     """
-    earlier, (height, width, _) = clip.before(prompt), image(prompt.frame).shape
+    earlier = clip.before(prompt)
+    height, width, _ = image(prompt.frame).shape
     earlier_prompts = prompts_for(prompt.object, earlier)
     claims = [each for each in (*earlier_prompts, prompt) if each.frame == prompt.frame or not prompt.merges]
     editable = list({0, prompt.object, *(int(clip.ids(each.frame, each)[each.y, each.x]) for each in claims)})

@@ -39,9 +39,12 @@ def frame_times(overlay: Path, num_frames: int) -> list[float]:
 def write_proxy_video(result: Path, path: Path, on_frame: Callable[[int], None]) -> None:
     """Transcode the footage of a result folder to H.264, with the frame timestamps that the result has."""
     assumed_rate = json.loads((result / RESULT_FILE).read_bytes()).get("assumed_frame_rate")
-    item, decode = footage_of(result), DecodeOptions(max_side=_MAX_PROXY_SIDE, assumed_frame_rate=assumed_rate)
-    header, partial = probe(item, decode.limits()), path.with_suffix(".partial")
-    rate, aspect = min(header.frame_rate or _DEFAULT_FRAME_RATE, _MAX_FRAME_RATE), header.pixel_aspect
+    item = footage_of(result)
+    decode = DecodeOptions(max_side=_MAX_PROXY_SIDE, assumed_frame_rate=assumed_rate)
+    header = probe(item, decode.limits())
+    partial = path.with_suffix(".partial")
+    rate = min(header.frame_rate or _DEFAULT_FRAME_RATE, _MAX_FRAME_RATE)
+    aspect = header.pixel_aspect
     with VideoWriter(partial, fps=rate, pixel_aspect=aspect, keyframe_every=_KEYFRAME_INTERVAL) as writer:
         for frame in iterate_frames(item, decode):
             writer.write(frame.image, frame.time_seconds)
@@ -61,6 +64,7 @@ def encode_runs(ids: Ids) -> bytes:
     """
     stride = display_stride((ids.shape[0], ids.shape[1]))
     values, lengths = run_lengths(ids[::stride, ::stride])
-    values, starts = narrowed(values), (lengths.cumsum() - lengths).astype("<u4")
+    values = narrowed(values)
+    starts = (lengths.cumsum() - lengths).astype("<u4")
     header = np.array([len(starts) | (_WIDE_IDS if values.itemsize == 2 else 0)], "<u4")
     return header.tobytes() + starts.tobytes() + values.tobytes() + bytes(-values.nbytes % 4)

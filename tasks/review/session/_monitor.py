@@ -35,7 +35,8 @@ class MaskMonitor:
     """Keeps the measurements of a clip up to date. One thread calls ``update``; any thread may read ``overview``."""
 
     def __init__(self, clip: ClipReview, cuts: Collection[int] = ()) -> None:
-        self._clip, self._cuts = clip, cuts
+        self._clip = clip
+        self._cuts = cuts
         self._measured: list[Mapping[int, Seen]] = [{} for _ in range(clip.num_frames)]
         self._is_stale = np.ones(clip.num_frames, bool)
         self._overview = Overview(progress=0.0, spans={}, warnings=(), revision=clip.revision)
@@ -62,12 +63,14 @@ class MaskMonitor:
             return False
         self._is_stale |= self._affected(self._clip.changed_since(self._overview.revision))
         still_valid = self.overview.warnings
-        last_frame, ids = None, None
+        last_frame = None
+        ids = None
         for frame in np.flatnonzero(self._is_stale)[:max_frames].tolist():
             PRIORITY.wait()
             self._is_stale[frame] = False  # before reading, so that an unreadable frame is not retried forever
             previous = ids if last_frame == frame - 1 or not frame else small(self._clip.ids(frame - 1))
-            last_frame, ids = frame, small(self._clip.ids(frame))
+            last_frame = frame
+            ids = small(self._clip.ids(frame))
             self._measured[frame] = measure(ids, previous)
         self._publish(revision, still_valid)
         return True
@@ -82,7 +85,8 @@ class MaskMonitor:
     def _publish(self, revision: int, warnings: tuple[MaskWarning, ...]) -> None:
         if not self._is_stale.any():  # new warnings need all frames: later ones tell whether an object returns
             warnings = tuple(find_warnings(self._measured, self._cuts, self._clip.locked_frames))
-        progress, spans = 1 - float(self._is_stale.mean()), _visible_spans(self._measured)
+        progress = 1 - float(self._is_stale.mean())
+        spans = _visible_spans(self._measured)
         self._overview = Overview(progress=progress, spans=spans, warnings=warnings, revision=revision)
 
 

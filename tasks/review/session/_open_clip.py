@@ -60,7 +60,8 @@ class OpenClip:
         self.save_job: Job | None = None
         self.proxy_job: Job | None = None
         self.worker: EditWorker | None = None
-        self._worker_lock, self._click_lock = threading.Lock(), threading.Lock()
+        self._worker_lock = threading.Lock()
+        self._click_lock = threading.Lock()
 
     @cached_property
     def times(self) -> list[float]:
@@ -151,7 +152,9 @@ class OpenClip:
         return edit
 
     def _context(self, frame: int, point: Pixel, target: int | None) -> ClickContext:
-        clip, (x, y), (height, width) = self.clip, point, self.clip.size
+        clip = self.clip
+        x, y = point
+        height, width = self.clip.size
         if not (x < width and y < height):
             raise InputError(f"pixel {x}, {y}: the frame has {width} columns and {height} rows")
         return ClickContext(

@@ -18,7 +18,9 @@ class Priority:
     """Any number of threads can hold priority; background threads wait until none does."""
 
     def __init__(self) -> None:
-        self._changed, self._num_holders, self._held_until = threading.Condition(), 0, 0.0
+        self._changed = threading.Condition()
+        self._num_holders = 0
+        self._held_until = 0.0
 
     @contextmanager
     def held(self, seconds_after: float = 0.0) -> Iterator[None]:

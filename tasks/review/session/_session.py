@@ -37,7 +37,8 @@ class ClipStatus:
 
     @classmethod
     def of(cls, opened: OpenClip) -> ClipStatus:
-        overview, clip = opened.monitor.overview, opened.clip
+        overview = opened.monitor.overview
+        clip = opened.clip
         num_warnings = len(overview.warnings) if overview.progress == 1 else None
         return cls(num_warnings, bool(clip.corrections), clip.is_saved, clip.is_reviewed)
 
@@ -66,7 +67,8 @@ class ReviewSession:
         self._statuses: dict[int, ClipStatus] = {}
         self._requested = {0}
         self._shown = 0
-        self._lock, self._is_closed = threading.Lock(), threading.Event()
+        self._lock = threading.Lock()
+        self._is_closed = threading.Event()
         self._jobs = ThreadPoolExecutor(1, "review job")
         self._measuring = threading.Thread(target=self._measure_all, name="review measure", daemon=True)
 
@@ -129,7 +131,8 @@ class ReviewSession:
 
     def proxy_video(self, index: int) -> Path:
         """Start transcoding a clip to H.264 and return the path, which exists once the clip's ``proxy_job`` is done."""
-        opened, path = self.clip(index), Path(self._proxy_folder.name) / f"{index}.mp4"
+        opened = self.clip(index)
+        path = Path(self._proxy_folder.name) / f"{index}.mp4"
         if opened.proxy_job is None or opened.proxy_job.error:
             opened.proxy_job = self._submit(
                 lambda on_frame: write_proxy_video(opened.clip.folder, path, on_frame),

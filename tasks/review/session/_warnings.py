@@ -38,11 +38,13 @@ def find_warnings(
     """
     first = {object_id: frame for frame in reversed(range(len(frames))) for object_id in frames[frame]}
     last = {object_id: frame for frame, measured in enumerate(frames) for object_id in measured}
-    candidates, cuts = list[MaskWarning](), frozenset(cuts)
+    candidates = list[MaskWarning]()
+    cuts = frozenset(cuts)
     for object_id in sorted(first):  # frames beyond the median's reach cannot affect the scores of a track
         start, end = max(0, first[object_id] - _MEDIAN_RADIUS), last[object_id] + _MEDIAN_RADIUS + 1
         candidates += _track_warnings(object_id, frames[start:end], start, cuts)
-    kept, suppressed = [], set(locked)
+    kept = []
+    suppressed = set(locked)
     for each in sorted(candidates, key=lambda each: (-each.score, each.frame)):
         if each.frame not in suppressed:
             kept.append(each)

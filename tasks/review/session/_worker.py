@@ -80,14 +80,19 @@ class EditWorker:
 
     def __init__(self, clip: ClipReview) -> None:
         self.clip = clip
-        self.stage, self.progress, self.error = "", 0.0, ""
+        self.stage = ""
+        self.progress = 0.0
+        self.error = ""
         self.download: float | None = None
         self._frames: FrameStore | None = None
         self._label_free = LabelFreeClicks()
         self._network = _CLICK_THREAD.submit(self._load_network)
         self._current: tuple[int, Image, FrameSegmenter | None] | None = None
-        self._has_work, self._is_closing = threading.Event(), threading.Event()
-        self._lock, self._has_ended, self._is_stopped = threading.Lock(), False, False
+        self._has_work = threading.Event()
+        self._is_closing = threading.Event()
+        self._lock = threading.Lock()
+        self._has_ended = False
+        self._is_stopped = False
         self._thread = threading.Thread(target=self._run, name=f"review {clip.name}", daemon=True)
         self._thread.start()
 
@@ -144,7 +149,8 @@ class EditWorker:
             return_free_memory()
             if isinstance(image, bytes):
                 image = decode_image(image, "the frame image").image
-            image, network = resize_linear(image, self.clip.size), self._network.result()
+            image = resize_linear(image, self.clip.size)
+            network = self._network.result()
             current = self._current = (frame, image, FrameSegmenter(network, image) if network else None)
         return current[1:]
 
@@ -165,7 +171,8 @@ class EditWorker:
                     self._decoded_frames()
                 while edit := self.clip.next_to_propagate():
                     frames = self._decoded_frames()
-                    self.stage, self.progress = "search", 0.0
+                    self.stage = "search"
+                    self.progress = 0.0
                     if isinstance(edit, Prompt):
                         self._propagate_prompt(edit, frames)
                     else:
@@ -178,14 +185,18 @@ class EditWorker:
             with self._lock:
                 self._has_ended = self._is_stopped or self._is_closing.is_set()
             if self._has_ended:  # free everything, since the user may go through thousands of clips
-                self._frames, self._current, self._label_free = None, None, LabelFreeClicks()
+                self._frames = None
+                self._current = None
+                self._label_free = LabelFreeClicks()
                 return
             self._has_work.wait()
 
     def _decoded_frames(self) -> FrameStore:
         if self._frames is None:
-            self.stage, self.progress = "prepare", 0.0
-            frames, options = FrameStore(), DecodeOptions(max_side=min(_MAX_SIDE, max(self.clip.size)))
+            self.stage = "prepare"
+            self.progress = 0.0
+            frames = FrameStore()
+            options = DecodeOptions(max_side=min(_MAX_SIDE, max(self.clip.size)))
             for frame in islice(iterate_frames(footage_of(self.clip.folder), options), self.clip.num_frames):
                 frames.append(frame.image)
                 self._report(len(frames) / self.clip.num_frames)
@@ -220,8 +231,10 @@ class EditWorker:
         self.clip.add_propagated(prompt, {}, is_complete=True)
 
     def _propagate_local_edit(self, edit: PixelEdit, frames: FrameStore) -> None:
-        clip, batch = self.clip, dict[int, PackedRegion]()
-        ids, read = partial(clip.ids, before=edit), partial(frames.read, size=clip.size)
+        clip = self.clip
+        batch = dict[int, PackedRegion]()
+        ids = partial(clip.ids, before=edit)
+        read = partial(frames.read, size=clip.size)
         masks = propagate_edit(
             read, len(frames), edit.frame, clip.edit_mask(edit), edit.object, ids, clip.locked_frames
         )

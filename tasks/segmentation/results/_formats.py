@@ -115,8 +115,11 @@ class FormatWriter:
         formats: dict[str, tuple[int, ...]],
         stack: ExitStack,
     ) -> None:
-        self._item, self._folder, self._formats = item, folder, formats
-        self._tables, self._frames = [name for name in formats if name not in IMAGE_FORMATS], list[Frame]()
+        self._item = item
+        self._folder = folder
+        self._formats = formats
+        self._tables = [name for name in formats if name not in IMAGE_FORMATS]
+        self._frames = list[Frame]()
         self._cut_outs = {chosen: _CutOutWriter(chosen) for name, chosen in formats.items() if name in IMAGE_FORMATS}
         for name, chosen in formats.items():
             if name == "rgba":
@@ -171,7 +174,8 @@ class _CutOutWriter:
 
     def __init__(self, chosen: Collection[int]) -> None:
         self.outputs: list[Callable[[Frame, Image], None]] = []
-        self._chosen, self._matting = list(chosen), VideoMatting()
+        self._chosen = list(chosen)
+        self._matting = VideoMatting()
 
     def write(self, frame: Frame, ids: Ids) -> None:
         rgba = self._matting.cut_out(frame.image, np.isin(ids, self._chosen) if self._chosen else ids > 0)
@@ -195,7 +199,9 @@ class _JsonWriter:
     """Run-length encoded masks of all objects in one JSON document."""
 
     def __init__(self, path: Path, item: FootageItem, name: str) -> None:
-        self._path, self._item, self._name = path, item, name
+        self._path = path
+        self._item = item
+        self._name = name
         self._size = {"height": 0, "width": 0}
         self._names: list[str] = []
         self._masks: list[tuple[int, int, dict[str, Any]]] = []  # frame index, object id, mask

@@ -20,7 +20,10 @@ from model.masks import Ids, Image
 from tasks.segmentation.provenance import CHUNK
 
 _SIGNATURE = b"\x89PNG\r\n\x1a\n"
-_GREY, _INDEXED = 0, 3  # colour types
+
+# colour types
+_GREY = 0
+_INDEXED = 3
 
 
 def png_bytes(picture: Image | Ids, text: str | None = None, palette: NDArray[np.uint8] | None = None) -> bytes:
@@ -29,7 +32,8 @@ def png_bytes(picture: Image | Ids, text: str | None = None, palette: NDArray[np
     With a ``palette`` [256, 3], a uint8 image [H, W] is stored as an indexed PNG.
     """
     if picture.ndim != 2:
-        info, stream = PngInfo(), io.BytesIO()
+        info = PngInfo()
+        stream = io.BytesIO()
         if text is not None:
             info.add_text(CHUNK, text)
         PIL.Image.fromarray(picture).save(stream, "PNG", compress_level=1, compress_type=zlib.Z_RLE, pnginfo=info)
@@ -50,7 +54,8 @@ def plane_png_bytes(
     picture: Image | Ids, pixels: bytes, text: str | None, palette: NDArray[np.uint8] | None = None
 ) -> bytes:
     """Do what ``png_bytes`` does for an image [H, W], given ``compress_plane(picture)``."""
-    (height, width), colour_type = picture.shape, _GREY if palette is None else _INDEXED
+    height, width = picture.shape
+    colour_type = _GREY if palette is None else _INDEXED
     chunks = {
         b"IHDR": struct.pack(">IIBB3x", width, height, 8 * picture.itemsize, colour_type),
         b"PLTE": None if palette is None else palette.tobytes(),

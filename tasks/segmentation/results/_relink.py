@@ -62,7 +62,8 @@ def _find_moved(source: Path, result: Path) -> FootageItem | None:
     tails = [Path(*source.parts[start:]) for start in range(1, len(source.parts))]
     relative = [path for folder in result.parents for tail in tails if _exists(path := folder / tail)]
     relative = [path for path in relative if path not in (source, result)]
-    is_there, file = _exists(source), result / PROVENANCE_FILE
+    is_there = _exists(source)
+    file = result / PROVENANCE_FILE
     if (is_there and not relative) or not file.exists():
         return None  # the usual case needs no hashing
     paths = [source, *relative] if is_there else chain(relative, _search(source, result.parent.parent))

@@ -35,13 +35,16 @@ from tasks.storage import Location, is_transient, prove_writable
 from tasks.visualisation.pictures import jpeg_bytes
 
 FOOTAGE_FILE = ".footage.json"
-RESULT_FILE, PAGE_FILE, POSTER_FILE = "result.json", "index.html", "poster.jpg"
+RESULT_FILE = "result.json"
+PAGE_FILE = "index.html"
+POSTER_FILE = "poster.jpg"
 PREVIEW_FILE = ".preview.jpg"  # hidden, so that one left by a killed run is not discovered as footage
 UNFINISHED_FILE = "unfinished"
 """Claims a name while a clip is in progress, and contains the footage's URI. If the run is killed, the next run on the
 same footage takes over the claim."""
 
-CORRECTIONS_FILE, CORRECTIONS_FOLDER = "corrections.json", "corrections"
+CORRECTIONS_FILE = "corrections.json"
+CORRECTIONS_FOLDER = "corrections"
 """Manual corrections (``tasks/review``). They are kept when the clip is segmented again."""
 
 _COPY_THREADS = 8

@@ -25,7 +25,8 @@ class MotWriter:
     """
 
     def __init__(self, file: TextIO, objects: Mapping[int, FoundObject]) -> None:
-        self._file, self._objects = file, objects
+        self._file = file
+        self._objects = objects
 
     def write(self, frame: Frame, ids: Ids) -> None:
         """Append the rows of a frame."""
@@ -41,7 +42,8 @@ class CsvWriter:
 
     def __init__(self, file: TextIO, objects: Mapping[int, FoundObject]) -> None:
         file.write("\N{BYTE ORDER MARK}")  # without it, Excel assumes the system's code page instead of UTF-8
-        self._rows, self._objects = csv.writer(file), objects
+        self._rows = csv.writer(file)
+        self._objects = objects
         self._rows.writerow(_COLUMNS.split(","))
 
     def write(self, frame: Frame, ids: Ids) -> None:

@@ -185,8 +185,13 @@ def write_drawn(
     fast: bool = False,
 ) -> ClipSummary:
     """Like ``write_clip``, for frames whose overlays are already drawn."""
-    shares, pieces, files, damaged = list[float](), list[tuple[int, Grouping]](), list[str](), list[int]()
-    rows, masks, size = _PageRows(), _MaskFiles(folder, provenance), (0, 0)
+    shares = list[float]()
+    pieces = list[tuple[int, Grouping]]()
+    files = list[str]()
+    damaged = list[int]()
+    rows = _PageRows()
+    masks = _MaskFiles(folder, provenance)
+    size = (0, 0)
     with ExitStack() as stack:
         header = None if item.kind == "image" else probe(item, decode.limits())
         video = None
@@ -194,7 +199,8 @@ def write_drawn(
             video = stack.enter_context(open_video(folder / "overlay.mp4", item, decode, header=header, fast=fast))
         measures = stack.enter_context(FrameMeasures(folder))
         for each, mask, ids, picture in stack.enter_context(prefetched(frames, FRAMES_AHEAD)):
-            frame, size = each.frame, mask.shape
+            frame = each.frame
+            size = mask.shape
             masks.write(each, mask, ids, picture)
             measures.add(frame.time_seconds, ids)
             if video is None:
@@ -239,8 +245,12 @@ class _MaskFiles:
     """Writes the mask and label map of each frame, and accumulates statistics of the objects."""
 
     def __init__(self, folder: Path, provenance: MaskProvenance | None) -> None:
-        self._masks, self._objects, self._provenance = folder / MASK_FOLDER, folder / OBJECT_FOLDER, provenance
-        self._tally, self._cards, self._confidence = ObjectTally(), ObjectCards(), dict[int, float]()
+        self._masks = folder / MASK_FOLDER
+        self._objects = folder / OBJECT_FOLDER
+        self._provenance = provenance
+        self._tally = ObjectTally()
+        self._cards = ObjectCards()
+        self._confidence = dict[int, float]()
         self._latest: Mapping[int, float] = {}
         self._pixels: tuple[bytes, bytes] | None = None
         self.counts: list[int] = []
@@ -277,10 +287,13 @@ class _MaskFiles:
 
 def _draw(frames: Iterable[tuple[Frame, FramePrediction]]) -> Iterator[DrawnFrame]:
     """Add the overlay to every frame."""
-    chunk, last, extents = None, None, dict[int, Extent]()
+    chunk = None
+    last = None
+    extents = dict[int, Extent]()
     for frame, found in frames:
         repeats = last is not None and np.array_equal(last[0], found.mask) and np.array_equal(last[1], found.ids)
-        last, extents = (found.mask, found.ids), extents if repeats else object_extents(found.ids)
+        last = (found.mask, found.ids)
+        extents = extents if repeats else object_extents(found.ids)
         each = SegmentedFrame(
             frame=frame,
             probabilities=found.segments,
@@ -290,7 +303,8 @@ def _draw(frames: Iterable[tuple[Frame, FramePrediction]]) -> Iterator[DrawnFram
             extents=extents,
             repeats_last=repeats,
         )
-        chunk, numbered = found.chunk, max(found.confidence, default=1) > 1
+        chunk = found.chunk
+        numbered = max(found.confidence, default=1) > 1
         picture = objects_overlay(frame.image, found.ids, numbered=numbered, extents=each.extents)
         yield each, found.mask, found.ids, picture
 

@@ -112,7 +112,9 @@ class ClipRun:
 
     def segment(self, item: FootageItem, progress: SegmentProgress) -> ClipSummary:
         """Segment a clip, unless an earlier run has done so with the same options and weights."""
-        options, spec, estimator = self.options, self.loaded.spec, self.loaded.predictor.networks.flow_estimator
+        options = self.options
+        spec = self.loaded.spec
+        estimator = self.loaded.predictor.networks.flow_estimator
         footage = FootageHash.find(item, result := self.results.place / item.clip)
         origin = provenance_of(
             item,
@@ -138,7 +140,8 @@ class ClipRun:
 
     def _reuse(self, item: FootageItem, progress: SegmentProgress, found: Reusable) -> ClipSummary:
         """Add the formats that a finished result lacks."""
-        options, finished = self.options, found.summary
+        options = self.options
+        finished = found.summary
         if missing := missing_formats(finished.formats, options.formats, options.chosen):
             with self.results.scratch(item.clip) as folder:
                 self.results.fetch(item.clip, folder)
@@ -158,12 +161,16 @@ class ClipRun:
         self, item: FootageItem, progress: SegmentProgress, origin: MaskProvenance, request: str
     ) -> ClipSummary:
         """Adapt the model if requested, segment one clip and publish its folder."""
-        started, decode, config = time.monotonic(), self.options.decode, self.loaded.predictor.config
+        started = time.monotonic()
+        decode = self.options.decode
+        config = self.loaded.predictor.config
         predictor, record = self.loaded.for_clip(item, decode)
         if record is not None and record.skipped is None:
             origin = origin.model_copy(update={"adapted_steps": record.num_steps})
         self.on_progress(progress)
-        clip, findings, is_realtime = footage_clip(item, decode), Findings(), config.name == presets.REALTIME.name
+        clip = footage_clip(item, decode)
+        findings = Findings()
+        is_realtime = config.name == presets.REALTIME.name
         has_fitting = config.pipeline.reports_progress
         counter = ProgressCounter(progress, clip.num_frames, has_fitting, self.on_progress)
         wanted = missing_formats({}, self.options.formats, self.options.chosen)
@@ -179,7 +186,8 @@ class ClipRun:
                 formats = FormatWriter(item, folder, decode, wanted, stack)
                 chunks = map(finished, self._chunks(predictor, clip, item.uri, counter, stack, overlap=is_realtime))
                 frames = stack.enter_context(closing(predict_clip(predictor, clip, chunks)))
-                seen, on_frame = formats.collect(findings.collect(frames)), partial(counter.report, "writing")
+                seen = formats.collect(findings.collect(frames))
+                on_frame = partial(counter.report, "writing")
                 summary = write_clip(item, seen, folder, decode, provenance=origin, on_frame=on_frame, fast=is_realtime)
             summary = formats.finish(summary, self._exporting(progress, summary))
             warning = findings.warning(config.track_filter)
@@ -208,7 +216,8 @@ class ClipRun:
 
         def preview(batch: FrameBatch, segmentation: Segmentation) -> None:
             if batch.start == 0 and (foreground := predictor.networks.fixed_foreground):
-                image, soft = batch.images[0], group_mask(segmentation.probabilities[0].cpu(), foreground)
+                image = batch.images[0]
+                soft = group_mask(segmentation.probabilities[0].cpu(), foreground)
                 counter.preview = self.results.write_preview(
                     overlay(image, (resize_mask(soft, image.shape[:2]) > 0.5).numpy())
                 )
@@ -216,7 +225,8 @@ class ClipRun:
         chunks = self.settings and stack.enter_context(parallel_chunks(self.loaded.spec, clip, uri, self.settings))
         if chunks:
             return chunks
-        on_read, on_fitted = partial(counter.report, "segmenting"), partial(counter.report, "fitting")
+        on_read = partial(counter.report, "segmenting")
+        on_fitted = partial(counter.report, "fitting")
         here = partial(segment_chunks, predictor, clip, on_batch=preview, on_read=on_read, on_fitted=on_fitted)
         if not overlap:
             return stack.enter_context(closing(here()))

@@ -64,7 +64,8 @@ class _ChunkByNumber:
     """Segments a chunk, or returns None beyond the clip. It decodes the clip again if the numbers do not ascend."""
 
     def __init__(self, clip: Clip) -> None:
-        self._clip, self._number = clip, 0
+        self._clip = clip
+        self._number = 0
         self._chunks: Iterator[ClipChunk] | None = None
 
     def __call__(self, loaded: LoadedPredictor, number: int) -> ClipChunk | None:

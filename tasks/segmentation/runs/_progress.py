@@ -51,7 +51,9 @@ class ProgressCounter:
         has_fitting: bool,
         on_progress: Callable[[SegmentProgress], None],
     ) -> None:
-        self._clip, self._total, self._on_progress = clip, total, on_progress
+        self._clip = clip
+        self._total = total
+        self._on_progress = on_progress
         self._done: dict[Phase, int] = {"segmenting": 0, **({"fitting": 0} if has_fitting else {}), "writing": 0}
         self._is_overlapping = self._has_ended = False
         self.preview: str | None = None
@@ -73,7 +75,8 @@ class ProgressCounter:
             return
         self._done[phase] = done
         if self._is_overlapping and self._done["writing"]:  # the display would alternate between two phases
-            phase, done = "writing", self._done["writing"]
+            phase = "writing"
+            done = self._done["writing"]
         share = min(1.0, sum(self._done.values()) / (len(self._done) * self._total)) if self._total else None
         self._on_progress(
             replace(

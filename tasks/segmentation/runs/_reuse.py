@@ -35,7 +35,8 @@ class FootageHash:
     @classmethod
     def find(cls, item: FootageItem, result: Location) -> FootageHash:
         """Read the hash from a result if the footage still has the same stamp, and otherwise compute it."""
-        stamp, file = stamp_of(item, fresh=True), result / FOOTAGE_FILE
+        stamp = stamp_of(item, fresh=True)
+        file = result / FOOTAGE_FILE
         with suppress(StorageError, ValueError, KeyError, AttributeError):  # missing or damaged
             record = unstamped(json.loads(file.read_bytes()), file.uri)
             if stamp is not None and record["stamp"] == stamp:

@@ -38,7 +38,8 @@ from tasks.segmentation.runs._progress import SegmentProgress
 from tasks.settings import Settings
 from tasks.storage import location, with_retries
 
-_PAGE_SECONDS, _PAGE_TIME_FRACTION = 60.0, 0.02
+_PAGE_SECONDS = 60.0
+_PAGE_TIME_FRACTION = 0.02
 """Minimum interval between updates of the index page, and the maximum fraction of the run time spent on them."""
 
 _MAX_DETAILS = 5  # rejections named in an error message
@@ -84,14 +85,16 @@ def segment(
     require_formats(options.formats, options.chosen)
     found = with_retries(lambda: discover(inputs))
     run = ClipRun(loaded, options, ResultFolder(location(out)), on_progress, settings)
-    tasks, outcomes = clip_tasks(found.items), _Outcomes(run.results, found.rejections, on_progress)
+    tasks = clip_tasks(found.items)
+    outcomes = _Outcomes(run.results, found.rejections, on_progress)
 
     def segment_rest() -> Sequence[Rejection]:
         """Segment the clips that are untried or were temporarily unavailable."""
         left = [task for task in tasks if outcomes.is_pending(task)]
         if settings and should_parallelise(loaded.spec, len(left), settings) and not _by_chunks(loaded, left):
             uri = run.results.place.uri
-            reads, writes = {"the footage": (task.source for task in left)}, {"the output folder": uri}
+            reads = {"the footage": (task.source for task in left)}
+            writes = {"the output folder": uri}
             work = partial(segment_task, uri, options)
             map_items(
                 loaded.spec, left, work, outcomes.report, settings, reads=reads, writes=writes, is_background=True
@@ -102,7 +105,8 @@ def segment(
         return outcomes.rejections[len(found.rejections) :]
 
     with_retries(segment_rest, lacks=describe_unavailable)
-    clips, rejections = outcomes.clips, outcomes.rejections
+    clips = outcomes.clips
+    rejections = outcomes.rejections
     if not clips:
         details = "; ".join(f"{each.source}: {each.reason}, {each.detail}" for each in rejections[:_MAX_DETAILS])
         raise FootageError(rejections[0].reason, f"no input could be used: {details}")
@@ -142,8 +146,11 @@ class _Outcomes:
         self._by_number: dict[int, ClipCard | Rejection] = {}
         self._num_earlier = 0
         self._began = int(time.time())  # object stores report whole seconds
-        self._results, self._before, self._on_progress = results, before, on_progress
-        self._num_frames, self._next_page = 0, time.monotonic() + _PAGE_SECONDS
+        self._results = results
+        self._before = before
+        self._on_progress = on_progress
+        self._num_frames = 0
+        self._next_page = time.monotonic() + _PAGE_SECONDS
 
     @property
     def clips(self) -> tuple[ClipCard, ...]:

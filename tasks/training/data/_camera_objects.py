@@ -19,13 +19,24 @@ from model.weights import load_state_dict
 from tasks.footage.rendering.cameras import CameraKind, CameraObjects, Specimen, sprite_of
 from tasks.weights import INSTANCE_NETWORK
 
-_MIN_SCORE, _MIN_IOU, _MIN_AREA_PX = 0.5, 0.65, 60
-_MIN_SPECIMENS, _MAX_SPECIMENS = 4, 24  # of a track
+_MIN_SCORE = 0.5
+_MIN_IOU = 0.65
+_MIN_AREA_PX = 60
+
+# of a track
+_MIN_SPECIMENS = 4
+_MAX_SPECIMENS = 24
+
 _MIN_TRAVEL = 0.2  # square roots of the object's area
 _UPRIGHT = 1.4  # the height over the width that divides the kinds, such as people from cars
 _TOLERANCE = 0.17  # of an upright object's size; beyond it lie groups and fragments
-_MAX_SLOPE, _FITTED = 2.5, 200
-_SAME_VIEW, _THUMBNAIL = 0.6, (48, 64)  # the correlation of the edges in two plates of this size
+_MAX_SLOPE = 2.5
+_FITTED = 200
+
+# the correlation of the edges in two plates of this size
+_SAME_VIEW = 0.6
+_THUMBNAIL = (48, 64)
+
 _PLATE_FRAMES = 8
 
 
@@ -71,13 +82,15 @@ def reliable_tracks(
 
     ``scale`` leads from these frames to the working resolution.
     """
-    config, seen = TrackerConfig(), defaultdict[int, list[tuple[Image, Region]]](list)
+    config = TrackerConfig()
+    seen = defaultdict[int, list[tuple[Image, Region]]](list)
     tracker = Tracker(config)
     for image, mask in frames:
         found = detect(image, mask, network, config.min_area)
         regions = found.divide(tracker.update(found, np.zeros(2), 1 / rate))
         for track in tracker.tracks:
-            index, region = track.detection, regions.get(track.number)
+            index = track.detection
+            region = regions.get(track.number)
             if index is None or region is None or region not in found.parts or not region.is_inside(mask.shape):
                 continue
             fits = box_iou(found.boxes[[index]], boxes_of([region])).item() > _MIN_IOU
@@ -97,7 +110,8 @@ def camera_kinds(tracks: Iterable[Sequence[Specimen]]) -> list[CameraKind]:
 
     Upright objects of an unusual size are left out. Others stay, because a lorry is no group of cars.
     """
-    groups, kinds = defaultdict[bool, list[Specimen]](list), []
+    groups = defaultdict[bool, list[Specimen]](list)
+    kinds = []
     for track in tracks:
         groups[bool(np.median([len(each.sprite) / each.sprite.shape[1] for each in track]) > _UPRIGHT)] += track
     for is_upright, specimens in groups.items():

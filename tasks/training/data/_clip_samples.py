@@ -82,7 +82,8 @@ def _frame_pairs(
         for key in ready:
             both = {"image": images[key.frame], "later_image": images[key.frame + key.gap]}
             if estimator and flow_parts:
-                first, later = encoded[key.frame], encoded[key.frame + key.gap]
+                first = encoded[key.frame]
+                later = encoded[key.frame + key.gap]
                 ends = [(first, later) if part == "flow" else (later, first) for part in flow_parts]
                 both |= zip(flow_parts, estimator.flow(ends).float().cpu(), strict=True)
             yield key, FramePair(gap=key.gap, **both)

@@ -67,16 +67,19 @@ def detection_quality(networks: Sequence[InstanceNetwork], camera: CameraObjects
 
 
 def _quality(network: InstanceNetwork, crowd: Crowd) -> float:
-    config, areas = TrackerConfig(), np.bincount(crowd.ids[crowd.mask], minlength=len(crowd.boxes))[1:]
+    config = TrackerConfig()
+    areas = np.bincount(crowd.ids[crowd.mask], minlength=len(crowd.boxes))[1:]
     found = detect(crowd.image, crowd.mask, network, config.min_area)
     iou = box_iou(crowd.boxes[1:], found.boxes[found.scores >= config.min_score])
-    matches, counts = assign(iou * (iou > 0.5)), areas > _MIN_VISIBLE * box_areas(crowd.boxes[1:])
+    matches = assign(iou * (iou > 0.5))
+    counts = areas > _MIN_VISIBLE * box_areas(crowd.boxes[1:])
     counts[list(matches)] = True
     return float(2 * sum(iou[pair] for pair in matches.items()) / max(1, counts.sum() + iou.shape[1]))
 
 
 def _targets(tile: Tile, crowd: Crowd) -> Float[np.ndarray, "7 h w"]:
-    group, ids = tile.group, crowd.ids[tile.group.box]
+    group = tile.group
+    ids = crowd.ids[tile.group.box]
     ids = np.where(ids > 0, ids, cv2.dilate(ids, np.ones((5, 5), np.uint8)))  # the rim of a mask belongs to its object
     boxes = (crowd.boxes - (group.left, group.top) * 2) / np.tile(tile.cell_size_px, 2)
     coverage = resize_area(tile.pixels[CELL_PX:-CELL_PX, CELL_PX:-CELL_PX, 3], tile.cells)

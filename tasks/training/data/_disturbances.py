@@ -11,14 +11,18 @@ from jaxtyping import Float
 
 from tasks.footage.rendering.cameras import SIZE, MovingNoise
 
-_AT_START, _PER_FRAME = 0.35, 0.09  # probabilities that an error begins
+# probabilities that an error begins
+_AT_START = 0.35
+_PER_FRAME = 0.09
 
 
 class Disturbances:
     """Adds false regions and trails to the masks of one scene, and removes true regions, each for a few frames."""
 
     def __init__(self, rng: np.random.Generator) -> None:
-        self._rng, self._frames_left, self._kind = rng, 0, "false"
+        self._rng = rng
+        self._frames_left = 0
+        self._kind = "false"
         self._region = np.zeros(SIZE, np.float32)
         if rng.random() < _AT_START:
             self._begin()

@@ -25,11 +25,15 @@ from tasks.training.data._disturbances import Disturbances
 
 _CELLS = (SIZE[0] // CELL_PX, SIZE[1] // CELL_PX)
 _PAST_FRAMES = 6
-_PARTICLE_WEIGHT, _ISOLATED_WEIGHT, _NEAR = 8.0, 1.5, np.ones((13, 13), np.uint8)
-_SMALL_AREA_PX, _MAX_SMALL_WEIGHT = 300, 6.0
+_PARTICLE_WEIGHT = 8.0
+_ISOLATED_WEIGHT = 1.5
+_NEAR = np.ones((13, 13), np.uint8)
+_SMALL_AREA_PX = 300
+_MAX_SMALL_WEIGHT = 6.0
 _LARGE_AREA_PX = 2500
 _MOVING_RECALL_WEIGHT = 1.6  # of smaller objects before a moving camera, which no other cue finds
-_CONTACT_SHADOW_PX, _DARK_LEVEL = 6, 90
+_CONTACT_SHADOW_PX = 6
+_DARK_LEVEL = 90
 
 
 class Episode:
@@ -51,14 +55,17 @@ class Episode:
     def __init__(
         self, scene: CameraScene, rng: np.random.Generator, with_past: float = 0.45, with_prior: float = 0.25
     ) -> None:
-        self._scene, self._index, self.stride = scene, 0, 1
+        self._scene = scene
+        self._index = 0
+        self.stride = 1
         self._prior = _PriorSimulation(scene, rng) if rng.random() < with_prior else None
         step = int(rng.integers(2, 30))
         past = range(-_PAST_FRAMES * step, 0, step) if rng.random() < with_past and not scene.is_moving else range(1)
         for index in past:
             frame = scene.frame(index)
             if index == past[0]:
-                self._plate, self._ghosts = RunningPlate(frame.image), _covered(frame).astype(np.float32)
+                self._plate = RunningPlate(frame.image)
+                self._ghosts = _covered(frame).astype(np.float32)
             self._observe(frame)
             known = (frame.ids == FILMED) & (index < 0)
             self._update(known.astype(np.float32), self._stale(), step / scene.frame_rate)
@@ -81,13 +88,15 @@ class Episode:
             is_new = self._plate.follow(step, frame.image)
             self._ghosts = np.where(is_new, _covered(frame), warp_plane(self._ghosts, step.homography))
         self._observe(frame)
-        prior, is_unseen = None, frame.is_waiting
+        prior = None
+        is_unseen = frame.is_waiting
         if self._prior:
             prior = self._prior(frame, self._index / self._scene.frame_rate)
             is_unseen = is_unseen & ~self._prior.found[frame.ids]
         ids = frame.ids * ~is_unseen
         boxes = box_targets(ids * (ids != FILMED) * (step is None))  # a moving camera may see a figure twice
-        masks, stale = (ids > 0).astype(np.float32), resize_area(self._stale(), _CELLS)
+        masks = (ids > 0).astype(np.float32)
+        stale = resize_area(self._stale(), _CELLS)
         weights = pixel_weights(frame, with_rims=self.learns_rims)
         if step:
             weights[(ids > 0) & (np.bincount(ids.ravel()) < _LARGE_AREA_PX)[ids]] *= _MOVING_RECALL_WEIGHT
@@ -174,13 +183,17 @@ class _PriorSimulation:
     """The true masks with the errors of the other cues: missed objects, shadows, blurred edges and false regions."""
 
     def __init__(self, scene: CameraScene, rng: np.random.Generator) -> None:
-        self._rng, recall = rng, rng.choice([0.0, 0.6, 1.0], p=(0.15, 0.25, 0.6))
+        self._rng = rng
+        recall = rng.choice([0.0, 0.6, 1.0], p=(0.15, 0.25, 0.6))
         sizes = np.full(FILMED + 1, 30.0)
         sizes[1 : len(scene.figures) + 1] = [np.sqrt(np.prod(each.look(0).shape[:2])) for each in scene.figures]
         self.found = (rng.random(FILMED + 1) < recall * np.minimum(1, sizes / 30)) & (np.arange(FILMED + 1) > 0)
-        self._blur_px, self._level = rng.uniform(1.5, 5), rng.uniform(0.2, 0.55)
-        self._with_shadows, self._false_level = rng.random() < 0.3, rng.choice([9.0, 1.8, 1.0], p=(0.7, 0.2, 0.1))
-        self._false, self._edges = MovingNoise(rng, 5, 20), MovingNoise(rng, 4, 20)
+        self._blur_px = rng.uniform(1.5, 5)
+        self._level = rng.uniform(0.2, 0.55)
+        self._with_shadows = rng.random() < 0.3
+        self._false_level = rng.choice([9.0, 1.8, 1.0], p=(0.7, 0.2, 0.1))
+        self._false = MovingNoise(rng, 5, 20)
+        self._edges = MovingNoise(rng, 4, 20)
 
     def __call__(self, frame: SceneFrame, seconds: float) -> Float[np.ndarray, "H W"]:
         mask = (self.found & (self._rng.random(len(self.found)) < 0.95))[frame.ids]

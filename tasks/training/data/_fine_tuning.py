@@ -30,8 +30,14 @@ from tasks.weights import INSTANCE_NETWORK
 
 _WITH_PAST = 0.75  # a camera that is worth fine-tuning for has mostly been running for a while
 _LEAD_IN_FRAMES = 2  # played without a loss, at a random stride, so that the loss also meets the later parts of a scene
-_DRAWN_FRACTION, _DRAWN_PER_CROWD = 0.15, 40  # crowds of drawn figures preserve the kinds that the footage lacks
-_NUM_PICTURED, _PICTURED_FRAME, _PICTURE_HEIGHT = 4, 12, 128
+
+# crowds of drawn figures preserve the kinds that the footage lacks
+_DRAWN_FRACTION = 0.15
+_DRAWN_PER_CROWD = 40
+
+_NUM_PICTURED = 4
+_PICTURED_FRAME = 12
+_PICTURE_HEIGHT = 128
 
 
 class FineTuning(nn.Module):
@@ -39,13 +45,16 @@ class FineTuning(nn.Module):
 
     def __init__(self, student: Student, material: Material) -> None:
         super().__init__()
-        self.student, self._material, self._is_last_step = student, material, False
+        self.student = student
+        self._material = material
+        self._is_last_step = False
 
     def batches(
         self, config: OptimisationConfig, start_step: int, rank: int = 0, world_size: int = 1
     ) -> Generator[tuple[int, Sample]]:
         """Yield each step with this worker's batch. Unless ``video_fraction`` is 1, every step has a rendered scene."""
-        size, fraction = config.global_batch_size, self.student.config.video_fraction
+        size = config.global_batch_size
+        fraction = self.student.config.video_fraction
         if size < world_size:
             raise ConfigError(
                 f"global_batch_size={size} can not be shared by {world_size} workers; expected a sample for each"
@@ -59,7 +68,8 @@ class FineTuning(nn.Module):
     def forward(self, batch: Mapping[str, Tensor], progress: float = 1.0) -> LossTerms:
         """Return the loss of the foreground network, plus that of the student's own instance network."""
         self._is_last_step = "is_last" in batch and bool(batch["is_last"][0])
-        pixels, network = self._foreground_loss(batch), self.student.instances
+        pixels = self._foreground_loss(batch)
+        network = self.student.instances
         if network is None:
             return pixels
         samples = [each for seed in batch["seed"].tolist() for each in self._crowd_samples(seed, network.zoom)]
@@ -67,7 +77,9 @@ class FineTuning(nn.Module):
         return LossTerms(total=pixels.total + objects.total, parts={**pixels.parts, **objects.parts})
 
     def _crowd_samples(self, seed: int, zoom: float) -> Iterator[CrowdSample]:
-        rng, cameras, count = np.random.default_rng((seed, 2)), self._material.cameras, 0
+        rng = np.random.default_rng((seed, 2))
+        cameras = self._material.cameras
+        count = 0
         while count < (self.student.config.crowds or 0):
             if cameras and rng.random() > _DRAWN_FRACTION:
                 crowd = camera_crowd(rng, cameras[int(rng.integers(len(cameras)))], self._stand_ins)
@@ -87,7 +99,8 @@ class FineTuning(nn.Module):
 
     def _foreground_loss(self, batch: Mapping[str, Tensor]) -> LossTerms:
         """Play the episodes on-policy, and return the mean loss of their last ``episode_frames`` frames."""
-        network, count = self.student.network, self.student.config.episode_frames
+        network = self.student.network
+        count = self.student.config.episode_frames
         episodes = list(map(self._episode, batch["seed"].tolist(), batch["is_video"].tolist()))
         with torch.no_grad():
             for _ in range(_LEAD_IN_FRAMES):
@@ -103,7 +116,8 @@ class FineTuning(nn.Module):
     def after_step(self) -> None:
         """Forward the hook to the student. After the last step, apply ``bundled_fraction``."""
         self.student.after_step()
-        network, fraction = self.student.instances, self.student.config.bundled_fraction
+        network = self.student.instances
+        fraction = self.student.config.bundled_fraction
         if self._is_last_step and network and fraction:
             bundled = load_state_dict(INSTANCE_NETWORK)
             for name, weight in network.named_parameters():
@@ -111,7 +125,8 @@ class FineTuning(nn.Module):
 
     def picture(self) -> Image:
         """Draw a frame of a few fixed scenes with its label and with the student's mask."""
-        network, rows = self.student.network.folded(), []
+        network = self.student.network.folded()
+        rows = []
         for seed in range(_NUM_PICTURED):
             scene = CameraScene(seed, self._material, video_fraction=float(seed % 2))
             stream = Stream(network, scene.frame_rate, StreamConfig(detection=ForegroundDetection(max_enlargement=1.0)))
@@ -121,8 +136,10 @@ class FineTuning(nn.Module):
         return contact_sheet(rows, height=_PICTURE_HEIGHT)
 
     def _episode(self, seed: int, is_video: bool) -> Episode:
-        scene, rng = CameraScene(seed, self._material, float(is_video)), np.random.default_rng((seed, 1))
+        scene = CameraScene(seed, self._material, float(is_video))
+        rng = np.random.default_rng((seed, 1))
         episode = DisturbedEpisode(scene, rng, with_past=_WITH_PAST, with_prior=0.0)
         longest = (scene.num_frames - 1 - self.student.config.episode_frames) // _LEAD_IN_FRAMES
-        episode.stride, episode.learns_rims = round(max(1, longest) ** rng.random()), True
+        episode.stride = round(max(1, longest) ** rng.random())
+        episode.learns_rims = True
         return episode

@@ -19,7 +19,8 @@ class KeyframeReader:
     """Presents each window as a clip, whose pairs at gap 1 are its cached views."""
 
     def __init__(self, windows: Sequence[Window], producer: str) -> None:
-        self._views, self._producer = [views for views in map(training_views, windows) if views], producer
+        self._views = [views for views in map(training_views, windows) if views]
+        self._producer = producer
         self._windows = windows
         self._leased_at = -math.inf
         if not self._views:

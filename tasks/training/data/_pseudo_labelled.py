@@ -74,7 +74,9 @@ def is_static(window: Window) -> bool:
 
 def window_material(windows: Sequence[Window], student: StudentConfig) -> Material:
     """Return photographs of all windows, and the videos and cut-outs of the static ones. The videos are on disk."""
-    photos, videos, figures = list[Image](), list[LabelledVideo](), list[Sequence[np.ndarray]]()
+    photos = list[Image]()
+    videos = list[LabelledVideo]()
+    figures = list[Sequence[np.ndarray]]()
     views = list[View]()
     spools = defaultdict[tuple[int, ...], FrameSpool](lambda: FrameSpool(as_jpeg=False))
 
@@ -121,7 +123,8 @@ def _working_size(window: Window, max_pixels: int | None) -> tuple[int, int]:
 
 def _read(window: Window, max_pixels: int | None) -> tuple[list[Image], float]:
     """Return the frames of a window at the size of the material, and their rate."""
-    reader, frames = FrameReader.of_clip(window.dataset, window.clip), window.frames
+    reader = FrameReader.of_clip(window.dataset, window.clip)
+    frames = window.frames
     rows, columns = (round(_ENLARGEMENT * n) for n in _working_size(window, max_pixels))
     images = (np.ascontiguousarray(reader.read_image(0, frame).permute(1, 2, 0).numpy()) for frame in frames)
     duration = reader.read_seconds(0, frames[-1]) - reader.read_seconds(0, frames[0])

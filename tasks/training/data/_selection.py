@@ -20,7 +20,8 @@ from tasks.dataset.windows import HELD_OUT_PERCENT, Window, WindowSample, hash_b
 from tasks.errors import ConfigError, DatasetError
 from tasks.experiment import DataConfig
 
-_MIN_PERCENT, _MAX_PERCENT = HELD_OUT_PERCENT, 33
+_MIN_PERCENT = HELD_OUT_PERCENT
+_MAX_PERCENT = 33
 _NUM_THUMBNAILS = 5
 _THUMBNAIL_PX = 320
 _MIN_CHANGE_LEVELS = 15  # of 255: three times what noise and compression change

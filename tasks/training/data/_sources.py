@@ -32,7 +32,8 @@ _SCENES = re.compile(r"scenes:(\d+)")
 _RENDERER_VERSION = 3
 """Increment when the same seeds give different scenes, so that no run is resumed on other data."""
 
-_NUM_FRAMES, _GAPS = 3, (1, -1, 2, -2)
+_NUM_FRAMES = 3
+_GAPS = (1, -1, 2, -2)
 _PAIRS = [(time, gap) for time in range(_NUM_FRAMES) for gap in _GAPS if 0 <= time + gap < _NUM_FRAMES]
 _FRAME_SIZE = (256, 448)  # rows and columns; optical flow is kept at half of it, which the motion network sees
 _DEFAULT_SCENES = "scenes:3000"  # for the motion network (pipelines/experiments/motion.yaml)

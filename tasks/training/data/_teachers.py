@@ -25,7 +25,8 @@ _CONTEXT = "window"  # the footage that a teacher sees; under earlier keys it wa
 
 def teacher_key(name: str) -> str:
     """Return the folder name of a teacher's pseudo-labels. It changes with the release, settings and weights."""
-    preset, motion = TEACHERS[name], location(MOTION_MODEL)
+    preset = TEACHERS[name]
+    motion = location(MOTION_MODEL)
     weights = read_description(motion)["weights_sha256"]
     networks = describe_networks(preset, read_experiment(motion).method, weights, None)
     return f"{name}-{_digest(RELEASE, values_of(preset), networks, _CONTEXT)}"

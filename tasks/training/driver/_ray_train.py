@@ -120,7 +120,8 @@ def train_on_ray(job: TrainingJob, on_progress: ProgressCallback | None) -> None
         TrainingError: if the workers died too often.
         ConfigError: if Ray has too few CPUs or GPUs for them, or they do not see the run's folder or its inputs.
     """
-    nodes, settings = live_nodes(), job.settings
+    nodes = live_nodes()
+    settings = job.settings
     if settings.ray_address and job.initial_model:
         with suppress(GwmError):  # a training that resumes may not need it; otherwise the workers report the error
             job = replace(job, initial_files=job.read_initial_model())
@@ -181,7 +182,8 @@ def worker_scaling(
     On a cluster, where nodes come and go, training is elastic and uses as many workers as fit, at least one. On a
     single machine, too few resources raise ConfigError, because Ray would wait for them for ever.
     """
-    gpus, cpus = int(cluster.get("GPU", 0)), int(cluster.get("CPU", 0))
+    gpus = int(cluster.get("GPU", 0))
+    cpus = int(cluster.get("CPU", 0))
     use_gpu = settings.device == "cuda" or (settings.device == "auto" and gpus > 0)
     unit, there = ("GPUs", gpus) if use_gpu else ("CPUs", cpus)
     wanted = settings.train_workers or (_default_gpus(gpus, batch_size) if use_gpu else 1)

@@ -193,7 +193,8 @@ def _train_stage(
     wanted = Training(experiment=experiment, datasets=tuple(pins), initial_model=initial_model)
     run = find_run_folder(settings.runs_root, name, wanted)
     prove_writable(run.root)
-    name, experiment = run.root.name, run.agree(wanted).experiment
+    name = run.root.name
+    experiment = run.agree(wanted).experiment
     finished = run.read("result")
     if finished is not None:
         result = known_fields(TrainingResult, {**finished, "already_finished": True, "model_uri": run.model.uri})

@@ -51,7 +51,8 @@ class CheckpointWriter:
 
         Raises TrainingError, after writing a checkpoint, if a stop was requested.
         """
-        recording, last = self.job.experiment.recording, done == self.job.experiment.optimisation.num_steps
+        recording = self.job.experiment.recording
+        last = done == self.job.experiment.optimisation.num_steps
         stop = self._stop.is_set()
         if done % recording.pictures_every_steps == 0 or last:
             picture = self.draw()
@@ -72,7 +73,8 @@ class CheckpointWriter:
         """Wait for the checkpoint being written. A failure is raised if ``required`` or if the last one failed too."""
         if self._writing is None:
             return
-        (step, writing), self._writing = self._writing, None
+        step, writing = self._writing
+        self._writing = None
         try:
             writing.result()
         except StorageError as error:

@@ -124,7 +124,8 @@ def _feed(
     if plan.episodes:
         tuning = plan.episodes(job.datasets, method)
         return _Feed(tuning, tuning.batches(config, start, worker.rank, worker.world_size), tuning.picture)
-    objective, reader = Objective(refinement or method, plan.mask_terms(method)), plan.pairs(job.datasets)
+    objective = Objective(refinement or method, plan.mask_terms(method))
+    reader = plan.pairs(job.datasets)
     loader = TrainingLoader(
         reader,
         objective,

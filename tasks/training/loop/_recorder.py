@@ -20,7 +20,8 @@ from tasks.training.loop._step import SkipCounter, StepOutcome
 from tasks.training.state import MlflowUploader, TrainingJob, TrainingProgress
 from tasks.visualisation.pictures import contact_sheet, flow_picture, segments_picture
 
-_NUM_PICTURED, _PICTURE_HEIGHT = 4, 128
+_NUM_PICTURED = 4
+_PICTURE_HEIGHT = 128
 
 
 class Recorder:
@@ -99,7 +100,8 @@ class Recorder:
     def _close_window(self, done: int, outcome: StepOutcome, skips: SkipCounter) -> None:
         if self._count:
             self._latest = {key: value / self._count for key, value in self._sums.items()}
-        self._sums, self._count = {}, 0
+        self._sums = {}
+        self._count = 0
         self._latest["train/skipped_steps"] = float(skips.total)
         if self._uploader is None:
             return

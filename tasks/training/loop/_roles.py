@@ -75,7 +75,8 @@ def find_roles(
     reader = FrameReader(
         *(training_clips(open_dataset(pin.uri, pin.version), data or DataConfig()) for pin in datasets)
     )
-    statistics, evidences = SegmentStatistics(method.num_segments), []
+    statistics = SegmentStatistics(method.num_segments)
+    evidences = []
     for probe in probe_clips(method, reader, device=device):
         errors = probe.saliency
         if isinstance(method, FrameReconstructor) and probe.later_images is not None:
@@ -161,7 +162,8 @@ def probe_clip(
     pairs = [reader.read_pair(number, frame, step or 1, parts) for frame in frames]
     images = torch.stack([pair.image for pair in pairs]).to(device).float()
     flow = _flow_of(pairs, device) if step else None
-    segmentation, evidence = method.segment(images, flow), ClipEvidence(method.num_segments)
+    segmentation = method.segment(images, flow)
+    evidence = ClipEvidence(method.num_segments)
     size = (int(segmentation.probabilities.shape[-2]), int(segmentation.probabilities.shape[-1]))
     # area averages, as tasks/segmentation compares saliency with masks of the network's size
     saliency = None if flow is None else motion_saliency(F.interpolate(flow, size=size, mode="area"))

@@ -235,7 +235,8 @@ def find_run_folder(runs_root: str, name: str, training: Training) -> RunFolder:
     A generated id ends with a digest of all settings, which changes when a release adds or removes a setting. So a run
     that another release started is found by comparing its record instead.
     """
-    run, generated = RunFolder(root=location(runs_root) / name), _GENERATED_ID.fullmatch(name)
+    run = RunFolder(root=location(runs_root) / name)
+    generated = _GENERATED_ID.fullmatch(name)
     if generated is None or run.begun() is not None:
         return run
     for folder in location(runs_root).list_folders():

@@ -136,7 +136,8 @@ def test_masks_are_prepared_as_in_the_authors_scripts() -> None:
         ("gwm", mask),
         ("rcf", ((mask * 255).round() / 0.8).clamp(0, 255).floor() / ((mask * 255).round() / 0.8).floor().max()),
     ):
-        crf, soft = DenseCrf(crf_preset(name)), prepared.clamp(1e-6, 1 - 1e-6)
+        crf = DenseCrf(crf_preset(name))
+        soft = prepared.clamp(1e-6, 1 - 1e-6)
         assert torch.equal(crf.refine_mask(image, mask), crf.refine(image, torch.stack([soft, 1 - soft]))[0])
     for value in (0.0, 1.0):
         sure = torch.full_like(mask, value)
@@ -144,7 +145,8 @@ def test_masks_are_prepared_as_in_the_authors_scripts() -> None:
 
 
 def test_threads_may_share_a_crf() -> None:
-    crf, scenes = DenseCrf(SMALL), [disk_scene(2, seed=seed) for seed in range(4)]
+    crf = DenseCrf(SMALL)
+    scenes = [disk_scene(2, seed=seed) for seed in range(4)]
     alone = [crf.refine(*scene) for scene in scenes]
     with ThreadPoolExecutor(2) as pool:
         together = list(pool.map(lambda scene: crf.refine(*scene), scenes))
@@ -162,7 +164,8 @@ def test_thin_images_work(height: int, width: int) -> None:
 
 def test_the_filter_has_unit_width_in_every_direction() -> None:
     """Covariance of the response to single points on a fine grid, averaged over where they fall in their simplex."""
-    side, spacing = 48, 0.25
+    side = 48
+    spacing = 0.25
     steps = torch.arange(side) * spacing
     points = torch.stack([steps.repeat(side), steps.repeat_interleave(side)], dim=1)
     lattice = Lattice(points.numpy())
@@ -174,7 +177,8 @@ def test_the_filter_has_unit_width_in_every_direction() -> None:
     torch.testing.assert_close(covariance, torch.eye(2), rtol=0, atol=0.05)
 
 
-IMAGE, EVEN = torch.zeros(3, 4, 5, dtype=torch.uint8), torch.full((2, 4, 5), 0.5)
+IMAGE = torch.zeros(3, 4, 5, dtype=torch.uint8)
+EVEN = torch.full((2, 4, 5), 0.5)
 
 
 @pytest.mark.parametrize(

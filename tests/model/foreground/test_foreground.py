@@ -107,7 +107,8 @@ def test_colour_contrast_is_one_where_no_colour_is_shared_and_zero_where_all_are
     probabilities, _ = scene(1)
     hard = torch.nn.functional.one_hot(probabilities.argmax(1), 4).permute(0, 3, 1, 2).float()
     picture = torch.where(object_mask(), 200, 60).expand(1, 3, -1, -1).to(torch.uint8)
-    apart, alike = ClipEvidence(4), ClipEvidence(4)
+    apart = ClipEvidence(4)
+    alike = ClipEvidence(4)
     apart.update(hard, None, picture)
     alike.update(hard, None, torch.full_like(picture, 90))
     of_object = all_groupings(4).index((1, 2))
@@ -198,7 +199,9 @@ def test_clear_motion_outweighs_roles() -> None:
 
 def test_stable_roles_outweigh_a_moving_background() -> None:
     saliency = torch.zeros(2, 12, 18)
-    saliency[:, :, :6], saliency[:, :, 12:] = 1, 0.7  # near ground on the left, a slower object on the right
+    # near ground on the left, a slower object on the right
+    saliency[:, :, :6] = 1
+    saliency[:, :, 12:] = 0.7
     for is_stable, expected in ((False, (0, 2)), (True, (2,))):
         roles = SegmentRoles(num_clips=30, num_foreground=(0, 0, 30), is_stable=is_stable)
         assert choose_grouping(stripes(saliency), "motion", roles).segments == expected
@@ -206,7 +209,10 @@ def test_stable_roles_outweigh_a_moving_background() -> None:
 
 def test_the_parts_of_an_object_move_but_not_its_surroundings() -> None:
     labels = torch.zeros(1, 40, 40, dtype=torch.long)
-    labels[:, 10:20, 10:30], labels[:, 20:30, 10:30], labels[:, 30:36, 10:30] = 1, 2, 3  # body, legs and spray
+    # body, legs and spray
+    labels[:, 10:20, 10:30] = 1
+    labels[:, 20:30, 10:30] = 2
+    labels[:, 30:36, 10:30] = 3
     masks = torch.eye(5)[labels].movedim(-1, 1)
 
     def chosen(saliency):

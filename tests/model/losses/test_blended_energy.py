@@ -71,7 +71,8 @@ def test_energy_and_gradient_equal_those_at_full_resolution(
 ) -> None:
     logits, flow = random_case(num_segments, size)
     ours, theirs = (logits.clone().requires_grad_() for _ in range(2))
-    loss, reference = blended_loss(ours, flow, name), direct_loss(theirs, flow, name)
+    loss = blended_loss(ours, flow, name)
+    reference = direct_loss(theirs, flow, name)
     loss.backward()
     reference.backward()
     assert loss.item() == pytest.approx(reference.item(), rel=1e-9)
@@ -106,7 +107,8 @@ def test_a_moving_camera_costs_no_precision(objective: str) -> None:
     flow = 0.05 * flow + torch.tensor([15.0, -4.0], dtype=torch.float64)[:, None, None]
     results = []
     for dtype in (torch.float64, torch.float32):
-        x, target = logits.to(dtype).clone().requires_grad_(), flow.to(dtype)
+        x = logits.to(dtype).clone().requires_grad_()
+        target = flow.to(dtype)
         if objective == "blended":
             loss = blended_loss(x, target)
         else:

@@ -75,7 +75,8 @@ def test_blended_loss_equals_the_authors_code(case: str) -> None:
     ],
 )
 def test_losses_on_the_synthetic_input_of_the_fact_sheet(name: str, blended: float, mixture: float) -> None:
-    i, j = torch.arange(6.0).double()[:, None], torch.arange(8.0).double()[None, :]
+    i = torch.arange(6.0).double()[:, None]
+    j = torch.arange(8.0).double()[None, :]
     logits = torch.stack([torch.sin(0.7 * i + 0.3 * j), torch.cos(0.5 * i - 0.4 * j), 0.2 * i - 0.1 * j])[None]
     flow = torch.stack([2 * torch.sin(0.4 * j) + 0.3 * i, 1.5 * torch.cos(0.6 * i) - 0.2 * j])[None]
     assert blended_loss(logits, flow, name).item() == pytest.approx(blended, abs=6e-9)

@@ -21,7 +21,8 @@ def moving_texture(columns: int = 4) -> tuple[Tensor, list[Tensor]]:
 
 def test_ssim_is_that_of_its_definition() -> None:
     first, second = torch.rand(2, 1, 1, 3, 3, dtype=torch.float64)
-    means, variances = (first.mean(), second.mean()), (first.var(correction=0), second.var(correction=0))
+    means = (first.mean(), second.mean())
+    variances = (first.var(correction=0), second.var(correction=0))
     covariance = (first * second).mean() - means[0] * means[1]
     ssim = (2 * means[0] * means[1] + 1e-4) * (2 * covariance + 9e-4)
     ssim = ssim / ((means[0] ** 2 + means[1] ** 2 + 1e-4) * (sum(variances) + 9e-4))

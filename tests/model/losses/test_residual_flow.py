@@ -19,7 +19,8 @@ from model.networks.segment_flow import LearnedMotion
 
 def halves(height: int = 6, width: int = 8) -> Tensor:
     masks = torch.zeros(1, 2, height, width, dtype=torch.float64)
-    masks[:, 0, :, : width // 2], masks[:, 1, :, width // 2 :] = 1, 1
+    masks[:, 0, :, : width // 2] = 1
+    masks[:, 1, :, width // 2 :] = 1
     return masks
 
 
@@ -34,7 +35,8 @@ def test_affine_flow_explains_turning_and_growing_but_no_shift() -> None:
 
 
 def test_the_residual_is_bounded_and_scaling_follows_the_segment() -> None:
-    masks, logits = halves().float(), torch.full((1, 4, 3, 4), 1e4)
+    masks = halves().float()
+    logits = torch.full((1, 4, 3, 4), 1e4)
     assert residual_flow(logits, masks).unique().tolist() == [10]
     motions = torch.tensor([[[3.0, -1.0], [0.0, 2.0]]])
     flow = torch.zeros(1, 2, 6, 8)
@@ -44,7 +46,8 @@ def test_the_residual_is_bounded_and_scaling_follows_the_segment() -> None:
 
 def test_regularisers_have_their_published_values() -> None:
     """Worked out from the formulas on a grid of 6 x 8 with three segments."""
-    i, j = torch.arange(6.0, dtype=torch.float64)[:, None], torch.arange(8.0, dtype=torch.float64)
+    i = torch.arange(6.0, dtype=torch.float64)[:, None]
+    j = torch.arange(8.0, dtype=torch.float64)
     logits = torch.stack([torch.sin(0.7 * i + 0.3 * j), torch.cos(0.5 * i - 0.4 * j), 0.2 * i - 0.1 * j])
     masks = logits[None].softmax(1)
     assert compactness_loss(masks[:, 0]).item() == pytest.approx(0.04658553, abs=1e-8)
@@ -52,7 +55,8 @@ def test_regularisers_have_their_published_values() -> None:
 
 
 def test_the_robust_error_lets_an_outlier_count_for_less() -> None:
-    flow, explained = torch.zeros(1, 2, 4, 4), torch.zeros(1, 2, 4, 4)
+    flow = torch.zeros(1, 2, 4, 4)
+    explained = torch.zeros(1, 2, 4, 4)
     explained[0, 0, 0, 0] = 32.0
     assert flow_error(flow, explained).item() == pytest.approx(1)
     assert flow_error(flow, explained, robust=True).item() == pytest.approx((32.01**0.4 + 31 * 0.01**0.4) / 32)

@@ -48,7 +48,8 @@ def batch_of(config: MethodConfig, *pairs: FramePair) -> dict[str, Tensor]:
 @pytest.mark.parametrize("config", METHODS.values(), ids=METHODS.keys())
 def test_a_few_steps_lower_the_loss_and_reach_every_weight(config: MethodConfig) -> None:
     torch.manual_seed(0)
-    method, batch = build_method(config), batch_of(config, moving_texture(), moving_texture())
+    method = build_method(config)
+    batch = batch_of(config, moving_texture(), moving_texture())
     optimiser = torch.optim.Adam(method.parameters(), lr=1e-3)
     losses = []
     for _ in range(16):
@@ -66,7 +67,8 @@ def test_a_few_steps_lower_the_loss_and_reach_every_weight(config: MethodConfig)
 @pytest.mark.slow
 @pytest.mark.parametrize("config", [METHODS["amd"], METHODS["imas"]], ids=["amd", "imas"])
 def test_bfloat16_changes_the_loss_little(config: MethodConfig) -> None:
-    method, batch = build_method(config).eval(), batch_of(config, moving_texture())
+    method = build_method(config).eval()
+    batch = batch_of(config, moving_texture())
     losses = []
     for enabled in (False, True):
         torch.manual_seed(0)  # the same crop
@@ -86,7 +88,8 @@ def test_segments_sum_to_one_at_the_masks_resolution(config: MethodConfig, strid
 def test_a_new_motion_network_rests_and_tells_places_apart() -> None:
     """With torch's own start the features vary by a fifth of their size, and hundreds of steps teach no motion."""
     torch.manual_seed(0)
-    motion, pair = build_method(METHODS["amd"]).motion, moving_texture()
+    motion = build_method(METHODS["amd"]).motion
+    pair = moving_texture()
     frames = torch.stack([pair.image, pair.later_image]).float() / 255
     frames = F.interpolate(frames, (128, 128), mode="bilinear")
     for features in motion.matcher.pyramid(frames):
@@ -105,7 +108,8 @@ def test_explained_flow_is_in_pixels_of_its_own_grid(
     name: str, parts: dict[str, float], monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """Where the motion of each segment is found exactly, it is that of the pattern: 2 of 90 columns."""
-    config, pair = METHODS[name], moving_texture()
+    config = METHODS[name]
+    pair = moving_texture()
     method = build_method(config).eval()
 
     def found(images_or_flow: Tensor, masks: Tensor) -> Any:

@@ -59,7 +59,8 @@ def batch_of(method: Method, *pairs: FramePair) -> dict[str, Tensor]:
 
 
 def test_the_last_blocks_tokens_are_the_backbones_output() -> None:
-    backbone, images = PatchFeatures.from_state(fetch(), "tiny"), 255 * torch.rand(2, 3, 30, 50)
+    backbone = PatchFeatures.from_state(fetch(), "tiny")
+    images = 255 * torch.rand(2, 3, 30, 50)
     tokens = backbone.tokens(images, (3, 5), (1, 2))
     torch.testing.assert_close(tokens[..., 64:].movedim(-1, 1), backbone(images, (3, 5)))
     torch.testing.assert_close(tokens[..., :64], backbone.tokens(images, (3, 5), (1,)))
@@ -83,7 +84,8 @@ def test_flow_alone_teaches_a_square_in_a_new_place(name: str) -> None:
 
 @pytest.mark.parametrize("config", CONFIGS.values(), ids=CONFIGS.keys())
 def test_a_sample_gives_the_masks_of_inference(config: MethodConfig) -> None:
-    method, pair = attached(config).eval(), moving_square(4, 6)
+    method = attached(config).eval()
+    pair = moving_square(4, 6)
     broken = replace(pair, flow=torch.full_like(pair.flow, torch.inf))
     terms = method(batch_of(method, pair, broken))
     assert terms.total.isfinite()
@@ -93,7 +95,8 @@ def test_a_sample_gives_the_masks_of_inference(config: MethodConfig) -> None:
 
 @pytest.mark.parametrize("name", ["blended", "imas"])
 def test_the_backbone_runs_once_per_frame_even_in_refinement(name: str) -> None:
-    method, pair = attached(CONFIGS[name]), moving_square(4, 6)
+    method = attached(CONFIGS[name])
+    pair = moving_square(4, 6)
     with patch.object(PatchFeatures, "tokens", autospec=True, side_effect=PatchFeatures.tokens) as backbone:
         batch = batch_of(method, pair, replace(pair, gap=-1, image=pair.image.clone()))
         refinement = Refinement(method, RefinementConfig(constraint="cut"))

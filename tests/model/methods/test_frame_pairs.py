@@ -39,7 +39,9 @@ def test_both_frames_of_a_pair_get_the_same_colours() -> None:
 @pytest.mark.parametrize(("saturation", "turn"), [(1.0, 0.0), (1.4, 0.5), (0.6, -0.6)])
 def test_hue_and_saturation_are_those_of_hsv(saturation: float, turn: float) -> None:
     images = 255 * torch.rand(1, 3, 4, 4, generator=torch.Generator().manual_seed(0))
-    images[0, :, 0, 0], images[0, :, 0, 1] = 0, 255  # black and white have no hue
+    # black and white have no hue
+    images[0, :, 0, 0] = 0
+    images[0, :, 0, 1] = 255
     turned = _turn_hue(images, torch.full((1, 1, 1, 1), saturation), torch.full((1, 1, 1, 1), turn))
     for before, after in zip(images[0].flatten(1).T.tolist(), turned[0].flatten(1).T.tolist(), strict=True):
         hue, saturated, value = colorsys.rgb_to_hsv(*(level / 255 for level in before))

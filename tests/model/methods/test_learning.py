@@ -41,15 +41,18 @@ def scene(camera, own_motion):
 @pytest.mark.parametrize("name", METHODS)
 def test_a_square_is_learned_only_if_it_moves(name, moves):
     method = attached(METHODS[name])
-    cameras, motions = [(2, 0), (-2, 2), (0, -2), (2, 2)] * 2, [(-4, 0), (4, 0), (0, 4), (-4, -4)] * 2
+    cameras = [(2, 0), (-2, 2), (0, -2), (2, 2)] * 2
+    motions = [(-4, 0), (4, 0), (0, 4), (-4, -4)] * 2
     pairs = [scene(camera, motion if moves else (0, 0)) for camera, motion in zip(cameras, motions, strict=True)]
-    batch, optimiser = batch_of(method, *pairs), torch.optim.Adam(method.parameters(), 0.01)
+    batch = batch_of(method, *pairs)
+    optimiser = torch.optim.Adam(method.parameters(), 0.01)
     for _ in range(40):
         optimiser.zero_grad()
         method(batch).total.backward()
         optimiser.step()
     unseen = scene((0, 0), (0, 0))
-    masks, truth = method.eval().segment(unseen.image[None]).probabilities[0], unseen.mask[::2, ::2]
+    masks = method.eval().segment(unseen.image[None]).probabilities[0]
+    truth = unseen.mask[::2, ::2]
     contrast = float((masks[:, truth].mean(1) - masks[:, ~truth].mean(1)).clamp_min(0).sum())  # 1 for a perfect split
     assert contrast > 0.6 if moves else contrast < 0.35
 
@@ -59,15 +62,18 @@ def test_a_square_is_learned_only_if_it_moves(name, moves):
 def test_the_warm_up_of_amd_puts_the_object_into_the_first_segment(seed):
     method = attached(replace(AMD, num_segments=5, outlier_weight=0.1))
     torch.manual_seed(seed)
-    cameras, motions = [(2, 0), (-2, 2), (0, -2), (2, 2)] * 2, [(-4, 0), (4, 0), (0, 4), (-4, -4)] * 2
-    batch, optimiser = batch_of(method, *map(scene, cameras, motions)), torch.optim.Adam(method.parameters(), 0.01)
+    cameras = [(2, 0), (-2, 2), (0, -2), (2, 2)] * 2
+    motions = [(-4, 0), (4, 0), (0, 4), (-4, -4)] * 2
+    batch = batch_of(method, *map(scene, cameras, motions))
+    optimiser = torch.optim.Adam(method.parameters(), 0.01)
     for step in range(30):
         optimiser.zero_grad()
         (terms := method(batch, step / 30)).total.backward()
         optimiser.step()
     assert terms.total == terms.parts["photometric"]  # the warm-up has ended
     unseen = scene((0, 0), (0, 0))
-    masks, truth = method.eval().segment(unseen.image[None]).probabilities[0], unseen.mask[::2, ::2]
+    masks = method.eval().segment(unseen.image[None]).probabilities[0]
+    truth = unseen.mask[::2, ::2]
     assert masks[0, truth].mean() > 0.6 > 4 * masks[0, ~truth].mean()
 
 
@@ -86,11 +92,13 @@ def test_the_translation_of_each_segment_is_measured_to_a_fraction_of_a_pixel():
 def test_normalised_features_show_an_untrained_motion_network_where_an_image_has_moved(monkeypatch):
     from model.optical_flow import _pwc_networks
 
-    correlate, seen = _pwc_networks.local_correlation, []
+    correlate = _pwc_networks.local_correlation
+    seen = []
     monkeypatch.setattr(_pwc_networks, "local_correlation", lambda *both: seen.append(correlate(*both)) or seen[-1])
     torch.manual_seed(0)
     image = torch.cat([texture(64, 128) for _ in range(3)])
-    frames, right = torch.stack([image, image.roll(8, 2)]), {}
+    frames = torch.stack([image, image.roll(8, 2)])
+    right = {}
     for normalises in (False, True):
         SegmentFlow(normalises=normalises)(frames, torch.ones(2, 1, 8, 16))
         right[normalises] = float(

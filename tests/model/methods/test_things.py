@@ -28,7 +28,8 @@ def things() -> Things:
 
 
 def test_the_head_judges_each_patch_by_itself() -> None:
-    head, features = ObjectnessHead(channels=5).eval(), torch.randn(2, 5, 3, 4)
+    head = ObjectnessHead(channels=5).eval()
+    features = torch.randn(2, 5, 3, 4)
     alone = [[head(features[:, :, row, column, None, None]) for column in range(4)] for row in range(3)]
     whole = torch.cat([torch.cat(row, 2) for row in alone], 1)
     torch.testing.assert_close(head(features), whole)

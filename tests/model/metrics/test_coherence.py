@@ -13,7 +13,9 @@ def columns(start, stop):
     return mask
 
 
-MOVING, PARKED, WITH_SHADOW = columns(0, 10), columns(30, 40), columns(0, 14)
+MOVING = columns(0, 10)
+PARKED = columns(30, 40)
+WITH_SHADOW = columns(0, 14)
 FEATURES = torch.stack([MOVING, PARKED, ~MOVING & ~PARKED]).float()
 
 

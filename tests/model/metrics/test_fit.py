@@ -13,7 +13,8 @@ def box(top, left, height=64, width=112):
     return mask
 
 
-MOVING, PARKED = box(64, 56), box(128, 280)
+MOVING = box(64, 56)
+PARKED = box(128, 280)
 IMAGE = np.repeat(255 * (MOVING | PARKED).numpy().astype(np.uint8)[..., None], 3, 2)
 FLOW = torch.stack([5.0 * MOVING + torch.linspace(0, 9, 448), torch.full((256, 448), -3.0)])
 

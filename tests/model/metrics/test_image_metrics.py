@@ -19,7 +19,8 @@ ROWS, COLUMNS = torch.meshgrid(torch.arange(6.0), torch.arange(8.0), indexing="i
 
 def synthetic_masks() -> Tensor:
     """Three soft masks of 6x8 pixels given by formulas, float64, and the numbers that others computed of them."""
-    i, j = ROWS.double(), COLUMNS.double()
+    i = ROWS.double()
+    j = COLUMNS.double()
     logits = torch.stack([torch.sin(0.7 * i + 0.3 * j), torch.cos(0.5 * i - 0.4 * j), 0.2 * i - 0.1 * j])
     return logits.softmax(0)
 
@@ -79,7 +80,8 @@ def test_f_follows_its_definition_at_every_threshold(
 
 
 def test_closed_cases() -> None:
-    empty, full = torch.zeros(4, 6), torch.ones(4, 6)
+    empty = torch.zeros(4, 6)
+    full = torch.ones(4, 6)
     left = torch.zeros(4, 6)
     left[:, :3] = 1
     assert score_image(left, left > 0) == {"accuracy": 1, "J": 1, "F_beta": 1, "MAE": 0}

@@ -47,7 +47,8 @@ def f_by_definition(predicted: np.ndarray, annotation: np.ndarray, radius: int) 
     near_ours, near_true = (cv2.dilate(mask.astype(np.uint8), disk) > 0 for mask in (ours, true))
     if not ours.any() or not true.any():
         return float(ours.any() == true.any())
-    precision, recall = (ours & near_true).sum() / ours.sum(), (true & near_ours).sum() / true.sum()
+    precision = (ours & near_true).sum() / ours.sum()
+    recall = (true & near_ours).sum() / true.sum()
     return 2 * precision * recall / (precision + recall) if precision + recall else 0.0
 
 
@@ -98,7 +99,9 @@ def test_j_of_rectangles() -> None:
 
 
 def test_empty_masks() -> None:
-    empty, full, dot = masks((0, 0, 0, 0)), masks((0, 480, 0, 854)), masks((9, 10, 9, 10))
+    empty = masks((0, 0, 0, 0))
+    full = masks((0, 480, 0, 854))
+    dot = masks((9, 10, 9, 10))
     assert region_similarity(empty, empty).item() == 1  # as the DAVIS tool has it
     assert boundary_accuracy(empty, empty).item() == 1
     assert boundary_accuracy(empty, full).item() == 1  # neither has a boundary
@@ -108,7 +111,8 @@ def test_empty_masks() -> None:
 @pytest.mark.parametrize(("distance", "expected"), [(8, 1.0), (9, 0.5), (10, 0.0)])
 def test_f_tolerates_eight_pixels_at_480p(distance: int, expected: float) -> None:
     """A dot's boundary is two columns wide: itself and the pixels that look at it. At nine pixels one is in reach."""
-    dot, moved = masks((200, 201, 300, 301)), masks((200, 201, 300 + distance, 301 + distance))
+    dot = masks((200, 201, 300, 301))
+    moved = masks((200, 201, 300 + distance, 301 + distance))
     assert boundary_accuracy(dot, moved).item() == expected
 
 
@@ -126,7 +130,8 @@ def test_leading_axes_are_kept_and_precision_is_double() -> None:
 
 
 def test_unusable_masks_and_bounds_are_errors() -> None:
-    square, wide = torch.zeros(4, 4, dtype=torch.bool), torch.zeros(4, 5, dtype=torch.bool)
+    square = torch.zeros(4, 4, dtype=torch.bool)
+    wide = torch.zeros(4, 5, dtype=torch.bool)
     with pytest.raises(InputError, match="bound=8"):
         boundary_accuracy(square, square, bound=8.0)
     with pytest.raises(InputError, match="bound=0"):

@@ -39,7 +39,8 @@ def timm_name(name: str) -> str:
     ],
 )
 def test_swin_equals_torchvisions_at_any_size(size: tuple[int, int], num_levels: int) -> None:
-    depths, heads = (2, 2, 2, 2), (1, 2, 4, 8)
+    depths = (2, 2, 2, 2)
+    heads = (1, 2, 4, 8)
     reference = SwinTransformer([4, 4], 32, list(depths), list(heads), [7, 7], stochastic_depth_prob=0).eval()
     state = {timm_name(name): value for name, value in reference.state_dict().items()}
     for name, table in state.items():

@@ -9,7 +9,8 @@ from torchvision.models import resnet50
 
 from model.networks.dilated_resnet import DilatedHead, DilatedSegmenter, dilated_resnet50
 
-AMD, RCF = ((1, 1), (2, 2)), ((1, 2), (2, 4))
+AMD = ((1, 1), (2, 2))
+RCF = ((1, 2), (2, 4))
 
 
 def num_parameters(*networks: nn.Module) -> int:

@@ -253,7 +253,8 @@ def test_checkpoints_of_other_networks_are_no_released_heads() -> None:
 def test_a_unet_does_without_timm() -> None:
     """timm takes seconds to import: nothing that ``model.methods`` imports when it is loaded may import it."""
     modules = project_modules()
-    reached, pending = set[str](), ["model.methods"]
+    reached = set[str]()
+    pending = ["model.methods"]
     while pending:
         name = pending.pop()
         if name not in reached:

@@ -32,7 +32,8 @@ def test_the_recorded_dino_is_understood() -> None:
     with np.load(shared_or_skip(GOLDEN / "dino_vit_keys.npz")) as golden:
         state = {n.removeprefix("state."): torch.from_numpy(golden[n]) for n in golden.files if n.startswith("state.")}
         found = convert_backbone(state, "golden")
-        image, expected = torch.from_numpy(golden["image"]), golden["keys.block12"]
+        image = torch.from_numpy(golden["image"])
+        expected = golden["keys.block12"]
     assert (found.missing, found.misshapen, found.unexpected) == ((), (), ())
     keys = DinoKeys.from_state(found.state, num_heads=3)
     with torch.no_grad():

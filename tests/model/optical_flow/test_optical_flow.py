@@ -120,7 +120,8 @@ def texture(height: int, width: int) -> np.ndarray:
 
 def shifted_pair(columns: int, rows: int, size: int = 160) -> tuple[Tensor, Tensor]:
     """Two crops of one texture, whose content moves right by ``columns`` and down by ``rows``."""
-    image, margin = texture(size + 32, size + 32), 16
+    image = texture(size + 32, size + 32)
+    margin = 16
     first = image[margin : margin + size, margin : margin + size]
     second = image[margin - rows : margin - rows + size, margin - columns : margin - columns + size]
     tensors = [torch.from_numpy(crop.copy()).permute(2, 0, 1) for crop in (first, second)]
@@ -162,8 +163,10 @@ def test_dis_explains_real_frames() -> None:
 
 
 def test_dis_gives_equal_bits_for_any_number_of_threads() -> None:
-    estimator, pair = DisEstimator(), shifted_pair(3, 1)
-    expected, threads_before = flow_between(estimator, *pair), cv2.getNumThreads()
+    estimator = DisEstimator()
+    pair = shifted_pair(3, 1)
+    expected = flow_between(estimator, *pair)
+    threads_before = cv2.getNumThreads()
     try:
         for num_threads in (1, 2, 3):
             cv2.setNumThreads(num_threads)
@@ -192,7 +195,8 @@ def test_dis_runs_from_its_smallest_size_on(preset: str, height: int, width: int
 
 @pytest.mark.parametrize("preset", PRESETS)
 def test_dis_does_not_remember_a_smaller_frame(preset: str) -> None:
-    small, large = shifted_pair(1, 0, size=33), shifted_pair(3, 1)
+    small = shifted_pair(1, 0, size=33)
+    large = shifted_pair(3, 1)
     estimator = DisEstimator(preset)
     flow_between(estimator, *small)
     assert torch.equal(flow_between(estimator, *large), flow_between(DisEstimator(preset), *large))

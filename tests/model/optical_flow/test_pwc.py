@@ -94,7 +94,8 @@ def test_a_frame_keeps_its_average_when_arflow_shrinks_it(arflow: ArflowEstimato
     stripes = torch.zeros(3, 320, 640, dtype=torch.uint8)
     stripes[..., ::5] = 255  # one column in five, as five columns become one
     gray = torch.full_like(stripes, 51)
-    levels, expected = arflow.encode(stripes).levels, arflow.encode(gray).levels
+    levels = arflow.encode(stripes).levels
+    expected = arflow.encode(gray).levels
     for level, flat in zip(levels, expected, strict=True):
         assert (level - flat).abs().max() <= 0.1 * flat.abs().max()
 
@@ -166,7 +167,8 @@ def arflow_file(path: Path) -> type[ArflowEstimator]:
 
 def as_python_2(saved: bytes) -> bytes:
     """A file of ``torch.save`` in its old format, with the byte strings that Python 2 pickled for names."""
-    source, rewritten = io.BytesIO(saved), b""
+    source = io.BytesIO(saved)
+    rewritten = b""
     for _ in range(5):  # magic number, version, system, content, keys of what follows: one pickle each
         steps = [(code.name, value, at) for code, value, at in pickletools.genops(source)]
         ends = [at for _, _, at in steps[1:]] + [source.tell()]

@@ -132,7 +132,9 @@ def moving_network() -> SegmentFlow:
 def test_hard_segments_move_as_one_and_an_empty_one_is_harmless() -> None:
     network = moving_network()
     masks = torch.zeros(1, 3, 32, 48)
-    masks[:, 0, :, :24], masks[:, 1, :, 24:] = 1, 1  # the third segment is empty
+    # the third segment is empty
+    masks[:, 0, :, :24] = 1
+    masks[:, 1, :, 24:] = 1
     first, second = images()
     finest = network(torch.cat([first, second]), masks.expand(2, -1, -1, -1))[0][0]
     assert finest.isfinite().all()

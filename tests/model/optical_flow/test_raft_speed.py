@@ -82,7 +82,8 @@ def test_bf16_is_near_float32_and_not_equal(variant: str, network: nn.Module) ->
 @pytest.mark.parametrize(("height", "width"), [(16, 16), (17, 23), (31, 16)])
 def test_correlation_equals_torchvisions_for_odd_sizes(height: int, width: int) -> None:
     first, second = torch.randn(2, 2, 8, height, width)
-    block, ours = CorrBlock(radius=3), CorrelationPyramid(3)
+    block = CorrBlock(radius=3)
+    ours = CorrelationPyramid(3)
     block.build_pyramid(first, second)
     ours.build(first, pooled_features(second))
     inside_and_outside = make_coords_grid(2, height, width) + 6 * torch.randn(2, 2, height, width)

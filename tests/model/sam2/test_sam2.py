@@ -20,10 +20,12 @@ def best_of(found):
 
 
 def test_a_click_its_correction_and_the_next_frames_are_those_of_transformers(sam2_weights):
-    network, memories = Sam2(load_state_dict(sam2_weights)), []
+    network = Sam2(load_state_dict(sam2_weights))
+    memories = []
     click = [Point((CLICK[0] + 0.5) / SIDE, (CLICK[1] + 0.5) / SIDE, "inside")]
     with np.load(RECORDING) as recorded:
-        followed, corrected = recorded["followed"], recorded["corrected"]
+        followed = recorded["followed"]
+        corrected = recorded["corrected"]
     for time, expected in enumerate(followed):
         features = network.encode(picture(time))
         found = network.find(features, memories[:1], memories[1:]) if time else network.outline(features, click)
@@ -38,8 +40,11 @@ def test_a_click_its_correction_and_the_next_frames_are_those_of_transformers(sa
 
 def test_the_pointer_of_a_mask_prompt_is_that_of_the_single_mask_token(sam2_weights):
     """As in ``_use_mask_as_output`` of the authors' ``sam2_base.py``, which decodes with ``multimask_output=False``."""
-    state, image = load_state_dict(sam2_weights), picture(0)[::4, ::4]
-    network, layers, mask = Sam2(state), Layers(state, lambda: None), (image[..., 0] > 200).float()
+    state = load_state_dict(sam2_weights)
+    image = picture(0)[::4, ::4]
+    network = Sam2(state)
+    layers = Layers(state, lambda: None)
+    mask = (image[..., 0] > 200).float()
     features = network.encode(image)
     pointers = decode(layers, features, (), layers.conv("mask_downsample", mask[..., None], 4)[..., 0]).pointers
     pointer = network.remember(features, mask).pointer

@@ -21,7 +21,8 @@ from tasks.footage.rendering import random_scene
 from tasks.registry import load_motion_model
 from tests.tasks.support.moving_square import ColourMethod
 
-SIZE, RATE = (64, 112), 24.0
+SIZE = (64, 112)
+RATE = 24.0
 
 
 def predictor_of(method=None, estimator=None, *, roles=None, **settings) -> VideoPredictor:
@@ -44,7 +45,8 @@ def motion_masks(frames) -> np.ndarray:
 def chunk_of(frames, speed: float = 1.0, camera: CameraMotion | None = None) -> Chunk:
     """Return a chunk whose optical flow says that the whole image moves to the right."""
     frames = [np.asarray(frame, np.uint8) for frame in frames]
-    field, flow = torch.zeros(2, *SIZE), ChunkFlow()
+    field = torch.zeros(2, *SIZE)
+    flow = ChunkFlow()
     field[0] = speed
     flow.extend([{1: field, -1: -field}] * len(frames))
     return Chunk(images=frames, frame_rate=RATE, camera=camera or CameraMotion.moving(frames), flow=flow)

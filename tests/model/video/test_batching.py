@@ -22,7 +22,8 @@ from tests.model.video.support import networks_of, student_masks
 from tests.shared import SHARED, shared_or_skip
 from tests.tasks.support.trained_student import legacy_student
 
-CPU, GPU = torch.device("cpu"), torch.device("cuda")
+CPU = torch.device("cpu")
+GPU = torch.device("cuda")
 FRAMES = [frame[:64, :128].copy() for frame, _ in traffic(20, 8, speed_px=24)]
 
 
@@ -60,7 +61,8 @@ PATHS = (by_student, by_refiner)
 @pytest.mark.slow
 @pytest.mark.parametrize("masks_of", PATHS)
 def test_batches_give_the_masks_of_single_frames(masks_of, monkeypatch) -> None:
-    single, batched = [], []
+    single = []
+    batched = []
     expected = masks_of(CPU, single)
     for module in (_batching, refinement):
         monkeypatch.setattr(module, "uses_batches", lambda device: True)
@@ -71,7 +73,8 @@ def test_batches_give_the_masks_of_single_frames(masks_of, monkeypatch) -> None:
 
 
 def test_samples_of_one_shape_share_a_call_and_keep_their_order() -> None:
-    samples, calls = [[torch.rand(rows, 3)] for rows in (2, 5, 2, 2, 5, 1)], []
+    samples = [[torch.rand(rows, 3)] for rows in (2, 5, 2, 2, 5, 1)]
+    calls = []
     found = run_batch(lambda inputs: calls.append(len(inputs)) or 2 * inputs, samples, CPU)
     assert calls == [3, 2, 1]
     assert all(torch.equal(result, 2 * sample) for result, (sample,) in zip(found, samples, strict=True))

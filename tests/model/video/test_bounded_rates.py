@@ -42,7 +42,8 @@ def test_inverted_flow_leads_back_from_where_an_object_has_arrived():
 
 @pytest.mark.parametrize("stride", [2, 3, 6])
 def test_skipped_frames_follow_a_jerking_camera(stride):
-    steps, flow = [3, -2, 0, 4, -3, 1, 2, -4], ChunkFlow()
+    steps = [3, -2, 0, 4, -3, 1, 2, -4]
+    flow = ChunkFlow()
     frames = [shifted(GROUND, float(columns)) for columns in np.cumsum([0, *steps])]
     for batch in batches_with_flow(frames, DisEstimator(), FlowConfig(side_px=212, static_side_px=160), stride):
         flow.extend(batch.flows)
@@ -68,8 +69,10 @@ def test_a_long_static_chunk_needs_appearance_in_24_frames():
 def test_a_trained_model_shares_the_keyframes_of_the_same_backbone(digit, num_passes):
     prior = attached(ThingsConfig(features="tiny", features_sha256=64 * "0", channels=64, num_cells=16)).eval()
     model = attached(GwmCueConfig(dino=replace(DINO, features_sha256=64 * digit), num_patches=16)).eval()
-    chunk, seeds = chunk_of([GROUND] * 13), square(30).expand(13, -1, -1)
-    step, networks = ObjectnessPrior(keyframe_seconds=0.5, min_keyframes=1), networks_of(objectness=lambda: prior)
+    chunk = chunk_of([GROUND] * 13)
+    seeds = square(30).expand(13, -1, -1)
+    step = ObjectnessPrior(keyframe_seconds=0.5, min_keyframes=1)
+    networks = networks_of(objectness=lambda: prior)
     alone, shared = (
         step.around(chunk, seeds, replace(networks, cue=cue), Observer().on_progress) for cue in (None, model)
     )
@@ -82,15 +85,19 @@ def test_a_trained_model_shares_the_keyframes_of_the_same_backbone(digit, num_pa
 
 def test_the_folded_refiner_gives_the_same_logits():
     torch.manual_seed(0)
-    network, images, masks = MaskRefiner().eval(), 255 * torch.rand(2, 3, 48, 80), torch.rand(2, 48, 80)
+    network = MaskRefiner().eval()
+    images = 255 * torch.rand(2, 3, 48, 80)
+    masks = torch.rand(2, 48, 80)
     network.load_state_dict(load_state_dict(MASK_REFINER))
     torch.testing.assert_close(network.folded()(images, masks), network(images, masks), atol=1e-3, rtol=0)
 
 
 @pytest.mark.parametrize("size", [(1080, 1920), (1081, 1443), (120, 160)])
 def test_a_frame_that_was_shrunk_early_reaches_the_stream_unchanged(size):
-    pipeline, image = presets.REALTIME.pipeline, np.random.default_rng(0).integers(256, size=(*size, 3), dtype=np.uint8)
-    resize, small = pipeline.stream.detection.resize, pipeline.shrink(image)
+    pipeline = presets.REALTIME.pipeline
+    image = np.random.default_rng(0).integers(256, size=(*size, 3), dtype=np.uint8)
+    resize = pipeline.stream.detection.resize
+    small = pipeline.shrink(image)
     assert len(small) <= 540
     np.testing.assert_array_equal(resize(small), resize(image))
 

@@ -8,7 +8,9 @@ import pytest
 
 from model.video.camera import CameraEstimation
 
-RATE, ROWS, COLUMNS = 12.0, 120, 212
+RATE = 12.0
+ROWS = 120
+COLUMNS = 212
 
 
 def texture(rows, columns, blur, low=0, high=255, seed=0):
@@ -49,7 +51,8 @@ def test_strong_shake_is_static_and_is_measured(seed):
     lefts, tops = np.random.default_rng(seed).uniform(-4, 4, (2, 48))
     camera = CameraEstimation().estimate(views(lefts, tops), RATE)
     assert sum(len(stretch.frames) for stretch in camera.stretches if stretch.is_static) >= 42
-    shifts, starts = np.array(list(camera.shifts())), [stretch.frames.start for stretch in camera.stretches]
+    shifts = np.array(list(camera.shifts()))
+    starts = [stretch.frames.start for stretch in camera.stretches]
     errors = np.delete(shifts + np.diff([lefts, tops], prepend=0).T, starts, 0)
     assert np.abs(errors).max() < 0.7
 
@@ -58,13 +61,15 @@ def test_strong_shake_is_static_and_is_measured(seed):
 @pytest.mark.parametrize("speed_px", [1.5, 6])
 def test_a_pan_is_told_from_the_rests_around_it(before, during, after, speed_px):
     speeds = np.array([0] * before + [speed_px] * during + [0] * after)
-    found, is_pan = np.array(is_static(views(speeds.cumsum()))), speeds > 0
+    found = np.array(is_static(views(speeds.cumsum())))
+    is_pan = speeds > 0
     assert not found[is_pan][:-1].any()
     assert np.count_nonzero(~found & ~is_pan) <= 6  # the camera is sampled in every third frame
 
 
 def test_waves_in_most_of_the_view_do_not_move_the_camera():
-    frames, waves = views([0] * 24), texture(ROWS, COLUMNS + 100, 1.2, seed=1)
+    frames = views([0] * 24)
+    waves = texture(ROWS, COLUMNS + 100, 1.2, seed=1)
     for time, frame in enumerate(frames):
         frame[:] = 100 + frame // 4  # the waves have the stronger corners
         frame[40:] = 0.5 * waves[40:, 3 * time : 3 * time + COLUMNS] + 0.5 * texture(80, COLUMNS, 1.2, seed=time + 2)

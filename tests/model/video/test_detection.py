@@ -17,12 +17,14 @@ PHOTO = resize_linear(np.random.default_rng(0).integers(90, 160, (14, 25, 3), np
 
 def abreast(count: int, height: int):
     """Return a frame and the ids of pedestrians whose shoulders overlap."""
-    image, ids = PHOTO.copy(), np.zeros(PHOTO.shape[:2], np.uint8)
+    image = PHOTO.copy()
+    ids = np.zeros(PHOTO.shape[:2], np.uint8)
     for number, sprite in enumerate(drawn_kinds([PHOTO], 4)[0].sprites[:count], 1):
         scaled = resize_linear(sprite, (height, sprite.shape[1] * height // len(sprite)))
         rows, columns = np.nonzero(scaled[..., 3] > 127)
         place = rows + 10 + number, columns + 60 + int(0.24 * height * number - columns.mean())
-        image[place], ids[place] = scaled[rows, columns, :3], number
+        image[place] = scaled[rows, columns, :3]
+        ids[place] = number
     return image, ids
 
 
@@ -31,7 +33,8 @@ def abreast(count: int, height: int):
 def test_each_pedestrian_is_one_object_whatever_the_components(count: int, height: int, has_rail: bool) -> None:
     image, truth = abreast(count, height)
     truth[height // 2 : height // 2 + has_rail * height // 16] = 0
-    found, ids = detect(image, truth > 0, bundled_instances(), 0.0), np.zeros_like(truth)
+    found = detect(image, truth > 0, bundled_instances(), 0.0)
+    ids = np.zeros_like(truth)
     assert len(found.parts) != count
     objects = found.divide(dict(enumerate(np.array(sorted(found.boxes[found.scores > 0.55].tolist())), 1)))
     assert np.array_equal(paint_regions(objects, ids), truth > 0)
@@ -70,7 +73,8 @@ def test_the_target_peaks_on_the_visible_part_and_its_box_includes_the_hidden_on
     [(50, 20, 0.6, 0, 0), (50, 20, 0.6, 2, 1), (50, 6, 0.9, 0, 1), (0, 6, 0.9, 0, 0)],
 )
 def test_a_faint_object_or_a_speck_at_the_border_must_move(monkeypatch, left, side, level, speed, count) -> None:
-    stream, soft = Stream(bundled_foreground(), 10.0), np.zeros(PHOTO.shape[:2], np.float32)
+    stream = Stream(bundled_foreground(), 10.0)
+    soft = np.zeros(PHOTO.shape[:2], np.float32)
     soft[50 : 50 + side, left : left + side] = level
     found = (Detection(probability=np.roll(soft, speed * time, 1), shift_px=np.zeros(2)) for time in range(4))
     monkeypatch.setattr(ForegroundDetector, "update", lambda *_: next(found))

@@ -19,7 +19,8 @@ def skipping_on(
     lefts: list[int | None], batch_size: int = 1, **settings
 ) -> tuple[list[int], torch.Tensor, torch.Tensor]:
     """Show a square at these columns in noise; return the frames that were segmented, the masks and the truth."""
-    truth, asked = torch.zeros(len(lefts), 40, 120), list[int]()
+    truth = torch.zeros(len(lefts), 40, 120)
+    asked = list[int]()
     for mask, left in zip(truth, lefts, strict=True):
         mask[10:30, left or 0 : 0 if left is None else left + 20] = 1
     noise = np.random.default_rng(0).normal(60, 3, (*truth.shape, 3))
@@ -53,7 +54,8 @@ def test_a_slow_object_is_interpolated_in_every_second_frame() -> None:
 @pytest.mark.parametrize("batch_size", [2, 16])
 def test_skipping_does_not_depend_on_the_batch_size(batch_size: int) -> None:
     lefts = [10, 11, 12, 13, 14, 14, 14, 30, 50, None, 70, None, None, 80, 81, 82, 99]
-    (asked, masks, _), (expected_asked, expected, _) = skipping_on(lefts, batch_size), skipping_on(lefts)
+    asked, masks, _ = skipping_on(lefts, batch_size)
+    expected_asked, expected, _ = skipping_on(lefts)
     assert asked == expected_asked
     assert torch.equal(masks, expected)
 
@@ -78,7 +80,8 @@ def test_a_single_mask_is_spooled_as_two_segments() -> None:
 
 def test_run_length_ids_behave_like_the_array() -> None:
     ids = np.random.default_rng(0).integers(0, 3, (4, 5, 6)).astype(np.uint16)
-    runs, numbers = RunLengthIds(ids), np.array([0, 700, 1], np.uint16)
+    runs = RunLengthIds(ids)
+    numbers = np.array([0, 700, 1], np.uint16)
     assert np.array_equal(list(runs.areas()), [np.bincount(frame.ravel()) for frame in ids])
     runs.renumber(numbers)
     assert np.array_equal(list(runs), numbers[ids])

@@ -32,7 +32,8 @@ def tracked(identities: ClipIdentities, truth: torch.Tensor, looks: torch.Tensor
     """Track the next chunk, and return the clip ids that lie on each square. ``looks`` are the squares' features."""
     network = InstanceEmbedding(64, 64)
     network.load_state_dict({"layer.weight": torch.eye(64), "layer.bias": torch.zeros(64)})
-    masks, keyframes = (truth > 0).float(), None
+    masks = (truth > 0).float()
+    keyframes = None
     if looks is not None:
         indices = list(range(0, len(truth), 3))
         features = F.interpolate(looks[truth[indices]].movedim(-1, 1), (32, 56))
@@ -49,12 +50,14 @@ def fresh(frame_rate: float = 10.0, **limits: float) -> ClipIdentities:
 
 
 def test_ids_hold_in_the_next_chunk() -> None:
-    identities, truth = fresh(), squares(5, 50, num_frames=24)
+    identities = fresh()
+    truth = squares(5, 50, num_frames=24)
     assert tracked(identities, truth[:12]) == tracked(identities, truth[12:]) == {0: {0}, 1: {1}, 2: {2}}
 
 
 def test_touching_squares_are_separated_by_appearance_and_reidentified_after_an_absence() -> None:
-    identities, both = fresh(), squares(20, 32)
+    identities = fresh()
+    both = squares(20, 32)
     first = tracked(identities, both, LOOKS)
     tracked(identities, squares(50) * 2, LOOKS)
     assert tracked(identities, both, LOOKS) == first
@@ -109,7 +112,8 @@ def test_objects_are_numbered_as_they_appear_and_keep_their_ids() -> None:
 
 
 def test_a_removed_track_that_touches_an_object_joins_it() -> None:
-    identities, tracks = fresh(min_area_fraction=0.2), tracks_of("0111200300")
+    identities = fresh(min_area_fraction=0.2)
+    tracks = tracks_of("0111200300")
     identities.add_chunk(tracks)
     assert identities.relabel(tracks.ids[0])[0].tolist() == [[0, 1, 1, 1, 1, 0, 0, 0, 0, 0]]
 

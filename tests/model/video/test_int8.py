@@ -51,7 +51,8 @@ def plain_scene(background, colour, noise: float = 1.0) -> tuple[list[np.ndarray
 @pytest.mark.parametrize(("background", "colour", "noise"), [(230, 20, 1), (12, 40, 2)], ids=["dark on white", "night"])
 def test_8_bits_find_objects_on_a_plain_background(student, background, colour, noise, caplog) -> None:
     frames, truth = plain_scene(background, colour, noise)
-    exact, rounded = masks_of(student, frames), masks_of(student, frames, **INT8)
+    exact = masks_of(student, frames)
+    rounded = masks_of(student, frames, **INT8)
     assert not caplog.records, "expected 8 bits, not the fallback"
     assert not torch.equal(rounded, exact)
     assert iou(rounded, exact) > 0.97

@@ -12,8 +12,10 @@ from model.video.cues.motion import MotionSegmentation, interpolate_frames
 from tasks.footage.rendering import random_scene
 from tests.model.video.support import frame_and_mask, motion_masks
 
-NUM_FRAMES, SIZE = 6, (64, 112)
-NOISE, THING = (slice(8, 28), slice(10, 40)), (slice(36, 56), slice(60, 100))
+NUM_FRAMES = 6
+SIZE = (64, 112)
+NOISE = (slice(8, 28), slice(10, 40))
+THING = (slice(36, 56), slice(60, 100))
 
 
 def flows(*, scene: float = 0.0, copies: bool = False, stride: int = 1) -> ChunkFlow:
@@ -21,7 +23,8 @@ def flows(*, scene: float = 0.0, copies: bool = False, stride: int = 1) -> Chunk
 
     copies: every frame is there twice. stride: of the frames that were looked at.
     """
-    made, generator = ChunkFlow(), torch.Generator().manual_seed(0)
+    made = ChunkFlow()
+    generator = torch.Generator().manual_seed(0)
     shifts = 0.5 * torch.randn(NUM_FRAMES, generator=generator)
 
     def flow(time: int, gap: int) -> Tensor | None:
@@ -51,7 +54,8 @@ def test_inconsistent_flow_is_not_foreground(made: ChunkFlow, noise_stays: bool)
 
 
 def test_skipped_frames_get_the_flow_of_their_neighbours() -> None:
-    every, second = flows(), flows(stride=2)
+    every = flows()
+    second = flows(stride=2)
     mask = torch.zeros(SIZE)
     mask[THING] = 1.0
     for time in range(2, NUM_FRAMES - 1, 2):
@@ -65,7 +69,8 @@ def test_skipped_frames_get_the_flow_of_their_neighbours() -> None:
 @pytest.mark.slow
 def test_slow_motion_is_found() -> None:
     clip = [frame_and_mask(time, 0.1 * time) for time in range(25)]
-    masks, truth = motion_masks([frame for frame, _ in clip]), np.stack([mask for _, mask in clip])
+    masks = motion_masks([frame for frame, _ in clip])
+    truth = np.stack([mask for _, mask in clip])
     assert (masks & truth).sum() / (masks | truth).sum() > 0.6
 
 

@@ -65,7 +65,8 @@ def test_the_roi_is_the_whole_frame_if_nothing_moves() -> None:
 
 
 def test_pasting_inverts_cropping() -> None:
-    mask, box = square(40), torch.tensor([0.25, 0.25, 0.75, 0.75])
+    mask = square(40)
+    box = torch.tensor([0.25, 0.25, 0.75, 0.75])
     assert torch.equal(paste_masks(crop_mask(mask, box, (32, 56))[None], box[None], SIZE)[0], mask)
     assert mask[roi_slices(SIZE, box)].shape == (32, 56)
 
@@ -92,7 +93,9 @@ class Colours(Things):
 @pytest.mark.parametrize("stride", [3, 6])
 def test_a_half_stationary_object_is_completed_and_a_stationary_one_stays_out(stride: int) -> None:
     """Of a red square only the upper half moves; what goes with it is grey, and a blue square rests beside it."""
-    frames, moving, truth = [], [], []
+    frames = []
+    moving = []
+    truth = []
     for time in range(20):
         left = 20 + 2 * time
         frame = np.full((128, 224, 3), 128, np.uint8)
@@ -112,7 +115,9 @@ def test_a_half_stationary_object_is_completed_and_a_stationary_one_stays_out(st
 
 @pytest.mark.parametrize("is_thing", [True, False])
 def test_weak_motion_counts_only_on_an_object(is_thing: bool) -> None:
-    frames, guess, truth = [], [], []
+    frames = []
+    guess = []
+    truth = []
     for time in range(12):
         left = 20 + 2 * time
         frame = np.full((128, 224, 3), 128, np.uint8)
@@ -137,7 +142,8 @@ class CentredColours(Colours):
     [(0.2, 0.5, True, "the motion is weak"), (0.06, 0.5, False, "--resting"), (0.2, 0.02, False, None)],
 )
 def test_faint_motion_on_an_object_gives_a_mask_or_a_warning(motion, speed, is_found, warning) -> None:
-    frame, truth = np.full((128, 224, 3), 128, np.uint8), square(40, side=28).expand(7, -1, -1)
+    frame = np.full((128, 224, 3), 128, np.uint8)
+    truth = square(40, side=28).expand(7, -1, -1)
     frame[40:96, 80:136] = (230, 30, 30)
     chunk = chunk_of([frame] * 7, speed=0.0)
     chunk.flow.by_gap[1] = [speed * truth[:2]] * 7
@@ -147,7 +153,8 @@ def test_faint_motion_on_an_object_gives_a_mask_or_a_warning(motion, speed, is_f
 
 
 def test_parallax_in_a_few_frames_does_not_confirm_an_object() -> None:
-    frame, truth = np.full((128, 224, 3), 128, np.uint8), square(40, side=28).expand(7, -1, -1)
+    frame = np.full((128, 224, 3), 128, np.uint8)
+    truth = square(40, side=28).expand(7, -1, -1)
     frame[40:96, 80:136] = (230, 30, 30)
     chunk = chunk_of([frame] * 7, speed=0.0)
     chunk.flow.by_gap[1] = [0.5 * truth[:2]] * 7
@@ -159,15 +166,21 @@ def test_parallax_in_a_few_frames_does_not_confirm_an_object() -> None:
 def test_appearance_has_no_veto_over_clear_motion(probability: float, stays: bool) -> None:
     """Appearance knows the left square, but not its shadow or the right square."""
     known, shadow, unfamiliar = (each.expand(3, -1, -1) for each in (square(10), square(10, top=36), square(70)))
-    motion, flow = Cue(probability * (known + shadow + unfamiliar)), chunk_of(known, speed=0.0).flow
+    motion = Cue(probability * (known + shadow + unfamiliar))
+    flow = chunk_of(known, speed=0.0).flow
     found = Fusion().fuse(motion, [Cue(known, 5.0)], [0, 1, 2], flow) > 0.5
     assert torch.equal(found, known + stays * unfamiliar > 0)
 
 
 def test_diffusion_removes_what_resembles_the_background() -> None:
-    features, mask = torch.zeros(1, 2, 10, 10), torch.zeros(1, 10, 10)
-    features[:, 0], features[:, 0, :3, :3], features[:, 1, :3, :3] = 1, 0, 1
-    mask[:, :6, :3], mask[:, 1, 1] = 0.9, 0.1  # the object has a hole, and a reflection below it
+    features = torch.zeros(1, 2, 10, 10)
+    mask = torch.zeros(1, 10, 10)
+    features[:, 0] = 1
+    features[:, 0, :3, :3] = 0
+    features[:, 1, :3, :3] = 1
+    # the object has a hole, and a reflection below it
+    mask[:, :6, :3] = 0.9
+    mask[:, 1, 1] = 0.1
     assert torch.equal(FeatureDiffusion().diffuse(mask, features) > 0.5, features[:, 1] > 0)
 
 

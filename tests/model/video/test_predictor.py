@@ -56,7 +56,8 @@ def test_a_threshold_is_changed_without_editing_the_source():
 
 
 def test_every_field_of_the_presets_is_documented():
-    pending, seen = [presets.DEFAULT, presets.NO_FEATURES, presets.TRAINED_METHOD], set()
+    pending = [presets.DEFAULT, presets.NO_FEATURES, presets.TRAINED_METHOD]
+    seen = set()
     while pending:
         part = pending.pop()
         if isinstance(part, tuple):
@@ -149,7 +150,8 @@ def test_frames_too_small_for_the_estimator_are_enlarged():
 
 
 def test_callbacks_get_every_batch_once():
-    batches, counts = [], []
+    batches = []
+    counts = []
     with_flow().segment_chunk(
         square_clip(17)[0],
         on_batch=lambda batch, output: batches.append((batch.start, len(output.probabilities))),
@@ -160,7 +162,8 @@ def test_callbacks_get_every_batch_once():
 
 @pytest.mark.slow
 def test_memory_holds_two_batches_and_the_frames_of_the_gaps():
-    alive, most = weakref.WeakValueDictionary(), 0
+    alive = weakref.WeakValueDictionary()
+    most = 0
 
     def stream():
         nonlocal most
@@ -175,7 +178,8 @@ def test_memory_holds_two_batches_and_the_frames_of_the_gaps():
 
 def test_duplicate_frames_get_the_result_of_the_frame_that_they_repeat():
     frames, masks = square_clip(3)
-    predictor, order = predictor_of(), [0, 0, 1, 2, 2]
+    predictor = predictor_of()
+    order = [0, 0, 1, 2, 2]
     chunk = predictor.segment_chunk(frames)
     found = predictor.render([chunk], [frames[index] for index in order], duplicates={1, 4})
     assert all(np.array_equal(each.mask, masks[index]) for each, index in zip(found, order, strict=True))
@@ -195,7 +199,8 @@ def test_the_spool_keeps_16_bits_and_can_be_pickled():
 
 @pytest.mark.parametrize(("as_jpeg", "tolerance"), [(False, 0), (True, 2)])
 def test_a_slice_of_stored_frames_outlives_the_whole(as_jpeg, tolerance):
-    frames, spool = [np.full((9, 14, 3), (40 * n, 200, 10), np.uint8) for n in range(6)], FrameSpool(as_jpeg=as_jpeg)
+    frames = [np.full((9, 14, 3), (40 * n, 200, 10), np.uint8) for n in range(6)]
+    spool = FrameSpool(as_jpeg=as_jpeg)
     for frame in frames:
         spool.append(frame)
     spool = spool[1:][::2]

@@ -24,7 +24,8 @@ class ColourSam2(Sam2):
     """An object is a pure colour. A point selects its colour, and a box all colours in it."""
 
     def __init__(self) -> None:
-        self.device, self.num_encoded = torch.device("cpu"), 0
+        self.device = torch.device("cpu")
+        self.num_encoded = 0
 
     def encode(self, picture):
         self.num_encoded += 1
@@ -63,7 +64,8 @@ def run(stage, network, frames, rough, *, is_static=False):
 def touching_squares(num_frames):
     truth = np.zeros((num_frames, 72, 128), np.uint8)
     for time, ids in enumerate(truth):
-        ids[20:50, 10 + time : 40 + time], ids[24:46, 40 + time : 62 + time] = 1, 2
+        ids[20:50, 10 + time : 40 + time] = 1
+        ids[24:46, 40 + time : 62 + time] = 2
     return truth
 
 
@@ -98,7 +100,8 @@ def test_an_object_that_is_too_small_keeps_its_label_free_mask():
 
 @pytest.mark.parametrize("num_objects", [0, 3, 12])
 def test_small_objects_before_a_static_camera_stay_as_they_are_and_take_no_time(num_objects):
-    rough, network = np.zeros((4, 72, 128), np.uint8), ColourSam2()
+    rough = np.zeros((4, 72, 128), np.uint8)
+    network = ColourSam2()
     for number in range(num_objects):
         rough[:, 30:36, 10 * number : 10 * number + 6] = number + 1
     chunk, ids = run(Sam2Tracking(), network, COLOURS[rough.clip(max=1)], rough, is_static=True)

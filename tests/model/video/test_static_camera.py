@@ -40,8 +40,10 @@ def iou(masks, truth) -> float:
 
 def test_the_plate_is_the_median_of_what_is_not_excluded() -> None:
     rng = np.random.default_rng(0)
-    samples, excluded = rng.integers(0, 256, (9, 4, 6, 3), np.uint8), np.zeros((9, 4, 6), bool)
-    excluded[:4, :2], excluded[:, 3] = True, True
+    samples = rng.integers(0, 256, (9, 4, 6, 3), np.uint8)
+    excluded = np.zeros((9, 4, 6), bool)
+    excluded[:4, :2] = True
+    excluded[:, 3] = True
     background = estimate_background(samples, excluded)
     assert np.array_equal(background.plate[:2], np.median(samples[4:, :2], 0))
     assert np.array_equal(background.plate[2:], np.median(samples[:, 2:], 0))
@@ -73,7 +75,8 @@ def test_an_object_that_stops_is_not_absorbed() -> None:
 
 @pytest.mark.parametrize("step_px", [0, 1])
 def test_a_close_up_is_left_to_the_refiner_unless_the_network_finds_it(step_px: int) -> None:
-    frames, truth = np.full((12, 90, 160, 3), 128, np.uint8), np.zeros((12, 90, 160), bool)
+    frames = np.full((12, 90, 160, 3), 128, np.uint8)
+    truth = np.zeros((12, 90, 160), bool)
     frames[:, :8] = np.random.default_rng(0).integers(0, 256, (8, 160, 1))  # corners for the registration
     for time, (frame, mask) in enumerate(zip(frames, truth, strict=True)):
         mask[40:64, 30 + step_px * time : 54 + step_px * time] = True
@@ -86,8 +89,10 @@ def test_a_close_up_is_left_to_the_refiner_unless_the_network_finds_it(step_px: 
 
 @pytest.mark.slow
 def test_flow_is_coarser_only_while_the_camera_is_static() -> None:
-    frames, widths = views([3 * max(0, time - 15) for time in range(22)]), []
-    camera, config = CameraEstimation().estimate(frames, 8.0), FlowConfig(side_px=424, static_side_px=212)
+    frames = views([3 * max(0, time - 15) for time in range(22)])
+    widths = []
+    camera = CameraEstimation().estimate(frames, 8.0)
+    config = FlowConfig(side_px=424, static_side_px=212)
     networks = Networks(segmenter=load_motion_model().method, flow_estimator=DisEstimator("light"))
     observer = Observer(on_batch=lambda batch, _: widths.extend([batch.flows[0][1].shape[-1]] * len(batch.flows)))
     flow, motion = MotionSegmentation().segment(frames, 8.0, camera, config, networks, observer)
@@ -126,17 +131,21 @@ def test_every_object_of_a_long_recording_has_one_id_of_its_own() -> None:
 def two_squares(columns, hidden=slice(0, 0)):
     """A red and a blue textured square at these columns in each frame. A pole hides the columns ``hidden``."""
     texture = cv2.GaussianBlur(np.random.default_rng(0).integers(0, 120, (16, 16, 1), np.uint8), (0, 0), 1)[..., None]
-    frames, truth = np.full((len(columns), 48, 160, 3), 128, np.uint8), np.zeros((len(columns), 48, 160), np.uint8)
+    frames = np.full((len(columns), 48, 160, 3), 128, np.uint8)
+    truth = np.zeros((len(columns), 48, 160), np.uint8)
     for frame, ids, lefts in zip(frames, truth, columns, strict=True):
         for number, (left, top, colour) in enumerate(zip(lefts, (10, 16), ((130, 0, 0), (0, 0, 130)), strict=True), 1):
-            frame[top : top + 16, left : left + 16], ids[top : top + 16, left : left + 16] = texture + colour, number
-        frame[:, hidden], ids[:, hidden] = 128, 0
+            frame[top : top + 16, left : left + 16] = texture + colour
+            ids[top : top + 16, left : left + 16] = number
+        frame[:, hidden] = 128
+        ids[:, hidden] = 0
     return list(frames), truth
 
 
 def test_ids_survive_a_crossing() -> None:
     frames, truth = two_squares([(4 + 3 * frame, 140 - 3 * frame) for frame in range(45)])
-    ids, apart = tracked(frames, truth), [*range(18), *range(30, 45)]
+    ids = tracked(frames, truth)
+    apart = [*range(18), *range(30, 45)]
     assert ids.max() == len(pairs(truth[apart], ids[apart])) == 2
     assert all(len(np.unique(each)) == 3 for each in ids)  # the merged blob is split
 
@@ -174,7 +183,8 @@ def test_deprecated_tracker_settings_are_ignored_with_a_warning(name: str) -> No
 @pytest.mark.parametrize(("args", "kwargs"), [([lambda frame: None], {}), ([], {"distances_px": lambda frame: None})])
 def test_deprecated_distances_are_ignored_with_a_warning(args, kwargs) -> None:
     frames, truth = two_squares([(4 + frame, 142) for frame in range(8)])
-    masks, camera = ProbabilitySpool(torch.from_numpy(truth > 0).float()), CameraEstimation().estimate(frames, RATE)
+    masks = ProbabilitySpool(torch.from_numpy(truth > 0).float())
+    camera = CameraEstimation().estimate(frames, RATE)
     with pytest.warns(DeprecationWarning, match="distances_px has no effect"):
         tracks = MultiObjectTracking().track(masks, camera, RATE, *args, **kwargs)
     assert len(pairs(truth, np.stack(list(tracks.ids)))) == 2
@@ -183,14 +193,17 @@ def test_deprecated_distances_are_ignored_with_a_warning(args, kwargs) -> None:
 def test_a_speck_does_not_draw_a_track_out_of_a_shared_blob() -> None:
     frames, truth = two_squares([(40, max(52, 70 - frame)) for frame in range(26)])
     masks = truth > 0
-    masks[-1, 27:32, 63:68], masks[-1, 29:32, 65:68] = False, True  # a corner of the second square comes loose
+    # a corner of the second square comes loose
+    masks[-1, 27:32, 63:68] = False
+    masks[-1, 29:32, 65:68] = True
     shown = online(frames, masks)
     assert all(shown[-1][number].area > 150 for number in (1, 2))
 
 
 def test_a_track_whose_object_is_gone_gives_up_its_share_of_a_blob() -> None:
     frames, truth = two_squares([(40, max(52, 70 - frame)) for frame in range(44)])
-    frames[28:], truth[28:] = [frames[0]] * 16, truth[0] == 1
+    frames[28:] = [frames[0]] * 16
+    truth[28:] = truth[0] == 1
     shown = online(frames, truth > 0)
     assert (len(shown[27]), len(shown[-1])) == (2, 1)
 
@@ -205,12 +218,14 @@ def test_a_new_track_survives_dropped_frames() -> None:
 def test_ids_survive_a_pan_and_a_newcomer_gets_its_own() -> None:
     """Two squares walk slowly. The pan takes the first out of the view, and brings in a third."""
     lefts = np.cumsum([0] * 26 + [9] * 8 + [0] * 26)
-    frames, truth = views(lefts), np.zeros((60, 120, 212), np.uint8)
+    frames = views(lefts)
+    truth = np.zeros((60, 120, 212), np.uint8)
     for time, (frame, ids) in enumerate(zip(frames, truth, strict=True)):
         for number, start in enumerate((20, 120, 235), 1):
             left = start + time // 3 - lefts[time]
             place = np.s_[50:62, max(0, left) : max(0, left + 8)]
-            frame[place], ids[place] = 20, number
+            frame[place] = 20
+            ids[place] = number
     ids = tracked(frames, truth)
     assert ids.max() == len(pairs(truth, ids)) == 3
 
@@ -239,7 +254,8 @@ def test_linking_outlasts_the_online_tracker() -> None:
 @pytest.mark.parametrize("is_known", [False, True])
 def test_a_track_that_stays_in_place_needs_the_other_cues(is_known: bool) -> None:
     frames, truth = two_squares([(4 + 2 * frame, 142) for frame in range(30)])
-    tracking, masks = MultiObjectTracking(), ProbabilitySpool(torch.from_numpy(truth > 0).float())
+    tracking = MultiObjectTracking()
+    masks = ProbabilitySpool(torch.from_numpy(truth > 0).float())
     tracks = tracking.track(masks, CameraEstimation().estimate(frames, RATE), RATE)
     kept = tracking.without_scenery(tracks, torch.from_numpy((truth == 2) & is_known).float(), RATE)
     assert np.array_equal(np.stack(list(kept.ids)) > 0, truth > 0 if is_known else truth == 1)

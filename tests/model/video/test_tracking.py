@@ -18,7 +18,8 @@ def scene(*lefts: list[int | None], top: int = 10, side: int = 8) -> tuple[torch
     lefts: column of each square in every frame, or None where it is hidden. Later squares cover earlier ones.
     """
     num = len(lefts[0])
-    truth, motion = torch.zeros(num, *SIZE, dtype=torch.long), torch.zeros(num, *SIZE, dtype=torch.long)
+    truth = torch.zeros(num, *SIZE, dtype=torch.long)
+    motion = torch.zeros(num, *SIZE, dtype=torch.long)
     for number, places in enumerate(lefts, 1):
         for time, left in enumerate(places):
             if left is None:
@@ -33,12 +34,14 @@ class ExactFlow(ChunkFlow):
     """Propagates ids with the true motion; each pixel knows only that of its own square."""
 
     def __init__(self, truth: torch.Tensor, motion: torch.Tensor) -> None:
-        self.truth, self.motion = truth, motion
+        self.truth = truth
+        self.motion = motion
 
     def propagate_ids(self, ids: torch.Tensor, start: int, end: int) -> torch.Tensor:
         gap = 1 if end > start else -1
         for frame in range(start, end, gap):
-            earlier, moved = min(frame, frame + gap), torch.zeros_like(ids)
+            earlier = min(frame, frame + gap)
+            moved = torch.zeros_like(ids)
             for number in self.truth[frame + gap].unique().tolist():
                 step = int(self.motion[earlier][self.truth[earlier] == number].float().mean().nan_to_num()) * gap
                 moved = torch.where(self.truth[frame + gap] == number, ids.roll(step, 1), moved)
@@ -69,7 +72,8 @@ def test_two_alike_squares_that_part_are_two_objects_throughout(stride: int) -> 
 
 def test_two_alike_squares_that_cross_keep_their_ids() -> None:
     truth, motion = scene([2 + 2 * t for t in range(24)], [50 - 2 * t for t in range(24)])
-    ids, apart = objects_of(truth, motion), [*range(8), *range(18, 24)]
+    ids = objects_of(truth, motion)
+    apart = [*range(8), *range(18, 24)]
     assert len(pairs(ids[apart], truth[apart])) == 2
     assert all(len(pairs(each[None], seen[None])) <= 2 for each, seen in zip(ids, truth, strict=True))
 
@@ -111,5 +115,6 @@ def test_features_become_unit_vectors() -> None:
 
 def test_an_object_of_which_a_speck_is_left_keeps_its_id() -> None:
     carried, where = torch.zeros(2, 20, 20, dtype=torch.long)
-    carried[:, :10], where[5:7, 5:7] = 1, 1
+    carried[:, :10] = 1
+    where[5:7, 5:7] = 1
     assert torch.equal(ComponentTracker().match(carried, where, min_area=1.0, count=1), where)

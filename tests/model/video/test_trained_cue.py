@@ -20,7 +20,10 @@ def soft(*boxes):
     return mask
 
 
-CAR, SMOKE, AERIAL, BIRD = (40, 40, 40, 80), (40, 120, 40, 30), (20, 60, 20, 4), (5, 200, 6, 6)
+CAR = (40, 40, 40, 80)
+SMOKE = (40, 120, 40, 30)
+AERIAL = (20, 60, 20, 4)
+BIRD = (5, 200, 6, 6)
 
 
 def fused(mask, found, is_sharp=False):
@@ -49,8 +52,11 @@ def test_background_subtraction_keeps_its_edges_and_its_small_objects():
 def test_scenery_does_not_count_against_a_model():
     """The spectators are four times as large as the car, and the model rightly covers none of them."""
     car, smoke, spectators = torch.zeros(3, *GROUND.shape[:2])
-    car[10:40, 10:40], smoke[10:40, 40:60], spectators[60:100, 20:110] = 1, 1, 1
-    chunk, masks = chunk_of([GROUND] * 8), ProbabilitySpool([car + smoke + spectators] * 8)
+    car[10:40, 10:40] = 1
+    smoke[10:40, 40:60] = 1
+    spectators[60:100, 20:110] = 1
+    chunk = chunk_of([GROUND] * 8)
+    masks = ProbabilitySpool([car + smoke + spectators] * 8)
     change = Change(camera=CameraMotion.moving(chunk.images), masks=masks, sharp_frames=frozenset(range(8)))
     with patch("model.video.cues.trained.segment_roi", return_value=car):
         networks = networks_of(cue=Things(ThingsConfig()))

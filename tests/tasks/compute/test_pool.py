@@ -76,7 +76,8 @@ def test_every_item_ends_as_one_result(ray_cluster: None, tmp_path: Path) -> Non
     results = _run(tmp_path, items)
     assert set(results) == set(items)
     assert all(results[item].value == item * item for item in range(30))
-    poison, killed = results["poison"], results["kill"]
+    poison = results["poison"]
+    killed = results["kill"]
     assert poison.status == "raised"
     assert isinstance(poison.error, FootageError)
     assert poison.error.reason == "corrupt"

@@ -16,7 +16,8 @@ MACHINE = {"CPU": 16.0, "memory": 64 * GB}
 WITH_GPU = {**MACHINE, "GPU": 1.0}
 RECIPE = Recipe(schema_version=SCHEMA_VERSION, gaps=(1,), flow_estimator="dis")
 RAFT_RECIPE = RECIPE.model_copy(update={"flow_estimator": "raft-large"})
-DIS, RAFT = needs_of([RECIPE]), needs_of([RECIPE, RAFT_RECIPE])
+DIS = needs_of([RECIPE])
+RAFT = needs_of([RECIPE, RAFT_RECIPE])
 CLIP = PredictorSpec().needs
 
 
@@ -83,7 +84,9 @@ def test_a_gpu_can_be_left_alone_and_not_invented() -> None:
 
 def test_what_a_cluster_has_no_room_for_waits_in_its_queue() -> None:
     """Ray's autoscaler acts on requests that wait."""
-    head, node = {"memory": 8 * GB}, {"CPU": 8.0, "memory": 48 * GB, "GPU": 1.0}  # infra/kuberay.yaml
+    # infra/kuberay.yaml
+    head = {"memory": 8 * GB}
+    node = {"CPU": 8.0, "memory": 48 * GB, "GPU": 1.0}
     there = shared(DIS, head, node, ray_address="auto")
     assert (there.num_actors, there.num_cpus, there.num_waiting) == (8, 1, MAX_PENDING_ACTORS)
     assert shared(DIS, head, node, node, ray_address="auto", items=20).num_waiting == 4
@@ -93,7 +96,8 @@ def test_what_a_cluster_has_no_room_for_waits_in_its_queue() -> None:
 
 
 def test_requests_fit_every_node_that_does_the_work() -> None:
-    small, large = {"CPU": 2.0, "memory": 8 * GB}, {"CPU": 16.0, "memory": 64 * GB}
+    small = {"CPU": 2.0, "memory": 8 * GB}
+    large = {"CPU": 16.0, "memory": 64 * GB}
     assert (shared(CLIP, small, large).num_actors, shared(CLIP, small, large).num_cpus) == (18, 1)
     assert (shared(CLIP, small, large, items=9).num_actors, shared(CLIP, small, large, items=9).num_cpus) == (9, 2)
 

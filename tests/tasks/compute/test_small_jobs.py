@@ -22,7 +22,8 @@ def test_four_short_videos_are_ingested_and_verified_without_ray(
 ) -> None:
     monkeypatch.setattr("tasks.compute.pool.ray_session", lambda _: pytest.fail("Ray was started"))
     render_footage(tmp_path, num_clips=4, num_frames=4, size=(64, 112))
-    dataset, settings = str(tmp_path / "dataset"), Settings(ingest_actors=None)
+    dataset = str(tmp_path / "dataset")
+    settings = Settings(ingest_actors=None)
     plan = prepare_ingest([str(tmp_path / "footage")], dataset, make_recipe(RecipeRequest(estimator="none")))
     torch.set_num_threads(2)
     run_ingest(plan, dataset, settings)
@@ -32,7 +33,8 @@ def test_four_short_videos_are_ingested_and_verified_without_ray(
 
 
 def test_long_footage_flow_networks_clusters_and_demanded_actors_get_ray() -> None:
-    frame, local = 854 * 480, Settings(ingest_actors=None)
+    frame = 854 * 480
+    local = Settings(ingest_actors=None)
     assert is_small_job([(RECIPE, 24 * frame)], local)
     assert not is_small_job([(RECIPE, 24 * frame)] * 60, local)
     assert not is_small_job([(RAFT_RECIPE, frame)], local)

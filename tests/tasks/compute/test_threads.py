@@ -24,7 +24,8 @@ class Source:
     """Counts the items that it made and those that are in memory."""
 
     def __init__(self, length: int, *, fails_at: int | None = None) -> None:
-        self.length, self.fails_at = length, fails_at
+        self.length = length
+        self.fails_at = fails_at
         self.made = self.alive = self.most = 0
         self.closed = False
 
@@ -40,7 +41,8 @@ class Source:
     def _make(self, number: int) -> Item:
         item = Item(number)
         weakref.finalize(item, self._freed)
-        self.made, self.alive = self.made + 1, self.alive + 1
+        self.made = self.made + 1
+        self.alive = self.alive + 1
         self.most = max(self.most, self.alive)
         return item
 
@@ -81,7 +83,8 @@ def test_items_are_made_while_the_consumer_works() -> None:
 
 
 def test_an_error_comes_in_place_of_its_item_through_all_stages() -> None:
-    source, seen = Source(9, fails_at=3), []
+    source = Source(9, fails_at=3)
+    seen = []
 
     def stage() -> Iterator[int]:
         with prefetched(source, 4) as items:
@@ -109,7 +112,9 @@ def test_a_consumer_that_stops_early_closes_all_stages() -> None:
 
 def test_an_interrupt_reaches_a_consumer_that_waits() -> None:
     """Ctrl-C comes while an item is being made: the consumer gets it, then waits for that item only."""
-    waiting, interrupted, closed = threading.Event(), threading.Event(), threading.Event()
+    waiting = threading.Event()
+    interrupted = threading.Event()
+    closed = threading.Event()
 
     def interrupt_once(*_: object) -> None:
         if not interrupted.is_set():

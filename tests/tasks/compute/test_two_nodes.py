@@ -82,7 +82,8 @@ def test_all_cpus_work_beside_a_gpu_and_the_driver_learns_that_it_is_unusable(tm
     """The GPU exists only as a resource of Ray."""
     cluster = Cluster(initialize_head=True, head_node_args={"num_cpus": 0, "include_dashboard": False})
     try:
-        with_gpu, without = cluster.add_node(num_cpus=3, num_gpus=1).node_id, cluster.add_node(num_cpus=1).node_id
+        with_gpu = cluster.add_node(num_cpus=3, num_gpus=1).node_id
+        without = cluster.add_node(num_cpus=1).node_id
         cluster.wait_for_nodes()
         environment = {**os.environ, "GWM_RAY_ADDRESS": cluster.address, "GWM_DEVICE": "auto"}
         command = [sys.executable, "-c", MIXED, str(tmp_path)]

@@ -52,7 +52,8 @@ def test_a_version_describes_its_videos_without_opening_a_shard(tmp_path: Path) 
     dataset = str(tmp_path / "dataset")
     assert not dataset_exists(dataset)
     assert present_videos(dataset) == ()
-    second, first = shard_of("b", first_frame=5, num_rows=3), shard_of("b", first_frame=0)
+    second = shard_of("b", first_frame=5, num_rows=3)
+    first = shard_of("b", first_frame=0)
 
     version = publish(dataset, [second, shard_of("a", num_rows=2), first])
 
@@ -150,7 +151,8 @@ def test_a_video_that_another_writer_changed_meanwhile_stays(tmp_path: Path) -> 
 def test_concurrent_writers_lose_nothing_and_add_nothing_twice(
     place: str, num_commits: int, request: pytest.FixtureRequest
 ) -> None:
-    dataset, num_writers = f"{request.getfixturevalue(place)}/dataset", 3
+    dataset = f"{request.getfixturevalue(place)}/dataset"
+    num_writers = 3
 
     def write(writer: int) -> None:
         for number in range(num_commits):

@@ -110,7 +110,8 @@ def test_each_clip_has_one_row_after_concurrent_writers(tmp_path: Path, num_writ
 
 
 def test_copies_are_found_among_all_that_was_ever_recorded(tmp_path: Path) -> None:
-    dataset, original = str(tmp_path), np.random.default_rng(0).bytes(NUM_BYTES)
+    dataset = str(tmp_path)
+    original = np.random.default_rng(0).bytes(NUM_BYTES)
     copy = bytes([original[0] ^ 3, *original[1:]])
     record_clips(dataset, [judged(ClipHistory(dataset), "old", original)])
 
@@ -125,7 +126,8 @@ def test_copies_are_found_among_all_that_was_ever_recorded(tmp_path: Path) -> No
 
 
 def test_a_clip_is_left_out_only_if_the_dataset_has_one_like_it(tmp_path: Path) -> None:
-    dataset, looks = str(tmp_path), bytes(range(NUM_BYTES))
+    dataset = str(tmp_path)
+    looks = bytes(range(NUM_BYTES))
     record_clips(dataset, [judged(ClipHistory(dataset), "removed", looks)])  # never published
     history = ClipHistory(dataset)
     first = judged(history, "first", looks, skip=True)
@@ -138,7 +140,8 @@ def test_a_clip_is_left_out_only_if_the_dataset_has_one_like_it(tmp_path: Path) 
 
 
 def test_some_clips_are_never_duplicates(tmp_path: Path) -> None:
-    history, looks = ClipHistory(str(tmp_path)), bytes(range(NUM_BYTES))
+    history = ClipHistory(str(tmp_path))
+    looks = bytes(range(NUM_BYTES))
     shots = [history.judge(facts("interview", looks, shot=shot), skip=True) for shot in range(3)]
     without_fingerprint = [judged(history, name, None, skip=True) for name in "ab"]
     assert [(clip.like, clip.kept) for clip in [*shots, *without_fingerprint]] == [(None, True)] * 5

@@ -85,7 +85,8 @@ def test_a_random_pair_reads_its_jpeg_and_its_flow_and_nothing_else(
     for path in sorted(shared_or_skip(DAVIS / "JPEGImages/480p/cows").iterdir())[:3]:
         shutil.copy(path, tmp_path / "cows")
     snapshot = open_dataset(ingest_here(tmp_path / "cows", str(tmp_path / "dataset")))
-    reader, num_read = FrameReader(snapshot), 0
+    reader = FrameReader(snapshot)
+    num_read = 0
 
     class CountingFile(io.FileIO):
         def read(self, size: int = -1) -> bytes:
@@ -140,7 +141,8 @@ def test_lost_and_damaged_shards_are_named(tmp_path: Path) -> None:
 
 
 def test_a_broken_connection_damages_no_shard(uri: str, monkeypatch: pytest.MonkeyPatch) -> None:
-    snapshot, breaks = open_dataset(uri), [OSError("AWS Error NETWORK_CONNECTION during GetObject")] * 2
+    snapshot = open_dataset(uri)
+    breaks = [OSError("AWS Error NETWORK_CONNECTION during GetObject")] * 2
     whole = FrameReader(snapshot).read_image(0, 1)
     read_row_group = pq.ParquetFile.read_row_group
 

@@ -66,7 +66,8 @@ REWRITES: dict[str, Callable[[DeltaTable], object]] = {
 @pytest.mark.parametrize("rewrite", REWRITES)
 @pytest.mark.parametrize("name", TABLES)
 def test_a_rewritten_table_is_refused_until_it_is_restored(uri: str, name: str, rewrite: str) -> None:
-    snapshot, table = open_dataset(uri), DeltaTable(f"{uri}/{name}")
+    snapshot = open_dataset(uri)
+    table = DeltaTable(f"{uri}/{name}")
     REWRITES[rewrite](table)
     DeltaTable(f"{uri}/{name}").alter.set_table_description("a later commit, which is no better")
     before = files_of(uri)

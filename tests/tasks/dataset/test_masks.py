@@ -150,7 +150,8 @@ def test_masks_stay_with_the_versions_that_have_their_clip(snapshot: DatasetSnap
 
 
 def test_vacuum_removes_what_was_replaced_and_what_killed_writers_left(snapshot: DatasetSnapshot) -> None:
-    place, clip = Path(snapshot.uri) / "masks", snapshot.clips[0]
+    place = Path(snapshot.uri) / "masks"
+    clip = snapshot.clips[0]
     segment(snapshot, THINGS, 0, 1)
     (replaced,) = (shard.path for found in read_masks(snapshot.uri) for shard in found.shards if found.clip == clip.key)
     segment(snapshot, MaskMethod(name="things", version="0.3.0"), 0, number=2)

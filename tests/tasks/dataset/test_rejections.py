@@ -28,7 +28,9 @@ def _rejection(source: str, detail: str = "") -> Rejection:
 
 
 def test_any_name_is_stored_counted_and_forgotten(tmp_path: Path) -> None:
-    dataset, invalid = str(tmp_path), os.fsdecode(b"\xff.mp4")  # Parquet can not store bytes that are not UTF-8
+    # Parquet can not store bytes that are not UTF-8
+    dataset = str(tmp_path)
+    invalid = os.fsdecode(b"\xff.mp4")
     for _ in range(2):
         record_rejected(dataset, [_rejection(name, f"can not read {name}") for name in (*NAMES, invalid)])
     found = {rejection.source: (rejection.attempts, rejection.detail) for rejection in read_rejected(dataset)}

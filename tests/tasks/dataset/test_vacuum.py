@@ -35,7 +35,8 @@ def dataset(tmp_path: Path) -> Path:
 def test_only_old_files_that_no_version_uses_are_removed(dataset: Path) -> None:
     frames = dataset / "frames"
     kept = set(frames.iterdir()) | {_write(frames / "young.parquet", hours=23)}
-    orphan, half = _write(frames / "orphan.parquet"), _write(frames / ".half.parquet.partial")
+    orphan = _write(frames / "orphan.parquet")
+    half = _write(frames / ".half.parquet.partial")
     log = {path.name: path.read_bytes() for path in (frames / "_delta_log").iterdir()}
 
     assert vacuum(str(dataset), dry_run=True) == {"frames/orphan.parquet": 10}

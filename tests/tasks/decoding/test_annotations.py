@@ -24,7 +24,11 @@ MASK = IDS > 0
 BORDERED = np.where(~MASK & ((LEFT < 30) | (RIGHT < 25)), 3, IDS).astype(np.uint8)  # 3 is the void border
 COVERAGE = np.clip(np.maximum(25 - LEFT, 20 - RIGHT) / 2 + 0.5, 0, 1)
 NOISE = np.random.default_rng(0).integers(0, 256, (*SIZE, 3), np.uint8)
-BLACK, PURE_WHITE, RED, GREEN, CREAM = (0, 0, 0), (255, 255, 255), (128, 0, 0), (0, 128, 0), (224, 224, 192)
+BLACK = (0, 0, 0)
+PURE_WHITE = (255, 255, 255)
+RED = (128, 0, 0)
+GREEN = (0, 128, 0)
+CREAM = (224, 224, 192)
 
 
 def encoded(picture: Any, kind: str = "PNG", **options: Any) -> bytes:

@@ -10,17 +10,22 @@ import pytest
 
 from tests.decoded import frames_of
 
-BT601, BT709, BT2020 = (0.299, 0.114), (0.2126, 0.0722), (0.2627, 0.0593)
+BT601 = (0.299, 0.114)
+BT709 = (0.2126, 0.0722)
+BT2020 = (0.2627, 0.0593)
 """Share of red and of blue in the luma."""
-PQ, HLG = 16, 18
+PQ = 16
+HLG = 18
 COLOUR = (200, 60, 40)
 
 
 def codes_of(rgb: tuple[float, ...], luma: tuple[float, float], *, bits: int = 8, full: bool = False) -> list[int]:
     """Y, Cb and Cr of a colour of 0 to 1: BT.709, 3.2 to 3.4; BT.2100, tables 6 and 9."""
-    (red, green, blue), (of_red, of_blue) = rgb, luma
+    red, green, blue = rgb
+    of_red, of_blue = luma
     y = of_red * red + (1 - of_red - of_blue) * green + of_blue * blue
-    cb, cr = (blue - y) / (2 - 2 * of_blue), (red - y) / (2 - 2 * of_red)
+    cb = (blue - y) / (2 - 2 * of_blue)
+    cr = (red - y) / (2 - 2 * of_red)
     if full:
         return [round(255 * y), round(128 + 255 * cb), round(128 + 255 * cr)]
     step = 2 ** (bits - 8)
@@ -39,7 +44,9 @@ def plain_video(path: Path, codes: list[int], size: tuple[int, int], *, bits: in
     )
     with av.open(str(path), "w") as container:
         stream = container.add_stream("libx264", rate=25)
-        stream.width, stream.height, stream.pix_fmt = width, height, "yuv420p" if bits == 8 else "yuv420p10le"
+        stream.width = width
+        stream.height = height
+        stream.pix_fmt = "yuv420p" if bits == 8 else "yuv420p10le"
         stream.options = {"qp": "0", "preset": "ultrafast"}
         for name, value in tags.items():
             setattr(stream.codec_context, name, value)

@@ -82,7 +82,8 @@ def test_a_pipe_that_is_faster_than_real_time_loses_no_frame(tmp_path: Path) -> 
 @contextmanager
 def http_camera(tls: ssl.SSLContext | None = None) -> Iterator[tuple[str, list[str]]]:
     """Serve the answers below, a redirect at /to/URL, and 401 elsewhere. Yields the address and the requested paths."""
-    paths, multipart = [], "multipart/x-mixed-replace;boundary=x"
+    paths = []
+    multipart = "multipart/x-mixed-replace;boundary=x"
     jpeg, png = (cv2.imencode(kind, numbered_frames(1)[0])[1].tobytes() for kind in (".jpg", ".png"))
     part = b"Content-Type: image/jpeg\r\nContent-Length: %d\r\n\r\n%b\r\n" % (len(jpeg), jpeg)
     answers = {
@@ -98,7 +99,8 @@ def http_camera(tls: ssl.SSLContext | None = None) -> Iterator[tuple[str, list[s
     class Camera(BaseHTTPRequestHandler):
         def do_GET(self) -> None:
             paths.append(self.path)
-            (kind, body), target = answers.get(self.path, ("text/plain", b"")), self.path.partition("/to/")[2]
+            kind, body = answers.get(self.path, ("text/plain", b""))
+            target = self.path.partition("/to/")[2]
             self.send_response(302 if target else 200 if body else 401)
             self.send_header(*(("Location", target) if target else ("Content-Type", kind)))
             self.end_headers()
@@ -123,7 +125,8 @@ def test_a_live_feed_is_sandboxed_and_drops_the_frames_that_nobody_asks_for() ->
         first = feed.read(0.05)
         assert "Seccomp:\t2" in Path(f"/proc/{feed._pid}/status").read_text()
         time.sleep(1)
-        resumed, frames = time.time(), [feed.read(0.05) for _ in range(3)]
+        resumed = time.time()
+        frames = [feed.read(0.05) for _ in range(3)]
     assert first.image.shape == (48, 64, 3)
     assert sum(each.num_dropped for each in frames) > 0
     assert frames[-1].clock > resumed - 0.5
@@ -182,7 +185,8 @@ def test_the_timeline_keeps_reordering_and_pauses_but_removes_steps_of_the_clock
 
 
 def test_the_clock_offset_ignores_jitter_and_follows_drift() -> None:
-    clock, random = ClockOffset(), np.random.default_rng(0)
+    clock = ClockOffset()
+    random = np.random.default_rng(0)
     for seconds in np.arange(0, 3600, 0.5):
         sent = 100 + seconds * 1.001
         offset = clock.update(seconds, sent + 0.4 * random.integers(2))

@@ -15,7 +15,9 @@ from tasks.decoding._interlaced import deinterlaced
 from tasks.footage import probe
 from tests.decoded import clip_of, frames_of
 
-HEIGHT, WIDTH, STEP = 96, 160, 8
+HEIGHT = 96
+WIDTH = 160
+STEP = 8
 
 
 def moments(count: int) -> list[NDArray[np.uint8]]:
@@ -31,7 +33,9 @@ def moments(count: int) -> list[NDArray[np.uint8]]:
 def write(path: Path, images: list[NDArray[np.uint8]], *, interlaced: bool) -> Path:
     with av.open(str(path), "w") as container:
         stream = container.add_stream("libx264", rate=25)
-        stream.width, stream.height, stream.pix_fmt = WIDTH, HEIGHT, "yuv420p"
+        stream.width = WIDTH
+        stream.height = HEIGHT
+        stream.pix_fmt = "yuv420p"
         stream.options = {"crf": "5", "x264-params": "tff=1" if interlaced else ""}
         for image in images:
             container.mux(stream.encode(av.VideoFrame.from_ndarray(image, format="rgb24")))

@@ -21,7 +21,8 @@ def thermal(num_frames: int = 6) -> list[NDArray[np.float64]]:
         values[30:60, 10 + 10 * number : 40 + 10 * number] = 29_600
         if number == 3:
             values[:15, :15] = 29_800
-        values[0, 0], values[80, 80] = 0, 16_383 * 4
+        values[0, 0] = 0
+        values[80, 80] = 16_383 * 4
         frames.append(values)
     return frames
 
@@ -51,7 +52,9 @@ def test_a_video_is_scaled_as_its_frames_are(tmp_path: Path, container: str) -> 
     (tmp_path / "frames").mkdir()
     with av.open(str(tmp_path / f"a.{container}"), "w") as video:
         stream = video.add_stream("ffv1", rate=9)
-        stream.width, stream.height, stream.pix_fmt = 160, 90, "gray16le"
+        stream.width = 160
+        stream.height = 90
+        stream.pix_fmt = "gray16le"
         for number, values in enumerate(thermal()):
             Image.fromarray(values.astype(np.uint16)).save(tmp_path / f"frames/{number}.png")
             frame = av.VideoFrame.from_ndarray(values.astype(np.uint16), format="gray16le")

@@ -72,7 +72,8 @@ WHOLE: dict[str, Callable[[], list[bytes]]] = {
 def test_a_stream_has_all_its_frames_at_its_own_rate(tmp_path: Path, name: str) -> None:
     item = clip(tmp_path / name, *WHOLE[name]())
     assert discover([str(tmp_path)]).items[0].uri == item.uri
-    header, frames = probe(item), list(iterate_frames(item))
+    header = probe(item)
+    frames = list(iterate_frames(item))
     assert (header.num_frames, header.frame_rate, header.is_rate_assumed) == (12, 10, False)
     assert [frame_number(frame.image) for frame in frames] == list(range(12))
     assert [frame.time_seconds for frame in frames] == pytest.approx(np.arange(12) / 10)
@@ -94,7 +95,8 @@ def test_a_stream_without_a_rate_gets_the_assumed_one(
     tmp_path: Path, name: str, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     item = clip(tmp_path / name, *WITHOUT_RATE[name]())
-    header, frames = probe(item), list(iterate_frames(item))
+    header = probe(item)
+    frames = list(iterate_frames(item))
     assert (header.num_frames, header.frame_rate, header.is_rate_assumed) == (12, 25, True)
     assert [(frame_number(frame.image), frame.is_damaged) for frame in frames] == [(n, False) for n in range(12)]
     assert frames[-1].time_seconds == pytest.approx(11 / 25)

@@ -12,7 +12,8 @@ from tasks.decoding._resampling import resample
 
 def _by_definition(times: list[float], fps: float) -> list[int]:
     """Index of the frame nearest to each tick, the earlier of two as near; exact for times in 64ths of a second."""
-    chosen, tick = [], 0
+    chosen = []
+    tick = 0
     while (target := times[0] + tick / fps) <= times[-1]:
         chosen.append(min(range(len(times)), key=lambda index: (abs(times[index] - target), index)))
         tick += 1

@@ -47,7 +47,8 @@ def write_rgba(path: Path, frames: list[NDArray[np.uint8]], codec: str, pixel_fo
 @pytest.mark.parametrize("level", [0, 112, 255])
 @pytest.mark.parametrize("name", ["rgba.png", "la.png", "palette.png", "a.webp", "a.tiff", "moves.gif", "moves.webp"])
 def test_a_figure_in_a_transparent_image_is_visible(tmp_path: Path, name: str, level: int) -> None:
-    image, path = Image.fromarray(figure(level)), tmp_path / name
+    image = Image.fromarray(figure(level))
+    path = tmp_path / name
     if name == "palette.png":
         indexed = Image.fromarray(figure(level)[..., 3] // 255)
         indexed.putpalette([level] * 6)

@@ -43,11 +43,14 @@ def test_every_container_gives_all_frames_in_order_with_their_times(tmp_path: Pa
 
 @pytest.mark.parametrize("default", [None, 0])
 def test_of_several_streams_the_one_that_players_show_is_taken(tmp_path: Path, default: int | None) -> None:
-    path, sizes = tmp_path / "film.mkv", [(64, 48), (96, 64), (80, 48)]
+    path = tmp_path / "film.mkv"
+    sizes = [(64, 48), (96, 64), (80, 48)]
     with av.open(str(path), "w", options={"default_mode": "passthrough"}) as container:
         streams = [container.add_stream("libx264", rate=25) for _ in sizes]
         for number, (stream, (width, height)) in enumerate(zip(streams, sizes, strict=True)):
-            stream.width, stream.height, stream.pix_fmt = width, height, "yuv420p"
+            stream.width = width
+            stream.height = height
+            stream.pix_fmt = "yuv420p"
             stream.disposition = av.stream.Disposition.default if number == default else av.stream.Disposition(0)
         for images in zip(*(numbered_frames(3, *size) for size in sizes), strict=True):
             for stream, image in zip(streams, images, strict=True):
@@ -130,7 +133,8 @@ def test_max_side_shrinks_by_area_and_never_enlarges(tmp_path: Path) -> None:
     assert {frame.image.shape for frame in frames_of(path, max_side=640)} == {(48, 64, 3)}
     turned = write_video(tmp_path / "turned.mp4", numbered_frames(3), rotation_degrees=90)
     assert frames_of(turned, max_side=32)[0].image.shape == (32, 24, 3)
-    whole, half = frames_of(path)[1].image, frames_of(path, max_side=32)[1].image
+    whole = frames_of(path)[1].image
+    half = frames_of(path, max_side=32)[1].image
     averaged = whole.reshape(24, 2, 32, 2, 3).mean(axis=(1, 3))
     assert np.abs(averaged - half).max() <= 0.75  # rounding
 
@@ -209,7 +213,9 @@ def test_a_container_without_frames_is_corrupt(tmp_path: Path) -> None:
     path = tmp_path / "empty.mp4"
     with av.open(str(path), "w", options={"movflags": "empty_moov"}) as container:
         stream = container.add_stream("libx264", rate=30)
-        stream.width, stream.height, stream.pix_fmt = 64, 48, "yuv420p"
+        stream.width = 64
+        stream.height = 48
+        stream.pix_fmt = "yuv420p"
         container.start_encoding()
     with pytest.raises(FootageError, match="without a frame"):
         probe(clip_of(path))

@@ -63,7 +63,8 @@ def frame_of(camera, index):
 
 @pytest.fixture(scope="module")
 def trained(tmp_path_factory):
-    root, experiment = tmp_path_factory.mktemp("student"), resolve_experiment(TREE)
+    root = tmp_path_factory.mktemp("student")
+    experiment = resolve_experiment(TREE)
     settings = local_settings(root / "home")
     with pytest.MonkeyPatch.context() as patch:
         patch.setattr(training_data, "frame_of", frame_of)
@@ -86,18 +87,21 @@ def test_only_new_footage_is_labelled(trained):
 
 
 def test_the_bundled_weights_are_fine_tuned_with_frozen_statistics(trained):
-    bundled, tuned = load_state_dict(FOREGROUND_NETWORK), load_model(trained.result.model_uri).method.network
+    bundled = load_state_dict(FOREGROUND_NETWORK)
+    tuned = load_model(trained.result.model_uri).method.network
     for name, value in tuned.state_dict().items():
         change = float((value - bundled[name].to(value.dtype)).abs().max())
         assert (0 < change < 0.01) if name in dict(tuned.named_parameters()) else change == 0, name
 
 
 def test_the_student_streams_and_serves_with_its_own_weights(trained):
-    predictor, model = gwm.Predictor.from_pretrained(trained.result.model_uri), load_model(trained.result.model_uri)
+    predictor = gwm.Predictor.from_pretrained(trained.result.model_uri)
+    model = load_model(trained.result.model_uri)
     assert torch.equal(
         predictor._loaded.predictor.networks.foreground.cell_head.bias, model.method.network.cell_head.bias
     )
-    frames, truth = np.stack([frame_of(0, index) for index in range(16)]), np.zeros((HEIGHT, WIDTH), bool)
+    frames = np.stack([frame_of(0, index) for index in range(16)])
+    truth = np.zeros((HEIGHT, WIDTH), bool)
     truth[square_of(15)] = True
     *_, last = map(predictor.stream(24).update, frames)
     assert (last.mask & truth).sum() / (last.mask | truth).sum() > 0.6
@@ -123,7 +127,8 @@ def test_an_earlier_student_is_retrained_with_crowds():
 def test_every_batch_has_a_rendered_scene_and_is_the_same_for_any_number_of_workers(trained):
     student = load_model(trained.result.model_uri).method
     student.config = replace(student.config, video_fraction=0.99)
-    tuning, config = FineTuning(student, Material(photos=[])), resolve_experiment(TREE).optimisation
+    tuning = FineTuning(student, Material(photos=[]))
+    config = resolve_experiment(TREE).optimisation
     (_, whole), *halves = (next(tuning.batches(config, 1, *worker)) for worker in ((0, 1), (0, 2), (1, 2)))
     assert whole["is_video"].tolist() == [True, False]
     assert whole["seed"].tolist() == [int(half["seed"]) for _, half in halves]
@@ -155,13 +160,15 @@ def test_an_interrupted_training_ends_with_the_same_weights(trained, monkeypatch
 def test_a_legacy_training_and_a_legacy_model_are_continued(trained, monkeypatch, tmp_path, capsys):
     given = ["method.teacher=no-features-quick", "method.crop_size=[64,64]", "optimisation.num_steps=2"]
     given += ["optimisation.global_batch_size=2", "recording.checkpoint_every_steps=1"]
-    preset, pins = load_experiment("realtime", EXPERIMENTS, given), [open_dataset(trained.dataset).pin]
+    preset = load_experiment("realtime", EXPERIMENTS, given)
+    pins = [open_dataset(trained.dataset).pin]
     assert "method.crop_size has no effect" in capsys.readouterr().err
     assert legacy_overrides(preset, given, pins, None, trained.settings) == given
     (tmp_path / "model.json").write_text(json.dumps(legacy_files().description))
     (tmp_path / "model.safetensors").write_bytes(legacy_files().weights)
     restored = legacy_overrides(preset, given, pins, str(tmp_path), trained.settings)
-    legacy, recorded = load_experiment("realtime", EXPERIMENTS, restored), load_model(legacy_files()).experiment
+    legacy = load_experiment("realtime", EXPERIMENTS, restored)
+    recorded = load_model(legacy_files()).experiment
     assert (legacy.method, legacy.data) == (recorded.method, recorded.data)
     assert legacy.optimisation == recorded.optimisation.model_copy(update={"num_steps": 2, "global_batch_size": 2})
     assert gwm.Predictor.from_pretrained(tmp_path)._loaded.predictor.networks.foreground is None
@@ -176,10 +183,8 @@ def test_a_legacy_training_and_a_legacy_model_are_continued(trained, monkeypatch
 def test_moving_cameras_give_no_videos_but_a_warning(trained, tmp_path, monkeypatch):
     wide = cv2.resize(np.random.default_rng(0).integers(40, 200, (12, 60, 3), np.uint8), (3 * WIDTH, HEIGHT))
     monkeypatch.setattr(training_data, "frame_of", lambda clip, index: wide[:, 3 * index : 3 * index + WIDTH].copy())
-    experiment, pins = (
-        resolve_experiment(TREE),
-        [open_dataset(write_dataset(tmp_path, num_frames=(12,), gaps=(1,))).pin],
-    )
+    experiment = resolve_experiment(TREE)
+    pins = [open_dataset(write_dataset(tmp_path, num_frames=(12,), gaps=(1,))).pin]
     assert student_warning(experiment, pins).startswith("none of 1 sampled window had a static camera")
     assert student_warning(experiment, [open_dataset(trained.dataset).pin]) is None
     material = window_material(student_windows(pins, experiment.data, experiment.method).training, experiment.method)

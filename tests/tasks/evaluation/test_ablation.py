@@ -91,8 +91,10 @@ def test_rows_are_chosen_in_the_tables_order(planned: Any) -> None:
 
 
 def test_a_row_is_known_by_what_decides_its_numbers(planned: Any) -> None:
-    by_segments, by_model = planned("segments"), planned("motion-models")
-    k4, quadratic = by_segments.rows[2], by_model.rows[2]
+    by_segments = planned("segments")
+    by_model = planned("motion-models")
+    k4 = by_segments.rows[2]
+    quadratic = by_model.rows[2]
     assert (k4.row.name, quadratic.row.name) == ("k4", "quadratic")
     assert k4.scores == quadratic.scores  # the same training and the same evaluation: done once
     assert len({row.scores for row in by_segments.rows}) == 4
@@ -108,7 +110,8 @@ def test_a_row_is_known_by_what_decides_its_numbers(planned: Any) -> None:
 def test_datasets_that_can_not_be_compared_are_told(planned: Any, tmp_path: Path) -> None:
     plan = planned("flow-sources")
     assert [row.row.name for row in plan.rows if row.rejection is None] == ["dis"]
-    reference, arflow = open_dataset(plan.request.dataset), AblationRow(name="arflow", estimator="arflow")
+    reference = open_dataset(plan.request.dataset)
+    arflow = AblationRow(name="arflow", estimator="arflow")
 
     def why(row: AblationRow, sequences: Sequence[str] = (), num_videos: int = 2, **recipe: Any) -> str | None:
         videos = [replace(video, recipe=video.recipe.model_copy(update=recipe)) for video in reference.videos]

@@ -210,7 +210,8 @@ def test_layouts_of_still_images(tmp_path: Path, name: str, inside: bool) -> Non
     benchmark = open_benchmark(name, str(root))
     assert [image.name for image in benchmark.sequences] == ["a", "a_1", "b"]
     assert benchmark.coverage == f"3 of {BENCHMARKS[name].num_images} images"
-    (picture,), mask = benchmark.sequences[0].frames(), benchmark.sequences[0].annotation(0)
+    (picture,) = benchmark.sequences[0].frames()
+    mask = benchmark.sequences[0].annotation(0)
     assert picture.shape == ((12, 12, 3) if name == "cub" else (20, 12, 3))  # a square, or portrait
     assert mask.shape == picture.shape[:2]
     assert mask.any()
@@ -223,7 +224,8 @@ def test_layouts_of_still_images(tmp_path: Path, name: str, inside: bool) -> Non
     [(20, 12, 4, 0), (12, 20, 0, 4), (12, 21, 0, 4), (7, 10, 0, 2), (9, 9, 0, 0)],
 )
 def test_central_square(height: int, width: int, top: int, left: int) -> None:
-    pixels, side = np.arange(height * width).reshape(height, width), min(height, width)
+    pixels = np.arange(height * width).reshape(height, width)
+    side = min(height, width)
     assert np.array_equal(crop_central_square(pixels), pixels[top : top + side, left : left + side])
 
 

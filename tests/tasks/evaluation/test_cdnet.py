@@ -33,7 +33,8 @@ def write_video(folder: Path, labels: list[tuple[int, ...]], roi_rows: int = HEI
     for number, (frame, mask) in enumerate(zip(*square_clip(len(labels) + 2), strict=True), 1):
         truth = np.full(mask.shape, 255, np.uint8)
         if 2 <= number <= len(labels) + 1:
-            truth[~mask], truth[mask] = 0, np.repeat(labels[number - 2], 96)
+            truth[~mask] = 0
+            truth[mask] = np.repeat(labels[number - 2], 96)
         cv2.imwrite(str(folder / f"input/in{number:06d}.png"), frame[..., ::-1])
         cv2.imwrite(str(folder / f"groundtruth/gt{number:06d}.png"), truth)
     (folder / "temporalROI.txt").write_text(f"2 {len(labels) + 1}\r\n")
@@ -64,7 +65,8 @@ def test_scores_of_a_small_tree(tmp_path: Path) -> None:
         created="",
         seconds=1,
     )
-    found, overall = json.loads(json.dumps(report.document()))["f_measure"], (11 / 14 + 2 / 3) / 2
+    found = json.loads(json.dumps(report.document()))["f_measure"]
+    overall = (11 / 14 + 2 / 3) / 2
     assert found["videos"] == pytest.approx({"road": 8 / 14, "hall": 1, "yard": 6 / 9})
     assert found["categories"] == pytest.approx({"baseline": 11 / 14, "shadow": 2 / 3})
     assert found["overall"] == report.metrics()["cdnet/F-measure/cdnet/label-free"] == pytest.approx(overall)

@@ -140,7 +140,8 @@ def test_frames_without_any_object_count_as_each_protocol_has_it(benchmark_of_tw
 
 def test_benchmarks_set_the_headline(benchmark_of_two: Benchmark, model_uri: str) -> None:
     family = replace(benchmark_of_two.family, headline_protocol="gwm-frames")
-    as_fbms, job = replace(benchmark_of_two, family=family), EvaluationJob(model_uri=model_uri, num_pictured=0)
+    as_fbms = replace(benchmark_of_two, family=family)
+    job = EvaluationJob(model_uri=model_uri, num_pictured=0)
     report = evaluate(job, as_fbms).report
     assert report.headline.protocol == "gwm-frames"
     j = [value for sequence in report.sequences for value in sequence.values("J", LABEL_FREE, "gwm")[:-1]]
@@ -201,7 +202,8 @@ def test_sequences_are_scored_by_models_of_their_own(tmp_path: Path, model_uri: 
     assert adapted.adaptations["moving"].skipped is None
     assert "flat colour" in str(adapted.adaptations["black"].skipped)
     # each sequence from the same start: alone it comes out as among others
-    scorer, predictor = SequenceScorer(job), job.spec().load()
+    scorer = SequenceScorer(job)
+    predictor = job.spec().load()
     alone = {sequence.name: scorer(predictor, sequence).scores for sequence in reversed(benchmark.sequences)}
     assert alone == {scores.name: scores for scores in adapted.report.sequences}
 
@@ -210,9 +212,11 @@ def test_sequences_are_scored_by_models_of_their_own(tmp_path: Path, model_uri: 
 def test_an_evaluation_that_was_cut_short_goes_on(
     benchmark_of_two: Benchmark, model_uri: str, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    job, settings = EvaluationJob(model_uri=model_uri), Settings(home=tmp_path / "home")
+    job = EvaluationJob(model_uri=model_uri)
+    settings = Settings(home=tmp_path / "home")
     unbroken = evaluate(job, benchmark_of_two, settings=settings)
-    score, scored = SequenceScorer.__call__, []
+    score = SequenceScorer.__call__
+    scored = []
 
     def run(scorer: SequenceScorer, predictor: object, sequence: BenchmarkSequence) -> SequenceResult:
         scored.append(sequence.name)

@@ -15,7 +15,11 @@ from tasks.evaluation.benchmarks._fbms59 import decode_mask
 
 HEIGHT, WIDTH = 7, 5  # portrait
 (NUM_ANNOTATED,) = BENCHMARKS["fbms59"].copies.values()
-WHITE, BLACK, BLUE, RED, DIM = (255, 255, 255), (0, 0, 0), (0, 0, 255), (200, 0, 0), (20, 20, 20)
+WHITE = (255, 255, 255)
+BLACK = (0, 0, 0)
+BLUE = (0, 0, 255)
+RED = (200, 0, 0)
+DIM = (20, 20, 20)
 
 
 def ppm(row: Sequence[tuple[int, int, int]]) -> bytes:

@@ -20,7 +20,8 @@ from tests.tasks.support.moving_square import ColourMethod, loaded, square_clip
 from tests.tasks.support.predictors import in_memory
 from tests.tasks.support.two_halves import TWO_HALVES
 
-NUM_FRAMES, SIDE = 30, 48
+NUM_FRAMES = 30
+SIDE = 48
 MEASURES = ("HOTA", "DetA", "AssA", "IDF1", "MOTA")
 
 
@@ -38,7 +39,8 @@ def write_sequence(folder: Path, frames: Any, rows: list[str]) -> Path:
 
 def by_trackeval(root: Path, trackers: Path, benchmark: str) -> dict[str, dict[str, float]]:
     """Score ``trackers/gwm/data/<sequence>.txt`` with TrackEval's own reader, preprocessing and pooling."""
-    names, quiet = sorted(folder.name for folder in root.iterdir()), {"PRINT_CONFIG": False}
+    names = sorted(folder.name for folder in root.iterdir())
+    quiet = {"PRINT_CONFIG": False}
     places = {"GT_FOLDER": str(root), "TRACKERS_FOLDER": str(trackers), "SKIP_SPLIT_FOL": True}
     dataset = trackeval.datasets.MotChallenge2DBox(
         {**quiet, **places, "BENCHMARK": benchmark, "SEQ_INFO": dict.fromkeys(names)}
@@ -54,12 +56,16 @@ def by_trackeval(root: Path, trackers: Path, benchmark: str) -> dict[str, dict[s
 
 def write_crowd(root: Path, name: str, benchmark: str, seed: int, found: float) -> None:
     """Write overlapping tracks of all classes, and a result with misses, id switches and empty frames."""
-    rng, rows, lines = np.random.default_rng(seed), list[str](), list[str]()
-    corners, classes = rng.uniform(0, SIDE - 12, (12, 2)), (1, 1, 1, 1, 1, 1, 2, 3, 6, 7, 8, 12)
+    rng = np.random.default_rng(seed)
+    rows = list[str]()
+    lines = list[str]()
+    corners = rng.uniform(0, SIDE - 12, (12, 2))
+    classes = (1, 1, 1, 1, 1, 1, 2, 3, 6, 7, 8, 12)
     ids = rng.permutation(200)[:12] + 1
     (objects := root / "results" / name / "objects").mkdir(parents=True)
     for frame in range(1, NUM_FRAMES + 1):
-        corners, label_map = (corners + rng.normal(0, 1, (12, 2))).clip(0, SIDE - 12), np.zeros((SIDE, SIDE), "u2")
+        corners = (corners + rng.normal(0, 1, (12, 2))).clip(0, SIDE - 12)
+        label_map = np.zeros((SIDE, SIDE), "u2")
         ids = np.where(rng.random(12) < 0.05, rng.integers(1, 400, 12), ids)
         for track, (left, top) in enumerate(corners.round(seed % 2)):  # whole pixels give IoUs on the thresholds
             rest = f"{classes[track]},1,-1" if benchmark == "MOT15" else f"{classes[track]},0.5"
@@ -96,9 +102,11 @@ def test_the_evaluation_equals_trackeval_on_the_exported_file(tmp_path: Path) ->
     frames, masks = square_clip(6)
     boxes = [cv2.boundingRect(np.asarray(mask, np.uint8)) for mask in masks]
     rows = [f"{t},1,{x + 1},{y + 1},{w * 0.6},{h},1,1,1" for t, (x, y, w, h) in enumerate(boxes, 1)]
-    sequence, model = write_sequence(tmp_path / "train/square", frames, rows), loaded(ColourMethod())
+    sequence = write_sequence(tmp_path / "train/square", frames, rows)
+    model = loaded(ColourMethod())
     reverse = write_sequence(tmp_path / "train/reverse", frames[::-1], rows)  # its frames are in img1 too
-    predictor, options = in_memory(model, preset=TWO_HALVES), SegmentOptions(formats=("mot",))
+    predictor = in_memory(model, preset=TWO_HALVES)
+    options = SegmentOptions(formats=("mot",))
     report = evaluate_objects("mot", str(tmp_path), None, predictor, tmp_path / "work", reference="halves")
     (exported := tmp_path / "trackers/gwm/data").mkdir(parents=True)
     for folder in (sequence, reverse):

@@ -103,7 +103,8 @@ def coco_precision(pairs: list[tuple[NDArray[np.uint8], dict[int, float], NDArra
             for number in np.unique(ids[ids > 0]).tolist()
         ]
 
-    truth, results = COCO(), []
+    truth = COCO()
+    results = []
     images = [{"id": number, "height": 72, "width": 32} for number in range(1, len(pairs) + 1)]
     annotations = [each for number, (_, _, annotated) in enumerate(pairs, 1) for each in masks(annotated, number)]
     truth.dataset = {
@@ -127,7 +128,8 @@ def test_precision_of_tracks_is_that_of_pycocotools() -> None:
     rng = np.random.default_rng(5)
     pairs = []
     for _ in range(6):
-        found, annotated = random_tracks(rng, int(rng.integers(2, 7))), random_tracks(rng, int(rng.integers(1, 6)))
+        found = random_tracks(rng, int(rng.integers(2, 7)))
+        annotated = random_tracks(rng, int(rng.integers(1, 6)))
         confidence = {number: float(rng.random()) for number in np.unique(found[found > 0]).tolist()}
         pairs.append((found, confidence, annotated))
     compared = [
@@ -248,7 +250,8 @@ def test_bad_annotations_are_refused_when_the_benchmark_is_opened(davis: Path, v
     with pytest.raises(FootageError, match=r"00004.png is 6x5, its frame 96x72"):
         Davis17(str(davis), None)
     document = json.loads((videos / "instances.json").read_text())
-    (video,), track = document["videos"], document["annotations"][0]
+    (video,) = document["videos"]
+    track = document["annotations"][0]
     for change, message in (
         ({"videos": [{**video, "width": 50}]}, "video 0a1b is 50x72, its frame 96x72"),
         ({"videos": [{**video, "file_names": ["0a1b/9.png"]}]}, "0a1b/9.png: annotated, but not in"),

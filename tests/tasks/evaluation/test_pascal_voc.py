@@ -49,7 +49,8 @@ def amd_model(folder: Path) -> str:
 @pytest.mark.slow
 def test_classes_are_learned_and_a_stopped_training_goes_on(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(pascal_voc, "CHECKPOINT_EVERY_STEPS", 10)
-    root, model = write_voc(tmp_path / "VOC2012"), amd_model(tmp_path / "model")
+    root = write_voc(tmp_path / "VOC2012")
+    model = amd_model(tmp_path / "model")
     settings = FineTuning(num_steps=30, batch_size=4, learning_rate=0.05, crop_px=64, scales=(0.9, 1.1))
     seen: list[int] = []
 
@@ -71,7 +72,9 @@ def test_classes_are_learned_and_a_stopped_training_goes_on(tmp_path: Path, monk
 
 @pytest.mark.slow
 def test_each_model_has_a_training_of_its_own(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:
-    root, out, settings = write_voc(tmp_path / "VOC2012"), tmp_path / "out", FineTuning(num_steps=1, batch_size=1)
+    root = write_voc(tmp_path / "VOC2012")
+    out = tmp_path / "out"
+    settings = FineTuning(num_steps=1, batch_size=1)
     first, second = (amd_model(tmp_path / name) for name in ("first", "second"))
     steps: list[str] = []
     for model in (first, second, first):

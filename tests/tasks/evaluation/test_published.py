@@ -38,7 +38,8 @@ def test_every_number_says_how_it_came_about(benchmark: str) -> None:
     ],
 )
 def test_rows_average_to_the_printed_number(benchmark: str, model: str, protocol: str, printed: float) -> None:
-    found, copies = entry(benchmark, model), list(BENCHMARKS[benchmark].copies.values())
+    found = entry(benchmark, model)
+    copies = list(BENCHMARKS[benchmark].copies.values())
     num_frames = copies[-1 if model.startswith("GWM") else 0]  # of SegTrackv2, IMAS has the smaller copy
     scores = {sequence: [value] * num_frames[sequence] for sequence, value in found.sequences.items()}
     assert average(scores, protocol) == pytest.approx(printed, abs=6e-4)

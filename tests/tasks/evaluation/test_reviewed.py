@@ -33,7 +33,8 @@ def test_clips_that_a_person_saved_are_a_benchmark(tmp_path: Path) -> None:
 
 @pytest.mark.parametrize("place", ["videos/owl.mp4", "day 1/raw/owl.mp4", "renamed.mp4"])
 def test_results_that_moved_with_their_videos_are_found_by_content(tmp_path: Path, place: str) -> None:
-    old, new = tmp_path / "old", tmp_path / "new"
+    old = tmp_path / "old"
+    new = tmp_path / "new"
     (old / "videos").mkdir(parents=True)
     with ReviewSession(segmented([write_video(old / "videos/owl.mp4", 4)], old / "out")) as session:
         session.save(0)

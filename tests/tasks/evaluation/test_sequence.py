@@ -118,14 +118,16 @@ class Replay:
         self.masks = list(masks)
 
     def segment(self, images: Tensor, flow: Tensor | None = None) -> Segmentation:
-        taken, self.masks = self.masks[: len(images)], self.masks[len(images) :]
+        taken = self.masks[: len(images)]
+        self.masks = self.masks[len(images) :]
         inside = torch.stack([torch.from_numpy(cv2.imread(str(p), cv2.IMREAD_GRAYSCALE) > 0).float() for p in taken])
         return Segmentation(probabilities=torch.stack([1 - inside, inside], dim=1))
 
 
 @pytest.mark.slow
 def test_scores_equal_the_recorded_davis_tool() -> None:
-    recorded, name = shared_or_skip(GOLDEN / "davis_metrics"), "scooter-black"
+    recorded = shared_or_skip(GOLDEN / "davis_metrics")
+    name = "scooter-black"
     sequence = open_benchmark("davis16", str(shared_or_skip(DAVIS)), [name]).sequences[0]
     replay = Replay(sorted((recorded / name).glob("*.png")))
     scores = evaluate_sequence(predictor_of(replay, None), sequence, num_pictured=0).scores
@@ -164,13 +166,15 @@ def test_worst_frames_are_apart_and_end_with_the_best() -> None:
 
 def test_each_rule_is_scored_by_what_it_would_have_chosen() -> None:
     """Three upright stripes; the left one moves, which the border rule would never take."""
-    probabilities, saliency = torch.zeros(2, 3, 12, 18), torch.zeros(2, 12, 18)
+    probabilities = torch.zeros(2, 3, 12, 18)
+    saliency = torch.zeros(2, 12, 18)
     for segment in range(3):
         probabilities[:, segment, :, 6 * segment : 6 * segment + 6] = 1
     saliency[:, :, :6] = 1
     groupings = all_groupings(3)
     table = np.arange(2 * len(groupings), dtype=float).reshape(2, -1) / 100
-    moving, unmoved = ClipEvidence(3), ClipEvidence(3)
+    moving = ClipEvidence(3)
+    unmoved = ClipEvidence(3)
     moving.update(probabilities, saliency)
     unmoved.update(probabilities, None)
     border = tuple(table[:, groupings.index((1,))])
@@ -207,7 +211,8 @@ def test_a_known_object_in_a_still_image_scores_one(still: BenchmarkSequence) ->
 def test_soft_masks_of_stills_are_measured_at_the_size_of_the_image(still: BenchmarkSequence, crf: str | None) -> None:
     refiner = crf and CrfRefinement(preset=crf)
     scores = evaluate_sequence(still_predictor(ColourAtAnySize(), "12x9", refinement=refiner), still).scores
-    (picture,), annotation = still.frames(), still.annotation(0)
+    (picture,) = still.frames()
+    annotation = still.annotation(0)
     images = torch.from_numpy(picture.copy()).permute(2, 0, 1)[None].float()
     small = ColourMethod((12, 9)).segment(images).probabilities
     soft = F.interpolate(small, (41, 33), mode="bilinear", align_corners=False)[0, 1]
@@ -220,7 +225,8 @@ def test_soft_masks_of_stills_are_measured_at_the_size_of_the_image(still: Bench
 
 def test_merged_choices_need_features_and_the_oracle_bounds_all(still: BenchmarkSequence, tmp_path: Path) -> None:
     class Noise(ColourAtAnySize):
-        num_segments, has_features = 4, True
+        num_segments = 4
+        has_features = True
 
         def segment(self, images: Tensor, flow: Tensor | None = None) -> Segmentation:
             noise = torch.rand(len(images), 4, *self.size, generator=torch.Generator().manual_seed(3))

@@ -88,7 +88,8 @@ def test_a_tuned_model_is_a_model(tmp_path: Path) -> None:
 def test_roles_of_earlier_releases_name_no_merging(tmp_path: Path) -> None:
     options = [option("object_channel", segment, segment / 10) for segment in range(4)]
     target = tuning.save_tuned(saved_model(tmp_path / "model"), str(tmp_path / "tuned"), options, ["object_channel"])
-    roles, file = load_model(target).roles, Path(target) / "model.json"
+    roles = load_model(target).roles
+    file = Path(target) / "model.json"
     description = json.loads(file.read_text())
     del description["segment_roles"]["merging"]
     file.write_text(json.dumps(description))

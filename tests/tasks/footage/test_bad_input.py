@@ -108,7 +108,8 @@ def write_clip(root: Path, kind: str) -> Path:
 
 
 def ingest(kind: str, root: Path) -> str:
-    recipe, dataset = make_recipe(), str(root / "dataset")
+    recipe = make_recipe()
+    dataset = str(root / "dataset")
     (video,) = prepare_ingest([str(write_clip(root, kind))], dataset, recipe).videos
     worker = IngestWorker(IngestJob(dataset_uri=dataset, recipe=recipe))
     if kind == "nan-flow":  # in a run of many, the error becomes a rejection of this video
@@ -163,7 +164,8 @@ def score(kind: str, root: Path) -> str:
 
 
 def cut(kind: str, root: Path, adaptation: AdaptationOptions | None = None) -> str:
-    folder, model = write_clip(root, kind), load_model(saved_model(root / "model"))
+    folder = write_clip(root, kind)
+    model = load_model(saved_model(root / "model"))
     result = segment([str(folder)], in_memory(model, estimator_for(kind), adaptation=adaptation), root / "out")
     (clip,) = result.clips
     masks = sorted((root / "out" / "clip" / "masks").glob("*.png"))

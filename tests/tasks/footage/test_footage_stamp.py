@@ -42,7 +42,8 @@ def cut_off(clip: Path) -> None:
 
 @pytest.mark.parametrize("change", [overwrite, add_a_frame, cut_off])
 def test_changed_footage_is_rejected_and_gets_a_new_id(tmp_path: Path, change: Callable[[Path], None]) -> None:
-    clip, dataset = write_clip(tmp_path / "clip", 3, 0), str(tmp_path / "dataset")
+    clip = write_clip(tmp_path / "clip", 3, 0)
+    dataset = str(tmp_path / "dataset")
     plan = prepare_ingest([str(clip)], dataset, RECIPE)
     (video,) = plan.to_ingest
     change(clip)
@@ -56,8 +57,10 @@ def test_changed_footage_is_rejected_and_gets_a_new_id(tmp_path: Path, change: C
 
 
 def test_footage_that_changed_back_is_tried_again(tmp_path: Path) -> None:
-    clip, dataset = write_clip(tmp_path / "clip", 3, 0), str(tmp_path / "dataset")
-    plan, before = prepare_ingest([str(clip)], dataset, RECIPE), (clip / "00001.png").read_bytes()
+    clip = write_clip(tmp_path / "clip", 3, 0)
+    dataset = str(tmp_path / "dataset")
+    plan = prepare_ingest([str(clip)], dataset, RECIPE)
+    before = (clip / "00001.png").read_bytes()
     overwrite(clip)
     with pytest.raises(DatasetError, match="nothing was ingested"):
         run_ingest(plan, dataset, IN_THIS_PROCESS)
@@ -66,7 +69,8 @@ def test_footage_that_changed_back_is_tried_again(tmp_path: Path) -> None:
 
 
 def test_footage_that_was_only_touched_or_linked_is_ingested(tmp_path: Path) -> None:
-    clip, dataset = write_clip(tmp_path / "clip", 3, 0), str(tmp_path / "dataset")
+    clip = write_clip(tmp_path / "clip", 3, 0)
+    dataset = str(tmp_path / "dataset")
     video = planned(clip, dataset)
     (clip / "00001.png").touch()
     os.link(clip / "00002.png", tmp_path / "link")
@@ -75,7 +79,8 @@ def test_footage_that_was_only_touched_or_linked_is_ingested(tmp_path: Path) -> 
 
 
 def test_footage_that_was_damaged_before_hashing_is_corrupt(tmp_path: Path) -> None:
-    clip, dataset = write_clip(tmp_path / "clip", 3, 0), str(tmp_path / "dataset")
+    clip = write_clip(tmp_path / "clip", 3, 0)
+    dataset = str(tmp_path / "dataset")
     cut_off(clip)
     rejection = rejection_of(planned(clip, dataset), dataset)
     assert rejection is not None
@@ -89,7 +94,8 @@ def test_remote_files(has_marks: bool, s3_root: str) -> None:
     filesystem, path = location(place).fsspec()
     filesystem.pipe_file(path, b"first")
     item = FootageItem(uri=place, clip="clip", kind="video")
-    stamp, identity = stamp_of(item), video_id(item)
+    stamp = stamp_of(item)
+    identity = video_id(item)
     assert (stamp is not None) == has_marks
     require_unchanged(item, identity, stamp)
     filesystem.pipe_file(path, b"other")  # of the same length

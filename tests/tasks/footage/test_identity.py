@@ -43,7 +43,8 @@ def test_frames_hash_by_name_and_content_in_any_order() -> None:
 
 def test_a_folder_of_frames_changes_with_its_frames_and_masks(tmp_path: Path) -> None:
     source = shared_or_skip(DAVIS)
-    frames, masks = tmp_path / "JPEGImages/480p/dog", tmp_path / "Annotations/480p/dog"
+    frames = tmp_path / "JPEGImages/480p/dog"
+    masks = tmp_path / "Annotations/480p/dog"
     for kind, folder, suffix in (("JPEGImages", frames, "jpg"), ("Annotations", masks, "png")):
         folder.mkdir(parents=True)
         for number in range(3):

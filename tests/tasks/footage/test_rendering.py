@@ -15,7 +15,8 @@ from tasks.footage.rendering import RenderedClip, Scene, random_scene, render_fo
 from tasks.footage.rendering.clips import CLIPS, demo_scene
 from tasks.footage.rendering.scene import Thing
 
-SIZE, NUM_FRAMES = (144, 256), 8
+SIZE = (144, 256)
+NUM_FRAMES = 8
 
 
 @pytest.fixture(scope="module")
@@ -37,7 +38,8 @@ def inner(region: NDArray[np.bool_]) -> NDArray[np.bool_]:
 
 @pytest.mark.parametrize("name", [*CLIPS, "random"])
 def test_forward_and_backward_flow_cancel(scenes: dict[str, Scene], name: str) -> None:
-    (forward, seen), (backward, _) = scenes[name].flow(5, 1), scenes[name].flow(6, -1)
+    forward, seen = scenes[name].flow(5, 1)
+    backward, _ = scenes[name].flow(6, -1)
     error = np.hypot(*(forward + np.stack([sample_at(channel, forward) for channel in backward])))[inner(seen)]
     assert np.median(error) < 0.005
     assert np.percentile(error, 95) < 0.15  # the rest lies at outlines, where interpolation mixes two motions
@@ -54,11 +56,14 @@ def test_the_ground_moves_as_a_pinhole_camera_sees_a_tilted_plane() -> None:
 
     def seen_from(camera: tuple[float, ...], x: NDArray[np.float64], y: NDArray[np.float64]) -> NDArray[np.complex128]:
         distance = 1 / (parallax + per_x * x + per_y * y)
-        across, down, away = x * distance - camera[0], y * distance - camera[1], distance - camera[2]
+        across = x * distance - camera[0]
+        down = y * distance - camera[1]
+        away = distance - camera[2]
         return (across + 1j * down) / away * np.exp(-1j * camera[3])
 
     # Find the points that the camera sees at the pixels first, by steps towards them.
-    before, after = scene.camera.at(1), scene.camera.at(2)
+    before = scene.camera.at(1)
+    after = scene.camera.at(2)
     points = units.copy()
     for _ in range(50):
         points += units - seen_from(before, points.real, points.imag)
@@ -71,9 +76,11 @@ def test_the_ground_moves_as_a_pinhole_camera_sees_a_tilted_plane() -> None:
 def test_demo_objects_stay_in_the_frame_and_move_most_of_the_time(name: str) -> None:
     for seed in (1, 2):
         scene = demo_scene(name, seed=seed, num_frames=40, size=(108, 192))
-        speeds, shares = [], []
+        speeds = []
+        shares = []
         for time in range(0, 39, 3):
-            flow, mask = scene.flow(time)[0], scene.masks(time)[0]
+            flow = scene.flow(time)[0]
+            mask = scene.masks(time)[0]
             ground = np.median(flow[:, ~mask], axis=1)
             speeds.append(2 * np.median(np.hypot(*(flow[:, mask] - ground[:, None]))))  # px of 216 rows
             shares.append(mask.mean())
@@ -139,7 +146,8 @@ def test_optical_flow_of_the_videos_is_close_to_the_stored_truth(
         for time in range(0, NUM_FRAMES - 1, 2):
             with np.load(truth / "flow" / f"{time:05d}.npz") as stored:
                 estimated = estimator.calc(frames[time], frames[time + 1], None).transpose(2, 0, 1)
-                error, mask = np.hypot(*(estimated - stored["flow"])), scenes[clip.name].masks(time)[0]
+                error = np.hypot(*(estimated - stored["flow"]))
+                mask = scenes[clip.name].masks(time)[0]
                 errors.append([np.median(error[region & stored["seen"]]) for region in (mask, ~mask)])
         assert (np.mean(errors, axis=0) < (0.7, 0.3)).all(), clip.name
 

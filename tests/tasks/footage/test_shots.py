@@ -88,7 +88,8 @@ def test_no_frame_waits_longer_than_a_flash() -> None:
 
 
 def test_a_fade_through_black_parts_two_scenes() -> None:
-    first, second = pictures(12, 1).astype(float), pictures(12, 2).astype(float)
+    first = pictures(12, 1).astype(float)
+    second = pictures(12, 2).astype(float)
     fade = np.linspace(1, 0, 12)[:, None, None, None]
     images = np.concatenate([pictures(12, 1), first * fade, np.zeros((10, HEIGHT, WIDTH, 3)), second * fade[::-1]])
     lengths = shot_lengths(list(images.astype(np.uint8)))
@@ -118,7 +119,8 @@ def test_repeated_frames_of_a_low_frame_rate_are_no_cuts(sequences: dict[str, li
 @pytest.mark.slow
 @pytest.mark.shared
 def test_a_cut_is_found_behind_a_flash_and_between_black_bars(sequences: dict[str, list[NDArray[np.uint8]]]) -> None:
-    first, second = sequences["cows"][:10], sequences["libby"][:10]
+    first = sequences["cows"][:10]
+    second = sequences["libby"][:10]
     assert shot_lengths([*first, np.full_like(first[0], 255), *second]) == [11, 10]
     assert shot_lengths([np.pad(image, ((0, 0), (150, 150), (0, 0))) for image in (*first, *second)]) == [10, 10]
 

@@ -59,7 +59,8 @@ def test_only_sources_that_may_be_gone_are_checked(tmp_path: Path) -> None:
     for folder in ("f", "mount"):
         (tmp_path / folder).mkdir()
     (tmp_path / "f/here.mp4").touch()
-    footage, mount = str(tmp_path / "f"), str(tmp_path / "mount")
+    footage = str(tmp_path / "f")
+    mount = str(tmp_path / "mount")
     present = [
         _stored(f"{footage}/here.mp4", "H"),
         _stored(f"{footage}/gone.mp4", "G"),
@@ -81,6 +82,7 @@ def test_a_source_that_can_not_be_asked_is_not_missing(
         raise error(path)
 
     monkeypatch.setattr("fsspec.implementations.local.LocalFileSystem.info", refuse)
-    wanted, present = [_wanted("/f/new.mp4", "M")], [_stored("/f/old.mp4", "M")]
+    wanted = [_wanted("/f/new.mp4", "M")]
+    present = [_stored("/f/old.mp4", "M")]
     assert sources_to_look_for([], wanted, present) == ("/f/old.mp4",)
     assert missing_sources([], wanted, present) == frozenset()

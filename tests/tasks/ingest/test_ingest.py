@@ -41,7 +41,8 @@ def _ingest(source: Path, dataset: str, recipe: Recipe = RECIPE, **policy: Any) 
 
 
 def test_an_ingest_does_only_new_work_and_explains_every_video(ray_cluster: None, tmp_path: Path) -> None:
-    footage, dataset = tmp_path / "footage", tmp_path / "dataset"
+    footage = tmp_path / "footage"
+    dataset = tmp_path / "dataset"
     write_clip(footage / "a", 5, 1)
     write_clip(footage / "b", 4, 2)
     (footage / "text.mp4").write_text("this is no video")
@@ -107,7 +108,8 @@ def _planned(tmp_path: Path) -> tuple[IngestPlan, str]:
 
 def test_shards_that_vanished_before_publishing_are_an_error(tmp_path: Path) -> None:
     plan, dataset = _planned(tmp_path)
-    publisher, (video,) = Publisher(plan, dataset), plan.to_ingest
+    publisher = Publisher(plan, dataset)
+    (video,) = plan.to_ingest
     work = IngestWorker(IngestJob(dataset_uri=dataset, recipe=RECIPE)).run(video)
     publisher.take(PoolResult(item=video, status="done", value=work))
     (shard,) = shard_files(tmp_path / "dataset")
@@ -119,7 +121,8 @@ def test_shards_that_vanished_before_publishing_are_an_error(tmp_path: Path) -> 
 
 def test_failures_of_processes_become_rejections_until_they_succeed(tmp_path: Path) -> None:
     plan, dataset = _planned(tmp_path)
-    publisher, (video,) = Publisher(plan, dataset), plan.to_ingest
+    publisher = Publisher(plan, dataset)
+    (video,) = plan.to_ingest
     publisher.take(PoolResult(item=video, status="died", attempts=2, error=RuntimeError("gone")))
     publisher.publish()
     publisher.take(PoolResult(item=video, status="raised", error=RuntimeError("a fault")))
@@ -137,7 +140,8 @@ def test_failures_of_processes_become_rejections_until_they_succeed(tmp_path: Pa
 
 def test_a_video_without_memory_is_left_for_later(tmp_path: Path) -> None:
     plan, dataset = _planned(tmp_path)
-    publisher, (video,) = Publisher(plan, dataset), plan.to_ingest
+    publisher = Publisher(plan, dataset)
+    (video,) = plan.to_ingest
     publisher.take(PoolResult(item=video, status="raised", error=MemoryError("20 GB")))
     assert (publisher.pending, publisher.outcomes) == ([video], [])
     publisher.give_up()
@@ -155,14 +159,16 @@ def test_errors_that_concern_every_video_are_raised(tmp_path: Path, error: Excep
 
 
 def test_frames_too_small_for_the_estimator_are_rejected(tmp_path: Path) -> None:
-    recipe, dataset = _recipe(max_side=32), str(tmp_path / "dataset")
+    recipe = _recipe(max_side=32)
+    dataset = str(tmp_path / "dataset")
     with pytest.raises(DatasetError, match=r"too_small.*24x32"):
         _ingest(write_clip(tmp_path / "clip", 3, 0), dataset, recipe)
     assert [(rejection.reason, rejection.stage) for rejection in read_rejected(dataset)] == [("too_small", "ingest")]
 
 
 def test_changed_bytes_and_a_changed_recipe_replace_the_video(tmp_path: Path) -> None:
-    clip, dataset = write_clip(tmp_path / "clip", 5, 0), str(tmp_path / "dataset")
+    clip = write_clip(tmp_path / "clip", 5, 0)
+    dataset = str(tmp_path / "dataset")
     first = _ingest(clip, dataset)
     second = _ingest(clip, dataset, _recipe(max_side=48, gaps=(1, 3)))
     assert second.videos[0].explanation == "recipe changed: max_side, gaps"
@@ -179,7 +185,8 @@ def test_changed_bytes_and_a_changed_recipe_replace_the_video(tmp_path: Path) ->
 
 
 def test_a_renamed_video_gets_its_new_name_and_a_gone_one_stays_until_pruned(tmp_path: Path) -> None:
-    footage, dataset = tmp_path / "footage", str(tmp_path / "dataset")
+    footage = tmp_path / "footage"
+    dataset = str(tmp_path / "dataset")
     for index, name in enumerate(("kept", "moved", "gone")):
         write_clip(footage / name, 3, index)
     ingest_here(footage, dataset)

@@ -61,7 +61,9 @@ class Undisturbed:
 @pytest.fixture(scope="module")
 def undisturbed(footage: Path, tmp_path_factory: pytest.TempPathFactory) -> Undisturbed:
     folder = tmp_path_factory.mktemp("undisturbed")
-    report, num_steps, rows = folder / "steps", {}, {}
+    report = folder / "steps"
+    num_steps = {}
+    rows = {}
     for where, recipe in (((), OTHER_RECIPE), (MAKES_VISIBLE, RECIPE)):
         dataset = folder / f"dataset{len(where)}"
         job = Job(
@@ -130,7 +132,8 @@ class Killer:
     """Starts ingests of one dataset, one or two at once, that die at random steps, until it is done."""
 
     def __init__(self, footage: Path, expected: Undisturbed, seed: int) -> None:
-        self._footage, self._expected = footage, expected
+        self._footage = footage
+        self._expected = expected
         self._random = random.Random(seed)
         self.num_kills = 0
 
@@ -195,7 +198,8 @@ def test_an_object_store_that_dies_and_comes_back(
 def test_actors_that_are_killed_cost_an_attempt_and_no_video(
     ray_cluster: None, footage: Path, undisturbed: Undisturbed, tmp_path: Path
 ) -> None:
-    dataset, killed = str(tmp_path / "dataset"), []
+    dataset = str(tmp_path / "dataset")
+    killed = []
 
     def kill_an_actor(outcome: VideoOutcome) -> None:
         if not killed:
@@ -241,7 +245,8 @@ def _publish_without_end(dataset: str) -> None:
 
 
 def test_a_writer_that_is_killed_within_a_transaction_leaves_whole_versions(tmp_path: Path) -> None:
-    dataset, moments = str(tmp_path / "dataset"), random.Random(0)
+    dataset = str(tmp_path / "dataset")
+    moments = random.Random(0)
     for _ in range(5):
         num_before = len(present_videos(dataset))
         process = forkserver.Process(target=_publish_without_end, args=(dataset,), daemon=True)

@@ -48,7 +48,8 @@ WITH_DIS = replace(DEPLOYED, estimator="dis")
 def dataset(tmp_path_factory: pytest.TempPathFactory) -> str:
     """Version 0 has a camera sample of 10 frames, and version 1 also a clip of 18. Both move by 2 px per frame."""
     root = tmp_path_factory.mktemp("keyframes")
-    uri, sample = str(root / "dataset"), root / "footage" / sample_path("door", 1e9, has_event=True, minutes_per_day=10)
+    uri = str(root / "dataset")
+    sample = root / "footage" / sample_path("door", 1e9, has_event=True, minutes_per_day=10)
     sample.parent.mkdir(parents=True)
     write_video(sample, list(pictures(10, 1)))
     ingest_here(root / "footage", uri, make_recipe(WITH_DIS, uri))
@@ -77,7 +78,8 @@ def test_a_dense_recipe_keeps_its_json_and_hash() -> None:
 def test_flow_is_stored_for_keyframes_in_both_directions_and_not_for_camera_samples(
     dataset: str, tmp_path: Path
 ) -> None:
-    snapshot, expected = open_dataset(dataset), {1: [0, 8, 16], -1: [1, 9, 17], 2: [0, 8], -2: [2, 10], 3: []}
+    snapshot = open_dataset(dataset)
+    expected = {1: [0, 8, 16], -1: [1, 9, 17], 2: [0, 8], -2: [2, 10], 3: []}
     clip, sample = snapshot.clips
     export_dataset(snapshot, location(str(tmp_path)), output="frames")
     for gap, frames in expected.items():
@@ -122,7 +124,8 @@ def test_training_reads_pairs_with_flow_in_both_directions(dataset: str, version
 
 
 def test_probes_and_pictures_use_keyframes_if_there_are_enough(dataset: str, monkeypatch: pytest.MonkeyPatch) -> None:
-    reader, method = FrameReader(open_dataset(dataset)), load_motion_model().method
+    reader = FrameReader(open_dataset(dataset))
+    method = load_motion_model().method
     monkeypatch.setattr("tasks.training.loop._roles.FRAMES_PER_CLIP", 2)
     number = reader.number_of(open_dataset(dataset).clips[0].key)
     assert probe_clip(method, reader, number, "cpu", within=range(1, 18)).frames == (8, 16)
@@ -147,7 +150,8 @@ def test_added_gaps_give_the_same_shards_as_one_ingest(dataset: str, tmp_path: P
 
 @pytest.mark.slow
 def test_raft_is_the_estimator_also_for_small_frames(tmp_path: Path) -> None:
-    weights, uri = str(shared_or_skip(SHARED / "data/optical_flow/raft-small.pth")), str(tmp_path / "dataset")
+    weights = str(shared_or_skip(SHARED / "data/optical_flow/raft-small.pth"))
+    uri = str(tmp_path / "dataset")
     recipe = make_recipe(replace(DEPLOYED, weights=weights, gaps="2"), uri)
     assert (recipe.flow_estimator, recipe.max_side, recipe.flow_max_side) == ("raft-small", 854, 448)
     run_ingest(

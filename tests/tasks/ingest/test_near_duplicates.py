@@ -47,7 +47,9 @@ def ingest(footage: Path, dataset: Path, near_duplicates: Literal["report", "ski
 @pytest.fixture(scope="module")
 def footage(tmp_path_factory: pytest.TempPathFactory) -> Path:
     folder = tmp_path_factory.mktemp("footage")
-    first, second, third = scene(1, 8), scene(2, 7), scene(3, 8)
+    first = scene(1, 8)
+    second = scene(2, 7)
+    third = scene(3, 8)
     write_video(folder / "original.mp4", [*first, *second])
     write_video(folder / "copy.mp4", half([*first, *second]), codec_options={"crf": "28"})
     write_video(folder / "partly.mp4", [*half(third), *half(second)])

@@ -39,7 +39,9 @@ def test_no_footage_is_downloaded_again(footage: Path, s3_root: str, monkeypatch
             responses.append((request.method, request.url, int(response.headers["Content-Length"])))
         return response
 
-    responses, send, remote = [], AIOHTTPSession.send, location(s3_root) / "footage"
+    responses = []
+    send = AIOHTTPSession.send
+    remote = location(s3_root) / "footage"
     for file in footage.rglob("*.*"):
         (remote / str(file.relative_to(footage))).write_bytes(file.read_bytes())
     total = sum(file.stat().st_size for file in footage.rglob("*.*"))
@@ -67,7 +69,8 @@ def test_local_files_and_archives_are_hashed_once_for_each_change(
         prepare_ingest([str(source)], str(dataset), RECIPE, **options)
         return len(read)
 
-    read, dataset = [], tmp_path / "dataset"
+    read = []
+    dataset = tmp_path / "dataset"
     monkeypatch.setattr("tasks.ingest._hashes.read_content", lambda item: read.append(item) or read_content(item))
     assert (num_hashed(footage, read_only=True), dataset.exists()) == (4, False)
     member = f"zip://a.mp4::{shutil.make_archive(str(tmp_path / 'all'), 'zip', footage)}"

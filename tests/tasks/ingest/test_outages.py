@@ -140,7 +140,8 @@ def test_an_ingest_survives_an_object_store_that_restarts(
     monkeypatch.setattr("tasks.storage._filesystems._ATTEMPTS", 2)
     for file in footage.rglob("*.png"):
         (location(s3_root) / str(file.relative_to(footage.parent))).upload(file)
-    dataset, back = f"{s3_root}/dataset", threading.Timer(5, s3_store.start)
+    dataset = f"{s3_root}/dataset"
+    back = threading.Timer(5, s3_store.start)
 
     def leave(outcome: VideoOutcome) -> None:
         if not back.ident:

@@ -68,7 +68,8 @@ def test_about_one_percent_is_sampled(number: int, expected: int) -> None:
 
 
 def test_kinds_of_work_are_counted_apart_and_the_range_is_that_of_the_samples() -> None:
-    new, copied = _planned("cheap", "dear"), _planned("copied")
+    new = _planned("cheap", "dear")
+    copied = _planned("copied")
     footage = {video.source: Footage(num_frames=10, num_pixels=100) for video in (*new, *copied)}
     samples = {
         "/f/cheap.mp4": Sample(num_frames=5, num_pixels=100, seconds=1, num_bytes=50),
@@ -103,7 +104,8 @@ def test_a_plan_predicts_the_ingest(tmp_path: Path) -> None:
     for index, length in enumerate((12, 8)):
         write_clip(tmp_path / "footage" / f"clip{index}", length, index)
     (tmp_path / "text.mp4").write_text("this is no video")
-    sources, dataset = [str(tmp_path / "footage"), str(tmp_path / "text.mp4")], str(tmp_path / "dataset")
+    sources = [str(tmp_path / "footage"), str(tmp_path / "text.mp4")]
+    dataset = str(tmp_path / "dataset")
     plan = prepare_ingest(sources, dataset, RECIPE, read_only=True)
     footage = read_headers(plan.to_ingest, RECIPE)
 

@@ -32,7 +32,8 @@ class Counted:
     weights_sha256 = None
 
     def __init__(self, estimator: DisEstimator) -> None:
-        self._estimator, self.name = estimator, estimator.name
+        self._estimator = estimator
+        self.name = estimator.name
         self.num_frames = self.num_pairs = self.num_decoded = 0
 
     def encode(self, frame: Tensor) -> object:
@@ -52,10 +53,12 @@ class Counted:
 @pytest.fixture
 def footage(tmp_path: Path) -> Path:
     """Two shots of a folder of frames, with a mask of one of them."""
-    folder, masks = tmp_path / "JPEGImages" / "clip", tmp_path / "Annotations" / "clip"
+    folder = tmp_path / "JPEGImages" / "clip"
+    masks = tmp_path / "Annotations" / "clip"
     folder.mkdir(parents=True)
     masks.mkdir(parents=True)
-    dark, bright = pictures(NUM_FRAMES, 1) // 3, 255 - pictures(NUM_FRAMES, 2) // 3
+    dark = pictures(NUM_FRAMES, 1) // 3
+    bright = 255 - pictures(NUM_FRAMES, 2) // 3
     for index, picture in enumerate([*dark, *bright]):
         assert cv2.imwrite(str(folder / f"{index:05}.png"), picture[..., ::-1])
     mask = np.zeros((HEIGHT, WIDTH), np.uint8)
@@ -149,7 +152,8 @@ def test_a_renamed_video_is_copied_under_its_new_name(stored: str, footage: Path
 
 @pytest.mark.parametrize("changes", [{"gaps": (1,)}, {"jpeg_quality": 60}, {"gaps": (1, -1, 2, 3)}])
 def test_shots_are_merged_with_their_own_rows(footage: Path, tmp_path: Path, changes: dict[str, Any]) -> None:
-    dataset, recipe = str(tmp_path / "shots"), _recipe(shots="on")
+    dataset = str(tmp_path / "shots")
+    recipe = _recipe(shots="on")
     shards, _ = _work(footage, dataset, recipe)
     assert [(shard.shot, shard.num_rows) for shard in shards] == [(0, NUM_FRAMES), (1, NUM_FRAMES)]
     publish(dataset, shards)

@@ -45,7 +45,8 @@ def test_the_error_is_that_of_torchvision(name: str, scene: str, tolerance: floa
 
 
 def test_flow_read_back_from_a_dataset_has_the_same_error(tmp_path: Path) -> None:
-    weights, dataset = str(shared_or_skip(DATA / "raft-small.pth")), str(tmp_path / "dataset")
+    weights = str(shared_or_skip(DATA / "raft-small.pth"))
+    dataset = str(tmp_path / "dataset")
     shutil.copytree(DATA / "RubberWhale", tmp_path / "clip", ignore=shutil.ignore_patterns("*.flo"))
     recipe = make_recipe(RecipeRequest(estimator="raft-small", weights=weights, gaps="1"))
     run_ingest(prepare_ingest([str(tmp_path / "clip")], dataset, recipe), dataset, IN_THIS_PROCESS, weights=weights)

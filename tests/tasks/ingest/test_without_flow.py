@@ -37,7 +37,8 @@ def dataset(tmp_path_factory: pytest.TempPathFactory) -> str:
 
 @pytest.mark.slow
 def test_amd_learns_from_it_and_gwm_says_what_is_missing(dataset: str, tmp_path: Path) -> None:
-    settings, gwm = local_settings(tmp_path), tiny_experiment(num_steps=2, gaps=(1,))
+    settings = local_settings(tmp_path)
+    gwm = tiny_experiment(num_steps=2, gaps=(1,))
     recording = gwm.recording.model_copy(update={"pictures_every_steps": 1})
     amd = gwm.model_copy(update={"method": AmdConfig(**AMD), "recording": recording})
     assert train(amd, dataset, None, settings).num_steps == 2

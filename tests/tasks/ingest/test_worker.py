@@ -100,7 +100,8 @@ def test_other_weights_than_the_recipes_are_errors(tmp_path: Path) -> None:
 class _FarEstimator:
     """Says that everything moves by ``flow_px``, and three components of every pair by 600 px."""
 
-    name, weights_sha256 = "far", None
+    name = "far"
+    weights_sha256 = None
 
     def __init__(self, flow_px: float) -> None:
         self._flow_px = flow_px

@@ -73,7 +73,8 @@ def export(snapshot, out, output="yolo", masks="good", **options):
 def test_supervision_reads_the_frames_with_their_boxes_and_masks(snapshot, tmp_path, output):
     from supervision import DetectionDataset
 
-    note, exported = export(snapshot, tmp_path, output).note, {}
+    note = export(snapshot, tmp_path, output).note
+    exported = {}
     for split, key in zip(SPLITS, ("train", "val", "test"), strict=True):
         if output == "yolo":
             images = tmp_path / yaml.safe_load((tmp_path / "data.yaml").read_text())[key]
@@ -188,7 +189,9 @@ def test_splits_share_no_video_or_are_a_second_apart(snapshot, lengths, expected
 
 def test_parts_are_bridged_and_specks_are_dropped():
     ids = cv2.circle(np.zeros((80, 99), np.uint8), (25, 30), 20, 1, -1)
-    ids[20:40, 60:70], ids[0, 0], ids[70, 5:50] = 1, 2, 3
+    ids[20:40, 60:70] = 1
+    ids[0, 0] = 2
+    ids[70, 5:50] = 3
     specked = ids.copy()
     specked[79, 98] = 1
     outlines = outlines_in(specked)

@@ -21,7 +21,8 @@ from tests.tasks.evaluation.test_report import Links
 from tests.tasks.support.small_footage import ingest_here, write_clip
 from tests.tasks.support.training_data import local_settings, tiny_experiment
 
-NUM_SCENES, NUM_KNOWN = 30, 18
+NUM_SCENES = 30
+NUM_KNOWN = 18
 
 
 @pytest.fixture(scope="module")
@@ -107,7 +108,8 @@ def darken(clip: Path) -> None:
 
 @pytest.mark.slow
 def test_the_champion_looks_at_both_kinds_of_footage(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    settings, footage = local_settings(tmp_path / "home"), tmp_path / "footage"
+    settings = local_settings(tmp_path / "home")
+    footage = tmp_path / "footage"
     for seed in range(7):
         write_clip(footage / f"old{seed}", 3, seed)
     dataset = ingest_here(footage, str(tmp_path / "dataset"))

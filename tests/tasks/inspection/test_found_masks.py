@@ -34,7 +34,8 @@ def snapshot(tmp_path: Path) -> DatasetSnapshot:
 
 
 def segment(snapshot: DatasetSnapshot, version: str, number: int) -> None:
-    method, clip = MaskMethod(name="things", version=version), snapshot.clips[0]
+    method = MaskMethod(name="things", version=version)
+    clip = snapshot.clips[0]
     masks = (number * objects_in(frame) for frame in range(clip.num_frames))
     publish_masks(snapshot.uri, [write_masks(snapshot.uri, clip, method, masks)])
 
@@ -67,7 +68,8 @@ def test_the_page_shows_them_below_the_rest(snapshot: DatasetSnapshot, tmp_path:
     page = write_preview(snapshot, location(tmp_path / "page"), max_clips=2)
     fox, hare = pictures_of(page.read_bytes().decode())
     assert len(fox) > 3 * TILE_HEIGHT > len(hare) > 2 * TILE_HEIGHT
-    frames, objects = fox[:TILE_HEIGHT], fox[-TILE_HEIGHT:]
+    frames = fox[:TILE_HEIGHT]
+    objects = fox[-TILE_HEIGHT:]
     scale = TILE_HEIGHT / HEIGHT
     inside, outside = (slice(round(top * scale), round((top + 10) * scale)) for top in (15, 36))
     columns = slice(round(10 * scale), round(20 * scale))

@@ -52,7 +52,8 @@ def test_the_page_shows_frames_flow_and_masks_as_they_are_stored(dataset: str, t
 
     fox, hare = pictures_of(html)
     assert len(fox) > 3 * TILE_HEIGHT > len(hare) > 2 * TILE_HEIGHT  # the second clip has no masks
-    width, step = TILE_HEIGHT * WIDTH // HEIGHT, (len(fox) - TILE_HEIGHT) // 2
+    width = TILE_HEIGHT * WIDTH // HEIGHT
+    step = (len(fox) - TILE_HEIGHT) // 2
     frames, flow, masks = (fox[top : top + TILE_HEIGHT] for top in (0, step, 2 * step))
     middle = flow[30:-30, 30 : width - 30].reshape(-1, 3).mean(0)
     assert middle[0] > 200 > 90 > middle[1]  # the texture moves right, which is red

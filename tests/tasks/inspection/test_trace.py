@@ -70,7 +70,8 @@ def test_a_mask_leads_to_its_footage_model_and_shards(place: Path, settings: Set
 
 def test_a_mask_is_traced_after_it_was_moved_and_by_its_folder(place: Path, settings: Settings, tmp_path: Path) -> None:
     mask = place / "masks/fox/masks/00001.png"
-    whole, moved = trace(str(mask), settings), tmp_path / "elsewhere.png"
+    whole = trace(str(mask), settings)
+    moved = tmp_path / "elsewhere.png"
     moved.write_bytes(mask.read_bytes())
     assert trace(str(moved), settings).links[1:] == whole.links[1:]
     for folder in (place / "masks/fox", place / "masks/fox/masks"):
@@ -102,7 +103,8 @@ def test_masks_hold_their_provenance_and_are_the_same_bytes_each_time(place: Pat
 
 
 def test_changed_or_lost_footage_and_datasets_are_reported(settings: Settings, tmp_path: Path) -> None:
-    video, gone = write_video(tmp_path / "footage/fox.mp4", 3), str(tmp_path / "none")
+    video = write_video(tmp_path / "footage/fox.mp4", 3)
+    gone = str(tmp_path / "none")
     segment_with(tmp_path, video, Provenance(dataset_uri=gone, dataset_version=2))
     mask = str(tmp_path / "masks/fox/masks/00000.png")
     write_video(video, 5)

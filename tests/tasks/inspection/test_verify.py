@@ -114,7 +114,8 @@ def with_content(place: Path, file: Path, data: bytes) -> None:
 def test_a_damaged_shard_is_named(place: Path, damage: str, kind: str, detail: str) -> None:
     video = video_of(place, "files")
     file = place / "frames" / video.shards[0].path
-    data, table = bytearray(file.read_bytes()), pq.read_table(file)
+    data = bytearray(file.read_bytes())
+    table = pq.read_table(file)
     data[len(data) // 2] ^= 1
     if damage == "missing":
         file.unlink()
@@ -237,7 +238,8 @@ def test_a_sample_is_a_share_or_a_number(sound: Path) -> None:
 def test_a_dataset_on_s3_is_verified_exported_and_shown_as_one_on_disk(s3_root: str, tmp_path: Path) -> None:
     write_clip(tmp_path / "fox", 4, 0, ".jpg")
     local, remote = (ingest_here(tmp_path / "fox", f"{root}/dataset") for root in (tmp_path, s3_root))
-    here, there = describe_dataset(local), describe_dataset(remote)
+    here = describe_dataset(local)
+    there = describe_dataset(remote)
     assert (there.clips, there.columns, there.recipes) == (here.clips, here.columns, here.recipes)
     snapshot = open_dataset(remote)
     report = verify_dataset(snapshot, Settings(ingest_actors=0), sample="1")

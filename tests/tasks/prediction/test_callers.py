@@ -44,9 +44,11 @@ def test_all_callers_get_the_masks_that_segment_writes(model: str | None, tmp_pa
     scenes = [random_scene(seed, (72, 128), num_frames=5, num_objects=1) for seed in (7, 2)]
     frames = [scene.frame(time) for scene in scenes for time in range(5) for _ in range(2)]
     root = write_davis(tmp_path / "frames", {"fox": (frames, [None] * len(frames))})
-    footage, spec = root / "JPEGImages/480p/fox", PredictorSpec.choose(model, quick=model is None)
+    footage = root / "JPEGImages/480p/fox"
+    spec = PredictorSpec.choose(model, quick=model is None)
     clip = gwm.segment(footage, model=model, quick=model is None)
-    masks, record = np.asarray(clip.masks), json.loads((clip.folder / "result.json").read_text())
+    masks = np.asarray(clip.masks)
+    record = json.loads((clip.folder / "result.json").read_text())
     assert masks.any()
     assert (record["preset"], len(record["pieces"])) == (spec.preset.name, 2)
 

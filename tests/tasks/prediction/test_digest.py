@@ -29,7 +29,8 @@ PRESETS = {name: each for name, each in vars(presets).items() if isinstance(each
 @pytest.fixture
 def moved(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Path:
     """A copy of the bundled weights, which digests read instead."""
-    folder, describe = shutil.copytree(BUNDLED, tmp_path / "moved"), _digest._describe_checkpoint.__wrapped__
+    folder = shutil.copytree(BUNDLED, tmp_path / "moved")
+    describe = _digest._describe_checkpoint.__wrapped__
     monkeypatch.setattr(_digest, "_describe_checkpoint", lambda path: describe(folder / path.name))
     monkeypatch.setattr("tasks.registry._model_files.MOTION_MODEL", folder / MOTION_MODEL.name)
     return folder
@@ -87,6 +88,7 @@ def variants(config: Any) -> Iterator[Any]:
 
 @pytest.mark.parametrize("name", PRESETS)
 def test_every_value_of_a_shipped_preset_is_in_the_digest(name: str) -> None:
-    configs, files = [PRESETS[name], *variants(PRESETS[name])], read_model_files(None)
+    configs = [PRESETS[name], *variants(PRESETS[name])]
+    files = read_model_files(None)
     assert len({PredictorSpec(preset=each, shipped=each, files=files).digest for each in configs}) == len(configs) > 5
     assert " at 0x" not in repr(_digest.values_of(PRESETS[name]))  # which would differ in the next process

@@ -53,7 +53,8 @@ def test_changes_are_counted_where_they_are_strongest() -> None:
 
 def scanned(pictures: Sequence[int]) -> tuple[DuplicateScan, list[int], list[int]]:
     """Show these noise pictures in turn; return the scan, the frames that it keeps, and how far it had read ahead."""
-    noise, scan = np.random.default_rng(0).integers(0, 255, (7, 12, 16, 3), np.uint8), DuplicateScan()
+    noise = np.random.default_rng(0).integers(0, 255, (7, 12, 16, 3), np.uint8)
+    scan = DuplicateScan()
     frames = memory_clip([noise[number % 7] for number in pictures], 30).read(None)
     kept, ahead = zip(*((each.index, scan.num_frames - each.index - 1) for each in scan.distinct(frames)), strict=True)
     return scan, list(kept), list(ahead)

@@ -60,7 +60,8 @@ def versions(settings: Settings) -> dict[str, str]:
 def test_a_model_that_was_used_before_needs_no_mlflow_client(
     settings: Settings, versions: dict[str, str], monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    references, listed = ("models:/gwm/1", "models:/gwm@champion"), list_models(settings, name="gwm")
+    references = ("models:/gwm/1", "models:/gwm@champion")
+    listed = list_models(settings, name="gwm")
     folders = [resolve_model(reference, settings) for reference in references]
     monkeypatch.setitem(sys.modules, "mlflow", None)  # importing it now fails
     assert tuple(find_version(reference, settings) for reference in references) == listed

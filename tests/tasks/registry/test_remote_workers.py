@@ -32,7 +32,8 @@ PRIVATE_MOUNTS = ["unshare", "--user", "--map-root-user", "--mount"]
 
 def test_a_description_carries_its_model_to_a_worker(tmp_path: Path) -> None:
     spec = PredictorSpec(folder=saved_model(tmp_path / "model"))
-    expected, sent = spec.load().model.weights_sha256, pickle.dumps(spec.for_workers())
+    expected = spec.load().model.weights_sha256
+    sent = pickle.dumps(spec.for_workers())
     shutil.rmtree(tmp_path / "model")
     assert pickle.loads(sent).load().model.weights_sha256 == expected
 

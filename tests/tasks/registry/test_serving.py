@@ -90,7 +90,8 @@ def log_as_earlier_release(settings: Settings, name: str, folder: Path) -> str:
 @pytest.mark.slow
 def test_models_of_earlier_releases_warn_and_can_be_repaired(tmp_path: Path, caplog: pytest.LogCaptureFixture) -> None:
     settings = Settings()
-    client, run = mlflow_client(settings), log_as_earlier_release(settings, "old", tmp_path)
+    client = mlflow_client(settings)
+    run = log_as_earlier_release(settings, "old", tmp_path)
     client.create_registered_model("old")
     uri = client.create_model_version("old", f"{client.get_run(run).info.artifact_uri}/model", run).source
     before = mlflow.pyfunc.load_model(uri).predict(IMAGES)
@@ -106,7 +107,8 @@ def test_models_of_earlier_releases_warn_and_can_be_repaired(tmp_path: Path, cap
 
 
 def test_a_run_names_its_dataset_version_in_a_training_experiment(tmp_path: Path) -> None:
-    settings, dataset = Settings(), write_dataset(tmp_path / "birds", num_frames=(4,))
+    settings = Settings()
+    dataset = write_dataset(tmp_path / "birds", num_frames=(4,))
     client = mlflow_client(settings)
     experiment = client.create_experiment("gwm", settings.artifact_root)  # as an earlier release did
     run = find_or_create_run(settings, "training", tags={}, params={})
@@ -160,7 +162,8 @@ def test_mlflow_serves_the_documented_request_without_our_package(
 
 
 def test_a_served_image_passes_through_the_network_once(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    loaded, sizes = load_model(saved_model(tmp_path / "model")), []
+    loaded = load_model(saved_model(tmp_path / "model"))
+    sizes = []
     segment = loaded.method.segment
     monkeypatch.setattr(loaded.method, "segment", lambda images, *flow: sizes.append(len(images)) or segment(images))
     ServedModel(loaded).predict(IMAGES)

@@ -36,7 +36,8 @@ def test_a_click_marks_the_whole_of_a_flat_coloured_shape(pretrained_weights):
 
 def test_a_click_takes_away_what_is_too_much_and_leaves_the_rest(bear):
     picture, truth = bear
-    marked, stone = truth.astype(np.uint8), np.zeros_like(truth)
+    marked = truth.astype(np.uint8)
+    stone = np.zeros_like(truth)
     stone[20:120, 40:200] = True
     marked[stone] = 1
     taken = LabelFreeClicks().region(picture, marked, deepest(stone), 0)

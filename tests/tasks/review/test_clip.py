@@ -38,7 +38,8 @@ def mark_blue(clip: ClipReview, frame: int = 2) -> Click:
 
 
 def test_a_correction_shows_in_its_frame_and_then_in_all(result: Path) -> None:
-    clip, (_, red, blue) = ClipReview(result), pictures(NUM_FRAMES)
+    clip = ClipReview(result)
+    _, red, blue = pictures(NUM_FRAMES)
     assert all(np.array_equal(clip.ids(at) > 0, red[at]) for at in range(NUM_FRAMES))
     mark_blue(clip)
     assert all(np.array_equal(clip.ids(at) == 2, blue[at]) for at in range(NUM_FRAMES))
@@ -68,7 +69,8 @@ def test_everything_can_be_undone_and_done_again_also_after_a_stop(result: Path)
 
 def test_saved_masks_are_what_segment_writes(result: Path) -> None:
     names = {path.relative_to(result).as_posix() for path in result.rglob("*")}
-    clip, (_, red, blue) = ClipReview(result), pictures(NUM_FRAMES)
+    clip = ClipReview(result)
+    _, red, blue = pictures(NUM_FRAMES)
     mark_blue(clip)
     clip.correct(Name(id=new_id(), object=2, name="Kite"))
     assert not clip.is_saved
@@ -106,7 +108,8 @@ def test_a_clip_without_faults_is_reviewed_as_it_is(result: Path) -> None:
 
 
 def test_nobody_writes_over_the_corrections_of_another(result: Path) -> None:
-    here, there = ClipReview(result), ClipReview(result)
+    here = ClipReview(result)
+    there = ClipReview(result)
     mark_blue(here)
     with pytest.raises(InputError, match="fox was corrected by another process"):
         there.correct(Delete(id=new_id(), object=1))
@@ -116,7 +119,8 @@ def test_nobody_writes_over_the_corrections_of_another(result: Path) -> None:
 
 
 def test_masks_stay_until_the_new_ones_are_whole(result: Path) -> None:
-    clip, before = ClipReview(result), (result / "result.json").read_bytes()
+    clip = ClipReview(result)
+    before = (result / "result.json").read_bytes()
     mark_blue(clip)
 
     def stop(done: int) -> None:
@@ -146,7 +150,8 @@ def test_what_is_corrected_while_it_is_saved_is_kept(result: Path) -> None:
 
 
 def test_corrections_are_repeated_after_a_new_segmentation(result: Path) -> None:
-    clip, blue = ClipReview(result), pictures(NUM_FRAMES)[2]
+    clip = ClipReview(result)
+    blue = pictures(NUM_FRAMES)[2]
     mark_blue(clip)
     clip.correct(Name(id=new_id(), object=1, name="Fox"))
     clip.save()

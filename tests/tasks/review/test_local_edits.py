@@ -5,7 +5,8 @@ from model.masks import iou
 from tasks.review.local_edits import LabelFreeClicks, propagate_edit
 from tasks.review.session._worker import FrameStore
 
-NUM_FRAMES, SIDE = 6, 24
+NUM_FRAMES = 6
+SIDE = 24
 
 
 def place(frame):

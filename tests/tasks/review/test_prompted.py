@@ -182,9 +182,11 @@ class TestBear:
     def test_prefetching_computes_one_embedding_per_call_and_changes_nothing(self):
         found = self.truth.copy()
         found[:, 300:] = False
-        opened, picture = self.opened(found), cv2.imread(self.files[3], cv2.IMREAD_COLOR_RGB)
+        opened = self.opened(found)
+        picture = cv2.imread(self.files[3], cv2.IMREAD_COLOR_RGB)
         rows, columns = np.nonzero(self.truth[3, 350:])
-        point, views = (int(columns[20]), 350 + int(rows[20])), []
+        point = (int(columns[20]), 350 + int(rows[20]))
+        views = []
         with patch.object(Embedding, "of", wraps=Embedding.of) as looked:
             for _ in range(4):
                 views.append((opened.prefetch_click(3, point, None, picture), looked.call_count))
@@ -210,7 +212,8 @@ def test_a_ball_near_two_kittens_becomes_an_object_and_a_tail_joins_them(tmp_pat
     video = cv2.VideoCapture(str(shared_or_skip(SHARED / "data/footage/two_kittens_box_over_ball.mp4")))
     frames = [video.read()[1] for _ in range(2)]
     (tmp_path / "kittens").mkdir()
-    folder, kittens = tmp_path / "out/kittens", np.zeros(frames[0].shape[:2], np.uint8)
+    folder = tmp_path / "out/kittens"
+    kittens = np.zeros(frames[0].shape[:2], np.uint8)
     left = [(114, 185), (112, 130), (160, 90), (175, 52), (222, 44), (228, 100), (205, 140), (220, 185)]
     right = [(282, 85), (300, 38), (360, 85), (420, 120), (440, 150), (330, 165), (300, 130)]
     cv2.fillPoly(kittens, [np.array(left), np.array(right)], 1)
@@ -219,8 +222,11 @@ def test_a_ball_near_two_kittens_becomes_an_object_and_a_tail_joins_them(tmp_pat
     segmented([tmp_path / "kittens"], folder.parent)
     write_ids(folder, [kittens] * 2)
 
-    opened, image = OpenClip(folder), frames[0][..., ::-1].copy()
-    ball, tail, new = (314, 239), (85, 184), opened.clip.new_object()
+    opened = OpenClip(folder)
+    image = frames[0][..., ::-1].copy()
+    ball = (314, 239)
+    tail = (85, 184)
+    new = opened.clip.new_object()
     assert [opened.click(0, point, None, image).object for point in (ball, tail)] == [new, 1]
     wait(lambda: not opened.worker.is_busy)
     opened.worker.stop()

@@ -45,7 +45,8 @@ def test_clips_are_addressed_by_index_and_unused_ones_are_released(out: Path) ->
 
 
 def test_a_correction_reaches_all_frames_though_another_clip_is_shown(out: Path) -> None:
-    (left, top), middle = blue_square(2), BLUE_SIDE // 2
+    left, top = blue_square(2)
+    middle = BLUE_SIDE // 2
     with ReviewSession(out) as session:
         first = session.show(0)
         stroke = {"do": "stroke", "frame": 2, "points": [(left + middle, top + middle)], "radius": middle - 2}
@@ -89,7 +90,8 @@ def test_propagation_pauses_while_a_click_has_priority(out: Path) -> None:
 
 
 def test_a_part_that_an_object_has_lost_goes_back_to_it(out: Path) -> None:
-    opened, (_, red, blue) = OpenClip(out / "b9"), pictures(NUM_FRAMES)
+    opened = OpenClip(out / "b9")
+    _, red, blue = pictures(NUM_FRAMES)
     rows = np.cumsum(red[2].any(1))[:, None]
     opened.clip.paint(Stroke(id=new_id(), frame=2, points=[(0, 0)], radius=1, object=0), red[2] & (rows > 4))
     click = opened._context(2, (0, 0), None)
@@ -115,7 +117,8 @@ def test_the_overview_page_marks_saved_clips_and_keeps_its_rejections(tmp_path: 
     def listed(what: str) -> list[dict[str, str]]:
         return json.loads((out / "index.html").read_text().partition(f'id="{what}">')[2].partition("</script>")[0])
 
-    rejections, corrected = listed("rejections"), OpenClip(out / "a")
+    rejections = listed("rejections")
+    corrected = OpenClip(out / "a")
     corrected.correct({"do": "name", "object": 1, "name": "square"})
     corrected.clip.save()
     OpenClip(out / "b").clip.save()

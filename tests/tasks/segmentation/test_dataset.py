@@ -47,7 +47,8 @@ def footage(tmp_path_factory: pytest.TempPathFactory) -> Path:
 def test_masks_are_those_of_segment_and_a_repeated_run_does_nothing(
     footage: Path, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    uri, spec = ingest_here(footage, str(tmp_path / "dataset")), PredictorSpec.choose(quick=True)
+    uri = ingest_here(footage, str(tmp_path / "dataset"))
+    spec = PredictorSpec.choose(quick=True)
     done: list[tuple[str, int, int]] = []
 
     def run() -> segmenting.SegmentedDataset:
@@ -85,8 +86,10 @@ def test_tracks_that_were_filtered_out_are_reported(footage: Path, tmp_path: Pat
 def test_another_model_and_another_release_make_masks_anew(
     footage: Path, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    uri, model = ingest_here(footage, str(tmp_path / "dataset")), saved_model(tmp_path / "model")
-    quick, own = PredictorSpec.choose(quick=True), PredictorSpec.choose(model)
+    uri = ingest_here(footage, str(tmp_path / "dataset"))
+    model = saved_model(tmp_path / "model")
+    quick = PredictorSpec.choose(quick=True)
+    own = PredictorSpec.choose(model)
     assert segment_dataset(uri, quick, HERE).num_made == 2
     assert segment_dataset(uri, own, HERE).num_made == 2
     assert segment_dataset(uri, own, HERE).num_made == 0

@@ -59,7 +59,9 @@ def objects_of(uri: str) -> list[np.ndarray]:
 def test_every_clip_has_its_masks_once_whatever_is_killed(
     ray_cluster: None, s3_store: S3Server, s3_root: str, tmp_path: Path, num_clips: int, clips_between: int
 ) -> None:
-    dataset, few, model = f"{s3_root}/dataset", str(tmp_path / "few"), saved_model(tmp_path / "model")
+    dataset = f"{s3_root}/dataset"
+    few = str(tmp_path / "few")
+    model = saved_model(tmp_path / "model")
     snapshot = write_dataset(dataset, num_clips)
     tormentor = Tormentor(["dataset", model, dataset], s3_store, seed=num_clips)
     last = tormentor.run(lambda: require_whole(dataset), clips_between=clips_between)

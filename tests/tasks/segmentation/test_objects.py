@@ -65,7 +65,8 @@ def read_ids(folder: Path) -> NDArray[np.uint8]:
 
 def test_objects_are_written_beside_the_masks(item: FootageItem, tmp_path: Path) -> None:
     summary = write_clip(item, tracked(item, TwoHalves()), tmp_path, DecodeOptions())
-    ids, truth = read_ids(tmp_path), np.stack(square_clip(NUM_FRAMES)[1])
+    ids = read_ids(tmp_path)
+    truth = np.stack(square_clip(NUM_FRAMES)[1])
     masks = np.stack([np.asarray(Image.open(path)) for path in sorted((tmp_path / "masks").iterdir())])
     assert np.array_equal(ids > 0, masks > 0)
     assert np.array_equal(ids > 0, truth)
@@ -81,7 +82,8 @@ def test_objects_are_written_beside_the_masks(item: FootageItem, tmp_path: Path)
 def test_a_frame_that_was_not_divided_goes_to_the_objects_of_the_one_before(item: FootageItem, tmp_path: Path) -> None:
     frames = tracked(item, TwoHalves(untracked_frames=(5,)))
     write_clip(item, frames, tmp_path, DecodeOptions())
-    ids, truth = read_ids(tmp_path), np.stack(square_clip(NUM_FRAMES)[1])
+    ids = read_ids(tmp_path)
+    truth = np.stack(square_clip(NUM_FRAMES)[1])
     assert np.array_equal(ids > 0, truth)
     assert set(np.unique(ids[5])) == {0, 1, 2}
 

@@ -65,7 +65,8 @@ def test_every_number_names_the_crf(benchmark: Benchmark, tmp_path: Path) -> Non
     assert "davis16/J/gwm/label-free/crf-gwm/dog" in metrics
     assert all("/crf-gwm" in key for key in metrics)
     assert not set(metrics) & set(plain.report.metrics())
-    page, plain_page = evaluation.to_html(), plain.to_html()
+    page = evaluation.to_html()
+    plain_page = plain.to_html()
     assert "masks refined by a dense CRF, gwm" in page
     assert "CRF" not in plain_page.partition("<details")[0]
 
@@ -78,9 +79,12 @@ def test_every_number_names_the_crf(benchmark: Benchmark, tmp_path: Path) -> Non
 
 
 def test_segment_writes_refined_masks(tmp_path: Path) -> None:
-    footage, truth, fits = write_frames(tmp_path / "fox", 4), square_clip(4)[1], {}
+    footage = write_frames(tmp_path / "fox", 4)
+    truth = square_clip(4)[1]
+    fits = {}
     for crf in (None, "gwm"):
-        out, preset = tmp_path / f"out_{crf}", predictor_of(refinement=crf and CrfRefinement()).config
+        out = tmp_path / f"out_{crf}"
+        preset = predictor_of(refinement=crf and CrfRefinement()).config
         segment([str(footage)], in_memory(loaded(ColourMethod(COARSE)), preset=preset), out)
         assert json.loads((out / "fox/result.json").read_text())["crf"] == crf
         assert ("refined by a dense CRF, gwm" in (out / "fox/index.html").read_text()) is (crf is not None)

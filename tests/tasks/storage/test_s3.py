@@ -55,7 +55,8 @@ def test_workers_get_the_address_but_never_the_key(ray_cluster: None, s3_root: s
 
 
 def test_no_handle_holds_the_key(s3_root: str) -> None:
-    place, (filesystem, _) = location(s3_root), fsspec_view(s3_root)
+    place = location(s3_root)
+    filesystem, _ = fsspec_view(s3_root)
     handles = [place, storage_options(s3_root), s3_setting(), filesystem.storage_options, vars(filesystem)]
     pickled = [pickle.dumps(handle) for handle in (place, place.filesystem, filesystem)]
     secret = os.environ["AWS_SECRET_ACCESS_KEY"]
@@ -95,7 +96,9 @@ def test_a_wrong_setting_is_named(
 def test_a_server_that_is_killed_during_uploads_keeps_whole_files_only(
     s3_store: S3Server, s3_root: str, tmp_path: Path
 ) -> None:
-    folder, data = location(s3_root), os.urandom(24 << 20)  # two parts
+    # two parts
+    folder = location(s3_root)
+    data = os.urandom(24 << 20)
     (tmp_path / "shard").write_bytes(data)
     (folder / "before").write_bytes(b"kept")
 

@@ -68,7 +68,8 @@ def test_new_files_never_replace_old_ones(folder: Location, tmp_path: Path) -> N
 
 def test_a_file_that_is_being_replaced_is_read_whole(folder: Location) -> None:
     """A reader that asks for the size first, and then for the bytes, would mix two versions."""
-    place, versions = folder / "progress.json", [bytes([65 + number]) * (100 + 7 * number) for number in range(8)]
+    place = folder / "progress.json"
+    versions = [bytes([65 + number]) * (100 + 7 * number) for number in range(8)]
     place.write_bytes(versions[0])
     ended = threading.Event()
 

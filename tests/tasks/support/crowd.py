@@ -14,7 +14,9 @@ from numpy.typing import NDArray
 from tasks.prediction import predict_clip
 from tests.tasks.support.two_squares import HEIGHT, WIDTH, segmented, write_video
 
-NUM_OBJECTS, NUM_FRAMES, PER_FRAME = 1000, 41, 25
+NUM_OBJECTS = 1000
+NUM_FRAMES = 41
+PER_FRAME = 25
 
 
 def corner(number: int) -> tuple[int, int]:

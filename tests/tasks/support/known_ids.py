@@ -5,7 +5,8 @@ from __future__ import annotations
 import numpy as np
 from numpy.typing import NDArray
 
-SIZE, NUM_FRAMES = (90, 160), 9
+SIZE = (90, 160)
+NUM_FRAMES = 9
 
 
 def discs(*tracks: tuple[int, float, float, float, float, float]) -> NDArray[np.uint8]:

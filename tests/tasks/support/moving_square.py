@@ -18,7 +18,10 @@ from model.types import Segmentation
 from tasks.experiment import resolve_experiment
 from tasks.registry import LoadedModel, Provenance
 
-HEIGHT, WIDTH, SIDE, STEP_PX = 72, 96, 24, 2
+HEIGHT = 72
+WIDTH = 96
+SIDE = 24
+STEP_PX = 2
 
 
 def square_clip(
@@ -29,12 +32,14 @@ def square_clip(
     texture = cv2.GaussianBlur(random.integers(0, 256, (height, width), dtype=np.uint8), (0, 0), 1.2)
     background = np.stack([texture // 4, texture // 2 + 60, texture // 2 + 80], axis=-1).astype(np.uint8)
     patch = cv2.GaussianBlur(random.integers(0, 256, (SIDE, SIDE), dtype=np.uint8), (0, 0), 1.0)
-    frames, masks = [], []
+    frames = []
+    masks = []
     reach = width - SIDE - 16
     for index in range(num_frames):
         along = (index * step_px) % (2 * reach)
         left, top = 8 + min(along, 2 * reach - along), (height - SIDE) // 2
-        frame, mask = background.copy(), np.zeros((height, width), dtype=bool)
+        frame = background.copy()
+        mask = np.zeros((height, width), dtype=bool)
         frame[top : top + SIDE, left : left + SIDE] = np.stack([200 + patch // 5, patch // 5, patch // 5], axis=-1)
         mask[top : top + SIDE, left : left + SIDE] = True
         frames.append(frame)
@@ -76,7 +81,8 @@ def loaded(method: object) -> LoadedModel:
 def write_davis(root: Path, clips: Mapping[str, tuple[list[Any], list[Any]]]) -> Path:
     """Write clips in the layout of DAVIS2016; frames as PNG, so that nothing is lost."""
     for name, (frames, masks) in clips.items():
-        images, annotations = root / "JPEGImages/480p" / name, root / "Annotations/480p" / name
+        images = root / "JPEGImages/480p" / name
+        annotations = root / "Annotations/480p" / name
         images.mkdir(parents=True)
         annotations.mkdir(parents=True)
         for index, (frame, mask) in enumerate(zip(frames, masks, strict=True)):

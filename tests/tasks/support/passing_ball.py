@@ -13,7 +13,10 @@ from numpy.typing import NDArray
 
 from tests.video_files import write_video
 
-FPS, WIDTH, HEIGHT, RADIUS = 10, 160, 120, 10
+FPS = 10
+WIDTH = 160
+HEIGHT = 120
+RADIUS = 10
 SETTINGS = {"max_pixels": WIDTH * HEIGHT, "lines": {"middle": [[0.5, 1], [0.5, 0]]}}
 """Of a camera in a YAML file. The ball crosses the line inwards when it rolls to the right."""
 

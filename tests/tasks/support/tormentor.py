@@ -23,7 +23,8 @@ class Tormentor:
 
     def __init__(self, arguments: list[str], server: S3Server, seed: int) -> None:
         self._arguments = [ray.get_runtime_context().gcs_address, *arguments]
-        self._server, self._random = server, random.Random(seed)
+        self._server = server
+        self._random = random.Random(seed)
         self.kills: Counter[str] = Counter()
 
     def run(self, require_whole: Callable[[], object], *, clips_between: int) -> dict[str, object]:
@@ -32,7 +33,8 @@ class Tormentor:
             command = [sys.executable, "-m", "tests.tasks.support.killed_masks", *self._arguments]
             with subprocess.Popen(command, stdout=subprocess.PIPE, text=True) as driver:
                 assert driver.stdout is not None
-                left, told = self._random.randint(1, clips_between), []
+                left = self._random.randint(1, clips_between)
+                told = []
                 for line in driver.stdout:
                     told.append(line)
                     left -= 1

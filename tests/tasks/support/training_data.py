@@ -50,7 +50,8 @@ def write_dataset(root: Path, *, num_frames: tuple[int, ...] = (8, 6, 7), gaps: 
 
 def write_clip(root: Path, clip: int, num_frames: int, gaps: tuple[int, ...]) -> tuple[WrittenShard, ...]:
     recipe = Recipe(gaps=gaps, schema_version=SCHEMA_VERSION, flow_estimator="dis" if gaps else "none")
-    name, video_id = f"clip_{clip}", hash_bytes(f"clip {clip}".encode())
+    name = f"clip_{clip}"
+    video_id = hash_bytes(f"clip {clip}".encode())
     label = VideoLabel(video_id=video_id, recipe=recipe, clip=name, source=f"memory://{name}")
     rows = (row_of(clip, index, num_frames, gaps) for index in range(num_frames))
     with Outbox() as outbox:  # which allows clips of one frame

@@ -14,7 +14,9 @@ from tasks.visualisation.video import VideoWriter
 from tests.tasks.support.moving_square import ColourMethod, loaded, square_clip
 from tests.tasks.support.predictors import in_memory
 
-HEIGHT, WIDTH, BLUE_SIDE = 144, 256, 40
+HEIGHT = 144
+WIDTH = 256
+BLUE_SIDE = 40
 
 
 def blue_square(frame: int) -> tuple[int, int]:

@@ -103,11 +103,13 @@ def test_the_order_of_clips_does_not_matter(tmp_path: Path) -> None:
 @pytest.mark.slow
 def test_amd_keeps_its_object_in_a_clip_whose_ground_moves_with_it(tmp_path: Path) -> None:
     method = attached(AMD)
-    pair, parallax = scene((0, 0), (4, 0)), slice(-24, None)
+    pair = scene((0, 0), (4, 0))
+    parallax = slice(-24, None)
     ground = pair.image[:, parallax]
     ground[2] = ground[2].where(pair.mask[parallax], 255)
     pair.later_image[:, parallax] = ground.roll(4, 2)
-    truth, batch = pair.mask[::2, ::2], batch_of(method, pair)
+    truth = pair.mask[::2, ::2]
+    batch = batch_of(method, pair)
     optimiser = torch.optim.Adam(method.parameters(), 0.01)
     for _ in range(30):
         optimiser.zero_grad()
@@ -148,7 +150,8 @@ def test_statistics_of_batch_normalisation_are_those_of_the_training() -> None:
     method = untrained(config)
     pair = FramePair(image=torch.full((3, 32, 56), 9, dtype=torch.uint8), flow=torch.rand(2, 32, 56), gap=1)
     adapted = adapt_method(method, [method.prepare(pair)], config.optimisation, 2, learning_rate=0.01)
-    before, after = state(method), state(adapted)
+    before = state(method)
+    after = state(adapted)
     buffers = {name for name, _ in method.named_buffers() if "running" in name}
     assert buffers
     assert same({name: before[name] for name in buffers}, after)
@@ -216,7 +219,8 @@ def test_pairs_are_drawn_as_for_training_and_few() -> None:
 class CountingEstimator:
     """Flow that names its pair; counts what is encoded."""
 
-    name, weights_sha256 = "counting", None
+    name = "counting"
+    weights_sha256 = None
 
     def __init__(self) -> None:
         self.encoded: list[int] = []

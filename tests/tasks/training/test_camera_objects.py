@@ -35,7 +35,10 @@ def test_only_objects_that_travel_are_cut_out() -> None:
 
 
 def test_people_and_cars_are_kinds_and_a_pair_is_left_out_but_not_a_lorry() -> None:
-    person, pair, car, lorry = track(0.35, 0.3), track(0.65, 0.3), track(2, 0.2), track(3, 0.4)
+    person = track(0.35, 0.3)
+    pair = track(0.65, 0.3)
+    car = track(2, 0.2)
+    lorry = track(3, 0.4)
     people, vehicles = camera_kinds([*[person] * 3, pair, *[car] * 5, lorry])
     assert (len(people.specimens), len(vehicles.specimens)) == (30, 60)
     assert (people.slope, vehicles.slope) == pytest.approx((0.3, 0.2))
@@ -47,7 +50,8 @@ def test_cameras_are_told_apart_by_their_view_and_not_by_its_light() -> None:
 
 
 def test_crowds_keep_the_perspective() -> None:
-    (camera,), rng = cameras_of([View(plate(0), [track(0.35, 0.3)])]), np.random.default_rng(0)
+    (camera,) = cameras_of([View(plate(0), [track(0.35, 0.3)])])
+    rng = np.random.default_rng(0)
     _, top, _, bottom = np.vstack([camera_crowd(rng, camera).boxes[1:] for _ in range(40)]).T
     is_whole = (top > 0) & (bottom < SIZE[0])
     assert np.quantile(1 - top[is_whole] / bottom[is_whole], [0.25, 0.75]) == pytest.approx(0.3, abs=0.025)
@@ -63,7 +67,8 @@ def test_a_damaged_detector_has_a_lower_quality(monkeypatch) -> None:
 
 def test_only_the_last_step_moves_the_detector_back_to_the_bundled_weights() -> None:
     student = Student(StudentConfig(network="causal", crowds=1, episode_frames=1, bundled_fraction=0.25))
-    training, weight = FineTuning(student, Material(photos=[plate(0)])), student.instances.head.weight.detach().zero_()
+    training = FineTuning(student, Material(photos=[plate(0)]))
+    weight = student.instances.head.weight.detach().zero_()
     for step, batch in training.batches(OptimisationConfig(num_steps=2, global_batch_size=1), 0):
         training(batch)
         training.after_step()

@@ -22,10 +22,15 @@ def test_the_core_of_a_mask_loses_its_rim_and_keeps_a_thin_limb():
 
 
 def test_particles_and_small_figures_count_most_and_the_doubtful_parts_of_a_pseudo_label_not_at_all():
-    ids, nothing = np.zeros(SIZE, np.uint8), np.zeros(SIZE, bool)
-    ids[10:40, 10:40], ids[10:40, 60:80], ids[50:55, 80:85] = FILMED, 1, 2
-    image, particles = np.full((*SIZE, 3), 200, np.uint8), nothing.copy()
-    image[30:40, 10:25], particles[60, 60] = 20, True
+    ids = np.zeros(SIZE, np.uint8)
+    nothing = np.zeros(SIZE, bool)
+    ids[10:40, 10:40] = FILMED
+    ids[10:40, 60:80] = 1
+    ids[50:55, 80:85] = 2
+    image = np.full((*SIZE, 3), 200, np.uint8)
+    particles = nothing.copy()
+    image[30:40, 10:25] = 20
+    particles[60, 60] = True
     weights = pixel_weights(SceneFrame(image=image, ids=ids, is_waiting=nothing, shadows=nothing, particles=particles))
     assert weights[10, 25] == weights[35, 18] == 0  # the rim, and a dark lower edge
     assert weights[25, 25] == weights[35, 32] == weights[10, 70] == 1  # a rendered figure's rim is exact
@@ -33,7 +38,8 @@ def test_particles_and_small_figures_count_most_and_the_doubtful_parts_of_a_pseu
 
 
 def test_a_pixel_without_weight_gets_no_gradient():
-    logits, weights = torch.zeros(1, 8, 8, requires_grad=True), torch.ones(1, 8, 8)
+    logits = torch.zeros(1, 8, 8, requires_grad=True)
+    weights = torch.ones(1, 8, 8)
     weights[:, :4] = 0
     found = Foreground(logits, torch.zeros(1, 2, 2), torch.ones(1, 4, 2, 2))
     foreground_loss(found, torch.ones(1, 8, 8), weights, torch.zeros(1, 2, 2), torch.ones(1, 5, 2, 2)).total.backward()

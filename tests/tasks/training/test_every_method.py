@@ -74,7 +74,8 @@ def test_a_method_trains_resumes_is_scored_and_segments(
     write_images(tmp_path, "duts", ["a", "b"], height=64, width=96)
     saliency = evaluate(EvaluationJob(model_uri=whole.model_uri), open_benchmark("duts", str(tmp_path))).report
     assert all(0 <= saliency.score(measure, "images", LABEL_FREE).value <= 1 for measure in ("F_beta", "MAE"))
-    footage, model = [str(davis / "JPEGImages/480p/dog")], load_model(whole.model_uri)
+    footage = [str(davis / "JPEGImages/480p/dog")]
+    model = load_model(whole.model_uri)
     segment(footage, in_memory(model, DisEstimator("ultrafast")), tmp_path / "out")
     masks = [cv2.imread(str(path), cv2.IMREAD_UNCHANGED) for path in (tmp_path / "out/dog/masks").iterdir()]
     assert [mask.shape for mask in masks] == [(HEIGHT, WIDTH)] * 4

@@ -99,7 +99,8 @@ def test_a_training_that_does_not_stop_in_time_is_ended(settings: Settings) -> N
 
 def fill_disk(monkeypatch: pytest.MonkeyPatch, *steps: int) -> None:
     """Leave no room for the checkpoints after these steps."""
-    write, refused = _location.write_local, tuple(f"step-{step:06d}" for step in steps)
+    write = _location.write_local
+    refused = tuple(f"step-{step:06d}" for step in steps)
 
     def write_or_refuse(target: Path, *arguments: Any) -> bool:
         if target.parent.name in refused:
@@ -137,7 +138,8 @@ def test_mlflow_gets_all_curves_when_it_is_back(
     from mlflow import MlflowClient
     from mlflow.exceptions import MlflowException
 
-    is_away, refused = False, 0
+    is_away = False
+    refused = 0
 
     def or_refuse(method: Callable[..., Any]) -> Callable[..., Any]:
         def call(*arguments: Any, **options: Any) -> Any:

@@ -19,10 +19,8 @@ RELEASED = {  # the methods of the presets of b47bc6c
 
 @pytest.mark.parametrize("name", RELEASED)
 def test_the_initial_model_decides_the_network(name, monkeypatch, tmp_path, settings):
-    preset, earlier = (
-        load_experiment(name, EXPERIMENTS),
-        resolve_experiment({"name": name}, [f"method={RELEASED[name]}"]),
-    )
+    preset = load_experiment(name, EXPERIMENTS)
+    earlier = resolve_experiment({"name": name}, [f"method={RELEASED[name]}"])
     assert preset.method != earlier.method
     monkeypatch.setattr(_former, "resolve_model", lambda reference, settings: reference)
     for initial in (preset, earlier):

@@ -28,7 +28,10 @@ from tests.tasks.support.training_data import (
     write_dataset,
 )
 
-NEAR, FAR = (1, -1, 2, -2), (3, -3, 6, -6)  # GWM, section 4.1: DAVIS2016 and SegTrackv2, and FBMS59
+# GWM, section 4.1: DAVIS2016 and SegTrackv2, and FBMS59
+NEAR = (1, -1, 2, -2)
+FAR = (3, -3, 6, -6)
+
 JOINT = tiny_experiment(num_steps=4, batch=4, checkpoint_every=4, gaps_from="recipe")
 
 
@@ -120,7 +123,8 @@ def test_the_same_call_resumes_and_a_different_one_is_refused(
 
 def test_ids_tell_joint_trainings_apart() -> None:
     pin = DatasetPin(uri="b", version=3)
-    alone, joint = default_training_id(JOINT, "a", 0), default_training_id(JOINT, "a", 0, None, [pin])
+    alone = default_training_id(JOINT, "a", 0)
+    joint = default_training_id(JOINT, "a", 0, None, [pin])
     assert alone != joint
     assert joint != default_training_id(JOINT, "a", 0, None, [DatasetPin(uri="b", version=4)])
     assert alone == default_training_id(JOINT, "a", 0, None, [])

@@ -128,7 +128,8 @@ def test_cache_keeps_its_bound_and_changes_nothing(reader: FrameReader) -> None:
         prepared.append(pair)
         return raw(pair)
 
-    cached, uncached = loader_of(reader, prepare=counting), loader_of(reader, tiny_experiment(cache_mb=0))
+    cached = loader_of(reader, prepare=counting)
+    uncached = loader_of(reader, tiny_experiment(cache_mb=0))
     assert all(equal(cached.batch(step % 3), uncached.batch(step % 3)) for step in range(6))
     assert len(prepared) == len({key for step in range(3) for key in cached.keys(step)})
 
@@ -142,7 +143,8 @@ def test_a_failing_read_reaches_the_training_loop(tmp_path: Path) -> None:
 
 
 def test_stopping_early_leaves_no_thread(reader: FrameReader) -> None:
-    batches, before = loader_of(reader).iterate(0, 1000), set(threading.enumerate())
+    batches = loader_of(reader).iterate(0, 1000)
+    before = set(threading.enumerate())
     next(batches)
     assert set(threading.enumerate()) - before
     batches.close()

@@ -112,7 +112,8 @@ def experiment(name: str, *overrides: str) -> ExperimentConfig:
 @pytest.mark.slow
 @pytest.mark.parametrize("name", TOYS)
 def test_a_new_method_trains_evaluates_and_segments(name: str, tmp_path: Path) -> None:
-    dataset, settings = write_dataset(tmp_path / "dataset", num_frames=(8,)), local_settings(tmp_path)
+    dataset = write_dataset(tmp_path / "dataset", num_frames=(8,))
+    settings = local_settings(tmp_path)
     result = train(experiment(name), dataset, None, settings)
     model = load_model(result.model_uri)
     assert isinstance(model.method, TOYS[name])
@@ -130,7 +131,8 @@ def test_a_new_method_trains_evaluates_and_segments(name: str, tmp_path: Path) -
 
 
 def test_flow_that_a_method_does_not_read_is_not_needed(tmp_path: Path) -> None:
-    dataset, settings = write_dataset(tmp_path / "dataset", num_frames=(8,), gaps=(1,)), local_settings(tmp_path)
+    dataset = write_dataset(tmp_path / "dataset", num_frames=(8,), gaps=(1,))
+    settings = local_settings(tmp_path)
     over_three = "data.gaps=[3]"
     with pytest.raises(DatasetError, match=r"training wants \[3\] too"):
         train(experiment("colour", over_three), dataset, None, settings)

@@ -69,7 +69,8 @@ def test_a_model_is_trained_then_refined_and_a_killed_refinement_continues(tmp_p
 
 @pytest.mark.slow
 def test_a_constraint_may_follow_a_refinement_without_it(tmp_path: Path) -> None:
-    dataset, settings = write_dataset(tmp_path / "dataset", num_frames=(4,)), local_settings(tmp_path / "home")
+    dataset = write_dataset(tmp_path / "dataset", num_frames=(4,))
+    settings = local_settings(tmp_path / "home")
     by_crf = train(refined(), dataset, None, settings)
     seen: list[TrainingProgress] = []
     last = train(refined(constraint="cut", crf_first=True), dataset, None, settings, on_progress=seen.append)
@@ -96,7 +97,8 @@ def test_a_constraint_may_follow_a_refinement_without_it(tmp_path: Path) -> None
 def test_the_constraint_can_use_dino_features(constraint: str, tmp_path: Path) -> None:
     weights = tmp_path / "dino.safetensors"
     save_state_dict(DinoKeys(channels=64, num_blocks=1, num_heads=1).vit.state_dict(), weights)
-    dataset, settings = write_dataset(tmp_path / "dataset", num_frames=(4,)), local_settings(tmp_path / "home")
+    dataset = write_dataset(tmp_path / "dataset", num_frames=(4,))
+    settings = local_settings(tmp_path / "home")
     first = train(tiny_experiment(), dataset, None, settings)
     sets = [f"refinement.constraint={constraint}", "refinement.features=dino", f"refinement.feature_weights={weights}"]
     refined = refine(first.model_uri, dataset, None, settings, overrides=sets)

@@ -47,7 +47,8 @@ def test_the_stream_is_pinned() -> None:
 
 def test_clips_and_gaps_are_uniform_whatever_their_length() -> None:
     samples = draws(plan_of(5, 50, 500))
-    clips, gaps = shares([key.clip for key in samples]), shares([key.gap for key in samples])
+    clips = shares([key.clip for key in samples])
+    gaps = shares([key.gap for key in samples])
     assert set(clips) == {0, 1, 2}
     assert set(gaps) == {1, 2, -1, -2}
     assert all(abs(share - 1 / 3) < TOLERANCE for share in clips.values())

@@ -36,7 +36,8 @@ def test_the_segment_that_moves_is_the_foreground_of_every_clip(tmp_path, estima
 
 
 def test_roles_travel_with_the_model(tmp_path) -> None:
-    source, target = location(saved_model(tmp_path / "checkpoint")), location(tmp_path / "model")
+    source = location(saved_model(tmp_path / "checkpoint"))
+    target = location(tmp_path / "model")
     assert load_model(source).roles is None  # a checkpoint, or a model of an earlier release
     num_segments = load_model(source).method.num_segments
     roles = SegmentRoles(num_clips=5, num_foreground=(4, *[0] * (num_segments - 1)))

@@ -33,7 +33,8 @@ def experiment(features: str, **optimisation: float) -> ExperimentConfig:
 
 @pytest.mark.slow
 def test_the_objectness_prior_finds_stationary_objects(tmp_path: Path, settings: Settings) -> None:
-    dataset, vit = write_dataset(tmp_path / "dataset"), tmp_path / "vit.safetensors"
+    dataset = write_dataset(tmp_path / "dataset")
+    vit = tmp_path / "vit.safetensors"
     learning = experiment(save_small_vit(vit), motion_mask_weight=1)
     uri = train(learning, dataset, None, settings).model_uri
     model = load_model(uri)

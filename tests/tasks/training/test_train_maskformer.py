@@ -76,7 +76,8 @@ def test_workers_train_it_together(train_backbone: bool, tmp_path: Path) -> None
 def losses(
     module: nn.Module, wrapped: nn.Module, batch: dict[str, torch.Tensor], config: OptimisationConfig
 ) -> list[float]:
-    optimiser, device = build_optimiser(module, config), torch.device("cpu")
+    optimiser = build_optimiser(module, config)
+    device = torch.device("cpu")
     steps = (train_step(wrapped, batch, optimiser, config, step=n, rank=0, device=device) for n in range(3))
     return [outcome.loss for outcome in steps]
 

@@ -59,7 +59,8 @@ def kill_worker_and_driver(settings: Settings, dataset: str, run: RunFolder) -> 
     driver = subprocess.Popen(command, cwd=ROOT, start_new_session=True)
     try:
         wait_for(lambda: driver.poll() is not None or steps_done(run) >= 10)
-        first, killed_at = worker_of(run), steps_done(run)
+        first = worker_of(run)
+        killed_at = steps_done(run)
         os.kill(first, signal.SIGKILL)
         wait_for(lambda: driver.poll() is not None or (worker_of(run) != first and steps_done(run) >= killed_at + 10))
     finally:

@@ -27,7 +27,11 @@ def frame() -> np.ndarray:
 
 def test_flow_is_coloured_by_direction_and_length() -> None:
     flow = np.zeros((2, 1, 6), dtype=np.float32)
-    flow[0, 0, 1], flow[1, 0, 2], flow[0, 0, 3], flow[1, 0, 4], flow[0, 0, 5] = 1, 1, -1, -1, np.nan
+    flow[0, 0, 1] = 1
+    flow[1, 0, 2] = 1
+    flow[0, 0, 3] = -1
+    flow[1, 0, 4] = -1
+    flow[0, 0, 5] = np.nan
     still, right, down, left, up, unknown = flow_picture(flow)[0].tolist()
     assert still == unknown == [255, 255, 255]
     assert (right, left) == ([255, 0, 0], [0, 255, 255])
@@ -61,7 +65,8 @@ def test_overlay_fills_inside_draws_outline_and_leaves_the_rest(frame: np.ndarra
 
 def test_each_object_has_its_colour_and_its_number(frame: np.ndarray) -> None:
     ids = np.zeros(frame.shape[:2], np.uint8)
-    ids[4:44, 2:30], ids[4:44, 34:62] = 1, 3
+    ids[4:44, 2:30] = 1
+    ids[4:44, 34:62] = 3
     picture = objects_overlay(frame, ids, numbered=False)
     assert np.array_equal(picture[ids < 2], overlay(frame, ids == 1)[ids < 2])
     assert picture[4, 50].tolist() == list(object_colour(3))

@@ -65,7 +65,8 @@ def test_a_restart_and_a_hang_are_gaps_and_disturb_no_other_camera(server, ball,
     monkeypatch.setenv("GWM_DECODE_STALL_SECONDS", "4")
     monkeypatch.setattr("tasks.watch._analysis._ROLL_SECONDS", 1.5)
     (tmp_path / "other").mkdir()
-    larger, events = write(tmp_path / "larger.mp4", frames(PERIOD, scale=2)), tmp_path / "out/events.jsonl"
+    larger = write(tmp_path / "larger.mp4", frames(PERIOD, scale=2))
+    events = tmp_path / "out/events.jsonl"
 
     def steady_crossings() -> list[dict]:
         """The watcher may join its first passage after the line."""
@@ -78,7 +79,8 @@ def test_a_restart_and_a_hang_are_gaps_and_disturb_no_other_camera(server, ball,
         watcher_of(tmp_path, {"flaky": server.url("public"), "steady": other.url("public")}) as watcher,
     ):
         wait_for(lambda: watcher.statuses["steady"].state == "live")
-        steady_since, outages = time.time(), []
+        steady_since = time.time()
+        outages = []
         for fail, recover in ((server.kill, server.start), (server.freeze, server.thaw)):
             wait_for(lambda: watcher.statuses["flaky"].state == "live")
             fail()
@@ -115,13 +117,16 @@ def test_the_command_shows_no_password_and_leaves_whole_files_when_killed(server
         "wrong": server.url("private", "nobody:dummy-wrong"),
         "rtmp": f"rtmp://127.0.0.1:{server.rtmp_port}/public",
     }
-    cameras, out, log = write_cameras(tmp_path / "cameras.yaml", sources), tmp_path / "out", tmp_path / "log"
+    cameras = write_cameras(tmp_path / "cameras.yaml", sources)
+    out = tmp_path / "out"
+    log = tmp_path / "log"
     command = [sys.executable, "-m", "gwm", "watch", cameras, "--out", out, "--json"]
     with server.camera("private", ball), server.camera("public", ball), log.open("w") as stream:
         process = psutil.Popen(command, env=os.environ | {"GATE_PASSWORD": PASSWORD}, stdout=stream, stderr=stream)
         try:
             wait_for(lambda: {each["camera"] for each in read_lines(out / "events.jsonl")} == {"gate", "rtmp"})
-            children, seen = process.children(recursive=True), ""
+            children = process.children(recursive=True)
+            seen = ""
             for child in children:
                 with suppress(psutil.Error):  # it has ended
                     seen += f"{child.cmdline()} {child.environ()}"
@@ -157,7 +162,8 @@ def test_a_camera_on_a_cluster_outlives_its_worker(ray_cluster: None, server, ba
     def actors() -> list[psutil.Process]:
         return [each for each in psutil.Process().children(recursive=True) if each.name().startswith("ray::_Actor")]
 
-    settings, out = Settings(ray_address="auto"), tmp_path / "out"
+    settings = Settings(ray_address="auto")
+    out = tmp_path / "out"
     with server.camera("public", ball), watcher_of(tmp_path, {"gate": server.url("public")}, settings):
         wait_for(lambda: read_lines(out / "events.jsonl"))
         (actor,) = actors()

@@ -58,7 +58,8 @@ def test_cameras_follow_their_own_model_if_the_champion_cannot_stream(tmp_path: 
 def test_models_change_without_a_restart_or_a_lost_track(tmp_path: Path, monkeypatch, caplog) -> None:
     monkeypatch.setattr("tasks.watch._watcher._MODEL_CHECK_SECONDS", 0.3)
     monkeypatch.setattr("tasks.watch._analysis._ROLL_SECONDS", 0.5)
-    settings, options = Settings(), WatchOptions(model="models:/yard@champion")
+    settings = Settings()
+    options = WatchOptions(model="models:/yard@champion")
     folders = [saved_student(tmp_path / "copy", is_blind=False), saved_model(tmp_path / "gwm")]
     for folder in (*folders, saved_student(tmp_path / "blind", is_blind=True)):
         run = find_or_create_run(settings, folder, tags={}, params={})

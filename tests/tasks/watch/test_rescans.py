@@ -18,7 +18,8 @@ from tests.architecture import ROOT
 from tests.tasks.support.passing_ball import frames, read_lines, write, write_cameras
 
 QUICK = ((0.2, -0.07), (1.7, 1.07))
-MAY_6, WEEK = 1714996800, 7 * 86400
+MAY_6 = 1714996800
+WEEK = 7 * 86400
 LINE = {"lines": {"door": [[0.5, 1], [0.5, 0]]}}
 
 
@@ -66,7 +67,8 @@ def test_a_file_that_has_grown_has_each_event_once(tmp_path: Path) -> None:
 def test_an_interrupted_scan_keeps_the_events_that_it_has_not_replaced(tmp_path, monkeypatch, is_error: bool) -> None:
     for hour in (10, 11, 12):
         write(tmp_path / f"card/20240506{hour}0000.mp4", frames(2, QUICK))
-    before, read = scan(tmp_path), CameraRunner._read
+    before = scan(tmp_path)
+    read = CameraRunner._read
 
     def interrupted(runner: CameraRunner, feed, moment_of, state: str) -> None:
         def moment(frame):
@@ -88,7 +90,8 @@ def test_an_interrupted_scan_keeps_the_events_that_it_has_not_replaced(tmp_path,
 def test_a_folder_of_4a3253b_keeps_its_regions_and_events(tmp_path: Path) -> None:
     """That commit scanned ``card`` with a line on each of its cameras, IMAG and REC. REC was really two."""
     shutil.copytree(ROOT / "tests/tasks/watch/4a3253b", tmp_path, dirs_exist_ok=True)
-    out, log = tmp_path / "out", tmp_path / "out/events.jsonl"
+    out = tmp_path / "out"
+    log = tmp_path / "out/events.jsonl"
     log.write_text(log.read_text().replace("ROOT", str(tmp_path)))
     (reused,) = (each for each in stored(out) if each["file"].endswith("IMAG0002.mp4"))
     write(tmp_path / "card/IMAG0002.mp4", frames(0.3))
@@ -109,7 +112,8 @@ def enrolled(out: Path, *sources: object) -> tuple[list[tuple[str, bool]], str]:
 def test_channels_that_were_named_by_position_stay_with_their_urls(tmp_path: Path) -> None:
     for name, cameras in (("regions", {"nvr/av": LINE}), ("state", {"nvr/av": 1.0, "nvr/av (2)": 1.0})):
         (tmp_path / f"{name}.json").write_text(json.dumps({"format": 1, "cameras": cameras}))
-    first, second = "rtsp://ann:a@nvr/ch1/av", "rtsp://ann:a@nvr/ch2/av"
+    first = "rtsp://ann:a@nvr/ch1/av"
+    second = "rtsp://ann:a@nvr/ch2/av"
     names, said = enrolled(tmp_path, second)
     assert (names, "starts without their regions" in said) == ([("nvr/ch2/av", False)], True)
     (tmp_path / "sources.json").unlink()
@@ -120,7 +124,8 @@ def test_channels_that_were_named_by_position_stay_with_their_urls(tmp_path: Pat
 
 
 def test_folders_with_one_name_stay_apart_also_after_a_move(tmp_path: Path) -> None:
-    old, new = tmp_path / "old", tmp_path / "new"
+    old = tmp_path / "old"
+    new = tmp_path / "new"
     for site, name in (("north", "card/IMAG"), ("south", "south/card/IMAG")):
         write(old / site / "card/IMAG0001.mp4", frames(0.2))
         assert enrolled(old / "out", old / site)[0] == [(name, False)]

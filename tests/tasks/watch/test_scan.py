@@ -32,7 +32,8 @@ def pixels(*videos: Path) -> list[bytes]:
 
 @pytest.mark.slow
 def test_the_analysis_goes_on_while_a_clip_is_made(tmp_path: Path, monkeypatch) -> None:
-    has_second_start, waits = threading.Event(), []
+    has_second_start = threading.Event()
+    waits = []
 
     def slow_mux(*arguments) -> bytes:
         waits.append(has_second_start.wait(30))
@@ -57,7 +58,8 @@ def test_an_object_that_stops_between_two_files_is_one_event_with_one_copied_cli
         write(tmp_path / f"nvr/ch1_202405061200{start:02d}.mp4", images[FPS * start : FPS * end], b_frames=2)
         for start, end in ((0, 14), (14, 27))
     ]
-    cameras, out = write_cameras(tmp_path / "cameras.yaml", {"../Yard": "nvr"}), tmp_path / "out"
+    cameras = write_cameras(tmp_path / "cameras.yaml", {"../Yard": "nvr"})
+    out = tmp_path / "out"
     start, event = gwm.watch(cameras, out=out, starts=True, record=True)
     assert (start.id, start.end, start.clip) == (event.id, None, None)
     assert (event.camera, event.file, event.offset_seconds) == ("../Yard", str(files[0]), pytest.approx(11.7, abs=0.3))
@@ -65,7 +67,8 @@ def test_an_object_that_stops_between_two_files_is_one_event_with_one_copied_cli
     (crossing,) = event.crossings
     assert (crossing.direction, crossing.time.timestamp() - NOON) == ("in", pytest.approx(15.81, abs=0.15))
     assert read_lines(out / "events.jsonl") == [json.loads(event.to_json())]
-    clip, original = pixels(out / event.clip), pixels(*files)
+    clip = pixels(out / event.clip)
+    original = pixels(*files)
     assert 11 * FPS < len(clip) < 13 * FPS
     assert sum(a != b for a, b in zip(clip, original[8 * FPS :], strict=False)) <= 2  # B-frames after the last packet
     thumbnail = cv2.imread(str(out / event.thumbnail))
@@ -81,7 +84,8 @@ def test_an_object_that_stops_between_two_files_is_one_event_with_one_copied_cli
 def test_the_command_skips_a_broken_file_and_a_second_scan_replaces_the_events(tmp_path: Path) -> None:
     os.utime(write(tmp_path / "gate_001.mp4", frames(3.5)), (NOON + 4, NOON + 4))
     (tmp_path / "gate_002.mp4").write_bytes(b"not a video")
-    cameras, out = write_cameras(tmp_path / "cameras.yaml", {"gate": "."}), tmp_path / "out"
+    cameras = write_cameras(tmp_path / "cameras.yaml", {"gate": "."})
+    out = tmp_path / "out"
     first = CliRunner().invoke(app, ["watch", str(cameras), "--out", str(out)])
     assert (first.exit_code, first.stdout.count("\n")) == (0, 1)
     assert "middle in" in first.stdout

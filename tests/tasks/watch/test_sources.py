@@ -111,7 +111,8 @@ def test_a_name_shows_the_channel_whatever_else_is_watched(url: str, shown: str)
 
 
 def test_names_stay_as_typed_and_a_rule_that_nothing_can_meet_is_reported(tmp_path: Path) -> None:
-    names, path = ["01", "010", "1", "1.10", "no", "12:30", "2024-05-06"], tmp_path / "cameras.yaml"
+    names = ["01", "010", "1", "1.10", "no", "12:30", "2024-05-06"]
+    path = tmp_path / "cameras.yaml"
     entry = "{source: '-', require_zone: yes, max_pixels: null, ignore: {007: [[0, 0], [.5, 0], [0, 1]]}}"
     path.write_text("cameras:\n" + "".join(f"  {name}: {entry}\n" for name in names))
     cameras = find_cameras([str(path)])

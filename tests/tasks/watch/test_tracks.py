@@ -18,7 +18,8 @@ NOON = 1_700_000_000.0
 
 def events_of(feet: Sequence, regions: Regions = LINE, confidence: float = 0.95, **rules: object) -> list[Event]:
     """Return the events of one object of 0.1 x 0.1 at 10 frames per second. None hides it for a frame."""
-    detector, started = EventDetector(EventRules(**rules)), []
+    detector = EventDetector(EventRules(**rules))
+    started = []
     for frame, foot in enumerate(feet):
         x, y = (0, 0) if foot is None else foot
         seen = {} if foot is None else {7: Sighting((x - 0.05, y - 0.1, 0.1, 0.1), (x, y - 0.05), 0.01, confidence)}
@@ -74,7 +75,8 @@ def test_a_brief_passage_may_have_begun_between_two_quiet_frames(num_frames: int
 def test_a_thin_object_must_move_as_a_whole(step: float, growth: float, is_event: bool) -> None:
     detector = EventDetector(EventRules())
     for frame in range(12):
-        top, length = step * frame, 0.3 + growth * frame
+        top = step * frame
+        length = 0.3 + growth * frame
         seen = Sighting((0.5, top, 0.02, length), (0.51, top + length / 2), 0.02 * length, 0.95, is_thin=True)
         detector.update(Moment(frame / 10, NOON), {1: seen}, {1}, LINE)
     assert len(detector.end([1])) == is_event
@@ -106,16 +108,19 @@ def test_crossings(corners: list, directions: list[str]) -> None:
 def test_hidden_legs_do_not_cross_a_line() -> None:
     detector = EventDetector(EventRules())
     for frame in range(20):
-        x, height = 0.25 + frame / 50, 0.06 if frame in (9, 10) else 0.16
+        x = 0.25 + frame / 50
+        height = 0.06 if frame in (9, 10) else 0.16
         seen = Sighting((x, 0.4, 0.04, height), (x + 0.02, 0.4 + height / 2), 0.04 * height, 0.95)
         detector.update(Moment(frame / 10, NOON), {1: seen}, {1}, LINE)
     assert detector.end([1])[0].event("yard", "model", has_ended=True).crossings == ()
 
 
 def test_an_object_whose_legs_are_hidden_crosses_a_vertical_line() -> None:
-    detector, regions = EventDetector(EventRules()), Regions(lines={"gate": ((0.5, 0), (0.5, 1))})
+    detector = EventDetector(EventRules())
+    regions = Regions(lines={"gate": ((0.5, 0), (0.5, 1))})
     for frame in range(14):
-        x, height = 0.25 + frame / 50, 0.06 if frame > 10 else 0.16
+        x = 0.25 + frame / 50
+        height = 0.06 if frame > 10 else 0.16
         seen = Sighting((x, 0.4, 0.04, height), (x + 0.02, 0.4 + height / 2), 0.04 * height, 0.95)
         detector.update(Moment(frame / 10, NOON), {1: seen}, {1}, regions)
     assert len(detector.end([1])[0].event("yard", "model", has_ended=True).crossings) == 1

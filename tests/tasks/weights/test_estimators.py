@@ -63,7 +63,8 @@ def test_wrong_names_and_weights_are_errors(random_weights: dict[str, Path], tmp
 def test_raft_has_default_weights_and_knows_torchvisions_names(
     random_weights: dict[str, Path], tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    name, weights = DEFAULT_WEIGHTS["raft-small"], random_weights["raft-small"]
+    name = DEFAULT_WEIGHTS["raft-small"]
+    weights = random_weights["raft-small"]
     monkeypatch.setitem(NAMED_WEIGHTS, name, replace(NAMED_WEIGHTS[name], sha256=sha256_of(weights)))
     shutil.copy(weights, cached_file(name, tmp_path))
     for given in (None, "C_T_V1", name):

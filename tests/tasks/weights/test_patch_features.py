@@ -39,14 +39,16 @@ def test_features_are_the_tokens_of_the_file_that_is_named(tmp_path: Path) -> No
 def test_tokens_of_any_grid_equal_those_of_timm(variant):
     torch.manual_seed(0)
     sizes = VisionTransformer(img_size=32, patch_size=8, embed_dim=128, depth=3, num_heads=2, num_classes=0, **variant)
-    vit, images = build_vit(sizes.state_dict()).eval(), torch.randn(2, 3, 24, 56)
+    vit = build_vit(sizes.state_dict()).eval()
+    images = torch.randn(2, 3, 24, 56)
     vit.load_state_dict({name: 0.2 * torch.randn_like(each) for name, each in sizes.state_dict().items()})
     expected = vit.forward_intermediates(images, [0, 2], norm=True, intermediates_only=True)
     torch.testing.assert_close(PatchFeatures(vit).vit(images, (1, 3)), torch.cat(expected, 1).movedim(1, -1))
 
 
 def test_loading_draws_no_random_numbers(tmp_path):
-    reference, before = save_small_vit(tmp_path / "vit.safetensors"), torch.get_rng_state()
+    reference = save_small_vit(tmp_path / "vit.safetensors")
+    before = torch.get_rng_state()
     build_patch_features(reference)
     assert torch.equal(torch.get_rng_state(), before)
 

@@ -14,7 +14,8 @@ from tasks.footage.rendering.cameras._material import CameraObjects
 
 _COUNTS = (1, 1, 1, 1, 2, 2, 2, 2, 3, 3, 4, 5, 7, 10, 16)
 _MAX_IOU = 0.55  # two objects cannot stand in one place
-_MIN_HEIGHT_PX, _MARGIN_PX = 6, 6
+_MIN_HEIGHT_PX = 6
+_MARGIN_PX = 6
 _OTHER_KIND = 0.1  # of the members of a crowd
 _FEW = 120  # cut-outs of a kind
 _OCCLUDED = 0.15  # of the crowds stand behind something broad, such as a sign
@@ -27,23 +28,30 @@ def camera_crowd(rng: np.random.Generator, camera: CameraObjects, stand_ins: Seq
     ``stand_ins`` of a similar shape replace some of them: the more, the fewer cut-outs the camera has.
     """
     image = camera.plates[int(rng.integers(len(camera.plates)))].copy()
-    (sprites, boxes), limits = _arranged(rng, camera, stand_ins), np.array(image.shape[1::-1])
+    sprites, boxes = _arranged(rng, camera, stand_ins)
+    limits = np.array(image.shape[1::-1])
     start, end = boxes[:, :2].min(0) - _MARGIN_PX, boxes[:, 2:].max(0) + _MARGIN_PX
     canvas = np.asarray(cv2.getRectSubPix(image, (end - start).tolist(), ((start + end - 1) / 2).tolist()), np.uint8)
-    own, local = np.zeros(canvas.shape[:2], np.uint8), boxes - np.tile(start, 2)
+    own = np.zeros(canvas.shape[:2], np.uint8)
+    local = boxes - np.tile(start, 2)
     is_false = side_effects(rng, canvas, sprites, local) if rng.random() < 0.5 else own > 0
     for index in np.argsort(boxes[:, 3]):
-        (left, top, right, bottom), sprite = local[index], sprites[index]
+        left, top, right, bottom = local[index]
+        sprite = sprites[index]
         place = np.s_[top:bottom, left:right]
         paste(canvas[place], _without_rim(sprite, own[place] > 0))
         own[place][sprite[..., 3] > 110] = index + 1
-    first, last = start.clip(0, limits), end.clip(0, limits)
+    first = start.clip(0, limits)
+    last = end.clip(0, limits)
     view, part = (np.s_[a[1] : b[1], a[0] : b[0]] for a, b in ((first, last), (first - start, last - start)))
-    ids, mask = np.zeros(image.shape[:2], np.uint8), np.zeros(image.shape[:2], bool)
-    image[view], ids[view] = (recorded(rng, canvas) if rng.random() < 0.5 else canvas)[part], own[part]
+    ids = np.zeros(image.shape[:2], np.uint8)
+    mask = np.zeros(image.shape[:2], bool)
+    image[view] = (recorded(rng, canvas) if rng.random() < 0.5 else canvas)[part]
+    ids[view] = own[part]
     mask[view] = found_mask(rng, own > 0, is_false, max(sprites[0].shape), 0.5)[part]
     if rng.random() < _OCCLUDED:
-        centre, reach = rng.uniform(boxes[0, :2], boxes[0, 2:]), rng.uniform(0.1, 0.3, 2) * len(sprites[0])
+        centre = rng.uniform(boxes[0, :2], boxes[0, 2:])
+        reach = rng.uniform(0.1, 0.3, 2) * len(sprites[0])
         left, top, right, bottom = np.r_[centre - reach, centre + reach].clip(0).astype(int)
         mask[top:bottom, left:right] = False
     return Crowd(image=image, mask=mask, ids=ids, boxes=np.vstack([np.zeros(4), boxes.clip(0, np.tile(limits, 2))]))
@@ -55,8 +63,10 @@ def _arranged(
     """Return objects and their boxes. The first is in view, and each further one stands near an earlier one."""
     weights = np.array([len(kind.specimens) for kind in camera.kinds]) ** 0.7  # a rare kind gets more than its share
     main, other = (camera.kinds[index] for index in rng.choice(len(weights), 2, p=weights / weights.sum()))
-    (rows, columns), zoom = camera.plates[0].shape[:2], rng.lognormal(0, 0.4 * (rng.random() < _ANY_SIZE))
-    sprites, boxes = list[Sprite](), list[list[int]]()
+    rows, columns = camera.plates[0].shape[:2]
+    zoom = rng.lognormal(0, 0.4 * (rng.random() < _ANY_SIZE))
+    sprites = list[Sprite]()
+    boxes = list[list[int]]()
     for _ in range(rng.choice(_COUNTS)):
         kind = other if boxes and rng.random() < _OTHER_KIND else main
         choices = [kind.specimens[index] for index in rng.integers(len(kind.specimens), size=3).tolist()]

@@ -59,7 +59,8 @@ def sprite_of(image: Image, region: Region) -> Sprite:
 
 def drawn_kinds(photos: Sequence[Image], count: int) -> list[Kind]:
     """Return about ``count`` drawn figures with textures from the photographs."""
-    rng, material = np.random.default_rng(0), Material(photos=photos)
+    rng = np.random.default_rng(0)
+    material = Material(photos=photos)
 
     def sprite(kind: int) -> Sprite:
         angles = rng.uniform(0, 2 * np.pi), log_uniform(rng, 0.1, 1.5)
@@ -80,7 +81,8 @@ def _block(rng: np.random.Generator) -> Sprite:
     """Return a rectangle or an ellipse of any colour, like a parcel or a ball."""
     rows, columns = 40, int(40 * np.clip(rng.lognormal(0.15, 0.4), 0.7, 3))
     noise = MovingNoise(rng, int(rng.integers(1, 5)))()[:rows, :columns, None] * log_uniform(rng, 3, 40, 0.7)
-    image, inside = (255 * rng.beta(0.7, 0.7, 3) + noise).clip(0, 255).astype(np.uint8), np.ones((rows, columns), bool)
+    image = (255 * rng.beta(0.7, 0.7, 3) + noise).clip(0, 255).astype(np.uint8)
+    inside = np.ones((rows, columns), bool)
     if rng.random() < 0.25:
         inside = np.hypot(np.linspace(-1, 1, rows)[:, None], np.linspace(-1, 1, columns)) < 1.02
     return sprite_of(image, Region(0, 0, inside))
@@ -90,7 +92,8 @@ def _with_load(rng: np.random.Generator, vehicle: Sprite) -> Sprite:
     """Return a lorry: one end of a vehicle as its cab, and behind it a flat bed or a container on wheels."""
     cab = vehicle[:, : int(rng.uniform(0.7, 1.2) * len(vehicle))]
     rows, start, wheel = *cab.shape[:2], len(cab) // 6
-    height, length = int(rng.uniform(0.2, 1.2) * rows), int(rng.uniform(1, 2.8) * rows)
+    height = int(rng.uniform(0.2, 1.2) * rows)
+    length = int(rng.uniform(1, 2.8) * rows)
     lorry = np.pad(cab, ((rows // 2, 0), (0, length), (0, 0)))
     lorry[-wheel - height : -wheel, start:] = resize_linear(_block(rng)[8:-8, 8:-8], (height, length))
     for place in rng.uniform(0.4, 0.85, 2):
@@ -105,14 +108,18 @@ def random_crowd(rng: np.random.Generator, kinds: Sequence[Kind], photos: Sequen
     sprites, boxes = _arranged(rng, kind, other)
     margin = 4 + min(24, len(sprites[0]) // 3)
     boxes += margin - np.tile(boxes[:, :2].min(0), 2)
-    size, photo = tuple((boxes[:, 2:].max(0) + margin).tolist()), photos[int(rng.integers(len(photos)))]
+    size = tuple((boxes[:, 2:].max(0) + margin).tolist())
+    photo = photos[int(rng.integers(len(photos)))]
     image = sampled(photo, random_view(rng, photo.shape, size), size)
-    ids, is_false = np.zeros(image.shape[:2], np.uint8), side_effects(rng, image, sprites, boxes)
+    ids = np.zeros(image.shape[:2], np.uint8)
+    is_false = side_effects(rng, image, sprites, boxes)
     for index in np.argsort(boxes[:, 3]):
-        (left, top, right, bottom), sprite = boxes[index], sprites[index]
+        left, top, right, bottom = boxes[index]
+        sprite = sprites[index]
         paste(image[top:bottom, left:right], sprite)
         ids[top:bottom, left:right][sprite[..., 3] > 110] = index + 1
-    mask, window = found_mask(rng, ids > 0, is_false, max(sprites[0].shape)), np.array([0, 0, *size])
+    mask = found_mask(rng, ids > 0, is_false, max(sprites[0].shape))
+    window = np.array([0, 0, *size])
     for side in rng.choice([0, 1, 2, 3, 3], rng.choice(3, p=(0.7, 0.22, 0.08))):
         box = boxes[boxes[:, side].argmin() if side < 2 else boxes[:, side].argmax()]
         window[side] = box[side] + rng.uniform(0, 0.65 if side % 2 or len(boxes) == 1 else 0.4) * (
@@ -128,21 +135,25 @@ def random_crowd(rng: np.random.Generator, kinds: Sequence[Kind], photos: Sequen
 
 def _arranged(rng: np.random.Generator, kind: Kind, other: Kind) -> tuple[list[Sprite], np.ndarray]:
     """Return objects and their boxes. Each stands beside, before or behind an earlier one."""
-    first, size_px = kind.sprites[int(rng.integers(len(kind.sprites)))], 14 + 90 * rng.beta(1.3, 1.6)
-    is_upright, count = len(first) > 1.5 * first.shape[1], rng.choice(_COUNTS)
+    first = kind.sprites[int(rng.integers(len(kind.sprites)))]
+    size_px = 14 + 90 * rng.beta(1.3, 1.6)
+    is_upright = len(first) > 1.5 * first.shape[1]
+    count = rng.choice(_COUNTS)
     if kind.is_near or rng.random() < 0.3:
         size_px = log_uniform(rng, _NEAR_PX, 300)
         count = min(count, 4 if is_upright else 2) if rng.random() < (110 if is_upright else 80) / size_px else 1
     count = 1 if not is_upright and rng.random() < 0.3 else count
     is_level = rng.random() < (0.85 if size_px > _NEAR_PX else 0.4) and not kind.turns
     count = rng.integers(5, 14) if is_upright and size_px < 64 and rng.random() < 0.25 else count
-    sprites, boxes = list[Sprite](), list[np.ndarray]()
+    sprites = list[Sprite]()
+    boxes = list[np.ndarray]()
     for _ in range(count):
         own = other if sprites and rng.random() < 0.06 else kind
         zoom = rng.lognormal(0, 0.4 if own is other or (is_level and rng.random() < 0.4) else 0.08)
         sprite = own.sprites[int(rng.integers(len(own.sprites)))] if sprites else first
         sprites.append(sprite := _varied(rng, sprite, min(zoom, 1.4) * size_px, own))
-        sides, corner = np.array(sprite.shape[1::-1]), np.zeros(2)
+        sides = np.array(sprite.shape[1::-1])
+        corner = np.zeros(2)
         if boxes:
             start, end = boxes[rng.integers(len(boxes))].reshape(2, 2)
             angle = np.pi * rng.integers(2) + rng.normal(0, 0.07 if is_level else 0.6 if is_upright else 2)
@@ -160,7 +171,8 @@ def _varied(rng: np.random.Generator, sprite: Sprite, size_px: float, kind: Kind
     """Return a sprite at another size, stretched, turned, mirrored and in other colours."""
     scales = size_px / max(sprite.shape) * np.array([1, rng.lognormal(0.06, 0.14)])
     rows, columns = np.maximum(3, scales * sprite.shape[:2]).astype(int).tolist()
-    sprite, colours = resize_fast(sprite, (rows, columns)), np.eye(4)
+    sprite = resize_fast(sprite, (rows, columns))
+    colours = np.eye(4)
     if kind.turns or rng.random() < 0.3:
         degrees = 90 * rng.integers(4) + rng.normal(0, rng.choice([5, 45])) if kind.turns else rng.normal(0, 7)
         side = int(np.hypot(rows, columns))
@@ -194,7 +206,8 @@ def side_effects(
     """At times draw long shadows or reflections on the floor; return the part that is taken for foreground."""
     if rng.random() > 0.2:
         return np.zeros(image.shape[:2], bool)
-    layer, is_shadow = np.zeros((*image.shape[:2], 4), np.uint8), rng.random() < 0.6
+    layer = np.zeros((*image.shape[:2], 4), np.uint8)
+    is_shadow = rng.random() < 0.6
     shear, height = (rng.normal(0, 0.7), rng.normal(0, 0.2)) if is_shadow else (0, -1)
     for sprite, (left, _, _, bottom) in zip(sprites, boxes, strict=True):
         part = sprite[int(rng.uniform(0.2 if is_shadow else 0.6, 1) * len(sprite)) :]
@@ -238,7 +251,8 @@ def found_mask(
         mask &= noise(int(rng.integers(3, 6))) < rng.uniform(0.6, 1.8)
     for _ in range(rng.choice(4, p=(0.7, 0.22, 0.05, 0.03))):
         angle = np.pi / 2 * rng.integers(2) + rng.normal(0, rng.choice([0.03, 0.5]))
-        point, along = rng.uniform(0.25, 0.75, 2) * mask.shape[::-1], 500 * np.array([np.cos(angle), np.sin(angle)])
+        point = rng.uniform(0.25, 0.75, 2) * mask.shape[::-1]
+        along = 500 * np.array([np.cos(angle), np.sin(angle)])
         start, end = np.array([point - along, point + along], int).tolist()
         cv2.line(mask.view(np.uint8), start, end, (0,), 1 + int(log_uniform(rng, 0.02, 0.2) * size_px))
     return np.asarray(mask)
@@ -248,7 +262,8 @@ def recorded(rng: np.random.Generator, image: Image) -> Image:
     """Change the exposure, contrast and saturation, blur, and compress."""
     if rng.random() < 0.15:
         return image
-    saturation, gain = rng.uniform(0.3, 1.2) * (rng.random() < 0.88), rng.lognormal(-0.1, 0.3)
+    saturation = rng.uniform(0.3, 1.2) * (rng.random() < 0.88)
+    gain = rng.lognormal(-0.1, 0.3)
     colours = np.c_[gain * (saturation * np.eye(3) + (1 - saturation) / 3), rng.normal(rng.uniform(-20, 35), 3, 3)]
     blurred = cv2.GaussianBlur(cv2.transform(image, colours), (3, 3), rng.uniform(0.3, 0.9))
     encoded = cv2.imencode(".jpg", blurred, [cv2.IMWRITE_JPEG_QUALITY, int(rng.integers(50, 98))])[1]

@@ -21,7 +21,9 @@ Look = Callable[[float], UInt8[np.ndarray, "h w 4"]]
 _PEDESTRIAN, _VEHICLE, _ANIMAL, _BOAT, _LUMP, _CUT_OUT = range(6)
 _KINDS = (0.33, 0.27, 0.08, 0.06, 0.05, 0.21)
 _SIZES_PX = ((5, 18), (18, 90), (90, 230))
-_NUM_PHASES, _NUM_COLOURS, _DARK = 16, 5, 3
+_NUM_PHASES = 16
+_NUM_COLOURS = 5
+_DARK = 3
 _SUBPIXEL_BITS = 4
 
 
@@ -44,10 +46,16 @@ class Figure:
 def random_figures(rng: np.random.Generator, material: Material, num_frames: int, frame_rate: float) -> list[Figure]:
     """Return objects of similar kind, size and speed. They often move in groups, so that they touch."""
     size_px = log_uniform(rng, *rng.choice(_SIZES_PX, p=(0.17, 0.65, 0.18)))
-    kind, pace, heading = rng.choice(6, p=_KINDS), log_uniform(rng, 0.1, 3.5), rng.uniform(0, 2 * np.pi)
+    kind = rng.choice(6, p=_KINDS)
+    pace = log_uniform(rng, 0.1, 3.5)
+    heading = rng.uniform(0, 2 * np.pi)
     count = int(rng.integers(1, 2 + min(11, (400 if kind == _PEDESTRIAN else 220) // int(size_px))))
-    figures, is_from_above = list[Figure](), kind in (_ANIMAL, _LUMP) and rng.random() < 0.5
-    place, frame, angle, speed = np.zeros(2), 0, 0.0, 0.0
+    figures = list[Figure]()
+    is_from_above = kind in (_ANIMAL, _LUMP) and rng.random() < 0.5
+    place = np.zeros(2)
+    frame = 0
+    angle = 0.0
+    speed = 0.0
     elevation = log_uniform(rng, 0.12, 1.2)
     for number in range(count):
         own = int(kind if rng.random() < 0.85 else rng.choice(6, p=_KINDS))
@@ -56,7 +64,8 @@ def random_figures(rng: np.random.Generator, material: Material, num_frames: int
         if is_companion:
             place = place + size * rng.normal(0, (0.35 if own == _PEDESTRIAN else 0.8, 0.25))
         else:
-            place, frame = rng.uniform(0, (COLUMNS, ROWS)) + np.array((0, size / 2)), int(rng.integers(num_frames))
+            place = rng.uniform(0, (COLUMNS, ROWS)) + np.array((0, size / 2))
+            frame = int(rng.integers(num_frames))
         if not is_companion or rng.random() < 0.5:
             angle = heading + np.pi * rng.integers(2) + rng.normal(0, rng.choice([0.05, 1.5]))
             speed = min(max(size, 20) * pace * rng.lognormal(0, 0.4) / frame_rate, 1.2 * size + 4, 40)
@@ -84,7 +93,9 @@ def _steps(
 ) -> Float[np.ndarray, "t 2"]:
     """Return the displacement into each frame. Some objects stop for a while, or rest from the first frame."""
     angles = angle + np.cumsum(rng.normal(0, log_uniform(rng, 0.1, 2, 0.5) / rate**0.5, count))
-    speeds, frames, draw = np.full(count, speed_px), np.arange(count), rng.random()
+    speeds = np.full(count, speed_px)
+    frames = np.arange(count)
+    draw = rng.random()
     if draw < 0.3:
         start = rng.integers(2, count) if draw < 0.2 else -count
         stop = max(0, start) + rng.integers(3, count)
@@ -103,7 +114,8 @@ def _moving(
     is_from_above: bool,
 ) -> Figure:
     """Return a figure that ``passes`` a place in a frame."""
-    path, travelled = np.cumsum(steps, 0), np.cumsum(np.linalg.norm(steps, axis=1))
+    path = np.cumsum(steps, 0)
+    travelled = np.cumsum(np.linalg.norm(steps, axis=1))
     path -= path[passes[0]]
     travelled -= travelled[0]
     sway = log_uniform(rng, 0.003, 0.03, 0.4) * np.sin(np.arange(len(steps)) * rng.uniform(1, 5) / frame_rate)
@@ -112,7 +124,9 @@ def _moving(
     turns = sway + (
         rng.uniform(0, 7) + rng.normal(0, 0.4) * travelled / size_px if is_from_above else rng.normal(0, 0.06)
     )
-    cos, sin, mirror = scales * np.cos(turns), scales * np.sin(turns), rng.choice([-1, 1]) * rng.lognormal(0, 0.1)
+    cos = scales * np.cos(turns)
+    sin = scales * np.sin(turns)
+    mirror = rng.choice([-1, 1]) * rng.lognormal(0, 0.1)
     cycles = np.cumsum(np.minimum(np.linalg.norm(steps, axis=1) / size_px * 1.3 + 0.4 / frame_rate * steps.any(1), 0.4))
     return Figure(
         look=look,
@@ -125,7 +139,8 @@ def _moving(
 
 def _cut_out(rng: np.random.Generator, material: Material, size_px: float) -> Look:
     frames = material.cut_outs[int(rng.integers(len(material.cut_outs)))]
-    scale, colours = size_px / max(frames[0].shape[:2]), np.eye(4)
+    scale = size_px / max(frames[0].shape[:2])
+    colours = np.eye(4)
     size = [max(2, round(side * scale)) for side in frames[0].shape[1::-1]]
     colours[:3, :3] = log_uniform(rng, 0.5, 1.3) * np.eye(3)[rng.permutation(3) if rng.random() < 0.4 else slice(3)]
 

@@ -17,7 +17,9 @@ from tasks.footage.rendering.cameras._noise import COLUMNS, ROWS, log_uniform
 CutOut = Sequence[UInt8[np.ndarray, "h w 4"]]
 """Consecutive RGBA images of one object, all of one size. Their colours are premultiplied by alpha."""
 
-_MIN_AREA_PX, _CUT_OUT_FRAMES, _MAX_SIDE_PX = 350, (6, 24), 160
+_MIN_AREA_PX = 350
+_CUT_OUT_FRAMES = (6, 24)
+_MAX_SIDE_PX = 160
 
 
 @dataclass(frozen=True, kw_only=True, eq=False)
@@ -120,7 +122,8 @@ def _stacked(run: Sequence[tuple[Image, Region]]) -> CutOut:
     corners = np.array([(region.left, region.top) - region.centre for _, region in run])
     corners = np.rint(corners - corners.min(0)).astype(int)
     columns, rows = (corners + [region.xywh[2:] for _, region in run]).max(0)
-    frames, scale = np.zeros((len(run), rows, columns, 4), np.uint8), min(1, _MAX_SIDE_PX / max(rows, columns))
+    frames = np.zeros((len(run), rows, columns, 4), np.uint8)
+    scale = min(1, _MAX_SIDE_PX / max(rows, columns))
     for frame, (left, top), (image, region) in zip(frames, corners.tolist(), run, strict=True):
         inner = mask_core(np.pad(region.mask, 3))[3:-3, 3:-3]
         pixels = np.dstack([image[region.box], np.full(inner.shape, 255, np.uint8)]) * inner[..., None]

@@ -55,11 +55,14 @@ class MovingNoise:
     def __init__(
         self, rng: np.random.Generator, scale: int, speed_px: float = 0.0, flatness: int = 1, drift_px: float = 0.0
     ) -> None:
-        self._field, self._flatness, self._origins = _field(scale), flatness, rng.uniform(0, _SIDE, (2, 2))
+        self._field = _field(scale)
+        self._flatness = flatness
+        self._origins = rng.uniform(0, _SIDE, (2, 2))
         self._velocities = rng.normal(0, speed_px, (2, 2)) + rng.normal(0, drift_px, 2)
 
     def __call__(self, seconds: float = 0.0) -> Array:
         """Return the noise [h, w] at a time."""
-        corners, step = ((self._origins + seconds * self._velocities) % _SIDE).astype(int), self._flatness
+        corners = ((self._origins + seconds * self._velocities) % _SIDE).astype(int)
+        step = self._flatness
         first, second = (self._field[y : y + ROWS * step : step, x : x + COLUMNS] for y, x in corners)
         return first + second

@@ -57,7 +57,8 @@ class CameraScene:
 
     def __init__(self, seed: int, material: Material, video_fraction: float = 0.25, *, is_moving: bool = False) -> None:
         rng = self._rng = np.random.default_rng(seed)
-        self.num_frames, self.frame_rate = int(rng.integers(16, 56)), float(rng.choice(_FRAME_RATES))
+        self.num_frames = int(rng.integers(16, 56))
+        self.frame_rate = float(rng.choice(_FRAME_RATES))
         self.is_moving = is_moving
         self._pose: Callable[[int], Homography] | None = None
         videos = [video for video in material.videos if is_moving or not video.steps]
@@ -74,8 +75,10 @@ class CameraScene:
         water = None if is_calm else effects.water(rng)
         scenery = [] if is_calm else [effects.sway(rng), water, effects.foliage(rng, material), effects.smoke(rng)]
         air = [effects.cloud_shadow(rng), effects.lamp(rng, self.num_frames / self.frame_rate)]
-        self._behind, self._before = [*filter(None, scenery)], [*filter(None, air)]
-        self._particles, self._sensor = effects.particles(rng), Sensor(rng, is_real=is_real)
+        self._behind = [*filter(None, scenery)]
+        self._before = [*filter(None, air)]
+        self._particles = effects.particles(rng)
+        self._sensor = Sensor(rng, is_real=is_real)
         self._jitter_px = log_uniform(rng, 0.05, 1.2, 0.35)  # what registration leaves of the shake
         self._drift_px = rng.normal(0, 1, 2) * log_uniform(rng, 0.01, 0.25, 0.1)
         if is_moving:
@@ -86,23 +89,27 @@ class CameraScene:
         self._darkness_beneath = rng.uniform(0.3, 0.85)
         if rng.random() < 0.04:  # headlights
             self._darkness = -rng.uniform(0.3, 1.2)
-        self._penumbra_px, self._skylight = log_uniform(rng, 0.4, 4), rng.uniform(0, 0.15)
+        self._penumbra_px = log_uniform(rng, 0.4, 4)
+        self._skylight = rng.uniform(0, 0.15)
         length = log_uniform(rng, 0.1, 1.4)
         self._sun = np.array([[rng.uniform(1, 1.2), length * rng.normal()], [0, length * rng.normal(0, 0.5)]])
         self._shadow_per_height = rng.normal((0, 0.1), (1, 0.5)) * log_uniform(rng, 0.3, 1.5)
         self._shadow_offset = rng.normal(0, (0.1, 0.03)) * rng.integers(2)
         if rng.random() < 0.25:  # seen from above, or cast on a wall
-            self._sun, self._shadow_offset = np.eye(2) * rng.uniform(0.7, 1.05), rng.normal(0, (0.25, 0.1))
+            self._sun = np.eye(2) * rng.uniform(0.7, 1.05)
+            self._shadow_offset = rng.normal(0, (0.25, 0.1))
         self._reflection = log_uniform(rng, 0.08, 0.55, 0.6 if water else 0.2)
         self._wake = log_uniform(rng, 30, 140, 0.5 if water else 0.0)
         self._blur = rng.uniform(0.2, 0.7) * (rng.random() < 0.3)  # the fraction of a frame that the shutter is open
         self._occluder = self._random_occluder() if rng.random() < 0.2 else None
 
     def _photo(self, material: Material) -> _Backdrop:
-        rng, photo = self._rng, material.random_crop(self._rng, _MARGIN_PX)
+        rng = self._rng
+        photo = material.random_crop(self._rng, _MARGIN_PX)
         if rng.random() < 0.4:  # a floor, a road or a wall
             plain = cv2.blur(photo, (int(rng.integers(20, 150)), int(rng.integers(5, 50))))
-            top, detail = int(rng.integers(-60, ROWS)), rng.uniform(0, 0.25)
+            top = int(rng.integers(-60, ROWS))
+            detail = rng.uniform(0, 0.25)
             photo[max(0, top) :] = cv2.addWeighted(plain, 1 - detail, photo, detail, rng.uniform(-10, 70))[
                 max(0, top) :
             ]
@@ -116,17 +123,16 @@ class CameraScene:
 
     def _filmed(self, video: LabelledVideo) -> _Backdrop:
         """Play a part of a video forwards and backwards, mostly with an object in view."""
-        rng, count = self._rng, len(video.images)
+        rng = self._rng
+        count = len(video.images)
         step, start = int(rng.choice([1, 1, 2, 3])), int(rng.integers(count))
         step = 1 if video.steps else step
         self.frame_rate = video.frame_rate / step
         rows, columns = np.nonzero(video.labels[start][::4, ::4])
         chosen = rng.integers(len(rows)) if len(rows) and rng.random() < 0.8 else None
         centre = None if chosen is None else (4.0 * columns[chosen], 4.0 * rows[chosen])
-        view, lead = (
-            random_view(rng, video.images[0].shape, (COLUMNS, ROWS), centre),
-            int(rng.integers(self.num_frames)),
-        )
+        view = random_view(rng, video.images[0].shape, (COLUMNS, ROWS), centre)
+        lead = int(rng.integers(self.num_frames))
         step *= int(rng.choice([-1, 1, 1]))
 
         def frame_at(index: int) -> int:
@@ -248,7 +254,8 @@ def _fill_hull(canvas: UInt8[np.ndarray, "h w"], points: Float[np.ndarray, "n 2"
 def _add_clutter(rng: np.random.Generator, photo: Image, material: Material) -> None:
     """Draw doors, posts, furniture and figures that never move, so that a sharp shape alone does not mean an object."""
     for _ in range(int(log_uniform(rng, 2, 30, 0.55))):
-        size, upright = (log_uniform(rng, 1.5, 35), log_uniform(rng, 8, 110)), rng.random() < 0.7
+        size = (log_uniform(rng, 1.5, 35), log_uniform(rng, 8, 110))
+        upright = rng.random() < 0.7
         angle = rng.normal(0, 2) if upright else rng.uniform(0, 180)
         corners = cv2.boxPoints((rng.uniform(0, photo.shape[1::-1]).tolist(), size, angle))
         colour = 255 * rng.beta(0.6, 0.9) + rng.normal(0, 12, 3)
@@ -269,7 +276,8 @@ def _placed(
 ) -> tuple[tuple[slice, slice], UInt8[np.ndarray, "h w 4"]] | None:
     """Return the box and the pixels of a figure in a frame, or None if it is outside. ``offset`` is in its heights."""
     pixels = figure.look(float(figure.cycles[index]))
-    (rows, columns), feet = pixels.shape[:2], figure.feet[index]
+    rows, columns = pixels.shape[:2]
+    feet = figure.feet[index]
     matrix = figure.shapes[index] if projection is None else projection @ figure.shapes[index]
     origin = feet - matrix @ (columns / 2, rows) + (0 if offset is None else offset * rows)
     corners = matrix @ np.array([[0, columns, 0, columns], [0, 0, rows, rows]]) + origin[:, None]

@@ -16,17 +16,21 @@ class Sensor:
     """A random camera. With ``is_real`` it does less, since a real video has all of this already."""
 
     def __init__(self, rng: np.random.Generator, *, is_real: bool) -> None:
-        self._rng, amount = rng, 0.6 if is_real else 1.0
+        self._rng = rng
+        amount = 0.6 if is_real else 1.0
         contrast = 1 - log_uniform(rng, 0.2, 0.88, 0.25 * amount)
         depth = GRID[..., 1] / ROWS * rng.choice([0, 1]) * rng.uniform(0, 0.6) * (1 - contrast)
         exposure = log_uniform(rng, 0.25, 0.6, 0.07 * contrast) or rng.lognormal(0.05, 0.15)
         self._gain = coloured((contrast * rng.uniform(1, 1.3) + depth) * exposure)
         self._offset = (exposure - self._gain) * rng.uniform(120, 220)
         self._blur_px = (rng.uniform(0.3, 0.9) + log_uniform(rng, 0.2, 0.8, 0.3)) * amount
-        self._sharpening, self._flicker = log_uniform(rng, 0.3, 1.5, 0.4 * amount), log_uniform(rng, 0.003, 0.04, 0.25)
+        self._sharpening = log_uniform(rng, 0.3, 1.5, 0.4 * amount)
+        self._flicker = log_uniform(rng, 0.003, 0.04, 0.25)
         self._noise = log_uniform(rng, 0.5, 8, 0.85 * amount) * max(0.4, contrast)
-        self._grain, self._flatness = int(rng.choice(4, p=(0.35, 0.35, 0.2, 0.1))), int(rng.choice([1, 1, 3]))
-        self._colour_noise, self._is_grey = log_uniform(rng, 0.3, 1.2, 0.6), rng.random() < 0.22
+        self._grain = int(rng.choice(4, p=(0.35, 0.35, 0.2, 0.1)))
+        self._flatness = int(rng.choice([1, 1, 3]))
+        self._colour_noise = log_uniform(rng, 0.3, 1.2, 0.6)
+        self._is_grey = rng.random() < 0.22
         self._edge_noise = log_uniform(rng, 0.02, 0.25, 0.45 * amount)  # of the local contrast
         self._line_jitter_px = log_uniform(rng, 0.1, 0.6, 0.2 * amount)
         self._chroma_px = int(log_uniform(rng, 3, 8, 0.3 * amount))

@@ -45,8 +45,10 @@ def random_vehicle(
     down = np.sin(elevation) * near - (0, 0, np.cos(elevation))
     to_camera = np.cos(elevation) * near + (0, 0, np.sin(elevation))
     body, cabin = _random_blocks(rng)
-    faces, corners = list(_painted_faces(rng, body, cabin, to_camera)), np.concatenate([body, cabin])
-    projection, points = np.stack([right, down], 1), np.concatenate([polygon for polygon, _ in faces])
+    faces = list(_painted_faces(rng, body, cabin, to_camera))
+    corners = np.concatenate([body, cabin])
+    projection = np.stack([right, down], 1)
+    points = np.concatenate([polygon for polygon, _ in faces])
     scale = size_px / np.ptp(points @ projection, axis=0).max()
     projection *= scale
     first = (points @ projection).min(0) - 1
@@ -67,7 +69,8 @@ def random_vehicle(
 def _random_blocks(rng: np.random.Generator) -> tuple[_Corners, _Corners]:
     """Return the body and the cabin of a car, or at times of a van or a bus."""
     is_car = rng.random() < 0.75
-    half_width, waist = rng.uniform(0.19 if is_car else 0.13, 0.23), rng.uniform(0.18, 0.24)
+    half_width = rng.uniform(0.19 if is_car else 0.13, 0.23)
+    waist = rng.uniform(0.18, 0.24)
     body = _block((-0.5, 0.5, half_width, 0.05), (-0.48, 0.46, 0.96 * half_width, waist))
     rear, front = (rng.uniform(-0.48, -0.25), rng.uniform(0.17, 0.3)) if is_car else (-0.48, rng.uniform(0.25, 0.46))
     slope, roof = (1.0, waist + rng.uniform(0.1, 0.16)) if is_car else (0.2, waist + rng.uniform(0.15, 0.3))
@@ -85,7 +88,8 @@ def _painted_faces(
 ) -> Iterator[_Face]:
     """Yield the visible polygons from back to front."""
     paint = np.clip(20 + 250 * rng.beta(0.7, 0.8) + rng.normal(0, rng.choice([3, 10, 55]), 3), 10, 280)
-    black, light = np.full(3, rng.uniform(8, 45)), rng.normal((0, 0, 0.3), (0.2, 0.2, 0.1))
+    black = np.full(3, rng.uniform(8, 45))
+    light = rng.normal((0, 0, 0.3), (0.2, 0.2, 0.1))
     near_y = body[2, 1] * np.sign(to_camera[1])
     for y in (-near_y, -0.8 * near_y, 0.8 * near_y, 0.9 * near_y):
         yield from ((_wheel(x, y, 0.072), black) for x in (-0.3, 0.3))

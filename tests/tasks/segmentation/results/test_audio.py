@@ -13,7 +13,9 @@ from tasks.footage import DecodeOptions, discover, iterate_frames
 from tasks.segmentation.results._videos import open_video
 from tasks.visualisation.video import convert_timecode
 
-FPS, NUM_FRAMES, BEEP_SECONDS = 25, 25, 0.6
+FPS = 25
+NUM_FRAMES = 25
+BEEP_SECONDS = 0.6
 
 
 def write_footage(
@@ -41,14 +43,17 @@ def write_footage(
                     continue
                 wave = (0.5 * np.sin(2 * np.pi * 1000 * times) * (times >= BEEP_SECONDS)).astype(np.float32)
                 sound = av.AudioFrame.from_ndarray(np.tile(wave, (track.channels, 1)), "fltp", track.layout.name)
-                sound.sample_rate, sound.time_base, sound.pts = rate, Fraction(1, rate), start
+                sound.sample_rate = rate
+                sound.time_base = Fraction(1, rate)
+                sound.pts = start
                 container.mux(track.encode(sound))
             container.mux(track.encode())
     return path
 
 
 def rewrite(source: Path, target: Path, fps: float | None = None) -> Path:
-    (item,), decode = discover([str(source)]).items, DecodeOptions(fps=fps)
+    (item,) = discover([str(source)]).items
+    decode = DecodeOptions(fps=fps)
     is_prores = target.suffix == ".mov"
     with open_video(target, item, decode, "prores" if is_prores else "h264", keep_timecode=True) as writer:
         for frame in iterate_frames(item, decode):
@@ -127,7 +132,8 @@ def write_clicks(path: Path, layout: str) -> Path:
         for _ in range(NUM_FRAMES):
             container.mux(video.encode(av.VideoFrame.from_ndarray(np.zeros((48, 64, 3), np.uint8))))
         sound = av.AudioFrame.from_ndarray(samples.reshape(1, -1), "s16", layout)
-        sound.sample_rate, sound.pts = 48_000, 0
+        sound.sample_rate = 48_000
+        sound.pts = 0
         container.mux([*video.encode(), *track.encode(sound), *track.encode()])
     return path
 

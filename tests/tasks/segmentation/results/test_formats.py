@@ -33,7 +33,8 @@ def export(
     folder: Path, *formats: str, chosen: tuple[int, ...] = (), out: str | None = None
 ) -> tuple[SegmentResult, set[str]]:
     """Segment a clip, into the folder beside it unless told otherwise; also return the stages that this took."""
-    footage, stages = folder / "fox", set[str]()
+    footage = folder / "fox"
+    stages = set[str]()
     if not footage.exists():
         write_frames(footage, NUM_FRAMES)
 
@@ -53,7 +54,8 @@ def ids_in(folder: Path) -> NDArray[np.uint8]:
 def test_coco_and_youtube_vis_have_each_object(tmp_path: Path) -> None:
     export(tmp_path, "coco", "ytvis")
     folder = tmp_path / "out/fox"
-    ids, coco = ids_in(folder), COCO(str(folder / "coco.json"))
+    ids = ids_in(folder)
+    coco = COCO(str(folder / "coco.json"))
     assert len(coco.getAnnIds()) == 2 * NUM_FRAMES
     for annotation in coco.loadAnns(coco.getAnnIds()):
         mask = ids[annotation["image_id"] - 1] == annotation["track_id"]
@@ -87,7 +89,8 @@ def test_one_object_is_cut_out_after_a_look_at_all(tmp_path: Path) -> None:
     second = ids_in(folder) == 2
     pictures = [cv2.imread(str(path), cv2.IMREAD_UNCHANGED) for path in sorted((folder / "rgba").iterdir())]
     frame = cv2.imread(str(tmp_path / "fox/00002.png"))
-    soft, square = np.stack(pictures)[..., 3], np.ones((7, 7), np.uint8)
+    soft = np.stack(pictures)[..., 3]
+    square = np.ones((7, 7), np.uint8)
     edge = np.stack([cv2.morphologyEx(mask.view(np.uint8), cv2.MORPH_GRADIENT, square) for mask in second]) > 0
     assert np.array_equal(soft[~edge], 255 * second[~edge])
     assert ((soft > 0) & (soft < 255)).any()
@@ -104,9 +107,11 @@ def test_one_object_is_cut_out_after_a_look_at_all(tmp_path: Path) -> None:
 
 
 def test_all_videos_of_a_result_keep_the_audio(tmp_path: Path) -> None:
-    footage, options = write_footage(tmp_path / "talk.mp4"), SegmentOptions(formats=("cutout", "green"))
+    footage = write_footage(tmp_path / "talk.mp4")
+    options = SegmentOptions(formats=("cutout", "green"))
     segment([str(footage)], in_memory(loaded(ColourMethod())), tmp_path / "out", options)
-    result, corrected = tmp_path / "out/talk", tmp_path / "corrected"
+    result = tmp_path / "out/talk"
+    corrected = tmp_path / "corrected"
     assert "Model <code>/" not in (result / "index.html").read_text()
     corrected.mkdir()
     clip = CorrectedClip(num_frames=25, size=(48, 64), ids=lambda _: np.ones((48, 64), np.uint8), names={}, record={})

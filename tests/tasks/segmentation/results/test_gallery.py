@@ -62,7 +62,8 @@ def test_a_browser_lists_searches_and_sorts_the_clips(tmp_path: Path) -> None:
 
 
 def test_a_later_run_reads_only_what_has_changed(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    results, read = ResultFolder(location(tmp_path)), list[str]()
+    results = ResultFolder(location(tmp_path))
+    read = list[str]()
     for name in ("fox", "hare"):
         write_result(tmp_path / name)
     page = location(write_gallery(results, [], []))
@@ -85,7 +86,8 @@ def test_the_page_shows_what_is_finished_while_others_work(tmp_path: Path, monke
     monkeypatch.setattr(ResultFolder, "clips", lambda self: pytest.fail("thousands of results keep appearing"))
     monkeypatch.setattr("tasks.segmentation.runs._segment._PAGE_SECONDS", 0)
     monkeypatch.setattr("tasks.segmentation.runs._segment._PAGE_TIME_FRACTION", 1e9)
-    results, told = ResultFolder(location(tmp_path)), list[SegmentProgress]()
+    results = ResultFolder(location(tmp_path))
+    told = list[SegmentProgress]()
     outcomes = _Outcomes(results, (), told.append)
     for number, task in enumerate(clip_tasks([FootageItem(uri=f"/{name}", clip=name, kind="video") for name in "ab"])):
         write_result(tmp_path / task.item.clip)

@@ -18,7 +18,8 @@ from tests.tasks.segmentation.runs.test_segment import run, write_frames, write_
 
 
 def test_records_name_the_files_that_frames_were_read_from(tmp_path: Path) -> None:
-    numbered, folder = write_frames(tmp_path / "numbered", 4), tmp_path / "my frames"
+    numbered = write_frames(tmp_path / "numbered", 4)
+    folder = tmp_path / "my frames"
     folder.mkdir()
     files = ["IMG_9.png", "IMG_10.png", "IMG_10b.png", "IMG_11.png"]
     for old, new in zip(sorted(numbered.iterdir()), files, strict=True):
@@ -38,7 +39,8 @@ def test_records_name_the_files_that_frames_were_read_from(tmp_path: Path) -> No
 def test_an_empty_mask_where_much_moves_is_doubted(tmp_path: Path) -> None:
     run([write_frames(tmp_path / "fox", 2)], tmp_path / "out", flow=False)
     _, found = read_any_summary(tmp_path / "out/fox")
-    moving, resting = 150.0, 10.0
+    moving = 150.0
+    resting = 10.0
     empty = replace(found, shares=(0.0, 0.0))
     assert empty_result_warning(found, moving, PredictorSpec()) is None
     assert empty_result_warning(empty, resting, PredictorSpec()) is None
@@ -53,7 +55,8 @@ def test_an_empty_mask_where_much_moves_is_doubted(tmp_path: Path) -> None:
 
 
 def test_a_new_commit_alone_recomputes_nothing(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    video, record = write_video(tmp_path / "a.mp4", 3), tmp_path / "out/a" / RESULT_FILE
+    video = write_video(tmp_path / "a.mp4", 3)
+    record = tmp_path / "out/a" / RESULT_FILE
     run([video], tmp_path / "out")
     written = record.stat().st_mtime_ns
     monkeypatch.setattr("tasks.segmentation.provenance.code_version", lambda: "0.3.0.dev9999+gabc")

@@ -52,10 +52,13 @@ def test_the_page_shows_results_of_all_commands_and_releases(tmp_path: Path) -> 
 
 
 def test_a_finished_clip_is_known_by_its_record_of_any_release(tmp_path: Path) -> None:
-    footage, out = write_frames(tmp_path / "fox", 2), tmp_path / "out"
+    footage = write_frames(tmp_path / "fox", 2)
+    out = tmp_path / "out"
     run([footage], out, flow=False)
-    file, mask = out / "fox/.summary.json", out / "fox/masks/00000.png"
-    record, made = json.loads(file.read_text()), mask.stat().st_mtime_ns
+    file = out / "fox/.summary.json"
+    mask = out / "fox/masks/00000.png"
+    record = json.loads(file.read_text())
+    made = mask.stat().st_mtime_ns
     file.write_text(json.dumps([record["request"], record["summary"]]))  # as 9380715 wrote it
     run([footage], out, flow=False)
     assert mask.stat().st_mtime_ns == made
@@ -70,7 +73,9 @@ def test_a_finished_clip_is_known_by_its_record_of_any_release(tmp_path: Path) -
 
 @pytest.mark.parametrize("stage", ["segmenting", "writing"])
 def test_the_same_command_while_the_first_still_runs(tmp_path: Path, stage: str) -> None:
-    footage, out, others = write_frames(tmp_path / "fox", 4), tmp_path / "out", []
+    footage = write_frames(tmp_path / "fox", 4)
+    out = tmp_path / "out"
+    others = []
 
     def start_again(now: SegmentProgress) -> None:
         if now.stage == stage and not others:
@@ -122,7 +127,9 @@ def test_results_among_the_footage_are_no_footage(tmp_path: Path) -> None:
 
 
 def test_a_result_that_was_half_copied_to_a_store_is_made_again(tmp_path: Path) -> None:
-    video, out, upload = write_video(tmp_path / "fox.mp4", 3), f"memory://{tmp_path.name}", Location.upload
+    video = write_video(tmp_path / "fox.mp4", 3)
+    out = f"memory://{tmp_path.name}"
+    upload = Location.upload
 
     def interrupted(place: Location, file: Path) -> None:
         if file.name == RESULT_FILE:

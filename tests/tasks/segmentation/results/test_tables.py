@@ -37,7 +37,8 @@ def label_maps(first: int, second: int) -> np.ndarray:
 
 
 def test_tables_are_rewritten_after_a_review(result: Path, tmp_path: Path) -> None:
-    ids, names = label_maps(8, 9), {8: 'Zoë, "猫"', 9: "=1+1"}
+    ids = label_maps(8, 9)
+    names = {8: 'Zoë, "猫"', 9: "=1+1"}
     clip = CorrectedClip(num_frames=3, size=(HEIGHT, WIDTH), ids=ids.__getitem__, names=names, record={})
     write_corrected(result, tmp_path, clip)
     assert np.loadtxt(tmp_path / "mot.txt", delimiter=",").tolist() == [
@@ -57,7 +58,8 @@ def test_tables_are_rewritten_after_a_review(result: Path, tmp_path: Path) -> No
 
 
 def test_ids_of_16_bits(result: Path, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    ids, (_, summary) = label_maps(256, 65535), read_any_summary(result)
+    ids = label_maps(256, 65535)
+    _, summary = read_any_summary(result)
     assert summary is not None
     monkeypatch.setattr(_formats, "read_ids", lambda path: ids[int(path.stem)])
     found = FoundObject(id=256, first_frame=0, last_frame=0, num_frames=1, mean_share=0.1, confidence=0.25)

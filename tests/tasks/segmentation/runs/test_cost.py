@@ -43,10 +43,8 @@ def test_a_plan_tells_what_segmenting_takes(tmp_path: Path, monkeypatch: pytest.
 
 def test_the_estimate_is_that_of_the_results(tmp_path: Path) -> None:
     clips = clip_tasks(discover([str(write_video(tmp_path / "fox.mp4", 8))]).items)
-    spec, options = (
-        PredictorSpec(preset=presets.TRAINED_METHOD.with_settings(refinement=CrfRefinement())),
-        SegmentOptions(),
-    )
+    spec = PredictorSpec(preset=presets.TRAINED_METHOD.with_settings(refinement=CrfRefinement()))
+    options = SegmentOptions()
     cost = estimate_masks(clips, read_headers(clips, options.decode), spec, options, Settings(ingest_actors=0))
     segment_clips([clips[0].source], spec.load(), tmp_path / "out")
     written = sum(file.stat().st_size for file in (tmp_path / "out/fox").rglob("*.*"))

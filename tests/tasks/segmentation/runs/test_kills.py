@@ -35,7 +35,9 @@ def pixels(file):
 @pytest.mark.timeout(3600)  # it takes 17 minutes beside one busy process
 @pytest.mark.minutes
 def test_every_video_has_its_masks_once_whatever_is_killed(ray_cluster, s3_store, s3_root, tmp_path):
-    footage, out, model = location(s3_root) / "footage", location(s3_root) / "out", saved_model(tmp_path / "model")
+    footage = location(s3_root) / "footage"
+    out = location(s3_root) / "out"
+    model = saved_model(tmp_path / "model")
     kinds = {f"clip{number:03d}": f"of{2 + number % 3}" for number in range(NUM_CLIPS)}
     videos = {f"of{length}": write_video(tmp_path / f"few/of{length}.mp4", length) for length in (2, 3, 4)}
     for clip, kind in kinds.items():

@@ -39,7 +39,8 @@ def test_memory_does_not_grow_with_length(tmp_path, monkeypatch):
 
     monkeypatch.setattr("model.threads.ThreadPoolExecutor", ImmediateExecutor)
     monkeypatch.setattr("tasks.prediction._duplicates._MAX_WAITING_FRAMES", 4)  # both clips exceed the look-ahead
-    short, long = write_video(tmp_path / "short.mp4", 24), write_video(tmp_path / "long.mp4", 144)
+    short = write_video(tmp_path / "short.mp4", 24)
+    long = write_video(tmp_path / "long.mp4", 144)
     peak(short, "first")  # it imports and fills caches
     frame_bytes = HEIGHT * WIDTH * 3
     # The lesser of two runs, because Python resizes its table of interned strings in one of many.

@@ -26,11 +26,13 @@ def test_the_ids_are_those_of_one_thread_and_an_error_stops_both(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr("tasks.prediction._clips.MAX_CHUNK_FRAMES", 10)
-    model, video = load_model(str(resolve_model("realtime", Settings()))), str(tmp_path / "road.mp4")
+    model = load_model(str(resolve_model("realtime", Settings())))
+    video = str(tmp_path / "road.mp4")
     with VideoWriter(Path(video), fps=10) as writer:
         for frame, _ in traffic(26, 3, speed_px=14):
             writer.write(frame)
-    predictor, told = in_memory(model, preset=presets.REALTIME, max_pixels=64 * 112), list[SegmentProgress]()
+    predictor = in_memory(model, preset=presets.REALTIME, max_pixels=64 * 112)
+    told = list[SegmentProgress]()
     segment([video], predictor, tmp_path / "out", on_progress=told.append)
     alone = predict_clip(predictor.predictor, footage_clip(discover([video]).items[0]))
     expected = np.stack([found.ids for _, found in alone])

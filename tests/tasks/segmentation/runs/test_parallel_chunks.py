@@ -44,7 +44,8 @@ def long_clip(path: Path) -> Path:
 
 
 def run(video: Path, out: Path, settings: Settings | None) -> tuple[SegmentResult, list[SegmentProgress]]:
-    predictor, told = PredictorSpec.choose(quick=True).load(), list[SegmentProgress]()
+    predictor = PredictorSpec.choose(quick=True).load()
+    told = list[SegmentProgress]()
     found = segment([str(video)], predictor, out, on_progress=told.append, settings=settings)
     return found, told
 
@@ -66,7 +67,8 @@ def _every_clip_is_long(monkeypatch: pytest.MonkeyPatch) -> None:
 @pytest.mark.usefixtures("_every_clip_is_long")
 def test_chunks_by_several_processes_are_those_of_one(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr("tasks.prediction._clips.MAX_CHUNK_FRAMES", 7)
-    video, workers = long_clip(tmp_path / "fox.mp4"), list[int]()
+    video = long_clip(tmp_path / "fox.mp4")
+    workers = list[int]()
     run(video, tmp_path / "one", None)
     monkeypatch.setattr("tasks.compute.pool.run_in_order", in_turn(workers))
     monkeypatch.setattr("tasks.compute.cluster.resources", lambda *_: SHARE)

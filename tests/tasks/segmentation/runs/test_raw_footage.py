@@ -52,6 +52,7 @@ def test_an_ingest_states_the_rate(tmp_path, webcam):
     ],
 )
 def test_what_an_earlier_release_could_not_open_is_tried_again(expected, is_obsolete):
-    now, detail = datetime.now(UTC), f"a file that begins with b'DHAV'; expected {expected}"
+    now = datetime.now(UTC)
+    detail = f"a file that begins with b'DHAV'; expected {expected}"
     times = {"attempts": 1, "first_seen": now, "last_seen": now}
     assert RecordedRejection(source="a.mp4", reason="not_video", detail=detail, **times).is_obsolete == is_obsolete

@@ -35,7 +35,8 @@ SHIPPED = PredictorSpec(preset=presets.TRAINED_METHOD, shipped=presets.TRAINED_M
 @pytest.fixture
 def run(tmp_path: Path, monkeypatch: pytest.MonkeyPatch):
     """Return a function that segments ``fox.mp4`` and returns how often it was decoded."""
-    decode, calls = _frames._video_frames, []
+    decode = _frames._video_frames
+    calls = []
     monkeypatch.setattr(_frames, "_video_frames", lambda *arguments: calls.append(1) or decode(*arguments))
     write_video(tmp_path / "fox.mp4", 6)
 

@@ -90,7 +90,8 @@ def test_any_input_becomes_masks_an_overlay_and_pages(mixed):
         ("00000", 1, "appearance"),
     ]
     assert sorted(path.name for path in out.iterdir()) == ["00000", "fox", "hare", "index.html"]
-    folders, pages = ["masks", "objects"], ["index.html", "overlay.mp4", "poster.jpg"]
+    folders = ["masks", "objects"]
+    pages = ["index.html", "overlay.mp4", "poster.jpg"]
     hidden = [".footage.json", ".frames.jsonl", ".summary.json"]
     files = sorted([*hidden, "provenance.json", "result.json", *folders, *pages])
     assert sorted(path.name for path in (out / "fox").iterdir()) == files
@@ -157,7 +158,8 @@ def test_without_usable_input_nothing_is_written(tmp_path):
 
 
 def test_a_second_run_replaces_results_only(tmp_path):
-    footage, out = write_frames(tmp_path / "fox", 3), tmp_path / "out"
+    footage = write_frames(tmp_path / "fox", 3)
+    out = tmp_path / "out"
     run([footage], out, flow=False)
     left_behind = out / f".fox.{'0' * 32}.partial"  # as a killed run leaves it
     left_behind.mkdir()
@@ -220,7 +222,8 @@ def test_a_result_on_s3_is_whole_or_absent(s3_root: str, tmp_path: Path, monkeyp
     def no_upload(*_: object) -> None:
         raise PulledPlugError
 
-    results, place = ResultFolder(location(s3_root)), location(s3_root) / "fox"
+    results = ResultFolder(location(s3_root))
+    place = location(s3_root) / "fox"
 
     def publish(*names: str) -> None:
         results.require_free("fox")

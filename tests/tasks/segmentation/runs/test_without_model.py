@@ -24,8 +24,13 @@ from tasks.prediction import PredictorSpec
 from tasks.segmentation import SegmentOptions, SegmentResult, segment
 from tasks.visualisation.video import VideoWriter
 
-SIZE, NUM_FRAMES = (144, 256), 10
-MOVING, TRAVELLING = 7, 2  # seeds of scenes
+SIZE = (144, 256)
+NUM_FRAMES = 10
+
+# seeds of scenes
+MOVING = 7
+TRAVELLING = 2
+
 SHORT_FIT = ColourSelfTraining(num_frames=5, first_steps=30, second_steps=10)
 
 
@@ -53,7 +58,8 @@ def read_masks(folder: Path) -> NDArray[np.bool_]:
 @pytest.fixture(scope="module")
 def moving(tmp_path_factory: pytest.TempPathFactory) -> tuple[Path, NDArray[np.bool_]]:
     """A video with one moving object, segmented in all formats, and the object's true masks."""
-    root, known = tmp_path_factory.mktemp("moving"), scene(MOVING, num_objects=1)
+    root = tmp_path_factory.mktemp("moving")
+    known = scene(MOVING, num_objects=1)
     video = write(root / "fox.mp4", [known.frame(time) for time in range(NUM_FRAMES)])
     run([video], root / "out", formats=("coco", "ytvis", "cutout", "green"))
     return root / "out/fox", np.stack([known.masks(time).any(0) for time in range(NUM_FRAMES)])
@@ -74,7 +80,8 @@ def test_a_moving_object_is_found_where_every_frame_is_there_twice(tmp_path: Pat
     known = scene(TRAVELLING, num_objects=1)
     times = [time for time in range(NUM_FRAMES) for _ in range(2)]
     run([write(tmp_path / "twice.mp4", [known.frame(time) for time in times])], tmp_path / "out", quick=True)
-    masks, truth = read_masks(tmp_path / "out/twice"), np.stack([known.masks(time).any(0) for time in times])
+    masks = read_masks(tmp_path / "out/twice")
+    truth = np.stack([known.masks(time).any(0) for time in times])
     assert (masks & truth).sum() / (masks | truth).sum() > 0.7
 
 
@@ -84,7 +91,8 @@ def test_an_object_that_pauses_is_still_found(tmp_path: Path, quick: bool) -> No
     known = scene(TRAVELLING, num_objects=1)
     times = [*range(6), *[5] * 8, *range(6, NUM_FRAMES)]
     run([write(tmp_path / "pause.mp4", [known.frame(time) for time in times])], tmp_path / "out", quick=quick)
-    masks, truth = read_masks(tmp_path / "out/pause")[7:13], known.masks(5).any(0)
+    masks = read_masks(tmp_path / "out/pause")[7:13]
+    truth = known.masks(5).any(0)
     assert (masks & truth).sum() / (masks | truth).sum() > 0.7
 
 
@@ -113,7 +121,8 @@ def test_other_tools_read_the_same_masks(moving: tuple[Path, NDArray[np.bool_]])
 @pytest.mark.slow
 @pytest.mark.parametrize("quick", [True, False])
 def test_where_nothing_moves_the_masks_are_empty(tmp_path: Path, quick: bool) -> None:
-    still, travelling = scene(1, num_objects=1), scene(TRAVELLING, num_objects=0)
+    still = scene(1, num_objects=1)
+    travelling = scene(TRAVELLING, num_objects=0)
     grain = np.random.default_rng(0).normal(0, 2, (NUM_FRAMES, *SIZE, 3))
     noisy = np.clip(still.frame(0) + grain, 0, 255).astype(np.uint8)
     videos = [

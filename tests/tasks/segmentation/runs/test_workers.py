@@ -72,7 +72,8 @@ def test_many_processes_write_what_one_does(tmp_path: Path) -> None:
         known = scene(MOVING + seed, num_objects=1)
         write(footage / f"clip{seed}.mp4", [known.frame(time) for time in range(4)])
     (footage / "damaged.mp4").write_text("no video")
-    predictor, told = PredictorSpec.choose(quick=True).load(), list[SegmentProgress]()
+    predictor = PredictorSpec.choose(quick=True).load()
+    told = list[SegmentProgress]()
 
     def run(out: Path, settings: Settings | None) -> SegmentResult:
         return segment([str(footage)], predictor, out, on_progress=told.append, settings=settings)
