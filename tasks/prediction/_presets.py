@@ -148,7 +148,7 @@ def build_predictor(
     if config.pipeline.uses_objectness:
         if isinstance(head := method, Things):
             method = load_motion_model(device).method
-            objectness = lambda: head
+            objectness = lambda: head  # noqa: E731
         else:
             objectness = _preloaded_objectness(device)
     networks = Networks(
