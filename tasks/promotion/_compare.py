@@ -133,7 +133,8 @@ class Comparison:
 
     @cached_property
     def _default(self) -> PredictorSpec:
-        return PredictorSpec.choose()
+        """The default pipeline. Without DINOv2 it is the quick variant, which does not train on every clip."""
+        return PredictorSpec.choose(quick=self._settings.features == "none")
 
     @cached_property
     def _labels(self) -> list[Segmented]:

@@ -6,7 +6,7 @@ from pathlib import Path
 
 import pytest
 
-from pipelines import challenger, resume, retrain
+from pipelines import retrain
 from pipelines.runtime import EXPERIMENTS, load_settings
 from pipelines.train import train_gwm
 from tasks.compute import select_device
@@ -30,11 +30,14 @@ SHORT = ["optimisation.num_steps=3", "recording.checkpoint_every_steps=1"]
 def grown(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> str:
     """A dataset with the versions 0 and 1, and no training yet."""
     monkeypatch.setenv("GWM_RUNS_URI", str(tmp_path / "runs"))
-    for module in (resume, challenger):
-        monkeypatch.setattr(module, "log_step", print)
     dataset = write_dataset(tmp_path / "dataset", num_frames=(4,))
     publish(dataset, write_clip(tmp_path / "dataset", 1, 4, GAPS))
     return dataset
+
+
+def resolved(dataset: str, version: int | None = None, **fields):
+    wanted = request.TrainingRequest(datasets=[(dataset, version)], **{"preset": "debug", "overrides": SHORT, **fields})
+    return request.resolve(wanted, load_settings())
 
 
 def interrupt(dataset: str, prefix: str = "") -> RunFolder:
@@ -64,15 +67,15 @@ def test_the_same_call_resumes_after_an_ingest(grown: str) -> None:
 
 def test_an_interrupted_training_keeps_its_dataset_version(grown: str, monkeypatch: pytest.MonkeyPatch) -> None:
     def version(overrides: list[str] = SHORT, given: int | None = None, name: str | None = None) -> int | None:
-        return resume.resumed_versions.fn([(grown, given)], "debug", overrides, None, name)[0][1]
+        return resolved(grown, given, overrides=overrides, training_id=name).datasets[0].version
 
-    assert version() is None
+    assert version() == 1
     run = interrupt(grown)
-    assert (version(), version(name=run.root.name)) == (None, 0)
+    assert (version(), version(name=run.root.name)) == (1, 0)
     monkeypatch.setattr(LATEST_CHECKPOINT, lambda _: "a checkpoint")
     assert (version(), version(name=run.root.name), version(given=1)) == (0, 0, 1)
-    assert (version(name="another"), version(["optimisation.num_steps=4"])) == (None, None)
-    for error, expected in ((TrainingError("diverged"), None), (StorageError("unreachable"), 0)):
+    assert (version(name="another"), version(["optimisation.num_steps=4"])) == (1, 1)
+    for error, expected in ((TrainingError("diverged"), 1), (StorageError("unreachable"), 0)):
         run.record_failure(run.read("owner")["attempt"], error)
         assert version() == expected
     run.write("stop", run.read("owner"))
@@ -81,12 +84,12 @@ def test_an_interrupted_training_keeps_its_dataset_version(grown: str, monkeypat
 
     refined = [*SHORT, "refinement.enabled=true"]
     run.write("result", {})
-    assert (version(), version(refined)) == (None, None)
+    assert (version(), version(refined)) == (1, 1)
     pins = (open_dataset(grown, 0).pin,)
-    stage = resume.training_stages("debug", refined, pins, None)[1]
+    stage = resolved(grown, 0, overrides=refined).stages[1]
     second = RunFolder(root=run.root.parent / f"{run.root.name}-refined-{stage.fingerprint()}")
     second.agree(Training(experiment=stage, datasets=pins, initial_model=run.model.uri))
-    assert (version(), version(refined)) == (None, 0)
+    assert (version(), version(refined)) == (1, 0)
 
 
 def test_an_interrupted_retraining_resumes_unless_a_later_one_was_judged(
@@ -94,13 +97,13 @@ def test_an_interrupted_retraining_resumes_unless_a_later_one_was_judged(
 ) -> None:
     decisions = []
     monkeypatch.setattr(LATEST_CHECKPOINT, lambda _: "a checkpoint")
-    monkeypatch.setattr(challenger, "read_decisions", lambda *_: decisions)
-    monkeypatch.setattr(challenger, "challenger_overrides", lambda *_: SHORT)
-    interrupt(grown, challenger.training_id_prefix("cats"))
-    assert challenger.version_to_train.fn("cats", "debug", SHORT, grown, 1, None) == 0
-    assert challenger.version_to_train.fn("dogs", "debug", SHORT, grown, 1, None) == 1
+    monkeypatch.setattr(request, "read_decisions", lambda *_: decisions)
+    monkeypatch.setattr(request, "held_out_overrides", lambda *_: [])
+    interrupt(grown, request.training_id_prefix("cats"))
+    assert resolved(grown, retraining=request.Retraining(name="cats")).datasets[0].version == 0
+    assert resolved(grown, retraining=request.Retraining(name="dogs")).datasets[0].version == 1
     decisions.append(decision_on(grown))
-    assert challenger.version_to_train.fn("cats", "debug", SHORT, grown, 1, None) == 1
+    assert resolved(grown, retraining=request.Retraining(name="cats")).datasets[0].version == 1
 
 
 def test_every_preset_names_a_backbone_that_can_be_downloaded() -> None:
@@ -110,13 +113,13 @@ def test_every_preset_names_a_backbone_that_can_be_downloaded() -> None:
 
 
 def test_imas_starts_from_the_authors_file_where_it_was_imported(
-    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+    grown: str, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setenv("GWM_WEIGHTS_DIR", str(tmp_path))
     file = imported_path("densecl_r50_imagenet_200ep", tmp_path)
     file.parent.mkdir()
     file.touch()
-    assert resume.training_stages("imas", [], (), None)[0].method.backbone_weights == file.stem
+    assert resolved(grown, preset="imas").stages[0].method.backbone_weights == file.stem
 
 
 def test_the_driver_of_a_gpu_cluster_needs_no_gpu(monkeypatch: pytest.MonkeyPatch) -> None:
@@ -143,7 +146,7 @@ def test_a_retraining_ingests_keyframes_resumes_and_triggers_masks_when_it_ends(
     monkeypatch.setattr("pipelines.ingest.emit_event", lambda name, **_: events.append(name))
     monkeypatch.setattr("pipelines.train._note", note)
     first, second = (item.uri for item in discover([str(rendered / "footage")]).items)
-    monkeypatch.setattr(challenger, "challenger_overrides", lambda *_: SHORT)  # holds out no video
+    monkeypatch.setattr(request, "held_out_overrides", lambda *_: [])  # holds out no video
     with pytest.raises(ConfigError, match="interrupted"):
         retrain.retrain_on_new_footage([first], dataset, "birds", "debug", SHORT)
     assert retrain.retrain_on_new_footage([second], dataset, "birds", "debug", SHORT)["dataset_version"] == 0

@@ -26,7 +26,7 @@ from tasks.evaluation.ablation import (
 from tasks.evaluation.comparison import row_record, table_document, table_page, table_rows
 from tasks.experiment import ExperimentConfig, resolve_experiment
 from tasks.storage import location
-from tasks.training import default_training_id
+from tasks.training import generated_id
 from tasks.weights.features import MergingFeatures
 from tests.tasks.support.moving_square import square_clip, write_davis
 from tests.tasks.support.tiny_models import saved_model
@@ -98,7 +98,7 @@ def test_a_row_is_known_by_what_decides_its_numbers(planned: Any) -> None:
     assert (k4.row.name, quadratic.row.name) == ("k4", "quadratic")
     assert k4.scores == quadratic.scores  # the same training and the same evaluation: done once
     assert len({row.scores for row in by_segments.rows}) == 4
-    assert default_training_id(resolve("base", k4.overrides), str(k4.dataset), int(k4.version or 0)) in k4.scores
+    assert generated_id(resolve("base", k4.overrides), [open_dataset(str(k4.dataset)).pin], None) in k4.scores
     for changes in (
         {"sequences": ("camel",)},
         {"merging": MergingFeatures(name="colour")},

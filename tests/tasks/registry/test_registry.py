@@ -11,10 +11,7 @@ import torch
 
 from model.methods import build_method
 from tasks.errors import InputError, ModelNotFoundError
-from tasks.registry._model_files import Provenance, load_model, save_model
-from tasks.registry._quick_lookup import quick_version
-from tasks.registry._registry import (
-    MODELS_KEPT,
+from tasks.registry import (
     delete_version,
     find_alias,
     find_version,
@@ -24,6 +21,9 @@ from tasks.registry._registry import (
     resolve_model,
     set_alias,
 )
+from tasks.registry._model_files import Provenance, load_model, save_model
+from tasks.registry._quick_lookup import quick_version
+from tasks.registry._registry import MODELS_KEPT
 from tasks.registry._runs import find_or_create_run, open_run
 from tasks.served_model import ServedModel
 from tasks.settings import Settings
