@@ -36,6 +36,8 @@ from tasks.training import (
     with_weight_hashes,
 )
 
+_DEFAULT_METHOD: MethodName = "gwm"
+
 
 @dataclass(frozen=True, kw_only=True)
 class Retraining:
@@ -59,7 +61,7 @@ class TrainingRequest:
 
     datasets: Sequence[tuple[str, int | None]]
     preset: str = AUTO
-    method: MethodName = "gwm"
+    method: MethodName = _DEFAULT_METHOD
     overrides: Sequence[str] = ()
     initial_model: str | None = None
     refined_model: str | None = None
@@ -70,7 +72,7 @@ class TrainingRequest:
     @property
     def wants_best_masks(self) -> bool:
         """Whether the user named no preset, method or model, and so expects no worse masks than without one."""
-        return self.preset == AUTO and self.method == "gwm" and self.refined_model is None
+        return self.preset == AUTO and self.method == _DEFAULT_METHOD and self.refined_model is None
 
 
 def resolve(request: TrainingRequest, settings: Settings) -> TrainingRun:

@@ -6,7 +6,7 @@ from pathlib import Path
 
 import pytest
 
-from pipelines import retrain
+from pipelines import request, retrain
 from pipelines.runtime import EXPERIMENTS, load_settings
 from pipelines.train import train_gwm
 from tasks.compute import select_device
