@@ -42,7 +42,8 @@ def main() -> None:
             logits, _ = network(images)
         logits.float().sum().backward()
 
-    logits, folded = torch.randn(BATCH, SEGMENTS, *MASK_SIZE).requires_grad_(), fold_samples(flow)
+    logits = torch.randn(BATCH, SEGMENTS, *MASK_SIZE).requires_grad_()
+    folded = fold_samples(flow)
     losses = best_seconds(
         {
             "blended": lambda: blended_loss(logits, flow).backward(),

@@ -156,7 +156,8 @@ def test_a_clip_is_segmented_again_only_when_its_footage_changes(
         copy_annotations(product, clip, folder)
 
     monkeypatch.setattr(Product, "segment", segment)
-    product, clip = Product(options={}, preset="copy", cache=tmp_path / "cache/copy"), square_clip(tmp_path)
+    product = Product(options={}, preset="copy", cache=tmp_path / "cache/copy")
+    clip = square_clip(tmp_path)
     assert list(measure(product, [clip], segment=False)) == []
     rows = list(measure(product, [clip], segment=True))
     assert [each.method for each in rows] == [PRODUCT, "MOG2", "KNN", "median"]

@@ -74,7 +74,8 @@ class SceneContext:
         """Return the student's input. Without a background model, the plate is the earlier neighbour."""
         frame, neighbours, here = self.aligned(index, background)
         if here is None:
-            plate, spread, support = neighbours[0], *np.zeros((2, *frame.shape[:2]), np.uint8)
+            plate = neighbours[0]
+            spread, support = np.zeros((2, *frame.shape[:2]), np.uint8)
         else:
             plate = match_exposure(here.plate, frame)
             spread = here.spread

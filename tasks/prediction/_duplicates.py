@@ -55,7 +55,9 @@ class DuplicateScan:
 
     def distinct(self, frames: Iterable[Frame]) -> Iterator[Frame]:
         """Yield the distinct frames. Comparing and waiting end as soon as the video proves to have no duplicates."""
-        frames, waiting, is_distinct = iter(frames), deque[Frame](), deque[bool]()
+        frames = iter(frames)
+        waiting = deque[Frame]()
+        is_distinct = deque[bool]()
 
         def thumbnails() -> Iterator[Image]:
             for frame in self.counted(frames):

@@ -36,7 +36,8 @@ def require_atomic_create(place: Location) -> None:
     checks the condition only when a write begins, so several writers succeed, and all commits but one are lost.
     """
     for _ in range(_ROUNDS):
-        file, start = place / f".gwm_race_{uuid.uuid4().hex}", threading.Barrier(_WRITERS)
+        file = place / f".gwm_race_{uuid.uuid4().hex}"
+        start = threading.Barrier(_WRITERS)
 
         def write(number: int, file: Location = file, start: threading.Barrier = start) -> bool:
             start.wait()

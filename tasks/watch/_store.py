@@ -62,7 +62,8 @@ class EventStore:
         self._index = EventIndex()
         try:
             fcntl.flock(self._lock_file, fcntl.LOCK_EX | fcntl.LOCK_NB)
-            self._events, self._gaps = Journal(folder / "events.jsonl"), Journal(folder / "gaps.jsonl")
+            self._events = Journal(folder / "events.jsonl")
+            self._gaps = Journal(folder / "gaps.jsonl")
             self._load()
         except BaseException as error:
             self._index.close()

@@ -48,7 +48,8 @@ def _spans(files: Sequence[Recording], limits: DecodeLimits) -> Iterator[tuple[R
                     each.open(limits) as file,
                     Feed(file, base_name(each.uri), limits, max_side=32, interval=1) as feed,
                 ):
-                    (duration, created), modified = feed.open(), each.modified()
+                    duration, created = feed.open()
+                    modified = each.modified()
             except (GwmError, OSError):  # the scan reports it
                 continue
         span = recording_span(each.facts, created=created, modified=modified, duration=duration or 0.0, previous=span)

@@ -94,7 +94,8 @@ class StudentSegmentation:
     def _masks(self, context: SceneContext, networks: Networks, *, is_long: bool) -> Iterator[Float[Tensor, "h w"]]:
         frames = context.frames
         background = context.background() if context.has_plate else None
-        network, size = _float32(networks), batch_size(networks.device, frames[0].shape)
+        network = _float32(networks)
+        size = batch_size(networks.device, frames[0].shape)
         if is_long and networks.device.type == "cpu" and supports_int8():
             checked = [context.inputs(index, background) for index in _most_changed(frames, background)]
             network = _int8_if_accurate(_student(networks), network, checked)

@@ -137,7 +137,8 @@ def cloud_shadow(rng: np.random.Generator) -> Effect | None:
     depth = log_uniform(rng, 0.08, 0.7, 0.33)
     sharpness = log_uniform(rng, 0.3, 2.5)
     field = MovingNoise(rng, 6, 5, drift_px=log_uniform(rng, 10, 150))
-    front, speed = (GRID @ rng.normal(0, 0.03, 2)).astype(np.float32), rng.normal(0, 3)
+    front = (GRID @ rng.normal(0, 0.03, 2)).astype(np.float32)
+    speed = rng.normal(0, 3)
     front -= front.mean() + speed * rng.uniform(0, 2)
     is_front = rng.random() < 0.4
 

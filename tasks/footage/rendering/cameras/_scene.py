@@ -125,7 +125,8 @@ class CameraScene:
         """Play a part of a video forwards and backwards, mostly with an object in view."""
         rng = self._rng
         count = len(video.images)
-        step, start = int(rng.choice([1, 1, 2, 3])), int(rng.integers(count))
+        step = int(rng.choice([1, 1, 2, 3]))
+        start = int(rng.integers(count))
         step = 1 if video.steps else step
         self.frame_rate = video.frame_rate / step
         rows, columns = np.nonzero(video.labels[start][::4, ::4])
