@@ -57,7 +57,7 @@ def identify(file: BinaryIO, name: str) -> tuple[str, int]:
     raise FootageError(
         "not_video",
         f"{got}; expected mp4, mov, 3gp, mkv, webm, avi, wmv, flv, mpg, ts, mts, mxf, ogv, dv, dav, "
-        "or raw MJPEG, H.264 or H.265 with a keyframe",
+        "or raw MJPEG, H.264 or H.265 with an I-frame",
     )
 
 

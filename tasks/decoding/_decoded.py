@@ -38,7 +38,7 @@ def decoded_frames(packets: Iterator[Any], stream: Any, decoder: Any, name: str)
         except MemoryError:
             raise
         except av.FFmpegError:
-            num_damaged += num_whole > 0  # errors before the first frame: the recording starts between keyframes
+            num_damaged += num_whole > 0  # errors before the first frame: the recording starts between I-frames
             decoder_agrees = True
             continue
         for frame in frames:

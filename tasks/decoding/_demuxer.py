@@ -56,7 +56,7 @@ class Demuxer:
             yield from self.container.demux(stream)
             return
         packets = self.container.demux()
-        first = next(packets)  # a keyframe, because demuxing starts at one
+        first = next(packets)  # an I-frame, because demuxing starts at one
         own = (packet for packet in chain([first], packets) if packet.stream_index == stream.index)
         yield from DavClock(self._file, first, round(1000 * interval_seconds)).retimed(own)
 

@@ -1,7 +1,7 @@
 """The job ``feed`` of the sandboxed process: sampled frames and all packets of a file, a stream, a device or a pipe.
 
 The caller requests one frame at a time. A file waits for that request. A live source does not: a frame without a
-request is dropped, and if decoding itself falls behind, packets are skipped up to the next keyframe. Both are counted.
+request is dropped, and if decoding itself falls behind, packets are skipped up to the next I-frame. Both are counted.
 """
 
 from __future__ import annotations
@@ -37,7 +37,7 @@ from tasks.limits import DecodeLimits
 
 _PIPE_DEMUXERS = "mpegts,matroska,flv,nut,mov,h264,hevc,mjpeg,mpjpeg,yuv4mpegpipe"
 _MAX_DELAY_SECONDS = 1.0  # that a live packet may wait for the decoder
-_MAX_FRAMELESS_SECONDS = 30  # of live packets without one intact frame; cameras send a keyframe every few seconds
+_MAX_FRAMELESS_SECONDS = 30  # of live packets without one intact frame; cameras send an I-frame every few seconds
 _MAX_QUEUED_PACKETS = 256
 _MAX_UNSENT_BYTES = 64 << 20
 _JPEG_START = b"\xff\xd8\xff"
@@ -233,7 +233,7 @@ class _Sender:
         except MemoryError:
             raise
         except av.FFmpegError:
-            self._num_damaged += self._has_decoded  # a recording may start between keyframes
+            self._num_damaged += self._has_decoded  # a recording may start between I-frames
             return []
         self._num_damaged += sum(frame.is_corrupt for frame in frames)
         return [frame for frame in frames if not frame.is_corrupt and frame.pts is not None]

@@ -118,7 +118,7 @@ class Feed(DecodeSession):
 
 
 def mux_clip(packets: Sequence[Packet], packet_format: PacketFormat, limits: DecodeLimits) -> bytes:
-    """Return an MP4 file of packets that start with a keyframe. A sandboxed process muxes them. Raises FootageError."""
+    """Return an MP4 file of packets that start with an I-frame. A sandboxed process muxes them. Raises FootageError."""
     job = {"do": "mux", "name": "a clip", "format": packet_format}
     with DecodeSession(job, limits, io.BytesIO(pack(packets))) as session:
         return _receive_bytes(session)[0]

@@ -28,7 +28,7 @@ class PacketFormat(NamedTuple):
 
 
 class Packet(NamedTuple):
-    """One compressed frame in Annex B form, and its presentation time. A keyframe includes the parameter sets."""
+    """One compressed frame in Annex B form, and its presentation time. An I-frame includes the parameter sets."""
 
     seconds: float
     is_keyframe: bool

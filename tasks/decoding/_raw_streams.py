@@ -17,7 +17,7 @@ RAW_EXTENSIONS = frozenset({
 })  # fmt: skip
 
 _ENTRY_POINTS = {
-    "dhav": re.compile(rb"DHAV\xfd"),  # the header of a keyframe
+    "dhav": re.compile(rb"DHAV\xfd"),  # the header of an I-frame
     "h264": re.compile(rb"\0\0\x01[\x27\x47\x67][\x2c\x42\x4d\x53\x56\x58\x64\x6e\x76\x7a\x80\xf4]"),  # SPS, profile
     "hevc": re.compile(rb"\0\0\x01\x40\x01..\xff\xff", re.DOTALL),  # VPS, with its 16 reserved bits
     "mjpeg": re.compile(rb"\xff\xd8\xff[\xc0\xc4\xdb\xdd\xe0-\xef\xfe]"),  # start of image, and the next marker
@@ -31,7 +31,7 @@ _BEGINNINGS = {
     re.compile(rb"\0{2,}\x01[\0-\x7f]"): ("h264", "hevc"),  # MPEG-1, -2 and -4 have the highest bit set
     re.compile(rb"\xff\xd8\xff|\s*--[ -~]*\r?\n[\w-]+:|HTTP/1\.[01] 200 "): ("mjpeg",),  # or a multipart response
 }
-_SEARCH_BYTES = (1 << 16, 32 << 20)  # the second holds 30 s between two keyframes at 8 Mbit/s
+_SEARCH_BYTES = (1 << 16, 32 << 20)  # the second holds 30 s between two I-frames at 8 Mbit/s
 _SAMPLE_BYTES = 8 << 20  # parsed to estimate the frame count
 _START_OF_SCAN = b"\xff\xda"
 _END_OF_IMAGE = b"\xff\xd9"

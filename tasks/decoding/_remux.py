@@ -25,7 +25,7 @@ COPIED_CODECS = ("h264", "hevc")
 
 
 class PacketCopier:
-    """Makes each group of pictures self-contained, so that a clip can start at any keyframe and span several files."""
+    """Makes each group of pictures self-contained, so that a clip can start at any I-frame and span several files."""
 
     def __init__(self, stream: Any) -> None:
         codec = stream.codec_context.name
@@ -63,7 +63,7 @@ class PacketEncoder:
 
 
 def serve_mux(job: dict[str, Any], limits: DecodeLimits, link: Link) -> None:
-    """Send an MP4 file of the job's packets, the first of which is a keyframe."""
+    """Send an MP4 file of the job's packets, the first of which is an I-frame."""
     first, *others = unpack(opened(job, link).read())
     packets = [first, *(each for each in others if each.seconds > first.seconds)]  # earlier ones need the previous GOP
     shown = [round(seconds * TICKS) for seconds in without_pauses([each.seconds for each in packets])]
@@ -88,7 +88,7 @@ def serve_mux(job: dict[str, Any], limits: DecodeLimits, link: Link) -> None:
 def _tagged_hvc1(clip: bytes) -> bytes:
     """Rename the sample entry from ``hev1`` to ``hvc1``, the only one that Apple's players accept.
 
-    Muxing with that tag would strip the parameter sets from the keyframes, and a camera may change them within a clip.
+    Muxing with that tag would strip the parameter sets from the I-frames, and a camera may change them within a clip.
     """
     at = 0
     while clip[at + 4 : at + 8] not in (b"moov", b""):

@@ -10,7 +10,7 @@ Span = tuple[float, float]
 """Start and end in seconds since the first frame. The end is excluded."""
 
 _MARGIN_SECONDS = 1.0  # for reordered frames, and the neighbours that deinterlacing and resampling look at
-_MAX_HELD_BYTES = 64 << 20  # a stream with so rare keyframes is decoded whole
+_MAX_HELD_BYTES = 64 << 20  # a stream with so rare I-frames is decoded whole
 
 
 def is_within(seconds: float, spans: Sequence[Span], margin_seconds: float = 0.0) -> bool:
@@ -22,7 +22,7 @@ def is_within(seconds: float, spans: Sequence[Span], margin_seconds: float = 0.0
 def packets_for(
     packets: Iterator[Any], spans: Sequence[Span], seconds_of: Callable[[Any], float | None]
 ) -> Iterator[Any]:
-    """Yield the packets of the spans, each time from the second keyframe before, as open groups of pictures need.
+    """Yield the packets of the spans, each time from the second I-frame before, as open groups of pictures need.
 
     A packet is always kept if ``seconds_of`` does not know its time.
     """

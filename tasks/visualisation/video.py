@@ -64,7 +64,7 @@ class VideoWriter:
             crf: x264 quality. 18 is visually lossless, and every 6 more halve the size.
             codec: ``h264`` in MP4, or ``prores`` in MOV.
             pixel_aspect: Sample aspect ratio.
-            keyframe_every: Longest H.264 keyframe interval. Shorter ones make seeking faster.
+            keyframe_every: Longest H.264 I-frame interval. Shorter ones make seeking faster.
             audio: One iterator per audio track, consumed in step with the frames.
             timecode: SMPTE timecode of the first frame, counted at ``fps``.
             fast: Encode H.264 in a quarter of the time, at a lower quality or a larger size.

@@ -21,7 +21,7 @@ _MAX_SEAM_LEVELS = 12  # the median difference between consecutive frames of one
 
 
 class PacketBuffer:
-    """Whole groups of pictures (GOPs), since a copied clip has to start at a keyframe."""
+    """Whole groups of pictures (GOPs), since a copied clip has to start at an I-frame."""
 
     def __init__(self) -> None:
         self._groups: deque[tuple[PacketFormat, list[Packet]]] = deque()
@@ -40,7 +40,7 @@ class PacketBuffer:
             self._num_bytes -= sum(len(packet.data) for packet in groups.popleft()[1])
 
     def cut(self, start: float, end: float) -> tuple[list[Packet], PacketFormat] | None:
-        """Return the packets from the last keyframe at or before ``start`` up to ``end``; None if there are none."""
+        """Return the packets from the last I-frame at or before ``start`` up to ``end``; None if there are none."""
         first = max((at for at, (_, group) in enumerate(self._groups) if group[0].seconds <= start), default=0)
         groups = [each for each in list(self._groups)[first:] if each[1][0].seconds <= end]
         if not groups:

@@ -19,7 +19,7 @@ from tasks.storage import location
 from tasks.watch._layouts import PathFacts
 from tasks.watch._records import TimeSource
 
-_MAX_SEAM_SECONDS = 5.0  # between consecutive files; names give whole seconds, and recorders cut at keyframes
+_MAX_SEAM_SECONDS = 5.0  # between consecutive files; names give whole seconds, and recorders cut at I-frames
 _MAX_COPY_SECONDS = 600.0  # between the modification times of files that were copied together, in any order
 _SAMPLE_BYTES = 1 << 20
 

@@ -73,7 +73,7 @@ class Sensor:
             quality = min(100, self._quality + int(self._rng.integers(6)))
             image = np.asarray(cv2.imdecode(cv2.imencode(".jpg", image, [cv2.IMWRITE_JPEG_QUALITY, quality])[1], 1))
         if self._skipped_change and self._last is not None and self._rng.random() > 0.08:
-            # Between keyframes, a video codec repeats the blocks that have hardly changed.
+            # Between I-frames, a video codec repeats the blocks that have hardly changed.
             change = resize_area(cv2.absdiff(image, self._last)[..., 1], _BLOCKS)
             cv2.copyTo(self._last, resize_nearest((change < self._skipped_change).view(np.uint8), SIZE), image)
         self._last = image
