@@ -79,8 +79,9 @@ def living_children(process: psutil.Process) -> list[psutil.Process]:
 
 
 def decode_server() -> psutil.Process:
-    """The server of this process, which has children of other kinds too: a Ray cluster, the dead of other tests."""
-    return next(child for child in living_children(psutil.Process()) if "tasks.decoding._server" in child.cmdline())
+    """The server for files. Other tests may have left further children, also the server for network streams."""
+    servers = (child for child in living_children(psutil.Process()) if "tasks.decoding._server" in child.cmdline())
+    return next(server for server in servers if "network" not in server.cmdline())
 
 
 def decoders() -> list[psutil.Process]:
