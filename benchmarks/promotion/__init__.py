@@ -2,7 +2,7 @@
 
 Takes the scoreboard's annotated footage, and datasets on which to train heads of known kinds::
 
-    python -m benchmarks promotion --data ./data --dataset ./davis --dataset ./other
+    python -m benchmarks promotion --dataset ./davis --dataset ./other
 
 Every model segments every shot through the shipped predictor, which takes some hours; ``--folder`` keeps the heads and
 their masks. The gate's rule then decides each pair of models, in both orders, on each half of the scoreboard.
@@ -28,6 +28,7 @@ from tasks.promotion import GateRule, paired_difference
 from tasks.promotion._cues import CueExtractor
 from tasks.settings import Settings
 from tasks.weights import GWM_MODEL
+from tests.shared import SHARED
 
 _BANDS = {"2 or more higher": (2, 100), "within 0.3": (-0.3, 0.3), "1 or more lower": (-100, -1)}
 _SUBSET_SIZES = (15, 10)
@@ -40,13 +41,13 @@ Table = NDArray[np.float64]
 def main(options: Sequence[str] = ()) -> None:
     """Measure all models, then compare all pairs."""
     parser = argparse.ArgumentParser(prog="python -m benchmarks promotion")
-    parser.add_argument("--data", type=Path, help="folder of the scoreboard's footage")
+    parser.add_argument("--data", type=Path, default=SHARED / "data", help="folder of the scoreboard's footage")
     parser.add_argument("--dataset", action="append", help="a dataset to train heads on; may be repeated")
     parser.add_argument("--models", type=Path, help="folder that is searched recursively for further models")
     parser.add_argument("--folder", type=Path, default=Settings().home_path / "promotion", help="for heads and masks")
     given = parser.parse_args(options)
-    if given.data is None or given.dataset is None:
-        print("promotion: needs --data and --dataset, see benchmarks/promotion/__init__.py")
+    if given.dataset is None:
+        print("promotion: needs --dataset, see benchmarks/promotion/__init__.py")
         return
     folders = {"bundled": GWM_MODEL, **train_heads(given.dataset, given.folder / "heads")}
     if given.models:
