@@ -19,7 +19,7 @@ NOON = datetime(2024, 1, 1, 12, 0, 0, 700_000)
 
 
 def access_units(frames: Frames, codec: str = "h264", rate: int = 10, parameters: str = "bframes=0") -> list[bytes]:
-    """Return one Annex B packet per frame, in decoding order, with a keyframe every 6 frames."""
+    """Return one Annex B packet per frame, in decoding order, with an I-frame every 6 frames."""
     encoder: Any = av.CodecContext.create("libx264" if codec == "h264" else "libx265", "w")
     encoder.height, encoder.width = frames[0].shape[:2]
     encoder.pix_fmt = "yuv420p"

@@ -118,14 +118,6 @@ def test_a_model_is_trained_scored_and_used(
     assert find_champion.fn("tiny") is None
     promote("models:/tiny/1", "to try the rest", load_settings())
     assert trained["steps"] == load_experiment("debug", EXPERIMENTS).optimisation.num_steps
-    reviewed = segmented([write_video(tmp_path / "fox.mp4", 4)], tmp_path / "reviewed")
-    OpenClip(reviewed / "fox").clip.save()
-    again = train_gwm(ingested[0], "debug", benchmark="reviewed", root=str(reviewed))
-    assert again["already_finished"]
-    assert (list(again["scores"]["by_name"]), again["scores"]["mlflow_run"]) == (["fox"], trained["mlflow_run"])
-
-    refined = refine_model("models:/tiny@champion", ingested[0], register_as="refined")
-    assert (refined["registered"], refined["steps"]) == ("models:/refined/1", 1)
 
     scores = evaluate_model(
         "models:/tiny/1",
@@ -153,6 +145,20 @@ def test_a_model_is_trained_scored_and_used(
 
     mask = tmp_path / "masks" / clip.stem / "masks" / "00003.png"
     require_chain(mask, clip, ingested[0], trained["mlflow_run"])
+
+
+def test_a_finished_training_is_scored_on_reviewed_clips_and_refined(
+    ingested: tuple[str, dict[str, Any]], tmp_path: Path
+) -> None:
+    trained = train_gwm(ingested[0], "debug", register_as="coarse")
+    reviewed = segmented([write_video(tmp_path / "fox.mp4", 4)], tmp_path / "reviewed")
+    OpenClip(reviewed / "fox").clip.save()
+    again = train_gwm(ingested[0], "debug", benchmark="reviewed", root=str(reviewed))
+    assert again["already_finished"]
+    assert (list(again["scores"]["by_name"]), again["scores"]["mlflow_run"]) == (["fox"], trained["mlflow_run"])
+
+    refined = refine_model(trained["registered"], ingested[0], register_as="refined")
+    assert (refined["registered"], refined["steps"]) == ("models:/refined/1", 1)
 
 
 def require_chain(mask: Path, footage: Path, dataset: str, run: str) -> None:

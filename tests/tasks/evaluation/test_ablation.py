@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import json
 import pickle
+import shutil
 from collections.abc import Sequence
 from dataclasses import replace
 from pathlib import Path
@@ -105,6 +106,15 @@ def test_a_row_is_known_by_what_decides_its_numbers(planned: Any) -> None:
         {"overrides": ("optimisation.seed=7",)},
     ):
         assert planned("segments", **changes).rows[2].scores != k4.scores
+
+
+def test_a_rebuilt_dataset_does_not_get_the_scores_of_the_old_one(planned: Any, tmp_path: Path) -> None:
+    before = planned("segments").rows[0]
+    shutil.rmtree(tmp_path / "dataset")
+    write_dataset(tmp_path / "dataset", num_frames=(5, 4, 6))
+    after = planned("segments").rows[0]
+    assert (after.dataset, after.version) == (before.dataset, before.version)
+    assert after.scores != before.scores
 
 
 def test_datasets_that_can_not_be_compared_are_told(planned: Any, tmp_path: Path) -> None:
