@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from contextlib import suppress
 from typing import Annotated
 
 import typer
@@ -213,6 +214,19 @@ def retrain(
         keep_everything=keep_everything,
     )
     print_facts(result, title="retraining")
+    if page := result.get("page"):
+        _show_page(page)
+
+
+def _show_page(page: str) -> None:
+    """Say where a browser can open a page of the form ``runs:/ID/PATH``."""
+    from pipelines.runtime import load_settings
+    from tasks.errors import StorageError
+    from tasks.registry import open_run
+
+    _, run_id, name = page.split("/", 2)
+    with suppress(StorageError):  # the retraining has succeeded, and its result names the page in MLflow
+        typer.echo(f"to see what changed, open {open_run(load_settings(), run_id).local_file(name)}", err=True)
 
 
 def split(names: str | None) -> list[str] | None:

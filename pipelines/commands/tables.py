@@ -26,10 +26,11 @@ def print_table(rows: Sequence[Mapping[str, Any]], *, title: str) -> None:
         sys.stdout.writelines("\t".join(cells) + "\n" for cells in chain([columns], texts))
         return
     from rich.console import Console  # imported late to keep start-up fast
-    from rich.table import Table
+    from rich.table import Column, Table
     from rich.text import Text
 
-    table = Table(*columns, title=title, title_justify="left")
+    # Folding keeps a long path whole, which rich would cut short.
+    table = Table(*(Column(name, overflow="fold") for name in columns), title=title, title_justify="left")
     for cells in texts:
         table.add_row(*map(Text, cells))  # Text stops rich from reading a file name as markup
     Console().print(table)

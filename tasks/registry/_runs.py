@@ -94,6 +94,11 @@ class TrackedRun:
             file.write_bytes(content)
             self._client.log_artifact(self.run_id, str(file), str(Path(name).parent))
 
+    def local_file(self, name: str) -> Path:
+        """Return the path of artifact ``name``. From a server or an object store, it is downloaded first."""
+        with self._request(f"read {name}"):
+            return Path(self._client.download_artifacts(self.run_id, name))
+
     def log_json(self, name: str, value: Any) -> None:
         """Store a value as JSON artifact ``name``."""
         with self._request(f"store {name}"):
