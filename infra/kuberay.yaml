@@ -25,7 +25,7 @@ spec:
       spec:
         containers:
           - name: ray-head
-            image: gwm:0.3.0
+            image: gwm:0.4.0
             env: &env
               - {name: GWM_RAY_ADDRESS, value: auto} # for commands in the pod
               # Pods share no disk. Enter a bucket for the checkpoints: training stops if a worker cannot reach them.
@@ -51,7 +51,7 @@ spec:
         spec:
           containers:
             - name: ray-worker
-              image: gwm:0.3.0
+              image: gwm:0.4.0
               env: *env
               envFrom: *credentials
               resources:
@@ -68,7 +68,7 @@ spec:
         spec:
           containers:
             - name: ray-worker
-              image: gwm:0.3.0
+              image: gwm:0.4.0
               env: *env
               envFrom: *credentials
               resources:

@@ -30,7 +30,7 @@ spec:
       securityContext: {fsGroup: 1000} # lets the image's user write to the volume
       containers:
         - name: mlflow
-          image: gwm:0.3.0
+          image: gwm:0.4.0
           command:
             - mlflow
             - server

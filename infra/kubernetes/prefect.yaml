@@ -30,7 +30,7 @@ spec:
       securityContext: {fsGroup: 1000} # lets the image's user write to the volume
       containers:
         - name: prefect
-          image: gwm:0.3.0
+          image: gwm:0.4.0
           command: [prefect, server, start, --host=0.0.0.0, --port=4200]
           env:
             - {name: PREFECT_HOME, value: /data/prefect}
