@@ -61,8 +61,9 @@ def run_demo(folder: Path) -> None:
             ),
         )
     _step("6/6 segment", lambda: segment_footage([str(clips[0])], model, str(masks)))
-    _print_results(folder, clips[0].stem, scores, settings, time.monotonic() - started)
-    _say(f"\n{trained['verdict']}\nopen the training's page: {trained['page']}")
+    _say(f"\nThe promotion gate, which sees no labels, says: {trained['verdict']}.")
+    _say("Expect no gain here: these simple clips are segmented well without training.")
+    _print_results(folder, clips[0].stem, scores, trained["page"], settings, time.monotonic() - started)
 
 
 def _choose_preset(settings: Settings) -> str:
@@ -101,17 +102,21 @@ def _step(name: str, work: Callable[[], Result]) -> Result:
     return result
 
 
-def _print_results(folder: Path, clip: str, scores: dict[str, Any], settings: Settings, seconds: float) -> None:
+def _print_results(
+    folder: Path, clip: str, scores: dict[str, Any], page: str, settings: Settings, seconds: float
+) -> None:
     command = [str(Path(sys.executable).with_name("mlflow")), *mlflow_command(settings)[3:]]
     _say(
         f"\nlabel-free J {scores['headline']:.3f} on the rendered clips, {seconds / 60:.1f} minutes in all\n\n"
+        f"training {page}\n"
         f"report   {scores['page']}\n"
         f"overlay  {folder / 'masks' / clip / 'overlay.mp4'}\n"
         f"masks    {folder / 'masks' / 'index.html'}\n"
         f"instant  {folder / 'instant' / 'index.html'}\n"
         f"MLflow   {shlex.join(command)}\n"
         f"         and open http://127.0.0.1:{MLFLOW_PORT}\n\n"
-        f"your own video: {Path(sys.executable).with_name('gwm')} segment holiday.mp4"
+        f"your own video: {Path(sys.executable).with_name('gwm')} segment holiday.mp4\n"
+        "your own model: docs/tutorial.md"
     )
 
 
