@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-from contextlib import suppress
 from typing import Annotated
 
 import typer
@@ -215,18 +214,22 @@ def retrain(
     )
     print_facts(result, title="retraining")
     if page := result.get("page"):
-        _show_page(page)
+        _copy_page(page, model)
 
 
-def _show_page(page: str) -> None:
-    """Say where a browser can open a page of the form ``runs:/ID/PATH``."""
+def _copy_page(page: str, model: str) -> None:
+    """Copy the page ``runs:/ID/PATH`` out of MLflow, over that of the model's previous retraining, and say where."""
     from pipelines.runtime import load_settings
     from tasks.errors import StorageError
     from tasks.registry import open_run
 
+    settings = load_settings()
     _, run_id, name = page.split("/", 2)
-    with suppress(StorageError):  # the retraining has succeeded, and its result names the page in MLflow
-        typer.echo(f"to see what changed, open {open_run(load_settings(), run_id).local_file(name)}", err=True)
+    try:
+        file = open_run(settings, run_id).download(name, settings.home_path / "pages" / model)
+        typer.echo(f"to see what changed, open {file}", err=True)
+    except StorageError as error:  # the retraining itself has succeeded
+        typer.echo(f"the page was not copied: {error}", err=True)
 
 
 def split(names: str | None) -> list[str] | None:

@@ -94,10 +94,11 @@ class TrackedRun:
             file.write_bytes(content)
             self._client.log_artifact(self.run_id, str(file), str(Path(name).parent))
 
-    def local_file(self, name: str) -> Path:
-        """Return the path of artifact ``name``. From a server or an object store, it is downloaded first."""
-        with self._request(f"read {name}"):
-            return Path(self._client.download_artifacts(self.run_id, name))
+    def download(self, name: str, folder: Path) -> Path:
+        """Copy artifact ``name`` to the same path below ``folder``, and return the copy."""
+        with self._request(f"download {name}"):
+            folder.mkdir(parents=True, exist_ok=True)
+            return Path(self._client.download_artifacts(self.run_id, name, str(folder)))
 
     def log_json(self, name: str, value: Any) -> None:
         """Store a value as JSON artifact ``name``."""

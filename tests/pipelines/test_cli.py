@@ -15,8 +15,11 @@ from typer.testing import CliRunner
 from pipelines.cli import app
 from pipelines.commands.json_output import with_json_value
 from pipelines.commands.models import split
+from pipelines.commands.tables import print_facts
 from tasks.dataset.rejections import record_rejected
 from tasks.errors import Rejection
+from tasks.registry import find_or_create_run
+from tasks.settings import Settings
 from tests.architecture import ROOT
 from tests.tasks.support.training_data import write_dataset
 
@@ -62,6 +65,26 @@ def test_former_spellings_mean_the_same(tmp_path: Path, monkeypatch: pytest.Monk
     monkeypatch.setattr("pipelines.retrain.retrain_on_new_footage", lambda model, **_: {"name": model})
     for option in ("--register", "--model"):
         assert "cats" in CliRunner().invoke(app, ["retrain", "videos", "--dataset", dataset, option, "cats"]).stdout
+
+
+@pytest.mark.slow
+def test_retrain_names_a_page_that_a_browser_can_open(monkeypatch: pytest.MonkeyPatch) -> None:
+    run = find_or_create_run(Settings(), "night", tags={}, params={})
+    result = {"page": f"runs:/{run.run_id}/report/training.html"}
+    monkeypatch.setattr("pipelines.retrain.retrain_on_new_footage", lambda **_: result)
+    command = ["retrain", "videos", "--dataset", "dataset", "--register", "cats"]
+    assert CliRunner().invoke(app, command).exit_code == 0  # although MLflow lacks the page
+    for page in (b"first night", b"second night"):
+        run.log_file("report/training.html", page)
+        path = CliRunner().invoke(app, command).stderr.partition("to see what changed, open ")[2].strip()
+        assert Path(path).read_bytes() == page
+
+
+def test_a_terminal_shows_a_long_path_whole(monkeypatch: pytest.MonkeyPatch, capsys) -> None:
+    monkeypatch.setenv("COLUMNS", "40")
+    monkeypatch.setattr(sys.stdout, "isatty", lambda: True)
+    print_facts({"page": "/x" * 50}, title="training")
+    assert capsys.readouterr().out.count("x") == 50
 
 
 def test_json_prints_unless_it_names_an_output_file(tmp_path: Path) -> None:
