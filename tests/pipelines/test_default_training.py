@@ -31,6 +31,7 @@ from tasks.training import (
     RunFolder,
     Training,
     continued_overrides,
+    held_out,
     held_out_overrides,
     plan_training,
     plans,
@@ -228,11 +229,18 @@ def test_settings_that_exclude_each_other_are_explained(preset, override, messag
         plan_training(load_experiment(preset, EXPERIMENTS, [override]))
 
 
-def test_a_champion_keeps_its_settings_and_its_held_out_videos():
+def test_a_champion_keeps_its_settings_and_its_held_out_videos(tmp_path):
     given = ["method.num_segments=5", "optimisation.learning_rate=1e-5", "data.held_out_percent=27"]
     preset, trained = (load_experiment("gwm_dinov2", EXPERIMENTS, each) for each in ([], given))
     assert load_experiment("gwm_dinov2", EXPERIMENTS, continued_overrides(trained, preset)) == trained
-    assert held_out_overrides(preset, trained, None) == ["data.held_out_percent=27"]
+    dataset = open_dataset(write_dataset(tmp_path, num_frames=(3,) * 4))
+    assert held_out_overrides(preset, trained, dataset) == ["data.held_out_percent=27"]
+
+
+def test_a_retraining_never_holds_out_all_videos(tmp_path):
+    unlucky = held_out(open_dataset(write_dataset(tmp_path, num_frames=(3,) * 8)), 33)
+    assert unlucky.videos
+    assert held_out_overrides(load_experiment("debug", EXPERIMENTS), None, unlucky) == ["data.held_out_percent=0"]
 
 
 @pytest.mark.usefixtures("prefect_server", "pretrained_weights")

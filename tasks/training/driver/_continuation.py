@@ -8,7 +8,7 @@ from collections.abc import Callable
 from tasks.dataset import DatasetSnapshot
 from tasks.experiment import ExperimentConfig
 from tasks.registry import flatten, same_architecture
-from tasks.training.data import percent_to_hold_out
+from tasks.training.data import held_out, percent_to_hold_out
 from tasks.training.plans import plan_training
 
 
@@ -34,12 +34,15 @@ def held_out_overrides(
 ) -> list[str]:
     """Return the override that holds videos out for the gate: the champion's, so that they stay held out.
 
-    A training with a teacher needs none, because it always holds out windows.
+    A training with a teacher needs none, because it always holds out windows. Nothing is held out if no video
+    would be left to train on.
     """
     if plan_training(wanted).teacher or wanted.data.held_out_percent:
         return []
-    percent = champion.data.held_out_percent if champion else 0
-    return [f"data.held_out_percent={percent or percent_to_hold_out(snapshot)}"]
+    percent = (champion.data.held_out_percent if champion else 0) or percent_to_hold_out(snapshot)
+    if len(held_out(snapshot, percent).videos) == len(snapshot.videos):
+        percent = 0
+    return [f"data.held_out_percent={percent}"]
 
 
 def can_fine_tune(trained: ExperimentConfig, wanted: ExperimentConfig, is_static: Callable[[], bool]) -> bool:
