@@ -25,7 +25,7 @@ from pipelines.runtime import (
     read_pending_sources,
     retried,
 )
-from tasks.dataset import Recipe
+from tasks.dataset import Recipe, present_recipes
 from tasks.errors import ErrorBudgetError, GwmError, InputError
 from tasks.footage import SKIP_REASONS
 from tasks.ingest import (
@@ -48,6 +48,11 @@ logger = logging.getLogger(__name__)
 Value = TypeVar("Value")
 MAX_ROWS = 500
 """A table lists at most this many videos, rejected ones first."""
+
+_FULL_RECIPE_NOTICE = (
+    "this dataset stores every frame and its optical flow at full size, about 4 GB per minute of 1080p; "
+    "--excerpts is enough for the default training, and far cheaper"
+)
 
 
 @flow(name="ingest-footage")
@@ -100,6 +105,8 @@ def ingested(
     sources = add_unseen(sources, dataset)
     with dataset_lock(dataset):
         plan = plan_videos(sources, dataset, choose_recipe(recipe, dataset, keep_everything), policy, allow_empty)
+        if recipe == RecipeRequest() and not present_recipes(dataset):
+            get_run_logger().warning(_FULL_RECIPE_NOTICE)
         summary = describe_ingest(ingest_videos(_quoted(plan), dataset, recipe.weights))
     publish_ingest(summary, dataset)
     try:

@@ -93,6 +93,13 @@ def test_too_many_rejections_fail_the_flow_once_all_is_recorded(tmp_path: Path, 
     assert [video.clip for video in open_dataset(dataset).videos] == ["second"]
 
 
+def test_only_the_first_ingest_without_options_mentions_excerpts(tmp_path: Path, caplog) -> None:
+    video = str(write_video(tmp_path / "fox.mp4", 4))
+    for _ in range(2):
+        ingest_footage([video], str(tmp_path / "dataset"))
+        assert caplog.text.count("--excerpts is enough") == 1
+
+
 def test_a_schedule_may_find_nothing(tmp_path: Path) -> None:
     summary = ingest_footage([str(tmp_path)], str(tmp_path / "dataset"), allow_empty=True)
     assert (summary["version"], summary["num_ingested"]) == (None, 0)
