@@ -218,8 +218,8 @@ def train_dino() -> None:
 def train_default() -> None:
     """Train the preset ``gwm`` on keyframes into a champion, record its predictions, and leave a training half done."""
     run("ingest", "footage/camera", "--dataset", "keyframe_dataset", "--keyframes", "--estimator", "dis", "--gaps", "2")
-    run(*DEFAULT, "--register", "gwm")
-    run("promote", "models:/gwm/1", "--reason", "the first model")
+    if "decision\tpromoted" not in run(*DEFAULT, "--register", "gwm"):
+        run("promote", "models:/gwm/1", "--reason", "the first model")
     keep_answers("models:/gwm@champion", "gwm_answers.npz")
     kill_half_way(*DEFAULT, *DEFAULT_HALF)
 

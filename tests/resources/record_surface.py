@@ -83,6 +83,8 @@ def experiments() -> Iterator[str]:
     for method in methods:
         for key in _keys(resolve({"name": "any"}, [f"method.name={method}"]).model_dump(mode="json")):
             yield f"gwm train --set {f'method.name={method} --set ' if key.startswith('method.') else ''}{key}"
+    with suppress(AttributeError):  # a dump leaves out the teacher of a preset that has none
+        yield from (f"gwm train --set teacher.{key}" for key in vars(resolve({"name": "any"}, []).teacher))
     with suppress(ImportError):
         yield from (f"gwm train --set {key}" for key in importlib.import_module("tasks.former").LEGACY_SETTINGS)
 
