@@ -19,6 +19,7 @@ NAVIGATION = """
 ```{toctree}
 :hidden:
 
+docs/tutorial
 docs/segment
 docs/how-it-works
 docs/review

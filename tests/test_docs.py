@@ -6,8 +6,10 @@ import re
 import runpy
 
 import numpy as np
+from typer.main import get_command
 
 from model.video import VideoPredictor
+from pipelines.cli import app
 from tests.architecture import LAYERS, ROOT, tracked_files
 from tests.model.video.support import networks_of
 from tests.tasks.support.moving_square import square_clip
@@ -42,3 +44,18 @@ def test_the_example_pipeline_works_as_described(tmp_path) -> None:
     frames = list(np.uint8(255) * masks[..., None].repeat(3, 3))
     predictor = VideoPredictor(runpy.run_path(str(tmp_path / "example.py"))["config"], networks_of())
     assert np.array_equal([each.ids for each in predictor.predict(frames)], masks)
+
+
+def test_the_guides_name_only_commands_and_options_that_the_help_shows() -> None:
+    commands = get_command(app).commands
+    pages = [ROOT / "README.md", ROOT / "infra/README.md", *(ROOT / "docs").glob("*.md")]
+    text = "\n".join(page.read_text() for page in pages)
+    calls = re.findall(r"(?:^|`|\$ )gwm ([a-z][a-z-]+)([^`#|\n]*)", text, re.MULTILINE)
+    assert len(calls) > 100
+    unknown = set()
+    for name, arguments in calls:
+        shown = {
+            option for each in commands[name].params if not each.hidden for option in (*each.opts, *each.secondary_opts)
+        }
+        unknown |= {(name, option) for option in re.findall(r" (--[\w-]+)", arguments) if option not in shown}
+    assert not unknown

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import json
 import os
+import re
 import shutil
 import subprocess
 import sys
@@ -18,7 +19,7 @@ from gwm.clashes import overwritten, require_own_packages
 from pipelines.runtime import load_settings, servers
 from tasks.compute.cluster import WORKER_START
 from tasks.decoding._server_handle import _bare_environment
-from tasks.footage.rendering import random_scene
+from tasks.footage.rendering import random_scene, render_footage
 from tasks.registry import resolve_model
 from tasks.release import VERSION
 from tasks.visualisation.video import VideoWriter
@@ -205,3 +206,33 @@ def test_the_package_starts_its_servers_and_its_deployments_train_and_segment(
         down = run([command, "down"], package, tmp_path)
     assert down.stdout == "stopped worker, mlflow, prefect\n"
     assert not any(map(is_running, family))
+
+
+@pytest.mark.minutes
+@pytest.mark.timeout(2400)
+@pytest.mark.usefixtures("pretrained_weights")
+def test_the_commands_of_the_tutorial(package: Path, video: Path, tmp_path: Path, monkeypatch) -> None:
+    """They run as written, from the wheel, on rendered clips. Only the ports differ."""
+
+    def shell(line: str) -> str:
+        line = line.replace("gwm up", f"gwm up --prefect-port={free_port()} --mlflow-port={free_port()}")
+        finished = run(["sh", "-c", line], package, tmp_path)
+        assert finished.returncode == 0, finished.stderr
+        return finished.stdout + finished.stderr
+
+    monkeypatch.setenv("PATH", str(package / "bin"), prepend=os.pathsep)
+    monkeypatch.delenv("PREFECT_HOME", raising=False)
+    first, _ = render_footage(tmp_path / "rendered", num_clips=2, num_frames=20)
+    (tmp_path / "rendered/footage").rename(tmp_path / "videos")
+    shutil.copy(video, tmp_path / "new.mp4")
+    shell(f"gwm ingest videos/{first.video.name} --dataset dataset --excerpts --estimator dis")  # no download of RAFT
+    lines = re.findall(r"^\$ (.+)", (ROOT / "docs/tutorial.md").read_text(), re.MULTILINE)
+    try:
+        retrained, _, _, status, decisions, stopped = map(shell, lines)
+    finally:
+        shell("gwm down")
+    assert "<img" in Path(re.search(r"to see what changed, open (.+)", retrained)[1]).read_text()
+    assert_found(tmp_path / "segmented/new/masks")
+    assert re.search(r"retrain-on-new-footage\tscheduled\t\S+ 02:30", status)
+    assert "\tgate\t" in decisions
+    assert stopped == "stopped worker, mlflow, prefect\n"

@@ -2,7 +2,7 @@
 # Command:  gwm train --experiment gwm_quick --dataset ./dataset
 # Hardware: 2 CPU cores
 # Time:     10 minutes
-# Expected: docs/results.md
+# Expected: label-free J of about 65 on ten sequences of DAVIS2016, trained on them; 60 without the pseudo-labels
 method:
   base_channels: 16
   image_size: [64, 112]

@@ -2,7 +2,7 @@
 # Command:  gwm train --experiment gwm_refined --dataset ./dataset
 # Hardware: 2 CPU cores
 # Time:     50 minutes on slow cores, 8 of them for the refinement
-# Expected: docs/results.md
+# Expected: label-free J of about 58 on ten sequences of DAVIS2016, trained on them; 56 before the refinement
 method:
   base_channels: 16
   objective: blended_then_mixture

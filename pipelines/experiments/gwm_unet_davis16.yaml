@@ -4,7 +4,7 @@
 # Command:  gwm train --experiment gwm_unet_davis16 --dataset URI
 # Hardware: 2 CPU cores
 # Time:     43 minutes of two cores (86.5 core-minutes, measured)
-# Expected: label-free J 63.7 on ten sequences of DAVIS2016 at 480p, GWM's averaging; docs/results.md
+# Expected: label-free J 63.7 on ten sequences of DAVIS2016 at 480p, GWM's averaging
 method:
   base_channels: 16
   objective: blended_then_mixture

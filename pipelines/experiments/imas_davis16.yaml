@@ -3,7 +3,7 @@
 # Command:  gwm train --experiment imas_davis16 --dataset URI
 # Hardware: 1 CPU core
 # Time:     15 minutes
-# Expected: label-free J 48.4 on ten sequences of DAVIS2016, trained on them; docs/results.md
+# Expected: label-free J 48.4 on ten sequences of DAVIS2016, trained on them
 method:
   name: imas
   image_size: [64, 112]

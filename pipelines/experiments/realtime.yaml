@@ -2,7 +2,7 @@
 # Command:  gwm train --experiment realtime --dataset ./dataset --register cameras
 # Hardware: 2 CPU cores
 # Time:     about 10 minutes, after the pseudo-labels of 2400 frames
-# Expected: closer to the default pipeline than the bundled model, on these cameras; docs/results.md
+# Expected: closer to the default pipeline than the bundled model, on these cameras
 method:
   name: realtime
   network: causal

@@ -1,6 +1,6 @@
 """The plan of a training: its stored inputs, samples, loss terms, initial weights, and what the gate judges it by.
 
-This is the only place that tells the kinds of training apart. The loop, the gate and the flows read a ``TrainingPlan``.
+The loop, the gate and the flows read a ``TrainingPlan``, so that they need not tell the kinds of training apart.
 """
 
 from __future__ import annotations
