@@ -64,6 +64,15 @@ def run(video: Path, *options: str, checkout: Path | None = None) -> Cost:
     return segment(video, Path(tempfile.mkdtemp(dir=video.parent)), *options, checkout=checkout)
 
 
+def decoding_seconds(video: Path) -> float:
+    """Return the time that PyAV takes to decode a video to RGB, without the start of a process."""
+    started = time.monotonic()
+    with av.open(str(video)) as container:
+        for frame in container.decode(video=0):
+            frame.to_ndarray(format="rgb24")
+    return time.monotonic() - started
+
+
 def report(name: str, cost: Cost, ours: Cost) -> None:
     times = f"{cost.seconds:7.1f} s {cost.cpu_seconds:7.1f} s of CPU"
     sizes = f"{cost.peak_mb:6.0f} MB of memory {cost.written_mb:6.1f} MB written"
@@ -76,6 +85,7 @@ def measure(case: Case, given: argparse.Namespace, folder: Path) -> None:
     for checkout in {None, given.against}:
         run(warm_up, *case.options, checkout=checkout)
     report("this checkout", ours := run(video, *case.options), ours)
+    print(f"  decoding alone: {decoding_seconds(video) / ours.seconds:.3f} x the time")
     if given.against:
         report(str(given.against), run(video, *case.options, checkout=given.against), ours)
     if given.model and not case.options:
@@ -87,7 +97,7 @@ def measure(case: Case, given: argparse.Namespace, folder: Path) -> None:
     if given.long:
         long = write_clip(case._replace(num_frames=10 * case.num_frames), frames, folder)
         report("ten times as long", run(long, *case.options), ours)
-    if given.peers_python and case.options:
+    if given.peers_python:
         script = Path(__file__).with_name("mog2_bytetrack.py")
         started = time.monotonic()
         subprocess.run([given.peers_python, "-P", script, video, folder / "peer"], check=True)
