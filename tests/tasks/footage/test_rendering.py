@@ -103,6 +103,7 @@ def test_random_scenes_have_as_many_masks_as_objects_and_may_have_none() -> None
     assert np.abs(first - other).mean() > 10
 
 
+@pytest.mark.slow
 def test_some_random_scenes_show_a_herd_that_moves_alike() -> None:
     objects = [[thing for thing in random_scene(seed, (32, 56)).things if thing.path] for seed in range(60)]
     herds = [herd for herd in objects if len(herd) > 3]
