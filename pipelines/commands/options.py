@@ -16,7 +16,7 @@ Resting = Annotated[
 ]
 Sam2 = Annotated[
     bool,
-    typer.Option("--sam2", help="Let SAM 2 track the objects: more accurate and slower, but not label-free."),
+    typer.Option("--sam2", help="Let SAM 2 track the objects: slower, and not label-free."),
 ]
 OptionalModel = Annotated[
     str | None,
