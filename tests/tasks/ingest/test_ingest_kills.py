@@ -161,7 +161,7 @@ class Killer:
         return replace(job, where=where, die_at=self._random.randrange(self._expected.num_steps[where]))
 
 
-@pytest.mark.parametrize("num_kills", [6, pytest.param(50, marks=pytest.mark.minutes)])
+@pytest.mark.parametrize("num_kills", [15, pytest.param(50, marks=pytest.mark.minutes)])
 def test_random_kills_lose_nothing_and_leave_nothing_twice(
     footage: Path, undisturbed: Undisturbed, tmp_path: Path, num_kills: int
 ) -> None:
