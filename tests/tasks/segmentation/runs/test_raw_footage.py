@@ -48,7 +48,7 @@ def test_an_ingest_states_the_rate(tmp_path, webcam):
     [
         ("an mp4, mov, mkv, webm or avi container", True),
         ("mp4, mov, 3gp, mkv, webm, avi, wmv, flv, mpg, ts, mts, mxf, ogv or dv", True),
-        ("mp4, mov, 3gp, ogv, dv, dav, or raw MJPEG, H.264 or H.265 with an I-frame", False),
+        ("mp4, mov, 3gp, ogv, dv, dav, or raw MJPEG, H.264 or H.265 with a keyframe", False),
     ],
 )
 def test_what_an_earlier_release_could_not_open_is_tried_again(expected, is_obsolete):
