@@ -128,7 +128,8 @@ def random_crowd(rng: np.random.Generator, kinds: Sequence[Kind], photos: Sequen
     if len(sprites[0]) > _NEAR_PX and not kind.is_near and rng.random() < len(sprites[0]) / 550:
         window[1::2] = 0, boxes[0, 1] + rng.uniform(0.15, 0.6) * len(sprites[0])
     window[2:] = np.maximum(window[2:], window[:2] + 4)
-    view, first, last = np.s_[window[1] : window[3], window[0] : window[2]], *np.tile(window.reshape(2, 2), 2)
+    view = np.s_[window[1] : window[3], window[0] : window[2]]
+    first, last = np.tile(window.reshape(2, 2), 2)
     inside = np.vstack([first, boxes]).clip(first, last) - first
     return Crowd(image=recorded(rng, image[view]), mask=mask[view].copy(), ids=ids[view], boxes=inside.astype(float))
 

@@ -42,6 +42,28 @@ class Figure:
     solid: Solid | None = None
     """None for a flat figure, whose shadow is its sheared outline."""
 
+    def placed(
+        self,
+        index: int,
+        projection: Float[np.ndarray, "2 2"] | None = None,
+        offset: Float[np.ndarray, " 2"] | None = None,
+    ) -> tuple[tuple[slice, slice], UInt8[np.ndarray, "h w 4"]] | None:
+        """Return its box and pixels in a frame, or None if it is outside. ``offset`` is in figure heights."""
+        pixels = self.look(float(self.cycles[index]))
+        rows, columns = pixels.shape[:2]
+        feet = self.feet[index]
+        matrix = self.shapes[index] if projection is None else projection @ self.shapes[index]
+        origin = feet - matrix @ (columns / 2, rows) + (0 if offset is None else offset * rows)
+        corners = matrix @ np.array([[0, columns, 0, columns], [0, 0, rows, rows]]) + origin[:, None]
+        left, top = np.maximum(corners.min(1) - 3, 0).astype(int).tolist()
+        right, bottom = np.minimum(corners.max(1) + 3, (COLUMNS, ROWS)).astype(int).tolist()
+        if left >= right or top >= bottom:
+            return None
+        transform = np.column_stack([matrix, origin - (left, top)])
+        return np.s_[top:bottom, left:right], np.asarray(
+            cv2.warpAffine(pixels, transform, (right - left, bottom - top)), np.uint8
+        )
+
 
 def random_figures(rng: np.random.Generator, material: Material, num_frames: int, frame_rate: float) -> list[Figure]:
     """Return objects of similar kind, size and speed. They often move in groups, so that they touch."""

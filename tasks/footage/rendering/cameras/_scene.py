@@ -18,6 +18,7 @@ from tasks.footage.rendering.cameras._figures import Figure, random_figures
 from tasks.footage.rendering.cameras._material import LabelledVideo, Material, random_view, sampled
 from tasks.footage.rendering.cameras._noise import COLUMNS, ROWS, SIZE, MovingNoise, coloured, log_uniform
 from tasks.footage.rendering.cameras._sensor import Sensor
+from tasks.footage.rendering.cameras._side_effects import SideEffects
 from tasks.footage.rendering.sprites import Array
 
 FILMED = 255
@@ -85,21 +86,7 @@ class CameraScene:
             self._jitter_px /= 2
             self._parallax_px += log_uniform(rng, 0.3, 3, 0.2)  # crowds and captions inflate the estimate
             self._parallax_px = (self._parallax_px + self._jitter_px + 0.06) * rng.lognormal(0, 0.5)
-        self._darkness = rng.uniform(0.1, 0.9) * (rng.random() < 0.8)
-        self._darkness_beneath = rng.uniform(0.3, 0.85)
-        if rng.random() < 0.04:  # headlights
-            self._darkness = -rng.uniform(0.3, 1.2)
-        self._penumbra_px = log_uniform(rng, 0.4, 4)
-        self._skylight = rng.uniform(0, 0.15)
-        length = log_uniform(rng, 0.1, 1.4)
-        self._sun = np.array([[rng.uniform(1, 1.2), length * rng.normal()], [0, length * rng.normal(0, 0.5)]])
-        self._shadow_per_height = rng.normal((0, 0.1), (1, 0.5)) * log_uniform(rng, 0.3, 1.5)
-        self._shadow_offset = rng.normal(0, (0.1, 0.03)) * rng.integers(2)
-        if rng.random() < 0.25:  # seen from above, or cast on a wall
-            self._sun = np.eye(2) * rng.uniform(0.7, 1.05)
-            self._shadow_offset = rng.normal(0, (0.25, 0.1))
-        self._reflection = log_uniform(rng, 0.08, 0.55, 0.6 if water else 0.2)
-        self._wake = log_uniform(rng, 30, 140, 0.5 if water else 0.0)
+        self._side_effects = SideEffects(rng, has_water=water is not None)
         self._blur = rng.uniform(0.2, 0.7) * (rng.random() < 0.3)  # the fraction of a frame that the shutter is open
         self._occluder = self._random_occluder() if rng.random() < 0.2 else None
 
@@ -183,7 +170,7 @@ class CameraScene:
         present.sort(key=lambda item: item[1].feet[max(0, index), 1])
         shadows = np.zeros(SIZE, np.bool_)
         if present:
-            image, shadows = self._draw_side_effects(image, [figure for _, figure in present], max(0, index))
+            image, shadows = self._side_effects.draw(image, [figure for _, figure in present], max(0, index))
             self._draw_figures(image, ids, present, max(0, index))
         for effect in self._before:
             image = effect(image, seconds)
@@ -206,7 +193,7 @@ class CameraScene:
         self, image: Array, ids: UInt8[np.ndarray, "h w"], figures: list[tuple[int, Figure]], index: int
     ) -> None:
         for number, figure in figures:
-            if (placed := _placed(figure, index)) is None:
+            if (placed := figure.placed(index)) is None:
                 continue
             box, pixels = placed
             smear = np.abs(figure.feet[index] - figure.feet[max(0, index - 1)]) * self._blur
@@ -216,40 +203,6 @@ class CameraScene:
                 pixels[self._occluder[box]] = 0
             image[box] = image[box] * coloured(1 - pixels[..., 3] / np.float32(255)) + pixels[..., :3]
             ids[box][pixels[..., 3] > _OPAQUE] = number
-
-    def _draw_side_effects(
-        self, image: Array, figures: list[Figure], index: int
-    ) -> tuple[Array, Bool[np.ndarray, "h w"]]:
-        """Add shadows, reflections and wakes, and return where the shadows are."""
-        shadow, beneath, wake = np.zeros((3, *SIZE), np.uint8)
-        for figure in figures:
-            if figure.solid:
-                ground = figure.feet[index] + figure.solid.ground_px @ figure.shapes[index].T
-                cast = ground + figure.solid.heights_px[:, None] * self._shadow_per_height
-                _fill_hull(beneath, ground[:4])
-                _fill_hull(shadow, np.concatenate([ground, cast]) if self._darkness else ground)
-            elif self._darkness and (placed := _placed(figure, index, self._sun, self._shadow_offset)):
-                np.maximum(shadow[placed[0]], placed[1][..., 3], out=shadow[placed[0]])
-            if self._reflection and (placed := _placed(figure, index, np.diag([1, -0.9]))):
-                faint = np.asarray(cv2.blur(placed[1], (3, 7)), np.float32) * self._reflection
-                faint *= np.linspace(1, 0.3, len(faint), dtype=np.float32)[:, None, None]
-                image[placed[0]] += faint[..., :3] - image[placed[0]] * coloured(faint[..., 3] / 255)
-            if self._wake:
-                bow, stern = figure.feet[[index, max(0, index - 15)]].astype(int).tolist()
-                cv2.line(wake, bow, stern, (255,), 1 + figure.look(0).shape[0] // 8)
-        if self._wake:
-            foam = cv2.blur(wake, (5, 5)) * (1 + 0.6 * MovingNoise(self._rng, 2, flatness=2)())
-            image = image + coloured(foam * (self._wake / 255))
-        if self._darkness:
-            soft = cv2.GaussianBlur(shadow, (0, 0), self._penumbra_px) * np.float32(self._darkness / 255)
-            image = image * cv2.merge([1 - soft, 1 - soft * (1 - self._skylight / 2), 1 - soft * (1 - self._skylight)])
-        if beneath.any():
-            image = image * coloured(1 - cv2.GaussianBlur(beneath, (0, 0), 1.2) * (self._darkness_beneath / 255))
-        return image, shadow > 127
-
-
-def _fill_hull(canvas: UInt8[np.ndarray, "h w"], points: Float[np.ndarray, "n 2"]) -> None:
-    cv2.fillConvexPoly(canvas, cv2.convexHull((16 * points).astype(np.int32)), (255,), cv2.LINE_AA, 4)
 
 
 def _add_clutter(rng: np.random.Generator, photo: Image, material: Material) -> None:
@@ -264,29 +217,6 @@ def _add_clutter(rng: np.random.Generator, photo: Image, material: Material) -> 
         cv2.addWeighted(drawn, opacity := rng.uniform(0.6, 1), photo, 1 - opacity, 0, photo)
     inner = photo[_MARGIN_PX:, _MARGIN_PX:]
     for figure in random_figures(rng, material, 4, 25.0)[:4] if rng.random() < 0.25 else ():
-        if placed := _placed(figure, 0):
+        if placed := figure.placed(0):
             box, pixels = placed
             inner[box] = np.minimum(inner[box] * (1 - pixels[..., 3:] / 255) + pixels[..., :3], 255)
-
-
-def _placed(
-    figure: Figure,
-    index: int,
-    projection: Float[np.ndarray, "2 2"] | None = None,
-    offset: Float[np.ndarray, " 2"] | None = None,
-) -> tuple[tuple[slice, slice], UInt8[np.ndarray, "h w 4"]] | None:
-    """Return the box and the pixels of a figure in a frame, or None if it is outside. ``offset`` is in its heights."""
-    pixels = figure.look(float(figure.cycles[index]))
-    rows, columns = pixels.shape[:2]
-    feet = figure.feet[index]
-    matrix = figure.shapes[index] if projection is None else projection @ figure.shapes[index]
-    origin = feet - matrix @ (columns / 2, rows) + (0 if offset is None else offset * rows)
-    corners = matrix @ np.array([[0, columns, 0, columns], [0, 0, rows, rows]]) + origin[:, None]
-    left, top = np.maximum(corners.min(1) - 3, 0).astype(int).tolist()
-    right, bottom = np.minimum(corners.max(1) + 3, (COLUMNS, ROWS)).astype(int).tolist()
-    if left >= right or top >= bottom:
-        return None
-    transform = np.column_stack([matrix, origin - (left, top)])
-    return np.s_[top:bottom, left:right], np.asarray(
-        cv2.warpAffine(pixels, transform, (right - left, bottom - top)), np.uint8
-    )
