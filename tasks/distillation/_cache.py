@@ -123,7 +123,8 @@ def describe_sample(plan: TrainingPlan, datasets: Sequence[DatasetPin]) -> str:
     total = sum(open_dataset(pin.uri, pin.version).num_frames for pin in datasets)
     keyframes = f" on {plural(plan.num_keyframes(datasets), 'keyframe')}" if plan.producer else ""
     return (
-        f"using {count_frames(sample.windows)} of {total} frames, {count_frames(sample.held_out)} of them held out; "
+        f"using {count_frames(sample.windows)} of {total} frames, "
+        f"{count_frames(sample.held_out)} of them in held-out windows; "
         f"the budget is {plan.max_frames}; {plural(plan.experiment.optimisation.num_steps, 'step')}{keyframes}"
     )
 
