@@ -46,7 +46,7 @@ def take(publisher, result, take=Publisher.take):
 class Progress(train.Progress):
     def __call__(self, done, total, note=""):
         super().__call__(done, total, note)
-        if done == 5:
+        if (done, total) == (5, 12):  # the comparison with the baseline reports its progress too
             say("trained five steps")
 
 Publisher.take, train.Progress = take, Progress
