@@ -15,6 +15,8 @@ from typing import Any
 
 import psutil
 
+from tests.architecture import ROOT
+
 WAIT_SECONDS = 600.0
 NAMESPACES = ("--mount", "--net", "--pid", "--fork")
 
@@ -72,7 +74,7 @@ class Containers:
         self.environment = dict(environment)
         self.hosts = tuple(hosts)
         self._folder = folder
-        self._own_folders: dict[str, Sequence[str]] = {}
+        self._mounts: dict[str, dict[str, str]] = {}  # for each host, from source to target
         self._started: list[subprocess.Popen[Any]] = []
         (folder / "mounts").mkdir(parents=True)
         own = ["unshare", *NAMESPACES, "--kill-child", "--mount-proc"]
@@ -92,10 +94,15 @@ class Containers:
             process.communicate()
 
     def separate_folders(self, hosts: Iterable[str], folders: Sequence[str]) -> None:
-        """Give each of these hosts empty folders of its own, for the commands that start from now on."""
+        """Give each of these hosts empty folders of its own, for the commands that start from now on.
+
+        The checkout has their Python, so it stays visible even if it lies in one of these folders, such as /tmp.
+        """
         for host in hosts:
-            self.run(host, ["mkdir", "--parents", "--mode=1777", *(f"/hosts/{host}{folder}" for folder in folders)])
-            self._own_folders[host] = folders
+            own = {f"/hosts/{host}{folder}": folder for folder in folders}
+            checkout = f"/hosts/{host}{ROOT}"
+            self.run(host, ["mkdir", "--parents", "--mode=1777", *own, checkout])
+            self._mounts[host] = {str(ROOT): checkout, **own}
 
     def start(
         self,
@@ -111,7 +118,9 @@ class Containers:
 
         restarts: whenever it fails, end all that it started and start it again, as Docker and Kubernetes do.
         """
-        mounts = "".join(f"mount --bind /hosts/{host}{it} {it} && " for it in self._own_folders.get(host, ()))
+        mounts = "".join(
+            f"mount --rbind {source} {target} && " for source, target in self._mounts.get(host, {}).items()
+        )
         named = ["unshare", "--uts", "sh", "-c", f'{mounts}hostname "$0" && exec "$@"', host]
         again = ["sh", "-c", 'until unshare --pid --fork --kill-child --mount-proc "$@"; do sleep 1; done', "sh"]
         as_user = ["setpriv", f"--reuid={user}", f"--regid={user}", "--init-groups"]
