@@ -204,6 +204,7 @@ MAKE_BUCKET = "import boto3; boto3.client('s3').create_bucket(Bucket='gwm')"
 
 @needs_namespaces
 @pytest.mark.minutes
+@pytest.mark.alone
 @pytest.mark.timeout(1800)
 def test_flows_run_on_the_servers_of_compose_and_s3(tmp_path: Path) -> None:
     """Footage arrives, and somebody asks for a training. Prefect, its worker, Ray, MLflow and S3 are on hosts apart."""
@@ -273,6 +274,7 @@ def start_command(group: Mapping[str, Any]) -> list[str]:
 
 @needs_namespaces
 @pytest.mark.minutes
+@pytest.mark.alone
 @pytest.mark.timeout(900)
 def test_kuberay_containers_make_a_cluster(tmp_path: Path) -> None:
     groups = {HEAD_SERVICE: KUBERAY["spec"]["headGroupSpec"], "gpu": KUBERAY["spec"]["workerGroupSpecs"][0]}

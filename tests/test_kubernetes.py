@@ -85,6 +85,7 @@ def test_nothing_is_exposed():
 
 @needs_namespaces
 @pytest.mark.minutes
+@pytest.mark.alone
 @pytest.mark.timeout(2400)
 @pytest.mark.usefixtures("pretrained_weights")
 def test_the_deployments_run_on_nodes_that_share_no_folder(tmp_path):

@@ -81,6 +81,7 @@ def slurm_job(tmp_path: Path) -> Containers:
 
 @needs_namespaces
 @pytest.mark.minutes
+@pytest.mark.alone
 @pytest.mark.timeout(600)
 def test_slurm_job_segments_videos(tmp_path: Path) -> None:
     render_footage(tmp_path / "rendered", num_clips=4, num_frames=6, size=(64, 112))
@@ -93,6 +94,7 @@ def test_slurm_job_segments_videos(tmp_path: Path) -> None:
 
 @needs_namespaces
 @pytest.mark.minutes
+@pytest.mark.alone
 @pytest.mark.timeout(600)
 def test_slurm_job_writes_a_checkpoint_and_queues_itself_again(tmp_path: Path) -> None:
     dataset = write_dataset(tmp_path / "dataset", num_frames=(6, 6))
