@@ -25,7 +25,8 @@ footage, out = sys.argv[1:]
 spec, places = PredictorSpec.choose(quick=True), set()
 
 def watch(now):
-    places.update(actor["Address"]["NodeID"] for actor in actors().values() if actor["State"] == "ALIVE")
+    workers = [actor for actor in actors().values() if actor["ActorClassName"] == "_Host"]
+    places.update(actor["Address"]["NodeID"] for actor in workers if actor["State"] == "ALIVE")
 
 with ray_session(Settings()):
     segment([footage], spec.load(), out, on_progress=watch, settings=Settings())
