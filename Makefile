@@ -62,10 +62,11 @@ test: $(STAMP) ## Unit tests, and one path from ingest to masks (under 5 minutes
 test-slow: $(STAMP) $(MEDIAMTX) $(KUSTOMIZE) ## Tests of real servers, the browser, learning, upgrades and killed processes
 	$(PYTEST) --dist=loadscope --numprocesses=3 -m "slow and not minutes" $(PYTEST_ARGS)
 
-# Beside other tests, the clusters exceed their timeouts. Status 5 means that PYTEST_ARGS selects no test of a part.
+# Beside other tests, the clusters exceed their timeouts. PYTEST_ARGS may leave one of the two runs empty (status 5).
 test-all: $(STAMP) $(MEDIAMTX) $(KUSTOMIZE) ## All tests, also those that take minutes each, such as clusters of several nodes
-	$(PYTEST) --dist=loadscope --numprocesses=3 -m "not alone" $(PYTEST_ARGS) || test $$? = 5
-	$(PYTEST) -m alone $(PYTEST_ARGS) || test $$? = 5
+	$(PYTEST) --dist=loadscope --numprocesses=3 -m "not alone" $(PYTEST_ARGS); first=$$?; \
+	$(PYTEST) -m alone $(PYTEST_ARGS); second=$$?; \
+	case $$first,$$second in 0,0 | 0,5 | 5,0) ;; *) exit 1 ;; esac
 
 check: $(STAMP) docs ## Format, lint, strict types, architecture, links
 	$(BIN)/ruff format --check .
