@@ -1,9 +1,10 @@
-"""A pytest plugin that marks the tests of servers as slow, and distributes slow tests over processes."""
+"""A pytest plugin for the tests of servers: it marks them as slow, runs them in a row, and then stops the servers."""
 
 from __future__ import annotations
 
 import ast
-from functools import cache
+from collections.abc import Callable, Generator
+from functools import cache, partial
 from pathlib import Path
 
 import pytest
@@ -48,3 +49,26 @@ def pytest_collection_modifyitems(items: list[pytest.Item]) -> None:
             item.add_marker("slow")
     long = {item.path for item in items if item.get_closest_marker("timeout") or item.path.parent.name == "tests"}
     items.sort(key=lambda item: (item.originalname not in _servers(item.path), item.path not in long))
+
+
+class _ServerStopper:
+    """Stops the servers after a row of tests that need one: on two cores, idle servers take a tenth of the CPU."""
+
+    def __init__(self) -> None:
+        self._stops: list[Callable[[], None]] = []
+
+    @pytest.hookimpl(tryfirst=True)
+    def pytest_fixture_setup(self, fixturedef: pytest.FixtureDef[object], request: pytest.FixtureRequest) -> None:
+        if fixturedef.argname in _SERVERS:
+            self._stops.append(partial(fixturedef.finish, request))
+
+    @pytest.hookimpl(wrapper=True)
+    def pytest_runtest_teardown(self, nextitem: pytest.Function | None) -> Generator[None, None, None]:
+        yield
+        if nextitem is not None and set(_SERVERS).isdisjoint(nextitem.fixturenames):
+            while self._stops:
+                self._stops.pop()()
+
+
+def pytest_configure(config: pytest.Config) -> None:
+    config.pluginmanager.register(_ServerStopper())

@@ -31,7 +31,7 @@ def test_a_run_of_all_benchmarks_continues_after_a_missing_input(tmp_path: Path,
     assert sorted(called + skipped) == runner.KNOWN
 
 
-@pytest.mark.slow
+@pytest.mark.minutes
 def test_benchmarks_on_real_footage_name_what_is_absent(tmp_path: Path) -> None:
     names = ["day", "flow_storage", "matting", "object_ids", "raft", "realtime"]
     command = [sys.executable, "-m", "benchmarks", *names]

@@ -37,7 +37,7 @@ finally:
     "call",
     [
         "from gwm.__main__ import main; main()",
-        "import gwm; gwm.segment(sys.argv[2], out=sys.argv[4])",
+        pytest.param("import gwm; gwm.segment(sys.argv[2], out=sys.argv[4])", marks=pytest.mark.minutes),
     ],
     ids=["command", "function"],
 )

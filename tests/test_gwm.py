@@ -46,6 +46,7 @@ def test_a_temporary_result_lives_as_long_as_any_part_of_it(footage: Path) -> No
     assert (gwm.segment(footage, quick=True).folder / "overlay.mp4").exists()
 
 
+@pytest.mark.slow
 def test_an_array_gives_the_masks_of_the_same_frames_on_disk(footage: Path, tmp_path: Path) -> None:
     on_disk = gwm.segment(footage, quick=True, min_seconds=0)
     video = np.stack(list(on_disk.frames))
@@ -164,6 +165,7 @@ def masks(tmp_path_factory: pytest.TempPathFactory) -> gwm.Masks:
     return gwm.Masks(folder)
 
 
+@pytest.mark.slow
 def test_masks_are_indexed_like_an_array(masks: gwm.Masks) -> None:
     parts = [0, -1, 6, np.int8(-2), 1.5, True, None, ..., [], [4, -6, 4], np.array([[0], [5]]), torch.tensor([1, 2, 3])]
     parts += [slice(None), slice(4, 2), slice(None, None, -2), MASKS[:, 0, 0], MASKS[:, :, 0], MASKS[0], MASKS]

@@ -13,6 +13,7 @@ from tests.model.video.test_stills import animal_at, iou
 FRAMES, TRUTH = animal_at([(40 + 50 * step, 70) for step in range(4)])
 
 
+@pytest.mark.slow
 def test_predictions_lie_on_the_object_and_equal_the_files(tmp_path, monkeypatch):
     predictor = pickle.loads(pickle.dumps(gwm.Predictor.from_pretrained("quick")))
     monkeypatch.setattr("tasks.prediction.PredictorSpec.load", None)  # loading again would fail
@@ -33,6 +34,7 @@ def test_predictions_lie_on_the_object_and_equal_the_files(tmp_path, monkeypatch
     }
 
 
+@pytest.mark.slow
 def test_what_a_limit_removes_is_logged(caplog):
     found = list(gwm.Predictor.from_pretrained(quick=True).predict(FRAMES, min_size=0.5))
     assert not any(each.mask.any() or each.boxes for each in found)

@@ -184,7 +184,7 @@ def wait_until_healthy(containers: Containers, name: str, started: Started) -> N
 
 
 @needs_namespaces
-@pytest.mark.slow
+@pytest.mark.minutes
 @pytest.mark.timeout(900)
 def test_the_image_and_the_servers_of_compose_work(tmp_path: Path) -> None:
     """Those that wait for no other; the others need several Ray nodes at a time."""

@@ -97,6 +97,7 @@ def test_a_user_module_that_shadows_one_of_our_packages_is_reported(package: Pat
         assert f"Python finds {mine}: rename that" in message
 
 
+@pytest.mark.slow
 def test_another_package_that_overwrote_files_is_named(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     require_own_packages()
     error = ImportError("cannot import name 'GwmError'")

@@ -61,6 +61,7 @@ def copy_annotations(_: Product, clip: Clip, folder: Path) -> None:
         (folder / "masks" / file.name).write_bytes(file.read_bytes())
 
 
+@pytest.mark.slow
 def test_the_clips_that_are_present_are_scored_and_the_others_counted(tmp_path: Path, monkeypatch, capsys) -> None:
     monkeypatch.setattr(scoreboard, "SHARED", tmp_path)
     monkeypatch.setattr(Product, "segment", copy_annotations)

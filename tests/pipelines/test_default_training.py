@@ -243,6 +243,8 @@ def test_a_retraining_never_holds_out_all_videos(tmp_path):
     assert held_out_overrides(load_experiment("debug", EXPERIMENTS), None, unlucky) == ["data.held_out_percent=0"]
 
 
+@pytest.mark.minutes
+@pytest.mark.timeout(1200)
 @pytest.mark.usefixtures("prefect_server", "pretrained_weights")
 def test_a_first_model_that_is_no_worse_becomes_champion_without_a_claim(tiny, tmp_path, monkeypatch):
     monkeypatch.setattr("tests.tasks.support.training_data.frame_of", textured_frame)

@@ -207,7 +207,7 @@ gwm.__main__.main()
 """
 
 
-@pytest.mark.slow
+@pytest.mark.minutes
 def test_ctrl_c_ends_a_flow_which_is_recorded_as_crashed() -> None:
     status, seconds, _ = interrupt(["-c", COMMAND_IN_A_FLOW, "wait"])
     assert status == 130

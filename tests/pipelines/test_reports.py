@@ -43,6 +43,7 @@ def test_work_goes_on_without_a_server_which_is_logged_once(caplog: pytest.LogCa
     assert arrived == ["a report"]
 
 
+@pytest.mark.slow
 @pytest.mark.usefixtures("_no_server")
 def test_a_dataset_is_written_without_a_server_and_errors_of_the_work_are_its_own() -> None:
     with dataset_lock("dataset"):

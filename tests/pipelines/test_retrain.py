@@ -66,6 +66,7 @@ def decision_on(dataset: str) -> DecisionRecord:
     )
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("is_legacy", [False, True])
 def test_all_footage_of_a_rebuilt_dataset_is_new(is_legacy: bool, tmp_path: Path) -> None:
     dataset = write_dataset(tmp_path / "dataset", num_frames=(4,))

@@ -93,7 +93,7 @@ def masks(results: Path, clip: str = "fox") -> NDArray[np.bool_]:
     return np.asarray(gwm.Clip(source="", folder=results / clip).masks)
 
 
-@pytest.mark.parametrize("by", ["click", "outline"])
+@pytest.mark.parametrize("by", ["click", pytest.param("outline", marks=pytest.mark.minutes)])
 def test_a_click_marks_what_is_missing_in_the_whole_clip(
     page: Page, results: Path, by: str, request: pytest.FixtureRequest, monkeypatch: pytest.MonkeyPatch
 ) -> None:

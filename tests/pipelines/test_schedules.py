@@ -65,6 +65,7 @@ def test_the_same_call_resumes_after_an_ingest(grown: str) -> None:
     assert result["resumed_from_step"] > 0
 
 
+@pytest.mark.slow
 def test_an_interrupted_training_keeps_its_dataset_version(grown: str, monkeypatch: pytest.MonkeyPatch) -> None:
     def version(overrides: list[str] = SHORT, given: int | None = None, name: str | None = None) -> int | None:
         return resolved(grown, given, overrides=overrides, training_id=name).datasets[0].version

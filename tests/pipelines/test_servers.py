@@ -47,6 +47,7 @@ def is_running(process: psutil.Process) -> bool:
     return process.is_running() and process.status() != psutil.STATUS_ZOMBIE
 
 
+@pytest.mark.slow
 def test_a_server_is_started_found_and_stopped_with_its_children(
     settings: Settings, monkeypatch: pytest.MonkeyPatch
 ) -> None:

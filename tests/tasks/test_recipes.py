@@ -167,7 +167,7 @@ def test_the_motion_model_is_the_mean_of_its_last_two_stages(tmp_path: Path) -> 
         torch.testing.assert_close(found, (first + second) / 2)
 
 
-@pytest.mark.slow
+@pytest.mark.minutes
 def test_the_refiner_learns_from_synthetic_scenes(results: Path, tmp_path: Path) -> None:
     out = tmp_path / MASK_REFINER.name
     metrics = train_mask_refiner([str(tmp_path / "red")], out, {}, num_scenes=4, num_steps=40)

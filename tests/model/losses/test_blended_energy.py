@@ -79,6 +79,7 @@ def test_energy_and_gradient_equal_those_at_full_resolution(
     assert (ours.grad - theirs.grad).abs().max() <= 1e-7 * theirs.grad.abs().max()
 
 
+@pytest.mark.slow
 def test_gradient_passes_gradcheck() -> None:
     probabilities = torch.rand(1, 3, 3, 4, dtype=torch.float64).softmax(1).requires_grad_()
     flow = torch.randn(1, 2, 9, 11, dtype=torch.float64)

@@ -59,6 +59,7 @@ def test_border_contact_of_rectangles() -> None:
     assert foreground_of_two(torch.stack([masks[0], masks[0]])) == 1  # a tie
 
 
+@pytest.mark.slow
 @given(
     seed=st.integers(0, 2**31),
     density=st.sampled_from([0.0, 0.2, 1.0]),

@@ -67,6 +67,7 @@ def test_boundary_map_follows_its_definition(shape: tuple[int, int], density: fl
     assert np.array_equal(boundary_map(mask), boundary_by_definition(mask))
 
 
+@pytest.mark.slow
 @given(
     shape=shapes,
     densities=st.tuples(densities, densities),

@@ -25,6 +25,7 @@ def test_parameter_counts_are_those_of_the_released_code() -> None:
         assert num_parameters(rcf, DilatedHead(4096, 16)) == 39_440_468
 
 
+@pytest.mark.slow
 def test_rcf_has_torchvisions_dilations() -> None:
     """torchvision dilates as RCF does: the first block of a stage as much as the stage before."""
     reference = resnet50(replace_stride_with_dilation=[False, True, True]).eval()

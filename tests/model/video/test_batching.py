@@ -106,7 +106,7 @@ def check_on_pretend_gpu() -> None:
 
 
 @pytest.mark.shared
-@pytest.mark.slow
+@pytest.mark.minutes
 def test_a_gpu_is_waited_for_once_per_batch() -> None:
     tools = shared_or_skip(SHARED / "tools" / "pretend_gpu.py").parent
     code = f"from {__name__} import check_on_pretend_gpu; check_on_pretend_gpu()"

@@ -90,6 +90,7 @@ class Colours(Things):
         return Segmentation(probabilities=torch.stack([1 - thing, thing], 1), features=features)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("stride", [3, 6])
 def test_a_half_stationary_object_is_completed_and_a_stationary_one_stays_out(stride: int) -> None:
     """Of a red square only the upper half moves; what goes with it is grey, and a blue square rests beside it."""

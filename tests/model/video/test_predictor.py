@@ -121,6 +121,7 @@ def test_a_cropped_crf_refines_only_around_the_mask(max_side):
         CrfRefinement(preset="soft")
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("batch_size", [1, 4])
 def test_the_batch_size_changes_nothing(batch_size, monkeypatch):
     frames, _ = square_clip(9)
@@ -149,6 +150,7 @@ def test_frames_too_small_for_the_estimator_are_enlarged():
     assert with_flow(ColourMethod((28, 60))).segment_chunk(frames).grouping.rule == "motion"
 
 
+@pytest.mark.slow
 def test_callbacks_get_every_batch_once():
     batches = []
     counts = []

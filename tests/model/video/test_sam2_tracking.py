@@ -82,6 +82,7 @@ def test_objects_that_touch_are_separated_and_lose_their_shadow(num_frames):
     assert min(iou(found == n, true == n) for found, true in zip(ids, truth, strict=True) for n in (1, 2)) > 0.85
 
 
+@pytest.mark.slow
 def test_ids_continue_through_windows_and_a_late_object_gets_a_new_one(monkeypatch):
     monkeypatch.setattr("model.video.tracking.sam2._PROBES_PER_WINDOW", 2)
     truth = touching_squares(10)

@@ -51,7 +51,7 @@ def test_the_plate_is_the_median_of_what_is_not_excluded() -> None:
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("shake_px", [0, 2])
+@pytest.mark.parametrize("shake_px", [pytest.param(0, marks=pytest.mark.minutes), 2])
 def test_small_objects_are_found_without_any_prior(shake_px: int) -> None:
     frames, ids = zip(*traffic(45, 4, speed_px=8), strict=True)
     shifts = np.random.default_rng(0).integers(-shake_px, shake_px + 1, (45, 2))
@@ -120,7 +120,7 @@ def pairs(truth, ids) -> set[tuple[int, int]]:
     return {divmod(int(code), 1 << 16) for code in np.unique(truth[ids > 0].astype(np.int64) << 16 | ids[ids > 0])}
 
 
-@pytest.mark.slow
+@pytest.mark.minutes
 def test_every_object_of_a_long_recording_has_one_id_of_its_own() -> None:
     frames, truth = zip(*traffic(450, 270, speed_px=12), strict=True)
     truth = np.stack(truth)
@@ -150,6 +150,7 @@ def test_ids_survive_a_crossing() -> None:
     assert all(len(np.unique(each)) == 3 for each in ids)  # the merged blob is split
 
 
+@pytest.mark.slow
 def test_an_object_is_reidentified_after_an_occlusion() -> None:
     frames, truth = two_squares([(4 + 2 * frame, 142) for frame in range(55)], hidden=slice(50, 80))
     assert not (truth == 1).any((1, 2)).all()
@@ -237,6 +238,7 @@ def test_fast_objects_without_texture_keep_their_ids() -> None:
     assert ids.max() == len(pairs(truth, ids)) == 12
 
 
+@pytest.mark.slow
 def test_an_object_keeps_its_id_while_a_pole_cuts_it_in_two() -> None:
     frames, truth = two_squares([(30 + frame, 142) for frame in range(45)], hidden=slice(52, 58))
     ids = tracked(frames, truth)

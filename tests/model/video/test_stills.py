@@ -60,6 +60,7 @@ def test_each_still_has_its_own_mask(count):
     assert iou(np.asarray(gwm.segment(frames, quick=True).masks), truth).min() > 0.75
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("limits", "key", "text"),
     [
@@ -86,7 +87,7 @@ def test_what_the_filter_removes_is_reported(limits, key, text, tmp_path):
 
 @pytest.mark.shared
 @pytest.mark.slow
-@pytest.mark.parametrize("resting", [False, True])
+@pytest.mark.parametrize("resting", [pytest.param(False, marks=pytest.mark.minutes), True])
 def test_a_real_burst_has_masks_on_the_walker_and_none_where_he_was(resting, pretrained_weights):
     masks = np.asarray(gwm.segment(shared_or_skip(SHARED / "cases/27_burst/walkers3"), resting=resting).masks)
     torsos = [(397, 212), (342, 205), (298, 190)]

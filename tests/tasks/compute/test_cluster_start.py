@@ -90,7 +90,7 @@ with ray_session(Settings(ray_cpus=1)):
 """
 
 
-@pytest.mark.slow
+@pytest.mark.minutes
 def test_ray_starts_although_its_agents_are_slow_and_its_workers_have_normal_priority(tmp_path):
     """As on a busy machine, the agents exceed Ray's limits of 15 and 30 seconds."""
     (tmp_path / "sitecustomize.py").write_text(SLOW_AGENTS)

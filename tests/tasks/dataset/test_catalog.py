@@ -147,6 +147,7 @@ def test_a_video_that_another_writer_changed_meanwhile_stays(tmp_path: Path) -> 
     assert ids(dataset) == ["a", "b", "new"]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(("place", "num_commits"), [("tmp_path", 8), ("s3_root", 2)])
 def test_concurrent_writers_lose_nothing_and_add_nothing_twice(
     place: str, num_commits: int, request: pytest.FixtureRequest

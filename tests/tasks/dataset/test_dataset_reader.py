@@ -76,6 +76,7 @@ def test_a_data_loader_makes_batches_of_all_frames(uri: str) -> None:
                 np.testing.assert_allclose(flow[frame], flow_of(frame, gap), atol=MAX_ERROR_PX)
 
 
+@pytest.mark.slow
 @pytest.mark.shared
 def test_a_random_pair_reads_its_jpeg_and_its_flow_and_nothing_else(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch

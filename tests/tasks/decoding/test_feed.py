@@ -119,6 +119,7 @@ def http_camera(tls: ssl.SSLContext | None = None) -> Iterator[tuple[str, list[s
         server.shutdown()
 
 
+@pytest.mark.slow
 def test_a_live_feed_is_sandboxed_and_drops_the_frames_that_nobody_asks_for() -> None:
     with http_camera() as (address, _), Feed(f"{address}/live", "test", LIMITS, max_side=800, interval=0.05) as feed:
         feed.open()
@@ -141,6 +142,7 @@ def test_a_playlist_is_not_followed_and_a_refusal_has_its_own_reason(path: str, 
     assert "secret" not in str(caught.value)
 
 
+@pytest.mark.slow
 def test_a_redirect_to_tls_and_a_boundary_after_each_frame_are_followed(tmp_path: Path) -> None:
     command = "openssl req -x509 -newkey rsa:2048 -nodes -subj /CN=camera -keyout key -out certificate"
     subprocess.run(command.split(), cwd=tmp_path, check=True, capture_output=True)

@@ -139,6 +139,7 @@ def test_max_side_shrinks_by_area_and_never_enlarges(tmp_path: Path) -> None:
     assert np.abs(averaged - half).max() <= 0.75  # rounding
 
 
+@pytest.mark.slow
 def test_memory_does_not_grow_with_length(tmp_path: Path) -> None:
     """With the collector of cycles off, so that a frame that something holds on to (0.9 MB each) shows."""
     images = numbered_frames(4, width=640, height=480) * 30

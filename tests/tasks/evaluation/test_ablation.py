@@ -91,6 +91,7 @@ def test_rows_are_chosen_in_the_tables_order(planned: Any) -> None:
         planned("objectives", overrides=("method.objective=blended",))
 
 
+@pytest.mark.slow
 def test_a_row_is_known_by_what_decides_its_numbers(planned: Any) -> None:
     by_segments = planned("segments")
     by_model = planned("motion-models")

@@ -43,6 +43,7 @@ def write_video(folder: Path, labels: list[tuple[int, ...]], roi_rows: int = HEI
     cv2.imwrite(str(folder / "ROI.bmp"), roi)
 
 
+@pytest.mark.slow
 def test_scores_of_a_small_tree(tmp_path: Path) -> None:
     write_video(tmp_path / "baseline/road", [STRIPES, (255, 0, 0, 0, 0, 0)])  # TP 3 + 1, FP 1 + 5 stripes
     write_video(tmp_path / "baseline/hall", [STRIPES, STRIPES], roi_rows=32)  # TP 2; the second frame is blanked below

@@ -84,6 +84,7 @@ def test_every_number_of_still_images_is_labelled(
     assert all("uses_annotations" in score for image in document["images"] for score in image["scores"])
 
 
+@pytest.mark.slow
 def test_averages_follow_from_the_frames(benchmark_of_two: Benchmark, model_uri: str) -> None:
     report = evaluate(EvaluationJob(model_uri=model_uri, num_pictured=0), benchmark_of_two).report
     frames = [np.array(sequence.values("J", ORACLE_PER_FRAME)) for sequence in report.sequences]
@@ -123,6 +124,7 @@ def test_averages_follow_from_the_images(three_images: Benchmark, model_uri: str
     assert best.threshold in [k / 255 for k in range(1, 255)]
 
 
+@pytest.mark.slow
 def test_frames_without_any_object_count_as_each_protocol_has_it(benchmark_of_two: Benchmark, model_uri: str) -> None:
     evaluation = evaluate(EvaluationJob(model_uri=model_uri, num_pictured=0), benchmark_of_two)
     dog, libby = evaluation.report.sequences
@@ -138,6 +140,7 @@ def test_frames_without_any_object_count_as_each_protocol_has_it(benchmark_of_tw
     assert "–" in alone.to_html()
 
 
+@pytest.mark.slow
 def test_benchmarks_set_the_headline(benchmark_of_two: Benchmark, model_uri: str) -> None:
     family = replace(benchmark_of_two.family, headline_protocol="gwm-frames")
     as_fbms = replace(benchmark_of_two, family=family)
@@ -158,7 +161,7 @@ def test_what_can_not_be_scored_is_told(benchmark_of_two: Benchmark, model_uri: 
         EvaluationJob(model_uri="", network_size="big")
 
 
-@pytest.mark.slow
+@pytest.mark.minutes
 def test_ray_actors_find_the_same_as_one_process(
     benchmark_of_two: Benchmark, three_images: Benchmark, model_uri: str, ray_cluster: None, tmp_path: Path
 ) -> None:
@@ -235,6 +238,7 @@ def test_an_evaluation_that_was_cut_short_goes_on(
     assert scored[3:] == ["dog", "libby"]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("algorithm", ["k-means", "spectral"])
 def test_a_clustering_of_dino_keys_is_scored_like_a_model(tmp_path: Path, algorithm: str) -> None:
     keys = DinoKeys(channels=64, num_blocks=2, num_heads=1)  # random, so that the scores mean nothing

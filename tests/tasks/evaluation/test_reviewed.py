@@ -13,6 +13,7 @@ from tasks.review import ReviewSession
 from tests.tasks.support.two_squares import pictures, segmented, write_video
 
 
+@pytest.mark.slow
 def test_clips_that_a_person_saved_are_a_benchmark(tmp_path: Path) -> None:
     """Of two clips one was saved, with a line that somebody drew."""
     _, red, _ = pictures(4)
@@ -31,6 +32,7 @@ def test_clips_that_a_person_saved_are_a_benchmark(tmp_path: Path) -> None:
     assert np.array_equal(mask[20:], red[1][20:])
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("place", ["videos/owl.mp4", "day 1/raw/owl.mp4", "renamed.mp4"])
 def test_results_that_moved_with_their_videos_are_found_by_content(tmp_path: Path, place: str) -> None:
     old = tmp_path / "old"

@@ -58,6 +58,7 @@ def still(tmp_path: Path) -> BenchmarkSequence:
     return open_benchmark("ecssd", str(tmp_path)).sequences[0]
 
 
+@pytest.mark.slow
 def test_a_known_object_scores_near_one_without_labels(tmp_path: Path) -> None:
     segmenter = predictor_of(ColourMethod(), DisEstimator("ultrafast"))
     result = evaluate_sequence(segmenter, sequence_of(tmp_path), num_pictured=3)
@@ -223,6 +224,7 @@ def test_soft_masks_of_stills_are_measured_at_the_size_of_the_image(still: Bench
     assert found.measures == pytest.approx(score_image(soft, torch.from_numpy(annotation)), abs=1e-3)
 
 
+@pytest.mark.slow
 def test_merged_choices_need_features_and_the_oracle_bounds_all(still: BenchmarkSequence, tmp_path: Path) -> None:
     class Noise(ColourAtAnySize):
         num_segments = 4

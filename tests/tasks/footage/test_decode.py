@@ -91,6 +91,7 @@ def test_remote_videos_are_read_like_local_ones(tmp_path: Path) -> None:
     memory.rm("/decode_test", recursive=True)
 
 
+@pytest.mark.slow
 def test_davis_frames_pass_their_bytes_through_with_their_masks() -> None:
     root = shared_or_skip(DAVIS)
     folder = root / "JPEGImages/480p/dog"

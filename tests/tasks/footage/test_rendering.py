@@ -36,6 +36,7 @@ def inner(region: NDArray[np.bool_]) -> NDArray[np.bool_]:
     return cv2.erode(region.astype(np.uint8), np.ones((5, 5))) > 0
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("name", [*CLIPS, "random"])
 def test_forward_and_backward_flow_cancel(scenes: dict[str, Scene], name: str) -> None:
     forward, seen = scenes[name].flow(5, 1)
@@ -45,6 +46,7 @@ def test_forward_and_backward_flow_cancel(scenes: dict[str, Scene], name: str) -
     assert np.percentile(error, 95) < 0.15  # the rest lies at outlines, where interpolation mixes two motions
 
 
+@pytest.mark.slow
 def test_the_ground_moves_as_a_pinhole_camera_sees_a_tilted_plane() -> None:
     """Every pixel's point in space is projected by hand from both places of the camera."""
     scene = next(s for s in (random_scene(seed, SIZE, num_objects=0) for seed in range(20)) if len(s.things) == 1)
@@ -72,6 +74,7 @@ def test_the_ground_moves_as_a_pinhole_camera_sees_a_tilted_plane() -> None:
     np.testing.assert_allclose(flow[1], moved.imag, atol=5e-3)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("name", CLIPS)
 def test_demo_objects_stay_in_the_frame_and_move_most_of_the_time(name: str) -> None:
     for seed in (1, 2):
@@ -89,6 +92,7 @@ def test_demo_objects_stay_in_the_frame_and_move_most_of_the_time(name: str) -> 
         assert np.mean(np.array(speeds) > 1.5) > 0.5
 
 
+@pytest.mark.slow
 def test_random_scenes_have_as_many_masks_as_objects_and_may_have_none() -> None:
     for num_objects in (0, 2):
         scene = random_scene(3, (96, 160), num_objects=num_objects, draft=True)
@@ -126,6 +130,7 @@ def rendered(tmp_path_factory: pytest.TempPathFactory) -> tuple[Path, list[Rende
     return out, render_footage(out, num_frames=NUM_FRAMES, size=SIZE)
 
 
+@pytest.mark.slow
 def test_optical_flow_of_the_videos_is_close_to_the_stored_truth(
     rendered: tuple[Path, list[RenderedClip]], scenes: dict[str, Scene]
 ) -> None:
@@ -153,6 +158,7 @@ def test_optical_flow_of_the_videos_is_close_to_the_stored_truth(
         assert (np.mean(errors, axis=0) < (0.7, 0.3)).all(), clip.name
 
 
+@pytest.mark.slow
 def test_an_interrupted_rendering_continues_and_changed_parameters_start_anew(tmp_path: Path) -> None:
     def interrupt(done: int, _total: int, _name: str) -> None:
         if done == 5:

@@ -61,6 +61,7 @@ def problems(snapshot):
     return [problem for video in snapshot.videos for problem in worker.run(VideoToRebuild(video=video)).problems]
 
 
+@pytest.mark.slow
 def test_passages_and_one_empty_excerpt_are_kept_and_can_be_found_again(tmp_path):
     video = write(tmp_path / "yard.mp4", yard(90, (20, 41)), g="8")
     (planned,) = plan_footage([video], str(tmp_path / "d"), REQUEST, IngestPolicy(), cost=True)["videos"]
@@ -79,6 +80,7 @@ def test_passages_and_one_empty_excerpt_are_kept_and_can_be_found_again(tmp_path
     assert ingest([video], tmp_path / "d", RecipeRequest()).videos[0].reason == "unchanged"
 
 
+@pytest.mark.slow
 def test_a_copy_and_a_second_empty_recording_are_skipped_but_another_day_is_not(tmp_path):
     smaller = (cv2.resize(image, (96, 54), interpolation=cv2.INTER_AREA) for image in yard(36, [20]))
     videos = [

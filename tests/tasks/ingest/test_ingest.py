@@ -90,6 +90,7 @@ def test_a_repeated_run_does_nothing_twice(tmp_path: Path) -> None:
     assert [rejection.attempts for rejection in read_rejected(dataset)] == [1]
 
 
+@pytest.mark.slow
 def test_a_batch_is_published_when_it_is_full_or_old(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     for index in range(4):
         write_clip(tmp_path / "footage" / str(index), 2, index)

@@ -73,6 +73,7 @@ def test_rows_come_in_order_and_as_asked(tmp_path: Path) -> None:
         clip.shard_of(8)
 
 
+@pytest.mark.slow
 def test_clips_with_damaged_frames_are_marked(tmp_path: Path) -> None:
     (tmp_path / "footage").mkdir()
     whole = write_video(tmp_path / "footage/whole.ts", scene(), frame_rate=25, codec_options={"crf": "25", "g": "10"})

@@ -42,6 +42,7 @@ def sample_of(frames: Sequence[Image], *, speed: float = 1.0, size: float = 1.0)
     }
 
 
+@pytest.mark.slow
 def test_footage_of_one_source_hardly_ever_drifts(frames: list[Image]) -> None:
     sample = {name: np.array(values) for name, values in sample_of(frames).items()}
     num_alarms = 0
@@ -53,6 +54,7 @@ def test_footage_of_one_source_hardly_ever_drifts(frames: list[Image]) -> None:
     assert num_alarms <= 1  # what MAX_P_VALUE promises
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("change", "options", "measure", "sentence"),
     [

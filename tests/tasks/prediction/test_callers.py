@@ -31,7 +31,7 @@ from tests.tasks.support.tiny_models import saved_model
 pytestmark = pytest.mark.slow
 
 
-@pytest.fixture(params=["quick", "motion", "gwm", "things"])
+@pytest.fixture(params=["quick", "motion", "gwm", pytest.param("things", marks=pytest.mark.minutes)])
 def model(request, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> str | None:
     if request.param == "things":
         monkeypatch.setenv("GWM_WEIGHTS_DIR", str(request.config.cache.mkdir("weights")))

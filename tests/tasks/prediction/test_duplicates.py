@@ -66,6 +66,7 @@ def test_frames_wait_only_until_it_is_clear_that_a_video_has_no_duplicates() -> 
     assert (ahead[0], max(ahead[50:])) == (49, 0)
 
 
+@pytest.mark.slow
 def test_a_long_video_loses_its_duplicates_with_a_bounded_look_ahead() -> None:
     scan, kept, ahead = scanned([number // 3 for number in range(6999)])  # longer than the history
     assert (kept, max(ahead)) == (list(range(0, 6999, 3)), 250)

@@ -20,6 +20,7 @@ from tests.tasks.promotion.test_decide import gains
 from tests.tasks.support.training_data import write_dataset
 
 
+@pytest.mark.slow
 def test_excerpts_last_ten_seconds_and_no_scored_frame_was_trained_on(tmp_path):
     pins = [open_dataset(write_dataset(tmp_path, num_frames=(330, 40, 1), gaps=())).pin]
     plan = plan_training(load_experiment("gwm", EXPERIMENTS))

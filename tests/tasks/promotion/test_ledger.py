@@ -53,6 +53,7 @@ def decided(version: int, *, promoted: bool = True) -> DecisionRecord:
     )
 
 
+@pytest.mark.slow
 def test_the_history_of_a_model(settings: Settings) -> None:
     for version in (1, 2):
         promote_if_first(f"models:/birds/{version}", settings, dataset_uri="data", dataset_version=7)
@@ -77,6 +78,7 @@ def test_the_history_of_a_model(settings: Settings) -> None:
         promote("models:/birds@champion", "", settings)
 
 
+@pytest.mark.slow
 def test_a_decision_is_carried_out_once(settings: Settings) -> None:
     apply_decision(decided(2), settings)
     roll_back("birds", "", settings)
@@ -85,6 +87,7 @@ def test_a_decision_is_carried_out_once(settings: Settings) -> None:
     assert len(read_decisions("birds", settings)) == 2
 
 
+@pytest.mark.slow
 def test_an_interrupted_decision_is_completed(settings: Settings, monkeypatch: pytest.MonkeyPatch) -> None:
     apply_decision(decided(2), settings)
     move = ledger.set_alias

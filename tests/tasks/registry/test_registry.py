@@ -57,6 +57,7 @@ def versions(settings: Settings) -> dict[str, str]:
     return runs
 
 
+@pytest.mark.slow
 def test_a_model_that_was_used_before_needs_no_mlflow_client(
     settings: Settings, versions: dict[str, str], monkeypatch: pytest.MonkeyPatch
 ) -> None:

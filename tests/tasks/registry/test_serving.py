@@ -63,6 +63,7 @@ def folder_of(version: RegisteredModel) -> Path:
     return location(version.artifact_uri).local_path
 
 
+@pytest.mark.slow
 def test_requirements_are_our_dependencies_and_never_gwm(version: RegisteredModel) -> None:
     for name in ("requirements.txt", "conda.yaml", "python_env.yaml"):
         assert "gwm" not in (folder_of(version) / name).read_text()
@@ -72,6 +73,7 @@ def test_requirements_are_our_dependencies_and_never_gwm(version: RegisteredMode
     assert set(REQUIREMENTS) == {Requirement(line).name for line in declared} - NOT_FOR_SERVING
 
 
+@pytest.mark.slow
 def test_the_input_example_is_a_valid_request(version: RegisteredModel) -> None:
     served = mlflow.pyfunc.load_model(version.artifact_uri)
     request = json.loads((folder_of(version) / "serving_input_example.json").read_text())
@@ -106,6 +108,7 @@ def test_models_of_earlier_releases_warn_and_can_be_repaired(tmp_path: Path, cap
     assert "gwm" not in (folder_of(new) / "requirements.txt").read_text()
 
 
+@pytest.mark.slow
 def test_a_run_names_its_dataset_version_in_a_training_experiment(tmp_path: Path) -> None:
     settings = Settings()
     dataset = write_dataset(tmp_path / "birds", num_frames=(4,))

@@ -20,6 +20,8 @@ from tests.tasks.support.two_squares import pictures, segmented, write_video
 
 NUM_FRAMES = 6
 
+pytestmark = pytest.mark.slow  # each test segments a clip first
+
 
 @pytest.fixture
 def result(tmp_path: Path) -> Path:

@@ -165,6 +165,7 @@ class TestBear:
         assert overlap(self.clicked(opened, self.truth[3]) > 0, self.truth) > 0.9
         assert self.clicked(opened, self.truth[3]).astype(bool).sum() < 0.01 * self.truth.sum()
 
+    @pytest.mark.minutes
     def test_a_shadow_goes_but_other_objects_and_confirmed_frames_stay(self, monkeypatch):
         monkeypatch.setattr("tasks.review.session._worker._MAX_SIDE", 500)  # smaller than the masks, as for 1080p
         found = (self.truth | np.roll(self.truth, 40, axis=1)).astype(np.uint8)
@@ -195,6 +196,7 @@ class TestBear:
         assert views[-1] == views[-2] == (True, looked.call_count)
         assert opened.clip.corrections == ()
 
+    @pytest.mark.minutes
     def test_missing_legs_become_part_of_the_object(self):
         found = self.truth.copy()
         found[:, 330:] = False

@@ -19,6 +19,8 @@ from tests.tasks.support.two_squares import BLUE_SIDE, blue_square, pictures, se
 
 NUM_FRAMES = 5
 
+pytestmark = pytest.mark.slow  # each test segments a clip first
+
 
 @pytest.fixture
 def out(tmp_path: Path) -> Path:

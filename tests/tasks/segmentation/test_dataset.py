@@ -76,6 +76,7 @@ def test_masks_are_those_of_segment_and_a_repeated_run_does_nothing(
     assert (again.num_made, again.num_there) == (0, 2)
 
 
+@pytest.mark.slow
 def test_tracks_that_were_filtered_out_are_reported(footage: Path, tmp_path: Path) -> None:
     uri = ingest_here(footage / "fox", str(tmp_path / "dataset"))
     found = segment_dataset(uri, replace(PredictorSpec.choose(quick=True), limits=ObjectOptions(min_size=0.9)), HERE)

@@ -66,6 +66,7 @@ def test_new_files_never_replace_old_ones(folder: Location, tmp_path: Path) -> N
     assert [place.name for place in folder.list()] == ["shard", "version"]
 
 
+@pytest.mark.slow
 def test_a_file_that_is_being_replaced_is_read_whole(folder: Location) -> None:
     """A reader that asks for the size first, and then for the bytes, would mix two versions."""
     place = folder / "progress.json"

@@ -69,6 +69,7 @@ def adapter(config: ExperimentConfig, method: Method) -> ClipAdapter:
     return ClipAdapter(replace(loaded(method), experiment=config), DisEstimator("ultrafast"), OPTIONS)
 
 
+@pytest.mark.slow
 def test_the_loss_on_the_clip_falls_and_the_model_itself_stays(tmp_path: Path) -> None:
     config = experiment()
     method = untrained(config)

@@ -95,6 +95,7 @@ def test_common_gaps_are_asked_of_every_dataset(near: str, far: str) -> None:
         TrainingLoader(reader, RAW, tiny_experiment())
 
 
+@pytest.mark.slow
 def test_the_record_names_all_datasets(trained: TrainingResult, near: str, far: str, settings: Settings) -> None:
     provenance = load_model(trained.model_uri).provenance
     assert (provenance.dataset_uri, provenance.dataset_version) == (near, 0)
@@ -107,6 +108,7 @@ def test_the_record_names_all_datasets(trained: TrainingResult, near: str, far: 
     assert describe_model(trained.model_uri, None).joint_datasets == (f"{far} version 0",)
 
 
+@pytest.mark.slow
 def test_the_same_call_resumes_and_a_different_one_is_refused(
     trained: TrainingResult, near: str, far: str, settings: Settings
 ) -> None:

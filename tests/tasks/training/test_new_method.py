@@ -130,6 +130,7 @@ def test_a_new_method_trains_evaluates_and_segments(name: str, tmp_path: Path) -
     assert segmented.clips[0].num_frames == 6
 
 
+@pytest.mark.slow
 def test_flow_that_a_method_does_not_read_is_not_needed(tmp_path: Path) -> None:
     dataset = write_dataset(tmp_path / "dataset", num_frames=(8,), gaps=(1,))
     settings = local_settings(tmp_path)

@@ -62,6 +62,7 @@ def test_frames_are_uniform_among_those_with_a_partner() -> None:
     assert all(abs(share - 1 / 4) < TOLERANCE for share in frames.values())
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("order", [(1, 2, -1, -2), (1, -1, 2, -2)])
 def test_released_gaps_have_the_odds_of_the_authors_code(order: tuple[int, ...]) -> None:
     assert gap_weights(order, "released") == pytest.approx({1: 3 / 6, 2: 2 / 6, -1: 1 / 6, -2: 0})
@@ -71,6 +72,7 @@ def test_released_gaps_have_the_odds_of_the_authors_code(order: tuple[int, ...])
     assert gaps[2] == pytest.approx(1 / 3, abs=TOLERANCE)
 
 
+@pytest.mark.slow
 def test_mirroring_is_half_of_the_samples_or_none() -> None:
     assert shares([key.flip for key in draws(plan_of(9, flip=True))])[True] == pytest.approx(0.5, abs=TOLERANCE)
     assert not any(key.flip for key in draws(plan_of(9)))

@@ -18,6 +18,7 @@ from tasks.training import pin_dataset, train
 from tasks.training.data._sources import SceneReader, open_pairs
 
 
+@pytest.mark.slow
 def test_pairs_hold_the_scenes_own_masks_and_estimated_flow() -> None:
     reader = SceneReader(8)
     assert [(clip.num_frames, clip.gaps) for clip in reader.clips] == [(3, (1, -1, 2, -2))] * 8

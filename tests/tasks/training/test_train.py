@@ -57,6 +57,7 @@ class Interrupt:
             raise KeyboardInterrupt
 
 
+@pytest.mark.slow
 def test_result_names_a_model_that_loads(unbroken: TrainingResult, dataset: str, settings: Settings) -> None:
     assert (unbroken.num_steps, unbroken.dataset_version, unbroken.resumed_from_step) == (12, 0, 0)
     assert not unbroken.already_finished
@@ -120,6 +121,7 @@ def test_a_finished_training_is_not_trained_again(unbroken: TrainingResult, data
     assert vars(again) == {**vars(unbroken), "already_finished": True}
 
 
+@pytest.mark.slow
 def test_an_interrupted_training_continues_bit_for_bit(
     unbroken: TrainingResult, dataset: str, settings: Settings
 ) -> None:
@@ -155,6 +157,7 @@ def test_interruption_within_a_window_of_curves_changes_nothing(
     assert curves(settings, result.run_id) == curves(settings, unbroken.run_id)
 
 
+@pytest.mark.slow
 def test_progress_counts_to_the_end(dataset: str, settings: Settings) -> None:
     seen: list[TrainingProgress] = []
     train(tiny_experiment(num_steps=5), dataset, None, settings, training_id="progress", on_progress=seen.append)
@@ -189,12 +192,14 @@ def test_training_starts_from_another_model(
     assert (provenance.initial_model, provenance.dataset_uri) == (str(folder), dataset)
 
 
+@pytest.mark.slow
 def test_bf16_and_gaps_of_released_code_train(dataset: str, settings: Settings) -> None:
     base = tiny_experiment(num_steps=2, gap_sampling="released", horizontal_flip=True, cache_mb=0)
     experiment = base.model_copy(update={"optimisation": base.optimisation.model_copy(update={"precision": "bf16"})})
     assert train(experiment, dataset, None, settings, training_id="bf16").metrics["train/loss"] > 0
 
 
+@pytest.mark.slow
 def test_clips_too_short_for_the_first_gap_are_trained_on_and_pictured(settings: Settings, tmp_path: Path) -> None:
     short = write_dataset(tmp_path / "short", num_frames=(2, 2))
     assert train(tiny_experiment(num_steps=2, gaps=(2, 1)), short, None, settings, training_id="short").num_steps == 2

@@ -35,6 +35,7 @@ def scan(folder: Path, camera: str = "yard", **settings: object) -> list[dict]:
     return stored(folder / "out")
 
 
+@pytest.mark.slow
 def test_a_recording_is_known_by_its_content(tmp_path: Path) -> None:
     os.utime(file := write(tmp_path / "card/IMAG0001.mp4", frames(2, QUICK)), (MAY_6, MAY_6))
     (first,) = scan(tmp_path)

@@ -106,6 +106,7 @@ def test_one_object_is_cut_out_after_a_look_at_all(tmp_path: Path) -> None:
     assert (cv2.imread(str(folder / "rgba/00000.png"), cv2.IMREAD_UNCHANGED)[..., 3] > 0).sum() > second[0].sum()
 
 
+@pytest.mark.slow
 def test_all_videos_of_a_result_keep_the_audio(tmp_path: Path) -> None:
     footage = write_footage(tmp_path / "talk.mp4")
     options = SegmentOptions(formats=("cutout", "green"))

@@ -17,6 +17,7 @@ from tasks.segmentation.runs._warnings import empty_result_warning
 from tests.tasks.segmentation.runs.test_segment import run, write_frames, write_video
 
 
+@pytest.mark.slow
 def test_records_name_the_files_that_frames_were_read_from(tmp_path: Path) -> None:
     numbered = write_frames(tmp_path / "numbered", 4)
     folder = tmp_path / "my frames"

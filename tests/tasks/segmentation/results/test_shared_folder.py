@@ -29,6 +29,7 @@ def source_of(result: Path) -> str:
     return str(json.loads((result / RESULT_FILE).read_text())["source"])
 
 
+@pytest.mark.slow
 def test_footage_of_the_same_name_from_two_cameras_gets_two_results(tmp_path: Path) -> None:
     cameras = [write_video(tmp_path / f"cam{number}/DCIM/GX01.mp4", number + 2) for number in (1, 2, 3)]
     out = tmp_path / "out"
@@ -71,6 +72,7 @@ def test_a_finished_clip_is_known_by_its_record_of_any_release(tmp_path: Path) -
     assert shown(out) == ["fox", "hare"]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("stage", ["segmenting", "writing"])
 def test_the_same_command_while_the_first_still_runs(tmp_path: Path, stage: str) -> None:
     footage = write_frames(tmp_path / "fox", 4)

@@ -79,7 +79,7 @@ def test_chunks_by_several_processes_are_those_of_one(tmp_path: Path, monkeypatc
     require_equal(tmp_path / "one/fox", tmp_path / "many/fox")
 
 
-@pytest.mark.slow
+@pytest.mark.minutes
 @pytest.mark.usefixtures("_every_clip_is_long")
 def test_chunks_come_from_processes_of_ray(tmp_path: Path, ray_cluster: None) -> None:
     video = long_clip(tmp_path / "fox.mp4")

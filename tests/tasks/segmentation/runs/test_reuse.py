@@ -49,6 +49,7 @@ def run(tmp_path: Path, monkeypatch: pytest.MonkeyPatch):
     return count
 
 
+@pytest.mark.slow
 def test_all_formats_take_two_decodes_and_equal_those_added_later(run, tmp_path: Path) -> None:
     assert run(*MASK_FORMATS) == 2
     assert (run(out="later"), run(*MASK_FORMATS, out="later")) == (2, 1)
@@ -69,6 +70,7 @@ def test_duplicates_at_the_end_of_a_chunk_get_its_last_mask(run, tmp_path: Path,
     assert [each["first_frame"] for each in pieces] == [0, 12, 24]
 
 
+@pytest.mark.slow
 def test_an_upgrade_renews_a_result_unless_it_was_reviewed(run, tmp_path: Path) -> None:
     preset = SHIPPED.preset.with_settings(object_tracking=MultiObjectTracking(linking=None))
     upgraded = replace(SHIPPED, preset=preset, shipped=preset)
@@ -89,6 +91,7 @@ def test_a_result_of_another_installation_is_reused_with_a_notice(run, monkeypat
     assert "reused 1 of 1 results from gwm 0.1.dev7;" in caplog.text
 
 
+@pytest.mark.slow
 def test_footage_is_hashed_again_only_if_its_stamp_has_changed(run, tmp_path: Path, monkeypatch) -> None:
     monkeypatch.setattr(_identity, "read_digest", hashing := Mock(wraps=_identity.read_digest))
     assert (run(), run(), hashing.call_count) == (2, 0, 1)
@@ -98,6 +101,7 @@ def test_footage_is_hashed_again_only_if_its_stamp_has_changed(run, tmp_path: Pa
     assert (run(), hashing.call_count) == (2, 3)
 
 
+@pytest.mark.slow
 def test_other_limits_and_a_changed_preset_are_segmented_again(run) -> None:
     changed = replace(SHIPPED, preset=SHIPPED.preset.with_settings(object_tracking=MultiObjectTracking(linking=None)))
     limited = replace(SHIPPED, limits=ObjectOptions(min_size=0.01))

@@ -82,6 +82,7 @@ def mixed(tmp_path_factory: pytest.TempPathFactory) -> tuple[Path, SegmentResult
     return root / "out", run(inputs, root / "out", on_progress=seen.append), seen
 
 
+@pytest.mark.slow
 def test_any_input_becomes_masks_an_overlay_and_pages(mixed):
     out, result, _ = mixed
     assert [(clip.name, clip.num_frames, clip.rule) for clip in result.clips] == [
@@ -140,6 +141,7 @@ def test_progress_counts_every_frame_twice(mixed):
         assert (of_fox[-1].frames_done, of_fox[-1].frames_total) == (expected, 6)
 
 
+@pytest.mark.slow
 def test_high_speed_footage_keeps_its_times(tmp_path):
     times = [float(index * Fraction(1, 5000)) for index in range(40)]
     run([write_video(tmp_path / "fox.mp4", 40, fps=1000, times=times)], tmp_path / "out", flow=False)
@@ -186,6 +188,7 @@ def test_an_interrupted_run_leaves_no_result(tmp_path):
     assert list((tmp_path / "out").iterdir()) == []
 
 
+@pytest.mark.slow
 def test_a_stopped_run_goes_on_with_the_clips_that_are_left(tmp_path):
     write_frames(tmp_path / "in/fox", 3)
     write_frames(tmp_path / "in/hare", 2)

@@ -148,6 +148,7 @@ def test_unknown_formats_are_refused_before_the_work(tmp_path: Path) -> None:
         run([tmp_path / "missing.mp4"], tmp_path / "out", formats=("gif",))
 
 
+@pytest.mark.slow
 def test_python_gets_masks_frames_and_a_copy(tmp_path: Path) -> None:
     known = scene(MOVING, num_objects=1)
     for time in range(4):
