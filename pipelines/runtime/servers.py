@@ -119,7 +119,13 @@ def make_queues(api: str) -> None:
 
 
 def _create_queue(queues: str, name: str) -> bytes | None:
-    answer(queues, json.dumps({"name": name, "concurrency_limit": 1}).encode())
+    """Create a queue only if it is missing, and return its description.
+
+    A refused duplicate leaves an SQLite cursor open in Prefect's server. If the garbage collector closes that cursor
+    while its connection waits for the database's lock, the whole server stalls for a minute.
+    """
+    if answer(f"{queues}/{name}") is None:
+        answer(queues, json.dumps({"name": name, "concurrency_limit": 1}).encode())
     return answer(f"{queues}/{name}")
 
 

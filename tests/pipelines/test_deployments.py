@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import asyncio
 import re
-from contextlib import suppress
 from typing import Any
 
 import pytest
@@ -12,7 +11,6 @@ import yaml
 from prefect.blocks.system import Secret
 from prefect.client.orchestration import get_client
 from prefect.client.schemas.actions import WorkPoolCreate
-from prefect.exceptions import ObjectAlreadyExists
 from prefect.flows import load_flow_from_entrypoint
 from prefect.settings import PREFECT_API_URL
 from prefect.states import Completed, Pending
@@ -69,7 +67,7 @@ def test_one_run_at_a_time_and_the_others_wait(name: str, monkeypatch: pytest.Mo
     monkeypatch.chdir(ROOT)
     flow = load_flow_from_entrypoint(deployment["entrypoint"])
     with get_client(sync_client=True) as client:
-        with suppress(ObjectAlreadyExists):
+        if pool not in [each.name for each in client.read_work_pools()]:  # a refused duplicate can stall the server
             client.create_work_pool(WorkPoolCreate(name=pool, type="process"))
         servers.make_queues(str(PREFECT_API_URL.value()))
         given = {name: deployment["parameters"][name] for name in flow.parameters.required}

@@ -101,9 +101,10 @@ def test_a_taken_port_is_an_error(settings: Settings, tmp_path: Path) -> None:
             servers.up(settings, project_root=tmp_path, prefect_port=port)
 
 
-def test_queues_are_made_though_prefect_is_busy_at_first(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_queues_are_made_once_though_prefect_is_busy_at_first(monkeypatch: pytest.MonkeyPatch) -> None:
     made = dict[str, dict[str, object]]()
     refusals = [503, 503, 503]
+    statuses = list[int]()
 
     class BusyPrefect(BaseHTTPRequestHandler):
         def do_POST(self) -> None:
@@ -114,6 +115,7 @@ def test_queues_are_made_though_prefect_is_busy_at_first(monkeypatch: pytest.Mon
             self.reply(200 if self.path.rpartition("/")[2] in made else 404)
 
         def reply(self, status: int) -> None:
+            statuses.append(status)
             self.send_response(status)
             self.end_headers()
 
@@ -123,8 +125,10 @@ def test_queues_are_made_though_prefect_is_busy_at_first(monkeypatch: pytest.Mon
     monkeypatch.setattr("pipelines.runtime.servers.time.sleep", lambda _: None)
     with HTTPServer(("127.0.0.1", 0), BusyPrefect) as server:
         threading.Thread(target=server.serve_forever, daemon=True).start()
-        servers.make_queues(f"http://127.0.0.1:{server.server_port}/api")
+        for _ in range(2):
+            servers.make_queues(f"http://127.0.0.1:{server.server_port}/api")
         server.shutdown()
+    assert 409 not in statuses
     assert {name: queue["concurrency_limit"] for name, queue in made.items()} == {
         "ingest": 1,
         "retrain": 1,
