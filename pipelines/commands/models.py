@@ -212,7 +212,7 @@ def retrain(
         exclude=exclude,
         keep_everything=keep_everything,
     )
-    print_facts(result, title="retraining")
+    print_facts({name: value for name, value in result.items() if value is not None}, title="retraining")
     if page := result.get("page"):
         _copy_page(page, model)
 

@@ -67,6 +67,15 @@ def test_former_spellings_mean_the_same(tmp_path: Path, monkeypatch: pytest.Monk
         assert "cats" in CliRunner().invoke(app, ["retrain", "videos", "--dataset", dataset, option, "cats"]).stdout
 
 
+@pytest.mark.parametrize("champion", [None, "models:/cats/1"])
+def test_retrain_names_a_champion_only_if_there_was_one(champion: str | None, monkeypatch: pytest.MonkeyPatch) -> None:
+    result = {"outcome": "promoted", "champion": champion}
+    monkeypatch.setattr("pipelines.retrain.retrain_on_new_footage", lambda **_: result)
+    command = ["retrain", "videos", "--dataset", "dataset", "--register", "cats"]
+    rows = CliRunner().invoke(app, command).stdout.splitlines()
+    assert rows[1:] == ["outcome\tpromoted", *([f"champion\t{champion}"] if champion else [])]
+
+
 @pytest.mark.slow
 def test_retrain_names_a_page_that_a_browser_can_open(monkeypatch: pytest.MonkeyPatch) -> None:
     run = find_or_create_run(Settings(), "night", tags={}, params={})
