@@ -48,6 +48,7 @@ def test_results_have_no_secret_and_a_copy_replaces_it(
         footage_of(tmp_path / "out/a")
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("argument", ["source", "out", "model"])
 def test_a_traceback_has_no_secret(argument: str, url: str) -> None:
     with pytest.raises(gwm.GwmError) as caught:

@@ -66,6 +66,7 @@ def test_the_teacher_is_a_running_average(momentum: float) -> None:
         torch.testing.assert_close(value, kept[name])
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("config", CONFIGS, ids=lambda config: f"{config.name}")
 def test_every_method_can_be_refined(config: MethodConfig) -> None:
     refinement = Refinement(build_method(config).train(), RefinementConfig())
@@ -80,6 +81,7 @@ def test_every_method_can_be_refined(config: MethodConfig) -> None:
     assert all(parameter.grad is None for parameter in refinement.teacher.parameters())
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("config", CONFIGS, ids=lambda config: f"{config.name}")
 @pytest.mark.parametrize("foreground", [(), (0,)])
 def test_black_frames_unknown_flow_and_no_foreground_do_no_harm(

@@ -128,6 +128,7 @@ def test_a_refinement_labels_new_footage_and_gets_a_verdict(tiny, tmp_path):
     assert len(cache_of(dataset)) == 4
 
 
+@pytest.mark.slow
 def test_segmenting_skips_what_a_concurrent_training_has_labelled(tiny, tmp_path):
     dataset = write_dataset(tmp_path / "dataset", num_frames=(6, 7), gaps=(2,))
     settings = load_settings()

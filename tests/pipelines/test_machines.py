@@ -50,6 +50,7 @@ def without_proxies(monkeypatch: pytest.MonkeyPatch) -> None:
         monkeypatch.delenv(name)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("variable", ["http_proxy", "HTTP_PROXY", "all_proxy", "ALL_PROXY"])
 def test_loopback_is_reached_directly_and_remote_hosts_through_the_proxy(
     variable: str, monkeypatch: pytest.MonkeyPatch
@@ -173,6 +174,7 @@ with interrupt.interruptible():
 """
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("obstacle", "output"),
     [

@@ -47,6 +47,7 @@ def require_finite(method: Method, batch: Mapping[str, Tensor]) -> None:
     assert all(parameter.grad is None or parameter.grad.isfinite().all() for parameter in method.parameters())
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     "broken",
     [{"black": True, "flow": 0.0}, {"flow": torch.nan}, {"flow": torch.inf}, {"black": True, "flow": torch.nan}],

@@ -17,6 +17,7 @@ def num_parameters(*networks: nn.Module) -> int:
     return sum(parameter.numel() for network in networks for parameter in network.parameters())
 
 
+@pytest.mark.slow
 def test_parameter_counts_are_those_of_the_released_code() -> None:
     with torch.device("meta"):
         amd = DilatedSegmenter(num_segments=5, dilations=AMD, merge_features=False, width_divisor=1)

@@ -38,6 +38,7 @@ def count(module: nn.Module, *, trainable: bool = False) -> int:
     return sum(p.numel() for p in module.parameters() if p.requires_grad or not trainable)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("backbone", "branch", "pixel_decoder", "query_decoder", "backbone_size"),
     [

@@ -54,6 +54,7 @@ def test_parameter_counts_are_the_published_ones() -> None:
     assert round((num_parameters(network) - third) / 1e6, 2) == 8.75
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     "names", [reference.nvlabs_names(), reference.sniklaus_names("module")], ids=["NVlabs", "sniklaus"]
 )

@@ -102,6 +102,7 @@ def test_a_frame_that_was_shrunk_early_reaches_the_stream_unchanged(size):
     np.testing.assert_array_equal(resize(small), resize(image))
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("is_users", [True, False])
 def test_the_users_head_or_else_the_bundled_one_joins_the_prior(is_users):
     prior = attached(ThingsConfig(features="tiny", features_sha256=64 * "0", channels=64, num_cells=16)).eval()

@@ -45,6 +45,7 @@ def test_a_single_frame_is_one_stretch():
     assert is_static(views([0])) == [False]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("seed", range(4))
 def test_strong_shake_is_static_and_is_measured(seed):
     """Frames lie up to 5 % of the width apart."""
@@ -57,6 +58,7 @@ def test_strong_shake_is_static_and_is_measured(seed):
     assert np.abs(errors).max() < 0.7
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(("before", "during", "after"), [(24, 8, 24), (0, 30, 24), (30, 20, 0)])
 @pytest.mark.parametrize("speed_px", [1.5, 6])
 def test_a_pan_is_told_from_the_rests_around_it(before, during, after, speed_px):

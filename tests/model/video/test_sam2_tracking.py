@@ -73,6 +73,7 @@ def with_shadow(truth):
     return ((truth > 0) | np.roll(truth > 0, 8, 1)).astype(np.uint8)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("num_frames", [1, 8])
 def test_objects_that_touch_are_separated_and_lose_their_shadow(num_frames):
     truth = touching_squares(num_frames)

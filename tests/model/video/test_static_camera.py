@@ -73,6 +73,7 @@ def test_an_object_that_stops_is_not_absorbed() -> None:
     assert iou(masks[-10:], truth[-10:]) > 0.7
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("step_px", [0, 1])
 def test_a_close_up_is_left_to_the_refiner_unless_the_network_finds_it(step_px: int) -> None:
     frames = np.full((12, 90, 160, 3), 128, np.uint8)

@@ -191,6 +191,7 @@ def test_a_commit_missing_right_after_a_checkpoint_is_refused(uri: str) -> None:
         publish(uri, [shard_of("a")])
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     "properties",
     [

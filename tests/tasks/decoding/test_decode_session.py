@@ -110,6 +110,7 @@ def long_video(tmp_path: Path) -> Path:
     return write_video(tmp_path / "clip.mp4", frames, codec_options={"preset": "ultrafast"})
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("number", "reason", "said"),
     [
@@ -138,6 +139,7 @@ def test_a_killed_server_is_replaced(long_video: Path) -> None:
     assert len(list(iterate_frames(clip_of(long_video)))) == 40
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("limits", "said"),
     [

@@ -131,6 +131,7 @@ def test_a_pan_and_a_switched_lamp_are_no_activity_but_a_dot_is():
     assert np.flatnonzero(activity).tolist() == [15]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("name", "codec", "options"),
     [

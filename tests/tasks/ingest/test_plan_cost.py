@@ -57,6 +57,7 @@ def test_a_header_promises_rows(
     assert footage == Footage(num_frames=num_frames, num_pixels=320 * 240, seconds=seconds)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("number", "expected"), [(0, 0), (1, 1), (2, 2), (50, MIN_SAMPLES), (500, 5), (100_000, MAX_SAMPLES)]
 )

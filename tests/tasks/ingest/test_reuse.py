@@ -102,6 +102,7 @@ def _columns(dataset: str, shards: Sequence[Any], names: Sequence[str]) -> list[
     return [pq.read_table(folder / shard.path, columns=[name])[name].to_pylist() for name in names for shard in shards]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("changes", "num_decoded", "gaps_estimated", "copied"),
     [
@@ -150,6 +151,7 @@ def test_a_renamed_video_is_copied_under_its_new_name(stored: str, footage: Path
     assert (after.clip, after.source, after.num_frames) == ("renamed", str(renamed), before.num_frames)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("changes", [{"gaps": (1,)}, {"jpeg_quality": 60}, {"gaps": (1, -1, 2, 3)}])
 def test_shots_are_merged_with_their_own_rows(footage: Path, tmp_path: Path, changes: dict[str, Any]) -> None:
     dataset = str(tmp_path / "shots")
@@ -185,6 +187,7 @@ def test_damaged_or_missing_shards_are_not_copied(stored: str, footage: Path) ->
         assert counted.num_pairs == 2 * NUM_FRAMES - recipe.gaps[0]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("frames", [range(1, 12), range(11)])
 def test_footage_that_decodes_to_other_frames_than_before_is_made_anew(
     stored: str, footage: Path, frames: range, monkeypatch: pytest.MonkeyPatch

@@ -69,6 +69,7 @@ def export(snapshot, out, output="yolo", masks="good", **options):
     return export_dataset(snapshot, location(out), output=output, masks=masks, **options)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("output", ["yolo", "coco"])
 def test_supervision_reads_the_frames_with_their_boxes_and_masks(snapshot, tmp_path, output):
     from supervision import DetectionDataset

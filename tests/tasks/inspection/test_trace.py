@@ -117,6 +117,7 @@ def test_changed_or_lost_footage_and_datasets_are_reported(settings: Settings, t
     assert links(trace(mask, settings))["footage"].facts["state"] == "gone"
 
 
+@pytest.mark.slow
 def test_a_model_leads_to_its_run_if_mlflow_knows_it(settings: Settings, tmp_path: Path) -> None:
     found = trace(saved_model(tmp_path / "untrained"), settings)
     assert [link.kind for link in found.links] == ["model", "run", "dataset"]

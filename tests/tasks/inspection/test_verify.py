@@ -70,6 +70,7 @@ def rebuild(place: Path, clip: str, **changes: object) -> dict[str, Problem]:
     return {problem.kind: problem for problem in check.problems}
 
 
+@pytest.mark.slow
 def test_a_sound_dataset_is_made_again_bit_for_bit(sound: Path) -> None:
     told: list[tuple[int, int, str]] = []
     report = verify_dataset(
@@ -149,6 +150,7 @@ def test_footage_that_is_gone_changed_or_unreadable_is_named(
     assert rebuild(place, "encoded").keys() == {"source_rejected"}
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("missing", [None, 0, 1, 2])
 def test_shots_are_rebuilt_at_their_stored_boundaries(tmp_path: Path, missing: int | None) -> None:
     source = write_video(tmp_path / "a.mp4", list(pictures(9, 1)))

@@ -86,6 +86,7 @@ def variants(config: Any) -> Iterator[Any]:
             yield changed
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("name", PRESETS)
 def test_every_value_of_a_shipped_preset_is_in_the_digest(name: str) -> None:
     configs = [PRESETS[name], *variants(PRESETS[name])]

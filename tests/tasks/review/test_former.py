@@ -13,6 +13,7 @@ from tasks.review import ReviewSession
 from tests.releases import NAMES, unpack
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("release", NAMES)
 def test_results_of_every_release_open(release: str, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.chdir(unpack(release, tmp_path))

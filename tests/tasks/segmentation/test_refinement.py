@@ -34,6 +34,7 @@ def benchmark(tmp_path: Path) -> Benchmark:
     return open_benchmark("davis16", str(write_davis(tmp_path / "davis", {"dog": square_clip(5)})))
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("name", list(CRF_PRESETS))
 def test_refined_masks_follow_the_object(name: str, benchmark: Benchmark) -> None:
     (dog,) = benchmark.sequences

@@ -45,6 +45,7 @@ def test_the_stream_is_pinned() -> None:
     assert keys != batch_for(plan_of(10, 20, 30, seed=43), step=7, global_batch_size=3)
 
 
+@pytest.mark.slow
 def test_clips_and_gaps_are_uniform_whatever_their_length() -> None:
     samples = draws(plan_of(5, 50, 500))
     clips = shares([key.clip for key in samples])
@@ -55,6 +56,7 @@ def test_clips_and_gaps_are_uniform_whatever_their_length() -> None:
     assert all(abs(share - 1 / 4) < TOLERANCE for share in gaps.values())
 
 
+@pytest.mark.slow
 def test_frames_are_uniform_among_those_with_a_partner() -> None:
     samples = draws(plan_of(6, gaps=(2,)))
     frames = shares([key.frame for key in samples])
@@ -133,6 +135,7 @@ def sets_of(*clips: tuple[int, int, tuple[int, ...]], **options: object) -> Samp
     return plan_sampling(seed=42, clips=indices, gaps=None, **options)  # type: ignore[arg-type]
 
 
+@pytest.mark.slow
 def test_sets_are_drawn_by_their_frames_and_clips_in_them_evenly() -> None:
     samples = draws(sets_of((0, 10, (1,)), (0, 50, (1,)), (1, 180, (3,)), (1, 60, (3,))))
     clips = shares([key.clip for key in samples])
@@ -153,6 +156,7 @@ def test_every_clip_keeps_to_its_own_gaps() -> None:
         assert 0 <= key.frame + key.gap < (40, 40, 5)[key.clip]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("lengths", "max_training_frames", "expected"),
     [

@@ -22,6 +22,7 @@ def test_numbers_are_spread_evenly() -> None:
     assert spread(11, 3) == [0, 5, 10]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("estimator", ["dis", "none"])
 def test_the_segment_that_moves_is_the_foreground_of_every_clip(tmp_path, estimator: EstimatorName) -> None:
     root = write_davis(

@@ -82,6 +82,7 @@ def losses(
     return [outcome.loss for outcome in steps]
 
 
+@pytest.mark.slow
 def test_a_backbone_that_would_stay_random_is_refused(dataset: str, settings: Settings, tmp_path: Path) -> None:
     with pytest.raises(InputError, match="the backbone would stay random"):
         train(experiment(FROZEN), dataset, None, settings, training_id="random")

@@ -26,6 +26,7 @@ def write(path: Path, size: tuple[int, int], num_frames: int = 3, **options) -> 
     return path
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(("codec", "fast"), [("h264", False), ("h264", True), ("prores", False)])
 @pytest.mark.parametrize(("size", "luma", "tag"), [((1280, 720), BT709, 1), ((320, 240), BT601, 6)])
 def test_colours_are_written_as_their_tags_tell_and_as_players_assume(

@@ -30,6 +30,7 @@ def random_weights(tmp_path_factory: pytest.TempPathFactory) -> dict[str, Path]:
     return files
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("name", ESTIMATORS)
 def test_the_name_asked_for_is_the_name_recorded(name: str, random_weights: dict[str, Path]) -> None:
     network = ESTIMATORS[name][0]

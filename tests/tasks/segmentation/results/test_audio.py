@@ -76,6 +76,7 @@ def beep_seconds(path: Path, track: int = 0) -> float:
     raise AssertionError(f"no beep in {path}")
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("target", ["out.mp4", "out.mov"])
 @pytest.mark.parametrize(
     ("name", "codec", "rate", "starts", "has_gap"),
@@ -151,6 +152,7 @@ def read_channels(path: Path) -> tuple[list[str], np.ndarray]:
     return layouts, np.abs(np.hstack(tracks)).reshape(20, 2400, -1).max(axis=1).T
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("target", ["out.mp4", "out.mov"])
 @pytest.mark.parametrize(
     "layout", ["quad", "2.1", "5.1", "6.1", "3 channels", "8 channels", "10 channels", "5.1.4", "16 channels"]
@@ -162,6 +164,7 @@ def test_every_channel_keeps_its_own_sound(tmp_path: Path, layout: str, target: 
         assert layouts == [layout]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("layout", "notice"),
     [

@@ -80,6 +80,7 @@ def test_coco_and_youtube_vis_have_each_object(tmp_path: Path) -> None:
             assert np.array_equal(coco_mask.decode(packed) > 0, ids[frame] == track["id"])
 
 
+@pytest.mark.slow
 def test_one_object_is_cut_out_after_a_look_at_all(tmp_path: Path) -> None:
     first, stages = export(tmp_path)
     assert stages == {"segmenting", "writing"}

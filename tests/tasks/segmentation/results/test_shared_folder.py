@@ -128,6 +128,7 @@ def test_results_among_the_footage_are_no_footage(tmp_path: Path) -> None:
             discover([str(own)])
 
 
+@pytest.mark.slow
 def test_a_result_that_was_half_copied_to_a_store_is_made_again(tmp_path: Path) -> None:
     video = write_video(tmp_path / "fox.mp4", 3)
     out = f"memory://{tmp_path.name}"

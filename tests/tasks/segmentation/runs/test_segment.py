@@ -105,6 +105,7 @@ def test_any_input_becomes_masks_an_overlay_and_pages(mixed):
     assert record["foreground"] == {"segments": [1], "rule": "motion", "label_free": True}
 
 
+@pytest.mark.slow
 def test_the_overlay_shows_the_object_at_the_times_of_the_footage(mixed):
     out, _, _ = mixed
     drawn, times = read_video(out / "fox/overlay.mp4")
