@@ -8,7 +8,7 @@ import pytest
 
 from tasks.segmentation import RESULT_FILE, ResultFolder
 from tasks.segmentation.results._gallery import read_page
-from tasks.segmentation.results._result_folder import UNFINISHED_FILE
+from tasks.segmentation.results._result_folder import FOOTAGE_FILE, UNFINISHED_FILE
 from tasks.storage import location
 from tests.tasks.segmentation.runs.test_segment import write_video
 from tests.tasks.segmentation.test_dataset import HERE
@@ -20,10 +20,11 @@ NUM_CLIPS = 300
 
 
 def files_by_clip(out):
+    """List each result without its claim and its cached hash, which are removed and written after it is complete."""
     files = defaultdict(set)
     for file in out.list(recursive=True):
         clip, _, name = file.uri.removeprefix(f"{out.uri}/").partition("/")
-        if name not in ("", UNFINISHED_FILE):  # which is removed last, and means nothing beside a result
+        if name not in ("", UNFINISHED_FILE, FOOTAGE_FILE):
             files[clip].add(name)
     return files
 
@@ -47,7 +48,8 @@ def test_every_video_has_its_masks_once_whatever_is_killed(ray_cluster, s3_store
     expected = files_by_clip(undisturbed)
 
     def require_whole():
-        assert all(names >= expected[kinds[clip]] for clip, names in files_by_clip(out).items() if RESULT_FILE in names)
+        for clip, names in files_by_clip(out).items():
+            assert RESULT_FILE not in names or names >= expected[kinds[clip]], clip
 
     tormentor = Tormentor(["footage", model, footage.uri, out.uri], s3_store, seed=NUM_CLIPS)
     assert tormentor.run(require_whole, clips_between=40)["num_clips"] == NUM_CLIPS
