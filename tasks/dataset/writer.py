@@ -124,7 +124,13 @@ def require_written(uri: str, added: Sequence[WrittenShard]) -> None:
 
 
 def remove_abandoned(dataset_uri: str, *, older_than_seconds: float = _ABANDONED_SECONDS) -> None:
-    """Remove temporary files that killed writers left on this machine."""
+    """Remove temporary files that killed writers left on this machine.
+
+    All remote datasets share one temporary folder. Its files are kept for at least a day, because a younger one may
+    belong to a running writer of another dataset.
+    """
+    if not location(dataset_uri).is_local:
+        older_than_seconds = max(older_than_seconds, _ABANDONED_SECONDS)
     oldest = time.time() - older_than_seconds
     folders = {_temporary_folder(location(dataset_uri) / name) for name in (FRAMES_TABLE, MASKS_TABLE)}
     for path in (path for folder in folders for path in folder.glob(f".*{TEMPORARY_SUFFIX}")):

@@ -135,6 +135,20 @@ def test_remote_shards_arrive_and_leave_no_temporary_files(tmp_path: Path, monke
     assert not list(spool.iterdir())
 
 
+def test_cleaning_a_remote_dataset_spares_the_unfinished_shard_of_another(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr("tempfile.tempdir", str(tmp_path))
+
+    def rows():
+        for row in _rows(2):
+            yield row
+            remove_abandoned("memory://bucket/cleaned", older_than_seconds=0)
+
+    (shard,) = write_video("memory://bucket/growing", LABEL, rows())
+    assert (location("memory://bucket/growing/frames") / shard.path).size() == shard.num_bytes
+
+
 def test_a_place_that_can_not_be_written_is_an_error(tmp_path: Path) -> None:
     (tmp_path / "frames").write_text("a file where the folder should be")
     with pytest.raises(StorageError):
