@@ -20,11 +20,10 @@ NUM_CLIPS = 300
 
 
 def files_by_clip(out):
-    """List each result without its claim and its cached hash, which are removed and written after it is complete."""
     files = defaultdict(set)
     for file in out.list(recursive=True):
         clip, _, name = file.uri.removeprefix(f"{out.uri}/").partition("/")
-        if name not in ("", UNFINISHED_FILE, FOOTAGE_FILE):
+        if name not in ("", UNFINISHED_FILE):  # which is removed last, and means nothing beside a result
             files[clip].add(name)
     return files
 
@@ -49,7 +48,8 @@ def test_every_video_has_its_masks_once_whatever_is_killed(ray_cluster, s3_store
 
     def require_whole():
         for clip, names in files_by_clip(out).items():
-            assert RESULT_FILE not in names or names >= expected[kinds[clip]], clip
+            required = expected[kinds[clip]] - {FOOTAGE_FILE}  # this cache is written after the result is published
+            assert RESULT_FILE not in names or names >= required, clip
 
     tormentor = Tormentor(["footage", model, footage.uri, out.uri], s3_store, seed=NUM_CLIPS)
     assert tormentor.run(require_whole, clips_between=40)["num_clips"] == NUM_CLIPS
