@@ -52,7 +52,7 @@ endif
 $(MEDIAMTX) $(KUSTOMIZE): | $(STAMP)
 	-micromamba create --quiet --yes --prefix $(abspath $(VENV))/$(@F) --override-channels --channel conda-forge $(@F)
 
-demo: $(STAMP) ## Render footage, then ingest, train, evaluate and segment it (up to 10 minutes)
+demo: $(STAMP) ## Render footage, then ingest, train, evaluate and segment it (about 11 minutes on two slow cores)
 	$(BIN)/python -m pipelines.demo $(DEMO_DIR)
 
 test: $(STAMP) ## Unit tests, and one path from ingest to masks (under 5 minutes on two cores)
