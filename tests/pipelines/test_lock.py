@@ -55,8 +55,13 @@ def test_a_live_holder_is_waited_for_and_a_silent_one_is_not(tmp_path, monkeypat
         second = threads.submit(copy_context().run, write)
         with pytest.raises(TimeoutError):
             second.result(timeout=10)
+        # Prefect may delay the next request for the lock by more than 4 s, so the handover needs a longer wait.
+        monkeypatch.setattr("pipelines.runtime._lock.WAIT_SECONDS", 120.0)
+        with pytest.raises(TimeoutError):
+            second.result(timeout=4)
     assert "waiting for the flow run" in caplog.text
     assert "continuing without" not in caplog.text
+    monkeypatch.setattr("pipelines.runtime._lock.WAIT_SECONDS", 4.0)
     with concurrency(locked(tmp_path)[0][0]):
         write()
     assert "no heartbeat" in caplog.text
