@@ -38,7 +38,8 @@ ROOMS = (
     "distillation",
     "inspection",
     "recipes",
-    *("tracking", "served_model", "gwm_model_loader"),  # files that earlier releases and registered models name
+    *("served_model", "gwm_model_loader"),  # files that registered models name
+    "_legacy",
 )
 """The rooms of tasks/: each may import those before it."""
 
@@ -66,7 +67,7 @@ ONLY_IN = {
 TASKS_MAY_NOT_IMPORT = {"prefect", "prefect_ray", "pipelines", "gwm", "tests", "benchmarks"}
 PIPELINES_MAY_NOT_IMPORT = {"ray", "prefect_ray", "gwm", "tests", "benchmarks"}
 GWM_MAY_IMPORT = {"tasks", "numpy", "PIL", "pipelines", "gwm"}
-PIPELINES_MAY_IMPORT_OF_MODEL = {"model.errors"}
+PIPELINES_MAY_IMPORT_OF_MODEL = {"model.errors", "model._legacy.importer"}
 
 MACHINE_PATH = re.compile(r"(?<![\w.:/}\-])/(?:home|root|Users|work|mnt|tmp(?!/ray/))/\w|[A-Z]:\\Users")
 REGISTRY_HOST = re.compile(
@@ -194,6 +195,8 @@ def _why_not_from_there(module: str, name: str) -> str | None:
     other = name.split(".")[:depth]
     if own == other or own[0] == other[0] == "gwm":  # gwm is a single package
         return None
+    if _may_take_legacy(module, name):
+        return None
     if any(part.startswith("_") for part in name.split(".")):
         return f"private; take it from {'.'.join(other)}"
     if own[0] == other[0] == "tasks" and own[-1] in LEAVES and other[-1] in ROOMS and depth == 2:
@@ -201,6 +204,14 @@ def _why_not_from_there(module: str, name: str) -> str | None:
     if own[:-1] == other[:-1] and {own[-1], other[-1]} <= set(rooms):
         return f"{other[-1]} comes after {own[-1]}" if rooms.index(other[-1]) > rooms.index(own[-1]) else None
     return None
+
+
+def _may_take_legacy(module: str, name: str) -> bool:
+    """Whether a layer installs its aliases, or a legacy wrapper reaches into its own layer or into other wrappers."""
+    if module in LAYERS:
+        return name in ("model._legacy.importer", f"{module}._legacy.aliases")
+    is_own_layer = module.split(".")[0] == name.split(".")[0]
+    return "._legacy" in module and (is_own_layer or "._legacy" in name)
 
 
 def method_complaints(modules: Mapping[str, str], names: Collection[str]) -> list[str]:

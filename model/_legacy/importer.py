@@ -1,0 +1,114 @@
+"""Makes the names in a layer's ``aliases.py`` importable. Nothing is imported before an alias is used.
+
+A layer has two tables:
+
+``MODULES``
+    maps a module that no longer exists to the module that has its names today.
+``NAMES``
+    maps a module, existing or not, to its legacy names, and each of them to a target, written ``module:attribute``.
+    A name ``Class.member`` adds a member to an existing class. Its target is a function or a property, or, without a
+    colon, the member's present name.
+
+A target may itself be an alias, so moving a module takes one new line and changes no other.
+"""
+
+from __future__ import annotations
+
+import sys
+from collections.abc import Mapping
+from importlib import import_module
+from importlib.machinery import ModuleSpec
+from types import ModuleType
+from typing import Any
+
+
+def install(modules: Mapping[str, str], names: Mapping[str, Mapping[str, str]]) -> None:
+    """Serve the tables of one layer for the rest of the process."""
+    sys.meta_path.insert(0, _Finder(modules, names))
+
+
+def resolve(target: str) -> Any:
+    """Import and return ``module`` or ``module:attribute``; the attribute may be dotted."""
+    module, _, path = target.partition(":")
+    found = import_module(module)
+    for name in filter(None, path.split(".")):
+        found = getattr(found, name)
+    return found
+
+
+class _Finder:
+    """Finds the modules that the tables name, and leaves all others to the remaining finders."""
+
+    def __init__(self, modules: Mapping[str, str], names: Mapping[str, Mapping[str, str]]) -> None:
+        self._modules = modules
+        self._names = names
+
+    def find_spec(self, name: str, path: Any, target: ModuleType | None = None) -> ModuleSpec | None:
+        if name not in self._modules and name not in self._names:
+            return None
+        later = sys.meta_path[sys.meta_path.index(self) + 1 :]
+        spec = next(filter(None, (finder.find_spec(name, path, target) for finder in later)), None)
+        # A folder that holds only stale bytecode is found as a namespace package, which has no origin.
+        if spec is None or spec.origin is None:
+            spec = ModuleSpec(name, None, is_package=True)
+        spec.loader = _Loader(spec.loader, self._modules.get(name), self._names.get(name, {}))  # type: ignore[assignment]
+        return spec
+
+
+class _Loader:
+    """Runs a module's own loader, if it has one, and then adds the legacy names."""
+
+    def __init__(self, own: Any, successor: str | None, names: Mapping[str, str]) -> None:
+        self._own = own
+        self._successor = successor
+        self._names = names
+
+    def __getattr__(self, name: str) -> Any:
+        return getattr(self._own, name)  # such as get_code, which ``python -m`` calls
+
+    def create_module(self, spec: ModuleSpec) -> None:
+        return None
+
+    def exec_module(self, module: ModuleType) -> None:
+        if self._own is not None:
+            module.__loader__ = module.__spec__.loader = self._own  # type: ignore[union-attr]
+            self._own.exec_module(module)
+        for name, target in self._names.items():
+            owner, _, member = name.rpartition(".")
+            if owner:
+                setattr(getattr(module, owner), member, _Member(target))
+        _forward(module, self._successor, {name: it for name, it in self._names.items() if "." not in name})
+
+
+def _forward(module: ModuleType, successor: str | None, names: Mapping[str, str]) -> None:
+    """Give a module the ``__getattr__`` that looks up its legacy names, and then the names of its successor."""
+    own = vars(module).get("__getattr__")
+
+    def find(name: str) -> Any:
+        if name in names:
+            return resolve(names[name])
+        if own is not None:
+            return own(name)
+        if name == "__all__" and "__file__" not in vars(module):  # for ``import *``
+            return [*names, *(_exports(import_module(successor)) if successor else ())]
+        if successor is not None and not name.startswith("__"):
+            return getattr(import_module(successor), name)
+        raise AttributeError(f"module {module.__name__!r} has no attribute {name!r}")
+
+    vars(module)["__getattr__"] = find
+
+
+def _exports(module: ModuleType) -> list[str]:
+    return getattr(module, "__all__", [name for name in vars(module) if not name.startswith("_")])
+
+
+class _Member:
+    """A legacy member of a class. An attribute of the same name on an instance takes precedence."""
+
+    def __init__(self, target: str) -> None:
+        self._target = target
+
+    def __get__(self, instance: object, owner: type) -> Any:
+        if ":" in self._target:
+            return resolve(self._target).__get__(instance, owner)
+        return getattr(owner, self._target, self) if instance is None else getattr(instance, self._target)
