@@ -33,6 +33,22 @@ from tests.tasks.support.two_squares import segmented, write_video
 
 pytestmark = pytest.mark.usefixtures("prefect_server")
 
+NUM_STEPS = 100
+LEARNING = [
+    "method.base_channels=8",
+    "data.gaps=[1]",
+    f"optimisation.num_steps={NUM_STEPS}",
+    "optimisation.learning_rate=5e-3",
+    "optimisation.warmup_steps=10",
+    "optimisation.motion_mask_weight=1",
+    "recording.log_every_steps=20",
+    f"recording.checkpoint_every_steps={NUM_STEPS // 2}",
+    f"recording.pictures_every_steps={NUM_STEPS}",
+]
+"""With these changes, the preset ``debug`` learns the two clips in seconds, without their ground truth."""
+MIN_J = 0.55
+"""Five seeds of that training score 0.65 to 0.69. An untrained or collapsed model scores 0.14."""
+
 
 def artifacts(key: str) -> list[Any]:
     with get_client(sync_client=True) as client:
@@ -116,15 +132,11 @@ def test_a_training_refuses_a_benchmark_before_it_begins(tmp_path: Path) -> None
 def test_a_model_is_trained_scored_and_used(
     ingested: tuple[str, dict[str, Any]], rendered: Path, tmp_path: Path
 ) -> None:
-    trained = train_gwm(ingested[0], "debug", register_as="tiny")
-    assert trained["registered"] == "models:/tiny/1"
-    (decision,) = read_decisions("tiny", load_settings())
-    assert "100% of its masks are empty or full" in decision.reason  # after six steps
-    assert trained["decision"] == f"not promoted: {decision.reason}"
-    assert [event["event"] for event in events_about("model.tiny")] == ["model.kept"]
-    assert find_champion.fn("tiny") is None
-    promote("models:/tiny/1", "to try the rest", load_settings())
-    assert trained["steps"] == load_experiment("debug", EXPERIMENTS).optimisation.num_steps
+    trained = train_gwm(ingested[0], "debug", overrides=LEARNING, register_as="tiny")
+    assert (trained["registered"], trained["steps"]) == ("models:/tiny/1", NUM_STEPS)
+    assert trained["decision"] == "promoted: there is no champion yet"
+    assert [event["event"] for event in events_about("model.tiny")] == ["model.promoted"]
+    assert find_champion.fn("tiny") == "models:/tiny/1"
 
     scores = evaluate_model(
         "models:/tiny/1",
@@ -134,7 +146,7 @@ def test_a_model_is_trained_scored_and_used(
         report=str(tmp_path / "report"),
     )
     assert len(scores["sequences"]) == 2
-    assert 0 <= scores["headline"] <= 1
+    assert scores["headline"] > MIN_J
     label_free = [row for row in scores["averages"] if row["foreground"] == "label-free"]
     assert {row["labels used"] for row in label_free} == {"no"}
     assert {row["protocol"] for row in label_free} == {"gwm", "gwm-frames", "rcf", "davis"}
@@ -152,6 +164,20 @@ def test_a_model_is_trained_scored_and_used(
 
     mask = tmp_path / "masks" / clip.stem / "masks" / "00003.png"
     require_chain(mask, clip, ingested[0], trained["mlflow_run"])
+
+
+@pytest.mark.smoke
+def test_a_collapsed_model_scores_low_and_is_promoted_only_by_hand(
+    ingested: tuple[str, dict[str, Any]], rendered: Path
+) -> None:
+    trained = train_gwm(ingested[0], "debug", register_as="collapsed")
+    (decision,) = read_decisions("collapsed", load_settings())
+    assert "100% of its masks are empty or full" in decision.reason  # after six steps
+    assert trained["decision"] == f"not promoted: {decision.reason}"
+    assert [event["event"] for event in events_about("model.collapsed")] == ["model.kept"]
+    assert find_champion.fn("collapsed") is None
+    promote(trained["registered"], "to score it", load_settings())
+    assert evaluate_model("models:/collapsed@champion", "rendered", str(rendered))["headline"] < MIN_J / 2
 
 
 def test_a_finished_training_is_scored_on_reviewed_clips_and_refined(
