@@ -1,7 +1,7 @@
 # Every target sets up what it needs; a fresh machine needs Python 3.11 to 3.14, git and make.
 
 .DEFAULT_GOAL := help
-.PHONY: help setup demo test test-slow test-all check format docs bench lock clean
+.PHONY: help setup demo test test-slow test-ci test-ci-alone test-all test-failed check format docs bench lock clean
 
 VENV := .venv
 BIN := $(VENV)/bin
@@ -11,6 +11,8 @@ KUSTOMIZE := $(VENV)/kustomize/bin/kustomize
 DEMO_DIR ?= .demo
 # The test processes already fill the cores, where further OpenMP and OpenBLAS threads would only spin.
 PYTEST := OMP_NUM_THREADS=1 $(BIN)/python -m pytest --no-loadscope-reorder
+# Selects a part of the long tests. Unlike the number of commits, a commit's time is also known in a shallow clone.
+CI_PART ?= $(shell git log -1 --format=%ct 2>/dev/null || echo 0)
 # cpu: torch without CUDA, 1 GB instead of 7. Untested: it needs PyTorch's own package index.
 TORCH_BACKEND ?=
 
@@ -25,7 +27,7 @@ UV ?= $(shell uv --version >/dev/null 2>&1 && command -v uv || echo $(BIN)/uv)
 export PYTHONDONTWRITEBYTECODE :=
 
 help: ## Show the targets
-	@grep -E '^[a-z-]+:.*##' Makefile | sed -E 's/:.*## /\t/' | expand -t 10
+	@grep -E '^[a-z-]+:.*##' Makefile | sed -E 's/:.*## /\t/' | expand -t 15
 
 setup: $(STAMP) ## Create .venv from requirements.lock
 
@@ -62,11 +64,22 @@ test: $(STAMP) ## Unit tests, and one path from ingest to masks (under 5 minutes
 test-slow: $(STAMP) $(MEDIAMTX) $(KUSTOMIZE) ## Tests of real servers, the browser, learning, upgrades and killed processes
 	$(PYTEST) --dist=loadscope --numprocesses=3 -m "slow and not minutes" $(PYTEST_ARGS)
 
+# One run of pytest for both kinds, so that they share servers and the other tests fill the cores beside a long one.
+test-ci: $(STAMP) $(MEDIAMTX) $(KUSTOMIZE) ## The slow tests, and part CI_PART of the long tests without its clusters
+	$(PYTEST) --dist=loadscope --numprocesses=3 -m "(slow or minutes) and not alone" --part=$(CI_PART) $(PYTEST_ARGS)
+
+# Most parts have no cluster (status 5).
+test-ci-alone: $(STAMP) $(KUSTOMIZE) ## List part CI_PART of the long tests, and run its clusters
+	$(PYTEST) -m alone --part=$(CI_PART) $(PYTEST_ARGS) || test $$? = 5
+
 # Beside other tests, the clusters exceed their timeouts. PYTEST_ARGS may leave one of the two runs empty (status 5).
 test-all: $(STAMP) $(MEDIAMTX) $(KUSTOMIZE) ## All tests, also those that take minutes each, such as clusters of several nodes
 	$(PYTEST) --dist=loadscope --numprocesses=3 -m "not alone" $(PYTEST_ARGS); first=$$?; \
 	$(PYTEST) -m alone $(PYTEST_ARGS); second=$$?; \
 	case $$first,$$second in 0,0 | 0,5 | 5,0) ;; *) exit 1 ;; esac
+
+test-failed: $(STAMP) ## The tests that failed last, one at a time
+	$(PYTEST) --last-failed --last-failed-no-failures=none $(PYTEST_ARGS)
 
 check: $(STAMP) docs ## Format, lint, strict types, architecture, links
 	$(BIN)/ruff format --check .

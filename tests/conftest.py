@@ -24,8 +24,11 @@ from tests import s3_server
 from tests.shared import SHARED, shared_or_skip
 from tests.startup import python_path
 
-pytest_plugins = ["tests.crashes", "tests.scheduling", "tests.summary"]
+pytest_plugins = ["tests.crashes", "tests.rotation", "tests.scheduling", "tests.summary"]
 
+# With any of these, Typer or rich write colour codes even into a pipe, which splits the words that tests look for.
+for _name in ("GITHUB_ACTIONS", "FORCE_COLOR", "PY_COLORS", "TTY_COMPATIBLE"):
+    os.environ.pop(_name, None)
 s3_server.prepare_environment()
 os.environ.setdefault("DO_NOT_TRACK", "1")
 os.environ.setdefault("RAY_AUTH_MODE", "disabled")

@@ -41,13 +41,17 @@ def pytest_xdist_make_scheduler(config: pytest.Config, log: object) -> LoadScope
     return _ByServer(config, log) if config.getoption("dist") == "loadscope" else None
 
 
+def _is_long(item: pytest.Item) -> bool:
+    return any(map(item.get_closest_marker, ("timeout", "minutes"))) or item.path.parent.name == "tests"
+
+
 @pytest.hookimpl(tryfirst=True)
 def pytest_collection_modifyitems(items: list[pytest.Item]) -> None:
     """Mark by fixture, before ``-m`` selects. Long groups go first, so that no process is left alone at the end."""
     for item in items:
         if _SLOW_FIXTURES.intersection(item.fixturenames) and not item.get_closest_marker("smoke"):
             item.add_marker("slow")
-    long = {item.path for item in items if item.get_closest_marker("timeout") or item.path.parent.name == "tests"}
+    long = {item.path for item in items if _is_long(item)}
     items.sort(key=lambda item: (item.originalname not in _servers(item.path), item.path not in long))
 
 

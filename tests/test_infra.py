@@ -184,7 +184,7 @@ def wait_until_healthy(containers: Containers, name: str, started: Started) -> N
 
 
 @needs_namespaces
-@pytest.mark.minutes
+@pytest.mark.minutes(cpu=3)
 @pytest.mark.timeout(900)
 def test_the_image_and_the_servers_of_compose_work(tmp_path: Path) -> None:
     """Those that wait for no other; the others need several Ray nodes at a time."""
@@ -203,7 +203,7 @@ MAKE_BUCKET = "import boto3; boto3.client('s3').create_bucket(Bucket='gwm')"
 
 
 @needs_namespaces
-@pytest.mark.minutes
+@pytest.mark.minutes(cpu=31)
 @pytest.mark.alone
 @pytest.mark.timeout(1800)
 def test_flows_run_on_the_servers_of_compose_and_s3(tmp_path: Path) -> None:
@@ -273,7 +273,7 @@ def start_command(group: Mapping[str, Any]) -> list[str]:
 
 
 @needs_namespaces
-@pytest.mark.minutes
+@pytest.mark.minutes(cpu=5)
 @pytest.mark.alone
 @pytest.mark.timeout(900)
 def test_kuberay_containers_make_a_cluster(tmp_path: Path) -> None:

@@ -84,7 +84,7 @@ def test_nothing_is_exposed():
 
 
 @needs_namespaces
-@pytest.mark.minutes
+@pytest.mark.minutes(cpu=30)
 @pytest.mark.alone
 @pytest.mark.timeout(2400)
 @pytest.mark.usefixtures("pretrained_weights")

@@ -133,7 +133,7 @@ import model.errors, tasks.errors
     assert str(tmp_path) not in _bare_environment()["PYTHONPATH"].split(os.pathsep)
 
 
-@pytest.mark.minutes
+@pytest.mark.minutes(cpu=5)
 @pytest.mark.timeout(1800)
 def test_the_wheel_works_with_the_newest_dependencies(wheel: Path, video: Path, tmp_path: Path) -> None:
     """Install without the lock file, as users do. Only packages newer than uv's cache are downloaded."""
@@ -209,7 +209,7 @@ def test_the_package_starts_its_servers_and_its_deployments_train_and_segment(
     assert not any(map(is_running, family))
 
 
-@pytest.mark.minutes
+@pytest.mark.minutes(cpu=6)
 @pytest.mark.timeout(2400)
 @pytest.mark.usefixtures("pretrained_weights")
 def test_the_commands_of_the_tutorial(package: Path, video: Path, tmp_path: Path, monkeypatch) -> None:

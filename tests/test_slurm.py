@@ -80,7 +80,7 @@ def slurm_job(tmp_path: Path) -> Containers:
 
 
 @needs_namespaces
-@pytest.mark.minutes
+@pytest.mark.minutes(cpu=7)
 @pytest.mark.alone
 @pytest.mark.timeout(600)
 def test_slurm_job_segments_videos(tmp_path: Path) -> None:
@@ -93,7 +93,7 @@ def test_slurm_job_segments_videos(tmp_path: Path) -> None:
 
 
 @needs_namespaces
-@pytest.mark.minutes
+@pytest.mark.minutes(cpu=7)
 @pytest.mark.alone
 @pytest.mark.timeout(600)
 def test_slurm_job_writes_a_checkpoint_and_queues_itself_again(tmp_path: Path) -> None:

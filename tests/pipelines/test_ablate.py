@@ -63,7 +63,7 @@ def test_a_setting_that_the_table_varies_can_not_be_overridden(rendered: Path, t
         )
 
 
-@pytest.mark.minutes
+@pytest.mark.minutes(cpu=2)
 @pytest.mark.usefixtures("prefect_server")
 def test_methods_are_trained_with_one_budget_and_compared_on_one_page(
     rendered: Path, tmp_path: Path, monkeypatch: pytest.MonkeyPatch

@@ -89,7 +89,7 @@ def upload_footage(folder: Path, place: str) -> None:
             (location(place) / f"clip{index}/{file.name}").upload(file)
 
 
-@pytest.mark.minutes
+@pytest.mark.minutes(cpu=4)
 @pytest.mark.timeout(1800)  # a minute and a half on a free machine
 def test_footage_and_training_are_whole_after_everything_was_away(
     s3_store: S3Server, s3_root: str, tmp_path: Path, monkeypatch: pytest.MonkeyPatch

@@ -102,7 +102,7 @@ def test_the_cache_is_filled_once_and_shared_between_methods(tiny, tmp_path):
         train(config, dataset, None, settings)
 
 
-@pytest.mark.minutes
+@pytest.mark.minutes(cpu=2)
 def test_two_workers_have_the_loss_of_one_although_some_pseudo_labels_are_empty(tiny, tmp_path, monkeypatch):
     monkeypatch.setattr("tests.tasks.support.training_data.frame_of", textured_frame)  # whose first frame is empty
     dataset = write_dataset(tmp_path / "dataset", num_frames=(20, 20), gaps=(2,))
@@ -244,7 +244,7 @@ def test_a_retraining_never_holds_out_all_videos(tmp_path):
     assert held_out_overrides(load_experiment("debug", EXPERIMENTS), None, unlucky) == ["data.held_out_percent=0"]
 
 
-@pytest.mark.minutes
+@pytest.mark.minutes(cpu=3)
 @pytest.mark.timeout(1200)
 @pytest.mark.usefixtures("prefect_server", "pretrained_weights")
 def test_a_first_model_that_is_no_worse_becomes_champion_without_a_claim(tiny, tmp_path, monkeypatch):

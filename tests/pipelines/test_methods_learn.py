@@ -67,7 +67,7 @@ def footage(prefect_server: None, tmp_path_factory: pytest.TempPathFactory) -> t
     return root, max(float(np.mean([j_of(guess, clip, root) for clip in clips])) for guess in guesses)
 
 
-@pytest.mark.minutes
+@pytest.mark.minutes(cpu=5)
 @pytest.mark.timeout(1800)
 @pytest.mark.parametrize("method", SETTINGS)
 def test_a_method_beats_guesses(

@@ -10,7 +10,7 @@ import pytest
 from benchmarks.month import Night, misjudged, simulate
 
 
-@pytest.mark.minutes
+@pytest.mark.minutes(cpu=4)
 @pytest.mark.timeout(1800)
 def test_nights_leave_every_video_once_and_every_model_judged(tmp_path: Path) -> None:
     nights = [

@@ -50,7 +50,6 @@ def interrupt(now: TrainingProgress) -> None:
         raise KeyboardInterrupt
 
 
-@pytest.mark.minutes
 @pytest.mark.timeout(1800)
 @pytest.mark.usefixtures("prefect_server", "ray_cluster")
 def test_everything_lies_on_s3_and_no_secret_is_left(

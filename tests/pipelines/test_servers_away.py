@@ -40,7 +40,7 @@ ingest_footage([sys.argv[1]], sys.argv[2], policy=IngestPolicy(batch_videos=1))
 """
 
 
-@pytest.mark.minutes
+@pytest.mark.minutes(cpu=2)
 @pytest.mark.timeout(1800)  # half a minute on a free machine
 def test_an_ingest_goes_on_without_prefect_and_ends_well_when_it_is_back(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch

@@ -76,7 +76,7 @@ with ray_session(Settings()):
 """
 
 
-@pytest.mark.minutes
+@pytest.mark.minutes(cpu=2)
 @pytest.mark.timeout(600)
 def test_all_cpus_work_beside_a_gpu_and_the_driver_learns_that_it_is_unusable(tmp_path: Path) -> None:
     """The GPU exists only as a resource of Ray."""

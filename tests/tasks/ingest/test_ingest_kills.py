@@ -161,7 +161,7 @@ class Killer:
         return replace(job, where=where, die_at=self._random.randrange(self._expected.num_steps[where]))
 
 
-@pytest.mark.parametrize("num_kills", [15, pytest.param(50, marks=pytest.mark.minutes)])
+@pytest.mark.parametrize("num_kills", [15, pytest.param(50, marks=pytest.mark.minutes(cpu=4))])
 def test_random_kills_lose_nothing_and_leave_nothing_twice(
     footage: Path, undisturbed: Undisturbed, tmp_path: Path, num_kills: int
 ) -> None:
@@ -173,14 +173,14 @@ def test_random_kills_lose_nothing_and_leave_nothing_twice(
     raise AssertionError(f"only {killer.num_kills} of 100 x 8 ingests were killed")
 
 
-@pytest.mark.minutes
+@pytest.mark.minutes(cpu=2)
 def test_kills_on_an_object_store(footage: Path, undisturbed: Undisturbed, s3_root: str) -> None:
     killer = Killer(footage, undisturbed, seed=5)
     killer.ingest(f"{s3_root}/dataset", max_kills=2)
     assert killer.num_kills >= 2
 
 
-@pytest.mark.minutes
+@pytest.mark.minutes(cpu=2)
 def test_an_object_store_that_dies_and_comes_back(
     footage: Path, undisturbed: Undisturbed, s3_store: S3Server, s3_root: str
 ) -> None:

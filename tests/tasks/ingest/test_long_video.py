@@ -18,7 +18,7 @@ RECIPE = Recipe(fps=0.2, max_side=320, gaps=(1, -1, 2, -2), schema_version=SCHEM
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("minutes", [10, pytest.param(60, marks=pytest.mark.minutes)])
+@pytest.mark.parametrize("minutes", [10, pytest.param(60, marks=pytest.mark.minutes(cpu=2))])
 def test_a_long_video_in_1080p_takes_no_more_memory_than_a_minute(tmp_path: Path, minutes: int) -> None:
     images = [np.roll(numbered_frames(1, 1920, 1080)[0], 8 * number, axis=1) for number in range(RECORDED_SECONDS)]
     options = {"preset": "ultrafast", "crf": "35"}

@@ -62,7 +62,7 @@ def cluster_address(tmp_path: Path) -> Iterator[str]:
             cluster.shutdown()
 
 
-@pytest.mark.minutes
+@pytest.mark.minutes(cpu=4)
 @pytest.mark.timeout(1800)
 def test_commands_use_a_registered_model_on_a_node_with_its_own_home(cluster_address: str, tmp_path: Path) -> None:
     run = find_or_create_run(Settings(), "tiny", tags={}, params={})
@@ -119,7 +119,7 @@ with ray_session(settings):
 """
 
 
-@pytest.mark.minutes
+@pytest.mark.minutes(cpu=2)
 @pytest.mark.timeout(1800)
 def test_folders_that_a_node_lacks_are_named_before_any_work(cluster_address: str, tmp_path: Path) -> None:
     davis = write_davis(tmp_path / "davis", {"bear": square_clip(4)})

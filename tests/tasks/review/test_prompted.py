@@ -207,7 +207,7 @@ class TestBear:
         assert overlap(ids[:, 330:] > 0, self.truth[:, 330:]) > 0.7
 
 
-@pytest.mark.minutes
+@pytest.mark.minutes(cpu=2)
 @pytest.mark.shared
 def test_a_ball_near_two_kittens_becomes_an_object_and_a_tail_joins_them(tmp_path, sam2_weights, monkeypatch):
     monkeypatch.setattr("tasks.review.prompted._tracker._NUM_KEYFRAMES", 1)

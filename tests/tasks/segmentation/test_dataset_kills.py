@@ -54,7 +54,7 @@ def objects_of(uri: str) -> list[np.ndarray]:
 @pytest.mark.timeout(1800)
 @pytest.mark.parametrize(
     ("num_clips", "clips_between"),
-    [pytest.param(20, 8, marks=pytest.mark.minutes), pytest.param(300, 60, marks=pytest.mark.minutes)],
+    [pytest.param(20, 8, marks=pytest.mark.minutes(cpu=4)), pytest.param(300, 60, marks=pytest.mark.minutes(cpu=15))],
 )
 def test_every_clip_has_its_masks_once_whatever_is_killed(
     ray_cluster: None, s3_store: S3Server, s3_root: str, tmp_path: Path, num_clips: int, clips_between: int

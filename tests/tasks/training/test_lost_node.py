@@ -17,7 +17,7 @@ from tests.tasks.training.test_train import curves
 from tests.tasks.training.test_train_resume import run_in, steps_done, wait_for
 
 
-@pytest.mark.minutes
+@pytest.mark.minutes(cpu=4)
 @pytest.mark.timeout(900)
 def test_a_training_outlives_a_node(tmp_path: Path) -> None:
     dataset = write_dataset(tmp_path / "dataset")

@@ -78,7 +78,7 @@ def worker_of(run: RunFolder) -> int:
     return progress.worker_pid
 
 
-@pytest.mark.minutes
+@pytest.mark.minutes(cpu=4)
 @pytest.mark.timeout(900)
 def test_killing_worker_and_driver_changes_nothing(ray_cluster: None, tmp_path: Path) -> None:
     dataset = write_dataset(tmp_path / "dataset")

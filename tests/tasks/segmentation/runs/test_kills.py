@@ -33,7 +33,7 @@ def pixels(file):
 
 
 @pytest.mark.timeout(3600)  # it takes 17 minutes beside one busy process
-@pytest.mark.minutes
+@pytest.mark.minutes(cpu=17)
 def test_every_video_has_its_masks_once_whatever_is_killed(ray_cluster, s3_store, s3_root, tmp_path):
     footage = location(s3_root) / "footage"
     out = location(s3_root) / "out"

@@ -34,7 +34,7 @@ print(*places)
 """
 
 
-@pytest.mark.minutes
+@pytest.mark.minutes(cpu=2)
 def test_both_nodes_segment(tmp_path: Path) -> None:
     for number in range(8):
         write_video(tmp_path / f"footage/clip{number}.mp4", 6)
