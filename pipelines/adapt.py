@@ -7,8 +7,8 @@ from typing import Any
 
 from prefect import flow
 
+from pipelines._legacy.parameters import idle
 from pipelines.evaluate import find_model
-from pipelines.former import idle
 from pipelines.masks import choose_predictor
 from pipelines.segment import pin_model_version, publish_clips, segment_clips
 

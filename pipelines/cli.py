@@ -15,11 +15,11 @@ import typer
 from typer.core import TyperCommand, TyperGroup, TyperOption
 
 from model.errors import GwmError
+from pipelines._legacy import commands as former
 from pipelines.commands import (
     ablate,
     data,
     decisions,
-    former,
     inspection,
     machine,
     models,

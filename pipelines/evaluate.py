@@ -11,7 +11,7 @@ from typing import Annotated, Any
 
 from prefect import flow, task
 
-from pipelines.former import idle
+from pipelines._legacy.parameters import idle
 from pipelines.masks import choose_predictor, progress_position
 from pipelines.runtime import RETRY_TRANSIENT, Progress, load_settings, publish_table
 from pipelines.runtime.parameters import CrfName, Natural, one_of

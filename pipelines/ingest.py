@@ -15,7 +15,7 @@ from prefect import flow, get_run_logger, task
 from prefect.events import emit_event
 from prefect.utilities.annotations import quote
 
-from pipelines.former import fields_by_name
+from pipelines._legacy.parameters import fields_by_name
 from pipelines.runtime import (
     Progress,
     dataset_lock,

@@ -27,10 +27,16 @@ from pydantic import (
 
 from model.methods import METHODS, MethodConfig
 from model.refinement import RefinementConfig
+from tasks._legacy.settings import (
+    LEGACY_SETTINGS,
+    LEGACY_STUDENT_SETTINGS,
+    legacy_settings,
+    notify_ignored,
+    without_settings,
+)
 from tasks.credentials import conceal, map_strings, reveal_all
 from tasks.documents import load_yaml
 from tasks.errors import ConfigError, InputError
-from tasks.former import LEGACY_SETTINGS, LEGACY_STUDENT_SETTINGS, legacy_settings, notify_ignored, without_settings
 from tasks.text import decode_text
 
 

@@ -51,10 +51,16 @@ INNER_ROOMS = {
 """The rooms and files in large rooms: each may import those before it."""
 
 LEAVES = (
-    *("errors", "release", "former", "text", "lazy", "limits", "settings", "experiment"),
+    *("errors", "release", "text", "lazy", "limits", "settings", "experiment"),
     *("ingest_options", "object_options", "credentials", "documents", "environment"),
 )
 """What lies loose in tasks/, for all rooms. These files import no room."""
+
+LEGACY_HELPERS = {
+    *("model._legacy.importer", "tasks._legacy.settings"),
+    *("pipelines._legacy.commands", "pipelines._legacy.parameters"),
+}
+"""The modules of the ``_legacy`` packages that other code may import. The rest is reached only through aliases."""
 
 MODEL_MAY_IMPORT = {
     *("torch", "numpy", "timm", "torchvision", "jaxtyping", "safetensors", "numba"),
@@ -199,7 +205,8 @@ def _why_not_from_there(module: str, name: str) -> str | None:
         return None
     if any(part.startswith("_") for part in name.split(".")):
         return f"private; take it from {'.'.join(other)}"
-    if own[0] == other[0] == "tasks" and own[-1] in LEAVES and other[-1] in ROOMS and depth == 2:
+    is_leaf = own[-1] in LEAVES or module in LEGACY_HELPERS
+    if own[0] == other[0] == "tasks" and is_leaf and other[-1] in ROOMS and depth == 2:
         return f"every room may import {own[-1]}, so it may import none"
     if own[:-1] == other[:-1] and {own[-1], other[-1]} <= set(rooms):
         return f"{other[-1]} comes after {own[-1]}" if rooms.index(other[-1]) > rooms.index(own[-1]) else None
@@ -207,11 +214,12 @@ def _why_not_from_there(module: str, name: str) -> str | None:
 
 
 def _may_take_legacy(module: str, name: str) -> bool:
-    """Whether a layer installs its aliases, or a legacy wrapper reaches into its own layer or into other wrappers."""
-    if module in LAYERS:
-        return name in ("model._legacy.importer", f"{module}._legacy.aliases")
-    is_own_layer = module.split(".")[0] == name.split(".")[0]
-    return "._legacy" in module and (is_own_layer or "._legacy" in name)
+    """Whether this import is exempt from privacy: that of a table or a helper, or a wrapper's in its own layer."""
+    layer = module.split(".")[0]
+    if name in LEGACY_HELPERS or (module == layer and name == f"{layer}._legacy.aliases"):
+        return True
+    is_wrapper = module.startswith(f"{layer}._legacy.") and module not in LEGACY_HELPERS
+    return is_wrapper and name.startswith(f"{layer}.")
 
 
 def method_complaints(modules: Mapping[str, str], names: Collection[str]) -> list[str]:

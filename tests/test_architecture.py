@@ -177,6 +177,23 @@ def test_an_import_of_a_face_passes(module: str, source: str) -> None:
     assert room_complaints({module: source}) == []
 
 
+@pytest.mark.parametrize(
+    ("module", "imported", "is_allowed"),
+    [
+        ("tasks._legacy.datasets", "tasks.dataset._catalog", True),
+        ("tasks._legacy.datasets", "model.masks._ids", False),
+        ("tasks.registry._runs", "tasks._legacy.settings", True),
+        ("tasks.registry._runs", "tasks._legacy.datasets", False),
+        ("tasks._legacy.settings", "tasks.dataset", False),
+        ("pipelines.train", "pipelines._legacy.training", False),
+    ],
+)
+def test_legacy_wrappers_may_use_their_whole_layer_and_are_not_imported(
+    module: str, imported: str, is_allowed: bool
+) -> None:
+    assert (room_complaints({module: f"import {imported}"}) == []) == is_allowed
+
+
 def test_a_question_for_the_method_is_found() -> None:
     questions = ['config.name == "amd"', 'kind in ("gwm", "amd")', 'match kind:\n    case "amd":\n        pass']
     questions.append("from model.methods.amd import Amd")

@@ -7,7 +7,8 @@ A layer has two tables:
 ``NAMES``
     maps a module, existing or not, to its legacy names, and each of them to a target, written ``module:attribute``.
     A name ``Class.member`` adds a member to an existing class. Its target is a function or a property, or, without a
-    colon, the member's present name.
+    colon, the member's present name. A target whose keywords have changed is written as ``Adapted``.
+    ``Keywords`` lets a name that still exists accept its former keywords.
 
 A target may itself be an alias, so moving a module takes one new line and changes no other.
 """
@@ -22,7 +23,44 @@ from types import ModuleType
 from typing import Any
 
 
-def install(modules: Mapping[str, str], names: Mapping[str, Mapping[str, str]]) -> None:
+class Keywords:
+    """The translations of ``former_keywords``. ``ignored`` names the keywords that have no effect any more."""
+
+    def __init__(self, ignored: str = "", **translations: Any) -> None:
+        self._translations = translations | dict.fromkeys(ignored.split())
+
+    def added_to(self, target: Any) -> Any:
+        """Return the function or class, accepting these keywords."""
+        from model._legacy.keywords import former_keywords  # ``inspect`` is slow to import
+
+        return former_keywords(**self._translations)(target)
+
+
+class Adapted:
+    """A target that gets a wrapper, or a subclass, with ``Keywords``."""
+
+    def __init__(self, target: str, /, ignored: str = "", **translations: Any) -> None:
+        self._target = target
+        self._keywords = Keywords(ignored, **translations)
+        self._adapted: Any = None
+
+    def resolve(self, module: str, name: str) -> Any:
+        """Return the wrapper or subclass, which pickle finds as ``module.name``."""
+        if self._adapted is None:
+            found = resolve(self._target)
+            if isinstance(found, type):
+                found = type(found.__name__, (found,), {"__module__": module, "__doc__": found.__doc__})
+            self._adapted = self._keywords.added_to(found)
+            self._adapted.__module__ = module
+            self._adapted.__qualname__ = name
+        return self._adapted
+
+
+Target = str | Adapted | Keywords
+Names = Mapping[str, Mapping[str, Target]]
+
+
+def install(modules: Mapping[str, str], names: Names) -> None:
     """Serve the tables of one layer for the rest of the process."""
     sys.meta_path.insert(0, _Finder(modules, names))
 
@@ -39,7 +77,7 @@ def resolve(target: str) -> Any:
 class _Finder:
     """Finds the modules that the tables name, and leaves all others to the remaining finders."""
 
-    def __init__(self, modules: Mapping[str, str], names: Mapping[str, Mapping[str, str]]) -> None:
+    def __init__(self, modules: Mapping[str, str], names: Names) -> None:
         self._modules = modules
         self._names = names
 
@@ -58,7 +96,7 @@ class _Finder:
 class _Loader:
     """Runs a module's own loader, if it has one, and then adds the legacy names."""
 
-    def __init__(self, own: Any, successor: str | None, names: Mapping[str, str]) -> None:
+    def __init__(self, own: Any, successor: str | None, names: Mapping[str, Target]) -> None:
         self._own = own
         self._successor = successor
         self._names = names
@@ -73,20 +111,24 @@ class _Loader:
         if self._own is not None:
             module.__loader__ = module.__spec__.loader = self._own  # type: ignore[union-attr]
             self._own.exec_module(module)
+        aliases = {name: it for name, it in self._names.items() if "." not in name and not isinstance(it, Keywords)}
+        _forward(module, self._successor, aliases)
         for name, target in self._names.items():
-            owner, _, member = name.rpartition(".")
-            if owner:
-                setattr(getattr(module, owner), member, _Member(target))
-        _forward(module, self._successor, {name: it for name, it in self._names.items() if "." not in name})
+            path, _, member = name.rpartition(".")
+            owner = getattr(module, path) if path else module
+            if isinstance(target, Keywords):
+                setattr(owner, member, target.added_to(getattr(owner, member)))
+            elif path and isinstance(target, str):
+                setattr(owner, member, _AddedMember(target) if ":" in target else _RenamedMember(target))
 
 
-def _forward(module: ModuleType, successor: str | None, names: Mapping[str, str]) -> None:
+def _forward(module: ModuleType, successor: str | None, names: Mapping[str, str | Adapted]) -> None:
     """Give a module the ``__getattr__`` that looks up its legacy names, and then the names of its successor."""
     own = vars(module).get("__getattr__")
 
     def find(name: str) -> Any:
-        if name in names:
-            return resolve(names[name])
+        if target := names.get(name):
+            return resolve(target) if isinstance(target, str) else target.resolve(module.__name__, name)
         if own is not None:
             return own(name)
         if name == "__all__" and "__file__" not in vars(module):  # for ``import *``
@@ -102,13 +144,24 @@ def _exports(module: ModuleType) -> list[str]:
     return getattr(module, "__all__", [name for name in vars(module) if not name.startswith("_")])
 
 
-class _Member:
-    """A legacy member of a class. An attribute of the same name on an instance takes precedence."""
+class _AddedMember:
+    """A function or a property that is imported when it is first looked up on its class."""
 
     def __init__(self, target: str) -> None:
         self._target = target
 
     def __get__(self, instance: object, owner: type) -> Any:
-        if ":" in self._target:
-            return resolve(self._target).__get__(instance, owner)
-        return getattr(owner, self._target, self) if instance is None else getattr(instance, self._target)
+        return resolve(self._target).__get__(instance, owner)
+
+
+class _RenamedMember:
+    """The former name of a member."""
+
+    def __init__(self, name: str) -> None:
+        self._name = name
+
+    def __get__(self, instance: object, owner: type) -> Any:
+        return getattr(owner, self._name, self) if instance is None else getattr(instance, self._name)
+
+    def __set__(self, instance: object, value: Any) -> None:
+        setattr(instance, self._name, value)

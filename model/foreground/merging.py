@@ -36,9 +36,9 @@ def pool_features(
     return F.normalize(pooled, dim=-1, eps=NORM_FLOOR)
 
 
-def affinity_matrix(pooled: Float[Tensor, "b k c"]) -> Float[Tensor, "b k k"]:
+def affinity_matrix(pooled: Float[Tensor, "b k c"], *, floor: float = AFFINITY_FLOOR) -> Float[Tensor, "b k k"]:
     """Return cosine similarities of unit features, floored so that the graph stays connected."""
-    return (pooled @ pooled.mT).clamp_min(AFFINITY_FLOOR)
+    return (pooled @ pooled.mT).clamp_min(floor)
 
 
 def spectral_bipartition(affinity: Float[Tensor, "b k k"]) -> Bool[Tensor, "b k"]:
@@ -64,13 +64,13 @@ def spectral_bipartition(affinity: Float[Tensor, "b k k"]) -> Bool[Tensor, "b k"
 
 
 def merge_segments(
-    probabilities: Float[Tensor, "b k h w"], features: Float[Tensor, "b c hf wf"]
+    probabilities: Float[Tensor, "b k h w"], features: Float[Tensor, "b c hf wf"], *, floor: float = AFFINITY_FLOOR
 ) -> Bool[Tensor, "b k"]:
     """Return which of two groups each segment of each image belongs to; K=2 needs no merging."""
     batch, num_segments = probabilities.shape[:2]
     if num_segments == 2:
         return torch.tensor([False, True], device=probabilities.device).expand(batch, 2)
-    return spectral_bipartition(affinity_matrix(pool_features(probabilities, features)))
+    return spectral_bipartition(affinity_matrix(pool_features(probabilities, features), floor=floor))
 
 
 def merge_by(

@@ -1,4 +1,4 @@
-"""Post-training quantisation of the student: 8-bit inference on an x86 CPU, with the oneDNN kernels inside torch.
+"""Post-training quantisation of a legacy student: 8-bit inference on an x86 CPU, with the oneDNN kernels of torch.
 
 Weights have one scale per output channel, and activations one per tensor. Batch normalisation is folded into the
 convolutions. Activation ranges are calibrated on fixed synthetic images with the highest possible contrasts, so they

@@ -1,5 +1,121 @@
 """Where the legacy modules and names of ``pipelines`` are today. ``model/_legacy/importer.py`` describes the format."""
 
-MODULES: dict[str, str] = {}
+from model._legacy.importer import Adapted, Keywords, Names
 
-NAMES: dict[str, dict[str, str]] = {}
+MODULES = {
+    "pipelines.commands.export": "pipelines.commands.inspection",
+    "pipelines.commands.former": "pipelines._legacy.commands",
+    "pipelines.console": "pipelines.runtime._progress",
+    "pipelines.doctor": "pipelines.runtime.doctor",
+    "pipelines.former": "pipelines._legacy.parameters",
+    "pipelines.ingest_rates": "pipelines.ingest",
+    "pipelines.local_stack": "pipelines.runtime.servers",
+    "pipelines.plan": "pipelines.commands.cost",
+    "pipelines.progress": "pipelines.runtime",
+    "pipelines.rejected": "pipelines.commands.rejected",
+    "pipelines.services": "pipelines.runtime.servers",
+}
+
+NAMES: Names = {
+    "pipelines.challenger": {
+        "camera_overrides": "pipelines.request:camera_overrides",
+        "challenger_overrides": "pipelines._legacy.retraining:challenger_overrides",
+        "choose_experiment": "pipelines._legacy.retraining:choose_experiment",
+        "choose_initial_model": "pipelines._legacy.retraining:choose_initial_model",
+        "inherit_overrides": "pipelines._legacy.retraining:inherit_overrides",
+        "needs_camera_model": "pipelines.retrain:needs_camera_model",
+        "train_challenger": "pipelines._legacy.retraining:train_challenger",
+        "training_id_prefix": "pipelines.request:training_id_prefix",
+        "version_to_train": "pipelines._legacy.retraining:version_to_train",
+    },
+    "pipelines.commands.adapt": {"adapt": "pipelines._legacy.commands:adapt"},
+    "pipelines.commands.data": {"DatasetArgument": "pipelines._legacy.commands:DatasetArgument"},
+    "pipelines.commands.former": {
+        "IDLE_OPTIONS": "pipelines._legacy.commands:_IGNORED_OPTIONS",
+        "with_idle_options": "pipelines._legacy.commands:with_ignored_options",
+    },
+    "pipelines.commands.plan": {"duration_text": "pipelines.commands.cost:duration_text"},
+    "pipelines.commands.review": {"wait_for_ever": "pipelines.commands.review:wait_for_interrupt"},
+    "pipelines.datasets": {
+        "describe_versions": "pipelines._legacy.wrappers:describe_versions",
+        "readable_bytes": "pipelines.commands.tables:readable_bytes",
+        "version_rows": "tasks.dataset.describe:version_rows",
+    },
+    "pipelines.demo": {"ELSEWHERE": "pipelines.demo:CLEARED_VARIABLES", "at_home_in": "pipelines.demo:isolate_in"},
+    "pipelines.evaluate_objects": {"score_objects": "pipelines._legacy.wrappers:score_objects"},
+    "pipelines.ingest": {"watch_footage": "pipelines.ingest:detect_drift"},
+    "pipelines.local_stack": {
+        "StackAddresses": "pipelines._legacy.wrappers:StackAddresses",
+        "up": "pipelines._legacy.wrappers:up",
+        "watched_places": "pipelines.runtime.servers:deployment_variables",
+    },
+    "pipelines.masks": {
+        "name_version": "pipelines.masks:resolve_alias",
+        "position_of": "pipelines.masks:progress_position",
+    },
+    "pipelines.plan": {"plan_footage": "pipelines.commands.plan:plan_footage"},
+    "pipelines.recipe": {"recipe_in_use": Adapted("tasks.ingest._recipes:recipe_in_use", dataset="dataset_uri")},
+    "pipelines.resume": {
+        "Versions": "pipelines._legacy.training:Versions",
+        "configure": "pipelines._legacy.training:configure",
+        "resumed_refinement": "pipelines._legacy.training:resumed_refinement",
+        "resumed_versions": "pipelines._legacy.training:resumed_versions",
+        "training_stages": "pipelines._legacy.training:training_stages",
+    },
+    "pipelines.retrain": {
+        "DECISION_TAG": "tasks.promotion._former:_DECISION_TAG",
+        "GIVEN_UP_AFTER": "pipelines.retrain:ABANDONED_AFTER",
+        "HELD_OUT_PERCENT": "tasks.dataset.windows:HELD_OUT_PERCENT",
+        "STUDENT": "tasks.registry:REALTIME",
+        "choose_experiment": "pipelines._legacy.retraining:choose_experiment",
+        "choose_initial_model": "pipelines._legacy.retraining:choose_initial_model",
+        "compare": "pipelines._legacy.retraining:compare",
+        "conclude": "pipelines._legacy.retraining:decide_promotion",
+        "decide_promotion": "pipelines._legacy.retraining:decide_promotion",
+        "find_start": "pipelines._legacy.retraining:find_start",
+        "hold_out_videos": "pipelines._legacy.retraining:hold_out_videos",
+        "judge": "pipelines._legacy.retraining:judge",
+        "measure_models": "pipelines._legacy.retraining:measure_models",
+        "name_retrainings": "pipelines.request:training_id_prefix",
+        "tell": "pipelines.retrain:publish",
+        "train_challenger": "pipelines._legacy.retraining:train_challenger",
+        "was_decided": "pipelines._legacy.retraining:was_decided",
+        "weigh_footage": "pipelines.retrain:should_retrain",
+    },
+    "pipelines.retries": {
+        "NOT_FOR_BAD_INPUT": "pipelines.runtime:RETRY_TRANSIENT",
+        "worth_repeating": "pipelines.runtime._retries:is_retryable",
+    },
+    "pipelines.review": {"ReviewPage": Keywords(desk="session"), "ReviewPage.desk": "session"},
+    "pipelines.runtime": {
+        "NOT_FOR_BAD_INPUT": "pipelines.runtime:RETRY_TRANSIENT",
+        "fitting_preset": "pipelines.runtime:default_preset",
+        "only_writer": "pipelines.runtime:dataset_lock",
+        "project_version": "pipelines._legacy.wrappers:project_version",
+        "read_unseen": "pipelines.runtime:read_pending_sources",
+    },
+    "pipelines.runtime.servers": {
+        "ONE_AT_A_TIME": "pipelines.runtime.servers:SERIAL_QUEUES",
+        "watched_places": "pipelines.runtime.servers:deployment_variables",
+    },
+    "pipelines.scoring": {"require_writable": "tasks.evaluation:require_writable"},
+    "pipelines.segment": {"name_model": "pipelines.segment:pin_model_version"},
+    "pipelines.services": {
+        "LOOPBACK": "pipelines.runtime.servers:_LOOPBACK",
+        "ServiceRecord": "pipelines.runtime.servers:Server",
+        "answers": "pipelines.runtime.servers:answer",
+        "python_module": "pipelines.runtime.servers:module",
+        "services_folder": "pipelines.runtime.servers:folder_of",
+        "stop": Adapted("pipelines.runtime.servers:stop", record="server"),
+        "wait_until": Adapted("pipelines.runtime.servers:wait_until", record="server"),
+    },
+    "pipelines.train": {
+        "crown_the_first": "pipelines._legacy.training:promote_first_model",
+        "promote_first_model": "pipelines._legacy.training:promote_first_model",
+        "run_refinement": "pipelines._legacy.training:run_refinement",
+    },
+    "pipelines.verify": {
+        "PROBLEMS_TOLD": "pipelines.verify:PROBLEMS_IN_ERROR",
+        "check_stored": "pipelines.verify:check",
+    },
+}

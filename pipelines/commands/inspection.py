@@ -6,8 +6,8 @@ from typing import Annotated
 
 import typer
 
+from pipelines._legacy.commands import description_with_former_keys
 from pipelines.commands.data import DatasetUri
-from pipelines.commands.former import description_with_former_keys
 from pipelines.commands.tables import print_json, print_table, readable_bytes
 from tasks.text import plural
 

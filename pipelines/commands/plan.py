@@ -5,8 +5,8 @@ from __future__ import annotations
 from dataclasses import asdict, replace
 from typing import Any
 
+from pipelines._legacy.commands import renamed
 from pipelines.commands.cost import cost_lines
-from pipelines.commands.former import renamed
 from pipelines.runtime import ConsoleProgress, load_settings
 from tasks.dataset import present_videos
 from tasks.ingest import estimate_cost, make_recipe, plan_lines, plan_totals, prepare_ingest, read_headers

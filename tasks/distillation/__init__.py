@@ -9,7 +9,6 @@
 
 from model.metrics.quality import agreement
 from tasks.distillation._cache import coarse_masks, describe_sample, label_datasets
-from tasks.distillation._former import comparison_windows, judged_preset, keyframe_masks, window_masks
 from tasks.distillation._labelling import is_teacher_available
 from tasks.distillation._report import StudentReport, compare_with_teacher, report_speed
 from tasks.training import has_static_cameras, student_warning
@@ -19,14 +18,10 @@ __all__ = [
     "agreement",
     "coarse_masks",
     "compare_with_teacher",
-    "comparison_windows",
     "describe_sample",
     "has_static_cameras",
     "is_teacher_available",
-    "judged_preset",
-    "keyframe_masks",
     "label_datasets",
     "report_speed",
     "student_warning",
-    "window_masks",
 ]

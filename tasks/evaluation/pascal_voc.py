@@ -24,12 +24,12 @@ from numpy.typing import NDArray
 from torch import Tensor, nn
 from torch.nn import functional as F
 
+from tasks._legacy.settings import tell
 from tasks.compute import prefetched
 from tasks.decoding.annotations import WHITE, decode_labels
 from tasks.decoding.images import decode_image
 from tasks.errors import DatasetError, FootageError, InputError
 from tasks.evaluation.benchmarks._check import require_size
-from tasks.former import tell
 from tasks.registry import load_model, read_description
 from tasks.storage import Location, location
 from tasks.text import decode_text

@@ -29,11 +29,11 @@ from torch import Tensor
 from model.foreground import SegmentRoles
 from model.methods import Method, Things, build_method
 from model.weights import fit_state_dict
+from tasks._legacy.settings import LEGACY_PROVENANCE_KEYS, without_keys
 from tasks.dataset import DatasetPin
 from tasks.documents import load_json
 from tasks.errors import ModelNotFoundError, WeightsError
 from tasks.experiment import ExperimentConfig
-from tasks.former import LEGACY_PROVENANCE_KEYS, without_keys
 from tasks.release import refuse_newer
 from tasks.storage import Location, location
 from tasks.weights import MOTION_MODEL, THINGS_MODEL, model_location

@@ -15,7 +15,7 @@ from pipelines.cli import app
 from pipelines.evaluate import evaluate_model
 from pipelines.ingest import ingest_footage
 from pipelines.runtime import EXPERIMENTS
-from tasks import former
+from tasks._legacy import settings as former
 from tasks.dataset import open_dataset
 from tasks.experiment import load_experiment, resolve_experiment
 from tests.releases import unpack

@@ -5,9 +5,9 @@ from __future__ import annotations
 from collections.abc import Sequence
 
 from model.methods import MethodConfig
+from tasks._legacy.settings import tell
 from tasks.dataset import DatasetPin
 from tasks.experiment import ExperimentConfig, resolve_experiment
-from tasks.former import tell
 from tasks.registry import read_experiment, resolve_model
 from tasks.settings import Settings
 from tasks.storage import location

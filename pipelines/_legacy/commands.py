@@ -12,10 +12,14 @@ import typer
 
 from pipelines.commands.output import Inputs
 from pipelines.commands.tables import print_table
-from tasks.former import notify_ignored, tell
+from tasks._legacy.settings import notify_ignored, tell
 
 if TYPE_CHECKING:
     from tasks.dataset.describe import DatasetDescription
+
+DatasetArgument = Annotated[
+    str, typer.Argument(metavar="DATASET", help="The dataset: a folder or s3://bucket/key.", show_default=False)
+]
 
 _LAST_CHECKPOINT = "the model is always the last checkpoint"
 _FINAL_RATE = "adaptation uses the final learning rate of the training run"

@@ -1,8 +1,4 @@
-"""Backward compatibility: removed settings are dropped from stored records, and accepted from users with a notice.
-
-This module has the legacy support of ``tasks``. Legacy flow parameters are in ``pipelines/former.py``, and legacy
-commands and options in ``pipelines/commands/former.py``.
-"""
+"""Backward compatibility: removed settings are dropped from stored records, and accepted from users with a notice."""
 
 from __future__ import annotations
 

@@ -13,7 +13,7 @@ from typing import Any, TypeVar, get_type_hints
 
 from pydantic import TypeAdapter
 
-from tasks.former import notify_ignored
+from tasks._legacy.settings import notify_ignored
 
 Flow = TypeVar("Flow", bound=Callable[..., Any])
 

@@ -18,11 +18,17 @@ from model.video.former import StudentSegmentation
 from tasks.dataset.pseudo_labels import read_pseudo_labels
 from tasks.dataset.windows import WINDOW_FRAMES, Window
 from tasks.distillation._labelling import predict_window
+from tasks.experiment import ExperimentConfig
 from tasks.prediction import preset_of_method
 from tasks.registry import LoadedModel
 from tasks.training import plan_training
 
 _MAX_WINDOWS = 8
+
+
+def is_student(experiment: ExperimentConfig) -> bool:
+    """Return whether an experiment trains a real-time model."""
+    return isinstance(experiment.method, StudentConfig)
 
 
 def keyframe_masks(

@@ -1,0 +1,28 @@
+"""Properties and methods that classes of ``model`` had. ``aliases.py`` adds them, so this imports none of them."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from typing import Any
+
+predicts_objectness = property(lambda config: config.predictor == "objectness")
+takes_flow = property(lambda config: config.predictor == "motion")
+has_coarse_masks = property(lambda config: config.predictor == "coarse-segments")
+sees_flow = property(lambda method: method.config.predictor == "motion")
+num_frames = property(len)
+num_segments = property(lambda spool: spool.frame_shape[0] if len(spool) else 0)
+
+
+def append(spool: Any, probabilities: Any) -> None:
+    """Add one frame to a ``ProbabilitySpool``."""
+    spool.extend([probabilities])
+
+
+def every(batch: Any, stride: int) -> Iterator[tuple[int, Any]]:
+    """Yield index and image of the frames of a ``FrameBatch`` whose index is a multiple of ``stride``."""
+    return ((index, image) for index, image in enumerate(batch.images, batch.start) if index % stride == 0)
+
+
+def stride_for(config: Any, num_frames: int, frame_rate: float) -> int:
+    """Return the stride of a ``FlowConfig``, which no longer depends on the length of the clip."""
+    return config.stride(frame_rate)

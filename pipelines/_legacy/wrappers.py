@@ -1,0 +1,63 @@
+"""Functions of ``pipelines`` whose successors take other arguments, or return another type."""
+
+from __future__ import annotations
+
+from dataclasses import dataclass
+from typing import Any
+
+from prefect import task
+
+from pipelines import evaluate
+from pipelines.runtime import servers
+from tasks.dataset import list_versions
+from tasks.dataset.describe import version_rows
+from tasks.release import VERSION
+from tasks.settings import Settings
+
+
+@dataclass(frozen=True, kw_only=True)
+class StackAddresses:
+    """Where the local servers answer."""
+
+    prefect_api: str
+    mlflow: str | None
+
+    @property
+    def prefect_page(self) -> str:
+        """The address of Prefect's user interface."""
+        return self.prefect_api.removesuffix("/api")
+
+
+def up(settings: Settings, **options: Any) -> StackAddresses:
+    """Start the servers that are not running; ``options`` are those of ``pipelines.runtime.servers.up``."""
+    prefect_api, mlflow = servers.up(settings, **options)
+    return StackAddresses(prefect_api=prefect_api, mlflow=mlflow)
+
+
+def describe_versions(uri: str) -> list[dict[str, Any]]:
+    """Return a row for each version of a dataset, oldest first."""
+    return list(version_rows(list_versions(uri)))
+
+
+def project_version() -> str:
+    """Return the version that ``gwm --version`` prints."""
+    return VERSION
+
+
+@task
+def score_objects(
+    folder: str | None,
+    reference: str,
+    benchmark: str,
+    root: str,
+    sequences: list[str] | None,
+    json_file: str | None,
+    report: str | None,
+    crf: str | None = None,
+    quick: bool = False,
+    resting: bool = False,
+    sam2: bool = False,
+) -> dict[str, Any]:
+    """Score a model on a benchmark of objects."""
+    flags = {"crf": crf, "quick": quick, "resting": resting, "sam2": sam2}
+    return evaluate.score_objects(folder, reference, benchmark, root, sequences, json_file, report, **flags)

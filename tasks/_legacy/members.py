@@ -1,0 +1,39 @@
+"""Properties and methods that classes of ``tasks`` had. ``aliases.py`` adds them, so this imports none of them."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Mapping
+from typing import Any
+
+num_ingested = property(lambda summary: summary.num("ingested"))
+num_skipped = property(lambda summary: summary.num("skipped"))
+num_rejected = property(lambda summary: summary.num("rejected"))
+num_renamed = property(lambda summary: summary.num("renamed"))
+num_removed = property(lambda summary: summary.num("removed"))
+prune = property(lambda plan: plan.policy.prune)
+
+
+def file_names(folder: Any) -> Iterator[str]:
+    """Yield the names of the files in a ``Location``."""
+    return (each.name for each in folder.list())
+
+
+def folder_names(folder: Any) -> Iterator[str]:
+    """Yield the names of the folders in a ``Location``."""
+    return (each.name for each in folder.list_folders())
+
+
+def read_lines(file: Any) -> Iterator[str]:
+    """Yield the lines of a ``Location``, without their ends."""
+    return (line.decode() for line in file.read_bytes().splitlines())
+
+
+def to_json(counter: Any) -> dict[str, int]:
+    """Return the state of a ``SkipCounter``."""
+    return {"total": counter.total, "in_a_row": counter.in_a_row}
+
+
+@classmethod  # type: ignore[misc]
+def from_json(kind: Any, state: Mapping[str, int] | None) -> Any:
+    """Return the ``SkipCounter`` with this state."""
+    return kind(**state or {})

@@ -1,0 +1,63 @@
+"""Functions on training and weights whose successors take other arguments, or return another type."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from typing import Any, Literal
+
+import torch
+from torch import nn
+
+from model.methods import Method
+from model.networks.patch_features import PatchFeatures
+from tasks.evaluation.ablation import ablation_tables
+from tasks.experiment import ExperimentConfig, OptimisationConfig
+from tasks.registry import Provenance
+from tasks.storage import Location, OnBytes
+from tasks.training import adaptation
+from tasks.training.loop import _step
+from tasks.training.state import Checkpoint, pack_checkpoint, read_checkpoint, write_checkpoint
+from tasks.weights.backbones import load_backbone
+
+AdaptationRate = Literal["final", "full"]
+BACKBONE_PREFIX = "network.backbone."
+TABLES = ablation_tables()
+
+
+def save_checkpoint(
+    checkpoints: Location,
+    *,
+    step: int,
+    method: Method,
+    optimiser: torch.optim.Optimizer,
+    state: Mapping[str, Any],
+    experiment: ExperimentConfig,
+    provenance: Provenance,
+    num_kept: int,
+) -> Checkpoint:
+    """Write a checkpoint, and delete all but the newest ``num_kept``."""
+    files = pack_checkpoint(
+        step=step, method=method, optimiser=optimiser, state=state, experiment=experiment, provenance=provenance
+    )
+    write_checkpoint(checkpoints, step, files, num_kept=num_kept)
+    return read_checkpoint(checkpoints, step)
+
+
+def parameter_groups(
+    module: nn.Module, weight_decay: float, backbone_rate_factor: float = 1.0
+) -> list[dict[str, object]]:
+    """Group the parameters by weight decay and by the factor on their learning rate."""
+    return _step.parameter_groups(module, weight_decay, {BACKBONE_PREFIX: backbone_rate_factor})
+
+
+def adaptation_rate(config: OptimisationConfig, rate: AdaptationRate = "final") -> float:
+    """Return the learning rate at which a training ended, or with ``full`` the one that it was given."""
+    return config.learning_rate if rate == "full" else adaptation.adaptation_rate(config)
+
+
+def build_patch_features(
+    reference: str, sha256: str | None = None, *, on_bytes: OnBytes | None = None
+) -> PatchFeatures:
+    """Build the vision transformer that ``reference`` names."""
+    backbone = load_backbone(reference, sha256, on_bytes=on_bytes)
+    return PatchFeatures.from_state(backbone.state, backbone.source)
