@@ -81,11 +81,12 @@ test-all: $(STAMP) $(MEDIAMTX) $(KUSTOMIZE) ## All tests, also those that take m
 test-failed: $(STAMP) ## The tests that failed last, one at a time
 	$(PYTEST) --last-failed --last-failed-no-failures=none $(PYTEST_ARGS)
 
-check: $(STAMP) docs ## Format, lint, strict types, architecture, links
+check: $(STAMP) docs ## Format, lint, strict types, architecture, public calls, links
 	$(BIN)/ruff format --check .
 	$(BIN)/ruff check .
 	$(BIN)/mypy
 	$(BIN)/python -m pytest -q -p no:cacheprovider tests/test_architecture.py
+	$(BIN)/python -m tests.public_calls
 
 format: $(STAMP) ## Fix formatting and lint errors
 	$(BIN)/ruff check --fix .
