@@ -46,6 +46,7 @@ NAMES: Names = {
         "leading_eigenvectors": "model.methods.dino_clustering:leading_eigenvectors",
         "spectral_clusters": "model._legacy.wrappers:spectral_clusters",
     },
+    "model.compiled": {"compiled": Keywords(kernel="function")},
     "model.dense_crf": {"DenseCrf": Keywords(ignored="backend")},
     "model.fitting": {
         "ClipNetwork": "model.video.cues.colour:ColourNetwork",

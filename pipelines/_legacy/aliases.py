@@ -43,7 +43,10 @@ NAMES: Names = {
     },
     "pipelines.demo": {"ELSEWHERE": "pipelines.demo:CLEARED_VARIABLES", "at_home_in": "pipelines.demo:isolate_in"},
     "pipelines.evaluate_objects": {"score_objects": "pipelines._legacy.wrappers:score_objects"},
-    "pipelines.ingest": {"watch_footage": "pipelines.ingest:detect_drift"},
+    "pipelines.ingest": {
+        "make_policy": "pipelines._legacy.wrappers:make_policy",
+        "watch_footage": "pipelines.ingest:detect_drift",
+    },
     "pipelines.local_stack": {
         "StackAddresses": "pipelines._legacy.wrappers:StackAddresses",
         "up": "pipelines._legacy.wrappers:up",
@@ -54,7 +57,11 @@ NAMES: Names = {
         "position_of": "pipelines.masks:progress_position",
     },
     "pipelines.plan": {"plan_footage": "pipelines.commands.plan:plan_footage"},
-    "pipelines.recipe": {"recipe_in_use": Adapted("tasks.ingest._recipes:recipe_in_use", dataset="dataset_uri")},
+    "pipelines.recipe": {
+        "RecipeRequest": "pipelines._legacy.wrappers:RecipeRequest",
+        "choose_recipe": "pipelines._legacy.wrappers:choose_recipe",
+        "recipe_in_use": Adapted("tasks.ingest._recipes:recipe_in_use", dataset="dataset_uri"),
+    },
     "pipelines.resume": {
         "Versions": "pipelines._legacy.training:Versions",
         "configure": "pipelines._legacy.training:configure",
@@ -98,7 +105,10 @@ NAMES: Names = {
         "ONE_AT_A_TIME": "pipelines.runtime.servers:SERIAL_QUEUES",
         "watched_places": "pipelines.runtime.servers:deployment_variables",
     },
-    "pipelines.scoring": {"require_writable": "tasks.evaluation:require_writable"},
+    "pipelines.scoring": {
+        "require_writable": "tasks.evaluation:require_writable",
+        "write_scores": "pipelines._legacy.wrappers:write_scores",
+    },
     "pipelines.segment": {"name_model": "pipelines.segment:pin_model_version"},
     "pipelines.services": {
         "LOOPBACK": "pipelines.runtime.servers:_LOOPBACK",

@@ -2,15 +2,19 @@
 
 from __future__ import annotations
 
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from typing import Any
 
 from prefect import task
 
 from pipelines import evaluate
-from pipelines.runtime import servers
-from tasks.dataset import list_versions
+from pipelines.runtime import retried, servers
+from tasks import evaluation as scoring
+from tasks import ingest_options
+from tasks.dataset import Recipe, list_versions
 from tasks.dataset.describe import version_rows
+from tasks.ingest import make_recipe
+from tasks.ingest_options import IngestPolicy
 from tasks.release import VERSION
 from tasks.settings import Settings
 
@@ -61,3 +65,26 @@ def score_objects(
     """Score a model on a benchmark of objects."""
     flags = {"crf": crf, "quick": quick, "resting": resting, "sam2": sam2}
     return evaluate.score_objects(folder, reference, benchmark, root, sequences, json_file, report, **flags)
+
+
+def write_scores(evaluation: scoring.Evaluation, json_file: str | None, report: str | None) -> str | None:
+    """Write the scores and their page where they are wanted, and return the page's URI."""
+    return scoring.write_scores(evaluation.report.document(), evaluation.to_html, json_file, report)["page"]
+
+
+@dataclass(frozen=True, kw_only=True)
+class RecipeRequest(ingest_options.RecipeRequest):
+    """``kept_from`` names a dataset whose recipe is used instead, if it has one."""
+
+    kept_from: str | None = None
+
+
+@task(**retried(2, 10))
+def choose_recipe(request: RecipeRequest) -> Recipe:
+    """Return the recipe that a request stands for."""
+    return make_recipe(replace(request, keep_recipe=request.kept_from is not None), request.kept_from)
+
+
+def make_policy(prune: bool, retry: list[str] | None, max_attempts: int, max_rejected: float | None) -> IngestPolicy:
+    """Return what is done about footage that was rejected or is gone."""
+    return IngestPolicy(prune=prune, retry=tuple(retry or ()), max_attempts=max_attempts, max_rejected=max_rejected)

@@ -1,13 +1,9 @@
-"""Functions on datasets, storage and video files whose successors take other arguments, or return another type."""
+"""Functions on datasets whose successors take other arguments, or return another type."""
 
 from __future__ import annotations
 
-import io
-from collections.abc import Iterator, Sequence
-from dataclasses import replace
-from typing import BinaryIO
-
-import pyarrow.fs as pafs
+from collections.abc import Callable, Iterator, Sequence
+from dataclasses import dataclass, replace
 
 from tasks.dataset import (
     DatasetPin,
@@ -15,14 +11,14 @@ from tasks.dataset import (
     Recipe,
     StoredClip,
     StoredShard,
+    _vacuum,
     dataset_exists,
     open_dataset,
     present_videos,
 )
 from tasks.dataset.masks import ClipMasks, complete_masks
-from tasks.decoding._containers import identify, is_cut_off
-from tasks.errors import DatasetError, FootageError
-from tasks.storage._filesystems import _require_bucket, arrow_view, storage_options
+from tasks.errors import DatasetError
+from tasks.inspection._shards import Problem, check_shards
 from tasks.training.data._selection import is_held_out
 
 
@@ -66,27 +62,35 @@ def training_part(snapshot: DatasetSnapshot, percent: int) -> DatasetSnapshot:
     return replace(snapshot, videos=kept)
 
 
-def require_answer(bucket: str) -> None:
-    """Raise StorageError unless a bucket answers."""
-    _require_bucket(f"s3://{bucket}")
+@dataclass(frozen=True, kw_only=True)
+class VacuumReport:
+    """What was removed, or would be. ``num_spared`` counts the unused files that are too young."""
+
+    num_removed: int
+    num_bytes: int
+    num_spared: int
+    paths: tuple[str, ...]
 
 
-def arrow_filesystem(bucket: str) -> pafs.FileSystem:
-    """Return PyArrow's file system for a bucket."""
-    return arrow_view(f"s3://{bucket}")[0]
+def vacuum(
+    uri: str,
+    *,
+    older_than_hours: float = _vacuum.DEFAULT_GRACE_HOURS,
+    dry_run: bool = False,
+    on_progress: Callable[[int, int], None] = lambda done, total: None,
+) -> VacuumReport:
+    """Remove the files that no version of a dataset uses. Progress is reported once, at the end."""
+    unused = _vacuum.vacuum(uri, older_than_hours=0, dry_run=True)
+    sizes = _vacuum.vacuum(uri, older_than_hours=older_than_hours, dry_run=dry_run)
+    on_progress(len(sizes), len(sizes))
+    num_spared = len(unused.keys() - sizes.keys())
+    return VacuumReport(num_removed=len(sizes), num_bytes=sum(sizes.values()), num_spared=num_spared, paths=(*sizes,))
 
 
-def delta_options(bucket: str) -> dict[str, str]:
-    """Return the storage options of deltalake for a bucket."""
-    return storage_options(f"s3://{bucket}")
-
-
-def sniff_container(head: bytes) -> str:
-    """Return the demuxer for a file that begins with ``head``; raises FootageError if it is no video."""
-    return identify(io.BytesIO(head), "")[0]
-
-
-def check_complete(stream: BinaryIO, container: str) -> None:
-    """Raise FootageError if a file is shorter than its header declares."""
-    if is_cut_off(stream, container):
-        raise FootageError("corrupt", "the file is shorter than its header declares: copy it again")
+def verify_shards(snapshot: DatasetSnapshot, on_progress: Callable[[int, int, str], None]) -> tuple[Problem, ...]:
+    """Read every shard of a version, and return what is wrong. Progress is reported for each video."""
+    problems: list[Problem] = []
+    for number, video in enumerate(snapshot.videos, start=1):
+        problems += check_shards(snapshot.frames, video)
+        on_progress(number, len(snapshot.videos), video.clip)
+    return tuple(problems)

@@ -1,22 +1,114 @@
-"""Functions on masks, images and workers whose successors take other arguments."""
+"""Segmentation, and functions on masks and images, whose successors take other arguments."""
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
+from dataclasses import dataclass, field, replace
+from pathlib import Path
+from typing import Any
 
 import cv2
 import numpy as np
-from jaxtyping import Float
+import torch
+from jaxtyping import Bool, Float
 from torch import Tensor
 
+from model.foreground import ForegroundRule, group_mask
 from model.masks import CLICK_RADIUS, Image, Mask, Pixel
-from model.masks.soft import paste_masks
+from model.masks.soft import paste_masks, resize_mask, roi_slices
+from model.optical_flow import OpticalFlowEstimator
+from model.video import CrfRefinement, presets
 from tasks.compute.shares import Needs
 from tasks.errors import InputError
-from tasks.prediction import PredictorSpec
+from tasks.footage import DecodeOptions
+from tasks.prediction import LoadedPredictor, PredictorSpec, build_predictor
+from tasks.registry import LoadedModel
+from tasks.segmentation import runs
 from tasks.segmentation.results._png import png_bytes
-from tasks.training.adaptation import AdaptationOptions
+from tasks.training.adaptation import AdaptationOptions, ClipAdapter
 from tasks.visualisation.pictures import resized
+
+
+@dataclass(frozen=True, kw_only=True)
+class ClipOptions:
+    """The size of the optical flow, and the rule that selects the foreground segments."""
+
+    flow_max_side: int = 427
+    rule: ForegroundRule = "motion"
+
+
+@dataclass(frozen=True, kw_only=True)
+class SegmentOptions:
+    """The options of ``segment``. ``crf`` names the parameters of a dense CRF."""
+
+    clip: ClipOptions = field(default_factory=ClipOptions)
+    decode: DecodeOptions = field(default_factory=DecodeOptions)
+    crf: str | None = None
+    model_reference: str | None = None
+
+
+def segment(
+    inputs: Sequence[str],
+    model: LoadedModel,
+    out: str | Path,
+    *,
+    estimator: OpticalFlowEstimator | None,
+    options: SegmentOptions | None = None,
+    device: str = "cpu",
+    adaptation: AdaptationOptions | None = None,
+    on_progress: Callable[[runs.SegmentProgress], None] | None = None,
+) -> runs.SegmentResult:
+    """Segment footage with a trained GWM, AMD or IMAS, and write the results into ``out``."""
+    options = options or SegmentOptions()
+    pipeline: Any = presets.TRAINED_METHOD.pipeline
+    preset = presets.TRAINED_METHOD.with_settings(
+        flow=replace(pipeline.flow, side_px=options.clip.flow_max_side),
+        segmentation=replace(pipeline.segmentation, rule=options.clip.rule),
+        refinement=CrfRefinement(preset=options.crf) if options.crf else None,
+    )
+    loaded = LoadedPredictor(
+        spec=PredictorSpec(preset=preset, reference=options.model_reference, adaptation=adaptation),
+        model=model,
+        predictor=build_predictor(preset, model, estimator, device),
+        adapter=ClipAdapter(model, estimator, adaptation, device=device) if adaptation else None,
+    )
+    today = runs.SegmentOptions(decode=options.decode)
+    return runs.segment(inputs, loaded, out, today, on_progress=on_progress or (lambda progress: None))
+
+
+class MaskRefiner:
+    """Refines masks by the dense CRF of this name, on the CPU."""
+
+    def __init__(self, name: str, *, max_side: int | None = None) -> None:
+        self.name = name
+        self._refinement = CrfRefinement(preset=name, max_side_px=max_side)
+
+    def soft_mask(self, picture: Image, soft: Float[Tensor, "H W"]) -> Float[Tensor, "H W"]:
+        """Return the refined probabilities."""
+        return self._refinement.refine(picture, soft)
+
+    def mask(self, picture: Image, soft: Float[Tensor, "H W"]) -> Bool[Tensor, "H W"]:
+        """Return the refined mask."""
+        return self.soft_mask(picture, soft) > 0.5
+
+    def masks(self, picture: Image, soft: Float[Tensor, "m H W"]) -> Bool[Tensor, "m H W"]:
+        """Refine several masks of one image."""
+        return torch.stack([self.mask(picture, each) for each in soft])
+
+
+def build_refiner(name: str | None, *, max_side: int | None = None) -> MaskRefiner | None:
+    """Return the refiner of this name, or None for None."""
+    return MaskRefiner(name, max_side=max_side) if name else None
+
+
+def native_mask(probabilities: Float[Tensor, "k h w"], segments: Sequence[int], size: tuple[int, int]) -> Mask:
+    """Return the pixels that belong to these segments, at ``size``."""
+    return resize_mask(group_mask(probabilities, tuple(segments)), size).numpy() > 0.5
+
+
+def cut(picture: Image, box: Float[Tensor, " 4"]) -> Image:
+    """Return the part of an image in a box in fractions of the frame."""
+    return picture[roi_slices(picture.shape, box)]
 
 
 def needs_of_clip(estimator: str | None, *, trains: bool = False) -> Needs:

@@ -2,20 +2,23 @@
 
 from __future__ import annotations
 
-from collections.abc import Mapping
+from collections.abc import Mapping, Sequence
 from typing import Any, Literal
 
 import torch
 from torch import nn
 
+from model.foreground import SegmentRoles
 from model.methods import Method
 from model.networks.patch_features import PatchFeatures
+from model.optical_flow import OpticalFlowEstimator
+from tasks.dataset import DatasetPin
 from tasks.evaluation.ablation import ablation_tables
-from tasks.experiment import ExperimentConfig, OptimisationConfig
-from tasks.registry import Provenance
+from tasks.experiment import DataConfig, ExperimentConfig, OptimisationConfig
+from tasks.registry import LoadedModel, Provenance
 from tasks.storage import Location, OnBytes
 from tasks.training import adaptation
-from tasks.training.loop import _step
+from tasks.training.loop import _roles, _step
 from tasks.training.state import Checkpoint, pack_checkpoint, read_checkpoint, write_checkpoint
 from tasks.weights.backbones import load_backbone
 
@@ -61,3 +64,40 @@ def build_patch_features(
     """Build the vision transformer that ``reference`` names."""
     backbone = load_backbone(reference, sha256, on_bytes=on_bytes)
     return PatchFeatures.from_state(backbone.state, backbone.source)
+
+
+def adapt_method(
+    method: Method,
+    samples: Sequence[Mapping[str, torch.Tensor]],
+    config: OptimisationConfig,
+    num_steps: int,
+    *,
+    learning_rate: float | None = None,
+    device: str = "cpu",
+) -> Method:
+    """Return a copy of a method that is fine-tuned on the samples, by default at the training's final rate."""
+    rate = adaptation_rate(config) if learning_rate is None else learning_rate
+    return adaptation.adapt_method(method, samples, config, num_steps, learning_rate=rate, device=device)
+
+
+class ClipAdapter(adaptation.ClipAdapter):
+    """Takes a method and its experiment in place of a ``LoadedModel``."""
+
+    def __init__(
+        self,
+        method: Method,
+        experiment: ExperimentConfig,
+        estimator: OpticalFlowEstimator,
+        options: adaptation.AdaptationOptions | None = None,
+        *,
+        device: str = "cpu",
+    ) -> None:
+        model = LoadedModel(method=method, experiment=experiment, provenance=Provenance(), weights_sha256="", uri="")
+        super().__init__(model, estimator, options, device=device)
+
+
+def find_roles(
+    method: Method, datasets: Sequence[DatasetPin], *, held_out_percent: int = 0, device: str = "cpu"
+) -> SegmentRoles:
+    """Count in how many training clips each segment is the foreground."""
+    return _roles.find_roles(method, datasets, DataConfig(held_out_percent=held_out_percent), device=device)

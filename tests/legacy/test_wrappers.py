@@ -15,12 +15,16 @@ from model.errors import InputError, WeightsError
 from model.methods import build_method
 from model.methods.motion import MotionConfig
 from model.methods.things import ThingsConfig
+from model.types import FramePair
 from tasks.dataset import open_dataset
 from tasks.errors import DatasetError, FootageError
+from tasks.footage import discover
 from tasks.registry import Provenance
 from tasks.storage import location
+from tasks.weights.optical_flow import build_estimator
+from tests.tasks.support.moving_square import ColourMethod, loaded
 from tests.tasks.support.training_data import tiny_experiment, write_dataset
-from tests.tasks.support.two_squares import write_video
+from tests.tasks.support.two_squares import HEIGHT, WIDTH, pictures, write_video
 
 
 def test_scores_of_empty_and_of_half_right_masks() -> None:
@@ -203,3 +207,84 @@ def test_the_counts_of_an_ingest() -> None:
     outcomes = (VideoOutcome(source="", clip="", status=it, reason="", explanation="") for it in ["skipped"] * 2)
     summary = IngestSummary(version=0, videos=tuple(outcomes), ignored_files={})
     assert (summary.num_skipped, summary.num_ingested) == (2, 0)
+
+
+def test_files_are_written_by_a_callback(tmp_path: Path) -> None:
+    from tasks.local_files import link_new, write_whole
+
+    assert link_new(tmp_path / "file", lambda stream: stream.write(b"1"))
+    assert not link_new(tmp_path / "file", lambda stream: stream.write(b"2"))
+    assert (tmp_path / "file").read_bytes() == b"1"
+    write_whole(tmp_path / "file", lambda stream: stream.write(b"3"))
+    assert (tmp_path / "file").read_bytes() == b"3"
+
+
+def test_a_dataset_is_vacuumed_and_verified(tmp_path: Path) -> None:
+    from tasks.vacuum import vacuum
+    from tasks.verify import verify_shards
+
+    snapshot = open_dataset(write_dataset(tmp_path, num_frames=(4,)))
+    (snapshot.frames / "orphan.parquet").write_bytes(b"123")
+    assert vacuum(snapshot.uri).num_spared == 1
+    report = vacuum(snapshot.uri, older_than_hours=0)
+    assert (report.num_removed, report.num_bytes, report.paths) == (1, 3, ("frames/orphan.parquet",))
+    assert verify_shards(snapshot, lambda *_: None) == ()
+    (snapshot.frames / snapshot.videos[0].shards[0].path).delete()
+    assert len(verify_shards(snapshot, lambda *_: None)) == 1
+
+
+def test_a_recipe_is_kept_from_a_dataset(tmp_path: Path) -> None:
+    from pipelines.ingest import make_policy
+    from pipelines.recipe import RecipeRequest, choose_recipe
+
+    dataset = write_dataset(tmp_path, num_frames=(8,), gaps=(3, -3))
+    assert choose_recipe.fn(RecipeRequest(kept_from=dataset)).gaps == (3, -3)
+    assert choose_recipe.fn(RecipeRequest(gaps="1,-1")).gaps == (1, -1)
+    assert make_policy(True, ["corrupt"], 2, None).retry == ("corrupt",)
+
+
+@pytest.mark.slow
+def test_footage_is_segmented_by_a_loaded_model(tmp_path: Path) -> None:
+    from tasks.segment import SegmentOptions, segment
+    from tasks.segment_clip import ClipOptions
+
+    video = write_video(tmp_path / "clip.mp4", 6)
+    options = SegmentOptions(clip=ClipOptions(flow_max_side=128), crf="gwm")
+    model = loaded(ColourMethod((HEIGHT, WIDTH)))
+    segment([str(video)], model, tmp_path / "out", estimator=build_estimator("dis"), options=options)
+    mask = cv2.imread(str(min((tmp_path / "out/clip/masks").iterdir())), cv2.IMREAD_GRAYSCALE) > 0
+    red = pictures(6)[1][0]
+    assert (mask & red).sum() > 0.9 * (mask | red).sum()
+
+
+@pytest.mark.slow
+def test_a_method_is_adapted_and_its_roles_are_counted(tmp_path: Path) -> None:
+    from tasks.adapt import AdaptationOptions, ClipAdapter, adapt_method
+    from tasks.segment_roles import find_roles
+
+    experiment = tiny_experiment()
+    method = build_method(experiment.method).eval()
+    adapter = ClipAdapter(method, experiment, build_estimator("dis"), AdaptationOptions(num_steps=2))
+    _, record = adapter.adapt(discover([str(write_video(tmp_path / "clip.mp4", 4))]).items[0])
+    assert record.num_steps == 2
+    sample = method.prepare(
+        FramePair(image=torch.zeros(3, 32, 56, dtype=torch.uint8), flow=torch.randn(2, 32, 56), gap=1)
+    )
+    adapted = adapt_method(method, [sample], experiment.optimisation, 1)
+    assert not all(map(torch.equal, adapted.parameters(), method.parameters()))
+    pin = open_dataset(write_dataset(tmp_path / "dataset")).pin
+    assert find_roles(method, [pin], held_out_percent=0).num_clips == 3
+
+
+def test_a_refiner_moves_a_mask_to_the_edge() -> None:
+    from tasks.refine import build_refiner
+    from tasks.segment_clip import native_mask
+    from tasks.segmentation.motion.surroundings import cut
+
+    image = np.zeros((32, 32, 3), np.uint8)
+    image[:, 16:] = 255
+    soft = torch.where(torch.arange(32) >= 14, 0.7, 0.3).expand(32, 32).contiguous()
+    assert np.array_equal(build_refiner("gwm").masks(image, soft[None])[0], image[..., 0] > 0)
+    assert build_refiner(None) is None
+    assert native_mask(torch.eye(2)[:, None], [1], (1, 4)).tolist() == [[False, False, True, True]]
+    assert cut(image, torch.tensor([0.5, 0.0, 1.0, 1.0])).all()
