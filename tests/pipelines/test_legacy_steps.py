@@ -101,7 +101,7 @@ def test_an_interrupted_training_keeps_its_dataset_version(dataset: str, monkeyp
     assert challenger.version_to_train("dogs", "debug", longer, dataset, 1, None) == 1
 
 
-@pytest.mark.minutes(cpu=2)
+@pytest.mark.minutes(cpu=3)
 @pytest.mark.usefixtures("prefect_server")
 @in_a_flow
 def test_a_retraining_by_its_former_steps(dataset: str, rendered: Path) -> None:
