@@ -32,6 +32,9 @@ MODULES = {
     "model.resizing": "model.masks",
     "model.saliency": "model.foreground._saliency",
     "model.segment_roles": "model.foreground",
+    "model.video.cues.change": "model.video.cues.background_subtraction",
+    "model.video.cues.correspondence": "model.video.cues.paused_objects",
+    "model.video.cues.pauses": "model.video.cues.pause_filling",
     "model.video.stages.colour_self_training": "model.video.cues.colour",
     "model.video.stages.image_segmentation": "model.video.cues.segments",
     "model.video.stages.refinement": "model.video.refinement",
@@ -158,6 +161,7 @@ NAMES: Names = {
         "resize_mask": "model.masks.soft:resize_mask",
     },
     "model.video._chunk": {"Stage": "model._legacy.stages:Stage"},
+    "model.video.cues.change": {"Change": "model.video._chunk:ChunkMasks"},
     "model.video.cues.objectness": {"ObjectnessPrior.diffusion_weight": "weight"},
     "model.video.presets": {"with_stationary_objects": "model._legacy.stages:with_stationary_objects"},
     "model.video.registration": {
@@ -167,7 +171,7 @@ NAMES: Names = {
     "model.video.stages": {},
     "model.video.stages.background_subtraction": {
         "BackgroundSubtraction": Adapted(
-            "model.video.cues.change:BackgroundSubtraction",
+            "model.video.cues.background_subtraction:BackgroundSubtraction",
             ignored="max_pixels max_enlargement min_frames num_samples num_passes max_shake max_drift_px "
             "min_inliers featureless_contrast featureless_spread neighbour_gap exclusion_margin_px "
             "flat_gradient min_flat_inside min_support regions",
@@ -199,7 +203,7 @@ NAMES: Names = {
     },
     "model.video.stages.pause_filling": {
         "PauseFilling": Adapted(
-            "model.video.cues.pauses:PauseFilling",
+            "model.video.cues.pause_filling:PauseFilling",
             context_frames=in_seconds("context_seconds"),
             drop_frames=in_seconds("drop_seconds"),
             margin_frames=in_seconds("margin_seconds"),

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from abc import ABC, abstractmethod
 from collections.abc import Callable, Container, Iterable, Mapping, Sequence
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 from typing import ClassVar, NamedTuple
 
 import numpy as np
@@ -14,6 +14,7 @@ from torch import Tensor, nn
 
 from model.foreground import ClipEvidence, Grouping, SegmentRoles
 from model.masks import Image
+from model.masks.soft import resize_mask
 from model.methods import Things
 from model.methods.base import Method, Segmenter
 from model.networks.foreground_network import ForegroundNetwork
@@ -125,6 +126,27 @@ class Chunk:
     def is_stills(self) -> bool:
         """Whether each frame must be segmented on its own. In a burst that costs little, so it is always done."""
         return self.is_burst or self.flow.fails
+
+
+@dataclass(frozen=True, kw_only=True, eq=False)
+class ChunkMasks:
+    """A foreground mask for every frame of a chunk, with the camera that they are tracked by."""
+
+    camera: CameraMotion
+    """The chunk's, with its images at the resolution of ``masks``."""
+    masks: ProbabilitySpool
+    sharp_frames: frozenset[int] = frozenset()
+    """The frames whose masks come from the plate. The others show a close-up or a moving camera, and need refining."""
+
+    @classmethod
+    def of(cls, camera: CameraMotion, masks: Iterable[Float[Tensor, "h w"]]) -> ChunkMasks:
+        """Return masks of any size at the size of the camera's images, and register the camera."""
+        size = camera.stretches[0].images[0].shape[:2]
+        return cls(camera=camera, masks=ProbabilitySpool(resize_mask(mask, size) for mask in masks)).registered()
+
+    def registered(self) -> ChunkMasks:
+        """Return a copy whose camera has its steps, which are estimated outside the masks."""
+        return replace(self, camera=self.camera.registered(lambda frame: self.masks.group(frame).numpy() > 0.5))
 
 
 def frames_in(seconds: float, frame_rate: float) -> int:

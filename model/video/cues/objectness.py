@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import math
 from collections.abc import Iterable
-from dataclasses import InitVar, dataclass, field, replace
+from dataclasses import InitVar, dataclass, field
 from typing import cast
 
 import cv2
@@ -12,18 +12,19 @@ import numpy as np
 import torch
 from jaxtyping import Float, UInt8
 from torch import Tensor
-from torch.nn import functional as F
 
 from model.errors import InputError
 from model.images import similar_size
 from model.masks import Image
-from model.masks.soft import WHOLE_FRAME, crop_mask, paste_masks, roi_slices
+from model.masks.soft import WHOLE_FRAME, roi_slices
 from model.methods import Method, Things
 from model.methods.base import AnySizeSegmenter
 from model.networks.dino_segmenter import PATCH_PX
 from model.video._batching import batch_size, batches, on_device
 from model.video._chunk import Chunk, Networks, OnProgress, frames_in
 from model.video._former import WithFormerSettings
+from model.video._keyframes import Keyframes as Keyframes
+from model.video._keyframes import mean_of_heads
 from model.video._masks import Cue, logit_mean
 from model.video._roi import RoiSelection
 from model.video.cues.diffusion import FeatureDiffusion
@@ -35,37 +36,6 @@ _TOO_MANY_STILLS = (
     "the frames are too far apart for optical flow, so most masks are displaced: segment them in parts of at most "
     f"{_MAX_KEYFRAMES} frames, in which each frame is segmented on its own"
 )
-
-
-@dataclass(frozen=True, kw_only=True, eq=False)
-class Keyframes:
-    """The frames on which DINOv2 ran, each cropped to a region of interest (ROI)."""
-
-    indices: list[int]
-    rois: Float[Tensor, "n 4"]
-    """Left, top, right and bottom, as fractions of the frame."""
-    features: Float[Tensor, "n c rows columns"]
-    objectness: Float[Tensor, "n rows columns"]
-    size: tuple[int, int]
-    """Rows and columns of the chunk's masks."""
-    warning: str | None = None
-    trained: Float[Tensor, "n _h _w"] | None = None
-    """The foreground of each ROI according to the user's head, or else the bundled one, if it has the same backbone."""
-
-    def with_both_heads(self) -> Keyframes:
-        """Return the keyframes with the mean of ``objectness`` and ``trained``, in logit space, as their objectness."""
-        if self.trained is None:
-            return self
-        return replace(self, objectness=_mean_of_heads(self.objectness, self.trained))
-
-    def to_patches(self, masks: Float[Tensor, "n h w"]) -> Float[Tensor, "n rows columns"]:
-        """Average the ROIs of the keyframes' masks onto the patch grid."""
-        grid = self.features.shape[-2:]
-        return torch.stack([crop_mask(mask, roi, grid) for mask, roi in zip(masks, self.rois, strict=True)])
-
-    def to_masks(self, patches: Float[Tensor, "n _rows _columns"]) -> Float[Tensor, "n h w"]:
-        """Paste the values of patches into masks of the whole keyframes."""
-        return paste_masks(patches, self.rois, self.size)
 
 
 @dataclass(frozen=True, kw_only=True)
@@ -187,13 +157,7 @@ def crop_objectness(image: Image, roi: Float[Tensor, " 4"], networks: Networks) 
     side_px = _CROP_PATCHES * _PATCH_PX
     crops = torch.from_numpy(_crop(image, roi, (side_px, side_px))).permute(2, 0, 1)[None]
     _, *heads = _run_heads(crops, networks.objectness(), networks.head(), _CROP_PATCHES**2)
-    return _mean_of_heads(*heads)[0].cpu()
-
-
-def _mean_of_heads(*heads: Tensor) -> Float[Tensor, "n rows columns"]:
-    """Average probabilities in logit space, on the grid of the first."""
-    _, rows, columns = heads[0].shape
-    return torch.stack([F.adaptive_avg_pool2d(each, (rows, columns)) for each in heads]).logit(1e-3).mean(0).sigmoid()
+    return mean_of_heads(*heads)[0].cpu()
 
 
 @torch.no_grad()

@@ -16,9 +16,8 @@ from torch import Tensor
 from model.masks import Region, regions_in
 from model.masks.soft import crop_mask
 from model.video._batching import in_parallel, on_device
-from model.video._chunk import Chunk, Networks, frames_in
+from model.video._chunk import Chunk, ChunkMasks, Networks, frames_in
 from model.video.camera import CameraMotion
-from model.video.cues.change import Change
 from model.video.cues.objectness import crop_objectness
 from model.video.cues.parallax import independence
 from model.video.tracking.identities import ChunkTracks
@@ -57,7 +56,7 @@ class SmallObjects:
     """Its least mean objectness in three crops."""
 
     def select(
-        self, chunk: Chunk, followed: Change, tracks: ChunkTracks, known: Change, networks: Networks
+        self, chunk: Chunk, followed: ChunkMasks, tracks: ChunkTracks, known: ChunkMasks, networks: Networks
     ) -> Iterator[Float[Tensor, "h w"]]:
         """Yield the masks of ``followed`` without the tracks that fail. ``known`` has the masks of the other cues."""
         seen = defaultdict[int, list[_Sighting]](list)

@@ -17,11 +17,11 @@ from model.masks.soft import WHOLE_FRAME, crop_mask, paste_masks, resize_mask, r
 from model.methods.base import Method
 from model.video._batching import on_device
 from model.video._chunk import Chunk, frames_in
+from model.video._keyframes import Keyframes
 from model.video._masks import as_tensor
 from model.video._roi import RoiSelection
 from model.video._spool import ProbabilitySpool
 from model.video.cues.fusion import propagate_keyframes
-from model.video.cues.objectness import Keyframes
 
 _SIZE = (128, 224)  # of the model's masks in a frame of 16:9
 

@@ -15,7 +15,7 @@ from torch.nn import functional as F
 
 from model.masks import Region, RunLengthIds, ids_in, object_extents
 from model.masks.soft import crop_mask
-from model.video.cues.objectness import Keyframes
+from model.video._keyframes import Keyframes
 from model.video.tracking.identities import ChunkTracks
 
 _MAX_SUBJECTS = 4  # the embedding tells a dog from a person, but not the members of a crowd apart

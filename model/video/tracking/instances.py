@@ -15,7 +15,7 @@ from model.masks import MAX_8_BIT_ID
 from model.masks.soft import paste_masks
 from model.video._chunk import Networks
 from model.video._flow import ChunkFlow
-from model.video.cues.objectness import Keyframes
+from model.video._keyframes import Keyframes
 from model.video.tracking._association import ComponentTracker
 from model.video.tracking.appearance import InstanceEmbedding
 from model.video.tracking.identities import ChunkTracks

@@ -12,8 +12,10 @@ from model.optical_flow.dis import DisEstimator
 from model.video import FlowConfig, Networks, Observer, VideoPredictor, presets
 from model.video._chunk import Chunk
 from model.video._flow import ChunkFlow
+from model.video._scene import Scene
+from model.video._steps import Context
 from model.video.camera import CameraEstimation, CameraMotion
-from model.video.cues.change import BackgroundSubtraction
+from model.video.cues.background_subtraction import BackgroundSubtraction
 from model.video.cues.motion import Motion
 from model.video.former import StudentSegmentation
 from model.video.pipelines import Default
@@ -54,12 +56,19 @@ def chunk_of(frames, speed: float = 1.0, camera: CameraMotion | None = None) -> 
 
 @dataclass(frozen=True, kw_only=True)
 class Measured(Default):
-    """The default pipeline after its first step, whose result is given."""
+    """The default pipeline with given measurements."""
 
     given: tuple[Chunk, Motion]
 
     def _measure(self, *_):
-        return self.given
+        chunk, motion = self.given
+        yield Scene(chunk=chunk, whole=chunk, motion=motion)
+
+
+def context_of(chunk: Chunk, networks: Networks) -> Context:
+    """Return what a step gets for a chunk in which nothing moves."""
+    motion = Motion(masks=torch.zeros(len(chunk), *SIZE), is_strong=False)
+    return Context(scene=Scene(chunk=chunk, whole=chunk, motion=motion), networks=networks)
 
 
 def subtracted(frames, prior, network):

@@ -18,9 +18,10 @@ from model.optical_flow.dis import DisEstimator
 from model.optical_flow.warp import inverted
 from model.video import FlowConfig, Observer, ProbabilitySpool, VideoPredictor, presets
 from model.video._flow import ChunkFlow, batches_with_flow
+from model.video._scene import Facts
+from model.video._steps import Estimate
 from model.video.camera import CameraMotion
 from model.video.cues.objectness import ObjectnessPrior
-from model.video.cues.seeds import Seeds
 from model.video.cues.trained import TrainedCue
 from model.video.pipelines import Default
 from model.weights import load_state_dict
@@ -28,7 +29,7 @@ from tasks.prediction._presets import bundled_foreground
 from tasks.registry import load_motion_model
 from tasks.weights import MASK_REFINER
 from tests.model.methods.test_dino import DINO, attached
-from tests.model.video.support import GROUND, chunk_of, networks_of, shifted
+from tests.model.video.support import GROUND, chunk_of, context_of, networks_of, shifted
 from tests.model.video.test_objectness import Colours, square
 
 
@@ -111,6 +112,7 @@ def test_the_users_head_or_else_the_bundled_one_joins_the_prior(is_users):
         weight.detach().zero_()  # odds of 1:1 and 1:4, whose geometric mean is 1:2
     networks = networks_of(objectness=lambda: prior, **({"cue": head} if is_users else {"bundled_cue": lambda: head}))
     chunk = replace(chunk_of([GROUND] * 4), camera=CameraMotion.moving([GROUND] * 4))
-    seeds = Seeds(masks=square(30).expand(4, -1, -1))
-    _, keyframes = Default()._complete(chunk, seeds, networks, Observer().on_progress)
+    _, complete, *_ = Default()._plan(Facts(has_strong_motion=True))
+    seeds = Estimate(camera=chunk.camera, coarse=square(30).expand(4, -1, -1))
+    keyframes = complete(seeds, context_of(chunk, networks)).keyframes
     assert keyframes.objectness.numpy() == pytest.approx(1 / 3)

@@ -14,9 +14,9 @@ from model.masks.soft import WHOLE_FRAME
 from model.video import ChunkTracks, ProbabilitySpool, Stream, presets
 from model.video._follower import CameraFollower
 from model.video.camera import CameraEstimation
-from model.video.cues.correspondence import PausedObjects, remembered
 from model.video.cues.objectness import Keyframes, ObjectnessPrior
 from model.video.cues.parallax import independence
+from model.video.cues.paused_objects import PausedObjects, remembered
 from model.video.cues.small_objects import with_small_objects
 from model.video.plate import RunningPlate
 from model.video.registration import MAX_ERROR_PX, register, transformed, warp_plane

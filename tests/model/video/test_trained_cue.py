@@ -6,11 +6,13 @@ import torch
 
 from model.masks.soft import WHOLE_FRAME
 from model.methods import Things, ThingsConfig
-from model.video import ProbabilitySpool, presets
+from model.video import ProbabilitySpool
+from model.video._chunk import ChunkMasks
+from model.video._steps import ApplyModel, Estimate
 from model.video.camera import CameraMotion
-from model.video.cues.change import Change
 from model.video.cues.trained import TrainedCue
-from tests.model.video.support import GROUND, chunk_of, networks_of
+from model.video.tracking.multi_object import MultiObjectTracking
+from tests.model.video.support import GROUND, chunk_of, context_of, networks_of
 
 
 def soft(*boxes):
@@ -57,10 +59,11 @@ def test_scenery_does_not_count_against_a_model():
     spectators[60:100, 20:110] = 1
     chunk = chunk_of([GROUND] * 8)
     masks = ProbabilitySpool([car + smoke + spectators] * 8)
-    change = Change(camera=CameraMotion.moving(chunk.images), masks=masks, sharp_frames=frozenset(range(8)))
+    change = ChunkMasks(camera=CameraMotion.moving(chunk.images), masks=masks, sharp_frames=frozenset(range(8)))
     with patch("model.video.cues.trained.segment_roi", return_value=car):
         networks = networks_of(cue=Things(ThingsConfig()))
-        result = presets.GUIDED.pipeline._correct(chunk, change, [car] * 8, None, networks)
-    found = result.masks.group(0) > 0.5
+        estimate = Estimate(camera=chunk.camera, coarse=car.expand(8, -1, -1), corrected=change)
+        result = ApplyModel(TrainedCue(), MultiObjectTracking())(estimate, context_of(chunk, networks))
+    found = result.found.masks.group(0) > 0.5
     assert found[10:40, 10:40].all()
     assert not found[:, 45:].any()

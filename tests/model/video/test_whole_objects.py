@@ -14,7 +14,7 @@ from model.video import ProbabilitySpool, TrackerConfig
 from model.video._chunk import Chunk
 from model.video._flow import ChunkFlow
 from model.video.camera import CameraMotion
-from model.video.cues.change import BackgroundSubtraction
+from model.video.cues.background_subtraction import BackgroundSubtraction
 from model.video.tracking._tracker import Tracker
 from model.video.tracking.atlas import nearby_groups
 from model.video.tracking.detection import detect

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterable, Iterator, Sequence
+from collections.abc import Callable, Iterator, Sequence
 from dataclasses import dataclass, field, replace
 
 import cv2
@@ -15,7 +15,7 @@ from model.masks import Image, components, resize_fast, resize_linear
 from model.masks.soft import resize_mask
 from model.networks.foreground_network import ForegroundNetwork
 from model.video._batching import in_parallel
-from model.video._chunk import Chunk, OnProgress
+from model.video._chunk import Chunk, ChunkMasks, OnProgress
 from model.video._spool import FrameSpool, ProbabilitySpool
 from model.video.background import estimate_background, evenly_spaced
 from model.video.camera import CameraEstimation, CameraMotion, Stretch
@@ -29,27 +29,6 @@ _MOSTLY = 0.8  # of the prior
 
 _StartDetector = Callable[[Image], ForegroundDetector]
 """Returns a detector that knows the plate, given the frame that it will get first."""
-
-
-@dataclass(frozen=True, kw_only=True, eq=False)
-class Change:
-    """The foreground of a chunk according to background subtraction."""
-
-    camera: CameraMotion
-    """The chunk's, with its images at the resolution of ``masks``."""
-    masks: ProbabilitySpool
-    sharp_frames: frozenset[int] = frozenset()
-    """The frames whose masks come from the plate. The others show a close-up or a moving camera, and need refining."""
-
-    @classmethod
-    def of(cls, camera: CameraMotion, masks: Iterable[Float[Tensor, "h w"]]) -> Change:
-        """Return the masks of other cues at the size of the camera's images, and register the camera."""
-        size = camera.stretches[0].images[0].shape[:2]
-        return cls(camera=camera, masks=ProbabilitySpool(resize_mask(mask, size) for mask in masks)).registered()
-
-    def registered(self) -> Change:
-        """Return a copy whose camera has its steps, which are estimated outside the masks."""
-        return replace(self, camera=self.camera.registered(lambda frame: self.masks.group(frame).numpy() > 0.5))
 
 
 @dataclass(frozen=True, kw_only=True)
@@ -71,7 +50,7 @@ class BackgroundSubtraction:
     max_frame_rate: float = 40.0
     """In faster footage, the two directions of the second run take alternate frames, and interpolate the others."""
 
-    def find(self, chunk: Chunk, network: ForegroundNetwork) -> Change:
+    def find(self, chunk: Chunk, network: ForegroundNetwork) -> ChunkMasks:
         """Return what the network finds without a prior; nothing while the camera moves."""
         change = self._find(chunk, chunk.camera, network)
         camera = self.zoomed_camera(chunk, change.masks)
@@ -89,7 +68,7 @@ class BackgroundSubtraction:
         larger = replace(self.detection, max_pixels=pixels).working_size(height, width)
         return _resized(chunk.camera, chunk.images, larger)
 
-    def _find(self, chunk: Chunk, camera: CameraMotion, network: ForegroundNetwork) -> Change:
+    def _find(self, chunk: Chunk, camera: CameraMotion, network: ForegroundNetwork) -> ChunkMasks:
         masks = ProbabilitySpool()
         seconds = _frame_seconds(chunk)
         for stretch in camera.stretches:
@@ -100,13 +79,13 @@ class BackgroundSubtraction:
             runs = (self._masks(each, seconds, network) for each in (images, images[::-1]))
             forward, backward = in_parallel(ProbabilitySpool, runs)
             masks.extend(torch.maximum(mask, backward.group(~index)) for index, mask in enumerate(forward.groups()))
-        return Change(camera=camera, masks=masks)
+        return ChunkMasks(camera=camera, masks=masks)
 
     def _masks(self, images: Sequence[Image], seconds: float, network: ForegroundNetwork) -> Iterator[Tensor]:
         detector = self._detector(network)
         return (torch.from_numpy(detector.update(image, seconds).probability) for image in images)
 
-    def follow(self, chunk: Chunk, known: Change, network: ForegroundNetwork, done: OnProgress) -> Change:
+    def follow(self, chunk: Chunk, known: ChunkMasks, network: ForegroundNetwork, done: OnProgress) -> ChunkMasks:
         """Return the foreground of the moving stretches, against a plate that follows the camera.
 
         ``known`` has a registered camera, and the other cues' masks. A second, backward run gained too little.
@@ -122,11 +101,16 @@ class BackgroundSubtraction:
                 found = detector.update(image, _frame_seconds(chunk), prior if prior.max() > 0.5 else None, step)
                 masks.extend([torch.from_numpy(found.probability)])
                 done(len(masks) / len(chunk))
-        return Change(camera=known.camera, masks=masks)
+        return ChunkMasks(camera=known.camera, masks=masks)
 
     def complete(
-        self, chunk: Chunk, first: Change, prior: Float[Tensor, "t h w"], network: ForegroundNetwork, done: OnProgress
-    ) -> Change:
+        self,
+        chunk: Chunk,
+        first: ChunkMasks,
+        prior: Float[Tensor, "t h w"],
+        network: ForegroundNetwork,
+        done: OnProgress,
+    ) -> ChunkMasks:
         """Return the foreground of every frame, given that of ``find`` and that of the other cues."""
         masks = ProbabilitySpool()
         sharp = set[int]()
@@ -141,11 +125,16 @@ class BackgroundSubtraction:
             else:
                 masks.extend(resize_mask(mask, size) for mask in own)
             done(len(masks) / len(chunk))
-        return Change(camera=first.camera, masks=masks, sharp_frames=frozenset(sharp))
+        return ChunkMasks(camera=first.camera, masks=masks, sharp_frames=frozenset(sharp))
 
     def complete_samples(
-        self, chunk: Chunk, first: Change, prior: Float[Tensor, "n h w"], network: ForegroundNetwork, done: OnProgress
-    ) -> Change | None:
+        self,
+        chunk: Chunk,
+        first: ChunkMasks,
+        prior: Float[Tensor, "n h w"],
+        network: ForegroundNetwork,
+        done: OnProgress,
+    ) -> ChunkMasks | None:
         """Do the same for a single static stretch, given only its ``evenly_spaced`` frames; None for a close-up."""
         camera = chunk.camera
         _, rows, columns = first.masks.frame_shape
@@ -155,7 +144,7 @@ class BackgroundSubtraction:
             return None
         priors = dict(zip(evenly_spaced(len(chunk)), prior, strict=True))
         masks = ProbabilitySpool(self._both_ways(chunk, stretch, start, priors, done))
-        return Change(camera=camera, masks=masks, sharp_frames=frozenset(stretch.frames))
+        return ChunkMasks(camera=camera, masks=masks, sharp_frames=frozenset(stretch.frames))
 
     def _from_plate(
         self,
@@ -209,7 +198,7 @@ class BackgroundSubtraction:
         return ForegroundDetector(network, self.detection, CameraEstimation())
 
 
-def confirmed_motion(motion: Float[Tensor, "t h w"], change: Change) -> tuple[Tensor, Tensor]:
+def confirmed_motion(motion: Float[Tensor, "t h w"], change: ChunkMasks) -> tuple[Tensor, Tensor]:
     """Return the motion masks without the regions in which the network sees nothing, and its masks at their size.
 
     Optical flow also marks foliage, rain and insects. It adds the parts of an object that the plate has absorbed.

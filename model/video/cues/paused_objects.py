@@ -15,9 +15,9 @@ from torch.nn import functional as F
 from model.masks import Mask, resize_area, resize_nearest
 from model.masks.soft import resize_mask
 from model.video._chunk import Chunk, Reference
+from model.video._keyframes import Keyframes
 from model.video._spool import ProbabilitySpool
 from model.video.cues.fusion import agreed_between
-from model.video.cues.objectness import Keyframes
 
 _MIN_KEYFRAMES = 4
 _MAX_KEYFRAMES = 120

@@ -1,0 +1,65 @@
+"""The steps that turn seeds into whole objects by their appearance."""
+
+from __future__ import annotations
+
+from dataclasses import dataclass, replace
+from typing import ClassVar
+
+from model.memory import return_free_memory
+from model.video._steps.base import Context, Estimate, Step
+from model.video.cues.colour import ColourSelfTraining
+from model.video.cues.fusion import Fusion
+from model.video.cues.objectness import ObjectnessPrior
+from model.video.cues.seeds import Seeds
+from model.video.cues.self_training import SelfTraining
+from model.video.refinement import Refinement
+
+
+@dataclass(frozen=True, kw_only=True)
+class CompleteByAppearance(Step):
+    """Fuses the seeds with the objectness prior and a self-trained head. Without seeds, DINOv2 does not run."""
+
+    duration: ClassVar[int] = 12
+
+    prior: ObjectnessPrior
+    self_training: SelfTraining
+    fusion: Fusion
+    refinement: Refinement | None
+    uses_both_heads: bool
+    """Whether the head of the default training is averaged with the objectness head."""
+    is_diffused: bool
+    """Whether the objectness is diffused over similar patches."""
+
+    def __call__(self, estimate: Estimate, context: Context) -> Estimate:
+        if not estimate.coarse.any():
+            return estimate
+        chunk = context.scene.chunk
+        networks = context.networks
+        seeds = Seeds(masks=estimate.coarse, probability=estimate.seed_probability)
+        keyframes = self.prior.around(chunk, seeds.masks, networks, context.on_progress)
+        if self.uses_both_heads:
+            keyframes = keyframes.with_both_heads()
+        objectness = self.prior.cue(keyframes, seeds.cue, is_diffused=self.is_diffused)
+        learned = self.self_training.cues(
+            chunk, keyframes, objectness, seeds.cue, self.prior, self.refinement, networks
+        )
+        return_free_memory()
+        fused = self.fusion.fuse(seeds.evidence, [objectness, *learned], keyframes.indices, chunk.flow)
+        warning = estimate.warning or keyframes.warning
+        return replace(estimate, coarse=fused, seed_probability=None, keyframes=keyframes, warning=warning)
+
+
+@dataclass(frozen=True)
+class CompleteByColour(Step):
+    """Averages the seeds with a U-Net that is self-trained on their colours."""
+
+    duration: ClassVar[int] = 12
+
+    training: ColourSelfTraining
+
+    def __call__(self, estimate: Estimate, context: Context) -> Estimate:
+        if not estimate.coarse.any():
+            return estimate
+        images = context.scene.chunk.images
+        completed = self.training.complete(images, estimate.coarse, context.networks.device, context.on_progress)
+        return replace(estimate, coarse=completed)

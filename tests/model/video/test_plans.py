@@ -1,0 +1,61 @@
+"""Which steps each pipeline plans for each kind of chunk. No network runs."""
+
+from __future__ import annotations
+
+from dataclasses import replace
+
+import pytest
+
+from model.video import presets
+from model.video._scene import Facts
+from model.video._steps import CompleteByAppearance
+
+IMAGE = Facts(is_image=True, is_burst=True)
+WEAK = Facts(can_follow=True)
+MOVING = replace(WEAK, has_strong_motion=True)
+STATIC = Facts(is_static=True, has_plate=True, has_strong_motion=True)
+PANS = replace(STATIC, can_follow=True)
+LONG = replace(STATIC, is_sampled=True)
+BURST = replace(STATIC, is_burst=True)
+LAPSE = replace(STATIC, flow_fails=True)
+
+
+@pytest.mark.parametrize(
+    ("preset", "facts", "steps"),
+    [
+        ("DEFAULT", IMAGE, "SeedFromObjectness CompleteByAppearance"),
+        ("DEFAULT", BURST, "SeedFromObjectness KeepChangedSeeds CompleteByAppearance SubtractPlate"),
+        ("DEFAULT", replace(MOVING, is_burst=True), "SeedFromMotion CompleteByAppearance"),
+        ("DEFAULT", LAPSE, "SeedFromPlate CompleteByAppearance SubtractPlate"),
+        ("DEFAULT", MOVING, "SeedFromMotion CompleteByAppearance AddSmallObjects AddPausedObjects"),
+        ("DEFAULT", WEAK, "SeedFromWeakMotion CompleteByAppearance AddSmallObjects AddPausedObjects"),
+        ("DEFAULT", STATIC, "SeedFromPlate CompleteByAppearance SubtractPlate AddPausedObjects"),
+        ("DEFAULT", PANS, "SeedFromPlate CompleteByAppearance SubtractPlate AddSmallObjects AddPausedObjects"),
+        ("DEFAULT", LONG, "SeedFromPlate CompleteByAppearance SubtractSampledPlate"),
+        ("GUIDED", MOVING, "SeedFromMotion CompleteByAppearance ApplyModel AddSmallObjects AddPausedObjects"),
+        ("GUIDED", STATIC, "SeedFromPlate CompleteByAppearance SubtractPlate ApplyModel AddPausedObjects"),
+        ("GUIDED", LONG, "SeedFromPlate CompleteByAppearance ApplyModelToSamples SubtractSampledPlate"),
+        ("DEFAULT_RESTING", MOVING, "SeedFromObjectness CompleteByAppearance"),
+        ("GUIDED_RESTING", WEAK, "SeedFromObjectness CompleteByAppearance ApplyModel"),
+        ("NO_FEATURES", MOVING, "SeedFromMotion FillPauses CompleteByColour"),
+        ("NO_FEATURES", WEAK, ""),
+        ("NO_FEATURES_QUICK", STATIC, "SeedFromMotion KeepConfirmedSeeds FillPauses SubtractPlate"),
+        ("NO_FEATURES_QUICK", BURST, "SeedFromMotion FillPauses SubtractPlate"),
+        ("NO_FEATURES_QUICK", LAPSE, "SubtractPlate"),
+    ],
+)
+def test_the_steps_follow_from_the_facts(preset, facts, steps):
+    assert [step.name for step in getattr(presets, preset).pipeline._plan(facts)] == steps.split()
+
+
+@pytest.mark.parametrize(
+    ("facts", "uses_both_heads", "is_diffused"), [(MOVING, True, False), (WEAK, True, True), (STATIC, False, True)]
+)
+def test_the_seeds_decide_how_appearance_is_used(facts, uses_both_heads, is_diffused):
+    (step,) = (each for each in presets.DEFAULT.pipeline._plan(facts) if isinstance(each, CompleteByAppearance))
+    assert (step.uses_both_heads, step.is_diffused) == (uses_both_heads, is_diffused)
+
+
+def test_a_step_whose_settings_are_none_is_left_out():
+    pipeline = presets.DEFAULT.with_settings(small_objects=None, paused_objects=None).pipeline
+    assert [step.name for step in pipeline._plan(MOVING)] == ["SeedFromMotion", "CompleteByAppearance"]
