@@ -9,7 +9,7 @@ MLflow::
 """
 
 from model.video import pipelines, presets
-from model.video._chunk import ChunkResult, Networks, Observer, OnBatch, Pipeline
+from model.video._chunk import ChunkResult, Networks, Observer, OnBatch, Pipeline, Reference
 from model.video._config import PredictorConfig
 from model.video._flow import FlowConfig, FrameBatch
 from model.video._predictor import FRAME_RATE, FramePrediction, MissingFramesError, VideoPredictor
@@ -41,6 +41,7 @@ __all__ = [
     "PredictorConfig",
     "ProbabilitySpool",
     "Realtime",
+    "Reference",
     "RemovedTracks",
     "Sam2Tracking",
     "Stream",

@@ -45,6 +45,15 @@ class Reference(NamedTuple):
     is_moving: Bool[np.ndarray, " n"]
 
 
+NeedsMemory = Callable[[Sequence[Reference]], bool]
+"""Receives the references of the shot's previous chunk, and returns whether they change a chunk's masks."""
+
+
+def needs_no_memory(earlier: Sequence[Reference]) -> bool:
+    """Return False."""
+    return False
+
+
 @dataclass(frozen=True, kw_only=True, eq=False)
 class Networks:
     """The trained parts of a predictor. A pipeline takes the ones that it needs."""
@@ -76,7 +85,7 @@ class Networks:
     roles: SegmentRoles | None = None
     """Which segments of ``segmenter`` were usually the foreground during training, if that is known."""
     references: Sequence[Reference] = ()
-    """``ChunkResult.references`` of the shot's previous chunk."""
+    """The memory of the shot: ``ChunkResult.references`` of its previous chunk. ``VideoPredictor`` sets it."""
     device: torch.device = field(default_factory=lambda: torch.device("cpu"))
 
     def head(self) -> Method | None:
@@ -177,6 +186,8 @@ class ChunkResult:
     """Further warnings, each with the number of frames that it concerns. A clip gets those that concern much of it."""
     references: Sequence[Reference] = ()
     """What the next chunk of the shot needs to recognise these objects if they never move in it."""
+    needs_memory: NeedsMemory = needs_no_memory
+    """Tells whether a chunk that was segmented on its own must be segmented again with those of the previous one."""
 
 
 SegmentChunk = Callable[[Iterable[Image], float, Networks, Observer], ChunkResult]

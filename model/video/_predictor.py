@@ -17,7 +17,7 @@ from model.masks import Ids, Image, downscale, label_mask, paint_regions, region
 from model.masks.soft import resize_mask
 from model.methods.base import Segmenter
 from model.video._batching import in_parallel
-from model.video._chunk import ChunkResult, Networks, Observer, OnBatch, OnProgress, SegmentChunk
+from model.video._chunk import ChunkResult, Networks, Observer, OnBatch, OnProgress, Reference, SegmentChunk
 from model.video._config import PredictorConfig
 from model.video._spool import FrameSpool
 from model.video.realtime import StreamIdentities, StreamTracks
@@ -107,6 +107,7 @@ class VideoPredictor:
         *,
         frame_rate: float = FRAME_RATE,
         shot: SegmentChunk | None = None,
+        memory: Sequence[Reference] | None = None,
         on_batch: OnBatch = lambda batch, segmentation: None,
         on_frames: Callable[[int], None] = lambda count: None,
         on_progress: OnProgress = lambda fraction: None,
@@ -117,6 +118,7 @@ class VideoPredictor:
             frames: RGB, uint8 [H, W, 3], all of one size.
             frame_rate: converts the settings' durations into frames.
             shot: from ``Pipeline.start_shot``, the same for all chunks of a shot; None if the chunk stands alone.
+            memory: in place of ``shot``, ``ChunkResult.references`` of the shot's previous chunk.
             on_batch: receives each batch that ``Networks.segmenter`` has segmented, with its output.
             on_frames: receives the number of frames that have passed that network.
             on_progress: receives the finished fraction of the work that follows.
@@ -139,7 +141,8 @@ class VideoPredictor:
 
         whole = Observer(on_batch=on_batch, on_frames=on_frames, on_progress=on_progress)
         observer = replace(whole, on_progress=whole.between(0.0, 0.5)) if sam2 else whole
-        result = (shot or config.pipeline.segment)(images(), frame_rate, self.networks, observer)
+        networks = self.networks if memory is None else replace(self.networks, references=memory)
+        result = (shot or config.pipeline.segment)(images(), frame_rate, networks, observer)
         return sam2.track(result, stored, frame_rate, self.networks, whole.between(0.5, 1.0)) if sam2 else result
 
     def render(

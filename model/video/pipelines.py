@@ -13,7 +13,7 @@ from itertools import chain, islice
 from typing import ClassVar
 
 from model.masks import Image
-from model.video._chunk import ChunkResult, Networks, Observer, Reference, SegmentChunk
+from model.video._chunk import ChunkResult, Networks, Observer, Reference, SegmentChunk, needs_no_memory
 from model.video._from_motion import FromMotion as FromMotion
 from model.video._scene import Facts
 from model.video._spool import ProbabilitySpool
@@ -142,7 +142,7 @@ class _Shot:
     ) -> ChunkResult:
         result = self._pipeline.segment(images, frame_rate, replace(networks, references=self.memory), observer)
         self.memory = result.references
-        return replace(result, references=())
+        return replace(result, references=(), needs_memory=needs_no_memory)  # frees their features
 
 
 @dataclass(frozen=True, kw_only=True)

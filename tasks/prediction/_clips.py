@@ -18,7 +18,16 @@ from itertools import chain, count, islice
 import numpy as np
 
 from model.masks import Image, resize_area, scaled_size
-from model.video import FRAME_RATE, ChunkResult, FramePrediction, MissingFramesError, OnBatch, Pipeline, VideoPredictor
+from model.video import (
+    FRAME_RATE,
+    ChunkResult,
+    FramePrediction,
+    MissingFramesError,
+    OnBatch,
+    Pipeline,
+    Reference,
+    VideoPredictor,
+)
 from tasks.compute import prefetched
 from tasks.dataset.frames import FrameReader
 from tasks.errors import FootageError
@@ -58,6 +67,8 @@ class ClipChunk:
     """Between distinct frames, 0 to 255."""
     drift: float = 0.0
     """The largest change since the clip's first frame, which also reveals slow and brief motion."""
+    continues_shot: bool = False
+    """Whether the previous chunk belongs to the same shot."""
 
 
 def footage_clip(item: FootageItem, decode: DecodeOptions | None = None) -> Clip:
@@ -108,6 +119,7 @@ def segment_chunks(
     clip: Clip,
     is_wanted: Callable[[int], bool] | None = None,
     *,
+    memory: Callable[[], Sequence[Reference]] | None = None,
     on_batch: OnBatch = lambda batch, segmentation: None,
     on_read: Callable[[int], None] = lambda done: None,
     on_fitted: Callable[[int], None] = lambda done: None,
@@ -118,8 +130,9 @@ def segment_chunks(
         predictor: from ``PredictorSpec.load``.
         clip: the footage.
         is_wanted: receives the number of each chunk before it is read. Unwanted chunks are decoded and skipped,
-            which a causal pipeline does not allow. With it, any other pipeline segments each chunk on its own, so
-            that the masks do not depend on which chunks a worker gets.
+            which a causal pipeline does not allow. With it, any other pipeline segments each chunk on its own, and
+            the caller checks ``ChunkResult.needs_memory``.
+        memory: with ``is_wanted``, returns the references of the chunk before the wanted one.
         on_batch: as in ``VideoPredictor.segment_chunk``.
         on_read: receives the number of frames of the clip that have passed the first network.
         on_fitted: likewise for the work that follows it.
@@ -138,7 +151,7 @@ def segment_chunks(
     with prefetched(_frames_for(pipeline, clip), FRAMES_AHEAD) as frames:
         distinct = scan.counted(frames) if pipeline.is_causal else scan.distinct(frames)
         shots = ((shot, pipeline.start_shot()) for shot in split_into_shots(distinct))
-        starts = ((first, shot, segment) for shot, segment in shots for first in shot)
+        starts = ((first, shot, segment, place) for shot, segment in shots for place, first in enumerate(shot))
         start = next(starts, None)
         for number in count():
             if start is None:
@@ -151,10 +164,12 @@ def segment_chunks(
                 images(*start[:2]),
                 frame_rate=nominal_rate * scan.distinct_fraction,
                 shot=start[2] if is_wanted is None or pipeline.is_causal else None,
+                memory=memory() if memory else None,
                 on_batch=on_batch,
                 on_frames=lambda done: on_read(indices[done - 1] + 1),
                 on_progress=lambda fraction: on_fitted(indices[0] + round(fraction * (indices[-1] + 1 - indices[0]))),
             )
+            continues_shot = start[3] > 0
             start = next(starts, None)  # reads past the duplicates of the chunk's last frame
             end = start[0].index if start else scan.num_frames
             yield ClipChunk(
@@ -164,6 +179,7 @@ def segment_chunks(
                 frame_rate=nominal_rate * scan.distinct_fraction,
                 median_change=scan.median_change,
                 drift=scan.drift,
+                continues_shot=continues_shot,
             )
             del result
 

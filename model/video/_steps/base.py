@@ -13,7 +13,7 @@ from jaxtyping import Float
 from torch import Tensor
 
 from model.memory import return_free_memory
-from model.video._chunk import ChunkMasks, Networks, Observer, OnProgress, Reference
+from model.video._chunk import ChunkMasks, NeedsMemory, Networks, Observer, OnProgress, Reference, needs_no_memory
 from model.video._keyframes import Keyframes
 from model.video._scene import Scene
 from model.video.camera import CameraMotion
@@ -34,6 +34,9 @@ class Estimate:
     """None until DINOv2 has run."""
     references: Sequence[Reference] = ()
     """The memory for the shot's next chunk."""
+    needs_memory: NeedsMemory = needs_no_memory
+    """A step may use ``Context.memory`` only if this accepts it, and this must not depend on the memory. Chunks can
+    then run in parallel, and only those that need the memory run again."""
     warning: str | None = None
 
     @cached_property

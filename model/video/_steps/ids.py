@@ -34,4 +34,5 @@ def track(tracking: MultiObjectTracking, estimate: Estimate, scene: Scene, netwo
         is_stills=chunk.is_stills,
         warning=None if sharp else estimate.warning,
         references=estimate.references,
+        needs_memory=estimate.needs_memory,
     )
