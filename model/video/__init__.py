@@ -9,6 +9,7 @@ MLflow::
 """
 
 from model.video import pipelines, presets
+from model.video._cache import MeasurementCache
 from model.video._chunk import ChunkResult, Networks, Observer, OnBatch, Pipeline, Reference
 from model.video._config import PredictorConfig
 from model.video._flow import FlowConfig, FrameBatch
@@ -33,6 +34,7 @@ __all__ = [
     "FrameSpool",
     "InstanceEmbedding",
     "LearnedRefinement",
+    "MeasurementCache",
     "MissingFramesError",
     "Networks",
     "Observer",

@@ -22,6 +22,7 @@ from model.networks.instance_network import InstanceNetwork
 from model.optical_flow import OpticalFlowEstimator
 from model.sam2 import Sam2
 from model.types import Segmentation
+from model.video._cache import MeasurementCache
 from model.video._flow import ChunkFlow, FlowConfig, FrameBatch
 from model.video._spool import ProbabilitySpool
 from model.video.camera import CameraMotion
@@ -86,6 +87,8 @@ class Networks:
     """Which segments of ``segmenter`` were usually the foreground during training, if that is known."""
     references: Sequence[Reference] = ()
     """The memory of the shot: ``ChunkResult.references`` of its previous chunk. ``VideoPredictor`` sets it."""
+    cache: MeasurementCache | None = None
+    """Shares measurements with other predictors of the same frames. It does not change the masks."""
     device: torch.device = field(default_factory=lambda: torch.device("cpu"))
 
     def head(self) -> Method | None:
@@ -122,6 +125,8 @@ class Chunk:
     frame_rate: float
     camera: CameraMotion
     flow: ChunkFlow
+    key: str = ""
+    """With ``Networks.cache``, a hash of the frames and of how they are measured."""
 
     def __len__(self) -> int:
         return len(self.images)

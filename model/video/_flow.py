@@ -170,6 +170,9 @@ class ChunkFlow:
     def __len__(self) -> int:
         return len(self.is_computed)
 
+    def __getstate__(self) -> dict[str, object]:
+        return {**vars(self), "_visible": {}}  # computed again on demand
+
     @property
     def fails(self) -> bool:
         """Whether objects move too far between most frames for the flow to follow them, as in a time lapse.

@@ -17,6 +17,7 @@ from model.masks import Ids, Image, downscale, label_mask, paint_regions, region
 from model.masks.soft import resize_mask
 from model.methods.base import Segmenter
 from model.video._batching import in_parallel
+from model.video._cache import MeasurementCache
 from model.video._chunk import ChunkResult, Networks, Observer, OnBatch, OnProgress, Reference, SegmentChunk
 from model.video._config import PredictorConfig
 from model.video._spool import FrameSpool
@@ -95,6 +96,10 @@ class VideoPredictor:
     def with_segmenter(self, segmenter: Segmenter) -> VideoPredictor:
         """Return the same predictor with another ``Networks.segmenter``, such as one adapted to a clip."""
         return VideoPredictor(self.config, replace(self.networks, segmenter=segmenter))
+
+    def with_cache(self, cache: MeasurementCache | None) -> VideoPredictor:
+        """Return the same predictor, which shares its measurements with all others that use this cache."""
+        return VideoPredictor(self.config, replace(self.networks, cache=cache))
 
     def predict(self, frames: Sequence[Image], frame_rate: float = FRAME_RATE) -> Iterator[FramePrediction]:
         """Yield the prediction for each RGB frame, uint8 [H, W, 3], of one shot. An image is a shot of one frame."""

@@ -4,14 +4,18 @@ from __future__ import annotations
 
 from collections.abc import Iterable
 from dataclasses import dataclass, replace
+from functools import partial
+
+from torch import Tensor
 
 from model.masks import Image
+from model.video._cache import cached, fingerprint
 from model.video._chunk import Chunk, ChunkMasks, Networks, Observer
 from model.video._flow import ChunkFlow, FlowConfig, flow_fails
 from model.video._spool import FrameSpool
 from model.video.background import evenly_spaced
 from model.video.camera import CameraEstimation, CameraMotion
-from model.video.cues.background_subtraction import BackgroundSubtraction
+from model.video.cues.background_subtraction import BackgroundSubtraction, cached_masks
 from model.video.cues.motion import Motion, MotionSegmentation
 
 
@@ -91,11 +95,15 @@ class Measurement:
         """Store the frames, and estimate the camera's motion. The result has no optical flow yet."""
         large = FrameSpool(as_jpeg=True)
         small = FrameSpool(as_jpeg=False)
+        hashes = []
         for image in images:
             large.append(image)
             small.append(self.subtraction.detection.resize(image))
+            if self.networks.cache:
+                hashes.append(fingerprint(image))
         camera = self.camera.estimate(small, frame_rate) if self.camera else CameraMotion.moving(small)
-        return Chunk(images=large, frame_rate=frame_rate, camera=camera, flow=ChunkFlow())
+        key = fingerprint((hashes, frame_rate, self._inputs)) if hashes else ""
+        return Chunk(images=large, frame_rate=frame_rate, camera=camera, flow=ChunkFlow(), key=key)
 
     def can_sample(self, chunk: Chunk, min_seconds: float) -> bool:
         """Return whether a chunk is one static stretch of ordinary video, and long enough to be sampled."""
@@ -107,11 +115,20 @@ class Measurement:
     def of_all_frames(self, chunk: Chunk, observer: Observer) -> Scene:
         """Measure every frame of a stored chunk."""
         networks = self.networks
-        flow, motion = self.motion.segment(chunk.images, chunk.frame_rate, chunk.camera, self.flow, networks, observer)
+
+        def segment_motion() -> tuple[ChunkFlow, Tensor, bool]:
+            flow, found = self.motion.segment(
+                chunk.images, chunk.frame_rate, chunk.camera, self.flow, networks, observer
+            )
+            return flow, found.masks, found.is_strong
+
+        flow, masks, is_strong = cached(networks.cache, (chunk.key, "motion"), segment_motion)
+        motion = Motion(masks=masks, is_strong=is_strong)
         chunk = replace(chunk, flow=flow)
         first = None
         if networks.foreground and self._has_plate(chunk):
-            first = self.subtraction.find(chunk, networks.foreground)
+            run = partial(self.subtraction.find, chunk, networks.foreground)
+            first = cached_masks(networks.cache, chunk, ("first subtraction",), run)
         moves = any(not each.is_static and len(each.frames) > 1 for each in chunk.camera.stretches)
         can_follow = moves and self.subtracts_background and networks.following is not None
         return Scene(chunk=chunk, whole=chunk, motion=motion, first_subtraction=first, can_follow=can_follow)
@@ -124,9 +141,19 @@ class Measurement:
             images=[chunk.images[index] for index in indices],
             frame_rate=chunk.frame_rate / (indices[-1] / (len(indices) - 1)),
             camera=chunk.camera.at(indices),
+            key=f"samples of {chunk.key}",
         )
         on_samples = Observer(on_frames=lambda count: observer.on_frames(indices[count - 1] + 1))
         return replace(self.of_all_frames(samples, on_samples), whole=chunk)
+
+    @property
+    def _inputs(self) -> tuple[object, ...]:
+        """All that decides a scene besides its frames."""
+        networks = self.networks
+        estimator = networks.flow_estimator
+        flow = (self.flow, estimator.name, estimator.weights_sha256) if estimator else self.flow
+        motion = (self.motion, networks.segmenter)
+        return self.camera, flow, motion, self.subtraction, networks.foreground, networks.device.type
 
     def _has_plate(self, chunk: Chunk) -> bool:
         is_possible = self.subtracts_background and self.networks.foreground is not None

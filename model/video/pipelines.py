@@ -173,7 +173,7 @@ class Guided(Default):
         rest = iter(images)
         if len(first := list(islice(rest, 2))) > 1:
             return super().segment(chain(first, rest), frame_rate, networks, observer)
-        masks = ProbabilitySpool([segment_image(model_of(networks), first[0])])
+        masks = ProbabilitySpool([segment_image(model_of(networks), first[0], networks.cache)])
         observer.on_frames(1)
         frames = [self.change.detection.resize(first[0])]
         tracks = self.static_tracking.track_segments(masks, (1,), frames, frame_rate, networks)

@@ -17,6 +17,7 @@ The rest is imported by module:
 ``masks``       segmentation masks of the frames
 ``windows``     runs of frames: which are held out, and which are sampled
 ``keyframes``   the cache of training samples; ``pseudo_labels`` has their teacher
+``gate_cache``  measurements and masks that the promotion gate keeps
 ``rejections``  rejected footage, and the reasons
 ``flow_codec``  quantises and compresses optical flow
 ==============  ==================================================================

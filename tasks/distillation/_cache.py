@@ -8,6 +8,7 @@ from __future__ import annotations
 import logging
 from collections import deque
 from collections.abc import Callable, Sequence
+from contextlib import nullcontext
 from dataclasses import replace
 from functools import partial
 from typing import NamedTuple
@@ -45,9 +46,11 @@ from tasks.prediction import (
     PredictorSpec,
     WorkerDiedError,
     map_items,
+    sharing_measurements,
     stored_clip,
     storing_pseudo_labels,
 )
+from tasks.promotion import windows_to_measure
 from tasks.segmentation.dataset import PUBLISH_SECONDS, mask_clip, mask_method
 from tasks.segmentation.mask_commits import MaskCommitter
 from tasks.settings import Settings
@@ -65,6 +68,8 @@ class _Missing(NamedTuple):
     window: Window
     needs_labels: bool
     views: list[View]
+    is_compared: bool = False
+    """Whether the promotion gate will segment the same frames."""
     needs_masks: bool = False
 
 
@@ -112,6 +117,8 @@ def label_datasets(
     ]
     if missing := [each for each in wanted if each.needs_labels or each.views]:
         prove_writable(label_file(missing[0].window, teacher).parent)
+        compared = windows_to_measure(plan, datasets)
+        missing = [each._replace(is_compared=each.window.key in compared) for each in missing]
         work = _Work(teacher, producer or "", plan.experiment.method.frozen_tokens)
         _compute(_with_masks(missing), PredictorSpec(preset=teacher_preset(plan.teacher)), work, settings, on_progress)
     return count_frames(each.window for each in missing if each.needs_labels)
@@ -209,11 +216,12 @@ class _Work:
 
     def _label(self, teacher: LoadedPredictor, item: _Missing) -> _Masks | None:
         window = item.window
-        if item.needs_masks:
-            return mask_clip(window.dataset, mask_method(teacher.spec), teacher, window.clip, [window])
-        predictions = (found for _, found in predict_window(teacher.predictor, window))
-        deque(storing_pseudo_labels(predictions, [window], self._teacher, window.frames.start), maxlen=0)
-        return None
+        with sharing_measurements(teacher, window) if item.is_compared else nullcontext(teacher) as loaded:
+            if item.needs_masks:
+                return mask_clip(window.dataset, mask_method(loaded.spec), loaded, window.clip, [window])
+            predictions = (found for _, found in predict_window(loaded.predictor, window))
+            deque(storing_pseudo_labels(predictions, [window], self._teacher, window.frames.start), maxlen=0)
+            return None
 
     def _crop(self, pair: FramePair, roi: Float[Tensor, " 4"], device: torch.device) -> FramePair:
         image, later, flow = (

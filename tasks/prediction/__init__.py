@@ -20,6 +20,7 @@ from tasks.prediction._clips import (
 )
 from tasks.prediction._export import export_onnx
 from tasks.prediction._live import LiveObjects, LiveSegmenter
+from tasks.prediction._measurements import sharing_measurements
 from tasks.prediction._presets import (
     baseline_preset,
     build_predictor,
@@ -67,6 +68,7 @@ __all__ = [
     "predict_clip",
     "preset_of_method",
     "segment_chunks",
+    "sharing_measurements",
     "should_parallelise",
     "stored_clip",
     "storing_pseudo_labels",

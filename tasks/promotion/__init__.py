@@ -32,7 +32,7 @@ from tasks.promotion._ledger import (
 from tasks.promotion._record import DecisionRecord
 
 if TYPE_CHECKING:
-    from tasks.promotion._compare import gather_evidence, measure_collapse
+    from tasks.promotion._compare import gather_evidence, measure_collapse, windows_to_measure
     from tasks.promotion._verdict import Verdict, judge_training, read_verdict
 
 __all__ = [
@@ -61,6 +61,7 @@ __all__ = [
     "read_decisions",
     "read_verdict",
     "roll_back",
+    "windows_to_measure",
 ]
 
 if not TYPE_CHECKING:

@@ -11,6 +11,7 @@ import numpy as np
 from model.metrics.quality import Masks, agreement, mask_quality
 from tasks.compute import select_device
 from tasks.dataset import DatasetPin, open_dataset
+from tasks.dataset.gate_cache import evict_unused, measurements_file
 from tasks.prediction import PredictorSpec, instances_of, preset_of_method
 from tasks.promotion._cues import MIN_AREA, CueExtractor
 from tasks.promotion._evidence import Evidence, MaskMeasures, Measure, MeasuredClip
@@ -73,6 +74,7 @@ class Comparison:
         self._on_progress = on_progress
         self._num_done = 0
         self._segmented = dict[str, list[Segmented]]()
+        self._used_files = [measurements_file(each.segmented) for each in self.excerpts]
 
     def baseline_for(self, champion: Model) -> Model:
         """Return what the challenger is compared with: a trained champion, or else the bundled model of its kind."""
@@ -89,6 +91,8 @@ class Comparison:
                 clips.append(
                     ComparedClip(excerpt=self.excerpts[index], challenger=own, baseline=other, measured=measured)
                 )
+        for uri in {each.window.dataset.uri for each in self.excerpts}:
+            evict_unused(uri, self._used_files)
         is_lenient = not (self._plan.teacher or (clips and self._is_decisive))
         evidence = Evidence(
             has_champion=self._is_decisive,
@@ -117,6 +121,7 @@ class Comparison:
             is_stored = [is_teacher and each.frames == each.window.frames for each in self.excerpts]
             self._advance(sum(is_stored))
             missing = [each for each, stored in zip(self.excerpts, is_stored, strict=True) if not stored]
+            self._used_files += [each.masks_file(spec) for each in missing]
             computed = iter(segment_excerpts(spec, missing, self._settings, self._advance))
             self._segmented[key] = [self._labels[n] if stored else next(computed) for n, stored in enumerate(is_stored)]
         return self._segmented[key]
@@ -219,6 +224,14 @@ class _TeacherComparison(Comparison):
 
 COMPARISONS: dict[Reference, type[Comparison]] = {"quality": Comparison, "teacher": _TeacherComparison}
 """By ``TrainingPlan.reference``."""
+
+
+def windows_to_measure(plan: TrainingPlan, pins: Sequence[DatasetPin]) -> set[str]:
+    """Return the keys of the windows that a comparison segments as the teacher does, and so can share its work."""
+    if not preset_of_method(plan.experiment.method).pipeline.uses_objectness:
+        return set()
+    excerpts, _ = choose_excerpts(plan, pins, max_excerpts=Comparison.max_excerpts, num_scored=Comparison.num_scored)
+    return {each.window.key for each in excerpts if each.frames == each.window.frames}
 
 
 def centre_rectangle(like: Masks) -> Masks:

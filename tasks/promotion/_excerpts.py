@@ -2,6 +2,10 @@
 
 from __future__ import annotations
 
+import hashlib
+import io
+import zipfile
+import zlib
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass, replace
 from functools import cache
@@ -13,12 +17,22 @@ from model.metrics.quality import Masks
 from model.video import FRAME_RATE
 from tasks.dataset import DatasetPin, open_dataset
 from tasks.dataset.frames import FrameReader
+from tasks.dataset.gate_cache import masks_file, read_cached, write_cached
 from tasks.dataset.keyframes import split_keyframes
 from tasks.dataset.pseudo_labels import read_pseudo_labels
 from tasks.dataset.windows import Window, sample_windows
-from tasks.prediction import LoadedPredictor, PredictorSpec, as_pseudo_label, map_items, predict_clip, stored_clip
+from tasks.prediction import (
+    LoadedPredictor,
+    PredictorSpec,
+    as_pseudo_label,
+    map_items,
+    predict_clip,
+    sharing_measurements,
+    stored_clip,
+)
 from tasks.promotion._decide import MIN_CLIPS
 from tasks.settings import Settings
+from tasks.storage import Location
 from tasks.training import TrainingPlan, held_out, shows_motion, teacher_key
 
 EXCERPT_SECONDS = 10.0
@@ -40,7 +54,16 @@ class Excerpt:
     scored: tuple[int, ...]
 
     def __str__(self) -> str:
-        return str(replace(self.window, frames=self.frames))
+        return str(self.segmented)
+
+    @property
+    def segmented(self) -> Window:
+        """``frames`` as a window."""
+        return replace(self.window, frames=self.frames)
+
+    def masks_file(self, spec: PredictorSpec) -> Location:
+        """Return where a predictor's masks of the scored frames are kept."""
+        return masks_file(self.segmented, hashlib.sha256(repr((spec.digest, self.scored)).encode()).hexdigest()[:16])
 
     def read_images(self, frames: Sequence[int]) -> list[Image]:
         """Return frames by their index in the clip. One beyond an end of the clip is replaced by that end."""
@@ -60,6 +83,21 @@ class Segmented:
 
     masks: Masks
     ids: Sequence[Ids] = ()
+
+    def to_bytes(self) -> bytes:
+        """Return a NumPy archive."""
+        stream = io.BytesIO()
+        np.savez_compressed(stream, masks=self.masks, ids=np.stack(self.ids))
+        return stream.getvalue()
+
+    @classmethod
+    def from_bytes(cls, content: bytes) -> Segmented | None:
+        """Return what ``to_bytes`` stored; None if the content is empty or damaged."""
+        try:
+            with np.load(io.BytesIO(content)) as archive:
+                return cls(masks=archive["masks"], ids=list(archive["ids"]))
+        except (ValueError, KeyError, EOFError, zipfile.BadZipFile, zlib.error):
+            return None
 
 
 def choose_excerpts(
@@ -113,28 +151,39 @@ def _with_context(window: Window) -> range:
 def segment_excerpts(
     spec: PredictorSpec, excerpts: Sequence[Excerpt], settings: Settings, on_excerpt: Callable[[], None]
 ) -> list[Segmented]:
-    """Segment each excerpt as ``gwm segment`` would, on the workers of the cluster if there is one."""
+    """Segment each excerpt as ``gwm segment`` would, on the workers of the cluster if there is one.
+
+    The masks are kept in the dataset, so a champion segments an excerpt in one night only.
+    """
     results = dict[str, Segmented]()
+    for excerpt in excerpts:
+        if kept := Segmented.from_bytes(read_cached(excerpt.masks_file(spec))):
+            results[excerpt.window.key] = kept
+            on_excerpt()
 
     def take(excerpt: Excerpt, outcome: Segmented | BaseException) -> None:
         if isinstance(outcome, BaseException):
             raise outcome
         results[excerpt.window.key] = outcome
+        write_cached(excerpt.masks_file(spec), outcome.to_bytes())
         on_excerpt()
 
-    is_brief = not settings.ray_address and sum(len(each.frames) for each in excerpts) < _MIN_POOL_FRAMES
-    reads = {"the dataset": {each.window.dataset.uri for each in excerpts}}
-    map_items(spec, excerpts, _segment, take, settings, limit=0 if is_brief else None, reads=reads, purpose="the gate")
+    missing = [each for each in excerpts if each.window.key not in results]
+    is_brief = not settings.ray_address and sum(len(each.frames) for each in missing) < _MIN_POOL_FRAMES
+    reads = {"the dataset": {each.window.dataset.uri for each in missing}}
+    map_items(spec, missing, _segment, take, settings, limit=0 if is_brief else None, reads=reads, purpose="the gate")
     return [results[each.window.key] for each in excerpts]
 
 
 def _segment(model: LoadedPredictor, excerpt: Excerpt) -> Segmented:
     clip = stored_clip(_reader(excerpt.window), 0, excerpt.frames)
+    scored = {excerpt.frames.index(each) for each in excerpt.scored}
     masks = []
     ids = []
-    for _, found in predict_clip(model.predictor, clip, only={excerpt.frames.index(each) for each in excerpt.scored}):
-        masks.append(as_pseudo_label(found) > 127)
-        ids.append(resize_nearest(found.ids, masks[-1].shape))
+    with sharing_measurements(model, excerpt.segmented) as sharing:
+        for _, found in predict_clip(sharing.predictor, clip, only=scored):
+            masks.append(as_pseudo_label(found) > 127)
+            ids.append(resize_nearest(found.ids, masks[-1].shape))
     return Segmented(masks=np.stack(masks), ids=ids)
 
 

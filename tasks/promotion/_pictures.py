@@ -12,6 +12,7 @@ import torch
 
 from model.masks import Image, Mask, resize_fast, resize_nearest
 from model.masks.soft import roi_slices
+from model.video import MeasurementCache
 from model.video.cues.trained import rois_around
 from tasks.errors import InputError
 from tasks.promotion._compare import ComparedClip, Comparison, Model
@@ -58,7 +59,8 @@ def single_image_rows(comparison: Comparison, clips: Sequence[ComparedClip], ear
         for clip in clips[:_MAX_SINGLE_IMAGES]:
             frame = clip.excerpt.scored[int(clip.baseline.masks.sum((1, 2)).argmax())]
             (image,) = clip.excerpt.read_images([frame])
-            before, after = (next(each.predict([image])).mask for each in predictors)
+            cache = MeasurementCache()
+            before, after = (next(each.with_cache(cache).predict([image])).mask for each in predictors)
             rows.append(Row(_title(clip, frame), _pictures(image, before, after)))
     return rows
 

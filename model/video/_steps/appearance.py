@@ -5,7 +5,13 @@ from __future__ import annotations
 from dataclasses import dataclass, replace
 from typing import ClassVar
 
+from jaxtyping import Float
+from torch import Tensor
+
 from model.memory import return_free_memory
+from model.video._cache import cached
+from model.video._chunk import Chunk, Networks
+from model.video._keyframes import Keyframes
 from model.video._steps.base import Context, Estimate, Step
 from model.video.cues.colour import ColourSelfTraining
 from model.video.cues.fusion import Fusion
@@ -39,14 +45,20 @@ class CompleteByAppearance(Step):
         keyframes = self.prior.around(chunk, seeds.masks, networks, context.on_progress)
         if self.uses_both_heads:
             keyframes = keyframes.with_both_heads()
+        assert networks.objectness
+        read = replace(keyframes, trained=None)  # so that models share the result unless ``uses_both_heads``
+        inputs = (chunk.key, self, seeds, read, networks.objectness(), networks.refiner)
+        fused = cached(networks.cache, inputs, lambda: self._fuse(chunk, seeds, read, networks))
+        warning = estimate.warning or keyframes.warning
+        return replace(estimate, coarse=fused, seed_probability=None, keyframes=keyframes, warning=warning)
+
+    def _fuse(self, chunk: Chunk, seeds: Seeds, keyframes: Keyframes, networks: Networks) -> Float[Tensor, "t h w"]:
         objectness = self.prior.cue(keyframes, seeds.cue, is_diffused=self.is_diffused)
         learned = self.self_training.cues(
             chunk, keyframes, objectness, seeds.cue, self.prior, self.refinement, networks
         )
         return_free_memory()
-        fused = self.fusion.fuse(seeds.evidence, [objectness, *learned], keyframes.indices, chunk.flow)
-        warning = estimate.warning or keyframes.warning
-        return replace(estimate, coarse=fused, seed_probability=None, keyframes=keyframes, warning=warning)
+        return self.fusion.fuse(seeds.evidence, [objectness, *learned], keyframes.indices, chunk.flow)
 
 
 @dataclass(frozen=True)

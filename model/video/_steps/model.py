@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from collections.abc import Container
 from dataclasses import dataclass, replace
 from typing import ClassVar
 
@@ -33,8 +34,7 @@ class ApplyModel(Step):
             tracks = track(self.tracking, estimate, context.scene, context.networks).tracks
             tracked = zip(masks.groups(), tracks.ids, strict=True)
             masks = ProbabilitySpool(mask * (torch.from_numpy(ids > 0) | (mask <= 0.5)) for mask, ids in tracked)
-        model = model_of(context.networks)
-        masks = self.cue.correct(context.scene.chunk, masks, found.sharp_frames, model, estimate.keyframes)
+        masks = _fused(self.cue, masks, found.sharp_frames, estimate, context)
         return replace(estimate, corrected=replace(found, masks=masks))
 
 
@@ -47,9 +47,15 @@ class ApplyModelToSamples(Step):
     cue: TrainedCue
 
     def __call__(self, estimate: Estimate, context: Context) -> Estimate:
-        model = model_of(context.networks)
-        masks = self.cue.correct(context.scene.chunk, ProbabilitySpool(estimate.coarse), (), model, estimate.keyframes)
+        masks = _fused(self.cue, ProbabilitySpool(estimate.coarse), (), estimate, context)
         return replace(estimate, coarse=torch.stack(list(masks.groups())))
+
+
+def _fused(
+    cue: TrainedCue, masks: ProbabilitySpool, sharp: Container[int], estimate: Estimate, context: Context
+) -> ProbabilitySpool:
+    networks = context.networks
+    return cue.correct(context.scene.chunk, masks, sharp, model_of(networks), estimate.keyframes, networks.cache)
 
 
 def model_of(networks: Networks) -> Method:

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from dataclasses import dataclass, replace
+from functools import partial
 from typing import ClassVar
 
 import torch
@@ -10,7 +11,7 @@ import torch
 from model.video._chunk import ChunkMasks, Observer, OnProgress
 from model.video._spool import ProbabilitySpool
 from model.video._steps.base import Context, Estimate, Step
-from model.video.cues.background_subtraction import BackgroundSubtraction
+from model.video.cues.background_subtraction import BackgroundSubtraction, cached_masks
 from model.video.cues.small_objects import SmallObjects, with_small_objects
 from model.video.tracking.multi_object import MultiObjectTracking
 
@@ -28,7 +29,10 @@ class SubtractPlate(Step):
         network = context.networks.foreground
         assert first
         assert network
-        found = self.subtraction.complete(context.scene.chunk, first, estimate.coarse, network, context.on_progress)
+        chunk = context.scene.chunk
+        run = partial(self.subtraction.complete, chunk, first, estimate.coarse, network, context.on_progress)
+        found = cached_masks(context.networks.cache, chunk, (self, estimate.coarse), run)
+        assert found
         return replace(estimate, corrected=found.registered())
 
 
@@ -46,8 +50,9 @@ class SubtractSampledPlate(Step):
         assert first
         assert network
         prior = torch.stack(list(ProbabilitySpool(estimate.coarse).groups()))  # 16 bits, as after a model
-        found = self.subtraction.complete_samples(context.scene.whole, first, prior, network, context.on_progress)
-        return replace(estimate, corrected=found)
+        chunk = context.scene.whole
+        run = partial(self.subtraction.complete_samples, chunk, first, prior, network, context.on_progress)
+        return replace(estimate, corrected=cached_masks(context.networks.cache, chunk, (self, prior), run))
 
 
 @dataclass(frozen=True)

@@ -15,6 +15,7 @@ from model.masks import Image, components, resize_fast, resize_linear
 from model.masks.soft import resize_mask
 from model.networks.foreground_network import ForegroundNetwork
 from model.video._batching import in_parallel
+from model.video._cache import MeasurementCache, cached
 from model.video._chunk import Chunk, ChunkMasks, OnProgress
 from model.video._spool import FrameSpool, ProbabilitySpool
 from model.video.background import estimate_background, evenly_spaced
@@ -136,9 +137,7 @@ class BackgroundSubtraction:
         done: OnProgress,
     ) -> ChunkMasks | None:
         """Do the same for a single static stretch, given only its ``evenly_spaced`` frames; None for a close-up."""
-        camera = chunk.camera
-        _, rows, columns = first.masks.frame_shape
-        camera = camera if camera.num_pixels == rows * columns else _resized(camera, chunk.images, (rows, columns))
+        camera = _camera_for(chunk, first.masks)
         (stretch,) = camera.stretches
         if not (start := self._from_plate(chunk, stretch, prior, list(first.masks.groups()), network)):
             return None
@@ -212,6 +211,30 @@ def confirmed_motion(motion: Float[Tensor, "t h w"], change: ChunkMasks) -> tupl
         is_kept[0] = True
         kept[frame] *= torch.from_numpy(is_kept[labels]).view(motion.shape[1:])
     return kept, changes
+
+
+def cached_masks(
+    cache: MeasurementCache | None, chunk: Chunk, inputs: tuple[object, ...], run: Callable[[], ChunkMasks | None]
+) -> ChunkMasks | None:
+    """Return a run of background subtraction on a chunk, which otherwise depends only on ``inputs``."""
+    if cache is None:
+        return run()
+
+    def without_camera() -> tuple[ProbabilitySpool, list[int]] | None:
+        found = run()
+        return (found.masks, sorted(found.sharp_frames)) if found else None
+
+    if (stored := cached(cache, (chunk.key, *inputs), without_camera)) is None:
+        return None
+    masks, sharp_frames = stored
+    return ChunkMasks(camera=_camera_for(chunk, masks), masks=masks, sharp_frames=frozenset(sharp_frames))
+
+
+def _camera_for(chunk: Chunk, masks: ProbabilitySpool) -> CameraMotion:
+    """Return the chunk's camera with its images at the size of the masks."""
+    _, rows, columns = masks.frame_shape
+    camera = chunk.camera
+    return camera if camera.num_pixels == rows * columns else _resized(camera, chunk.images, (rows, columns))
 
 
 def _interpolated(masks: ProbabilitySpool, frames: range, frame: int) -> Float[Tensor, "H W"]:

@@ -5,7 +5,6 @@ from __future__ import annotations
 import math
 from collections.abc import Iterable
 from dataclasses import InitVar, dataclass, field
-from typing import cast
 
 import cv2
 import numpy as np
@@ -18,15 +17,16 @@ from model.images import similar_size
 from model.masks import Image
 from model.masks.soft import WHOLE_FRAME, roi_slices
 from model.methods import Method, Things
-from model.methods.base import AnySizeSegmenter
 from model.networks.dino_segmenter import PATCH_PX
 from model.video._batching import batch_size, batches, on_device
+from model.video._cache import MeasurementCache
 from model.video._chunk import Chunk, Networks, OnProgress, frames_in
 from model.video._former import WithFormerSettings
 from model.video._keyframes import Keyframes as Keyframes
 from model.video._keyframes import mean_of_heads
 from model.video._masks import Cue, logit_mean
 from model.video._roi import RoiSelection
+from model.video._tokens import segment_at
 from model.video.cues.diffusion import FeatureDiffusion
 
 _PATCH_PX = 14
@@ -122,7 +122,7 @@ class ObjectnessPrior(WithFormerSettings):
 
         def segment(batch: list[tuple[int, Tensor]]) -> tuple[Tensor, ...]:
             crops = np.stack([_crop(chunk.images[index], roi, shape) for index, roi in batch])
-            return _run_heads(torch.from_numpy(crops).permute(0, 3, 1, 2), network, head)
+            return _run_heads(torch.from_numpy(crops).permute(0, 3, 1, 2), network, head, networks.cache)
 
         outputs = on_device(segment, batches(zip(indices, rois, strict=True), count), networks.device)
         features, objectness, *trained = _concatenated(outputs, len(indices), on_progress)
@@ -156,18 +156,22 @@ def crop_objectness(image: Image, roi: Float[Tensor, " 4"], networks: Networks) 
     assert networks.objectness is not None
     side_px = _CROP_PATCHES * _PATCH_PX
     crops = torch.from_numpy(_crop(image, roi, (side_px, side_px))).permute(2, 0, 1)[None]
-    _, *heads = _run_heads(crops, networks.objectness(), networks.head(), _CROP_PATCHES**2)
+    _, *heads = _run_heads(crops, networks.objectness(), networks.head(), networks.cache, _CROP_PATCHES**2)
     return mean_of_heads(*heads)[0].cpu()
 
 
 @torch.no_grad()
 def _run_heads(
-    crops: UInt8[Tensor, "b 3 H W"], prior: Things, model: Method | None, num_patches: int | None = None
+    crops: UInt8[Tensor, "b 3 H W"],
+    prior: Things,
+    model: Method | None,
+    cache: MeasurementCache | None,
+    num_patches: int | None = None,
 ) -> tuple[Tensor, ...]:
     """Return features and objectness, and the foreground of ``model`` if one pass of the backbone serves both."""
     if model and model.frozen_tokens and prior.reads_tokens_of(model.frozen_tokens.config):
         rows, columns = prior.grid(crops.shape[2], crops.shape[3], num_patches)
-        found = cast(AnySizeSegmenter, model).segment_at(crops, (rows * PATCH_PX, columns * PATCH_PX))
+        found = segment_at(model, crops, (rows * PATCH_PX, columns * PATCH_PX), cache)
         assert found.features is not None
         return found.features, prior.head(found.features).sigmoid(), found.probabilities[:, model.foreground].sum(1)
     found = prior.segment_patches(crops, num_patches) if num_patches else prior.segment(crops)

@@ -15,12 +15,15 @@ from model.images import similar_size
 from model.masks import Image
 from model.masks.soft import WHOLE_FRAME, crop_mask, paste_masks, resize_mask, roi_slices
 from model.methods.base import Method
+from model.methods.gwm_cue import GwmCue
 from model.video._batching import on_device
+from model.video._cache import MeasurementCache
 from model.video._chunk import Chunk, frames_in
 from model.video._keyframes import Keyframes
 from model.video._masks import as_tensor
 from model.video._roi import RoiSelection
 from model.video._spool import ProbabilitySpool
+from model.video._tokens import segment_at
 from model.video.cues.fusion import propagate_keyframes
 
 _SIZE = (128, 224)  # of the model's masks in a frame of 16:9
@@ -36,15 +39,22 @@ def rois_around(masks: Iterable[Float[Tensor, "h w"]], frame_rate: float) -> Flo
     return RoiSelection().select(torch.stack(small), frame_rate)
 
 
-def segment_roi(model: Method, image: Image, roi: Float[Tensor, " 4"]) -> Float[Tensor, "h w"]:
+def segment_roi(
+    model: Method, image: Image, roi: Float[Tensor, " 4"], cache: MeasurementCache | None = None
+) -> Float[Tensor, "h w"]:
     """Return the model's foreground probability of a whole frame, which is 0 outside the ROI."""
-    segments = model.segment(as_tensor(image[roi_slices(image.shape, roi)])[None]).probabilities.cpu()
+    crop = as_tensor(image[roi_slices(image.shape, roi)])[None]
+    if isinstance(model, GwmCue) and (tokens := model.frozen_tokens):
+        found = segment_at(model, crop, tokens.input_size(crop.shape[2], crop.shape[3]), cache)
+    else:
+        found = model.segment(crop)
+    segments = found.probabilities.cpu()
     return paste_masks(segments[:, list(model.foreground)].sum(1), roi[None], _mask_size(image.shape))[0]
 
 
-def segment_image(model: Method, image: Image) -> Float[Tensor, "h w"]:
+def segment_image(model: Method, image: Image, cache: MeasurementCache | None = None) -> Float[Tensor, "h w"]:
     """Return the foreground of a single image by the model alone: a first pass finds the ROI for a second one."""
-    return segment_roi(model, image, rois_around([segment_roi(model, image, WHOLE_FRAME)], 1.0)[0])
+    return segment_roi(model, image, rois_around([segment_roi(model, image, WHOLE_FRAME, cache)], 1.0)[0], cache)
 
 
 @dataclass(frozen=True, kw_only=True)
@@ -79,6 +89,7 @@ class TrainedCue:
         sharp: Container[int],
         model: Method,
         keyframes: Keyframes | None = None,
+        cache: MeasurementCache | None = None,
     ) -> ProbabilitySpool:
         """Return the fused masks of a chunk. ``sharp`` has the frames whose masks come from background subtraction.
 
@@ -97,7 +108,7 @@ class TrainedCue:
         indices = sorted({*known, *(indices if chunk.is_stills else chunk.flow.nearest_computed(indices))})
 
         def segment(index: int) -> Tensor:
-            return segment_roi(model, chunk.images[index], rois[index])
+            return segment_roi(model, chunk.images[index], rois[index], cache)
 
         missing = [n for n in indices if n not in known and any(has_mask[max(0, n - stride + 1) : n + stride])]
         known.update(zip(missing, on_device(segment, missing, next(model.parameters()).device), strict=True))
