@@ -18,6 +18,7 @@ PANS = replace(STATIC, can_follow=True)
 LONG = replace(STATIC, is_sampled=True)
 BURST = replace(STATIC, is_burst=True)
 LAPSE = replace(STATIC, flow_fails=True)
+ALL_FACTS = (IMAGE, WEAK, MOVING, STATIC, PANS, LONG, BURST, LAPSE)
 
 
 @pytest.mark.parametrize(

@@ -18,7 +18,9 @@ from tasks.prediction import PredictorSpec
 from tasks.segmentation import SegmentProgress, SegmentResult, segment
 from tasks.segmentation.objects import read_clip_ids
 from tasks.settings import Settings
+from tests.model.video.staged_clips import CLIPS
 from tests.tasks.segmentation.runs.test_without_model import MOVING, TRAVELLING, scene, write
+from tests.tasks.support.moving_square import overlap
 
 SHARE = PoolResources(num_actors=2, num_cpus=1, num_gpus=0)
 
@@ -77,6 +79,24 @@ def test_chunks_by_several_processes_are_those_of_one(tmp_path: Path, monkeypatc
     assert workers == [0, 1, 0, 1]  # two of each shot
     assert [now.frames_done for now in told if now.stage == "segmenting"][-1] == 20
     require_equal(tmp_path / "one/fox", tmp_path / "many/fox")
+
+
+@pytest.mark.usefixtures("_every_clip_is_long", "pretrained_weights")
+def test_an_object_that_pauses_for_whole_chunks_keeps_its_mask_in_any_process(tmp_path: Path, monkeypatch) -> None:
+    """The van stops in the first of three chunks."""
+    monkeypatch.setattr("tasks.prediction._clips.MAX_CHUNK_FRAMES", 12)
+    frames, truth = CLIPS["long pause"].render()
+    video = write(tmp_path / "van.mp4", frames)
+    workers = list[int]()
+    run(video, tmp_path / "one", None)
+    monkeypatch.setattr("tasks.compute.pool.run_in_order", in_turn(workers))
+    monkeypatch.setattr("tasks.compute.cluster.resources", lambda *_: SHARE)
+    monkeypatch.setattr("ray.is_initialized", lambda: True)
+    run(video, tmp_path / "many", Settings(ray_cpus=8))
+    assert workers == [0, 1, 0]
+    one, many = (np.stack(list(read_clip_ids(tmp_path / name / "van"))) for name in ("one", "many"))
+    assert np.array_equal(one, many)
+    assert overlap(many[24:] == 1, truth[24:] == 1) > 0.85
 
 
 @pytest.mark.minutes
