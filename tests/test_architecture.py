@@ -69,6 +69,14 @@ def test_rooms_import_only_the_faces_of_earlier_rooms() -> None:
     assert room_complaints(MODULES) == []
 
 
+def test_the_trackers_import_no_cues_and_the_cues_no_steps() -> None:
+    graph = import_graph(MODULES, module_level_only=False)
+    for lower, upper in (("tracking", "cues"), ("tracking", "_steps"), ("cues", "_steps")):
+        imported = {name for module in graph if module.startswith(f"model.video.{lower}.") for name in graph[module]}
+        assert imported
+        assert not [name for name in imported if name.startswith(f"model.video.{upper}")]
+
+
 def test_no_code_outside_the_methods_compares_their_names() -> None:
     assert method_complaints(MODULES, METHODS) == []
 

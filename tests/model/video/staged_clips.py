@@ -109,10 +109,12 @@ CLIPS = {
     ),
     "weak motion": StagedClip(12, 24.0, (_van(150, 200, 0.7, 140),), lambda time: 2 * time),
     "static": StagedClip(14, 8.0, (_van(110, 70, 14), _BIRD)),
-    "close-up": StagedClip(14, 8.0, (_van(130, 110, 2),)),
+    "slow object": StagedClip(14, 8.0, (_van(130, 110, 2),)),
     "static with a pan": StagedClip(20, 4.0, (_van(110, 70, 14),), lambda time: 16 * np.clip(time - 8, 0, 4)),
     "long static": StagedClip(48, 6.0, (_van(110, 40, 6.5), replace(_BIRD, place=lambda time: (350 - 6 * time, 50)))),
-    "long close-up": StagedClip(48, 6.0, (Figure("van", 150, lambda time: (190 + 4 * np.sin(time / 2), 140)),)),
+    "long close-up": StagedClip(
+        48, 6.0, (_van(130, 110, 0.3), replace(_BIRD, width_px=60, place=lambda time: (350 - 6 * time, 50)))
+    ),
     "van and bird": StagedClip(14, 8.0, (_van(130, 80, 14), replace(_BIRD, width_px=70, is_wanted=False))),
     "van and scenery": StagedClip(48, 6.0, (_van(110, 40, 6.5), _SWAYING)),
     "long pause": StagedClip(36, 12.0, (_van(130, 110, 9, until=10),), lambda time: 3 * time),

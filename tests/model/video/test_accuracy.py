@@ -30,10 +30,10 @@ MINIMUM_J = {
     ("default", "pause"): 0.83,
     ("default", "weak motion"): 0.92,
     ("default", "static"): 0.78,
-    ("default", "close-up"): 0.9,
+    ("default", "slow object"): 0.9,
     ("default", "static with a pan"): 0.9,
     ("default", "long static"): 0.8,
-    ("default", "long close-up"): 0.9,
+    ("default", "long close-up"): 0.8,
     ("bundled", "image"): 0.85,
     ("bundled", "small object"): 0.79,
     ("bundled", "static"): 0.78,
@@ -47,7 +47,7 @@ NEEDED_FOR = {
     "KeepChangedSeeds": ("default", "two stills"),
     "SeedFromMotion": ("default", "pause"),
     "SeedFromWeakMotion": ("default", "weak motion"),
-    "SeedFromPlate": ("default", "close-up"),
+    "SeedFromPlate": ("default", "slow object"),
     "CompleteByAppearance": ("default", "weak motion"),
     "SubtractPlate": ("default", "static"),
     "SubtractSampledPlate": ("default", "long static"),
@@ -108,7 +108,7 @@ def require_minimum_j(model, clip, *, without=None):
         max(iou(ids == found, truth == true) for found in range(1, ids.max() + 2)) for true in np.unique(truth)[1:]
     ]
     assert min(iou(ids > 0, truth > 0), np.mean(objects)) >= MINIMUM_J[model, clip], "J is too low"
-    assert plans.call_count <= 1 or clip == "long close-up", "the samples were not enough, which doubles the time"
+    assert (plans.call_count == 2) == (clip == "long close-up"), "the samples were not enough, which doubles the time"
 
 
 @pytest.mark.parametrize(("model", "clip"), MINIMUM_J)
