@@ -15,7 +15,7 @@ from model.video._flow import ChunkFlow, FlowConfig, flow_fails
 from model.video._spool import FrameSpool
 from model.video.background import evenly_spaced
 from model.video.camera import CameraEstimation, CameraMotion
-from model.video.cues.background_subtraction import BackgroundSubtraction, cached_masks
+from model.video.cues.background_subtraction import BackgroundSubtraction, _cached_masks
 from model.video.cues.motion import Motion, MotionSegmentation
 
 
@@ -128,7 +128,7 @@ class Measurement:
         first = None
         if networks.foreground and self._has_plate(chunk):
             run = partial(self.subtraction.find, chunk, networks.foreground)
-            first = cached_masks(networks.cache, chunk, ("first subtraction",), run)
+            first = _cached_masks(networks.cache, chunk, ("first subtraction",), run)
         moves = any(not each.is_static and len(each.frames) > 1 for each in chunk.camera.stretches)
         can_follow = moves and self.subtracts_background and networks.following is not None
         return Scene(chunk=chunk, whole=chunk, motion=motion, first_subtraction=first, can_follow=can_follow)

@@ -11,7 +11,7 @@ import torch
 from model.video._chunk import ChunkMasks, Observer, OnProgress
 from model.video._spool import ProbabilitySpool
 from model.video._steps.base import Context, Estimate, Step
-from model.video.cues.background_subtraction import BackgroundSubtraction, cached_masks
+from model.video.cues.background_subtraction import BackgroundSubtraction, _cached_masks
 from model.video.cues.small_objects import SmallObjects, with_small_objects
 from model.video.tracking.multi_object import MultiObjectTracking
 
@@ -31,7 +31,7 @@ class SubtractPlate(Step):
         assert network
         chunk = context.scene.chunk
         run = partial(self.subtraction.complete, chunk, first, estimate.coarse, network, context.on_progress)
-        found = cached_masks(context.networks.cache, chunk, (self, estimate.coarse), run)
+        found = _cached_masks(context.networks.cache, chunk, (self, estimate.coarse), run)
         assert found
         return replace(estimate, corrected=found.registered())
 
@@ -52,7 +52,7 @@ class SubtractSampledPlate(Step):
         prior = torch.stack(list(ProbabilitySpool(estimate.coarse).groups()))  # 16 bits, as after a model
         chunk = context.scene.whole
         run = partial(self.subtraction.complete_samples, chunk, first, prior, network, context.on_progress)
-        return replace(estimate, corrected=cached_masks(context.networks.cache, chunk, (self, prior), run))
+        return replace(estimate, corrected=_cached_masks(context.networks.cache, chunk, (self, prior), run))
 
 
 @dataclass(frozen=True)

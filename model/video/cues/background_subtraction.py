@@ -213,7 +213,7 @@ def confirmed_motion(motion: Float[Tensor, "t h w"], change: ChunkMasks) -> tupl
     return kept, changes
 
 
-def cached_masks(
+def _cached_masks(
     cache: MeasurementCache | None, chunk: Chunk, inputs: tuple[object, ...], run: Callable[[], ChunkMasks | None]
 ) -> ChunkMasks | None:
     """Return a run of background subtraction on a chunk, which otherwise depends only on ``inputs``."""
