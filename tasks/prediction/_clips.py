@@ -40,6 +40,8 @@ MAX_CHUNK_FRAMES = 1500
 FRAMES_AHEAD = 2
 """Length of the queues between threads. It is short because 4K frames are large."""
 
+_SHORTER = "the footage has fewer frames than when it was first read"
+
 
 @dataclass(frozen=True, kw_only=True)
 class Clip:
@@ -131,7 +133,7 @@ def segment_chunks(
         clip: the footage.
         is_wanted: receives the number of each chunk before it is read. Unwanted chunks are decoded and skipped,
             which a causal pipeline does not allow. With it, any other pipeline segments each chunk on its own, and
-            the caller checks ``ChunkResult.needs_memory``.
+            ``predict_clip`` supplies the memory of the shot.
         memory: with ``is_wanted``, returns the references of the chunk before the wanted one.
         on_batch: as in ``VideoPredictor.segment_chunk``.
         on_read: receives the number of frames of the clip that have passed the first network.
@@ -193,7 +195,8 @@ def predict_clip(
 ) -> Generator[tuple[Frame, FramePrediction]]:
     """Yield every frame of a clip with its prediction, or ``only`` the frames with these indices.
 
-    ``chunks`` are those of ``segment_chunks``, if the caller adds callbacks or other processes segment them.
+    ``chunks`` are those of ``segment_chunks``, if the caller adds callbacks or other processes segment them. The
+    predictions are the same either way.
 
     Raises:
         FootageError: if the footage cannot be decoded, or changes between the two passes.
@@ -211,8 +214,8 @@ def predict_clip(
         duplicates.update(chunk.duplicates)
         return chunk.result
 
-    with closing(segment_chunks(predictor, clip)) as own, prefetched(clip.read(None), FRAMES_AHEAD) as frames:
-        chunks = chunks or own
+    own = _with_memory(chunks, predictor, clip) if chunks else segment_chunks(predictor, clip)
+    with closing(own) as chunks, prefetched(clip.read(None), FRAMES_AHEAD) as frames:
         if (first := next(chunks, None)) is None:
             return
         results = map(result_of, chain(iter([first]), chunks))
@@ -224,4 +227,19 @@ def predict_clip(
             ):
                 yield waiting.popleft(), found
         except MissingFramesError as error:
-            raise FootageError("changed", "the footage has fewer frames than when it was first read") from error
+            raise FootageError("changed", _SHORTER) from error
+
+
+def _with_memory(chunks: Iterator[ClipChunk], predictor: VideoPredictor, clip: Clip) -> Generator[ClipChunk]:
+    """Yield the chunks. One that was segmented on its own, but needs the previous one's memory, is segmented again."""
+    number = 0
+    memory: Sequence[Reference] = ()
+    with closing(segment_chunks(predictor, clip, lambda each: each == number, memory=lambda: memory)) as again:
+        for alone in chunks:
+            chunk = next(again, None) if alone.continues_shot and alone.result.needs_memory(memory) else alone
+            if chunk is None:
+                raise FootageError("changed", _SHORTER)
+            number += 1
+            memory = chunk.result.references
+            yield chunk
+            del alone, chunk  # frees their masks before the next chunk is segmented

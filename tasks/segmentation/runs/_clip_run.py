@@ -222,7 +222,7 @@ class ClipRun:
                     overlay(image, (resize_mask(soft, image.shape[:2]) > 0.5).numpy())
                 )
 
-        chunks = self.settings and stack.enter_context(parallel_chunks(self.loaded, clip, uri, self.settings))
+        chunks = self.settings and stack.enter_context(parallel_chunks(self.loaded.spec, clip, uri, self.settings))
         if chunks:
             return chunks
         on_read = partial(counter.report, "segmenting")

@@ -2,17 +2,14 @@
 
 Each worker decodes the clip from its start and skips the chunks of the others, since decoding takes about a hundredth
 of the time. The results return in order, and the driver links their tracks exactly as it does for its own chunks.
-
-A worker does not know the objects of the previous chunk. The driver does, and segments a chunk again if one of them
-pauses in it, so the masks are the same for any number of workers.
+A chunk that needs the memory of the previous one is segmented again by the driver (``predict_clip``).
 """
 
 from __future__ import annotations
 
-from collections.abc import Generator, Iterator, Sequence
-from contextlib import closing, contextmanager, suppress
+from collections.abc import Iterator
+from contextlib import contextmanager, suppress
 
-from model.video import Reference
 from tasks.errors import FootageError
 from tasks.footage import FootageItem, probe
 from tasks.prediction import (
@@ -20,6 +17,7 @@ from tasks.prediction import (
     Clip,
     ClipChunk,
     LoadedPredictor,
+    PredictorSpec,
     WorkerDiedError,
     map_in_order,
     max_workers,
@@ -46,31 +44,15 @@ def is_long(item: FootageItem) -> bool:
 
 @contextmanager
 def parallel_chunks(
-    loaded: LoadedPredictor, clip: Clip, uri: str, settings: Settings
+    spec: PredictorSpec, clip: Clip, uri: str, settings: Settings
 ) -> Iterator[Iterator[ClipChunk] | None]:
     """Provide all chunks of the footage at ``uri`` in order, or None if this process should segment them."""
-    spec = loaded.spec
     is_sequential = spec.adaptation or spec.preset.pipeline.is_causal
     if is_sequential or (clip.num_frames or 0) < MIN_FRAMES or max_workers(spec, MAX_WORKERS, settings) < MIN_WORKERS:
         yield None
         return
-    with (
-        map_in_order(spec, _ChunkByNumber(clip), settings, limit=MAX_WORKERS, reads={"the footage": [uri]}) as chunks,
-        closing(_ChunkByNumber(clip)) as here,
-    ):
-        yield None if chunks is None else _with_memory(map(_require_chunk, chunks), loaded, here)
-
-
-def _with_memory(chunks: Iterator[ClipChunk], loaded: LoadedPredictor, again: _ChunkByNumber) -> Iterator[ClipChunk]:
-    """Replace each chunk that needs the memory of the previous one by a chunk that was segmented with it."""
-    memory: Sequence[Reference] = ()
-    for number, alone in enumerate(chunks):
-        needs_memory = alone.continues_shot and alone.result.needs_memory(memory)
-        chunk = again(loaded, number, memory) if needs_memory else alone
-        if chunk is None:
-            raise FootageError("changed", "the footage has fewer frames than when it was first read")
-        memory = chunk.result.references
-        yield chunk
+    with map_in_order(spec, _ChunkByNumber(clip), settings, limit=MAX_WORKERS, reads={"the footage": [uri]}) as chunks:
+        yield None if chunks is None else map(_require_chunk, chunks)
 
 
 def _require_chunk(outcome: ClipChunk | BaseException) -> ClipChunk:
@@ -85,19 +67,10 @@ class _ChunkByNumber:
     def __init__(self, clip: Clip) -> None:
         self._clip = clip
         self._number = 0
-        self._memory: Sequence[Reference] = ()
-        self._chunks: Generator[ClipChunk] | None = None
+        self._chunks: Iterator[ClipChunk] | None = None
 
-    def __call__(self, loaded: LoadedPredictor, number: int, memory: Sequence[Reference] = ()) -> ClipChunk | None:
+    def __call__(self, loaded: LoadedPredictor, number: int) -> ClipChunk | None:
         if self._chunks is None or number <= self._number:
-            self._chunks = segment_chunks(
-                loaded.predictor, self._clip, lambda each: each == self._number, memory=lambda: self._memory
-            )
+            self._chunks = segment_chunks(loaded.predictor, self._clip, lambda each: each == self._number)
         self._number = number
-        self._memory = memory
         return next(self._chunks, None)
-
-    def close(self) -> None:
-        """Stop the decoder."""
-        if self._chunks is not None:
-            self._chunks.close()
