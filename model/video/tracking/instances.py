@@ -1,4 +1,4 @@
-"""The tracker that earlier releases used for moving cameras. No preset runs it; it stays for code that imports it."""
+"""The legacy tracker of moving cameras. No preset runs it; it stays for code that imports it."""
 
 from __future__ import annotations
 
