@@ -12,6 +12,7 @@ import time
 from pathlib import Path
 
 from pipelines.request import TrainingRequest, resolve
+from tasks.compute import use_threads
 from tasks.dataset.windows import count_frames
 from tasks.distillation import label_datasets
 from tasks.promotion._compare import Comparison
@@ -23,7 +24,10 @@ from tasks.weights import GWM_MODEL
 
 
 def main(dataset: str, home: Path) -> None:
-    settings = Settings(home=home, weights_dir=Settings().weights_path, ingest_actors=0, train_workers=0)
+    use_threads(1)
+    settings = Settings(
+        home=home, weights_dir=Settings().weights_path, ingest_actors=0, train_workers=0, train_threads=1
+    )
     run = resolve(TrainingRequest(datasets=[(dataset, None)], preset="gwm"), settings)
     plan = run.plan
     scale = plan.max_frames / count_frames(run.sample.windows)

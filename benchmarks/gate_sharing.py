@@ -1,6 +1,6 @@
 """CPU time of a training's comparison on the demo's clips, with the gate's cache and without it.
 
-``python -m benchmarks.gate_sharing`` renders, ingests, labels and trains first, which takes about four core-minutes.
+``python -m benchmarks.gate_sharing`` renders, ingests, labels and trains first, which takes a few minutes.
 Each timed run is all that follows a training: the masks of all models, their scores, and the page.
 """
 
@@ -11,11 +11,10 @@ import time
 from pathlib import Path
 from unittest.mock import patch
 
-import torch
-
 from model.video import VideoPredictor
 from pipelines.demo import NUM_FRAMES, PRESET, isolate_in
 from pipelines.request import TrainingRequest, resolve
+from tasks.compute import use_threads
 from tasks.distillation import label_datasets
 from tasks.footage.rendering import render_footage
 from tasks.ingest_options import RecipeRequest
@@ -25,8 +24,8 @@ from tasks.training import train_stages
 
 
 def main(folder: Path) -> None:
-    torch.set_num_threads(1)
-    settings = isolate_in(folder).model_copy(update={"ingest_actors": 0, "train_workers": 0})
+    use_threads(1)
+    settings = isolate_in(folder).model_copy(update={"ingest_actors": 0, "train_workers": 0, "train_threads": 1})
     from pipelines.ingest import ingest_footage  # Prefect reads its environment on import
 
     dataset = folder / "dataset"
