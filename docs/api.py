@@ -25,7 +25,15 @@ _SETTINGS = (
 )
 PAGE = Path(__file__).with_suffix(".md")
 _FACTORY = re.compile(r"^field\(default_factory=(?:lambda: (.*)|(.*))\)$")
-PREDICTOR = ("VideoPredictor", "PredictorConfig", "Networks", "FramePrediction", "Pipeline", "ChunkResult")
+PREDICTOR = (
+    "VideoPredictor",
+    "PredictorConfig",
+    "Networks",
+    "FramePrediction",
+    "Pipeline",
+    "ChunkResult",
+    "MeasurementCache",
+)
 
 
 def pages() -> dict[Path, str]:

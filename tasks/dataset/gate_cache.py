@@ -1,14 +1,16 @@
 """What the promotion gate keeps between models and between nights, in ``<dataset>/gate``::
 
-    gate/measurements/<release>-<frames>.v1.pt    what the predictor measures whatever its model
-    gate/masks/<model>-<frames>.v1.npz            one model's ``masks`` and ``ids`` in the scored frames
+    gate/measurements/<code>-<frames>.v1.pt        what the predictor measures whatever its model
+    gate/masks/<code>-<model>-<frames>.v1.npz      one model's ``masks`` and ``ids`` in the scored frames
 
 Everything here can be computed again. A file that is missing, damaged or can not be written only costs time, and the
-folder can be deleted at any moment.
+folder can be deleted at any moment. ``<code>`` is a hash of the exact version, so that a comparison never mixes the
+results of two versions of the predictor.
 """
 
 from __future__ import annotations
 
+import hashlib
 import logging
 from collections.abc import Collection
 from contextlib import suppress
@@ -16,22 +18,23 @@ from contextlib import suppress
 from tasks.dataset.keyframes import evict
 from tasks.dataset.windows import Window
 from tasks.errors import StorageError
-from tasks.release import RELEASE
+from tasks.release import VERSION
 from tasks.storage import Location, location
 
 logger = logging.getLogger(__name__)
 
+_CODE = hashlib.sha256(VERSION.encode()).hexdigest()[:8]
 _NUM_UNUSED_KEPT = {"measurements": 8, "masks": 200}  # for the comparisons of other models on the same dataset
 
 
 def measurements_file(window: Window) -> Location:
     """Return where the measurements of a window's frames are kept."""
-    return _folder(window.dataset.uri, "measurements") / f"{RELEASE}-{window.key}.v1.pt"
+    return _folder(window.dataset.uri, "measurements") / f"{_CODE}-{window.key}.v1.pt"
 
 
 def masks_file(window: Window, key: str) -> Location:
     """Return where masks of a window's frames are kept; ``key`` identifies the predictor and the scored frames."""
-    return _folder(window.dataset.uri, "masks") / f"{key}-{window.key}.v1.npz"
+    return _folder(window.dataset.uri, "masks") / f"{_CODE}-{key}-{window.key}.v1.npz"
 
 
 def read_cached(file: Location) -> bytes:

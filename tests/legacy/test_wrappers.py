@@ -10,6 +10,7 @@ import cv2
 import numpy as np
 import pytest
 import torch
+from safetensors.torch import save_file
 
 from model.errors import InputError, WeightsError
 from model.methods import build_method
@@ -18,11 +19,15 @@ from model.methods.things import ThingsConfig
 from model.types import FramePair
 from tasks.dataset import open_dataset
 from tasks.errors import DatasetError, FootageError
+from tasks.evaluation import EvaluationJob, evaluate
+from tasks.evaluation.benchmarks import open_benchmark
 from tasks.footage import discover
 from tasks.registry import Provenance
 from tasks.storage import location
 from tasks.weights.optical_flow import build_estimator
-from tests.tasks.support.moving_square import ColourMethod, loaded
+from tests.model.methods.test_dino import fetch
+from tests.tasks.support.moving_square import ColourMethod, loaded, square_clip, write_davis
+from tests.tasks.support.tiny_models import saved_model
 from tests.tasks.support.training_data import tiny_experiment, write_dataset
 from tests.tasks.support.two_squares import HEIGHT, WIDTH, pictures, write_video
 
@@ -288,3 +293,23 @@ def test_a_refiner_moves_a_mask_to_the_edge() -> None:
     assert build_refiner(None) is None
     assert native_mask(torch.eye(2)[:, None], [1], (1, 4)).tolist() == [[False, False, True, True]]
     assert cut(image, torch.tensor([0.5, 0.0, 1.0, 1.0])).all()
+
+
+def test_patch_features_are_built_from_a_file(tmp_path: Path) -> None:
+    from tasks.weights.features import build_patch_features
+
+    save_file(state := fetch(), tmp_path / "tiny.safetensors")
+    network = build_patch_features(str(tmp_path / "tiny.safetensors"))
+    assert torch.equal(network.vit.pos_embed, state["pos_embed"])
+    assert network(torch.zeros(1, 3, 32, 32), (2, 3)).shape == (1, 64, 2, 3)
+
+
+@pytest.mark.slow
+def test_an_evaluation_is_written_as_scores_and_a_page(tmp_path: Path) -> None:
+    from pipelines.scoring import write_scores
+
+    benchmark = open_benchmark("davis16", str(write_davis(tmp_path / "davis", {"square": square_clip(4)})))
+    evaluation = evaluate(EvaluationJob(model_uri=saved_model(tmp_path / "model")), benchmark)
+    page = write_scores(evaluation, str(tmp_path / "scores.json"), str(tmp_path / "report"))
+    assert "square" in location(page).read_bytes().decode()
+    assert "square" in (tmp_path / "scores.json").read_text()

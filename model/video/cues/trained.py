@@ -15,7 +15,6 @@ from model.images import similar_size
 from model.masks import Image
 from model.masks.soft import WHOLE_FRAME, crop_mask, paste_masks, resize_mask, roi_slices
 from model.methods.base import Method
-from model.methods.gwm_cue import GwmCue
 from model.video._batching import on_device
 from model.video._cache import MeasurementCache
 from model.video._chunk import Chunk, frames_in
@@ -42,9 +41,12 @@ def rois_around(masks: Iterable[Float[Tensor, "h w"]], frame_rate: float) -> Flo
 def segment_roi(
     model: Method, image: Image, roi: Float[Tensor, " 4"], cache: MeasurementCache | None = None
 ) -> Float[Tensor, "h w"]:
-    """Return the model's foreground probability of a whole frame, which is 0 outside the ROI."""
+    """Return the model's foreground probability of a whole frame, which is 0 outside the ROI.
+
+    A ``cache`` is for models of the default training, which spend their patches at the ROI's aspect ratio.
+    """
     crop = as_tensor(image[roi_slices(image.shape, roi)])[None]
-    if isinstance(model, GwmCue) and (tokens := model.frozen_tokens):
+    if cache and (tokens := model.frozen_tokens):
         found = segment_at(model, crop, tokens.input_size(crop.shape[2], crop.shape[3]), cache)
     else:
         found = model.segment(crop)

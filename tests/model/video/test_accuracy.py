@@ -19,7 +19,7 @@ from tasks.weights import GWM_MODEL
 from tests.model.video.staged_clips import CLIPS
 from tests.model.video.test_plans import ALL_FACTS
 
-pytestmark = pytest.mark.usefixtures("pretrained_weights")
+pytestmark = [pytest.mark.usefixtures("pretrained_weights"), pytest.mark.timeout(900)]
 
 MINIMUM_J = {
     ("default", "image"): 0.83,
@@ -58,6 +58,14 @@ NEEDED_FOR = {
 }
 
 CACHES = defaultdict(MeasurementCache)  # by clip, so that a second run of it takes a second
+
+
+@pytest.fixture(scope="module", autouse=True)
+def _frees_its_memory():
+    yield
+    CACHES.clear()
+    predictor_of.cache_clear()
+    rendered.cache_clear()
 
 
 @cache

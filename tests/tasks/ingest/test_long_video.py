@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+from concurrent.futures import ProcessPoolExecutor
+from multiprocessing import get_context
 from pathlib import Path
 
 import numpy as np
@@ -17,9 +19,7 @@ RECORDED_SECONDS = 4  # the rest is its packets again
 RECIPE = Recipe(fps=0.2, max_side=320, gaps=(1, -1, 2, -2), schema_version=SCHEMA_VERSION)
 
 
-@pytest.mark.slow
-@pytest.mark.parametrize("minutes", [10, pytest.param(60, marks=pytest.mark.minutes(cpu=2))])
-def test_a_long_video_in_1080p_takes_no_more_memory_than_a_minute(tmp_path: Path, minutes: int) -> None:
+def peaks_of_ingests(tmp_path: Path, minutes: int) -> dict[str, int]:
     images = [np.roll(numbered_frames(1, 1920, 1080)[0], 8 * number, axis=1) for number in range(RECORDED_SECONDS)]
     options = {"preset": "ultrafast", "crf": "35"}
     recorded = write_video(tmp_path / "recorded.mp4", images, frame_rate=1, codec_options=options)
@@ -32,5 +32,14 @@ def test_a_long_video_in_1080p_takes_no_more_memory_than_a_minute(tmp_path: Path
             result = worker.run(planned)
         assert sum(shard.num_rows for shard in result.shards) == seconds * RECIPE.fps
         peaks[name] = peak[0]
+    return peaks
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("minutes", [10, pytest.param(60, marks=pytest.mark.minutes(cpu=2))])
+def test_a_long_video_in_1080p_takes_no_more_memory_than_a_minute(tmp_path: Path, minutes: int) -> None:
+    """A new process measures, because the heap that earlier tests leave behind grows and shrinks by more."""
+    with ProcessPoolExecutor(1, get_context("spawn")) as process:
+        peaks = process.submit(peaks_of_ingests, tmp_path, minutes).result()
     print({name: f"{peak / 2**20:.1f} MiB" for name, peak in peaks.items()})
     assert peaks["long"] < peaks["minute"] + 40 * 2**20  # 6 frames; an hour of them would be 22 GB, of those kept 4
