@@ -184,7 +184,7 @@ def wait_until_healthy(containers: Containers, name: str, started: Started) -> N
 
 
 @needs_namespaces
-@pytest.mark.minutes(cpu=3)
+@pytest.mark.minutes(cpu=1)
 @pytest.mark.timeout(900)
 def test_the_image_and_the_servers_of_compose_work(tmp_path: Path) -> None:
     """Those that wait for no other; the others need several Ray nodes at a time."""
@@ -273,7 +273,7 @@ def start_command(group: Mapping[str, Any]) -> list[str]:
 
 
 @needs_namespaces
-@pytest.mark.minutes(cpu=5)
+@pytest.mark.minutes(cpu=2)
 @pytest.mark.alone
 @pytest.mark.timeout(900)
 def test_kuberay_containers_make_a_cluster(tmp_path: Path) -> None:

@@ -80,7 +80,7 @@ def slurm_job(tmp_path: Path) -> Containers:
 
 
 @needs_namespaces
-@pytest.mark.minutes(cpu=7)
+@pytest.mark.minutes(cpu=2)
 @pytest.mark.alone
 @pytest.mark.timeout(600)
 def test_slurm_job_segments_videos(tmp_path: Path) -> None:

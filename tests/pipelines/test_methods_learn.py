@@ -67,9 +67,10 @@ def footage(prefect_server: None, tmp_path_factory: pytest.TempPathFactory) -> t
     return root, max(float(np.mean([j_of(guess, clip, root) for clip in clips])) for guess in guesses)
 
 
-@pytest.mark.minutes(cpu=5)
 @pytest.mark.timeout(1800)
-@pytest.mark.parametrize("method", SETTINGS)
+@pytest.mark.parametrize(
+    "method", [pytest.param(name, marks=pytest.mark.minutes(cpu=10 if name == "amd" else 5)) for name in SETTINGS]
+)
 def test_a_method_beats_guesses(
     method: str, footage: tuple[Path, float], tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
