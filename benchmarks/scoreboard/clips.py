@@ -18,7 +18,7 @@ from numpy.typing import NDArray
 from PIL import Image
 
 from benchmarks.scoreboard.alterations import ALTERATIONS, Images
-from benchmarks.scoreboard.split import HALF_OF
+from benchmarks.scoreboard.split import HALF_OF, UNDERWATER, UNDERWATER_EMPTY
 
 FOLDER_FPS = 24  # what gwm segment assumes for a folder of frames
 LONG_FRAMES = 150
@@ -29,6 +29,8 @@ _FRAMES = "JPEGImages/480p/*"
 SOURCES = {
     "fixed-cameras": (f"fixed_cameras/{_FRAMES}",),
     "nothing-moves": ("nothing_moves/*.mp4",),
+    "underwater": ("underwater/*/*.mp4",),
+    "underwater-empty": ("underwater_empty/*/*.mp4",),
     "tracks": ("tracks/*/*.mp4",),
     "crowds": ("crowds/*/*.mp4",),
     "moving-objects": ("moving_objects/*/*.mp4",),
@@ -43,6 +45,7 @@ SOURCES = {
 }
 SETS = (*SOURCES, *ALTERATIONS)
 SETS_WITH_TRACKS = ("tracks", "crowds", "fly-overs", "moving-tracks")
+SETS_WITHOUT_OBJECTS = ("nothing-moves", "underwater-empty")
 SETS_WITH_IDS = ("davis-objects", "moving-objects")
 
 ALTERED = ("highway", "hallandmonitor", "scooter-black", "car-shadow")
@@ -55,6 +58,8 @@ _TRACKS = "flies-three kitti-17 pets09-s2l1 tud-campus"
 _MEMBERS = {
     "fixed-cameras": "birds boats caviar1 cavignal fall freeway hallandmonitor highway highwayii ibmtest2 peds",
     "nothing-moves": " ".join(name for name in HALF_OF if name.startswith(("fixed_", "moving_"))),
+    "underwater": UNDERWATER,
+    "underwater-empty": UNDERWATER_EMPTY,
     "tracks": _TRACKS,
     "crowds": "mot17-02 pets09-s2l2",
     "moving-objects": """
@@ -75,6 +80,7 @@ MEMBERS = {name: tuple(clips.split()) for name, clips in _MEMBERS.items()} | dic
 QUICK = {
     "fixed-cameras": ("highway", "peds", "hallandmonitor", "boats"),
     "nothing-moves": ("fixed_river", "moving_rocky_trail", "fixed_waving_tree", "moving_house_0"),
+    "underwater": ("7434_f1_0606", "7482_f2_0090"),
     "tracks": ("flies-three", "tud-campus"),
     "moving-objects": ("cars2", "cars9"),
     "davis": ("scooter-black", "car-shadow"),

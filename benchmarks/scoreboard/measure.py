@@ -18,7 +18,11 @@ from tasks.segmentation.objects import read_clip_ids
 
 PRODUCT = "gwm"
 GSOC = "GSOC"
-SETS_WITH_PEERS = ("fixed-cameras", "nothing-moves", "tracks", "crowds", "long-recordings")  # DAVIS's cameras move
+SETS_WITH_PEERS = (
+    *("fixed-cameras", "nothing-moves", "underwater", "underwater-empty"),
+    *("tracks", "crowds", "long-recordings"),
+)
+"""Background subtraction needs a static camera."""
 
 _SCORING = (
     *(

@@ -53,7 +53,7 @@ class Product:
         folder.parent.mkdir(parents=True, exist_ok=True)
         with tempfile.TemporaryDirectory(dir=folder.parent) as scratch:
             footage = _footage(clip, Path(scratch))
-            formats = ["mot"] if clip.set in SETS_WITH_TRACKS else []
+            formats = ["mot"] if clip.set in (*SETS_WITH_TRACKS, "underwater") else []
             started = cpu_seconds()
             result = gwm.segment(**footage, out=Path(scratch, "out"), formats=formats, **self.options).folder
             (result / _CPU_FILE).write_text(f"{cpu_seconds() - started:.2f}")

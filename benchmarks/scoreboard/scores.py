@@ -12,7 +12,7 @@ from numpy.typing import NDArray
 from scipy.optimize import linear_sum_assignment
 from trackeval.metrics import HOTA, Identity
 
-from benchmarks.scoreboard.clips import SETS_WITH_TRACKS, Clip
+from benchmarks.scoreboard.clips import SETS_WITH_TRACKS, SETS_WITHOUT_OBJECTS, Clip
 from model.metrics.tracking import renumbered
 from model.metrics.video import boundary_accuracy, counted_scores
 from tasks.evaluation._davis17 import score_objects
@@ -24,15 +24,18 @@ Scores = dict[str, list[float]]
 """By measure, the headline first: one value for the clip, or one per object or track. A set's score is their mean."""
 
 FALSE_ALARMS = "frames with a mask"
+_MIN_DETECTION_IOU = 0.3
 _MIN_TRACK_FRAMES = 8
 _MIN_TRACK_PIXELS = 40
 
 
 def score(clip: Clip, found: LabelMaps) -> Scores:
-    if clip.set == "nothing-moves":
+    if clip.set in SETS_WITHOUT_OBJECTS:
         return {FALSE_ALARMS: [float(np.mean([ids.any() for ids in found]))]}
     if clip.set in SETS_WITH_TRACKS:
         return score_tracks(clip.annotation_files()[0].read_text(), found)
+    if clip.set == "underwater":
+        return score_detections(clip.annotation_files()[0].read_text(), found)
     if clip.set == "moving-targets":
         return score_target(clip.annotation_files()[0].read_text(), found)
     if clip.set == "moving-objects":
@@ -91,6 +94,18 @@ def score_target(annotations: str, found: LabelMaps) -> Scores:
     """Return the fraction of the frames in which a box has an IoU of 0.5 with that of the one annotated object."""
     frames = frame_overlaps(parse_boxes(annotations, "gt.txt"), found)
     return {"frames with the target": [float(np.mean([(iou >= 0.5).any() for _, _, iou in frames if len(iou)]))]}
+
+
+def score_detections(annotations: str, found: LabelMaps) -> Scores:
+    """Return F1, precision and recall of the objects' boxes, which are matched in each frame regardless of ids."""
+    tables = [iou for _, _, iou in frame_overlaps(parse_boxes(annotations, "gt.txt"), found)]
+    matched = sum(np.count_nonzero(iou[linear_sum_assignment(-iou)] >= _MIN_DETECTION_IOU) for iou in tables)
+    annotated, predicted = np.sum([iou.shape for iou in tables], 0).tolist()
+    return {
+        "F1": [float(2 * matched / (annotated + predicted))],
+        "precision": [float(matched / max(1, predicted))],
+        "recall": [float(matched / annotated)],
+    }
 
 
 def score_tracks(annotations: str, found: LabelMaps) -> Scores:

@@ -31,4 +31,24 @@ HALVES = {
         kitti-17-0 kitti-17-1 tud-campus-0 tud-campus-1
     """,
 }
-HALF_OF = {name: half for half, names in HALVES.items() for name in names.split()}
+_HABITATS = {"tune": "7398 7434 9852 9866 9892 9908", "check": "7117 7393 7482 7585 9898"}
+"""An underwater clip's name begins with its habitat, which counts as its camera."""
+UNDERWATER = """
+    7117_caranx_sexfasciatus_juvenile_0000 7117_caranx_sexfasciatus_juvenile_0120 7117_caranx_sexfasciatus_juvenile_0199
+    7117_caranx_sexfasciatus_juvenile_0245 7117_caranx_sexfasciatus_juvenile_0345 7117_caranx_sexfasciatus_juvenile_0978
+    7117_caranx_sexfasciatus_juvenile_1060 7117_caranx_sexfasciatus_juvenile_1395 7393_f1_0019 7434_f1_0075 7434_f1_0257
+    7434_f1_0516 7434_f1_0606 7434_f1_0707 7434_f1_0791 7434_f1_0848 7434_f1_1018 7434_f2_0000 7482_f1_0015 7482_f2_0090
+    7482_f2_0342 7585_f1_0001 9852_acanthopagrus_palmaris_0000 9866_acanthopagrus_and_caranx_0026
+    9866_acanthopagrus_and_caranx_0149 9892_acanthopagrus_palmaris_0020 9892_caranx_0000
+    9898_acanthopagrus_palmaris_0027
+"""
+UNDERWATER_EMPTY = """
+    7117_no_fish_2_0000 7393_nf2_0000 7393_nf2_1506 7398_nf2_0096 7434_nf2_0000 7434_nf3_0000 7482_nf1_0000
+    7585_nf2_0000 9852_no_fish_2_0000 9866_no_fish_0000 9892_no_fish_2_0000 9898_no_fish_0001 9908_no_fish_2_0000
+"""
+HALF_OF = {name: half for half, names in HALVES.items() for name in names.split()} | {
+    name: half
+    for half, habitats in _HABITATS.items()
+    for name in (UNDERWATER + UNDERWATER_EMPTY).split()
+    if name[:4] in habitats.split()
+}
