@@ -16,7 +16,7 @@ from model.networks.foreground_network import ForegroundNetwork
 from model.video import VideoPredictor
 from model.video.registration import register
 from tasks.footage import DecodeOptions, discover, iterate_frames, probe
-from tasks.footage.rendering.cameras import CameraScene, LabelledVideo, Material, cut_outs
+from tasks.footage.rendering.cameras import FAINT_FRACTION, CameraScene, LabelledVideo, Material, cut_outs
 from tasks.prediction import PredictorSpec
 from tasks.recipes._small_networks import cached_labels, train_resumably
 from tasks.training.data import DisturbedEpisode, Episode, play_frame
@@ -93,7 +93,7 @@ def _losses(material: Material, follows: bool, network: ForegroundNetwork, steps
         for slot in rng.choice(_NUM_EPISODES, _BATCH_SIZE, replace=False):
             if (episode := episodes[slot]) is None or episode.is_finished:
                 is_moving = follows and rng.random() < _MOVING_FRACTION
-                scene = CameraScene(next(seeds), material, is_moving=is_moving)
+                scene = CameraScene(next(seeds), material, is_moving=is_moving, is_faint=rng.random() < FAINT_FRACTION)
                 episode = episodes[slot] = DisturbedEpisode(scene, rng)
             batch.append(episode)
         yield play_frame(network, batch, as_mosaics=step % 2 == 1).total

@@ -17,9 +17,10 @@ from tasks.footage.rendering.cameras._material import (
     mask_core,
 )
 from tasks.footage.rendering.cameras._noise import SIZE, MovingNoise
-from tasks.footage.rendering.cameras._scene import FILMED, CameraScene, SceneFrame
+from tasks.footage.rendering.cameras._scene import FAINT_FRACTION, FILMED, CameraScene, SceneFrame
 
 __all__ = [
+    "FAINT_FRACTION",
     "FILMED",
     "SIZE",
     "CameraKind",

@@ -20,6 +20,7 @@ Look = Callable[[float], UInt8[np.ndarray, "h w 4"]]
 
 _PEDESTRIAN, _VEHICLE, _ANIMAL, _BOAT, _LUMP, _CUT_OUT = range(6)
 _KINDS = (0.33, 0.27, 0.08, 0.06, 0.05, 0.21)
+_FAINT_KINDS = (0.15, 0.1, 0.15, 0.05, 0.35, 0.2)
 _SIZES_PX = ((5, 18), (18, 90), (90, 230))
 _NUM_PHASES = 16
 _NUM_COLOURS = 5
@@ -65,10 +66,16 @@ class Figure:
         )
 
 
-def random_figures(rng: np.random.Generator, material: Material, num_frames: int, frame_rate: float) -> list[Figure]:
-    """Return objects of similar kind, size and speed. They often move in groups, so that they touch."""
+def random_figures(
+    rng: np.random.Generator, material: Material, num_frames: int, frame_rate: float, is_faint: bool = False
+) -> list[Figure]:
+    """Return objects of similar kind, size and speed. They often move in groups, so that they touch.
+
+    Of an object that ``is_faint``, one sees hardly more than a silhouette, so these have more shapes without parts.
+    """
+    kinds = _FAINT_KINDS if is_faint else _KINDS
     size_px = log_uniform(rng, *rng.choice(_SIZES_PX, p=(0.17, 0.65, 0.18)))
-    kind = rng.choice(6, p=_KINDS)
+    kind = rng.choice(6, p=kinds)
     pace = log_uniform(rng, 0.1, 3.5)
     heading = rng.uniform(0, 2 * np.pi)
     count = int(rng.integers(1, 2 + min(11, (400 if kind == _PEDESTRIAN else 220) // int(size_px))))
@@ -80,7 +87,7 @@ def random_figures(rng: np.random.Generator, material: Material, num_frames: int
     speed = 0.0
     elevation = log_uniform(rng, 0.12, 1.2)
     for number in range(count):
-        own = int(kind if rng.random() < 0.85 else rng.choice(6, p=_KINDS))
+        own = int(kind if rng.random() < 0.85 else rng.choice(6, p=kinds))
         size = size_px * rng.lognormal(0, 0.15 if rng.random() < 0.7 else 0.5)
         is_companion = number > 0 and rng.random() < 0.45
         if is_companion:

@@ -15,6 +15,7 @@ from model.video.registration import CameraStep, Homography
 from tasks.footage.rendering.cameras import _effects as effects
 from tasks.footage.rendering.cameras._camera_path import CameraPath
 from tasks.footage.rendering.cameras._figures import Figure, random_figures
+from tasks.footage.rendering.cameras._low_visibility import LowVisibility
 from tasks.footage.rendering.cameras._material import LabelledVideo, Material, random_view, sampled
 from tasks.footage.rendering.cameras._noise import COLUMNS, ROWS, SIZE, MovingNoise, coloured, log_uniform
 from tasks.footage.rendering.cameras._sensor import Sensor
@@ -23,6 +24,8 @@ from tasks.footage.rendering.sprites import Array
 
 FILMED = 255
 """The id of all objects of a real video, whose pseudo-labels do not tell them apart reliably."""
+FAINT_FRACTION = 0.4
+"""Of the scenes in a training."""
 
 _FRAME_RATES = (1, 2, 5, 10, 10, 12, 15, 20, 25, 25, 25, 30, 30, 30, 60)
 _MARGIN_PX = 16
@@ -54,9 +57,18 @@ class CameraScene:
         material: the real footage that it is made of.
         video_fraction: the probability that a real video with its pseudo-labels is the background.
         is_moving: whether the camera moves, along a ``CameraPath`` or as that of the real video does.
+        is_faint: whether the figures before a photograph have little contrast; see ``LowVisibility``.
     """
 
-    def __init__(self, seed: int, material: Material, video_fraction: float = 0.25, *, is_moving: bool = False) -> None:
+    def __init__(
+        self,
+        seed: int,
+        material: Material,
+        video_fraction: float = 0.25,
+        *,
+        is_moving: bool = False,
+        is_faint: bool = False,
+    ) -> None:
         rng = self._rng = np.random.default_rng(seed)
         self.num_frames = int(rng.integers(16, 56))
         self.frame_rate = float(rng.choice(_FRAME_RATES))
@@ -70,16 +82,21 @@ class CameraScene:
             self._path = CameraPath(rng, material, self.num_frames, travels=not is_real and rng.random() < 0.65)
             self._pose = self._path.pose
             self._parallax_px = self._path.parallax_px
+        is_faint = is_faint and not is_real
         is_empty = rng.random() < (0.5 if is_real else 0.08)
-        self.figures = [] if is_empty else random_figures(rng, material, self.num_frames, self.frame_rate)
-        is_calm = is_real or (is_moving and rng.random() < 0.6)
+        self.figures = [] if is_empty else random_figures(rng, material, self.num_frames, self.frame_rate, is_faint)
+        is_calm = is_real or (is_moving and rng.random() < 0.6) or (is_faint and rng.random() < 0.5)
         water = None if is_calm else effects.water(rng)
         scenery = [] if is_calm else [effects.sway(rng), water, effects.foliage(rng, material), effects.smoke(rng)]
         air = [effects.cloud_shadow(rng), effects.lamp(rng, self.num_frames / self.frame_rate)]
         self._behind = [*filter(None, scenery)]
         self._before = [*filter(None, air)]
-        self._particles = effects.particles(rng)
-        self._sensor = Sensor(rng, is_real=is_real)
+        self._medium = LowVisibility(rng) if is_faint else None
+        if self._medium:
+            self._behind += self._medium.behind
+            self._before = self._before * (rng.random() < 0.4) + self._medium.before
+        self._particles = None if is_faint else effects.particles(rng)
+        self._sensor = Sensor(rng, is_real=is_real, is_faint=is_faint)
         self._jitter_px = log_uniform(rng, 0.05, 1.2, 0.35)  # what registration leaves of the shake
         self._drift_px = rng.normal(0, 1, 2) * log_uniform(rng, 0.01, 0.25, 0.1)
         if is_moving:
@@ -169,8 +186,9 @@ class CameraScene:
         present = [(n, each) for n, each in enumerate(self.figures, 1) if index >= 0 or not each.has_moved[2]]
         present.sort(key=lambda item: item[1].feet[max(0, index), 1])
         shadows = np.zeros(SIZE, np.bool_)
-        if present:
+        if present and not self._medium:  # diffuse light casts no shadows
             image, shadows = self._side_effects.draw(image, [figure for _, figure in present], max(0, index))
+        if present:
             self._draw_figures(image, ids, present, max(0, index))
         for effect in self._before:
             image = effect(image, seconds)
@@ -192,6 +210,7 @@ class CameraScene:
     def _draw_figures(
         self, image: Array, ids: UInt8[np.ndarray, "h w"], figures: list[tuple[int, Figure]], index: int
     ) -> None:
+        surroundings = self._medium.surroundings(image) if self._medium else image
         for number, figure in figures:
             if (placed := figure.placed(index)) is None:
                 continue
@@ -201,7 +220,8 @@ class CameraScene:
                 pixels = np.asarray(cv2.blur(pixels, (smear.astype(int) | 1).tolist()), np.uint8)
             if self._occluder is not None:
                 pixels[self._occluder[box]] = 0
-            image[box] = image[box] * coloured(1 - pixels[..., 3] / np.float32(255)) + pixels[..., :3]
+            colours = self._medium.faded(number, pixels, surroundings[box]) if self._medium else pixels[..., :3]
+            image[box] = image[box] * coloured(1 - pixels[..., 3] / np.float32(255)) + colours
             ids[box][pixels[..., 3] > _OPAQUE] = number
 
 

@@ -13,12 +13,15 @@ _BLOCKS = (ROWS // 8, COLUMNS // 8)
 
 
 class Sensor:
-    """A random camera. With ``is_real`` it does less, since a real video has all of this already."""
+    """A random camera. With ``is_real`` it does less, since a real video has all of this already.
 
-    def __init__(self, rng: np.random.Generator, *, is_real: bool) -> None:
+    With ``is_faint`` it adds no haze and less noise, which would hide the figures of a scene in ``LowVisibility``.
+    """
+
+    def __init__(self, rng: np.random.Generator, *, is_real: bool, is_faint: bool = False) -> None:
         self._rng = rng
         amount = 0.6 if is_real else 1.0
-        contrast = 1 - log_uniform(rng, 0.2, 0.88, 0.25 * amount)
+        contrast = 1 - log_uniform(rng, 0.2, 0.88, 0.25 * amount * (not is_faint))
         depth = GRID[..., 1] / ROWS * rng.choice([0, 1]) * rng.uniform(0, 0.6) * (1 - contrast)
         exposure = log_uniform(rng, 0.25, 0.6, 0.07 * contrast) or rng.lognormal(0.05, 0.15)
         self._gain = coloured((contrast * rng.uniform(1, 1.3) + depth) * exposure)
@@ -26,7 +29,8 @@ class Sensor:
         self._blur_px = (rng.uniform(0.3, 0.9) + log_uniform(rng, 0.2, 0.8, 0.3)) * amount
         self._sharpening = log_uniform(rng, 0.3, 1.5, 0.4 * amount)
         self._flicker = log_uniform(rng, 0.003, 0.04, 0.25)
-        self._noise = log_uniform(rng, 0.5, 8, 0.85 * amount) * max(0.4, contrast)
+        noisiness = 0.3 if is_faint else max(0.4, contrast)
+        self._noise = log_uniform(rng, 0.5, 8, 0.85 * amount) * noisiness
         self._grain = int(rng.choice(4, p=(0.35, 0.35, 0.2, 0.1)))
         self._flatness = int(rng.choice([1, 1, 3]))
         self._colour_noise = log_uniform(rng, 0.3, 1.2, 0.6)
@@ -35,7 +39,7 @@ class Sensor:
         self._line_jitter_px = log_uniform(rng, 0.1, 0.6, 0.2 * amount)
         self._chroma_px = int(log_uniform(rng, 3, 8, 0.3 * amount))
         self._quality = int(log_uniform(rng, 30, 98, 0.7 * amount))
-        self._skipped_change = log_uniform(rng, 1.5, 6, 0.25 * amount) * max(0.4, contrast)
+        self._skipped_change = log_uniform(rng, 1.5, 6, 0.25 * amount) * noisiness
         self._last: Image | None = None
 
     def record(self, image: Array) -> Image:
