@@ -21,6 +21,7 @@ Look = Callable[[float], UInt8[np.ndarray, "h w 4"]]
 _PEDESTRIAN, _VEHICLE, _ANIMAL, _BOAT, _LUMP, _CUT_OUT = range(6)
 _KINDS = (0.33, 0.27, 0.08, 0.06, 0.05, 0.21)
 _FAINT_KINDS = (0.15, 0.1, 0.15, 0.05, 0.35, 0.2)
+_FAINT_SIZE_PX = 5  # is added, since a smaller faint object could not be told from a speck
 _SIZES_PX = ((5, 18), (18, 90), (90, 230))
 _NUM_PHASES = 16
 _NUM_COLOURS = 5
@@ -75,6 +76,7 @@ def random_figures(
     """
     kinds = _FAINT_KINDS if is_faint else _KINDS
     size_px = log_uniform(rng, *rng.choice(_SIZES_PX, p=(0.17, 0.65, 0.18)))
+    size_px += _FAINT_SIZE_PX * is_faint
     kind = rng.choice(6, p=kinds)
     pace = log_uniform(rng, 0.1, 3.5)
     heading = rng.uniform(0, 2 * np.pi)

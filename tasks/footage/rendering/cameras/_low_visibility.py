@@ -22,6 +22,9 @@ from tasks.footage.rendering.sprites import Array
 _SUBPIXEL_BITS = 4
 _CONTRAST_LEVELS = (6.0, 45.0)  # of a figure against what surrounds it
 _SURROUNDINGS_PX = (61, 61)
+_FLICKER_PX = (21, 21)
+_OVER_FLICKER = 2.5
+_SMALL_PX = 150  # a figure of a smaller area needs more contrast
 
 
 class LowVisibility:
@@ -30,38 +33,68 @@ class LowVisibility:
     Attributes:
         behind: the effects on the background, in order.
         before: those on the figures too.
+        specks: what drifts before the lens, if anything does.
     """
 
     def __init__(self, rng: np.random.Generator) -> None:
         self._rng = rng
         self._contrast = log_uniform(rng, *_CONTRAST_LEVELS)
-        self._transmissions: dict[int, Array] = {}
+        self._contrasts: dict[int, float] = {}
+        self._flicker = np.zeros(SIZE, np.float32)
         tint = np.exp(rng.normal(0, rng.choice([0.05, 0.25, 0.5]), 3))
         colour = (rng.uniform(35, 190) * tint / tint.max()).astype(np.float32)
-        near = random_region(rng) * (rng.random() < 0.9)
-        near = np.asarray(cv2.GaussianBlur(near, (0, 0), log_uniform(rng, 0.5, 20)), np.float32)
+        near = _near_region(rng) * (rng.random() < 0.9)
         self._absorption = (tint / tint.max()) ** rng.uniform(-0.3, 0.8)
         transmission = near * log_uniform(rng, 0.15, 1.0) + (1 - near) * log_uniform(rng, 0.02, 0.3, 0.7)
         transmissions = np.minimum(coloured(transmission) * self._absorption, 1).astype(np.float32)
         shading = 1 + (GRID - (COLUMNS / 2, ROWS / 2)) @ rng.normal(0, (0.0007, 0.0015))
         airlight = coloured(shading) * colour * (1 - transmissions)
-        behind = [lambda image, _: image * transmissions + airlight, _dappled_light(rng, near), _stalks(rng, colour)]
-        self.behind: list[Effect] = [*filter(None, behind)]
-        self.before: list[Effect] = [*filter(None, [_light_shafts(rng), _specks(rng)])]
+        scenery = [_dappled_light(rng, near), _current(rng, near), _stalks(rng, colour)]
+        self.behind: list[Effect] = [lambda image, _: image * transmissions + airlight, *filter(None, scenery)]
+        self.before: list[Effect] = [*filter(None, [_light_shafts(rng)])]
+        self.specks = _specks(rng)
 
-    def surroundings(self, image: Array) -> Array:
-        """Return the colours to which figures fade before this background."""
-        return np.asarray(cv2.blur(image, _SURROUNDINGS_PX), np.float32)
+    def measure_flicker(self, first: Array, second: Array) -> None:
+        """Take the background at two times. Figures must stand out against its change."""
+        self._flicker = np.asarray(cv2.blur(np.abs(first - second).max(2), _FLICKER_PX), np.float32)
 
-    def faded(self, number: int, pixels: UInt8[np.ndarray, "h w 4"], surroundings: Array) -> Array:
-        """Return the premultiplied colours of a figure. Its transmission is drawn when it is first seen."""
-        alpha = coloured(pixels[..., 3] / np.float32(255))
-        difference = (pixels[..., :3] - alpha * surroundings) * self._absorption.astype(np.float32)
-        if number not in self._transmissions and alpha.sum() > 3:
-            contrast = np.abs(difference).max(2).sum() / alpha[..., 0].sum()
-            wanted = max(_CONTRAST_LEVELS[0], self._contrast * self._rng.lognormal(0, 0.4))
-            self._transmissions[number] = np.minimum(1, wanted / (contrast + 1e-3), dtype=np.float32)
-        return np.asarray(alpha * surroundings + self._transmissions.get(number, 0.0) * difference, np.float32)
+    def faded(self, number: int, pixels: UInt8[np.ndarray, "h w 4"], box: tuple[slice, slice], image: Array) -> Array:
+        """Return the premultiplied colours of a figure in a box of the image.
+
+        It stays visible, since a label on what no frame shows would teach a network to guess.
+        """
+        alpha = pixels[..., 3] / np.float32(255)
+        surroundings = coloured(alpha) * np.asarray(cv2.blur(image, _SURROUNDINGS_PX)[box], np.float32)
+        difference = (pixels[..., :3] - surroundings) * self._absorption.astype(np.float32)
+        area_px = alpha.sum() + 1
+        own = self._contrasts.setdefault(number, self._contrast * self._rng.lognormal(0, 0.4))
+        visible = max(_CONTRAST_LEVELS[0], _OVER_FLICKER * self._flicker[box].mean()) * (1 + _SMALL_PX / area_px) ** 0.5
+        contrast = np.abs(difference).max(2).sum() / area_px + 1e-3
+        return np.asarray(surroundings + min(1, max(own, visible) / contrast) * difference, np.float32)
+
+
+def _near_region(rng: np.random.Generator) -> Array:
+    """Return where the scenery is near: up to a soft boundary, or to the ragged outline of bushes."""
+    region = np.asarray(cv2.GaussianBlur(random_region(rng), (0, 0), log_uniform(rng, 4, 20)), np.float32)
+    if rng.random() < 0.4:
+        return region
+    ragged = rng.uniform(0.05, 0.25) * MovingNoise(rng, int(rng.integers(2, 5)))()
+    return np.asarray(np.clip(log_uniform(rng, 3, 15) * (region - 0.5 + ragged) + 0.5, 0, 1), np.float32)
+
+
+def _current(rng: np.random.Generator, near: Array) -> Effect | None:
+    """What is near bends slowly, and its outline with it."""
+    if not (reach_px := log_uniform(rng, 0.7, 5, 0.5)):
+        return None
+    speed = log_uniform(rng, 3, 50)
+    fields = [MovingNoise(rng, int(rng.integers(4, 7)), speed) for _ in range(2)]
+    reach = reach_px * np.minimum(1, 3 * cv2.GaussianBlur(near, (0, 0), 5))
+
+    def draw(image: Array, seconds: float) -> Array:
+        grid = GRID + cv2.merge([field(seconds) * reach for field in fields])
+        return np.asarray(cv2.remap(image, grid, None, cv2.INTER_LINEAR, None, cv2.BORDER_REFLECT), np.float32)
+
+    return draw
 
 
 def _dappled_light(rng: np.random.Generator, near: Array) -> Effect | None:
@@ -126,10 +159,10 @@ def _specks(rng: np.random.Generator) -> Effect | None:
     count = int(log_uniform(rng, 3, 80))
     starts = rng.uniform(0, (COLUMNS, ROWS), (count, 2))
     velocities = log_uniform(rng, 4, 120) * rng.normal(rng.normal(0, 1, 2), 0.4, (count, 2))
-    radii = (2**_SUBPIXEL_BITS * np.minimum(rng.lognormal(-0.5, 0.5, count), 2)).astype(int).tolist()
+    radii = (2**_SUBPIXEL_BITS * np.minimum(rng.lognormal(-0.2, 0.6, count), 3)).astype(int).tolist()
     levels = rng.integers(60, 256, count).tolist()
-    brightness = log_uniform(rng, 8, 60) / 255
-    blur_px = rng.uniform(0.4, 1.3)
+    brightness = log_uniform(rng, 10, 90) / 255
+    blur_px = rng.uniform(0.4, 2)
 
     def draw(image: Array, seconds: float) -> Array:
         canvas = np.zeros(SIZE, np.uint8)

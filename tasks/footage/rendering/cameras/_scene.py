@@ -24,7 +24,7 @@ from tasks.footage.rendering.sprites import Array
 
 FILMED = 255
 """The id of all objects of a real video, whose pseudo-labels do not tell them apart reliably."""
-FAINT_FRACTION = 0.4
+FAINT_FRACTION = 0.35
 """Of the scenes in a training."""
 
 _FRAME_RATES = (1, 2, 5, 10, 10, 12, 15, 20, 25, 25, 25, 30, 30, 30, 60)
@@ -94,8 +94,11 @@ class CameraScene:
         self._medium = LowVisibility(rng) if is_faint else None
         if self._medium:
             self._behind += self._medium.behind
+            self._medium.measure_flicker(
+                *(self._with_scenery(self._backdrop(0, np.zeros(2))[0], t) for t in (0.0, 0.7))
+            )
             self._before = self._before * (rng.random() < 0.4) + self._medium.before
-        self._particles = None if is_faint else effects.particles(rng)
+        self._particles = self._medium.specks if self._medium else effects.particles(rng)
         self._sensor = Sensor(rng, is_real=is_real, is_faint=is_faint)
         self._jitter_px = log_uniform(rng, 0.05, 1.2, 0.35)  # what registration leaves of the shake
         self._drift_px = rng.normal(0, 1, 2) * log_uniform(rng, 0.01, 0.25, 0.1)
@@ -178,9 +181,7 @@ class CameraScene:
         """Render a frame. A negative index gives the scene's past, in which only the waiting figures are present."""
         seconds = index / self.frame_rate
         backdrop, ids = self._backdrop(index, self._rng.normal(0, self._jitter_px, 2) + max(0, index) * self._drift_px)
-        image = backdrop.astype(np.float32)
-        for effect in self._behind:
-            image = effect(image, seconds)
+        image = self._with_scenery(backdrop, seconds)
         if self._path:
             image = self._path.add_parallax(image, index)
         present = [(n, each) for n, each in enumerate(self.figures, 1) if index >= 0 or not each.has_moved[2]]
@@ -207,10 +208,15 @@ class CameraScene:
             particles=seen[..., 1] > image[..., 1] + 8,
         )
 
+    def _with_scenery(self, backdrop: Image, seconds: float) -> Array:
+        image = backdrop.astype(np.float32)
+        for effect in self._behind:
+            image = effect(image, seconds)
+        return image
+
     def _draw_figures(
         self, image: Array, ids: UInt8[np.ndarray, "h w"], figures: list[tuple[int, Figure]], index: int
     ) -> None:
-        surroundings = self._medium.surroundings(image) if self._medium else image
         for number, figure in figures:
             if (placed := figure.placed(index)) is None:
                 continue
@@ -220,7 +226,7 @@ class CameraScene:
                 pixels = np.asarray(cv2.blur(pixels, (smear.astype(int) | 1).tolist()), np.uint8)
             if self._occluder is not None:
                 pixels[self._occluder[box]] = 0
-            colours = self._medium.faded(number, pixels, surroundings[box]) if self._medium else pixels[..., :3]
+            colours = self._medium.faded(number, pixels, box, image) if self._medium else pixels[..., :3]
             image[box] = image[box] * coloured(1 - pixels[..., 3] / np.float32(255)) + colours
             ids[box][pixels[..., 3] > _OPAQUE] = number
 
