@@ -23,7 +23,8 @@ from tasks.training.data import DisturbedEpisode, Episode, play_frame
 
 NUM_STEPS = 20_000
 _BATCH_SIZE = 12
-_NUM_EPISODES = 240
+_NUM_EPISODES = 720  # with fewer, the network memorises those that are being played
+_END_PROBABILITY = 0.04  # per frame, so that it sees more different scenes
 _MOVING_FRACTION = 0.5
 _MAX_FRAMES = 160
 _MAX_SIDE_PX = 480
@@ -91,7 +92,7 @@ def _losses(material: Material, follows: bool, network: ForegroundNetwork, steps
     for step in steps:
         batch = []
         for slot in rng.choice(_NUM_EPISODES, _BATCH_SIZE, replace=False):
-            if (episode := episodes[slot]) is None or episode.is_finished:
+            if (episode := episodes[slot]) is None or episode.is_finished or rng.random() < _END_PROBABILITY:
                 is_moving = follows and rng.random() < _MOVING_FRACTION
                 scene = CameraScene(next(seeds), material, is_moving=is_moving, is_faint=rng.random() < FAINT_FRACTION)
                 episode = episodes[slot] = DisturbedEpisode(scene, rng)

@@ -94,9 +94,8 @@ class CameraScene:
         self._medium = LowVisibility(rng) if is_faint else None
         if self._medium:
             self._behind += self._medium.behind
-            self._medium.measure_flicker(
-                *(self._with_scenery(self._backdrop(0, np.zeros(2))[0], t) for t in (0.0, 0.7))
-            )
+            backdrop, _ = self._backdrop(0, np.zeros(2))
+            self._medium.measure_flicker(self._with_scenery(backdrop, 0.0), self._with_scenery(backdrop, 0.7))
             self._before = self._before * (rng.random() < 0.4) + self._medium.before
         self._particles = self._medium.specks if self._medium else effects.particles(rng)
         self._sensor = Sensor(rng, is_real=is_real, is_faint=is_faint)
