@@ -22,15 +22,21 @@ from torch.nn import functional as F
 from model.dense_crf import DenseCrf, crf_preset
 from model.errors import InputError
 from model.fitting import mask_loss
+from model.foreground import global_motion
 from model.images import resize_image
+from model.masks.soft import resize_mask
 from model.methods.base import Method, Segmenter
 from model.refinement import Refinement
-from model.types import FramePair, LossTerms, PairPart
+from model.types import CLEAR_CHANGE, QUIET_CHANGE, FramePair, LossTerms, PairPart
 
 _CONFIDENT = 0.9
 _MIN_CONFIDENT_FRACTION = 0.005
 """The objectness head trains only on frames in which this fraction of the pixels exceeds this probability. A camera
 that follows a car gives weak masks that miss the car, and those would teach the head that cars are background."""
+
+_CLEAR_FLOW = 5.0
+_MIN_FLOW_NOISE_PX = 0.05
+_SURROUNDINGS_PX = 17  # the side of a window; the teacher knows that the shadow beside an object is background
 
 MASK_SIZE = (128, 224)
 """Rows and columns that pseudo-labels are resized to, so that they can be batched."""
@@ -50,7 +56,7 @@ class MaskTerm(ABC):
 
     @abstractmethod
     def target(self, pair: FramePair) -> Float[Tensor, "h w"]:
-        """Return the foreground probability of the first frame."""
+        """Return the foreground probability of the first frame; NaN where it is unknown."""
 
     def is_usable(self, targets: Float[Tensor, "b h w"]) -> Bool[Tensor, " b"]:
         """Return which samples contribute to the loss."""
@@ -61,7 +67,7 @@ class TeacherMasks(MaskTerm):
     """The stored masks of a teacher, which come with the frame pair."""
 
     name = "teacher_masks"
-    reads = ("pseudo_label",)
+    reads: ClassVar[tuple[PairPart, ...]] = ("pseudo_label",)
 
     def target(self, pair: FramePair) -> Float[Tensor, "h w"]:
         """Return the pair's pseudo-label."""
@@ -70,6 +76,38 @@ class TeacherMasks(MaskTerm):
     def is_usable(self, targets: Float[Tensor, "b h w"]) -> Bool[Tensor, " b"]:
         """Leave out empty masks. Many show an object that stands still, or that the camera follows."""
         return targets.amax((1, 2)) > 0.5
+
+
+class FootageLabels(TeacherMasks):
+    """The teacher's masks with their surroundings, and elsewhere what the footage itself shows.
+
+    What clearly moves is foreground, what is quiet is background, and the rest is ignored. Frames without an object
+    count too, since they show which scenery is none.
+    """
+
+    reads = ("pseudo_label", "change", "flow")
+
+    def target(self, pair: FramePair) -> Float[Tensor, "h w"]:
+        """Return the labels at the size of the teacher's."""
+        teacher = super().target(pair)
+        size = teacher.shape
+        change = resize_mask(pair.change.float(), size)
+        flow = resize_mask(_flow_over_noise(pair.flow), size)
+        moves = change > CLEAR_CHANGE
+        is_quiet = (change < QUIET_CHANGE) & (flow < _CLEAR_FLOW)
+        is_near = F.max_pool2d(teacher[None], _SURROUNDINGS_PX, 1, _SURROUNDINGS_PX // 2)[0] > 0.5
+        return torch.where(is_near, teacher, torch.where(moves | is_quiet, moves.float(), torch.nan))
+
+    def is_usable(self, targets: Float[Tensor, "b h w"]) -> Bool[Tensor, " b"]:
+        """Use every sample."""
+        return MaskTerm.is_usable(self, targets)
+
+
+def _flow_over_noise(flow: Float[Tensor, "2 h w"]) -> Float[Tensor, "h w"]:
+    """Return the length of the optical flow without the camera's motion, in multiples of its median."""
+    flow = flow[None].float().nan_to_num(0.0, 0.0, 0.0)
+    length = (flow - global_motion(flow))[0].norm(dim=0)
+    return length / (length.median() + _MIN_FLOW_NOISE_PX)
 
 
 class MotionMasks(MaskTerm):
@@ -139,7 +177,7 @@ class Objective(nn.Module):
             if not (usable := term.is_usable(targets)).all():
                 found = found[usable]
                 target = target[usable]
-            loss = mask_loss(found, target) if len(found) else 0 * result.total
+            loss = mask_loss(found * ~target.isnan(), target.nan_to_num(0.0)) if len(found) else 0 * result.total
             loss = loss * _worker_weight(usable)
             parts = {**result.parts, term.name: loss.detach()}
             result = replace(result, total=result.total + term.weight * loss, parts=parts)

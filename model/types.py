@@ -15,7 +15,12 @@ from torch import Tensor
 
 from model.errors import InputError
 
-PairPart = Literal["image", "later_image", "flow", "flow_back", "mask", "context", "pseudo_label", "tokens"]
+PairPart = Literal["image", "later_image", "flow", "flow_back", "mask", "context", "pseudo_label", "tokens", "change"]
+
+CLEAR_CHANGE = 2.5
+"""A pixel that differs from its plate by more than this multiple of the local noise moves."""
+QUIET_CHANGE = 1.0
+"""One that differs by less does not."""
 
 
 def _no_image() -> UInt8[Tensor, "3 0 0"]:
@@ -42,6 +47,7 @@ class FramePair:
     context: for a legacy student, the input channels that follow the image.
     pseudo_label: a teacher's mask of the first frame, in 0..255.
     tokens: the cached output of a frozen backbone for the first frame, [rows, columns, c].
+    change: how much the first frame differs from its plate, in multiples of the local noise.
 
     Parts that the method does not read (``Method.reads``) are empty tensors.
     """
@@ -55,6 +61,7 @@ class FramePair:
     context: UInt8[Tensor, "_ _ _"] = field(default_factory=_no_image)
     pseudo_label: UInt8[Tensor, "_ _"] = field(default_factory=lambda: _no_mask().byte())
     tokens: Float[Tensor, "_ _ _"] = field(default_factory=lambda: torch.empty(0, 0, 0))
+    change: Float[Tensor, "_ _"] = field(default_factory=lambda: torch.empty(0, 0))
 
     def __post_init__(self) -> None:
         for name, image in (("image", self.image), ("later_image", self.later_image)):

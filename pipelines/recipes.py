@@ -142,13 +142,14 @@ def _train_resumable(
 
 
 def _train_gwm_head(files: list[str], dataset: str, target: Path, flow_weights: str | None) -> TrainingResult:
-    """Run the default training from random weights."""
+    """Run the default training from random weights, on the teacher's masks alone."""
     weights = ("--weights", flow_weights) if flow_weights else ()
     _gwm("ingest", *files, "--dataset", dataset, "--keyframes", "--estimator", "raft-small", "--gaps", "2", *weights)
     pins = [pin_dataset(dataset)]
     settings = load_settings()
     num_steps = plan_training(load_experiment("gwm", EXPERIMENTS)).num_steps(pins)
-    changes = ["method.starts_from_bundled=false", f"optimisation.num_steps={num_steps}"]
+    changes = ["method.starts_from_bundled=false", "method.learns_from_footage=false"]
+    changes += ["optimisation.learning_rate=1.0e-3", f"optimisation.num_steps={num_steps}"]
     config = load_experiment("gwm", EXPERIMENTS, changes)
     label_datasets(config, pins, settings)
     result = train(config, dataset, None, settings)

@@ -13,6 +13,7 @@ from tasks.dataset.windows import WindowSample
 from tasks.distillation import has_static_cameras, is_teacher_available
 from tasks.errors import ConfigError
 from tasks.experiment import ExperimentConfig, available_presets, load_experiment
+from tasks.ingest import is_camera_sample
 from tasks.promotion import last_judged_version, read_decisions
 from tasks.registry import REALTIME, absolute_reference, find_version, is_no_model, read_experiment, resolve_model
 from tasks.settings import Settings
@@ -99,7 +100,9 @@ def _as_challenger(request: TrainingRequest, retraining: Retraining, settings: S
     preset = request.preset
     overrides = request.overrides
     if preset == AUTO:
-        preset = _inherited_preset(trained, overrides, is_static) or default_preset(settings)
+        preset = _inherited_preset(trained, overrides) or default_preset(settings)
+        if trained is None and _asks_for_realtime(request, preset) and is_static():
+            preset = REALTIME
         if (
             champion
             and trained
@@ -112,15 +115,16 @@ def _as_challenger(request: TrainingRequest, retraining: Retraining, settings: S
     return replace(request, preset=preset, overrides=overrides, initial_model=champion if is_fine_tuned else None)
 
 
-def _inherited_preset(
-    champion: ExperimentConfig | None, overrides: Sequence[str], is_static: Callable[[], bool]
-) -> str | None:
-    """Return the champion's preset, or ``realtime`` for a first model of static cameras, if the overrides fit it."""
-    if champion is None:
-        return REALTIME if suits_realtime(overrides) and is_static() else None
-    return (
-        champion.name if champion.name in available_presets(EXPERIMENTS) and _load(champion.name, overrides) else None
-    )
+def _inherited_preset(champion: ExperimentConfig | None, overrides: Sequence[str]) -> str | None:
+    """Return the champion's preset, if the overrides fit it."""
+    is_known = champion is not None and champion.name in available_presets(EXPERIMENTS)
+    return champion.name if champion and is_known and _load(champion.name, overrides) else None
+
+
+def _asks_for_realtime(request: TrainingRequest, default: str) -> bool:
+    """Return whether the footage is that of ``gwm watch --record``, or the overrides fit only ``realtime``."""
+    is_watched = any(is_camera_sample(video.source) for video in open_dataset(*request.datasets[0]).videos)
+    return (is_watched or not _load(default, request.overrides)) and suits_realtime(request.overrides)
 
 
 def _run_on(request: TrainingRequest, settings: Settings, pins: Pins) -> TrainingRun:

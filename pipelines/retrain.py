@@ -83,7 +83,7 @@ def retrain_on_new_footage(
         sources: Videos, folders, globs or URIs to ingest first.
         dataset: Path or URI of the dataset.
         model: Name in MLflow's model registry.
-        experiment: The preset; by default the champion's, else ``gwm``, or for static cameras ``realtime``.
+        experiment: The preset; by default the champion's, else ``gwm``, or ``realtime`` for samples of ``gwm watch``.
         overrides: Changes to the preset, such as ``optimisation.num_steps=500``.
         anew: Start like a first training instead of from the champion. Either way, old and new footage is used.
         min_new_percent: Skip retraining while fewer of the dataset's frames are new, unless they have drifted.

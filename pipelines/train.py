@@ -29,8 +29,7 @@ from pipelines.runtime import (
 )
 from pipelines.runtime.parameters import Natural, PresetOrAuto
 from pipelines.segment import pin_model_version
-from tasks.dataset import open_dataset
-from tasks.distillation import describe_sample, has_static_cameras, label_datasets, report_speed
+from tasks.distillation import describe_sample, label_datasets, report_speed
 from tasks.errors import ConfigError, StorageError
 from tasks.promotion import (
     BenchmarkScores,
@@ -176,13 +175,6 @@ def resolve_request(request: TrainingRequest) -> TrainingRun:
         log_step(f"using {pin}")
     start = f", starting from {run.initial_model}" if run.initial_model else ""
     log_step(f"training {'a challenger of ' if request.retraining else ''}the preset {run.stages[0].name}{start}")
-    pin = run.datasets[0]
-    is_default = request.wants_best_masks and run.plan.teacher and not request.retraining
-    if is_default and has_static_cameras(open_dataset(pin.uri, pin.version)):
-        get_run_logger().warning(
-            "most of this footage comes from static cameras, where this preset changes little: consider "
-            "--experiment realtime, which trains a faster model for them"
-        )
     return run
 
 

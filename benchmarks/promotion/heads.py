@@ -83,7 +83,8 @@ def train_heads(datasets: Sequence[str], folder: Path) -> dict[str, Path]:
 
 
 def _config(*overrides: str) -> ExperimentConfig:
-    return with_weight_hashes(load_experiment("gwm", EXPERIMENTS, overrides), Settings())
+    of_teacher = ("method.learns_from_footage=false", "optimisation.learning_rate=1.0e-3")
+    return with_weight_hashes(load_experiment("gwm", EXPERIMENTS, [*of_teacher, *overrides]), Settings())
 
 
 def _samples(uri: str) -> list[Sample]:

@@ -33,7 +33,8 @@ MODULES = {
     "model.saliency": "model.foreground._saliency",
     "model.segment_roles": "model.foreground",
     "model.video.cues.change": "model.video.cues.background_subtraction",
-    "model.video.cues.correspondence": "model.video.cues.paused_objects",
+    "model.video.cues.correspondence": "model._legacy.paused_objects",
+    "model.video.cues.paused_objects": "model._legacy.paused_objects",
     "model.video.cues.pauses": "model.video.cues.pause_filling",
     "model.video.stages.colour_self_training": "model.video.cues.colour",
     "model.video.stages.image_segmentation": "model.video.cues.segments",
@@ -162,6 +163,7 @@ NAMES: Names = {
     },
     "model.video._chunk": {"Stage": "model._legacy.stages:Stage"},
     "model.video.cues.change": {"Change": "model.video._chunk:ChunkMasks"},
+    "model.video.cues.seeds": {"WeakMotion": "model._legacy.weak_motion:WeakMotion"},
     "model.video.cues.objectness": {"ObjectnessPrior.diffusion_weight": "weight"},
     "model.video.presets": {"with_stationary_objects": "model._legacy.stages:with_stationary_objects"},
     "model.video.registration": {

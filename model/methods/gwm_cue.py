@@ -15,7 +15,8 @@ from torch import Tensor
 from model.errors import InputError
 from model.methods.base import PredictorKind
 from model.methods.gwm import Gwm, GwmConfig
-from model.networks.dino_segmenter import FrozenTokens
+from model.networks._anchored_linear import AnchoredLinear
+from model.networks.dino_segmenter import DinoSegmenter, FrozenTokens
 from model.types import Segmentation
 
 
@@ -29,6 +30,9 @@ class GwmCueConfig(GwmConfig):
     """Patches that the backbone spends on a frame or a crop, whatever its aspect ratio."""
     starts_from_bundled: bool = True
     """Start from the bundled head, if it has the same backbone and decoder."""
+    learns_from_footage: bool = False
+    """Also learn from what moves or is quiet outside the teacher's masks, and stay close to the initial head where the
+    footage says nothing. The records of earlier releases lack this key; their models only copy the teacher."""
 
     def __post_init__(self) -> None:
         super().__post_init__()
@@ -53,6 +57,9 @@ class GwmCue(Gwm):
         super().__init__(config)
         self.foreground = (config.num_segments - 1,)
         self._tokens = config.frozen_tokens
+        if config.learns_from_footage and config.starts_from_bundled and config.dino.decoder == "linear":
+            assert isinstance(self.network, DinoSegmenter)
+            self.network.embed = AnchoredLinear(self.network.embed)
 
     def segment(self, images: Num[Tensor, "b 3 H W"], flow: Num[Tensor, "b 2 Hf Wf"] | None = None) -> Segmentation:
         """Segment images at their own aspect ratio; ``flow`` is ignored."""

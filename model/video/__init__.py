@@ -10,11 +10,13 @@ MLflow::
 
 from model.video import pipelines, presets
 from model.video._cache import MeasurementCache
+from model.video._change import changes_in
 from model.video._chunk import ChunkResult, Networks, Observer, OnBatch, Pipeline, Reference
 from model.video._config import PredictorConfig
 from model.video._flow import FlowConfig, FrameBatch
 from model.video._predictor import FRAME_RATE, FramePrediction, MissingFramesError, VideoPredictor
 from model.video._spool import FrameSpool, ProbabilitySpool
+from model.video.cues._proposals import Proposals
 from model.video.realtime import Realtime
 from model.video.refinement import CrfRefinement, LearnedRefinement
 from model.video.stream import Stream, StreamConfig, StreamFrame
@@ -42,6 +44,7 @@ __all__ = [
     "Pipeline",
     "PredictorConfig",
     "ProbabilitySpool",
+    "Proposals",
     "Realtime",
     "Reference",
     "RemovedTracks",
@@ -53,6 +56,7 @@ __all__ = [
     "Tracker",
     "TrackerConfig",
     "VideoPredictor",
+    "changes_in",
     "pipelines",
     "presets",
 ]

@@ -244,6 +244,12 @@ class ChunkFlow:
                 warped = np.asarray(cv2.remap(warped, *_sources(back, ids.shape), cv2.INTER_NEAREST))
         return torch.from_numpy(warped).to(ids.dtype)
 
+    def travel(self) -> float:
+        """Return the median length of the flow's mean over time, as a fraction of the frame width per frame."""
+        fields = [each for each in self.by_gap[1] if each is not None]
+        mean = sum((each.float().nan_to_num(0.0, 0.0, 0.0) for each in fields), torch.zeros(2, *self.size))
+        return float(mean.norm(dim=0).median()) / max(1, len(fields)) / self.size[1]
+
     def speed(self, mask: Float[Tensor, "h w"], frame: int, direction: int) -> float:
         """Return the speed of a soft mask relative to the scene, as a fraction of the frame width per frame."""
         flow = self.by_gap[direction][frame]

@@ -17,6 +17,7 @@ from model.video.background import evenly_spaced
 from model.video.camera import CameraEstimation, CameraMotion
 from model.video.cues.background_subtraction import BackgroundSubtraction, _cached_masks
 from model.video.cues.motion import Motion, MotionSegmentation
+from model.video.registration import MIN_TRAVEL
 
 
 @dataclass(frozen=True, kw_only=True)
@@ -32,6 +33,8 @@ class Facts:
     """Whether the camera is static, possibly with pans in between."""
     is_sampled: bool = False
     """Whether only samples of a long static chunk were measured."""
+    camera_travels: bool = False
+    """Whether it leaves its place. One that only wobbles or turns a little may still count as moving."""
     has_strong_motion: bool = False
     has_plate: bool = False
     """Whether background subtraction has run on the static stretches."""
@@ -74,6 +77,7 @@ class Scene:
             flow_fails=self.chunk.flow.fails,
             is_static=self.chunk.camera.is_static,
             is_sampled=self.is_sampled,
+            camera_travels=self.chunk.flow.travel() * self.chunk.frame_rate > MIN_TRAVEL,
             has_strong_motion=self.motion.is_strong,
             has_plate=self.first_subtraction is not None,
             can_follow=self.can_follow,

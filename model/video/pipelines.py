@@ -7,6 +7,7 @@ consecutive chunks, and refines the masks at full resolution.
 
 from __future__ import annotations
 
+import math
 from collections.abc import Iterable, Sequence
 from dataclasses import InitVar, dataclass, field, replace
 from itertools import chain, islice
@@ -18,10 +19,9 @@ from model.video._from_motion import FromMotion as FromMotion
 from model.video._scene import Facts
 from model.video._spool import ProbabilitySpool
 from model.video._steps import (
-    AddPausedObjects,
+    AddProposedObjects,
     AddSmallObjects,
     ApplyModel,
-    ApplyModelToSamples,
     CompleteByAppearance,
     CompleteByColour,
     FillPauses,
@@ -31,7 +31,6 @@ from model.video._steps import (
     SeedFromMotion,
     SeedFromObjectness,
     SeedFromPlate,
-    SeedFromWeakMotion,
     Step,
     SubtractPlate,
     SubtractSampledPlate,
@@ -39,15 +38,18 @@ from model.video._steps import (
 )
 from model.video._trained_method import TrainedMethod as TrainedMethod
 from model.video.camera import CameraEstimation
+from model.video.cues._proposals import Proposals
 from model.video.cues.colour import ColourSelfTraining
 from model.video.cues.fusion import Fusion
 from model.video.cues.objectness import ObjectnessPrior
 from model.video.cues.pause_filling import PauseFilling
-from model.video.cues.paused_objects import PausedObjects
-from model.video.cues.seeds import WeakMotion
 from model.video.cues.self_training import SelfTraining
 from model.video.cues.small_objects import SmallObjects
 from model.video.cues.trained import TrainedCue, segment_image
+
+_OF_TRAINED_MODEL = Proposals(
+    keyframe_seconds=0.2, num_patches=1296, logit_offset=1.5, min_change=1.4, min_weak_motion=math.inf
+)
 
 
 @dataclass(frozen=True, kw_only=True)
@@ -61,21 +63,31 @@ class Default(FromMotion):
     """A camera counts as moving sooner than in other pipelines, which have no plate that follows it."""
     objectness: ObjectnessPrior = field(default_factory=ObjectnessPrior)
     """Scores how likely each patch of a keyframe shows a movable object."""
-    weak_motion: WeakMotion = field(default_factory=WeakMotion)
-    """Accepts weak motion that lies on such an object."""
     self_training: SelfTraining = field(default_factory=SelfTraining)
     """Learns what the moving objects of this chunk look like."""
     fusion: Fusion = field(default_factory=Fusion)
     """Combines motion and appearance."""
     small_objects: SmallObjects | None = field(default_factory=SmallObjects)
     """Adds what only background subtraction resolves, while the camera moves."""
-    paused_objects: PausedObjects | None = field(default_factory=PausedObjects)
-    """Adds objects that move at another time, in the frames that have no plate of a static camera."""
+    proposals: Proposals = field(default_factory=Proposals)
+    """Finds objects in whole keyframes, and keeps those that move or change at some time."""
+    adds_proposals: bool = True
+    """Whether it also does so where other cues supply the seeds. That adds faint objects, and those that pause."""
     long_static_seconds: float = 8.0
     """From this duration on, a chunk with a static camera gets these cues only in the 24 frames of which its plate is
     made. Objects have then revealed the background, and background subtraction alone segments the other frames."""
     long_moving_seconds: InitVar[float] = 4.5
     """Deprecated, and without effect."""
+    weak_motion: InitVar[object] = None
+    """Likewise."""
+    paused_objects: InitVar[object] = True
+    """Deprecated. None sets ``adds_proposals`` to False."""
+
+    def __post_init__(self, *values: object) -> None:
+        *others, paused_objects = values
+        if paused_objects is None:
+            object.__setattr__(self, "adds_proposals", False)
+        super().__post_init__(*others, paused_objects or True)
 
     def start_shot(self) -> SegmentChunk:
         """Return a function that tells each chunk what the objects of the previous one look like."""
@@ -84,6 +96,7 @@ class Default(FromMotion):
     def _plan(self, facts: Facts) -> Plan:
         subtraction = self.change
         steps = list(self._seed_steps(facts))
+        is_proposed = any(isinstance(step, AddProposedObjects) for step in steps)
         steps.append(
             CompleteByAppearance(
                 prior=self.objectness,
@@ -91,22 +104,22 @@ class Default(FromMotion):
                 fusion=self.fusion,
                 refinement=self.refinement,
                 uses_both_heads=not facts.is_static,  # with a plate's seeds, the second head adds spectators
-                is_diffused=facts.is_static or isinstance(steps[0], SeedFromWeakMotion),
+                is_diffused=facts.is_static or is_proposed,
             )
         )
         cue = self._trained_cue
+        proposals = self._last_proposals
         if facts.is_sampled:
-            if cue:
-                steps.append(ApplyModelToSamples(cue))
-            return (*steps, SubtractSampledPlate(subtraction))
-        if facts.has_plate:
+            steps.append(SubtractSampledPlate(subtraction))
+            proposals = replace(proposals, keyframe_seconds=2 * proposals.keyframe_seconds)  # to keep it fast
+        elif facts.has_plate:
             steps.append(SubtractPlate(subtraction))
-        if cue:
+        if cue and not facts.is_sampled:
             steps.append(ApplyModel(cue, self.static_tracking))
         if self.small_objects and facts.can_follow and not facts.is_stills:
             steps.append(AddSmallObjects(self.small_objects, subtraction, self.static_tracking))
-        if self.paused_objects and not facts.is_stills:
-            steps.append(AddPausedObjects(self.paused_objects, self.objectness))
+        if self.adds_proposals and not facts.is_stills and (cue or not is_proposed):
+            steps.append(AddProposedObjects(proposals, self.objectness, uses_model_alone=cue is not None))
         return tuple(steps)
 
     def _seed_steps(self, facts: Facts) -> Plan:
@@ -119,11 +132,17 @@ class Default(FromMotion):
             return (SeedFromPlate(),)
         if facts.has_strong_motion:
             return (SeedFromMotion(),)
-        return (SeedFromWeakMotion(self.weak_motion, self.objectness),)
+        if self._trained_cue and not (facts.camera_travels or facts.is_stills):
+            return ()  # the model's proposals follow, and the other cues would only blur its small objects
+        return (AddProposedObjects(self.proposals, self.objectness),)
 
     @property
     def _sampled_from_seconds(self) -> float:
         return self.long_static_seconds
+
+    @property
+    def _last_proposals(self) -> Proposals:
+        return self.proposals
 
     @property
     def _trained_cue(self) -> TrainedCue | None:
@@ -155,14 +174,16 @@ class Resting(Default):
     """None, because background subtraction would remove the stationary objects."""
     small_objects: SmallObjects | None = None
     """None for the same reason."""
-    paused_objects: PausedObjects | None = None
-    """None, because the seeds hold them already."""
+    adds_proposals: bool = False
+    """False, because the seeds hold them already."""
 
 
 @dataclass(frozen=True, kw_only=True)
 class Guided(Default):
     """The default pipeline with a trained model as a further cue. The model segments a single image alone."""
 
+    model_proposals: Proposals = _OF_TRAINED_MODEL
+    """Those of the model alone. They get more and finer keyframes, and need less evidence."""
     cue: TrainedCue = field(default_factory=TrainedCue)
     """Fuses the model's masks with the pipeline's."""
 
@@ -178,6 +199,10 @@ class Guided(Default):
         frames = [self.change.detection.resize(first[0])]
         tracks = self.static_tracking.track_segments(masks, (1,), frames, frame_rate, networks)
         return ChunkResult(segments=masks, tracks=tracks, is_stills=True)
+
+    @property
+    def _last_proposals(self) -> Proposals:
+        return self.model_proposals
 
     @property
     def _trained_cue(self) -> TrainedCue:

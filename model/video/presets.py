@@ -24,7 +24,12 @@ _QUICK: dict[str, Any] = {
     "refinement": _COARSE,
 }
 _FEWER_KEYFRAMES = ObjectnessPrior(min_keyframes=1)
-_QUICK_CUE: dict[str, Any] = {**_QUICK, "objectness": _FEWER_KEYFRAMES, "cue": TrainedCue(interval_seconds=0.25)}
+_QUICK_CUE: dict[str, Any] = {
+    **_QUICK,
+    "objectness": _FEWER_KEYFRAMES,
+    "cue": TrainedCue(interval_seconds=0.25),
+    "model_proposals": replace(Guided().model_proposals, keyframe_seconds=0.5, num_patches=720),
+}
 
 DEFAULT = PredictorConfig(name="default", pipeline=Default(**_FUSED))
 """Motion, an objectness prior and per-clip self-training."""

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from collections.abc import Sequence
 from typing import NamedTuple
 
 import cv2
@@ -17,6 +18,8 @@ Grey = UInt8[np.ndarray, "h w"]
 
 MAX_ERROR_PX = 4.0
 """The error of frames that could not be registered."""
+MIN_TRAVEL = 0.03
+"""A camera travels if it moves the scene by this fraction of the frame's width per second."""
 
 _NUM_POINTS = 330
 _MIN_POINTS = 10
@@ -27,6 +30,7 @@ _INLIER_PX = 0.7
 _FLAT = 1.0  # the squared gradient, in grey levels per pixel, of mere noise
 _UNIT_PX = 200.0  # conditions the normal equations
 _DAMPING = 0.05
+_LIGHT_PX = (31, 31)
 _MAX_SCALE = 1.4  # between two frames, anywhere in the image
 
 
@@ -47,6 +51,13 @@ Shift = Float[np.ndarray, " 2"] | CameraStep
 def shift_at(point: Float[np.ndarray, " 2"], shift: Shift) -> Float[np.ndarray, " 2"]:
     """Return the columns and rows by which the camera has displaced a point."""
     return transformed(point[None], shift.homography)[0] - point if isinstance(shift, CameraStep) else shift
+
+
+def travels(steps: Sequence[CameraStep], size: tuple[int, ...], frame_rate: float) -> bool:
+    """Return whether a camera leaves its place in these steps. One that only wobbles causes no parallax."""
+    points = np.array([(x * size[1], y * size[0]) for x in (0.2, 0.8) for y in (0.2, 0.8)])
+    moved = sum((transformed(points, each.homography) - points for each in steps), 0 * points)
+    return bool(np.linalg.norm(moved, axis=1).mean() > MIN_TRAVEL * size[1] * len(steps) / frame_rate)
 
 
 def register(before: Image, after: Image, objects: Mask | None = None) -> CameraStep:
@@ -121,7 +132,11 @@ def grid_corners(grey: Grey, count: int) -> Points:
 
 
 def track_points(first: Grey, second: Grey, points: Points) -> tuple[Points, Points]:
-    """Return the points that pass a forward-backward check, and where they are in the second image."""
+    """Return the points that pass a forward-backward check, and where they are in the second image.
+
+    Lucas-Kanade assumes a constant brightness, so the local mean is removed first. Moving light would displace them.
+    """
+    first, second = (cv2.addWeighted(each, 1, cv2.blur(each, _LIGHT_PX), -1, 128) for each in (first, second))
     moved, is_found, _ = cv2.calcOpticalFlowPyrLK(first, second, points, points.copy(), winSize=_WINDOW_PX)
     back, has_returned, _ = cv2.calcOpticalFlowPyrLK(second, first, moved, moved.copy(), winSize=_WINDOW_PX)
     is_tracked = ((is_found & has_returned)[:, 0] > 0) & (np.linalg.norm(back - points, axis=1) < _ROUND_TRIP_PX)

@@ -17,7 +17,7 @@ from tasks.compute import select_device
 from tasks.dataset import open_dataset
 from tasks.experiment import load_experiment
 from tasks.promotion import BenchmarkScores, Evidence, apply_gate, gather_evidence, read_decisions
-from tasks.registry import find_version, is_no_model
+from tasks.registry import REALTIME, find_version, is_no_model
 from tasks.training import (
     can_fine_tune,
     continued_overrides,
@@ -34,8 +34,9 @@ def choose_experiment(champion: str | None, dataset: str, version: int, override
     """Return the champion's preset, ``realtime`` for a first model of static cameras, or else the default."""
     settings = load_settings()
     trained = experiment_of(champion, settings) if champion else None
-    is_static = partial(_has_static_cameras, dataset, version)
-    return request._inherited_preset(trained, overrides, is_static) or default_preset(settings)
+    if trained is None and request.suits_realtime(overrides) and _has_static_cameras(dataset, version):
+        return REALTIME
+    return request._inherited_preset(trained, overrides) or default_preset(settings)
 
 
 @task(**retried(2, 10))

@@ -5,6 +5,7 @@
 # Expected: docs/results.md
 method:
   name: gwm_cue
+  learns_from_footage: true
   dino: {decoder: linear, blocks: [9, 12], dropout: 0.5}
   num_segments: 3
   objective: blended
@@ -19,7 +20,7 @@ teacher:
   steps_per_keyframe: 1.5
 optimisation:
   num_steps: 100
-  learning_rate: 1.0e-3
+  learning_rate: 2.0e-3
   weight_decay: 5.0 # without it, long trainings fit the teacher's errors
   gradient_clip_norm: 5.0
   warmup_steps: 20

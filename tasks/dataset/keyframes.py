@@ -31,8 +31,8 @@ from tasks.errors import DatasetError, StorageError
 from tasks.release import stamped, unstamped
 from tasks.storage import Location, location, with_retries
 
-FORMAT = 1
-CACHED_PARTS: tuple[PairPart, ...] = ("image", "later_image", "flow", "pseudo_label", "tokens")
+FORMAT = 2
+CACHED_PARTS: tuple[PairPart, ...] = ("image", "later_image", "flow", "pseudo_label", "tokens", "change")
 
 _FOLDER = "keyframes"
 _STRIDE = 8

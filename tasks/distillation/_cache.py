@@ -49,6 +49,7 @@ from tasks.prediction import (
     sharing_measurements,
     stored_clip,
     storing_pseudo_labels,
+    window_changes,
 )
 from tasks.promotion import windows_to_measure
 from tasks.segmentation.dataset import PUBLISH_SECONDS, mask_clip, mask_method
@@ -208,9 +209,12 @@ class _Work:
         window = item.window
         labels = read_pseudo_labels(window, self._teacher)
         _, rois = coarse_masks(window, self._teacher)
+        frames = sorted({view.frame for view in item.views})
+        changes = dict(zip(frames, window_changes(window, frames, labels > 127), strict=True))
         for view in item.views:
             index = window.frames.index(view.frame)
             pair = replace(read_keyframe(window, view.frame), pseudo_label=torch.from_numpy(labels[index]))
+            pair = replace(pair, change=torch.from_numpy(changes[view.frame]))
             cropped = self._crop(pair, rois[index] if view.is_crop else WHOLE_FRAME, teacher.predictor.networks.device)
             write_view(view, self._producer, cropped)
 
@@ -234,6 +238,7 @@ class _Work:
             later_image=resize_input(later[None], size)[0].round().byte(),
             flow=resize_flow(flow, (rows // 2, columns // 2), "area"),
             pseudo_label=crop_mask(pair.pseudo_label.float(), roi, size).round().byte(),
+            change=crop_mask(pair.change, roi, size).half(),
         )
         if self._tokens is None:
             return small

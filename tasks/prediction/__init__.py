@@ -7,6 +7,7 @@
         ...
 """
 
+from tasks.prediction._changes import window_changes
 from tasks.prediction._clips import (
     FRAMES_AHEAD,
     MAX_CHUNK_FRAMES,
@@ -72,4 +73,5 @@ __all__ = [
     "should_parallelise",
     "stored_clip",
     "storing_pseudo_labels",
+    "window_changes",
 ]

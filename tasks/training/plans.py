@@ -12,7 +12,7 @@ from typing import Any, Literal
 from torch import Tensor
 
 from model.methods import GwmCueConfig, Method, Student, StudentConfig, build_method
-from model.objective import MaskTerm, MotionMasks, TeacherMasks
+from model.objective import FootageLabels, MaskTerm, MotionMasks, TeacherMasks
 from model.weights import load_state_dict
 from tasks.dataset import DatasetPin, open_dataset
 from tasks.dataset.keyframes import CACHED_PARTS, split_keyframes
@@ -62,6 +62,8 @@ class TrainingPlan:
     """Returns the model that a training without an initial model starts from."""
     starting_state: Callable[[Method, Mapping[str, Tensor]], Mapping[str, Tensor]] = lambda method, state: state
     """Fits the weights of the bundled or initial model to the method."""
+    teacher_term: Callable[[float], MaskTerm] = TeacherMasks
+    """Returns the loss on the teacher's pseudo-labels, given its weight."""
     reference: Reference = "quality"
     baseline: Callable[[], ModelFiles | None] = lambda: None
     """Returns the bundled model that a user would run without this training; None is the default pipeline."""
@@ -92,7 +94,7 @@ class TrainingPlan:
         if weight := self.experiment.optimisation.motion_mask_weight:
             terms.append(MotionMasks(load_motion_model().method, weight, is_only_loss=not method.has_own_loss))
         if weight := self.experiment.teacher.mask_weight:
-            terms.append(TeacherMasks(weight))
+            terms.append(self.teacher_term(weight))
         if not (terms or method.has_own_loss or self.teacher):
             raise ConfigError(
                 f"optimisation.motion_mask_weight=0: {type(method).__name__} has no loss besides the motion "
@@ -136,9 +138,17 @@ def _cue(plan: TrainingPlan, config: GwmCueConfig) -> TrainingPlan:
 
     def bundled() -> ModelFiles | None:
         head = read_model_files(str(GWM_MODEL)) if config.starts_from_bundled else None
-        return head if head and same_architecture(head.experiment, plan.experiment) else None
+        linear = plan.experiment.model_copy(update={"method": replace(config, learns_from_footage=False)})
+        return head if head and same_architecture(head.experiment, linear) else None
 
+    if config.learns_from_footage:
+        plan = replace(plan, teacher_term=FootageLabels, starting_state=_with_zero_corrections)
     return replace(plan, bundled=bundled, must_beat_no_model=True, warning=lambda pins: None)
+
+
+def _with_zero_corrections(method: Method, state: Mapping[str, Tensor]) -> Mapping[str, Tensor]:
+    """Add the corrections of an ``AnchoredLinear`` to the weights of a plain linear head."""
+    return {name: value for name, value in method.state_dict().items() if name.endswith("_change")} | dict(state)
 
 
 def _student(plan: TrainingPlan, config: StudentConfig) -> TrainingPlan:

@@ -122,7 +122,7 @@ def test_the_fallback_without_dinov2_is_not_promoted_if_it_loses(
     assert find_alias(load_settings(), name="cats", alias="champion") is None
 
 
-def test_a_student_is_chosen_for_static_cameras_unless_another_model_is_in_use(
+def test_a_student_is_chosen_only_for_its_own_settings_or_for_watched_cameras(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr("tests.tasks.support.training_data.frame_of", frame_of)
@@ -134,6 +134,9 @@ def test_a_student_is_chosen_for_static_cameras_unless_another_model_is_in_use(
     assert challenger_of(None, dataset, ["method.base_channels=2"]).stages[0].name == "debug"
     assert challenger_of(None, dataset, []).stages[0].name == "debug"  # the tests switch DINOv2 off
     monkeypatch.setattr(request, "is_teacher_available", lambda student: True)
+    assert challenger_of(None, dataset, []).stages[0].name == "debug"
+    monkeypatch.setattr(request, "is_camera_sample", lambda source: True)
+    assert challenger_of(None, dataset, []).stages[0].name == "realtime"
     assert challenger_of(champion, dataset, []).stages[0].name == "debug"
     needs_own = retrain.needs_camera_model.fn
     assert not needs_own(champion, dataset, 0, without_download)

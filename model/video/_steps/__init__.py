@@ -6,23 +6,22 @@ A step holds its settings and applies an algorithm of ``cues/`` to the estimate.
 from model.video._steps.appearance import CompleteByAppearance, CompleteByColour
 from model.video._steps.base import Context, Estimate, Plan, Step, run_steps
 from model.video._steps.ids import track
-from model.video._steps.model import ApplyModel, ApplyModelToSamples, model_of
-from model.video._steps.pauses import AddPausedObjects, FillPauses
+from model.video._steps.model import ApplyModel, model_of
+from model.video._steps.pauses import FillPauses
 from model.video._steps.plate import AddSmallObjects, SubtractPlate, SubtractSampledPlate
+from model.video._steps.proposals import AddProposedObjects
 from model.video._steps.seeds import (
     KeepChangedSeeds,
     KeepConfirmedSeeds,
     SeedFromMotion,
     SeedFromObjectness,
     SeedFromPlate,
-    SeedFromWeakMotion,
 )
 
 __all__ = [
-    "AddPausedObjects",
+    "AddProposedObjects",
     "AddSmallObjects",
     "ApplyModel",
-    "ApplyModelToSamples",
     "CompleteByAppearance",
     "CompleteByColour",
     "Context",
@@ -34,7 +33,6 @@ __all__ = [
     "SeedFromMotion",
     "SeedFromObjectness",
     "SeedFromPlate",
-    "SeedFromWeakMotion",
     "Step",
     "SubtractPlate",
     "SubtractSampledPlate",

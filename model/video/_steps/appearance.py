@@ -50,7 +50,8 @@ class CompleteByAppearance(Step):
         inputs = (chunk.key, self, seeds, read, networks.objectness(), networks.refiner)
         fused = cached(networks.cache, inputs, lambda: self._fuse(chunk, seeds, read, networks))
         warning = estimate.warning or keyframes.warning
-        return replace(estimate, coarse=fused, seed_probability=None, keyframes=keyframes, warning=warning)
+        estimate = replace(estimate, coarse=fused, corrected=None, seed_probability=None)
+        return replace(estimate, keyframes=keyframes, warning=warning)
 
     def _fuse(self, chunk: Chunk, seeds: Seeds, keyframes: Keyframes, networks: Networks) -> Float[Tensor, "t h w"]:
         objectness = self.prior.cue(keyframes, seeds.cue, is_diffused=self.is_diffused)

@@ -7,7 +7,7 @@ from dataclasses import dataclass, replace
 from model.video._steps.base import Context, Estimate, Step
 from model.video.cues.background_subtraction import confirmed_motion
 from model.video.cues.objectness import ObjectnessPrior
-from model.video.cues.seeds import Seeds, WeakMotion, agreeing, changed_objects, stationary_objects
+from model.video.cues.seeds import Seeds, agreeing, changed_objects, stationary_objects
 
 
 @dataclass(frozen=True)
@@ -26,18 +26,6 @@ class SeedFromPlate(Step):
         scene = context.scene
         assert scene.first_subtraction
         return _with_seeds(estimate, agreeing(*confirmed_motion(scene.motion.masks, scene.first_subtraction)))
-
-
-@dataclass(frozen=True)
-class SeedFromWeakMotion(Step):
-    """Takes the objects on which weak motion lies."""
-
-    test: WeakMotion
-    prior: ObjectnessPrior
-
-    def __call__(self, estimate: Estimate, context: Context) -> Estimate:
-        scene = context.scene
-        return _with_seeds(estimate, self.test.confirm(scene.chunk, scene.motion.masks, self.prior, context.networks))
 
 
 @dataclass(frozen=True)

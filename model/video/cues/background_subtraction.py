@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Callable, Iterator, Sequence
 from dataclasses import dataclass, field, replace
+from functools import reduce
 
 import cv2
 import numpy as np
@@ -14,8 +15,10 @@ from torch import Tensor
 from model.masks import Image, components, resize_fast, resize_linear
 from model.masks.soft import resize_mask
 from model.networks.foreground_network import ForegroundNetwork
+from model.types import CLEAR_CHANGE
 from model.video._batching import in_parallel
 from model.video._cache import MeasurementCache, cached
+from model.video._change import changes
 from model.video._chunk import Chunk, ChunkMasks, OnProgress
 from model.video._spool import FrameSpool, ProbabilitySpool
 from model.video.background import estimate_background, evenly_spaced
@@ -123,6 +126,8 @@ class BackgroundSubtraction:
             if stretch.is_static and (start := self._from_plate(chunk, stretch, own[samples], found, network)):
                 masks.extend(self._both_ways(chunk, stretch, start, dict(enumerate(own)), done))
                 sharp.update(stretch.frames)
+            elif stretch.is_static and not chunk.is_burst:
+                masks.extend(resize_mask(mask, size) for mask in _changing(own, stretch, chunk.frame_rate))
             else:
                 masks.extend(resize_mask(mask, size) for mask in own)
             done(len(masks) / len(chunk))
@@ -211,6 +216,18 @@ def confirmed_motion(motion: Float[Tensor, "t h w"], change: ChunkMasks) -> tupl
         is_kept[0] = True
         kept[frame] *= torch.from_numpy(is_kept[labels]).view(motion.shape[1:])
     return kept, changes
+
+
+def _changing(masks: Float[Tensor, "t h w"], stretch: Stretch, frame_rate: float) -> Iterator[Float[Tensor, "h w"]]:
+    """Yield the masks of a close-up without the regions that hardly ever change, which appearance alone has marked."""
+    samples = [stretch.frames[index] for index in evenly_spaced(len(masks))]
+    strongest = reduce(np.maximum, changes(CameraMotion((stretch,)), samples, frame_rate))
+    has_changed = resize_linear(strongest, masks.shape[1:]) > CLEAR_CHANGE
+    for mask in masks:
+        labels = cv2.connectedComponents((mask > 0.5).numpy().view(np.uint8))[1].ravel()
+        is_kept = 10 * np.bincount(labels, has_changed.ravel()) > np.bincount(labels)
+        is_kept[0] = True
+        yield mask * torch.from_numpy(is_kept[labels]).view(mask.shape)
 
 
 def _cached_masks(

@@ -20,7 +20,8 @@ _EMPTY = "no object was found although the image changes: if more than the camer
 _ADVICE = {
     presets.NO_FEATURES_QUICK.name: "run it again without --quick",
     **{
-        preset.name: "run it again with --resting, which also segments stationary objects"
+        preset.name: "run it again with --resting, which also segments stationary objects; for faint or unfamiliar "
+        "objects, training on this footage may help (gwm retrain)"
         for preset in (presets.DEFAULT, presets.QUICK, presets.GUIDED, presets.GUIDED_QUICK)
     },
     presets.REALTIME.name: "run it again without --model",

@@ -24,6 +24,8 @@ def continued_overrides(trained: ExperimentConfig, preset: ExperimentConfig) -> 
         del stored["optimisation.num_steps"]
     if stored.get("method.crowds", 0) is None:  # of an earlier release, whose steps went to the foreground alone
         del stored["method.crowds"], stored["method.episode_frames"]
+    if stored.get("method.learns_from_footage") is False:  # of an earlier release, which only copied its teacher
+        del stored["method.learns_from_footage"]
     if stored.get("method.bundled_fraction", 0) is None:
         del stored["method.bundled_fraction"]
     return [f"{key}={json.dumps(value)}" for key, value in stored.items() if value != shipped.get(key)]

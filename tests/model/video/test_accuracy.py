@@ -46,15 +46,13 @@ NEEDED_FOR = {
     "SeedFromObjectness": ("default", "image"),
     "KeepChangedSeeds": ("default", "two stills"),
     "SeedFromMotion": ("default", "pause"),
-    "SeedFromWeakMotion": ("default", "weak motion"),
     "SeedFromPlate": ("default", "slow object"),
     "CompleteByAppearance": ("default", "weak motion"),
     "SubtractPlate": ("default", "static"),
     "SubtractSampledPlate": ("default", "long static"),
     "AddSmallObjects": ("default", "small object"),
-    "AddPausedObjects": ("default", "pause"),
+    "AddProposedObjects": ("default", "pause"),
     "ApplyModel": ("vans", "van and bird"),
-    "ApplyModelToSamples": ("vans", "van and scenery"),
 }
 
 CACHES = defaultdict(MeasurementCache)  # by clip, so that a second run of it takes a second

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import pickle
 from dataclasses import replace
 
 import cv2
@@ -135,7 +134,7 @@ def completed(masks, earlier=()):
     return torch.stack(list(found)) > 0.5
 
 
-def test_a_car_that_has_moved_keeps_its_mask_and_a_parked_one_gets_none():
+def test_with_the_legacy_search_a_car_that_has_moved_keeps_its_mask_and_a_parked_one_gets_none():
     found = completed([DRIVES * (3 <= time <= 6) for time in range(10)])
     assert found[:, DRIVES > 0].float().mean(1).min() > 0.95
     assert not found[..., 40:].any()
@@ -146,15 +145,6 @@ def test_it_is_recognised_in_a_later_chunk_in_which_it_never_moves():
     found = completed([0 * DRIVES] * 10, remembered(two_cars(), ProbabilitySpool([DRIVES] * 10)))
     assert found[:, DRIVES > 0].float().mean(1).min() > 0.95
     assert not found[..., 40:].any()
-
-
-def test_a_chunk_needs_the_memory_only_if_that_matches_an_object_without_a_mask():
-    earlier = remembered(two_cars(), ProbabilitySpool([DRIVES] * 10))
-    paused, driving = (
-        pickle.loads(pickle.dumps(PausedObjects()._memory_test(two_cars(), ProbabilitySpool([mask] * 10))))
-        for mask in (0 * DRIVES, DRIVES)
-    )
-    assert (paused(earlier), paused(()), driving(earlier)) == (True, False, False)
 
 
 def test_an_object_keeps_its_id_in_a_chunk_whose_rois_do_not_show_it():

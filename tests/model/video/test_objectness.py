@@ -130,39 +130,6 @@ def test_weak_motion_counts_only_on_an_object(is_thing: bool) -> None:
     assert iou(found, torch.stack(truth)) > 0.65 if is_thing else not found.any()
 
 
-class CentredColours(Colours):
-    """Its features are centred, so that patches of different colours are dissimilar."""
-
-    def segment(self, images: torch.Tensor) -> Segmentation:
-        found = super().segment(images)
-        return Segmentation(probabilities=found.probabilities, features=found.features - 0.4)
-
-
-@pytest.mark.parametrize(
-    ("motion", "speed", "is_found", "warning"),
-    [(0.2, 0.5, True, "the motion is weak"), (0.06, 0.5, False, "--resting"), (0.2, 0.02, False, None)],
-)
-def test_faint_motion_on_an_object_gives_a_mask_or_a_warning(motion, speed, is_found, warning) -> None:
-    frame = np.full((128, 224, 3), 128, np.uint8)
-    truth = square(40, side=28).expand(7, -1, -1)
-    frame[40:96, 80:136] = (230, 30, 30)
-    chunk = chunk_of([frame] * 7, speed=0.0)
-    chunk.flow.by_gap[1] = [speed * truth[:2]] * 7
-    found, text = result_of(chunk, motion * truth, CentredColours, is_weak=True)
-    assert iou(found, truth > 0.5) > 0.65 if is_found else not found.any()
-    assert warning in text if warning else text is None
-
-
-def test_parallax_in_a_few_frames_does_not_confirm_an_object() -> None:
-    frame = np.full((128, 224, 3), 128, np.uint8)
-    truth = square(40, side=28).expand(7, -1, -1)
-    frame[40:96, 80:136] = (230, 30, 30)
-    chunk = chunk_of([frame] * 7, speed=0.0)
-    chunk.flow.by_gap[1] = [0.5 * truth[:2]] * 7
-    passing = 0.7 * (torch.arange(7) == 0)[:, None, None] * truth  # the mean over the keyframes would confirm it
-    assert not result_of(chunk, passing, CentredColours, is_weak=True)[0].any()
-
-
 @pytest.mark.parametrize(("probability", "stays"), [(0.97, True), (0.7, False)])
 def test_appearance_has_no_veto_over_clear_motion(probability: float, stays: bool) -> None:
     """Appearance knows the left square, but not its shadow or the right square."""

@@ -28,14 +28,20 @@ ALL_FACTS = (IMAGE, WEAK, MOVING, STATIC, PANS, LONG, BURST, LAPSE)
         ("DEFAULT", BURST, "SeedFromObjectness KeepChangedSeeds CompleteByAppearance SubtractPlate"),
         ("DEFAULT", replace(MOVING, is_burst=True), "SeedFromMotion CompleteByAppearance"),
         ("DEFAULT", LAPSE, "SeedFromPlate CompleteByAppearance SubtractPlate"),
-        ("DEFAULT", MOVING, "SeedFromMotion CompleteByAppearance AddSmallObjects AddPausedObjects"),
-        ("DEFAULT", WEAK, "SeedFromWeakMotion CompleteByAppearance AddSmallObjects AddPausedObjects"),
-        ("DEFAULT", STATIC, "SeedFromPlate CompleteByAppearance SubtractPlate AddPausedObjects"),
-        ("DEFAULT", PANS, "SeedFromPlate CompleteByAppearance SubtractPlate AddSmallObjects AddPausedObjects"),
-        ("DEFAULT", LONG, "SeedFromPlate CompleteByAppearance SubtractSampledPlate"),
-        ("GUIDED", MOVING, "SeedFromMotion CompleteByAppearance ApplyModel AddSmallObjects AddPausedObjects"),
-        ("GUIDED", STATIC, "SeedFromPlate CompleteByAppearance SubtractPlate ApplyModel AddPausedObjects"),
-        ("GUIDED", LONG, "SeedFromPlate CompleteByAppearance ApplyModelToSamples SubtractSampledPlate"),
+        ("DEFAULT", MOVING, "SeedFromMotion CompleteByAppearance AddSmallObjects AddProposedObjects"),
+        ("DEFAULT", WEAK, "AddProposedObjects CompleteByAppearance AddSmallObjects"),
+        ("DEFAULT", STATIC, "SeedFromPlate CompleteByAppearance SubtractPlate AddProposedObjects"),
+        ("DEFAULT", PANS, "SeedFromPlate CompleteByAppearance SubtractPlate AddSmallObjects AddProposedObjects"),
+        ("DEFAULT", LONG, "SeedFromPlate CompleteByAppearance SubtractSampledPlate AddProposedObjects"),
+        ("GUIDED", MOVING, "SeedFromMotion CompleteByAppearance ApplyModel AddSmallObjects AddProposedObjects"),
+        ("GUIDED", WEAK, "CompleteByAppearance ApplyModel AddSmallObjects AddProposedObjects"),
+        (
+            "GUIDED",
+            replace(WEAK, camera_travels=True),
+            "AddProposedObjects CompleteByAppearance ApplyModel AddSmallObjects AddProposedObjects",
+        ),
+        ("GUIDED", STATIC, "SeedFromPlate CompleteByAppearance SubtractPlate ApplyModel AddProposedObjects"),
+        ("GUIDED", LONG, "SeedFromPlate CompleteByAppearance SubtractSampledPlate AddProposedObjects"),
         ("DEFAULT_RESTING", MOVING, "SeedFromObjectness CompleteByAppearance"),
         ("GUIDED_RESTING", WEAK, "SeedFromObjectness CompleteByAppearance ApplyModel"),
         ("NO_FEATURES", MOVING, "SeedFromMotion FillPauses CompleteByColour"),
@@ -57,6 +63,7 @@ def test_the_seeds_decide_how_appearance_is_used(facts, uses_both_heads, is_diff
     assert (step.uses_both_heads, step.is_diffused) == (uses_both_heads, is_diffused)
 
 
-def test_a_step_whose_settings_are_none_is_left_out():
-    pipeline = presets.DEFAULT.with_settings(small_objects=None, paused_objects=None).pipeline
+@pytest.mark.parametrize("settings", [{"adds_proposals": False}, {"paused_objects": None}])
+def test_a_step_that_is_switched_off_is_left_out(settings):
+    pipeline = presets.DEFAULT.with_settings(small_objects=None, **settings).pipeline
     assert [step.name for step in pipeline._plan(MOVING)] == ["SeedFromMotion", "CompleteByAppearance"]

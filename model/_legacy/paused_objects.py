@@ -1,10 +1,9 @@
-"""Finds objects that pause, by matching their DINOv2 patches to frames in which they move."""
+"""The search for paused objects of release 0.4.0. The default pipeline now uses ``model.video.Proposals``."""
 
 from __future__ import annotations
 
 from collections.abc import Iterator, Sequence
 from dataclasses import dataclass
-from functools import partial
 
 import cv2
 import numpy as np
@@ -15,7 +14,7 @@ from torch.nn import functional as F
 
 from model.masks import Mask, resize_area, resize_nearest
 from model.masks.soft import resize_mask
-from model.video._chunk import Chunk, NeedsMemory, Reference
+from model.video._chunk import Chunk, Reference
 from model.video._keyframes import Keyframes
 from model.video._spool import ProbabilitySpool
 from model.video.cues.fusion import agreed_between
@@ -71,30 +70,6 @@ class PausedObjects:
             is_missing = (found.numpy() > 0.5) & ~resize_nearest(mask.numpy() > 0.5, whole.size)
             is_added = _dilated(_opened(is_missing, patch_px), _SEAM * patch_px)
             yield torch.maximum(mask, resize_mask(found * torch.from_numpy(is_added), mask.shape))
-
-    def _memory_test(self, whole: Keyframes, masks: ProbabilitySpool) -> NeedsMemory:
-        """Return the test whether earlier references match an object that ``masks`` lack. It is small to pickle."""
-        places = np.linspace(0, len(whole.indices) - 1, min(_NUM_REMEMBERED, len(whole.indices))).round().astype(int)
-        samples = [
-            (
-                whole.features[place].to("cpu", copy=True),
-                whole.objectness[place].clone(),
-                resize_nearest(masks.group(whole.indices[place]).numpy() > 0.5, whole.size),
-            )
-            for place in places
-        ]
-        return partial(self._finds_missing, samples, whole.features.mean((0, 2, 3))[:, None].cpu())
-
-    def _finds_missing(
-        self, samples: Sequence[tuple[Tensor, Tensor, Mask]], mean: Float[Tensor, "c 1"], earlier: Sequence[Reference]
-    ) -> bool:
-        """Return whether any sample, which has features, objectness and a mask, shows an earlier object outside it."""
-        for features, objectness, is_known in samples if earlier else ():
-            votes = np.array([self._votes(features, each, mean) for each in earlier])
-            is_missing = (self._objects(objectness, votes, is_known).numpy() > 0.5) & ~is_known
-            if _opened(is_missing, is_known.shape[1] / features.shape[2]).any():
-                return True
-        return False
 
     def _votes(
         self, features: Float[Tensor, "c rows columns"], reference: Reference, mean: Float[Tensor, "c 1"]

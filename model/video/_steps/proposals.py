@@ -1,0 +1,128 @@
+"""The step in which appearance proposes objects, and motion verifies them."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Sequence
+from dataclasses import dataclass, replace
+from functools import partial
+from typing import ClassVar
+
+import torch
+from jaxtyping import Float
+from torch import Tensor
+
+from model.masks import Mask, resize_nearest
+from model.masks.soft import resize_mask
+from model.video._batching import on_device
+from model.video._change import changes
+from model.video._chunk import Chunk, ChunkMasks, Networks, Reference
+from model.video._flow import ChunkFlow, FlowConfig, batches_with_flow
+from model.video._masks import as_tensor
+from model.video._spool import ProbabilitySpool
+from model.video._steps.base import Context, Estimate, Step
+from model.video._tokens import segment_at
+from model.video.cues._proposals import Proposal, Proposals, added_to, spread
+from model.video.cues._weak_motion import weak_motion
+from model.video.cues.fusion import agreed_between, propagated
+from model.video.cues.objectness import ObjectnessPrior
+
+_NUM_REMEMBERED = 6  # keyframes, for the next chunk
+_WEAK = "the motion is weak, so the masks rest on appearance: check them in gwm review, as the object may be stationary"
+_SAMPLED_FLOW = FlowConfig(side_px=224)
+
+
+@dataclass(frozen=True)
+class AddProposedObjects(Step):
+    """Adds the regions that the head marks in whole keyframes, if they move or change at some time of the shot."""
+
+    duration: ClassVar[int] = 4
+
+    proposals: Proposals
+    prior: ObjectnessPrior
+    uses_model_alone: bool = False
+    """Whether the user's head proposes without the objectness head, which does not know a new field."""
+
+    def __call__(self, estimate: Estimate, context: Context) -> Estimate:
+        scene = context.scene
+        if scene.is_sampled and not estimate.corrected:  # a close-up, which is measured again
+            return estimate
+        indices = self.proposals.keyframes(scene.whole)
+        seen = list(self._proposals(indices, estimate.found, context))
+        verified = [self.proposals.verified(each, seen) for each in seen]
+        samples = spread(list(zip(seen, verified, strict=True)), _NUM_REMEMBERED)
+        needs_memory = partial(_finds_more, self.proposals, [each for each in samples if each[0].regions.any()])
+        if needs_memory(context.memory):
+            verified = [self.proposals.verified(each, seen, context.memory) for each in seen]
+        references = [each.with_moving(mask).patches for each, mask in zip(seen, verified, strict=True)]
+        references = spread([each for each in references if each.is_moving.any()], _NUM_REMEMBERED)
+        estimate = replace(estimate, corrected=estimate.found, references=references, needs_memory=needs_memory)
+        if sum(each.any() for each in verified) < 2:  # one sighting is no track
+            return estimate
+        flow = _flow_of(scene.whole, context.networks) if scene.is_sampled else scene.chunk.flow
+        if not any(each.patches.is_moving.any() for each in seen) and not needs_memory(context.memory):
+            estimate = replace(estimate, warning=_WEAK)
+        return _with_objects(estimate, _in_all_frames(seen, verified, indices, flow), seen[0].patch_px)
+
+    def _proposals(self, indices: list[int], found: ChunkMasks, context: Context) -> Iterator[Proposal]:
+        scene = context.scene
+        chunk = scene.whole
+        size = scene.motion.size
+        heads = on_device(partial(self._run_heads, chunk, context.networks), indices, context.networks.device)
+        evidence = changes(found.camera, indices, chunk.frame_rate)
+        for frame, (features, probability), change in zip(indices, heads, evidence, strict=True):
+            is_known = resize_nearest(found.masks.group(frame).numpy() > 0.5, size)
+            is_changed = change > self.proposals.min_change
+            weak = weak_motion(chunk, found.camera, scene.motion.masks, frame)
+            proposal = Proposal.of(features, probability, is_known, is_changed, weak, self.proposals.logit_offset)
+            yield replace(proposal, is_sharp=frame in found.sharp_frames)
+            context.on_progress(frame / len(chunk))
+
+    def _run_heads(self, chunk: Chunk, networks: Networks, frame: int) -> tuple[Tensor, Tensor]:
+        """Return the features and the foreground of a whole frame."""
+        model = networks.cue
+        if self.uses_model_alone and model and model.frozen_tokens:
+            image = chunk.images[frame]
+            size = model.frozen_tokens._replace(num_patches=self.proposals.num_patches).input_size(*image.shape[:2])
+            found = segment_at(model, as_tensor(image)[None], size, networks.cache)
+            assert found.features is not None
+            return found.features[0].cpu(), found.probabilities[0, list(model.foreground)].sum(0).cpu()
+        prior = replace(self.prior, num_patches=self.proposals.num_patches)
+        whole = prior.whole_frames(chunk, [frame], (1, 1), networks)
+        return whole.features[0].cpu(), whole.with_both_heads().objectness[0]
+
+
+def _finds_more(proposals: Proposals, samples: Sequence[tuple[Proposal, Mask]], earlier: Sequence[Reference]) -> bool:
+    """Return whether the memory of the shot verifies a region that its own chunk does not."""
+    return bool(earlier) and any((proposals.verified(own, (), earlier) & ~kept).any() for own, kept in samples)
+
+
+def _in_all_frames(
+    seen: Sequence[Proposal], verified: Sequence[Mask], indices: list[int], flow: ChunkFlow
+) -> Iterator[Float[Tensor, "h w"]]:
+    """Propagate the objects from the keyframes. Known ones need both neighbours, since fast ones would leave trails."""
+    pairs = list(zip(seen, verified, strict=True))
+    new = torch.stack([each.probability_on(mask) for each, mask in pairs])
+    every = torch.stack([each.probability_on(mask | each.is_known) for each, mask in pairs])
+    return map(torch.maximum, propagated(new, indices, flow), agreed_between(every, indices, flow))
+
+
+def _flow_of(chunk: Chunk, networks: Networks) -> ChunkFlow:
+    """Return coarse optical flow for a chunk of which only samples were measured."""
+    flow = ChunkFlow()
+    for batch in batches_with_flow(chunk.camera.stretches[0].images, networks.flow_estimator, _SAMPLED_FLOW, stride=2):
+        flow.extend(batch.flows)
+    return flow
+
+
+def _with_objects(estimate: Estimate, objects: Iterator[Float[Tensor, "h w"]], patch_px: float) -> Estimate:
+    """Add the objects to the masks, and to the coarse ones, which are seeds and tell objects from scenery."""
+    found = estimate.found
+    measured = {frame: place for place, frame in enumerate(spread(range(len(found.masks)), len(estimate.coarse)))}
+    coarse = estimate.coarse.clone()
+    masks = ProbabilitySpool()
+    for frame, (mask, soft) in enumerate(zip(found.masks.groups(), objects, strict=True)):
+        added = added_to(mask, soft, patch_px, is_sharp=frame in found.sharp_frames)
+        masks.extend([torch.maximum(mask, resize_mask(added, mask.shape))])
+        if frame in measured:
+            coarse[measured[frame]].clamp_(min=added)
+    return replace(estimate, coarse=coarse, corrected=replace(found, masks=masks))
