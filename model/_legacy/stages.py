@@ -144,7 +144,7 @@ def with_stage(config: PredictorConfig, stage: Any) -> PredictorConfig:
 def with_stationary_objects(config: PredictorConfig) -> PredictorConfig:
     """Return the variant of ``DEFAULT`` or ``QUICK`` that ``--resting`` selects: it also segments what never moves."""
     resting = presets.DEFAULT_RESTING.pipeline
-    disabled = {each.name for each in fields(resting) if getattr(resting, each.name) is None} - {"refinement"}
+    disabled = {each.name for each in fields(resting) if getattr(resting, each.name) in (None, False)} - {"refinement"}
     kept = {each.name: getattr(config.pipeline, each.name) for each in fields(resting) if each.name not in disabled}
     return replace(config, name=f"{config.name}-resting", pipeline=replace(resting, **kept))
 

@@ -47,10 +47,6 @@ from model.video.cues.self_training import SelfTraining
 from model.video.cues.small_objects import SmallObjects
 from model.video.cues.trained import TrainedCue, segment_image
 
-_OF_TRAINED_MODEL = Proposals(
-    keyframe_seconds=0.2, num_patches=1296, logit_offset=1.5, min_change=1.4, min_weak_motion=math.inf
-)
-
 
 @dataclass(frozen=True, kw_only=True)
 class Default(FromMotion):
@@ -182,7 +178,9 @@ class Resting(Default):
 class Guided(Default):
     """The default pipeline with a trained model as a further cue. The model segments a single image alone."""
 
-    model_proposals: Proposals = _OF_TRAINED_MODEL
+    model_proposals: Proposals = Proposals(  # noqa: RUF009
+        keyframe_seconds=0.2, num_patches=1296, logit_offset=1.5, min_change=1.4, min_weak_motion=math.inf
+    )
     """Those of the model alone. They get more and finer keyframes, and need less evidence."""
     cue: TrainedCue = field(default_factory=TrainedCue)
     """Fuses the model's masks with the pipeline's."""

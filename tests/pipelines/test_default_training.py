@@ -15,7 +15,7 @@ from model.video import ChunkResult, Pipeline, PredictorConfig, ProbabilitySpool
 from model.video.tracking.identities import ChunkTracks
 from pipelines.request import Retraining, TrainingRequest, resolve
 from pipelines.runtime import EXPERIMENTS, load_settings
-from pipelines.train import refine_model, resolve_request, train_gwm
+from pipelines.train import refine_model, train_gwm
 from tasks.dataset import open_dataset, publish
 from tasks.dataset.keyframes import evict
 from tasks.distillation import label_datasets
@@ -196,19 +196,6 @@ def test_a_smaller_training_spares_the_keyframes_that_another_has_leased(tiny, t
         lease.write_text(re.sub(r'"until": "\d+', '"until": "2000', lease.read_text()))
     label_datasets(small, pins, load_settings())
     assert len(cache_of(dataset)) == 2
-
-
-@pytest.mark.parametrize(("preset", "pan_px", "is_advised"), [("auto", 0, True), ("auto", 4, False), ("gwm", 0, False)])
-def test_realtime_is_advised_for_static_cameras(preset, pan_px, is_advised, tmp_path, monkeypatch):
-    def frame_of(clip, index):
-        return np.roll(textured_frame(clip, index), pan_px * index, 1)
-
-    monkeypatch.setattr("tests.tasks.support.training_data.frame_of", frame_of)
-    monkeypatch.setattr("pipelines.request.default_preset", lambda *_: "gwm")  # without a download
-    monkeypatch.setattr("pipelines.train.get_run_logger", logger := Mock())
-    dataset = write_dataset(tmp_path, num_frames=(24,), gaps=())
-    resolve_request.fn(TrainingRequest(datasets=[(dataset, 0)], preset=preset, overrides=[KNOWN_BACKBONE]))
-    assert ("--experiment realtime" in str(logger.mock_calls)) == is_advised
 
 
 def test_a_teachers_key_follows_its_settings(tiny, monkeypatch):

@@ -48,11 +48,11 @@ class AddProposedObjects(Step):
             return estimate
         indices = self.proposals.keyframes(scene.whole)
         seen = list(self._proposals(indices, estimate.found, context))
-        verified = [self.proposals.verified(each, seen) for each in seen]
+        verified = [self.proposals._verified(each, seen) for each in seen]
         samples = spread(list(zip(seen, verified, strict=True)), _NUM_REMEMBERED)
         needs_memory = partial(_finds_more, self.proposals, [each for each in samples if each[0].regions.any()])
         if needs_memory(context.memory):
-            verified = [self.proposals.verified(each, seen, context.memory) for each in seen]
+            verified = [self.proposals._verified(each, seen, context.memory) for each in seen]
         references = [each.with_moving(mask).patches for each, mask in zip(seen, verified, strict=True)]
         references = spread([each for each in references if each.is_moving.any()], _NUM_REMEMBERED)
         estimate = replace(estimate, corrected=estimate.found, references=references, needs_memory=needs_memory)
@@ -93,7 +93,7 @@ class AddProposedObjects(Step):
 
 def _finds_more(proposals: Proposals, samples: Sequence[tuple[Proposal, Mask]], earlier: Sequence[Reference]) -> bool:
     """Return whether the memory of the shot verifies a region that its own chunk does not."""
-    return bool(earlier) and any((proposals.verified(own, (), earlier) & ~kept).any() for own, kept in samples)
+    return bool(earlier) and any((proposals._verified(own, (), earlier) & ~kept).any() for own, kept in samples)
 
 
 def _in_all_frames(

@@ -128,7 +128,7 @@ class Proposals:
         times = np.linspace(0, len(chunk) - 1, min(count, _MAX_KEYFRAMES))
         return chunk.flow.nearest_computed(map(round, times))
 
-    def verified(self, own: Proposal, chunk: Sequence[Proposal], earlier: Sequence[Reference] = ()) -> Mask:
+    def _verified(self, own: Proposal, chunk: Sequence[Proposal], earlier: Sequence[Reference] = ()) -> Mask:
         """Return the regions of a keyframe that move in some of a chunk's keyframes, or in ``earlier`` chunks."""
         labels = own.regions
         is_kept = np.zeros(labels.max() + 1, bool)
