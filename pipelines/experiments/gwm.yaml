@@ -1,4 +1,4 @@
-# The default training: GWM's loss and the default pipeline's pseudo-labels, with a linear decoder on a frozen DINOv2.
+# The default training: a linear head on DINOv2 learns from GWM's loss, the default pipeline and change in the footage.
 # Command:  gwm train --dataset ./dataset --register gwm
 # Hardware: 2 CPU cores, or GPUs
 # Time:     nearly all of it for the pseudo-labels, once per frame
@@ -21,7 +21,7 @@ teacher:
 optimisation:
   num_steps: 100
   learning_rate: 2.0e-3
-  weight_decay: 5.0 # without it, long trainings fit the teacher's errors
+  weight_decay: 5.0 # towards the bundled head; without it, long trainings fit the labels' errors
   gradient_clip_norm: 5.0
   warmup_steps: 20
 recording:

@@ -1,4 +1,4 @@
-# Fine-tunes the bundled real-time model on your own static cameras. The preset to use for them.
+# Fine-tunes the bundled real-time model on your own static cameras.
 # Command:  gwm train --experiment realtime --dataset ./dataset --register cameras
 # Hardware: 2 CPU cores
 # Time:     about 10 minutes, after the pseudo-labels of 2400 frames
