@@ -21,7 +21,7 @@ from tasks.distillation import label_datasets
 from tasks.experiment import load_experiment
 from tasks.release import VERSION
 from tasks.settings import Settings
-from tasks.training import train
+from tasks.training import legacy_overrides, train
 from tasks.watch import Watcher, WatchOptions
 from tests.releases import unpack
 from tests.resources.make_release import DEFAULT, DEFAULT_HALF, REGIONS, request_json
@@ -126,7 +126,10 @@ def test_an_unfinished_default_training_continues_although_its_teacher_has_chang
     then: Path, settings: Settings
 ) -> None:
     begun = unfinished(then, "gwm")
-    experiment = load_experiment("gwm", EXPERIMENTS, settings_of((*DEFAULT, *DEFAULT_HALF)))
-    label_datasets(experiment, [open_dataset("keyframe_dataset").pin], settings)
+    pins = [open_dataset("keyframe_dataset").pin]
+    given = settings_of((*DEFAULT, *DEFAULT_HALF))
+    overrides = legacy_overrides(load_experiment("gwm", EXPERIMENTS), given, pins, None, settings)
+    experiment = load_experiment("gwm", EXPERIMENTS, overrides)
+    label_datasets(experiment, pins, settings)
     result = train(experiment, "keyframe_dataset", None, settings)
     assert (result.training_id, result.resumed_from_step, result.num_steps) == (begun, 2, 60)

@@ -22,6 +22,7 @@ from model.video._steps import (
     AddProposedObjects,
     AddSmallObjects,
     ApplyModel,
+    ApplyModelToSamples,
     CompleteByAppearance,
     CompleteByColour,
     FillPauses,
@@ -106,6 +107,8 @@ class Default(FromMotion):
         cue = self._trained_cue
         proposals = self._last_proposals
         if facts.is_sampled:
+            if cue:
+                steps.append(ApplyModelToSamples(cue))
             steps.append(SubtractSampledPlate(subtraction))
             proposals = replace(proposals, keyframe_seconds=2 * proposals.keyframe_seconds)  # to keep it fast
         elif facts.has_plate:

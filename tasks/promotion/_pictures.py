@@ -36,10 +36,12 @@ class Row(NamedTuple):
 
 
 def video_rows(clips: Sequence[ComparedClip], evidence: Evidence) -> list[Row]:
-    """Show the frame of each clip that changed most. The largest gains and losses come first."""
+    """Show a frame of each clip: first those with objects that only the model finds, then the largest differences."""
     rows = []
-    for clip in sorted(clips, key=lambda clip: -abs(evidence.gain_of(clip.measured))):
-        index = int((clip.challenger.masks ^ clip.baseline.masks).sum((1, 2)).argmax())
+    new_px = {clip: np.array(list(map(_new_area_px, clip.baseline.masks, clip.challenger.masks))) for clip in clips}
+    for clip in sorted(clips, key=lambda clip: (-new_px[clip].max(), -abs(evidence.gain_of(clip.measured)))):
+        changed_px = (clip.challenger.masks ^ clip.baseline.masks).sum((1, 2))
+        index = int((new_px[clip] if new_px[clip].any() else changed_px).argmax())
         frame = clip.excerpt.scored[index]
         both = (clip.baseline, clip.challenger)
         with_ids = clip.measured.challenger.instances is not None
@@ -72,6 +74,12 @@ def difference_picture(image: Image, before: Mask, after: Mask) -> Image:
     picture[after & ~before] = ADDED
     picture[before & ~after] = REMOVED
     return picture
+
+
+def _new_area_px(before: Mask, after: Mask) -> int:
+    """Return the area of the regions that touch no mask of the baseline."""
+    labels = cv2.connectedComponents(after.astype(np.uint8))[1]
+    return int(np.count_nonzero(after & ~np.isin(labels, labels[before])))
 
 
 def _title(clip: ComparedClip, frame: int) -> str:

@@ -1,7 +1,8 @@
-"""The step that fuses the masks with those of a model of the default training."""
+"""The steps that fuse the masks with those of a model of the default training."""
 
 from __future__ import annotations
 
+from collections.abc import Container
 from dataclasses import dataclass, replace
 from typing import ClassVar
 
@@ -33,11 +34,28 @@ class ApplyModel(Step):
             tracks = track(self.tracking, estimate, context.scene, context.networks).tracks
             tracked = zip(masks.groups(), tracks.ids, strict=True)
             masks = ProbabilitySpool(mask * (torch.from_numpy(ids > 0) | (mask <= 0.5)) for mask, ids in tracked)
-        networks = context.networks
-        chunk = context.scene.chunk
-        model = model_of(networks)
-        masks = self.cue.correct(chunk, masks, found.sharp_frames, model, estimate.keyframes, networks.cache)
+        masks = _fused(self.cue, masks, found.sharp_frames, estimate, context)
         return replace(estimate, corrected=replace(found, masks=masks))
+
+
+@dataclass(frozen=True)
+class ApplyModelToSamples(Step):
+    """Fuses the coarse masks of the samples with the model's, before the plate is made of them."""
+
+    duration: ClassVar[int] = 2
+
+    cue: TrainedCue
+
+    def __call__(self, estimate: Estimate, context: Context) -> Estimate:
+        masks = _fused(self.cue, ProbabilitySpool(estimate.coarse), (), estimate, context)
+        return replace(estimate, coarse=torch.stack(list(masks.groups())))
+
+
+def _fused(
+    cue: TrainedCue, masks: ProbabilitySpool, sharp: Container[int], estimate: Estimate, context: Context
+) -> ProbabilitySpool:
+    networks = context.networks
+    return cue.correct(context.scene.chunk, masks, sharp, model_of(networks), estimate.keyframes, networks.cache)
 
 
 def model_of(networks: Networks) -> Method:

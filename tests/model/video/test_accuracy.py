@@ -45,14 +45,15 @@ MINIMUM_J = {
 NEEDED_FOR = {
     "SeedFromObjectness": ("default", "image"),
     "KeepChangedSeeds": ("default", "two stills"),
-    "SeedFromMotion": ("default", "pause"),
+    "SeedFromMotion": ("default", "small object"),
     "SeedFromPlate": ("default", "slow object"),
-    "CompleteByAppearance": ("default", "weak motion"),
+    "CompleteByAppearance": ("default", "image"),
     "SubtractPlate": ("default", "static"),
     "SubtractSampledPlate": ("default", "long static"),
     "AddSmallObjects": ("default", "small object"),
     "AddProposedObjects": ("default", "pause"),
     "ApplyModel": ("vans", "van and bird"),
+    "ApplyModelToSamples": ("vans", "van and scenery"),
 }
 
 CACHES = defaultdict(MeasurementCache)  # by clip, so that a second run of it takes a second
@@ -143,4 +144,4 @@ def test_a_model_gets_the_same_masks_from_the_measurements_of_the_default_pipeli
     for expected, found in zip(alone, sharing, strict=True):
         assert torch.equal(found.soft_mask, expected.soft_mask)
         assert np.array_equal(found.ids, expected.ids)
-    assert shared.reused_fraction > 0.6
+    assert shared.reused_fraction > 0.4  # the rest are the finer keyframes of the model's proposals

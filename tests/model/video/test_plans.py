@@ -41,7 +41,11 @@ ALL_FACTS = (IMAGE, WEAK, MOVING, STATIC, PANS, LONG, BURST, LAPSE)
             "AddProposedObjects CompleteByAppearance ApplyModel AddSmallObjects AddProposedObjects",
         ),
         ("GUIDED", STATIC, "SeedFromPlate CompleteByAppearance SubtractPlate ApplyModel AddProposedObjects"),
-        ("GUIDED", LONG, "SeedFromPlate CompleteByAppearance SubtractSampledPlate AddProposedObjects"),
+        (
+            "GUIDED",
+            LONG,
+            "SeedFromPlate CompleteByAppearance ApplyModelToSamples SubtractSampledPlate AddProposedObjects",
+        ),
         ("DEFAULT_RESTING", MOVING, "SeedFromObjectness CompleteByAppearance"),
         ("GUIDED_RESTING", WEAK, "SeedFromObjectness CompleteByAppearance ApplyModel"),
         ("NO_FEATURES", MOVING, "SeedFromMotion FillPauses CompleteByColour"),

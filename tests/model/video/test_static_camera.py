@@ -74,18 +74,19 @@ def test_an_object_that_stops_is_not_absorbed() -> None:
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("step_px", [0, 1])
-def test_a_close_up_is_left_to_the_refiner_unless_the_network_finds_it(step_px: int) -> None:
+@pytest.mark.parametrize(("step_px", "stirs"), [(0, True), (1, False), (0, False)])
+def test_a_close_up_is_left_to_the_refiner_unless_the_network_finds_it(step_px: int, stirs: bool) -> None:
     frames = np.full((12, 90, 160, 3), 128, np.uint8)
     truth = np.zeros((12, 90, 160), bool)
     frames[:, :8] = np.random.default_rng(0).integers(0, 256, (8, 160, 1))  # corners for the registration
     for time, (frame, mask) in enumerate(zip(frames, truth, strict=True)):
         mask[40:64, 30 + step_px * time : 54 + step_px * time] = True
         frame[mask] = np.random.default_rng(1).integers(0, 90, (24 * 24, 3))
+    frames[7:, 42:50, 32:52] += np.uint8(60 * stirs)
     change = subtracted(list(frames), torch.from_numpy(truth).float(), bundled_foreground())
     assert bool(change.sharp_frames) == bool(step_px)
     masks = np.stack([cv2.resize(each.numpy(), (160, 90)) for each in change.masks.groups()])
-    assert iou(masks > 0.5, truth) > 0.9
+    assert iou(masks > 0.5, truth) > 0.9 if step_px or stirs else masks.max() <= 0.5
 
 
 @pytest.mark.slow

@@ -48,7 +48,7 @@ def test_a_challenger_measures_nothing_that_the_teacher_has_measured(tmp_path):
     gate = Comparison(read_model_files(str(GWM_MODEL)), plan_training(experiment), pins, HERE)
     with spy(FrozenVit, "forward") as dinov2, spy(MotionSegmentation, "segment") as motion:
         (found,) = gate.segment(gate.challenger)
-    assert (dinov2.call_count, motion.call_count) == (0, 0)
+    assert (dinov2.call_count, motion.call_count) == (4, 0)  # only a model has the finer keyframes of its proposals
     (excerpt,) = gate.excerpts
     masks = np.asarray(gwm.segment(excerpt.read_images(range(12)), model=GWM_MODEL).masks)[list(excerpt.scored)]
     assert masks.any()
