@@ -13,9 +13,9 @@ from jaxtyping import Num
 from torch import Tensor
 
 from model.errors import InputError
+from model.methods._anchored_linear import AnchoredLinear
 from model.methods.base import PredictorKind
 from model.methods.gwm import Gwm, GwmConfig
-from model.networks._anchored_linear import AnchoredLinear
 from model.networks.dino_segmenter import DinoSegmenter, FrozenTokens
 from model.types import Segmentation
 

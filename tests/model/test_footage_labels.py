@@ -5,7 +5,7 @@ from __future__ import annotations
 import torch
 from torch import nn
 
-from model.networks._anchored_linear import AnchoredLinear
+from model.methods._anchored_linear import AnchoredLinear
 from model.objective import FootageLabels
 from model.types import FramePair
 
