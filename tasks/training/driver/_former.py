@@ -13,7 +13,6 @@ from tasks.settings import Settings
 from tasks.storage import location
 from tasks.training.driver._run import generated_id
 from tasks.training.driver._train import with_weight_hashes
-from tasks.training.plans import plan_training
 from tasks.training.state import Training, find_run_folder, latest_checkpoint, unfinished_steps
 from tasks.weights import imported_path
 
@@ -56,7 +55,10 @@ def legacy_overrides(
         return [f"method.backbone_weights={_IMPORTED_DENSECL}", *overrides]
     if getattr(preset.method, "learns_from_footage", False):
         restored = [*_ONLY_TEACHER, *overrides]
-        return restored if _is_begun(preset, restored, datasets, initial_model, settings) else list(overrides)
+        start = initial_model and absolute_reference(initial_model)
+        legacy = _restored(preset, restored).stages()[0]
+        wanted = Training(experiment=legacy, datasets=tuple(datasets), initial_model=start)
+        return restored if unfinished_steps(settings.runs_root, wanted, of_any_release=True) else list(overrides)
     earlier = _PRESETS.get("realtime" if preset.method.is_causal else preset.name)
     if earlier is None:
         return list(overrides)
@@ -67,31 +69,12 @@ def legacy_overrides(
         is_continued = is_earlier and method.name == preset.method.name
     else:
         legacy = with_weight_hashes(_restored(preset, restored), settings).stages()[0]
-        is_continued = _is_unfinished(Training(experiment=legacy, datasets=tuple(datasets)), settings)
+        name = generated_id(legacy, datasets, None)
+        run = find_run_folder(settings.runs_root, name, Training(experiment=legacy, datasets=tuple(datasets)))
+        is_continued = run.read("result") is None and latest_checkpoint(run.checkpoints) is not None
     if is_continued:
         tell(f"continuing a model of an earlier release; a new training of {preset.name} would start another network")
     return restored if is_continued else list(overrides)
-
-
-def _is_begun(
-    preset: ExperimentConfig,
-    overrides: Sequence[str],
-    datasets: Sequence[DatasetPin],
-    initial_model: str | None,
-    settings: Settings,
-) -> bool:
-    """Return whether a training whose steps grow with its footage was left unfinished."""
-    num_steps = plan_training(_restored(preset, overrides)).num_steps(datasets)
-    experiment = with_weight_hashes(_restored(preset, [f"optimisation.num_steps={num_steps}", *overrides]), settings)
-    start = initial_model and absolute_reference(initial_model)
-    wanted = Training(experiment=experiment.stages()[0], datasets=tuple(datasets), initial_model=start)
-    return bool(unfinished_steps(settings.runs_root, wanted)) or _is_unfinished(wanted, settings)
-
-
-def _is_unfinished(training: Training, settings: Settings) -> bool:
-    name = generated_id(training.experiment, training.datasets, training.initial_model)
-    run = find_run_folder(settings.runs_root, name, training)
-    return run.read("result") is None and latest_checkpoint(run.checkpoints) is not None
 
 
 def _restored(preset: ExperimentConfig, overrides: Sequence[str]) -> ExperimentConfig:
