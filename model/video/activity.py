@@ -20,6 +20,7 @@ GRID = (18, 32)
 """Rows and columns of cells, whatever the shape of the frames."""
 
 _NOISE_LEVELS = 5  # of 255: what sensor noise and compression change in a blurred thumbnail
+_MIN_LEVELS = 2  # faint footage has less noise too, which the usual change of a cell measures
 _USUAL_PERCENTILE = 80
 _USUAL_FACTOR = 2
 _STRONG_LEVELS = 40
@@ -45,7 +46,7 @@ def unusual_changes(changes: UInt8[np.ndarray, "t rows columns"]) -> Float[np.nd
     A strong change always counts a little, since fish in a tank are as restless as foliage.
     """
     usual = cv2.dilate(np.percentile(changes, _USUAL_PERCENTILE, axis=0).astype(np.float32), _NEIGHBOURS)
-    factors = np.maximum(1, changes / (_NOISE_LEVELS + _USUAL_FACTOR * usual))
+    factors = np.maximum(1, changes / (_MIN_LEVELS + _USUAL_FACTOR * usual))
     return np.asarray(np.log(factors) + _STRONG_ACTIVITY * (changes > _STRONG_LEVELS), np.float32)
 
 

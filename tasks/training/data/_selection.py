@@ -11,6 +11,8 @@ from collections.abc import Sequence
 from dataclasses import replace
 from functools import cache
 
+import numpy as np
+
 from model.masks import downscale
 from model.video.activity import cell_changes
 from tasks.dataset import DatasetPin, DatasetSnapshot, StoredClip, open_dataset
@@ -24,7 +26,7 @@ _MIN_PERCENT = HELD_OUT_PERCENT
 _MAX_PERCENT = 33
 _NUM_THUMBNAILS = 5
 _THUMBNAIL_PX = 320
-_MIN_CHANGE_LEVELS = 15  # of 255: three times what noise and compression change
+_CLEAR_LEVELS = 15  # of 255: three times what noise and compression change in ordinary footage
 _ENOUGH_VIDEOS = 32
 """With 32 held-out videos the promotion gate almost always detects a gain of 5 J; with 16 it often misses one."""
 
@@ -84,7 +86,12 @@ def shows_motion(window: Window) -> bool:
     frames = window.frames[:: math.ceil(len(window.frames) / _NUM_THUMBNAILS)]
     images = (reader.read_image(0, frame).permute(1, 2, 0).contiguous().numpy() for frame in frames)
     changes = cell_changes(downscale(image, _THUMBNAIL_PX) for image in images)
-    return any(change.max() >= _MIN_CHANGE_LEVELS for change in changes)
+    return any(change.max() >= _min_levels(float(np.median(change))) for change in changes)
+
+
+def _min_levels(noise_levels: float) -> float:
+    """Return the change that counts as motion. It is lower in footage of little contrast, which has less noise."""
+    return min(_CLEAR_LEVELS, 2 * noise_levels + 4)
 
 
 def labelled_windows(pins: Sequence[DatasetPin], data: DataConfig, max_frames: int) -> WindowSample:

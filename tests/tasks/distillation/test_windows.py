@@ -92,12 +92,13 @@ def test_quiet_footage_does_not_use_up_the_budget():
     assert sum(map(is_busy, windows)) > 0.9 * len(windows) > 130
 
 
+@pytest.mark.parametrize("contrast", [1, 0.07])
 @pytest.mark.parametrize("speed_px", [0, 2])
-def test_a_small_object_counts_as_motion_and_noise_does_not(speed_px, tmp_path, monkeypatch):
+def test_a_small_object_counts_as_motion_and_noise_does_not(speed_px, contrast, tmp_path, monkeypatch):
     def frame_of(clip, index):
         noise = np.random.default_rng(index).normal(textured_frame(0, 0), 4)
         noise[20:26, speed_px * index : speed_px * index + 6] = 200
-        return noise.astype(np.uint8)
+        return (contrast * noise).astype(np.uint8)
 
     monkeypatch.setattr(training_data, "frame_of", frame_of)
     footage = open_dataset(training_data.write_dataset(tmp_path, num_frames=(20,), gaps=()))

@@ -16,7 +16,7 @@ from tasks.dataset.frames import FrameReader
 from tasks.dataset.rows import time_range
 from tasks.footage import DecodeOptions, discover, iterate_frames
 from tasks.ingest import make_recipe, prepare_ingest, run_ingest, size_notice
-from tasks.ingest._excerpts import choose_excerpts
+from tasks.ingest._excerpts import choose_excerpts, find_excerpts
 from tasks.ingest_options import IngestPolicy, RecipeRequest
 from tasks.inspection._rebuild import RebuildJob, RebuildWorker, VideoToRebuild
 from tasks.inspection.preview import write_preview
@@ -129,6 +129,15 @@ def test_a_pan_and_a_switched_lamp_are_no_activity_but_a_dot_is():
     cv2.circle(images[16], (90, 60), 3, (0, 0, 0), -1)
     activity = unusual_changes(np.array(list(cell_changes(images)))).max((1, 2))
     assert np.flatnonzero(activity).tolist() == [15]
+
+
+def test_the_excerpt_of_a_faint_recording_shows_its_object(tmp_path):
+    faint = (cv2.convertScaleAbs(image, alpha=0.03, beta=60) for image in yard(40, [25]))
+    (item,) = discover([write(tmp_path / "dusk.mp4", faint, crf="12")]).items
+    found = find_excerpts(item, 240)
+    ((start, end),) = found.spans
+    assert start < 25 < end
+    assert found.num_empty == 0
 
 
 @pytest.mark.slow
