@@ -8,8 +8,9 @@ from collections.abc import Iterable, Iterator
 from dataclasses import InitVar, dataclass, field
 
 from model.masks import Image
-from model.video._chunk import ChunkResult, Networks, Observer, Pipeline
+from model.video._chunk import Chunk, ChunkResult, Networks, Observer, Pipeline
 from model.video._former import WithFormerSettings
+from model.video._inset import cropped, find_inset, pasted
 from model.video._scene import Facts, Measurement, Scene
 from model.video._steps import Plan, run_steps, track
 from model.video.camera import CameraEstimation
@@ -47,7 +48,18 @@ class FromMotion(Pipeline, WithFormerSettings):
         self, images: Iterable[Image], frame_rate: float, networks: Networks, observer: Observer
     ) -> ChunkResult:
         """Measure the chunk, plan its steps, run them, and track the objects."""
-        for scene in self._measure(images, frame_rate, networks, observer):
+        measurement = Measurement(
+            camera=self.camera,
+            flow=self.flow,
+            motion=self.motion,
+            subtraction=self.change,
+            subtracts_background=self.subtracts_background,
+            networks=networks,
+        )
+        chunk = measurement.store(images, frame_rate)
+        if (inset := find_inset(chunk)) is not None:
+            chunk = measurement.store((cropped(image, inset) for image in chunk.images), frame_rate)
+        for scene in self._scenes(measurement, chunk, observer):
             plan = self._plan(scene.facts)
             logger.debug("%s: %s", scene.facts, ", ".join(step.name for step in plan))
             estimate = run_steps(plan, scene, networks, observer)
@@ -55,7 +67,7 @@ class FromMotion(Pipeline, WithFormerSettings):
                 break
         result = track(self.static_tracking, estimate, scene, networks)
         observer.on_progress(1.0)
-        return result
+        return result if inset is None else pasted(result, inset)
 
     def _plan(self, facts: Facts) -> Plan:
         """Return the steps for a chunk. Without any, nothing is found."""
@@ -66,19 +78,8 @@ class FromMotion(Pipeline, WithFormerSettings):
         """The duration from which the plan sees only samples of a static camera's chunk."""
         return math.inf
 
-    def _measure(
-        self, images: Iterable[Image], frame_rate: float, networks: Networks, observer: Observer
-    ) -> Iterator[Scene]:
+    def _scenes(self, measurement: Measurement, chunk: Chunk, observer: Observer) -> Iterator[Scene]:
         """Yield the samples of a long static chunk, and then, if the caller goes on, the whole chunk."""
-        measurement = Measurement(
-            camera=self.camera,
-            flow=self.flow,
-            motion=self.motion,
-            subtraction=self.change,
-            subtracts_background=self.subtracts_background,
-            networks=networks,
-        )
-        chunk = measurement.store(images, frame_rate)
         if measurement.can_sample(chunk, self._sampled_from_seconds):
             yield measurement.of_samples(chunk, observer)
         yield measurement.of_all_frames(chunk, observer)

@@ -64,9 +64,16 @@ def estimate_background(samples: UInt8[np.ndarray, "n h w 3"], excluded: Bool[np
 
 
 def is_featureless(samples: UInt8[np.ndarray, "n h w 3"], max_contrast: float = 8.0, max_spread: float = 16.0) -> bool:
-    """Return whether the plate is flat and calm, like open water or sky. It is then valid however the camera moves."""
+    """Return whether the plate is flat and calm, like open water or sky. It is then valid however the camera moves.
+
+    A fifth of the plate may show the object that the camera follows, but not at its border, where the ground would.
+    """
     plain = estimate_background(samples, np.zeros(samples.shape[:3], bool))
-    return bool(plain.plate.std((0, 1)).max() < max_contrast and np.median(plain.spread) < max_spread)
+    plate = plain.plate
+    border = np.concatenate([plate[0], plate[-1], plate[:, 0], plate[:, -1]])
+    is_mostly_flat = np.quantile(np.abs(plate - np.median(border, 0)), 0.8, (0, 1)).max() < 2 * max_contrast
+    is_flat = plate.std((0, 1)).max() < max_contrast or (is_mostly_flat and border.std(0).max() < max_contrast)
+    return bool(is_flat and np.median(plain.spread) < max_spread)
 
 
 def match_exposure(image: Image, target: Image) -> Image:

@@ -12,7 +12,7 @@ import torch
 from jaxtyping import Float
 from torch import Tensor
 
-from model.masks import Image, components, resize_fast, resize_linear
+from model.masks import Image, Mask, components, resize_fast, resize_linear
 from model.masks.soft import resize_mask
 from model.networks.foreground_network import ForegroundNetwork
 from model.types import CLEAR_CHANGE
@@ -21,8 +21,9 @@ from model.video._cache import MeasurementCache, cached
 from model.video._change import changes
 from model.video._chunk import Chunk, ChunkMasks, OnProgress
 from model.video._spool import FrameSpool, ProbabilitySpool
-from model.video.background import estimate_background, evenly_spaced
+from model.video.background import estimate_background, evenly_spaced, is_featureless
 from model.video.camera import CameraEstimation, CameraMotion, Stretch
+from model.video.cues._plain_plate import unlike_plain_plate, with_plain_plate
 from model.video.foreground import ForegroundDetection, ForegroundDetector
 from model.video.illumination import in_one_light
 from model.video.scene_context import SceneContext
@@ -165,7 +166,9 @@ class BackgroundSubtraction:
         samples = in_one_light(samples, objects)
         background = estimate_background(samples, objects)
         is_hidden = (known & (background.support == 0)).mean() > max(self.close_up_area, known.mean() / 2)
-        if is_hidden and (known & found).sum() < _MOSTLY * known.sum():
+        if is_featureless(samples[::2]):
+            background = with_plain_plate(background)
+        elif is_hidden and (known & found).sum() < _MOSTLY * known.sum():
             return None
 
         def start(image: Image) -> ForegroundDetector:
@@ -184,11 +187,14 @@ class BackgroundSubtraction:
         step = 2 if chunk.frame_rate > self.max_frame_rate and not chunk.is_stills else 1
         orders = (positions[::step], positions[step - 1 :: step][::-1])
         size = images[0].shape[:2]
+        is_plain = is_featureless(np.stack([images[index] for index in evenly_spaced(len(images))[::2]]))
 
         def run(order: range) -> Iterator[Tensor]:
             detector = start(images[order[0]])
             for index in order:
                 prior = resize_linear(priors[index].numpy(), size) if index in priors else None
+                if is_plain and prior is not None:  # there, optical flow spreads far beyond the object
+                    prior = prior * unlike_plain_plate(images[index])
                 yield torch.from_numpy(detector.update(images[index], step * _frame_seconds(chunk), prior).probability)
                 if order.step < 0:
                     done(stretch.frames[~index] / len(chunk))
@@ -211,10 +217,7 @@ def confirmed_motion(motion: Float[Tensor, "t h w"], change: ChunkMasks) -> tupl
     changes = motion.clone()
     for frame in (frame for stretch in change.camera.stretches if stretch.is_static for frame in stretch.frames):
         changes[frame] = resize_mask(change.masks.group(frame), motion.shape[1:])
-        labels = cv2.connectedComponents((motion[frame] > 0.5).numpy().view(np.uint8))[1].ravel()
-        is_kept = 10 * np.bincount(labels, (changes[frame] > 0.5).numpy().ravel()) > np.bincount(labels)
-        is_kept[0] = True
-        kept[frame] *= torch.from_numpy(is_kept[labels]).view(motion.shape[1:])
+        kept[frame] = _confirmed(motion[frame], (changes[frame] > 0.5).numpy())
     return kept, changes
 
 
@@ -223,11 +226,15 @@ def _changing(masks: Float[Tensor, "t h w"], stretch: Stretch, frame_rate: float
     samples = [stretch.frames[index] for index in evenly_spaced(len(masks))]
     strongest = reduce(np.maximum, changes(CameraMotion((stretch,)), samples, frame_rate))
     has_changed = resize_linear(strongest, masks.shape[1:]) > CLEAR_CHANGE
-    for mask in masks:
-        labels = cv2.connectedComponents((mask > 0.5).numpy().view(np.uint8))[1].ravel()
-        is_kept = 10 * np.bincount(labels, has_changed.ravel()) > np.bincount(labels)
-        is_kept[0] = True
-        yield mask * torch.from_numpy(is_kept[labels]).view(mask.shape)
+    return (_confirmed(mask, has_changed) for mask in masks)
+
+
+def _confirmed(soft: Float[Tensor, "h w"], evidence: Mask) -> Float[Tensor, "h w"]:
+    """Remove the regions of which less than a tenth has ``evidence``."""
+    labels = cv2.connectedComponents((soft > 0.5).numpy().view(np.uint8))[1].ravel()
+    is_kept = 10 * np.bincount(labels, evidence.ravel()) > np.bincount(labels)
+    is_kept[0] = True
+    return soft * torch.from_numpy(is_kept[labels]).view(soft.shape)
 
 
 def _cached_masks(
