@@ -22,7 +22,6 @@ from model.video._steps import (
     AddProposedObjects,
     AddSmallObjects,
     ApplyModel,
-    ApplyModelToSamples,
     CompleteByAppearance,
     CompleteByColour,
     FillPauses,
@@ -105,16 +104,14 @@ class Default(FromMotion):
             )
         )
         cue = self._trained_cue
-        proposals = self._last_proposals
+        proposals = self._last_proposals(facts)
+        if cue:
+            steps.append(ApplyModel(cue))
         if facts.is_sampled:
-            if cue:
-                steps.append(ApplyModelToSamples(cue))
             steps.append(SubtractSampledPlate(subtraction))
             proposals = replace(proposals, keyframe_seconds=2 * proposals.keyframe_seconds)  # to keep it fast
         elif facts.has_plate:
             steps.append(SubtractPlate(subtraction))
-        if cue and not facts.is_sampled:
-            steps.append(ApplyModel(cue, self.static_tracking))
         if self.small_objects and facts.can_follow and not facts.is_stills:
             steps.append(AddSmallObjects(self.small_objects, subtraction, self.static_tracking))
         if self.adds_proposals and not facts.is_stills and (cue or not is_proposed):
@@ -139,8 +136,7 @@ class Default(FromMotion):
     def _sampled_from_seconds(self) -> float:
         return self.long_static_seconds
 
-    @property
-    def _last_proposals(self) -> Proposals:
+    def _last_proposals(self, facts: Facts) -> Proposals:
         return self.proposals
 
     @property
@@ -182,7 +178,12 @@ class Guided(Default):
     """The default pipeline with a trained model as a further cue. The model segments a single image alone."""
 
     model_proposals: Proposals = Proposals(  # noqa: RUF009
-        keyframe_seconds=0.2, num_patches=1296, logit_offset=1.5, min_change=1.4, min_weak_motion=math.inf
+        keyframe_seconds=0.125,
+        num_patches=1296,
+        logit_offset=1.5,
+        min_peak_logit=0.5,
+        min_change=1.4,
+        min_weak_motion=math.inf,
     )
     """Those of the model alone. They get more and finer keyframes, and need less evidence."""
     cue: TrainedCue = field(default_factory=TrainedCue)
@@ -201,9 +202,11 @@ class Guided(Default):
         tracks = self.static_tracking.track_segments(masks, (1,), frames, frame_rate, networks)
         return ChunkResult(segments=masks, tracks=tracks, is_stills=True)
 
-    @property
-    def _last_proposals(self) -> Proposals:
-        return self.model_proposals
+    def _last_proposals(self, facts: Facts) -> Proposals:
+        if not facts.camera_travels:
+            return self.model_proposals
+        usual = self.proposals  # since parallax changes near objects too
+        return replace(self.model_proposals, min_change=usual.min_change, min_peak_logit=usual.min_peak_logit)
 
     @property
     def _trained_cue(self) -> TrainedCue:

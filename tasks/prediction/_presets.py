@@ -28,6 +28,7 @@ from model.video import (
     VideoPredictor,
     presets,
 )
+from model.video.pipelines import Guided
 from model.weights import load_state_dict
 from tasks.errors import ConfigError, WeightsError
 from tasks.registry import LoadedModel, load_motion_model, load_things_model, read_experiment
@@ -110,6 +111,9 @@ def preset_of_method(
     """Return the preset for a trained method. An objectness head replaces the bundled one in the default pipeline."""
     if method.predictor in _WITH_FLAGS:
         preset = _WITH_FLAGS[method.predictor][resting][quick]
+        if isinstance(preset.pipeline, Guided) and not getattr(method, "learns_from_footage", True):
+            # a head that only copied its teacher has not learned which scenery is none
+            preset = preset.with_settings(model_proposals=preset.pipeline.proposals)
     elif quick or resting:
         raise InputError(
             f"{'quick' if quick else 'resting'} does not apply to a model of the method {method.name}: expected a "

@@ -6,7 +6,7 @@ A step holds its settings and applies an algorithm of ``cues/`` to the estimate.
 from model.video._steps.appearance import CompleteByAppearance, CompleteByColour
 from model.video._steps.base import Context, Estimate, Plan, Step, run_steps
 from model.video._steps.ids import track
-from model.video._steps.model import ApplyModel, ApplyModelToSamples, model_of
+from model.video._steps.model import ApplyModel, model_of
 from model.video._steps.pauses import FillPauses
 from model.video._steps.plate import AddSmallObjects, SubtractPlate, SubtractSampledPlate
 from model.video._steps.proposals import AddProposedObjects
@@ -22,7 +22,6 @@ __all__ = [
     "AddProposedObjects",
     "AddSmallObjects",
     "ApplyModel",
-    "ApplyModelToSamples",
     "CompleteByAppearance",
     "CompleteByColour",
     "Context",

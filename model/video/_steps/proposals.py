@@ -83,7 +83,7 @@ class AddProposedObjects(Step):
         if self.uses_model_alone and model and model.frozen_tokens:
             image = chunk.images[frame]
             size = model.frozen_tokens._replace(num_patches=self.proposals.num_patches).input_size(*image.shape[:2])
-            found = segment_at(model, as_tensor(image)[None], size, networks.cache)
+            found = segment_at(model, as_tensor(image)[None], size, networks.cache, allows_bfloat16=True)
             assert found.features is not None
             return found.features[0].cpu(), found.probabilities[0, list(model.foreground)].sum(0).cpu()
         prior = replace(self.prior, num_patches=self.proposals.num_patches)

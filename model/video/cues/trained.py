@@ -3,10 +3,8 @@
 from __future__ import annotations
 
 from collections.abc import Container, Iterable
-from dataclasses import dataclass
+from dataclasses import InitVar, dataclass
 
-import cv2
-import numpy as np
 import torch
 from jaxtyping import Float
 from torch import Tensor
@@ -18,6 +16,7 @@ from model.methods.base import Method
 from model.video._batching import on_device
 from model.video._cache import MeasurementCache
 from model.video._chunk import Chunk, frames_in
+from model.video._former import WithFormerSettings, erased
 from model.video._keyframes import Keyframes
 from model.video._masks import as_tensor
 from model.video._roi import RoiSelection
@@ -60,7 +59,7 @@ def segment_image(model: Method, image: Image, cache: MeasurementCache | None = 
 
 
 @dataclass(frozen=True, kw_only=True)
-class TrainedCue:
+class TrainedCue(WithFormerSettings):
     """Corrects the masks of the default pipeline with a model of the default training.
 
     A model that does not cover what moves in a frame does not know the object, so it counts less there. Weighing each
@@ -76,13 +75,12 @@ class TrainedCue:
     precision: tuple[float, float] = (0.6, 0.9)
     """The weight of what the model adds rises likewise between these fractions of its mask inside the pipeline's. A
     model that finds much more than what moves has found stationary objects."""
-    erasing_weight: float = 0.8
-    """Replaces ``weight`` for masks of background subtraction, which are confident also where they are wrong."""
-    margin_fraction: float = 0.02
-    """Background subtraction is sharper than the model, which then only erases what lies farther from its own mask
-    than this fraction of the ROI's side."""
-    min_area_fraction: float = 0.014
-    """With background subtraction, objects below this fraction of the ROI stay: patches do not resolve them."""
+    erasing_weight: InitVar[float] = 0.8
+    """Deprecated, and without effect."""
+    margin_fraction: InitVar[float] = 0.02
+    """Likewise."""
+    min_area_fraction: InitVar[float] = 0.014
+    """Likewise."""
 
     def correct(
         self,
@@ -93,7 +91,7 @@ class TrainedCue:
         keyframes: Keyframes | None = None,
         cache: MeasurementCache | None = None,
     ) -> ProbabilitySpool:
-        """Return the fused masks of a chunk. ``sharp`` has the frames whose masks come from background subtraction.
+        """Return the fused masks of a chunk. In the frames ``sharp``, the model only erases; this is deprecated.
 
         The model does not run again on ``keyframes`` that hold its masks.
         """
@@ -127,17 +125,12 @@ class TrainedCue:
         if not inside.any():
             return mask
         trust = _ramp(found[inside].mean(), *self.coverage)
+        if is_sharp:
+            return erased(mask, found, roi, trust)
         before = mask.logit(_PIPELINE_CLAMP)
-        if not is_sharp:
-            change = self.weight * trust * (found.logit(_MODEL_CLAMP) - before)
-            precision = (found[inside] > 0.5).sum() / (found > 0.5).sum().clamp_min(1)
-            return (before + change.where(change < 0, change * _ramp(precision, *self.precision))).sigmoid()
-        area_px = mask[roi_slices(mask.shape, roi)].numel()
-        disk = cv2.getStructuringElement(cv2.MORPH_ELLIPSE, [2 * round(self.margin_fraction * area_px**0.5) + 1] * 2)
-        regions = cv2.connectedComponents(inside.numpy().view(np.uint8))[1]
-        is_small = torch.from_numpy((np.bincount(regions.ravel()) < self.min_area_fraction * area_px)[regions])
-        wide = torch.from_numpy(cv2.dilate(found.numpy(), disk)).logit(_MODEL_CLAMP)
-        return mask.where(is_small | ~inside, before.lerp(wide, self.erasing_weight * trust).sigmoid().minimum(mask))
+        change = self.weight * trust * (found.logit(_MODEL_CLAMP) - before)
+        precision = (found[inside] > 0.5).sum() / (found > 0.5).sum().clamp_min(1)
+        return (before + change.where(change < 0, change * _ramp(precision, *self.precision))).sigmoid()
 
 
 def _ramp(value: Float[Tensor, ""], low: float, high: float) -> Float[Tensor, ""]:

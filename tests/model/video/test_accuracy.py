@@ -53,7 +53,6 @@ NEEDED_FOR = {
     "AddSmallObjects": ("default", "small object"),
     "AddProposedObjects": ("default", "pause"),
     "ApplyModel": ("vans", "van and bird"),
-    "ApplyModelToSamples": ("vans", "van and scenery"),
 }
 
 CACHES = defaultdict(MeasurementCache)  # by clip, so that a second run of it takes a second

@@ -6,9 +6,11 @@ from dataclasses import replace
 
 import pytest
 
+from model.methods import GwmCueConfig
 from model.video import presets
 from model.video._scene import Facts
 from model.video._steps import CompleteByAppearance
+from tasks.prediction import preset_of_method
 
 IMAGE = Facts(is_image=True, is_burst=True)
 WEAK = Facts(can_follow=True)
@@ -40,11 +42,11 @@ ALL_FACTS = (IMAGE, WEAK, MOVING, STATIC, PANS, LONG, BURST, LAPSE)
             replace(WEAK, camera_travels=True),
             "AddProposedObjects CompleteByAppearance ApplyModel AddSmallObjects AddProposedObjects",
         ),
-        ("GUIDED", STATIC, "SeedFromPlate CompleteByAppearance SubtractPlate ApplyModel AddProposedObjects"),
+        ("GUIDED", STATIC, "SeedFromPlate CompleteByAppearance ApplyModel SubtractPlate AddProposedObjects"),
         (
             "GUIDED",
             LONG,
-            "SeedFromPlate CompleteByAppearance ApplyModelToSamples SubtractSampledPlate AddProposedObjects",
+            "SeedFromPlate CompleteByAppearance ApplyModel SubtractSampledPlate AddProposedObjects",
         ),
         ("DEFAULT_RESTING", MOVING, "SeedFromObjectness CompleteByAppearance"),
         ("GUIDED_RESTING", WEAK, "SeedFromObjectness CompleteByAppearance ApplyModel"),
@@ -71,3 +73,14 @@ def test_the_seeds_decide_how_appearance_is_used(facts, uses_both_heads, is_diff
 def test_a_step_that_is_switched_off_is_left_out(settings):
     pipeline = presets.DEFAULT.with_settings(small_objects=None, **settings).pipeline
     assert [step.name for step in pipeline._plan(MOVING)] == ["SeedFromMotion", "CompleteByAppearance"]
+
+
+def test_a_model_needs_less_evidence_unless_there_is_parallax_or_it_only_copied_its_teacher():
+    usual = presets.DEFAULT.pipeline.proposals
+
+    def min_change(facts, learns_from_footage):
+        preset = preset_of_method(GwmCueConfig(learns_from_footage=learns_from_footage))
+        return preset.pipeline._plan(facts)[-1].proposals.min_change
+
+    assert min_change(STATIC, True) < usual.min_change
+    assert min_change(replace(MOVING, camera_travels=True), True) == min_change(STATIC, False) == usual.min_change
