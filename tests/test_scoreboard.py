@@ -18,7 +18,14 @@ from benchmarks.scoreboard.clips import ALTERED, QUICK, SETS, Clip, absent_clips
 from benchmarks.scoreboard.measure import PRODUCT, Row, measure
 from benchmarks.scoreboard.peers import linked_components
 from benchmarks.scoreboard.product import Product
-from benchmarks.scoreboard.scores import score, score_sparse_masks, score_sparse_objects, score_target, score_tracks
+from benchmarks.scoreboard.scores import (
+    score,
+    score_detections,
+    score_sparse_masks,
+    score_sparse_objects,
+    score_target,
+    score_tracks,
+)
 from benchmarks.scoreboard.split import HALF_OF
 from tests.shared import SHARED, shared_or_skip
 
@@ -196,3 +203,12 @@ def test_only_the_text_between_a_presets_markers_is_replaced() -> None:
     assert tables.between_markers(page.format("old"), "default", "new") == page.format("\n\nnew\n\n")
     with pytest.raises(ValueError, match="add the lines <!-- scoreboard: quick -->"):
         tables.between_markers(page, "quick", "new")
+
+
+def test_detections_are_matched_one_to_one_in_each_frame_regardless_of_ids():
+    found = np.zeros((2, 10, 10), np.uint16)
+    found[0, 1:3, 1:4] = 1
+    found[1, 1:3, 1:4] = 2
+    found[1, 7:, 7:] = 3
+    annotations = "1,1,2,2,3,2,1\n1,2,2,2,3,2,1\n2,1,2,2,3,2,1\n2,2,1,7,2,2,1\n"
+    assert score_detections(annotations, found) == {"F1": [4 / 7], "precision": [2 / 3], "recall": [0.5]}

@@ -2,9 +2,9 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Sequence
-from dataclasses import dataclass
-from functools import partial
+from collections.abc import Callable, Mapping, Sequence
+from dataclasses import dataclass, replace
+from functools import cache, partial
 from pathlib import Path
 
 import torch
@@ -52,6 +52,7 @@ class Head:
     seed: int = 1
     dataset: int | None = None
     starts_from_bundled: bool = True
+    learns_from_footage: bool = False
     damage: Callable[[Tensor], Tensor] = lambda masks: masks
 
 
@@ -69,30 +70,39 @@ HEADS = {
     "without-top": Head(damage=partial(band, top=0.15, bottom=2.0)),
 }
 
+NEW_FIELD_HEADS = {
+    "teacher-only": Head(),
+    **{
+        name: replace(HEADS[name], learns_from_footage=True)
+        for name in ("seed-1", "seed-2", "25-steps", "15-steps-from-scratch", "dilated-8", "eroded-5")
+    },
+}
 
-def train_heads(datasets: Sequence[str], folder: Path) -> dict[str, Path]:
-    """Train the heads that ``folder`` lacks, also one on each dataset alone; return the folders of all."""
-    heads = HEADS | {f"dataset-{index + 1}-only": Head(dataset=index) for index in range(len(datasets))}
-    missing = [name for name in heads if not (folder / name / "model.json").exists()]
-    samples = [_samples(uri) for uri in datasets] if missing else []
-    for name in missing:
-        head = heads[name]
-        chosen = samples if head.dataset is None else [samples[head.dataset]]
-        _train(head, [sample for each in chosen for sample in each], folder / name)
+
+def train_heads(heads: Mapping[str, Head], datasets: Sequence[str], folder: Path) -> dict[str, Path]:
+    """Train the heads that ``folder`` lacks; return the folders of all."""
+    samples = cache(_samples)
+    for name, head in heads.items():
+        if not (folder / name / "model.json").exists():
+            chosen = datasets if head.dataset is None else [datasets[head.dataset]]
+            _train(head, [each for uri in chosen for each in samples(uri, head.learns_from_footage)], folder / name)
     return {name: folder / name for name in heads}
 
 
-def _config(*overrides: str) -> ExperimentConfig:
-    of_teacher = ("method.learns_from_footage=false", "optimisation.learning_rate=1.0e-3")
+def _config(learns_from_footage: bool, *overrides: str) -> ExperimentConfig:
+    of_teacher = (
+        () if learns_from_footage else ("method.learns_from_footage=false", "optimisation.learning_rate=1.0e-3")
+    )
     return with_weight_hashes(load_experiment("gwm", EXPERIMENTS, [*of_teacher, *overrides]), Settings())
 
 
-def _samples(uri: str) -> list[Sample]:
-    config = _config()
+def _samples(uri: str, learns_from_footage: bool) -> list[Sample]:
+    config = _config(learns_from_footage)
     pins = [open_dataset(uri).pin]
     label_datasets(config, pins, Settings())
-    reader = plan_training(config).pairs(pins)
-    objective = Objective(build_method(config.method), [TeacherMasks(1.0)])
+    plan = plan_training(config)
+    reader = plan.pairs(pins)
+    objective = Objective(build_method(config.method), [plan.teacher_term(1.0)])
     return [
         objective.prepare(reader.read_pair(number, view, 1))
         for number, clip in enumerate(reader.clips)
@@ -101,16 +111,20 @@ def _samples(uri: str) -> list[Sample]:
 
 
 def _train(head: Head, samples: Sequence[Sample], folder: Path) -> None:
-    config = _config(f"optimisation.num_steps={head.num_steps}", f"optimisation.seed={head.seed}")
+    overrides = (f"optimisation.num_steps={head.num_steps}", f"optimisation.seed={head.seed}")
+    config = _config(head.learns_from_footage, *overrides)
+    plan = plan_training(config)
     torch.manual_seed(head.seed)
     method = build_method(config.method)
     if head.starts_from_bundled:
-        method.load_state_dict(load_state_dict(GWM_MODEL / "model.safetensors"))
-    objective = Objective(method, [TeacherMasks(config.teacher.mask_weight)])
+        method.load_state_dict(plan.starting_state(method, load_state_dict(GWM_MODEL / "model.safetensors")))
+    objective = Objective(method, plan.mask_terms(method))
     optimiser = build_optimiser(method, config.optimisation)
     batches = torch.randint(len(samples), (head.num_steps, config.optimisation.global_batch_size))
     for step, indices in enumerate(batches.tolist()):
         batch = default_collate([samples[index] for index in indices])
-        batch[TeacherMasks.name] = head.damage(batch[TeacherMasks.name].float())
+        labels = batch[TeacherMasks.name].float()
+        damaged = head.damage(labels.nan_to_num(0.0))
+        batch[TeacherMasks.name] = labels.where(labels.isnan() & (damaged == 0), damaged)
         train_step(objective, batch, optimiser, config.optimisation, step=step, rank=0, device=torch.device("cpu"))
     save_model(location(folder), method, experiment=config, provenance=Provenance())

@@ -12,7 +12,9 @@ import numpy as np
 from numpy.typing import NDArray
 
 from benchmarks.scoreboard.clips import FOLDER_FPS, SETS_WITH_IDS, Clip, find_clips
+from benchmarks.scoreboard.scores import score
 from model.masks import Image
+from model.video import MeasurementCache
 from tasks.prediction import LoadedPredictor, memory_clip, predict_clip
 from tasks.promotion._compare import Comparison
 from tasks.promotion._excerpts import spread
@@ -32,6 +34,8 @@ class Shot:
     images: list[Image]
     frame_rate: float
     truth: dict[int, NDArray[np.uint8]]
+    boxes: Clip | None = None
+    """The clip whose annotated boxes take the place of ``truth``."""
 
     @property
     def scored(self) -> tuple[int, ...]:
@@ -46,6 +50,10 @@ def annotated_clips(data: Path) -> list[Clip]:
     return [clip for clip in find_clips(data) if clip.set in _SETS or clip.name in _LONG]
 
 
+def underwater_clips(data: Path) -> list[Clip]:
+    return [clip for clip in find_clips(data) if clip.set.startswith("underwater")]
+
+
 def read_shot(clip: Clip) -> Shot:
     """Return the end of a folder of frames, or the start of a video, where most of its annotations are."""
     images = clip.frames()
@@ -57,6 +65,8 @@ def read_shot(clip: Clip) -> Shot:
         frames = _LONG.get(clip.name, frames[:_SHORT_FRAMES])
         with av.open(str(clip.source)) as video:
             rate = float(video.streams.video[0].average_rate)
+    if clip.set.startswith("underwater"):
+        return Shot(name=clip.name, images=images, frame_rate=rate, truth={}, boxes=clip)
     masks = clip.masks()
     if clip.set != "long-recordings":
         threshold = 0 if clip.set in SETS_WITH_IDS else 127
@@ -66,14 +76,25 @@ def read_shot(clip: Clip) -> Shot:
     return Shot(name=clip.name, images=images[frames.start : frames.stop], frame_rate=rate, truth=truth)
 
 
-def segment(shot: Shot, model: LoadedPredictor, folder: Path) -> tuple[NDArray[np.bool_], float]:
-    """Return the masks of the scored frames and the true J in percent. ``folder`` caches both."""
+def segment(
+    shot: Shot, model: LoadedPredictor, folder: Path, cache: MeasurementCache
+) -> tuple[NDArray[np.bool_], float]:
+    """Return the masks of the scored frames and the true J or F1 in percent. ``folder`` keeps both.
+
+    A clip without any annotated object has the true score NaN.
+    """
     file = folder / model.digest[:16] / f"{shot.name}.npz"
     if not file.exists():
         clip = memory_clip(shot.images, shot.frame_rate)
-        predictions = predict_clip(model.predictor, clip, only={*shot.scored, *shot.truth})
-        masks = {frame.index: found.mask for frame, found in predictions}
-        j = 100 * np.mean([_iou(masks[frame], truth) for frame, truth in shot.truth.items()])
+        only = None if shot.boxes else {*shot.scored, *shot.truth}
+        ids = {
+            frame.index: found.ids for frame, found in predict_clip(model.predictor.with_cache(cache), clip, only=only)
+        }
+        masks = {frame: each > 0 for frame, each in ids.items()}
+        if shot.boxes:
+            j = 100 * score(shot.boxes, list(ids.values())).get("F1", [np.nan])[0]
+        else:
+            j = 100 * np.mean([_iou(masks[frame], truth) for frame, truth in shot.truth.items()])
         content = io.BytesIO()
         np.savez_compressed(content, masks=[masks[frame] for frame in shot.scored], j=j)
         location(file).write_bytes(content.getvalue())

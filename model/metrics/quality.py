@@ -41,7 +41,7 @@ class QualityCues:
     """What a few frames of a clip tell about their objects. Nothing here depends on the models that are scored.
 
     Attributes:
-        moving: masks from optical flow alone.
+        moving: masks from optical flow and from the change against a plate.
         objects: these, and the teacher's masks, which add objects that pause or are too small for optical flow.
         features: of some frames. Without any, the IoU with ``moving`` replaces feature coherence.
     """
@@ -57,7 +57,7 @@ def mask_quality(masks: Masks, cues: QualityCues) -> float:
     frames = np.flatnonzero(cues.objects.any((1, 2))).tolist()
     if not frames:
         return 0.0
-    tensors = torch.from_numpy(masks)
+    tensors = torch.tensor(masks)
     edges = fmean(edge_contrast(tensors[frame], cues.images[frame]) for frame in frames)
     if cues.features:
         regions = fmean(feature_coherence(tensors[each.frame], each.features, each.roi) for each in cues.features)

@@ -8,12 +8,12 @@ from functools import cached_property, partial
 
 import numpy as np
 
-from model.metrics.quality import Masks, agreement, mask_quality
+from model.metrics.quality import Masks, agreement
 from tasks.compute import select_device
 from tasks.dataset import DatasetPin, open_dataset
 from tasks.dataset.gate_cache import evict_unused, measurements_file
 from tasks.prediction import PredictorSpec, instances_of, preset_of_method
-from tasks.promotion._cues import MIN_AREA, CueExtractor
+from tasks.promotion._cues import MIN_AREA, CueExtractor, score_masks
 from tasks.promotion._evidence import Evidence, MaskMeasures, Measure, MeasuredClip
 from tasks.promotion._excerpts import MIN_EXCERPTS, Excerpt, Segmented, choose_excerpts, segment_excerpts
 from tasks.registry import NO_MODEL, ModelFiles, load_model, read_model_files
@@ -154,12 +154,12 @@ class Comparison:
     def _scorers(self) -> list[Callable[[Masks], float]]:
         extract = CueExtractor(self.device, with_features=self._reference == "quality")
         return [
-            partial(mask_quality, cues=extract(excerpt.read_images, excerpt.scored, labels.masks))
-            for excerpt, labels in zip(self.excerpts, self._labels, strict=True)
+            partial(score_masks, cues=extract(each.read_images, each.scored, labels.masks, each.read_changes()))
+            for each, labels in zip(self.excerpts, self._labels, strict=True)
         ]
 
     def _shows_objects(self, index: int, found: Masks) -> bool:
-        return bool(self._labels[index].masks.any() or (found.any() and self._scorers[index](found) > 0))
+        return bool(self._labels[index].masks.any() or found.any())
 
     def _measure_clip(self, index: int, baseline: Model) -> MeasuredClip:
         own = self.segment(self.challenger)[index].masks
@@ -205,9 +205,6 @@ class _TeacherComparison(Comparison):
     @cached_property
     def _scorers(self) -> list[Callable[[Masks], float]]:
         return [partial(agreement, labels.masks) for labels in self._labels]
-
-    def _shows_objects(self, index: int, found: Masks) -> bool:
-        return bool(self._labels[index].masks.any() or found.any())
 
     def _measure_clip(self, index: int, baseline: Model) -> MeasuredClip:
         window = self.excerpts[index].window

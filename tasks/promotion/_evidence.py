@@ -24,7 +24,8 @@ class MaskMeasures:
     """One model's measures on one clip: means over a few frames, each from 0 to 1.
 
     Attributes:
-        agreement: The score of the model's foreground, which ``Evidence.reference`` names.
+        agreement: The score of the model's foreground, which ``Evidence.reference`` names. It is negative if all
+            masks are far from any object.
         empty: Fraction of frames whose mask is almost empty.
         full: Fraction of frames whose mask covers almost everything.
         instances: How well it detects the clip's objects in pasted crowds; None if that was not measured.

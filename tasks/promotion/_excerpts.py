@@ -11,6 +11,7 @@ from dataclasses import dataclass, replace
 from functools import cache
 
 import numpy as np
+from jaxtyping import Float
 
 from model.masks import Ids, Image, resize_nearest
 from model.metrics.quality import Masks
@@ -29,6 +30,7 @@ from tasks.prediction import (
     predict_clip,
     sharing_measurements,
     stored_clip,
+    window_changes,
 )
 from tasks.promotion._decide import MIN_CLIPS
 from tasks.settings import Settings
@@ -70,6 +72,10 @@ class Excerpt:
         reader = _reader(self.window)
         inside = np.clip(frames, 0, self.window.clip.num_frames - 1).tolist()
         return [reader.read_image(0, frame).permute(1, 2, 0).contiguous().numpy() for frame in inside]
+
+    def read_changes(self) -> list[Float[np.ndarray, "h w"]]:
+        """Return how much the scored frames differ from their plate."""
+        return window_changes(self.window, self.scored)
 
     def read_labels(self, teacher: str) -> Segmented:
         """Return the stored pseudo-labels of the scored frames."""

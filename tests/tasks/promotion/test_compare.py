@@ -7,11 +7,12 @@ import numpy as np
 import pytest
 
 from model.metrics.quality import mask_quality
+from model.video import changes_in
 from pipelines.runtime import EXPERIMENTS
 from tasks.dataset import open_dataset
 from tasks.dataset.keyframes import training_views
 from tasks.experiment import load_experiment
-from tasks.promotion._cues import CueExtractor
+from tasks.promotion._cues import CueExtractor, score_masks
 from tasks.promotion._excerpts import choose_excerpts
 from tasks.promotion._pictures import ADDED, REMOVED, difference_picture
 from tasks.promotion._verdict import _conclude
@@ -46,12 +47,29 @@ def discs(frame):
     return image, masks
 
 
+def cues_of(image_at, labels, with_features=False):
+    changes = changes_in(map(image_at, range(-7, 10)), [8], 10.0)
+    return CueExtractor(with_features=with_features)(lambda frames: [*map(image_at, frames)], [1], labels, changes)
+
+
+def test_a_faint_object_counts_although_the_teacher_has_none():
+    def faint(frame):
+        return np.random.default_rng(frame + 7).normal(90 + 0.06 * discs(frame)[0], 1.5).astype(np.uint8)
+
+    first, second, still = (mask[None] for mask in discs(1)[1])
+    nothing = np.zeros_like(first)
+    cues = cues_of(faint, nothing)
+    scores = [score_masks(masks, cues) for masks in (still, nothing, first, first | second)]
+    assert scores == sorted(set(scores))
+    assert scores[1] == 0
+
+
 @pytest.mark.parametrize("with_features", [False, pytest.param(True, marks=pytest.mark.slow)])
 def test_a_model_wins_by_a_moving_object_that_its_teacher_misses(with_features, request):
     if with_features:
         request.getfixturevalue("pretrained_weights")
     first, second, still = (mask[None] for mask in discs(1)[1])
-    cues = CueExtractor(with_features=with_features)(lambda frames: [discs(each)[0] for each in frames], [1], first)
+    cues = cues_of(lambda frame: discs(frame)[0], first, with_features)
     both = first | second
     wide = cv2.dilate(both[0].astype(np.uint8), np.ones((11, 11)))[None] > 0
     for wrong in (first, both | still, wide, ~both, np.ones_like(both), np.zeros_like(both)):
