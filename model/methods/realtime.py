@@ -34,8 +34,9 @@ class StudentConfig(MethodConfig):
     """Always 2: background and objects."""
     network: Literal["causal", "legacy"] = "legacy"
     """``causal`` is ``ForegroundNetwork``. The records of earlier releases lack this key, and mean ``legacy``."""
-    teacher: Literal["default", "quick", "no-features", "no-features-quick", "default-sam2"] = "default"
-    """The preset of ``gwm segment`` that computes the pseudo-labels. ``default-sam2`` is not label-free."""
+    teacher: str = "default"
+    """What computes the pseudo-labels: a preset of ``gwm segment``, or a model of the default training, such as
+    ``models:/birds@champion``. ``default-sam2`` is not label-free."""
     labelled_frames: int = 2400
     """Size of the sample of the dataset that gets pseudo-labels."""
     max_pixels: int | None = None

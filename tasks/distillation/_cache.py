@@ -38,7 +38,7 @@ from tasks.dataset.keyframes import (
 from tasks.dataset.masks import WrittenMasks, complete_masks
 from tasks.dataset.pseudo_labels import label_file, read_pseudo_labels
 from tasks.dataset.windows import Window, WindowSample, count_frames
-from tasks.distillation._labelling import predict_window, teacher_preset
+from tasks.distillation._labelling import predict_window, teacher_spec
 from tasks.errors import DatasetError
 from tasks.experiment import ExperimentConfig
 from tasks.prediction import (
@@ -57,7 +57,7 @@ from tasks.segmentation.mask_commits import MaskCommitter
 from tasks.settings import Settings
 from tasks.storage import prove_writable, with_retries
 from tasks.text import plural
-from tasks.training import TrainingPlan, plan_training, teacher_key, with_weight_hashes
+from tasks.training import TEACHERS, TrainingPlan, plan_training, teacher_key, with_weight_hashes
 from tasks.weights.features import fetch_backbone
 
 logger = logging.getLogger(__name__)
@@ -121,7 +121,8 @@ def label_datasets(
         compared = windows_to_measure(plan, datasets)
         missing = [each._replace(is_compared=each.window.key in compared) for each in missing]
         work = _Work(teacher, producer or "", plan.experiment.method.frozen_tokens)
-        _compute(_with_masks(missing), PredictorSpec(preset=teacher_preset(plan.teacher)), work, settings, on_progress)
+        missing = _with_masks(missing) if plan.teacher in TEACHERS else missing
+        _compute(missing, teacher_spec(plan.teacher, settings), work, settings, on_progress)
     return count_frames(each.window for each in missing if each.needs_labels)
 
 

@@ -12,11 +12,14 @@ from tasks.errors import WeightsError
 from tasks.experiment import ExperimentConfig
 from tasks.footage import Frame
 from tasks.prediction import (
+    PredictorSpec,
     choose_preset,
     predict_clip,
+    preset_of_method,
     stored_clip,
 )
-from tasks.training import TEACHERS, plan_training
+from tasks.settings import Settings
+from tasks.training import TEACHERS, plan_training, teacher_files
 
 
 def predict_window(predictor: VideoPredictor, window: Window) -> Iterator[tuple[Frame, FramePrediction]]:
@@ -24,6 +27,14 @@ def predict_window(predictor: VideoPredictor, window: Window) -> Iterator[tuple[
     reader = FrameReader.of_clip(window.dataset, window.clip)
     with closing(predict_clip(predictor, stored_clip(reader, 0, window.frames))) as predictions:
         yield from predictions
+
+
+def teacher_spec(name: str, settings: Settings) -> PredictorSpec:
+    """Return the predictor of a preset or of a trained teacher."""
+    if name in TEACHERS:
+        return PredictorSpec(preset=teacher_preset(name))
+    files = teacher_files(name, settings)
+    return PredictorSpec(preset=preset_of_method(files.experiment.method), files=files)
 
 
 def teacher_preset(name: str) -> PredictorConfig:
@@ -43,7 +54,7 @@ def teacher_preset(name: str) -> PredictorConfig:
 def is_teacher_available(experiment: ExperimentConfig) -> bool:
     """Return whether the weights of a training's teacher are here or can be downloaded."""
     try:
-        if teacher := plan_training(experiment).teacher:
+        if (teacher := plan_training(experiment).teacher) in TEACHERS:
             teacher_preset(teacher)
     except WeightsError:
         return False

@@ -13,9 +13,9 @@ from model.methods import StudentConfig
 from model.video import VideoPredictor
 from tasks.compute import select_device
 from tasks.dataset.windows import Window
-from tasks.distillation._labelling import predict_window, teacher_preset
+from tasks.distillation._labelling import predict_window, teacher_spec
 from tasks.errors import ConfigError, StorageError
-from tasks.prediction import PredictorSpec, build_predictor, preset_of_method
+from tasks.prediction import build_predictor, preset_of_method
 from tasks.promotion import Evidence, Verdict, judge_training, read_verdict
 from tasks.registry import MetricPoint, load_model, open_run
 from tasks.settings import Settings
@@ -127,7 +127,7 @@ def _write_report(run: RunFolder, verdict: Verdict, plan: TrainingPlan | None, s
     window = plan.windows(model.provenance.datasets).training[0]
     timed = replace(window, frames=window.frames[:_TIMED_FRAMES])
     student = build_predictor(preset_of_method(model.experiment.method), model, None, device)
-    teacher = PredictorSpec(preset=teacher_preset(plan.teacher)).load(device).predictor
+    teacher = teacher_spec(plan.teacher, settings).load(device).predictor
     bundled = [clip.champion.agreement for clip in evidence.clips if clip.champion and evidence.champion_is_bundled]
     report = StudentReport(
         teacher=plan.teacher,

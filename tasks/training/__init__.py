@@ -20,6 +20,7 @@ from tasks.training.data import (
     shows_motion,
     student_warning,
     student_windows,
+    teacher_files,
     teacher_key,
     window_objects,
 )
@@ -93,6 +94,7 @@ __all__ = [
     "shows_motion",
     "student_warning",
     "student_windows",
+    "teacher_files",
     "teacher_key",
     "train",
     "train_stages",

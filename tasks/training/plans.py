@@ -7,6 +7,7 @@ from __future__ import annotations
 
 from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass, replace
+from functools import partial
 from typing import Any, Literal
 
 from torch import Tensor
@@ -20,6 +21,7 @@ from tasks.dataset.windows import WindowSample
 from tasks.errors import ConfigError
 from tasks.experiment import ExperimentConfig
 from tasks.registry import ModelFiles, load_motion_model, read_model_files, realtime_files, same_architecture
+from tasks.text import plural
 from tasks.training.data import (
     TEACHERS,
     FineTuning,
@@ -36,6 +38,7 @@ from tasks.weights import GWM_MODEL, INSTANCE_NETWORK
 
 Pins = Sequence[DatasetPin]
 
+_MIN_KEYFRAMES = 30  # about ten seconds
 _REFERENCE_BATCH = 8  # of teacher.steps_per_keyframe
 
 Reference = Literal["quality", "teacher"]
@@ -143,7 +146,16 @@ def _cue(plan: TrainingPlan, config: GwmCueConfig) -> TrainingPlan:
 
     if config.learns_from_footage:
         plan = replace(plan, teacher_term=FootageLabels, starting_state=_with_zero_corrections)
-    return replace(plan, bundled=bundled, must_beat_no_model=True, warning=lambda pins: None)
+    return replace(plan, bundled=bundled, must_beat_no_model=True, warning=partial(_little_footage_warning, plan))
+
+
+def _little_footage_warning(plan: TrainingPlan, pins: Pins) -> str | None:
+    if (count := plan.num_keyframes(pins)) >= _MIN_KEYFRAMES:
+        return None
+    return (
+        f"the training has only {plural(count, 'keyframe')}, so the model may be worse than the default pipeline on "
+        "other footage: add videos, or store more of long ones with --keep-everything"
+    )
 
 
 def _with_zero_corrections(method: Method, state: Mapping[str, Tensor]) -> Mapping[str, Tensor]:

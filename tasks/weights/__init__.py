@@ -19,6 +19,7 @@ from tasks.weights.bundled import (
     MASK_REFINER,
     MOTION_MODEL,
     OBJECT_FEATURES,
+    REALTIME_NETWORK,
     THINGS_MODEL,
     model_location,
 )
@@ -37,6 +38,7 @@ __all__ = [
     "MOTION_MODEL",
     "NAMED_WEIGHTS",
     "OBJECT_FEATURES",
+    "REALTIME_NETWORK",
     "THINGS_FEATURES",
     "THINGS_MODEL",
     "LocalWeights",

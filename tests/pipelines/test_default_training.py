@@ -267,3 +267,10 @@ def test_a_first_model_that_is_no_worse_becomes_champion_without_a_claim(tiny, t
     for footage, index in (([frames[8]], 0), (frames, 8)):
         mask = gwm.segment(footage, model=champion.reference).masks[index]
         assert (mask & truth).sum() / (mask | truth).sum() > 0.7, len(footage)
+
+
+@pytest.mark.parametrize(("num_frames", "is_little"), [((20,), True), ((80,) * 5, False)])
+def test_very_little_footage_gets_a_warning(num_frames, is_little, tmp_path):
+    pins = [open_dataset(write_dataset(tmp_path, num_frames=num_frames, gaps=())).pin]
+    warning = plan_training(load_experiment("gwm", EXPERIMENTS)).warning(pins)
+    assert ("may be worse than the default pipeline on other footage" in (warning or "")) == is_little

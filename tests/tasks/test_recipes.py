@@ -39,6 +39,7 @@ from tasks.weights import (
     INSTANCE_NETWORK,
     MASK_REFINER,
     OBJECT_FEATURES,
+    REALTIME_NETWORK,
     THINGS_MODEL,
 )
 from tasks.weights.features import fetch_backbone
@@ -94,6 +95,7 @@ def test_the_credits_name_every_training_clip_by_file_and_hash() -> None:
         FOREGROUND_NETWORK,
         MASK_REFINER,
         OBJECT_FEATURES,
+        REALTIME_NETWORK,
         THINGS_MODEL,
     ],
 )

@@ -18,7 +18,14 @@ from tasks.training.data._pseudo_labelled import (
 from tasks.training.data._sampling import random_seed_for
 from tasks.training.data._selection import held_out, labelled_windows, percent_to_hold_out, shows_motion, training_clips
 from tasks.training.data._sources import open_pairs, pin_dataset, scenes_for
-from tasks.training.data._teachers import TEACHERS, producer_key, teacher_key
+from tasks.training.data._teachers import (
+    TEACHERS,
+    pinned_teacher,
+    producer_key,
+    teacher_files,
+    teacher_key,
+    unpinned_teacher,
+)
 
 __all__ = [
     "TEACHERS",
@@ -43,6 +50,7 @@ __all__ = [
     "open_pairs",
     "percent_to_hold_out",
     "pin_dataset",
+    "pinned_teacher",
     "play_frame",
     "producer_key",
     "random_seed_for",
@@ -51,8 +59,10 @@ __all__ = [
     "shows_motion",
     "student_warning",
     "student_windows",
+    "teacher_files",
     "teacher_key",
     "training_clips",
+    "unpinned_teacher",
     "window_material",
     "window_objects",
 ]

@@ -1,4 +1,8 @@
-"""The teachers, which are presets of ``gwm segment`` with the bundled weights, and the keys of what they compute."""
+"""The teachers, and the keys of what they compute.
+
+A teacher is a preset of ``gwm segment`` with the bundled weights, or the reference of a trained model. A training pins
+such a reference by appending the hash of its weights, so that its workers find the pseudo-labels without the registry.
+"""
 
 from __future__ import annotations
 
@@ -8,8 +12,19 @@ from dataclasses import replace
 from model.networks.dino_segmenter import FrozenTokens
 from model.video import PredictorConfig, Sam2Tracking, presets
 from tasks.dataset import keyframes
-from tasks.registry import describe_networks, read_description, read_experiment, values_of
+from tasks.errors import ConfigError, ModelNotFoundError
+from tasks.registry import (
+    ModelFiles,
+    absolute_reference,
+    describe_networks,
+    read_description,
+    read_experiment,
+    read_model_files,
+    resolve_model,
+    values_of,
+)
 from tasks.release import RELEASE
+from tasks.settings import Settings
 from tasks.storage import location
 from tasks.weights import MOTION_MODEL
 
@@ -21,10 +36,41 @@ TEACHERS: dict[str, PredictorConfig] = {
     )
 }
 _CONTEXT = "window"  # the footage that a teacher sees; under earlier keys it was sometimes the whole clip
+_PIN = "#sha256="
+
+
+def pinned_teacher(name: str, settings: Settings) -> str:
+    """Return the name of a preset, or the reference of a model with the hash of its present weights."""
+    if name in TEACHERS or _PIN in name:
+        return name
+    return absolute_reference(name) + _PIN + teacher_files(name, settings).weights_sha256
+
+
+def unpinned_teacher(name: str) -> str:
+    """Return a teacher as the user named it."""
+    return name.partition(_PIN)[0]
+
+
+def teacher_files(name: str, settings: Settings) -> ModelFiles:
+    """Read a trained teacher. Raises ConfigError if it is missing or of another kind, or no longer the pinned one."""
+    reference, _, sha256 = name.partition(_PIN)
+    expected = f"method.teacher={reference}: expected {', '.join(TEACHERS)}, or a model of the preset gwm or things"
+    try:
+        files = read_model_files(str(resolve_model(reference, settings)))
+    except ModelNotFoundError as error:
+        raise ConfigError(f"{expected}; {error}") from error
+    if files.experiment.method.predictor not in ("cue", "objectness"):
+        raise ConfigError(f"{expected}, but this is one of {files.experiment.name}")
+    if sha256 not in ("", files.weights_sha256):
+        raise ConfigError(f"the teacher {reference} has been replaced since this training started; start it again")
+    return files
 
 
 def teacher_key(name: str) -> str:
     """Return the folder name of a teacher's pseudo-labels. It changes with the release, settings and weights."""
+    if name not in TEACHERS:
+        _, sha256 = name.split(_PIN)
+        return f"model-{_digest(teacher_key(presets.DEFAULT.name), values_of(presets.GUIDED), sha256)}"
     preset = TEACHERS[name]
     motion = location(MOTION_MODEL)
     weights = read_description(motion)["weights_sha256"]

@@ -8,7 +8,7 @@ from collections.abc import Callable
 from tasks.dataset import DatasetSnapshot
 from tasks.experiment import ExperimentConfig
 from tasks.registry import flatten, same_architecture
-from tasks.training.data import held_out, percent_to_hold_out
+from tasks.training.data import held_out, percent_to_hold_out, unpinned_teacher
 from tasks.training.plans import plan_training
 
 
@@ -26,6 +26,8 @@ def continued_overrides(trained: ExperimentConfig, preset: ExperimentConfig) -> 
         del stored["method.crowds"], stored["method.episode_frames"]
     if stored.get("method.learns_from_footage") is False:  # of an earlier release, which only copied its teacher
         del stored["method.learns_from_footage"]
+    if "method.teacher" in stored:  # an alias may name a better teacher by now
+        stored["method.teacher"] = unpinned_teacher(str(stored["method.teacher"]))
     if stored.get("method.bundled_fraction", 0) is None:
         del stored["method.bundled_fraction"]
     return [f"{key}={json.dumps(value)}" for key, value in stored.items() if value != shipped.get(key)]

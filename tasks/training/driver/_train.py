@@ -15,7 +15,7 @@ from dataclasses import dataclass, field, replace
 import torch
 
 from model.foreground import count_roles
-from model.methods import build_method
+from model.methods import StudentConfig, build_method
 from tasks.compute import select_device
 from tasks.errors import ConfigError, StorageError
 from tasks.experiment import ExperimentConfig, resolve_experiment
@@ -34,7 +34,7 @@ from tasks.registry import (
 )
 from tasks.settings import Settings
 from tasks.storage import location, prove_writable
-from tasks.training.data import require_flow
+from tasks.training.data import pinned_teacher, require_flow
 from tasks.training.driver._run import TrainingRun, generated_id, pin_datasets
 from tasks.training.loop import ProgressCallback, WorkerContext, find_roles, training_loop
 from tasks.training.plans import plan_training
@@ -222,6 +222,8 @@ def _train_stage(
 def with_weight_hashes(experiment: ExperimentConfig, settings: Settings) -> ExperimentConfig:
     """Fetch the pretrained weights that the method needs, and return the experiment with their hashes filled in."""
     method = experiment.method.pinned(lambda name: fetch_weights(name, cache=settings.weights_path).sha256)
+    if isinstance(method, StudentConfig):
+        method = replace(method, teacher=pinned_teacher(method.teacher, settings))
     return experiment.model_copy(update={"method": method})
 
 

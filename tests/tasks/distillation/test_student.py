@@ -1,6 +1,7 @@
 """A student from a dataset to masks: pseudo-labels, training, the report, and the gate's evidence."""
 
 import json
+import shutil
 from dataclasses import replace
 from pathlib import Path
 from types import SimpleNamespace
@@ -17,18 +18,25 @@ from pipelines.request import Retraining, TrainingRequest, resolve
 from pipelines.runtime import EXPERIMENTS
 from tasks.dataset import open_dataset, publish
 from tasks.distillation import compare_with_teacher, has_static_cameras, label_datasets, student_warning
-from tasks.errors import DatasetError, WeightsError
+from tasks.errors import ConfigError, DatasetError, WeightsError
 from tasks.experiment import load_experiment, resolve_experiment
 from tasks.footage.rendering.cameras import Material
 from tasks.prediction import preset_of_method
 from tasks.promotion import GateRule, decide, gather_evidence, judge_training, promote_if_first
 from tasks.registry import load_model, open_run, realtime_files, register_model, resolve_model
 from tasks.served_model import ServedModel
-from tasks.training import can_fine_tune, continued_overrides, legacy_overrides, train
+from tasks.training import (
+    can_fine_tune,
+    continued_overrides,
+    legacy_overrides,
+    teacher_files,
+    train,
+    with_weight_hashes,
+)
 from tasks.training.data import FineTuning, _crowds, student_windows, window_material
 from tasks.training.loop import _loop
 from tasks.watch._models import load_watch_model
-from tasks.weights import FOREGROUND_NETWORK, GWM_MODEL, INSTANCE_NETWORK
+from tasks.weights import GWM_MODEL, INSTANCE_NETWORK, REALTIME_NETWORK, THINGS_MODEL
 from tests.tasks.promotion.test_former_rule import students
 from tests.tasks.support import training_data
 from tests.tasks.support.trained_student import legacy_files
@@ -87,7 +95,7 @@ def test_only_new_footage_is_labelled(trained):
 
 
 def test_the_bundled_weights_are_fine_tuned_with_frozen_statistics(trained):
-    bundled = load_state_dict(FOREGROUND_NETWORK)
+    bundled = load_state_dict(REALTIME_NETWORK)
     tuned = load_model(trained.result.model_uri).method.network
     for name, value in tuned.state_dict().items():
         change = float((value - bundled[name].to(value.dtype)).abs().max())
@@ -240,3 +248,30 @@ def test_a_student_of_sam2_is_not_label_free(trained):
     assert description["experiment"]["method"]["teacher"] == "no-features-quick"
     assert preset_of_method(StudentConfig()).supervised_model is None
     assert preset_of_method(StudentConfig(teacher="default-sam2")).supervised_model == "SAM 2"
+
+
+@pytest.mark.usefixtures("pretrained_weights")
+def test_a_trained_model_teaches_a_student(trained, tmp_path, monkeypatch):
+    monkeypatch.setattr(training_data, "frame_of", frame_of)
+    settings = trained.settings
+    teacher = shutil.copytree(GWM_MODEL, tmp_path / "teacher")
+    experiment = resolve_experiment(TREE, [f"method.teacher={teacher}"])
+    dataset = write_dataset(tmp_path / "dataset", num_frames=(10,), gaps=())
+    assert label_datasets(experiment, [open_dataset(dataset).pin], settings) == 10
+    result = train(experiment, dataset, None, settings)
+    student = load_model(result.model_uri).experiment
+    assert student.method.teacher.endswith(load_model(str(teacher)).weights_sha256)
+    assert [each.name[:6] for each in (tmp_path / "dataset/pseudo_labels").iterdir()] == ["model-"]
+    assert compare_with_teacher(result, settings).agreement > 0.5
+    preset = load_experiment("realtime", EXPERIMENTS)
+    assert not any("sha256" in each for each in continued_overrides(student, preset))
+
+    shutil.copytree(THINGS_MODEL, teacher, dirs_exist_ok=True)
+    with pytest.raises(ConfigError, match="has been replaced"):
+        teacher_files(student.method.teacher, settings)
+
+
+@pytest.mark.parametrize("name", ["defualt", "realtime"])
+def test_a_wrong_teacher_is_explained(name, tmp_path):
+    with pytest.raises(ConfigError, match=f"method.teacher={name}: expected default, quick"):
+        with_weight_hashes(resolve_experiment(TREE, [f"method.teacher={name}"]), local_settings(tmp_path))
