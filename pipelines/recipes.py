@@ -156,8 +156,7 @@ def _train_gwm_head(files: list[str], dataset: str, target: Path, flow_weights: 
     settings = load_settings()
     num_steps = plan_training(load_experiment("gwm", EXPERIMENTS)).num_steps(pins)
     changes = ["method.starts_from_bundled=false", "method.learns_from_footage=false"]
-    changes += ["optimisation.learning_rate=1.0e-3", f"optimisation.num_steps={num_steps}"]
-    config = load_experiment("gwm", EXPERIMENTS, changes)
+    config = load_experiment("gwm", EXPERIMENTS, [*changes, f"optimisation.num_steps={num_steps}"])
     label_datasets(config, pins, settings)
     result = train(config, dataset, None, settings)
     publish_copy(location(result.model_uri), location(str(target)), None)

@@ -90,10 +90,8 @@ def train_heads(heads: Mapping[str, Head], datasets: Sequence[str], folder: Path
 
 
 def _config(learns_from_footage: bool, *overrides: str) -> ExperimentConfig:
-    of_teacher = (
-        () if learns_from_footage else ("method.learns_from_footage=false", "optimisation.learning_rate=1.0e-3")
-    )
-    return with_weight_hashes(load_experiment("gwm", EXPERIMENTS, [*of_teacher, *overrides]), Settings())
+    kind = f"method.learns_from_footage={str(learns_from_footage).lower()}"
+    return with_weight_hashes(load_experiment("gwm", EXPERIMENTS, [kind, *overrides]), Settings())
 
 
 def _samples(uri: str, learns_from_footage: bool) -> list[Sample]:

@@ -19,8 +19,8 @@ teacher:
   mask_weight: 1.0
   steps_per_keyframe: 1.5
 optimisation:
-  num_steps: 300
-  learning_rate: 2.0e-3
+  num_steps: 600
+  learning_rate: 1.0e-3
   weight_decay: 5.0 # towards the bundled head; without it, long trainings fit the labels' errors
   gradient_clip_norm: 5.0
   warmup_steps: 20

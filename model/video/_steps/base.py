@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from abc import ABC, abstractmethod
-from collections.abc import Sequence
+from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
 from functools import cached_property
 from typing import ClassVar
@@ -13,6 +13,7 @@ from jaxtyping import Float
 from torch import Tensor
 
 from model.memory import return_free_memory
+from model.video._change import Change
 from model.video._chunk import ChunkMasks, NeedsMemory, Networks, Observer, OnProgress, Reference, needs_no_memory
 from model.video._keyframes import Keyframes
 from model.video._scene import Scene
@@ -32,6 +33,8 @@ class Estimate:
     """The foreground of all frames at the size of the camera's images."""
     keyframes: Keyframes | None = None
     """None until DINOv2 has run."""
+    changes: Mapping[int, Change] | None = None
+    """Of the keyframes of the proposals, by frame."""
     references: Sequence[Reference] = ()
     """The memory for the shot's next chunk."""
     needs_memory: NeedsMemory = needs_no_memory

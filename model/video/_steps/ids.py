@@ -23,7 +23,7 @@ def track(tracking: MultiObjectTracking, estimate: Estimate, scene: Scene, netwo
     if sharp:
         interval = (len(chunk) - 1) / (len(scene.chunk) - 1)  # between the measured frames
         known = [estimate.coarse[round(t / interval)] if t in sharp else torch.ones(1, 1) for t in range(len(chunk))]
-        tracks = tracking.without_scenery(tracks, known, chunk.frame_rate)
+        tracks = tracking.without_scenery(tracks, known, chunk.frame_rate, estimate.changes)
     else:
         tracks = with_appearance(replace(tracks, is_exact=False), estimate.keyframes, networks.instance_embedding)
     return ChunkResult(

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Sequence
+from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass, replace
 from functools import partial
 from typing import ClassVar
@@ -14,7 +14,7 @@ from torch import Tensor
 from model.masks import Mask, resize_nearest
 from model.masks.soft import resize_mask
 from model.video._batching import on_device
-from model.video._change import changes
+from model.video._change import Change, changes
 from model.video._chunk import Chunk, ChunkMasks, Networks, Reference
 from model.video._flow import ChunkFlow, FlowConfig, batches_with_flow
 from model.video._masks import as_tensor
@@ -47,7 +47,9 @@ class AddProposedObjects(Step):
         if scene.is_sampled and not estimate.corrected:  # a close-up, which is measured again
             return estimate
         indices = self.proposals.keyframes(scene.whole)
-        seen = list(self._proposals(indices, estimate.found, context))
+        found = estimate.found
+        evidence = dict(zip(indices, changes(found.camera, indices, scene.whole.frame_rate), strict=True))
+        seen = list(self._proposals(evidence, found, context))
         verified = [self.proposals._verified(each, seen) for each in seen]
         samples = spread(list(zip(seen, verified, strict=True)), _NUM_REMEMBERED)
         needs_memory = partial(_finds_more, self.proposals, [each for each in samples if each[0].regions.any()])
@@ -55,7 +57,9 @@ class AddProposedObjects(Step):
             verified = [self.proposals._verified(each, seen, context.memory) for each in seen]
         references = [each.with_moving(mask).patches for each, mask in zip(seen, verified, strict=True)]
         references = spread([each for each in references if each.is_moving.any()], _NUM_REMEMBERED)
-        estimate = replace(estimate, corrected=estimate.found, references=references, needs_memory=needs_memory)
+        estimate = replace(
+            estimate, corrected=found, changes=evidence, references=references, needs_memory=needs_memory
+        )
         if sum(each.any() for each in verified) < 2:  # one sighting is no track
             return estimate
         flow = _flow_of(scene.whole, context.networks) if scene.is_sampled else scene.chunk.flow
@@ -63,13 +67,12 @@ class AddProposedObjects(Step):
             estimate = replace(estimate, warning=_WEAK)
         return _with_objects(estimate, _in_all_frames(seen, verified, indices, flow), seen[0].patch_px)
 
-    def _proposals(self, indices: list[int], found: ChunkMasks, context: Context) -> Iterator[Proposal]:
+    def _proposals(self, evidence: Mapping[int, Change], found: ChunkMasks, context: Context) -> Iterator[Proposal]:
         scene = context.scene
         chunk = scene.whole
         size = scene.motion.size
-        heads = on_device(partial(self._run_heads, chunk, context.networks), indices, context.networks.device)
-        evidence = changes(found.camera, indices, chunk.frame_rate)
-        for frame, (features, probability), change in zip(indices, heads, evidence, strict=True):
+        heads = on_device(partial(self._run_heads, chunk, context.networks), evidence, context.networks.device)
+        for (frame, change), (features, probability) in zip(evidence.items(), heads, strict=True):
             is_known = resize_nearest(found.masks.group(frame).numpy() > 0.5, size)
             is_changed = change > self.proposals.min_change
             weak = weak_motion(chunk, found.camera, scene.motion.masks, frame)

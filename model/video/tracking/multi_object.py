@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections import defaultdict
-from collections.abc import Callable, Iterable, Iterator, Sequence
+from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field, replace
 from itertools import compress, pairwise
 
@@ -28,6 +28,7 @@ from model.video.tracking.detection import Detections, detect
 from model.video.tracking.identities import ChunkTracks, ClipIdentities, TrackFilter
 
 _MAX_FILLED_SECONDS = 0.8  # a longer gap in a track is not interpolated
+_MIN_CHANGE = 2.0  # in multiples of the local noise
 _SMOOTHING_SECONDS = 0.25  # before and after a frame
 
 
@@ -106,22 +107,37 @@ class MultiObjectTracking:
         return tracks
 
     def without_scenery(
-        self, tracks: ChunkTracks, prior: Float[Tensor, "t h w"] | Sequence[Tensor], frame_rate: float
+        self,
+        tracks: ChunkTracks,
+        prior: Float[Tensor, "t h w"] | Sequence[Tensor],
+        frame_rate: float,
+        changes: Mapping[int, Float[np.ndarray, "_h _w"]] | None = None,
     ) -> ChunkTracks:
-        """Remove the tracks that neither travel nor lie on ``prior``, such as a branch or a spectator's arm."""
+        """Remove the tracks that neither travel nor lie on ``prior``, such as a branch or a spectator's arm.
+
+        In a brief chunk, a swaying plant moves as far as a distant pedestrian, but its mask comes and goes. Such a track
+        must move by its whole length, unless it stands out in ``changes``, which has some of the frames.
+        """
         seen = dict[int, list[tuple[float, ...]]]()
-        for labels, soft in zip(tracks.ids, prior, strict=True):
+        changed = defaultdict[int, list[float]](list)
+        for frame, (labels, soft) in enumerate(zip(tracks.ids, prior, strict=True)):
             objects = regions_in(labels)
             is_known = resize_linear(soft.numpy(), labels.shape) > 0.5
             for number, each in objects.items():
                 known_px = is_known[each.box][each.mask].sum()
                 seen.setdefault(number, []).append((*each.centre, max(each.mask.shape), each.area, known_px))
+            if changes and frame in changes:
+                change = resize_linear(changes[frame], labels.shape)
+                for number, each in objects.items():
+                    changed[number].append(change[each.box][each.mask].mean())
         numbers = np.zeros(max(seen, default=0) + 1, np.uint16)
         sizes_travelled = len(prior) / frame_rate / self.travel_seconds
         for number, rows in seen.items():
             x, y, length, area, known = np.array(rows).T
             travel = np.hypot(*np.ptp(np.quantile([x, y], [0.1, 0.9], axis=1), axis=0)) / 0.8
-            min_travel = min(sizes_travelled * area.mean() ** 0.5, np.quantile(length, 0.9))
+            min_travel = np.quantile(length, 0.9)
+            if len(rows) == len(prior) or not changed[number] or np.median(changed[number]) > _MIN_CHANGE:
+                min_travel = min(min_travel, sizes_travelled * area.mean() ** 0.5)
             travels = len(rows) < 3 or travel >= min_travel  # a still shows an object once
             numbers[number] = number * (travels or 4 * known.sum() > area.sum())
         confidence = {number: value for number, value in tracks.confidence.items() if numbers[number]}

@@ -18,6 +18,7 @@ from model.video.cues.motion import MotionSegmentation
 from model.video.tracking._boxes import BoxVoting
 from model.video.tracking._tracker import Tracker, TrackerConfig
 from model.video.tracking.detection import detect
+from model.video.tracking.identities import ChunkTracks
 from model.video.tracking.multi_object import MultiObjectTracking
 from tasks.prediction._presets import bundled_foreground, bundled_instances
 from tasks.registry import load_motion_model
@@ -263,3 +264,16 @@ def test_a_track_that_stays_in_place_needs_the_other_cues(is_known: bool) -> Non
     tracks = tracking.track(masks, CameraEstimation().estimate(frames, RATE), RATE)
     kept = tracking.without_scenery(tracks, torch.from_numpy((truth == 2) & is_known).float(), RATE)
     assert np.array_equal(np.stack(list(kept.ids)) > 0, truth > 0 if is_known else truth == 1)
+
+
+@pytest.mark.parametrize(
+    ("first_frame", "change", "is_kept"), [(0, 1.0, True), (8, 4.0, True), (8, 1.0, False)], ids=str
+)
+def test_a_track_that_hardly_moves_in_a_brief_chunk_must_last_or_clearly_change(first_frame, change, is_kept):
+    ids = np.zeros((25, 40, 40), np.uint16)
+    for frame in range(first_frame, 25):
+        ids[frame, 10:20, frame // 3 :][:, :10] = 1
+    tracks = ChunkTracks(ids=ids, confidence={1: 0.8}, embeddings={})
+    changes = {frame: np.full((20, 20), change, np.float32) for frame in (0, 12, 24)}
+    kept = MultiObjectTracking().without_scenery(tracks, torch.zeros(25, 4, 4), 25.0, changes)
+    assert bool(kept.confidence) == is_kept
