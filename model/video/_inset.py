@@ -31,9 +31,9 @@ _MAX_SPILL = 0.1  # times as many pixels change outside of it, as in a clock
 
 def find_inset(chunk: Chunk) -> Inset | None:
     """Return the rectangle that changes in an otherwise still frame, if a moving camera has filmed it."""
-    stretch, *others = chunk.camera.stretches
-    if others or not stretch.is_static or chunk.is_burst:
+    if chunk.is_burst or len(chunk.camera.stretches) > 1 or not chunk.camera.is_static:
         return None
+    (stretch,) = chunk.camera.stretches
     first, *later = (stretch.images[index] for index in evenly_spaced(len(chunk))[::3])
     inset = _rectangle(np.mean([difference(first, each) for each in later], 0) > _NOISE_LEVELS)
     if inset is None:

@@ -168,15 +168,15 @@ def configure(overrides, pins):
 
 def test_steps_grow_with_the_footage_unless_they_are_named(tmp_path):
     pins = (open_dataset(write_dataset(tmp_path, num_frames=(20, 20), gaps=(2,))).pin,)
-    for given, steps in (([], 800), (["teacher.max_frames=20"], 400), (["optimisation.num_steps=7"], 7)):
-        assert configure(["teacher.steps_per_keyframe=200", *given], pins).optimisation.num_steps == steps
+    for given, steps in (([], 3200), (["teacher.max_frames=20"], 1600), (["optimisation.num_steps=7"], 7)):
+        assert configure(["teacher.steps_per_keyframe=800", *given], pins).optimisation.num_steps == steps
 
 
 def test_steps_are_counted_in_samples_except_in_an_unfinished_run_of_an_earlier_release(tmp_path):
     pins = (open_dataset(write_dataset(tmp_path / "dataset", num_frames=(20, 20), gaps=(2,))).pin,)
-    given = ["teacher.steps_per_keyframe=200", "optimisation.global_batch_size=32"]
-    assert configure(given, pins).optimisation.num_steps == 200
-    earlier = load_experiment("gwm", EXPERIMENTS, [KNOWN_BACKBONE, *given, "optimisation.num_steps=800"])
+    given = ["teacher.steps_per_keyframe=800", "optimisation.global_batch_size=32"]
+    assert configure(given, pins).optimisation.num_steps == 800
+    earlier = load_experiment("gwm", EXPERIMENTS, [KNOWN_BACKBONE, *given, "optimisation.num_steps=3200"])
     record = Training(experiment=earlier, datasets=pins).record()
     del record["dataset_contents"]
     RunFolder(root=location(load_settings().runs_root) / "gwm-v0-0123456789ab").write("training", record)

@@ -115,8 +115,8 @@ class MultiObjectTracking:
     ) -> ChunkTracks:
         """Remove the tracks that neither travel nor lie on ``prior``, such as a branch or a spectator's arm.
 
-        In a brief chunk, a swaying plant moves as far as a distant pedestrian, but its mask comes and goes. Such a track
-        must move by its whole length, unless it stands out in ``changes``, which has some of the frames.
+        In a brief chunk, a swaying plant moves as far as a distant pedestrian, but its mask comes and goes. Such a
+        track must move by its whole length, unless it stands out in ``changes``, which has some of the frames.
         """
         seen = dict[int, list[tuple[float, ...]]]()
         changed = defaultdict[int, list[float]](list)

@@ -60,7 +60,7 @@ class Measured(Default):
 
     given: tuple[Chunk, Motion]
 
-    def _measure(self, *_):
+    def _scenes(self, *_):
         chunk, motion = self.given
         yield Scene(chunk=chunk, whole=chunk, motion=motion)
 

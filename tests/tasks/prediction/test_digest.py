@@ -14,7 +14,7 @@ import pytest
 from model.methods import ThingsConfig
 from model.video import PredictorConfig, Sam2Tracking, presets
 from tasks.prediction import PredictorSpec
-from tasks.registry import _digest, read_model_files
+from tasks.registry import _digest, read_model_files, realtime_files
 from tasks.weights import CLICK_NETWORK, CLICK_WEIGHTS, MOTION_MODEL, NAMED_WEIGHTS, THINGS_MODEL
 from tests.tasks.support.tiny_models import saved_model
 
@@ -43,7 +43,13 @@ def retrain(file: Path) -> None:
         description.write_text(description.read_text().replace(before, _digest.sha256_of(file)))
 
 
-@pytest.mark.parametrize("name", WEIGHTS)
+def test_the_realtime_network_is_in_the_digest_of_its_model(moved: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    before = PredictorSpec(preset=presets.REALTIME, files=realtime_files()).digest
+    monkeypatch.setattr("tasks.registry._bundled.REALTIME_NETWORK", moved / "foreground_network.safetensors")
+    assert PredictorSpec(preset=presets.REALTIME, files=realtime_files()).digest != before
+
+
+@pytest.mark.parametrize("name", [name for name in WEIGHTS if not name.startswith("realtime")])
 def test_every_bundled_checkpoint_is_in_the_digest(name: str, moved: Path, tmp_path: Path) -> None:
     """If this fails for a new checkpoint, add it to ``bundled_checkpoints``."""
     specs = [
