@@ -107,17 +107,9 @@ def retrain_on_new_footage(
         retrain = partial(_retrain, dataset, version, min_new_percent, anew, force)
         result = retrain(model, named, given, benchmark, root)
         if version is not None and needs_camera_model(find_champion(model), dataset, version, given):
-            own = [*_taught_by(model), *camera_overrides(given)]
-            cameras = retrain(camera_model_name(model), REALTIME, own, None, None)
+            cameras = retrain(camera_model_name(model), REALTIME, camera_overrides(given), None, None)
             result["cameras"] = f"{camera_model_name(model)}: {cameras['outcome']}, {cameras['reason']}"
         return publish(result)
-
-
-def _taught_by(model: str) -> list[str]:
-    """Return the override that makes the champion the teacher of the camera model, if it is of the default training."""
-    champion = f"models:/{model}@champion"
-    is_teacher = experiment_of(champion, load_settings()).method.predictor == "cue"
-    return [f"method.teacher={champion}"] * is_teacher
 
 
 def _retrain(

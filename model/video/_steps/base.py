@@ -8,12 +8,12 @@ from dataclasses import dataclass
 from functools import cached_property
 from typing import ClassVar
 
+import numpy as np
 import torch
 from jaxtyping import Float
 from torch import Tensor
 
 from model.memory import return_free_memory
-from model.video._change import Change
 from model.video._chunk import ChunkMasks, NeedsMemory, Networks, Observer, OnProgress, Reference, needs_no_memory
 from model.video._keyframes import Keyframes
 from model.video._scene import Scene
@@ -33,7 +33,7 @@ class Estimate:
     """The foreground of all frames at the size of the camera's images."""
     keyframes: Keyframes | None = None
     """None until DINOv2 has run."""
-    changes: Mapping[int, Change] | None = None
+    changes: Mapping[int, Float[np.ndarray, "_ _"]] | None = None
     """Of the keyframes of the proposals, by frame."""
     references: Sequence[Reference] = ()
     """The memory for the shot's next chunk."""

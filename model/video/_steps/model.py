@@ -30,8 +30,10 @@ class ApplyModel(Step):
         if scene.first_subtraction is None:
             masks = self.cue.correct(scene.chunk, estimate.found.masks, (), *inputs)
             return replace(estimate, corrected=replace(estimate.found, masks=masks))
-        on_keyframes = replace(self.cue, interval_seconds=len(scene.chunk) / scene.chunk.frame_rate)  # and no others
-        masks = on_keyframes.correct(scene.chunk, ProbabilitySpool(estimate.coarse), (), *inputs)
+        cue = self.cue
+        if estimate.keyframes and estimate.keyframes.trained is not None:  # a prior needs no further frames
+            cue = replace(cue, interval_seconds=len(scene.chunk) / scene.chunk.frame_rate)
+        masks = cue.correct(scene.chunk, ProbabilitySpool(estimate.coarse), (), *inputs)
         return replace(estimate, coarse=torch.stack(list(masks.groups())))
 
 

@@ -111,7 +111,7 @@ class MultiObjectTracking:
         tracks: ChunkTracks,
         prior: Float[Tensor, "t h w"] | Sequence[Tensor],
         frame_rate: float,
-        changes: Mapping[int, Float[np.ndarray, "_h _w"]] | None = None,
+        changes: Mapping[int, Float[np.ndarray, "_ _"]] | None = None,
     ) -> ChunkTracks:
         """Remove the tracks that neither travel nor lie on ``prior``, such as a branch or a spectator's arm.
 

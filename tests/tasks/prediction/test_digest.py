@@ -15,11 +15,11 @@ from model.methods import ThingsConfig
 from model.video import PredictorConfig, Sam2Tracking, presets
 from tasks.prediction import PredictorSpec
 from tasks.registry import _digest, read_model_files, realtime_files
-from tasks.weights import CLICK_NETWORK, CLICK_WEIGHTS, MOTION_MODEL, NAMED_WEIGHTS, THINGS_MODEL
+from tasks.weights import CLICK_NETWORK, CLICK_WEIGHTS, MOTION_MODEL, NAMED_WEIGHTS, REALTIME_NETWORK, THINGS_MODEL
 from tests.tasks.support.tiny_models import saved_model
 
 BUNDLED = MOTION_MODEL.parent
-NOT_IN_PRESETS = (CLICK_NETWORK,)
+NOT_IN_PRESETS = (CLICK_NETWORK, REALTIME_NETWORK)
 WEIGHTS = sorted(
     str(file.relative_to(BUNDLED)) for file in BUNDLED.rglob("*.safetensors") if file not in NOT_IN_PRESETS
 )
@@ -49,7 +49,7 @@ def test_the_realtime_network_is_in_the_digest_of_its_model(moved: Path, monkeyp
     assert PredictorSpec(preset=presets.REALTIME, files=realtime_files()).digest != before
 
 
-@pytest.mark.parametrize("name", [name for name in WEIGHTS if not name.startswith("realtime")])
+@pytest.mark.parametrize("name", WEIGHTS)
 def test_every_bundled_checkpoint_is_in_the_digest(name: str, moved: Path, tmp_path: Path) -> None:
     """If this fails for a new checkpoint, add it to ``bundled_checkpoints``."""
     specs = [
