@@ -23,7 +23,8 @@ from tasks.training.data import DisturbedEpisode, Episode, play_frame
 
 NUM_STEPS = 20_000
 _BATCH_SIZE = 12
-_NUM_EPISODES = 240
+_NUM_EPISODES = 720  # with fewer, the network memorises those that are being played
+_END_PROBABILITY = 0.04  # per frame, so that it sees more different scenes
 _MOVING_FRACTION = 0.5
 _MAX_FRAMES = 160
 _MAX_SIDE_PX = 480
@@ -74,30 +75,26 @@ def train_foreground_network(
     start: Path | None = None,
     *,
     follows: bool = False,
-    sees_faint: bool = False,
 ) -> dict[str, float]:
     """Train from the last ``checkpoint``, or else from the weights ``start``, and save the network to ``path``.
 
-    With ``follows``, half of the cameras move. With ``sees_faint``, a third of the scenes have little contrast.
+    With ``follows``, half of the cameras move.
     """
     return train_resumably(
-        ForegroundNetwork, partial(_losses, material, follows, sees_faint), path, checkpoint, recipe, num_steps, start
+        ForegroundNetwork, partial(_losses, material, follows), path, checkpoint, recipe, num_steps, start
     )
 
 
-def _losses(
-    material: Material, follows: bool, sees_faint: bool, network: ForegroundNetwork, steps: range
-) -> Iterator[torch.Tensor]:
+def _losses(material: Material, follows: bool, network: ForegroundNetwork, steps: range) -> Iterator[torch.Tensor]:
     rng = np.random.default_rng(steps.start)
     seeds = count(steps.start << 16)
     episodes: list[Episode | None] = [None] * _NUM_EPISODES
     for step in steps:
         batch = []
         for slot in rng.choice(_NUM_EPISODES, _BATCH_SIZE, replace=False):
-            if (episode := episodes[slot]) is None or episode.is_finished:
+            if (episode := episodes[slot]) is None or episode.is_finished or rng.random() < _END_PROBABILITY:
                 is_moving = follows and rng.random() < _MOVING_FRACTION
-                is_faint = sees_faint and rng.random() < FAINT_FRACTION
-                scene = CameraScene(next(seeds), material, is_moving=is_moving, is_faint=is_faint)
+                scene = CameraScene(next(seeds), material, is_moving=is_moving, is_faint=rng.random() < FAINT_FRACTION)
                 episode = episodes[slot] = DisturbedEpisode(scene, rng)
             batch.append(episode)
         yield play_frame(network, batch, as_mosaics=step % 2 == 1).total

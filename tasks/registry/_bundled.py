@@ -13,7 +13,7 @@ from tasks.experiment import ExperimentConfig
 from tasks.registry._model_files import DESCRIPTION_FILE, WEIGHTS_FILE, ModelFiles, is_model, read_model_files
 from tasks.registry._versions import ARTIFACT_NAME
 from tasks.storage import location
-from tasks.weights import REALTIME_NETWORK, THINGS_MODEL
+from tasks.weights import FOREGROUND_NETWORK, THINGS_MODEL
 
 REALTIME = "realtime"
 
@@ -28,7 +28,7 @@ def is_bundled(reference: str) -> bool:
 
 def bundled_files() -> dict[str, bytes]:
     """Return the two files of the bundled model. They depend only on its weights, so its results can be reused."""
-    state = load_safetensors(REALTIME_NETWORK.read_bytes())
+    state = load_safetensors(FOREGROUND_NETWORK.read_bytes())
     weights = save_safetensors({f"network.{name}": value for name, value in state.items()})
     experiment = ExperimentConfig(name=REALTIME, method=StudentConfig(network="causal"))
     description = {
@@ -43,7 +43,7 @@ def bundled_files() -> dict[str, bytes]:
 def realtime_files() -> ModelFiles:
     """Return the bundled real-time model in memory."""
     files = bundled_files()
-    folder = location(REALTIME_NETWORK.parent)
+    folder = location(FOREGROUND_NETWORK.parent)
     return ModelFiles(folder=folder, description=json.loads(files[DESCRIPTION_FILE]), weights=files[WEIGHTS_FILE])
 
 

@@ -19,7 +19,6 @@ from tasks.weights.bundled import (
     MASK_REFINER,
     MOTION_MODEL,
     OBJECT_FEATURES,
-    REALTIME_NETWORK,
     THINGS_MODEL,
     model_location,
 )
@@ -38,7 +37,6 @@ __all__ = [
     "MOTION_MODEL",
     "NAMED_WEIGHTS",
     "OBJECT_FEATURES",
-    "REALTIME_NETWORK",
     "THINGS_FEATURES",
     "THINGS_MODEL",
     "LocalWeights",

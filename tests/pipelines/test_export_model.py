@@ -22,7 +22,6 @@ from pipelines.cli import app
 from tasks.prediction import bundled_foreground, export_onnx
 from tasks.registry import load_model
 from tasks.storage import location
-from tasks.weights import REALTIME_NETWORK
 from tests.architecture import LAYERS, ROOT
 from tests.tasks.support.tiny_models import saved_model
 from tests.tasks.support.trained_student import legacy_files, legacy_student
@@ -61,7 +60,7 @@ def test_the_documented_code_gives_the_masks_of_a_stream(exported: dict[str, str
     with pytest.MonkeyPatch.context() as patch:  # the documented code neither aligns nor skips
         patch.setattr("model.video._stabiliser.Stabiliser.update", lambda self, image: IDENTITY)
         patch.setattr("model.video.foreground.windows_around", lambda tiles: [(slice(0, 96), slice(0, 192))])
-        stream = Stream(bundled_foreground("cpu", REALTIME_NETWORK), 25.0)
+        stream = Stream(bundled_foreground(), 25.0)
         ours = np.stack([cv2.resize(stream.update(frame).probability, (128, 64)) > 0.5 for frame in frames])
     assert ours.mean() > 0.01
     assert (ours & theirs).sum() > 0.99 * (ours | theirs).sum()
@@ -80,7 +79,7 @@ def test_onnx_runtime_and_opencv_agree_with_torch(
     legacy = legacy_student().network.requires_grad_(False)
     for batch, rows, columns in ((1, 48, 80), (2, 64, 96)):
         if name == "features":
-            found = bundled_foreground("cpu", REALTIME_NETWORK)(inputs := torch.randn(batch, rows, columns, 15))
+            found = bundled_foreground()(inputs := torch.randn(batch, rows, columns, 15))
             expected = [found.logits.sigmoid(), found.stale_logits.sigmoid(), found.distances_px]
         else:
             inputs = torch.randint(256, (batch, 10, rows + 5, columns + 1), dtype=torch.uint8)

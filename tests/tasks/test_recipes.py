@@ -39,7 +39,6 @@ from tasks.weights import (
     INSTANCE_NETWORK,
     MASK_REFINER,
     OBJECT_FEATURES,
-    REALTIME_NETWORK,
     THINGS_MODEL,
 )
 from tasks.weights.features import fetch_backbone
@@ -95,7 +94,6 @@ def test_the_credits_name_every_training_clip_by_file_and_hash() -> None:
         FOREGROUND_NETWORK,
         MASK_REFINER,
         OBJECT_FEATURES,
-        REALTIME_NETWORK,
         THINGS_MODEL,
     ],
 )

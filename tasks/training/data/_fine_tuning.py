@@ -21,16 +21,7 @@ from model.video.foreground import ForegroundDetection
 from model.weights import load_state_dict
 from tasks.errors import ConfigError
 from tasks.experiment import OptimisationConfig
-from tasks.footage.rendering.cameras import (
-    FAINT_FRACTION,
-    CameraScene,
-    Kind,
-    Material,
-    Sprite,
-    camera_crowd,
-    drawn_kinds,
-    random_crowd,
-)
+from tasks.footage.rendering.cameras import CameraScene, Kind, Material, Sprite, camera_crowd, drawn_kinds, random_crowd
 from tasks.training.data._crowds import CrowdSample, crowd_loss, samples_of
 from tasks.training.data._episodes import DisturbedEpisode, Episode, play_frame
 from tasks.training.data._loader import Sample
@@ -145,8 +136,8 @@ class FineTuning(nn.Module):
         return contact_sheet(rows, height=_PICTURE_HEIGHT)
 
     def _episode(self, seed: int, is_video: bool) -> Episode:
+        scene = CameraScene(seed, self._material, float(is_video))
         rng = np.random.default_rng((seed, 1))
-        scene = CameraScene(seed, self._material, float(is_video), is_faint=rng.random() < FAINT_FRACTION)
         episode = DisturbedEpisode(scene, rng, with_past=_WITH_PAST, with_prior=0.0)
         longest = (scene.num_frames - 1 - self.student.config.episode_frames) // _LEAD_IN_FRAMES
         episode.stride = round(max(1, longest) ** rng.random())

@@ -19,13 +19,10 @@ OBJECT_FEATURES = Path(__file__).with_name("object_features.safetensors")
 """Linear projection from DINOv2 features to the embeddings that separate object instances."""
 
 FOREGROUND_NETWORK = Path(__file__).with_name("foreground_network.safetensors")
-"""U-Net that segments a frame against a running plate, for the default pipeline."""
-
-REALTIME_NETWORK = Path(__file__).with_name("realtime_network.safetensors")
-"""The same U-Net, trained further on faint objects: the model ``realtime``, which has no other cue to find them."""
+"""U-Net that segments a frame against a running plate: the model ``realtime``."""
 
 FOLLOWING_NETWORK = Path(__file__).with_name("following_network.safetensors")
-"""``FOREGROUND_NETWORK``, trained further for a plate that follows a moving camera."""
+"""The same U-Net, trained further for a plate that follows a moving camera."""
 
 INSTANCE_NETWORK = Path(__file__).with_name("instance_network.safetensors")
 """Detector that tells the objects in that foreground apart."""

@@ -36,7 +36,7 @@ from tasks.training import (
 from tasks.training.data import FineTuning, _crowds, student_windows, window_material
 from tasks.training.loop import _loop
 from tasks.watch._models import load_watch_model
-from tasks.weights import GWM_MODEL, INSTANCE_NETWORK, REALTIME_NETWORK, THINGS_MODEL
+from tasks.weights import FOREGROUND_NETWORK, GWM_MODEL, INSTANCE_NETWORK, THINGS_MODEL
 from tests.tasks.promotion.test_former_rule import students
 from tests.tasks.support import training_data
 from tests.tasks.support.trained_student import legacy_files
@@ -95,7 +95,7 @@ def test_only_new_footage_is_labelled(trained):
 
 
 def test_the_bundled_weights_are_fine_tuned_with_frozen_statistics(trained):
-    bundled = load_state_dict(REALTIME_NETWORK)
+    bundled = load_state_dict(FOREGROUND_NETWORK)
     tuned = load_model(trained.result.model_uri).method.network
     for name, value in tuned.state_dict().items():
         change = float((value - bundled[name].to(value.dtype)).abs().max())

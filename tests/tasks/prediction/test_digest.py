@@ -14,12 +14,12 @@ import pytest
 from model.methods import ThingsConfig
 from model.video import PredictorConfig, Sam2Tracking, presets
 from tasks.prediction import PredictorSpec
-from tasks.registry import _digest, read_model_files, realtime_files
-from tasks.weights import CLICK_NETWORK, CLICK_WEIGHTS, MOTION_MODEL, NAMED_WEIGHTS, REALTIME_NETWORK, THINGS_MODEL
+from tasks.registry import _digest, read_model_files
+from tasks.weights import CLICK_NETWORK, CLICK_WEIGHTS, MOTION_MODEL, NAMED_WEIGHTS, THINGS_MODEL
 from tests.tasks.support.tiny_models import saved_model
 
 BUNDLED = MOTION_MODEL.parent
-NOT_IN_PRESETS = (CLICK_NETWORK, REALTIME_NETWORK)
+NOT_IN_PRESETS = (CLICK_NETWORK,)
 WEIGHTS = sorted(
     str(file.relative_to(BUNDLED)) for file in BUNDLED.rglob("*.safetensors") if file not in NOT_IN_PRESETS
 )
@@ -41,12 +41,6 @@ def retrain(file: Path) -> None:
     file.write_bytes(file.read_bytes() + b" ")
     if (description := file.with_name("model.json")).exists():
         description.write_text(description.read_text().replace(before, _digest.sha256_of(file)))
-
-
-def test_the_realtime_network_is_in_the_digest_of_its_model(moved: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    before = PredictorSpec(preset=presets.REALTIME, files=realtime_files()).digest
-    monkeypatch.setattr("tasks.registry._bundled.REALTIME_NETWORK", moved / "foreground_network.safetensors")
-    assert PredictorSpec(preset=presets.REALTIME, files=realtime_files()).digest != before
 
 
 @pytest.mark.parametrize("name", WEIGHTS)
