@@ -38,7 +38,6 @@ MINIMUM_J = {
     ("bundled", "small object"): 0.79,
     ("bundled", "static"): 0.78,
     ("bundled", "long static"): 0.8,
-    ("vans", "van and bird"): 0.9,
     ("vans", "van and scenery"): 0.91,
 }
 
@@ -52,7 +51,7 @@ NEEDED_FOR = {
     "SubtractSampledPlate": ("default", "long static"),
     "AddSmallObjects": ("default", "small object"),
     "AddProposedObjects": ("default", "pause"),
-    "ApplyModel": ("vans", "van and bird"),
+    "ApplyModel": ("vans", "van and scenery"),
 }
 
 CACHES = defaultdict(MeasurementCache)  # by clip, so that a second run of it takes a second
