@@ -34,6 +34,7 @@ from tasks.training import TrainingResult, pin_dataset, plan_training, train
 from tasks.weights import (
     CLICK_NETWORK,
     CLOSE_UP_NETWORK,
+    FAINT_NETWORK,
     FOLLOWING_NETWORK,
     FOREGROUND_NETWORK,
     GWM_MODEL,
@@ -55,11 +56,16 @@ _BUNDLED = {
         MASK_REFINER,
         FOREGROUND_NETWORK,
         FOLLOWING_NETWORK,
+        FAINT_NETWORK,
         INSTANCE_NETWORK,
         CLOSE_UP_NETWORK,
     )
 }
-_CONTINUED_FROM = {FOLLOWING_NETWORK.stem: FOREGROUND_NETWORK, CLOSE_UP_NETWORK.stem: INSTANCE_NETWORK}
+_CONTINUED_FROM = {
+    FOLLOWING_NETWORK.stem: FOREGROUND_NETWORK,
+    FAINT_NETWORK.stem: FOREGROUND_NETWORK,
+    CLOSE_UP_NETWORK.stem: INSTANCE_NETWORK,
+}
 _RESUMABLE = (FOREGROUND_NETWORK.stem, INSTANCE_NETWORK.stem, *_CONTINUED_FROM)
 _FORMER_NAME = "change_network"  # of what foreground_network has replaced
 _SHORT_CLIPS = 4
@@ -93,7 +99,8 @@ def run_recipe(
         preset = load_experiment("motion", EXPERIMENTS)
         results = train_motion_model(preset, stages, location(str(target)), settings)
         return _record(target, {**recipe, "stages": [asdict(stage) for stage in stages]}, results)
-    own = (FOREGROUND_NETWORK if name == FOLLOWING_NETWORK.stem else _BUNDLED[name]).with_suffix(".csv")
+    is_foreground = _CONTINUED_FROM.get(name) == FOREGROUND_NETWORK
+    own = (FOREGROUND_NETWORK if is_foreground else _BUNDLED[name]).with_suffix(".csv")
     manifest = manifest or (own if own.exists() else THINGS_MODEL / "CREDITS.csv")
     if footage is None:
         raise InputError(f"{name} is trained on footage: give the folder of the clips in {manifest} with --footage")
@@ -137,8 +144,8 @@ def _train_resumable(
         labelled = [(use, instance_network.labelled_frames(file, work / "foreground")) for file, use in uses.items()]
         return instance_network.train_instance_network(labelled, target, checkpoint, recipe, num_steps, start)
     material = read_material(uses, work / "labels")
-    follows = name == FOLLOWING_NETWORK.stem
-    return train_foreground_network(material, target, checkpoint, recipe, num_steps, start, follows=follows)
+    kind = {"follows": name == FOLLOWING_NETWORK.stem, "sees_faint": name == FAINT_NETWORK.stem}
+    return train_foreground_network(material, target, checkpoint, recipe, num_steps, start, **kind)
 
 
 def _train_gwm_head(files: list[str], dataset: str, target: Path, flow_weights: str | None) -> TrainingResult:

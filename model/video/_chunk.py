@@ -75,6 +75,8 @@ class Networks:
     """Folded, on ``device``: the bundled one, or a student's own. With None, there is no background subtraction."""
     following: ForegroundNetwork | None = None
     """Takes the place of ``foreground`` while the plate follows a moving camera."""
+    faint: ForegroundNetwork | None = None
+    """Takes its place in the hazy frames of a stream. A fine-tuned student has none, and serves all frames itself."""
     instances: InstanceNetwork | None = None
     """Folded, on ``device``. With None, each connected component is detected as one object."""
     close_ups: InstanceNetwork | None = None

@@ -39,6 +39,8 @@ class Detection:
     """Whether the camera has recently left its position."""
     is_unreliable: bool = False
     """Whether the plate cannot follow it, because of parallax or because the frames have too little in common."""
+    is_hazy: bool = False
+    """See ``RunningPlate.is_hazy``."""
 
 
 @dataclass(frozen=True, kw_only=True)
@@ -76,6 +78,7 @@ class ForegroundDetector:
         camera: how far the camera may shake.
         search_seconds: see ``StreamConfig``; with 0, every frame is searched.
         following: takes the place of ``network`` while the camera moves.
+        faint: takes its place in the hazy frames of a static camera.
     """
 
     def __init__(
@@ -85,8 +88,10 @@ class ForegroundDetector:
         camera: CameraEstimation,
         search_seconds: float = 0.0,
         following: ForegroundNetwork | None = None,
+        faint: ForegroundNetwork | None = None,
     ) -> None:
         self.network = network
+        self.faint = faint
         self._settings = settings
         self._camera = camera
         self._search_seconds = search_seconds
@@ -115,7 +120,8 @@ class ForegroundDetector:
             was_moving = self._follower.is_moving
             return replace(self._start(image, seconds), is_camera_moving=was_moving, is_unreliable=was_moving)
         prior = None if prior is None else warp_affine(prior, back)
-        probability, stale = self._run_network(plate, prior, self._tiles(plate, prior, seconds))
+        is_hazy = not self._follower.is_following and plate.is_hazy
+        probability, stale = self._run_network(plate, prior, self._tiles(plate, prior, seconds), is_hazy)
         plate.update(probability, stale, seconds)
         self._maintain(plate, seconds)
         return Detection(
@@ -124,6 +130,7 @@ class ForegroundDetector:
             step=shift if isinstance(shift, CameraStep) else None,
             is_camera_moving=self._follower.is_moving,
             is_unreliable=(plate.error_px or 0.0) > _MAX_FOLLOWED_ERROR_PX,
+            is_hazy=is_hazy,
         )
 
     def start_from(
@@ -179,10 +186,15 @@ class ForegroundDetector:
 
     @torch.inference_mode()
     def _run_network(
-        self, plate: RunningPlate, prior: Float[np.ndarray, "H W"] | None, tiles: Bool[np.ndarray, "rows columns"]
+        self,
+        plate: RunningPlate,
+        prior: Float[np.ndarray, "H W"] | None,
+        tiles: Bool[np.ndarray, "rows columns"],
+        is_hazy: bool,
     ) -> tuple[Float[np.ndarray, "H W"], Float[np.ndarray, "H W"]]:
         """Return the foreground and the ghosts. They are 0 where nothing has changed."""
-        network = self._following if self._following and self._follower.is_following else self.network
+        static = self.faint if self.faint and is_hazy else self.network
+        network = self._following if self._following and self._follower.is_following else static
         size = plate.weight.shape
         device = network.cell_head.weight.device
         probability, stale = (np.zeros((size[0] // step, size[1] // step), np.float32) for step in (1, CELL_PX))
@@ -194,6 +206,11 @@ class ForegroundDetector:
             probability[window] = found.logits[0].sigmoid().cpu().numpy()
             stale[cells] = found.stale_logits[0].sigmoid().cpu().numpy()
         return probability, resize_linear(stale, size)
+
+
+def is_hazy(image: Image) -> bool:
+    """Return ``RunningPlate.is_hazy`` for a frame of any size."""
+    return RunningPlate(ForegroundDetection().resize(image)).is_hazy
 
 
 def windows_around(tiles: Bool[np.ndarray, "rows columns"]) -> list[Window]:

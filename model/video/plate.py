@@ -42,6 +42,9 @@ _NUM_SHARP_PLANES = 4  # of the state: the plate and the previous frame
 _STRIP_PX = 13_000  # the features of so many pixels stay in the cache
 _MARGIN = np.ones((3, 3), np.uint8)
 
+_STRONG_EDGE = math.log(1.9)  # between the levels of nearby cells
+_HAZY_EDGE_FRACTION = 0.002
+
 
 class RunningPlate:
     """A selective running average of the background, with the statistics that tell objects from moving scenery.
@@ -170,6 +173,16 @@ class RunningPlate:
         spread = self.spread[GRID]
         is_changed = (deviation > 3 * spread + 10 * _NOISE / self.gain) & (self.probability[GRID] < 0.5)
         return bool(is_changed.mean() > 0.7)
+
+    @property
+    def is_hazy(self) -> bool:
+        """Whether the observed frame has hardly any strong edge, as in fog, murky water or dusk.
+
+        A distinct object has such edges, and faint changes beside it are mostly its shadows and reflections.
+        """
+        cells = resize_area(self._grey, tuple(max(1, side // CELL_PX) for side in self._grey.shape))
+        edges = cv2.morphologyEx(cells, cv2.MORPH_GRADIENT, _MARGIN)
+        return bool((edges > _STRONG_EDGE).mean() < _HAZY_EDGE_FRACTION)
 
     def changed_tiles(self, min_change: float, prior: Float[np.ndarray, "h w"] | None) -> Bool[np.ndarray, "_ _"]:
         """Return the tiles that hold an object, or a cell that deviates by ``min_change`` times its spread."""

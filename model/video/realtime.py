@@ -45,7 +45,13 @@ class Realtime(Pipeline):
         if networks.foreground is None:
             raise InputError("Realtime got no network: set Networks.foreground, or choose another preset")
         return Stream(
-            networks.foreground, frame_rate, self.stream, min_area_fraction, networks.instances, networks.following
+            networks.foreground,
+            frame_rate,
+            self.stream,
+            min_area_fraction,
+            networks.instances,
+            networks.following,
+            networks.faint,
         )
 
     def shrink(self, image: Image) -> Image:

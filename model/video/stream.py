@@ -27,6 +27,8 @@ _MIN_FOLLOWED_TRAVEL_PX = 4.0  # against the scene, before a moving camera
 _FAINT = 0.65
 _FAINT_SPECK = 0.75
 
+_MIN_HAZY_PEAK = 0.985  # in haze, travel proves nothing, because specks drift and plants sway too
+
 
 @dataclass(frozen=True, kw_only=True)
 class StreamConfig:
@@ -71,6 +73,7 @@ class Stream:
         min_area_fraction: an object is reported from the frame on in which it covers this fraction of the frame.
         instances: folded; tells the objects of the foreground apart. With None, each connected component is one.
         following: folded; takes the place of ``network`` while the camera moves.
+        faint: folded; takes its place in the hazy frames of a static camera.
     """
 
     def __init__(
@@ -81,12 +84,13 @@ class Stream:
         min_area_fraction: float = 0.0,
         instances: InstanceNetwork | None = None,
         following: ForegroundNetwork | None = None,
+        faint: ForegroundNetwork | None = None,
     ) -> None:
         self._config = config or StreamConfig()
         self._frame_rate = frame_rate
         self._min_area = min_area_fraction
         self._detector = ForegroundDetector(
-            network, self._config.detection, self._config.camera, self._config.search_seconds, following
+            network, self._config.detection, self._config.camera, self._config.search_seconds, following, faint
         )
         self._tracker = Tracker(self._config.tracker)
         self._size = (0, 0)
@@ -94,9 +98,15 @@ class Stream:
         self._num_ids = 0
         self._instances = instances
 
-    def switch_to(self, network: ForegroundNetwork, instances: InstanceNetwork | None = None) -> None:
+    def switch_to(
+        self,
+        network: ForegroundNetwork,
+        instances: InstanceNetwork | None = None,
+        faint: ForegroundNetwork | None = None,
+    ) -> None:
         """Use other weights from the next frame on. The plate and the tracks stay."""
         self._detector.network = network
+        self._detector.faint = faint
         self._instances = instances or self._instances
 
     def update(self, image: Image, seconds: float | None = None) -> StreamFrame:
@@ -132,9 +142,7 @@ class Stream:
         for number, region in sorted(regions.items(), key=lambda item: -item[1].area):
             if number in known or region.area < self._min_area * mask.size:
                 continue
-            is_distinct = _is_distinct(region, confidence[number], mask.shape) and not found.is_camera_moving
-            min_travel_px = _MIN_FOLLOWED_TRAVEL_PX if found.is_camera_moving else _MIN_TRAVEL_PX
-            if is_distinct or tracks[number].travel_px >= min_travel_px:
+            if _is_object(region, tracks[number].travel_px, found):
                 known[number] = self._num_ids = self._num_ids + 1
         objects = {known[number]: region for number, region in regions.items() if number in known}
         return StreamFrame(
@@ -145,6 +153,16 @@ class Stream:
             is_camera_moving=found.is_camera_moving,
             is_unreliable=found.is_unreliable,
         )
+
+
+def _is_object(region: Region, travel_px: float, found: Detection) -> bool:
+    """Return whether a track gets an id, given its region in this frame and how far it has moved."""
+    if found.is_camera_moving:
+        return travel_px >= _MIN_FOLLOWED_TRAVEL_PX
+    values = found.probability[region.box][region.mask]
+    if found.is_hazy:
+        return bool(values.max() >= _MIN_HAZY_PEAK)
+    return travel_px >= _MIN_TRAVEL_PX or _is_distinct(region, float(values.mean()), found.probability.shape)
 
 
 def _is_distinct(region: Region, confidence: float, size: tuple[int, ...]) -> bool:

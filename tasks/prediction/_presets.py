@@ -31,12 +31,13 @@ from model.video import (
 from model.video.pipelines import Guided
 from model.weights import load_state_dict
 from tasks.errors import ConfigError, WeightsError
-from tasks.registry import LoadedModel, load_motion_model, load_things_model, read_experiment
+from tasks.registry import LoadedModel, load_motion_model, load_things_model, read_experiment, realtime_files
 from tasks.settings import Settings
 from tasks.storage import OnBytes, location
 from tasks.weights import (
     CLICK_WEIGHTS,
     CLOSE_UP_NETWORK,
+    FAINT_NETWORK,
     FOLLOWING_NETWORK,
     FOREGROUND_NETWORK,
     GWM_MODEL,
@@ -155,6 +156,7 @@ def build_predictor(
             objectness = lambda: head  # noqa: E731
         else:
             objectness = _preloaded_objectness(device)
+    is_bundled = config.pipeline.is_causal and model.weights_sha256 == realtime_files().weights_sha256
     networks = Networks(
         segmenter=method,
         flow_estimator=estimator if config.pipeline.uses_flow else None,
@@ -164,6 +166,7 @@ def build_predictor(
         instance_embedding=_instance_embedding(),
         foreground=_foreground(method, device),
         following=bundled_foreground(device, FOLLOWING_NETWORK),
+        faint=bundled_foreground(device, FAINT_NETWORK) if is_bundled else None,
         instances=instances_of(method, device),
         close_ups=bundled_instances(device, CLOSE_UP_NETWORK),
         refiner=_bundled_refiner(device),

@@ -75,17 +75,20 @@ def train_foreground_network(
     start: Path | None = None,
     *,
     follows: bool = False,
+    sees_faint: bool = False,
 ) -> dict[str, float]:
     """Train from the last ``checkpoint``, or else from the weights ``start``, and save the network to ``path``.
 
-    With ``follows``, half of the cameras move.
+    With ``follows``, half of the cameras move. With ``sees_faint``, a third of the scenes have little contrast.
     """
     return train_resumably(
-        ForegroundNetwork, partial(_losses, material, follows), path, checkpoint, recipe, num_steps, start
+        ForegroundNetwork, partial(_losses, material, follows, sees_faint), path, checkpoint, recipe, num_steps, start
     )
 
 
-def _losses(material: Material, follows: bool, network: ForegroundNetwork, steps: range) -> Iterator[torch.Tensor]:
+def _losses(
+    material: Material, follows: bool, sees_faint: bool, network: ForegroundNetwork, steps: range
+) -> Iterator[torch.Tensor]:
     rng = np.random.default_rng(steps.start)
     seeds = count(steps.start << 16)
     episodes: list[Episode | None] = [None] * _NUM_EPISODES
@@ -94,7 +97,8 @@ def _losses(material: Material, follows: bool, network: ForegroundNetwork, steps
         for slot in rng.choice(_NUM_EPISODES, _BATCH_SIZE, replace=False):
             if (episode := episodes[slot]) is None or episode.is_finished or rng.random() < _END_PROBABILITY:
                 is_moving = follows and rng.random() < _MOVING_FRACTION
-                scene = CameraScene(next(seeds), material, is_moving=is_moving, is_faint=rng.random() < FAINT_FRACTION)
+                is_faint = sees_faint and rng.random() < FAINT_FRACTION
+                scene = CameraScene(next(seeds), material, is_moving=is_moving, is_faint=is_faint)
                 episode = episodes[slot] = DisturbedEpisode(scene, rng)
             batch.append(episode)
         yield play_frame(network, batch, as_mosaics=step % 2 == 1).total

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import hashlib
 import json
+from pathlib import Path
 
 from safetensors.torch import load as load_safetensors
 from safetensors.torch import save as save_safetensors
@@ -26,9 +27,9 @@ def is_bundled(reference: str) -> bool:
     return reference == REALTIME and not any(map(is_model, (location(REALTIME), location(REALTIME) / ARTIFACT_NAME)))
 
 
-def bundled_files() -> dict[str, bytes]:
+def bundled_files(network: Path = FOREGROUND_NETWORK) -> dict[str, bytes]:
     """Return the two files of the bundled model. They depend only on its weights, so its results can be reused."""
-    state = load_safetensors(FOREGROUND_NETWORK.read_bytes())
+    state = load_safetensors(network.read_bytes())
     weights = save_safetensors({f"network.{name}": value for name, value in state.items()})
     experiment = ExperimentConfig(name=REALTIME, method=StudentConfig(network="causal"))
     description = {
@@ -40,10 +41,10 @@ def bundled_files() -> dict[str, bytes]:
     return {WEIGHTS_FILE: weights, DESCRIPTION_FILE: json.dumps(description, indent=2).encode()}
 
 
-def realtime_files() -> ModelFiles:
-    """Return the bundled real-time model in memory."""
-    files = bundled_files()
-    folder = location(FOREGROUND_NETWORK.parent)
+def realtime_files(network: Path = FOREGROUND_NETWORK) -> ModelFiles:
+    """Return the bundled real-time model in memory, or that of another bundled foreground ``network``."""
+    files = bundled_files(network)
+    folder = location(network.parent)
     return ModelFiles(folder=folder, description=json.loads(files[DESCRIPTION_FILE]), weights=files[WEIGHTS_FILE])
 
 

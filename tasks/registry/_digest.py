@@ -16,6 +16,7 @@ from tasks.storage import location
 from tasks.weights import (
     CLICK_WEIGHTS,
     CLOSE_UP_NETWORK,
+    FAINT_NETWORK,
     FOLLOWING_NETWORK,
     FOREGROUND_NETWORK,
     GWM_MODEL,
@@ -38,6 +39,7 @@ def bundled_checkpoints(config: PredictorConfig, method: MethodConfig) -> list[P
         GWM_MODEL: pipeline.uses_objectness and method.predictor != "cue",
         OBJECT_FEATURES: pipeline.uses_objectness,
         FOREGROUND_NETWORK: subtracts,
+        FAINT_NETWORK: pipeline.is_causal,
         FOLLOWING_NETWORK: (subtracts and pipeline.uses_objectness) or pipeline.is_causal,
         INSTANCE_NETWORK: subtracts or pipeline.is_causal,
         CLOSE_UP_NETWORK: method.predictor != "student",

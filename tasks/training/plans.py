@@ -28,13 +28,14 @@ from tasks.training.data import (
     KeyframeReader,
     PairReader,
     PseudoLabelReader,
+    is_mostly_hazy,
     labelled_windows,
     open_pairs,
     producer_key,
     student_warning,
     window_material,
 )
-from tasks.weights import GWM_MODEL, INSTANCE_NETWORK
+from tasks.weights import FAINT_NETWORK, FOREGROUND_NETWORK, GWM_MODEL, INSTANCE_NETWORK
 
 Pins = Sequence[DatasetPin]
 
@@ -177,13 +178,15 @@ def _student(plan: TrainingPlan, config: StudentConfig) -> TrainingPlan:
         assert isinstance(method, Student)
         return FineTuning(method, window_material(plan.windows(pins).training, config))
 
+    def bundled() -> ModelFiles:
+        is_hazy = plan.sample is not None and is_mostly_hazy(plan.sample.training)
+        return realtime_files(FAINT_NETWORK if is_hazy else FOREGROUND_NETWORK)
+
     plan = replace(plan, teacher=config.teacher, max_frames=config.labelled_frames, reference="teacher")
     plan = replace(plan, warning=lambda pins: student_warning(experiment, pins, plan.sample))
     plan = replace(plan, baseline=realtime_files, can_score=_runs_without_teacher)
     if config.is_causal:
-        return replace(
-            plan, episodes=episodes, bundled=realtime_files, starting_state=_student_state, must_beat_no_model=True
-        )
+        return replace(plan, episodes=episodes, bundled=bundled, starting_state=_student_state, must_beat_no_model=True)
     return replace(plan, pairs=lambda pins: PseudoLabelReader(plan.windows(pins).training, config))
 
 

@@ -77,7 +77,12 @@ class Analysis:
         max_pixels = camera.settings.max_pixels or model.max_pixels or ForegroundDetection.max_pixels
         config = StreamConfig(detection=ForegroundDetection(max_pixels=max_pixels))
         self._stream = Stream(
-            model.network, camera.settings.fps, config, instances=model.instances, following=model.following
+            model.network,
+            camera.settings.fps,
+            config,
+            instances=model.instances,
+            following=model.following,
+            faint=model.faint,
         )
         self._detector = EventDetector(camera.settings)
         self._buffer = PacketBuffer()
@@ -105,7 +110,7 @@ class Analysis:
         """Analyse a frame. The model and the regions may differ from those of the previous frame."""
         if model is not self._model:
             self._model = model
-            self._stream.switch_to(model.network, model.instances)
+            self._stream.switch_to(model.network, model.instances, model.faint)
         if self._seconds is None:
             self._began = self._last_object = self._last_event = moment.seconds
         step = None if self._seconds is None else max(1e-3, moment.seconds - self._seconds)

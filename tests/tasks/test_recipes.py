@@ -33,6 +33,7 @@ from tasks.storage import location
 from tasks.weights import (
     CLICK_NETWORK,
     CLOSE_UP_NETWORK,
+    FAINT_NETWORK,
     FOLLOWING_NETWORK,
     FOREGROUND_NETWORK,
     GWM_MODEL,
@@ -94,6 +95,7 @@ def test_the_credits_name_every_training_clip_by_file_and_hash() -> None:
         FOREGROUND_NETWORK,
         MASK_REFINER,
         OBJECT_FEATURES,
+        FAINT_NETWORK,
         THINGS_MODEL,
     ],
 )

@@ -191,7 +191,9 @@ class ClipRun:
                 summary = write_clip(item, seen, folder, decode, provenance=origin, on_frame=on_frame, fast=is_realtime)
             summary = formats.finish(summary, self._exporting(progress, summary))
             warning = findings.warning(config.track_filter)
-            warning = warning or empty_result_warning(summary, findings.change, self.loaded.spec)
+            warning = warning or empty_result_warning(
+                summary, findings.change, self.loaded.spec, is_hazy=findings.is_hazy
+            )
             warning = UNCORRECTED if self.results.keep_corrections(item.clip, folder) else warning
             notices = removal_notices(findings.removed, config.track_filter)
             summary = replace(summary, removals=tuple(each for each in notices if each not in (warning or "")))

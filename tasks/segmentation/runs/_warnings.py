@@ -7,6 +7,7 @@ from collections.abc import Collection, Iterable, Iterator
 from dataclasses import dataclass, field
 
 from model.video import FramePrediction, RemovedTracks, TrackFilter, presets
+from model.video.foreground import is_hazy
 from tasks.footage import Frame
 from tasks.prediction import PredictorSpec
 from tasks.segmentation.results import ClipSummary
@@ -17,6 +18,10 @@ _MAX_UNREMARKED_FRACTION = 0.1  # of the foreground, that the track filter may r
 _MAX_FLAGGED_FRACTION = 0.2  # of the frames, that ``ChunkResult.flagged_frames`` may count without a warning
 
 _EMPTY = "no object was found although the image changes: if more than the camera moves, "
+_HAZY = (
+    "no object was found, and the image has little contrast: if it shows faint objects, training on this footage may "
+    "help (gwm retrain)"
+)
 _ADVICE = {
     presets.NO_FEATURES_QUICK.name: "run it again without --quick",
     **{
@@ -37,6 +42,8 @@ class Findings:
     removed: RemovedTracks = field(default_factory=RemovedTracks)
     change: float = 0.0
     """How much the image changes, of 255, according to the latest ``ClipChunk``."""
+    is_hazy: bool = False
+    """Whether the first frame is."""
     flagged_frames: Counter[str] = field(default_factory=Counter)
     num_segmented: int = 0
 
@@ -44,6 +51,8 @@ class Findings:
         """Yield the frames unchanged."""
         chunk = None
         for frame, prediction in frames:
+            if chunk is None:
+                self.is_hazy = is_hazy(frame.image)
             if prediction.chunk is not chunk:
                 chunk = prediction.chunk
                 self.warnings += [chunk.warning] if chunk.warning and chunk.warning not in self.warnings else []
@@ -91,12 +100,16 @@ def absent_objects_warning(summary: ClipSummary, absent: Collection[int]) -> str
     return f"no object {', '.join(map(str, sorted(absent)))} to show: this clip has {present}"
 
 
-def empty_result_warning(summary: ClipSummary, frame_change: float, spec: PredictorSpec) -> str | None:
-    """Return what to try if all masks are empty although the frames change by ``frame_change`` of 255; else None."""
+def empty_result_warning(
+    summary: ClipSummary, frame_change: float, spec: PredictorSpec, *, is_hazy: bool = False
+) -> str | None:
+    """Return what to try if all masks are empty, and the frames are hazy or change by ``frame_change`` of 255."""
     if summary.mean_share == 0 and summary.kind == "image" and spec.reference is None:
         folder = summary.source.rpartition("/")[0]
         return f"a single image shows no motion: if it is a frame of a video, name the folder of its frames, {folder}"
-    if summary.mean_share > 0 or frame_change < _VISIBLE_CHANGE:
+    if summary.mean_share > 0:
         return None
+    if frame_change < _VISIBLE_CHANGE:
+        return _HAZY if is_hazy and spec.reference is None else None
     preset = spec.preset.name.removesuffix("-sam2")
     return _EMPTY + _ADVICE.get(preset, "train a model on such footage and name it with --model")

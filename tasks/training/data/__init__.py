@@ -9,6 +9,7 @@ from tasks.training.data._keyframes import KeyframeReader
 from tasks.training.data._loader import PairReader, Sample, TrainingLoader, require_flow
 from tasks.training.data._pseudo_labelled import (
     has_static_cameras,
+    is_mostly_hazy,
     is_static,
     student_warning,
     student_windows,
@@ -45,6 +46,7 @@ __all__ = [
     "detection_quality",
     "has_static_cameras",
     "held_out",
+    "is_mostly_hazy",
     "is_static",
     "labelled_windows",
     "open_pairs",

@@ -14,7 +14,7 @@ from model.methods import StudentConfig
 from model.video import FRAME_RATE, FrameSpool, ProbabilitySpool
 from model.video.background import IDENTITY, warp_affine
 from model.video.camera import CameraEstimation, CameraMotion, relative
-from model.video.foreground import ForegroundDetection
+from model.video.foreground import ForegroundDetection, is_hazy
 from model.video.tracking.multi_object import MultiObjectTracking
 from tasks.dataset import DatasetPin, DatasetSnapshot
 from tasks.dataset.frames import FrameReader
@@ -70,6 +70,12 @@ def student_warning(
 def is_static(window: Window) -> bool:
     """Return whether the camera is static, or shakes in place, throughout a window."""
     return _static_camera(*_read(window, None)) is not None
+
+
+def is_mostly_hazy(windows: Sequence[Window]) -> bool:
+    """Return whether most of a small sample of the windows begin with a hazy frame."""
+    firsts = (_read(window, None)[0][0] for window in windows[:: len(windows) // _NUM_WINDOWS + 1])
+    return bool(windows) and fmean(map(is_hazy, firsts)) > 0.5
 
 
 def window_material(windows: Sequence[Window], student: StudentConfig) -> Material:

@@ -21,6 +21,9 @@ OBJECT_FEATURES = Path(__file__).with_name("object_features.safetensors")
 FOREGROUND_NETWORK = Path(__file__).with_name("foreground_network.safetensors")
 """U-Net that segments a frame against a running plate: the model ``realtime``."""
 
+FAINT_NETWORK = Path(__file__).with_name("faint_network.safetensors")
+"""The same U-Net, trained further on objects of low contrast. The model ``realtime`` runs it on hazy frames."""
+
 FOLLOWING_NETWORK = Path(__file__).with_name("following_network.safetensors")
 """The same U-Net, trained further for a plate that follows a moving camera."""
 

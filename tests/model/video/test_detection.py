@@ -1,8 +1,10 @@
 """The bundled detector on drawn pedestrians, and the atlas and targets that it works with."""
 
+import cv2
 import numpy as np
 import pytest
 
+import gwm
 from model.losses.instances import instance_targets
 from model.masks import components, iou, paint_regions, resize_linear
 from model.video import Stream
@@ -79,3 +81,30 @@ def test_a_faint_object_or_a_speck_at_the_border_must_move(monkeypatch, left, si
     found = (Detection(probability=np.roll(soft, speed * time, 1), shift_px=np.zeros(2)) for time in range(4))
     monkeypatch.setattr(ForegroundDetector, "update", lambda *_: next(found))
     assert [len(stream.update(PHOTO).objects) for _ in range(4)][-1] == count
+
+
+@pytest.mark.parametrize(("level", "count"), [(0.9, 0), (0.995, 1)])
+def test_in_haze_an_object_must_be_sure_even_if_it_moves(monkeypatch, level, count) -> None:
+    stream = Stream(bundled_foreground(), 10.0)
+    soft = np.zeros(PHOTO.shape[:2], np.float32)
+    soft[50:70, 50:70] = level
+    found = (Detection(probability=np.roll(soft, 3 * t, 1), shift_px=np.zeros(2), is_hazy=True) for t in range(4))
+    monkeypatch.setattr(ForegroundDetector, "update", lambda *_: next(found))
+    assert [len(stream.update(PHOTO).objects) for _ in range(4)][-1] == count
+
+
+def faint_passage(*, has_post: bool):
+    """Yield the frames and masks of a blurred ellipse that is 16 levels darker than its surroundings."""
+    rng = np.random.default_rng(0)
+    for time in range(30):
+        truth = cv2.ellipse(np.zeros(PHOTO.shape[:2], np.uint8), (4 * time - 30, 120), (26, 12), 0, 0, 360, 1, -1)
+        image = 100 + PHOTO / 4 - 16 * cv2.GaussianBlur(truth.astype(np.float32), (0, 0), 2)[..., None]
+        image[:, 350:360] *= 0.2 if has_post else 1
+        yield (image + rng.normal(0, 1.5, image.shape)).astype(np.uint8), truth > 0
+
+
+@pytest.mark.parametrize("has_post", [False, True])
+def test_the_bundled_model_finds_faint_objects_only_in_a_view_without_strong_edges(has_post: bool) -> None:
+    stream = gwm.Predictor.from_pretrained("realtime").stream(25)
+    scores = [iou(stream.update(image).mask, truth) for image, truth in faint_passage(has_post=has_post)]
+    assert scores[-1] == 0 if has_post else scores[-1] > 0.6

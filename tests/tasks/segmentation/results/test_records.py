@@ -45,6 +45,7 @@ def test_an_empty_mask_where_much_moves_is_doubted(tmp_path: Path) -> None:
     empty = replace(found, shares=(0.0, 0.0))
     assert empty_result_warning(found, moving, PredictorSpec()) is None
     assert empty_result_warning(empty, resting, PredictorSpec()) is None
+    assert "gwm retrain" in str(empty_result_warning(empty, resting, PredictorSpec(), is_hazy=True))
     assert "without --quick" in str(
         empty_result_warning(empty, moving, PredictorSpec(preset=presets.NO_FEATURES_QUICK))
     )
