@@ -36,7 +36,7 @@ that follows a car gives weak masks that miss the car, and those would teach the
 
 _CLEAR_FLOW = 5.0
 _MIN_FLOW_NOISE_PX = 0.05
-_SURROUNDINGS_PX = 17  # the side of a window; the teacher knows that the shadow beside an object is background
+_MARGIN_PX = 17  # the side of the window that dilates a mask, about that of a patch
 
 MASK_SIZE = (128, 224)
 """Rows and columns that pseudo-labels are resized to, so that they can be batched."""
@@ -79,10 +79,11 @@ class TeacherMasks(MaskTerm):
 
 
 class FootageLabels(TeacherMasks):
-    """The teacher's masks with their surroundings, and elsewhere what the footage itself shows.
+    """The teacher's masks with a margin, which holds their shadows, and elsewhere what the footage itself shows.
 
-    What clearly moves is foreground, what is quiet is background, and the rest is ignored. Frames without an object
-    count too, since they show which scenery is none.
+    What clearly moves is foreground, what is quiet is background, and the rest is ignored. So is a margin around what
+    moves, or an object that is smaller than a patch would teach mostly background. Frames without an object count too,
+    since they show which scenery is none.
     """
 
     reads = ("pseudo_label", "change", "flow")
@@ -93,14 +94,18 @@ class FootageLabels(TeacherMasks):
         size = teacher.shape
         change = resize_mask(pair.change.float(), size)
         flow = resize_mask(_flow_over_noise(pair.flow), size)
-        moves = change > CLEAR_CHANGE
-        is_quiet = (change < QUIET_CHANGE) & (flow < _CLEAR_FLOW)
-        is_near = F.max_pool2d(teacher[None], _SURROUNDINGS_PX, 1, _SURROUNDINGS_PX // 2)[0] > 0.5
+        is_near = _dilated(teacher > 0.5)
+        moves = (change > CLEAR_CHANGE) & ~is_near
+        is_quiet = (change < QUIET_CHANGE) & (flow < _CLEAR_FLOW) & ~_dilated(moves)
         return torch.where(is_near, teacher, torch.where(moves | is_quiet, moves.float(), torch.nan))
 
     def is_usable(self, targets: Float[Tensor, "b h w"]) -> Bool[Tensor, " b"]:
         """Use every sample."""
         return MaskTerm.is_usable(self, targets)
+
+
+def _dilated(mask: Bool[Tensor, "h w"]) -> Bool[Tensor, "h w"]:
+    return F.max_pool2d(mask[None].float(), _MARGIN_PX, 1, _MARGIN_PX // 2)[0] > 0
 
 
 def _flow_over_noise(flow: Float[Tensor, "2 h w"]) -> Float[Tensor, "h w"]:

@@ -22,6 +22,7 @@ def test_the_teacher_decides_near_its_objects_and_the_footage_elsewhere():
     labels = FootageLabels(1.0).target(FramePair(gap=2, pseudo_label=teacher, change=change, flow=flow))
     places = {"teacher": (15, 15), "shadow": (22, 15), "missed": (15, 65), "quiet": (55, 20)}
     assert [float(labels[at]) for at in places.values()] == [1, 0, 1, 0]
+    assert labels[15, 74].isnan()  # beside what moves
     assert labels[45, 65].isnan()
     assert labels[45, 95].isnan()
 
