@@ -18,7 +18,8 @@ KNOWN = sorted(module.name for module in pkgutil.iter_modules(benchmarks.__path_
 ONLY_BY_NAME = {
     **dict.fromkeys(("clicks", "keyframes", "long_recording", "mask_storage", "promotion", "speed"), "needs options"),
     **dict.fromkeys(
-        ("cluster", "excerpts", "long_videos", "month", "scoreboard", "segment_workers", "thousand_hours"), "takes long"
+        ("cluster", "excerpts", "long_videos", "month", "new_field", "scoreboard", "segment_workers", "thousand_hours"),
+        "takes long",
     ),
 }
 
