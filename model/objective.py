@@ -34,6 +34,9 @@ _MIN_CONFIDENT_FRACTION = 0.005
 """The objectness head trains only on frames in which this fraction of the pixels exceeds this probability. A camera
 that follows a car gives weak masks that miss the car, and those would teach the head that cars are background."""
 
+_MIN_RECALL = 0.5
+_RECALL_WEIGHT = 0.5
+
 _CLEAR_FLOW = 5.0
 _MIN_FLOW_NOISE_PX = 0.05
 _MARGIN_PX = 17  # the side of the window that dilates a mask, about that of a patch
@@ -61,6 +64,10 @@ class MaskTerm(ABC):
     def is_usable(self, targets: Float[Tensor, "b h w"]) -> Bool[Tensor, " b"]:
         """Return which samples contribute to the loss."""
         return targets.new_ones(len(targets), dtype=torch.bool)
+
+    def loss(self, found: Float[Tensor, "b h w"], target: Float[Tensor, "b h w"]) -> Float[Tensor, ""]:
+        """Return the loss of the usable samples. Both masks are 0 where the label is unknown."""
+        return mask_loss(found, target)
 
 
 class TeacherMasks(MaskTerm):
@@ -102,6 +109,18 @@ class FootageLabels(TeacherMasks):
     def is_usable(self, targets: Float[Tensor, "b h w"]) -> Bool[Tensor, " b"]:
         """Use every sample."""
         return MaskTerm.is_usable(self, targets)
+
+    def loss(self, found: Float[Tensor, "b h w"], target: Float[Tensor, "b h w"]) -> Float[Tensor, ""]:
+        """Add a penalty while the batch's recall is low.
+
+        If the labels miss most objects, ``mask_loss`` alone is lowest for empty masks. Cross entropy would prevent that
+        too, but it makes the model learn the false labels, such as moving light.
+        """
+        own = torch.stack([(found * target).sum(), target.sum(), found.new_tensor(len(found))])
+        hits, labelled, num_samples = _sum_over_workers(own.detach())
+        hits = hits + (own[0] - own[0].detach()) * num_samples / len(found)  # the workers' gradients are averaged
+        shortfall = (_MIN_RECALL * (labelled + 1e-6) / (hits + 1e-6)).log()
+        return super().loss(found, target) + _RECALL_WEIGHT * shortfall.clamp_min(0)
 
 
 def _dilated(mask: Bool[Tensor, "h w"]) -> Bool[Tensor, "h w"]:
@@ -182,7 +201,7 @@ class Objective(nn.Module):
             if not (usable := term.is_usable(targets)).all():
                 found = found[usable]
                 target = target[usable]
-            loss = mask_loss(found * ~target.isnan(), target.nan_to_num(0.0)) if len(found) else 0 * result.total
+            loss = term.loss(found * ~target.isnan(), target.nan_to_num(0.0)) if len(found) else 0 * result.total
             loss = loss * _worker_weight(usable)
             parts = {**result.parts, term.name: loss.detach()}
             result = replace(result, total=result.total + term.weight * loss, parts=parts)
@@ -197,9 +216,15 @@ def _worker_weight(usable: Bool[Tensor, " b"]) -> Float[Tensor, ""]:
     """Return the factor that turns the workers' weighted mean of a loss into its mean over all usable samples."""
     counts = torch.stack([usable, torch.ones_like(usable)]).float().sum(1)
     own_fraction = counts[0] / counts[1]
-    if dist.is_available() and dist.is_initialized():
-        dist.all_reduce(counts)
+    counts = _sum_over_workers(counts)
     return own_fraction / (counts[0].clamp_min(1) / counts[1])
+
+
+def _sum_over_workers(values: Float[Tensor, " n"]) -> Float[Tensor, " n"]:
+    total = values.clone()
+    if dist.is_available() and dist.is_initialized():
+        dist.all_reduce(total)
+    return total
 
 
 def _crop(

@@ -23,8 +23,9 @@ Change = Float[np.ndarray, "h w"]
 _Levels = Float[np.ndarray, "h w 3"]
 
 _CELL_PX = 8  # a local median spans about seven such cells
-_EDGE_PX = 0.3  # by how much the frames may be misaligned
-_PARALLAX = 4.0  # and by this multiple of their typical parallax, since near objects have more
+_SHAKE_PX = 0.3  # by how much the frames of a camera that stays in place may be misaligned
+_PARALLAX = 2.0
+_BORDER_PX = 2  # where the blur of a frame differs from that of a plate that extends beyond it
 _MIN_NOISE_LEVELS = 0.15
 _PERSISTENCE_SECONDS = 0.08  # specks and glints are gone by then
 _PLATE_SECONDS = 1.0  # before and after a frame of a moving camera
@@ -62,7 +63,7 @@ class _Plate:
     sensitive to an object whose hue differs.
     """
 
-    def __init__(self, samples: Sequence[_Levels], parallax_px: float) -> None:
+    def __init__(self, samples: Sequence[_Levels], misalignment_px: float) -> None:
         self._median = _temporal_median(samples)
         residuals = np.stack([self._residual(each) for each in samples])
         directions = residuals[:, ::3, ::3].reshape(-1, 3)
@@ -71,7 +72,7 @@ class _Plate:
         usual = _temporal_median([np.abs(cv2.transform(each, self._axes)) for each in residuals])
         rotated = cv2.transform(self._median, self._axes)
         slopes = np.hypot(*(cv2.Sobel(rotated, -1, *orders, scale=1 / 8) for orders in ((1, 0), (0, 1))))
-        misalignment = np.float32(_EDGE_PX + _PARALLAX * parallax_px) * slopes
+        misalignment = np.float32(misalignment_px) * slopes
         self._noise = np.median(usual, (0, 1)) + _local_median(usual) + misalignment + _MIN_NOISE_LEVELS
 
     def change(self, levels: _Levels) -> Change:
@@ -106,6 +107,8 @@ class _StretchChanges:
             for other in {position - gap, position + gap} - {position}:
                 if 0 <= other < count:
                     change = np.minimum(change, cv2.dilate(plate.change(self._aligned(other, view)), _NEIGHBOURS))
+            if not self._stretch.is_static:
+                change = np.pad(change[_BORDER_PX:-_BORDER_PX, _BORDER_PX:-_BORDER_PX], _BORDER_PX)
             yield self._warped(change, view, position, np.zeros_like(change))
 
     def _plate(self, view: int) -> _Plate:
@@ -117,9 +120,11 @@ class _StretchChanges:
             samples = np.unique(times.round().astype(int)).tolist()
         aligned = [self._aligned(each, view) for each in samples]
         if not travels(self._stretch.steps[samples[0] : samples[-1]], self._stretch.images[0].shape, self._frame_rate):
-            return _Plate(aligned, 0.0)
+            return _Plate(aligned, _SHAKE_PX)
         own, *ends = (cv2.convertScaleAbs(each) for each in (self._levels(view), aligned[0], aligned[-1]))
-        return _Plate(aligned, max(register(each, own).error_px for each in ends))
+        error_px = max(register(each, own).error_px for each in ends)
+        # The deeper a scene, the further its near objects exceed the typical error.
+        return _Plate(aligned, _PARALLAX * error_px * (1 + error_px))
 
     def _aligned(self, position: int, view: int) -> _Levels:
         """Return a frame as the camera of another sees it, which also supplies what the first does not show."""
