@@ -22,6 +22,9 @@ from model.video.registration import register, travels
 Change = Float[np.ndarray, "h w"]
 _Levels = Float[np.ndarray, "h w 3"]
 
+OBJECT_CHANGE = 2.0
+"""From this change on, a region counts as moving."""
+
 _CELL_PX = 8  # a local median spans about seven such cells
 _SHAKE_PX = 0.3  # by how much the frames of a camera that stays in place may be misaligned
 _PARALLAX = 2.0

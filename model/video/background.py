@@ -19,6 +19,7 @@ VISIBLE_CHANGE = 32
 
 _NUM_SAMPLES = 24
 _SPREAD_QUANTILE = 0.8
+_EVEN_LEVELS = 8.0  # by which a featureless background varies
 _EXCLUDED = 1 << 10  # sorts after every grey level
 _GAIN_STEP = 4  # the exposure is estimated on every fourth row and column
 
@@ -63,7 +64,9 @@ def estimate_background(samples: UInt8[np.ndarray, "n h w 3"], excluded: Bool[np
     return Background(plate=plate, spread=quantile(deviations, _SPREAD_QUANTILE), support=support)
 
 
-def is_featureless(samples: UInt8[np.ndarray, "n h w 3"], max_contrast: float = 8.0, max_spread: float = 16.0) -> bool:
+def is_featureless(
+    samples: UInt8[np.ndarray, "n h w 3"], max_contrast: float = _EVEN_LEVELS, max_spread: float = 16.0
+) -> bool:
     """Return whether the plate is flat and calm, like open water or sky. It is then valid however the camera moves.
 
     A fifth of the plate may show the object that the camera follows, but not at its border, where the ground would.

@@ -6,9 +6,7 @@ import numpy as np
 from jaxtyping import Bool
 
 from model.masks import Image
-from model.video.background import Background
-
-_EVEN_LEVELS = 8.0  # by which such a background varies
+from model.video.background import _EVEN_LEVELS, Background
 
 
 def with_plain_plate(background: Background) -> Background:

@@ -20,6 +20,7 @@ from torch import Tensor
 from torch.nn import functional as F
 
 from model.masks import Mask, resize_area, resize_linear, resize_nearest
+from model.video._change import OBJECT_CHANGE
 from model.video._chunk import Chunk, Reference
 
 _Item = TypeVar("_Item")
@@ -112,7 +113,7 @@ class Proposals:
     """Raises the head's logits, because small objects and thin parts score low in a whole frame."""
     min_peak_logit: float = 1.5
     """Before that, the head must exceed this logit somewhere in a region."""
-    min_change: float = 2.0
+    min_change: float = OBJECT_CHANGE
     """A patch moves if it differs from the plate by this multiple of the local noise."""
     min_similarity: float = 0.65
     """Least cosine similarity of a match. Another object of the same kind usually has less."""

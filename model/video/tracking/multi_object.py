@@ -16,6 +16,7 @@ from model.masks.boxes import Box
 from model.masks.soft import resize_mask
 from model.networks.instance_network import InstanceNetwork
 from model.video._batching import in_parallel
+from model.video._change import OBJECT_CHANGE
 from model.video._chunk import Networks
 from model.video._spool import ObjectSpool, ProbabilitySpool
 from model.video.camera import CameraMotion
@@ -28,7 +29,6 @@ from model.video.tracking.detection import Detections, detect
 from model.video.tracking.identities import ChunkTracks, ClipIdentities, TrackFilter
 
 _MAX_FILLED_SECONDS = 0.8  # a longer gap in a track is not interpolated
-_MIN_CHANGE = 2.0  # in multiples of the local noise
 _SMOOTHING_SECONDS = 0.25  # before and after a frame
 
 
@@ -136,7 +136,7 @@ class MultiObjectTracking:
             x, y, length, area, known = np.array(rows).T
             travel = np.hypot(*np.ptp(np.quantile([x, y], [0.1, 0.9], axis=1), axis=0)) / 0.8
             min_travel = np.quantile(length, 0.9)
-            if len(rows) == len(prior) or not changed[number] or np.median(changed[number]) > _MIN_CHANGE:
+            if len(rows) == len(prior) or not changed[number] or np.median(changed[number]) > OBJECT_CHANGE:
                 min_travel = min(min_travel, sizes_travelled * area.mean() ** 0.5)
             travels = len(rows) < 3 or travel >= min_travel  # a still shows an object once
             numbers[number] = number * (travels or 4 * known.sum() > area.sum())

@@ -40,6 +40,12 @@ def test_only_the_object_changes(nuisance):
     assert (elsewhere > CLEAR_CHANGE).mean() < 0.001
 
 
+def test_the_border_of_a_moving_camera_does_not_change():
+    (change,) = changes_in(filmed(pan_px=3)[0], [MIDDLE], RATE)
+    change[3:-3, 3:-3] = 0
+    assert change.max() < CLEAR_CHANGE
+
+
 def test_a_camera_in_flickering_light_is_static():
     (stretch,) = CameraEstimation().estimate(filmed(flicker=0.15)[0], RATE).stretches
     assert stretch.is_static
