@@ -6,9 +6,12 @@ import cv2
 import numpy as np
 import pytest
 
+from benchmarks.new_field import film
+from model.masks import resize_nearest
 from model.types import CLEAR_CHANGE, QUIET_CHANGE
 from model.video._change import changes_in
 from model.video.camera import CameraEstimation
+from tests.shared import SHARED, shared_or_skip
 
 RATE = 25.0
 MIDDLE = 20
@@ -40,10 +43,14 @@ def test_only_the_object_changes(nuisance):
     assert (elsewhere > CLEAR_CHANGE).mean() < 0.001
 
 
-def test_the_border_of_a_moving_camera_does_not_change():
-    (change,) = changes_in(filmed(pan_px=3)[0], [MIDDLE], RATE)
-    change[3:-3, 3:-3] = 0
-    assert change.max() < CLEAR_CHANGE
+@pytest.mark.shared
+def test_before_a_turning_camera_slow_beetles_change_and_the_border_does_not():
+    shared_or_skip(SHARED / "data/nothing_moves")
+    frames, ids = zip(*film(1), strict=True)
+    (change,) = changes_in(frames, [8], RATE)
+    beetles = resize_nearest(ids[8], change.shape)
+    assert (change[beetles > 0] > CLEAR_CHANGE).mean() > 0.2
+    assert change[cv2.dilate(beetles, np.ones((21, 21))) == 0].max() < CLEAR_CHANGE
 
 
 def test_a_camera_in_flickering_light_is_static():
