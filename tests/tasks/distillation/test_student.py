@@ -29,6 +29,7 @@ from tasks.training import (
     can_fine_tune,
     continued_overrides,
     legacy_overrides,
+    plan_training,
     teacher_files,
     train,
     with_weight_hashes,
@@ -36,7 +37,7 @@ from tasks.training import (
 from tasks.training.data import FineTuning, _crowds, student_windows, window_material
 from tasks.training.loop import _loop
 from tasks.watch._models import load_watch_model
-from tasks.weights import FOREGROUND_NETWORK, GWM_MODEL, INSTANCE_NETWORK, THINGS_MODEL
+from tasks.weights import FAINT_NETWORK, FOREGROUND_NETWORK, GWM_MODEL, INSTANCE_NETWORK, THINGS_MODEL
 from tests.tasks.promotion.test_former_rule import students
 from tests.tasks.support import training_data
 from tests.tasks.support.trained_student import legacy_files
@@ -100,6 +101,14 @@ def test_the_bundled_weights_are_fine_tuned_with_frozen_statistics(trained):
     for name, value in tuned.state_dict().items():
         change = float((value - bundled[name].to(value.dtype)).abs().max())
         assert (0 < change < 0.01) if name in dict(tuned.named_parameters()) else change == 0, name
+
+
+def test_a_student_of_hazy_footage_starts_from_the_faint_network(tmp_path, monkeypatch):
+    monkeypatch.setattr(training_data, "frame_of", lambda camera, index: 100 + frame_of(camera, index) // 8)
+    pins = [open_dataset(write_dataset(tmp_path / "dataset", num_frames=(NUM_FRAMES,), gaps=())).pin]
+    experiment = resolve_experiment(TREE)
+    plan = plan_training(experiment, plan_training(experiment).windows(pins))
+    assert plan.bundled().weights == realtime_files(FAINT_NETWORK).weights != realtime_files().weights
 
 
 def test_the_student_streams_and_serves_with_its_own_weights(trained):
