@@ -42,8 +42,8 @@ _NUM_SHARP_PLANES = 4  # of the state: the plate and the previous frame
 _STRIP_PX = 13_000  # the features of so many pixels stay in the cache
 _MARGIN = np.ones((3, 3), np.uint8)
 
-_STRONG_EDGE = math.log(1.9)  # between the levels of nearby cells
-_HAZY_EDGE_FRACTION = 0.002
+_STRONG_CONTRAST = math.log(1.9)
+_HAZY_FRACTION = 0.002
 
 
 class RunningPlate:
@@ -176,13 +176,14 @@ class RunningPlate:
 
     @property
     def is_hazy(self) -> bool:
-        """Whether the observed frame has hardly any strong edge, as in fog, murky water or dusk.
+        """Whether the observed frame has hardly any strong edge or deviation, as in fog, murky water or dusk.
 
-        A distinct object has such edges, and faint changes beside it are mostly its shadows and reflections.
+        A distinct object has either, and faint changes beside it are mostly its shadows and reflections.
         """
-        cells = resize_area(self._grey, tuple(max(1, side // CELL_PX) for side in self._grey.shape))
-        edges = cv2.morphologyEx(cells, cv2.MORPH_GRADIENT, _MARGIN)
-        return bool((edges > _STRONG_EDGE).mean() < _HAZY_EDGE_FRACTION)
+        size = tuple(max(1, side // CELL_PX) for side in self._grey.shape)
+        edges = cv2.morphologyEx(resize_area(self._grey, size), cv2.MORPH_GRADIENT, _MARGIN)
+        is_strong = np.maximum(edges, resize_area(self.deviation, size)) > _STRONG_CONTRAST
+        return bool(is_strong.mean() < _HAZY_FRACTION)
 
     def changed_tiles(self, min_change: float, prior: Float[np.ndarray, "h w"] | None) -> Bool[np.ndarray, "_ _"]:
         """Return the tiles that hold an object, or a cell that deviates by ``min_change`` times its spread."""
