@@ -6,11 +6,12 @@ segmented alone, and its masks are pasted into the frame.
 
 from __future__ import annotations
 
+from collections.abc import Sequence
 from dataclasses import replace
 
 import numpy as np
 import torch
-from jaxtyping import Bool, Float
+from jaxtyping import Float
 from torch import Tensor
 
 from model.masks import Image, RunLengthIds
@@ -27,6 +28,7 @@ _NOISE_LEVELS = 3  # by which compression changes a graphic on average
 _MIN_AREA = 0.1  # of the frame
 _MIN_FILL = 0.6  # of the picture changes; a plain sky does not
 _MAX_SPILL = 0.1  # times as many pixels change outside of it, as in a clock
+_MAX_SHIFT = 0.03  # of the frame, between the halves of a chunk; a rectangle that moves is a vehicle
 
 
 def find_inset(chunk: Chunk) -> Inset | None:
@@ -34,18 +36,20 @@ def find_inset(chunk: Chunk) -> Inset | None:
     if chunk.is_burst or len(chunk.camera.stretches) > 1 or not chunk.camera.is_static:
         return None
     (stretch,) = chunk.camera.stretches
-    first, *later = (stretch.images[index] for index in evenly_spaced(len(chunk))[::3])
-    inset = _rectangle(np.mean([difference(first, each) for each in later], 0) > _NOISE_LEVELS)
-    if inset is None:
+    samples = [stretch.images[index] for index in evenly_spaced(len(chunk))[::2]]
+    middle = len(samples) // 2
+    inset, later = (_rectangle(half) for half in (samples[: middle + 1], samples[middle:]))
+    if inset is None or later is None or (inset - later).abs().max() > _MAX_SHIFT:
         return None
     starts = evenly_spaced(len(chunk) - 1)[::3]
     steps = [register(*(cropped(image, inset) for image in stretch.images[start : start + 2])) for start in starts]
     is_rigid = np.median([step.support for step in steps]) > _MIN_FILL / 2  # unlike water or a crowd
-    return inset if is_rigid and travels(steps, cropped(first, inset).shape, chunk.frame_rate) else None
+    return inset if is_rigid and travels(steps, cropped(samples[0], inset).shape, chunk.frame_rate) else None
 
 
-def _rectangle(is_changed: Bool[np.ndarray, "h w"]) -> Inset | None:
+def _rectangle(images: Sequence[Image]) -> Inset | None:
     """Return the rectangle that the changed pixels fill. It needs two sides of its own, since a horizon is one."""
+    is_changed = np.mean([difference(images[0], each) for each in images[1:]], 0) > _NOISE_LEVELS
     if not is_changed.any():
         return None
     (left, right), (top, bottom) = (_longest_run(is_changed.mean(axis)) for axis in (0, 1))

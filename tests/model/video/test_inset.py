@@ -36,6 +36,12 @@ def pan(time):
     return texture(1, 500)[:, 3 * time :][:, :400]
 
 
+def bus(time):
+    frame = texture(0)
+    frame[80:160, 20 + 4 * time :][:, :220] = texture(1)[:80, :220]
+    return frame
+
+
 def inset_of(frames):
     camera = CameraEstimation().estimate(frames, 24.0)
     assert camera.is_static
@@ -52,8 +58,9 @@ def test_the_picture_is_found_to_the_pixel():
         lambda: framed(lambda time: texture(2 + time)),
         lambda: framed(pan, np.s_[150:, :]),
         lambda: framed(lambda time: np.where(disc(time)[..., None], 255, texture(0))),
+        lambda: list(map(bus, range(20))),
     ],
-    ids=["a pool of water", "a stream below the horizon", "an object"],
+    ids=["a pool of water", "a stream below the horizon", "an object", "a bus whose path is a rectangle"],
 )
 def test_what_changes_before_a_static_camera_is_no_inset(frames):
     assert inset_of(frames()) is None
