@@ -34,9 +34,13 @@ _MIN_CONFIDENT_FRACTION = 0.005
 """The objectness head trains only on frames in which this fraction of the pixels exceeds this probability. A camera
 that follows a car gives weak masks that miss the car, and those would teach the head that cars are background."""
 
+_MIN_RECALL = 0.5
+_RECALL_WEIGHT = 0.5
+
 _CLEAR_FLOW = 5.0
 _MIN_FLOW_NOISE_PX = 0.05
-_SURROUNDINGS_PX = 17  # the side of a window; the teacher knows that the shadow beside an object is background
+_PATCH_PX = 9  # about the side of one of the backbone's patches in a label
+_MIN_CHANGED = 0.25  # of a patch; less is a speck or a glint
 
 MASK_SIZE = (128, 224)
 """Rows and columns that pseudo-labels are resized to, so that they can be batched."""
@@ -62,6 +66,10 @@ class MaskTerm(ABC):
         """Return which samples contribute to the loss."""
         return targets.new_ones(len(targets), dtype=torch.bool)
 
+    def loss(self, found: Float[Tensor, "b h w"], target: Float[Tensor, "b h w"]) -> Float[Tensor, ""]:
+        """Return the loss of the usable samples. Both masks are 0 where the label is unknown."""
+        return mask_loss(found, target)
+
 
 class TeacherMasks(MaskTerm):
     """The stored masks of a teacher, which come with the frame pair."""
@@ -79,10 +87,11 @@ class TeacherMasks(MaskTerm):
 
 
 class FootageLabels(TeacherMasks):
-    """The teacher's masks with their surroundings, and elsewhere what the footage itself shows.
+    """The teacher's masks with a margin, which holds their shadows, and elsewhere what the footage itself shows.
 
-    What clearly moves is foreground, what is quiet is background, and the rest is ignored. Frames without an object
-    count too, since they show which scenery is none.
+    Clear change is foreground unless it is a speck, what is quiet is background, and the rest is ignored. So is a margin
+    around the change, or an object of a patch's size would teach mostly background. Frames without an object count too,
+    since they show which scenery is none.
     """
 
     reads = ("pseudo_label", "change", "flow")
@@ -93,14 +102,32 @@ class FootageLabels(TeacherMasks):
         size = teacher.shape
         change = resize_mask(pair.change.float(), size)
         flow = resize_mask(_flow_over_noise(pair.flow), size)
-        moves = change > CLEAR_CHANGE
-        is_quiet = (change < QUIET_CHANGE) & (flow < _CLEAR_FLOW)
-        is_near = F.max_pool2d(teacher[None], _SURROUNDINGS_PX, 1, _SURROUNDINGS_PX // 2)[0] > 0.5
+        is_near = _local_fraction(teacher > 0.5, 2 * _PATCH_PX - 1) > 0
+        moves = (change > CLEAR_CHANGE) & ~is_near
+        moves &= _local_fraction(moves, _PATCH_PX) > _MIN_CHANGED
+        is_quiet = (change < QUIET_CHANGE) & (flow < _CLEAR_FLOW) & (_local_fraction(moves, _PATCH_PX) == 0)
         return torch.where(is_near, teacher, torch.where(moves | is_quiet, moves.float(), torch.nan))
 
     def is_usable(self, targets: Float[Tensor, "b h w"]) -> Bool[Tensor, " b"]:
         """Use every sample."""
         return MaskTerm.is_usable(self, targets)
+
+    def loss(self, found: Float[Tensor, "b h w"], target: Float[Tensor, "b h w"]) -> Float[Tensor, ""]:
+        """Add a penalty while the batch's recall is low.
+
+        If the labels miss most objects, ``mask_loss`` alone is lowest for empty masks. Cross entropy would prevent that
+        too, but it makes the model learn the false labels, such as moving light.
+        """
+        own = torch.stack([(found * target).sum(), target.sum(), found.new_tensor(len(found))])
+        hits, labelled, num_samples = _sum_over_workers(own.detach())
+        hits = hits + (own[0] - own[0].detach()) * num_samples / len(found)  # the workers' gradients are averaged
+        shortfall = (_MIN_RECALL * (labelled + 1e-6) / (hits + 1e-6)).log()
+        return super().loss(found, target) + _RECALL_WEIGHT * shortfall.clamp_min(0)
+
+
+def _local_fraction(mask: Bool[Tensor, "h w"], side_px: int) -> Float[Tensor, "h w"]:
+    """Return the fraction of the square around each pixel that the mask covers."""
+    return F.avg_pool2d(mask[None].float(), side_px, 1, side_px // 2)[0]
 
 
 def _flow_over_noise(flow: Float[Tensor, "2 h w"]) -> Float[Tensor, "h w"]:
@@ -177,7 +204,7 @@ class Objective(nn.Module):
             if not (usable := term.is_usable(targets)).all():
                 found = found[usable]
                 target = target[usable]
-            loss = mask_loss(found * ~target.isnan(), target.nan_to_num(0.0)) if len(found) else 0 * result.total
+            loss = term.loss(found * ~target.isnan(), target.nan_to_num(0.0)) if len(found) else 0 * result.total
             loss = loss * _worker_weight(usable)
             parts = {**result.parts, term.name: loss.detach()}
             result = replace(result, total=result.total + term.weight * loss, parts=parts)
@@ -192,9 +219,15 @@ def _worker_weight(usable: Bool[Tensor, " b"]) -> Float[Tensor, ""]:
     """Return the factor that turns the workers' weighted mean of a loss into its mean over all usable samples."""
     counts = torch.stack([usable, torch.ones_like(usable)]).float().sum(1)
     own_fraction = counts[0] / counts[1]
-    if dist.is_available() and dist.is_initialized():
-        dist.all_reduce(counts)
+    counts = _sum_over_workers(counts)
     return own_fraction / (counts[0].clamp_min(1) / counts[1])
+
+
+def _sum_over_workers(values: Float[Tensor, " n"]) -> Float[Tensor, " n"]:
+    total = values.clone()
+    if dist.is_available() and dist.is_initialized():
+        dist.all_reduce(total)
+    return total
 
 
 def _crop(
