@@ -89,9 +89,9 @@ class TeacherMasks(MaskTerm):
 class FootageLabels(TeacherMasks):
     """The teacher's masks with a margin, which holds their shadows, and elsewhere what the footage itself shows.
 
-    Clear change is foreground unless it is a speck, what is quiet is background, and the rest is ignored. So is a margin
-    around the change, or an object of a patch's size would teach mostly background. Frames without an object count too,
-    since they show which scenery is none.
+    Clear change is foreground unless it is a speck, what is quiet is background, and the rest is ignored. So is a
+    margin around the change, or an object of a patch's size would teach mostly background. Frames without an object
+    count too, since they show which scenery is none.
     """
 
     reads = ("pseudo_label", "change", "flow")

@@ -166,7 +166,7 @@ def retrain(
     dataset: DatasetUri,
     model: Annotated[str, typer.Option("--register", help="Name of the model in MLflow.", show_default=False)],
     experiment: Annotated[
-        str | None, typer.Option(help="Preset; default: the champion's, else gwm, or realtime for fixed cameras.")
+        str | None, typer.Option(help="Preset; default: the champion's, else gwm, or realtime for samples of watch.")
     ] = None,
     override: Overrides = None,
     anew: Annotated[bool, typer.Option("--anew", help="Do not start from the champion.")] = False,

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections import defaultdict
 from collections.abc import Sequence
+from dataclasses import replace
 from statistics import fmean
 
 import numpy as np
@@ -74,7 +75,8 @@ def is_static(window: Window) -> bool:
 
 def is_mostly_hazy(windows: Sequence[Window]) -> bool:
     """Return whether most of a small sample of the windows begin with a hazy frame."""
-    firsts = (_read(window, None)[0][0] for window in windows[:: len(windows) // _NUM_WINDOWS + 1])
+    sample = windows[:: len(windows) // _NUM_WINDOWS + 1]
+    firsts = (_read(replace(window, frames=window.frames[:1]), None)[0][0] for window in sample)
     return bool(windows) and fmean(map(is_hazy, firsts)) > 0.5
 
 
