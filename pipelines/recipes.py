@@ -155,7 +155,7 @@ def _train_gwm_head(files: list[str], dataset: str, target: Path, flow_weights: 
     pins = [pin_dataset(dataset)]
     settings = load_settings()
     num_steps = plan_training(load_experiment("gwm", EXPERIMENTS)).num_steps(pins)
-    changes = ["method.starts_from_bundled=false", "method.learns_from_footage=false"]
+    changes = ["method.starts_from_bundled=false", "method.learns_from_footage=false", "method.loss_weight=2.0"]
     config = load_experiment("gwm", EXPERIMENTS, [*changes, f"optimisation.num_steps={num_steps}"])
     label_datasets(config, pins, settings)
     result = train(config, dataset, None, settings)

@@ -28,6 +28,7 @@ from tasks.training import (
     generated_id,
     held_out_overrides,
     interrupted_pins,
+    is_mostly_hazy,
     legacy_overrides,
     pin_datasets,
     plan_training,
@@ -144,6 +145,9 @@ def _run_on(request: TrainingRequest, settings: Settings, pins: Pins) -> Trainin
     restored = legacy_overrides(load(), overrides, pins, initial, settings)
     config = load(restored)
     sample = _sample(config, pins)
+    if config.method.is_causal and not initial and sample and is_mostly_hazy(sample.training):
+        restored = ["method.sees_faint=true", *restored]
+        config = load(restored)
     if config.teacher.steps_per_keyframe:
         wanted = Training(
             experiment=config.stages()[0], datasets=pins, initial_model=initial and absolute_reference(initial)

@@ -40,7 +40,7 @@ class Detection:
     is_unreliable: bool = False
     """Whether the plate cannot follow it, because of parallax or because the frames have too little in common."""
     is_hazy: bool = False
-    """See ``RunningPlate.is_hazy``."""
+    """Whether the network for hazy frames has run."""
 
 
 @dataclass(frozen=True, kw_only=True)
@@ -78,7 +78,7 @@ class ForegroundDetector:
         camera: how far the camera may shake.
         search_seconds: see ``StreamConfig``; with 0, every frame is searched.
         following: takes the place of ``network`` while the camera moves.
-        faint: takes its place in the hazy frames of a static camera.
+        faint: takes its place in the hazy frames of a static camera. If it is ``network``, every frame counts as hazy.
     """
 
     def __init__(
@@ -120,7 +120,7 @@ class ForegroundDetector:
             was_moving = self._follower.is_moving
             return replace(self._start(image, seconds), is_camera_moving=was_moving, is_unreliable=was_moving)
         prior = None if prior is None else warp_affine(prior, back)
-        is_hazy = not self._follower.is_following and plate.is_hazy
+        is_hazy = bool(self.faint) and not self._follower.is_following and (self.faint is self.network or plate.is_hazy)
         probability, stale = self._run_network(plate, prior, self._tiles(plate, prior, seconds), is_hazy)
         plate.update(probability, stale, seconds)
         self._maintain(plate, seconds)

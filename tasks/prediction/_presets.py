@@ -157,6 +157,8 @@ def build_predictor(
         else:
             objectness = _preloaded_objectness(device)
     is_bundled = config.pipeline.is_causal and model.weights_sha256 == realtime_files().weights_sha256
+    foreground = _foreground(method, device)
+    own_faint = foreground if isinstance(method, Student) and method.config.sees_faint else None
     networks = Networks(
         segmenter=method,
         flow_estimator=estimator if config.pipeline.uses_flow else None,
@@ -164,9 +166,9 @@ def build_predictor(
         cue=cue,
         bundled_cue=cache(partial(_bundled_cue, objectness, device)) if objectness else None,
         instance_embedding=_instance_embedding(),
-        foreground=_foreground(method, device),
+        foreground=foreground,
         following=bundled_foreground(device, FOLLOWING_NETWORK),
-        faint=bundled_foreground(device, FAINT_NETWORK) if is_bundled else None,
+        faint=bundled_foreground(device, FAINT_NETWORK) if is_bundled else own_faint,
         instances=instances_of(method, device),
         close_ups=bundled_instances(device, CLOSE_UP_NETWORK),
         refiner=_bundled_refiner(device),

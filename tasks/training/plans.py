@@ -28,7 +28,6 @@ from tasks.training.data import (
     KeyframeReader,
     PairReader,
     PseudoLabelReader,
-    is_mostly_hazy,
     labelled_windows,
     open_pairs,
     producer_key,
@@ -178,14 +177,11 @@ def _student(plan: TrainingPlan, config: StudentConfig) -> TrainingPlan:
         assert isinstance(method, Student)
         return FineTuning(method, window_material(plan.windows(pins).training, config))
 
-    def bundled() -> ModelFiles:
-        is_hazy = plan.sample is not None and is_mostly_hazy(plan.sample.training)
-        return realtime_files(FAINT_NETWORK if is_hazy else FOREGROUND_NETWORK)
-
     plan = replace(plan, teacher=config.teacher, max_frames=config.labelled_frames, reference="teacher")
     plan = replace(plan, warning=lambda pins: student_warning(experiment, pins, plan.sample))
     plan = replace(plan, baseline=realtime_files, can_score=_runs_without_teacher)
     if config.is_causal:
+        bundled = partial(realtime_files, FAINT_NETWORK if config.sees_faint else FOREGROUND_NETWORK)
         return replace(plan, episodes=episodes, bundled=bundled, starting_state=_student_state, must_beat_no_model=True)
     return replace(plan, pairs=lambda pins: PseudoLabelReader(plan.windows(pins).training, config))
 

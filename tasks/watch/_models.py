@@ -42,9 +42,11 @@ def load_watch_model(reference: str | None, settings: Settings) -> WatchModel:
             f"{reference} cannot run on a live stream: expected a model that this release has trained with "
             "`--experiment realtime`"
         )
+    network = method.network.folded()
     return WatchModel(
         name=reference,
-        network=method.network.folded(),
+        network=network,
+        faint=network if method.config.sees_faint else None,
         instances=instances_of(method),
         max_pixels=method.config.max_pixels,
     )

@@ -11,6 +11,8 @@ from tasks.registry import flatten, same_architecture
 from tasks.training.data import held_out, percent_to_hold_out, unpinned_teacher
 from tasks.training.plans import plan_training
 
+_FORMER_LOSS_WEIGHT = 2.0  # of the preset gwm in 0.4.0
+
 
 def continued_overrides(trained: ExperimentConfig, preset: ExperimentConfig) -> list[str]:
     """Return the overrides that turn a preset into a model's stored experiment, except for steps that grow.
@@ -26,6 +28,8 @@ def continued_overrides(trained: ExperimentConfig, preset: ExperimentConfig) -> 
         del stored["method.crowds"], stored["method.episode_frames"]
     if stored.get("method.learns_from_footage") is False:  # of an earlier release, which only copied its teacher
         del stored["method.learns_from_footage"]
+        if stored["method.loss_weight"] == _FORMER_LOSS_WEIGHT:
+            del stored["method.loss_weight"]
     if "method.teacher" in stored:  # an alias may name a better teacher by now
         stored["method.teacher"] = unpinned_teacher(str(stored["method.teacher"]))
     if stored.get("method.bundled_fraction", 0) is None:

@@ -35,7 +35,7 @@ _PRESETS = {  # of b47bc6c
     "imas_dinov2": (*_ON_DINOV2, "optimisation.num_steps=300"),
     "amd_davis16": ("method.normalise_features=false",),
 }
-_ONLY_TEACHER = ("method.learns_from_footage=false",)  # the preset gwm of 0.4.0
+_ONLY_TEACHER = ("method.learns_from_footage=false", "method.loss_weight=2.0")  # the preset gwm of 0.4.0
 
 
 def legacy_overrides(

@@ -12,7 +12,9 @@ import pytest
 import torch
 
 import gwm
-from model.methods import StudentConfig
+from model.methods import StudentConfig, build_method
+from model.video.camera import CameraEstimation
+from model.video.foreground import ForegroundDetection, ForegroundDetector
 from model.weights import load_state_dict
 from pipelines.request import Retraining, TrainingRequest, resolve
 from pipelines.runtime import EXPERIMENTS
@@ -23,13 +25,13 @@ from tasks.experiment import load_experiment, resolve_experiment
 from tasks.footage.rendering.cameras import Material
 from tasks.prediction import preset_of_method
 from tasks.promotion import GateRule, decide, gather_evidence, judge_training, promote_if_first
-from tasks.registry import load_model, open_run, realtime_files, register_model, resolve_model
+from tasks.registry import Provenance, load_model, open_run, realtime_files, register_model, resolve_model, save_model
 from tasks.served_model import ServedModel
+from tasks.storage import location
 from tasks.training import (
     can_fine_tune,
     continued_overrides,
     legacy_overrides,
-    plan_training,
     teacher_files,
     train,
     with_weight_hashes,
@@ -103,12 +105,27 @@ def test_the_bundled_weights_are_fine_tuned_with_frozen_statistics(trained):
         assert (0 < change < 0.01) if name in dict(tuned.named_parameters()) else change == 0, name
 
 
-def test_a_student_of_hazy_footage_starts_from_the_faint_network(tmp_path, monkeypatch):
+@pytest.mark.parametrize(
+    ("overrides", "start"), [([], FAINT_NETWORK), (["method.sees_faint=false"], FOREGROUND_NETWORK)]
+)
+def test_a_student_of_hazy_footage_starts_from_the_faint_network(overrides, start, tmp_path, monkeypatch):
     monkeypatch.setattr(training_data, "frame_of", lambda camera, index: 100 + frame_of(camera, index) // 8)
-    pins = [open_dataset(write_dataset(tmp_path / "dataset", num_frames=(NUM_FRAMES,), gaps=())).pin]
-    experiment = resolve_experiment(TREE)
-    plan = plan_training(experiment, plan_training(experiment).windows(pins))
-    assert plan.bundled().weights == realtime_files(FAINT_NETWORK).weights != realtime_files().weights
+    dataset = write_dataset(tmp_path / "dataset", num_frames=(NUM_FRAMES,), gaps=())
+    request = TrainingRequest(datasets=[(dataset, 0)], preset="realtime", overrides=overrides)
+    assert resolve(request, local_settings(tmp_path)).plan.bundled().weights == realtime_files(start).weights
+
+
+@pytest.mark.parametrize("sees_faint", [False, True])
+def test_the_network_of_a_student_decides_how_sure_its_objects_must_be(sees_faint, tmp_path):
+    experiment = resolve_experiment(TREE, [f"method.sees_faint={sees_faint}"])
+    save_model(location(tmp_path), build_method(experiment.method), experiment=experiment, provenance=Provenance())
+    watched = load_watch_model(str(tmp_path), local_settings(tmp_path))
+    networks = gwm.Predictor.from_pretrained(tmp_path)._loaded.predictor.networks
+    for network, faint in ((watched.network, watched.faint), (networks.foreground, networks.faint)):
+        for image in (frame_of(0, 0), 100 + frame_of(0, 0) // 8):
+            detector = ForegroundDetector(network, ForegroundDetection(), CameraEstimation(), faint=faint)
+            small = ForegroundDetection().resize(image)
+            assert [detector.update(small, 0.04) for _ in range(2)][-1].is_hazy == sees_faint
 
 
 def test_the_student_streams_and_serves_with_its_own_weights(trained):
