@@ -76,7 +76,7 @@ class Networks:
     following: ForegroundNetwork | None = None
     """Takes the place of ``foreground`` while the plate follows a moving camera."""
     faint: ForegroundNetwork | None = None
-    """Takes its place in the hazy frames of a stream. A fine-tuned student has none, or is its own."""
+    """Takes its place in the hazy frames of a stream. For a student with ``sees_faint``, it is ``foreground``."""
     instances: InstanceNetwork | None = None
     """Folded, on ``device``. With None, each connected component is detected as one object."""
     close_ups: InstanceNetwork | None = None
