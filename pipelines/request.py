@@ -28,7 +28,6 @@ from tasks.training import (
     generated_id,
     held_out_overrides,
     interrupted_pins,
-    is_mostly_hazy,
     legacy_overrides,
     pin_datasets,
     plan_training,
@@ -145,8 +144,8 @@ def _run_on(request: TrainingRequest, settings: Settings, pins: Pins) -> Trainin
     restored = legacy_overrides(load(), overrides, pins, initial, settings)
     config = load(restored)
     sample = _sample(config, pins)
-    if config.method.is_causal and not initial and sample and is_mostly_hazy(sample.training):
-        restored = ["method.sees_faint=true", *restored]
+    if sample and not initial:
+        restored = [*plan_training(config).first_overrides(sample), *restored]
         config = load(restored)
     if config.teacher.steps_per_keyframe:
         wanted = Training(

@@ -28,6 +28,7 @@ from tasks.training.data import (
     KeyframeReader,
     PairReader,
     PseudoLabelReader,
+    is_mostly_hazy,
     labelled_windows,
     open_pairs,
     producer_key,
@@ -76,6 +77,8 @@ class TrainingPlan:
     """Whether the first model of a name is rejected if it is worse than ``baseline``."""
     warning: Callable[[Pins], str | None] = lambda pins: None
     """Returns why the training will gain little on these datasets."""
+    first_overrides: Callable[[WindowSample], Sequence[str]] = lambda sample: ()
+    """Returns the settings that its footage chooses for a first model."""
 
     def windows(self, pins: Pins) -> WindowSample:
         """Return the windows that get pseudo-labels."""
@@ -182,8 +185,13 @@ def _student(plan: TrainingPlan, config: StudentConfig) -> TrainingPlan:
     plan = replace(plan, baseline=realtime_files, can_score=_runs_without_teacher)
     if config.is_causal:
         bundled = partial(realtime_files, FAINT_NETWORK if config.sees_faint else FOREGROUND_NETWORK)
+        plan = replace(plan, first_overrides=_faint_if_hazy)
         return replace(plan, episodes=episodes, bundled=bundled, starting_state=_student_state, must_beat_no_model=True)
     return replace(plan, pairs=lambda pins: PseudoLabelReader(plan.windows(pins).training, config))
+
+
+def _faint_if_hazy(sample: WindowSample) -> Sequence[str]:
+    return ["method.sees_faint=true"] if is_mostly_hazy(sample.training) else []
 
 
 def _runs_without_teacher(champion: ExperimentConfig) -> bool:
