@@ -95,9 +95,14 @@ def saved_source(path: Path) -> str:
 def fit_state_dict(network: nn.Module, state: Mapping[str, Tensor], source: str) -> None:
     """Load a state dict into a network; raise WeightsError naming the first keys that do not fit.
 
+    The entries that a module lists as ``optional_state`` keep their values if the state lacks them.
+
     source: where the state came from, for the message.
     """
     expected = network.state_dict()
+    modules = network.named_modules()
+    optional = {f"{path}.{name}" for path, module in modules for name in getattr(module, "optional_state", ())}
+    state = {name: value for name, value in expected.items() if name in optional} | dict(state)
     faults = [f"{name} is missing" for name in expected if name not in state]
     faults += [f"{name} is not part of the network" for name in state if name not in expected]
     faults += [
@@ -111,7 +116,7 @@ def fit_state_dict(network: nn.Module, state: Mapping[str, Tensor], source: str)
             f"{f'; and {len(faults) - _MAX_KEYS_NAMED} more' if len(faults) > _MAX_KEYS_NAMED else ''}. "
             "Give the weights of this architecture, or choose the architecture of these weights"
         )
-    network.load_state_dict(dict(state))
+    network.load_state_dict(state)
 
 
 def _torch_load(path: Path) -> object:

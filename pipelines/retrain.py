@@ -149,7 +149,7 @@ def _retrain(
         "cause": cause if is_due else "asked for",
         "verdict": trained["verdict"],
         "page": f"runs:/{trained['mlflow_run']}/report/{trained['page'].rpartition('/')[2]}",  # its folder is gone
-    }
+    } | ({"warning": trained["warning"]} if "warning" in trained else {})
 
 
 @task(**retried(2, 10))

@@ -14,7 +14,7 @@ from torch.utils.data import default_collate
 
 from model.methods import build_method
 from model.objective import Objective, TeacherMasks
-from model.weights import load_state_dict
+from model.weights import fit_state_dict, load_state_dict
 from pipelines.runtime import EXPERIMENTS
 from tasks.dataset import open_dataset
 from tasks.distillation import label_datasets
@@ -115,7 +115,7 @@ def _train(head: Head, samples: Sequence[Sample], folder: Path) -> None:
     torch.manual_seed(head.seed)
     method = build_method(config.method)
     if head.starts_from_bundled:
-        method.load_state_dict(plan.starting_state(method, load_state_dict(GWM_MODEL / "model.safetensors")))
+        fit_state_dict(method, load_state_dict(GWM_MODEL / "model.safetensors"), source=str(GWM_MODEL))
     objective = Objective(method, plan.mask_terms(method))
     optimiser = build_optimiser(method, config.optimisation)
     batches = torch.randint(len(samples), (head.num_steps, config.optimisation.global_batch_size))

@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+from typing import ClassVar
+
 import torch
 from jaxtyping import Float
 from torch import Tensor, nn
@@ -10,6 +12,8 @@ from torch.nn import functional as F
 
 class AnchoredLinear(nn.Linear):
     """``weight`` and ``bias`` are frozen. Training changes a correction, which starts at zero."""
+
+    optional_state: ClassVar[tuple[str, ...]] = ("weight_change", "bias_change")
 
     def __init__(self, anchor: nn.Linear) -> None:
         super().__init__(anchor.in_features, anchor.out_features)

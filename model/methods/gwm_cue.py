@@ -6,6 +6,7 @@ the others free to explain the background's motion. ``model/video/cues/trained.p
 
 from __future__ import annotations
 
+from collections.abc import Mapping
 from dataclasses import dataclass
 from typing import Literal
 
@@ -14,10 +15,11 @@ from torch import Tensor
 
 from model.errors import InputError
 from model.methods._anchored_linear import AnchoredLinear
+from model.methods._training_views import TrainingViews
 from model.methods.base import PredictorKind
 from model.methods.gwm import Gwm, GwmConfig
 from model.networks.dino_segmenter import DinoSegmenter, FrozenTokens
-from model.types import Segmentation
+from model.types import LossTerms, Segmentation
 
 
 @dataclass(frozen=True, kw_only=True)
@@ -57,9 +59,17 @@ class GwmCue(Gwm):
         super().__init__(config)
         self.foreground = (config.num_segments - 1,)
         self._tokens = config.frozen_tokens
+        self._views: TrainingViews | None = None
         if config.learns_from_footage and config.starts_from_bundled and config.dino.decoder == "linear":
             assert isinstance(self.network, DinoSegmenter)
             self.network.embed = AnchoredLinear(self.network.embed)
+            self._views = TrainingViews(config.dino.channels)
+
+    def training_loss(self, batch: Mapping[str, Tensor], progress: float = 1.0) -> LossTerms:
+        """Return GWM's loss. A model that adapts the bundled head also records what its samples look like."""
+        if self._views is not None:
+            self._views.add(batch["tokens"])
+        return super().training_loss(batch, progress)
 
     def segment(self, images: Num[Tensor, "b 3 H W"], flow: Num[Tensor, "b 2 Hf Wf"] | None = None) -> Segmentation:
         """Segment images at their own aspect ratio; ``flow`` is ignored."""

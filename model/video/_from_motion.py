@@ -5,10 +5,11 @@ from __future__ import annotations
 import logging
 import math
 from collections.abc import Iterable, Iterator
-from dataclasses import InitVar, dataclass, field
+from dataclasses import InitVar, dataclass, field, replace
 
 from model.masks import Image
 from model.video._chunk import Chunk, ChunkResult, Networks, Observer, Pipeline
+from model.video._familiarity import UNFAMILIAR, is_unfamiliar
 from model.video._former import WithFormerSettings
 from model.video._inset import cropped, find_inset, pasted
 from model.video._scene import Facts, Measurement, Scene
@@ -59,13 +60,18 @@ class FromMotion(Pipeline, WithFormerSettings):
         chunk = measurement.store(images, frame_rate)
         if (inset := find_inset(chunk)) is not None:
             chunk = measurement.store((cropped(image, inset) for image in chunk.images), frame_rate)
+        if unfamiliar := is_unfamiliar(chunk.images, networks):
+            networks = replace(networks, cue=None)
         for scene in self._scenes(measurement, chunk, observer):
-            plan = self._plan(scene.facts)
-            logger.debug("%s: %s", scene.facts, ", ".join(step.name for step in plan))
+            facts = replace(scene.facts, is_unfamiliar=unfamiliar)
+            plan = self._plan(facts)
+            logger.debug("%s: %s", facts, ", ".join(step.name for step in plan))
             estimate = run_steps(plan, scene, networks, observer)
             if estimate.corrected or not scene.is_sampled:  # the samples of a close-up yield no plate
                 break
         result = track(self.static_tracking, estimate, scene, networks)
+        if unfamiliar:
+            result = replace(result, flagged_frames={**result.flagged_frames, UNFAMILIAR: len(chunk)})
         observer.on_progress(1.0)
         return result if inset is None else pasted(result, inset)
 

@@ -40,6 +40,8 @@ class Facts:
     """Whether background subtraction has run on the static stretches."""
     can_follow: bool = False
     """Whether a plate can follow the camera through a moving stretch."""
+    is_unfamiliar: bool = False
+    """Whether there is a trained model, and it has learned from no footage like this."""
 
     @property
     def is_stills(self) -> bool:

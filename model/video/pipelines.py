@@ -14,7 +14,9 @@ from itertools import chain, islice
 from typing import ClassVar
 
 from model.masks import Image
+from model.video._cache import MeasurementCache
 from model.video._chunk import ChunkResult, Networks, Observer, Reference, SegmentChunk, needs_no_memory
+from model.video._familiarity import is_unfamiliar
 from model.video._from_motion import FromMotion as FromMotion
 from model.video._scene import Facts
 from model.video._spool import ProbabilitySpool
@@ -103,8 +105,8 @@ class Default(FromMotion):
                 is_diffused=facts.is_static or is_proposed,
             )
         )
-        cue = self._trained_cue
-        proposals = self._last_proposals(facts)
+        cue = self._trained_cue(facts)
+        proposals = self._model_proposals(facts) if cue else self.proposals
         if cue:
             steps.append(ApplyModel(cue))
         if facts.is_sampled:
@@ -128,7 +130,7 @@ class Default(FromMotion):
             return (SeedFromPlate(),)
         if facts.has_strong_motion:
             return (SeedFromMotion(),)
-        if self._trained_cue and not (facts.camera_travels or facts.is_stills):
+        if self._trained_cue(facts) and not (facts.camera_travels or facts.is_stills):
             return ()  # the model's proposals follow, and the other cues would only blur its small objects
         return (AddProposedObjects(self.proposals, self.objectness),)
 
@@ -136,11 +138,10 @@ class Default(FromMotion):
     def _sampled_from_seconds(self) -> float:
         return self.long_static_seconds
 
-    def _last_proposals(self, facts: Facts) -> Proposals:
+    def _model_proposals(self, facts: Facts) -> Proposals:
         return self.proposals
 
-    @property
-    def _trained_cue(self) -> TrainedCue | None:
+    def _trained_cue(self, facts: Facts) -> TrainedCue | None:
         return None
 
 
@@ -175,7 +176,10 @@ class Resting(Default):
 
 @dataclass(frozen=True, kw_only=True)
 class Guided(Default):
-    """The default pipeline with a trained model as a further cue. The model segments a single image alone."""
+    """The default pipeline with a trained model as a further cue. The model segments a single image alone.
+
+    Footage that resembles none of the model's training footage gets the default pipeline without the model.
+    """
 
     model_proposals: Proposals = Proposals(  # noqa: RUF009
         keyframe_seconds=0.125,
@@ -194,7 +198,10 @@ class Guided(Default):
     ) -> ChunkResult:
         """Segment a video like ``Default``, or an image."""
         rest = iter(images)
-        if len(first := list(islice(rest, 2))) > 1:
+        first = list(islice(rest, 2))
+        if len(first) == 1:  # the test below and the model's first pass share their tokens
+            networks = replace(networks, cache=networks.cache or MeasurementCache())
+        if len(first) > 1 or is_unfamiliar(first, networks):
             return super().segment(chain(first, rest), frame_rate, networks, observer)
         masks = ProbabilitySpool([segment_image(model_of(networks), first[0], networks.cache)])
         observer.on_frames(1)
@@ -202,15 +209,14 @@ class Guided(Default):
         tracks = self.static_tracking.track_segments(masks, (1,), frames, frame_rate, networks)
         return ChunkResult(segments=masks, tracks=tracks, is_stills=True)
 
-    def _last_proposals(self, facts: Facts) -> Proposals:
+    def _model_proposals(self, facts: Facts) -> Proposals:
         if not facts.camera_travels:
             return self.model_proposals
         usual = self.proposals  # since parallax changes near objects too
         return replace(self.model_proposals, min_change=usual.min_change, min_peak_logit=usual.min_peak_logit)
 
-    @property
-    def _trained_cue(self) -> TrainedCue:
-        return self.cue
+    def _trained_cue(self, facts: Facts) -> TrainedCue | None:
+        return None if facts.is_unfamiliar else self.cue
 
 
 @dataclass(frozen=True, kw_only=True)

@@ -36,7 +36,7 @@ def bundled_checkpoints(config: PredictorConfig, method: MethodConfig) -> list[P
     is_used = {
         MOTION_MODEL: pipeline.uses_objectness and method.predictor != "motion",
         THINGS_MODEL: pipeline.uses_objectness and method.predictor != "objectness",
-        GWM_MODEL: pipeline.uses_objectness and method.predictor != "cue",
+        GWM_MODEL: pipeline.uses_objectness,
         OBJECT_FEATURES: pipeline.uses_objectness,
         FOREGROUND_NETWORK: subtracts,
         FAINT_NETWORK: pipeline.is_causal,

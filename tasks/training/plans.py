@@ -148,7 +148,7 @@ def _cue(plan: TrainingPlan, config: GwmCueConfig) -> TrainingPlan:
         return head if head and same_architecture(head.experiment, linear) else None
 
     if config.learns_from_footage:
-        plan = replace(plan, teacher_term=FootageLabels, starting_state=_with_zero_corrections)
+        plan = replace(plan, teacher_term=FootageLabels)
     return replace(plan, bundled=bundled, must_beat_no_model=True, warning=partial(_little_footage_warning, plan))
 
 
@@ -159,11 +159,6 @@ def _little_footage_warning(plan: TrainingPlan, pins: Pins) -> str | None:
         f"the training has only {plural(count, 'keyframe')}, so the model may be worse than the default pipeline on "
         "other footage: add videos, or store more of long ones with --keep-everything"
     )
-
-
-def _with_zero_corrections(method: Method, state: Mapping[str, Tensor]) -> Mapping[str, Tensor]:
-    """Add the corrections of an ``AnchoredLinear`` to the weights of a plain linear head."""
-    return {name: value for name, value in method.state_dict().items() if name.endswith("_change")} | dict(state)
 
 
 def _student(plan: TrainingPlan, config: StudentConfig) -> TrainingPlan:

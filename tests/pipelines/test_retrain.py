@@ -175,6 +175,7 @@ def test_retraining_waits_for_footage_then_trains_decides_and_notifies(
     assert waiting["reason"] == TOO_LITTLE
 
     publish(dataset, write_clip(tmp_path / "dataset", 7, 4, GAPS))
+    monkeypatch.setattr("tasks.training.plans._flow_warning", lambda *_: "the optical flow is coarse")
     with local_server() as listener:
         listener.files = {"model.promoted": b"", "model.kept": b""}
         notify(listener, tmp_path)
@@ -184,6 +185,7 @@ def test_retraining_waits_for_footage_then_trains_decides_and_notifies(
             time.sleep(0.05)
     assert result["cause"] == "25.0 % of the frames are new"
     assert result["challenger"] == "models:/cats/2"
+    assert result["warning"] == "the optical flow is coarse"
     assert listener.asked == [f"model.{result['outcome']}"]
 
     settings = load_settings()
