@@ -8,7 +8,7 @@ from __future__ import annotations
 from collections.abc import Sequence
 
 from model.masks import Image
-from model.methods import GwmCue
+from model.methods.gwm_cue import GwmCue
 from model.video._chunk import Networks
 from model.video._masks import as_tensor
 from model.video._tokens import segment_at
