@@ -59,7 +59,6 @@ class GwmCue(Gwm):
         super().__init__(config)
         self.foreground = (config.num_segments - 1,)
         self._tokens = config.frozen_tokens
-        self._views: TrainingViews | None = None
         if config.learns_from_footage and config.starts_from_bundled and config.dino.decoder == "linear":
             assert isinstance(self.network, DinoSegmenter)
             self.network.embed = AnchoredLinear(self.network.embed)

@@ -8,7 +8,6 @@ from __future__ import annotations
 from collections.abc import Sequence
 
 from model.masks import Image
-from model.methods.gwm_cue import GwmCue
 from model.video._chunk import Networks
 from model.video._masks import as_tensor
 from model.video._tokens import segment_at
@@ -22,11 +21,13 @@ UNFAMILIAR = (
 def is_unfamiliar(images: Sequence[Image], networks: Networks) -> bool:
     """Return whether the user's model knows neither the middle, the first nor the last frame."""
     model = networks.cue
-    if not isinstance(model, GwmCue) or model._views is None or model._views.is_empty:
+    if model is None or model._views is None or model._views.is_empty:
         return False
+    assert model.frozen_tokens
     for frame in dict.fromkeys((len(images) // 2, 0, len(images) - 1)):
         image = images[frame]
-        found = segment_at(model, as_tensor(image)[None], model._tokens.input_size(*image.shape[:2]), networks.cache)
+        size = model.frozen_tokens.input_size(*image.shape[:2])
+        found = segment_at(model, as_tensor(image)[None], size, networks.cache)
         assert found.features is not None
         if model._views.resemble(found.features.movedim(1, -1)):
             return False
