@@ -64,7 +64,8 @@ def test_other_codecs_and_rotated_videos_get_an_upright_h264_clip(tmp_path: Path
 
 def test_damaged_packets_are_counted_and_the_feed_goes_on(tmp_path: Path) -> None:
     noise = list(np.random.default_rng(0).integers(0, 255, (40, 48, 64, 3), np.uint8))
-    whole = write_video(tmp_path / "a.mkv", noise, frame_rate=10, codec_options={"g": "5"})
+    options = {"g": "5", "mbtree": "0"}  # whether the decoder notices the zeros depends on the exact bytes
+    whole = write_video(tmp_path / "a.mkv", noise, frame_rate=10, codec_options=options)
     frames, _ = read_all(io.BytesIO(damage(whole, tmp_path / "b.mkv").read_bytes()))
     assert sum(each.num_damaged for each in frames) > 0
     assert frames[-1].seconds == pytest.approx(3.9)
