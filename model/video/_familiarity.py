@@ -1,6 +1,6 @@
 """Tells whether footage resembles what a model of the default training has learned from.
 
-A head that was trained under water removes half of a swan, so footage of another field gets the default pipeline.
+A head that was trained under water has forgotten much about other subjects, so these get the default pipeline.
 """
 
 from __future__ import annotations
