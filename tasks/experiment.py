@@ -212,8 +212,9 @@ class ExperimentConfig(_Frozen):
         tree = self.model_dump(mode="json")
         if self.optimisation.optimiser == "adamw":  # trainings from before this setting keep their ids
             del tree["optimisation"]["optimiser"]
-        if tree["method"].get("sees_faint") is False:  # likewise
-            del tree["method"]["sees_faint"]
+        for name in ("sees_faint", "inference_size"):  # likewise
+            if not tree["method"].get(name):
+                tree["method"].pop(name, None)
         canonical = reveal_all(json.dumps(tree, sort_keys=True))
         return hashlib.sha256(canonical.encode()).hexdigest()[:12]
 

@@ -20,7 +20,8 @@ from model.images import resize_flow
 from model.losses.motion_models import motion_model, remove_global_motion
 from model.losses.residual_flow import entropy_loss, explain_flow, flow_error
 from model.methods.base import FetchBackbone, Method, MethodConfig
-from model.networks.dino_segmenter import PATCH_PX, DinoConfig, DinoSegmenter, FrozenTokens, mask_size
+from model.networks.dino_segmenter import PATCH_PX, DinoConfig, DinoSegmenter, FrozenTokens, mask_size, resize_input
+from model.precision import computes_bfloat16
 from model.segments import segment_averages
 from model.types import FramePair, LossTerms, Segmentation
 
@@ -38,6 +39,9 @@ class ImasDinoConfig(MethodConfig):
     """Frozen backbone and decoder."""
     image_size: tuple[int, int] = (176, 320)
     """Rows and columns of the network's input; 8 pixels make a patch, and the masks have half this size."""
+    inference_size: tuple[int, int] | None = None
+    """The same in inference; None is ``image_size``. More patches stand in for the paper's feature merging. With a
+    size of its own, the backbone runs in bfloat16 where the device has it."""
     flow_rms_px: float = 10.0
     """Each sample's flow, less the camera's motion, is scaled to this RMS, so that slow and fast clips weigh the same.
     The residual is bounded by 10 px on that scale."""
@@ -49,8 +53,9 @@ class ImasDinoConfig(MethodConfig):
     def __post_init__(self) -> None:
         if self.num_segments < 2:
             raise InputError(f"num_segments={self.num_segments}: expected 2 or more, foreground and background")
-        if min(self.image_size) < 2 * PATCH_PX:
-            raise InputError(f"image_size={self.image_size}: expected sides of {2 * PATCH_PX} or more")
+        for name, size in (("image_size", self.image_size), ("inference_size", self.inference_size)):
+            if size and min(size) < 2 * PATCH_PX:
+                raise InputError(f"{name}={size}: expected sides of {2 * PATCH_PX} or more")
         if not self.flow_rms_px > 0:
             raise InputError(f"flow_rms_px={self.flow_rms_px}: expected a positive number of pixels")
 
@@ -117,8 +122,14 @@ class ImasDino(Method):
         return LossTerms(total=total, parts=parts, images=images, masks=masks, tokens=batch["tokens"])
 
     def segment(self, images: Num[Tensor, "b 3 H W"], flow: Num[Tensor, "b 2 Hf Wf"] | None = None) -> Segmentation:
-        """Segment images at half of ``image_size``; ``flow`` is ignored."""
-        return self.segment_at(images, self.config.image_size)
+        """Segment images at half of ``inference_size``; ``flow`` is ignored."""
+        size = self.config.inference_size
+        if size is None:
+            return self.segment_at(images, self.config.image_size)
+        images = images.to(self.network.embed.weight.device)
+        with torch.autocast(images.device.type, torch.bfloat16, enabled=computes_bfloat16(images.device)):
+            tokens = self.network.tokens(images, size)
+        return self.network.decode(resize_input(images, size), tokens)
 
     def segment_at(self, images: Num[Tensor, "b 3 H W"], size: tuple[int, int]) -> Segmentation:
         """Like ``segment``, with the input resized to ``size`` (rows, columns)."""

@@ -6,11 +6,12 @@
 method:
   name: imas_dino
   dino: {decoder: linear, blocks: [9, 12]}
+  inference_size: [288, 512] # 36x64 patches; it trains on 22x40
 data:
   gaps_from: recipe
   cache_mb: 2560
 optimisation:
-  num_steps: 200
+  num_steps: 400
   learning_rate: 3.0e-3
   gradient_clip_norm: 5.0
   warmup_steps: 50
@@ -19,6 +20,7 @@ refinement: # RCF's stages 2.1 (CRF) and 2.2 (CRF and normalised cut on the DINO
   enabled: true
   crf_first: true
   constraint: cut
+  step_share: 0.15
   rate_share: 0.3
   method_weight: 0.2
   teacher_momentum: 0.98

@@ -32,7 +32,12 @@ _PRESETS = {  # of b47bc6c
         "recording={checkpoint_every_steps: 250, pictures_every_steps: 1800}",
     ),
     "gwm_dinov2": (*_ON_DINOV2, "optimisation.num_steps=400"),
-    "imas_dinov2": (*_ON_DINOV2, "optimisation.num_steps=300"),
+    "imas_dinov2": (
+        *_ON_DINOV2,
+        "method.inference_size=null",
+        "optimisation.num_steps=300",
+        "refinement.step_share=0.1",
+    ),
     "amd_davis16": ("method.normalise_features=false",),
 }
 _ONLY_TEACHER = ("method.learns_from_footage=false", "method.loss_weight=2.0")  # the preset gwm of 0.4.0

@@ -104,6 +104,13 @@ def test_the_backbone_runs_once_per_frame_even_in_refinement(name: str) -> None:
     assert backbone.call_count == 1
 
 
+def test_imas_can_segment_with_more_patches_than_it_trains_on() -> None:
+    method = attached(replace(CONFIGS["imas"], inference_size=(96, 128))).eval()
+    pair = moving_square(4, 6)
+    assert method(batch_of(method, pair)).masks.shape[2:] == (24, 32)
+    assert method.segment(pair.image[None]).probabilities.shape[2:] == (48, 64)
+
+
 def test_a_missing_or_different_backbone_is_named() -> None:
     with pytest.raises(WeightsError, match="tiny are not loaded"):
         build_method(GWM).segment(torch.zeros(1, 3, *SIZE))
