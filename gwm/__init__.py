@@ -84,8 +84,9 @@ def segment(
 ) -> Clip:
     """Segment and track the moving objects of one clip, with the same result as the command ``gwm segment``.
 
-    A single image has no motion, so it gets the mask of its main object. All arguments are validated before the
-    work starts; the frames of an iterator are validated as they are read. Warnings go to the logger ``gwm``.
+    A single image has no motion, so it gets the mask of its main object. A folder of images is always one clip,
+    whereas the command gives unrelated photos one result each. All arguments are validated before the work starts; the
+    frames of an iterator are validated as they are read. Warnings go to the logger ``gwm``.
 
     Frames in memory must be RGB (reverse OpenCV's BGR with ``frame[..., ::-1]``) and all of one size. Their values are
     integers from 0 to 255, or floats from 0 to 1, which are rounded to 8 bits. A frame has the shape ``[h, w, 3]``,

@@ -2,7 +2,7 @@
 
 Its last segment is what can move. The last two together are the main object of a photo, which may be a house or a sign.
 
-1. A linear head learns the default pipeline's masks of the clips.
+1. A linear head learns the default pipeline's masks of the clips. Smoke is drawn into some of their frames.
 2. It labels the photos. The labels are spread to similar patches, and the mask refiner aligns them with edges. A new
    head learns from them and labels the photos again (self-training). They then cover kinds that no clip shows.
 3. The final head learns from both. The object of a photo counts as movable if the first head has marked most of it.

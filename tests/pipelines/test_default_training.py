@@ -30,6 +30,7 @@ from tasks.training import (
     TEACHERS,
     RunFolder,
     Training,
+    can_fine_tune,
     continued_overrides,
     held_out,
     held_out_overrides,
@@ -223,6 +224,15 @@ def test_a_champion_keeps_its_settings_and_its_held_out_videos(tmp_path):
     assert load_experiment("gwm_dinov2", EXPERIMENTS, continued_overrides(trained, preset)) == trained
     dataset = open_dataset(write_dataset(tmp_path, num_frames=(3,) * 4))
     assert held_out_overrides(preset, trained, dataset) == ["data.held_out_percent=27"]
+
+
+def test_a_linear_champion_is_followed_by_a_training_from_the_bundled_head():
+    preset = load_experiment("gwm", EXPERIMENTS)
+    champion = load_experiment("gwm", EXPERIMENTS, ["method.dino.decoder=linear", "optimisation.seed=7"])
+    wanted = load_experiment("gwm", EXPERIMENTS, continued_overrides(champion, preset))
+    assert (wanted.method, wanted.optimisation.seed) == (preset.method, 7)
+    assert not can_fine_tune(champion, wanted, lambda: True)
+    assert plan_training(wanted).bundled().experiment.method.dino.decoder == "upsampling"
 
 
 def test_a_retraining_never_holds_out_all_videos(tmp_path):
