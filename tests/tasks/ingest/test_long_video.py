@@ -18,6 +18,9 @@ from tests.video_files import numbered_frames, repeat_video, write_video
 RECORDED_SECONDS = 4  # the rest is its packets again
 RECIPE = Recipe(fps=0.2, max_side=320, gaps=(1, -1, 2, -2), schema_version=SCHEMA_VERSION)
 
+# The peaks of two equal minutes differ by up to 110 MiB. Ten minutes have 3560 MiB of decoded frames, and keep 710.
+MAX_GROWTH_BYTES = 200 * 2**20
+
 
 def peaks_of_ingests(tmp_path: Path, minutes: int) -> dict[str, int]:
     images = [np.roll(numbered_frames(1, 1920, 1080)[0], 8 * number, axis=1) for number in range(RECORDED_SECONDS)]
@@ -42,4 +45,4 @@ def test_a_long_video_in_1080p_takes_no_more_memory_than_a_minute(tmp_path: Path
     with ProcessPoolExecutor(1, get_context("spawn")) as process:
         peaks = process.submit(peaks_of_ingests, tmp_path, minutes).result()
     print({name: f"{peak / 2**20:.1f} MiB" for name, peak in peaks.items()})
-    assert peaks["long"] < peaks["minute"] + 40 * 2**20  # 6 frames; an hour of them would be 22 GB, of those kept 4
+    assert peaks["long"] < peaks["minute"] + MAX_GROWTH_BYTES
