@@ -20,8 +20,7 @@ from model.images import resize_flow
 from model.losses.motion_models import motion_model, remove_global_motion
 from model.losses.residual_flow import entropy_loss, explain_flow, flow_error
 from model.methods.base import FetchBackbone, Method, MethodConfig
-from model.networks.dino_segmenter import PATCH_PX, DinoConfig, DinoSegmenter, FrozenTokens, mask_size, resize_input
-from model.precision import computes_bfloat16
+from model.networks.dino_segmenter import PATCH_PX, DinoConfig, DinoSegmenter, FrozenTokens, mask_size
 from model.segments import segment_averages
 from model.types import FramePair, LossTerms, Segmentation
 
@@ -126,10 +125,7 @@ class ImasDino(Method):
         size = self.config.inference_size
         if size is None:
             return self.segment_at(images, self.config.image_size)
-        images = images.to(self.network.embed.weight.device)
-        with torch.autocast(images.device.type, torch.bfloat16, enabled=computes_bfloat16(images.device)):
-            tokens = self.network.tokens(images, size)
-        return self.network.decode(resize_input(images, size), tokens)
+        return self.network.segment(images, size, allows_bfloat16=True)
 
     def segment_at(self, images: Num[Tensor, "b 3 H W"], size: tuple[int, int]) -> Segmentation:
         """Like ``segment``, with the input resized to ``size`` (rows, columns)."""

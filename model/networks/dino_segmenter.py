@@ -13,6 +13,7 @@ from __future__ import annotations
 
 import hashlib
 from collections.abc import Callable, Mapping, Sequence
+from contextlib import nullcontext
 from dataclasses import dataclass, replace
 from typing import Any, ClassVar, Literal, NamedTuple
 from weakref import WeakValueDictionary
@@ -25,6 +26,7 @@ from torch.nn import functional as F
 from model.errors import InputError, WeightsError
 from model.images import similar_size
 from model.networks.patch_features import PatchFeatures
+from model.precision import computes_bfloat16
 from model.types import Segmentation
 
 PATCH_PX = 8
@@ -176,10 +178,12 @@ class DinoSegmenter(nn.Module):
         return {"image": resize_input(image[None], size)[0].round().to(torch.uint8), "tokens": tokens}
 
     @torch.no_grad()
-    def segment(self, images: Num[Tensor, "b 3 H W"], size: tuple[int, int]) -> Segmentation:
+    def segment(
+        self, images: Num[Tensor, "b 3 H W"], size: tuple[int, int], *, allows_bfloat16: bool = False
+    ) -> Segmentation:
         """Return soft segments of images resized to ``size`` (rows, columns)."""
         images = images.to(self.embed.weight.device)
-        return self.decode(resize_input(images, size), self.tokens(images, size))
+        return self.decode(resize_input(images, size), self.tokens(images, size, allows_bfloat16=allows_bfloat16))
 
     @torch.no_grad()
     def decode(self, images: Float[Tensor, "b 3 H W"], tokens: Float[Tensor, "b rows columns c"]) -> Segmentation:
@@ -188,12 +192,20 @@ class DinoSegmenter(nn.Module):
         deepest = tokens[..., -self.config.channels :].movedim(-1, 1)
         return Segmentation(probabilities=logits.float().softmax(1), features=deepest.float())
 
-    def tokens(self, images: Num[Tensor, "b 3 H W"], size: tuple[int, int]) -> Float[Tensor, "b rows columns c"]:
-        """Run the backbone on the decoder's device; the result is in half precision."""
+    def tokens(
+        self, images: Num[Tensor, "b 3 H W"], size: tuple[int, int], *, allows_bfloat16: bool = False
+    ) -> Float[Tensor, "b rows columns c"]:
+        """Run the backbone on the decoder's device; the result is in half precision.
+
+        In bfloat16, which needs hardware support, the backbone is three times as fast on a CPU.
+        """
         if self._backbone.network is None:
             raise WeightsError(f"the features {self.config.features} are not loaded: call attach_backbone first")
         device = self.embed.weight.device
-        return self._backbone.network.to(device).tokens(images.to(device), patch_grid(size), self.config.blocks).half()
+        backbone = self._backbone.network.to(device)
+        in_bfloat16 = allows_bfloat16 and computes_bfloat16(device)
+        with torch.autocast(device.type, torch.bfloat16) if in_bfloat16 else nullcontext():
+            return backbone.tokens(images.to(device), patch_grid(size), self.config.blocks).half()
 
 
 def resize_input(images: Num[Tensor, "b 3 H W"], size: tuple[int, int]) -> Float[Tensor, "b 3 h w"]:

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 from typing import cast
 
-import torch
 from jaxtyping import Float, UInt8
 from torch import Tensor
 
@@ -24,7 +23,7 @@ def segment_at(
     *,
     allows_bfloat16: bool = False,
 ) -> Segmentation:
-    """Return ``model.segment_at(images, size)``. In bfloat16, the backbone is three times as fast on a recent CPU."""
+    """Return ``model.segment_at(images, size)``."""
     network = getattr(model, "network", None)
     if not isinstance(network, DinoSegmenter):
         return cast(AnySizeSegmenter, model).segment_at(images, size)
@@ -58,8 +57,7 @@ def _tokens(
     in_bfloat16 = allows_bfloat16 and computes_bfloat16(device)
 
     def run_backbone() -> Tensor:
-        with torch.autocast(device.type, torch.bfloat16, enabled=in_bfloat16):
-            return network.tokens(images, size)
+        return network.tokens(images, size, allows_bfloat16=in_bfloat16)
 
     if cache is None or network.config.features_sha256 is None:
         return run_backbone()
