@@ -2,7 +2,7 @@
 
 Its last segment is what can move. The last two together are the main object of a photo, which may be a house or a sign.
 
-1. A linear head learns the default pipeline's masks of the clips.
+1. A linear head learns the default pipeline's masks of the clips. Smoke is drawn into some of their frames.
 2. It labels the photos. The labels are spread to similar patches, and the mask refiner aligns them with edges. A new
    head learns from them and labels the photos again (self-training). They then cover kinds that no clip shows.
 3. The final head learns from both. The object of a photo counts as movable if the first head has marked most of it.
@@ -11,7 +11,8 @@ Its last segment is what can move. The last two together are the main object of 
 from __future__ import annotations
 
 import logging
-from collections.abc import Callable, Iterable, Sequence
+import zlib
+from collections.abc import Callable, Iterable, Iterator, Sequence
 from dataclasses import replace
 from pathlib import Path
 from typing import NamedTuple
@@ -28,7 +29,7 @@ from model.losses.soft_iou import soft_iou
 from model.masks import Image, Mask, components, downscale
 from model.masks.soft import WHOLE_FRAME, crop_mask, resize_mask, roi_slices
 from model.methods import GwmCueConfig, Method, MethodConfig, build_method
-from model.networks.dino_segmenter import PATCH_PX, DinoSegmenter, mask_size
+from model.networks.dino_segmenter import PATCH_PX, DinoSegmenter, mask_size, patch_grid
 from model.precision import computes_bfloat16
 from model.video import FRAME_RATE, VideoPredictor
 from model.video.cues.trained import rois_around
@@ -38,6 +39,7 @@ from tasks.experiment import ExperimentConfig
 from tasks.footage import FootageItem, discover, iterate_frames, probe
 from tasks.prediction import PredictorSpec
 from tasks.recipes._small_networks import cached_labels, train_network
+from tasks.recipes._smoke import with_smoke
 from tasks.registry import Provenance, code_version, load_model, save_model
 from tasks.storage import Location
 from tasks.weights import GWM_MODEL
@@ -90,10 +92,11 @@ def train_head(
     views = [view for item in items if item.kind != "image" for view in inputs.views_of(item)]
     if not views:
         raise InputError("the default pipeline finds no object in the clips: expected videos in which something moves")
-    video = list(zip(*views, strict=True))
+    video = [[each for each in views if each.tokens.shape[:2] == patch_grid(size)] for size in (_WIDE, _SQUARE)]
     labelled = []
     if photos := [inputs.photo(item) for item in items if item.kind == "image"]:
         labelled = [_self_trained(experiment.method, video, photos, inputs.predictor, num_steps)] * _PHOTO_SHARES
+    video = [[each._replace(main=each.movable) for each in group] for group in video]  # or smoke could become one
     head, metrics = _trained(experiment.method, [*video, *labelled], _FINAL_FACTOR * num_steps, mask_loss)
     save_model(target, head, experiment=experiment, provenance=Provenance(code_version=code_version()))
     return metrics
@@ -112,8 +115,8 @@ class _Inputs(NamedTuple):
         image = downscale(frame.image, _PHOTO_SIDE_PX)
         return image, self._tokens(item.clip, image, _SQUARE)
 
-    def views_of(self, item: FootageItem) -> list[tuple[_Sample, _Sample]]:
-        """Return some frames of a clip that have an object, each as a whole and as a crop around its objects."""
+    def views_of(self, item: FootageItem) -> Iterator[_Sample]:
+        """Yield some frames of a clip that have an object: whole, cropped to its objects, and at times with smoke."""
         images = [frame.image for frame in iterate_frames(item)]
         indices = np.unique(np.linspace(2, len(images) - 3, _FRAMES_PER_CLIP).round().astype(int) % len(images))
 
@@ -121,21 +124,24 @@ class _Inputs(NamedTuple):
             found = self.predictor.predict(images, probe(item).frame_rate or FRAME_RATE)
             return [each.mask for index, each in enumerate(found) if index in indices]
 
-        def view(index: int, mask: Tensor, roi: Tensor, size: tuple[int, int]) -> _Sample:
-            crop = images[index][roi_slices(mask.shape, roi)]
-            return _Sample(self._tokens(f"{item.clip}-{index}", crop, size), crop_mask(mask, roi, mask_size(size)))
+        def view(name: str, image: Image, mask: Tensor, roi: Tensor, size: tuple[int, int]) -> _Sample:
+            crop = image[roi_slices(mask.shape, roi)]
+            return _Sample(self._tokens(f"{item.clip}-{name}", crop, size), crop_mask(mask, roi, mask_size(size)))
 
         masks = torch.from_numpy(cached_labels(self.folder / "masks", f"{item.clip}.npy", label)).float()
-        return [
-            (view(index, mask, WHOLE_FRAME, _WIDE), view(index, mask, rois_around([mask], 1.0)[0], _SQUARE))
-            for index, mask in zip(indices, masks, strict=True)
-            if mask.any()
-        ]
+        rng = np.random.default_rng(zlib.crc32(item.clip.encode()))
+        for number in masks.flatten(1).any(1).nonzero()[:, 0].tolist():
+            index = indices[number]
+            mask = masks[number]
+            yield view(f"{index}", images[index], mask, WHOLE_FRAME, _WIDE)
+            yield view(f"{index}", images[index], mask, rois_around([mask], 1.0)[0], _SQUARE)
+            if number % 2 == 0:
+                yield view(f"{index}-smoke", with_smoke(rng, images[index], mask.numpy()), mask, WHOLE_FRAME, _WIDE)
 
     def _tokens(self, name: str, image: Image, size: tuple[int, int]) -> Float[Tensor, "rows columns c"]:
         def compute() -> np.ndarray:
-            with _fast_precision():
-                return self.backbone.tokens(torch.tensor(image).permute(2, 0, 1)[None], size)[0].numpy()
+            images = torch.tensor(image).permute(2, 0, 1)[None]
+            return self.backbone.tokens(images, size, allows_bfloat16=True)[0].numpy()
 
         return torch.from_numpy(cached_labels(self.folder / "tokens", f"{name}-{size[1]}.npy", compute))
 

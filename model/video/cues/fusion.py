@@ -30,7 +30,7 @@ class Fusion:
     """The mean that becomes probability 0.5. It is below 0.5 because thin and stationary parts score lower."""
     clear_probability: float = 0.93
     """A connected region of the motion is clear if its median probability exceeds this."""
-    min_kept: float = 0.25
+    min_kept: float = 0.5
     """It counts as removed if the mean keeps less than this fraction of it."""
 
     def fuse(
