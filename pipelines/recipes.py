@@ -66,6 +66,11 @@ _CONTINUED_FROM = {
     FAINT_NETWORK.stem: FOREGROUND_NETWORK,
     CLOSE_UP_NETWORK.stem: INSTANCE_NETWORK,
 }
+_MANIFEST_OF = {
+    FOLLOWING_NETWORK.stem: FOREGROUND_NETWORK,
+    FAINT_NETWORK.stem: FOREGROUND_NETWORK,
+    OBJECT_FEATURES.stem: GWM_MODEL,
+}
 _RESUMABLE = (FOREGROUND_NETWORK.stem, INSTANCE_NETWORK.stem, *_CONTINUED_FROM)
 _FORMER_NAME = "change_network"  # of what foreground_network has replaced
 _SHORT_CLIPS = 4
@@ -101,8 +106,7 @@ def run_recipe(
         preset = load_experiment("motion", EXPERIMENTS)
         results = train_motion_model(preset, stages, location(str(target)), settings)
         return _record(target, {**recipe, "stages": [asdict(stage) for stage in stages]}, results)
-    is_foreground = _CONTINUED_FROM.get(name) == FOREGROUND_NETWORK
-    own = (FOREGROUND_NETWORK if is_foreground else _BUNDLED[name]).with_suffix(".csv")
+    own = _MANIFEST_OF.get(name, _BUNDLED[name]).with_suffix(".csv")
     manifest = manifest or (own if own.exists() else THINGS_MODEL / "CREDITS.csv")
     if footage is None:
         raise InputError(f"{name} is trained on footage: give the folder of the clips in {manifest} with --footage")
@@ -125,12 +129,13 @@ def run_recipe(
         result = train(load_experiment("things", EXPERIMENTS, changes), str(work / "dataset"), None, settings)
         publish_copy(location(result.model_uri), location(str(target)), None)
         return _record(target, recipe, [result])
-    _gwm("segment", *write_excerpts(files, work / "excerpts"), "--quick", "--out", str(work / "masks"))
     steps = {"num_steps": _SHORT_STEPS} if short else {}
     if name == CLICK_NETWORK.stem:
+        _gwm("segment", *write_excerpts(files, work / "excerpts"), "--quick", "--out", str(work / "masks"))
         return train_click_network(work / "masks", things, target, recipe, **steps)
+    _gwm("segment", *files, "--out", str(work / "results"))
     composites = {"num_composites": _SHORT_COMPOSITES} if short else {}
-    return train_object_features(work / "masks", things, target, recipe, **steps, **composites)
+    return train_object_features(work / "results", things, target, recipe, **steps, **composites)
 
 
 def _train_resumable(

@@ -164,6 +164,7 @@ NAMES: Names = {
     "model.video._chunk": {"Stage": "model._legacy.stages:Stage"},
     "model.video.cues.change": {"Change": "model.video._chunk:ChunkMasks"},
     "model.video.cues.seeds": {"WeakMotion": "model._legacy.weak_motion:WeakMotion"},
+    "model.video.cues.trained": {"segment_image": "model._legacy.wrappers:segment_image"},
     "model.video.cues.objectness": {"ObjectnessPrior.diffusion_weight": "weight"},
     "model.video.presets": {"with_stationary_objects": "model._legacy.stages:with_stationary_objects"},
     "model.video.registration": {

@@ -13,8 +13,11 @@ from torch.nn import functional as F
 
 from model.errors import WeightsError
 from model.losses.motion_models import MotionModelName, fit_motion, motion_fields, motion_model
-from model.methods import dino_clustering
+from model.masks import Image
+from model.methods import Method, dino_clustering
 from model.metrics import image, video
+from model.video._cache import MeasurementCache
+from model.video._photo import learned_objects
 from model.video.cues import motion
 from model.weights import sha256_of
 
@@ -77,3 +80,8 @@ def check_sha256(path: Path, expected: str) -> None:
     """Raise WeightsError unless a file has this hash."""
     if (found := sha256_of(path)) != expected.strip().lower():
         raise WeightsError(f"{path} has SHA-256 {found}, expected {expected}: fetch it again, or correct the hash")
+
+
+def segment_image(model: Method, image: Image, cache: MeasurementCache | None = None) -> Float[Tensor, "h w"]:
+    """Return the foreground of a single image by the model alone."""
+    return learned_objects(model, image, cache or MeasurementCache()).mask

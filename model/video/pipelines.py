@@ -18,7 +18,7 @@ from model.video._cache import MeasurementCache
 from model.video._chunk import ChunkResult, Networks, Observer, Reference, SegmentChunk, needs_no_memory
 from model.video._familiarity import UNFAMILIAR, is_unfamiliar
 from model.video._from_motion import FromMotion as FromMotion
-from model.video._photo import Photo, main_object
+from model.video._photo import Photo, learned_objects, main_object
 from model.video._scene import Facts
 from model.video._spool import ProbabilitySpool
 from model.video._steps import (
@@ -48,7 +48,9 @@ from model.video.cues.objectness import ObjectnessPrior
 from model.video.cues.pause_filling import PauseFilling
 from model.video.cues.self_training import SelfTraining
 from model.video.cues.small_objects import SmallObjects
-from model.video.cues.trained import TrainedCue, segment_image
+from model.video.cues.trained import TrainedCue
+
+_PHOTO_RATE = 1.0  # frames per second; at the rate of a video, one detection would not confirm a track
 
 
 @dataclass(frozen=True, kw_only=True)
@@ -104,7 +106,7 @@ class Default(FromMotion):
         masks = ProbabilitySpool([photo.mask])
         observer.on_frames(1)
         frames = [self.change.detection.resize(first[0])]
-        tracks = self.static_tracking.track_segments(masks, (1,), frames, frame_rate, networks)
+        tracks = self.static_tracking.track_segments(masks, (1,), frames, _PHOTO_RATE, networks, photo.keyframes)
         observer.on_progress(1.0)
         flagged = dict.fromkeys(photo.warnings, 1)
         return ChunkResult(segments=masks, tracks=tracks, is_stills=True, flagged_frames=flagged)
@@ -112,7 +114,7 @@ class Default(FromMotion):
     def _segment_photo(self, image: Image, networks: Networks) -> Photo | None:
         """Return None if the image needs the steps of a video, which find every object that can move."""
         head = networks.bundled_cue() if networks.bundled_cue and not self._segments_stationary else None
-        return None if head is None else Photo(main_object(head, image, networks.cache))
+        return None if head is None else main_object(head, image, networks.cache)
 
     def _plan(self, facts: Facts) -> Plan:
         subtraction = self.change
@@ -217,9 +219,9 @@ class Guided(Default):
     """Fuses the model's masks with the pipeline's."""
 
     def _segment_photo(self, image: Image, networks: Networks) -> Photo | None:
-        shared = replace(networks, cache=networks.cache or MeasurementCache())  # for the tokens of the whole image
-        if not is_unfamiliar([image], shared):
-            return Photo(segment_image(model_of(networks), image, shared.cache))
+        cache = networks.cache or MeasurementCache()  # for the tokens, which are read more than once
+        if not is_unfamiliar([image], replace(networks, cache=cache)):
+            return learned_objects(model_of(networks), image, cache)
         photo = super()._segment_photo(image, networks)
         return photo and photo._replace(warnings=(UNFAMILIAR,))
 

@@ -22,8 +22,9 @@ from tasks.errors import DatasetError, FootageError
 from tasks.evaluation import EvaluationJob, evaluate
 from tasks.evaluation.benchmarks import open_benchmark
 from tasks.footage import discover
-from tasks.registry import Provenance
+from tasks.registry import Provenance, load_model
 from tasks.storage import location
+from tasks.weights import GWM_MODEL
 from tasks.weights.optical_flow import build_estimator
 from tests.model.methods.test_dino import fetch
 from tests.tasks.support.moving_square import ColourMethod, loaded, square_clip, write_davis
@@ -313,3 +314,14 @@ def test_an_evaluation_is_written_as_scores_and_a_page(tmp_path: Path) -> None:
     page = write_scores(evaluation, str(tmp_path / "scores.json"), str(tmp_path / "report"))
     assert "square" in location(page).read_bytes().decode()
     assert "square" in (tmp_path / "scores.json").read_text()
+
+
+@pytest.mark.usefixtures("pretrained_weights")
+def test_a_model_alone_segments_an_image() -> None:
+    from model.video.cues.trained import segment_image
+
+    image = np.full((128, 224, 3), 128, np.uint8)
+    image[40:80, 60:120] = 230, 20, 20
+    found = segment_image(load_model(str(GWM_MODEL)).method, image).numpy() > 0.5
+    truth = image[..., 1] == 20
+    assert (found & truth).sum() / (found | truth).sum() > 0.5

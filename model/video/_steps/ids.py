@@ -9,7 +9,7 @@ import torch
 from model.video._chunk import ChunkResult, Networks
 from model.video._scene import Scene
 from model.video._steps.base import Estimate
-from model.video.tracking.appearance import with_appearance
+from model.video.tracking.appearance import _with_parts_joined, with_appearance
 from model.video.tracking.multi_object import MultiObjectTracking
 
 
@@ -24,6 +24,9 @@ def track(tracking: MultiObjectTracking, estimate: Estimate, scene: Scene, netwo
         interval = (len(chunk) - 1) / (len(scene.chunk) - 1)  # between the measured frames
         known = [estimate.coarse[round(t / interval)] if t in sharp else torch.ones(1, 1) for t in range(len(chunk))]
         tracks = tracking.without_scenery(tracks, known, chunk.frame_rate, estimate.changes)
+        if keyframes := estimate.keyframes:
+            keyframes = replace(keyframes, indices=[round(index * interval) for index in keyframes.indices])
+            tracks = _with_parts_joined(tracks, keyframes, networks.instance_embedding)
     else:
         tracks = with_appearance(replace(tracks, is_exact=False), estimate.keyframes, networks.instance_embedding)
     return ChunkResult(

@@ -53,11 +53,6 @@ def segment_roi(
     return paste_masks(segments[:, list(model.foreground)].sum(1), roi[None], _mask_size(image.shape))[0]
 
 
-def segment_image(model: Method, image: Image, cache: MeasurementCache | None = None) -> Float[Tensor, "h w"]:
-    """Return the foreground of a single image by the model alone: a first pass finds the ROI for a second one."""
-    return segment_roi(model, image, rois_around([segment_roi(model, image, WHOLE_FRAME, cache)], 1.0)[0], cache)
-
-
 @dataclass(frozen=True, kw_only=True)
 class TrainedCue(WithFormerSettings):
     """Corrects the masks of the default pipeline with a model of the default training.

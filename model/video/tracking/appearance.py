@@ -2,30 +2,28 @@
 
 from __future__ import annotations
 
-from collections import Counter, defaultdict
-from collections.abc import Mapping
+from collections import Counter
+from collections.abc import Iterator
 from dataclasses import replace
+from typing import NamedTuple
 
-import cv2
 import numpy as np
 import torch
 from jaxtyping import Float
 from torch import Tensor, nn
 from torch.nn import functional as F
 
-from model.masks import Region, RunLengthIds, ids_in, object_extents
+from model.masks import RunLengthIds, ids_in
 from model.masks.soft import crop_mask
 from model.video._keyframes import Keyframes
 from model.video.tracking.identities import ChunkTracks
 
 _MAX_SUBJECTS = 4  # the embedding tells a dog from a person, but not the members of a crowd apart
-_MIN_AREA = 0.03  # of the frame; the detector is reliable on smaller objects
-_CONTACT = np.ones((7, 7), np.uint8)
-_MIN_CONTACT = 0.55  # of the frames that show both tracks
-_WITHIN = 0.85  # so much of a part's time lies within that of its whole, and no more of the whole's within the part's
-_HANDOVER = 0.3  # a track that continues another shares at most so much of its time with it
-_MIN_PART_SIMILARITY = 0.8
-_MIN_HANDOVER_SIMILARITY = 0.7
+
+_CONTACT_PATCHES = 2.0  # the standard deviation of the Gaussian that weighs a pair of patches by their distance
+_PRIOR_PAIRS = 5.0  # with a cosine of 0 in each keyframe, so that distant tracks stay apart
+_MIN_WHOLE_PATCHES = 32  # on average; the patches of smaller neighbours always look alike
+_MIN_PART_SIMILARITY = 0.65
 
 
 class InstanceEmbedding(nn.Module):
@@ -41,69 +39,71 @@ class InstanceEmbedding(nn.Module):
         return F.normalize(self.layer(normalised), dim=-1).movedim(-1, 1)
 
 
+class _Patches(NamedTuple):
+    """The tracks of one keyframe on its grid of patches."""
+
+    numbers: list[int]
+    weights: Float[Tensor, "n p"]
+    embeddings: Float[Tensor, "p d"]
+    positions: Float[Tensor, "p 2"]
+
+
 def with_appearance(tracks: ChunkTracks, keyframes: Keyframes | None, network: nn.Module | None) -> ChunkTracks:
     """Join the parts of large objects, and add the embeddings of the chunk's subjects.
 
-    The detector decides frame by frame, and at times takes a large object in an odd pose for two. Without keyframes,
-    all tracks look alike.
+    Without keyframes nothing is joined, and all subjects look alike.
     """
-    areas = defaultdict[int, dict[int, float]](dict)
-    ends_inside = dict[int, bool]()
-    contacts = Counter[frozenset[int]]()
-    for frame, ids in enumerate(tracks.ids):
-        for number, extent in object_extents(ids).items():
-            areas[number][frame] = extent.area / ids.size
-            ends_inside[number] = Region(extent.left, extent.top, ids[extent.box()] > 0).is_inside(ids.shape)
-            around = ids[extent.box(len(_CONTACT))]
-            touched = np.unique(around[cv2.dilate((around == number).view(np.uint8), _CONTACT) > 0]).tolist()
-            contacts.update(frozenset((number, other)) for other in touched if other > number)
-    embeddings = _embeddings(tracks, list(areas), keyframes, network)
-    numbers = np.arange(max(areas, default=0) + 1, dtype=np.uint16)
-    for pair, num_contacts in contacts.most_common():
-        part, whole = sorted(pair, key=lambda number: len(areas[number]))
-        similarity = float(embeddings[part] @ embeddings[whole])
-        is_same = _is_same_object(areas[part], areas[whole], num_contacts, similarity, ends_inside[part])
-        if is_same and numbers[part] == part:
-            numbers[numbers == part] = numbers[whole]
-    kept = [number for number in areas if numbers[number] == number]
-    subjects = [number for number in kept if 2 * len(areas[number]) >= len(tracks.ids) and embeddings[number].any()]
-    return replace(
-        tracks,
-        ids=RunLengthIds(numbers[ids] for ids in tracks.ids),
-        confidence={number: tracks.confidence[number] for number in kept},
-        embeddings={number: embeddings[number] for number in subjects if len(subjects) <= _MAX_SUBJECTS},
-    )
-
-
-def _is_same_object(
-    part: Mapping[int, float], whole: Mapping[int, float], num_contacts: int, similarity: float, ends_inside: bool
-) -> bool:
-    """Return whether a track splits off a longer one for a while, or takes over from it. Both map frames to areas.
-
-    A part begins after its whole, or ends away from the frame's border. A member of a passing herd does neither.
-    """
-    shared = part.keys() & whole.keys()
-    together = np.mean([part[frame] + whole[frame] for frame in shared])
-    if together < _MIN_AREA or num_contacts < _MIN_CONTACT * len(shared):
-        return False
-    if len(shared) < _HANDOVER * len(part):
-        return num_contacts == len(shared) and similarity > _MIN_HANDOVER_SIMILARITY
-    is_within = len(shared) > _WITHIN * len(part) and len(part) < _WITHIN * len(whole)
-    return is_within and (min(part) > min(whole) or ends_inside) and similarity > _MIN_PART_SIMILARITY
-
-
-@torch.no_grad()
-def _embeddings(
-    tracks: ChunkTracks, numbers: list[int], keyframes: Keyframes | None, network: nn.Module | None
-) -> dict[int, Float[Tensor, " d"]]:
-    """Return a unit vector for each track, or zeros for one that lies outside the ROIs of all keyframes."""
+    tracks = _with_parts_joined(tracks, keyframes, network)
+    num_frames = Counter(number for ids in tracks.ids for number in ids_in(ids))
     layer = network.layer if isinstance(network, InstanceEmbedding) else None
-    sums = {number: torch.ones(layer.out_features if layer else 1) for number in numbers}
-    if network and layer and keyframes and keyframes.features.shape[1] == layer.in_features:
-        sums = {number: torch.zeros(layer.out_features) for number in numbers}
-        for frame, roi, features in zip(keyframes.indices, keyframes.rois, keyframes.features, strict=True):
-            embeddings = network(features[None].cpu())[0]
-            for number in ids_in(ids := tracks.ids[frame]):
-                coverage = crop_mask(torch.from_numpy(ids == number).float(), roi, features.shape[1:])
-                sums[number] += (embeddings * coverage.square()).sum((1, 2))
-    return {number: F.normalize(total, dim=0) for number, total in sums.items()}
+    sums = dict[int, Tensor]()
+    for each in _patches(tracks, keyframes, network):
+        for number, total in zip(each.numbers, each.weights @ each.embeddings, strict=True):
+            sums[number] = sums.get(number, 0) + total
+    sums = sums or {number: torch.ones(layer.out_features if layer else 1) for number in num_frames}
+    subjects = [number for number, total in sums.items() if 2 * num_frames[number] >= len(tracks.ids) and total.any()]
+    embeddings = {number: F.normalize(sums[number], dim=0) for number in subjects if len(subjects) <= _MAX_SUBJECTS}
+    return replace(tracks, embeddings=embeddings)
+
+
+def _with_parts_joined(tracks: ChunkTracks, keyframes: Keyframes | None, network: nn.Module | None) -> ChunkTracks:
+    """Give each track to the larger one whose patches best resemble its own where the two meet, if they do enough.
+
+    The detector sees small crops of single frames, and at times takes a large object in an odd pose for two.
+    """
+    areas = Counter[int]()
+    num_keyframes = Counter[int]()
+    similarities = Counter[tuple[int, int]]()
+    contacts = Counter[tuple[int, int]]()
+    for each in _patches(tracks, keyframes, network):
+        nearness = (-torch.cdist(each.positions, each.positions).square() / (2 * _CONTACT_PATCHES**2)).exp()
+        pairs = [(first, second) for first in each.numbers for second in each.numbers]
+        cosines = each.weights @ (nearness * (each.embeddings @ each.embeddings.T)) @ each.weights.T
+        num_pairs = each.weights @ nearness @ each.weights.T + _PRIOR_PAIRS
+        num_keyframes.update(each.numbers)
+        areas.update(dict(zip(each.numbers, each.weights.sum(1).tolist(), strict=True)))
+        similarities.update(dict(zip(pairs, cosines.flatten().tolist(), strict=True)))
+        contacts.update(dict(zip(pairs, num_pairs.flatten().tolist(), strict=True)))
+    numbers = np.arange(max(tracks.confidence, default=0) + 1, dtype=np.uint16)
+    wholes = list[int]()
+    for part, area in areas.most_common():
+        scores = {whole: similarities[part, whole] / contacts[part, whole] for whole in wholes if contacts[part, whole]}
+        if max(scores.values(), default=0) > _MIN_PART_SIMILARITY:
+            numbers[part] = numbers[max(scores, key=scores.__getitem__)]
+        if area >= _MIN_WHOLE_PATCHES * num_keyframes[part]:
+            wholes.append(part)
+    confidence = {number: value for number, value in tracks.confidence.items() if numbers[number] == number}
+    return replace(tracks, ids=RunLengthIds(numbers[ids] for ids in tracks.ids), confidence=confidence)
+
+
+def _patches(tracks: ChunkTracks, keyframes: Keyframes | None, network: nn.Module | None) -> Iterator[_Patches]:
+    """Yield the keyframes that show a track; none if the network cannot read their features."""
+    if not (keyframes and isinstance(network, InstanceEmbedding)):
+        return
+    channels, rows, columns = keyframes.features.shape[1:]
+    positions = torch.cartesian_prod(torch.arange(rows), torch.arange(columns)).float()
+    for frame, roi, features in zip(keyframes.indices, keyframes.rois, keyframes.features, strict=True):
+        if channels == network.layer.in_features and (numbers := list(ids_in(ids := tracks.ids[frame]))):
+            coverage = [crop_mask(torch.from_numpy(ids == n).float(), roi, (rows, columns)) for n in numbers]
+            embeddings = network(features[None].cpu())[0].detach().flatten(1).T
+            yield _Patches(numbers, torch.stack(coverage).flatten(1).square(), embeddings, positions)

@@ -18,6 +18,7 @@ from model.networks.instance_network import InstanceNetwork
 from model.video._batching import in_parallel
 from model.video._change import OBJECT_CHANGE
 from model.video._chunk import Networks
+from model.video._keyframes import Keyframes
 from model.video._spool import ObjectSpool, ProbabilitySpool
 from model.video.camera import CameraMotion
 from model.video.registration import Shift, shift_at
@@ -87,17 +88,18 @@ class MultiObjectTracking:
         images: Sequence[Image],
         frame_rate: float,
         networks: Networks,
+        keyframes: Keyframes | None = None,
     ) -> ChunkTracks:
         """Return the objects in some segments of an image model, whose size may differ from that of the images.
 
         Specks and brief fragments get no id of their own. They then join the nearest object instead of being removed,
-        so that the foreground stays the model's.
+        so that the foreground stays the model's. With ``keyframes``, the parts of a large object are joined.
         """
         size = images[0].shape[:2]
         masks = ProbabilitySpool(resize_mask(mask, size) for mask in segments.groups(foreground))
         camera = CameraMotion.moving(images).registered(lambda frame: masks.group(frame).numpy() > 0.5)
         tracks = self.track(masks, camera, frame_rate, networks.close_ups)
-        tracks = with_appearance(tracks, None, networks.instance_embedding)
+        tracks = with_appearance(tracks, keyframes, networks.instance_embedding)
         ids = RunLengthIds(resize_nearest(each, segments.frame_shape[1:]) for each in tracks.ids)
         confidence = _mean_probabilities(ids, segments.groups(foreground))
         tracks = replace(tracks, ids=ids, confidence=confidence, is_exact=False)

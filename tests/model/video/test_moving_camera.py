@@ -157,14 +157,21 @@ def test_an_object_keeps_its_id_in_a_chunk_whose_rois_do_not_show_it():
 
 
 @pytest.mark.parametrize(
-    ("frames", "left", "count"),
-    [(range(3, 7), 40, 1), (range(6), 40, 1), (range(10), 40, 2), (range(6), 0, 2), (range(3, 7), 70, 2)],
-    ids=["splits off", "merges", "companion", "leaves the frame", "distant"],
+    ("left", "side", "is_alike", "count"),
+    [(40, 24, True, 1), (40, 24, False, 2), (70, 24, True, 2), (40, 4, True, 2)],
+    ids=["part", "companion", "distant", "small"],
 )
-def test_only_a_passing_split_is_joined(frames, left, count):
-    ids = ((square(20, side=20) + 2 * square(left, side=20) * (time in frames)).byte().numpy() for time in range(10))
-    tracks = with_appearance(ChunkTracks(ids=RunLengthIds(ids), confidence={1: 1.0, 2: 1.0}, embeddings={}), None, None)
-    assert len(tracks.confidence) == tracks.ids[4].max() == count
+def test_large_tracks_are_joined_if_they_look_alike_where_they_meet(left, side, is_alike, count):
+    whole = square(40 - side, side=side)
+    other = square(left, side=side)
+    features = torch.eye(64)[:, torch.where(other[::4, ::4].bool() & (not is_alike), 1, 0)]
+    network = InstanceEmbedding(64)
+    network.load_state_dict({"layer.weight": torch.eye(64), "layer.bias": torch.zeros(64)})
+    ids = RunLengthIds([(whole + 2 * other).byte().numpy()] * 10)
+    tracks = ChunkTracks(ids=ids, confidence={1: 1.0, 2: 1.0}, embeddings={})
+    joined = with_appearance(tracks, replace(two_cars(), features=features.expand(4, -1, -1, -1)), network)
+    assert len(joined.confidence) == len(joined.embeddings) == len(np.unique(joined.ids[4])) - 1 == count
+    assert len(with_appearance(tracks, None, network).confidence) == 2
 
 
 @pytest.mark.parametrize(
