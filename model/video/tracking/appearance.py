@@ -69,26 +69,26 @@ def with_appearance(tracks: ChunkTracks, keyframes: Keyframes | None, network: n
 def _with_parts_joined(tracks: ChunkTracks, keyframes: Keyframes | None, network: nn.Module | None) -> ChunkTracks:
     """Give each track to the larger one whose patches best resemble its own where the two meet, if they do enough.
 
-    The detector sees small crops of single frames, and at times takes a large object in an odd pose for two.
+    The detector sees small crops of single frames, and at times takes a large object in an odd pose for two. The
+    similarity is a mean over the keyframes of the smaller track, so look-alikes that part at some time stay apart.
     """
     areas = Counter[int]()
     num_keyframes = Counter[int]()
     similarities = Counter[tuple[int, int]]()
-    contacts = Counter[tuple[int, int]]()
     for each in _patches(tracks, keyframes, network):
         nearness = (-torch.cdist(each.positions, each.positions).square() / (2 * _CONTACT_PATCHES**2)).exp()
         pairs = [(first, second) for first in each.numbers for second in each.numbers]
         cosines = each.weights @ (nearness * (each.embeddings @ each.embeddings.T)) @ each.weights.T
         num_pairs = each.weights @ nearness @ each.weights.T + _PRIOR_PAIRS
+        sizes = each.weights.sum(1)
         num_keyframes.update(each.numbers)
-        areas.update(dict(zip(each.numbers, each.weights.sum(1).tolist(), strict=True)))
-        similarities.update(dict(zip(pairs, cosines.flatten().tolist(), strict=True)))
-        contacts.update(dict(zip(pairs, num_pairs.flatten().tolist(), strict=True)))
+        areas.update(dict(zip(each.numbers, sizes.tolist(), strict=True)))
+        similarities.update(dict(zip(pairs, (sizes[:, None] * cosines / num_pairs).flatten().tolist(), strict=True)))
     numbers = np.arange(max(tracks.confidence, default=0) + 1, dtype=np.uint16)
     wholes = list[int]()
     for part, area in areas.most_common():
-        scores = {whole: similarities[part, whole] / contacts[part, whole] for whole in wholes if contacts[part, whole]}
-        if max(scores.values(), default=0) > _MIN_PART_SIMILARITY:
+        scores = {whole: similarities[part, whole] for whole in wholes}
+        if max(scores.values(), default=0) > _MIN_PART_SIMILARITY * area:
             numbers[part] = numbers[max(scores, key=scores.__getitem__)]
         if area >= _MIN_WHOLE_PATCHES * num_keyframes[part]:
             wholes.append(part)

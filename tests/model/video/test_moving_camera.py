@@ -157,17 +157,23 @@ def test_an_object_keeps_its_id_in_a_chunk_whose_rois_do_not_show_it():
 
 
 @pytest.mark.parametrize(
-    ("left", "side", "is_alike", "count"),
-    [(40, 24, True, 1), (40, 24, False, 2), (70, 24, True, 2), (40, 4, True, 2)],
-    ids=["part", "companion", "distant", "small"],
+    ("lefts", "side", "is_alike", "count"),
+    [
+        ((40, 40), 24, True, 1),
+        ((40, 40), 24, False, 2),
+        ((70, 70), 24, True, 2),
+        ((40, 70), 24, True, 2),
+        ((40, 40), 4, True, 2),
+    ],
+    ids=["part", "companion", "distant", "parting", "small"],
 )
-def test_large_tracks_are_joined_if_they_look_alike_where_they_meet(left, side, is_alike, count):
+def test_large_tracks_are_joined_if_they_look_alike_where_they_meet(lefts, side, is_alike, count):
     whole = square(40 - side, side=side)
-    other = square(left, side=side)
-    features = torch.eye(64)[:, torch.where(other[::4, ::4].bool() & (not is_alike), 1, 0)]
+    others = [square(left, side=side) for left in lefts for _ in range(5)]
+    features = torch.eye(64)[:, torch.where(others[0][::4, ::4].bool() & (not is_alike), 1, 0)]
     network = InstanceEmbedding(64)
     network.load_state_dict({"layer.weight": torch.eye(64), "layer.bias": torch.zeros(64)})
-    ids = RunLengthIds([(whole + 2 * other).byte().numpy()] * 10)
+    ids = RunLengthIds((whole + 2 * other).byte().numpy() for other in others)
     tracks = ChunkTracks(ids=ids, confidence={1: 1.0, 2: 1.0}, embeddings={})
     joined = with_appearance(tracks, replace(two_cars(), features=features.expand(4, -1, -1, -1)), network)
     assert len(joined.confidence) == len(joined.embeddings) == len(np.unique(joined.ids[4])) - 1 == count
