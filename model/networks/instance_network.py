@@ -62,6 +62,18 @@ class InstanceNetwork(nn.Module):
         cells = self.head(x)[0].float()
         return Instances(2 * cells[0] - 1, cells[1], _BOX_UNIT_PX * (cells[2:] / 1.5).clamp(max=4).exp())
 
+    def _with_mirror(self, atlas: UInt8[Tensor, "H W 4"], extents: Float[Tensor, "h w c"]) -> Instances:
+        """Return the mean of the outputs for an atlas and for its mirror image (test-time augmentation)."""
+        own = self(atlas, extents)
+        planes = [2, 3, 0, 1, *range(4, extents.shape[2])]  # the extents to the left and to the right change places
+        mirrored = self(atlas.flip(1), extents.flip(1)[..., planes])
+        centres, quality, distances_px = (each.flip(-1) for each in mirrored)
+        return Instances(
+            centre_logits=(own.centre_logits + centres) / 2,
+            quality_logits=(own.quality_logits + quality) / 2,
+            distances_px=(own.distances_px * distances_px[[2, 1, 0, 3]]).sqrt(),
+        )
+
 
 def _perspective(channels: int) -> nn.Module:
     """Return a perceptron on each cell that adds nothing until it is trained."""

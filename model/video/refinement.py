@@ -59,7 +59,7 @@ class LearnedRefinement:
             box, _, coarse = crop
             if self.adds_coarse_logits:
                 logits = logits + coarse.logit(0.02)
-            refined[box] = resize_mask(logits, refined[box].shape).sigmoid()
+            refined[box] = resize_mask(_without_new_regions(logits, coarse), refined[box].shape).sigmoid()
         return refined
 
     def _crop_around(self, image: Image, soft: Float[Tensor, "H W"]) -> _Crop | None:
@@ -130,6 +130,13 @@ def refine_all(
         yield from in_parallel(
             lambda each: refinement._pasted(*each), zip(sizes, crops, _logits(network, crops), strict=True)
         )
+
+
+def _without_new_regions(logits: Float[Tensor, "h w"], coarse: Float[Tensor, "h w"]) -> Float[Tensor, "h w"]:
+    """Negate the regions that miss the coarse mask. Such a speck would get the nearest id, and stretch its box."""
+    labels = cv2.connectedComponents((logits > 0).numpy().view(np.uint8))[1]
+    is_new = np.bincount(labels.ravel(), (coarse > 0.5).numpy().ravel()) == 0
+    return torch.where(torch.from_numpy(is_new[labels]), -logits.abs(), logits)
 
 
 def _logits(network: nn.Module, crops: Sequence[_Crop | None]) -> list[Float[Tensor, "h w"] | None]:

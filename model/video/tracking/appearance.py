@@ -21,9 +21,21 @@ from model.video.tracking.identities import ChunkTracks
 _MAX_SUBJECTS = 4  # the embedding tells a dog from a person, but not the members of a crowd apart
 
 _CONTACT_PATCHES = 2.0  # the standard deviation of the Gaussian that weighs a pair of patches by their distance
-_PRIOR_PAIRS = 5.0  # with a cosine of 0 in each keyframe, so that distant tracks stay apart
 _MIN_WHOLE_PATCHES = 32  # on average; the patches of smaller neighbours always look alike
 _MIN_PART_SIMILARITY = 0.65
+
+
+class _Caution(NamedTuple):
+    """What keeps similar tracks apart."""
+
+    prior_pairs: float
+    """Pairs with a cosine of 0 in each keyframe, which outweigh those of distant tracks."""
+    min_whole_fraction: float
+    """A track with this fraction of the foreground takes parts even if it has few patches."""
+
+
+_IN_VIDEO = _Caution(prior_pairs=5.0, min_whole_fraction=1.0)
+_IN_PHOTO = _Caution(prior_pairs=1.0, min_whole_fraction=0.2)  # the main object may be long and thin
 
 
 class InstanceEmbedding(nn.Module):
@@ -72,6 +84,7 @@ def _with_parts_joined(tracks: ChunkTracks, keyframes: Keyframes | None, network
     The detector sees small crops of single frames, and at times takes a large object in an odd pose for two. The
     similarity is a mean over the keyframes of the smaller track, so look-alikes that part at some time stay apart.
     """
+    caution = _IN_PHOTO if len(tracks.ids) == 1 else _IN_VIDEO
     areas = Counter[int]()
     num_keyframes = Counter[int]()
     similarities = Counter[tuple[int, int]]()
@@ -79,7 +92,7 @@ def _with_parts_joined(tracks: ChunkTracks, keyframes: Keyframes | None, network
         nearness = (-torch.cdist(each.positions, each.positions).square() / (2 * _CONTACT_PATCHES**2)).exp()
         pairs = [(first, second) for first in each.numbers for second in each.numbers]
         cosines = each.weights @ (nearness * (each.embeddings @ each.embeddings.T)) @ each.weights.T
-        num_pairs = each.weights @ nearness @ each.weights.T + _PRIOR_PAIRS
+        num_pairs = each.weights @ nearness @ each.weights.T + caution.prior_pairs
         sizes = each.weights.sum(1)
         num_keyframes.update(each.numbers)
         areas.update(dict(zip(each.numbers, sizes.tolist(), strict=True)))
@@ -90,10 +103,13 @@ def _with_parts_joined(tracks: ChunkTracks, keyframes: Keyframes | None, network
         scores = {whole: similarities[part, whole] for whole in wholes}
         if max(scores.values(), default=0) > _MIN_PART_SIMILARITY * area:
             numbers[part] = numbers[max(scores, key=scores.__getitem__)]
-        if area >= _MIN_WHOLE_PATCHES * num_keyframes[part]:
+        if area >= min(_MIN_WHOLE_PATCHES * num_keyframes[part], caution.min_whole_fraction * areas.total()):
             wholes.append(part)
     confidence = {number: value for number, value in tracks.confidence.items() if numbers[number] == number}
-    return replace(tracks, ids=RunLengthIds(numbers[ids] for ids in tracks.ids), confidence=confidence)
+    if len(confidence) == len(tracks.confidence):
+        return tracks
+    joined = replace(tracks, ids=RunLengthIds(numbers[ids] for ids in tracks.ids), confidence=confidence)
+    return _with_parts_joined(joined, keyframes, network)  # a part may have linked two others
 
 
 def _patches(tracks: ChunkTracks, keyframes: Keyframes | None, network: nn.Module | None) -> Iterator[_Patches]:

@@ -24,6 +24,8 @@ _PLAIN_SCORE = 0.3  # of a connected component in which the network has found no
 _TUNED_POWER = 0.6
 _TUNED_MIN_SCORE = 0.4
 
+_MIRRORED_POWER = 0.42  # raises the scores, because the mean of two heat maps has lower peaks
+
 _AGREEMENT = 0.7  # the IoU from which a cell's vote counts for a box
 _DUPLICATE = 0.5  # the IoU of non-maximum suppression
 _MIN_OVERLAP = 0.25  # of the smaller of a box and a component, for the box to claim pixels of the component
@@ -71,8 +73,13 @@ class Detections:
         return objects
 
 
-def detect(image: Image, mask: Mask, network: InstanceNetwork | None, min_area: float) -> Detections:
-    """Return the objects of a mask; without a network, its components. ``min_area`` is a fraction of the frame."""
+def detect(
+    image: Image, mask: Mask, network: InstanceNetwork | None, min_area: float, *, adds_mirror: bool = False
+) -> Detections:
+    """Return the objects of a mask; without a network, its components. ``min_area`` is a fraction of the frame.
+
+    With ``adds_mirror``, the network also sees the mirror image, and both outputs are averaged.
+    """
     parts = components(mask, round(min_area * mask.size))[1]
     votes = dict[Region, _Votes]()
     boxes = np.zeros((0, 4))
@@ -80,7 +87,7 @@ def detect(image: Image, mask: Mask, network: InstanceNetwork | None, min_area: 
     if parts and network is not None:
         groups = nearby_groups(parts)
         tiles = [Tile.of(image, reduce(Region.joined, group), network.zoom) for group in groups]
-        boxes, scores, cells = _run(network, tiles)
+        boxes, scores, cells = _run(network, tiles, adds_mirror=adds_mirror)
         boxes = boxes.clip(0, mask.shape[::-1] * 2)
         for group, tile, own in zip(groups, tiles, cells, strict=True):
             votes |= dict.fromkeys(group, (tile.group, own))
@@ -93,10 +100,13 @@ def detect(image: Image, mask: Mask, network: InstanceNetwork | None, min_area: 
 
 
 @torch.inference_mode()
-def _run(network: InstanceNetwork, tiles: Sequence[Tile]) -> tuple[Boxes, Float[np.ndarray, " n"], list[np.ndarray]]:
+def _run(
+    network: InstanceNetwork, tiles: Sequence[Tile], *, adds_mirror: bool
+) -> tuple[Boxes, Float[np.ndarray, " n"], list[np.ndarray]]:
     """Return the boxes at the peaks of the heat map, their scores, and the votes of each tile."""
     *inputs, coverage, places = pack(tiles, with_positions=(is_tuned := network.perspective is not None))
-    found = network(*(torch.from_numpy(each).to(network.head.weight.device) for each in inputs))
+    forward = network._with_mirror if adds_mirror else network
+    found = forward(*(torch.from_numpy(each).to(network.head.weight.device) for each in inputs))
     heat, quality = (each.sigmoid().cpu().numpy() for each in found[:2])
     votes = found.distances_px.permute(1, 2, 0).cpu().numpy() * (np.array([-1, -1, 1, 1], np.float32) / CELL_PX)
     votes[..., ::2] += np.arange(0.5, heat.shape[1], dtype=np.float32)[:, None]
@@ -107,7 +117,8 @@ def _run(network: InstanceNetwork, tiles: Sequence[Tile]) -> tuple[Boxes, Float[
         left, top, across, down = (0, 0, *tile.frame_size[::-1]) if is_tuned else tile.group.xywh
         scaled = votes[rows, columns] * ((width, height) * 2) + origin * 2
         votes[rows, columns] = np.minimum(np.maximum(scaled, (left, top) * 2), (left + across, top + down) * 2)
-    heat = (heat * quality) ** (_TUNED_POWER if is_tuned else 0.5) * (coverage > 0)
+    power = _TUNED_POWER if is_tuned else _MIRRORED_POWER if adds_mirror else 0.5
+    heat = (heat * quality) ** power * (coverage > 0)
     is_voter = heat > (_TUNED_MIN_SCORE if is_tuned else _MIN_SCORE)
     is_peak = is_voter & (heat == cv2.dilate(heat, _NEIGHBOURS))
     order = np.argsort(-heat[is_peak])

@@ -69,7 +69,8 @@ class MultiObjectTracking:
 
         def detected(frame: int) -> Detections:
             images, index = places[frame]
-            return detect(images[index], masks.group(frame).numpy() > 0.5, detector, self.tracker.min_area)
+            mask = masks.group(frame).numpy() > 0.5
+            return detect(images[index], mask, detector, self.tracker.min_area, adds_mirror=True)
 
         detections = ObjectSpool(in_parallel(detected, range(len(masks))))
         ids = RunLengthIds()

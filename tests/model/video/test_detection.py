@@ -3,13 +3,14 @@
 import cv2
 import numpy as np
 import pytest
+import torch
 
 import gwm
 from model.losses.instances import instance_targets
 from model.masks import components, iou, paint_regions, resize_linear
 from model.video import Stream
 from model.video.foreground import Detection, ForegroundDetector
-from model.video.tracking.atlas import pack, tiles_of
+from model.video.tracking.atlas import _extents, pack, tiles_of
 from model.video.tracking.detection import detect
 from tasks.footage.rendering.cameras import drawn_kinds
 from tasks.prediction import bundled_foreground, bundled_instances
@@ -42,6 +43,20 @@ def test_each_pedestrian_is_one_object_whatever_the_components(count: int, heigh
     assert np.array_equal(paint_regions(objects, ids), truth > 0)
     assert len(objects) == count
     assert all(iou(ids == number, truth == number) > 0.7 for number in objects)
+
+
+def test_the_mean_with_the_mirror_image_is_symmetric() -> None:
+    image, truth = abreast(3, 100)
+    atlas = pack(tiles_of(image, components(truth > 0, 1)[1]))
+    pixels = np.ascontiguousarray(atlas.pixels[:, ::-1])
+    planes = np.stack([atlas.coverage, np.zeros_like(atlas.coverage)])
+    planes[1][atlas.places[0]] = 1
+    extents = np.dstack([_extents(planes[..., ::-1]), atlas.extents[:, ::-1, -1]])
+    own, mirrored = (
+        bundled_instances()._with_mirror(*map(torch.from_numpy, inputs)) for inputs in (atlas[:2], (pixels, extents))
+    )
+    assert torch.allclose(own.centre_logits, mirrored.centre_logits.flip(1), atol=1e-3)
+    assert torch.allclose(own.distances_px, mirrored.distances_px.flip(2)[[2, 1, 0, 3]], rtol=1e-3)
 
 
 @pytest.mark.parametrize("density", [0.0, 0.002, 0.4, 1.0])

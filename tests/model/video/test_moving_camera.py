@@ -180,6 +180,17 @@ def test_large_tracks_are_joined_if_they_look_alike_where_they_meet(lefts, side,
     assert len(with_appearance(tracks, None, network).confidence) == 2
 
 
+@pytest.mark.parametrize(("num_pieces", "count"), [(4, 1), (7, 7)], ids=["caterpillar", "crowd"])
+def test_a_row_of_small_pieces_in_a_photo_is_joined_if_they_are_few(num_pieces, count):
+    ids = sum(number * square(16 * number - 16, top=16, side=16) for number in range(1, num_pieces + 1))
+    tracks = ChunkTracks(
+        ids=ids.byte().numpy()[None], confidence=dict.fromkeys(range(1, num_pieces + 1), 1.0), embeddings={}
+    )
+    features = torch.ones(1, 64, 16, 28)
+    keyframes = Keyframes(indices=[0], rois=WHOLE_FRAME[None], features=features, objectness=features[:, 0], size=SIZE)
+    assert len(with_appearance(tracks, keyframes, InstanceEmbedding(64)).confidence) == count
+
+
 @pytest.mark.parametrize(
     ("settings", "change"),
     [

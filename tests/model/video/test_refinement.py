@@ -70,6 +70,13 @@ def test_empty_and_full_masks_of_blank_frames_stay(size):
     assert refined(image, np.ones(size, np.float32)).mean() > 0.9
 
 
+def test_a_speck_of_the_objects_colour_beside_the_coarse_mask_is_not_added():
+    image, mask, _ = bird()
+    image[283:297, 225:239] = 230, 150, 160
+    found = refined(image, patches(mask, 20))
+    assert cv2.connectedComponents(found.view(np.uint8))[0] == 2
+
+
 def test_the_crf_stands_in_for_a_missing_network():
     image, mask, _ = bird()
     assert iou(LearnedRefinement().refine(image, torch.from_numpy(patches(mask, 20)), None).numpy() > 0.5, mask) > 0.95
