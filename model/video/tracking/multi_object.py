@@ -70,7 +70,7 @@ class MultiObjectTracking:
         def detected(frame: int) -> Detections:
             images, index = places[frame]
             mask = masks.group(frame).numpy() > 0.5
-            return detect(images[index], mask, detector, self.tracker.min_area, adds_mirror=True)
+            return detect(images[index], mask, detector, self.tracker.min_area, adds_mirror=not camera.is_static)
 
         detections = ObjectSpool(in_parallel(detected, range(len(masks))))
         ids = RunLengthIds()

@@ -24,7 +24,6 @@ _MAX_IOU = 0.5  # two objects cannot stand in one place
 _COUNTS = (1, 1, 1, 1, 1, 1, 2, 2, 2, 2, 2, 3, 3, 3, 4, 5)
 _BLOCKS = 0.06
 _TURNED_VEHICLES = 0.06
-_BEHIND_BAR = 0.4  # of the large single objects
 _DRAWN = (0.28, 0.12, 0.03, 0.03, 0.03)  # the weights of pedestrians, vehicles, animals, boats and polygons
 
 
@@ -120,8 +119,6 @@ def random_crowd(rng: np.random.Generator, kinds: Sequence[Kind], photos: Sequen
         paste(image[top:bottom, left:right], sprite)
         ids[top:bottom, left:right][sprite[..., 3] > 110] = index + 1
     mask = found_mask(rng, ids > 0, is_false, max(sprites[0].shape))
-    if len(sprites) == 1 and max(sprites[0].shape) > _NEAR_PX / 2 and rng.random() < _BEHIND_BAR:
-        mask &= ~_bar_before(rng, boxes[0], size)
     window = np.array([0, 0, *size])
     for side in rng.choice([0, 1, 2, 3, 3], rng.choice(3, p=(0.7, 0.22, 0.08))):
         box = boxes[boxes[:, side].argmin() if side < 2 else boxes[:, side].argmax()]
@@ -135,15 +132,6 @@ def random_crowd(rng: np.random.Generator, kinds: Sequence[Kind], photos: Sequen
     first, last = np.tile(window.reshape(2, 2), 2)
     inside = np.vstack([first, boxes]).clip(first, last) - first
     return Crowd(image=recorded(rng, image[view]), mask=mask[view].copy(), ids=ids[view], boxes=inside.astype(float))
-
-
-def _bar_before(rng: np.random.Generator, box: np.ndarray, size: tuple[int, ...]) -> Bool[np.ndarray, "h w"]:
-    """Return a rail or a pole, which hides up to a third of an object's height or width."""
-    normal = np.pi / 2 * (rng.random() < 0.65) + rng.normal(0, rng.choice([0.02, 0.02, 0.4]))
-    across = np.array([np.sin(normal), np.cos(normal)])
-    start, end = box.reshape(2, 2)[:, ::-1]
-    distances = (np.dstack(list(np.indices(size[::-1]))) - start - rng.uniform(0.15, 0.85) * (end - start)) @ across
-    return np.asarray(np.abs(distances) < rng.uniform(0.03, 0.17) * np.abs(across) @ (end - start))
 
 
 def _arranged(rng: np.random.Generator, kind: Kind, other: Kind) -> tuple[list[Sprite], np.ndarray]:
