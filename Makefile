@@ -8,6 +8,7 @@ BIN := $(VENV)/bin
 STAMP := $(VENV)/.installed
 MEDIAMTX := $(VENV)/mediamtx/bin/mediamtx
 KUSTOMIZE := $(VENV)/kustomize/bin/kustomize
+POSTGRES := $(VENV)/postgresql/bin/postgres
 DEMO_DIR ?= .demo
 # The test processes already fill the cores, where further OpenMP and OpenBLAS threads would only spin.
 PYTEST := OMP_NUM_THREADS=1 $(BIN)/python -m pytest --no-loadscope-reorder
@@ -54,6 +55,10 @@ endif
 $(MEDIAMTX) $(KUSTOMIZE): | $(STAMP)
 	-micromamba create --quiet --yes --prefix $(abspath $(VENV))/$(@F) --override-channels --channel conda-forge $(@F)
 
+# Likewise, in the version of infra/compose.yaml.
+$(POSTGRES): | $(STAMP)
+	-micromamba create --quiet --yes --prefix $(abspath $(VENV))/postgresql --override-channels --channel conda-forge postgresql=17
+
 demo: $(STAMP) ## Render footage, then ingest, train, evaluate and segment it (about 11 minutes on two slow cores)
 	$(BIN)/python -m pipelines.demo $(DEMO_DIR)
 
@@ -61,19 +66,19 @@ test: $(STAMP) ## Unit tests, and one path from ingest to masks (under 5 minutes
 	$(PYTEST) --dist=loadfile --numprocesses=logical --maxprocesses=4 -m "not slow and not minutes" --ignore=tests/test_architecture.py $(PYTEST_ARGS)
 
 # Three processes also on two cores, because these tests often wait.
-test-slow: $(STAMP) $(MEDIAMTX) $(KUSTOMIZE) ## Tests of real servers, the browser, learning, upgrades and killed processes
+test-slow: $(STAMP) $(MEDIAMTX) $(KUSTOMIZE) $(POSTGRES) ## Tests of real servers, the browser, learning, upgrades and killed processes
 	$(PYTEST) --dist=loadscope --numprocesses=3 -m "slow and not minutes" $(PYTEST_ARGS)
 
 # One run of pytest for both kinds, so that they share servers and the other tests fill the cores beside a long one.
-test-ci: $(STAMP) $(MEDIAMTX) $(KUSTOMIZE) ## The slow tests, and part CI_PART of the long tests without its clusters
+test-ci: $(STAMP) $(MEDIAMTX) $(KUSTOMIZE) $(POSTGRES) ## The slow tests, and part CI_PART of the long tests without its clusters
 	$(PYTEST) --dist=loadscope --numprocesses=3 -m "(slow or minutes) and not alone" --part=$(CI_PART) $(PYTEST_ARGS)
 
 # Most parts have no cluster (status 5).
-test-ci-alone: $(STAMP) $(KUSTOMIZE) ## List part CI_PART of the long tests, and run its clusters
+test-ci-alone: $(STAMP) $(KUSTOMIZE) $(POSTGRES) ## List part CI_PART of the long tests, and run its clusters
 	$(PYTEST) -m alone --part=$(CI_PART) $(PYTEST_ARGS) || test $$? = 5
 
 # Beside other tests, the clusters exceed their timeouts. PYTEST_ARGS may leave one of the two runs empty (status 5).
-test-all: $(STAMP) $(MEDIAMTX) $(KUSTOMIZE) ## All tests, also those that take minutes each, such as clusters of several nodes
+test-all: $(STAMP) $(MEDIAMTX) $(KUSTOMIZE) $(POSTGRES) ## All tests, also those that take minutes each, such as clusters of several nodes
 	$(PYTEST) --dist=loadscope --numprocesses=3 -m "not alone" $(PYTEST_ARGS); first=$$?; \
 	$(PYTEST) -m alone $(PYTEST_ARGS); second=$$?; \
 	case $$first,$$second in 0,0 | 0,5 | 5,0) ;; *) exit 1 ;; esac

@@ -2,16 +2,12 @@
 #   export GWM_FOOTAGE=/data/footage GWM_DATASET=/data/dataset     the watched folder, and the dataset it goes into
 #   export GWM_MASKS=/data/masks                                   where scheduled runs write masks
 #   export GWM_EXPERIMENT=auto                                     the preset for training and retraining
-#   prefect work-pool create local-process --type process
-#   prefect work-queue create ingest --pool local-process --limit 1         one run at a time
-#   prefect work-queue create retrain --pool local-process --limit 1
-#   prefect work-queue create segment --pool local-process --limit 1
-#   prefect automation create --from-file infra/silent_runs.yaml
-#   prefect --no-prompt deploy --all
+#   python -m pipelines.runtime.deploy                             also the pool, its queues and infra/silent_runs.yaml
+#   python -m pipelines.runtime.start_worker NAME &
 #   prefect deployment run train-gwm/train-gwm --watch
 #
-# There is no pull step here on purpose: Prefect then records the folder it was deployed from, as an absolute path,
-# so the file works from any clone. On a cluster give each deployment a git_clone step or an image instead.
+# That keeps what was edited on the server. It reads only the keys that are used below, and flow runs load their code from
+# the folder that it ran in. `prefect deploy --all` accepts this file too, but resets all edits.
 name: gwm
 prefect-version: 3.8.8
 

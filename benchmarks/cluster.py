@@ -2,8 +2,9 @@
 
     python -m benchmarks cluster [--small] [--folder LOGS]
 
-Three Ray nodes, the head, Prefect's server and worker, MLflow and an S3 server each have their own network namespace
-and folders, and no internet. Only the Prefect worker has pretrained weights. It needs root on Linux, and kustomize.
+Three Ray nodes, the head, Prefect's server and worker, MLflow, PostgreSQL and an S3 server each have their own network
+namespace and folders, and no internet. Only the Prefect worker has pretrained weights. It needs root on Linux, and the
+kustomize and PostgreSQL that ``make test-slow`` installs.
 """
 
 from __future__ import annotations
@@ -22,12 +23,13 @@ from benchmarks.footage import require
 from benchmarks.watch_footage import DATA
 from tasks.footage.rendering import render_footage
 from tasks.weights import THINGS_FEATURES, fetch_weights
+from tests import postgres
 from tests.containers import Containers, Started, can_isolate
 from tests.kubernetes import BUCKET, HEAD, KUSTOMIZE, NO_KUSTOMIZE, SECRETS, pods
 from tests.test_infra import AS_GWM, HERE, INFRA, MAKE_BUCKET, build_image
 
 NODES = ("node-1", "node-2", "node-3")
-HOSTS = ("prefect", "mlflow", HEAD, *NODES, "worker")
+HOSTS = ("postgres", "prefect", "mlflow", HEAD, *NODES, "worker")
 RAFT = "/data/raft-small.pth"
 
 _UPLOAD = "import s3fs, sys; s3fs.S3FileSystem().put(sys.argv[1], sys.argv[2], recursive=True)"
@@ -69,7 +71,7 @@ class Cluster:
         self._user: dict[str, Any] = {**AS_GWM, **self._pods["worker"].variables, "COLUMNS": "200"}
         store = [sys.executable, "-W", "ignore", f"{INFRA}/object_store.py", "--folder=/store", "--host=0.0.0.0"]
         s3 = containers.start("s3", store, **SECRETS["gwm-s3"])
-        started = {host: self.start_pod(host) for host in ("prefect", "mlflow", HEAD)}
+        started = {host: self.start_pod(host) for host in ("postgres", "prefect", "mlflow", HEAD)}
         containers.wait_until("s3", ["python", "-c", MAKE_BUCKET], s3, **SECRETS["gwm-s3"])
         for host in ("prefect", "mlflow"):  # the kubelet asks by IP address
             probe = self._pods[host].container["readinessProbe"]["httpGet"]
@@ -84,7 +86,8 @@ class Cluster:
     def start_pod(self, host: str) -> Started:
         """Start a pod with processes of its own; a Ray driver that saw those of the head would take its address."""
         pod = self._pods[host]
-        return self.containers.start(host, pod.command, restarts=True, **AS_GWM, **pod.variables)
+        command = postgres.entrypoint("/data/postgres") if host == "postgres" else pod.command
+        return self.containers.start(host, command, restarts=True, **AS_GWM, **pod.variables)
 
     def kill(self, host: str) -> None:
         self.containers.run("s3", ["sh", "-c", f"kill -KILL $(ip netns pids {host}); true"])

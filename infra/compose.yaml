@@ -1,4 +1,4 @@
-# The whole platform on one machine with Docker: Prefect server and worker, MLflow, a Ray head and Ray workers.
+# The whole platform on one machine with Docker: Prefect server and worker, MLflow, PostgreSQL, a Ray head and Ray workers.
 #   openssl rand -hex 32 > ~/.gwm_ray_token
 #   GWM_RAY_TOKEN_FILE=~/.gwm_ray_token docker compose -f infra/compose.yaml up --build
 # With GPUs add infra/compose.gpu.yaml. Ports are published on loopback only, because neither Prefect nor MLflow asks
@@ -34,11 +34,24 @@ x-gwm: &gwm
     AWS_SECRET_ACCESS_KEY:
 
 services:
+  postgres: # not published; the password counts only at the first start
+    image: postgres:17
+    restart: unless-stopped
+    volumes: [postgres:/var/lib/postgresql/data]
+    shm_size: 256mb
+    environment:
+      POSTGRES_USER: gwm
+      POSTGRES_PASSWORD: &password ${POSTGRES_PASSWORD:-gwm}
+
+  # Both servers wait for PostgreSQL and create their databases. If the SQLite file of an earlier release exists, they keep it.
   prefect:
     <<: *gwm
-    command: prefect server start --host 0.0.0.0 --port 4200
+    command: >
+      python -m pipelines.runtime.start_server prefect --postgres gwm@postgres --sqlite /data/prefect/prefect.db
+      --host 0.0.0.0 --port 4200
     environment:
       <<: *environment
+      PGPASSWORD: *password
       PREFECT_HOME: /data/prefect
       PREFECT_UI_API_URL: http://127.0.0.1:4200/api # for the browser, which cannot resolve the host `prefect`
       # By default leases are kept in memory, so after a restart their locks would never be released.
@@ -55,9 +68,10 @@ services:
   mlflow:
     <<: *gwm
     command: >
-      mlflow server --host 0.0.0.0 --port 5000 --workers 1 --allowed-hosts mlflow:5000,127.0.0.1:5000,localhost:5000
-      --backend-store-uri sqlite:////data/mlflow.db --artifacts-destination /data/mlflow_artifacts
-    environment: {<<: *environment, MLFLOW_SERVER_ENABLE_JOB_EXECUTION: "false"}
+      python -m pipelines.runtime.start_server mlflow --postgres gwm@postgres --sqlite /data/mlflow.db
+      --host 0.0.0.0 --port 5000 --workers 1 --allowed-hosts mlflow:5000,127.0.0.1:5000,localhost:5000
+      --artifacts-destination /data/mlflow_artifacts
+    environment: {<<: *environment, PGPASSWORD: *password, MLFLOW_SERVER_ENABLE_JOB_EXECUTION: "false"}
     ports: ["127.0.0.1:5000:5000"]
     healthcheck:
       test: [CMD, wget, --quiet, --output-document=-, "http://127.0.0.1:5000/health"]
@@ -87,20 +101,14 @@ services:
     depends_on:
       ray-head: {condition: service_healthy}
 
-  worker:
+  worker: # do not scale this service: a starting worker ends the flow runs that bear its name
     <<: *gwm
     # Joins Ray with no CPUs or GPUs, because a Ray driver must run on a node of its cluster. Deploys the flows at every
-    # start, so that the deployments match the image's code and paths.
+    # start, so that the deployments match the image's code and paths; edits made on the server stay.
     command: >
       sh -c "python -m tasks.compute.start_node --address ray-head:6379 --num-cpus 0 --num-gpus 0 --disable-usage-stats
-      && prefect work-pool create local-process --type process --overwrite
-      && (prefect work-queue create ingest --pool local-process --limit 1;
-      prefect work-queue create retrain --pool local-process --limit 1;
-      prefect work-queue create segment --pool local-process --limit 1;
-      prefect automation inspect crash-silent-runs > /dev/null
-      || prefect automation create --from-file infra/silent_runs.yaml)
-      && prefect --no-prompt deploy --all
-      && prefect worker start --pool local-process"
+      && python -m pipelines.runtime.deploy
+      && exec python -m pipelines.runtime.start_worker gwm-compose"
     environment: {<<: *environment, PREFECT_CLIENT_MAX_RETRIES: "8"} # survives an hour's outage of the server
     shm_size: 2gb
     depends_on:
@@ -110,6 +118,7 @@ services:
 
 volumes:
   data:
+  postgres:
 
 secrets:
   ray_token:

@@ -22,7 +22,10 @@ spec:
       dashboard-host: "0.0.0.0" # inside the pod network; reach it with kubectl port-forward
       num-cpus: "0" # keeps tasks and actors off the head
     template:
+      metadata: # a node autoscaler must not evict the head, which would end all jobs
+        annotations: {cluster-autoscaler.kubernetes.io/safe-to-evict: "false", karpenter.sh/do-not-disrupt: "true"}
       spec:
+        restartPolicy: Never # the operator replaces a failed pod, and Ray's autoscaler expects one node per pod
         containers:
           - name: ray-head
             image: gwm:0.4.0
@@ -49,6 +52,7 @@ spec:
       rayStartParams: {}
       template:
         spec:
+          restartPolicy: Never
           containers:
             - name: ray-worker
               image: gwm:0.4.0
@@ -66,6 +70,7 @@ spec:
       rayStartParams: {}
       template:
         spec:
+          restartPolicy: Never
           containers:
             - name: ray-worker
               image: gwm:0.4.0

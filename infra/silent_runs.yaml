@@ -1,6 +1,5 @@
 # Marks a flow run as crashed when its heartbeat stops, because its process was killed or its machine is gone. Otherwise
-# it would stay "Running" forever. `gwm up` creates this automation; on another server:
-#   prefect automation create --from-file infra/silent_runs.yaml
+# it would stay "Running" forever. `python -m pipelines.runtime.deploy` creates this automation.
 name: crash-silent-runs
 description: Marks a flow run as crashed after it has missed three heartbeats of 180 seconds.
 trigger:

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import base64
 import os
 import shutil
 import subprocess
@@ -52,7 +53,7 @@ def pods() -> dict[str, Pod]:
     found = {}
     for name, deployment in of_kind("Deployment").items():
         (container,) = deployment["spec"]["template"]["spec"]["containers"]
-        found[name] = Pod(container, container["command"], _variables(container))
+        found[name] = Pod(container, [*container.get("command", ()), *container.get("args", ())], _variables(container))
     cluster = of_kind("RayCluster")["gwm-ray"]["spec"]
     token = {"RAY_AUTH_MODE": cluster["authOptions"]["mode"], "RAY_AUTH_TOKEN": SECRETS["gwm-ray"]["auth_token"]}
     for group in (cluster["headGroupSpec"], *cluster["workerGroupSpecs"]):
@@ -74,5 +75,9 @@ def _variables(container: Mapping[str, Any]) -> dict[str, str]:
             variables |= of_kind("ConfigMap")[source["configMapRef"]["name"]]["data"]
     for each in container.get("env", ()):
         secret = each.get("valueFrom", {}).get("secretKeyRef")
-        variables[each["name"]] = SECRETS[secret["name"]][secret["key"]] if secret else each["value"]
+        variables[each["name"]] = _secret(secret["name"], secret["key"]) if secret else each["value"]
     return variables
+
+
+def _secret(name: str, key: str) -> str:
+    return SECRETS[name][key] if name in SECRETS else base64.b64decode(of_kind("Secret")[name]["data"][key]).decode()

@@ -23,6 +23,7 @@ from referencing.jsonschema import DRAFT202012
 from tasks.footage.rendering import render_footage
 from tasks.release import RELEASE
 from tasks.settings import Settings
+from tests import postgres
 from tests.architecture import ROOT
 from tests.containers import Containers, Started, can_isolate
 
@@ -78,7 +79,8 @@ def test_versions_are_those_of_the_lock_and_the_project() -> None:
     assert f"ray=={KUBERAY['spec']['rayVersion']}\n" in lock
     groups = [KUBERAY["spec"]["headGroupSpec"], *KUBERAY["spec"]["workerGroupSpecs"]]
     containers = [container for group in groups for container in group["template"]["spec"]["containers"]]
-    assert {container["image"] for container in [*containers, *COMPOSE["services"].values()]} == {IMAGE}
+    assert {container["image"] for container in [*containers, *COMPOSE["services"].values()]} == {IMAGE, "postgres:17"}
+    assert " postgresql=17\n" in (ROOT / "Makefile").read_text()
 
 
 def test_compose_chooses_the_device_and_the_workers_by_the_gpus_that_it_reserves() -> None:
@@ -173,7 +175,7 @@ def start_services(
         for other, needed in it.get("depends_on", {}).items():
             if needed["condition"] == "service_healthy":
                 wait_until_healthy(containers, other, started[other])
-        command = shlex.split(it["command"])
+        command = postgres.entrypoint("/data/postgres") if name == "postgres" else shlex.split(it["command"])
         environment = filled(it["environment"], given or {})
         started[name] = containers.start(name, command, restarts="restart" in it, **AS_GWM, **environment)
     return started
@@ -183,19 +185,39 @@ def wait_until_healthy(containers: Containers, name: str, started: Started) -> N
     containers.wait_until(name, COMPOSE["services"][name]["healthcheck"]["test"][1:], started)
 
 
+DATABASE_URL = """
+from pathlib import Path
+from pipelines.runtime.start_server import _database_url
+print(_database_url("mlflow", "gwm@postgres", Path("/data/earlier.db")))
+"""
+
+
 @needs_namespaces
 @pytest.mark.minutes(cpu=1)
 @pytest.mark.timeout(900)
 def test_the_image_and_the_servers_of_compose_work(tmp_path: Path) -> None:
     """Those that wait for no other; the others need several Ray nodes at a time."""
     services = {name: it for name, it in COMPOSE["services"].items() if "depends_on" not in it}
-    assert {"prefect", "mlflow", "ray-head"} == set(services)
+    assert {"postgres", "prefect", "mlflow", "ray-head"} == set(services)
     with Containers(tmp_path / "containers", services, HERE) as containers:
         build_image(containers)
         which = containers.run("prefect", ["python", "-c", "import gwm, pipelines; print(gwm.__file__)"], **AS_GWM)
         assert which == "/opt/gwm/gwm/__init__.py\n"
         for name, started in start_services(containers, services).items():
-            wait_until_healthy(containers, name, started)
+            if "healthcheck" in services[name]:
+                wait_until_healthy(containers, name, started)
+        assert containers.run("prefect", ["find", "/data", "-name", "*.db"]) == ""
+
+        def url(password: str = "gwm") -> str:
+            return containers.run("mlflow", ["python", "-c", DATABASE_URL], **AS_GWM, PGPASSWORD=password).split()[-1]
+
+        containers.run("mlflow", ["touch", "/data/earlier.db"])
+        assert url() == "postgresql+psycopg2://gwm@postgres/mlflow"
+        drop = f"{postgres.PROGRAMS}/dropdb --force --host=postgres --username=gwm mlflow"
+        containers.run("postgres", drop.split(), PGPASSWORD="gwm")
+        assert url() == "sqlite:////data/earlier.db"
+        with pytest.raises(AssertionError, match="password authentication failed"):
+            url("another")
 
 
 S3 = {"AWS_ENDPOINT_URL": "http://s3:9000", "AWS_REGION": "us-east-1", "AWS_ACCESS_KEY_ID": "gwm:gwm"}

@@ -8,7 +8,6 @@ import shlex
 
 import pytest
 
-from pipelines.runtime import servers
 from tasks.release import RELEASE
 from tasks.settings import Settings
 from tests.architecture import ROOT
@@ -22,13 +21,16 @@ pytestmark = [
 
 
 def test_every_object_follows_its_schema():
-    for each in manifests():
+    for each in (each for each in manifests() if each["kind"] != "Secret"):  # kustomize has written that one
         assert complaints("raycluster.yaml" if each["kind"] == "RayCluster" else "kubernetes.json", each) == []
     assert complaints("kubernetes.json", of_kind("Service")["mlflow"] | {"spec": {"port": 1}})
 
 
 def test_one_file_sets_the_image_and_the_bucket_of_all_pods():
-    assert {pod.container["image"] for pod in pods().values()} == {f"YOUR_REGISTRY/gwm:{RELEASE}"}
+    assert {pod.container["image"] for pod in pods().values()} == {
+        f"YOUR_REGISTRY/gwm:{RELEASE}",
+        COMPOSE["services"]["postgres"]["image"],
+    }
     assert not any("YOUR_" in file.read_text() for file in (ROOT / "infra/kubernetes").iterdir())
     for name in ("worker", HEAD, "cpu", "gpu"):
         assert pods()[name].variables["GWM_RUNS_URI"] == "s3://gwm/runs"
@@ -43,7 +45,9 @@ def test_the_programs_know_every_variable_and_the_deployments_get_theirs():
     of_deployments = set(re.findall(r"\{\{ \$(\w+) }}", (ROOT / "prefect.yaml").read_text()))
     known = {f"GWM_{name.upper()}" for name in Settings.model_fields} | of_deployments
     known |= {*_get_valid_setting_names(PrefectSettings), *vars(environment_variables)}
-    given = {name for pod in pods().values() for name in pod.variables if not name.startswith("AWS_")}
+    given = {
+        name for pod in pods().values() for name in pod.variables if not name.startswith(("AWS_", "PG", "POSTGRES_"))
+    }
     assert given - known == {"RAY_AUTH_MODE", "RAY_AUTH_TOKEN"}
     assert of_deployments <= set(pods()["worker"].variables)
 
@@ -69,11 +73,26 @@ def test_the_worker_sets_up_what_gwm_up_does():
     from ray.scripts.scripts import start
 
     script = pods()["worker"].command[-1].replace("\\\n", "")
-    assert f"for queue in {' '.join(servers.SERIAL_QUEUES)};" in script
-    assert set(re.findall(r"(?:--pool|work-pool create) (\S+)", script)) == {servers.WORK_POOL}
-    assert f"automation inspect {servers.SILENT_RUNS} " in script
-    assert (ROOT / re.search(r"--from-file (\S+)", script)[1]).is_file()
+    assert re.findall(r"-m pipelines\.runtime\.(\w+)", script) == ["deploy", "start_worker"]
     assert start.make_context("start", shlex.split(re.search(r"start_node (.*)", script)[1])).params["num_cpus"] == 0
+
+
+def test_both_servers_reach_postgresql_which_has_its_data_on_a_volume():
+    postgres = pods()["postgres"]
+    assert of_kind("Service")["postgres"]["spec"] == {"selector": {"app": "postgres"}, "ports": [{"port": 5432}]}
+    assert postgres.variables["PGDATA"].startswith(f"{postgres.container['volumeMounts'][0]['mountPath']}/")
+    for name in ("prefect", "mlflow"):
+        assert f"--postgres={postgres.variables['POSTGRES_USER']}@postgres" in pods()[name].command
+        assert pods()[name].variables["PGPASSWORD"] == postgres.variables["POSTGRES_PASSWORD"]
+
+
+def test_node_autoscalers_evict_neither_the_worker_nor_the_head_nor_a_server():
+    head = of_kind("RayCluster")["gwm-ray"]["spec"]["headGroupSpec"]
+    for spec in (head, *(deployment["spec"] for deployment in of_kind("Deployment").values())):
+        assert spec["template"]["metadata"]["annotations"] == {
+            "cluster-autoscaler.kubernetes.io/safe-to-evict": "false",
+            "karpenter.sh/do-not-disrupt": "true",
+        }
 
 
 def test_nothing_is_exposed():

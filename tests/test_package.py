@@ -190,7 +190,7 @@ def test_the_package_starts_its_servers_and_its_deployments_train_and_segment(
     try:
         up = run([command, "up", f"--prefect-port={ports[0]}", f"--mlflow-port={ports[1]}"], package, tmp_path, **given)
         assert up.returncode == 0, up.stderr
-        monkeypatch.setattr(servers, "_prefect", lambda *_, **__: None)  # deploying again takes half a minute
+        monkeypatch.setattr(servers, "_deploy", lambda *_: "")  # deploying again takes half a minute
         assert servers.up(settings, project_root=package) == (api, mlflow)  # finds them all running
         assert insist(f"{api}/automations/filter", b"{}").count(b'"name":"crash-silent-runs"') == 1
 

@@ -32,7 +32,7 @@ jobs:
       - uses: actions/setup-python@v6
         with:
           python-version: "3.11"
-      - name: Install micromamba, with which make installs the RTSP server and kustomize
+      - name: Install micromamba, with which make installs the RTSP server, kustomize and PostgreSQL
         uses: mamba-org/setup-micromamba@v2
         with:
           init-shell: none

@@ -2,8 +2,16 @@
 apiVersion: kustomize.config.k8s.io/v1alpha1
 kind: Component
 
-resources: [namespace.yaml, prefect.yaml, mlflow.yaml, worker.yaml]
+resources: [namespace.yaml, postgres.yaml, prefect.yaml, mlflow.yaml, worker.yaml]
+secretGenerator:
+  - name: gwm-postgres # only the pods of the namespace reach PostgreSQL; the password counts only at its first start
+    literals: [password=gwm]
 configurations: [ray_references.yaml]
 patches:
   - target: {kind: RayCluster}
     path: ray_patch.yaml
+  - target: {kind: Deployment} # a node autoscaler must not evict the servers, or the worker with its flow runs
+    patch: |
+      - op: add
+        path: /spec/template/metadata/annotations
+        value: {cluster-autoscaler.kubernetes.io/safe-to-evict: "false", karpenter.sh/do-not-disrupt: "true"}

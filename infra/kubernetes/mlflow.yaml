@@ -1,4 +1,5 @@
-# MLflow's server. Its SQLite database and the registered models are on a volume.
+# MLflow's server. Its database is in PostgreSQL, unless the volume has the SQLite file of an earlier release. The files of
+# the registered models are on the volume.
 apiVersion: v1
 kind: Service
 metadata:
@@ -31,16 +32,19 @@ spec:
       containers:
         - name: mlflow
           image: gwm:0.4.0
-          command:
+          command: [python, -m, pipelines.runtime.start_server]
+          args:
             - mlflow
-            - server
+            - --postgres=gwm@postgres
+            - --sqlite=/data/mlflow.db
             - --host=0.0.0.0
             - --port=5000
             - --workers=1
             - --allowed-hosts=mlflow:5000,127.0.0.1:5000,localhost:5000
-            - --backend-store-uri=sqlite:////data/mlflow.db
             - --artifacts-destination=/data/mlflow_artifacts
           env:
+            - name: PGPASSWORD
+              valueFrom: {secretKeyRef: {name: gwm-postgres, key: password}}
             - {name: MLFLOW_SERVER_ENABLE_JOB_EXECUTION, value: "false"}
           readinessProbe:
             httpGet: {path: /health, port: 5000}

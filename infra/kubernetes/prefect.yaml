@@ -1,4 +1,5 @@
-# Prefect's server. Its SQLite database and its leases are on a volume.
+# Prefect's server. Its database is in PostgreSQL, unless the volume has the SQLite file of an earlier release. Its leases
+# are on the volume.
 apiVersion: v1
 kind: Service
 metadata:
@@ -31,8 +32,11 @@ spec:
       containers:
         - name: prefect
           image: gwm:0.4.0
-          command: [prefect, server, start, --host=0.0.0.0, --port=4200]
+          command: [python, -m, pipelines.runtime.start_server]
+          args: [prefect, --postgres=gwm@postgres, --sqlite=/data/prefect/prefect.db, --host=0.0.0.0, --port=4200]
           env:
+            - name: PGPASSWORD
+              valueFrom: {secretKeyRef: {name: gwm-postgres, key: password}}
             - {name: PREFECT_HOME, value: /data/prefect}
             - {name: PREFECT_API_URL, value: "http://127.0.0.1:4200/api"} # also the browser's, through a forwarded port
             # By default leases are kept in memory, so after a restart their locks would never be released.

@@ -1,5 +1,6 @@
 # The Prefect worker, in which all flows run as Ray drivers. It joins Ray without CPUs or GPUs, because a driver must run
-# on a node of its cluster, and deploys the flows at every start. Its volume keeps the pretrained weights.
+# on a node of its cluster, and deploys the flows at every start; edits made on the server stay. Its volume keeps the
+# pretrained weights.
 apiVersion: v1
 kind: PersistentVolumeClaim
 metadata:
@@ -31,14 +32,8 @@ spec:
               until wget --quiet --output-document=- "$PREFECT_API_URL/health"; do sleep 2; done
               python -m tasks.compute.start_node --address "$GWM_RAY_ADDRESS" --num-cpus 0 --num-gpus 0 \
                 --object-store-memory 2000000000 --disable-usage-stats
-              prefect work-pool create local-process --type process --overwrite
-              for queue in ingest retrain segment; do
-                prefect work-queue create "$queue" --pool local-process --limit 1 \
-                  || prefect work-queue inspect "$queue" --pool local-process
-              done
-              prefect automation inspect crash-silent-runs || prefect automation create --from-file infra/silent_runs.yaml
-              prefect --no-prompt deploy --all
-              exec prefect worker start --pool local-process
+              python -m pipelines.runtime.deploy
+              exec python -m pipelines.runtime.start_worker gwm-kubernetes
           envFrom:
             - configMapRef: {name: gwm}
             - secretRef: {name: gwm-s3, optional: true} # AWS_ENDPOINT_URL, AWS_ACCESS_KEY_ID, ...

@@ -103,6 +103,7 @@ NAMES: Names = {
     },
     "pipelines.runtime.servers": {
         "ONE_AT_A_TIME": "pipelines.runtime.servers:SERIAL_QUEUES",
+        "make_queues": "pipelines._legacy.wrappers:make_queues",
         "watched_places": "pipelines.runtime.servers:deployment_variables",
     },
     "pipelines.scoring": {

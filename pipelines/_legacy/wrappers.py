@@ -6,9 +6,11 @@ from dataclasses import dataclass, replace
 from typing import Any
 
 from prefect import task
+from prefect.client.orchestration import SyncPrefectClient
 
 from pipelines import evaluate
 from pipelines.runtime import retried, servers
+from pipelines.runtime.deploy import create_pool
 from tasks import evaluation as scoring
 from tasks import ingest_options
 from tasks.dataset import Recipe, list_versions
@@ -36,6 +38,12 @@ def up(settings: Settings, **options: Any) -> StackAddresses:
     """Start the servers that are not running; ``options`` are those of ``pipelines.runtime.servers.up``."""
     prefect_api, mlflow = servers.up(settings, **options)
     return StackAddresses(prefect_api=prefect_api, mlflow=mlflow)
+
+
+def make_queues(api: str) -> None:
+    """Create the work queues that run one flow at a time; existing queues are left unchanged."""
+    with SyncPrefectClient(api) as client:
+        create_pool(client)
 
 
 def describe_versions(uri: str) -> list[dict[str, Any]]:

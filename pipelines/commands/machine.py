@@ -21,7 +21,8 @@ def up(
     The servers listen on loopback only.
 
     The deployments ingest GWM_FOOTAGE into GWM_DATASET and train the preset GWM_EXPERIMENT. By default these are
-    folders under GWM_HOME, and auto: gwm for train-gwm, and the champion's preset for retraining.
+    folders under GWM_HOME, and auto: gwm for train-gwm, and the champion's preset for retraining. A variable
+    that is not set keeps its last value. Parameters, schedules and job variables that you have edited stay too.
     """
     from pipelines.runtime import PROJECT_ROOT, load_settings, servers
 
@@ -29,18 +30,13 @@ def up(
     if is_concealed(footage := conceal(os.environ.get("GWM_FOOTAGE", ""))):  # Prefect stores it as a parameter
         os.environ[SECRET_URIS] = f"{os.environ.get(SECRET_URIS, '')} {os.environ['GWM_FOOTAGE']}"
         os.environ["GWM_FOOTAGE"] = footage
-    places = servers.deployment_variables(settings)
     api, mlflow = servers.up(
         settings, project_root=PROJECT_ROOT, prefect_port=prefect_port, mlflow_port=mlflow_port, tell=typer.echo
     )
     no_proxy = f" no_proxy={shlex.quote(os.environ['no_proxy'])}" if os.environ.get("no_proxy") else ""
     summary = (
         f"Prefect: {api.removesuffix('/api')}\n"
-        f"MLflow:  {mlflow}\n"
-        f"footage: {places['GWM_FOOTAGE']} (GWM_FOOTAGE; ingested every six hours)\n"
-        f"dataset: {places['GWM_DATASET']} (GWM_DATASET)\n"
-        f"masks:   {places['GWM_MASKS']} (GWM_MASKS; once the schedule of segment-new-footage is resumed)\n"
-        f"preset:  {places['GWM_EXPERIMENT']} (GWM_EXPERIMENT)\n\n"
+        f"MLflow:  {mlflow}\n\n"
         "To ingest the footage now and train on it:\n"
         f"  export PREFECT_API_URL={api} MLFLOW_TRACKING_URI={mlflow}{no_proxy}\n"
         "  prefect deployment run ingest-footage/ingest-footage --watch\n"
@@ -66,7 +62,7 @@ def status(
     ] = None,
     as_json: Annotated[bool, typer.Option("--json", help="Print the complete result as JSON.")] = False,
 ) -> None:
-    """Show servers, deployments, recent and scheduled flow runs, champion models and datasets."""
+    """Show servers, deployments, overdue schedules, flow runs, champion models and datasets."""
     from pipelines.runtime import load_settings
     from pipelines.runtime.status import read_status
 
@@ -77,6 +73,8 @@ def status(
     print_table(found.servers, title="servers")
     if found.deployments:
         print_table(found.deployments, title="deployments")
+    if found.overdue:
+        print_table(found.overdue, title="overdue schedules (UTC)")
     print_table(found.runs, title="flow runs (UTC)")
     print_table(found.champions, title="champions")
     print_table(found.datasets, title="datasets (UTC)")

@@ -17,7 +17,6 @@ import urllib.error
 import urllib.request
 from collections.abc import Callable, Mapping
 from dataclasses import asdict, dataclass
-from functools import partial
 from pathlib import Path
 
 import psutil
@@ -34,12 +33,8 @@ WORK_POOL = "local-process"
 SERIAL_QUEUES = ("ingest", "retrain", "segment")  # work queues with a concurrency limit of 1, used in prefect.yaml
 SILENT_RUNS = "crash-silent-runs"  # the automation of silent_runs.yaml
 WORKER_RETRIES = "8"  # the worker stops its flow runs after 12 failed requests; this makes that 100 minutes, not 20
-_REQUESTS = 30  # tries, one second apart
 TERMINATE_SECONDS = 10.0  # between SIGTERM and SIGKILL; a Prefect worker would wait for its flow runs
 _LOOPBACK = "127.0.0.1"
-_DEPLOYMENTS, _AUTOMATION = (  # links in a clone, files in a package
-    str(Path(__file__).with_name(name)) for name in ("prefect.yaml", "silent_runs.yaml")
-)
 
 
 @dataclass(frozen=True, kw_only=True)
@@ -70,6 +65,8 @@ def up(
 ) -> tuple[str, str]:
     """Start the servers that are not running, deploy the flows, and return the URLs of Prefect's API and of MLflow.
 
+    The deployments keep what was edited on the server, and the values of the variables that are not set.
+
     Args:
         settings: Where the servers keep their files.
         project_root: The folder that contains ``pipelines``; flow runs load their code from it.
@@ -94,15 +91,11 @@ def up(
         wait_until_healthy(server, settings)
     api = started[0].url
     tell("deploying the flows of prefect.yaml")
-    env = {**deployment_variables(settings), "PREFECT_API_URL": api, "PREFECT_LOGGING_HANDLERS_CONSOLE_LEVEL": "INFO"}
-    _prefect("work-pool", "create", WORK_POOL, "--type", "process", "--overwrite", env=env, folder=project_root)
-    make_queues(api)
-    _prefect("--no-prompt", "deploy", "--all", "--prefect-file", _DEPLOYMENTS, env=env, folder=project_root)
-    if SILENT_RUNS.encode() not in _retry_request(
-        lambda: answer(f"{api}/automations/filter", b"{}"), "list of automations"
-    ):
-        _prefect("automation", "create", "--from-file", _AUTOMATION, env=env, folder=project_root)
-    command = module("prefect", "worker", "start", "--pool", WORK_POOL, "--name", "gwm-local")
+    env = {name: value for name, value in deployment_variables(settings).items() if os.environ.get(name)}
+    env |= {"GWM_HOME": str(settings.home_path), "PREFECT_API_URL": api}
+    tell(_deploy(env, project_root))
+    env["PREFECT_LOGGING_HANDLERS_CONSOLE_LEVEL"] = "INFO"
+    command = _own_module("start_worker", "gwm-local")
     worker = start(
         "worker", command, url=api, env={**env, "PREFECT_CLIENT_MAX_RETRIES": WORKER_RETRIES}, settings=settings
     )
@@ -112,29 +105,12 @@ def up(
     return api, started[1].url if len(started) > 1 else settings.tracking_uri
 
 
-def make_queues(api: str) -> None:
-    """Create the work queues that run one flow at a time; existing queues are left unchanged."""
-    for name in SERIAL_QUEUES:
-        _retry_request(partial(_create_queue, f"{api}/work_pools/{WORK_POOL}/queues", name), f"work queue {name}")
-
-
-def _create_queue(queues: str, name: str) -> bytes | None:
-    """Create a queue only if it is missing, and return its description.
-
-    A refused duplicate leaves an SQLite cursor open in Prefect's server. If the garbage collector closes that cursor
-    while its connection waits for the database's lock, the whole server stalls for a minute.
-    """
-    if answer(f"{queues}/{name}") is None:
-        answer(queues, json.dumps({"name": name, "concurrency_limit": 1}).encode())
-    return answer(f"{queues}/{name}")
-
-
 def start_prefect(settings: Settings, port: int) -> Server:
     """Start Prefect's server unless it is running, without waiting for it to be ready. Raises ServiceError."""
     if not running_url("prefect", settings):
         require_readable_database(os.environ)
     api = f"http://{_LOOPBACK}:{port}/api"
-    command = module("prefect", "server", "start", "--host", _LOOPBACK, "--port", str(port))
+    command = _own_module("start_server", "prefect", "--host", _LOOPBACK, "--port", str(port))
     env = {"PREFECT_API_URL": api, "PREFECT_LOGGING_HANDLERS_CONSOLE_LEVEL": "WARNING"}  # commands are silent
     # `prefect deployment run --watch` shows a run's log only if the server streams logs, which is off by default.
     env |= {"PREFECT_SERVER_LOGS_STREAM_OUT_ENABLED": "true", "PREFECT_SERVER_LOGS_STREAM_PUBLISHING_ENABLED": "true"}
@@ -270,15 +246,6 @@ def answer(url: str, body: bytes | None = None) -> bytes | None:
         return None
 
 
-def _retry_request(ask: Callable[[], bytes | None], what: str) -> bytes:
-    """Repeat a request until it succeeds, since Prefect fails while its database is busy. Raises ServiceError."""
-    for _ in range(_REQUESTS):
-        if (found := ask()) is not None:
-            return found
-        time.sleep(1)
-    raise ServiceError(f"Prefect did not return the {what}: see services/prefect.log in GWM_HOME, then try again")
-
-
 def port_is_free(port: int) -> bool:
     """Return whether a server could listen on this loopback port."""
     with socket.socket() as probe:
@@ -290,14 +257,17 @@ def port_is_free(port: int) -> bool:
     return True
 
 
-def _prefect(*arguments: str, env: Mapping[str, str], folder: Path) -> None:
+def _own_module(name: str, *arguments: str) -> list[str]:
+    """Return the command that runs a module of this package, even from a folder that has a ``tasks.py`` of its own."""
+    return [sys.executable, "-P", "-m", f"{__package__}.{name}", *arguments]
+
+
+def _deploy(env: Mapping[str, str], folder: Path) -> str:
+    """Deploy the flows in a process of its own, because it imports all of them; return what it has printed."""
+    command = module(f"{__package__}.deploy")
     finished = subprocess.run(
-        module("prefect", *arguments),
-        cwd=folder,
-        env={**os.environ, **env},
-        capture_output=True,
-        text=True,
-        check=False,
+        command, cwd=folder, env={**os.environ, **env}, capture_output=True, text=True, check=False
     )
     if finished.returncode != 0:
-        raise ServiceError(f"prefect {' '.join(arguments)} failed:\n{finished.stdout}{finished.stderr}")
+        raise ServiceError(f"deploying the flows failed:\n{finished.stdout}{finished.stderr}")
+    return finished.stdout.strip()

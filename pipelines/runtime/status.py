@@ -16,7 +16,7 @@ from prefect.client.schemas.filters import (
     FlowRunFilterState,
     FlowRunFilterStateType,
 )
-from prefect.client.schemas.objects import FlowRun, StateType
+from prefect.client.schemas.objects import FlowRun, StateType, WorkerStatus
 from prefect.client.schemas.sorting import DeploymentSort, FlowRunSort
 from prefect.settings import PREFECT_API_URL, PREFECT_UI_URL
 
@@ -33,6 +33,7 @@ MAX_RUNS = 8
 """Flow runs shown for each state, so that the output fits on one screen."""
 
 FAILED_DAYS = 7
+_OVERDUE = timedelta(minutes=1)  # a worker polls every ten seconds
 RAY_DASHBOARD_PORT = 8265  # Ray's default
 
 Row = dict[str, Any]
@@ -47,6 +48,8 @@ class Status:
     runs: tuple[Row, ...]
     champions: tuple[Row, ...]
     datasets: tuple[Row, ...]
+    overdue: tuple[Row, ...] = ()
+    """The deployments whose next run should have started, each with the reason."""
 
 
 def read_status(settings: Settings, datasets: Sequence[str] = ()) -> Status:
@@ -55,7 +58,7 @@ def read_status(settings: Settings, datasets: Sequence[str] = ()) -> Status:
     Args:
         datasets: URIs to describe; by default those that the deployments use and the champions were trained on.
     """
-    prefect, deployments, runs = _read_prefect()
+    prefect, deployments, runs, overdue = _read_prefect()
     mlflow, champions = _champions(settings)
     deployed = [row["value"] for row in deployments if row["what"] == "dataset"]
     default = os.environ.get("GWM_DATASET") or str(settings.home_path / "dataset")
@@ -66,6 +69,7 @@ def read_status(settings: Settings, datasets: Sequence[str] = ()) -> Status:
         runs=runs,
         champions=champions,
         datasets=tuple(_dataset(uri) for uri in dict.fromkeys(datasets or used)),
+        overdue=overdue,
     )
 
 
@@ -82,17 +86,52 @@ def describe_deployments(client: SyncPrefectClient) -> tuple[Row, ...]:
     return tuple({"what": kind, "value": value, "used by": ", ".join(names)} for (kind, value), names in users.items())
 
 
-def _read_prefect() -> tuple[Row, tuple[Row, ...], tuple[Row, ...]]:
-    """Return the row of the Prefect server, and the rows of its deployments and flow runs."""
+def _read_prefect() -> tuple[Row, tuple[Row, ...], tuple[Row, ...], tuple[Row, ...]]:
+    """Return the row of the Prefect server, and the rows of its deployments, flow runs and overdue schedules."""
     server = {"server": "Prefect", "state": "not running: gwm up starts it", "page": None}
     if PREFECT_API_URL.value() is None:
-        return server, (), ()
+        return server, (), (), ()
     with get_client(sync_client=True) as client:
         if client.api_healthcheck() is not None:
-            return {**server, "state": f"no answer from {PREFECT_API_URL.value()}"}, (), ()
+            return {**server, "state": f"no answer from {PREFECT_API_URL.value()}"}, (), (), ()
         flows = {flow.id: flow.name for flow in client.read_flows()}
-        runs = [_run_row(run, flows[run.flow_id]) for run in (*_running(client), *_failed(client), *_next(client))]
-        return {**server, "state": "running", "page": PREFECT_UI_URL.value()}, describe_deployments(client), tuple(runs)
+        waiting = _next(client)
+        runs = [_run_row(run, flows[run.flow_id]) for run in (*_running(client), *_failed(client), *waiting[:MAX_RUNS])]
+        due = datetime.now(UTC) - _OVERDUE
+        late = [run for run in waiting if run.deployment_id and (run.next_scheduled_start_time or due) < due]
+        server |= {"state": "running", "page": PREFECT_UI_URL.value()}
+        return server, describe_deployments(client), tuple(runs), tuple(_overdue_row(client, run) for run in late)
+
+
+def _overdue_row(client: SyncPrefectClient, run: FlowRun) -> Row:
+    return {
+        "deployment": run.deployment_id and client.read_deployment(run.deployment_id).name,
+        "due since": _time(run.next_scheduled_start_time),
+        "why": _obstacle(client, run),
+    }
+
+
+def _obstacle(client: SyncPrefectClient, run: FlowRun) -> str:
+    """Return what keeps a run that is due from starting, and what to do about it."""
+    if run.work_pool_name is None or run.work_queue_id is None:
+        return "it has no work pool: start the process that serves it"
+    pool = client.read_work_pool(run.work_pool_name)
+    queue = client.read_work_queue(run.work_queue_id)
+    if pool.is_paused:
+        return f"its work pool is paused: prefect work-pool resume {pool.name}"
+    if queue.is_paused:
+        return f"its work queue is paused: prefect work-queue resume {queue.name} --pool {pool.name}"
+    if not any(worker.status == WorkerStatus.ONLINE for worker in client.read_workers_for_work_pool(pool.name)):
+        return "no worker is online: run gwm up, or restart the worker's container"
+    active = client.read_flow_runs(flow_run_filter=_in_state(StateType.RUNNING, StateType.PENDING))
+    in_queue = [each for each in active if each.work_queue_id == queue.id]
+    in_pool = [each for each in active if each.work_pool_name == pool.name]
+    for holders, limit in ((in_queue, queue.concurrency_limit), (in_pool, pool.concurrency_limit)):
+        if holders and limit is not None and len(holders) >= limit:
+            since = holders[0].start_time or holders[0].updated
+            state = f"{holders[0].state_name} since {_time(since)}".lower()
+            return f"it waits for {holders[0].name}, {state}: to end that run, prefect flow-run cancel {holders[0].id}"
+    return "the worker has not taken it: see the worker's log"
 
 
 def _running(client: SyncPrefectClient) -> list[FlowRun]:
@@ -111,7 +150,7 @@ def _next(client: SyncPrefectClient) -> list[FlowRun]:
     found = client.read_flow_runs(
         flow_run_filter=_in_state(StateType.SCHEDULED), sort=FlowRunSort.EXPECTED_START_TIME_ASC
     )
-    return list({run.deployment_id: run for run in reversed(found)}.values())[::-1][:MAX_RUNS]
+    return list({run.deployment_id: run for run in reversed(found)}.values())[::-1]
 
 
 def _in_state(*types: StateType) -> FlowRunFilter:

@@ -10,7 +10,6 @@ import pytest
 import yaml
 from prefect.blocks.system import Secret
 from prefect.client.orchestration import get_client
-from prefect.client.schemas.actions import WorkPoolCreate
 from prefect.flows import load_flow_from_entrypoint
 from prefect.settings import PREFECT_API_URL
 from prefect.states import Completed, Pending
@@ -67,8 +66,6 @@ def test_one_run_at_a_time_and_the_others_wait(name: str, monkeypatch: pytest.Mo
     monkeypatch.chdir(ROOT)
     flow = load_flow_from_entrypoint(deployment["entrypoint"])
     with get_client(sync_client=True) as client:
-        if pool not in [each.name for each in client.read_work_pools()]:  # a refused duplicate can stall the server
-            client.create_work_pool(WorkPoolCreate(name=pool, type="process"))
         servers.make_queues(str(PREFECT_API_URL.value()))
         given = {name: deployment["parameters"][name] for name in flow.parameters.required}
         made = flow.to_deployment("one-at-a-time", parameters=given, work_pool_name=pool, work_queue_name=queue).apply()

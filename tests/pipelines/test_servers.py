@@ -2,14 +2,11 @@
 
 from __future__ import annotations
 
-import json
 import socket
 import subprocess
 import sys
-import threading
 import time
 from dataclasses import replace
-from http.server import BaseHTTPRequestHandler, HTTPServer
 from pathlib import Path
 
 import psutil
@@ -99,41 +96,6 @@ def test_a_taken_port_is_an_error(settings: Settings, tmp_path: Path) -> None:
         port = listener.getsockname()[1]
         with pytest.raises(ServiceError, match=rf"port {port} .* is taken.* --prefect-port"):
             servers.up(settings, project_root=tmp_path, prefect_port=port)
-
-
-def test_queues_are_made_once_though_prefect_is_busy_at_first(monkeypatch: pytest.MonkeyPatch) -> None:
-    made = dict[str, dict[str, object]]()
-    refusals = [503, 503, 503]
-    statuses = list[int]()
-
-    class BusyPrefect(BaseHTTPRequestHandler):
-        def do_POST(self) -> None:
-            queue = json.loads(self.rfile.read(int(self.headers["Content-Length"])))
-            self.reply(refusals.pop() if refusals else 201 if made.setdefault(queue["name"], queue) is queue else 409)
-
-        def do_GET(self) -> None:
-            self.reply(200 if self.path.rpartition("/")[2] in made else 404)
-
-        def reply(self, status: int) -> None:
-            statuses.append(status)
-            self.send_response(status)
-            self.end_headers()
-
-        def log_message(self, *_: object) -> None:
-            pass
-
-    monkeypatch.setattr("pipelines.runtime.servers.time.sleep", lambda _: None)
-    with HTTPServer(("127.0.0.1", 0), BusyPrefect) as server:
-        threading.Thread(target=server.serve_forever, daemon=True).start()
-        for _ in range(2):
-            servers.make_queues(f"http://127.0.0.1:{server.server_port}/api")
-        server.shutdown()
-    assert 409 not in statuses
-    assert {name: queue["concurrency_limit"] for name, queue in made.items()} == {
-        "ingest": 1,
-        "retrain": 1,
-        "segment": 1,
-    }
 
 
 @pytest.mark.parametrize("method", ["amd", "imas"])

@@ -1,0 +1,62 @@
+"""A three-way merge of a deployment's settings: its former defaults, its present values, and its new defaults."""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Iterator, Mapping
+from typing import Any
+
+from tasks.credentials import map_strings
+
+_VARIABLE = re.compile(r"\{\{ \$(\w+) }}")
+_ABSENT = object()
+_DROPPED_DEFAULTS: dict[str, dict[str, Any]] = {
+    "ingest-footage": {
+        "keep_recipe": True,
+        "prune": False,
+        "retry": [],
+        "max_attempts": 3,
+        "max_rejected": None,
+        "recipe": {"keyframes": True},
+    },
+    "train-amd": {"experiment": "amd_davis16"},
+    "train-imas": {"experiment": "imas_davis16"},
+}
+"""Parameters that releases up to 0.4.0 deployed, and that prefect.yaml no longer has."""
+
+
+def with_variables(parameters: Any, variables: Mapping[str, str]) -> Any:
+    """Replace each ``{{ $NAME }}`` by its value."""
+    return map_strings(parameters, lambda text: _VARIABLE.sub(lambda found: variables[found[1]], text))
+
+
+def with_edits(former: Any, present: Any, new: Any) -> Any:
+    """Return the ``new`` defaults, except where the ``present`` values differ from the ``former`` defaults."""
+    if present == former:
+        return new
+    if not (isinstance(present, dict) and isinstance(new, dict)):
+        return present
+    trees = former if isinstance(former, dict) else {}, present, new
+    merged = {key: with_edits(*(tree.get(key, _ABSENT) for tree in trees)) for key in new | present}
+    return {key: value for key, value in merged.items() if value is not _ABSENT}
+
+
+def differences(values: Any, defaults: Any, path: str = "") -> Iterator[str]:
+    """Yield the dotted paths at which two trees differ."""
+    if isinstance(values, dict) and isinstance(defaults, dict):
+        for key in defaults | values:
+            yield from differences(values.get(key), defaults.get(key), f"{path}.{key}".lstrip("."))
+    elif values != defaults:
+        yield path
+
+
+def former_defaults(template: Mapping[str, Any], present: Mapping[str, Any]) -> dict[str, Any]:
+    """Infer the defaults of a deployment that has no record of them, from its entry in prefect.yaml and its values.
+
+    Its queue and the parameters that come from variables count as unedited.
+    """
+    from_variables = [name for name, value in template.get("parameters", {}).items() if _VARIABLE.search(str(value))]
+    parameters = _DROPPED_DEFAULTS.get(template["name"], {}) | {
+        name: value for name, value in present["parameters"].items() if name in from_variables
+    }
+    return {"parameters": parameters, "work_queue_name": present["work_queue_name"]}

@@ -1,0 +1,167 @@
+"""``python -m pipelines.runtime.deploy``: creates or updates the work pool, its queues and the flows of prefect.yaml.
+
+Unlike ``prefect deploy``, it keeps what users have edited on the server. Each deployment records the defaults that it
+was last given in a comment at the end of its description, so one request writes the defaults and their record. A value
+that differs from the record is an edit. Run it in the folder that contains ``pipelines``. It can be killed at any time.
+"""
+
+from __future__ import annotations
+
+import json
+import os
+import re
+from pathlib import Path
+from typing import Any
+
+import typer
+import yaml
+from prefect.client.orchestration import SyncPrefectClient, get_client
+from prefect.client.schemas.actions import DeploymentScheduleCreate, DeploymentUpdate, WorkPoolCreate
+from prefect.client.schemas.responses import DeploymentResponse
+from prefect.client.schemas.schedules import CronSchedule
+from prefect.events.schemas.automations import AutomationCore
+from prefect.events.schemas.deployment_triggers import DeploymentEventTrigger
+from prefect.exceptions import ObjectNotFound
+from prefect.flows import Flow, load_flow_from_entrypoint
+from prefect.workers.process import ProcessWorker
+
+from pipelines.runtime._edits import differences, former_defaults, with_edits, with_variables
+from pipelines.runtime._environment import load_settings
+from pipelines.runtime.servers import SERIAL_QUEUES, SILENT_RUNS, WORK_POOL, deployment_variables
+from tasks.credentials import redact
+
+_RECORD = "\n\n<!-- The defaults at the last deployment: {} -->"
+_RECORD_PATTERN = re.compile(_RECORD.strip().format("(.*)"))
+_PLACES = (
+    "footage: {GWM_FOOTAGE} (GWM_FOOTAGE)\n"
+    "dataset: {GWM_DATASET} (GWM_DATASET)\n"
+    "masks:   {GWM_MASKS} (GWM_MASKS; once the schedule of segment-new-footage is resumed)\n"
+    "preset:  {GWM_EXPERIMENT} (GWM_EXPERIMENT)"
+)
+
+_Tree = dict[str, Any]
+
+
+def _main() -> None:
+    with get_client(sync_client=True) as client:
+        create_pool(client)
+        if not client.read_automations_by_name(SILENT_RUNS):
+            client.create_automation(AutomationCore.model_validate(_read("silent_runs.yaml")))
+        for line in deploy_flows(client, _read("prefect.yaml")["deployments"]):
+            typer.echo(redact(line))
+
+
+def _read(name: str) -> _Tree:
+    """Return a file beside this module: a link in a clone, and a copy in a package."""
+    return yaml.safe_load(Path(__file__).with_name(name).read_text())
+
+
+def create_pool(client: SyncPrefectClient) -> None:
+    """Create the work pool and the queues that run one flow at a time, where they are missing."""
+    if WORK_POOL not in [pool.name for pool in client.read_work_pools()]:
+        template = ProcessWorker.get_default_base_job_template()
+        client.create_work_pool(WorkPoolCreate(name=WORK_POOL, type="process", base_job_template=template))
+    present = [queue.name for queue in client.read_work_queues(work_pool_name=WORK_POOL)]
+    for name in SERIAL_QUEUES:
+        if name not in present:
+            client.create_work_queue(name, concurrency_limit=1, work_pool_name=WORK_POOL)
+
+
+def deploy_flows(client: SyncPrefectClient, templates: list[_Tree]) -> list[str]:
+    """Deploy entries of prefect.yaml, and return lines about the variables in use and the edits that were kept.
+
+    A variable that is not set in the environment keeps its value of the last deployment.
+    """
+    first = [each for each in client.read_deployments() if each.name == templates[0]["name"]]  # it is updated first
+    previous: _Tree = next((record["variables"] for record in map(_record_of, first) if record), {})
+    variables = {
+        name: value if os.environ.get(name) else previous.get(name, value)
+        for name, value in deployment_variables(load_settings()).items()
+    }
+    edits = [
+        f"{template['name']} keeps your edit of {path}"
+        for template in templates
+        for path in _deploy(client, template, variables)
+    ]
+    return [_PLACES.format(**variables), *edits]
+
+
+def _deploy(client: SyncPrefectClient, template: _Tree, variables: dict[str, str]) -> list[str]:
+    """Create or update one deployment, and return the paths of its edited values."""
+    flow: Flow[..., Any] = load_flow_from_entrypoint(template["entrypoint"])
+    defaults = _defaults(template, variables)
+    code: _Tree = {
+        "entrypoint": template["entrypoint"],
+        "parameter_openapi_schema": flow.parameters.model_dump_for_openapi(),
+        "pull_steps": [{"prefect.deployments.steps.set_working_directory": {"directory": str(Path.cwd())}}],
+        "version": flow.version,
+    }
+    try:
+        deployment = client.read_deployment_by_name(f"{flow.name}/{template['name']}")
+    except ObjectNotFound:
+        flow_id = client.create_flow_from_name(flow.name)
+        fields = code | defaults["values"] | {"work_pool_name": WORK_POOL, "enforce_parameter_schema": True}
+        deployment = client.read_deployment(client.create_deployment(flow_id, template["name"], **fields))
+    record = _record_of(deployment)
+    _add_schedules(client, deployment, record, template.get("schedules", []))
+    if not record or record["triggers"] != defaults["triggers"]:
+        _replace_triggers(client, deployment, defaults["triggers"])
+
+    present = {name: getattr(deployment, name) for name in defaults["values"]}
+    values = with_edits(record["values"] if record else former_defaults(template, present), present, defaults["values"])
+    description = (flow.description or "") + _RECORD.format(json.dumps(defaults).replace(">", "\\u003e"))
+    if description != deployment.description or any(getattr(deployment, name) != code[name] for name in code):
+        fields = code | values | {"description": description, "work_pool_name": deployment.work_pool_name}
+        if not record:
+            fields["concurrency_limit"] = None  # earlier releases had one, whose lease ends runs in a server's outage
+        client.update_deployment(deployment.id, DeploymentUpdate(**fields))
+    return list(differences(values, defaults["values"]))
+
+
+def _record_of(deployment: DeploymentResponse) -> _Tree | None:
+    found = _RECORD_PATTERN.search(deployment.description or "")
+    return json.loads(found[1]) if found else None
+
+
+def _defaults(template: _Tree, variables: dict[str, str]) -> _Tree:
+    """Return the record of an entry of prefect.yaml."""
+    return {
+        "variables": variables,
+        "values": {
+            "parameters": with_variables(template.get("parameters", {}), variables),
+            "job_variables": template["work_pool"]["job_variables"],
+            "work_queue_name": template["work_pool"].get("work_queue_name", "default"),
+        },
+        "schedules": [schedule["slug"] for schedule in template.get("schedules", [])],
+        "triggers": template.get("triggers", []),
+    }
+
+
+def _add_schedules(
+    client: SyncPrefectClient, deployment: DeploymentResponse, record: _Tree | None, schedules: list[_Tree]
+) -> None:
+    """Create each schedule once. From then on it is the user's, who may change or delete it."""
+    known = [*(record["schedules"] if record else []), *(schedule.slug for schedule in deployment.schedules)]
+    for each in schedules:
+        if each["slug"] not in known and (record or not deployment.schedules):  # the user's own may have no slug
+            cron = CronSchedule(cron=each["cron"], timezone=each["timezone"])
+            schedule = DeploymentScheduleCreate(schedule=cron, slug=each["slug"], active=each.get("active", True))
+            client.create_deployment_schedules(deployment.id, [schedule])
+
+
+def _replace_triggers(client: SyncPrefectClient, deployment: DeploymentResponse, triggers: list[_Tree]) -> None:
+    """Create or update the automations that start a deployment, under the names that ``prefect deploy`` gives them."""
+    for number, fields in enumerate(triggers, 1):
+        trigger = DeploymentEventTrigger(name=f"{deployment.name}__automation_{number}", **fields)
+        trigger.set_deployment_id(deployment.id)
+        automation = trigger.as_automation()
+        if found := client.read_automations_by_name(automation.name):
+            kept = found[0].model_dump(include={"name", "description", "enabled"})
+            updated = AutomationCore(trigger=automation.trigger, actions=automation.actions, **kept)
+            client.update_automation(found[0].id, updated)
+        else:
+            client.create_automation(automation)
+
+
+if __name__ == "__main__":
+    _main()
