@@ -26,6 +26,7 @@ from pipelines.runtime import (
     retried,
 )
 from tasks.dataset import Recipe, present_recipes
+from tasks.dataset.kept import kept_sentence
 from tasks.errors import ErrorBudgetError, GwmError, InputError
 from tasks.footage import SKIP_REASONS
 from tasks.ingest import (
@@ -108,6 +109,7 @@ def ingested(
         if recipe == RecipeRequest() and not present_recipes(dataset):
             get_run_logger().warning(_FULL_RECIPE_NOTICE)
         summary = describe_ingest(ingest_videos(_quoted(plan), dataset, recipe.weights))
+    summary["kept"] = _describe_kept(dataset)
     publish_ingest(summary, dataset)
     try:
         summary["drift"] = detect_drift(dataset, summary["num_ingested"])
@@ -167,6 +169,12 @@ def ingest_videos(plan: IngestPlan, dataset: str, weights: str | None) -> Ingest
         return run_ingest(plan, dataset, load_settings(), weights=weights, on_video=report)
 
 
+@task(**retried(2, 10))
+def _describe_kept(dataset: str) -> str | None:
+    """Return how much of its footage the dataset holds, and how to keep more; None if it is empty."""
+    return kept_sentence(dataset)
+
+
 @task
 def publish_ingest(summary: dict[str, Any], dataset: str) -> None:
     """Log the outcome, and attach it to the flow run as two tables."""
@@ -177,6 +185,8 @@ def publish_ingest(summary: dict[str, Any], dataset: str) -> None:
     publish_table(summary["videos"], key="ingest-videos", description="Outcome of each video")
     publish_table(summary["reasons"], key="ingest-reasons", description="Videos by outcome")
     log_step(f"{', '.join(counts)}; {dataset} {version}")
+    if kept := summary.get("kept"):
+        log_step(kept)
 
 
 def emit_growth(summary: dict[str, Any], dataset: str) -> None:

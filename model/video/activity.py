@@ -27,6 +27,9 @@ _STRONG_LEVELS = 40
 _STRONG_ACTIVITY = 0.03
 _STILL_FRACTION = 0.01  # if less of the frame changes, the camera has not moved
 _LIGHT_PX = 31  # a change that is smooth at this scale is one of light
+_OBJECT_FRACTION = 0.1  # of the cells; a change in so many of them counts half
+_CHANGED = 0.1
+_SLOW_FACTOR = 2.7  # by which a slow change exceeds its cell's threshold
 _NEIGHBOURS = np.ones((3, 3), np.uint8)
 
 
@@ -48,6 +51,25 @@ def unusual_changes(changes: UInt8[np.ndarray, "t rows columns"]) -> Float[np.nd
     usual = cv2.dilate(np.percentile(changes, _USUAL_PERCENTILE, axis=0).astype(np.float32), _NEIGHBOURS)
     factors = np.maximum(1, changes / (_MIN_LEVELS + _USUAL_FACTOR * usual))
     return np.asarray(np.log(factors) + _STRONG_ACTIVITY * (changes > _STRONG_LEVELS), np.float32)
+
+
+def object_activity(unusual: Float[np.ndarray, "t rows columns"]) -> Float[np.ndarray, " t"]:
+    """Return the largest of ``unusual_changes`` in each thumbnail, reduced where much of the frame changes.
+
+    An object changes few cells. Parallax, a shaken camera and rolling credits change many.
+    """
+    largest = unusual.max((1, 2))
+    fraction = (unusual > _CHANGED).mean((1, 2))
+    return np.maximum(largest / (1 + (fraction / _OBJECT_FRACTION) ** 2), np.minimum(largest, _STRONG_ACTIVITY))
+
+
+def slow_activity(changes: UInt8[np.ndarray, "t rows columns"]) -> Float[np.ndarray, " t"]:
+    """Return a small activity where thumbnails that are seconds apart show a clear change, and 0 elsewhere.
+
+    The usual change is the median here, because a creeping object stays in one cell for long.
+    """
+    usual = cv2.dilate(np.median(changes, axis=0).astype(np.float32), _NEIGHBOURS)
+    return _STRONG_ACTIVITY * (changes > _SLOW_FACTOR * (_MIN_LEVELS + _USUAL_FACTOR * usual)).any((1, 2))
 
 
 def _change(previous: Image, image: Image) -> UInt8[np.ndarray, "rows columns"]:

@@ -84,6 +84,8 @@ def _print_summary(summary: Any, dataset: str) -> None:
     changes = [f"{name} {summary[key]}" for name, key in rare.items() if summary[key]]
     counts = [f"{name} {summary[f'num_{name}']}" for name in ("ingested", "skipped", "rejected")]
     typer.echo(f"{', '.join(counts + changes)}: {dataset} is at version {summary['version']}")
+    if summary.get("kept"):
+        typer.echo(summary["kept"])
     if summary.get("drift") and summary["drift"]["has_drifted"]:
         typer.echo(f"data drift: {summary['drift']['sentence']}; see {summary['drift']['page']}")
 

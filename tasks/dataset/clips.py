@@ -47,6 +47,9 @@ CLIPS_SCHEMA = pa.schema(
         ("like_source", pa.string()),
         ("like_distance", pa.int32()),
         ("num_damaged", pa.int32()),  # null in rows of releases before 0.2.0
+        ("start_seconds", pa.float64()),  # this and the next two are null in rows of releases before 0.5.0
+        ("footage_seconds", pa.float64()),
+        ("replaced_id", pa.string()),
     ]
 )
 
@@ -74,6 +77,9 @@ class ClipFacts:
         is_static: ``mean_motion`` is below STATIC_MOTION.
         fingerprint: perceptual hash (``_fingerprint.py``); None for a clip without contrast.
         num_damaged: frames with missing data that the decoder concealed.
+        start_seconds: time of the first frame in the video.
+        footage_seconds: length of the whole video without its pauses, if only excerpts of it may have been kept.
+        replaced_id: the video that this one replaced as a longer or re-encoded version of the same recording.
     """
 
     video_id: str
@@ -89,6 +95,9 @@ class ClipFacts:
     is_static: bool
     fingerprint: bytes | None
     num_damaged: int = 0
+    start_seconds: float | None = None
+    footage_seconds: float | None = None
+    replaced_id: str | None = None
 
 
 def frames_of_all_gaps(gaps: Sequence[int]) -> int:
@@ -149,6 +158,7 @@ class ClipObserver:
             is_static=motion is not None and motion < STATIC_MOTION,
             fingerprint=self._fingerprint.finish(),
             num_damaged=self._num_damaged,
+            start_seconds=self._times[0],
         )
 
 

@@ -158,6 +158,7 @@ class VideoInfo:
         num_audio_tracks: Audio tracks that can be decoded.
         unread_streams: Numbers and sizes of the further video streams, such as a 360° camera's second lens.
         timecode: SMPTE timecode of the first frame, such as ``15:12:35:21``; drop-frame ends in ``;21``.
+        may_jump: Whether the clock may start again within the file, which makes ``duration_seconds`` too short.
     """
 
     width: int
@@ -170,6 +171,7 @@ class VideoInfo:
     num_audio_tracks: int = 0
     timecode: str | None = None
     unread_streams: str | None = None
+    may_jump: bool = False
 
     @property
     def stretch(self) -> float:

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator
+from collections.abc import Iterable, Iterator
 from contextlib import suppress
 from itertools import chain
 from typing import Any, BinaryIO
@@ -21,6 +21,8 @@ from tasks.decoding._raw_streams import (
 _PLAUSIBLE_RATES = (0.01, 300.0)
 """Frames per second. Encoders of variable-rate video write their clock, such as 90000 Hz, in place of a rate."""
 
+_LONGEST_PAUSE_SECONDS = 3500.0  # FFmpeg may report a clock that starts again as one that has wrapped after 26 hours
+
 
 class Demuxer:
     """An open video file, which can be read once. Raises FootageError, and the errors of PyAV.
@@ -29,6 +31,7 @@ class Demuxer:
         container: PyAV's container, which the caller closes.
         is_raw: Whether the file is one of those in ``_raw_streams.py``.
         is_cut_off: Whether its end is known to be missing.
+        may_jump: Whether its format allows the clock to start again, as MPEG transport and program streams do.
     """
 
     def __init__(self, file: BinaryIO, name: str) -> None:
@@ -41,6 +44,7 @@ class Demuxer:
             with self._open() as container:
                 require_motion_jpeg(container.demux(), name)
         self.container = self._open()
+        self.may_jump = bool(self.container.format.flags & av.format.Flags.ts_discont.value) and not self.is_raw
 
     def _open(self) -> Any:
         self._file.seek(0)
@@ -53,7 +57,8 @@ class Demuxer:
             for other in self.container.streams:
                 if stream.type == "audio" and other.index != stream.index:
                     other.discard = av.stream.Discard.all
-            yield from self.container.demux(stream)
+            packets = self.container.demux(stream)
+            yield from _without_jumps(packets, interval_seconds) if self.may_jump else packets
             return
         packets = self.container.demux()
         first = next(packets)  # an I-frame, because demuxing starts at one
@@ -87,3 +92,20 @@ class Demuxer:
         with suppress(av.FFmpegError):
             return estimate_frame_count(self.container.demux(stream), self._start, self._num_bytes) or None
         return None
+
+
+def _without_jumps(packets: Iterable[Any], interval_seconds: float) -> Iterator[Any]:
+    """Shift timestamps so that a packet follows its predecessor where the clock steps back, or ahead by an hour."""
+    offset = 0
+    last_dts = None
+    interval = 0
+    for packet in packets:
+        if packet.dts is not None:
+            step = 0 if last_dts is None else packet.dts + offset - last_dts
+            if not -interval <= step <= _LONGEST_PAUSE_SECONDS / packet.time_base:
+                offset += interval - step
+            last_dts = packet.dts = packet.dts + offset
+            interval = packet.duration or round(interval_seconds / packet.time_base)
+        if packet.pts is not None:
+            packet.pts += offset
+        yield packet

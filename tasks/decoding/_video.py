@@ -157,6 +157,7 @@ class VideoReader:
             duration_seconds=self._demuxer.declared_seconds(stream),
             is_rate_assumed=is_raw and self._declared_rate is None,
             pixel_aspect=1 / aspect if converter.is_transposed else aspect,
+            may_jump=self._demuxer.may_jump,
             unread_streams=self._unread_streams(),
             num_audio_tracks=len(audio_streams(self._container)),
             timecode=next((timecode[:16] for each in tagged if (timecode := _tag(each, "timecode"))), None),

@@ -3,7 +3,7 @@
 ``rendering`` generates synthetic footage with exact ground-truth masks and optical flow.
 """
 
-from tasks.footage._albums import find_albums, split_albums
+from tasks.footage._albums import find_albums, interleaved_series, split_albums
 from tasks.footage._discovery import discover
 from tasks.footage._files import (
     VIDEO_EXTENSIONS,
@@ -16,7 +16,7 @@ from tasks.footage._files import (
 )
 from tasks.footage._frames import DecodeOptions, Frame, iterate_audio, iterate_frames, iterate_thumbnails, probe
 from tasks.footage._identity import check_source, read_content, require_unchanged, stamp_of, stamps_of, video_id
-from tasks.footage._libraries import ALBUMS, OWN_RESULTS, SKIP_REASONS
+from tasks.footage._libraries import ALBUMS, INTERLEAVED, OWN_RESULTS, SKIP_REASONS
 from tasks.footage._names import possible_names
 from tasks.footage._search import FootageItem, FootageKind, source_uri
 from tasks.footage._seekable import seekable
@@ -24,6 +24,7 @@ from tasks.footage._shots import split_into_shots
 
 __all__ = [
     "ALBUMS",
+    "INTERLEAVED",
     "OWN_RESULTS",
     "SKIP_REASONS",
     "VIDEO_EXTENSIONS",
@@ -37,6 +38,7 @@ __all__ = [
     "discover",
     "extension",
     "find_albums",
+    "interleaved_series",
     "iterate_audio",
     "iterate_frames",
     "iterate_thumbnails",

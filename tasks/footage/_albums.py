@@ -2,13 +2,14 @@
 
 from __future__ import annotations
 
+import re
 from collections.abc import Iterable
 from dataclasses import replace
-from itertools import pairwise
+from itertools import groupby, pairwise
 
 from tasks.errors import FootageError
 from tasks.footage._discovery import Discovery
-from tasks.footage._files import list_images
+from tasks.footage._files import base_name, list_images
 from tasks.footage._names import clip_names
 from tasks.footage._search import DAVIS_FRAMES, FootageItem
 from tasks.footage._shots import show_same_scene
@@ -16,6 +17,7 @@ from tasks.footage._stacks import ImageInspector
 
 _NUM_PAIRS = 7
 _SIDE_PX = 128
+_NUMBER = re.compile(r"\d+")
 
 
 def find_albums(items: Iterable[FootageItem]) -> set[str]:
@@ -41,6 +43,19 @@ def split_albums(found: Discovery) -> Discovery:
             items[item.uri] = item
     names = clip_names(items)
     return replace(found, items=tuple(replace(item, clip=names[uri]) for uri, item in items.items()))
+
+
+def interleaved_series(item: FootageItem) -> list[str]:
+    """Return the globs of a folder's series of images if each number has several, such as a frame and its mask."""
+    try:
+        names = [base_name(uri) for uri in list_images(item.uri, item.within)]
+    except FootageError:  # decoding reports the reason
+        return []
+    frames = [list(same) for _, same in groupby(names, _NUMBER.findall)]
+    shared = [frame for frame in frames if len(frame) > 1]
+    if len(shared) <= max(1, len(frames) / 2):
+        return []
+    return [_NUMBER.sub("*", name) for name in shared[0]]
 
 
 def _is_album(item: FootageItem, inspector: ImageInspector) -> bool:

@@ -10,7 +10,8 @@ OWN_EXPORTS = "exports of gwm export-dataset"
 HOUSEKEEPING = "thumbnails, proxies, snapshots or deleted files"
 EXCLUDED = "matches of --exclude"
 ALBUMS = "folders of photos that are no sequence"
-SKIP_REASONS = (OWN_RESULTS, OWN_EXPORTS, HOUSEKEEPING, EXCLUDED, ALBUMS)
+INTERLEAVED = "folders with several images per frame"
+SKIP_REASONS = (OWN_RESULTS, OWN_EXPORTS, HOUSEKEEPING, EXCLUDED, ALBUMS, INTERLEAVED)
 """Keys of ``Discovery.ignored_files``. A folder counts once, however many files it holds."""
 
 EXPORT_RECORDS = frozenset({"gwm_export_plan.json", "gwm_export.json"})

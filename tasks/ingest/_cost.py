@@ -159,7 +159,9 @@ def _read(video: Clip, recipe: Recipe | DecodeOptions) -> Footage:
     budget = excerpt_budget(video.item, recipe) if isinstance(recipe, Recipe) else None
     if not (budget and whole.seconds and whole.num_frames) or is_short(whole.seconds):
         return whole
-    seconds = EXCERPT_SECONDS * max_excerpts(whole.seconds, budget)
+    min_frames = video.min_frames if isinstance(video, PlannedVideo) else 0
+    min_seconds = whole.seconds * min(1, min_frames / whole.num_frames)
+    seconds = max(EXCERPT_SECONDS * max_excerpts(whole.seconds, budget), min_seconds)
     kept = f"keeps at most {clock_time(seconds)} of {clock_time(whole.seconds)}"
     return replace(whole, num_frames=round(whole.num_frames * seconds / whole.seconds), kept=kept)
 

@@ -1,24 +1,27 @@
 """Chooses the excerpts of a long recording that a training can learn from.
 
 A first pass over two thumbnails per second scores the activity (``model/video/activity.py``). Excerpts are then chosen
-greedily by their activity and by their distance from those chosen before, until the budget is spent.
+greedily by their activity and by their distance from those chosen before, until the budget is spent. No excerpt
+spans a pause of the recording.
 """
 
 from __future__ import annotations
 
 from collections.abc import Iterable, Iterator, Sequence
 from dataclasses import dataclass
+from itertools import chain, islice, pairwise, tee
 
 import numpy as np
-from jaxtyping import Float
+from jaxtyping import Bool, Float
 
 from model.masks import Image
-from model.video.activity import cell_changes, unusual_changes
+from model.video.activity import cell_changes, object_activity, slow_activity, unusual_changes
 from tasks.dataset import Recipe, RecordingFingerprint
-from tasks.decoding import Span
+from tasks.dataset.kept import SAME_TIME_SECONDS, KeptFootage
+from tasks.decoding import Span, VideoInfo
 from tasks.footage import FootageItem, Frame, iterate_thumbnails
 from tasks.ingest._recipes import is_camera_sample
-from tasks.limits import DecodeLimits
+from tasks.limits import DEFAULT_FRAME_RATE, DecodeLimits
 from tasks.text import clock_time, plural
 
 EXCERPT_SECONDS = 10
@@ -30,6 +33,9 @@ _SAMPLE_RATE = 2
 _LENGTH = EXCERPT_SECONDS * _SAMPLE_RATE
 _THUMBNAIL_SIDE = 480
 _BLOCK = 300 * _SAMPLE_RATE  # samples over which the usual change of a cell is measured
+_SLOW_STEP = 4 * _SAMPLE_RATE  # samples over which slow motion is measured
+_PAUSE_SECONDS = 2.0
+_PAUSE_STEPS = 4  # a pause is also so many times longer than the usual step, which a time lapse makes long
 _MIN_ACTIVITY = 0.3  # of an excerpt in which something moves
 _EMPTY_EVERY = 12  # one of so many excerpts of the budget shows the empty scene
 _SPANS_LISTED = 24
@@ -37,7 +43,7 @@ _SPANS_LISTED = 24
 
 @dataclass(frozen=True, kw_only=True)
 class Excerpts:
-    """What is kept of a recording of ``seconds``. Nothing moves in ``num_empty`` of the sorted ``spans``."""
+    """What is kept of a recording of ``seconds``, without pauses. Nothing moves in ``num_empty`` of the ``spans``."""
 
     spans: tuple[Span, ...]
     num_empty: int
@@ -45,7 +51,9 @@ class Excerpts:
     fingerprint: bytes
 
     def __str__(self) -> str:
-        kept = clock_time(sum(end - start for start, end in self.spans))
+        kept = clock_time(min(_duration(self.spans), self.seconds))
+        if kept == clock_time(self.seconds):
+            return f"keeps all {kept}"
         starts = ", ".join(clock_time(start) for start, _ in self.spans[:_SPANS_LISTED])
         more = " and later" if len(self.spans) > _SPANS_LISTED else ""
         empty = f" ({self.num_empty} without motion)" if self.num_empty else ""
@@ -63,28 +71,65 @@ def is_short(seconds: float | None) -> bool:
     return seconds is not None and round(seconds) <= SHORT_SECONDS
 
 
+def stored_rate(header: VideoInfo, recipe: Recipe) -> float:
+    """Return the frames per second that a recipe stores of a video."""
+    rate = header.frame_rate or DEFAULT_FRAME_RATE
+    return min(rate, recipe.fps or rate)
+
+
 def max_excerpts(seconds: float, budget: int) -> int:
     """Return how many excerpts fit into a budget of seconds per hour; at least one."""
     return max(1, round(seconds) * budget // (3600 * EXCERPT_SECONDS))
 
 
-def find_excerpts(item: FootageItem, budget: int, limits: DecodeLimits | None = None) -> Excerpts | None:
-    """Scan a video, and return its excerpts; None if it is short. Raises FootageError."""
+def find_excerpts(
+    item: FootageItem,
+    budget: int,
+    limits: DecodeLimits | None = None,
+    *,
+    min_seconds: float = 0.0,
+    before: KeptFootage | None = None,
+) -> Excerpts | None:
+    """Scan a video, and return its excerpts; None if it is short and has no pause. Raises FootageError.
+
+    Args:
+        budget: Seconds per hour.
+        min_seconds: So much is kept even if it exceeds the budget, as far as something moves.
+        before: What an earlier ingest has kept of this recording. It stays, and only the part after it is examined.
+    """
     times, activity, fingerprint = _scan(iterate_thumbnails(item, _SAMPLE_RATE, _THUMBNAIL_SIDE, limits))
-    seconds = len(times) / _SAMPLE_RATE  # less than the duration if the recording pauses, or has fewer frames
-    if is_short(seconds):
+    steps = np.diff(times, append=times[-1] + 1 / _SAMPLE_RATE)
+    is_pause = steps > max(_PAUSE_SECONDS, _PAUSE_STEPS * float(np.median(steps)))
+    recorded = np.cumsum(np.where(is_pause, 0, steps))  # seconds at the end of each sample
+    is_whole = is_short(len(times) / _SAMPLE_RATE)
+    if is_whole and not is_pause.any():
         return None
-    active, empty = choose_excerpts(activity, max_excerpts(seconds, budget))
-    spans = tuple(_span(times, start) for start in sorted([*active, *empty]))
+    kept = before.spans if before else ()
+    first = int(np.searchsorted(recorded, before.seconds + 0.5 / _SAMPLE_RATE)) if before else 0
+    is_active = _window_scores(activity) >= _MIN_ACTIVITY
+    spare_samples = (min_seconds - _duration(kept)) * len(times) / recorded[-1]
+    empty: list[int] = []
+    if is_whole or (spare_samples >= len(times) - first and is_active[max(0, first - _LENGTH) :].mean() > 0.5):
+        parts = [range(first, len(times))]
+    else:
+        count = max_excerpts(len(times) / _SAMPLE_RATE, budget) - (first and max_excerpts(first / _SAMPLE_RATE, budget))
+        count = max(count, round(min(spare_samples, len(times) - first) / _LENGTH))
+        active, empty = choose_excerpts(activity[first:], count)
+        parts = [range(first + start, first + start + _LENGTH) for start in sorted([*active, *empty])]
+    added = [span for part in parts for span in _spans(times, part, is_pause)]
     return Excerpts(
-        spans=spans, num_empty=len(empty), seconds=times[-1], fingerprint=fingerprint.finish(has_motion=bool(active))
+        spans=_disjoint([*kept, *added]),
+        num_empty=len(empty),
+        seconds=float(recorded[-1]),
+        fingerprint=fingerprint.finish(has_motion=bool(is_active.any())),
     )
 
 
 def choose_excerpts(activity: Float[np.ndarray, " t"], count: int) -> tuple[list[int], list[int]]:
     """Return the first samples of at most ``count`` disjoint excerpts: those with activity, and the empty ones."""
-    window = 0.5 + 0.5 * np.hanning(_LENGTH)  # centres a brief passage
-    scores = np.convolve(activity[:-2], window, "valid")
+    if count < 1 or len(activity) < _LENGTH + 2:
+        return [], []
+    scores = _window_scores(activity[:-2])
     spacing = len(scores) / count
     distances = np.full(len(scores), np.inf)
 
@@ -106,8 +151,32 @@ def choose_excerpts(activity: Float[np.ndarray, " t"], count: int) -> tuple[list
     return [*active, *take(merits, count - len(active) - len(empty))], empty
 
 
-def _span(times: Sequence[float], start: int) -> Span:
-    return times[start], max(times[start] + EXCERPT_SECONDS, times[start + _LENGTH - 1])
+def _window_scores(activity: Float[np.ndarray, " t"]) -> Float[np.ndarray, " n"]:
+    """Return the activity of the excerpt that starts at each sample."""
+    return np.convolve(activity, 0.5 + 0.5 * np.hanning(_LENGTH), "valid")  # the window centres a brief passage
+
+
+def _spans(times: Sequence[float], samples: range, is_pause: Bool[np.ndarray, " t"]) -> Iterator[Span]:
+    """Yield the times of some samples, without the pauses that follow any of them."""
+    restarts = (sample + 1 for sample in samples[:-1] if is_pause[sample])
+    for start, stop in pairwise([samples.start, *restarts, samples.stop]):
+        if stop - start > 1:
+            end = times[stop - 1] + SAME_TIME_SECONDS
+            yield times[start], end if is_pause[stop - 1] else max(end, times[start] + (stop - start) / _SAMPLE_RATE)
+
+
+def _disjoint(spans: Iterable[Span]) -> tuple[Span, ...]:
+    """Let each of the sorted spans start no earlier than its predecessor ends."""
+    kept = list[Span]()
+    for start, end in spans:
+        earliest = kept[-1][1] if kept else start
+        if end > earliest:
+            kept.append((max(start, earliest), end))
+    return tuple(kept)
+
+
+def _duration(spans: Iterable[Span]) -> float:
+    return sum(end - start for start, end in spans)
 
 
 def _scan(frames: Iterable[Frame]) -> tuple[list[float], Float[np.ndarray, " t"], RecordingFingerprint]:
@@ -121,10 +190,22 @@ def _scan(frames: Iterable[Frame]) -> tuple[list[float], Float[np.ndarray, " t"]
             fingerprint.add_image(frame.image)
             yield frame.image
 
-    changes = np.array(list(cell_changes(images())))  # 4 MB per hour
+    every, sparse = tee(images())
+    fast, slow = [], []  # 4 MB per hour
+    slow_changes = cell_changes(islice(sparse, 0, None, _SLOW_STEP))
+    for number, change in enumerate(cell_changes(every), 1):
+        fast.append(change)
+        if number % _SLOW_STEP == 0:  # in step, so that few thumbnails are in memory
+            slow += islice(slow_changes, 1)
     activity = [0.0]
-    for block in np.array_split(changes, max(1, len(changes) // _BLOCK)) if len(changes) else ():
+    for block in _blocks(fast, _BLOCK):
         unusual = unusual_changes(block)
         fingerprint.add_activity(unusual)
-        activity += unusual.max((1, 2)).tolist()
-    return times, np.array([*activity, 0.0]), fingerprint
+        activity += object_activity(unusual).tolist()
+    creeping = [0.0, *chain.from_iterable(map(slow_activity, _blocks(slow, _BLOCK // _SLOW_STEP))), 0.0]
+    nearest = np.rint(np.arange(len(activity) + 1) / _SLOW_STEP).astype(int)
+    return times, np.maximum([*activity, 0.0], np.take(creeping, nearest, mode="clip")), fingerprint
+
+
+def _blocks(changes: Sequence[np.ndarray], length: int) -> list[np.ndarray]:
+    return np.array_split(np.array(changes), max(1, len(changes) // length)) if changes else []

@@ -14,6 +14,7 @@ from __future__ import annotations
 
 import logging
 import re
+from collections import Counter
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import suppress
@@ -26,7 +27,7 @@ from fsspec.utils import glob_translate
 
 from tasks.dataset import StoredVideo
 from tasks.errors import FootageError, InputError, Rejection, StorageError, describe_unavailable
-from tasks.footage import ALBUMS, FootageItem, discover, find_albums, source_uri
+from tasks.footage import ALBUMS, INTERLEAVED, FootageItem, discover, find_albums, interleaved_series, source_uri
 from tasks.ingest._hashes import HashCache
 from tasks.ingest._identify import identify
 from tasks.ingest._plan import WantedVideo
@@ -72,13 +73,13 @@ def find_footage(
         found = discover(sources, exclude=exclude)
         new = [item for item in found.items if item.uri not in hashes]
         stored = {video.source for video in read_stored()} if any(item.kind == "frames" for item in new) else set()
-        if albums := _skipped_albums(sources, [item for item in new if item.uri not in stored], found.items):
-            items = [item for item in found.items if item.uri not in albums]
-            found = replace(found, items=items, ignored_files={**found.ignored_files, ALBUMS: len(albums)})
+        if folders := _skipped_folders(sources, [item for item in new if item.uri not in stored], found.items):
+            items = [item for item in found.items if item.uri not in folders]
+            skipped = Counter(folders.values())
+            found = replace(found, items=items, ignored_files={**found.ignored_files, **skipped})
             if not (items or found.rejections):
-                raise InputError(
-                    f"no footage found, only {ALBUMS}, such as {min(albums)}: name one to ingest it anyway"
-                )
+                kinds = f"{' and '.join(skipped)}, such as {min(folders)}"
+                raise InputError(f"no footage found, only {kinds}: name one to ingest it anyway")
         rejections = list(found.rejections)
         left = [item for item in found.items if item.uri not in identified]
         numbers = count(len(found.items) - len(left) + 1)
@@ -100,15 +101,22 @@ def find_footage(
     return with_retries(look, lacks=lambda found: describe_unavailable(found.rejections)) if retry else look()
 
 
-def _skipped_albums(sources: Sequence[str], new: Sequence[FootageItem], items: Sequence[FootageItem]) -> set[str]:
-    """Return the ``new`` folders of unrelated photos. One that is all of a source is kept, with a warning."""
-    albums = find_albums(new)
-    for source in sources if albums else ():
+def _skipped_folders(
+    sources: Sequence[str], new: Sequence[FootageItem], items: Sequence[FootageItem]
+) -> dict[str, str]:
+    """Return the ``new`` folders that are no sequence, with the reason. One that is all of a source is kept."""
+    series = {item.uri: found for item in new if item.kind == "frames" and (found := interleaved_series(item))}
+    for uri, globs in series.items():
+        advice = "move masks and depth images to another folder"
+        logger.warning("%s has several images per frame (%s): %s", uri, ", ".join(globs), advice)
+    skipped = dict.fromkeys(find_albums(new), ALBUMS) | dict.fromkeys(series, INTERLEAVED)
+    for source in sources if skipped else ():
         with suppress(FootageError, StorageError):  # discovery has already reported it
-            if (uri := source_uri(str(source))) in albums and not any(i.uri.startswith(f"{uri}/") for i in items):
-                albums.remove(uri)
+            uri = source_uri(str(source))
+            is_named = uri in skipped and not any(item.uri.startswith(f"{uri}/") for item in items)
+            if is_named and skipped.pop(uri) == ALBUMS:
                 logger.warning("the images in %s show different scenes, so a model cannot learn from their motion", uri)
-    return albums
+    return skipped
 
 
 def missing_sources(

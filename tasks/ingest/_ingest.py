@@ -19,8 +19,10 @@ from dataclasses import replace
 from tasks.compute.pool import run_pool
 from tasks.compute.shares import PoolResources
 from tasks.dataset import Recipe, dataset_exists, open_dataset, present_videos, remove_videos
+from tasks.dataset.kept import read_kept
 from tasks.dataset.rejections import forget_rejected, read_rejected, record_rejected
 from tasks.errors import DatasetError, describe_unavailable
+from tasks.ingest._allowance import with_allowances
 from tasks.ingest._cost import settings_for
 from tasks.ingest._find import HashProgress, find_footage, missing_sources
 from tasks.ingest._hashes import HashCache
@@ -77,7 +79,11 @@ def prepare_ingest(
         missing=missing_sources(sources, found.wanted, present),
         policy=policy,
     )
-    return replace(plan, ignored_files=found.ignored_files)
+    plan = replace(plan, ignored_files=found.ignored_files)
+    if not (recipe.excerpt_budget and plan.to_ingest):
+        return plan
+    ids = {each.video_id for video in plan.to_ingest for each in (video.wanted, *video.replaces)}
+    return with_allowances(plan, present, with_retries(lambda: read_kept(dataset_uri, ids)))
 
 
 def run_ingest(

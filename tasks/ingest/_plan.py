@@ -9,14 +9,14 @@ the same bytes, the same recipe                  skip      unchanged
 both, but from a source that is gone             ingest    renamed: its rows are copied under the new name
 both, but from another source that still exists  skip      copy of that source
 the same bytes, another recipe                   ingest    recipe changed: the fields that differ
-other bytes from this source                     ingest    bytes changed
+other bytes from this source                     ingest    bytes changed: see ``_recordings.py``
 a rejection of these bytes                       skip      rejected before: reason, number of attempts
 nothing of the kind                              ingest    new
 ===============================================  ========  ==================================================
 
 A rejection caused by the content of the footage is final. Unreadable footage is always retried, and failures that the
 machine may have caused, such as a timeout, are retried a few times (``tasks/errors.py``). A stored video whose source
-is missing is kept, unless the policy says to prune it.
+is missing, or has become another recording, is kept, unless the policy says to prune it.
 """
 
 from __future__ import annotations
@@ -27,6 +27,7 @@ from datetime import UTC, datetime
 from typing import Literal
 
 from tasks.dataset import Recipe, StoredVideo, recipe_difference
+from tasks.dataset.kept import KeptFootage
 from tasks.dataset.rejections import RecordedRejection
 from tasks.errors import Rejection, is_retried
 from tasks.footage import FootageItem
@@ -72,8 +73,11 @@ class PlannedVideo:
     Attributes:
         explanation: The reason and its details, for display.
         replaces: Stored videos that are removed in the commit that adds this one. If one of them has the same bytes,
-            its data is reused as far as the recipe allows.
+            its data is reused as far as the recipe allows. One with other bytes stays if a worker finds that it is
+            another recording.
         excerpts: What is kept of a long video, once a worker has scanned it.
+        min_frames: Its share of the frames that a small dataset lacks; excerpts may exceed their budget up to this.
+        kept_before: What an earlier ingest has kept of these bytes, or else of the video that they replace.
     """
 
     wanted: WantedVideo
@@ -82,6 +86,8 @@ class PlannedVideo:
     explanation: str
     replaces: tuple[StoredVideo, ...] = ()
     excerpts: Excerpts | None = None
+    min_frames: int = 0
+    kept_before: KeptFootage | None = None
 
     @property
     def item(self) -> FootageItem:
@@ -153,11 +159,13 @@ def plan_ingest(
     policy = policy or IngestPolicy()
     planner = _Planner(wanted, present, rejected, recipe, missing, policy)
     wanted_ids = {video.video_id for video in wanted}
+    videos = tuple(map(planner.plan, wanted))
+    vacated = {*missing, *(video.source for video in videos if video.reason == "unchanged")}
     return IngestPlan(
         recipe=recipe,
-        videos=tuple(map(planner.plan, wanted)),
+        videos=videos,
         rejections=tuple(rejections),
-        gone=tuple(video for video in present if video.source in missing and video.video_id not in wanted_ids),
+        gone=tuple(video for video in present if video.source in vacated and video.video_id not in wanted_ids),
         policy=policy,
     )
 
@@ -218,8 +226,9 @@ class _Planner:
         held = self._by_source.get(wanted.item.uri)
         if held is None:
             return self._unless_rejected(_ingest(wanted, "new", "new"))
-        # A stored video whose bytes were found at another source is kept; the others are replaced.
-        replaces = [video for video in held if video.video_id not in self._wanted_ids]
+        # Only the latest can be the same recording. A stored video whose bytes were found at another source is kept.
+        latest = max(held, key=lambda video: video.published_ms)
+        replaces = [] if latest.video_id in self._wanted_ids else [latest]
         return self._unless_rejected(_ingest(wanted, "bytes_changed", "bytes changed", replaces))
 
     def _unless_rejected(self, planned: PlannedVideo) -> PlannedVideo:

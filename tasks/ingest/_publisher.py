@@ -106,11 +106,11 @@ class Publisher:
         excerpts = result.value.excerpts if result.status == "done" else None
         if excerpts is None or video.wanted.video_id not in self._pending:
             return None
-        replaced = {stored.video_id for stored in video.replaces}
+        replaced = {stored.video_id for stored in self._related(video, result.value).replaces}
         original = with_retries(
             lambda: self._history.original_of(excerpts.fingerprint, video.wanted.video_id, video.source, replaced)
         )
-        if original is None or video.replaces or "near_duplicate" in self._plan.policy.retry:
+        if original is None or replaced or "near_duplicate" in self._plan.policy.retry:
             return replace(video, excerpts=excerpts)
         is_empty = excerpts.num_empty == len(excerpts.spans)
         detail = f"nothing moves, and it shows the scene of {original}" if is_empty else f"a copy of {original}"
@@ -127,7 +127,7 @@ class Publisher:
         if result.item.wanted.video_id in self._dropped:
             pass  # a near-duplicate, or another ingest has committed it meanwhile
         elif result.status == "done":
-            self._take_work(result.item, result.value)
+            self._take_work(self._related(result.item, result.value), result.value)
         else:
             self._reject(result.item, self._classify_failure(result))
         self._num_in_batch += 1
@@ -155,6 +155,14 @@ class Publisher:
             forget_rejected(self._dataset_uri, sorted({shard.source for shard in self._shards}))
         record_rejected(self._dataset_uri, self._rejections)
         self._begin_batch()
+
+    def _related(self, video: PlannedVideo, work: WorkDone) -> PlannedVideo:
+        """Return the plan of a video, now that a worker has compared it with the one that its source had."""
+        if work.relation == "another" and not self._plan.policy.prune:
+            return replace(video, replaces=(), explanation="name reused: the earlier video stays")
+        if work.relation == "continued":
+            return replace(video, explanation=f"{video.explanation}: the same recording goes on")
+        return video
 
     def _take_work(self, video: PlannedVideo, work: WorkDone) -> None:
         if work.rejection is not None:

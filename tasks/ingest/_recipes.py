@@ -23,7 +23,7 @@ _RAFT = "raft-small"
 
 _JPEG_QUALITY = 95
 
-_EXCERPT_BUDGET = 240
+EXCERPT_BUDGET = 240
 _EXCERPT_JPEG_QUALITY = 85
 _EXCERPT_FLOW_STRIDE = 24
 """A multiple of the default training's stride. All gaps stay, because the presets of the three methods read them."""
@@ -86,7 +86,7 @@ def _requested(request: RecipeRequest, used: Recipe | None) -> Recipe:
     estimator, sha256 = _estimator(request, used)
     is_sparse = request.keyframes and estimator != "none"
     stride = _EXCERPT_FLOW_STRIDE if request.excerpts else _FLOW_STRIDE
-    budget = request.excerpt_budget or (used.excerpt_budget if used else None) or _EXCERPT_BUDGET
+    budget = request.excerpt_budget or (used.excerpt_budget if used else None) or EXCERPT_BUDGET
     return Recipe(
         fps=request.fps,
         max_side=request.max_side or (_MAX_SIDE if request.keyframes else None),

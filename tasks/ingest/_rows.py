@@ -80,16 +80,20 @@ def _with_rejections(flows: Iterator[dict[int, Tensor | None]]) -> Iterator[dict
         raise FootageError("too_small", str(error)) from error
 
 
-def _row(frame: Frame, recipe: Recipe, flows: dict[int, bytes | None]) -> FrameRow:
-    """Encode a frame; if its source file is a JPEG of exactly these pixels, store that file unchanged."""
-    height, width = frame.image.shape[:2]
+def stored_jpeg(frame: Frame, recipe: Recipe) -> bytes:
+    """Encode a frame; if its source file is a JPEG of exactly these pixels, return that file unchanged."""
     quality = [cv2.IMWRITE_JPEG_QUALITY, recipe.jpeg_quality]
+    return frame.jpeg or _encode(".jpg", cv2.cvtColor(frame.image, cv2.COLOR_RGB2BGR), quality)
+
+
+def _row(frame: Frame, recipe: Recipe, flows: dict[int, bytes | None]) -> FrameRow:
+    height, width = frame.image.shape[:2]
     mask = frame.annotation
     return FrameRow(
         time_seconds=frame.time_seconds,
         width=width,
         height=height,
-        jpeg=frame.jpeg or _encode(".jpg", cv2.cvtColor(frame.image, cv2.COLOR_RGB2BGR), quality),
+        jpeg=stored_jpeg(frame, recipe),
         annotation=None if mask is None else _encode(".png", mask.astype(np.uint8) * 255, []),
         flows=flows,
     )

@@ -35,9 +35,10 @@ from tasks.footage import (
     split_into_shots,
     stamp_of,
 )
-from tasks.ingest._excerpts import Excerpts, excerpt_budget, find_excerpts, is_short
+from tasks.ingest._excerpts import Excerpts, excerpt_budget, find_excerpts, is_short, stored_rate
 from tasks.ingest._plan import IngestPlan, PlannedVideo
 from tasks.ingest._recipes import recipe_for
+from tasks.ingest._recordings import Relation, relate
 from tasks.ingest._reuse import StaleRowsError, StoredFlows, copied_gaps, copied_rows, find_stored
 from tasks.ingest._rows import frame_rows
 from tasks.ingest_options import ShotDetection
@@ -102,7 +103,8 @@ class WorkDone:
     """The shards of one video and the statistics of its clips, or a rejection.
 
     ``num_clamped`` counts the optical flow components that exceeded the range of the storage format. With ``excerpts``
-    nothing is written yet: the driver first tests whether the dataset has a copy of the recording.
+    nothing is written yet: the driver first tests whether the dataset has a copy of the recording. ``relation`` is that
+    of changed bytes to the video that their source had.
     """
 
     shards: tuple[WrittenShard, ...]
@@ -112,6 +114,7 @@ class WorkDone:
     num_clamped: int = 0
     notice: str | None = None
     excerpts: Excerpts | None = None
+    relation: Relation | None = None
 
 
 def needs_of(recipes: Iterable[Recipe]) -> Needs:
@@ -153,11 +156,7 @@ class IngestWorker:
         """
         started = time.monotonic()
         try:
-            try:
-                work = self._write(video, find_stored(video, self._job.recipe))
-            except StaleRowsError as error:
-                _logger.warning("%s: recomputing instead of reusing the stored rows: %s", video.clip, error)
-                work = self._write(video, None)
+            work = self._write_with_reuse(video)
         except FootageError as error:
             rejection = rejection_of(video, self._job.recipe, _root_cause(video, error))
             work = WorkDone(shards=(), rejection=rejection, seconds=0)
@@ -166,6 +165,25 @@ class IngestWorker:
                 raise
             raise TransientStorageError(str(error)) from error  # pickling keeps the type, but drops the cause
         return replace(work, seconds=time.monotonic() - started)
+
+    def _write_with_reuse(self, video: PlannedVideo) -> WorkDone:
+        """Write a video, with the stored data of the same bytes or of the start of the same recording."""
+        stored = find_stored(video, self._job.recipe)
+        relation = None
+        if earlier := next((each for each in video.replaces if each.video_id != video.wanted.video_id), None):
+            relation = relate(self._frames, earlier, video.item, self._stretch(video), self._job.limits)
+            if relation == "continued" and video.kept_before and video.excerpts:
+                stored = earlier
+            if relation != "continued" and video.kept_before and video.kept_before.video_id == earlier.video_id:
+                video = replace(video, kept_before=None)
+        try:
+            work = self._write(video, stored)
+        except StaleRowsError as error:
+            _logger.warning("%s: recomputing instead of reusing the stored rows: %s", video.clip, error)
+            work = self._write(video, None)
+        replaced_id = earlier.video_id if earlier and relation != "another" else None
+        clips = tuple(replace(facts, replaced_id=replaced_id) for facts in work.clips)
+        return replace(work, relation=relation, clips=clips)
 
     def _write(self, video: PlannedVideo, stored: StoredVideo | None) -> WorkDone:
         """Write each shot as a separate clip. The minimum length applies to the whole video, not to a shot."""
@@ -184,7 +202,7 @@ class IngestWorker:
             outbox.flush()
         return WorkDone(
             shards=tuple(shards),
-            clips=tuple(_with_fingerprint(observer.facts(), video) for observer in observers),
+            clips=tuple(_with_recording(observer.facts(), video.excerpts) for observer in observers),
             rejection=None,
             seconds=0,
             num_clamped=sum(observer.num_clamped for observer in observers),
@@ -197,9 +215,14 @@ class IngestWorker:
         budget = excerpt_budget(video.item, recipe)
         if not budget or video.excerpts or (stored and stored.recipe == recipe):
             return None
-        if is_short(self._header(video.wanted).duration_seconds):
+        header = self._header(video.wanted)
+        if is_short(header.duration_seconds) and not header.may_jump:
             return None
-        return find_excerpts(video.item, budget, self._job.limits)
+        min_seconds = video.min_frames / stored_rate(header, recipe)
+        return find_excerpts(video.item, budget, self._job.limits, min_seconds=min_seconds, before=video.kept_before)
+
+    def _stretch(self, video: PlannedVideo) -> float:
+        return self._header(video.wanted).stretch if video.item.kind == "video" else 1.0
 
     def _notice(self, video: PlannedVideo) -> str | None:
         if video.item.kind != "video":
@@ -214,7 +237,7 @@ class IngestWorker:
         Data of ``stored`` is reused where possible; this may raise StaleRowsError at any time.
         """
         recipe = recipe_for(video.source, self._job.recipe)
-        if stored is not None and stored.recipe == recipe:
+        if stored is not None and (stored.video_id, stored.recipe) == (video.wanted.video_id, recipe):
             for clip in stored.clips:
                 yield label_of(video, recipe, clip.shot), copied_rows(self._frames, clip), None
             return
@@ -233,7 +256,7 @@ class IngestWorker:
             fps=recipe.fps,
             max_side=recipe.max_side,
             spans=video.excerpts.spans if video.excerpts else (),
-            pixel_aspect=self._header(video.wanted).stretch if video.item.kind == "video" else 1.0,
+            pixel_aspect=self._stretch(video),
         )
         frames = iterate_frames(video.item, options, self._job.limits)
         starts = [start for start, _ in options.spans]
@@ -241,8 +264,8 @@ class IngestWorker:
             yield from split_into_shots(excerpt) if splits_shots(recipe.shots, video.item.kind) else (excerpt,)  # noqa: B031
 
 
-def _with_fingerprint(facts: ClipFacts, video: PlannedVideo) -> ClipFacts:
-    return replace(facts, fingerprint=video.excerpts.fingerprint) if video.excerpts else facts
+def _with_recording(facts: ClipFacts, excerpts: Excerpts | None) -> ClipFacts:
+    return replace(facts, fingerprint=excerpts.fingerprint, footage_seconds=excerpts.seconds) if excerpts else facts
 
 
 def estimator_of(job: IngestJob) -> OpticalFlowEstimator | None:

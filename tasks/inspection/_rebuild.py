@@ -21,6 +21,7 @@ from model.optical_flow import OpticalFlowEstimator
 from tasks.compute import use_threads
 from tasks.dataset import FRAMES_TABLE, Recipe, StoredVideo, flow_column
 from tasks.dataset.flow_codec import STEPS_PER_PIXEL, decode_flow
+from tasks.dataset.kept import SAME_TIME_SECONDS
 from tasks.dataset.rows import StoredRow, read_rows, time_range
 from tasks.dataset.writer import FrameRow
 from tasks.errors import DatasetError, FootageError
@@ -37,7 +38,6 @@ MAX_FLOW_DIFFERENCE_PX = 1 / STEPS_PER_PIXEL
 MAX_MEAN_DIFFERENCE = 1.0
 """Tolerated mean absolute difference of two images, in grey levels of 255."""
 
-_SAME_TIME_SECONDS = 1e-6  # times are fractions in the video and float64 in the table
 _COLUMNS = ("time_seconds", "width", "height", "jpeg", "annotation")
 
 
@@ -141,7 +141,7 @@ class RebuildWorker:
             options = replace(options, pixel_aspect=header.stretch)
         folder = location(self._job.dataset_uri) / FRAMES_TABLE
         times = (time_range(folder, clip) for clip in video.clips if video.recipe.excerpt_budget)
-        return replace(options, spans=tuple((first, last + _SAME_TIME_SECONDS) for first, last in times))
+        return replace(options, spans=tuple((first, last + SAME_TIME_SECONDS) for first, last in times))
 
     def _estimator(self, recipe: Recipe) -> OpticalFlowEstimator | None:
         key = f"{recipe.flow_estimator} {recipe.flow_weights_sha256}"
@@ -154,7 +154,7 @@ class RebuildWorker:
 
 
 def _from_time(frames: Iterator[Frame], seconds: float) -> Iterator[Frame]:
-    return dropwhile(lambda frame: frame.time_seconds < seconds - _SAME_TIME_SECONDS, frames)
+    return dropwhile(lambda frame: frame.time_seconds < seconds - SAME_TIME_SECONDS, frames)
 
 
 def _one_problem(video: StoredVideo, kind: ProblemKind, detail: str) -> VideoCheck:
@@ -180,7 +180,7 @@ class Comparison:
         if stored is None or made is None:
             yield "frames", "not stored" if stored is None else "stored, but not in the footage"
             return
-        if abs(stored["time_seconds"] - made.time_seconds) > _SAME_TIME_SECONDS:
+        if abs(stored["time_seconds"] - made.time_seconds) > SAME_TIME_SECONDS:
             yield "frames", f"stored at {stored['time_seconds']} s, now at {made.time_seconds} s"
         if (stored["width"], stored["height"]) != (made.width, made.height):
             yield "frames", f"stored as {stored['width']}x{stored['height']}, now {made.width}x{made.height}"

@@ -81,7 +81,9 @@ def verify_dataset(
     started = time.monotonic()
     size = sample_size(sample, len(snapshot.videos))
     found = list(visit(partial(check_shards, snapshot.frames), snapshot.videos, on_progress, lambda video: video.clip))
+    latest = {video.source: video for video in sorted(snapshot.videos, key=lambda video: video.published_ms)}
     sound = [video for video, problems in zip(snapshot.videos, found, strict=True) if not problems]
+    sound = [video for video in sound if latest[video.source] is video]  # the others' names were reused
     checks = _rebuild(snapshot, choose_sample(sound, size, seed), settings, weights, on_progress)
     clips = {clip.key: clip for clip in snapshot.clips}
     masks = [each.of(clips[each.clip]) for each in read_masks(snapshot.uri) if each.clip in clips]

@@ -12,6 +12,7 @@ from collections.abc import Callable, Iterable
 from contextlib import suppress
 
 from tasks.dataset import DatasetPin, DatasetSnapshot, open_dataset
+from tasks.dataset.kept import known_frames
 from tasks.errors import DatasetError, InputError
 from tasks.promotion._decide import decide
 from tasks.promotion._evidence import Decision, Evidence, GateRule
@@ -117,15 +118,15 @@ def last_judged_version(records: Iterable[DecisionRecord], dataset: DatasetSnaps
 
 
 def new_share(now: DatasetSnapshot, seen_version: int | None) -> float:
-    """Return the fraction of frames in videos that version ``seen_version`` did not have.
+    """Return the fraction of the frames that version ``seen_version`` did not have.
 
     All frames count as new if there is no such version or its log is gone: a redundant training is the lesser harm.
     """
-    known = set()
+    num_known = 0
     if seen_version is not None:
         with suppress(DatasetError):
-            known = {video.video_id for video in open_dataset(now.uri, seen_version).videos}
-    return sum(video.num_frames for video in now.videos if video.video_id not in known) / max(now.num_frames, 1)
+            num_known = sum(known_frames(now, open_dataset(now.uri, seen_version)).values())
+    return (now.num_frames - num_known) / max(now.num_frames, 1)
 
 
 def _decisions(name: str, settings: Settings) -> list[DecisionRecord]:

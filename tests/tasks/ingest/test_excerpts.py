@@ -81,7 +81,8 @@ def test_passages_and_one_empty_excerpt_are_kept_and_can_be_found_again(tmp_path
 
 
 @pytest.mark.slow
-def test_a_copy_and_a_second_empty_recording_are_skipped_but_another_day_is_not(tmp_path):
+def test_a_copy_and_a_second_empty_recording_are_skipped_but_another_day_is_not(tmp_path, monkeypatch):
+    monkeypatch.setattr("tasks.ingest._allowance.TRAINING_FRAMES", 0)
     smaller = (cv2.resize(image, (96, 54), interpolation=cv2.INTER_AREA) for image in yard(36, [20]))
     videos = [
         write(tmp_path / "a.mp4", yard(36, [20])),

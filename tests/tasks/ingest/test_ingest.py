@@ -180,7 +180,7 @@ def test_changed_bytes_and_a_changed_recipe_replace_the_video(tmp_path: Path) ->
 
     cv2.imwrite(str(clip / "00002.png"), 255 - cv2.imread(str(clip / "00002.png")))
     third = _ingest(clip, dataset, video.recipe)
-    assert third.videos[0].explanation == "bytes changed"
+    assert third.videos[0].explanation == "bytes changed: the same recording goes on"
     (changed,) = open_dataset(dataset).videos
     assert changed.video_id != video.video_id
 
