@@ -14,7 +14,7 @@ from tasks.distillation import has_static_cameras, is_teacher_available
 from tasks.errors import ConfigError
 from tasks.experiment import ExperimentConfig, available_presets, load_experiment
 from tasks.ingest import is_camera_sample
-from tasks.promotion import last_judged_version, read_decisions
+from tasks.promotion import last_judged_version, read_decisions, runner_up
 from tasks.registry import REALTIME, absolute_reference, find_version, is_no_model, read_experiment, resolve_model
 from tasks.settings import Settings
 from tasks.storage import location
@@ -112,7 +112,11 @@ def _as_challenger(request: TrainingRequest, retraining: Retraining, settings: S
             overrides = [*continued_overrides(trained, load_experiment(preset, EXPERIMENTS)), *overrides]
     wanted = load_experiment(preset, EXPERIMENTS, overrides)
     is_fine_tuned = trained and not retraining.anew and can_fine_tune(trained, wanted, is_static)
-    return replace(request, preset=preset, overrides=overrides, initial_model=champion if is_fine_tuned else None)
+    initial = champion if is_fine_tuned else None
+    rejected = initial and runner_up(retraining.name, initial, settings)
+    if rejected and can_fine_tune(experiment_of(rejected, settings), wanted, is_static):
+        initial = rejected  # so that gains that are too small to measure add up
+    return replace(request, preset=preset, overrides=overrides, initial_model=initial)
 
 
 def _inherited_preset(champion: ExperimentConfig | None, overrides: Sequence[str]) -> str | None:

@@ -109,7 +109,7 @@ def retrain_on_new_footage(
         if version is not None and needs_camera_model(find_champion(model), dataset, version, given):
             cameras = retrain(camera_model_name(model), REALTIME, camera_overrides(given), None, None)
             result["cameras"] = f"{camera_model_name(model)}: {cameras['outcome']}, {cameras['reason']}"
-        return publish(result | {"footage": summary["kept"]})
+        return publish(result | ({"footage": summary["kept"]} if summary["kept"] else {}))
 
 
 def _retrain(

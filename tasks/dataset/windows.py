@@ -1,16 +1,18 @@
 """Splits clips into windows of about 80 frames, holds some out, and samples them under a budget of frames.
 
-Whether a window is held out depends on its video alone, so it stays held out while the dataset grows. New footage
-displaces windows of the sample, so earlier footage rarely needs further pseudo-labels.
+Whole recordings are held out where a camera has enough of them, and of the others some shots or windows. What is held
+out stays so while the dataset grows. New footage displaces windows of the sample, so earlier footage rarely needs
+further pseudo-labels.
 """
 
 from __future__ import annotations
 
 import hashlib
-from collections import defaultdict
-from collections.abc import Callable, Iterable, Iterator, Sequence
+import re
+from collections import Counter, defaultdict
+from collections.abc import Callable, Collection, Iterable, Iterator, Sequence
 from dataclasses import dataclass
-from functools import cached_property
+from functools import cached_property, lru_cache
 from itertools import pairwise
 
 from tasks.dataset._snapshot import DatasetPin, DatasetSnapshot, StoredClip, StoredVideo
@@ -19,9 +21,11 @@ WINDOW_FRAMES = 80
 """Long enough for the teacher's background model, and short enough to spread a sample over many clips."""
 
 HELD_OUT_PERCENT = 10
-"""Of the videos that are too short to spare a window."""
+"""Of the videos that are too short to spare a part, and of all videos of a camera that has several."""
 
-# of a longer clip: the third window to be sampled, the seventh, and so on
+_MIN_RECORDINGS = 5  # of a camera, for a long one to be held out whole
+
+# of the other videos: the third shot, the seventh, and so on; of a clip that is too long for that, such windows
 _HELD_OUT_RANK = 2
 _HELD_OUT_EVERY = 4
 
@@ -29,6 +33,7 @@ _HELD_OUT_BUDGET = 0.25
 _TIERS = ((1 / 32, 1 / 8), (1 / 4, 1 / 4), (1.0, 1.0))
 """The newest fraction of the footage, and the fraction of the budget that is filled from it. A retraining usually
 starts when a quarter is new, and far earlier if the footage has drifted."""
+_DATE = re.compile(r"(?<!\d)(\d\d[-_.]\d\d[-_.])?(19|20)\d\d([-_./ T]?\d\d){0,5}(?!\d)")
 _MAX_TESTED = 50  # times the budget: enough if something moves 3 % of the time
 
 
@@ -52,8 +57,8 @@ class Window:
 
     @property
     def camera(self) -> tuple[str, int, int]:
-        """The folder and the frame size of the source, which stand for its camera."""
-        return _camera(self.clip)
+        """The folder of the source without its dates, and the frame size. They stand for its camera."""
+        return camera_of(self.clip)
 
 
 @dataclass(frozen=True, kw_only=True)
@@ -74,6 +79,11 @@ def hash_bucket(video_id: str) -> int:
     return int(video_id[:8], 16) % 100
 
 
+def camera_of(footage: StoredClip | StoredVideo) -> tuple[str, int, int]:
+    """Return ``Window.camera``."""
+    return _without_dates(footage.source.rpartition("/")[0]), footage.width, footage.height
+
+
 def count_frames(windows: Iterable[Window]) -> int:
     """Return the number of frames in all windows."""
     return sum(len(window.frames) for window in windows)
@@ -91,9 +101,15 @@ def sample_windows(
     and the cameras take turns. A window that fails ``shows_motion`` is taken only if too few others are found. A video
     that several datasets have counts once. A dataset with nothing but held-out videos is trained on.
     """
-    distinct = {clip.key: _Clip(each.pin, clip) for each in reversed(snapshots) for clip in each.clips}
-    clips = sorted(distinct.values(), key=lambda each: _hash(f"{each.clip.video_id} {each.clip.shot}"))
     videos = [video for snapshot in snapshots for video in snapshot.videos]
+    by_id = {video.video_id: video for video in videos}
+    whole = _held_out_recordings(by_id.values())
+    distinct = {
+        clip.key: _Clip(each.pin, clip, by_id[clip.video_id], clip.video_id in whole)
+        for each in reversed(snapshots)
+        for clip in each.clips
+    }
+    clips = sorted(distinct.values(), key=lambda each: _hash(f"{each.clip.video_id} {each.clip.shot}"))
     tiers = [(_newest(videos, footage), share) for footage, share in _TIERS]
 
     def sample(budget: float, *, held_out: bool) -> tuple[Window, ...]:
@@ -105,7 +121,7 @@ def sample_windows(
             chosen += _take(others, share * budget - count_frames(chosen), shows_motion)
         return tuple(sorted(chosen, key=lambda window: (window.rank, _hash(window.key))))
 
-    if all(_is_held_out(each.clip, 0) for each in clips):
+    if len(whole) == len(by_id):
         return WindowSample(training=sample(max_frames, held_out=True), held_out=())
     held_out = sample(_HELD_OUT_BUDGET * max_frames, held_out=True)
     return WindowSample(training=sample(max(1, max_frames - count_frames(held_out)), held_out=False), held_out=held_out)
@@ -117,6 +133,12 @@ class _Clip:
 
     dataset: DatasetPin
     clip: StoredClip
+    video: StoredVideo
+    is_whole_video_held_out: bool
+
+    def is_held_out(self, rank: int) -> bool:
+        position = self.clip.shot if _is_small_part(self.clip, self.video) else rank
+        return self.is_whole_video_held_out or position % _HELD_OUT_EVERY == _HELD_OUT_RANK
 
     @cached_property
     def _spans(self) -> list[range]:
@@ -140,23 +162,37 @@ def _newest(videos: Sequence[StoredVideo], fraction: float) -> set[str]:
     return newest
 
 
-def _is_held_out(clip: StoredClip, rank: int) -> bool:
-    if _num_windows(clip) > _HELD_OUT_RANK:
-        return rank % _HELD_OUT_EVERY == _HELD_OUT_RANK
-    return hash_bucket(clip.video_id) < HELD_OUT_PERCENT
+def _is_small_part(clip: StoredClip, video: StoredVideo) -> bool:
+    """Return whether a clip is small enough to be held out whole, as one excerpt of a long recording is."""
+    return video.num_shots > _HELD_OUT_RANK and 2 * clip.num_frames < video.num_frames
+
+
+def _held_out_recordings(videos: Collection[StoredVideo]) -> set[str]:
+    """Return the ids of the videos that are held out whole."""
+    counts = Counter(map(camera_of, videos))
+
+    def spares_a_part(video: StoredVideo) -> bool:
+        return any(_is_small_part(clip, video) or _num_windows(clip) > _HELD_OUT_RANK for clip in video.clips)
+
+    drawn = (video for video in videos if hash_bucket(video.video_id) < HELD_OUT_PERCENT)
+    return {each.video_id for each in drawn if counts[camera_of(each)] >= _MIN_RECORDINGS or not spares_a_part(each)}
 
 
 def _by_camera(clips: Iterable[_Clip], held_out: bool) -> Iterator[Window]:
-    """Yield the windows of one side of the split. The cameras take turns, and so do the clips of each camera."""
+    """Yield the windows of one side of the split. The cameras take turns, and so do the clips of each camera.
+
+    On the held-out side its recordings take turns instead, first those that are held out whole.
+    """
 
     def windows_of(each: _Clip) -> Iterator[Window]:
-        ranks = range(_num_windows(each.clip))
-        return (each.window(rank) for rank in ranks if _is_held_out(each.clip, rank) == held_out)
+        return (each.window(rank) for rank in range(_num_windows(each.clip)) if each.is_held_out(rank) == held_out)
 
-    cameras = defaultdict[object, list[_Clip]](list)
-    for each in clips:
-        cameras[_camera(each.clip)].append(each)
-    return _round_robin(_round_robin(map(windows_of, own)) for own in cameras.values())
+    cameras = defaultdict[object, dict[object, list[_Clip]]](dict)
+    for each in sorted(clips, key=lambda each: held_out and not each.is_whole_video_held_out):
+        cameras[camera_of(each.clip)].setdefault(each.clip.video_id if held_out else each.clip.key, []).append(each)
+    return _round_robin(
+        _round_robin(_round_robin(map(windows_of, own)) for own in units.values()) for units in cameras.values()
+    )
 
 
 def _round_robin(sources: Iterable[Iterator[Window]]) -> Iterator[Window]:
@@ -193,8 +229,9 @@ def _within(windows: Iterable[Window], budget: float) -> Iterator[Window]:
         budget -= len(window.frames)
 
 
-def _camera(clip: StoredClip) -> tuple[str, int, int]:
-    return clip.source.rpartition("/")[0], clip.width, clip.height
+@lru_cache(4096)
+def _without_dates(folder: str) -> str:
+    return _DATE.sub("DATE", folder)
 
 
 def _num_windows(clip: StoredClip) -> int:

@@ -24,14 +24,15 @@ from scipy.stats import ks_2samp
 from model.foreground import group_mask
 from model.masks import Image
 from tasks.compute import select_device
-from tasks.dataset import DatasetPin, DatasetSnapshot, StoredVideo, earlier_state, open_dataset
+from tasks.dataset import DatasetSnapshot, StoredVideo, open_dataset
 from tasks.dataset.clips import mean_motion
 from tasks.dataset.frames import FrameReader
 from tasks.dataset.rows import read_shard_rows
 from tasks.errors import DatasetError
 from tasks.inspection._visit import no_progress, visit
 from tasks.inspection.preview import spread
-from tasks.registry import CHAMPION, LoadedModel, list_models, load_model, open_run, resolve_model
+from tasks.promotion import last_judged_version, read_decisions, trained_state
+from tasks.registry import CHAMPION, LoadedModel, list_models, load_model, resolve_model
 from tasks.settings import Settings
 from tasks.storage import Location, location
 from tasks.training import foreground_of, probe_clips
@@ -193,9 +194,9 @@ def unlike_both(known: Sequence[Comparison], latest: Sequence[Comparison]) -> tu
 def footage_drift(dataset: str, settings: Settings, *, num_added: int = 0) -> DriftReport | None:
     """Compare the newest videos that the champion has not seen with those that it was trained on, and write a page.
 
-    Footage that resembles the latest training videos does not count as drift. If no champion was trained on this
-    dataset, the ``num_added`` newest videos are compared with the rest. Returns None if either group has fewer than
-    MIN_VIDEOS.
+    The videos of its rejected challengers count as seen, and footage like the latest seen videos is no drift. If no
+    champion was trained on this dataset, the ``num_added`` newest videos are compared with the rest. Returns None if
+    either group has fewer than MIN_VIDEOS.
     """
     snapshot = open_dataset(dataset)
     champion = _champion_of(snapshot, settings)
@@ -261,16 +262,11 @@ def _champion_of(snapshot: DatasetSnapshot, settings: Settings) -> _Champion | N
     """Return the champion that was trained on this dataset; of several, the one with its newest version."""
     found = []
     for model in list_models(settings):
-        if CHAMPION in model.aliases and model.run_id:
-            run = open_run(settings, model.run_id)
-            tags = run.tags()
-            uri = tags.get("gwm.dataset_uri", "scenes:")
-            if uri.startswith("scenes:"):
-                continue
-            version = int(tags["gwm.dataset_version"])
-            pin = DatasetPin(uri=location(uri).uri, version=version, content=tags.get("gwm.dataset_content"))
-            if trained_on := earlier_state(snapshot, pin, run.finished_at()):
-                found.append(_Champion(reference=model.reference, trained_on=trained_on))
+        if CHAMPION in model.aliases and (trained_on := trained_state(model, snapshot, settings)):
+            # Retraining on the footage of a rejected challenger would only repeat that rejection.
+            judged = last_judged_version(read_decisions(model.name, settings), snapshot) or 0
+            seen = open_dataset(snapshot.uri, judged) if judged > trained_on.version else trained_on
+            found.append(_Champion(reference=model.reference, trained_on=seen))
     return max(found, key=lambda champion: champion.trained_on.version, default=None)
 
 

@@ -28,6 +28,8 @@ from tasks.promotion._ledger import (
     promote_if_first,
     read_decisions,
     roll_back,
+    runner_up,
+    trained_state,
 )
 from tasks.promotion._record import DecisionRecord
 
@@ -61,6 +63,8 @@ __all__ = [
     "read_decisions",
     "read_verdict",
     "roll_back",
+    "runner_up",
+    "trained_state",
     "windows_to_measure",
 ]
 

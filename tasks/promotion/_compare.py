@@ -15,7 +15,7 @@ from tasks.dataset.gate_cache import evict_unused, measurements_file
 from tasks.prediction import PredictorSpec, instances_of, preset_of_method
 from tasks.promotion._cues import MIN_AREA, CueExtractor, score_masks
 from tasks.promotion._evidence import Evidence, MaskMeasures, Measure, MeasuredClip
-from tasks.promotion._excerpts import MIN_EXCERPTS, Excerpt, Segmented, choose_excerpts, segment_excerpts
+from tasks.promotion._excerpts import MIN_EXCERPTS, Excerpt, Known, Segmented, choose_excerpts, segment_excerpts
 from tasks.registry import NO_MODEL, ModelFiles, load_model, read_model_files
 from tasks.settings import Settings
 from tasks.training import (
@@ -62,12 +62,15 @@ class Comparison:
         on_progress: OnProgress = lambda done, total: None,
         *,
         is_decisive: bool = True,
+        known: Known | None = None,
     ) -> None:
         """Choose the excerpts; only a few unless the challenger's promotion depends on the outcome."""
         self.challenger = challenger
         self.device = select_device(settings)
         limit = self.max_excerpts if is_decisive else MIN_EXCERPTS
-        self.excerpts, self._is_held_out = choose_excerpts(plan, pins, max_excerpts=limit, num_scored=self.num_scored)
+        self.excerpts, self._is_held_out = choose_excerpts(
+            plan, pins, max_excerpts=limit, num_scored=self.num_scored, known=known
+        )
         self._plan = plan
         self._settings = settings
         self._is_decisive = is_decisive
@@ -170,6 +173,8 @@ class Comparison:
             champion=self._measure(index, other),
             rectangle=self._measure(index, centre_rectangle(own)),
             likeness=agreement(own, other),
+            recording=self.excerpts[index].window.clip.video_id,
+            footage=self.excerpts[index].footage,
         )
 
     def _measure(self, index: int, masks: Masks) -> MaskMeasures:

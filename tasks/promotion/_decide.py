@@ -1,19 +1,20 @@
-"""The promotion rule: a paired t-test over clips, with three outcomes.
+"""The promotion rule: a challenger must be better on new footage, and not worse on any.
 
-The test is paired because scores vary far more between clips than between two models on one clip. Unlike a percentile
-bootstrap, it does not become overconfident with a handful of clips.
+Each kind of footage gets a paired t-test over recordings. It is paired because scores vary far more between recordings
+than between two models on one. Its variance is moderated by a prior (Smyth, 2004), so one or two recordings can show a
+large gain, and a few that agree by chance cannot show a small one.
 """
 
 from __future__ import annotations
 
 from collections.abc import Sequence
 from dataclasses import dataclass
-from statistics import fmean, stdev
+from statistics import fmean
 from typing import Literal
 
 from scipy.special import stdtrit
 
-from tasks.promotion._evidence import MEASURES, Decision, Evidence, GateRule
+from tasks.promotion._evidence import MEASURES, Decision, Evidence, Footage, GateRule, MeasuredClip
 from tasks.text import plural
 
 MIN_CLIPS = 5
@@ -24,7 +25,7 @@ Outcome = Literal["better", "no measurable difference", "worse"]
 
 @dataclass(frozen=True, kw_only=True)
 class Difference:
-    """The challenger's score minus the baseline's, on a scale of 0 to 1. The interval needs two clips."""
+    """The challenger's score minus the baseline's, on a scale of 0 to 1. ``num_clips`` counts the independent gains."""
 
     outcome: Outcome
     num_clips: int
@@ -33,16 +34,34 @@ class Difference:
 
 
 def paired_difference(gains: Sequence[float], rule: GateRule) -> Difference:
-    """Return the mean of the clips' gains. It counts if it exceeds ``min_gain`` and its interval excludes zero."""
+    """Return the mean of independent gains. It counts if it exceeds ``min_gain`` and its interval excludes zero."""
     count = len(gains)
-    if count < 2:
+    freedom = count - 1 + rule.prior_weight
+    if not count or not freedom:
         return Difference(outcome="no measurable difference", num_clips=count, mean=float(sum(gains)))
     mean = fmean(gains)
-    radius = float(stdtrit(count - 1, rule.confidence)) * stdev(gains) / count**0.5
+    variance = (sum((gain - mean) ** 2 for gain in gains) + rule.prior_weight * rule.prior_spread**2) / freedom
+    radius = float(stdtrit(freedom, rule.confidence)) * (variance / count) ** 0.5
     outcome: Outcome = "no measurable difference"
     if abs(mean) > max(radius, rule.min_gain):
         outcome = "better" if mean > 0 else "worse"
     return Difference(outcome=outcome, num_clips=count, mean=mean, interval=(mean - radius, mean + radius))
+
+
+def outcome_of(evidence: Evidence, rule: GateRule) -> Outcome:
+    """Return worse if any kind of footage says so, and else better if new footage does, or the only kind there is."""
+    outcomes = {kind: difference.outcome for kind, difference in _differences(evidence, rule).items()}
+    if "worse" in outcomes.values():
+        return "worse"
+    if len(outcomes) > 1:
+        outcomes.pop("earlier footage", None)
+    return "better" if "better" in outcomes.values() else "no measurable difference"
+
+
+def _differences(evidence: Evidence, rule: GateRule) -> dict[Footage, Difference]:
+    if evidence.benchmark:
+        return {"new footage": paired_difference(evidence.gains, rule)}
+    return {kind: paired_difference(evidence.recording_gains(clips), rule) for kind, clips in evidence.groups.items()}
 
 
 def decide(evidence: Evidence, rule: GateRule) -> Decision:
@@ -55,50 +74,77 @@ def decide(evidence: Evidence, rule: GateRule) -> Decision:
         return Decision(promote=False, reason=f"the challenger has collapsed: {collapse}; {advice}")
     if not evidence.has_champion:
         return Decision(promote=True, reason="there is no champion yet")
-    difference = paired_difference(evidence.gains, rule)
+    outcome = outcome_of(evidence, rule)
     facts = describe(evidence, rule)
-    if difference.outcome == "worse" or not difference.num_clips:
+    if outcome == "worse" or not evidence.gains:
         return Decision(promote=False, reason=facts)
     if loss := _find_large_loss(evidence, rule):
         return Decision(promote=False, reason=f"{facts}; but {loss}")
     if not evidence.challenges_trained:
         return Decision(promote=True, reason=f"{facts}; a first model only has to be no worse")
-    num_held_out = difference.num_clips if evidence.held_out or evidence.benchmark else 0
+    num_held_out = len(evidence.gains) if evidence.held_out or evidence.benchmark else 0
     if num_held_out < MIN_CLIPS:
         advice = "ingest more footage with moving objects, name a benchmark, or decide with `gwm promote`"
         return Decision(promote=False, reason=f"{facts}; too few to compare, {MIN_CLIPS} must be held out: {advice}")
-    return Decision(promote=difference.outcome == "better", reason=facts)
+    return Decision(promote=outcome == "better", reason=facts)
+
+
+def is_no_worse(evidence: Evidence, rule: GateRule) -> bool:
+    """Return whether a challenger was compared, and nothing speaks against it except a lack of gain."""
+    has_fault = find_collapse(evidence, rule) or _find_large_loss(evidence, rule)
+    return bool(evidence.gains) and not has_fault and outcome_of(evidence, rule) != "worse"
 
 
 def describe(evidence: Evidence, rule: GateRule, baseline: str | None = None) -> str:
     """Return the outcome with its numbers as a sentence. ``baseline`` replaces the name that the evidence implies."""
-    difference = paired_difference(evidence.gains, rule)
-    preposition = "from" if difference.outcome == "no measurable difference" else "than"
-    outcome = f"{difference.outcome} {preposition} {baseline or evidence.baseline}"
-    if not difference.num_clips:
-        return f"{outcome}: no held-out frame shows a moving object, so ingest longer or other footage"
-    interval = "no interval"
-    if difference.interval:
-        low, high = difference.interval
-        interval = f"{2 * rule.confidence - 1:.0%} interval {100 * low:+.2f} to {100 * high:+.2f}"
-    where = f"{'held-out' if evidence.held_out else 'training'} frames of {plural(difference.num_clips, 'clip')}"
+    outcome = outcome_of(evidence, rule)
+    preposition = "from" if outcome == "no measurable difference" else "than"
+    verdict = f"{outcome} {preposition} {baseline or evidence.baseline}"
+    if not evidence.gains:
+        return f"{verdict}: no held-out frame shows a moving object, so ingest longer or other footage"
+    differences = _differences(evidence, rule)
+    parts = []
+    for kind, difference in differences.items():
+        interval = "no interval"
+        if difference.interval:
+            low, high = difference.interval
+            interval = f"{2 * rule.confidence - 1:.0%} interval {100 * low:+.2f} to {100 * high:+.2f}"
+        where = _footage_of(evidence, kind, difference.num_clips)
+        label = f" of {kind}" if len(differences) > 1 else ""
+        parts.append(f"{100 * difference.mean:+.2f} points ({interval}) on {where}{label}")
+    return f"{verdict}: {evidence.measure} {', and '.join(parts)}"
+
+
+def _footage_of(evidence: Evidence, kind: Footage, num_recordings: int) -> str:
     if evidence.benchmark:
-        where = plural(difference.num_clips, "labelled sequence")
-    return f"{outcome}: {evidence.measure} {100 * difference.mean:+.2f} points ({interval}) on {where}"
+        return plural(num_recordings, "labelled sequence")
+    num_clips = len(evidence.groups[kind])
+    recordings = f" in {plural(num_recordings, 'recording')}" if num_recordings < num_clips else ""
+    return f"{'held-out' if evidence.held_out else 'training'} frames of {plural(num_clips, 'clip')}{recordings}"
 
 
 def _find_large_loss(evidence: Evidence, rule: GateRule) -> str | None:
-    """Describe a mean loss that is too large to risk, even if it is uncertain or other cameras make up for it."""
+    """Describe a mean loss that is too large to risk, even if it is uncertain or other footage makes up for it."""
     if evidence.benchmark:
         return None
-    for camera in dict.fromkeys(clip.camera for clip in evidence.clips):
-        gains = [evidence.gains_of(clip) for clip in evidence.clips if clip.camera == camera]
+    for where, clips in _protected(evidence, rule).items():
+        gains = [evidence.gains_of(clip) for clip in clips]
         for measure in dict.fromkeys(name for each in gains for name in each):
             loss = -fmean(each[measure] for each in gains if measure in each)
             if loss > rule.max_camera_loss:
-                where = f"the camera {camera}" if camera else "average"
                 return f"{measure} falls by {100 * loss:.1f} points on {where}, over {100 * rule.max_camera_loss:g}"
     return None
+
+
+def _protected(evidence: Evidence, rule: GateRule) -> dict[str, Sequence[MeasuredClip]]:
+    """Return the sets of clips on which a large loss prevents a promotion, by their descriptions."""
+    cameras = dict.fromkeys(clip.camera for clip in evidence.clips if clip.camera)
+    parts = {f"the camera {name}": [clip for clip in evidence.clips if clip.camera == name] for name in cameras}
+    if len(evidence.groups) > 1:
+        parts |= {f"the {kind}": clips for kind, clips in evidence.groups.items()}
+    enough = {where: clips for where, clips in parts.items() if len(clips) >= rule.min_veto_clips}
+    earlier = evidence.groups.get("earlier footage", [])
+    return {**enough, "the earlier footage": earlier, "average": evidence.clips}
 
 
 def find_collapse(evidence: Evidence, rule: GateRule) -> str | None:

@@ -2,13 +2,17 @@
 
 from __future__ import annotations
 
-from collections.abc import Mapping
+from collections import defaultdict
+from collections.abc import Iterable, Mapping
 from dataclasses import dataclass, field
 from statistics import fmean
-from typing import Literal
+from typing import Literal, get_args
 
 Measure = Literal["quality", "teacher", "fit", "motion", "coherence"]
 """``fit`` is mask quality without DINOv2. The last two occur only in old decisions."""
+
+Footage = Literal["new cameras", "new footage", "earlier footage"]
+"""What a clip is to the champion. Without a champion that was trained on the dataset, all footage is new."""
 
 MEASURES: dict[Measure, str] = {
     "quality": "mask quality",
@@ -47,6 +51,7 @@ class MeasuredClip:
         likeness: IoU between the two models' foregrounds. It shows how much a promotion changes, and is not used in
             the decision.
         camera: Set for the windows on which students are compared.
+        recording: The id of its video; None counts as a recording of its own.
     """
 
     clip: str
@@ -55,6 +60,8 @@ class MeasuredClip:
     champion: MaskMeasures | None = None
     likeness: float | None = None
     camera: str | None = None
+    recording: str | None = None
+    footage: Footage = "new footage"
 
 
 @dataclass(frozen=True, kw_only=True)
@@ -120,6 +127,20 @@ class Evidence:
             return [j - labelled.champion[name] for name, j in labelled.challenger.items() if name in labelled.champion]
         return [self.gain_of(clip) for clip in self.clips if clip.champion]
 
+    @property
+    def groups(self) -> dict[Footage, list[MeasuredClip]]:
+        """The clips that both models have segmented, by their kind of footage."""
+        kinds: tuple[Footage, ...] = get_args(Footage)
+        found = {kind: [clip for clip in self.clips if clip.champion and clip.footage == kind] for kind in kinds}
+        return {kind: clips for kind, clips in found.items() if clips}
+
+    def recording_gains(self, clips: Iterable[MeasuredClip]) -> list[float]:
+        """Return the mean gain of each recording, because the excerpts of one recording are not independent."""
+        gains = defaultdict[object, list[float]](list)
+        for number, clip in enumerate(clips):
+            gains[clip.recording or number].append(self.gain_of(clip))
+        return list(map(fmean, gains.values()))
+
     def gain_of(self, clip: MeasuredClip) -> float:
         """Return the mean of ``gains_of``."""
         return fmean(self.gains_of(clip).values())
@@ -153,7 +174,10 @@ class GateRule:
         confidence: Of each bound of the interval.
         most_degenerate: Maximum fraction of empty or full masks on clips with motion.
         most_degenerate_anywhere: The same on arbitrary footage, where some empty masks may be correct.
-        max_camera_loss: The largest mean loss of a promoted model, in any measure and on any recorded camera.
+        max_camera_loss: The largest mean loss of a promoted model, in any measure, kind of footage or recorded camera.
+        min_veto_clips: A camera or a kind of new footage needs so many clips for such a loss to count.
+        prior_spread, prior_weight: The t-test pools the standard deviation of the recordings' gains with this one,
+            which has so many degrees of freedom.
         min_gain: The smallest mean difference that counts. It also covers the bias of a label-free score.
         num_draws, teacher_parity: Read only by the rule of the record formats 1 to 5.
     """
@@ -165,6 +189,9 @@ class GateRule:
     teacher_parity: float = 0.84
     max_camera_loss: float = 0.02
     min_gain: float = 0.005
+    min_veto_clips: int = 3
+    prior_spread: float = 0.02
+    prior_weight: int = 2
 
 
 @dataclass(frozen=True, kw_only=True)

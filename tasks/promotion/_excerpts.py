@@ -4,11 +4,14 @@ from __future__ import annotations
 
 import hashlib
 import io
+import itertools
 import zipfile
 import zlib
-from collections.abc import Callable, Sequence
+from collections import defaultdict
+from collections.abc import Callable, Collection, Hashable, Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, replace
 from functools import cache
+from typing import NamedTuple
 
 import numpy as np
 from jaxtyping import Float
@@ -16,12 +19,13 @@ from jaxtyping import Float
 from model.masks import Ids, Image, resize_nearest
 from model.metrics.quality import Masks
 from model.video import FRAME_RATE
-from tasks.dataset import DatasetPin, open_dataset
+from tasks.dataset import ClipKey, DatasetPin, DatasetSnapshot, open_dataset
 from tasks.dataset.frames import FrameReader
 from tasks.dataset.gate_cache import masks_file, read_cached, write_cached
+from tasks.dataset.kept import known_frames
 from tasks.dataset.keyframes import split_keyframes
 from tasks.dataset.pseudo_labels import read_pseudo_labels
-from tasks.dataset.windows import Window, sample_windows
+from tasks.dataset.windows import Window, camera_of, sample_windows
 from tasks.prediction import (
     LoadedPredictor,
     PredictorSpec,
@@ -33,6 +37,7 @@ from tasks.prediction import (
     window_changes,
 )
 from tasks.promotion._decide import MIN_CLIPS
+from tasks.promotion._evidence import Footage
 from tasks.settings import Settings
 from tasks.storage import Location
 from tasks.training import TrainingPlan, held_out, shows_motion, teacher_key
@@ -43,6 +48,7 @@ EXCERPT_SECONDS = 10.0
 MIN_EXCERPTS = 8
 """This many are compared even if they exceed the budget."""
 
+_MIN_OF_KIND = 6  # excerpts of each kind of footage, likewise
 _BUDGET = 0.2  # of teacher.max_frames for each model; with moving cameras, that is almost a third of a night's work
 _MIN_POOL_FRAMES = 400  # fewer are done before a local Ray has started
 
@@ -54,6 +60,7 @@ class Excerpt:
     window: Window
     frames: range
     scored: tuple[int, ...]
+    footage: Footage = "new footage"
 
     def __str__(self) -> str:
         return str(self.segmented)
@@ -106,21 +113,66 @@ class Segmented:
             return None
 
 
+@dataclass(frozen=True, kw_only=True)
+class Known:
+    """The cameras of a champion's training, and how many of the first frames of each clip its dataset had."""
+
+    cameras: Collection[tuple[str, int, int]]
+    num_frames: Mapping[ClipKey, int]
+
+    @classmethod
+    def of(cls, now: DatasetSnapshot, then: DatasetSnapshot) -> Known:
+        """Compare a dataset with its state at the champion's training."""
+        left = known_frames(now, then)
+        cameras = {camera_of(video) for video in now.videos if left[video.video_id]}
+        num_frames = {}
+        for clip in now.clips:
+            num_frames[clip.key] = left[clip.video_id]
+            left[clip.video_id] -= clip.num_frames
+        return cls(cameras=cameras, num_frames=num_frames)
+
+    def kind_of(self, window: Window) -> Footage:
+        """Return what a window is to the champion."""
+        if window.frames.start < self.num_frames.get(window.clip.key, 0):
+            return "earlier footage"
+        return "new footage" if window.camera in self.cameras else "new cameras"
+
+
+class _Candidate(NamedTuple):
+    window: Window
+    scorable: range
+
+
 def choose_excerpts(
-    plan: TrainingPlan, pins: Sequence[DatasetPin], *, max_excerpts: int, num_scored: int
+    plan: TrainingPlan, pins: Sequence[DatasetPin], *, max_excerpts: int, num_scored: int, known: Known | None = None
 ) -> tuple[list[Excerpt], bool]:
-    """Return the excerpts of a comparison, and whether their scored frames were held out of training."""
+    """Return the excerpts of a comparison, and whether their scored frames were held out of training.
+
+    The kinds of footage take turns, so that a little new footage is tested as well as much earlier footage.
+    """
     candidates, is_held_out = _candidates(plan, pins)
     frames_left = _BUDGET * plan.experiment.teacher.max_frames
     chosen = list[Excerpt]()
-    for window, scorable in candidates:
-        if len(chosen) >= (max_excerpts if frames_left > 0 else MIN_EXCERPTS):
-            break
-        is_covered = any(each.window.clip == window.clip and scorable.start in each.frames for each in chosen)
-        if len(window.frames) > 1 and not is_covered:
-            chosen.append(Excerpt(window=window, frames=_with_context(window), scored=spread(scorable, num_scored)))
+
+    def kind_of(each: _Candidate) -> Footage:
+        return known.kind_of(each.window) if known else "new footage"
+
+    for each in _in_turns(candidates, kind_of):
+        window, scorable = each
+        num_of_kind = sum(other.footage == kind_of(each) for other in chosen)
+        is_wanted = frames_left > 0 or len(chosen) < MIN_EXCERPTS or num_of_kind < _MIN_OF_KIND
+        is_covered = any(other.window.clip == window.clip and scorable.start in other.frames for other in chosen)
+        if is_wanted and len(chosen) < max_excerpts and len(window.frames) > 1 and not is_covered:
+            scored = spread(scorable, num_scored)
+            chosen.append(Excerpt(window=window, frames=_with_context(window), scored=scored, footage=kind_of(each)))
             frames_left -= len(chosen[-1].frames)
     return chosen, is_held_out
+
+
+def _in_turns(candidates: Iterable[_Candidate], key: Callable[[_Candidate], Hashable]) -> list[_Candidate]:
+    """Return the first candidate of each key, then the second of each, and so on."""
+    turns = defaultdict[Hashable, Iterator[int]](itertools.count)
+    return sorted(candidates, key=lambda each: next(turns[key(each)]))
 
 
 def spread(frames: Sequence[int], count: int) -> tuple[int, ...]:
@@ -129,7 +181,7 @@ def spread(frames: Sequence[int], count: int) -> tuple[int, ...]:
     return tuple(frames[(2 * part + 1) * len(frames) // (2 * count)] for part in range(count))
 
 
-def _candidates(plan: TrainingPlan, pins: Sequence[DatasetPin]) -> tuple[list[tuple[Window, range]], bool]:
+def _candidates(plan: TrainingPlan, pins: Sequence[DatasetPin]) -> tuple[list[_Candidate], bool]:
     """Return windows with the frames that may be scored, the best first. Training frames are the last resort."""
     if plan.teacher is None:
         everything = [open_dataset(pin.uri, pin.version) for pin in pins]
@@ -137,13 +189,19 @@ def _candidates(plan: TrainingPlan, pins: Sequence[DatasetPin]) -> tuple[list[tu
         is_held_out = sum(len(each.clips) for each in unseen) >= MIN_CLIPS
         budget = round(_BUDGET * plan.experiment.teacher.max_frames)
         sample = sample_windows(unseen if is_held_out else everything, budget, shows_motion=cache(shows_motion))
-        return [(window, window.frames) for window in sample.windows], is_held_out
+        return _varied(_Candidate(window, window.frames) for window in sample.windows), is_held_out
     sample = plan.windows(pins)
-    found = [(window, window.frames) for window in sample.held_out]
-    for window in sample.training if plan.producer else ():
-        if last_keyframes := split_keyframes(window)[1]:
-            found.append((window, range(last_keyframes[0], window.frames.stop)))
-    return found or [(window, window.frames) for window in sample.training], bool(found)
+    trained = {window.clip.video_id for window in sample.training}
+    whole_first = sorted(sample.held_out, key=lambda window: window.clip.video_id in trained)
+    found = _varied(_Candidate(window, window.frames) for window in whole_first)
+    ends = ((window, split_keyframes(window)[1]) for window in sample.training if plan.producer)
+    found += _varied(_Candidate(window, range(last[0], window.frames.stop)) for window, last in ends if last)
+    return found or _varied(_Candidate(window, window.frames) for window in sample.training), bool(found)
+
+
+def _varied(candidates: Iterable[_Candidate]) -> list[_Candidate]:
+    """Let the recordings of each camera take turns, and the cameras too."""
+    return _in_turns(_in_turns(candidates, lambda each: each.window.clip.video_id), lambda each: each.window.camera)
 
 
 def _with_context(window: Window) -> range:

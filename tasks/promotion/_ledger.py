@@ -10,11 +10,12 @@ from __future__ import annotations
 import uuid
 from collections.abc import Callable, Iterable
 from contextlib import suppress
+from itertools import takewhile
 
-from tasks.dataset import DatasetPin, DatasetSnapshot, open_dataset
+from tasks.dataset import DatasetPin, DatasetSnapshot, earlier_state, open_dataset
 from tasks.dataset.kept import known_frames
 from tasks.errors import DatasetError, InputError
-from tasks.promotion._decide import decide
+from tasks.promotion._decide import decide, is_no_worse
 from tasks.promotion._evidence import Decision, Evidence, GateRule
 from tasks.promotion._former import former_decisions
 from tasks.promotion._record import FORMAT, DecisionRecord, Kind
@@ -30,10 +31,12 @@ from tasks.registry import (
     find_version,
     is_no_model,
     list_models,
+    open_run,
     set_alias,
 )
 from tasks.release import stamped, unstamped
 from tasks.settings import Settings
+from tasks.storage import location
 
 RECORD_FILE = "decision.json"
 KEY_TAG = "gwm.decision"
@@ -115,6 +118,29 @@ def read_decisions(name: str, settings: Settings) -> list[DecisionRecord]:
 def last_judged_version(records: Iterable[DecisionRecord], dataset: DatasetSnapshot) -> int | None:
     """Return the version of a dataset that the first of these decisions on its footage is about, if there is one."""
     return next((seen.version for record in records if (seen := record.footage_in(dataset))), None)
+
+
+def trained_state(model: RegisteredModel, dataset: DatasetSnapshot, settings: Settings) -> DatasetSnapshot | None:
+    """Return the state of a dataset that a registered model was trained on; None if it saw other footage."""
+    if not model.run_id:
+        return None
+    run = open_run(settings, model.run_id)
+    tags = run.tags()
+    uri = tags.get("gwm.dataset_uri", "scenes:")
+    if uri.startswith("scenes:"):
+        return None
+    pin = DatasetPin(uri=location(uri).uri, version=int(tags["gwm.dataset_version"]), content=tags.get(_CONTENT_TAG))
+    return earlier_state(dataset, pin, run.finished_at())
+
+
+def runner_up(name: str, champion: str, settings: Settings) -> str | None:
+    """Return the latest challenger of this champion that was rejected without being worse, if it still exists."""
+    present = {version.reference for version in list_models(settings, name=name)}
+    for record in takewhile(lambda record: not record.promoted, _decisions(name, settings)):
+        is_candidate = record.champion == champion and record.challenger in present
+        if is_candidate and record.evidence and is_no_worse(record.evidence, GateRule()):
+            return record.challenger
+    return None
 
 
 def new_share(now: DatasetSnapshot, seen_version: int | None) -> float:

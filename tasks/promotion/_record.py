@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from dataclasses import replace
 from datetime import UTC, datetime
 from typing import Any, Final, Literal
 
@@ -15,7 +16,7 @@ from tasks.promotion._former_rule import former_decision
 Kind = Literal["first model", "gate", "by hand", "rollback"]
 """What made the decision: the rule for a name's first model, the promotion gate, or a user."""
 
-FORMAT: Final = 6
+FORMAT: Final = 7
 
 
 class DecisionRecord(BaseModel):
@@ -33,7 +34,7 @@ class DecisionRecord(BaseModel):
 
     model_config = ConfigDict(frozen=True, extra="forbid")
 
-    format: Literal[1, 2, 3, 4, 5, 6] = FORMAT
+    format: Literal[1, 2, 3, 4, 5, 6, 7] = FORMAT
     key: str
     kind: Kind
     model: str
@@ -63,4 +64,7 @@ class DecisionRecord(BaseModel):
         """Apply the recorded rule to the recorded evidence again; None for manual decisions."""
         if self.evidence is None or self.rule is None:
             return None
-        return (decide if self.format == FORMAT else former_decision)(self.evidence, self.rule)
+        if self.format < 6:
+            return former_decision(self.evidence, self.rule)
+        rule = replace(self.rule, min_veto_clips=1, prior_weight=0) if self.format == 6 else self.rule
+        return decide(self.evidence, rule)

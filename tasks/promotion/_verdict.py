@@ -9,13 +9,15 @@ from typing import NamedTuple
 
 from pydantic import TypeAdapter
 
-from tasks.dataset import open_dataset
+from tasks.dataset import DatasetSnapshot, open_dataset
 from tasks.errors import ConfigError, StorageError
 from tasks.promotion._compare import COMPARISONS, ComparedClip, Comparison, Model, OnProgress
-from tasks.promotion._decide import Outcome, describe, find_collapse, paired_difference
+from tasks.promotion._decide import Outcome, describe, find_collapse, outcome_of
 from tasks.promotion._evidence import BenchmarkScores, Evidence, GateRule
+from tasks.promotion._excerpts import Known
+from tasks.promotion._ledger import trained_state
 from tasks.promotion._pictures import ADDED, REMOVED, single_image_rows, video_rows
-from tasks.registry import list_models, load_model, open_run, read_model_files, resolve_model
+from tasks.registry import find_version, list_models, load_model, open_run, read_model_files, resolve_model
 from tasks.settings import Settings
 from tasks.storage import location
 from tasks.training import RunFolder, TrainingPlan, TrainingResult, plan_training
@@ -94,19 +96,29 @@ def judge_training(
     )
     if verdict is None or seen != (champion, benchmark, is_decisive):
         pins = load_model(model).provenance.datasets
-        comparison = COMPARISONS[plan.reference](model, plan, pins, settings, on_progress, is_decisive=is_decisive)
+        datasets = [open_dataset(pin.uri, pin.version) for pin in pins]
+        known = _known_to(champion, datasets[0], settings)
+        compare = COMPARISONS[plan.reference]
+        comparison = compare(model, plan, pins, settings, on_progress, is_decisive=is_decisive, known=known)
         current = read_model_files(str(resolve_model(champion, settings))) if champion else None
         evidence, clips = comparison.against(current)
         baseline = comparison.baseline_for(current)
         head = None if baseline else plan.bundled()
         verdict = _conclude(comparison, replace(evidence, benchmark=benchmark), head, (run.root / _PAGE).uri)
-        num_frames = sum(open_dataset(pin.uri, pin.version).num_frames for pin in pins)
+        num_frames = sum(each.num_frames for each in datasets)
         verdict = replace(verdict, champion=champion, num_frames=num_frames)
         _write_page(verdict, result, settings, comparison, clips, baseline, head)
         run.write(_RECORD, {**TypeAdapter(Verdict).dump_python(verdict, mode="json"), "format": _FORMAT})
     if result.run_id is not None:
         _upload(verdict, result.run_id, settings)
     return verdict
+
+
+def _known_to(champion: str | None, dataset: DatasetSnapshot, settings: Settings) -> Known | None:
+    if champion is None or not champion.startswith("models:/"):
+        return None
+    then = trained_state(find_version(champion, settings), dataset, settings)
+    return Known.of(dataset, then) if then else None
 
 
 def read_verdict(result: TrainingResult) -> Verdict | None:
@@ -121,7 +133,7 @@ def read_verdict(result: TrainingResult) -> Verdict | None:
 def _conclude(comparison: Comparison, evidence: Evidence, head: Model, page: str) -> Verdict:
     """State the outcome. If there is a difference, measure how much of it the bundled ``head`` had already."""
     rule = GateRule()
-    outcome = paired_difference(evidence.gains, rule).outcome
+    outcome = outcome_of(evidence, rule)
     has_paid = outcome == "better"
     sentence = describe(evidence, rule)
     if collapse := find_collapse(evidence, rule):
@@ -129,7 +141,7 @@ def _conclude(comparison: Comparison, evidence: Evidence, head: Model, page: str
         sentence += f". The model has collapsed: {collapse}"
     elif head and outcome != "no measurable difference":
         of_training, _ = comparison.against(head)
-        has_paid = has_paid and paired_difference(of_training.gains, rule).outcome == "better"
+        has_paid = has_paid and outcome_of(of_training, rule) == "better"
         sentence += f". Training alone: {describe(of_training, rule, 'the bundled head')}"
     return Verdict(has_paid=has_paid, sentence=sentence, page=page, evidence=evidence, outcome=outcome)
 

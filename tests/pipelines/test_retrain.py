@@ -111,6 +111,13 @@ def test_a_champion_of_another_architecture_is_not_fine_tuned(tmp_path: Path) ->
     assert challenger_of(champion, dataset, ["method.base_channels=4"], "gwm_unet").initial_model is None
 
 
+def test_a_challenger_starts_from_the_runner_up(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    champion, rejected = (saved_model(tmp_path / name) for name in ("champion", "rejected"))
+    dataset = write_dataset(tmp_path / "dataset", num_frames=(4,))
+    monkeypatch.setattr(request, "runner_up", lambda *_: rejected)
+    assert challenger_of(champion, dataset, ["method.base_channels=2"], "gwm_unet").initial_model == rejected
+
+
 @pytest.mark.usefixtures("prefect_server")
 def test_the_fallback_without_dinov2_is_not_promoted_if_it_loses(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch

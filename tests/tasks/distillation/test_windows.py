@@ -32,9 +32,12 @@ def dataset(lengths, uri="somewhere", camera_of=lambda n: "yard"):
             width=8,
             height=8,
             published_ms=n,
+            num_shots=1,
         )
         for n, length in enumerate(lengths)
     ]
+    for clip in clips:
+        clip.clips = [SimpleNamespace(num_frames=clip.num_frames)]
     return [SimpleNamespace(pin=DatasetPin(uri=uri, version=0), clips=clips, videos=clips)]
 
 
@@ -80,8 +83,8 @@ def test_new_footage_and_a_rare_camera_are_trained_and_judged_on():
 def test_new_footage_gets_its_quarter_whatever_the_folders(num_folders):
     footage = dataset([250] * 2400, camera_of=lambda n: f"day{n % num_folders}" if n < 1800 else "today")
     sample = sample_windows(footage, 12_000)
-    for windows in (sample.training, sample.held_out):
-        assert sum(window.clip.published_ms >= 1800 for window in windows) >= len(windows) / 4
+    for windows, budget in ((sample.training, 12_000 - count_frames(sample.held_out)), (sample.held_out, 3000)):
+        assert count_frames(window for window in windows if window.clip.published_ms >= 1800) >= budget / 4
 
 
 def test_quiet_footage_does_not_use_up_the_budget():

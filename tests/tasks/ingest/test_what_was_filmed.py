@@ -1,4 +1,4 @@
-"""A dataset holds what was filmed: under reused names, in growing files, after jumps of the clock, and if it is little."""
+"""A dataset holds what was filmed: also under reused names, in growing files, and after jumps of the clock."""
 
 from __future__ import annotations
 

@@ -17,6 +17,7 @@ from tasks.inspection.drift import EMPTY_MASKS, MAX_VIDEOS, NEWEST, choose_video
 from tasks.registry import CHAMPION, set_alias
 from tasks.storage import location
 from tasks.training import train
+from tests.pipelines.test_retrain import decision_on
 from tests.tasks.evaluation.test_report import Links
 from tests.tasks.support.small_footage import ingest_here, write_clip
 from tests.tasks.support.training_data import local_settings, tiny_experiment
@@ -130,6 +131,10 @@ def test_the_champion_looks_at_both_kinds_of_footage(tmp_path: Path, monkeypatch
     html = location(report.page).read_bytes().decode()
     assert all(address.startswith("data:image/jpeg;base64,") for address in Links(html).fetched)
     assert html.count("<circle") == 5 * 14
+
+    with monkeypatch.context() as rejected:  # a challenger has seen this footage, so it starts no further retraining
+        rejected.setattr(drift, "read_decisions", lambda *_: [decision_on(dataset)])
+        assert footage_drift(dataset, settings) is None
 
     # Once the champion was trained on such footage, more of it is no change, though half of what it knows differs.
     monkeypatch.setattr(drift, "MIN_DISTANCE", 0.4)

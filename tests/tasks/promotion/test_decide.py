@@ -4,12 +4,13 @@ from dataclasses import replace
 
 import numpy as np
 import pytest
-from scipy.stats import ttest_1samp
+from scipy.stats import t, ttest_1samp
 
 from tasks.promotion import BenchmarkScores, DecisionRecord, GateRule, decide, paired_difference
 from tests.tasks.promotion.test_former_rule import compared, students
 
 RULE = GateRule()
+RULE_6 = GateRule(min_veto_clips=1, prior_weight=0)
 
 
 def gains(*values, **fields):
@@ -18,13 +19,41 @@ def gains(*values, **fields):
 
 def test_the_interval_is_that_of_the_t_test():
     values = [0.03, -0.01, 0.02, 0.05, 0.0, 0.04]
-    assert paired_difference(values, RULE).interval == pytest.approx(ttest_1samp(values, 0).confidence_interval(0.9))
+    assert paired_difference(values, RULE_6).interval == pytest.approx(ttest_1samp(values, 0).confidence_interval(0.9))
+    assert paired_difference([0.1], RULE).interval == pytest.approx(t.interval(0.9, 2, loc=0.1, scale=0.02))
 
 
 @pytest.mark.parametrize("num_clips", [2, 5, 30])
 def test_an_equal_challenger_is_rarely_said_to_be_better(num_clips):
-    trials = np.random.default_rng(0).normal(0, 0.05, (1000, num_clips)).tolist()
-    assert 0.03 < np.mean([paired_difference(each, RULE).outcome == "better" for each in trials]) < 0.07
+    def rate(spread, rule):
+        trials = np.random.default_rng(0).normal(0, spread, (1000, num_clips)).tolist()
+        return np.mean([paired_difference(each, rule).outcome == "better" for each in trials])
+
+    assert 0.03 < rate(0.05, RULE_6) < 0.07
+    assert rate(0.01, RULE) < 0.03
+    assert rate(0.05, RULE) < 0.12  # the price of the prior where recordings differ far more than it assumes
+
+
+def of_kinds(new, earlier, cameras=(), recording=None):
+    kinds = ["new footage"] * len(new) + ["earlier footage"] * len(earlier) + ["new cameras"] * len(cameras)
+    evidence = gains(*new, *earlier, *cameras)
+    clips = (replace(clip, footage=kind, recording=recording) for clip, kind in zip(evidence.clips, kinds, strict=True))
+    return replace(evidence, clips=tuple(clips))
+
+
+def of_one_camera(evidence):
+    return replace(evidence, clips=(evidence.clips[0], *(replace(clip, camera="1") for clip in evidence.clips[1:])))
+
+
+def test_decisions_of_format_6_keep_their_rule():
+    fields = {"key": "", "kind": "gate", "model": "", "challenger": "", "champion": None, "reason": "", "format": 6}
+    earlier_rule = {"confidence": 0.95, "max_camera_loss": 0.02, "min_gain": 0.005}
+    for evidence, reason in (
+        (gains(*[0.1] * 5), "+10.00 points (90% interval +10.00 to +10.00) on held-out frames of 5 clips"),
+        (students((0.1, 0.3), (0.1, -0.03)), "but detection quality falls by 3.0 points on the camera 1, over 2"),
+    ):
+        record = DecisionRecord(**fields, promoted=False, evidence=evidence, rule=earlier_rule)
+        assert record.replayed().reason.endswith(reason)
 
 
 LABELLED = BenchmarkScores(name="davis16", challenger=dict.fromkeys("abcde", 0.8), champion=dict.fromkeys("abcde", 0.7))
@@ -33,8 +62,16 @@ LABELLED = BenchmarkScores(name="davis16", challenger=dict.fromkeys("abcde", 0.8
 @pytest.mark.parametrize(
     ("evidence", "promote", "reason"),
     [
-        (gains(*[0.1] * 5), True, "better than the champion: mask quality +10.00 points (90% interval +10.00 to"),
-        (gains(*[-0.01] * 5), False, "worse than the champion"),
+        (gains(*[0.1] * 5), True, "better than the champion: mask quality +10.00 points (90% interval +9.00 to"),
+        (gains(*[-0.015] * 5), False, "worse than the champion"),
+        (of_kinds([0.3] * 2, [0] * 8), True, "2 clips of new footage, and +0.00 points"),
+        (of_kinds([0] * 6, [0] * 6, [0.3, 0.2]), True, "2 clips of new cameras"),
+        (of_kinds([0] * 5, [0.1] * 5), False, "no measurable difference"),
+        (of_kinds([], [0.1] * 5), True, "better than the champion"),
+        (of_kinds([0.3] * 5, [-0.015] * 5), False, "worse than the champion"),
+        (of_kinds([0.3] * 5, [-0.03]), False, "falls by 3.0 points on the earlier footage"),
+        (of_kinds([0.03] * 10, [], recording="one"), False, "10 clips in 1 recording"),
+        (students(*[(0.08, 0)] * 7, (-0.021, 0), champion_is_bundled=False), True, "better than the champion"),
         (gains(*[0.001] * 20), False, "no measurable difference from the champion"),
         (gains(0.4, *[-0.02] * 7), False, "no measurable difference"),
         (gains(*[0.1] * 4), False, "too few to compare"),
@@ -42,15 +79,15 @@ LABELLED = BenchmarkScores(name="davis16", challenger=dict.fromkeys("abcde", 0.8
         (gains(*[-0.1] * 5, benchmark=LABELLED, held_out=False), True, "J on davis16 +10.00"),
         (gains(*[-0.45] * 5, benchmark=LABELLED), False, "no better than a centred rectangle"),
         (gains(0.01, -0.01, champion_is_teacher=True), True, "no measurable difference from the default pipeline"),
-        (gains(0.3, champion_is_teacher=True), True, "no measurable difference"),
-        (gains(-0.01, -0.011, champion_is_teacher=True), False, "worse than the default pipeline"),
-        (gains(-0.3, -0.05, champion_is_teacher=True), False, "falls by 17.5 points on average"),
+        (gains(0.03, champion_is_teacher=True), True, "no measurable difference"),
+        (gains(*[-0.015] * 5, champion_is_teacher=True), False, "worse than the default pipeline"),
+        (gains(-0.3, 0.05, champion_is_teacher=True), False, "falls by 12.5 points on average"),
         (gains(champion_is_teacher=True), False, "no held-out frame shows a moving object"),
         (gains(-0.3, -0.3, has_champion=False), True, "no champion yet"),
         (gains(has_champion=False, degenerate=1.0), False, "100% of its masks are empty or full"),
         (students((0, 0.1), (0, 0.1)), True, "better than the bundled model: IoU with teacher masks averaged with"),
         (students((0, 0.1), (0, 0.1), held_out=False), True, "no measurable difference"),
-        (students((0.1, 0.3), (0.1, -0.03)), False, "detection quality falls by 3.0 points on the camera 1"),
+        (of_one_camera(students((0.1, 0.3), *[(0.1, -0.03)] * 3)), False, "falls by 3.0 points on the camera 1"),
         (students(*[(0, 0)] * 5, is_stand_in=True), False, "no measurable difference"),
         (students(*[(0, 0.1)] * 5, is_stand_in=True), True, "better than the bundled model"),
     ],
@@ -61,5 +98,5 @@ def test_decisions_and_their_replay(evidence, promote, reason):
     assert reason in decision.reason
     fields = {"key": "", "kind": "gate", "model": "", "challenger": "", "champion": None, "reason": ""}
     stored = DecisionRecord(**fields, promoted=promote, evidence=evidence, rule=RULE).stored()
-    assert stored["format"] == 6
+    assert stored["format"] == 7
     assert DecisionRecord.model_validate(stored).replayed() == decision

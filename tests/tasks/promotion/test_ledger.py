@@ -17,10 +17,12 @@ from tasks.promotion import (
     promote_if_first,
     read_decisions,
     roll_back,
+    runner_up,
 )
 from tasks.promotion import _ledger as ledger
 from tasks.registry import CHAMPION, PREVIOUS, list_models
 from tasks.settings import Settings
+from tests.tasks.promotion.test_decide import gains
 from tests.tasks.support.training_data import local_settings
 
 
@@ -138,3 +140,14 @@ def test_rollback_needs_a_previous_champion(settings: Settings) -> None:
     promote_if_first("models:/birds/1", settings)
     with pytest.raises(InputError, match=r"'birds' had no champion before this one: see `gwm decisions birds`"):
         roll_back("birds", "", settings)
+
+
+@pytest.mark.slow
+def test_the_latest_rejected_model_that_was_no_worse_is_trained_further(settings: Settings) -> None:
+    assert runner_up("birds", "models:/birds/1", settings) is None
+    for version, gain in ((2, 0.004), (3, -0.1)):
+        record = decided(version, promoted=False).model_copy(update={"evidence": gains(*[gain] * 10)})
+        apply_decision(record, settings)
+        assert runner_up("birds", "models:/birds/1", settings) == "models:/birds/2"
+    promote("models:/birds/3", "it is better after all", settings)
+    assert runner_up("birds", "models:/birds/3", settings) is None
