@@ -36,8 +36,8 @@ spec:
               # Enter an MLflow server, such as http://mlflow:5000. Without one, the runs and the model registry are on
               # the head's disk and are lost with its pod, and a run's metrics appear only when it has finished.
               - {name: GWM_MLFLOW_TRACKING_URI, value: ""}
-              # The most GPUs that a training asks the autoscaler for. Raise it with optimisation.global_batch_size.
-              - {name: GWM_TRAIN_WORKERS, value: "1"}
+              # A training with several workers starts GPU pods. With GWM_DEVICE=cuda, all work that can use one does.
+              - {name: GWM_RAY_ADDS_GPUS, value: "true"}
               - {name: AWS_REQUEST_CHECKSUM_CALCULATION, value: when_required} # the raylet writes to S3 as well
             envFrom: &credentials
               - secretRef: {name: gwm-s3, optional: true} # AWS_ENDPOINT_URL, AWS_ACCESS_KEY_ID, ...
@@ -46,8 +46,8 @@ spec:
               limits: {cpu: "2", memory: 8Gi}
   workerGroupSpecs:
     - groupName: gpu
-      replicas: 1 # the autoscaler adds more for work that fills a GPU, and removes them afterwards
-      minReplicas: 1 # commands detect GPUs from the running nodes, so one must stay
+      replicas: 0 # the autoscaler adds them for work that asks for a GPU, and removes them afterwards
+      minReplicas: 0
       maxReplicas: 16
       rayStartParams: {}
       template:
@@ -64,8 +64,8 @@ spec:
           tolerations:
             - {key: nvidia.com/gpu, operator: Exists, effect: NoSchedule}
     - groupName: cpu # the autoscaler adds these for hashing, decoding, pseudo-labels and masks
-      replicas: 0
-      minReplicas: 0
+      replicas: 1
+      minReplicas: 1 # a training without GPUs needs a running node
       maxReplicas: 64
       rayStartParams: {}
       template:

@@ -15,7 +15,8 @@ configMapGenerator:
       - GWM_MASKS=s3://YOUR_BUCKET/masks
       - GWM_RUNS_URI=s3://YOUR_BUCKET/runs
       - GWM_EXPERIMENT=auto
-      - GWM_TRAIN_WORKERS=1 # the most GPUs that a training asks the autoscaler for
+      - GWM_RAY_ADDS_GPUS=true # false on a cluster without GPUs
+      - GWM_DEVICE=auto # starts GPU pods only for a training with several workers; cuda starts them for all work
       - GWM_MLFLOW_TRACKING_URI=http://mlflow:5000
       - PREFECT_API_URL=http://prefect:4200/api
 

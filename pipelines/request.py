@@ -58,6 +58,7 @@ class TrainingRequest:
         preset: ``AUTO`` is the champion's in a retraining, or else the default of ``method``.
         refined_model: run the refinement stages of this model's own config, in place of a preset.
         training_id: resume this training; by default, the same request resumes the same training.
+        workers: replaces ``GWM_TRAIN_WORKERS``.
     """
 
     datasets: Sequence[tuple[str, int | None]]
@@ -69,6 +70,7 @@ class TrainingRequest:
     retraining: Retraining | None = None
     training_id: str | None = None
     register_as: str | None = None
+    workers: int | None = None
 
     @property
     def wants_best_masks(self) -> bool:

@@ -31,7 +31,7 @@ from pipelines.runtime import (
     publish_facts,
     retried,
 )
-from pipelines.runtime.parameters import PresetOrAuto
+from pipelines.runtime.parameters import Natural, PresetOrAuto
 from pipelines.train import explain, find_champion, train_and_judge
 from tasks.dataset import open_dataset
 from tasks.experiment import load_experiment
@@ -74,6 +74,7 @@ def retrain_on_new_footage(
     weights: str | None = None,
     exclude: list[str] | None = None,
     keep_everything: bool = False,
+    workers: Natural | None = None,
 ) -> dict[str, Any]:
     """Train a challenger if the dataset has enough new footage, and make it the champion if it is better.
 
@@ -94,6 +95,7 @@ def retrain_on_new_footage(
         weights: Path or URI of custom weights for the optical flow estimator.
         exclude: Globs of the files and folders in ``sources`` to skip.
         keep_everything: Store all frames of long videos instead of excerpts, even if the dataset has excerpts so far.
+        workers: Number of training workers, each with a GPU if there are any; by default ``GWM_TRAIN_WORKERS``.
 
     Returns:
         The outcome and its reason.
@@ -104,7 +106,7 @@ def retrain_on_new_footage(
     with ingested(sources, dataset, recipe, policy, allow_empty, keep_everything) as summary:
         version = summary["version"]
         given = overrides or []
-        retrain = partial(_retrain, dataset, version, min_new_percent, anew, force)
+        retrain = partial(_retrain, dataset, version, min_new_percent, anew, force, workers)
         result = retrain(model, named, given, benchmark, root)
         if version is not None and needs_camera_model(find_champion(model), dataset, version, given):
             cameras = retrain(camera_model_name(model), REALTIME, camera_overrides(given), None, None)
@@ -118,6 +120,7 @@ def _retrain(
     min_new_percent: float,
     anew: bool,
     force: bool,
+    workers: int | None,
     model: str,
     named: str | None,
     overrides: list[str],
@@ -136,6 +139,7 @@ def _retrain(
         retraining=Retraining(name=model, champion=champion, anew=anew),
         training_id=flow_run.id if force else None,  # trains again even if the same training has finished
         register_as=model,
+        workers=workers,
     )
     trained, record = train_and_judge(request, benchmark, root)
     assert record is not None

@@ -68,6 +68,7 @@ def train_gwm(
     benchmark: BenchmarkName | None = None,
     root: str | None = None,
     method: MethodName = "gwm",
+    workers: Natural | None = None,
 ) -> dict[str, Any]:
     """Train a preset on a dataset version, and register the model in MLflow if a name is given.
 
@@ -85,6 +86,7 @@ def train_gwm(
         benchmark: Score the finished model on this benchmark, such as ``reviewed``. Training never sees its labels.
         root: Folder of the benchmark.
         method: Whose preset is chosen if ``experiment`` names none.
+        workers: Number of training workers, each with a GPU if there are any; by default ``GWM_TRAIN_WORKERS``.
 
     Returns:
         Ids, model references, the final metrics and, with a benchmark, the ``scores`` of ``evaluate_model``.
@@ -98,6 +100,7 @@ def train_gwm(
         initial_model=initial_model,
         training_id=training_id,
         register_as=register_as,
+        workers=workers,
     )
     result, _ = train_and_judge(request)
     publish_training(result)
@@ -114,6 +117,7 @@ def refine_model(
     version: Natural | None = None,
     overrides: list[str] | None = None,
     register_as: str | None = None,
+    workers: Natural | None = None,
 ) -> dict[str, Any]:
     """Refine a trained model so that its masks follow image edges, and register the result if a name is given.
 
@@ -123,6 +127,7 @@ def refine_model(
         version: Dataset version; by default the latest, or that of the refinement that is resumed.
         overrides: Changes to the settings of the model's training, such as ``refinement.weight=3``.
         register_as: Name in MLflow's model registry.
+        workers: Number of training workers, each with a GPU if there are any; by default ``GWM_TRAIN_WORKERS``.
 
     Returns:
         The same as ``train_gwm``.
@@ -132,6 +137,7 @@ def refine_model(
         refined_model=pin_model_version(model),
         overrides=overrides or (),
         register_as=register_as,
+        workers=workers,
     )
     result, _ = train_and_judge(request)
     publish_training(result)
@@ -148,7 +154,7 @@ def train_and_judge(
         only in a retraining.
     """
     run = resolve_request(request)
-    result, summary = train_run(run, request.register_as, must_register=request.retraining is not None)
+    result, summary = train_run(run, request.register_as, request.retraining is not None, request.workers)
     # The champion is read only now, because a user may have promoted another version during the training.
     champion = find_champion(result.registered_as) if result.registered_as else None
     evidence = None
@@ -179,17 +185,18 @@ def resolve_request(request: TrainingRequest) -> TrainingRun:
 
 
 @task(**retried(5, 60))
-def train_run(run: TrainingRun, register_as: str | None, must_register: bool) -> tuple[TrainingResult, dict[str, Any]]:
+def train_run(
+    run: TrainingRun, register_as: str | None, must_register: bool, workers: int | None = None
+) -> tuple[TrainingResult, dict[str, Any]]:
     """Fill the cache and train to the end, from the last checkpoint if there is one; also return a summary.
 
     With ``must_register``, an unreachable MLflow raises StorageError, so that a retry registers the model.
     """
     warning = _fill_cache(run)
+    settings = load_settings().model_copy(update={} if workers is None else {"train_workers": workers})
     verb = "refine" if run.stages[0].refinement.enabled else "train"
     with Progress(f"{verb} {run.stages[0].name}", key=verb) as progress:
-        result = train_stages(
-            run, load_settings(), register_as, lambda now: progress(now.step, now.num_steps, _note(now))
-        )
+        result = train_stages(run, settings, register_as, lambda now: progress(now.step, now.num_steps, _note(now)))
     if result.unsent and must_register:
         raise StorageError(result.unsent)
     return result, _summarise(result) | ({"warning": warning} if warning else {})

@@ -69,6 +69,11 @@ class Settings(BaseSettings):
         description="Folder or URI for the checkpoints and models of trainings; by default `runs` in `GWM_HOME`. On a "
         "cluster, every node must reach it.",
     )
+    ray_adds_gpus: bool = Field(
+        default=False,
+        description="The cluster's autoscaler can start GPU nodes. If none is running, a training with several workers "
+        "then waits for one, and with `GWM_DEVICE=cuda` all work that can use a GPU does.",
+    )
     train_workers: int | None = Field(
         default=None,
         ge=0,

@@ -112,7 +112,8 @@ def test_pods_have_what_a_training_on_a_gpu_needs(monkeypatch: pytest.MonkeyPatc
         monkeypatch.setenv(variable["name"], variable["value"])
     assert Settings().runs_root.startswith("s3://")
     assert "GWM_MLFLOW_TRACKING_URI" in os.environ
-    assert Settings().train_workers == 1 <= KUBERAY["spec"]["workerGroupSpecs"][0]["maxReplicas"]
+    gpus, cpus = KUBERAY["spec"]["workerGroupSpecs"]
+    assert gpus["minReplicas"] == 0 < cpus["minReplicas"]
     assert image_variables()["LD_LIBRARY_PATH"] == "/usr/local/nvidia/lib64"  # where GKE mounts the driver
 
 

@@ -9,6 +9,3 @@
   value: &settings {configMapRef: {name: gwm}}
 - {op: add, path: /spec/workerGroupSpecs/0/template/spec/containers/0/envFrom/-, value: *settings}
 - {op: add, path: /spec/workerGroupSpecs/1/template/spec/containers/0/envFrom/-, value: *settings}
-# One CPU pod stays, so that a training also starts on a cluster without GPUs.
-- {op: replace, path: /spec/workerGroupSpecs/1/replicas, value: 1}
-- {op: replace, path: /spec/workerGroupSpecs/1/minReplicas, value: 1}

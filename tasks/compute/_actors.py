@@ -14,7 +14,7 @@ from ray.actor import ActorHandle
 from ray.exceptions import RayError, RayTaskError
 
 from tasks.compute._devices import gpu_problem_of_worker
-from tasks.compute.contention import actor_name
+from tasks.compute.contention import Claim, actor_name
 from tasks.compute.shared_paths import SharedPath, require_visible
 from tasks.compute.shares import PoolResources
 from tasks.errors import ConfigError, DeviceError, GwmError, ServiceError
@@ -55,13 +55,14 @@ class Actor:
     """The driver's record of an actor.
 
     Attributes:
-        place: Its node and GPU, once it has started.
+        place: Its node and GPU in words, once it has started; ``node_id`` likewise.
         num_failures: Consecutive items that it failed on with an unexpected error.
     """
 
     handle: ActorHandle
     has_gpu: bool
     place: str = ""
+    node_id: str = ""
     num_failures: int = 0
 
 
@@ -103,7 +104,7 @@ class ActorGroup:
         """Return the actor of a finished ``start`` call, or raise its error; None if it died, as with a lost node."""
         actor = self.starting.pop(call)
         try:
-            actor.place, problem = ray.get(call)
+            actor.node_id, actor.place, problem = ray.get(call)
         except RayTaskError as error:
             raise cause_of(error) from error
         except RayError as error:
@@ -123,6 +124,17 @@ class ActorGroup:
             self._reported.add(problem)
             logger.warning("%s; that node computes on its CPUs", problem)
         return actor
+
+    def claim_of(self, actor: Actor) -> Claim:
+        """Return the resources that a started actor holds."""
+        share = self._share
+        return Claim(
+            job_id=ray.get_runtime_context().get_job_id(),
+            purpose=share.purpose,
+            resources={"CPU": share.num_cpus, "GPU": share.num_gpus * actor.has_gpu, "memory": share.memory},
+            is_background=share.is_background,
+            node_id=actor.node_id,
+        )
 
     def send(self, actor: Actor, item: object) -> ray.ObjectRef:
         """Start work on an item."""
@@ -146,13 +158,14 @@ def cause_of(error: RayTaskError) -> BaseException:
 class _Host:
     """Hosts a worker in a Ray actor. ``start`` constructs it, since Ray hides the type of an error in ``__init__``."""
 
-    def start(self, factory: list[ray.ObjectRef]) -> tuple[str, str | None]:
-        """Construct the worker. Return its place, and why it cannot use the GPU that it was given."""
+    def start(self, factory: list[ray.ObjectRef]) -> tuple[str, str, str | None]:
+        """Construct the worker. Return its node's id, its place, and why it cannot use the GPU that it was given."""
         with keep_transience():
             self._worker: Worker = ray.get(factory[0])()
         gpus = ray.get_gpu_ids()
         node = f"node {ray.util.get_node_ip_address()}"
-        return (f"GPU {gpus[0]} of {node}", gpu_problem_of_worker()) if gpus else (node, None)
+        node_id = ray.get_runtime_context().get_node_id()
+        return (node_id, f"GPU {gpus[0]} of {node}", gpu_problem_of_worker()) if gpus else (node_id, node, None)
 
     def run(self, item: object) -> object:
         try:

@@ -18,7 +18,7 @@ import ray
 from ray.exceptions import RayError, RayTaskError
 
 from tasks.compute._actors import Actor, ActorGroup, cause_of
-from tasks.compute.contention import describe_claims, read_precedence
+from tasks.compute.contention import choose_yielding, describe_claims, read_claims, read_nodes, read_precedence
 from tasks.compute.shares import PoolResources
 from tasks.errors import DeviceError, GwmError
 
@@ -67,7 +67,7 @@ class Scheduler(Generic[Item]):
         self._busy: dict[ray.ObjectRef, _Assignment[Item]] = {}  # oldest first
         self._failed_places: set[str] = set()
         self._next_poll = 0.0
-        self._num_contended_polls = 0
+        self._is_contended = False
 
     @property
     def has_work(self) -> bool:
@@ -89,7 +89,7 @@ class Scheduler(Generic[Item]):
                 continue
             self._idle.remove(actor)
             self._busy[self._actors.send(actor, work.item)] = work
-        if not self._num_contended_polls:
+        if not self._is_contended:
             num_started = len(self._busy) + len(self._idle)
             num_wanted = max(0, self._share.num_actors - num_started) + self._share.num_waiting
             for _ in range(min(num_wanted, len(self.queue) + len(self._retries)) - len(self._actors.starting)):
@@ -104,7 +104,7 @@ class Scheduler(Generic[Item]):
         """Wait up to ``POLL_SECONDS`` for actors to start or to finish, and return the final results."""
         calls = [*self._busy, *self._actors.starting]
         if not calls:
-            time.sleep(POLL_SECONDS if self._num_contended_polls else 0)
+            time.sleep(POLL_SECONDS if self._is_contended else 0)
             return []
         first, _ = ray.wait(calls, num_returns=1, timeout=POLL_SECONDS)
         results: list[PoolResult[Item]] = []
@@ -149,23 +149,24 @@ class Scheduler(Generic[Item]):
             self._actors.stop(actor)
 
     def _yield_to_others(self) -> None:
-        """Stop actors while other jobs are pending: the unused ones, then ever more of those with the newest items."""
-        claims = read_precedence()
+        """Stop the actors whose resources pending jobs lack: first unused ones, then those with the newest items."""
+        pending = read_precedence()
         self._next_poll = time.monotonic() + POLL_SECONDS
-        if not claims:
-            self._num_contended_polls = 0
+        self._is_contended = bool(pending)
+        if not pending:
             return
-        self._num_contended_polls += 1
-        if self._num_contended_polls == 1:  # an actor is also pending for the moment in which its process starts
-            self._actors.stop(*self._actors.starting.values())
-            return
-        if self._num_contended_polls == 2:
-            logger.warning("%s yields to %s, and continues afterwards", self._share.purpose, describe_claims(claims))
-        self._stop_unused()
-        for _ in range(min(len(self._busy), len(claims) << (self._num_contended_polls - 2))):
-            _, work = self._busy.popitem()
-            self._actors.stop(work.actor)
-            self.queue.appendleft(work.item)
+        self._actors.stop(*self._actors.starting.values())
+        actors = [*self._idle, *(work.actor for work in reversed(self._busy.values()))]
+        own = [self._actors.claim_of(actor) for actor in actors]
+        pool = ray.get_runtime_context().get_job_id(), self._share.purpose
+        others = [claim for claim in read_claims(pending=False) if (claim.job_id, claim.purpose) != pool]
+        yielding = [actors[number] for number in choose_yielding(pending, read_nodes(), others, own)]
+        if yielding:
+            logger.warning("%s yields to %s, and continues afterwards", self._share.purpose, describe_claims(pending))
+        self._actors.stop(*yielding)
+        self._idle = [actor for actor in self._idle if actor not in yielding]
+        for call in [call for call, work in reversed(self._busy.items()) if work.actor in yielding]:
+            self.queue.appendleft(self._busy.pop(call).item)
 
     def _stop_unused(self) -> None:
         self._actors.stop(*self._actors.starting.values(), *self._idle)

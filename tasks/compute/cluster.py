@@ -29,6 +29,7 @@ from tasks.settings import START_SECONDS, Settings, job_environment, prepare_pro
 PROJECT_ROOT = Path(__file__).resolve().parents[2]
 _SHIPPED_PACKAGES = ("model", "tasks")
 WORKER_START = "tasks.compute._worker_start.load_packages"
+_SMALLEST_GPU_NODE = {"CPU": 4, "GPU": 1}
 _MEBIBYTE = 1 << 20
 _WORKER_TIMEOUTS = dict.fromkeys(
     ("RAY_TRAIN_WORKER_GROUP_START_TIMEOUT_S", "RAY_WORKER_PROCESS_SETUP_HOOK_LOAD_TIMEOUT"), str(START_SECONDS)
@@ -102,11 +103,15 @@ def resources(needs: Needs, num_items: int, settings: Settings) -> PoolResources
 def running_nodes(settings: Settings) -> list[Node]:
     """Return the resources of each live Ray node. This node's GPUs count only if torch can use them.
 
+    If ``GWM_DEVICE=cuda`` is set and no GPU node runs, one that the autoscaler can add counts too.
+
     Raises:
         ConfigError: ``GWM_DEVICE=cuda`` is set and this node has a GPU that torch cannot use.
     """
     here = ray.get_runtime_context().get_node_id()
-    return usable_nodes(ray.nodes(), here, lambda: _computes_on_gpu(settings))
+    nodes = usable_nodes(ray.nodes(), here, lambda: _computes_on_gpu(settings))
+    lacks_gpu = settings.device == "cuda" and not any(node.get("GPU") for node in nodes)
+    return [*nodes, _SMALLEST_GPU_NODE] if lacks_gpu and settings.ray_address and settings.ray_adds_gpus else nodes
 
 
 def _computes_on_gpu(settings: Settings) -> bool:

@@ -7,6 +7,7 @@ A pool writes its purpose into the names of its actors, so there is no state to 
 from __future__ import annotations
 
 import logging
+import math
 import threading
 from collections import Counter
 from collections.abc import Iterator, Mapping, Sequence
@@ -33,6 +34,7 @@ TRAINING = "training"
 
 _BACKGROUND = "gwm-background"
 _FOREGROUND = "gwm"
+_ROUNDING = 1e-6
 
 
 @dataclass(frozen=True, kw_only=True)
@@ -43,6 +45,8 @@ class Claim:
     purpose: str
     resources: Mapping[str, float]
     is_background: bool = False
+    node_id: str = ""
+    """Where it was granted."""
 
 
 def actor_name(purpose: str, *, is_background: bool) -> str:
@@ -65,7 +69,8 @@ def read_claims(*, pending: bool) -> list[Claim]:
         if group.state in ((group.PENDING, group.RESCHEDULING) if pending else (group.CREATED,)):
             job_id = group.creator_job_id.hex()
             claims += [
-                Claim(job_id=job_id, purpose=TRAINING, resources=dict(it.unit_resources)) for it in group.bundles
+                Claim(job_id=job_id, purpose=TRAINING, resources=dict(it.unit_resources), node_id=it.node_id.hex())
+                for it in group.bundles
             ]
     return [claim for claim in claims if claim.resources.get("CPU") or claim.resources.get("GPU")]
 
@@ -77,6 +82,7 @@ def _actor_claim(actor: Any) -> Claim:
         purpose=rest.rpartition("|")[0] if kind in (_BACKGROUND, _FOREGROUND) else f"the actor {actor.class_name}",
         resources=dict(actor.required_resources),
         is_background=kind == _BACKGROUND,
+        node_id=actor.node_id.hex(),
     )
 
 
@@ -91,7 +97,60 @@ def with_precedence(pending: Sequence[Claim], nodes: Sequence[Node]) -> list[Cla
 
 def read_precedence() -> list[Claim]:
     """Return ``with_precedence`` for the running Ray."""
-    return with_precedence(read_claims(pending=True), [node["Resources"] for node in ray.nodes() if node["Alive"]])
+    return with_precedence(read_claims(pending=True), list(read_nodes().values()))
+
+
+def read_nodes() -> dict[str, Node]:
+    """Return the resources of the live nodes, by their ids."""
+    return {node["NodeID"]: node["Resources"] for node in ray.nodes() if node["Alive"]}
+
+
+def num_fitting(wanted: Mapping[str, float], node: Node, granted: Sequence[Claim]) -> int:
+    """Return how many claims of these resources fit on a node beside the ones ``granted`` there.
+
+    Ray does not say which GPU an actor has, so each fraction of a GPU counts as a whole one against a claim for that.
+    """
+
+    def used(name: str) -> float:
+        amounts = [claim.resources.get(name, 0) for claim in granted]
+        return sum(map(math.ceil, amounts)) if name == "GPU" and wanted[name] >= 1 else sum(amounts)
+
+    free = {name: node.get(name, 0) - used(name) + _ROUNDING for name in wanted if wanted[name]}
+    return max(0, min(int(amount / wanted[name]) for name, amount in free.items()))
+
+
+def choose_yielding(
+    pending: Sequence[Claim], nodes: Mapping[str, Node], others: Sequence[Claim], own: Sequence[Claim]
+) -> list[int]:
+    """Return the indices of those ``own`` claims that the pending ones lack; the first are given up first.
+
+    A pending claim that fits beside the granted ones is only starting, and one that others keep out gains nothing.
+    """
+    taken = {name: [claim for claim in others if claim.node_id == name] for name in nodes}
+    held = {name: [number for number, claim in enumerate(own) if claim.node_id == name] for name in nodes}
+
+    def lacked(claim: Claim, name: str) -> list[int] | None:
+        yielded = list[int]()
+        kept = list(held[name])
+        if not num_fitting(claim.resources, nodes[name], taken[name]):
+            return None
+        while not num_fitting(claim.resources, nodes[name], [*taken[name], *(own[number] for number in kept)]):
+            yielded.append(kept.pop(0))
+        for number in reversed(yielded[:]):  # an actor without a GPU stays if only a GPU is lacking
+            if num_fitting(claim.resources, nodes[name], [*taken[name], *(own[each] for each in (*kept, number))]):
+                kept.append(number)
+                yielded.remove(number)
+        return yielded
+
+    chosen = list[int]()
+    for claim in pending:
+        options = {name: numbers for name in nodes if (numbers := lacked(claim, name)) is not None}
+        if options:
+            name = min(options, key=lambda name: sorted(options[name], reverse=True))
+            taken[name].append(claim)
+            held[name] = [number for number in held[name] if number not in options[name]]
+            chosen += options[name]
+    return chosen
 
 
 def describe_claims(claims: Sequence[Claim]) -> str:

@@ -8,6 +8,7 @@
 """
 
 from tasks.prediction._changes import window_changes
+from tasks.prediction._chunk_store import ChunkStore, chunk_store
 from tasks.prediction._clips import (
     FRAMES_AHEAD,
     MAX_CHUNK_FRAMES,
@@ -46,6 +47,7 @@ __all__ = [
     "FRAMES_AHEAD",
     "MAX_CHUNK_FRAMES",
     "MIN_ITEMS",
+    "ChunkStore",
     "Clip",
     "ClipChunk",
     "LiveObjects",
@@ -59,6 +61,7 @@ __all__ = [
     "bundled_foreground",
     "bundled_instances",
     "choose_preset",
+    "chunk_store",
     "export_onnx",
     "footage_clip",
     "instances_of",

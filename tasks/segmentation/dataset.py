@@ -29,12 +29,21 @@ from tasks.dataset.pseudo_labels import label_file
 from tasks.dataset.windows import Window, sample_windows
 from tasks.errors import DatasetError, GwmError, WeightsError
 from tasks.experiment import TeacherConfig
-from tasks.prediction import LoadedPredictor, PredictorSpec, map_items, predict_clip, stored_clip, storing_pseudo_labels
+from tasks.prediction import (
+    ChunkStore,
+    LoadedPredictor,
+    PredictorSpec,
+    chunk_store,
+    map_items,
+    predict_clip,
+    stored_clip,
+    storing_pseudo_labels,
+)
 from tasks.release import RELEASE
 from tasks.segmentation.mask_commits import MaskCommitter
 from tasks.segmentation.runs import Findings
 from tasks.settings import Settings
-from tasks.storage import is_transient, prove_writable, with_retries
+from tasks.storage import is_transient, location, prove_writable, with_retries
 from tasks.training import TEACHERS, teacher_key
 
 PUBLISH_SECONDS = 30.0
@@ -167,7 +176,12 @@ def _teacher_windows(spec: PredictorSpec, dataset: DatasetPin) -> tuple[Window, 
 
 
 def mask_clip(
-    dataset: DatasetPin, method: MaskMethod, loaded: LoadedPredictor, clip: StoredClip, labelled: Sequence[Window] = ()
+    dataset: DatasetPin,
+    method: MaskMethod,
+    loaded: LoadedPredictor,
+    clip: StoredClip,
+    labelled: Sequence[Window] = (),
+    store: ChunkStore | None = None,
 ) -> tuple[WrittenMasks, str | None]:
     """Segment one clip and write its masks without publishing them; return them with the warning, if there is one.
 
@@ -176,7 +190,9 @@ def mask_clip(
     # a shared reader would cache every footer
     reader = FrameReader.of_clip(dataset, clip)
     findings = Findings()
-    with closing(predict_clip(loaded.predictor, stored_clip(reader, reader.number_of(clip.key)))) as frames:
+    footage = stored_clip(reader, reader.number_of(clip.key))
+    chunks = store.chunks(repr(clip.key), loaded.predictor, footage) if store else None
+    with closing(predict_clip(loaded.predictor, footage, chunks)) as frames:
         predictions: Iterable[FramePrediction] = (found for _, found in findings.collect(frames))
         if labelled:
             predictions = storing_pseudo_labels(predictions, labelled, teacher_key(loaded.spec.preset.name))
@@ -185,9 +201,16 @@ def mask_clip(
 
 
 def _mask_and_label(
-    dataset: DatasetPin, method: MaskMethod, labelled: Sequence[Window], loaded: LoadedPredictor, clip: StoredClip
+    dataset: DatasetPin,
+    method: MaskMethod,
+    labelled: Sequence[Window],
+    store: ChunkStore | None,
+    loaded: LoadedPredictor,
+    clip: StoredClip,
 ) -> tuple[WrittenMasks, str | None]:
-    return mask_clip(dataset, method, loaded, clip, [window for window in labelled if window.clip.key == clip.key])
+    return mask_clip(
+        dataset, method, loaded, clip, [window for window in labelled if window.clip.key == clip.key], store
+    )
 
 
 @dataclass(kw_only=True)
@@ -219,17 +242,18 @@ class _Work:
         prove_writable(mask_folder(uri))  # fail now, not after an hour of work
         windows = _teacher_windows(self.spec, self.dataset)
         whole = {window.clip.key: window for window in windows}
-        map_items(
-            self.spec,
-            list(self._left.values()),
-            partial(_mask_and_label, self.dataset, self.found.method, windows),
-            self._take,
-            self.settings,
-            writes={"the dataset": uri},
-            is_wanted=partial(self._lacks_masks, whole),
-            purpose=f"segment-dataset of {uri}",
-            is_background=True,
-        )
+        with chunk_store(location(uri), self.spec, self.settings) as store:
+            map_items(
+                self.spec,
+                list(self._left.values()),
+                partial(_mask_and_label, self.dataset, self.found.method, windows, store),
+                self._take,
+                self.settings,
+                writes={"the dataset": uri},
+                is_wanted=partial(self._lacks_masks, whole),
+                purpose=f"segment-dataset of {uri}",
+                is_background=True,
+            )
         self._commits.flush()
         if self._transient:
             raise self._transient

@@ -18,6 +18,7 @@ from tasks.compute import limited_threads, prefetched
 from tasks.errors import FootageError, Rejection
 from tasks.footage import DecodeOptions, FootageItem
 from tasks.prediction import (
+    ChunkStore,
     Clip,
     ClipChunk,
     LoadedPredictor,
@@ -82,9 +83,11 @@ class ClipTask:
         return self.item.uri
 
 
-def segment_task(out: str, options: SegmentOptions, loaded: LoadedPredictor, task: ClipTask) -> ClipCard | Rejection:
+def segment_task(
+    out: str, options: SegmentOptions, loaded: LoadedPredictor, task: ClipTask, store: ChunkStore | None = None
+) -> ClipCard | Rejection:
     """Segment a clip into the folder ``out`` without progress reports, as a worker does."""
-    return ClipRun(loaded, options, ResultFolder(location(out))).segment_or_reject(task)
+    return ClipRun(loaded, options, ResultFolder(location(out)), store=store).segment_or_reject(task)
 
 
 @dataclass(frozen=True)
@@ -96,6 +99,7 @@ class ClipRun:
     results: ResultFolder
     on_progress: Callable[[SegmentProgress], None] = lambda now: None
     settings: Settings | None = None
+    store: ChunkStore | None = None
 
     def segment_or_reject(self, task: ClipTask) -> ClipCard | Rejection:
         """Segment a clip into the first of its folder names that is free; return a rejection for unusable footage."""
@@ -184,7 +188,11 @@ class ClipRun:
         with self.results.scratch(item.clip) as folder:
             with ExitStack() as stack:
                 formats = FormatWriter(item, folder, decode, wanted, stack)
-                chunks = map(finished, self._chunks(predictor, clip, item.uri, counter, stack, overlap=is_realtime))
+                if self.store:
+                    found = stack.enter_context(closing(self.store.chunks(f"{item.uri} {request}", predictor, clip)))
+                    chunks = map(finished, found)
+                else:
+                    chunks = map(finished, self._chunks(predictor, clip, item.uri, counter, stack, overlap=is_realtime))
                 frames = stack.enter_context(closing(predict_clip(predictor, clip, chunks)))
                 seen = formats.collect(findings.collect(frames))
                 on_frame = partial(counter.report, "writing")

@@ -29,7 +29,7 @@ from typing import TypeVar
 
 from tasks.errors import FootageError, Rejection, StorageError, describe_unavailable
 from tasks.footage import FootageItem, discover, possible_names, split_albums
-from tasks.prediction import MIN_ITEMS, LoadedPredictor, WorkerDiedError, map_items, should_parallelise
+from tasks.prediction import MIN_ITEMS, LoadedPredictor, WorkerDiedError, chunk_store, map_items, should_parallelise
 from tasks.release import VERSION
 from tasks.segmentation.results import ClipCard, ResultFolder, require_formats, write_gallery
 from tasks.segmentation.runs._clip_run import ClipRun, ClipTask, SegmentOptions, segment_task
@@ -98,10 +98,11 @@ def segment(
             uri = run.results.place.uri
             reads = {"the footage": (task.source for task in left)}
             writes = {"the output folder": uri}
-            work = partial(segment_task, uri, options)
-            map_items(
-                loaded.spec, left, work, outcomes.report, settings, reads=reads, writes=writes, is_background=True
-            )
+            with chunk_store(run.results.place, loaded.spec, settings) as store:
+                work = partial(segment_task, uri, options, store=store)
+                map_items(
+                    loaded.spec, left, work, outcomes.report, settings, reads=reads, writes=writes, is_background=True
+                )
         else:
             for task in left:
                 outcomes.record(task, run.segment_or_reject(task))

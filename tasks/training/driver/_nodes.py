@@ -12,6 +12,7 @@ import ray
 from ray.util.scheduling_strategies import NodeAffinitySchedulingStrategy
 
 from tasks.compute import gpu_problem_of_worker
+from tasks.compute.contention import Claim, num_fitting
 from tasks.compute.shared_paths import SharedPath, read_paths, require_visible
 from tasks.errors import ConfigError
 from tasks.settings import Settings
@@ -25,9 +26,10 @@ Nodes = Mapping[str, Mapping[str, float]]
 Answer = TypeVar("Answer")
 
 
-def live_nodes() -> Nodes:
-    """Return the nodes of the running Ray."""
-    return {node["NodeID"]: node["Resources"] for node in ray.nodes() if node["Alive"]}
+def free_units(nodes: Nodes, granted: Sequence[Claim]) -> dict[str, int]:
+    """Return how many whole CPUs and GPUs are free, or held by background work, which yields them."""
+    held = {name: [each for each in granted if each.node_id == name and not each.is_background] for name in nodes}
+    return {unit: sum(num_fitting({unit: 1}, nodes[name], held[name]) for name in nodes) for unit in ("CPU", "GPU")}
 
 
 def nodes_with_unusable_gpus(nodes: Nodes, settings: Settings) -> list[str]:

@@ -10,7 +10,7 @@ import logging
 import signal
 import threading
 import time
-from collections.abc import Iterator, Sequence
+from collections.abc import Iterator, Mapping, Sequence
 from contextlib import contextmanager, suppress
 from dataclasses import replace
 from typing import Any
@@ -21,11 +21,11 @@ import ray.train.torch
 from ray.train import FailureConfig, RunConfig, ScalingConfig
 from torch import distributed as dist
 
-from tasks.compute.contention import TRAINING, explained_waits
+from tasks.compute.contention import TRAINING, explained_waits, read_claims, read_nodes
 from tasks.compute.shared_paths import SharedPath, marked_folders, require_visible
 from tasks.errors import ConfigError, GwmError, StorageError, TrainingError
 from tasks.settings import Settings
-from tasks.training.driver._nodes import check_paths, inputs_of, live_nodes, nodes_with_unusable_gpus
+from tasks.training.driver._nodes import check_paths, free_units, inputs_of, nodes_with_unusable_gpus
 from tasks.training.loop import ProgressCallback, WorkerContext, training_loop
 from tasks.training.state import ProgressWatcher, RunFolder, TrainingJob, TrainingProgress
 
@@ -120,7 +120,7 @@ def train_on_ray(job: TrainingJob, on_progress: ProgressCallback | None) -> None
         TrainingError: if the workers died too often.
         ConfigError: if Ray has too few CPUs or GPUs for them, or they do not see the run's folder or its inputs.
     """
-    nodes = live_nodes()
+    nodes = read_nodes()
     settings = job.settings
     if settings.ray_address and job.initial_model:
         with suppress(GwmError):  # a training that resumes may not need it; otherwise the workers report the error
@@ -130,7 +130,13 @@ def train_on_ray(job: TrainingJob, on_progress: ProgressCallback | None) -> None
         "CPU": sum(has.get("CPU", 0) for has in nodes.values()),
         "GPU": sum(has.get("GPU", 0) for name, has in nodes.items() if name not in unusable),
     }
-    scaling = worker_scaling(settings, cluster, job.experiment.optimisation.global_batch_size, unusable)
+    scaling = worker_scaling(
+        settings,
+        cluster,
+        job.experiment.optimisation.global_batch_size,
+        unusable,
+        free=free_units(nodes, read_claims(pending=False)),
+    )
     with marked_folders({"the run folder (GWM_RUNS_URI)": job.run_uri}) as marked:
         paths = [*marked, *inputs_of(job)]
         if settings.ray_address:
@@ -172,19 +178,28 @@ def _fit(
 
 
 def worker_scaling(
-    settings: Settings, cluster: dict[str, float], batch_size: int, unusable: Sequence[str] = ()
+    settings: Settings,
+    cluster: dict[str, float],
+    batch_size: int,
+    unusable: Sequence[str] = (),
+    *,
+    free: Mapping[str, int] | None = None,
 ) -> ScalingConfig:
     """Return the workers' resource request: one GPU each if there are GPUs, otherwise one CPU each.
 
     By default as many GPUs train as get ``MIN_BATCH_PER_GPU`` samples of the global batch of ``batch_size``. GPU
     workers avoid the nodes whose ids are in ``unusable``.
 
-    On a cluster, where nodes come and go, training is elastic and uses as many workers as fit, at least one. On a
-    single machine, too few resources raise ConfigError, because Ray would wait for them for ever.
+    On a cluster, where nodes come and go, training is elastic and uses as many workers as fit, at least one. While
+    other jobs hold some CPUs or GPUs, it asks only for the ``free`` ones. With ``GWM_RAY_ADDS_GPUS``, several
+    workers or ``GWM_DEVICE=cuda`` wait for a GPU node. On a single machine, too few resources raise ConfigError,
+    because Ray would wait for them for ever.
     """
     gpus = int(cluster.get("GPU", 0))
     cpus = int(cluster.get("CPU", 0))
-    use_gpu = settings.device == "cuda" or (settings.device == "auto" and gpus > 0)
+    can_add_gpus = settings.ray_address is not None and settings.ray_adds_gpus
+    expects_gpus = gpus > 0 or (can_add_gpus and (settings.train_workers or 0) > 1)
+    use_gpu = settings.device == "cuda" or (settings.device == "auto" and expects_gpus)
     unit, there = ("GPUs", gpus) if use_gpu else ("CPUs", cpus)
     wanted = settings.train_workers or (_default_gpus(gpus, batch_size) if use_gpu else 1)
     if use_gpu and unusable:  # Ray Train counts the avoided GPUs too, and would wait for workers that it cannot place
@@ -196,8 +211,14 @@ def worker_scaling(
             *(batch_size, wanted, unit),
         )
         wanted = batch_size
+    num_free = free["GPU" if use_gpu else "CPU"] if free and settings.ray_address else there
+    if num_free < min(there, wanted):  # Ray Train counts the occupied ones too, and would wait for all of them
+        logger.warning(
+            "training asks for %d of %d %s, because other jobs hold the rest", max(1, num_free), wanted, unit
+        )
+        wanted = max(1, num_free)
     least = 1 if settings.ray_address else wanted
-    if there < least:
+    if there < least and not (use_gpu and can_add_gpus):
         raise ConfigError(
             f"{wanted} training workers need {wanted} {unit}, Ray has {there}: lower GWM_TRAIN_WORKERS to {there}, "
             "or set GWM_RAY_CPUS, GWM_DEVICE or GWM_RAY_ADDRESS"

@@ -14,11 +14,12 @@ from pathlib import Path
 import pytest
 import ray
 
-from tasks.compute.contention import Claim, explain_wait, with_precedence
+from tasks.compute.cluster import resources
+from tasks.compute.contention import Claim, choose_yielding, explain_wait, read_claims, read_nodes, with_precedence
 from tasks.compute.pool import run_pool
-from tasks.compute.shares import PoolResources, size_pool
+from tasks.compute.shares import Needs, PoolResources, size_pool
 from tasks.dataset import Recipe
-from tasks.errors import WeightsError
+from tasks.errors import ConfigError, WeightsError
 from tasks.settings import Settings
 from tasks.storage import is_transient, keep_transience
 from tests.tasks.compute.test_pool import TWO, Moody, wait_until
@@ -30,6 +31,54 @@ def test_background_work_yields_only_to_foreground_work_that_fits():
     ingest = Claim(job_id="1", purpose="the ingest", resources={"CPU": 1})
     others = [replace(ingest, is_background=True), replace(ingest, resources={"GPU": 1})]
     assert with_precedence([ingest, *others], [{"CPU": 8}]) == [ingest]
+
+
+def claims(*resources, node="a"):
+    return [Claim(job_id="1", purpose="", resources=each, node_id=node) for each in resources]
+
+
+CPU, GPU, QUARTER = {"CPU": 1}, {"GPU": 1}, {"CPU": 1, "GPU": 0.25}
+
+
+@pytest.mark.parametrize(
+    ("pending", "others", "own", "yielding"),
+    [
+        (claims(CPU), [], claims(CPU, CPU, CPU) + claims(CPU, CPU, node="b"), []),  # it is only starting
+        (claims(CPU, CPU), [], claims(CPU, CPU, CPU) + claims(CPU, CPU, node="b"), [0]),
+        (claims({"CPU": 2}), [], claims(CPU, CPU, node="b") + claims(CPU, CPU, CPU, CPU), [0, 1]),
+        (claims(GPU), [], claims(CPU, QUARTER, CPU, QUARTER), [1]),
+        (claims(GPU), claims(GPU, GPU), claims(CPU, CPU), []),  # its own resources would not help
+    ],
+)
+def test_background_work_yields_only_what_another_job_lacks(pending, others, own, yielding):
+    assert choose_yielding(pending, {"a": {"CPU": 4, "GPU": 2}, "b": {"CPU": 2}}, others, own) == yielding
+
+
+def test_a_job_that_fits_beside_background_work_stops_none_of_it(ray_cluster, tmp_path, monkeypatch, caplog):
+    monkeypatch.setattr("tasks.compute._scheduler.POLL_SECONDS", 0.05)
+    ingest = PoolResources(num_actors=1, num_cpus=0.25, num_gpus=0, purpose="ingest")
+    masks = replace(ingest, purpose="masks", is_background=True)
+    results = []
+    with ThreadPoolExecutor() as threads:
+        first = threads.submit(
+            run_pool, Moody, (str(tmp_path),), [1, "slow"], resources=masks, on_result=results.append
+        )
+        wait_until(lambda: bool(results))
+        (granted,) = (claim for claim in read_claims(pending=False) if claim.purpose == "masks")
+        run_pool(Moody, (str(tmp_path),), [3], resources=ingest, on_result=results.append)
+        (tmp_path / "go on").touch()
+        first.result()
+    assert granted.node_id in read_nodes()
+    assert "yields" not in caplog.text
+
+
+def test_a_gpu_group_without_nodes_counts_if_gpus_are_required(ray_cluster):
+    def device_of(**given):
+        return resources(Needs(memory=1e9, gpu=1), 9, CLUSTER.model_copy(update=given)).device
+
+    assert (device_of(ray_adds_gpus=True), device_of(ray_adds_gpus=True, device="cuda")) == ("cpu", "cuda")
+    with pytest.raises(ConfigError, match="Ray sees no GPU"):
+        device_of(device="cuda")
 
 
 def test_a_waiting_job_names_the_holders():

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from dataclasses import replace
 from pathlib import Path
 from types import SimpleNamespace
 
@@ -9,6 +10,7 @@ import pytest
 import torch
 
 from model.methods import build_method
+from tasks.compute.contention import Claim
 from tasks.errors import ConfigError
 from tasks.settings import Settings
 from tasks.training import plan_training
@@ -42,6 +44,23 @@ def test_a_gpu_gets_eight_samples_unless_more_workers_are_requested(
     assert scaling.num_workers == expected
     assert ("at most 16 of 32 GPUs" in caplog.text) == (given.get("train_workers") == 32)
     assert (f"uses 2 of {gpus} GPUs" in caplog.text) == (gpus >= 8)
+
+
+def test_a_training_starts_on_the_gpus_that_other_jobs_leave() -> None:
+    nodes = {name: {"CPU": 48, "GPU": 4} for name in "ab"}
+    ingest = Claim(job_id="1", purpose="the ingest", resources={"CPU": 1, "GPU": 0.25}, node_id="a")
+    masks = replace(ingest, is_background=True, node_id="b")
+    settings = Settings(ray_address="auto", train_workers=8, device="auto")
+    for granted, most in (([masks] * 16, 8), ([ingest, masks], 7)):
+        free = _nodes.free_units(nodes, granted)
+        assert worker_scaling(settings, {"CPU": 96, "GPU": 8}, 64, free=free).num_workers == (1, most)
+
+
+@pytest.mark.parametrize(("device", "workers", "use_gpu"), [("auto", 8, True), ("auto", 1, False), ("cuda", 1, True)])
+def test_gpus_are_requested_from_a_group_that_has_scaled_to_zero(device, workers, use_gpu) -> None:
+    settings = Settings(ray_address="auto", train_workers=workers, device=device, ray_adds_gpus=True)
+    scaling = worker_scaling(settings, {"CPU": 8}, 64, free={"CPU": 8, "GPU": 0})
+    assert (scaling.use_gpu, scaling.max_workers) == (use_gpu, workers)
 
 
 def test_a_node_whose_gpu_fails_is_reported_and_avoided(

@@ -12,12 +12,17 @@ import numpy as np
 import pytest
 
 import gwm
+from model.video import ChunkResult, VideoPredictor
 from tasks.compute.pool import PoolResult
 from tasks.compute.shares import PoolResources
-from tasks.prediction import PredictorSpec
+from tasks.footage import discover
+from tasks.prediction import PredictorSpec, chunk_store
 from tasks.segmentation import SegmentProgress, SegmentResult, segment
 from tasks.segmentation.objects import read_clip_ids
+from tasks.segmentation.runs._clip_run import SegmentOptions, segment_task
+from tasks.segmentation.runs._segment import clip_tasks
 from tasks.settings import Settings
+from tasks.storage import location
 from tests.model.video.staged_clips import CLIPS
 from tests.tasks.segmentation.runs.test_without_model import MOVING, TRAVELLING, scene, write
 from tests.tasks.support.moving_square import overlap
@@ -79,6 +84,35 @@ def test_chunks_by_several_processes_are_those_of_one(tmp_path: Path, monkeypatc
     assert workers == [0, 1, 0, 1]  # two of each shot
     assert [now.frames_done for now in told if now.stage == "segmenting"][-1] == 20
     require_equal(tmp_path / "one/fox", tmp_path / "many/fox")
+
+
+@pytest.mark.slow
+def test_a_stopped_worker_loses_only_its_last_chunk(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    def counted(*arguments: Any, **options: Any) -> ChunkResult:
+        calls.append(None)
+        if len(calls) == 4:
+            raise SystemExit
+        return segment_chunk(*arguments, **options)
+
+    for module in ("_clips", "_chunk_store"):
+        monkeypatch.setattr(f"tasks.prediction.{module}.MAX_CHUNK_FRAMES", 7)
+    video = long_clip(tmp_path / "fox.mp4")
+    run(video, tmp_path / "one", None)
+    calls = list[None]()
+    segment_chunk = VideoPredictor.segment_chunk
+    monkeypatch.setattr(VideoPredictor, "segment_chunk", counted)
+    loaded = PredictorSpec.choose(quick=True).load()
+    (task,) = clip_tasks(discover([str(video)]).items)
+    out = tmp_path / "resumed"
+    with chunk_store(location(out), loaded.spec, Settings(ray_address="head:6379")) as store:
+        with pytest.raises(SystemExit):
+            segment_task(str(out), SegmentOptions(), loaded, task, store)
+        first, _, third = sorted(out.glob(".chunks/*/*/*"))
+        third.write_bytes(first.read_bytes())  # the signature is that of another file
+        segment_task(str(out), SegmentOptions(), loaded, task, store)
+    assert len(calls) == 4 + 2  # of four chunks
+    assert not (out / ".chunks").exists()
+    require_equal(tmp_path / "one/fox", out / "fox")
 
 
 @pytest.mark.usefixtures("_every_clip_is_long", "pretrained_weights")
