@@ -45,7 +45,7 @@ NUM_FRAMES = 250
 WARM_UP_CLIPS = 200
 
 
-def fake_segment_task(out: str, options: object, loaded: object, task: ClipTask) -> ClipCard:
+def fake_segment_task(out: str, options: object, loaded: object, task: ClipTask, store: object = None) -> ClipCard:
     """Stand in for ``segment_task``."""
     folder = Path(out) / task.item.clip
     if not folder.exists():
@@ -63,7 +63,7 @@ def fake_segment_task(out: str, options: object, loaded: object, task: ClipTask)
 
 
 def fake_mask_clip(
-    pin: DatasetPin, method: MaskMethod, loaded: object, clip: StoredClip, labelled: object
+    pin: DatasetPin, method: MaskMethod, loaded: object, clip: StoredClip, labelled: object, store: object = None
 ) -> tuple[WrittenMasks, None]:
     """Stand in for ``mask_clip``."""
     Path(pin.uri, "masks", clip.shards[0].path).touch()

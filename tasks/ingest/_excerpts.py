@@ -191,7 +191,8 @@ def _scan(frames: Iterable[Frame]) -> tuple[list[float], Float[np.ndarray, " t"]
             yield frame.image
 
     every, sparse = tee(images())
-    fast, slow = [], []  # 4 MB per hour
+    fast = list[np.ndarray]()  # 4 MB per hour
+    slow = list[np.ndarray]()
     slow_changes = cell_changes(islice(sparse, 0, None, _SLOW_STEP))
     for number, change in enumerate(cell_changes(every), 1):
         fast.append(change)

@@ -82,7 +82,8 @@ def prepare_ingest(
     plan = replace(plan, ignored_files=found.ignored_files)
     if not (recipe.excerpt_budget and plan.to_ingest):
         return plan
-    ids = {each.video_id for video in plan.to_ingest for each in (video.wanted, *video.replaces)}
+    ids = {video.wanted.video_id for video in plan.to_ingest}
+    ids |= {stored.video_id for video in plan.to_ingest for stored in video.replaces}
     return with_allowances(plan, present, with_retries(lambda: read_kept(dataset_uri, ids)))
 
 

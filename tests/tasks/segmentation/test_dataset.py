@@ -108,7 +108,7 @@ def test_another_model_and_another_release_make_masks_anew(
 
 
 def _failing(
-    dataset: DatasetPin, method: MaskMethod, loaded: object, clip: StoredClip, labelled: object
+    dataset: DatasetPin, method: MaskMethod, loaded: object, clip: StoredClip, labelled: object, store: object
 ) -> tuple[ClipMasks, None]:
     """Fail for one clip for good, and for another one once."""
     if clip.clip == "fox":
