@@ -7,7 +7,7 @@
 #   prefect deployment run train-gwm/train-gwm --watch
 #
 # That keeps what was edited on the server. It reads only the keys that are used below, and flow runs load their code from
-# the folder that it ran in. `prefect deploy --all` accepts this file too, but resets all edits.
+# the folder that it ran in. `prefect deploy --all` accepts this file too, but resets edited parameters.
 name: gwm
 prefect-version: 3.8.8
 
