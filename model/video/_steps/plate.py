@@ -78,6 +78,9 @@ class AddSmallObjects(Step):
         networks = context.networks
         assert networks.following
         followed = self.subtraction.follow(chunk, known, networks.following, on_progress)
-        tracks = self.tracking.track(followed.masks, followed.camera, chunk.frame_rate, networks.close_ups)
+        # These tracks only group the candidates, and the mirror image would link more of what parallax causes.
+        tracks = self.tracking.track(
+            followed.masks, followed.camera, chunk.frame_rate, networks.close_ups, adds_mirror=False
+        )
         small = self.verification.select(chunk, followed, tracks, known, networks)
         return replace(known, masks=ProbabilitySpool(map(with_small_objects, known.masks.groups(), small)))

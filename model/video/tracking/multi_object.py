@@ -56,21 +56,24 @@ class MultiObjectTracking:
         frame_rate: float,
         network: InstanceNetwork | Callable[[int], object] | None = None,
         distances_px: Callable[[int], object] | None = None,
+        *,
+        adds_mirror: bool = True,
     ) -> ChunkTracks:
         """Return the objects in masks of the size of the camera's images. Specks without a track have the id 0.
 
         Without a ``network``, each connected component is one detection. ``distances_px`` is deprecated and ignored,
-        also in the place of ``network``.
+        also in the place of ``network``. With ``adds_mirror``, it also sees the mirror images of a moving camera.
         """
         detector = network if isinstance(network, InstanceNetwork) else None
         if distances_px is not None or detector is not network:
             warn_ignored("distances_px", stacklevel=2)
+        adds_mirror = adds_mirror and not camera.is_static
         places = [(stretch.images, index) for stretch in camera.stretches for index in range(len(stretch.frames))]
 
         def detected(frame: int) -> Detections:
             images, index = places[frame]
             mask = masks.group(frame).numpy() > 0.5
-            return detect(images[index], mask, detector, self.tracker.min_area, adds_mirror=not camera.is_static)
+            return detect(images[index], mask, detector, self.tracker.min_area, adds_mirror=adds_mirror)
 
         detections = ObjectSpool(in_parallel(detected, range(len(masks))))
         ids = RunLengthIds()
