@@ -360,7 +360,8 @@ def emit_decision(record: DecisionRecord) -> str:
         f"model.{outcome}",
         {"prefect.resource.id": f"model.{record.model}"},
         payload={"challenger": record.challenger, "champion": record.champion, "reason": record.reason},
-        id=uuid5(NAMESPACE_URL, record.key),  # so that a retry does not notify twice
+        # Prefect drops an id that it has seen: that of a retry, but not that of another registry's model of this name.
+        id=uuid5(NAMESPACE_URL, f"{record.key} {record.time}"),
     )
     return outcome
 

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import time
+from datetime import timedelta
 from pathlib import Path
 from types import SimpleNamespace
 from uuid import UUID
@@ -14,7 +15,7 @@ from prefect.testing.cli import invoke_and_assert
 from pipelines import request, retrain
 from pipelines.retrain import check_request, retrain_on_new_footage, training_id_prefix
 from pipelines.runtime import load_settings
-from pipelines.train import train_gwm
+from pipelines.train import emit_decision, train_gwm
 from tasks.dataset import open_dataset, publish
 from tasks.errors import ConfigError, DatasetError
 from tasks.ingest import make_recipe
@@ -210,6 +211,16 @@ def test_retraining_waits_for_footage_then_trains_decides_and_notifies(
     assert set(Path(settings.runs_root).iterdir()) == left  # no checkpoint of the challenger
     run = find_version("models:/cats/2", settings).run_id
     assert open_run(settings, str(run)).tags()["gwm.initial_model"] == first
+
+
+def test_only_a_retry_repeats_the_id_of_an_event(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    ids = []
+    monkeypatch.setattr("pipelines.train.emit_event", lambda *_, **fields: ids.append(fields["id"]))
+    first = decision_on(write_dataset(tmp_path / "dataset", num_frames=(4,)))
+    stored = DecisionRecord.model_validate(first.stored())
+    for record in (first, stored, first.model_copy(update={"time": first.time + timedelta(days=1)})):
+        emit_decision(record)
+    assert ids[0] == ids[1] != ids[2]
 
 
 def notify(listener: LocalServer, folder: Path) -> None:
