@@ -6,8 +6,8 @@
 #   python -m pipelines.runtime.start_worker NAME &
 #   prefect deployment run train-gwm/train-gwm --watch
 #
-# That keeps what was edited on the server. It reads only the keys that are used below, and flow runs load their code from
-# the folder that it ran in. `prefect deploy --all` accepts this file too, but resets edited parameters.
+# That keeps what was edited on the server, and flow runs load their code from the folder that it ran in. An entry with other
+# keys or placeholders than those below is passed to `prefect deploy`, which resets its edited parameters.
 name: gwm
 prefect-version: 3.8.8
 

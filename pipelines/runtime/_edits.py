@@ -25,9 +25,9 @@ _DROPPED_DEFAULTS: dict[str, dict[str, Any]] = {
 """Parameters that releases up to 0.4.0 deployed, and that prefect.yaml no longer has."""
 
 
-def with_variables(parameters: Any, variables: Mapping[str, str]) -> Any:
-    """Replace each ``{{ $NAME }}`` by its value."""
-    return map_strings(parameters, lambda text: _VARIABLE.sub(lambda found: variables[found[1]], text))
+def with_variables(tree: Any, variables: Mapping[str, str]) -> Any:
+    """Replace each ``{{ $NAME }}`` by its value, if ``variables`` has one."""
+    return map_strings(tree, lambda text: _VARIABLE.sub(lambda found: variables.get(found[1], found[0]), text))
 
 
 def with_edits(former: Any, present: Any, new: Any) -> Any:

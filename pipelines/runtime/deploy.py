@@ -10,7 +10,9 @@ from __future__ import annotations
 import json
 import os
 import re
+import subprocess
 from pathlib import Path
+from tempfile import NamedTemporaryFile
 from typing import Any
 
 import typer
@@ -25,9 +27,10 @@ from prefect.exceptions import ObjectNotFound
 from prefect.flows import Flow, load_flow_from_entrypoint
 from prefect.workers.process import ProcessWorker
 
-from pipelines.runtime._edits import differences, former_defaults, with_edits, with_variables
+from pipelines.runtime._edits import differences, former_defaults, with_edits
+from pipelines.runtime._entries import Entry, parse_entry
 from pipelines.runtime._environment import load_settings
-from pipelines.runtime.servers import SERIAL_QUEUES, SILENT_RUNS, WORK_POOL, deployment_variables
+from pipelines.runtime.servers import SERIAL_QUEUES, SILENT_RUNS, WORK_POOL, deployment_variables, module
 from tasks.credentials import redact
 
 _RECORD = "\n\n<!-- The defaults at the last deployment: {} -->"
@@ -38,6 +41,10 @@ _PLACES = (
     "masks:   {GWM_MASKS} (GWM_MASKS; once the schedule of segment-new-footage is resumed)\n"
     "preset:  {GWM_EXPERIMENT} (GWM_EXPERIMENT)"
 )
+_NOT_MERGED = (
+    "{}: deployed by `prefect deploy`, because prefect.yaml has keys or placeholders of your own there. "
+    "That resets edits on the server, so make them in the file"
+)
 
 _Tree = dict[str, Any]
 
@@ -47,7 +54,9 @@ def _main() -> None:
         create_pool(client)
         if not client.read_automations_by_name(SILENT_RUNS):
             client.create_automation(AutomationCore.model_validate(_read("silent_runs.yaml")))
-        for line in deploy_flows(client, _read("prefect.yaml")["deployments"]):
+        project = _read("prefect.yaml")
+        steps = {key: project[key] for key in ("build", "push", "pull") if project.get(key) is not None}
+        for line in deploy_flows(client, [steps | template for template in project["deployments"]]):
             typer.echo(redact(line))
 
 
@@ -72,38 +81,52 @@ def deploy_flows(client: SyncPrefectClient, templates: list[_Tree]) -> list[str]
 
     A variable that is not set in the environment keeps its value of the last deployment.
     """
-    first = [each for each in client.read_deployments() if each.name == templates[0]["name"]]  # it is updated first
-    previous: _Tree = next((record["variables"] for record in map(_record_of, first) if record), {})
+    records = {each.name: _record_of(each) for each in client.read_deployments()}
+    in_order = (records.get(template["name"]) for template in templates)  # the first is the newest
+    previous: _Tree = next((record["variables"] for record in in_order if record), {})
     variables = {
         name: value if os.environ.get(name) else previous.get(name, value)
         for name, value in deployment_variables(load_settings()).items()
     }
-    edits = [
-        f"{template['name']} keeps your edit of {path}"
-        for template in templates
-        for path in _deploy(client, template, variables)
-    ]
-    return [_PLACES.format(**variables), *edits]
+    lines = [_PLACES.format(**variables)]
+    others = []
+    for template in templates:
+        if entry := parse_entry(template, variables):
+            lines += [f"{entry.name} keeps your edit of {path}" for path in _deploy(client, entry, template, variables)]
+        else:
+            others.append(template)
+    if others:
+        _deploy_by_prefect(others, variables)
+        lines.append(_NOT_MERGED.format(", ".join(template["name"] for template in others)))
+    return lines
 
 
-def _deploy(client: SyncPrefectClient, template: _Tree, variables: dict[str, str]) -> list[str]:
+def _deploy_by_prefect(templates: list[_Tree], variables: dict[str, str]) -> None:
+    with NamedTemporaryFile("w", suffix=".yaml") as file:
+        yaml.safe_dump({"deployments": templates}, file)
+        command = module("prefect", "--no-prompt", "deploy", "--all", "--prefect-file", file.name)
+        subprocess.run(command, env=os.environ | variables, check=True)
+
+
+def _deploy(client: SyncPrefectClient, entry: Entry, template: _Tree, variables: dict[str, str]) -> list[str]:
     """Create or update one deployment, and return the paths of its edited values."""
-    flow: Flow[..., Any] = load_flow_from_entrypoint(template["entrypoint"])
-    defaults = _defaults(template, variables)
+    flow: Flow[..., Any] = load_flow_from_entrypoint(entry.entrypoint)
+    defaults = _defaults(entry, variables)
     code: _Tree = {
-        "entrypoint": template["entrypoint"],
+        "entrypoint": entry.entrypoint,
         "parameter_openapi_schema": flow.parameters.model_dump_for_openapi(),
         "pull_steps": [{"prefect.deployments.steps.set_working_directory": {"directory": str(Path.cwd())}}],
         "version": flow.version,
     }
     try:
-        deployment = client.read_deployment_by_name(f"{flow.name}/{template['name']}")
+        deployment = client.read_deployment_by_name(f"{flow.name}/{entry.name}")
     except ObjectNotFound:
         flow_id = client.create_flow_from_name(flow.name)
         fields = code | defaults["values"] | {"work_pool_name": WORK_POOL, "enforce_parameter_schema": True}
-        deployment = client.read_deployment(client.create_deployment(flow_id, template["name"], **fields))
+        deployment = client.read_deployment(client.create_deployment(flow_id, entry.name, **fields))
     record = _record_of(deployment)
-    _add_schedules(client, deployment, record, template.get("schedules", []))
+    if record or not deployment.schedules:  # those of an earlier release may be the user's own, without a slug
+        _merge_schedules(client, deployment, record["schedules"] if record else {}, defaults["schedules"])
     if not record or record["triggers"] != defaults["triggers"]:
         _replace_triggers(client, deployment, defaults["triggers"])
 
@@ -123,29 +146,35 @@ def _record_of(deployment: DeploymentResponse) -> _Tree | None:
     return json.loads(found[1]) if found else None
 
 
-def _defaults(template: _Tree, variables: dict[str, str]) -> _Tree:
+def _defaults(entry: Entry, variables: dict[str, str]) -> _Tree:
     """Return the record of an entry of prefect.yaml."""
     return {
         "variables": variables,
-        "values": {
-            "parameters": with_variables(template.get("parameters", {}), variables),
-            "job_variables": template["work_pool"]["job_variables"],
-            "work_queue_name": template["work_pool"].get("work_queue_name", "default"),
-        },
-        "schedules": [schedule["slug"] for schedule in template.get("schedules", [])],
-        "triggers": template.get("triggers", []),
+        "values": {"parameters": entry.parameters, **entry.work_pool.model_dump(exclude={"name"})},
+        "schedules": {schedule.slug: schedule.model_dump() for schedule in entry.schedules},
+        "triggers": entry.triggers,
     }
 
 
-def _add_schedules(
-    client: SyncPrefectClient, deployment: DeploymentResponse, record: _Tree | None, schedules: list[_Tree]
-) -> None:
-    """Create each schedule once. From then on it is the user's, who may change or delete it."""
-    known = [*(record["schedules"] if record else []), *(schedule.slug for schedule in deployment.schedules)]
-    for each in schedules:
-        if each["slug"] not in known and (record or not deployment.schedules):  # the user's own may have no slug
-            cron = CronSchedule(cron=each["cron"], timezone=each["timezone"])
-            schedule = DeploymentScheduleCreate(schedule=cron, slug=each["slug"], active=each.get("active", True))
+def _merge_schedules(client: SyncPrefectClient, deployment: DeploymentResponse, former: _Tree, new: _Tree) -> None:
+    """Create, change and delete schedules as the file does, except those that the user has changed or deleted."""
+    by_slug = {each.slug: each for each in deployment.schedules if each.slug}
+    present = {
+        slug: {"slug": slug, "active": each.active, **each.schedule.model_dump(include={"cron", "timezone"})}
+        for slug, each in by_slug.items()
+    }
+    merged = with_edits(former, present, new)
+    for slug in present.keys() - merged.keys():
+        client.delete_deployment_schedule(deployment.id, by_slug[slug].id)
+    for slug, fields in merged.items():
+        is_cron = slug not in by_slug or isinstance(by_slug[slug].schedule, CronSchedule)
+        if fields == present.get(slug) or not is_cron:
+            continue
+        cron = CronSchedule(cron=fields["cron"], timezone=fields["timezone"])
+        if slug in present:
+            client.update_deployment_schedule(deployment.id, by_slug[slug].id, fields["active"], cron)
+        else:
+            schedule = DeploymentScheduleCreate(schedule=cron, slug=slug, active=fields["active"])
             client.create_deployment_schedules(deployment.id, [schedule])
 
 

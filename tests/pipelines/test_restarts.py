@@ -18,7 +18,8 @@ from prefect.states import Pending, Running, Scheduled
 
 from pipelines.runtime import deploy, load_settings, start_worker
 from pipelines.runtime._edits import former_defaults, with_edits
-from pipelines.runtime.servers import WORK_POOL
+from pipelines.runtime._entries import parse_entry
+from pipelines.runtime.servers import WORK_POOL, deployment_variables
 from pipelines.runtime.status import read_status
 from tests.architecture import ROOT
 from tests.pipelines.test_deployments import DEPLOYMENTS
@@ -72,6 +73,42 @@ def client(prefect_server, monkeypatch):
                 for run in client.read_flow_runs():
                     if run.flow_id == each.flow_id and run.work_pool_name:
                         client.delete_flow_run(run.id)
+
+
+def test_every_shipped_entry_keeps_edits():
+    assert all(parse_entry(each, deployment_variables(load_settings())) for each in DEPLOYMENTS.values())
+
+
+@pytest.mark.usefixtures("prefect_server")
+def test_schedules_follow_the_file_where_they_were_not_edited(client):
+    def schedules():
+        return {each.slug: (each.active, each.schedule.cron) for each in read().schedules}
+
+    read = partial(client.read_deployment_by_name, "ingest-footage/ingest-footage")
+    template = DEPLOYMENTS["ingest-footage"] | {"work_pool": {"name": WORK_POOL}}
+    deploy.deploy_flows(client, [template])
+    client.update_deployment_schedule(read().id, read().schedules[0].id, active=False)
+    changed = template["schedules"][0] | {"cron": "0 1 1 1 *"}
+    deploy.deploy_flows(client, [template | {"schedules": [changed, {"cron": "0 2 1 1 *", "slug": "own"}]}])
+    assert schedules() == {"six-hourly": (False, "0 1 1 1 *"), "own": (True, "0 2 1 1 *")}
+    deploy.deploy_flows(client, [template | {"schedules": [changed]}])
+    assert schedules() == {"six-hourly": (False, "0 1 1 1 *")}
+
+
+@pytest.mark.slow
+@pytest.mark.usefixtures("prefect_server")
+def test_an_entry_with_keys_and_variables_of_the_user_is_deployed_whole(client, monkeypatch):
+    monkeypatch.setenv("PREFECT_API_URL", str(client.api_url))
+    monkeypatch.setenv("SITE", "north")
+    ingest = DEPLOYMENTS["ingest-footage"] | {"tags": ["birds"], "schedules": [{"interval": 86400, "active": False}]}
+    verify = DEPLOYMENTS["verify-dataset"] | {"parameters": {"dataset": "{{ $GWM_DATASET }}/{{ $SITE }}"}}
+    assert deploy.deploy_flows(client, [ingest, verify])[-1].startswith(
+        "ingest-footage, verify-dataset: deployed by `prefect deploy`"
+    )
+    found = {each.name: each for each in client.read_deployments()}
+    assert found["ingest-footage"].tags == ["birds"]
+    assert [each.schedule.interval for each in found["ingest-footage"].schedules] == [timedelta(days=1)]
+    assert found["verify-dataset"].parameters == {"dataset": "/data/birds/north"}
 
 
 @pytest.mark.usefixtures("prefect_server")

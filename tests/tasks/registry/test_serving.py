@@ -51,7 +51,7 @@ from tests.tasks.support.tiny_models import saved_model
 from tests.tasks.support.training_data import frame_of, write_dataset
 
 NOT_FOR_SERVING = {
-    "onnx",
+    *("onnx", "psycopg2-binary"),
     *("ray", "s3fs", "aiobotocore", "boto3"),
     *("prefect", "fastapi", "uvicorn", "sqlalchemy", "typer", "rich", "packaging", "wrapt", "socksio"),
 }
