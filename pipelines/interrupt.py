@@ -3,6 +3,8 @@
 Ctrl-C raises KeyboardInterrupt as usual, so that partial files are removed and Prefect and MLflow record the end of the
 run. That cleanup can hang: in a client's retries, in a native call, or because a library has replaced the signal
 handler. A watchdog thread therefore enforces a deadline, and kills the child processes that are left.
+
+After SIGTERM, the deadline begins once the command has returned, because a training first writes a checkpoint.
 """
 
 from __future__ import annotations
@@ -24,7 +26,9 @@ CLEANUP_SECONDS = 7.0
 """Time for an orderly shutdown after Ctrl-C."""
 
 _EXIT_STATUS = 128 + signal.SIGINT
-_EXITING = 0  # written to the wakeup pipe at exit; no signal has this number
+# Written to the wakeup pipe after the command and after the exit handlers. No signal has these numbers.
+_RETURNED = 255
+_EXITING = 0
 _PR_SET_CHILD_SUBREAPER = 36  # from linux/prctl.h
 
 
@@ -60,10 +64,13 @@ def interruptible(*, deferred: bool = False) -> Iterator[Callable[[], None]]:
         if isinstance(error, KeyboardInterrupt) or watchdog.is_interrupted:
             sys.exit(_EXIT_STATUS)
         raise
+    finally:
+        with suppress(BlockingIOError):  # a pipe that no watchdog reads
+            os.write(writer, bytes([_RETURNED]))
 
 
 class _Watchdog(threading.Thread):
-    """After SIGINT, ends the process and its children once the exit handlers have run or the time is up."""
+    """After SIGINT or SIGTERM, ends the process and its children once the exit handlers have run or the time is up."""
 
     def __init__(self, pipe: int) -> None:
         super().__init__(name="interrupt-watchdog", daemon=True)
@@ -72,8 +79,13 @@ class _Watchdog(threading.Thread):
         self.exit_status = _EXIT_STATUS
 
     def run(self) -> None:
-        if _wait_for(self._pipe, {signal.SIGINT, _EXITING}) == _EXITING:
+        number = _wait_for(self._pipe, {signal.SIGINT, signal.SIGTERM, _EXITING})
+        if number == signal.SIGTERM:
+            number = _wait_for(self._pipe, {signal.SIGINT, _RETURNED, _EXITING})
+        if number == _EXITING:
             return
+        if number == _RETURNED and self.exit_status:
+            self.exit_status = 128 + signal.SIGTERM
         self.is_interrupted = True
         deadline = time.monotonic() + CLEANUP_SECONDS
         try:

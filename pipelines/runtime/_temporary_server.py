@@ -4,6 +4,8 @@ from __future__ import annotations
 
 import signal
 import sqlite3
+import sys
+import threading
 from collections.abc import Callable, Mapping
 from contextlib import closing
 from functools import cache
@@ -37,6 +39,9 @@ def _start(start: Callable[..., None], server: Any, arguments: tuple[Any, ...], 
         start(*arguments, **options)
     finally:
         signal.pthread_sigmask(signal.SIG_SETMASK, mask)
+    # An exit hook stops the server, and the default handler would skip it.
+    if threading.current_thread() is threading.main_thread() and signal.getsignal(signal.SIGTERM) == signal.SIG_DFL:
+        signal.signal(signal.SIGTERM, lambda number, _: sys.exit(128 + number))
 
 
 def require_readable_database(environment: Mapping[str, str]) -> None:

@@ -125,8 +125,8 @@ def test_an_older_database_is_accepted_and_a_damaged_one_is_named(tmp_path: Path
         require_readable_database({"PREFECT_HOME": str(tmp_path)})
 
 
-def interrupt(arguments: list[str]) -> tuple[int, float, str]:
-    """Run Python until it prints a line, then press Ctrl-C. Return the exit status, seconds taken, and the output.
+def interrupt(arguments: list[str], number: int = signal.SIGINT) -> tuple[int, float, str]:
+    """Run Python until it prints a line, then send Ctrl-C or a signal. Return the exit status, seconds, and output.
 
     Fails if any process that it started is left.
     """
@@ -143,7 +143,7 @@ def interrupt(arguments: list[str]) -> tuple[int, float, str]:
         try:
             assert process.stdout.readline() == "ready\n"
             family = psutil.Process(process.pid).children(recursive=True)
-            os.killpg(process.pid, signal.SIGINT)
+            (os.killpg if number == signal.SIGINT else os.kill)(process.pid, number)
             start = time.monotonic()
             process.wait(timeout=60)
             seconds = time.monotonic() - start
@@ -189,6 +189,13 @@ def test_ctrl_c_ends_a_program_and_its_children(obstacle: str, output: str) -> N
     assert seconds < 10
 
 
+@pytest.mark.slow
+def test_an_exit_handler_cannot_delay_the_end_after_sigterm() -> None:
+    obstacle = "atexit.register(time.sleep, 100); signal.signal(signal.SIGTERM, lambda *_: sys.exit(143))"
+    status, _, printed = interrupt(["-c", PROGRAM.format(obstacle)], signal.SIGTERM)
+    assert (status, printed) == (143, "cleaned up\n")
+
+
 COMMAND_IN_A_FLOW = """
 import sys, time
 import gwm.__main__
@@ -216,3 +223,8 @@ def test_ctrl_c_ends_a_flow_which_is_recorded_as_crashed() -> None:
     assert seconds < 10
     with closing(sqlite3.connect(Settings().home_path / "prefect/prefect.db")) as database:
         assert database.execute("SELECT state_type FROM flow_run").fetchall() == [("CRASHED",)]
+
+
+@pytest.mark.minutes
+def test_sigterm_ends_a_flow_and_its_temporary_server() -> None:
+    assert interrupt(["-c", COMMAND_IN_A_FLOW, "wait"], signal.SIGTERM)[0] == 143
