@@ -11,7 +11,7 @@ import torch
 
 import benchmarks
 
-_HELPERS = {"__main__", "commands", "footage", "mog2_bytetrack", "schedule", "timing", "watch_footage"}
+_HELPERS = {"__main__", "commands", "footage", "mog2_bytetrack", "month_footage", "schedule", "timing", "watch_footage"}
 # These run as python -m benchmarks.NAME.
 _HELPERS |= {"camera_only", "gate_cost", "gate_sharing", "doc_pictures", "readme_film", "stage_figure", "watch"}
 KNOWN = sorted(module.name for module in pkgutil.iter_modules(benchmarks.__path__) if module.name not in _HELPERS)

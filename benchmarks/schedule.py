@@ -1,150 +1,122 @@
-"""Runs the flow ``retrain-on-new-footage`` on a Prefect schedule of 20 seconds, for the benchmark ``month``."""
+"""Operates the servers and deployments of ``gwm up`` for the benchmark ``month``, as a user does in Prefect's UI."""
 
 from __future__ import annotations
 
-import contextlib
-import json
 import os
 import socket
-import sys
 import time
-from collections.abc import Sequence
-from datetime import UTC, datetime
-from pathlib import Path
-from typing import Any, Literal
+from collections.abc import Callable, Mapping
+from contextlib import ExitStack
+from datetime import UTC, datetime, timedelta
+from typing import Any
 
-import psutil
 from prefect.client.orchestration import SyncPrefectClient
-from prefect.client.schemas.filters import (
-    ArtifactFilter,
-    ArtifactFilterKey,
-    FlowRunFilter,
-    FlowRunFilterEndTime,
-    FlowRunFilterState,
-    FlowRunFilterStateType,
-)
-from prefect.client.schemas.objects import ConcurrencyLimitConfig, ConcurrencyLimitStrategy, StateType
+from prefect.client.schemas.actions import DeploymentUpdate
+from prefect.client.schemas.objects import FlowRun, StateType
+from prefect.client.schemas.responses import DeploymentResponse
+from prefect.client.schemas.schedules import CronSchedule
 
-from pipelines.runtime import load_settings, prepare_environment, servers
+from benchmarks.scoreboard.cache import ROOT
+from pipelines.runtime import servers
 from tasks.settings import Settings
 
-SECONDS_OF_A_NIGHT = 20
-POLL_SECONDS = 0.5
+INGEST = "ingest-footage"
+RETRAIN = "retrain-on-new-footage"
+MASKS = "segment-dataset"
 
-Stage = Literal["ingesting", "training", "deciding"]
-STAGES: tuple[Stage, ...] = ("ingesting", "training", "deciding")
-
-
-def serve(model: str, experiment: str, overrides: list[str]) -> None:
-    """Retrain whenever the schedule says so, unless the run before is still working; never returns."""
-    prepare_environment(load_settings())
-    from prefect import flow  # reads its environment when it is imported
-
-    @flow
-    def night(model: str, experiment: str, overrides: list[str], anew: bool = False) -> None:
-        from pipelines.retrain import retrain_on_new_footage
-
-        footage = os.environ["GWM_FOOTAGE"]
-        dataset = os.environ["GWM_DATASET"]
-        retrain_on_new_footage([footage], dataset, model, experiment, overrides, anew, force=anew, allow_empty=True)
-
-    night.serve(
-        interval=SECONDS_OF_A_NIGHT,
-        global_limit=ConcurrencyLimitConfig(limit=1, collision_strategy=ConcurrencyLimitStrategy.CANCEL_NEW),
-        parameters={"model": model, "experiment": experiment, "overrides": overrides},
-    )
+_POLL_SECONDS = 1.0
+_SCHEDULER_SECONDS = 5  # between two looks for new schedules; Prefect's default is a minute
+_LEAD = timedelta(seconds=4 * _SCHEDULER_SECONDS)
+_MAX_DELAY = timedelta(minutes=5)  # of a run on an idle worker
 
 
-def start(settings: Settings, model: str, experiment: str, overrides: Sequence[str]) -> str:
-    """Start the Prefect server and a process running ``serve``; return the server's URL. ``servers.down`` ends both."""
-    with socket.create_server(("127.0.0.1", 0)) as probe:
-        free_port = int(probe.getsockname()[1])
-    prefect = servers.start_prefect(settings, free_port)
-    servers.wait_until_healthy(prefect, settings)
-    command = servers.module("benchmarks.schedule", model, experiment, *overrides)
-    env = {"PREFECT_API_URL": prefect.url, "PREFECT_RUNNER_POLL_FREQUENCY": "2"}
-    servers.start("worker", command, url=prefect.url, env=env, settings=settings)
-    return prefect.url
+class Installation:
+    """The servers of one GWM_HOME, on free ports. They run inside the ``with`` block."""
 
-
-class Schedule:
-    """Observes scheduled runs through Prefect's client and the files that they write."""
-
-    def __init__(self, settings: Settings, dataset: Path, client: SyncPrefectClient) -> None:
+    def __init__(self, settings: Settings) -> None:
         self._settings = settings
-        self._dataset = dataset
-        self._client = client
+        os.environ["PREFECT_SERVER_SERVICES_SCHEDULER_LOOP_SECONDS"] = str(_SCHEDULER_SECONDS)
+        with socket.create_server(("127.0.0.1", 0)) as first, socket.create_server(("127.0.0.1", 0)) as second:
+            self._ports = {"prefect_port": first.getsockname()[1], "mlflow_port": second.getsockname()[1]}
 
-    def next_result(self, killed_at: Stage | None) -> dict[str, Any]:
-        """Return the result of the next successful run, after killing one run at stage ``killed_at``, if given."""
+    def __enter__(self) -> Installation:
+        with ExitStack() as stack:
+            stack.callback(servers.down, self._settings)
+            api, _ = servers.up(self._settings, project_root=ROOT, **self._ports)
+            self._client = stack.enter_context(SyncPrefectClient(api))
+            self._stack = stack.pop_all()
+        return self
+
+    def __exit__(self, *exception: object) -> None:
+        self._stack.close()
+
+    def edit(self, name: str, parameters: Mapping[str, Any]) -> None:
+        """Change parameters of a deployment."""
+        deployment = self._deployment(name)
+        self._client.update_deployment(deployment.id, DeploymentUpdate(parameters=deployment.parameters | parameters))
+
+    def switch_off(self, name: str) -> None:
+        """Pause the schedules and triggers of a deployment."""
+        deployment = self._deployment(name)
+        for schedule in deployment.schedules:
+            self._client.update_deployment_schedule(deployment.id, schedule.id, active=False)
+        for automation in self._client.read_automations():
+            if automation.name.startswith(f"{name}__"):
+                self._client.pause_automation(automation.id)
+
+    def run_by_schedule(self, name: str, restarts_when: Callable[[FlowRun], bool] | None = None) -> None:
+        """Move a deployment's daily schedule to the next minutes, and wait for its run and for those that it triggers.
+
+        With ``restarts_when``, the servers are restarted once a run meets that condition, and the schedule fires again.
+        """
         began = datetime.now(UTC)
-        before = self._marks()
-        was_killed = False
-        used = {"memory_mb": 0.0, "open_files": 0}
-        while (result := self._result_since(began)) is None:
-            for process in self._working():
-                with contextlib.suppress(psutil.NoSuchProcess):
-                    used["memory_mb"] = max(used["memory_mb"], process.memory_info().rss / 2**20)
-                    used["open_files"] = max(used["open_files"], process.num_fds())
-            if killed_at and not was_killed and self._marks()[killed_at] > before[killed_at]:
-                was_killed = self._kill()
-            time.sleep(POLL_SECONDS)
-        return {**result, **used, "seconds": (datetime.now(UTC) - began).total_seconds(), "was_killed": was_killed}
+        if restarts_when:
+            due = self._move_schedule(name)
+            self._wait(lambda runs: any(map(restarts_when, runs)), due, since=began)
+            self._restart()
+            began = datetime.now(UTC)
+        due = self._move_schedule(name)
+        self._wait(lambda runs: all(run.state and run.state.is_final() for run in runs), due, since=began)
+        failed = [f"{run.name}: {run.state}" for run in self._runs(began) if run.state_type != StateType.COMPLETED]
+        assert not failed, failed
 
-    def train_anew(self, overrides: Sequence[str]) -> dict[str, Any]:
-        """Force a training from scratch with other settings, and return its result."""
-        began = datetime.now(UTC)
-        deployment = self._client.read_deployment_by_name("night/night")
-        parameters = {**deployment.parameters, "overrides": [*deployment.parameters["overrides"], *overrides]}
-        while True:  # the run is cancelled if it coincides with a scheduled one
-            run = self._client.create_flow_run_from_deployment(deployment.id, parameters={**parameters, "anew": True})
-            while not (state := self._client.read_flow_run(run.id).state) or not state.is_final():
-                time.sleep(POLL_SECONDS)
-            if state.is_completed():
-                result = self._result_since(began, may_be_idle=False)
-                assert result, "a run that was forced to train decided nothing"
-                return result
+    def _move_schedule(self, name: str) -> datetime:
+        due = (datetime.now(UTC) + _LEAD).replace(second=0, microsecond=0) + timedelta(minutes=1)
+        deployment = self._deployment(name)
+        cron = CronSchedule(cron=f"{due.minute} {due.hour} * * *", timezone="UTC")
+        self._client.update_deployment_schedule(deployment.id, deployment.schedules[0].id, schedule=cron)
+        return due
 
-    def _result_since(self, began: datetime, *, may_be_idle: bool = True) -> dict[str, Any] | None:
-        """Return a run's result; a run that began earlier counts if it ingested the new footage."""
-        since = FlowRunFilterEndTime.model_validate({"after_": began})
-        failed = FlowRunFilterState(type=FlowRunFilterStateType(any_=[StateType.FAILED]))
-        for run in self._client.read_flow_runs(flow_run_filter=FlowRunFilter(end_time=since, state=failed)):
-            raise AssertionError(f"{run.name} failed: {run.state}")
-        tables = self._client.read_artifacts(
-            artifact_filter=ArtifactFilter(key=ArtifactFilterKey(any_=["retraining"])),
-            flow_run_filter=FlowRunFilter(end_time=since),
-        )
-        for table in tables:
-            told = {row["what"]: row["value"] for row in json.loads(str(table.data))}
-            is_late = self._client.read_flow_run(table.flow_run_id).start_time > began
-            if told["outcome"] != "nothing new" or (may_be_idle and is_late):
-                return told
-        return None
+    def _wait(self, is_done: Callable[[list[FlowRun]], bool], due: datetime, since: datetime) -> None:
+        """Poll until the run for ``due`` exists and the runs meet a condition. Fails if the schedule has stopped."""
+        active_at = due
+        while True:
+            runs = self._runs(since)
+            if any(run.expected_start_time == due for run in runs) and is_done(runs):
+                return
+            if any(run.state_type == StateType.RUNNING for run in runs):
+                active_at = max(due, datetime.now(UTC))
+            assert datetime.now(UTC) < active_at + _MAX_DELAY, [(run.name, run.state_name) for run in runs]
+            time.sleep(_POLL_SECONDS)
 
-    def _working(self) -> list[psutil.Process]:
-        """Return the processes of flow runs."""
-        worker = servers.records(self._settings)["worker"].process()
-        assert worker, "the worker has ended"
-        return worker.children()
+    def _runs(self, since: datetime) -> list[FlowRun]:
+        """Return the runs of deployments that have become due since a time, or are about to."""
+        until = datetime.now(UTC) + _LEAD
+        runs = [run for run in self._client.read_flow_runs() if run.deployment_id]
+        return [run for run in runs if run.expected_start_time and since <= run.expected_start_time <= until]
 
-    def _kill(self) -> bool:
-        """Kill a flow run and its children, simulating a lost node; return whether there was one."""
-        working = self._working()
-        for process in [each for run in working for each in (*run.children(recursive=True), run)]:
-            with contextlib.suppress(psutil.NoSuchProcess):
-                process.kill()
-        return bool(working)
+    def _restart(self) -> None:
+        before = self._edits()
+        servers.down(self._settings)
+        servers.up(self._settings, project_root=ROOT, **self._ports)
+        assert self._edits() == before
 
-    def _marks(self) -> dict[Stage, int]:
-        """Count the files that appear while a run is in one of its stages."""
-        runs = self._settings.home_path / "runs"
-        return {
-            "ingesting": len(list((self._dataset / "frames").glob("*.parquet"))),
-            "training": len(list(runs.glob("*/checkpoints/*/checkpoint.json"))),
-            "deciding": len(list(runs.glob("*/model/model.json"))),
+    def _edits(self) -> dict[str, Any]:
+        """Return all that a user can set."""
+        return {each.name: each.enabled for each in self._client.read_automations()} | {
+            each.name: (each.parameters, each.job_variables, [(own.active, own.schedule) for own in each.schedules])
+            for each in self._client.read_deployments()
         }
 
-
-if __name__ == "__main__":
-    serve(sys.argv[1], sys.argv[2], sys.argv[3:])
+    def _deployment(self, name: str) -> DeploymentResponse:
+        return next(each for each in self._client.read_deployments() if each.name == name)
