@@ -96,7 +96,7 @@ def test_the_list_for_a_second_try_is_short_gives_reasons_and_has_no_test_of_kil
     "test",
     [
         "tests/pipelines/test_deployments.py::test_one_run_at_a_time_and_the_others_wait",
-        "tests/pipelines/test_month.py::test_nights_leave_every_video_once_and_every_model_judged",
+        "tests/pipelines/test_month.py::test_restarts_reused_names_and_a_growing_file_lose_nothing",
         "tests/tasks/ingest/test_ingest_kills.py::test_an_object_store_that_dies_and_comes_back",
         "tests/tasks/training/test_lost_node.py::test_a_training_outlives_a_node",
         "tests/tasks/watch/test_live.py::test_a_restart_and_a_hang_are_gaps_and_disturb_no_other_camera",

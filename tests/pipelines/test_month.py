@@ -15,6 +15,7 @@ from tasks.footage.rendering import render_footage
 @pytest.mark.minutes(cpu=6)
 @pytest.mark.timeout(2400)
 def test_restarts_reused_names_and_a_growing_file_lose_nothing(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    """The first restart kills an ingest as it starts, and the second a training."""
     for name in ("GWM_INGEST_ACTORS", "GWM_TRAIN_WORKERS"):
         monkeypatch.setenv(name, "0")
     render_footage(tmp_path / "rendered", num_clips=4, num_frames=24, size=(64, 112))
