@@ -143,7 +143,10 @@ def _deploy(client: SyncPrefectClient, entry: Entry, template: _Tree, variables:
 
 def _record_of(deployment: DeploymentResponse) -> _Tree | None:
     found = _RECORD_PATTERN.search(deployment.description or "")
-    return json.loads(found[1]) if found else None
+    record = json.loads(found[1]) if found else None
+    if record and isinstance(record["schedules"], list):  # the first records had only the slugs
+        record["schedules"] = dict.fromkeys(record["schedules"])
+    return record
 
 
 def _defaults(entry: Entry, variables: dict[str, str]) -> _Tree:

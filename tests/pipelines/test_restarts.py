@@ -8,6 +8,7 @@ import sys
 from copy import deepcopy
 from datetime import UTC, datetime, timedelta
 from functools import partial
+from types import SimpleNamespace
 from uuid import uuid4
 
 import pytest
@@ -73,6 +74,12 @@ def client(prefect_server, monkeypatch):
                 for run in client.read_flow_runs():
                     if run.flow_id == each.flow_id and run.work_pool_name:
                         client.delete_flow_run(run.id)
+
+
+def test_a_record_of_slugs_keeps_an_edited_schedule_and_does_not_restore_a_deleted_one():
+    record = deploy._record_of(SimpleNamespace(description=deploy._RECORD.format('{"schedules": ["a", "b"]}')))
+    present = {"a": {"cron": "own"}}
+    assert with_edits(record["schedules"], present, {"a": {"cron": "new"}, "b": {"cron": "new"}}) == present
 
 
 def test_every_shipped_entry_keeps_edits():
