@@ -158,7 +158,7 @@ def _train_resumable(
 def _train_head(files: list[str], work: Path, target: Path, recipe: dict[str, Any]) -> dict[str, float]:
     """Train the head of the preset ``gwm`` from random weights."""
     changes = ["method.starts_from_bundled=false", "method.learns_from_footage=false", "method.dino.dropout=0.3"]
-    experiment = load_experiment("gwm", EXPERIMENTS, changes)
+    experiment = load_experiment("gwm", EXPERIMENTS, [*changes, "method.dino.decoder=upsampling"])
     metrics = train_head(files, experiment, work, location(str(target)), *([_SHORT_STEPS] if recipe["short"] else []))
     (target / "recipe.json").write_text(json.dumps({**recipe, **metrics}, indent=2), encoding="utf-8")
     return metrics

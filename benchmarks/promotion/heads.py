@@ -115,7 +115,8 @@ def _train(head: Head, samples: Sequence[Sample], folder: Path) -> None:
     torch.manual_seed(head.seed)
     method = build_method(config.method)
     if head.starts_from_bundled:
-        fit_state_dict(method, load_state_dict(GWM_MODEL / "model.safetensors"), source=str(GWM_MODEL))
+        state = plan.starting_state(method, load_state_dict(GWM_MODEL / "model.safetensors"))
+        fit_state_dict(method, state, source=str(GWM_MODEL))
     objective = Objective(method, plan.mask_terms(method))
     optimiser = build_optimiser(method, config.optimisation)
     batches = torch.randint(len(samples), (head.num_steps, config.optimisation.global_batch_size))

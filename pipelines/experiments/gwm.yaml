@@ -1,4 +1,4 @@
-# The default training: the bundled head on DINOv2 adapts to GWM's loss, the default pipeline and change in the footage.
+# The default training: the bundled head's linear layer adapts to GWM's loss, the default pipeline and change in the footage.
 # Command:  gwm train --dataset ./dataset --register gwm
 # Hardware: 2 CPU cores, or GPUs
 # Time:     nearly all of it for the pseudo-labels, once per frame
@@ -6,7 +6,7 @@
 method:
   name: gwm_cue
   learns_from_footage: true
-  dino: {decoder: upsampling, blocks: [9, 12], dropout: 0.5}
+  dino: {decoder: linear, blocks: [9, 12], dropout: 0.5}
   num_segments: 3
   objective: blended
   image_size: [208, 224] # whole frames and crops of any shape are batched on 26x28 patches

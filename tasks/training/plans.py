@@ -40,6 +40,7 @@ from tasks.weights import FAINT_NETWORK, FOREGROUND_NETWORK, GWM_MODEL, INSTANCE
 Pins = Sequence[DatasetPin]
 
 _MIN_KEYFRAMES = 30  # about ten seconds
+_LOGIT_SCALE = 0.25  # of the bundled head at the start of a training
 _REFERENCE_BATCH = 8  # of teacher.steps_per_keyframe
 
 Reference = Literal["quality", "teacher"]
@@ -156,8 +157,15 @@ def _cue(plan: TrainingPlan, config: GwmCueConfig) -> TrainingPlan:
 
 
 def _linear_state(method: Method, state: Mapping[str, Tensor]) -> Mapping[str, Tensor]:
-    """Keep the linear layer of the bundled head, which was trained to work without the convolutions too."""
-    return {name: value for name, value in state.items() if not name.startswith("network.detail.")}
+    """Keep the linear layer of the bundled head, which was trained to work without the convolutions too.
+
+    That head is confident that an unknown object is background, and a saturated softmax passes no gradient. Scaling the
+    layer down keeps its segments, and lets the footage overrule them. A linear model is returned unchanged.
+    """
+    linear = {name: value for name, value in state.items() if not name.startswith("network.detail.")}
+    if len(linear) == len(state):
+        return state
+    return linear | {name: _LOGIT_SCALE * value for name, value in linear.items() if name.startswith("network.embed.")}
 
 
 def _little_footage_warning(plan: TrainingPlan, pins: Pins) -> str | None:

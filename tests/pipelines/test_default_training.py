@@ -11,8 +11,10 @@ import pytest
 import torch
 
 import gwm
+from model.methods import build_method
 from model.video import ChunkResult, Pipeline, PredictorConfig, ProbabilitySpool
 from model.video.tracking.identities import ChunkTracks
+from model.weights import fit_state_dict, load_state_dict
 from pipelines.request import Retraining, TrainingRequest, resolve
 from pipelines.runtime import EXPERIMENTS, load_settings
 from pipelines.train import refine_model, train_gwm
@@ -39,6 +41,7 @@ from tasks.training import (
     teacher_key,
     train,
 )
+from tasks.weights import GWM_MODEL
 from tests.tasks.distillation.test_student import frame_of as textured_frame
 from tests.tasks.promotion.test_decide import gains
 from tests.tasks.support.checkpoints import save_small_vit
@@ -226,13 +229,26 @@ def test_a_champion_keeps_its_settings_and_its_held_out_videos(tmp_path):
     assert held_out_overrides(preset, trained, dataset) == ["data.held_out_percent=27"]
 
 
-def test_a_linear_champion_is_followed_by_a_training_from_the_bundled_head():
+def test_a_champion_with_frozen_convolutions_is_followed_by_a_training_from_the_bundled_head():
     preset = load_experiment("gwm", EXPERIMENTS)
-    champion = load_experiment("gwm", EXPERIMENTS, ["method.dino.decoder=linear", "optimisation.seed=7"])
+    champion = load_experiment("gwm", EXPERIMENTS, ["method.dino.decoder=upsampling", "optimisation.seed=7"])
     wanted = load_experiment("gwm", EXPERIMENTS, continued_overrides(champion, preset))
     assert (wanted.method, wanted.optimisation.seed) == (preset.method, 7)
     assert not can_fine_tune(champion, wanted, lambda: True)
     assert plan_training(wanted).bundled().experiment.method.dino.decoder == "upsampling"
+
+
+def test_a_training_starts_less_confident_than_the_bundled_head_and_a_retraining_as_its_champion():
+    plan = plan_training(load_experiment("gwm", EXPERIMENTS))
+    method = build_method(plan.experiment.method)
+    bundled = load_state_dict(GWM_MODEL / "model.safetensors")
+    fit_state_dict(method, plan.starting_state(method, bundled), source="bundled")
+    tokens = torch.randn(100, 768, generator=torch.Generator().manual_seed(0))
+    before = (tokens @ bundled["network.embed.weight"].float().T + bundled["network.embed.bias"]).softmax(1).max(1)
+    after = method.network.embed(tokens).softmax(1).max(1)
+    assert torch.equal(after.indices, before.indices)
+    assert (after.values < before.values).all()
+    torch.testing.assert_close(plan.starting_state(method, method.state_dict()), method.state_dict())
 
 
 def test_a_retraining_never_holds_out_all_videos(tmp_path):

@@ -152,7 +152,8 @@ def test_object_features_learn_to_separate_objects(results: Path, things: Things
 @pytest.mark.usefixtures("pretrained_weights")
 def test_the_head_learns_from_clips_and_photos(results: Path, tmp_path: Path) -> None:
     cv2.imwrite(str(tmp_path / "photo.png"), disc("blue", 90)[0][..., ::-1])
-    experiment = load_experiment("gwm", EXPERIMENTS, ["method.learns_from_footage=false"])
+    changes = ["method.learns_from_footage=false", "method.dino.decoder=upsampling"]
+    experiment = load_experiment("gwm", EXPERIMENTS, changes)
     files = [str(tmp_path / name) for name in ("red", "photo.png")]
     metrics = train_head(files, experiment, tmp_path / "work", location(tmp_path / "head"), 30)
     assert metrics["last_loss"] < 0.5 * metrics["first_loss"]

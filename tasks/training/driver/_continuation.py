@@ -30,8 +30,8 @@ def continued_overrides(trained: ExperimentConfig, preset: ExperimentConfig) -> 
         del stored["method.learns_from_footage"]
         if stored["method.loss_weight"] == _FORMER_LOSS_WEIGHT:
             del stored["method.loss_weight"]
-    if (stored.get("method.dino.decoder"), shipped.get("method.dino.decoder")) == ("linear", "upsampling"):
-        del stored["method.dino.decoder"]  # of an earlier release; the bundled head is now the better start
+    if (stored.get("method.dino.decoder"), shipped.get("method.dino.decoder")) == ("upsampling", "linear"):
+        del stored["method.dino.decoder"]  # a former default, whose frozen convolutions hide the objects of a new field
     if "method.teacher" in stored:  # an alias may name a better teacher by now
         stored["method.teacher"] = unpinned_teacher(str(stored["method.teacher"]))
     if stored.get("method.bundled_fraction", 0) is None:

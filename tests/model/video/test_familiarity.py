@@ -56,7 +56,7 @@ def stripes():
 
 def blind_predictor(folder, trained_on):
     """Return a predictor whose model finds nothing, and which has had a training step on an image, if one is given."""
-    experiment = load_experiment("gwm", EXPERIMENTS)
+    experiment = load_experiment("gwm", EXPERIMENTS, ["method.dino.decoder=upsampling"])
     method = build_method(experiment.method)
     fit_state_dict(method, load_state_dict(GWM_MODEL / "model.safetensors"), source="bundled")
     method.network.embed.bias_change.data[-1] = -100
