@@ -177,7 +177,7 @@ def _compute(
             masks, warning = outcome
             commits[item.window.dataset.uri].add(masks)
             if warning:
-                logger.warning("%s: %s", item.window.clip.clip, warning)
+                logger.debug("%s: %s", item.window.clip.clip, warning)  # it names options of gwm segment
         done += len(item.window.frames)
         on_progress(done, total)
 
