@@ -68,18 +68,29 @@ def simulate(folder: Path, nights: Sequence[Night], edits: Mapping[str, Mapping[
         for name, parameters in edits.items():
             installation.edit(name, parameters)
         for night in nights[len(outcomes) :]:
-            num_frames = [deliver(upload, folder / "footage") for upload in night.uploads]
+            num_frames = _deliver_once(night, folder / "footage", folder / f"delivered-{len(outcomes) + 1}.json")
             _run_night(night, installation, settings)
             records = read_decisions(MODEL, settings)[::-1][sum(len(each["decisions"]) for each in outcomes) :]
             decisions = [(each.challenger, each.promoted, each.reason) for each in records]
             champion = find_alias(settings, name=MODEL, alias=CHAMPION)
             assert champion
             outcomes.append(Outcome(num_frames=num_frames, decisions=decisions, champion=champion.reference))
-            record.with_suffix(".partial").write_text(json.dumps(outcomes, indent=1))
-            record.with_suffix(".partial").replace(record)
+            _write_json(record, outcomes)
             print(f"night {len(outcomes)}:", *(decisions or ["no training"]), flush=True)
     _check(folder, nights, outcomes, settings)
     return outcomes
+
+
+def _deliver_once(night: Night, footage: Path, record: Path) -> list[int]:
+    """Return the frames of each upload. A resumed night keeps its files, because x264 may not repeat their bytes."""
+    if not record.exists():
+        _write_json(record, [deliver(upload, footage) for upload in night.uploads])
+    return list(json.loads(record.read_text()))
+
+
+def _write_json(file: Path, content: object) -> None:
+    file.with_suffix(".partial").write_text(json.dumps(content, indent=1))
+    file.with_suffix(".partial").replace(file)
 
 
 def _run_night(night: Night, installation: Installation, settings: Settings) -> None:
