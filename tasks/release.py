@@ -22,33 +22,51 @@ RELEASE = "0.4.0"
 VERSION_VARIABLE = "GWM_BUILD_VERSION"
 """Environment variable that gives the version to a copy of the sources without git, such as that of a Ray worker."""
 
+_PACKAGES = ("gwm", "model", "pipelines", "tasks")
+_SOURCE_SUFFIXES = (".py", ".yaml", ".json", ".safetensors", ".html", ".js", ".css")
+_RELEASE_DIGEST = "tasks/release.sha256"  # of the sources of RELEASE; unlike a git tag, it reaches every copy
+
 
 def find_version(root: Path) -> str:
     """Return the PEP 440 version of the project whose packages are in the folder ``root``.
 
     ============================================  ================================
-    the commit with the tag ``v0.4.0``            ``0.4.0``
-    any other commit, here the 813th              ``0.5.0.dev813+g4379383ab``
-    a shallow clone, which cannot count commits   ``0.5.0.dev0+g4379383ab``
-    sources without git, by a hash of the code    ``0.5.0.dev0+src51c0e7d2a``
+    the sources of the release, however obtained  ``0.5.0``
+    any other commit, here the 813th              ``0.6.0.dev813+g4379383ab``
+    a shallow clone, which cannot count commits   ``0.6.0.dev0+g4379383ab``
+    sources without git, by their hash            ``0.6.0.dev0+src51c0e7d2a``
     an installed wheel                            the version it was built with
     ============================================  ================================
     """
     for metadata in (*root.glob("gwm-*.dist-info/METADATA"), *root.glob("PKG-INFO")):
         return metadata.read_text(encoding="utf-8").partition("\nVersion: ")[2].split(maxsplit=1)[0]
+    digest = _source_digest(root)
+    with suppress(FileNotFoundError):
+        if digest == (root / _RELEASE_DIGEST).read_text(encoding="utf-8").strip():
+            return RELEASE
     major, minor, _ = RELEASE.split(".")
     upcoming = f"{major}.{int(minor) + 1}.0"
     if commits := _git_log(root):
-        commit, _, references = commits[0].partition(" ")
-        if f"tag: v{RELEASE}" in references.split(", "):
-            return RELEASE
         count = 0 if "grafted" in commits[-1] else len(commits)
-        return f"{upcoming}.dev{count}+g{commit[:9]}"
+        return f"{upcoming}.dev{count}+g{commits[0][:9]}"
+    return f"{upcoming}.dev0+src{digest[:9]}"
+
+
+def _source_digest(root: Path) -> str:
+    """Return the SHA-256 of the packages' code, presets, pages and weights."""
     digest = hashlib.sha256()
-    for package in ("gwm", "model", "pipelines", "tasks"):
-        for file in sorted((root / package).rglob("*.py")):
-            digest.update(file.read_bytes())
-    return f"{upcoming}.dev0+src{digest.hexdigest()[:9]}"
+    for package in _PACKAGES:
+        for folder, subfolders, names in os.walk(root / package):
+            subfolders[:] = sorted(set(subfolders) - {"__pycache__"})
+            for name in sorted(names):
+                if name.endswith(_SOURCE_SUFFIXES) and not name.startswith("."):
+                    digest.update(Path(folder, name).read_bytes())
+    return digest.hexdigest()
+
+
+def _record_release(root: Path) -> None:
+    """Declare the present sources to be ``RELEASE``."""
+    (root / _RELEASE_DIGEST).write_text(f"{_source_digest(root)}\n", encoding="utf-8")
 
 
 def _git_log(root: Path) -> list[str]:
@@ -90,3 +108,7 @@ def refuse_newer(found: object, known: int, what: str, release: object = None) -
             f"{what} was written by {writer} in format {found}; this is gwm {VERSION}, which reads up to format "
             f"{known}: install {writer if release else 'the newest release'} or a later one"
         )
+
+
+if __name__ == "__main__":
+    _record_release(Path(__file__).resolve().parents[1])
