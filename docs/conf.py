@@ -40,6 +40,7 @@ docs/commands
 docs/settings
 docs/api
 docs/results
+docs/upgrades
 docs/development
 CONTRIBUTING
 CHANGELOG

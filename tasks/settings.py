@@ -100,7 +100,7 @@ class Settings(BaseSettings):
     features: Literal["auto", "none"] = Field(
         default="auto",
         description="Self-supervised features for the objectness prior of `gwm segment`. auto: DINOv2, downloaded on "
-        "first use. none: no download, and masks come from motion alone.",
+        "first use. none: no download; masks then come from motion, background subtraction and colour.",
     )
     clicks: Literal["sam2", "label-free"] = Field(
         default="sam2",

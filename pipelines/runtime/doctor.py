@@ -131,7 +131,7 @@ def _weights(settings: Settings, offline: bool) -> list[Finding]:
     """Check the weights that the default commands download; ``gwm weights`` lists the optional ones."""
     wanted = {}
     if settings.features != "none":
-        wanted[THINGS_FEATURES] = "gwm segment uses motion alone, which gives coarser masks"
+        wanted[THINGS_FEATURES] = "gwm segment has no objectness prior, and gives coarser masks"
         if settings.clicks == "sam2":
             wanted[CLICK_WEIGHTS] = "gwm review needs GWM_CLICKS=label-free"
     unused = [name for name in (THINGS_FEATURES, CLICK_WEIGHTS) if name not in wanted]

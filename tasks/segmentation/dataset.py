@@ -140,7 +140,7 @@ def segment_dataset(
     if spec.folder is None and settings.features == "auto" and spec.preset.name.startswith(presets.NO_FEATURES.name):
         raise WeightsError(
             "the DINOv2 weights for the objectness prior are unavailable, and masks made without it would be coarser: "
-            "run this again when they can be downloaded, or set GWM_FEATURES=none to use motion alone"
+            "run this again when they can be downloaded, or set GWM_FEATURES=none to do without"
         )
     snapshot = with_retries(lambda: open_dataset(uri))
     dataset = snapshot.pin
