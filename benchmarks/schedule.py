@@ -100,10 +100,17 @@ class Installation:
             time.sleep(_POLL_SECONDS)
 
     def _runs(self, since: datetime) -> list[FlowRun]:
-        """Return the runs of deployments that have become due since a time, or are about to."""
+        """Return the runs of deployments that have become due since a time or are about to, and all running ones.
+
+        An ingest's event can start a retraining before the schedule does, whose run then waits in the queue.
+        """
         until = datetime.now(UTC) + _LEAD
-        runs = [run for run in self._client.read_flow_runs() if run.deployment_id]
-        return [run for run in runs if run.expected_start_time and since <= run.expected_start_time <= until]
+        return [
+            run
+            for run in self._client.read_flow_runs()
+            if run.deployment_id and run.expected_start_time
+            if since <= run.expected_start_time <= until or run.state_type == StateType.RUNNING
+        ]
 
     def _restart(self) -> None:
         before = self._edits()
