@@ -2,7 +2,7 @@
 
 Street cameras come first, and underwater cameras join as a fifth of the footage. In between, the servers are restarted
 while a run is starting, a card reuses its names, and a recording grows. At the end, every model is scored on annotated
-clips that never arrived. It takes hours on a CPU; with --folder, an interrupted run continues with its night.
+clips of both kinds. It takes hours on a CPU; with --folder, an interrupted run continues with its night.
 """
 
 from __future__ import annotations
@@ -29,7 +29,7 @@ from benchmarks.scoreboard.product import Product
 from pipelines.runtime import environment_defaults
 from tasks.dataset import open_dataset
 from tasks.promotion import read_decisions
-from tasks.registry import CHAMPION, find_alias, list_models
+from tasks.registry import CHAMPION, find_alias
 from tasks.settings import Settings
 from tests.shared import SHARED
 
@@ -185,7 +185,8 @@ def main(arguments: list[str] | None = None) -> None:
     with tempfile.TemporaryDirectory() as temporary:
         folder = (options.folder or Path(temporary)).resolve()
         outcomes = simulate(folder, nights, edits)
-        models = [None, *(each.reference for each in list_models(Settings(), name=MODEL))]
+        named = {name for each in outcomes for name in (each["champion"], *(ref for ref, _, _ in each["decisions"]))}
+        models = [None, *sorted(named)]
         truths = {model: score(model, unseen_clips(clips), folder / "scoreboard") for model in models}
     for model, truth in truths.items():
         print(f"{model or 'no model'}: F1 {truth.underwater_f1:.1f} under water, J {truth.streets_j:.1f} on streets")

@@ -41,7 +41,7 @@ class Night:
 
 
 def plan_nights(data: Path, clips: Sequence[Clip]) -> list[Night]:
-    """Return the story. ``clips`` are those of the scoreboard; none of ``unseen_clips`` is delivered."""
+    """Return the story. ``clips`` are the scoreboard's; of ``unseen_clips``, only highway's recording arrives."""
     highway = data / "fixed_cameras/earlier/highway.mp4"
     campus = data / "tracks/pets09-s2l1/pets09-s2l1.mp4"
     road = data / "long_unlabelled/road_from_above.mp4"
