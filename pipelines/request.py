@@ -192,7 +192,9 @@ def _started_pins(
         return run_on(pins).stages if judged is None or pins[0].version > judged else ()
 
     initial = request.refined_model or request.initial_model
-    return interrupted_pins(settings.runs_root, name, [pin.uri for pin in latest], stages_of, initial)
+    uris = [pin.uri for pin in latest]
+    is_retraining = request.retraining is not None
+    return interrupted_pins(settings.runs_root, name, uris, stages_of, initial, awaits_decision=is_retraining)
 
 
 def _resumed(request: TrainingRequest, latest: Pins, started: Pins) -> Pins:

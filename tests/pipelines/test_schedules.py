@@ -100,7 +100,9 @@ def test_an_interrupted_retraining_resumes_unless_a_later_one_was_judged(
     monkeypatch.setattr(LATEST_CHECKPOINT, lambda _: "a checkpoint")
     monkeypatch.setattr(request, "read_decisions", lambda *_: decisions)
     monkeypatch.setattr(request, "held_out_overrides", lambda *_: [])
-    interrupt(grown, request.training_id_prefix("cats"))
+    run = interrupt(grown, request.training_id_prefix("cats"))
+    assert resolved(grown, retraining=request.Retraining(name="cats")).datasets[0].version == 0
+    run.write("result", {})  # it was interrupted in the gate
     assert resolved(grown, retraining=request.Retraining(name="cats")).datasets[0].version == 0
     assert resolved(grown, retraining=request.Retraining(name="dogs")).datasets[0].version == 1
     decisions.append(decision_on(grown))

@@ -29,7 +29,13 @@ def recorded_pins(runs_root: str, training_id: str) -> Pins:
 
 
 def interrupted_pins(
-    runs_root: str, name: str, uris: Sequence[str], stages_of: StagesOf, initial_model: str | None
+    runs_root: str,
+    name: str,
+    uris: Sequence[str],
+    stages_of: StagesOf,
+    initial_model: str | None,
+    *,
+    awaits_decision: bool = False,
 ) -> Pins:
     """Return the dataset versions of the newest training of a call if it was interrupted, otherwise none.
 
@@ -39,10 +45,11 @@ def interrupted_pins(
     Args:
         name: the part of the generated training ids that precedes the dataset version.
         uris: the normalised URIs of the call's datasets.
+        awaits_decision: a finished training counts too, because the call ends only with the promotion gate.
     """
     runs = _runs_named(runs_root, re.escape(name))
     candidates = [(run, started) for run, started in runs if [pin.uri for pin in started.datasets] == list(uris)]
-    if all(run.read("result") for run, _ in candidates):
+    if not awaits_decision and all(run.read("result") for run, _ in candidates):
         return ()
     candidates.sort(key=lambda each: [pin.version for pin in each[1].datasets], reverse=True)
     tried = set[Pins]()
@@ -53,8 +60,10 @@ def interrupted_pins(
         tried.add(pins)
         if stages := _started_stages(runs, stages_of(pins), pins, initial_model):
             last = stages[-1]
+            if last.read("result") is not None:
+                return pins if awaits_decision else ()
             has_progress = len(stages) > 1 or latest_checkpoint(last.checkpoints) is not None
-            return pins if has_progress and last.read("result") is None and not _has_failed(last) else ()
+            return pins if has_progress and not _has_failed(last) else ()
     return ()
 
 
