@@ -25,7 +25,9 @@ from model.losses._folding import fold_products, folded_powers, refine, refine_a
 from model.losses.motion_models import (
     MotionModel,
     MotionModelName,
+    fit_motion,
     gram_matrices,
+    motion_fields,
     motion_model,
     remove_global_motion,
     separable_moments,
@@ -41,7 +43,13 @@ def blended_energy(
 
     ``probabilities`` sum to one over the segments. Only they get a gradient, and there is no second derivative.
     """
-    return _BlendedEnergy.apply(probabilities, flow, motion_model(name))
+    model = motion_model(name)
+    if probabilities.shape[-2:] != flow.shape[-2:]:
+        return _BlendedEnergy.apply(probabilities, flow, model)
+    residual = remove_global_motion(flow.detach(), model)  # nothing to fold, and midpoints would only add work
+    theta = fit_motion(probabilities.square(), residual, model)
+    fields = motion_fields(theta, (flow.shape[-2], flow.shape[-1]), model)
+    return sum_of_squares(residual - (probabilities[:, :, None] * fields).sum(1))
 
 
 class _BlendedEnergy(torch.autograd.Function):
