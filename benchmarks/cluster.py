@@ -41,12 +41,16 @@ while not s3fs.S3FileSystem(use_listings_cache=False).glob(sys.argv[1]):
 _WAIT_FOR_WORKER = """
 import time
 from tasks.compute.cluster import ray_session
-from tasks.compute.contention import read_claims
+from tasks.compute.contention import TRAINING, read_claims
 from tasks.settings import Settings
 with ray_session(Settings()):
     print("watching", flush=True)
     while all(claim.is_background for claim in read_claims(pending=False)):
         time.sleep(1)
+    began_at = time.time()
+    while not (workers := [claim for claim in read_claims(pending=False) if claim.purpose == TRAINING]):
+        time.sleep(1)
+    print("observed", began_at, len({claim.node_id for claim in workers}))
 """
 _STATE = """
 import json, os
@@ -68,6 +72,7 @@ class Cluster:
     def __init__(self, containers: Containers) -> None:
         self.containers = containers
         self._pods = pods() | dict.fromkeys(NODES, pods()["cpu"])
+        self._pods["worker"].variables["GWM_RAY_ADDS_GPUS"] = "false"  # as the guide says for a cluster without GPUs
         self._user: dict[str, Any] = {**AS_GWM, **self._pods["worker"].variables, "COLUMNS": "200"}
         store = [sys.executable, "-W", "ignore", f"{INFRA}/object_store.py", "--folder=/store", "--host=0.0.0.0"]
         s3 = containers.start("s3", store, **SECRETS["gwm-s3"])
@@ -163,12 +168,12 @@ def _scenario(cluster: Cluster, first: Path, second: Path, weights: str | None, 
     ingested = cluster.state()
 
     cluster.wait_for_file("masks")  # the ingest has triggered segment-dataset
-    watcher = cluster.start("timeout", "600", "python", "-c", _WAIT_FOR_WORKER)
+    watcher = cluster.start("timeout", "1200", "python", "-c", _WAIT_FOR_WORKER)
     cluster.wait_for_line(watcher, "watching")
     asked_at = time.time()
-    train = cluster.deploy("train-gwm", **training)
+    train = cluster.deploy("train-gwm", workers=2, **training)
     finish(watcher)
-    began_at = time.time()
+    began_at, num_nodes = map(float, watcher.log.read_text().partition("observed")[2].split()[:2])
     finish(train)
 
     cluster.wait_for_line(cluster.worker, "Masks of s3://")
@@ -181,6 +186,7 @@ def _scenario(cluster: Cluster, first: Path, second: Path, weights: str | None, 
         "videos in the dataset": ingested["videos"],
         "shards in the bucket": ingested["shards"],
         "seconds from train-gwm to its first worker": round(began_at - asked_at),
+        "nodes that trained": round(num_nodes),
         "clips without masks when the training began": sum(at > began_at for at in segmented["mask_times"]),
         "videos after the second upload": cluster.state()["videos"],
         "decisions": len(cluster.run("gwm", "decisions", "gwm").splitlines()) - 1,

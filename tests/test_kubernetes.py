@@ -113,4 +113,4 @@ def test_the_deployments_run_on_nodes_that_share_no_folder(tmp_path):
     found = run(tmp_path, is_small=True)
     assert found["videos in the dataset"] == found["videos uploaded"] == found["shards in the bucket"]
     assert found["clips without masks when the training began"] > 0
-    assert found["decisions"] == 2
+    assert found["nodes that trained"] == found["decisions"] == 2

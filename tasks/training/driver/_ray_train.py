@@ -218,7 +218,12 @@ def worker_scaling(
         )
         wanted = max(1, num_free)
     least = 1 if settings.ray_address else wanted
-    if there < least and not (use_gpu and can_add_gpus):
+    if there < least and use_gpu and can_add_gpus:
+        logger.warning(
+            "training waits for the autoscaler to start a GPU node; if this cluster can get none, set "
+            "GWM_RAY_ADDS_GPUS=false, or GWM_DEVICE=cpu to train on CPUs"
+        )
+    elif there < least:
         raise ConfigError(
             f"{wanted} training workers need {wanted} {unit}, Ray has {there}: lower GWM_TRAIN_WORKERS to {there}, "
             "or set GWM_RAY_CPUS, GWM_DEVICE or GWM_RAY_ADDRESS"

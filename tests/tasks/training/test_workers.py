@@ -57,10 +57,11 @@ def test_a_training_starts_on_the_gpus_that_other_jobs_leave() -> None:
 
 
 @pytest.mark.parametrize(("device", "workers", "use_gpu"), [("auto", 8, True), ("auto", 1, False), ("cuda", 1, True)])
-def test_gpus_are_requested_from_a_group_that_has_scaled_to_zero(device, workers, use_gpu) -> None:
+def test_gpus_are_requested_from_a_group_that_has_scaled_to_zero(device, workers, use_gpu, caplog) -> None:
     settings = Settings(ray_address="auto", train_workers=workers, device=device, ray_adds_gpus=True)
     scaling = worker_scaling(settings, {"CPU": 8}, 64, free={"CPU": 8, "GPU": 0})
     assert (scaling.use_gpu, scaling.max_workers) == (use_gpu, workers)
+    assert ("waits for the autoscaler" in caplog.text) == use_gpu
 
 
 def test_a_node_whose_gpu_fails_is_reported_and_avoided(
