@@ -126,7 +126,12 @@ def find_duplicates(changes: NDArray[np.float32]) -> frozenset[int]:
 
     Where the scene is static for longer than the cadence, frames are kept at the cadence's rate.
     """
-    starts = np.flatnonzero(_are_distinct(changes))
+    is_distinct = _are_distinct(changes)
+    starts = np.flatnonzero(is_distinct)
+    if len(starts) in (1, len(changes)):
+        return frozenset()
+    if np.median(changes[~is_distinct]) > _DUPLICATE_RATIO * np.median(changes[starts[1:]]):
+        return frozenset()  # faint, steady motion that lies around the threshold
     lengths = np.diff(starts, append=len(changes))
     cadence = _cadence(lengths)
     distinct = {

@@ -45,6 +45,12 @@ def test_a_scene_that_rests_keeps_as_many_frames_as_there_are_pictures() -> None
     assert not find_duplicates(keyframes)  # which look a little different from the frames before them
 
 
+def test_faint_motion_around_the_threshold_is_no_cadence() -> None:
+    rng = np.random.default_rng(0)
+    for mean in (12, 13, 14, 15, 16, 17):
+        assert not any(find_duplicates(rng.normal(mean, 1.5, 40).astype(np.float32)) for _ in range(20))
+
+
 def test_changes_are_counted_where_they_are_strongest() -> None:
     frames = np.full((3, 60, 100, 3), 100, np.uint8)
     frames[2, 10:14, 20:24] = 180  # one pixel in 375
