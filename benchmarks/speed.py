@@ -4,6 +4,7 @@
     python -m benchmarks speed --against ../before
 
 Run it on an idle machine. Each command first runs on three frames, so that no run pays for downloads or bytecode.
+One run can be a fifth slower than the next, so a ratio of two checkouts needs several rounds.
 """
 
 from __future__ import annotations
@@ -84,10 +85,13 @@ def measure(case: Case, given: argparse.Namespace, folder: Path) -> None:
     video, warm_up = (write_clip(each, frames, folder) for each in (case, case._replace(num_frames=3)))
     for checkout in {None, given.against}:
         run(warm_up, *case.options, checkout=checkout)
-    report("this checkout", ours := run(video, *case.options), ours)
+    checkouts = list(dict.fromkeys((None, given.against)))
+    rounds = [[run(video, *case.options, checkout=each) for each in checkouts] for _ in range(given.rounds)]
+    ours, *others = (min(costs) for costs in zip(*rounds, strict=True))
+    report("this checkout", ours, ours)
     print(f"  decoding alone: {decoding_seconds(video) / ours.seconds:.3f} x the time")
-    if given.against:
-        report(str(given.against), run(video, *case.options, checkout=given.against), ours)
+    for other in others:
+        report(str(given.against), other, ours)
     if given.model and not case.options:
         report("with the model", run(video, "--model", given.model), ours)
     if given.frame_rates:
@@ -108,6 +112,7 @@ def main(options: Sequence[str] = ()) -> None:
     parser = argparse.ArgumentParser(prog="python -m benchmarks speed")
     parser.add_argument("--cases", nargs="+", choices=CASES, default=list(CASES))
     parser.add_argument("--against", type=Path, help="another checkout, which runs in this environment")
+    parser.add_argument("--rounds", type=int, default=3, help="how often the checkouts take turns; the fastest counts")
     parser.add_argument("--model", help="also time this model of the default training")
     parser.add_argument("--frame-rates", action="store_true", help="also compare 60 frames/s with 30")
     parser.add_argument("--long", action="store_true", help="also time ten times the length")

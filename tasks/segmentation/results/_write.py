@@ -291,7 +291,7 @@ def _draw(frames: Iterable[tuple[Frame, FramePrediction]]) -> Iterator[DrawnFram
     last = None
     extents = dict[int, Extent]()
     for frame, found in frames:
-        repeats = last is not None and np.array_equal(last[0], found.mask) and np.array_equal(last[1], found.ids)
+        repeats = last is not None and _are_equal(last[0], found.mask) and _are_equal(last[1], found.ids)
         last = (found.mask, found.ids)
         extents = extents if repeats else object_extents(found.ids)
         each = SegmentedFrame(
@@ -307,6 +307,11 @@ def _draw(frames: Iterable[tuple[Frame, FramePrediction]]) -> Iterator[DrawnFram
         numbered = max(found.confidence, default=1) > 1
         picture = objects_overlay(frame.image, found.ids, numbered=numbered, extents=each.extents)
         yield each, found.mask, found.ids, picture
+
+
+def _are_equal(first: np.ndarray, second: np.ndarray) -> bool:
+    """Compare two planes; a few of their rows show most differences."""
+    return np.array_equal(first[::16], second[::16]) and np.array_equal(first, second)
 
 
 class _PageRows:
