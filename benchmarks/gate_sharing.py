@@ -1,4 +1,4 @@
-"""CPU time of a training's comparison on the demo's clips, with the gate's cache and without it.
+"""CPU time of a training's comparison on six rendered clips, with the gate's cache and without it.
 
 ``python -m benchmarks.gate_sharing`` renders, ingests, labels and trains first, which takes a few minutes.
 Each timed run is all that follows a training: the masks of all models, their scores, and the page.
@@ -12,7 +12,7 @@ from pathlib import Path
 from unittest.mock import patch
 
 from model.video import VideoPredictor
-from pipelines.demo import NUM_FRAMES, PRESET, isolate_in
+from pipelines.demo import PRESET, isolate_in
 from pipelines.request import TrainingRequest, resolve
 from tasks.compute import use_threads
 from tasks.distillation import label_datasets
@@ -29,7 +29,7 @@ def main(folder: Path) -> None:
     from pipelines.ingest import ingest_footage  # Prefect reads its environment on import
 
     dataset = folder / "dataset"
-    render_footage(folder, num_frames=NUM_FRAMES)
+    render_footage(folder, num_frames=28)
     ingest_footage([str(folder / "footage")], str(dataset), RecipeRequest(keyframes=True, gaps="2"))
     run = resolve(TrainingRequest(datasets=[(str(dataset), None)], preset=PRESET), settings)
     label_datasets(run.plan.experiment, run.datasets, settings, sample=run.sample)

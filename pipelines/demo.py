@@ -1,4 +1,4 @@
-"""``make demo``: render footage, ingest it, train, evaluate and segment, on a fresh machine.
+"""``make demo``: render hard footage, train on it without labels, and score unseen clips before and after.
 
 Everything is written to one folder. Finished steps are skipped, so a second run resumes the first.
 """
@@ -9,9 +9,9 @@ import os
 import shlex
 import sys
 import time
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
 from pathlib import Path
-from typing import Any, TypeVar
+from typing import Final, TypeVar
 
 from pipelines.interrupt import interruptible
 from pipelines.runtime import ConsoleProgress, default_preset, load_settings, prepare_environment
@@ -20,19 +20,68 @@ from tasks.errors import WeightsError
 from tasks.footage.rendering import render_footage
 from tasks.ingest_options import RecipeRequest
 from tasks.settings import Settings
+from tasks.storage import location
+from tasks.visualisation.pages import percent, render
 
 PRESET = "gwm"
 WITHOUT_DINOV2 = "demo"
 MODEL = "demo"
-NUM_FRAMES = 28  # per clip: three keyframes to train on, and one to judge on
+NUM_FRAMES = 26  # per clip: three keyframes to train on, and one to judge on
 CLEARED_VARIABLES = ("GWM_MLFLOW_TRACKING_URI", "GWM_RUNS_URI", "PREFECT_API_URL", "PREFECT_HOME")
 """Variables that would send the demo's records to other servers and folders."""
 Result = TypeVar("Result")
 
+_BENCHMARK: Final = "rendered"
+_NUM_TRAINING = 3
+_NUM_UNSEEN = 2
+_HARD = (
+    "This footage was chosen to be hard: it is rendered, and its distant fish have nearly the colour of the water. "
+    "On people and cars the default pipeline is good already, and training gains far less."
+)
+_EASY = "DINOv2 is unavailable, so a small U-Net trains on easy rendered clips. It will not beat the default pipeline."
 
-def run_demo(folder: Path) -> None:
-    """Run every step in ``folder`` and print where the results are."""
+
+class _Page:
+    """``index.html`` of the demo, which is written again as each step starts."""
+
+    def __init__(self, folder: Path, footage: str) -> None:
+        self.file = folder / "index.html"
+        self._values: dict[str, object] = {"footage": footage, "num_unseen": _NUM_UNSEEN}
+        self._values |= dict.fromkeys(("clip", "film_before", "j_before", "film_after", "j_after", "verdict"))
+
+    def link(self, file: Path | str) -> str:
+        return os.path.relpath(file, self.file.parent)
+
+    def show(self, step: str | None, **values: object) -> None:
+        self._values |= values
+        html = render("demo.html", title="What training without labels gains", step=step, **self._values)
+        location(self.file).write_bytes(html.encode())
+
+    def step(self, name: str, work: Callable[[], Result]) -> Result:
+        started = time.monotonic()
+        _say(f"\n== {name}")
+        self.show(f"Step {name}")
+        result = work()
+        _say(f"   done in {time.monotonic() - started:.0f} s")
+        return result
+
+
+def run_demo(folder: Path, seed: int = 0) -> None:
+    """Run every step in ``folder`` and print the result. Another ``seed`` renders other footage."""
+    started = time.monotonic()
     settings = isolate_in(folder)
+    preset = _choose_preset(settings)
+    is_hard = preset == PRESET
+    footage = _HARD if is_hard else _EASY
+    _say(footage)
+    page = _Page(folder, footage)
+    rendered = folder / "rendered"
+    clips = page.step("1/6 render footage", lambda: _render(rendered, seed, is_hard))
+    training = [str(each) for each in clips[:_NUM_TRAINING]]
+    unseen = clips[_NUM_TRAINING:]
+    shown = unseen[0]
+    page.show("Starting", clip=page.link(shown))
+    _say(f"   to watch the demo, open {page.file}")
     # Prefect reads its environment on import, so the flows are imported only now.
     from pipelines.evaluate import evaluate_model
     from pipelines.ingest import ingest_footage
@@ -40,30 +89,36 @@ def run_demo(folder: Path) -> None:
     from pipelines.train import train_gwm
     from tasks.compute.cluster import ray_session
 
-    report = folder / "report"
-    masks = folder / "masks"
-    footage = folder / "rendered"
-    started = time.monotonic()
-    clips = _step("1/6 render footage", lambda: _render(footage))
-    instant = str(folder / "instant")
-    _step("2/6 segment with the default pipeline", lambda: segment_footage([str(clips[-1])], out=instant, quick=True))
-    preset = _choose_preset(settings)
-    recipe = RecipeRequest(keyframes=True, gaps="2") if preset == PRESET else RecipeRequest()
+    instant = folder / "instant"
+    page.step("2/6 segment without training", lambda: segment_footage(list(map(str, unseen)), out=str(instant)))
+    j_before = _mean_j(instant, rendered / "truth", [each.stem for each in unseen])
+    page.show("Starting Ray", film_before=page.link(instant / shown.stem / "overlay.mp4"), j_before=j_before)
+    recipe = RecipeRequest(keyframes=True, gaps="2") if is_hard else RecipeRequest()
+    dataset = str(folder / "dataset")
     with ray_session(settings):  # one local Ray for all steps; each would start its own otherwise
-        dataset = str(folder / "dataset")
-        _step("3/6 ingest", lambda: ingest_footage([str(footage / "footage")], dataset, recipe))
-        trained = _step("4/6 train", lambda: train_gwm(dataset, preset, register_as=MODEL))
+        page.step("3/6 ingest", lambda: ingest_footage(training, dataset, recipe))
+        trained = page.step("4/6 train, and compare", lambda: train_gwm(dataset, preset, register_as=MODEL))
         model = trained["registered"]
-        scores = _step(
-            "5/6 evaluate",
-            lambda: evaluate_model(
-                model, "rendered", str(footage), json_file=str(folder / "scores.json"), report=str(report)
-            ),
-        )
-    _step("6/6 segment", lambda: segment_footage([str(clips[0])], model, str(masks)))
-    _say(f"\nThe promotion gate, which sees no labels, says: {trained['verdict']}.")
-    _say("Expect no gain here: these simple clips are segmented well without training.")
-    _print_results(folder, clips[0].stem, scores, trained["page"], settings, time.monotonic() - started)
+        scored = (model, _BENCHMARK, str(rendered), [each.stem for each in unseen])
+        files = (str(folder / "scores.json"), str(folder / "report"))
+        scores = page.step("5/6 evaluate on the unseen clips", lambda: evaluate_model(*scored, *files))
+    masks = folder / "masks"
+    page.step("6/6 segment with the model", lambda: segment_footage([str(shown)], model, str(masks)))
+    page.show(
+        None,
+        film_after=page.link(masks / shown.stem / "overlay.mp4"),
+        j_after=scores["headline"],
+        report=page.link(scores["page"]),
+        verdict=trained["verdict"],
+        training=page.link(trained["page"]),
+        **_next_commands(settings),
+    )
+    _say(
+        f"\nJ on {_NUM_UNSEEN} clips that were not trained on: {percent(j_before)} before training, "
+        f"{percent(scores['headline'])} after.\n"
+        f"The promotion gate, which sees no labels, says: {trained['verdict']}.\n\n"
+        f"Done in {(time.monotonic() - started) / 60:.1f} minutes. Open {page.file}"
+    )
 
 
 def _choose_preset(settings: Settings) -> str:
@@ -71,7 +126,6 @@ def _choose_preset(settings: Settings) -> str:
     try:
         return PRESET if default_preset(settings) == PRESET else WITHOUT_DINOV2
     except WeightsError:
-        _say(f"DINOv2 is unavailable, so the demo trains {WITHOUT_DINOV2}")
         os.environ["GWM_FEATURES"] = "none"
         return WITHOUT_DINOV2
 
@@ -88,36 +142,36 @@ def isolate_in(folder: Path) -> Settings:
     return settings
 
 
-def _render(footage: Path) -> list[Path]:
+def _render(folder: Path, seed: int, is_hard: bool) -> list[Path]:
+    count = _NUM_TRAINING + _NUM_UNSEEN
     with ConsoleProgress("render") as progress:
-        clips = render_footage(footage, num_frames=NUM_FRAMES, on_progress=progress)
+        clips = render_footage(
+            folder, num_clips=count, num_frames=NUM_FRAMES, seed=seed, is_hard=is_hard, on_progress=progress
+        )
     return [clip.video for clip in clips]
 
 
-def _step(name: str, work: Callable[[], Result]) -> Result:
-    started = time.monotonic()
-    _say(f"\n== {name}")
-    result = work()
-    _say(f"   done in {time.monotonic() - started:.0f} s")
-    return result
+def _mean_j(results: Path, truth: Path, names: Sequence[str]) -> float:
+    """Score result folders as ``evaluate-model`` would, which saves segmenting their clips again."""
+    import torch
+
+    from model.metrics.video import average, region_similarity
+    from tasks.evaluation.benchmarks import BENCHMARKS
+    from tasks.segmentation.objects import read_ids
+
+    def masks(folder: Path) -> torch.Tensor:
+        return torch.stack([torch.from_numpy(read_ids(file) > 0) for file in sorted(folder.glob("masks/*.png"))])
+
+    scores = {name: region_similarity(masks(results / name), masks(truth / name)).tolist() for name in names}
+    return average(scores, BENCHMARKS[_BENCHMARK].headline_protocol)
 
 
-def _print_results(
-    folder: Path, clip: str, scores: dict[str, Any], page: str, settings: Settings, seconds: float
-) -> None:
-    command = [str(Path(sys.executable).with_name("mlflow")), *mlflow_command(settings)[3:]]
-    _say(
-        f"\nlabel-free J {scores['headline']:.3f} on the rendered clips, {seconds / 60:.1f} minutes in all\n\n"
-        f"training {page}\n"
-        f"report   {scores['page']}\n"
-        f"overlay  {folder / 'masks' / clip / 'overlay.mp4'}\n"
-        f"masks    {folder / 'masks' / 'index.html'}\n"
-        f"instant  {folder / 'instant' / 'index.html'}\n"
-        f"MLflow   {shlex.join(command)}\n"
-        f"         and open http://127.0.0.1:{MLFLOW_PORT}\n\n"
-        f"your own video: {Path(sys.executable).with_name('gwm')} segment holiday.mp4\n"
-        "your own model: docs/tutorial.md"
-    )
+def _next_commands(settings: Settings) -> dict[str, str]:
+    return {
+        "gwm": shlex.quote(str(Path(sys.executable).with_name("gwm"))),
+        "mlflow": shlex.join([str(Path(sys.executable).with_name("mlflow")), *mlflow_command(settings)[3:]]),
+        "mlflow_address": f"http://127.0.0.1:{MLFLOW_PORT}",
+    }
 
 
 def _say(text: str) -> None:
@@ -127,4 +181,4 @@ def _say(text: str) -> None:
 
 if __name__ == "__main__":
     with interruptible():
-        run_demo(Path(sys.argv[1] if len(sys.argv) > 1 else ".demo").resolve())
+        run_demo(Path(sys.argv[1] if len(sys.argv) > 1 else ".demo").resolve(), *map(int, sys.argv[2:3]))

@@ -1,4 +1,4 @@
-"""The demo's six scenes: a fish, a beetle, a van, a parrot, a soft blob and a kite, each on its own background."""
+"""Six easy scenes: a fish, a beetle, a van, a parrot, a soft blob and a kite, each on its own background."""
 
 from __future__ import annotations
 
@@ -161,7 +161,7 @@ _OBJECTS: dict[str, tuple[Callable[[Painter], Thing], Path]] = {
 }
 
 CLIPS = tuple(_OBJECTS)
-"""Names of the demo's clips, in the order in which they are rendered."""
+"""Names of the clips, in the order in which they are rendered."""
 
 _FRAMES_PER_SECOND = {"beetle": 20, "macaw": 20, "jelly": 15}  # the others have 24; real footage mixes rates too
 

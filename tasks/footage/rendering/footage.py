@@ -5,7 +5,7 @@
     <out>/footage/<clip>.mp4             the pipeline reads only these
     <out>/truth/<clip>/masks/00000.png   0 background, 255 object; one for each frame
     <out>/truth/<clip>/flow/00000.npz    exact optical flow to the next frame: ``flow`` [2, h, w] in pixels, float16,
-                                         and ``seen`` [h, w], whether the point is visible there
+                                         and ``seen`` [h, w], whether the point is visible there; not of hard clips
     <out>/truth/<clip>/clip.json         the parameters; written last
 """
 
@@ -22,6 +22,7 @@ import cv2
 import numpy as np
 
 from tasks.errors import InputError
+from tasks.footage.rendering._murky_water import MURKY_CLIPS, murky_scene
 from tasks.footage.rendering.clips import CLIPS, demo_scene
 from tasks.footage.rendering.scene import Scene
 
@@ -50,9 +51,12 @@ def render_footage(
     num_frames: int = 40,
     size: tuple[int, int] = (216, 384),
     seed: int = 0,
+    is_hard: bool = False,
     on_progress: Progress = lambda done, total, name: None,
 ) -> list[RenderedClip]:
-    """Render the first ``num_clips`` of the demo's clips; another seed gives other textures and paths.
+    """Render the first ``num_clips`` of six clips; another seed gives other textures and paths.
+
+    Each shows one large object, or with ``is_hard`` small fish in murky water, which the default pipeline often misses.
 
     Raises InputError for a number or a size (height, width) out of range.
     """
@@ -68,7 +72,8 @@ def render_footage(
         )
     record = json.dumps({"version": _VERSION, "seed": seed, "num_frames": num_frames, "size": size})
     clips: list[RenderedClip] = []
-    for name in CLIPS[:num_clips]:
+    names, build = (MURKY_CLIPS, murky_scene) if is_hard else (CLIPS, demo_scene)
+    for name in names[:num_clips]:
         before = len(clips) * num_frames
 
         def report(done: int, *, before: int = before, name: str = name) -> None:
@@ -81,7 +86,7 @@ def render_footage(
         if reused:
             report(num_frames)
         else:
-            scene = demo_scene(name, seed=seed, num_frames=num_frames, size=size)
+            scene = build(name, seed=seed, num_frames=num_frames, size=size)
             _render(scene, video, truth, record, report)
         clips.append(RenderedClip(name=name, video=video, num_frames=num_frames, reused=reused))
     return clips
@@ -96,8 +101,8 @@ def _render(scene: Scene, video: Path, truth: Path, record: str, on_frame: Calla
     try:
         _encode(scene, work / "clip.mp4", on_frame)
         for time in range(scene.num_frames):
-            cv2.imwrite(str(work / "masks" / f"{time:05d}.png"), scene.masks(time)[0].astype(np.uint8) * 255)
-            if time + 1 < scene.num_frames:
+            cv2.imwrite(str(work / "masks" / f"{time:05d}.png"), scene.masks(time).any(0) * np.uint8(255))
+            if time + 1 < scene.num_frames and not scene.draft:
                 flow, seen = scene.flow(time)
                 np.savez_compressed(work / "flow" / f"{time:05d}.npz", flow=flow.astype(np.float16), seen=seen)
         (work / "clip.json").write_text(record)

@@ -189,3 +189,14 @@ def test_an_interrupted_rendering_continues_and_changed_parameters_start_anew(tm
 def test_bad_parameters_are_an_input_error(tmp_path: Path, change: dict[str, object], message: str) -> None:
     with pytest.raises(InputError, match=message):
         render_footage(tmp_path, **{"num_frames": 10, **change})
+
+
+def test_hard_clips_have_four_faint_fish_whose_masks_follow_them(tmp_path: Path) -> None:
+    (clip,) = render_footage(tmp_path, num_clips=1, num_frames=12, is_hard=True)
+    with av.open(str(clip.video)) as container:
+        first, *_, last = (frame.to_ndarray(format="rgb24").astype(int) for frame in container.decode(video=0))
+    masks = [cv2.imread(str(tmp_path / "truth" / clip.name / f"masks/{time:05d}.png"), 0) for time in (0, 11)]
+    assert [cv2.connectedComponents(mask)[0] - 1 for mask in masks] == [4, 4]
+    change = np.abs(last - first).max(2)
+    is_swept = masks[0] != masks[1]
+    assert 2 * change[~is_swept].mean() < change[is_swept].mean() < 25
