@@ -27,7 +27,6 @@ from model.video.cues.fusion import agreed_between, propagated
 from model.video.cues.objectness import ObjectnessPrior
 
 _NUM_REMEMBERED = 6  # keyframes, for the next chunk
-_MIN_HALVED = 11  # keyframes
 _WEAK = "the motion is weak, so the masks rest on appearance: check them in gwm review, as the object may be stationary"
 _SAMPLED_FLOW = FlowConfig(side_px=224)
 
@@ -47,9 +46,11 @@ class AddProposedObjects(Step):
         scene = context.scene
         if scene.is_sampled and not estimate.corrected:  # a close-up, which is measured again
             return estimate
+        indices = self.proposals.keyframes(scene.whole)
         found = estimate.found
-        evidence, seen, verified = self._search(found, context)
-        indices = sorted(evidence)
+        evidence = dict(zip(indices, changes(found.camera, indices, scene.whole.frame_rate), strict=True))
+        seen = list(self._proposals(evidence, found, context))
+        verified = [self.proposals._verified(each, seen) for each in seen]
         samples = spread(list(zip(seen, verified, strict=True)), _NUM_REMEMBERED)
         needs_memory = partial(_finds_more, self.proposals, [each for each in samples if each[0].regions.any()])
         if needs_memory(context.memory):
@@ -66,30 +67,6 @@ class AddProposedObjects(Step):
             estimate = replace(estimate, warning=_WEAK)
         return _with_objects(estimate, _in_all_frames(seen, verified, indices, flow), seen[0].patch_px)
 
-    def _search(self, found: ChunkMasks, context: Context) -> tuple[dict[int, Change], list[Proposal], list[Mask]]:
-        """Return the change, the proposals and the verified regions of the keyframes, the last two in order of time.
-
-        Where the other cues have objects, the bundled head mostly adds nothing. It then sees every second keyframe
-        first, and the others only if these have a verified region.
-        """
-        chunk = context.scene.whole
-        indices = self.proposals.keyframes(chunk)
-        is_supplement = not self.uses_model_alone and any(mask.max() > 0.5 for mask in found.masks.groups())
-        halves = (indices[::2], indices[1::2]) if is_supplement and len(indices) >= _MIN_HALVED else (indices,)
-        evidence = dict[int, Change]()
-        by_frame = dict[int, Proposal]()
-        for frames in halves:
-            own = dict(zip(frames, changes(found.camera, frames, chunk.frame_rate), strict=True))
-            evidence |= own
-            for frame, proposal in zip(frames, self._proposals(own, found, context), strict=True):
-                by_frame[frame] = proposal
-                context.on_progress(len(by_frame) / len(indices))
-            seen = [by_frame[frame] for frame in sorted(by_frame)]
-            verified = [self.proposals._verified(each, seen) for each in seen]
-            if not any(each.any() for each in verified):
-                break
-        return evidence, seen, verified
-
     def _proposals(self, evidence: Mapping[int, Change], found: ChunkMasks, context: Context) -> Iterator[Proposal]:
         scene = context.scene
         chunk = scene.whole
@@ -101,6 +78,7 @@ class AddProposedObjects(Step):
             weak = weak_motion(chunk, found.camera, scene.motion.masks, frame)
             proposal = Proposal.of(features, probability, is_known, is_changed, weak, self.proposals.logit_offset)
             yield replace(proposal, is_sharp=frame in found.sharp_frames)
+            context.on_progress(frame / len(chunk))
 
     def _run_heads(self, chunk: Chunk, networks: Networks, frame: int) -> tuple[Tensor, Tensor]:
         """Return the features and the foreground of a whole frame."""
