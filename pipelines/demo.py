@@ -9,9 +9,9 @@ import os
 import shlex
 import sys
 import time
-from collections.abc import Callable, Sequence
+from collections.abc import Callable
 from pathlib import Path
-from typing import Final, TypeVar
+from typing import TypeVar
 
 from pipelines.interrupt import interruptible
 from pipelines.runtime import ConsoleProgress, default_preset, load_settings, prepare_environment
@@ -31,7 +31,6 @@ CLEARED_VARIABLES = ("GWM_MLFLOW_TRACKING_URI", "GWM_RUNS_URI", "PREFECT_API_URL
 """Variables that would send the demo's records to other servers and folders."""
 Result = TypeVar("Result")
 
-_BENCHMARK: Final = "rendered"
 _NUM_TRAINING = 3
 _NUM_UNSEEN = 2
 _HARD = (
@@ -79,6 +78,7 @@ def run_demo(folder: Path, seed: int = 0) -> None:
     clips = page.step("1/6 render footage", lambda: _render(rendered, seed, is_hard))
     training = [str(each) for each in clips[:_NUM_TRAINING]]
     unseen = clips[_NUM_TRAINING:]
+    names = [each.stem for each in unseen]
     shown = unseen[0]
     page.show("Starting", clip=page.link(shown))
     _say(f"   to watch the demo, open {page.file}")
@@ -88,10 +88,11 @@ def run_demo(folder: Path, seed: int = 0) -> None:
     from pipelines.segment import segment_footage
     from pipelines.train import train_gwm
     from tasks.compute.cluster import ray_session
+    from tasks.evaluation import score_rendered_results
 
     instant = folder / "instant"
     page.step("2/6 segment without training", lambda: segment_footage(list(map(str, unseen)), out=str(instant)))
-    j_before = _mean_j(instant, rendered / "truth", [each.stem for each in unseen])
+    j_before = score_rendered_results(instant, rendered, names)
     page.show("Starting Ray", film_before=page.link(instant / shown.stem / "overlay.mp4"), j_before=j_before)
     recipe = RecipeRequest(keyframes=True, gaps="2") if is_hard else RecipeRequest()
     dataset = str(folder / "dataset")
@@ -99,9 +100,8 @@ def run_demo(folder: Path, seed: int = 0) -> None:
         page.step("3/6 ingest", lambda: ingest_footage(training, dataset, recipe))
         trained = page.step("4/6 train, and compare", lambda: train_gwm(dataset, preset, register_as=MODEL))
         model = trained["registered"]
-        scored = (model, _BENCHMARK, str(rendered), [each.stem for each in unseen])
         files = (str(folder / "scores.json"), str(folder / "report"))
-        scores = page.step("5/6 evaluate on the unseen clips", lambda: evaluate_model(*scored, *files))
+        scores = page.step("5/6 evaluate", lambda: evaluate_model(model, "rendered", str(rendered), names, *files))
     masks = folder / "masks"
     page.step("6/6 segment with the model", lambda: segment_footage([str(shown)], model, str(masks)))
     page.show(
@@ -149,21 +149,6 @@ def _render(folder: Path, seed: int, is_hard: bool) -> list[Path]:
             folder, num_clips=count, num_frames=NUM_FRAMES, seed=seed, is_hard=is_hard, on_progress=progress
         )
     return [clip.video for clip in clips]
-
-
-def _mean_j(results: Path, truth: Path, names: Sequence[str]) -> float:
-    """Score result folders as ``evaluate-model`` would, which saves segmenting their clips again."""
-    import torch
-
-    from model.metrics.video import average, region_similarity
-    from tasks.evaluation.benchmarks import BENCHMARKS
-    from tasks.segmentation.objects import read_ids
-
-    def masks(folder: Path) -> torch.Tensor:
-        return torch.stack([torch.from_numpy(read_ids(file) > 0) for file in sorted(folder.glob("masks/*.png"))])
-
-    scores = {name: region_similarity(masks(results / name), masks(truth / name)).tolist() for name in names}
-    return average(scores, BENCHMARKS[_BENCHMARK].headline_protocol)
 
 
 def _next_commands(settings: Settings) -> dict[str, str]:

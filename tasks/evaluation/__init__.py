@@ -9,6 +9,7 @@ from tasks.evaluation._files import require_writable, work_folder, write_scores
 from tasks.evaluation._job import ClusteringBaseline, EvaluationJob
 from tasks.evaluation._report import EvaluationReport, with_nulls
 from tasks.evaluation._scores import LABEL_FREE
+from tasks.evaluation._stored import score_rendered_results
 
 __all__ = [
     "LABEL_FREE",
@@ -20,6 +21,7 @@ __all__ = [
     "evaluate",
     "log_evaluation",
     "require_writable",
+    "score_rendered_results",
     "with_nulls",
     "work_folder",
     "write_scores",
