@@ -13,8 +13,7 @@ from model.networks.small_unet import SmallUNet, folded
 
 _NUM_FEATURES = 11
 _NUM_BINS = 16  # per axis of the colour histograms
-_CELL_PX = 8
-_WINDOW_CELLS = (3, 9)  # sides of the windows of the local colour means
+_WINDOW_CELLS = (3, 9)  # sides of the windows of the local colour means, in cells of 8 pixels
 
 
 class MaskRefiner(SmallUNet):
@@ -72,15 +71,11 @@ def _histogram_log_ratios(colours: Float[Tensor, "b 3 h w"], weights: Float[Tens
 def _local_distances(colours: Float[Tensor, "b 3 h w"], weights: Float[Tensor, "b 2 h w"]) -> list[Tensor]:
     """Return each pixel's distances [b, 2, h, w] to the mean foreground and background colour in each window."""
     weights = weights + 1e-4
-    # Matrix products pool and interpolate these few planes several times as fast as torch's functions.
-    cells = [torch.eye(side // _CELL_PX, device=colours.device) for side in colours.shape[2:]]
-    pool_rows, pool_columns = (each.repeat_interleave(_CELL_PX, 1) / _CELL_PX for each in cells)
-    rows, columns = (F.interpolate(each[None], scale_factor=_CELL_PX, mode="linear")[0] for each in cells)
-    weighted = (weights[:, :, None] * colours[:, None]).flatten(1, 2)
-    sums = torch.cat([pool_rows @ each @ pool_columns.T for each in (weights, weighted)], 1)
+    sums = F.avg_pool2d(torch.cat([weights, (weights[:, :, None] * colours[:, None]).flatten(1, 2)], 1), 8)
     distances = []
     for side in _WINDOW_CELLS:
         total, summed = F.avg_pool2d(sums, side, 1, side // 2).split([2, 6], 1)
-        means = rows.T @ (summed.unflatten(1, (2, 3)) / total[:, :, None]) @ columns
-        distances.append(4 * means.sub_(colours[:, None]).square_().sum(2).sqrt_().sqrt_() - 2)
+        means = (summed.unflatten(1, (2, 3)) / total[:, :, None]).flatten(1, 2).contiguous()
+        differences = F.interpolate(means, scale_factor=8.0, mode="bilinear").unflatten(1, (2, 3)) - colours[:, None]
+        distances.append(4 * differences.square().sum(2).sqrt().sqrt() - 2)
     return distances
