@@ -168,7 +168,7 @@ def _scenario(cluster: Cluster, first: Path, second: Path, weights: str | None, 
     ingested = cluster.state()
 
     cluster.wait_for_file("masks")  # the ingest has triggered segment-dataset
-    watcher = cluster.start("timeout", "1200", "python", "-c", _WAIT_FOR_WORKER)
+    watcher = cluster.start("timeout", "600", "python", "-c", _WAIT_FOR_WORKER)
     cluster.wait_for_line(watcher, "watching")
     asked_at = time.time()
     train = cluster.deploy("train-gwm", workers=2, **training)
