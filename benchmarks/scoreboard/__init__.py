@@ -25,6 +25,7 @@ from benchmarks.scoreboard.cache import ROOT
 from benchmarks.scoreboard.clips import SETS, Clip, absent_clips, find_clips
 from benchmarks.scoreboard.measure import Row, measure
 from benchmarks.scoreboard.product import Product
+from model.memory import reuse_frame_memory
 from tasks.errors import GwmError
 from tasks.settings import Settings
 from tests.shared import SHARED
@@ -80,6 +81,7 @@ def main(arguments: Sequence[str] = ()) -> None:
     options = _parse(arguments)
     torch.set_num_threads(1)
     cv2.setNumThreads(1)
+    reuse_frame_memory()  # as the command does
     clips, absent = _select_clips(options)
     try:
         product = Product.open(options.cache.resolve(), options.model, **{f: getattr(options, f) for f in _FLAGS})

@@ -123,7 +123,7 @@ class Default(FromMotion):
         steps.append(
             CompleteByAppearance(
                 prior=self.objectness,
-                self_training=self.self_training,
+                self_training=None if facts.is_sampled else self.self_training,  # it gains nothing on samples
                 fusion=self.fusion,
                 refinement=self.refinement,
                 uses_both_heads=not facts.is_static,  # with a plate's seeds, a model adds spectators

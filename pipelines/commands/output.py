@@ -108,15 +108,20 @@ def segment(
 
 @contextmanager
 def _loading_libraries() -> Iterator[None]:
-    """Keep the garbage collector from scanning the objects of torch and MLflow, during their import and at exit."""
+    """Keep the garbage collector from scanning the objects of torch and MLflow, during their import and at exit.
+
+    The decoder's process starts meanwhile.
+    """
     if "torch" in sys.modules:  # a program that calls the command keeps its collector and its allocator
         yield
         return
     gc.disable()
     try:
         from tasks.compute import reuse_frame_memory
+        from tasks.decoding import prepare_decoder
 
         reuse_frame_memory()
+        prepare_decoder()
         yield
     finally:
         gc.freeze()

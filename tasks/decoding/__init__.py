@@ -8,6 +8,7 @@ from tasks.decoding._feed_session import Feed, FeedFrame, mux_clip
 from tasks.decoding._packets import LIVE_PROTOCOLS, Packet, PacketFormat
 from tasks.decoding._raw_streams import RAW_EXTENSIONS
 from tasks.decoding._resampling import resample
+from tasks.decoding._server_handle import prepare_decoder
 from tasks.decoding._session import DecodeSession, confinement
 from tasks.decoding._spans import Span
 
@@ -25,5 +26,6 @@ __all__ = [
     "VideoInfo",
     "confinement",
     "mux_clip",
+    "prepare_decoder",
     "resample",
 ]

@@ -94,14 +94,28 @@ def start_child(*, has_network: bool = False) -> tuple[Server, int, Channel]:
         raise ServiceError(f"the process that decodes footage ended twice ({error}); is memory short?") from error
 
 
+def prepare_decoder() -> None:
+    """Start the fork server in the background, so that its imports run beside those of the caller."""
+
+    def start() -> None:
+        with suppress(ServiceError):  # the first use tries again, and reports it
+            _server(has_network=False)
+
+    threading.Thread(target=start, daemon=True).start()
+
+
 def _start_child(has_network: bool) -> tuple[Server, int, Channel]:
+    server = _server(has_network)
+    return server, *server.start()
+
+
+def _server(has_network: bool) -> Server:
     key = os.getpid(), has_network
     with _lock:
         if key not in _servers:
             _servers[key] = Server(has_network=has_network)
             atexit.register(_close_server, has_network)
-        server = _servers[key]
-    return server, *server.start()
+        return _servers[key]
 
 
 def _close_server(has_network: bool) -> None:

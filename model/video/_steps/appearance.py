@@ -28,7 +28,7 @@ class CompleteByAppearance(Step):
     duration: ClassVar[int] = 12
 
     prior: ObjectnessPrior
-    self_training: SelfTraining
+    self_training: SelfTraining | None
     fusion: Fusion
     refinement: Refinement | None
     uses_both_heads: bool
@@ -54,11 +54,11 @@ class CompleteByAppearance(Step):
 
     def _fuse(self, chunk: Chunk, seeds: Seeds, keyframes: Keyframes, networks: Networks) -> Float[Tensor, "t h w"]:
         objectness = self.prior.cue(keyframes, seeds.cue, is_diffused=self.is_diffused)
-        learned = self.self_training.cues(
-            chunk, keyframes, objectness, seeds.cue, self.prior, self.refinement, networks
-        )
+        cues = [objectness]
+        if training := self.self_training:
+            cues += training.cues(chunk, keyframes, objectness, seeds.cue, self.prior, self.refinement, networks)
         return_free_memory()
-        return self.fusion.fuse(seeds.evidence, [objectness, *learned], keyframes.indices, chunk.flow)
+        return self.fusion.fuse(seeds.evidence, cues, keyframes.indices, chunk.flow)
 
 
 @dataclass(frozen=True)

@@ -69,6 +69,12 @@ def test_the_seeds_decide_how_appearance_is_used(facts, uses_both_heads, is_diff
     assert (step.uses_both_heads, step.is_diffused) == (uses_both_heads, is_diffused)
 
 
+@pytest.mark.parametrize(("facts", "self_trains"), [(MOVING, True), (STATIC, True), (LONG, False)])
+def test_samples_get_no_self_training(facts, self_trains):
+    (step,) = (each for each in presets.DEFAULT.pipeline._plan(facts) if isinstance(each, CompleteByAppearance))
+    assert (step.self_training is not None) == self_trains
+
+
 @pytest.mark.parametrize("settings", [{"adds_proposals": False}, {"paused_objects": None}])
 def test_a_step_that_is_switched_off_is_left_out(settings):
     pipeline = presets.DEFAULT.with_settings(small_objects=None, **settings).pipeline

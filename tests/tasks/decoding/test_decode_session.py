@@ -14,6 +14,7 @@ import psutil
 import pytest
 from PIL import Image
 
+from tasks.decoding import _server_handle, prepare_decoder
 from tasks.decoding._channel import MAX_MESSAGE_BYTES, Channel, ChannelError
 from tasks.decoding._session import DecodeSession
 from tasks.errors import FootageError, InputError, RejectionReason
@@ -243,3 +244,15 @@ def test_nothing_is_left_open(long_video: Path) -> None:
         frames.close()  # type: ignore[attr-defined]
     assert psutil.Process().num_fds() == before
     assert len(decoders()) <= 2
+
+
+def test_the_first_use_takes_the_server_that_was_prepared(monkeypatch: pytest.MonkeyPatch) -> None:
+    servers = {}
+    monkeypatch.setattr(_server_handle, "_servers", servers)
+    prepare_decoder()
+    wait_until(lambda: servers)
+    (prepared,) = servers.values()
+    server, _, channel = _server_handle.start_child()
+    channel.close()
+    server.close()
+    assert server is prepared
