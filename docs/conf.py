@@ -34,7 +34,6 @@ docs/clusters
 docs/kubernetes
 docs/serving
 docs/object-storage
-docs/transcript-s3
 infra/README
 docs/commands
 docs/settings
