@@ -13,7 +13,8 @@ import benchmarks
 
 _HELPERS = {"__main__", "commands", "footage", "mog2_bytetrack", "month_footage", "schedule", "timing", "watch_footage"}
 # These run as python -m benchmarks.NAME.
-_HELPERS |= {"camera_only", "gate_cost", "gate_sharing", "doc_pictures", "readme_film", "stage_figure", "watch"}
+_HELPERS |= {"camera_only", "gate_cost", "gate_sharing", "watch"}
+_HELPERS |= {"doc_pictures", "readme_film", "stage_figure", "training_film"}
 KNOWN = sorted(module.name for module in pkgutil.iter_modules(benchmarks.__path__) if module.name not in _HELPERS)
 ONLY_BY_NAME = {
     **dict.fromkeys(("clicks", "keyframes", "long_recording", "mask_storage", "promotion", "speed"), "needs options"),

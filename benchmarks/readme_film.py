@@ -1,4 +1,4 @@
-"""Renders the README's animation: real clips with the masks that ``gwm segment`` finds in them, and their cut-outs.
+"""Renders the animation of docs/segment.md: real clips with the masks of ``gwm segment``, and their cut-outs.
 
 ``python -m benchmarks.readme_film docs/segment.webp VIDEO VIDEO VIDEO``
 """
