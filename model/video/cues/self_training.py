@@ -30,16 +30,17 @@ class _SharedDropout(nn.Dropout):
 class SelfTraining:
     """Scores how much each patch of a keyframe resembles what moves in the chunk.
 
-    A perceptron of 13 000 parameters is trained from random weights. It is too small to memorise errors that vary from
-    frame to frame. It learns the fusion of motion and objectness, and so rejects stationary objects nearby. The fusion
-    with its output is then refined at the edges, which adds thin parts and removes shadows, and diffused within each
-    keyframe. Training again on these refined masks gains nothing.
+    A perceptron of 13 000 parameters is trained twice from random weights. It is too small to memorise errors that
+    vary from frame to frame. The first round learns the fusion of motion and objectness, and so rejects stationary
+    objects nearby. The second learns the fusion with the first round's output after edge refinement, which adds thin
+    parts and removes shadows. The same refined pseudo-labels are also diffused within each keyframe.
+    Without the second round, DAVIS scores the same, but camouflaged and pausing objects lose parts.
     """
 
     first_threshold: float = 0.45
-    """Patches whose fused probability exceeds this are the foreground of the pseudo-labels."""
+    """Patches whose fused probability exceeds this are the foreground of the first round."""
     num_steps: int = 40
-    """Number of AdamW updates."""
+    """Number of AdamW updates in each round."""
     batch_size: int = 6
     """Keyframes per update."""
     learning_rate: float = 4e-3
@@ -61,29 +62,30 @@ class SelfTraining:
         """
         if isinstance(refinement, LearnedRefinement):  # the pseudo-labels should add what the priors do not know
             refinement = replace(refinement, adds_coarse_logits=False)
+        features = keyframes.features
+        with seeded(0):
+            initial = ObjectnessHead(features.shape[1]).to(features.device)
         priors = [objectness, motion.at(keyframes.indices)]
-        learned = Cue(keyframes.to_masks(self._learned(keyframes, priors)), prior.weight)
-        frames = zip((chunk.images[index] for index in keyframes.indices), logit_mean([*priors, learned]), strict=True)
+
+        def learned(labels: Tensor) -> Cue:
+            head = self.fine_tune(initial, features, labels, torch.as_tensor(priors[1].weight))
+            logits = torch.empty_like(features[:, 0])
+            with torch.no_grad():
+                for part, batch in zip(logits.split(self.batch_size), features.split(self.batch_size), strict=True):
+                    part[:] = head(batch)
+            return_free_memory()
+            return Cue(keyframes.to_masks(logits.sigmoid()), prior.weight)
+
+        first = learned((keyframes.to_patches(logit_mean(priors)) > self.first_threshold).float())
+        frames = zip((chunk.images[index] for index in keyframes.indices), logit_mean([*priors, first]), strict=True)
         refined = zip(refine_all(refinement, frames, networks.refiner), keyframes.rois, strict=True)
         labels = torch.empty_like(keyframes.objectness)  # a list would fragment the heap
         for label, (mask, roi) in zip(labels, refined, strict=True):
             label[:] = crop_mask(mask, roi, label.shape)
-        diffused = prior.diffusion.diffuse(labels, keyframes.features, are_labels=True)
-        return [learned, Cue(keyframes.to_masks(diffused), prior.weight)]
-
-    def _learned(self, keyframes: Keyframes, priors: list[Cue]) -> Float[Tensor, "n rows columns"]:
-        """Train a head on the fusion of objectness and motion, and return its probabilities."""
-        features = keyframes.features
-        with seeded(0):
-            initial = ObjectnessHead(features.shape[1]).to(features.device)
-        labels = (keyframes.to_patches(logit_mean(priors)) > self.first_threshold).float()
-        head = self.fine_tune(initial, features, labels, torch.as_tensor(priors[1].weight))
-        logits = torch.empty_like(features[:, 0])
-        with torch.no_grad():
-            for part, batch in zip(logits.split(self.batch_size), features.split(self.batch_size), strict=True):
-                part[:] = head(batch)
-        return_free_memory()
-        return logits.sigmoid()
+        return [
+            learned(labels),
+            Cue(keyframes.to_masks(prior.diffusion.diffuse(labels, features, are_labels=True)), prior.weight),
+        ]
 
     def fine_tune(
         self,
