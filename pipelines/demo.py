@@ -10,6 +10,7 @@ import shlex
 import sys
 import time
 from collections.abc import Callable
+from functools import partial
 from pathlib import Path
 from typing import TypeVar
 
@@ -26,13 +27,14 @@ from tasks.visualisation.pages import percent, render
 PRESET = "gwm"
 WITHOUT_DINOV2 = "demo"
 MODEL = "demo"
-NUM_FRAMES = 26  # per clip: three keyframes to train on, and one to judge on
+NUM_FRAMES = 26  # per training clip: keyframes to train on, and one to judge on
 CLEARED_VARIABLES = ("GWM_MLFLOW_TRACKING_URI", "GWM_RUNS_URI", "PREFECT_API_URL", "PREFECT_HOME")
 """Variables that would send the demo's records to other servers and folders."""
 Result = TypeVar("Result")
 
 _NUM_TRAINING = 3
 _NUM_UNSEEN = 2
+_NUM_UNSEEN_FRAMES = 17  # three keyframes
 _HARD = (
     "This footage was chosen to be hard: it is rendered, and its distant fish have nearly the colour of the water. "
     "On people and cars the default pipeline is good already, and training gains far less."
@@ -143,11 +145,12 @@ def isolate_in(folder: Path) -> Settings:
 
 
 def _render(folder: Path, seed: int, is_hard: bool) -> list[Path]:
-    count = _NUM_TRAINING + _NUM_UNSEEN
-    with ConsoleProgress("render") as progress:
-        clips = render_footage(
-            folder, num_clips=count, num_frames=NUM_FRAMES, seed=seed, is_hard=is_hard, on_progress=progress
-        )
+    """Return the videos of the training clips, and then those of the unseen ones."""
+    draw = partial(render_footage, folder, seed=seed, is_hard=is_hard)
+    with ConsoleProgress("training clips") as progress:
+        clips = draw(num_clips=_NUM_TRAINING, num_frames=NUM_FRAMES, on_progress=progress)
+    with ConsoleProgress("unseen clips") as progress:
+        clips += draw(num_clips=_NUM_UNSEEN, num_frames=_NUM_UNSEEN_FRAMES, first_clip=len(clips), on_progress=progress)
     return [clip.video for clip in clips]
 
 
