@@ -163,7 +163,6 @@ NAMES: Names = {
     },
     "model.video._chunk": {"Stage": "model._legacy.stages:Stage"},
     "model.video.cues.change": {"Change": "model.video._chunk:ChunkMasks"},
-    "model.video.cues.motion": {"interpolate_frames": "model._legacy.wrappers:stack_interpolated"},
     "model.video.cues.seeds": {"WeakMotion": "model._legacy.weak_motion:WeakMotion"},
     "model.video.cues.trained": {"segment_image": "model._legacy.wrappers:segment_image"},
     "model.video.cues.objectness": {"ObjectnessPrior.diffusion_weight": "weight"},

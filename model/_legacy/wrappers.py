@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterator, Sequence
+from collections.abc import Callable, Iterator
 from dataclasses import dataclass
 from pathlib import Path
 
@@ -18,6 +18,7 @@ from model.methods import Method, dino_clustering
 from model.metrics import image, video
 from model.video._cache import MeasurementCache
 from model.video._photo import learned_objects
+from model.video.cues import motion
 from model.weights import sha256_of
 
 
@@ -72,14 +73,7 @@ def interpolate_frames(
     mask_at: Callable[[int], Float[Tensor, "h w"]], num_masks: int, num_frames: int, stride: int
 ) -> Iterator[Float[Tensor, "h w"]]:
     """Yield a mask for every frame, given those of every ``stride``-th."""
-    for frame in range(num_frames):
-        before, offset = divmod(frame, stride)
-        yield torch.lerp(mask_at(before), mask_at(min(before + 1, num_masks - 1)), offset / stride)
-
-
-def stack_interpolated(masks: Sequence[Float[Tensor, "h w"]], num_frames: int, stride: int) -> Float[Tensor, "t h w"]:
-    """Return the masks of ``interpolate_frames`` as one tensor."""
-    return torch.stack(list(interpolate_frames(masks.__getitem__, len(masks), num_frames, stride)))
+    return iter(motion.interpolate_frames([mask_at(index) for index in range(num_masks)], num_frames, stride))
 
 
 def check_sha256(path: Path, expected: str) -> None:

@@ -325,11 +325,3 @@ def test_a_model_alone_segments_an_image() -> None:
     found = segment_image(load_model(str(GWM_MODEL)).method, image).numpy() > 0.5
     truth = image[..., 1] == 20
     assert (found & truth).sum() / (found | truth).sum() > 0.5
-
-
-def test_masks_of_skipped_frames_are_interpolated() -> None:
-    from model.video.cues.motion import interpolate_frames
-
-    known = torch.tensor([0.0, 1.0, 0.4])[:, None, None].expand(3, 4, 5)
-    masks = [float(mask[0, 0]) for mask in interpolate_frames(list(known), num_frames=8, stride=3)]
-    assert masks == pytest.approx([0, 1 / 3, 2 / 3, 1, 0.8, 0.6, 0.4, 0.4])

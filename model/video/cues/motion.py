@@ -7,7 +7,7 @@ from __future__ import annotations
 
 from collections import deque
 from collections.abc import Iterator, Sequence
-from dataclasses import InitVar, dataclass, replace
+from dataclasses import dataclass, replace
 from itertools import chain, repeat
 
 import torch
@@ -31,7 +31,6 @@ from model.video._flow import (
     flow_gap,
     flow_over,
 )
-from model.video._former import WithFormerSettings
 from model.video._masks import mask_area
 from model.video.camera import CameraMotion
 from model.video.cues.fusion import propagate_keyframes
@@ -54,12 +53,13 @@ class Motion:
 
 
 @dataclass(frozen=True, kw_only=True)
-class MotionSegmentation(WithFormerSettings):
+class MotionSegmentation:
     """Runs the motion network (``model/methods/motion.py``) on the forward and the backward flow, and averages both.
 
     With a static camera, a consistency check then removes sensor noise and flicker: the forward and backward vectors of
-    a moving object point in opposite directions, whereas those of noise in one frame point the same way.
-    A moving camera gets no such check, because its jerks look like noise.
+    a moving object point in opposite directions, whereas those of noise in one frame point the same way. If that leaves
+    little, the network runs again on a time lapse, in which a distant car or a speaking face outruns the flow's error.
+    Neither works with a moving camera, whose jerks look like noise, and whose parallax grows in a time lapse.
     """
 
     duplicate_flow_fraction: float = 0.1
@@ -73,9 +73,9 @@ class MotionSegmentation(WithFormerSettings):
     static_camera_area: float = 0.0005
     """Area that is strong evidence with a static camera. A falling ball covers about 0.002."""
     moving_camera_area: float = 0.005
-    """Area that is strong evidence with a moving camera, where parallax produces smaller ones."""
-    time_lapse_seconds: InitVar[float] = 0.33
-    """Deprecated, and without effect."""
+    """Area that is strong evidence with a moving camera, where parallax produces smaller ones, or in a time lapse."""
+    time_lapse_seconds: float = 0.33
+    """Time between the frames of the time lapse."""
 
     def segment(
         self,
@@ -100,6 +100,9 @@ class MotionSegmentation(WithFormerSettings):
             min_area = self.static_camera_area if stretch.is_static else self.moving_camera_area
             if stretch.is_static:
                 masks = self.remove_noise(masks, flow, window)
+                if self._area(masks, window) < min_area and not flow.fails:
+                    slow = self._time_lapse(own, frame_rate, config, networks)
+                    masks = slow if self._area(slow, len(slow)) >= self.moving_camera_area else masks
             is_strong |= self._area(masks, window) >= min_area
             parts.append(masks)
         return flow, Motion(masks=torch.cat(parts) if len(parts) > 1 else parts[0], is_strong=is_strong)
@@ -141,6 +144,15 @@ class MotionSegmentation(WithFormerSettings):
                     masks.extend(segmentation.probabilities[:, 1].to("cpu", copy=True))
                 observer.on_frames(len(flow))
         return propagate_keyframes(torch.stack(masks), list(range(0, len(images), stride)), flow.last(len(images)))
+
+    def _time_lapse(
+        self, images: Sequence[Image], frame_rate: float, config: FlowConfig, networks: Networks
+    ) -> Float[Tensor, "t h w"]:
+        flow = ChunkFlow()
+        stride = frames_in(self.time_lapse_seconds, frame_rate)
+        masks = self._masks(images[::stride], config, 1, flow, networks, Observer())
+        window = frames_in(self.window_seconds, frame_rate)
+        return interpolate_frames(list(self.remove_noise(masks, flow, window)), len(images), stride)
 
     def _area(self, masks: Float[Tensor, "t h w"], window: int) -> float:
         """Return the mean confident area in the best window of frames."""
@@ -200,3 +212,12 @@ class MotionSegmentation(WithFormerSettings):
                 is_duplicate = energy.amin(1) < self.duplicate_flow_fraction**2 * energy.amax(1)
                 products[list(known)] = -residual.prod(1).sum(1) * ~is_duplicate[:, None, None]
             yield from products
+
+
+def interpolate_frames(masks: Sequence[Float[Tensor, "h w"]], num_frames: int, stride: int) -> Float[Tensor, "t h w"]:
+    """Return a mask for every frame, linearly interpolated from those of every ``stride``-th frame."""
+    result = torch.empty(num_frames, *masks[0].shape)
+    for frame in range(num_frames):
+        before, offset = divmod(frame, stride)
+        result[frame] = torch.lerp(masks[before], masks[min(before + 1, len(masks) - 1)], offset / stride)
+    return result

@@ -8,7 +8,7 @@ import torch
 from torch import Tensor
 
 from model.video._flow import ChunkFlow
-from model.video.cues.motion import MotionSegmentation
+from model.video.cues.motion import MotionSegmentation, interpolate_frames
 from tasks.footage.rendering import random_scene
 from tests.model.video.support import frame_and_mask, motion_masks
 
@@ -79,3 +79,9 @@ def test_slow_motion_is_found() -> None:
 def test_a_scene_in_which_only_the_camera_moves_has_no_foreground(seed: int) -> None:
     scene = random_scene(seed, (144, 256), num_frames=24, num_objects=0)
     assert not motion_masks([scene.frame(time) for time in range(24)]).any()
+
+
+def test_masks_of_skipped_frames_are_interpolated() -> None:
+    known = torch.tensor([0.0, 1.0, 0.4])[:, None, None].expand(3, 4, 5)
+    masks = [float(mask[0, 0]) for mask in interpolate_frames(list(known), num_frames=8, stride=3)]
+    assert masks == pytest.approx([0, 1 / 3, 2 / 3, 1, 0.8, 0.6, 0.4, 0.4])
