@@ -173,7 +173,7 @@ def run_deployment(name: str, api: str, package: Path, folder: Path, **parameter
     return " ".join(finished.stdout.split())
 
 
-@pytest.mark.slow
+@pytest.mark.minutes(cpu=4)
 @pytest.mark.timeout(1800)  # three servers: a minute on a free machine
 def test_the_package_starts_its_servers_and_its_deployments_train_and_segment(
     package: Path, video: Path, tmp_path: Path, monkeypatch: pytest.MonkeyPatch

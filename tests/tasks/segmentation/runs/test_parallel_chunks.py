@@ -115,6 +115,7 @@ def test_a_stopped_worker_loses_only_its_last_chunk(tmp_path: Path, monkeypatch:
     require_equal(tmp_path / "one/fox", out / "fox")
 
 
+@pytest.mark.minutes(cpu=2)
 @pytest.mark.usefixtures("_every_clip_is_long", "pretrained_weights")
 def test_an_object_that_pauses_for_whole_chunks_keeps_its_mask_in_any_process(tmp_path: Path, monkeypatch) -> None:
     """The van stops in the first of three chunks."""
