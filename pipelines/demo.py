@@ -98,12 +98,12 @@ def run_demo(folder: Path, seed: int = 0) -> None:
     page.show("Starting Ray", film_before=page.link(instant / shown.stem / "overlay.mp4"), j_before=j_before)
     recipe = RecipeRequest(keyframes=True, gaps="2") if is_hard else RecipeRequest()
     dataset = str(folder / "dataset")
-    with ray_session(settings):  # one local Ray for all steps; each would start its own otherwise
+    with ray_session(settings):  # one local Ray for both steps; each would start its own otherwise
         page.step("3/6 ingest", lambda: ingest_footage(training, dataset, recipe))
         trained = page.step("4/6 train, and compare", lambda: train_gwm(dataset, preset, register_as=MODEL))
-        model = trained["registered"]
-        files = (str(folder / "scores.json"), str(folder / "report"))
-        scores = page.step("5/6 evaluate", lambda: evaluate_model(model, "rendered", str(rendered), names, *files))
+    model = trained["registered"]
+    files = (str(folder / "scores.json"), str(folder / "report"))
+    scores = page.step("5/6 evaluate", lambda: evaluate_model(model, "rendered", str(rendered), names, *files))
     masks = folder / "masks"
     page.step("6/6 segment with the model", lambda: segment_footage([str(shown)], model, str(masks)))
     page.show(
