@@ -36,6 +36,14 @@ def resize_flow(
     height, width = flow.shape[-2:]
     if (height, width) == size:
         return flow
-    resized = F.interpolate(flow[None], size=size, mode=mode)[0]
+    resized = _area_means(flow, size) if mode == "area" else F.interpolate(flow[None], size=size, mode=mode)[0]
     scale = flow.new_tensor([size[1] / width, size[0] / height])
     return resized * scale[:, None, None]
+
+
+def _area_means(planes: Float[Tensor, "c H W"], size: tuple[int, int]) -> Float[Tensor, "c h w"]:
+    """Compute ``F.adaptive_avg_pool2d`` one axis at a time, with the other as channels, over which torch vectorises."""
+    for length in size:
+        channels_last = planes[:, :, None].permute(0, 3, 1, 2)
+        planes = F.adaptive_avg_pool2d(channels_last, (length, 1))[..., 0].contiguous()
+    return planes

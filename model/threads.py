@@ -18,11 +18,17 @@ _END = object()
 
 
 def mapped(
-    function: Callable[[Item], Result], items: Iterable[Item], num_threads: int, *, serial_torch: bool = False
+    function: Callable[[Item], Result],
+    items: Iterable[Item],
+    num_threads: int,
+    *,
+    serial_torch: bool = False,
+    num_queued: int = 0,
 ) -> Iterator[Result]:
     """Yield ``function(item)`` for every item, in order.
 
     Unlike ``Executor.map`` it takes an item only when a thread is free for it, so ``items`` may be long or large.
+    ``num_queued`` further items wait for a thread, which keeps all threads busy while the caller handles a result.
     With ``serial_torch``, torch starts no further threads within a call, which suits small operations.
     """
     if num_threads == 1:
@@ -32,7 +38,7 @@ def mapped(
     with ThreadPoolExecutor(num_threads, initializer=use_serial_torch if serial_torch else None) as pool:
         for item in items:
             running.append(pool.submit(function, item))
-            if len(running) == num_threads:
+            if len(running) == num_threads + num_queued:
                 yield running.popleft().result()
         while running:
             yield running.popleft().result()

@@ -13,7 +13,8 @@ from model.networks.small_unet import SmallUNet, folded
 
 _NUM_FEATURES = 11
 _NUM_BINS = 16  # per axis of the colour histograms
-_WINDOW_CELLS = (3, 9)  # sides of the windows of the local colour means, in cells of 8 pixels
+_CELL_PX = 8
+_WINDOW_CELLS = (3, 9)  # sides of the windows of the local colour means
 
 
 class MaskRefiner(SmallUNet):
@@ -42,15 +43,14 @@ class MaskRefiner(SmallUNet):
 
 def _features(images: Float[Tensor, "b 3 h w"], masks: Float[Tensor, "b 1 h w"]) -> Float[Tensor, "b 11 h w"]:
     """Return the image in opponent colours, its edges, the mask, and each pixel's fit to the colour models."""
-    red, green, blue = (
-        (images.contiguous() / 255).sqrt().unbind(1)
-    )  # the square root separates dark objects from their shadows
+    # The square root separates dark objects from their shadows.
+    red, green, blue = (images.contiguous() / 255).sqrt_().unbind(1)
     colours = torch.stack([(red + green + blue) / 1.5 - 1.2, 4 * (red - green), 2 * (red + green) - 4 * blue], 1)
     padded = F.pad(colours, (1, 1, 1, 1), mode="replicate")
     across = padded[..., 1:-1, 2:] - padded[..., 1:-1, :-2]
     down = padded[..., 2:, 1:-1] - padded[..., :-2, 1:-1]
-    edges = (across * across + down * down).sum(1, keepdim=True).sqrt().sqrt()
-    weights = torch.cat([masks, 1 - masks], 1).square().square()  # uncertain pixels hardly count
+    edges = across.square_().add_(down.square_()).sum(1, keepdim=True).sqrt_().sqrt_()
+    weights = torch.cat([masks, 1 - masks], 1).square_().square_()  # uncertain pixels hardly count
     parts = [2 * colours, 4 * edges - 1, 4 * masks - 2, _histogram_log_ratios(colours, weights)]
     return torch.cat([*parts, *_local_distances(colours, weights)], 1)
 
@@ -71,11 +71,18 @@ def _histogram_log_ratios(colours: Float[Tensor, "b 3 h w"], weights: Float[Tens
 def _local_distances(colours: Float[Tensor, "b 3 h w"], weights: Float[Tensor, "b 2 h w"]) -> list[Tensor]:
     """Return each pixel's distances [b, 2, h, w] to the mean foreground and background colour in each window."""
     weights = weights + 1e-4
-    sums = F.avg_pool2d(torch.cat([weights, (weights[:, :, None] * colours[:, None]).flatten(1, 2)], 1), 8)
+    weighted = (weights[:, :, None] * colours[:, None]).flatten(1, 2)
+    sums = torch.cat([F.avg_pool2d(each, _CELL_PX) for each in (weights, weighted)], 1)
     distances = []
     for side in _WINDOW_CELLS:
         total, summed = F.avg_pool2d(sums, side, 1, side // 2).split([2, 6], 1)
-        means = (summed.unflatten(1, (2, 3)) / total[:, :, None]).flatten(1, 2).contiguous()
-        differences = F.interpolate(means, scale_factor=8.0, mode="bilinear").unflatten(1, (2, 3)) - colours[:, None]
-        distances.append(4 * differences.square().sum(2).sqrt().sqrt() - 2)
+        means = _upsampled(summed.unflatten(1, (2, 3)) / total[:, :, None])
+        distances.append(4 * means.sub_(colours[:, None]).square_().sum(2).sqrt_().sqrt_() - 2)
     return distances
+
+
+def _upsampled(cells: Float[Tensor, "*b rows columns"]) -> Float[Tensor, "*b h w"]:
+    """Interpolate bilinearly by a matrix product per axis. ``F.interpolate`` is slower for so few channels."""
+    identities = (torch.eye(side, dtype=cells.dtype, device=cells.device)[None] for side in cells.shape[-2:])
+    rows, columns = (F.interpolate(each, scale_factor=_CELL_PX, mode="linear")[0] for each in identities)
+    return rows.T @ cells @ columns

@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+from collections.abc import Iterator
+from itertools import product
 from typing import Any, Literal, TypeVar
 
 import torch
@@ -91,18 +93,20 @@ def inverted(flow: Float[Tensor, "b 2 h w"]) -> Float[Tensor, "b 2 h w"]:
 def _splat(values: Float[Tensor, "b c h w"], flow: Float[Tensor, "b 2 h w"]) -> Float[Tensor, "b c h w"]:
     """Add each value to the four pixels around the end of its vector."""
     height, width = flow.shape[-2:]
-    position = pixel_grid(flow) + flow
-    corner = position.floor()
-    towards_next = position - corner  # 0: all on this pixel, 1: all on the next one
+    columns, rows = (pixel_grid(flow) + flow).flatten(2).split(1, 1)
     sums = values.new_zeros(*values.shape[:2], height * width)
-    for right in (0, 1):
-        for below in (0, 1):
-            column, row = corner[:, :1] + right, corner[:, 1:] + below
-            weight = (1 - right - towards_next[:, :1]).abs() * (1 - below - towards_next[:, 1:]).abs()
-            inside = (column >= 0) & (column < width) & (row >= 0) & (row < height)
-            index = row.clamp(0, height - 1) * width + column.clamp(0, width - 1)
-            sums.scatter_add_(2, index.long().flatten(2).expand_as(sums), (weight * inside * values).flatten(2))
+    for (column, across), (row, down) in product(_neighbours(columns, width), _neighbours(rows, height)):
+        sums.scatter_add_(2, (row * width + column).expand_as(sums), across * down * values.flatten(2))
     return sums.view(values.shape)
+
+
+def _neighbours(positions: Tensor, length: int) -> Iterator[tuple[Tensor, Tensor]]:
+    """Yield the index and the linear weight of the pixel on either side. The weight is 0 outside the axis."""
+    before = positions.floor()
+    fraction = positions - before
+    for index, weight in ((before, 1 - fraction), (before + 1, fraction)):
+        clamped = index.clamp(0, length - 1)
+        yield clamped.long(), weight * (clamped == index)
 
 
 def other_frames(pairs: Float[Tensor, "n ..."]) -> Float[Tensor, "n ..."]:

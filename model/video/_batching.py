@@ -26,7 +26,7 @@ _ONE_BATCH_AT_A_TIME = threading.Lock()  # keeps the GPU's memory independent of
 
 def in_parallel(function: Callable[[Item], Result], items: Iterable[Item]) -> Iterator[Result]:
     """Map with one item per core, which for a small network is faster than several cores per item."""
-    return mapped(function, items, torch.get_num_threads(), serial_torch=True)
+    return mapped(function, items, torch.get_num_threads(), serial_torch=True, num_queued=1)
 
 
 def on_device(function: Callable[[Item], Result], items: Iterable[Item], device: torch.device) -> Iterator[Result]:

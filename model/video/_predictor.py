@@ -208,7 +208,7 @@ class VideoPredictor:
                     foreground = torch.from_numpy(soft * ((ids > 0) | (soft <= 0.5)))
                 else:
                     ids, keep = identities.relabel(chunk.tracks.ids[index])
-                    foreground = foreground * torch.from_numpy(keep)
+                    foreground = torch.from_numpy(foreground.numpy() * keep)
                 latest_ids = ids if ids.any() else latest_ids
                 yield _CoarseFrame(
                     chunk=chunk,

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Iterator, Sequence
 from dataclasses import dataclass, replace
 from functools import partial
 from typing import ClassVar
@@ -48,8 +48,8 @@ class AddProposedObjects(Step):
             return estimate
         indices = self.proposals.keyframes(scene.whole)
         found = estimate.found
-        evidence = dict(zip(indices, changes(found.camera, indices, scene.whole.frame_rate), strict=True))
-        seen = list(self._proposals(evidence, found, context))
+        seen, changed = zip(*self._proposals(indices, found, context), strict=True)
+        evidence = dict(zip(indices, changed, strict=True))
         verified = [self.proposals._verified(each, seen) for each in seen]
         samples = spread(list(zip(seen, verified, strict=True)), _NUM_REMEMBERED)
         needs_memory = partial(_finds_more, self.proposals, [each for each in samples if each[0].regions.any()])
@@ -67,17 +67,19 @@ class AddProposedObjects(Step):
             estimate = replace(estimate, warning=_WEAK)
         return _with_objects(estimate, _in_all_frames(seen, verified, indices, flow), seen[0].patch_px)
 
-    def _proposals(self, evidence: Mapping[int, Change], found: ChunkMasks, context: Context) -> Iterator[Proposal]:
+    def _proposals(self, indices: list[int], found: ChunkMasks, context: Context) -> Iterator[tuple[Proposal, Change]]:
+        """Yield the proposal and the change of each keyframe. The change is computed while the heads run."""
         scene = context.scene
         chunk = scene.whole
         size = scene.motion.size
-        heads = on_device(partial(self._run_heads, chunk, context.networks), evidence, context.networks.device)
-        for (frame, change), (features, probability) in zip(evidence.items(), heads, strict=True):
+        heads = on_device(partial(self._run_heads, chunk, context.networks), indices, context.networks.device)
+        changed = changes(found.camera, indices, chunk.frame_rate)
+        for frame, (features, probability), change in zip(indices, heads, changed, strict=True):
             is_known = resize_nearest(found.masks.group(frame).numpy() > 0.5, size)
             is_changed = change > self.proposals.min_change
             weak = weak_motion(chunk, found.camera, scene.motion.masks, frame)
             proposal = Proposal.of(features, probability, is_known, is_changed, weak, self.proposals.logit_offset)
-            yield replace(proposal, is_sharp=frame in found.sharp_frames)
+            yield replace(proposal, is_sharp=frame in found.sharp_frames), change
             context.on_progress(frame / len(chunk))
 
     def _run_heads(self, chunk: Chunk, networks: Networks, frame: int) -> tuple[Tensor, Tensor]:

@@ -1,4 +1,4 @@
-"""The shortcuts of the real-time preset, each against the plain computation."""
+"""The shortcuts of the predictor, each against the plain computation."""
 
 from __future__ import annotations
 
@@ -8,8 +8,11 @@ import cv2
 import numpy as np
 import pytest
 import torch
+from torch.nn import functional as F
 
+from model.images import resize_flow
 from model.masks import RunLengthIds, label_mask, resize_fast, upsample_ids
+from model.networks.mask_refiner import _upsampled
 from model.threads import mapped
 from model.video import ProbabilitySpool
 from model.video.former._frame_skipping import FrameSkipping
@@ -106,3 +109,15 @@ def test_fast_resizing_averages_noise_away_like_area_averaging() -> None:
         < 1.5
         < cv2.absdiff(cv2.resize(image, (100, 56)), area).mean()
     )
+
+
+@pytest.mark.parametrize("size", [(9, 16), (13, 22), (1, 1), (50, 7)])
+def test_flow_is_averaged_like_area_interpolation(size: tuple[int, int]) -> None:
+    flow = torch.randn(2, 36, 64, generator=torch.Generator().manual_seed(0))
+    scale = torch.tensor([size[1] / 64, size[0] / 36])[:, None, None]
+    torch.testing.assert_close(resize_flow(flow, size, "area"), scale * F.interpolate(flow[None], size, mode="area")[0])
+
+
+def test_the_refiner_upsamples_like_bilinear_interpolation() -> None:
+    cells = torch.randn(2, 3, 4, 6, generator=torch.Generator().manual_seed(0))
+    torch.testing.assert_close(_upsampled(cells), F.interpolate(cells, scale_factor=8, mode="bilinear"))

@@ -152,3 +152,14 @@ def test_mapped_results_come_in_order_and_few_items_are_taken() -> None:
     assert next(results) == 0
     assert len(taken) <= 4
     assert list(results) == [number**2 for number in range(1, 50)]
+
+
+def test_a_queued_item_starts_while_an_earlier_one_is_still_running() -> None:
+    first_and_last = threading.Barrier(2, timeout=30)
+
+    def work(number: int) -> int:
+        if number != 1:
+            first_and_last.wait()
+        return number
+
+    assert list(mapped(work, range(3), 2, num_queued=1)) == [0, 1, 2]
