@@ -225,8 +225,10 @@ def _copy_page(page: str, model: str) -> None:
 
     settings = load_settings()
     _, run_id, name = page.split("/", 2)
+    folder = settings.home_path / "pages" / model
     try:
-        file = open_run(settings, run_id).download(name, settings.home_path / "pages" / model)
+        copy = open_run(settings, run_id).download(name, folder)
+        file = copy.replace(folder / copy.name)
         typer.echo(f"to see what changed, open {file}", err=True)
     except StorageError as error:  # the retraining itself has succeeded
         typer.echo(f"the page was not copied: {error}", err=True)

@@ -95,7 +95,7 @@ class TrackedRun:
             self._client.log_artifact(self.run_id, str(file), str(Path(name).parent))
 
     def download(self, name: str, folder: Path) -> Path:
-        """Copy artifact ``name`` to the same path below ``folder``, and return the copy."""
+        """Copy artifact ``name`` into ``folder``, and return the copy. Some MLflow versions keep its subfolder."""
         with self._request(f"download {name}"):
             folder.mkdir(parents=True, exist_ok=True)
             return Path(self._client.download_artifacts(self.run_id, name, str(folder)))
