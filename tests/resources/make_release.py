@@ -78,6 +78,7 @@ LEFT_OUT = {
     *("davis", "broken", "pictures", "candidates", "candidates.json", "evaluation", "services", "prefect", "models"),
     *("overlay.mp4", "index.html", "preview.jpg", "mlflow.db"),
     "weights",  # downloads
+    "measurements",  # a large cache of the gate, which another release computes again
     "gwm_source.zip",  # a copy of the release's code, which is used only where gwm is not installed
 }
 
