@@ -9,7 +9,7 @@
 name: gwm
 
 x-gwm: &gwm
-  image: gwm:0.4.0
+  image: gwm:0.5.0
   build: {context: .., dockerfile: infra/Dockerfile}
   restart: unless-stopped
   volumes: [data:/data]

@@ -16,7 +16,7 @@ from typing import Any
 
 from tasks.errors import NewerReleaseError
 
-RELEASE = "0.4.0"
+RELEASE = "0.5.0"
 """The latest release. Use it, not ``VERSION``, to decide whether a stored result is outdated."""
 
 VERSION_VARIABLE = "GWM_BUILD_VERSION"

@@ -99,7 +99,7 @@ def unfinished(then: Path, preset: str) -> str:
 
 def test_there_is_a_sample_of_each() -> None:
     """``docs/development.md`` says how to make one. Each release needs its own."""
-    assert {FIRST, SECOND, THIRD, FOURTH, FIFTH, SIXTH, "0.2.0", "0.4.0"} <= set(NAMES)
+    assert {FIRST, SECOND, THIRD, FOURTH, FIFTH, SIXTH, "0.2.0", "0.4.0", "0.5.0"} <= set(NAMES)
     assert VERSION != RELEASE or RELEASE in NAMES
 
 
