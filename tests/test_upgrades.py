@@ -159,7 +159,8 @@ def test_masks_of_then_are_one_object(then: Path) -> None:
 def test_decisions_are_told(then: Path, settings: Settings) -> None:
     decided = dict(line.split("\t", 1) for line in Path("decided.txt").read_text().splitlines())
     record = read_decisions("birds", settings)[0]
-    assert (record.challenger, record.champion or "") == (decided["challenger"], decided["champion"])
+    printed_champion = decided.get("champion") or None  # without a champion, the row is empty or absent
+    assert (record.challenger, record.champion) == (decided["challenger"], printed_champion)
     assert (record.reason, record.promoted) == (decided["reason"], decided["outcome"] == "promoted")
     champion = find_alias(settings, name="birds", alias="champion")
     assert (champion is not None) == (record.promoted or record.champion is not None)
