@@ -53,7 +53,8 @@ def test_every_set_is_split_evenly_and_no_camera_is_in_both_halves() -> None:
     for name in SETS:
         halves = [clip.half for clip in clips if clip.set == name]
         assert halves
-        assert abs(halves.count("tune") - halves.count("check")) <= 1
+        has_few_cameras = name in ("congestion", "cattle", "dashcam")
+        assert has_few_cameras or abs(halves.count("tune") - halves.count("check")) <= 1
     same = {"office": "fixed_empty_office", "canoe": "fixed_river", "zoominzoomout": "fixed_empty_yard"}
     assert all(HALF_OF[first] == HALF_OF[second] for first, second in same.items())
     assert {HALF_OF[name] for name in ("highway", "caviar1", "pets09-s2l1")} == {"tune"}  # in the training footage
@@ -212,3 +213,5 @@ def test_detections_are_matched_one_to_one_in_each_frame_regardless_of_ids():
     found[1, 7:, 7:] = 3
     annotations = "1,1,2,2,3,2,1\n1,2,2,2,3,2,1\n2,1,2,2,3,2,1\n2,2,1,7,2,2,1\n"
     assert score_detections(annotations, found) == {"F1": [4 / 7], "precision": [2 / 3], "recall": [0.5]}
+    unscored = "2,3,8,8,3,3,0\n1,3,8,8,3,3,0\n"  # the first covers id 3, and nothing matches the second
+    assert score_detections(annotations + unscored, found) == {"F1": [4 / 6], "precision": [1.0], "recall": [0.5]}

@@ -18,7 +18,7 @@ from numpy.typing import NDArray
 from PIL import Image
 
 from benchmarks.scoreboard.alterations import ALTERATIONS, Images
-from benchmarks.scoreboard.split import HALF_OF, UNDERWATER, UNDERWATER_EMPTY
+from benchmarks.scoreboard.split import FIELDS, HALF_OF, UNDERWATER, UNDERWATER_EMPTY
 
 FOLDER_FPS = 24  # what gwm segment assumes for a folder of frames
 LONG_FRAMES = 150
@@ -31,6 +31,7 @@ SOURCES = {
     "nothing-moves": ("nothing_moves/*.mp4",),
     "underwater": ("underwater/*/*.mp4",),
     "underwater-empty": ("underwater_empty/*/*.mp4",),
+    **{name: (f"fields/{name.replace('-', '_')}/*/*.mp4",) for name in FIELDS},
     "tracks": ("tracks/*/*.mp4",),
     "crowds": ("crowds/*/*.mp4",),
     "moving-objects": ("moving_objects/*/*.mp4",),
@@ -45,6 +46,7 @@ SOURCES = {
 }
 SETS = (*SOURCES, *ALTERATIONS)
 SETS_WITH_TRACKS = ("tracks", "crowds", "fly-overs", "moving-tracks")
+SETS_WITH_BOXES = ("underwater", *FIELDS)
 SETS_WITHOUT_OBJECTS = ("nothing-moves", "underwater-empty")
 SETS_WITH_IDS = ("davis-objects", "moving-objects")
 
@@ -60,6 +62,7 @@ _MEMBERS = {
     "nothing-moves": " ".join(name for name in HALF_OF if name.startswith(("fixed_", "moving_"))),
     "underwater": UNDERWATER,
     "underwater-empty": UNDERWATER_EMPTY,
+    **FIELDS,
     "tracks": _TRACKS,
     "crowds": "mot17-02 pets09-s2l2",
     "moving-objects": """
@@ -81,6 +84,9 @@ QUICK = {
     "fixed-cameras": ("highway", "peds", "hallandmonitor", "boats"),
     "nothing-moves": ("fixed_river", "moving_rocky_trail", "fixed_waving_tree", "moving_house_0"),
     "underwater": ("7434_f1_0606", "7482_f2_0090"),
+    "sky-thermal": ("bird001_0010",),
+    "congestion": ("i580_0000",),
+    "cattle": ("chute_0120",),
     "tracks": ("flies-three", "tud-campus"),
     "moving-objects": ("cars2", "cars9"),
     "davis": ("scooter-black", "car-shadow"),

@@ -20,7 +20,7 @@ PRODUCT = "gwm"
 GSOC = "GSOC"
 SETS_WITH_PEERS = (
     *("fixed-cameras", "nothing-moves", "underwater", "underwater-empty"),
-    *("tracks", "crowds", "long-recordings"),
+    *("sky", "sky-thermal", "congestion", "tracks", "crowds", "long-recordings"),
 )
 """Background subtraction needs a static camera."""
 

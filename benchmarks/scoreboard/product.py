@@ -15,7 +15,7 @@ import psutil
 import gwm
 from benchmarks.scoreboard.alterations import ALTERATIONS
 from benchmarks.scoreboard.cache import PREDICTOR, UNRELATED, code_digest, digest
-from benchmarks.scoreboard.clips import FOLDER_FPS, SETS_WITH_TRACKS, Clip
+from benchmarks.scoreboard.clips import FOLDER_FPS, SETS_WITH_BOXES, SETS_WITH_TRACKS, Clip
 from tasks.compute import select_device
 from tasks.prediction import PredictorSpec
 from tasks.registry import resolve_model
@@ -53,7 +53,7 @@ class Product:
         folder.parent.mkdir(parents=True, exist_ok=True)
         with tempfile.TemporaryDirectory(dir=folder.parent) as scratch:
             footage = _footage(clip, Path(scratch))
-            formats = ["mot"] if clip.set in (*SETS_WITH_TRACKS, "underwater") else []
+            formats = ["mot"] if clip.set in (*SETS_WITH_TRACKS, *SETS_WITH_BOXES) else []
             started = cpu_seconds()
             result = gwm.segment(**footage, out=Path(scratch, "out"), formats=formats, **self.options).folder
             (result / _CPU_FILE).write_text(f"{cpu_seconds() - started:.2f}")

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Mapping, Sequence
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 
 import cv2
 import numpy as np
@@ -12,7 +12,7 @@ from numpy.typing import NDArray
 from scipy.optimize import linear_sum_assignment
 from trackeval.metrics import HOTA, Identity
 
-from benchmarks.scoreboard.clips import SETS_WITH_TRACKS, SETS_WITHOUT_OBJECTS, Clip
+from benchmarks.scoreboard.clips import SETS_WITH_BOXES, SETS_WITH_TRACKS, SETS_WITHOUT_OBJECTS, Clip
 from model.metrics.tracking import renumbered
 from model.metrics.video import boundary_accuracy, counted_scores
 from tasks.evaluation._davis17 import score_objects
@@ -34,7 +34,7 @@ def score(clip: Clip, found: LabelMaps) -> Scores:
         return {FALSE_ALARMS: [float(np.mean([ids.any() for ids in found]))]}
     if clip.set in SETS_WITH_TRACKS:
         return score_tracks(clip.annotation_files()[0].read_text(), found)
-    if clip.set == "underwater":
+    if clip.set in SETS_WITH_BOXES:
         return score_detections(clip.annotation_files()[0].read_text(), found)
     if clip.set == "moving-targets":
         return score_target(clip.annotation_files()[0].read_text(), found)
@@ -97,10 +97,18 @@ def score_target(annotations: str, found: LabelMaps) -> Scores:
 
 
 def score_detections(annotations: str, found: LabelMaps) -> Scores:
-    """Return F1, precision and recall of the objects' boxes, which are matched in each frame regardless of ids."""
-    tables = [iou for _, _, iou in frame_overlaps(parse_boxes(annotations, "gt.txt"), found)]
-    matched = sum(np.count_nonzero(iou[linear_sum_assignment(-iou)] >= _MIN_DETECTION_IOU) for iou in tables)
-    annotated, predicted = np.sum([iou.shape for iou in tables], 0).tolist()
+    """Return F1, precision and recall of the objects' boxes, which are matched in each frame regardless of ids.
+
+    A row whose mark is 0 is not missed, and the box that matches it is no false detection.
+    """
+    truth = parse_boxes(annotations, "gt.txt")
+    matched = predicted = 0
+    for frame, (_, _, iou) in enumerate(frame_overlaps(replace(truth, is_scored=truth.frames >= 0), found)):
+        rows, columns = linear_sum_assignment(-iou)
+        is_scored = truth.is_scored[truth.frames == frame][rows[iou[rows, columns] >= _MIN_DETECTION_IOU]]
+        matched += np.count_nonzero(is_scored)
+        predicted += iou.shape[1] - np.count_nonzero(~is_scored)
+    annotated = np.count_nonzero(truth.is_scored)
     return {
         "F1": [float(2 * matched / (annotated + predicted))],
         "precision": [float(matched / max(1, predicted))],

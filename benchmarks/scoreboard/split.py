@@ -31,8 +31,17 @@ HALVES = {
         kitti-17-0 kitti-17-1 tud-campus-0 tud-campus-1
     """,
 }
-_HABITATS = {"tune": "7398 7434 9852 9866 9892 9908", "check": "7117 7393 7482 7585 9898"}
-"""An underwater clip's name begins with its habitat, which counts as its camera."""
+_RECORDINGS = {
+    "tune": """
+        7398 7434 9852 9866 9892 9908
+        airplane048 bird019 helicopter011 bird001 bird036 helicopter001 i580 chute 0016e5
+    """,
+    "check": """
+        7117 7393 7482 7585 9898
+        drone001 drone021 airplane007 drone043 close
+    """,
+}
+"""The first word of a clip's name in the underwater sets and in ``FIELDS``, which counts as its camera."""
 UNDERWATER = """
     7117_caranx_sexfasciatus_juvenile_0000 7117_caranx_sexfasciatus_juvenile_0120 7117_caranx_sexfasciatus_juvenile_0199
     7117_caranx_sexfasciatus_juvenile_0245 7117_caranx_sexfasciatus_juvenile_0345 7117_caranx_sexfasciatus_juvenile_0978
@@ -46,9 +55,16 @@ UNDERWATER_EMPTY = """
     7117_no_fish_2_0000 7393_nf2_0000 7393_nf2_1506 7398_nf2_0096 7434_nf2_0000 7434_nf3_0000 7482_nf1_0000
     7585_nf2_0000 9852_no_fish_2_0000 9866_no_fish_0000 9892_no_fish_2_0000 9898_no_fish_0001 9908_no_fish_2_0000
 """
+FIELDS = {
+    "sky": "airplane048_0010 bird019_0010 drone001_0010 drone021_0010 helicopter011_0010",
+    "sky-thermal": "airplane007_0010 bird001_0010 bird036_0010 drone001_0010 drone043_0010 helicopter001_0010",
+    "congestion": "i580_0000 i580_0122 i580_0244 i580_0366",
+    "cattle": "chute_0030 chute_0120 chute_0210 chute_0300 chute_3109 close_3402 close_3460",
+    "dashcam": "0016e5_0000 0016e5_0035",
+}
 HALF_OF = {name: half for half, names in HALVES.items() for name in names.split()} | {
     name: half
-    for half, habitats in _HABITATS.items()
-    for name in (UNDERWATER + UNDERWATER_EMPTY).split()
-    if name[:4] in habitats.split()
+    for half, recordings in _RECORDINGS.items()
+    for name in " ".join([UNDERWATER, UNDERWATER_EMPTY, *FIELDS.values()]).split()
+    if name.partition("_")[0] in recordings.split()
 }
