@@ -20,7 +20,7 @@ from model.errors import GwmError
 from pipelines.runtime import EXPERIMENTS, load_settings, prepare_environment
 from tasks.errors import InputError
 from tasks.experiment import load_experiment
-from tasks.recipes import instance_network
+from tasks.recipes import detector_network, instance_network
 from tasks.recipes.click_network import train_click_network
 from tasks.recipes.data import uses_of_clips, verify_clips, write_excerpts
 from tasks.recipes.foreground_network import NUM_STEPS, read_material, train_foreground_network
@@ -34,6 +34,7 @@ from tasks.training import TrainingResult, train
 from tasks.weights import (
     CLICK_NETWORK,
     CLOSE_UP_NETWORK,
+    DETECTOR_NETWORK,
     FAINT_NETWORK,
     FOLLOWING_NETWORK,
     FOREGROUND_NETWORK,
@@ -54,6 +55,7 @@ _BUNDLED = {
         OBJECT_FEATURES,
         CLICK_NETWORK,
         MASK_REFINER,
+        DETECTOR_NETWORK,
         FOREGROUND_NETWORK,
         FOLLOWING_NETWORK,
         FAINT_NETWORK,
@@ -71,7 +73,7 @@ _MANIFEST_OF = {
     FAINT_NETWORK.stem: FOREGROUND_NETWORK,
     OBJECT_FEATURES.stem: GWM_MODEL,
 }
-_RESUMABLE = (FOREGROUND_NETWORK.stem, INSTANCE_NETWORK.stem, *_CONTINUED_FROM)
+_RESUMABLE = (DETECTOR_NETWORK.stem, FOREGROUND_NETWORK.stem, INSTANCE_NETWORK.stem, *_CONTINUED_FROM)
 _FORMER_NAME = "change_network"  # of what foreground_network has replaced
 _SHORT_CLIPS = 4
 _SHORT_STEPS = 40
@@ -145,12 +147,16 @@ def _train_resumable(
     name = target.stem
     is_detector = name in (INSTANCE_NETWORK.stem, CLOSE_UP_NETWORK.stem)
     num_steps = _SHORT_STEPS if recipe["short"] else instance_network.NUM_STEPS if is_detector else NUM_STEPS
+    if name == DETECTOR_NETWORK.stem and not recipe["short"]:
+        num_steps = detector_network.NUM_STEPS
     origin = f"-{hashlib.sha256(start.read_bytes()).hexdigest()[:12]}" if start else ""
     checkpoint = work / f"{name}{origin}-{num_steps}.pt"
     if is_detector:
         labelled = [(use, instance_network.labelled_frames(file, work / "foreground")) for file, use in uses.items()]
         return instance_network.train_instance_network(labelled, target, checkpoint, recipe, num_steps, start)
     material = read_material(uses, work / "labels")
+    if name == DETECTOR_NETWORK.stem:
+        return detector_network.train_detector_network(material, target, checkpoint, recipe, num_steps, start)
     kind = {"follows": name == FOLLOWING_NETWORK.stem, "sees_faint": name == FAINT_NETWORK.stem}
     return train_foreground_network(material, target, checkpoint, recipe, num_steps, start, **kind)
 

@@ -59,14 +59,23 @@ class ForegroundNetwork(nn.Module):
 
     def forward(self, features: Float[Tensor, "b H W c"]) -> Foreground:
         """Segment frames whose sides are multiples of ``SIZE_MULTIPLE``. Channels of padding are ignored."""
+        stem, levels = self._decode(features)
+        return self._segment(stem, levels[0])
+
+    def _decode(self, features: Float[Tensor, "b H W c"]) -> tuple[Tensor, list[Tensor]]:
+        """Return the output of the stem, and that of the decoder at the strides 4, 8 and 16."""
         skips = [self._stem(features.permute(0, 3, 1, 2)).contiguous(memory_format=torch.channels_last)]
         for block in self.down:
             skips.append(block(skips[-1]))
-        stem, *skips, x = skips
+        stem, *levels, x = skips
         x = x + self.context(x)
-        for level in reversed(range(len(skips))):
-            skip = skips[level]
+        for level in reversed(range(len(levels))):
+            skip = levels[level]
             x = self.up[level](_upsampled(_pointwise(self.reduce[level], x), skip).add_(skip)) + skip
+            levels[level] = x
+        return stem, levels
+
+    def _segment(self, stem: Float[Tensor, "b c _ _"], x: Float[Tensor, "b d h w"]) -> Foreground:
         fine = _pointwise(self.pixel_head[0], _upsampled(_pointwise(self.to_stem, x), stem).add_(stem)).relu_()
         quads = _pointwise(self.pixel_head[2], fine)
         logits = _pixel_shuffle(quads)

@@ -24,7 +24,7 @@ from model.sam2 import Sam2
 from model.types import Segmentation
 from model.video._cache import MeasurementCache
 from model.video._flow import ChunkFlow, FlowConfig, FrameBatch
-from model.video._spool import ProbabilitySpool
+from model.video._spool import ProbabilitySpool, unpacked_cells
 from model.video.camera import CameraMotion
 from model.video.refinement import Refinement
 from model.video.tracking.identities import ChunkTracks
@@ -73,6 +73,8 @@ class Networks:
     """An ``InstanceEmbedding``. With None, the subjects of two shots are matched by position alone."""
     foreground: ForegroundNetwork | None = None
     """Folded, on ``device``: the bundled one, or a student's own. With None, there is no background subtraction."""
+    detector: ForegroundNetwork | None = None
+    """A ``DetectorNetwork`` that takes its place in the default pipeline, in chunks of 32 frames or more."""
     following: ForegroundNetwork | None = None
     """Takes the place of ``foreground`` while the plate follows a moving camera."""
     faint: ForegroundNetwork | None = None
@@ -153,12 +155,18 @@ class ChunkMasks:
     masks: ProbabilitySpool
     sharp_frames: frozenset[int] = frozenset()
     """The frames whose masks come from the plate. The others show a close-up or a moving camera, and need refining."""
+    cells: ProbabilitySpool | None = None
+    """The centres and boxes of all frames, as ``packed_cells``. They count only in ``sharp_frames``."""
 
     @classmethod
     def of(cls, camera: CameraMotion, masks: Iterable[Float[Tensor, "h w"]]) -> ChunkMasks:
         """Return masks of any size at the size of the camera's images, and register the camera."""
         size = camera.stretches[0].images[0].shape[:2]
         return cls(camera=camera, masks=ProbabilitySpool(resize_mask(mask, size) for mask in masks)).registered()
+
+    def cells_at(self, frame: int) -> Float[np.ndarray, "6 h w"] | None:
+        """Return the centres and boxes of a frame, if a ``DetectorNetwork`` has drawn its mask."""
+        return unpacked_cells(self.cells[frame]) if self.cells and frame in self.sharp_frames else None
 
     def registered(self) -> ChunkMasks:
         """Return a copy whose camera has its steps, which are estimated outside the masks."""

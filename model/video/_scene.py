@@ -19,6 +19,9 @@ from model.video.cues.background_subtraction import BackgroundSubtraction, _cach
 from model.video.cues.motion import Motion, MotionSegmentation
 from model.video.registration import MIN_TRAVEL
 
+_LONG_SECONDS = 8.0
+MIN_SAMPLED_FRAMES = 32  # with fewer, 24 samples save too little
+
 
 @dataclass(frozen=True, kw_only=True)
 class Facts:
@@ -32,7 +35,8 @@ class Facts:
     is_static: bool = False
     """Whether the camera is static, possibly with pans in between."""
     is_sampled: bool = False
-    """Whether only samples of a long static chunk were measured."""
+    """Whether only samples of a static chunk were measured."""
+    is_long: bool = False
     camera_travels: bool = False
     """Whether it leaves its place. One that only wobbles or turns a little may still count as moving."""
     has_strong_motion: bool = False
@@ -79,6 +83,7 @@ class Scene:
             flow_fails=self.chunk.flow.fails,
             is_static=self.chunk.camera.is_static,
             is_sampled=self.is_sampled,
+            is_long=len(self.whole) >= _LONG_SECONDS * self.whole.frame_rate,
             camera_travels=self.chunk.flow.travel() * self.chunk.frame_rate > MIN_TRAVEL,
             has_strong_motion=self.motion.is_strong,
             has_plate=self.first_subtraction is not None,
@@ -113,7 +118,7 @@ class Measurement:
 
     def can_sample(self, chunk: Chunk, min_seconds: float) -> bool:
         """Return whether a chunk is one static stretch of ordinary video, and long enough to be sampled."""
-        is_long = len(chunk) >= max(min_seconds * chunk.frame_rate, 2 * len(evenly_spaced(len(chunk))))
+        is_long = len(chunk) >= max(min_seconds * chunk.frame_rate, MIN_SAMPLED_FRAMES)
         if not (is_long and len(chunk.camera.stretches) == 1 and self._has_plate(chunk)):
             return False
         return not flow_fails(chunk.images, self.networks.flow_estimator, self.flow)
@@ -150,7 +155,8 @@ class Measurement:
             key=f"samples of {chunk.key}",
         )
         on_samples = Observer(on_frames=lambda count: observer.on_frames(indices[count - 1] + 1))
-        return replace(self.of_all_frames(samples, on_samples), whole=chunk)
+        sparse = replace(self, flow=replace(self.flow, static_max_frame_rate=None))  # the motion only seeds the prior
+        return replace(sparse.of_all_frames(samples, on_samples), whole=chunk)
 
     @property
     def _inputs(self) -> tuple[object, ...]:
@@ -159,7 +165,7 @@ class Measurement:
         estimator = networks.flow_estimator
         flow = (self.flow, estimator.name, estimator.weights_sha256) if estimator else self.flow
         motion = (self.motion, networks.segmenter)
-        return self.camera, flow, motion, self.subtraction, networks.foreground, networks.device.type
+        return self.camera, flow, motion, self.subtraction, networks.foreground, networks.detector, networks.device.type
 
     def _has_plate(self, chunk: Chunk) -> bool:
         is_possible = self.subtracts_background and self.networks.foreground is not None

@@ -26,6 +26,7 @@ _Item = TypeVar("_Item")
 
 _JPEG = (cv2.IMWRITE_JPEG_QUALITY, 100)  # optical flow is sensitive to compression
 _LEVELS = 65535  # uint16 takes half the space of float32, with an error of 8e-6
+_LOGIT_RANGE = 32
 
 
 class FrameSpool(Sequence[Image]):
@@ -139,3 +140,13 @@ class ProbabilitySpool:
         self._stored_shape, self._length, content = state
         self._file.write(zlib.decompress(content))
         self._file.flush()
+
+
+def packed_cells(cells: Float[np.ndarray, "6 h w"]) -> Float[Tensor, "6 h w"]:
+    """Map the logits of a detector to 0..1 linearly, so that a ``ProbabilitySpool`` can hold them."""
+    return torch.from_numpy(cells / _LOGIT_RANGE + 0.5)
+
+
+def unpacked_cells(packed: Float[Tensor, "6 h w"]) -> Float[np.ndarray, "6 h w"]:
+    """Undo ``packed_cells``."""
+    return np.asarray((packed.numpy() - 0.5) * _LOGIT_RANGE)

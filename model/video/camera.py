@@ -9,12 +9,12 @@ from itertools import groupby, pairwise
 
 import cv2
 import numpy as np
-from jaxtyping import Float
+from jaxtyping import Bool, Float
 
 from model.masks import Image, Mask
 from model.video._batching import in_parallel
 from model.video.background import IDENTITY, evenly_spaced, is_featureless, warp_affine
-from model.video.registration import CameraStep, Shift, grid_corners, register, track_points
+from model.video.registration import CameraStep, Points, Shift, grid_corners, register, track_points
 
 Transform = Float[np.ndarray, "2 3"]
 """A similarity transform between the pixel coordinates of two frames."""
@@ -22,6 +22,8 @@ Transform = Float[np.ndarray, "2 3"]
 _SAMPLES_PER_WINDOW = 4
 _NUM_POINTS = 160
 _INLIER_PX = 1.0
+_MIN_SPAN = 0.66  # of both sides of the frame; a bonnet and the still point ahead span about half of its height
+_SWAY_DRIFTS = 3  # multiples of ``max_drift``
 _NEGLIGIBLE_PX = 0.3  # warping by less would only blur the image
 
 
@@ -178,10 +180,15 @@ class CameraEstimation:
         """Yield the runs of samples between which the camera does not move; none if it mostly does.
 
         The camera moves in a window of ``min_seconds`` if its net displacement exceeds half of its path, unlike shake.
+        That does not count if it never gets far, because plants that sway together also displace the corners.
         """
         indices = list(samples)
         transforms = list(samples.values())
         count = _SAMPLES_PER_WINDOW
+        reach_px = max(displacement_px(each, size) for each in transforms)
+        if len(transforms) > count and reach_px < _SWAY_DRIFTS * self.max_drift * size[1]:
+            yield indices
+            return
         steps = [displacement_px(relative(*pair), size) for pair in pairwise(transforms)]
         travels = []
         for start in range(max(1, len(transforms) - count)):
@@ -207,18 +214,31 @@ def registration_to(reference: Image) -> Callable[[Image], tuple[Transform, floa
 
     def register(image: Image) -> tuple[Transform, float]:
         target = cv2.cvtColor(image, cv2.COLOR_RGB2GRAY)
-        pairs = track_points(grey, target, points)
+        sources, targets = track_points(grey, target, points)
         transform = None
-        if (count := len(pairs[0])) > 2:
-            transform, inliers = cv2.estimateAffinePartial2D(*pairs, ransacReprojThreshold=_INLIER_PX)
-        if transform is None or 3 * inliers.sum() < count:  # such as a car's bonnet before the passing street
+        if len(sources) > 2:
+            transform, flags = cv2.estimateAffinePartial2D(sources, targets, ransacReprojThreshold=_INLIER_PX)
+        if transform is None or not _is_background(sources, inliers := flags[:, 0] > 0, grey.shape):
             return IDENTITY, 0.0
+        tighter = _INLIER_PX / 2  # slow objects pass the first threshold, and would drag the transform along
+        refit, _ = cv2.estimateAffinePartial2D(sources[inliers], targets[inliers], ransacReprojThreshold=tighter)
+        transform = transform if refit is None else refit
         is_still = displacement_px(transform, grey.shape) < _NEGLIGIBLE_PX or (
             2 * _median_difference(grey, target) < _median_difference(warp_affine(grey, transform), target)
         )  # the pixels contradict the corners, which lie on a herd
         return IDENTITY if is_still else transform, float(inliers.sum() / len(points))
 
     return register
+
+
+def _is_background(points: Points, inliers: Bool[np.ndarray, " n"], size: tuple[int, ...]) -> bool:
+    """Return whether the largest rigid layer is the scene: it has a third of the points, or it surrounds the others.
+
+    The road of a traffic jam has few corners, but they lie all over the frame. A car's bonnet is confined to a strip.
+    """
+    if 3 * inliers.sum() >= len(points):
+        return True
+    return bool((np.ptp(points[inliers], axis=0) > _MIN_SPAN * np.array(size[::-1])).all())
 
 
 def _median_difference(first: np.ndarray, second: np.ndarray) -> float:

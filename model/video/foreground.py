@@ -11,17 +11,16 @@ import torch
 from jaxtyping import Bool, Float
 
 from model.masks import Image, resize_fast, resize_linear
+from model.networks.detector_network import NUM_CELL_PLANES, DetectorNetwork
 from model.networks.foreground_network import CELL_PX, SIZE_MULTIPLE, ForegroundNetwork
 from model.video._follower import CameraFollower
 from model.video.background import IDENTITY, Background, warp_affine
 from model.video.camera import CameraEstimation, relative
-from model.video.plate import RunningPlate, Window
+from model.video.plate import SETTLED_FRAMES, RunningPlate, Window
 from model.video.registration import CameraStep, shift_at
 
 _MARGIN_TILES = np.ones((5, 5), np.uint8)  # the context that the network gets around a change
-_SETTLED_FRAMES = 60  # the weight of a plate that no longer needs every frame, such as that of a whole clip
 _MAX_FOLLOWED_ERROR_PX = 0.75
-_SAMPLE_SECONDS = 0.05  # the time that is assumed between the samples of a whole clip
 _WINDOW_STEP_PX = 64  # few distinct sizes, because the convolution library prepares its kernels for each
 _PASS_OVERHEAD_PX = 10_000  # a network pass takes as long as this many more pixels
 
@@ -41,6 +40,8 @@ class Detection:
     """Whether the plate cannot follow it, because of parallax or because the frames have too little in common."""
     is_hazy: bool = False
     """Whether the network for hazy frames has run."""
+    cells: Float[np.ndarray, "6 h w"] | None = None
+    """The centres and boxes of a ``DetectorNetwork``; see ``Objects.cells``. They count only on the foreground."""
 
 
 @dataclass(frozen=True, kw_only=True)
@@ -121,7 +122,7 @@ class ForegroundDetector:
             return replace(self._start(image, seconds), is_camera_moving=was_moving, is_unreliable=was_moving)
         prior = None if prior is None else warp_affine(prior, back)
         is_hazy = bool(self.faint) and not self._follower.is_following and (self.faint is self.network or plate.is_hazy)
-        probability, stale = self._run_network(plate, prior, self._tiles(plate, prior, seconds), is_hazy)
+        probability, stale, cells = self._run_network(plate, prior, self._tiles(plate, prior, seconds), is_hazy)
         plate.update(probability, stale, seconds)
         self._maintain(plate, seconds)
         return Detection(
@@ -131,6 +132,7 @@ class ForegroundDetector:
             is_camera_moving=self._follower.is_moving,
             is_unreliable=(plate.error_px or 0.0) > _MAX_FOLLOWED_ERROR_PX,
             is_hazy=is_hazy,
+            cells=None if cells is None else _warped_cells(cells, transform),
         )
 
     def start_from(
@@ -143,11 +145,7 @@ class ForegroundDetector:
         self._start(background.plate, 1.0)
         plate = self._plate
         assert plate is not None
-        for image, objects in samples:
-            plate.weight[:] = _SETTLED_FRAMES
-            plate.observe(image)
-            plate.update(objects.astype(np.float32), np.zeros_like(plate.weight), _SAMPLE_SECONDS)
-        plate.weight[:] = 1 + background.support * np.float32(_SETTLED_FRAMES / 255)
+        plate.settle(samples, background.support)
         back = relative(self._follower.stabiliser.update(first), IDENTITY)
         plate.resume_at(warp_affine(first, back, background.plate))
 
@@ -178,7 +176,7 @@ class ForegroundDetector:
     ) -> Bool[np.ndarray, "rows columns"]:
         """Return where the network has to look. A young plate would absorb an object that is found a frame late."""
         self._unsearched_seconds += seconds
-        is_settled = plate.num_frames > _SETTLED_FRAMES and not self._follower.is_moving
+        is_settled = plate.num_frames > SETTLED_FRAMES and not self._follower.is_moving
         if self._unsearched_seconds < self._search_seconds and is_settled:
             return plate.occupied_tiles()
         self._unsearched_seconds = 0.0
@@ -191,21 +189,29 @@ class ForegroundDetector:
         prior: Float[np.ndarray, "H W"] | None,
         tiles: Bool[np.ndarray, "rows columns"],
         is_hazy: bool,
-    ) -> tuple[Float[np.ndarray, "H W"], Float[np.ndarray, "H W"]]:
-        """Return the foreground and the ghosts. They are 0 where nothing has changed."""
+    ) -> tuple[Float[np.ndarray, "H W"], Float[np.ndarray, "H W"], Float[np.ndarray, "6 h w"] | None]:
+        """Return the foreground, the ghosts, and the cells of a detector. They are 0 where nothing has changed."""
         static = self.faint if self.faint and is_hazy else self.network
         network = self._following if self._following and self._follower.is_following else static
         size = plate.weight.shape
         device = network.cell_head.weight.device
         probability, stale = (np.zeros((size[0] // step, size[1] // step), np.float32) for step in (1, CELL_PX))
+        detector = network if isinstance(network, DetectorNetwork) else None
+        cells = np.zeros((NUM_CELL_PLANES, *stale.shape), np.float32)
         for window in windows_around(tiles):
-            found = network(
-                torch.from_numpy(plate.features(prior, window, network is self._following))[None].to(device)
-            )
-            cells = tuple(slice(span.start // CELL_PX, span.stop // CELL_PX) for span in window)
+            features = torch.from_numpy(plate.features(prior, window, network is self._following))[None].to(device)
+            found = detector.detect(features) if detector else network(features)
+            rows, columns = (slice(span.start // CELL_PX, span.stop // CELL_PX) for span in window)
             probability[window] = found.logits[0].sigmoid().cpu().numpy()
-            stale[cells] = found.stale_logits[0].sigmoid().cpu().numpy()
-        return probability, resize_linear(stale, size)
+            stale[rows, columns] = found.stale_logits[0].sigmoid().cpu().numpy()
+            if detector:
+                cells[:, rows, columns] = found.cells[0].cpu().numpy()
+        return probability, resize_linear(stale, size), cells if detector else None
+
+
+def _warped_cells(cells: Float[np.ndarray, "6 h w"], transform: Float[np.ndarray, "2 3"]) -> Float[np.ndarray, "6 h w"]:
+    """Move the cells by a transform of the pixels."""
+    return np.stack([warp_affine(plane, transform / (1, 1, CELL_PX)) for plane in cells])
 
 
 def is_hazy(image: Image) -> bool:

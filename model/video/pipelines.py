@@ -74,9 +74,9 @@ class Default(FromMotion):
     """Finds objects in whole keyframes, and keeps those that move or change at some time."""
     adds_proposals: bool = True
     """Whether it also does so where other cues supply the seeds. That adds faint objects, and those that pause."""
-    long_static_seconds: float = 8.0
-    """From this duration on, a chunk with a static camera gets these cues only in the 24 frames of which its plate is
-    made. Objects have then revealed the background, and background subtraction alone segments the other frames."""
+    long_static_seconds: float = 0.0
+    """From this duration on, a chunk with a static camera and at least 32 frames gets these cues only in the 24 frames
+    of which its plate is made. Background subtraction alone segments the other frames."""
     long_moving_seconds: InitVar[float] = 4.5
     """Deprecated, and without effect."""
     weak_motion: InitVar[object] = None
@@ -120,9 +120,12 @@ class Default(FromMotion):
         subtraction = self.change
         steps = list(self._seed_steps(facts))
         is_proposed = any(isinstance(step, AddProposedObjects) for step in steps)
+        prior = self.objectness
+        if facts.is_sampled:
+            prior = replace(prior, keyframe_seconds=2 * prior.keyframe_seconds)
         steps.append(
             CompleteByAppearance(
-                prior=self.objectness,
+                prior=prior,
                 self_training=None if facts.is_sampled else self.self_training,  # it gains nothing on samples
                 fusion=self.fusion,
                 refinement=self.refinement,
@@ -136,9 +139,10 @@ class Default(FromMotion):
             steps.append(ApplyModel(cue))
         if facts.is_sampled:
             steps.append(SubtractSampledPlate(subtraction))
-            proposals = replace(proposals, keyframe_seconds=2 * proposals.keyframe_seconds)  # to keep it fast
         elif facts.has_plate:
             steps.append(SubtractPlate(subtraction))
+        if facts.is_sampled and facts.is_long:
+            proposals = replace(proposals, keyframe_seconds=2 * proposals.keyframe_seconds)  # to keep it fast
         if self.small_objects and facts.can_follow and not facts.is_stills:
             steps.append(AddSmallObjects(self.small_objects, subtraction, self.static_tracking))
         if self.adds_proposals and not facts.is_stills and (cue or not is_proposed):

@@ -7,10 +7,11 @@ plate by the same amount on dark and on bright ground.
 from __future__ import annotations
 
 import math
+from collections.abc import Iterable
 
 import cv2
 import numpy as np
-from jaxtyping import Bool, Float
+from jaxtyping import Bool, Float, UInt8
 
 from model.masks import Image, resize_area, resize_linear
 from model.networks.foreground_network import CELL_PX, NUM_FEATURES, SIZE_MULTIPLE
@@ -22,11 +23,15 @@ Window = tuple[slice, slice]
 
 WHOLE: Window = (slice(None), slice(None))
 
+SETTLED_FRAMES = 60
+"""The weight of a plate that no longer needs every frame, such as that of a whole clip."""
+
 # The network was trained with these values, so they belong to its weights and are no settings.
 _LEVELS = np.log((np.arange(256) + 24) / 128).astype(np.float32)  # the offset limits the noise of dark pixels
 _MEMORY_SECONDS = 4.0
 _MEMORY_FRAMES = (12.0, 100.0)
 _RECENT_SECONDS = 0.3
+_SAMPLE_SECONDS = 0.05  # the time that is assumed between the samples of a whole clip
 
 # the standard deviation to which a frame is stretched, and the factor's limits
 _CONTRAST = 0.4
@@ -226,6 +231,19 @@ class RunningPlate:
         memory = float(np.clip(_MAX_SMEAR_PX / (self.error_px + 1e-3), *_MOVING_MEMORY_FRAMES))
         np.minimum(self.weight, memory, out=self.weight)
         return is_new
+
+    def settle(
+        self, samples: Iterable[tuple[Image, Bool[np.ndarray, "h w"]]], support: UInt8[np.ndarray, "h w"]
+    ) -> None:
+        """Learn the statistics of aligned frames outside their objects, for a plate that is their median.
+
+        ``support`` is that of ``model.video.background.Background``.
+        """
+        for image, objects in samples:
+            self.weight[:] = SETTLED_FRAMES
+            self.observe(image)
+            self.update(objects.astype(np.float32), np.zeros_like(self.weight), _SAMPLE_SECONDS)
+        self.weight[:] = 1 + support * np.float32(SETTLED_FRAMES / 255)
 
     def resume_at(self, image: Image) -> None:
         """Forget the last frames but keep the background, before a frame that does not follow them."""

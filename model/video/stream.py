@@ -133,7 +133,8 @@ class Stream:
             self._tracker = Tracker(self._config.tracker)
             self._size = small.shape[:2]
             self._id_of_track = {}
-        detections = detect(small, mask := found.probability > 0.5, self._instances, self._config.tracker.min_area)
+        mask = found.probability > 0.5
+        detections = detect(small, mask, self._instances, self._config.tracker.min_area, cells=found.cells)
         detections = self._tracker.without_splits(detections)
         regions = detections.divide(self._tracker.update(detections, found.step or found.shift_px, seconds))
         tracks = {track.number: track for track in self._tracker.tracks}

@@ -13,6 +13,7 @@ import torch
 
 from model.errors import InputError
 from model.methods import LegacyStudent, Method, MethodConfig, Student, StudentConfig, Things
+from model.networks.detector_network import DetectorNetwork
 from model.networks.foreground_network import ForegroundNetwork
 from model.networks.instance_network import InstanceNetwork
 from model.networks.mask_refiner import MaskRefiner
@@ -45,6 +46,7 @@ from tasks.storage import OnBytes, location
 from tasks.weights import (
     CLICK_WEIGHTS,
     CLOSE_UP_NETWORK,
+    DETECTOR_NETWORK,
     FAINT_NETWORK,
     FOLLOWING_NETWORK,
     FOREGROUND_NETWORK,
@@ -178,6 +180,7 @@ def build_predictor(
         bundled_cue=bundled_cue,
         instance_embedding=_instance_embedding(),
         foreground=foreground,
+        detector=bundled_foreground(device, DETECTOR_NETWORK) if config.pipeline.uses_objectness else None,
         following=bundled_foreground(device, FOLLOWING_NETWORK),
         faint=bundled_foreground(device, FAINT_NETWORK) if is_bundled else own_faint,
         instances=instances_of(method, device),
@@ -230,8 +233,9 @@ def _bundled_refiner(device: str) -> MaskRefiner:
 @cache
 def bundled_foreground(device: str = "cpu", weights: Path = FOREGROUND_NETWORK) -> ForegroundNetwork:
     """Return a bundled foreground network, ready for inference."""
-    network = ForegroundNetwork()
-    network.load_state_dict(load_state_dict(weights))
+    state = load_state_dict(weights)
+    network = DetectorNetwork() if "detector_head.weight" in state else ForegroundNetwork()
+    network.load_state_dict(state)
     return network.folded().to(device)
 
 

@@ -68,7 +68,7 @@ def train_resumably(
     with seeded(0):
         network = architecture().to(memory_format=torch.channels_last)
     if start:
-        network.load_state_dict(load_state_dict(start))
+        network.load_state_dict(network.state_dict() | load_state_dict(start))  # a new head keeps its random weights
         recipe = {**recipe, "continued_from_sha256": sha256_of(start)}
     optimiser = MuonAdamW(network.parameters(), weight_decay=_WEIGHT_DECAY)
     losses = list[float]()

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Mapping
+from collections.abc import Iterator, Mapping, Sequence
 from functools import cache, partial
 from itertools import count, islice
 from pathlib import Path
@@ -16,7 +16,14 @@ from model.networks.foreground_network import ForegroundNetwork
 from model.video import VideoPredictor
 from model.video.registration import register
 from tasks.footage import DecodeOptions, discover, iterate_frames, probe
-from tasks.footage.rendering.cameras import FAINT_FRACTION, CameraScene, LabelledVideo, Material, cut_outs
+from tasks.footage.rendering.cameras import (
+    FAINT_FRACTION,
+    CameraScene,
+    LabelledVideo,
+    Material,
+    animated_cut_out,
+    cut_outs,
+)
 from tasks.prediction import PredictorSpec
 from tasks.recipes._small_networks import cached_labels, train_resumably
 from tasks.training.data import DisturbedEpisode, Episode, play_frame
@@ -35,11 +42,13 @@ def read_material(uses: Mapping[str, str], folder: Path) -> Material:
     """Read the clips, and keep their pseudo-labels from ``gwm segment --quick`` in the folder ``folder``.
 
     ``uses`` tells by file what a clip provides besides photographs: ``video``, ``cut-outs``, both, or ``scenery``, a
-    video in which nothing is an object. The camera of a ``moving video`` moves.
+    video in which nothing is an object. The camera of a ``moving video`` moves. A ``photo`` is an image file, and
+    the main object of a ``photo cut-out`` is cut out.
     """
+    rng = np.random.default_rng(0)
     photos = list[Image]()
     videos = list[LabelledVideo]()
-    figures = []
+    figures = list[Sequence[np.ndarray]]()
     for file, use in uses.items():
         (item,) = discover([file]).items
         frames = islice(iterate_frames(item, DecodeOptions()), _MAX_FRAMES if use else 2 * _PHOTO_STRIDE)
@@ -48,7 +57,10 @@ def read_material(uses: Mapping[str, str], folder: Path) -> Material:
         photos += images[:: max(_PHOTO_STRIDE, len(images) // 2)]
         if use == "scenery":
             videos.append(LabelledVideo(images=images, labels=[0 * images[0][..., 0]] * len(images), frame_rate=rate))
-        elif use:
+        elif use == "photo cut-out":
+            (labels,) = cached_labels(folder, file, partial(_teacher_ids, images, rate))
+            figures += filter(None, [animated_cut_out(rng, images[0], labels)])
+        elif use not in ("", "photo"):
             ids = list(cached_labels(folder, file, partial(_teacher_ids, images, rate)).clip(0, 255).astype(np.uint8))
             steps = list(map(register, images, images[1:], (each > 0 for each in ids))) if "moving" in use else []
             videos += [LabelledVideo(images=images, labels=ids, frame_rate=rate, steps=steps)] if "video" in use else []

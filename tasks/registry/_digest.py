@@ -16,6 +16,7 @@ from tasks.storage import location
 from tasks.weights import (
     CLICK_WEIGHTS,
     CLOSE_UP_NETWORK,
+    DETECTOR_NETWORK,
     FAINT_NETWORK,
     FOLLOWING_NETWORK,
     FOREGROUND_NETWORK,
@@ -37,6 +38,7 @@ def bundled_checkpoints(config: PredictorConfig, method: MethodConfig) -> list[P
         GWM_MODEL: pipeline.uses_objectness,
         OBJECT_FEATURES: pipeline.uses_objectness,
         FOREGROUND_NETWORK: subtracts,
+        DETECTOR_NETWORK: subtracts and pipeline.uses_objectness,
         FAINT_NETWORK: pipeline.is_causal,
         FOLLOWING_NETWORK: (subtracts and pipeline.uses_objectness) or pipeline.is_causal,
         INSTANCE_NETWORK: subtracts or pipeline.is_causal,

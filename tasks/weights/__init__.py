@@ -12,6 +12,7 @@ from tasks.weights._fetch import (
 from tasks.weights.bundled import (
     CLICK_NETWORK,
     CLOSE_UP_NETWORK,
+    DETECTOR_NETWORK,
     FAINT_NETWORK,
     FOLLOWING_NETWORK,
     FOREGROUND_NETWORK,
@@ -29,6 +30,7 @@ __all__ = [
     "CLICK_NETWORK",
     "CLICK_WEIGHTS",
     "CLOSE_UP_NETWORK",
+    "DETECTOR_NETWORK",
     "FAINT_NETWORK",
     "FOLLOWING_NETWORK",
     "FOREGROUND_NETWORK",

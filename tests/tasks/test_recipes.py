@@ -21,6 +21,7 @@ from tasks.errors import InputError
 from tasks.experiment import load_experiment
 from tasks.recipes.click_network import train_click_network
 from tasks.recipes.data import verify_clips
+from tasks.recipes.detector_network import train_detector_network
 from tasks.recipes.foreground_network import read_material, train_foreground_network
 from tasks.recipes.gwm_model import train_head
 from tasks.recipes.instance_network import train_instance_network
@@ -34,6 +35,7 @@ from tasks.storage import location
 from tasks.weights import (
     CLICK_NETWORK,
     CLOSE_UP_NETWORK,
+    DETECTOR_NETWORK,
     FAINT_NETWORK,
     FOLLOWING_NETWORK,
     FOREGROUND_NETWORK,
@@ -92,6 +94,7 @@ def test_the_credits_name_every_training_clip_by_file_and_hash() -> None:
         GWM_MODEL,
         CLICK_NETWORK,
         CLOSE_UP_NETWORK,
+        DETECTOR_NETWORK,
         FOLLOWING_NETWORK,
         FOREGROUND_NETWORK,
         MASK_REFINER,
@@ -219,6 +222,18 @@ def test_the_foreground_network_learns_and_resumes(results: Path, tmp_path: Path
     assert train_foreground_network(material, out, checkpoint, {}, 21)["first_loss"] == metrics["first_loss"]
     continued = train_foreground_network(material, out, tmp_path / "other.pt", {}, 4, FOLLOWING_NETWORK, follows=True)
     assert continued["first_loss"] < metrics["first_loss"]
+
+
+@pytest.mark.slow
+@pytest.mark.filterwarnings("ignore:This process .* is multi-threaded")
+def test_the_detector_network_learns(results: Path, tmp_path: Path, monkeypatch) -> None:
+    monkeypatch.setattr("tasks.recipes.detector_network._BATCH_SIZE", 4)
+    monkeypatch.setattr("tasks.recipes._small_networks._WARMUP_STEPS", 1)
+    material = read_material({str(tmp_path / "red"): "photo"}, tmp_path / "labels")
+    out = tmp_path / DETECTOR_NETWORK.name
+    metrics = train_detector_network(material, out, tmp_path / "checkpoint.pt", {}, 20)
+    assert metrics["last_loss"] < metrics["first_loss"]
+    assert load_state_dict(out).keys() == load_state_dict(DETECTOR_NETWORK).keys()
 
 
 @pytest.mark.slow

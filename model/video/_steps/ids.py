@@ -19,11 +19,13 @@ def track(tracking: MultiObjectTracking, estimate: Estimate, scene: Scene, netwo
     found = estimate.found
     sharp = found.sharp_frames
     detector = networks.instances if sharp else networks.close_ups or networks.instances
-    tracks = tracking.track(found.masks, found.camera, chunk.frame_rate, detector)
+    tracks = tracking.track(found.masks, found.camera, chunk.frame_rate, detector, cells_at=found.cells_at)
     if sharp:
         interval = (len(chunk) - 1) / (len(scene.chunk) - 1)  # between the measured frames
         known = [estimate.coarse[round(t / interval)] if t in sharp else torch.ones(1, 1) for t in range(len(chunk))]
-        tracks = tracking.without_scenery(tracks, known, chunk.frame_rate, estimate.changes)
+        tracks = tracking.without_scenery(
+            tracks, known, chunk.frame_rate, estimate.changes, drops_unsure=bool(found.cells)
+        )
         if keyframes := estimate.keyframes:
             keyframes = replace(keyframes, indices=[round(index * interval) for index in keyframes.indices])
             tracks = _with_parts_joined(tracks, keyframes, networks.instance_embedding)

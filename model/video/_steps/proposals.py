@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterator, Sequence
 from dataclasses import dataclass, replace
 from functools import partial
+from itertools import chain
 from typing import ClassVar
 
 import torch
@@ -13,7 +14,7 @@ from torch import Tensor
 
 from model.masks import Mask, resize_nearest
 from model.masks.soft import resize_mask
-from model.video._batching import on_device
+from model.video._batching import batch_size, batches, on_device
 from model.video._change import Change, changes
 from model.video._chunk import Chunk, ChunkMasks, Networks, Reference
 from model.video._flow import ChunkFlow, FlowConfig, batches_with_flow
@@ -26,6 +27,7 @@ from model.video.cues._weak_motion import weak_motion
 from model.video.cues.fusion import agreed_between, propagated
 from model.video.cues.objectness import ObjectnessPrior
 
+_PATCH_AREA_PX = 14**2
 _NUM_REMEMBERED = 6  # keyframes, for the next chunk
 _WEAK = "the motion is weak, so the masks rest on appearance: check them in gwm review, as the object may be stationary"
 _SAMPLED_FLOW = FlowConfig(side_px=224)
@@ -72,7 +74,11 @@ class AddProposedObjects(Step):
         scene = context.scene
         chunk = scene.whole
         size = scene.motion.size
-        heads = on_device(partial(self._run_heads, chunk, context.networks), indices, context.networks.device)
+        device = context.networks.device
+        count = batch_size(device, (self.proposals.num_patches, _PATCH_AREA_PX))
+        heads = chain.from_iterable(
+            on_device(partial(self._run_heads, chunk, context.networks), batches(indices, count), device)
+        )
         changed = changes(found.camera, indices, chunk.frame_rate)
         for frame, (features, probability), change in zip(indices, heads, changed, strict=True):
             is_known = resize_nearest(found.masks.group(frame).numpy() > 0.5, size)
@@ -82,18 +88,19 @@ class AddProposedObjects(Step):
             yield replace(proposal, is_sharp=frame in found.sharp_frames), change
             context.on_progress(frame / len(chunk))
 
-    def _run_heads(self, chunk: Chunk, networks: Networks, frame: int) -> tuple[Tensor, Tensor]:
-        """Return the features and the foreground of a whole frame."""
+    def _run_heads(self, chunk: Chunk, networks: Networks, frames: list[int]) -> list[tuple[Tensor, Tensor]]:
+        """Return the features and the foreground of whole frames, from one call of DINOv2."""
         model = networks.cue
         if self.uses_model_alone and model and model.frozen_tokens:
-            image = chunk.images[frame]
-            size = model.frozen_tokens._replace(num_patches=self.proposals.num_patches).input_size(*image.shape[:2])
-            found = segment_at(model, as_tensor(image)[None], size, networks.cache, allows_bfloat16=True)
+            images = torch.stack([as_tensor(chunk.images[frame]) for frame in frames])
+            size = model.frozen_tokens._replace(num_patches=self.proposals.num_patches).input_size(*images.shape[2:])
+            found = segment_at(model, images, size, networks.cache, allows_bfloat16=True)
             assert found.features is not None
-            return found.features[0].cpu(), found.probabilities[0, list(model.foreground)].sum(0).cpu()
+            foreground = found.probabilities[:, list(model.foreground)].sum(1)
+            return list(zip(found.features.cpu(), foreground.cpu(), strict=True))
         prior = replace(self.prior, num_patches=self.proposals.num_patches)
-        whole = prior.whole_frames(chunk, [frame], (1, 1), networks)
-        return whole.features[0].cpu(), whole.with_both_heads().objectness[0]
+        whole = prior.whole_frames(chunk, frames, (1, 1), networks)
+        return list(zip(whole.features.cpu(), whole.with_both_heads().objectness, strict=True))
 
 
 def _finds_more(proposals: Proposals, samples: Sequence[tuple[Proposal, Mask]], earlier: Sequence[Reference]) -> bool:

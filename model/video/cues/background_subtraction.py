@@ -20,9 +20,10 @@ from model.video._batching import in_parallel
 from model.video._cache import MeasurementCache, cached
 from model.video._change import changes
 from model.video._chunk import Chunk, ChunkMasks, OnProgress
-from model.video._spool import FrameSpool, ProbabilitySpool
+from model.video._spool import FrameSpool, ProbabilitySpool, packed_cells
 from model.video.background import estimate_background, evenly_spaced, is_featureless
 from model.video.camera import CameraEstimation, CameraMotion, Stretch
+from model.video.cues._passes import Found, Pass, mean_of
 from model.video.cues._plain_plate import unlike_plain_plate, with_plain_plate
 from model.video.foreground import ForegroundDetection, ForegroundDetector
 from model.video.illumination import in_one_light
@@ -117,7 +118,7 @@ class BackgroundSubtraction:
         done: OnProgress,
     ) -> ChunkMasks:
         """Return the foreground of every frame, given that of ``find`` and that of the other cues."""
-        masks = ProbabilitySpool()
+        result = Pass()
         sharp = set[int]()
         for stretch in first.camera.stretches:
             size = stretch.images[0].shape[:2]
@@ -125,14 +126,14 @@ class BackgroundSubtraction:
             samples = evenly_spaced(len(own))
             found = [first.masks.group(stretch.frames[index]) for index in samples]
             if stretch.is_static and (start := self._from_plate(chunk, stretch, own[samples], found, network)):
-                masks.extend(self._both_ways(chunk, stretch, start, dict(enumerate(own)), done))
+                result.extend(self._both_ways(chunk, stretch, start, dict(enumerate(own)), done))
                 sharp.update(stretch.frames)
             elif stretch.is_static and not chunk.is_burst:
-                masks.extend(resize_mask(mask, size) for mask in _changing(own, stretch, chunk.frame_rate))
+                result.extend(Found(resize_mask(mask, size)) for mask in _changing(own, stretch, chunk.frame_rate))
             else:
-                masks.extend(resize_mask(mask, size) for mask in own)
-            done(len(masks) / len(chunk))
-        return ChunkMasks(camera=first.camera, masks=masks, sharp_frames=frozenset(sharp))
+                result.extend(Found(resize_mask(mask, size)) for mask in own)
+            done(len(result.masks) / len(chunk))
+        return result.as_chunk(first.camera, sharp)
 
     def complete_samples(
         self,
@@ -148,8 +149,7 @@ class BackgroundSubtraction:
         if not (start := self._from_plate(chunk, stretch, prior, list(first.masks.groups()), network)):
             return None
         priors = dict(zip(evenly_spaced(len(chunk)), prior, strict=True))
-        masks = ProbabilitySpool(self._both_ways(chunk, stretch, start, priors, done))
-        return ChunkMasks(camera=camera, masks=masks, sharp_frames=frozenset(stretch.frames))
+        return Pass(self._both_ways(chunk, stretch, start, priors, done)).as_chunk(camera, stretch.frames)
 
     def _from_plate(
         self,
@@ -180,8 +180,8 @@ class BackgroundSubtraction:
 
     def _both_ways(
         self, chunk: Chunk, stretch: Stretch, start: _StartDetector, priors: dict[int, Tensor], done: OnProgress
-    ) -> Iterator[Float[Tensor, "H W"]]:
-        """Yield the mean masks of a forward and a backward run. ``priors`` has the other cues' masks by position."""
+    ) -> Iterator[Found]:
+        """Yield the mean of a forward and a backward run. ``priors`` has the other cues' masks by position."""
         images = stretch.images
         positions = range(len(stretch.frames))
         step = 2 if chunk.frame_rate > self.max_frame_rate and not chunk.is_stills else 1
@@ -189,20 +189,23 @@ class BackgroundSubtraction:
         size = images[0].shape[:2]
         is_plain = is_featureless(np.stack([images[index] for index in evenly_spaced(len(images))[::2]]))
 
-        def run(order: range) -> Iterator[Tensor]:
+        def run(order: range) -> Iterator[Found]:
             detector = start(images[order[0]])
             for index in order:
-                prior = resize_linear(priors[index].numpy(), size) if index in priors else None
+                has_prior = index in priors and priors[index].max() > 0.5  # the other cues miss tiny and faint objects
+                prior = resize_linear(priors[index].numpy(), size) if has_prior else None
                 if is_plain and prior is not None:  # there, optical flow spreads far beyond the object
                     prior = prior * unlike_plain_plate(images[index])
-                yield torch.from_numpy(detector.update(images[index], step * _frame_seconds(chunk), prior).probability)
+                found = detector.update(images[index], step * _frame_seconds(chunk), prior)
+                yield Found(
+                    torch.from_numpy(found.probability), None if found.cells is None else packed_cells(found.cells)
+                )
                 if order.step < 0:
                     done(stretch.frames[~index] / len(chunk))
 
-        runs = list(in_parallel(ProbabilitySpool, map(run, orders)))
+        passes = list(in_parallel(Pass, map(run, orders)))
         for index in positions:
-            forward, backward = (_interpolated(*each, index) for each in zip(runs, orders, strict=True))
-            yield (forward + backward) / 2
+            yield mean_of([each.at(order, index) for each, order in zip(passes, orders, strict=True)])
 
     def _detector(self, network: ForegroundNetwork) -> ForegroundDetector:
         return ForegroundDetector(network, self.detection, CameraEstimation())
@@ -244,14 +247,14 @@ def _cached_masks(
     if cache is None:
         return run()
 
-    def without_camera() -> tuple[ProbabilitySpool, list[int]] | None:
+    def without_camera() -> tuple[ProbabilitySpool, list[int], ProbabilitySpool | None] | None:
         found = run()
-        return (found.masks, sorted(found.sharp_frames)) if found else None
+        return (found.masks, sorted(found.sharp_frames), found.cells) if found else None
 
     if (stored := cached(cache, (chunk.key, *inputs), without_camera)) is None:
         return None
-    masks, sharp_frames = stored
-    return ChunkMasks(camera=_camera_for(chunk, masks), masks=masks, sharp_frames=frozenset(sharp_frames))
+    masks, sharp_frames, cells = stored
+    return ChunkMasks(camera=_camera_for(chunk, masks), masks=masks, sharp_frames=frozenset(sharp_frames), cells=cells)
 
 
 def _camera_for(chunk: Chunk, masks: ProbabilitySpool) -> CameraMotion:
@@ -259,14 +262,6 @@ def _camera_for(chunk: Chunk, masks: ProbabilitySpool) -> CameraMotion:
     _, rows, columns = masks.frame_shape
     camera = chunk.camera
     return camera if camera.num_pixels == rows * columns else _resized(camera, chunk.images, (rows, columns))
-
-
-def _interpolated(masks: ProbabilitySpool, frames: range, frame: int) -> Float[Tensor, "H W"]:
-    """Return the mask of one of ``frames``, or of a frame between two of them."""
-    if frame in frames:
-        return masks.group(frames.index(frame))
-    near = [each for each in (frame - 1, frame + 1) if each in frames]
-    return (masks.group(frames.index(near[0])) + masks.group(frames.index(near[-1]))) / 2
 
 
 def _frame_seconds(chunk: Chunk) -> float:

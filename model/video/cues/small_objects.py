@@ -27,6 +27,7 @@ _CROP_TIMES = (0.25, 0.5, 0.75)  # in fractions of a track
 _CROP_ENLARGEMENT = 1.6
 _MIN_CROP_PX = 20
 _MIN_CONFIDENCE = 0.72  # the network's mean probability; it is less sure of what parallax causes
+_SURE_CONFIDENCE = 0.88  # such a track need not look like anything known, as in thermal footage
 _BLUR = np.ones((9, 9), np.uint8)  # how far a coarse mask reaches beyond its object
 _COPY = 0.88  # of a coarse region that must lie so near to small objects for them to replace it
 _RIM = np.ones((3, 3), np.uint8)
@@ -45,7 +46,7 @@ class SmallObjects:
 
     The plate reveals distant players and runners, which optical flow and DINOv2's patches do not resolve. It also marks
     captions and whatever shows parallax. So a track must lie on the other cues' masks, or else move against the
-    scene's geometry and look like an object.
+    scene's geometry and look like an object, unless the network is sure of it.
     """
 
     max_area: float = 0.015
@@ -68,6 +69,8 @@ class SmallObjects:
         kept = {number for number in small if np.mean([each.known_fraction for each in seen[number]]) > 0.5}
         candidates = {number for number in small - kept if tracks.confidence[number] >= _MIN_CONFIDENCE}
         moving = self._moving(followed.camera, tracks, candidates, chunk.frame_rate)
+        kept.update(number for number in moving if tracks.confidence[number] >= _SURE_CONFIDENCE)
+        moving = [number for number in moving if number not in kept]
         scores = on_device(lambda n: _objectness(chunk, seen[n], ids.shape, networks), moving, networks.device)
         kept.update(number for number, score in zip(moving, scores, strict=True) if score >= self.min_objectness)
         is_kept = np.isin(np.arange(max(seen, default=0) + 1), list(kept)).view(np.uint8)

@@ -11,10 +11,11 @@ import numpy as np
 import torch
 from jaxtyping import Float
 
-from model.masks import Image, Mask, Region, components, nearest_id, resize_linear
+from model.masks import Image, Mask, Region, components, nearest_id, regions_in, resize_area, resize_linear
 from model.masks.boxes import Box, Boxes, box_areas, box_iou, boxes_of, intersections
+from model.networks.detector_network import instances_in
 from model.networks.foreground_network import CELL_PX
-from model.networks.instance_network import InstanceNetwork
+from model.networks.instance_network import InstanceNetwork, Instances
 from model.video.tracking.atlas import Tile, nearby_groups, pack
 
 _MIN_SCORE = 0.3
@@ -25,6 +26,12 @@ _TUNED_POWER = 0.6
 _TUNED_MIN_SCORE = 0.4
 
 _MIRRORED_POWER = 0.42  # raises the scores, because the mean of two heat maps has lower peaks
+
+# The atlas scales a group by its height, so it shrinks the members of a deep crowd until it cannot tell them apart.
+# A group is such a crowd if it has so many centres, with such a score and such a longer side.
+_CROWD_OBJECTS = 8
+_CENTRE_SCORE = 0.4
+_MAX_SIDE_PX = 64
 
 _AGREEMENT = 0.7  # the IoU from which a cell's vote counts for a box
 _DUPLICATE = 0.5  # the IoU of non-maximum suppression
@@ -66,31 +73,51 @@ class Detections:
         is_foreign = fits.any(1, keepdims=True) & fits.any(0) & ~fits  # two objects that do not touch share nothing
         for part, is_claimed in zip(self.parts, (self.claims(table) & ~is_foreign).T, strict=True):
             owners = numbers[is_claimed].tolist()
-            pieces = _split(part, table[is_claimed], self.votes.get(part)) if len(owners) > 1 else [part]
-            for number, piece in zip(owners, pieces, strict=False):
-                if piece.area:
-                    objects[number] = objects[number].joined(piece) if number in objects else piece
+            if not owners:
+                continue
+            pieces = _split(part, table[is_claimed], self.votes.get(part)) if len(owners) > 1 else {0: part}
+            for index, piece in pieces.items():
+                number = owners[index]
+                objects[number] = objects[number].joined(piece) if number in objects else piece
         return objects
 
 
 def detect(
-    image: Image, mask: Mask, network: InstanceNetwork | None, min_area: float, *, adds_mirror: bool = False
+    image: Image,
+    mask: Mask,
+    network: InstanceNetwork | None,
+    min_area: float,
+    *,
+    adds_mirror: bool = False,
+    cells: Float[np.ndarray, "6 h w"] | None = None,
 ) -> Detections:
-    """Return the objects of a mask; without a network, its components. ``min_area`` is a fraction of the frame.
+    """Return the objects of a mask; without a network or cells, its components.
 
-    With ``adds_mirror``, the network also sees the mirror image, and both outputs are averaged.
+    Args:
+        image: the frame.
+        mask: its foreground.
+        network: divides each group of components at a common scale.
+        min_area: smaller components are left out; a fraction of the frame.
+        adds_mirror: whether ``network`` also sees the mirror image, and both outputs are averaged.
+        cells: from the ``DetectorNetwork`` that has found the mask. They divide crowds of small objects, and leave
+            the other groups to ``network``.
     """
     parts = components(mask, round(min_area * mask.size))[1]
-    votes = dict[Region, _Votes]()
+    groups = {reduce(Region.joined, group): group for group in nearby_groups(parts)} if parts else {}
     boxes = np.zeros((0, 4))
     scores = np.zeros(0)
-    if parts and network is not None:
-        groups = nearby_groups(parts)
-        tiles = [Tile.of(image, reduce(Region.joined, group), network.zoom) for group in groups]
-        boxes, scores, cells = _run(network, tiles, adds_mirror=adds_mirror)
-        boxes = boxes.clip(0, mask.shape[::-1] * 2)
-        for group, tile, own in zip(groups, tiles, cells, strict=True):
-            votes |= dict.fromkeys(group, (tile.group, own))
+    voted = dict[Region, np.ndarray]()
+    if groups and cells is not None:
+        boxes, scores, voted = _read_cells(cells, list(groups), 0 if network is None else _CROWD_OBJECTS)
+    if network is not None and (rest := [group for group in groups if group not in voted]):
+        more_boxes, more_scores, votes_by_tile = _run(
+            network, [Tile.of(image, group, network.zoom) for group in rest], adds_mirror=adds_mirror
+        )
+        boxes = np.concatenate([boxes, more_boxes])
+        scores = np.concatenate([scores, more_scores])
+        voted |= zip(rest, votes_by_tile, strict=True)
+    boxes = boxes.clip(0, mask.shape[::-1] * 2)
+    votes = {part: (group, own) for group, own in voted.items() for part in groups[group]}
     missed = boxes_of(parts)[~_claims(boxes, parts).any(0)]
     boxes = np.concatenate([boxes, missed])
     scores = np.append(scores, [_PLAIN_SCORE if votes else 1.0] * len(missed))
@@ -107,10 +134,7 @@ def _run(
     *inputs, coverage, places = pack(tiles, with_positions=(is_tuned := network.perspective is not None))
     forward = network._with_mirror if adds_mirror else network
     found = forward(*(torch.from_numpy(each).to(network.head.weight.device) for each in inputs))
-    heat, quality = (each.sigmoid().cpu().numpy() for each in found[:2])
-    votes = found.distances_px.permute(1, 2, 0).cpu().numpy() * (np.array([-1, -1, 1, 1], np.float32) / CELL_PX)
-    votes[..., ::2] += np.arange(0.5, heat.shape[1], dtype=np.float32)[:, None]
-    votes[..., 1::2] += np.arange(0.5, heat.shape[0], dtype=np.float32)[:, None, None]
+    heat, votes = _decoded(found)
     for tile, (rows, columns) in zip(tiles, places, strict=True):
         width, height = tile.cell_size_px.tolist()
         origin = tile.group.left - width * columns.start, tile.group.top - height * rows.start
@@ -118,8 +142,53 @@ def _run(
         scaled = votes[rows, columns] * ((width, height) * 2) + origin * 2
         votes[rows, columns] = np.minimum(np.maximum(scaled, (left, top) * 2), (left + across, top + down) * 2)
     power = _TUNED_POWER if is_tuned else _MIRRORED_POWER if adds_mirror else 0.5
-    heat = (heat * quality) ** power * (coverage > 0)
-    is_voter = heat > (_TUNED_MIN_SCORE if is_tuned else _MIN_SCORE)
+    heat = heat**power * (coverage > 0)
+    return *_peaks(heat, votes, _TUNED_MIN_SCORE if is_tuned else _MIN_SCORE), [votes[place] for place in places]
+
+
+def _read_cells(
+    cells: Float[np.ndarray, "6 h w"], groups: Sequence[Region], min_objects: int
+) -> tuple[Boxes, Float[np.ndarray, " n"], dict[Region, np.ndarray]]:
+    """Like ``_run``, for the groups that have at least ``min_objects`` centres of small objects."""
+    heat, votes = _decoded(instances_in(torch.from_numpy(cells)))
+    heat = np.sqrt(heat)
+    votes *= CELL_PX
+    is_small = (votes[..., 2:] - votes[..., :2]).max(2) <= _MAX_SIDE_PX
+    is_centre = is_small & (heat > _CENTRE_SCORE) & (heat == cv2.dilate(heat, _NEIGHBOURS))
+    is_covered = np.zeros(heat.shape, bool)
+    voted = {}
+    for group in groups:
+        own = _cells_of(group)
+        if is_centre[own].sum() >= min_objects:
+            is_covered[own] = True
+            left, top, width, height = group.xywh
+            votes[own] = votes[own].clip((left, top) * 2, (left + width, top + height) * 2)
+            voted[group] = votes[tuple(slice(span.start // CELL_PX, -(-span.stop // CELL_PX)) for span in group.box)]
+    return *_peaks(heat * is_covered, votes, _MIN_SCORE), voted
+
+
+def _cells_of(group: Region) -> tuple[np.ndarray, np.ndarray]:
+    """Return the rows and columns of the cells that hold a pixel of a group."""
+    margins = [(span.start % CELL_PX, -span.stop % CELL_PX) for span in group.box]
+    padded = np.pad(group.mask, margins).astype(np.float32)
+    rows, columns = np.nonzero(resize_area(padded, tuple(side // CELL_PX for side in padded.shape)))
+    return rows + group.top // CELL_PX, columns + group.left // CELL_PX
+
+
+def _decoded(found: Instances) -> tuple[Float[np.ndarray, "h w"], Float[np.ndarray, "h w 4"]]:
+    """Return the product of each cell's heat and quality, and the box that it votes for, in cells."""
+    heat, quality = (each.sigmoid().cpu().numpy() for each in found[:2])
+    votes = found.distances_px.permute(1, 2, 0).cpu().numpy() * (np.array([-1, -1, 1, 1], np.float32) / CELL_PX)
+    votes[..., ::2] += np.arange(0.5, heat.shape[1], dtype=np.float32)[:, None]
+    votes[..., 1::2] += np.arange(0.5, heat.shape[0], dtype=np.float32)[:, None, None]
+    return heat * quality, votes
+
+
+def _peaks(
+    heat: Float[np.ndarray, "h w"], votes: Float[np.ndarray, "h w 4"], min_score: float
+) -> tuple[Boxes, Float[np.ndarray, " n"]]:
+    """Return the boxes at the peaks of a heat map and their scores, by box voting and non-maximum suppression."""
+    is_voter = heat > min_score
     is_peak = is_voter & (heat == cv2.dilate(heat, _NEIGHBOURS))
     order = np.argsort(-heat[is_peak])
     voters = votes[is_voter]
@@ -128,7 +197,7 @@ def _run(
     is_kept = np.ones(len(boxes), bool)
     for better, worse in np.argwhere(np.triu(box_iou(boxes, boxes) > _DUPLICATE, 1)).tolist():
         is_kept[worse] &= not is_kept[better]
-    return boxes[is_kept], heat[is_peak][order][is_kept], [votes[place] for place in places]
+    return boxes[is_kept], heat[is_peak][order][is_kept]
 
 
 def _claims(boxes: Boxes, parts: Sequence[Region]) -> np.ndarray:
@@ -147,8 +216,8 @@ def _band_colours(image: Image, mask: Mask, box: Sequence[float]) -> np.ndarray:
     return cv2.resize(pixels, (1, _NUM_BANDS), interpolation=cv2.INTER_AREA).astype(np.float32)
 
 
-def _split(part: Region, boxes: Boxes, votes: _Votes | None) -> list[Region]:
-    """Divide a component. Pixels outside all boxes go to the nearest object."""
+def _split(part: Region, boxes: Boxes, votes: _Votes | None) -> dict[int, Region]:
+    """Return the pieces of a component by the index of their box. Pixels outside all boxes go to the nearest piece."""
     lowest = np.where(part.mask, np.float32(np.inf), np.float32(-1))
     owners = np.zeros(part.mask.shape, np.uint16)
     if votes:
@@ -170,5 +239,7 @@ def _split(part: Region, boxes: Boxes, votes: _Votes | None) -> list[Region]:
             cost += cv2.transform(cv2.absdiff(voted[window], tuple(box)), np.array([[1 / width, 1 / height] * 2]) / 4)
         owners[window][cost < lowest[window]] = number
         np.minimum(lowest[window], cost, out=lowest[window])
-    owners = (nearest_id(owners) if owners.any() else 1) * part.mask
-    return [Region.around(part.left, part.top, owners == number + 1) for number in range(len(boxes))]
+    owners = (nearest_id(owners) if owners.any() else np.uint16(1)) * part.mask
+    return {
+        n - 1: Region(part.left + each.left, part.top + each.top, each.mask) for n, each in regions_in(owners).items()
+    }

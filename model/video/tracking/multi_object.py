@@ -32,6 +32,11 @@ from model.video.tracking.identities import ChunkTracks, ClipIdentities, TrackFi
 _MAX_FILLED_SECONDS = 0.8  # a longer gap in a track is not interpolated
 _SMOOTHING_SECONDS = 0.25  # before and after a frame
 
+# a track of a lower mean probability must last this long, and change this much
+_SURE_CONFIDENCE = 0.85
+_UNSURE_SECONDS = 0.8
+_UNSURE_CHANGE = 1.5
+
 
 @dataclass(frozen=True, kw_only=True)
 class MultiObjectTracking:
@@ -58,11 +63,13 @@ class MultiObjectTracking:
         distances_px: Callable[[int], object] | None = None,
         *,
         adds_mirror: bool = True,
+        cells_at: Callable[[int], Float[np.ndarray, "6 h w"] | None] = lambda frame: None,
     ) -> ChunkTracks:
         """Return the objects in masks of the size of the camera's images. Specks without a track have the id 0.
 
         Without a ``network``, each connected component is one detection. ``distances_px`` is deprecated and ignored,
         also in the place of ``network``. With ``adds_mirror``, it also sees the mirror images of a moving camera.
+        ``cells_at`` returns the centres and boxes that a ``DetectorNetwork`` has found in a frame.
         """
         detector = network if isinstance(network, InstanceNetwork) else None
         if distances_px is not None or detector is not network:
@@ -73,7 +80,8 @@ class MultiObjectTracking:
         def detected(frame: int) -> Detections:
             images, index = places[frame]
             mask = masks.group(frame).numpy() > 0.5
-            return detect(images[index], mask, detector, self.tracker.min_area, adds_mirror=adds_mirror)
+            min_area = self.tracker.min_area
+            return detect(images[index], mask, detector, min_area, adds_mirror=adds_mirror, cells=cells_at(frame))
 
         detections = ObjectSpool(in_parallel(detected, range(len(masks))))
         ids = RunLengthIds()
@@ -118,11 +126,14 @@ class MultiObjectTracking:
         prior: Float[Tensor, "t h w"] | Sequence[Tensor],
         frame_rate: float,
         changes: Mapping[int, Float[np.ndarray, "_ _"]] | None = None,
+        *,
+        drops_unsure: bool = False,
     ) -> ChunkTracks:
         """Remove the tracks that neither travel nor lie on ``prior``, such as a branch or a spectator's arm.
 
         In a brief chunk, a swaying plant moves as far as a distant pedestrian, but its mask comes and goes. Such a
         track must move by its whole length, unless it stands out in ``changes``, which has some of the frames.
+        Specks and glints travel too, so with ``drops_unsure`` a track of low confidence must last, and show a change.
         """
         seen = dict[int, list[tuple[float, ...]]]()
         changed = defaultdict[int, list[float]](list)
@@ -142,10 +153,13 @@ class MultiObjectTracking:
             x, y, length, area, known = np.array(rows).T
             travel = np.hypot(*np.ptp(np.quantile([x, y], [0.1, 0.9], axis=1), axis=0)) / 0.8
             min_travel = np.quantile(length, 0.9)
-            if len(rows) == len(prior) or not changed[number] or np.median(changed[number]) > OBJECT_CHANGE:
+            usual_change = np.median(changed[number] or [np.inf])
+            if len(rows) == len(prior) or usual_change > OBJECT_CHANGE:
                 min_travel = min(min_travel, sizes_travelled * area.mean() ** 0.5)
             travels = len(rows) < 3 or travel >= min_travel  # a still shows an object once
-            numbers[number] = number * (travels or 4 * known.sum() > area.sum())
+            is_steady = len(rows) >= _UNSURE_SECONDS * frame_rate and usual_change > _UNSURE_CHANGE
+            is_real = not drops_unsure or is_steady or tracks.confidence.get(number, 1) >= _SURE_CONFIDENCE
+            numbers[number] = number * ((travels and is_real) or 4 * known.sum() > area.sum())
         confidence = {number: value for number, value in tracks.confidence.items() if numbers[number]}
         return replace(tracks, ids=RunLengthIds(numbers[labels] for labels in tracks.ids), confidence=confidence)
 

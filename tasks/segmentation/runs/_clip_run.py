@@ -181,6 +181,7 @@ class ClipRun:
 
         def finished(chunk: ClipChunk) -> ClipChunk:
             findings.change = max(chunk.median_change, chunk.drift)
+            findings.usual_change = chunk.median_change
             counter.report("segmenting", chunk.end)
             counter.report("fitting", chunk.end)
             return chunk
@@ -200,7 +201,12 @@ class ClipRun:
             summary = formats.finish(summary, self._exporting(progress, summary))
             warning = findings.warning(config.track_filter)
             warning = warning or empty_result_warning(
-                summary, findings.change, self.loaded.spec, is_hazy=findings.is_hazy
+                summary,
+                findings.change,
+                self.loaded.spec,
+                is_hazy=findings.is_hazy,
+                usual_change=findings.usual_change,
+                has_static_camera=findings.has_static_camera,
             )
             warning = UNCORRECTED if self.results.keep_corrections(item.clip, folder) else warning
             notices = removal_notices(findings.removed, config.track_filter)

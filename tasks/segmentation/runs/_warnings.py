@@ -17,7 +17,16 @@ _VISIBLE_CHANGE = 25.0  # of 255, between frames; compression alone changes a st
 _MAX_UNREMARKED_FRACTION = 0.1  # of the foreground, that the track filter may remove without a warning
 _MAX_FLAGGED_FRACTION = 0.2  # of the frames, that ``ChunkResult.flagged_frames`` may count without a warning
 
-_EMPTY = "no object was found although the image changes: if more than the camera moves, "
+_MIN_MASKED_FRACTION = 0.1  # of the frames; with fewer, a result is nearly empty
+
+_MOVING_CAUSE = (
+    "nothing moves clearly against the scene, as when an object fills the frame or the camera follows it: if more than "
+    "the camera moves, "
+)
+_STATIC_CAUSE = (
+    "the camera is static, and the change was taken for scenery such as water, plants or light: if the objects are "
+    "only a few pixels wide, raise --max-pixels; otherwise "
+)
 _HAZY = (
     "no object was found, and the image has little contrast: if it shows faint objects, training on this footage may "
     "help (gwm retrain)"
@@ -46,6 +55,10 @@ class Findings:
     """Whether the first frame is."""
     flagged_frames: Counter[str] = field(default_factory=Counter)
     num_segmented: int = 0
+    usual_change: float = 0.0
+    """The part of ``change`` that most frames show, without a slow drift such as that of the daylight."""
+    has_static_camera: bool = False
+    """According to the latest chunk."""
 
     def collect(self, frames: Iterable[tuple[Frame, FramePrediction]]) -> Iterator[tuple[Frame, FramePrediction]]:
         """Yield the frames unchanged."""
@@ -58,6 +71,7 @@ class Findings:
                 self.warnings += [chunk.warning] if chunk.warning and chunk.warning not in self.warnings else []
                 self.flagged_frames.update(chunk.flagged_frames)
                 self.num_segmented += len(chunk.segments)
+                self.has_static_camera = chunk.has_static_camera
             self.removed = prediction.removed
             yield frame, prediction
 
@@ -101,15 +115,32 @@ def absent_objects_warning(summary: ClipSummary, absent: Collection[int]) -> str
 
 
 def empty_result_warning(
-    summary: ClipSummary, frame_change: float, spec: PredictorSpec, *, is_hazy: bool = False
+    summary: ClipSummary,
+    frame_change: float,
+    spec: PredictorSpec,
+    *,
+    is_hazy: bool = False,
+    usual_change: float = 0.0,
+    has_static_camera: bool = False,
 ) -> str | None:
-    """Return what to try if all masks are empty, and the frames are hazy or change by ``frame_change`` of 255."""
+    """Return the likely cause and what to try, if a result is empty or nearly so although the frames change.
+
+    ``frame_change`` and the keywords are those of ``Findings``.
+    """
     if summary.mean_share == 0 and summary.kind == "image" and spec.reference is None:
         folder = summary.source.rpartition("/")[0]
         return f"a single image shows no motion: if it is a frame of a video, name the folder of its frames, {folder}"
     if summary.mean_share > 0:
-        return None
-    if frame_change < _VISIBLE_CHANGE:
+        num_masked = sum(share > 0 for share in summary.shares)
+        if usual_change < _VISIBLE_CHANGE or num_masked >= _MIN_MASKED_FRACTION * len(summary.shares):
+            return None
+        outcome = f"only {num_masked} of {len(summary.shares)} frames have an object"
+    elif frame_change < _VISIBLE_CHANGE:
         return _HAZY if is_hazy and spec.reference is None else None
-    preset = spec.preset.name.removesuffix("-sam2")
-    return _EMPTY + _ADVICE.get(preset, "train a model on such footage and name it with --model")
+    else:
+        outcome = "no object was found"
+    cause = _STATIC_CAUSE if has_static_camera else _MOVING_CAUSE
+    advice = _ADVICE.get(
+        spec.preset.name.removesuffix("-sam2"), "train a model on such footage and name it with --model"
+    )
+    return f"{outcome} although the image changes; {cause}{advice}"

@@ -2,6 +2,7 @@
 
 from tasks.training.data._clip_samples import choose_pairs, clip_samples
 from tasks.training.data._crowds import CrowdSample, crowd_loss, crowd_samples, detection_quality
+from tasks.training.data._detector_episodes import DetectorEpisode, detector_loss
 from tasks.training.data._episodes import DisturbedEpisode, Episode, play_frame
 from tasks.training.data._fine_tuning import FineTuning
 from tasks.training.data._former import PseudoLabelReader
@@ -31,6 +32,7 @@ from tasks.training.data._teachers import (
 __all__ = [
     "TEACHERS",
     "CrowdSample",
+    "DetectorEpisode",
     "DisturbedEpisode",
     "Episode",
     "FineTuning",
@@ -44,6 +46,7 @@ __all__ = [
     "crowd_loss",
     "crowd_samples",
     "detection_quality",
+    "detector_loss",
     "has_static_cameras",
     "held_out",
     "is_mostly_hazy",

@@ -7,7 +7,7 @@ with the network's output: on-policy training, as in DAgger (Ross et al., 2011).
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 
 import cv2
 import numpy as np
@@ -20,7 +20,7 @@ from model.networks.foreground_network import CELL_PX, Foreground, ForegroundNet
 from model.types import LossTerms
 from model.video.plate import RunningPlate
 from model.video.registration import warp_plane
-from tasks.footage.rendering.cameras import FILMED, SIZE, CameraScene, MovingNoise, SceneFrame, mask_core
+from tasks.footage.rendering.cameras import FILMED, SIZE, MovingNoise, Playable, SceneFrame, mask_core
 from tasks.training.data._disturbances import Disturbances
 
 _CELLS = (SIZE[0] // CELL_PX, SIZE[1] // CELL_PX)
@@ -53,7 +53,7 @@ class Episode:
     learns_rims = False
 
     def __init__(
-        self, scene: CameraScene, rng: np.random.Generator, with_past: float = 0.45, with_prior: float = 0.25
+        self, scene: Playable, rng: np.random.Generator, with_past: float = 0.45, with_prior: float = 0.25
     ) -> None:
         self._scene = scene
         self._index = 0
@@ -107,6 +107,7 @@ class Episode:
         self._update(probability, resize_linear(stale, SIZE), self.stride / self._scene.frame_rate)
 
     def _observe(self, frame: SceneFrame) -> None:
+        self._frame = frame
         self._plate.observe(frame.image)
         self._covered = _covered(frame)
 
@@ -120,7 +121,7 @@ class Episode:
 class DisturbedEpisode(Episode):
     """An episode whose background model at times gets wrong masks in place of the network's."""
 
-    def __init__(self, scene: CameraScene, rng: np.random.Generator, **chances: float) -> None:
+    def __init__(self, scene: Playable, rng: np.random.Generator, **chances: float) -> None:
         super().__init__(scene, rng, **chances)
         self._disturb = Disturbances(rng)
 
@@ -161,18 +162,29 @@ def play_frame(network: ForegroundNetwork, episodes: Sequence[Episode], *, as_mo
 
     With ``as_mosaics``, four frames form one image, so that the network learns not to rely on a nearby border.
     """
-    device = next(network.parameters()).device
+    found, targets = _played(network, next(network.parameters()).device, episodes, as_mosaics=as_mosaics)
+    return foreground_loss(Foreground(*found), *targets)
+
+
+def _played(
+    forward: Callable[[torch.Tensor], Sequence[torch.Tensor]],
+    device: torch.device,
+    episodes: Sequence[Episode],
+    *,
+    as_mosaics: bool,
+) -> tuple[Sequence[torch.Tensor], list[torch.Tensor]]:
+    """Return a network's outputs and their targets, and advance the episodes with the first two outputs."""
     samples = zip(*(episode.sample() for episode in episodes), strict=True)
     features, *targets = (torch.from_numpy(np.stack(each)).to(device) for each in samples)
     if as_mosaics:
-        tiled = network(features.unflatten(0, (-1, 2, 2)).transpose(2, 3).flatten(3, 4).flatten(1, 2))
-        found = Foreground(*map(_untiled, tiled))
+        tiled = forward(features.unflatten(0, (-1, 2, 2)).transpose(2, 3).flatten(3, 4).flatten(1, 2))
+        found: Sequence[torch.Tensor] = [_untiled(each) for each in tiled]
     else:
-        found = network(features)
+        found = forward(features)
     outputs = (each.detach().float().sigmoid().cpu().numpy() for each in found[:2])
     for episode, probability, stale in zip(episodes, *outputs, strict=True):
         episode.advance(probability, stale)
-    return foreground_loss(found, *targets)
+    return found, targets
 
 
 def _untiled(mosaics: Float[torch.Tensor, "n *c H W"]) -> Float[torch.Tensor, "b *c h w"]:
@@ -182,11 +194,11 @@ def _untiled(mosaics: Float[torch.Tensor, "n *c H W"]) -> Float[torch.Tensor, "b
 class _PriorSimulation:
     """The true masks with the errors of the other cues: missed objects, shadows, blurred edges and false regions."""
 
-    def __init__(self, scene: CameraScene, rng: np.random.Generator) -> None:
+    def __init__(self, scene: Playable, rng: np.random.Generator) -> None:
         self._rng = rng
         recall = rng.choice([0.0, 0.6, 1.0], p=(0.15, 0.25, 0.6))
         sizes = np.full(FILMED + 1, 30.0)
-        sizes[1 : len(scene.figures) + 1] = [np.sqrt(np.prod(each.look(0).shape[:2])) for each in scene.figures]
+        sizes[1 : len(scene.sizes_px) + 1] = scene.sizes_px
         self.found = (rng.random(FILMED + 1) < recall * np.minimum(1, sizes / 30)) & (np.arange(FILMED + 1) > 0)
         self._blur_px = rng.uniform(1.5, 5)
         self._level = rng.uniform(0.2, 0.55)

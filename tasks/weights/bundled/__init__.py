@@ -18,6 +18,9 @@ GWM_MODEL = Path(__file__).with_name("gwm_model")
 OBJECT_FEATURES = Path(__file__).with_name("object_features.safetensors")
 """Linear projection from DINOv2 features to the embeddings that separate object instances."""
 
+DETECTOR_NETWORK = Path(__file__).with_name("detector_network.safetensors")
+"""U-Net that finds masks, centres and boxes against the plate of a static camera, in the default pipeline."""
+
 FOREGROUND_NETWORK = Path(__file__).with_name("foreground_network.safetensors")
 """U-Net that segments a frame against a running plate: the model ``realtime``."""
 

@@ -85,6 +85,25 @@ def test_an_object_that_the_camera_follows_does_not_make_it_static():
     assert not any(is_static(frames))
 
 
+def queue(still: np.ndarray) -> list[np.ndarray]:
+    """Return frames whose patches all travel at their own speeds, except for the pixels ``still``."""
+    frames = views([0] * 24)
+    speeds = np.random.default_rng(0).uniform(0.3, 1.2, (ROWS // 20, 4)) * [-1, 1, -1, 1]
+    for time, frame in enumerate(frames):
+        for (row, column), speed in np.ndenumerate(speeds):
+            patch = np.s_[20 * row : 20 * row + 20, column * COLUMNS // 4 : (column + 1) * COLUMNS // 4]
+            frame[patch] = np.where(still[patch][..., None], frame[patch], views([100 + speed * time])[0][patch])
+    return frames
+
+
+@pytest.mark.slow
+def test_a_minority_that_surrounds_what_moves_is_the_background_but_a_bonnet_is_not():
+    verges, bonnet = np.zeros((2, ROWS, COLUMNS), bool)
+    verges[:, :26] = verges[:, -26:] = bonnet[-16:] = True
+    assert all(is_static(queue(verges)))
+    assert not any(is_static(queue(bonnet)))
+
+
 def test_a_scene_that_changes_gradually_stays_one_stretch():
     first, last = views([0, 300])
     frames = [cv2.addWeighted(first, 1 - part, last, part, 0) for part in np.linspace(0, 1, 90)]

@@ -13,11 +13,13 @@ from tasks.footage.rendering.cameras._material import (
     LabelledVideo,
     Material,
     Specimen,
+    animated_cut_out,
     cut_outs,
     mask_core,
 )
 from tasks.footage.rendering.cameras._noise import SIZE, MovingNoise
-from tasks.footage.rendering.cameras._scene import FAINT_FRACTION, FILMED, CameraScene, SceneFrame
+from tasks.footage.rendering.cameras._recording import Recording, Replay
+from tasks.footage.rendering.cameras._scene import FAINT_FRACTION, FILMED, CameraScene, Playable, Population, SceneFrame
 
 __all__ = [
     "FAINT_FRACTION",
@@ -31,9 +33,14 @@ __all__ = [
     "LabelledVideo",
     "Material",
     "MovingNoise",
+    "Playable",
+    "Population",
+    "Recording",
+    "Replay",
     "SceneFrame",
     "Specimen",
     "Sprite",
+    "animated_cut_out",
     "camera_crowd",
     "cut_outs",
     "drawn_kinds",

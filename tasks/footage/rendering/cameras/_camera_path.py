@@ -22,15 +22,21 @@ class CameraPath:
     """Films a scene that repeats in all directions, so that the camera can travel any distance.
 
     A homography moves the scene's main plane. If the camera also travels, a depth map deforms the background, and near
-    layers slide over it: all along the same lines, which are parallel or meet in the focus of expansion.
+    layers slide over it: all along the same lines, which are parallel or meet in the focus of expansion. That focus
+    lies in the frame of a camera that ``drives``.
     """
 
-    def __init__(self, rng: np.random.Generator, material: Material, num_frames: int, *, travels: bool) -> None:
+    def __init__(
+        self, rng: np.random.Generator, material: Material, num_frames: int, *, travels: bool, drives: bool = False
+    ) -> None:
         frames = np.arange(num_frames)[:, None]
         swings = np.cos(frames * log_uniform(rng, 0.01, 0.2) * rng.uniform(0.5, 1.5, 4) + rng.uniform(0, 7, 4))
         pan_px = log_uniform(rng, 0.2, 9)
         peaks = (pan_px, pan_px * rng.uniform(0, 0.7), log_uniform(rng, 0.02, 0.4, 0.6), log_uniform(rng, 5e-4, 0.01))
         self._speeds = swings * peaks  # per frame: columns, rows, degrees, and the logarithm of the zoom
+        if drives:
+            self._speeds *= (0.15, 0.1, 0.2, 0)
+            self._speeds[:, 3] = log_uniform(rng, 0.002, 0.018)
         self._speeds[:, :2] += rng.normal(0, log_uniform(rng, 0.1, 1.5, 0.5), (num_frames, 2))
         self._places = self._speeds.cumsum(0) - self._speeds.cumsum(0).mean(0)
         self._shutter = rng.uniform(0.2, 0.8) * (rng.random() < 0.4)
@@ -39,7 +45,7 @@ class CameraPath:
         parallax_px = log_uniform(rng, 0.05, 3.5) * travels
         self._travel = parallax_px * (frames[:, 0] - num_frames / 2) * rng.choice([-1, 1])
         self._bob = parallax_px * log_uniform(rng, 0.5, 3, 0.4) * np.sin(frames[:, 0] * rng.uniform(0.2, 0.7))
-        distance_px = log_uniform(rng, 40, 3000)
+        distance_px = rng.uniform(0, 50) if drives else log_uniform(rng, 40, 3000)
         angle = np.pi * rng.integers(2) + rng.normal(0, 0.7)
         focus = np.array([COLUMNS / 2 + distance_px * np.cos(angle), ROWS / 2 + distance_px * np.sin(angle)])
         self._directions = ((GRID - focus) / max(distance_px, 100, parallax_px * num_frames)).astype(np.float32)

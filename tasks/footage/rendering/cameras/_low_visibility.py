@@ -73,6 +73,29 @@ class LowVisibility:
         return np.asarray(surroundings + min(1, max(own, visible) / contrast) * difference, np.float32)
 
 
+def undergrowth(rng: np.random.Generator, colour: Array) -> list[Effect]:
+    """Return what moves among plants of about this colour, in clear air or water too. All of it stays in its place."""
+    near = _near_region(rng)
+    return [*filter(None, [_tufts(rng), _current(rng, near), _dappled_light(rng, near), _stalks(rng, colour)])]
+
+
+def _tufts(rng: np.random.Generator) -> Effect:
+    """Small patches of the scene swing on their own, and stretch what surrounds them."""
+    fields = np.zeros((3, *SIZE, 2), np.float32)
+    for number in range(int(log_uniform(rng, 2, 30))):
+        radii_px = log_uniform(rng, 3, 14) * np.array([1, rng.uniform(1, 2.5)])
+        nearness = np.exp(-(np.square((GRID - rng.uniform(0, (COLUMNS, ROWS))) / radii_px).sum(2) ** 2))
+        fields[number % len(fields)] += nearness[..., None] * rng.normal(0, (0.4, 0.15)) * radii_px[0]
+    pulses = log_uniform(rng, 1, 7) * rng.uniform(0.7, 1.4, len(fields))
+    phases = rng.uniform(0, 7, len(fields))
+
+    def draw(image: Array, seconds: float) -> Array:
+        grid = GRID + np.tensordot(np.sin(pulses * seconds + phases).astype(np.float32), fields, 1)
+        return np.asarray(cv2.remap(image, grid, None, cv2.INTER_LINEAR, None, cv2.BORDER_REFLECT), np.float32)
+
+    return draw
+
+
 def _near_region(rng: np.random.Generator) -> Array:
     """Return where the scenery is near: up to a soft boundary, or to the ragged outline of bushes."""
     region = np.asarray(cv2.GaussianBlur(random_region(rng), (0, 0), log_uniform(rng, 4, 20)), np.float32)

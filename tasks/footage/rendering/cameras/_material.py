@@ -107,6 +107,20 @@ def cut_outs(images: Sequence[Image], ids: Sequence[UInt8[np.ndarray, "h w"]]) -
             runs.setdefault(number, []).append((image, region))
 
 
+def animated_cut_out(rng: np.random.Generator, image: Image, ids: UInt8[np.ndarray, "h w"]) -> CutOut | None:
+    """Return the only object of a photograph, bent by a travelling wave; None if it is not whole or not alone."""
+    regions = list(regions_in(ids).values())
+    if len(regions) != 1 or not _is_whole(regions[0], ids.shape):
+        return None
+    (sprite,) = _stacked([(image, regions[0])])
+    margin = 1 + max(sprite.shape) // 25
+    sprite = np.pad(sprite, ((margin, margin), (margin, margin), (0, 0)))
+    grid = np.dstack(list(np.indices(sprite.shape[:2], np.float32)[::-1]))
+    phases = grid @ rng.normal(0, 4 / max(sprite.shape), (2, 2))
+    waves = (margin * np.sin(phases + time) for time in np.linspace(0, 4, _CUT_OUT_FRAMES[0] + 2))
+    return [np.asarray(cv2.remap(sprite, (grid + each).astype(np.float32), None, 1), np.uint8) for each in waves]
+
+
 def mask_core(mask: Bool[np.ndarray, "h w"]) -> Bool[np.ndarray, "h w"]:
     """Return a pseudo-label without its rim, which often shows the background. Unlike erosion, it keeps thin parts."""
     soft = cv2.GaussianBlur(mask.astype(np.float32), (7, 7), 1.3)

@@ -2,9 +2,10 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable
-from dataclasses import dataclass
+from collections.abc import Callable, Sequence
+from dataclasses import dataclass, replace
 from itertools import accumulate
+from typing import Literal, Protocol
 
 import cv2
 import numpy as np
@@ -15,9 +16,10 @@ from model.video.registration import CameraStep, Homography
 from tasks.footage.rendering.cameras import _effects as effects
 from tasks.footage.rendering.cameras._camera_path import CameraPath
 from tasks.footage.rendering.cameras._figures import Figure, random_figures
-from tasks.footage.rendering.cameras._low_visibility import LowVisibility
+from tasks.footage.rendering.cameras._low_visibility import LowVisibility, _specks, undergrowth
 from tasks.footage.rendering.cameras._material import LabelledVideo, Material, random_view, sampled
 from tasks.footage.rendering.cameras._noise import COLUMNS, ROWS, SIZE, MovingNoise, coloured, log_uniform
+from tasks.footage.rendering.cameras._populations import dense_figures, plain_above, tiny_figures
 from tasks.footage.rendering.cameras._sensor import Sensor
 from tasks.footage.rendering.cameras._side_effects import SideEffects
 from tasks.footage.rendering.sprites import Array
@@ -30,6 +32,11 @@ FAINT_FRACTION = 0.35
 _FRAME_RATES = (1, 2, 5, 10, 10, 12, 15, 20, 25, 25, 25, 30, 30, 30, 60)
 _MARGIN_PX = 16
 _OPAQUE = 175  # of 255: a pixel that shows more of the background than this allows is not part of a figure
+_OUTLINE = 100  # the same for boxes, and for tiny figures, which have hardly any opaque pixel
+
+Population = Literal["few", "dense", "tiny", "followed"]
+"""Up to a dozen objects of middle size; a crowd; tiny objects; or a few that a moving camera keeps in view."""
+_PLAIN_FRACTIONS = {"dense": 0.25, "tiny": 0.75, "followed": 0.1}
 
 _Backdrop = Callable[[int, Float[np.ndarray, " 2"]], tuple[Image, UInt8[np.ndarray, "h w"]]]
 """Returns the background and its ids, given the frame's index and the camera's displacement."""
@@ -47,6 +54,26 @@ class SceneFrame:
     shadows: Bool[np.ndarray, "h w"]
     particles: Bool[np.ndarray, "h w"]
     """Snow, rain and insects."""
+    boxes: Float[np.ndarray, "n 4"] | None = None
+    """Left, top, right and bottom by id, with hidden parts. None where a moving camera may see a figure twice."""
+
+
+class Playable(Protocol):
+    """What a training needs of a scene: a ``CameraScene``, or the replay of its recording."""
+
+    num_frames: int
+    frame_rate: float
+    is_moving: bool
+
+    @property
+    def sizes_px(self) -> Sequence[float]:
+        """The size of each figure, in the order of their ids."""
+
+    def frame(self, index: int) -> SceneFrame:
+        """Return a frame."""
+
+    def camera_step(self, start: int, stop: int) -> CameraStep | None:
+        """Return the camera's motion between two frames; None if it is static."""
 
 
 class CameraScene:
@@ -58,6 +85,8 @@ class CameraScene:
         video_fraction: the probability that a real video with its pseudo-labels is the background.
         is_moving: whether the camera moves, along a ``CameraPath`` or as that of the real video does.
         is_faint: whether the figures before a photograph have little contrast; see ``LowVisibility``.
+        population: which objects the scene has.
+        has_plants: whether a photograph gets ``undergrowth`` and drifting specks. More of these scenes are empty.
     """
 
     def __init__(
@@ -68,8 +97,11 @@ class CameraScene:
         *,
         is_moving: bool = False,
         is_faint: bool = False,
+        population: Population = "few",
+        has_plants: bool = False,
     ) -> None:
         rng = self._rng = np.random.default_rng(seed)
+        self._population = population
         self.num_frames = int(rng.integers(16, 56))
         self.frame_rate = float(rng.choice(_FRAME_RATES))
         self.is_moving = is_moving
@@ -79,18 +111,23 @@ class CameraScene:
         self._backdrop = self._filmed(videos[int(rng.integers(len(videos)))]) if is_real else self._photo(material)
         self._path = None
         if is_moving and not self._pose:  # parallax would displace the pseudo-labels of a video
-            self._path = CameraPath(rng, material, self.num_frames, travels=not is_real and rng.random() < 0.65)
+            travels = not is_real and rng.random() < 0.65
+            drives = travels and population == "followed" and rng.random() < 0.6
+            self._path = CameraPath(rng, material, self.num_frames, travels=travels, drives=drives)
             self._pose = self._path.pose
             self._parallax_px = self._path.parallax_px
         is_faint = is_faint and not is_real
-        is_empty = rng.random() < (0.5 if is_real else 0.08)
-        self.figures = [] if is_empty else random_figures(rng, material, self.num_frames, self.frame_rate, is_faint)
+        is_empty = rng.random() < (0.5 if is_real else 0.25 if has_plants else 0.08)
+        self.figures = [] if is_empty else self._random_figures(material, is_faint)
         is_calm = is_real or (is_moving and rng.random() < 0.6) or (is_faint and rng.random() < 0.5)
+        is_calm = is_calm or (population != "few" and rng.random() < 0.6)
         water = None if is_calm else effects.water(rng)
         scenery = [] if is_calm else [effects.sway(rng), water, effects.foliage(rng, material), effects.smoke(rng)]
         air = [effects.cloud_shadow(rng), effects.lamp(rng, self.num_frames / self.frame_rate)]
         self._behind = [*filter(None, scenery)]
         self._before = [*filter(None, air)]
+        if has_plants and not is_real:
+            self._behind += undergrowth(rng, self._backdrop(0, np.zeros(2))[0].mean((0, 1), np.float32))
         self._medium = LowVisibility(rng) if is_faint else None
         if self._medium:
             self._behind += self._medium.behind
@@ -98,6 +135,10 @@ class CameraScene:
             self._medium.measure_flicker(self._with_scenery(backdrop, 0.0), self._with_scenery(backdrop, 0.7))
             self._before = self._before * (rng.random() < 0.4) + self._medium.before
         self._particles = self._medium.specks if self._medium else effects.particles(rng)
+        if has_plants or population == "dense":
+            self._particles = self._particles if is_real else _specks(rng)
+        elif population == "tiny":  # snow and insects could not be told from a tiny object in one frame
+            self._particles = None
         self._sensor = Sensor(rng, is_real=is_real, is_faint=is_faint)
         self._jitter_px = log_uniform(rng, 0.05, 1.2, 0.35)  # what registration leaves of the shake
         self._drift_px = rng.normal(0, 1, 2) * log_uniform(rng, 0.01, 0.25, 0.1)
@@ -108,6 +149,18 @@ class CameraScene:
         self._side_effects = SideEffects(rng, has_water=water is not None)
         self._blur = rng.uniform(0.2, 0.7) * (rng.random() < 0.3)  # the fraction of a frame that the shutter is open
         self._occluder = self._random_occluder() if rng.random() < 0.2 else None
+
+    def _random_figures(self, material: Material, is_faint: bool) -> list[Figure]:
+        rng = self._rng
+        timing = self.num_frames, self.frame_rate
+        if self._population == "dense":
+            return dense_figures(rng, material, *timing)
+        if self._population == "tiny":
+            return tiny_figures(rng, material, self._backdrop(0, np.zeros(2))[0], *timing)
+        if self._population == "followed":  # they are drawn after the camera's motion, and move little in its frame
+            figures = random_figures(rng, material, self.num_frames, log_uniform(rng, 40, 400), is_faint)
+            return [replace(each, has_moved=np.ones_like(each.has_moved)) for each in figures]
+        return random_figures(rng, material, *timing, is_faint)
 
     def _photo(self, material: Material) -> _Backdrop:
         rng = self._rng
@@ -121,6 +174,8 @@ class CameraScene:
             ]
 
         _add_clutter(rng, photo, material)
+        if self._population != "few" and rng.random() < _PLAIN_FRACTIONS[self._population]:
+            photo = plain_above(rng, photo)
 
         def backdrop(index: int, shift: Float[np.ndarray, " 2"]) -> tuple[Image, UInt8[np.ndarray, "h w"]]:
             return sampled(photo, np.c_[np.eye(2), shift + _MARGIN_PX], (COLUMNS, ROWS)), np.zeros(SIZE, np.uint8)
@@ -170,6 +225,11 @@ class CameraScene:
             cv2.line(poles, (left, 0), (left + lean, ROWS), (1,), width)
         return poles > 0
 
+    @property
+    def sizes_px(self) -> list[float]:
+        """The square root of the area of each figure's image."""
+        return [float(np.sqrt(np.prod(each.look(0).shape[:2]))) for each in self.figures]
+
     def camera_step(self, start: int, stop: int) -> CameraStep | None:
         """Return what a registration of two frames would find; None if the camera is static."""
         if self._pose is None:
@@ -183,16 +243,18 @@ class CameraScene:
         image = self._with_scenery(backdrop, seconds)
         if self._path:
             image = self._path.add_parallax(image, index)
+        is_followed = self._population == "followed"
+        if self._path and is_followed:
+            image, ids = self._path.film(image, ids, index)
         present = [(n, each) for n, each in enumerate(self.figures, 1) if index >= 0 or not each.has_moved[2]]
         present.sort(key=lambda item: item[1].feet[max(0, index), 1])
         shadows = np.zeros(SIZE, np.bool_)
         if present and not self._medium:  # diffuse light casts no shadows
             image, shadows = self._side_effects.draw(image, [figure for _, figure in present], max(0, index))
-        if present:
-            self._draw_figures(image, ids, present, max(0, index))
+        boxes = self._draw_figures(image, ids, present, max(0, index))
         for effect in self._before:
             image = effect(image, seconds)
-        if self._path:
+        if self._path and not is_followed:
             image, labels = self._path.film(image, np.dstack([ids, shadows]), index)
             ids = labels[..., 0].copy()
             shadows = labels[..., 1] > 0
@@ -205,6 +267,7 @@ class CameraScene:
             is_waiting=is_waiting[ids],
             shadows=shadows,
             particles=seen[..., 1] > image[..., 1] + 8,
+            boxes=None if self._path and not is_followed else boxes,
         )
 
     def _with_scenery(self, backdrop: Image, seconds: float) -> Array:
@@ -215,11 +278,15 @@ class CameraScene:
 
     def _draw_figures(
         self, image: Array, ids: UInt8[np.ndarray, "h w"], figures: list[tuple[int, Figure]], index: int
-    ) -> None:
+    ) -> Float[np.ndarray, "n 4"]:
+        """Draw into the image and the ids, and return the boxes by id."""
+        boxes = np.zeros((len(self.figures) + 1, 4))
         for number, figure in figures:
             if (placed := figure.placed(index)) is None:
                 continue
             box, pixels = placed
+            left, top, width, height = cv2.boundingRect((pixels[..., 3] > _OUTLINE).view(np.uint8))
+            boxes[number] = np.add((left, top, left + width, top + height), (box[1].start, box[0].start) * 2)
             smear = np.abs(figure.feet[index] - figure.feet[max(0, index - 1)]) * self._blur
             if 1.5 < smear.max() < min(pixels.shape[:2]) / 2:
                 pixels = np.asarray(cv2.blur(pixels, (smear.astype(int) | 1).tolist()), np.uint8)
@@ -227,7 +294,8 @@ class CameraScene:
                 pixels[self._occluder[box]] = 0
             colours = self._medium.faded(number, pixels, box, image) if self._medium else pixels[..., :3]
             image[box] = image[box] * coloured(1 - pixels[..., 3] / np.float32(255)) + colours
-            ids[box][pixels[..., 3] > _OPAQUE] = number
+            ids[box][pixels[..., 3] > (_OUTLINE if self._population == "tiny" else _OPAQUE)] = number
+        return boxes
 
 
 def _add_clutter(rng: np.random.Generator, photo: Image, material: Material) -> None:

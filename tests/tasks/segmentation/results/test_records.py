@@ -45,6 +45,11 @@ def test_an_empty_mask_where_much_moves_is_doubted(tmp_path: Path) -> None:
     empty = replace(found, shares=(0.0, 0.0))
     assert empty_result_warning(found, moving, PredictorSpec()) is None
     assert empty_result_warning(empty, resting, PredictorSpec()) is None
+    nearly = replace(found, shares=(0.1, *[0.0] * 19))
+    assert empty_result_warning(nearly, moving, PredictorSpec(), usual_change=resting) is None  # the daylight drifts
+    assert "only 1 of 20 frames" in str(empty_result_warning(nearly, moving, PredictorSpec(), usual_change=moving))
+    assert "--max-pixels" in str(empty_result_warning(empty, moving, PredictorSpec(), has_static_camera=True))
+    assert "fills the frame" in str(empty_result_warning(empty, moving, PredictorSpec()))
     assert "gwm retrain" in str(empty_result_warning(empty, resting, PredictorSpec(), is_hazy=True))
     assert "without --quick" in str(
         empty_result_warning(empty, moving, PredictorSpec(preset=presets.NO_FEATURES_QUICK))

@@ -1,0 +1,130 @@
+"""A scene that is rendered once, compressed with H.264, and then played several times with other colours."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from dataclasses import dataclass
+from fractions import Fraction
+
+import av
+import cv2
+import numpy as np
+from jaxtyping import Bool, Float, UInt8
+
+from model.video.registration import CameraStep
+from tasks.footage.rendering.cameras._noise import COLUMNS, ROWS
+from tasks.footage.rendering.cameras._scene import CameraScene, SceneFrame
+
+_MAX_FRAMES = 20
+_PAST_FRAMES = 6
+_MIRROR = np.array([[-1, 0, COLUMNS - 1], [0, 1, 0], [0, 0, 1.0]])
+
+
+@dataclass(frozen=True, kw_only=True, eq=False)
+class Recording:
+    """Consecutive frames of a ``CameraScene``, which may follow some frames of its past."""
+
+    images: UInt8[np.ndarray, "t h w 3"]
+    labels: UInt8[np.ndarray, "t 2 h w"]
+    """The ids; and as bits from the lowest, ``is_waiting``, ``shadows`` and ``particles`` of ``SceneFrame``."""
+    boxes: Sequence[Float[np.ndarray, "n 4"] | None]
+    steps: Sequence[CameraStep | None]
+    """Into each frame from the previous one, without the past."""
+    num_past: int
+    frame_rate: float
+    sizes_px: Sequence[float]
+
+    @classmethod
+    def of(cls, scene: CameraScene, rng: np.random.Generator, *, with_past: bool) -> Recording:
+        """Render a scene. Most recordings are compressed, from almost losslessly to as badly as a cheap camera does."""
+        gap = int(rng.integers(2, 30))
+        past = range(-_PAST_FRAMES * gap, 0, gap) if with_past and not scene.is_moving else range(0)
+        count = min(scene.num_frames, _MAX_FRAMES)
+        start = 0 if past else int(rng.integers(scene.num_frames - count + 1))
+        indices = range(start, start + count)
+        frames = [scene.frame(index) for index in (*past, *indices)]
+        is_still = _still_since(scene, indices)
+        waiting = [each.is_waiting for each in frames[: len(past)]]
+        waiting += [row[each.ids] for each, row in zip(frames[len(past) :], is_still, strict=True)]
+        images = np.stack([each.image for each in frames])
+        flags = [own + 2 * each.shadows + 4 * each.particles for own, each in zip(waiting, frames, strict=True)]
+        return cls(
+            images=_through_h264(images, rng) if rng.random() < 0.7 else images,
+            labels=np.array([(each.ids, own) for each, own in zip(frames, flags, strict=True)], np.uint8),
+            boxes=[each.boxes for each in frames],
+            steps=[scene.camera_step(max(0, index - 1), index) for index in indices],
+            num_past=len(past),
+            frame_rate=scene.frame_rate,
+            sizes_px=scene.sizes_px,
+        )
+
+
+def _still_since(scene: CameraScene, indices: range) -> Bool[np.ndarray, "t 256"]:
+    """Return by frame and id which figures have not moved since the first of these frames, and are not followed."""
+    table = np.zeros((len(indices), 256), bool)
+    for number, figure in enumerate(scene.figures, 1):
+        distances_px = np.linalg.norm(figure.feet[indices] - figure.feet[indices[0]], axis=1)
+        table[:, number] = (np.maximum.accumulate(distances_px) <= 0.3) & ~figure.has_moved[0]
+    return table
+
+
+def _through_h264(images: UInt8[np.ndarray, "t h w 3"], rng: np.random.Generator) -> UInt8[np.ndarray, "t h w 3"]:
+    encoder = av.CodecContext.create("libx264", "w")
+    encoder.width = COLUMNS
+    encoder.height = ROWS
+    encoder.pix_fmt = "yuv420p"
+    encoder.time_base = Fraction(1, 25)
+    encoder.thread_count = 1
+    encoder.options = {"crf": str(rng.integers(14, 32)), "g": str(rng.choice([6, 12, 250])), "preset": "veryfast"}
+    decoder = av.CodecContext.create("h264", "r")
+    decoder.thread_count = 1
+    frames = [av.VideoFrame.from_ndarray(image, format="rgb24") for image in images]
+    for number, frame in enumerate(frames):
+        frame.pts = number
+    packets = [packet for frame in (*frames, None) for packet in encoder.encode(frame)]
+    return np.stack([each.to_ndarray(format="rgb24") for packet in (*packets, None) for each in decoder.decode(packet)])
+
+
+class Replay:
+    """Plays a recording like a ``CameraScene``: at times mirrored, in swapped colours, in grey, or as a negative.
+
+    A negative in grey stands for a thermal camera, to which dark objects are often bright.
+    """
+
+    def __init__(self, recording: Recording, rng: np.random.Generator) -> None:
+        self._recording = recording
+        self.num_frames = len(recording.steps)
+        self.frame_rate = recording.frame_rate
+        self.sizes_px = recording.sizes_px
+        self.is_moving = recording.steps[0] is not None
+        self.has_past = recording.num_past > 0
+        self._is_mirrored = rng.random() < 0.5
+        self._past = dict[int, int]()
+        self._colours = np.eye(3, 4)[rng.permutation(3) if rng.random() < 0.3 else slice(3)]
+        self._colours *= rng.lognormal(0, 0.1)
+        if (draw := rng.random()) < 0.12:
+            self._colours[:] = [1 / 3, 1 / 3, 1 / 3, 0] if draw < 0.06 else [-1 / 3, -1 / 3, -1 / 3, 255]
+
+    def frame(self, index: int) -> SceneFrame:
+        """Return a frame. Negative indices get the frames of the past, in the order in which they are first asked."""
+        recording = self._recording
+        place = index + recording.num_past if index >= 0 else self._past.setdefault(index, len(self._past))
+        image = np.asarray(cv2.transform(recording.images[place], self._colours), np.uint8)
+        ids, flags = recording.labels[place]
+        boxes = recording.boxes[place]
+        if self._is_mirrored:
+            image, ids, flags = (np.asarray(cv2.flip(each, 1), np.uint8) for each in (image, ids, flags))
+            boxes = None if boxes is None else np.abs(boxes[:, [2, 1, 0, 3]] - (COLUMNS, 0, COLUMNS, 0))
+        is_waiting, shadows, particles = (flags & bit > 0 for bit in (1, 2, 4))
+        return SceneFrame(
+            image=image, ids=ids, is_waiting=is_waiting, shadows=shadows, particles=particles, boxes=boxes
+        )
+
+    def camera_step(self, start: int, stop: int) -> CameraStep | None:
+        """Return the camera's motion between two frames; None if it is static."""
+        total = None
+        for step in filter(None, self._recording.steps[start + 1 : stop + 1]):
+            total = CameraStep(step.homography @ total.homography, step.error_px + total.error_px) if total else step
+        if total and self._is_mirrored:
+            return total._replace(homography=_MIRROR @ total.homography @ _MIRROR)
+        return total

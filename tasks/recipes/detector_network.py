@@ -1,0 +1,109 @@
+"""Train ``DetectorNetwork`` on rendered scenes and on pseudo-labelled footage. An interrupted run resumes."""
+
+from __future__ import annotations
+
+from collections import deque
+from collections.abc import Iterator, Mapping
+from functools import partial
+from pathlib import Path
+from typing import Any, NamedTuple
+
+import cv2
+import numpy as np
+import torch
+from torch.utils.data import DataLoader, Dataset
+
+from model.networks.detector_network import DetectorNetwork
+from tasks.footage.rendering.cameras import (
+    CameraScene,
+    Material,
+    Population,
+    Recording,
+    Replay,
+)
+from tasks.recipes._small_networks import train_resumably
+from tasks.training.data import DetectorEpisode, detector_loss
+
+NUM_STEPS = 45_000
+_BATCH_SIZE = 16
+_NUM_EPISODES = 300  # with fewer, the network memorises those that are being played
+_END_PROBABILITY = 0.04  # per frame, so that it sees more different scenes
+_PAST_FRACTION = 0.3  # of the static scenes
+
+# Each step renders one new recording. If each is played three times, the network memorises them.
+_NUM_RECORDINGS = 400
+_FIRST_RECORDINGS = 200
+
+
+class _Style(NamedTuple):
+    fraction: float
+    population: Population = "few"
+    video_fraction: float = 0.0
+    is_moving: bool = False
+    is_faint: bool = False
+    plants: float = 0.0
+
+
+_STYLES = (
+    _Style(0.33, video_fraction=0.3, plants=0.35),
+    _Style(0.21, is_faint=True, plants=0.5),
+    _Style(0.13, "dense", plants=0.15),
+    _Style(0.01, "dense", is_faint=True),
+    _Style(0.12, "tiny", plants=0.45),
+    _Style(0.11, video_fraction=0.25, is_moving=True),
+    _Style(0.02, "tiny", is_moving=True),
+    _Style(0.07, "followed", is_moving=True),
+)
+
+
+class _Recordings(Dataset[Recording]):
+    """The scene of each seed, in one of the styles of the training."""
+
+    def __init__(self, material: Material) -> None:
+        self._material = material
+
+    def __getitem__(self, seed: int) -> Recording:
+        cv2.setNumThreads(0)  # OpenCV's threads do not survive the fork
+        rng = np.random.default_rng((seed, 1))
+        style = _STYLES[rng.choice(len(_STYLES), p=[each.fraction for each in _STYLES])]
+        scene = CameraScene(
+            seed,
+            self._material,
+            style.video_fraction,
+            is_moving=style.is_moving,
+            is_faint=style.is_faint,
+            population=style.population,
+            has_plants=rng.random() < style.plants,
+        )
+        return Recording.of(scene, rng, with_past=rng.random() < _PAST_FRACTION)
+
+
+def train_detector_network(
+    material: Material,
+    path: Path,
+    checkpoint: Path,
+    recipe: Mapping[str, Any],
+    num_steps: int = NUM_STEPS,
+    start: Path | None = None,
+) -> dict[str, float]:
+    """Train from the last ``checkpoint``, or else from the weights ``start``, and save the network to ``path``."""
+    losses = partial(_losses, _Recordings(material))
+    return train_resumably(DetectorNetwork, losses, path, checkpoint, recipe, num_steps, start)
+
+
+def _losses(source: _Recordings, network: DetectorNetwork, steps: range) -> Iterator[torch.Tensor]:
+    """A second process renders while this one trains."""
+    rng = np.random.default_rng(steps.start)
+    seeds = range(steps.start << 16, (steps.start << 16) + len(steps) + _FIRST_RECORDINGS)
+    rendered = iter(DataLoader(source, None, sampler=seeds, num_workers=1, prefetch_factor=32))
+    recordings = deque((next(rendered) for _ in range(min(_FIRST_RECORDINGS, len(steps) // 4 + 1))), _NUM_RECORDINGS)
+    episodes: list[DetectorEpisode | None] = [None] * min(_NUM_EPISODES, max(_BATCH_SIZE, len(steps)))
+    for step in steps:
+        recordings.append(next(rendered))
+        batch = []
+        for slot in rng.choice(len(episodes), _BATCH_SIZE, replace=False):
+            if (episode := episodes[slot]) is None or episode.is_finished or rng.random() < _END_PROBABILITY:
+                replay = Replay(recordings[int(rng.integers(len(recordings)))], rng)
+                episode = episodes[slot] = DetectorEpisode(replay, rng)
+            batch.append(episode)
+        yield detector_loss(network, batch, as_mosaics=step % 2 == 1).total
