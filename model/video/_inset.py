@@ -27,7 +27,7 @@ Inset = Float[Tensor, " 4"]
 _NOISE_LEVELS = 3  # by which compression changes a graphic on average
 _MIN_AREA = 0.1  # of the frame
 _MIN_FILL = 0.6  # of the picture changes; a plain sky does not
-_MAX_SPILL = 0.1  # times as many pixels change outside of it, as in a clock
+_MAX_SPILL = 0.1  # of its changed pixels, and of all others, may change outside of it, as in a clock
 _MAX_SHIFT = 0.03  # of the frame, between the halves of a chunk; a rectangle that moves is a vehicle
 
 
@@ -57,7 +57,7 @@ def _rectangle(images: Sequence[Image]) -> Inset | None:
     height, width = is_changed.shape
     num_sides = (left > 0) + (top > 0) + (right < width) + (bottom < height)
     is_filled = inside.size > _MIN_AREA * is_changed.size and inside.mean() > _MIN_FILL
-    is_alone = is_changed.sum() - inside.sum() < _MAX_SPILL * inside.sum()
+    is_alone = is_changed.sum() - inside.sum() < _MAX_SPILL * min(inside.sum(), is_changed.size - inside.size)
     is_inset = num_sides > 1 and is_filled and is_alone
     return torch.tensor([left / width, top / height, right / width, bottom / height]) if is_inset else None
 

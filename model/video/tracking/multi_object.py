@@ -35,7 +35,7 @@ _SMOOTHING_SECONDS = 0.25  # before and after a frame
 # a track of a lower mean probability must last this long, and change this much
 _SURE_CONFIDENCE = 0.85
 _UNSURE_SECONDS = 0.8
-_UNSURE_CHANGE = 1.5
+_UNSURE_CHANGE = 1.0
 
 
 @dataclass(frozen=True, kw_only=True)

@@ -27,7 +27,7 @@ if TYPE_CHECKING:  # imports Ray, which a single clip and the review page do not
     from tasks.ingest import Cost, Footage, Sample
 
 SAMPLE_FRAMES = 250
-"""Maximum frames of a sample; above ``Default.long_static_seconds`` at 30 frames/s, so it runs like a long clip."""
+"""Maximum frames of a sample; above 8 seconds at 30 frames/s, so it runs like a long clip."""
 
 
 def estimate_masks(
