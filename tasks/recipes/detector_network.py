@@ -24,11 +24,12 @@ from tasks.footage.rendering.cameras import (
 from tasks.recipes._small_networks import train_resumably
 from tasks.training.data import DetectorEpisode, detector_loss
 
-NUM_STEPS = 45_000
+NUM_STEPS = 27_000
 _BATCH_SIZE = 16
 _NUM_EPISODES = 300  # with fewer, the network memorises those that are being played
 _END_PROBABILITY = 0.04  # per frame, so that it sees more different scenes
 _PAST_FRACTION = 0.3  # of the static scenes
+_DRIVING_FRACTION = 0.2  # of the cameras that travel
 
 # Each step renders one new recording. If each is played three times, the network memorises them.
 _NUM_RECORDINGS = 400
@@ -45,14 +46,13 @@ class _Style(NamedTuple):
 
 
 _STYLES = (
-    _Style(0.33, video_fraction=0.3, plants=0.35),
-    _Style(0.21, is_faint=True, plants=0.5),
-    _Style(0.13, "dense", plants=0.15),
+    _Style(0.35, video_fraction=0.33, plants=0.35),
+    _Style(0.19, is_faint=True, plants=0.5),
+    _Style(0.12, "dense", plants=0.15),
     _Style(0.01, "dense", is_faint=True),
-    _Style(0.12, "tiny", plants=0.45),
-    _Style(0.11, video_fraction=0.25, is_moving=True),
-    _Style(0.02, "tiny", is_moving=True),
-    _Style(0.07, "followed", is_moving=True),
+    _Style(0.11, "tiny", plants=0.45),
+    _Style(0.21, video_fraction=0.25, is_moving=True),
+    _Style(0.01, "tiny", is_moving=True),
 )
 
 
@@ -74,6 +74,7 @@ class _Recordings(Dataset[Recording]):
             is_faint=style.is_faint,
             population=style.population,
             has_plants=rng.random() < style.plants,
+            drives=rng.random() < _DRIVING_FRACTION,
         )
         return Recording.of(scene, rng, with_past=rng.random() < _PAST_FRACTION)
 

@@ -71,10 +71,13 @@ class DetectorEpisode(DisturbedEpisode):
         if self._has_hindsight:  # the plate may or may not show an object that moves later
             is_early = frame.is_waiting & self._will_move[frame.ids]
             weights[is_early & (masks == 0)] = 0
+        assert frame.is_unclear is not None
+        weights[frame.is_unclear] = 0  # a label on what no frame shows would teach the network to guess
         if frame.boxes is None:
             return features, masks, weights, stale, boxes, np.zeros((NUM_TARGETS, *_CELLS), np.float32)
         ids = _cell_ids(frame.ids * (masks > 0))
         is_scored = cv2.dilate(_cell_ids(((masks > 0) | previous).view(np.uint8)), _NEIGHBOURS) > 0
+        is_scored &= _cell_ids(frame.is_unclear.view(np.uint8)) == 0
         is_scored &= cv2.dilate((ids == FILMED).view(np.uint8), _EXCLUSION) == 0
         targets = instance_targets(ids * (ids != FILMED), is_scored, frame.boxes / CELL_PX)
         return features, masks, weights, stale, boxes, targets

@@ -30,6 +30,8 @@ _ISOLATED_WEIGHT = 1.5
 _NEAR = np.ones((13, 13), np.uint8)
 _SMALL_AREA_PX = 300
 _MAX_SMALL_WEIGHT = 6.0
+_CROWD = 16  # figures
+_MAX_CROWD_WEIGHT = 2.0  # with more, the network fills the gaps between them
 _LARGE_AREA_PX = 2500
 _MOVING_RECALL_WEIGHT = 1.6  # of smaller objects before a moving camera, which no other cue finds
 _CONTACT_SHADOW_PX = 6
@@ -142,7 +144,8 @@ def pixel_weights(frame: SceneFrame, *, with_rims: bool = False) -> Float[np.nda
     weights = np.where(is_near, np.float32(1), np.float32(_ISOLATED_WEIGHT))
     weights[frame.particles & ~is_near] = _PARTICLE_WEIGHT
     areas = np.bincount(frame.ids.ravel(), minlength=FILMED + 1)
-    by_id = np.clip(_SMALL_AREA_PX / np.maximum(areas, 1), 1, _MAX_SMALL_WEIGHT).astype(np.float32)
+    limit = _MAX_CROWD_WEIGHT if np.count_nonzero(areas) > _CROWD else _MAX_SMALL_WEIGHT
+    by_id = np.clip(_SMALL_AREA_PX / np.maximum(areas, 1), 1, limit).astype(np.float32)
     by_id[0] = 1
     weights *= by_id[frame.ids]
     if not with_rims and (filmed := frame.ids == FILMED).any():

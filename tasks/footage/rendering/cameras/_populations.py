@@ -27,8 +27,8 @@ from tasks.footage.rendering.cameras._noise import COLUMNS, ROWS, MovingNoise, l
 from tasks.footage.rendering.cameras._vehicles import Solid
 
 _BLOB = -1
-_DENSE_KINDS = {_VEHICLE: 0.42, _PEDESTRIAN: 0.2, _CUT_OUT: 0.18, _BLOB: 0.16, _ANIMAL: 0.04}
-_TINY_KINDS = {_CUT_OUT: 0.55, _BLOB: 0.15, _LUMP: 0.1, _PEDESTRIAN: 0.1, _VEHICLE: 0.1}
+_DENSE_KINDS = {_VEHICLE: 0.4, _PEDESTRIAN: 0.25, _CUT_OUT: 0.15, _BLOB: 0.16, _ANIMAL: 0.04}
+_TINY_KINDS = {_CUT_OUT: 0.45, _BLOB: 0.25, _LUMP: 0.1, _PEDESTRIAN: 0.1, _VEHICLE: 0.1}
 _MAX_FIGURES = 56  # over 200 in a frame of the working resolution
 _NUM_LOOKS = 7  # for each direction of travel
 
@@ -42,7 +42,7 @@ def dense_figures(rng: np.random.Generator, material: Material, num_frames: int,
     elevation = log_uniform(rng, 0.12, 1.2)
     is_from_above = kind == _BLOB or (kind == _CUT_OUT and rng.random() < 0.4)
     growth = 0.0 if is_from_above else rng.uniform(0, 1.2)  # of the logarithm of the size, from top to bottom
-    pace = log_uniform(rng, 0.08, 1.8)  # sizes per second
+    pace = log_uniform(rng, 0.3, 6) if kind == _BLOB else log_uniform(rng, 0.08, 1.8)  # sizes per second
     blob_style = rng.random(6)
 
     @cache
@@ -71,13 +71,15 @@ def _places(
     rng: np.random.Generator, sides_px: Float[np.ndarray, " 2"], growth: float
 ) -> list[tuple[Float[np.ndarray, " 2"], float]]:
     """Return the feet and scales of objects that keep a distance from each other, by dart throwing."""
-    count = int(np.clip(log_uniform(rng, 0.12, 1.3) * ROWS * COLUMNS / sides_px.prod(), 4, _MAX_FIGURES))
-    spacing = sides_px * (rng.uniform(0.7, 1.2), rng.uniform(0.4, 1.1))
+    spacing = sides_px * (rng.uniform(0.6, 1.1), rng.uniform(0.35, 1.0))
     extent = np.array([COLUMNS, ROWS + sides_px[1] / 2]) * rng.uniform(0.5, 1.5, 2).clip(max=1.1)
+    wanted = log_uniform(rng, 0.25, 2.0) * extent.prod() / sides_px.prod()
+    count = int(np.clip(wanted, 4, _MAX_FIGURES))
+    extent *= min(1, count / wanted) ** 0.4  # small objects are as dense as large ones, in a part of the view
     corner = rng.random(2) * ((COLUMNS, ROWS + sides_px[1] / 2) - extent)
     taken = np.zeros((0, 2))
     places = list[tuple[np.ndarray, float]]()
-    for place in corner + rng.random((3 * count, 2)) * extent:
+    for place in corner + rng.random((4 * count, 2)) * extent:
         scale = float(np.exp(growth * (place[1] / ROWS - 0.5)) * rng.lognormal(0, 0.1))
         if len(places) < count and (np.square((taken - place) / (scale * spacing)).sum(1) > 1).all():
             taken = np.vstack([taken, place])
@@ -91,15 +93,16 @@ def tiny_figures(
     """Return a few distant objects. Each is brighter or darker than the place that it passes, so that it is visible."""
     size_px = log_uniform(rng, 3, 14) if rng.random() < 0.75 else log_uniform(rng, 14, 40)
     kind = int(rng.choice(list(_TINY_KINDS), p=list(_TINY_KINDS.values())))
+    flatness = rng.uniform(0.65, 1) if rng.random() < 0.8 else rng.uniform(0.2, 0.65)
     figures = []
-    for _ in range(rng.choice([1, 1, 2, 3, 4, 6, 9])):
+    for _ in range(rng.choice([1, 1, 2, 3, 5, 8, 14])):
         size = max(3.0, size_px * rng.lognormal(0, 0.3))
         angle = rng.uniform(0, 2 * np.pi)
         place = rng.uniform((10, 8), (COLUMNS - 10, ROWS - 8))
         look = _blob(rng, size, None) if kind == _BLOB else random_look(rng, material, size, kind, (angle, 0.5))[0]
         behind = backdrop[int(place[1]), int(place[0])].astype(float)
         contrast = log_uniform(rng, 15 + 60 / size, 170) * (1 if rng.uniform(70, 210) > behind.mean() else -1)
-        look = _silhouette(look, (behind + contrast + rng.normal(0, 8, 3)).clip(0, 255), rng.uniform(0.65, 1))
+        look = _silhouette(look, (behind + contrast + rng.normal(0, 8, 3)).clip(0, 255), flatness)
         speed_px = min(log_uniform(rng, 4, 150) / frame_rate, 1.2 * size + 2)
         steps = _steps(rng, num_frames, frame_rate, speed_px, angle)
         passes = (int(rng.integers(num_frames)), place)

@@ -9,7 +9,7 @@ from fractions import Fraction
 import av
 import cv2
 import numpy as np
-from jaxtyping import Bool, Float, UInt8
+from jaxtyping import Float, UInt8
 
 from model.video.registration import CameraStep
 from tasks.footage.rendering.cameras._noise import COLUMNS, ROWS
@@ -17,6 +17,9 @@ from tasks.footage.rendering.cameras._scene import CameraScene, SceneFrame
 
 _MAX_FRAMES = 20
 _PAST_FRAMES = 6
+_STILL_PX = 0.3
+_VISIBLE_PX = 0.8  # a figure's motion shows from this distance on, plus a fraction of its size
+_VISIBLE_FRACTION = 0.015
 _MIRROR = np.array([[-1, 0, COLUMNS - 1], [0, 1, 0], [0, 0, 1.0]])
 
 
@@ -26,7 +29,7 @@ class Recording:
 
     images: UInt8[np.ndarray, "t h w 3"]
     labels: UInt8[np.ndarray, "t 2 h w"]
-    """The ids; and as bits from the lowest, ``is_waiting``, ``shadows`` and ``particles`` of ``SceneFrame``."""
+    """The ids; and as bits from the lowest, ``is_waiting``, ``shadows``, ``particles`` and ``is_unclear``."""
     boxes: Sequence[Float[np.ndarray, "n 4"] | None]
     steps: Sequence[CameraStep | None]
     """Into each frame from the previous one, without the past."""
@@ -43,11 +46,11 @@ class Recording:
         start = 0 if past else int(rng.integers(scene.num_frames - count + 1))
         indices = range(start, start + count)
         frames = [scene.frame(index) for index in (*past, *indices)]
-        is_still = _still_since(scene, indices)
-        waiting = [each.is_waiting for each in frames[: len(past)]]
-        waiting += [row[each.ids] for each, row in zip(frames[len(past) :], is_still, strict=True)]
+        by_id = _motion_flags(scene, indices)
+        motion = [each.is_waiting for each in frames[: len(past)]]
+        motion += [row[each.ids] for each, row in zip(frames[len(past) :], by_id, strict=True)]
         images = np.stack([each.image for each in frames])
-        flags = [own + 2 * each.shadows + 4 * each.particles for own, each in zip(waiting, frames, strict=True)]
+        flags = [own + 2 * each.shadows + 4 * each.particles for own, each in zip(motion, frames, strict=True)]
         return cls(
             images=_through_h264(images, rng) if rng.random() < 0.7 else images,
             labels=np.array([(each.ids, own) for each, own in zip(frames, flags, strict=True)], np.uint8),
@@ -59,12 +62,13 @@ class Recording:
         )
 
 
-def _still_since(scene: CameraScene, indices: range) -> Bool[np.ndarray, "t 256"]:
-    """Return by frame and id which figures have not moved since the first of these frames, and are not followed."""
-    table = np.zeros((len(indices), 256), bool)
-    for number, figure in enumerate(scene.figures, 1):
-        distances_px = np.linalg.norm(figure.feet[indices] - figure.feet[indices[0]], axis=1)
-        table[:, number] = (np.maximum.accumulate(distances_px) <= 0.3) & ~figure.has_moved[0]
+def _motion_flags(scene: CameraScene, indices: range) -> UInt8[np.ndarray, "t 256"]:
+    """Return the bits of ``is_waiting`` and ``is_unclear`` by frame and id, counting from the first of these frames."""
+    table = np.zeros((len(indices), 256), np.uint8)
+    for number, (figure, size_px) in enumerate(zip(scene.figures, scene.sizes_px, strict=True), 1):
+        reach_px = np.maximum.accumulate(np.linalg.norm(figure.feet[indices] - figure.feet[indices[0]], axis=1))
+        table[reach_px < _VISIBLE_PX + _VISIBLE_FRACTION * size_px, number] = 8
+        table[reach_px <= _STILL_PX, number] = 1
     return table
 
 
@@ -115,9 +119,15 @@ class Replay:
         if self._is_mirrored:
             image, ids, flags = (np.asarray(cv2.flip(each, 1), np.uint8) for each in (image, ids, flags))
             boxes = None if boxes is None else np.abs(boxes[:, [2, 1, 0, 3]] - (COLUMNS, 0, COLUMNS, 0))
-        is_waiting, shadows, particles = (flags & bit > 0 for bit in (1, 2, 4))
+        is_waiting, shadows, particles, is_unclear = (flags & bit > 0 for bit in (1, 2, 4, 8))
         return SceneFrame(
-            image=image, ids=ids, is_waiting=is_waiting, shadows=shadows, particles=particles, boxes=boxes
+            image=image,
+            ids=ids,
+            is_waiting=is_waiting,
+            shadows=shadows,
+            particles=particles,
+            boxes=boxes,
+            is_unclear=is_unclear,
         )
 
     def camera_step(self, start: int, stop: int) -> CameraStep | None:

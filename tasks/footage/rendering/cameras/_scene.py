@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Sequence
-from dataclasses import dataclass, replace
+from dataclasses import dataclass
 from itertools import accumulate
 from typing import Literal, Protocol
 
@@ -34,9 +34,9 @@ _MARGIN_PX = 16
 _OPAQUE = 175  # of 255: a pixel that shows more of the background than this allows is not part of a figure
 _OUTLINE = 100  # the same for boxes, and for tiny figures, which have hardly any opaque pixel
 
-Population = Literal["few", "dense", "tiny", "followed"]
-"""Up to a dozen objects of middle size; a crowd; tiny objects; or a few that a moving camera keeps in view."""
-_PLAIN_FRACTIONS = {"dense": 0.25, "tiny": 0.75, "followed": 0.1}
+Population = Literal["few", "dense", "tiny"]
+"""Up to a dozen objects of middle size, a crowd, or tiny objects."""
+_PLAIN_FRACTIONS = {"dense": 0.25, "tiny": 0.75}
 
 _Backdrop = Callable[[int, Float[np.ndarray, " 2"]], tuple[Image, UInt8[np.ndarray, "h w"]]]
 """Returns the background and its ids, given the frame's index and the camera's displacement."""
@@ -56,6 +56,8 @@ class SceneFrame:
     """Snow, rain and insects."""
     boxes: Float[np.ndarray, "n 4"] | None = None
     """Left, top, right and bottom by id, with hidden parts. None where a moving camera may see a figure twice."""
+    is_unclear: Bool[np.ndarray, "h w"] | None = None
+    """The figures that have moved so little that noise may hide it."""
 
 
 class Playable(Protocol):
@@ -87,6 +89,7 @@ class CameraScene:
         is_faint: whether the figures before a photograph have little contrast; see ``LowVisibility``.
         population: which objects the scene has.
         has_plants: whether a photograph gets ``undergrowth`` and drifting specks. More of these scenes are empty.
+        drives: whether a camera that travels does so forwards.
     """
 
     def __init__(
@@ -99,6 +102,7 @@ class CameraScene:
         is_faint: bool = False,
         population: Population = "few",
         has_plants: bool = False,
+        drives: bool = False,
     ) -> None:
         rng = self._rng = np.random.default_rng(seed)
         self._population = population
@@ -112,15 +116,29 @@ class CameraScene:
         self._path = None
         if is_moving and not self._pose:  # parallax would displace the pseudo-labels of a video
             travels = not is_real and rng.random() < 0.65
-            drives = travels and population == "followed" and rng.random() < 0.6
-            self._path = CameraPath(rng, material, self.num_frames, travels=travels, drives=drives)
+            self._path = CameraPath(rng, material, self.num_frames, travels=travels, drives=drives and travels)
             self._pose = self._path.pose
             self._parallax_px = self._path.parallax_px
         is_faint = is_faint and not is_real
         is_empty = rng.random() < (0.5 if is_real else 0.25 if has_plants else 0.08)
         self.figures = [] if is_empty else self._random_figures(material, is_faint)
-        is_calm = is_real or (is_moving and rng.random() < 0.6) or (is_faint and rng.random() < 0.5)
-        is_calm = is_calm or (population != "few" and rng.random() < 0.6)
+        has_water = self._add_effects(material, is_real=is_real, is_faint=is_faint, has_plants=has_plants)
+        self._sensor = Sensor(rng, is_real=is_real, is_faint=is_faint)
+        self._jitter_px = log_uniform(rng, 0.05, 1.2, 0.35)  # what registration leaves of the shake
+        self._drift_px = rng.normal(0, 1, 2) * log_uniform(rng, 0.01, 0.25, 0.1)
+        if is_moving:
+            self._jitter_px /= 2
+            self._parallax_px += log_uniform(rng, 0.3, 3, 0.2)  # crowds and captions inflate the estimate
+            self._parallax_px = (self._parallax_px + self._jitter_px + 0.06) * rng.lognormal(0, 0.5)
+        self._side_effects = SideEffects(rng, has_water=has_water)
+        self._blur = rng.uniform(0.2, 0.7) * (rng.random() < 0.3)  # the fraction of a frame that the shutter is open
+        self._occluder = self._random_occluder() if rng.random() < 0.2 else None
+
+    def _add_effects(self, material: Material, *, is_real: bool, is_faint: bool, has_plants: bool) -> bool:
+        """Choose what changes without being an object, and return whether that includes water."""
+        rng = self._rng
+        is_calm = is_real or (self.is_moving and rng.random() < 0.6) or (is_faint and rng.random() < 0.5)
+        is_calm = is_calm or (self._population != "few" and rng.random() < 0.6)
         water = None if is_calm else effects.water(rng)
         scenery = [] if is_calm else [effects.sway(rng), water, effects.foliage(rng, material), effects.smoke(rng)]
         air = [effects.cloud_shadow(rng), effects.lamp(rng, self.num_frames / self.frame_rate)]
@@ -135,20 +153,11 @@ class CameraScene:
             self._medium.measure_flicker(self._with_scenery(backdrop, 0.0), self._with_scenery(backdrop, 0.7))
             self._before = self._before * (rng.random() < 0.4) + self._medium.before
         self._particles = self._medium.specks if self._medium else effects.particles(rng)
-        if has_plants or population == "dense":
-            self._particles = self._particles if is_real else _specks(rng)
-        elif population == "tiny":  # snow and insects could not be told from a tiny object in one frame
+        if self._population == "tiny":  # snow and insects could not be told from a tiny object in one frame
             self._particles = None
-        self._sensor = Sensor(rng, is_real=is_real, is_faint=is_faint)
-        self._jitter_px = log_uniform(rng, 0.05, 1.2, 0.35)  # what registration leaves of the shake
-        self._drift_px = rng.normal(0, 1, 2) * log_uniform(rng, 0.01, 0.25, 0.1)
-        if is_moving:
-            self._jitter_px /= 2
-            self._parallax_px += log_uniform(rng, 0.3, 3, 0.2)  # crowds and captions inflate the estimate
-            self._parallax_px = (self._parallax_px + self._jitter_px + 0.06) * rng.lognormal(0, 0.5)
-        self._side_effects = SideEffects(rng, has_water=water is not None)
-        self._blur = rng.uniform(0.2, 0.7) * (rng.random() < 0.3)  # the fraction of a frame that the shutter is open
-        self._occluder = self._random_occluder() if rng.random() < 0.2 else None
+        if (has_plants or self._population == "dense") and not is_real:
+            self._particles = self._particles or _specks(rng)
+        return water is not None
 
     def _random_figures(self, material: Material, is_faint: bool) -> list[Figure]:
         rng = self._rng
@@ -157,9 +166,6 @@ class CameraScene:
             return dense_figures(rng, material, *timing)
         if self._population == "tiny":
             return tiny_figures(rng, material, self._backdrop(0, np.zeros(2))[0], *timing)
-        if self._population == "followed":  # they are drawn after the camera's motion, and move little in its frame
-            figures = random_figures(rng, material, self.num_frames, log_uniform(rng, 40, 400), is_faint)
-            return [replace(each, has_moved=np.ones_like(each.has_moved)) for each in figures]
         return random_figures(rng, material, *timing, is_faint)
 
     def _photo(self, material: Material) -> _Backdrop:
@@ -243,9 +249,6 @@ class CameraScene:
         image = self._with_scenery(backdrop, seconds)
         if self._path:
             image = self._path.add_parallax(image, index)
-        is_followed = self._population == "followed"
-        if self._path and is_followed:
-            image, ids = self._path.film(image, ids, index)
         present = [(n, each) for n, each in enumerate(self.figures, 1) if index >= 0 or not each.has_moved[2]]
         present.sort(key=lambda item: item[1].feet[max(0, index), 1])
         shadows = np.zeros(SIZE, np.bool_)
@@ -254,7 +257,7 @@ class CameraScene:
         boxes = self._draw_figures(image, ids, present, max(0, index))
         for effect in self._before:
             image = effect(image, seconds)
-        if self._path and not is_followed:
+        if self._path:
             image, labels = self._path.film(image, np.dstack([ids, shadows]), index)
             ids = labels[..., 0].copy()
             shadows = labels[..., 1] > 0
@@ -267,7 +270,7 @@ class CameraScene:
             is_waiting=is_waiting[ids],
             shadows=shadows,
             particles=seen[..., 1] > image[..., 1] + 8,
-            boxes=None if self._path and not is_followed else boxes,
+            boxes=None if self._path else boxes,
         )
 
     def _with_scenery(self, backdrop: Image, seconds: float) -> Array:
