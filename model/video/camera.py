@@ -218,7 +218,7 @@ def registration_to(reference: Image) -> Callable[[Image], tuple[Transform, floa
         transform = None
         if len(sources) > 2:
             transform, flags = cv2.estimateAffinePartial2D(sources, targets, ransacReprojThreshold=_INLIER_PX)
-        if transform is None or not _is_background(sources, inliers := flags[:, 0] > 0, grey.shape):
+        if transform is None or not _is_background(transform, sources, inliers := flags[:, 0] > 0, grey.shape):
             return IDENTITY, 0.0
         tighter = _INLIER_PX / 2  # slow objects pass the first threshold, and would drag the transform along
         refit, _ = cv2.estimateAffinePartial2D(sources[inliers], targets[inliers], ransacReprojThreshold=tighter)
@@ -231,14 +231,16 @@ def registration_to(reference: Image) -> Callable[[Image], tuple[Transform, floa
     return register
 
 
-def _is_background(points: Points, inliers: Bool[np.ndarray, " n"], size: tuple[int, ...]) -> bool:
-    """Return whether the largest rigid layer is the scene: it has a third of the points, or it surrounds the others.
+def _is_background(transform: Transform, points: Points, inliers: Bool[np.ndarray, " n"], size: tuple[int, ...]) -> bool:
+    """Return whether the largest rigid layer is the scene: it has a third of the points, or rests around the others.
 
-    The road of a traffic jam has few corners, but they lie all over the frame. A car's bonnet is confined to a strip.
+    The road of a traffic jam has few corners, but they lie all over the frame. A car's bonnet is confined to a strip,
+    and the distant scenery of a travelling camera drifts.
     """
     if 3 * inliers.sum() >= len(points):
         return True
-    return bool((np.ptp(points[inliers], axis=0) > _MIN_SPAN * np.array(size[::-1])).all())
+    surrounds = (np.ptp(points[inliers], axis=0) > _MIN_SPAN * np.array(size[::-1])).all()
+    return bool(surrounds and displacement_px(transform, size) < 2 * _INLIER_PX)
 
 
 def _median_difference(first: np.ndarray, second: np.ndarray) -> float:
