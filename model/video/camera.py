@@ -231,7 +231,9 @@ def registration_to(reference: Image) -> Callable[[Image], tuple[Transform, floa
     return register
 
 
-def _is_background(transform: Transform, points: Points, inliers: Bool[np.ndarray, " n"], size: tuple[int, ...]) -> bool:
+def _is_background(
+    transform: Transform, points: Points, inliers: Bool[np.ndarray, " n"], size: tuple[int, ...]
+) -> bool:
     """Return whether the largest rigid layer is the scene: it has a third of the points, or rests around the others.
 
     The road of a traffic jam has few corners, but they lie all over the frame. A car's bonnet is confined to a strip,

@@ -50,6 +50,7 @@ from model.video.cues.self_training import SelfTraining
 from model.video.cues.small_objects import SmallObjects
 from model.video.cues.trained import TrainedCue
 
+_MOVING_PART = 0.04  # of an object; where no other cue finds anything, it is enough that an animal turns its head
 _PHOTO_RATE = 1.0  # frames per second; at the rate of a video, one detection would not confirm a track
 
 
@@ -161,7 +162,7 @@ class Default(FromMotion):
             return (SeedFromMotion(),)
         if self._trained_cue(facts) and not (facts.camera_travels or facts.is_stills):
             return ()  # the model's proposals follow, and the other cues would only blur its small objects
-        return (AddProposedObjects(self.proposals, self.objectness),)
+        return (AddProposedObjects(replace(self.proposals, min_matched=_MOVING_PART), self.objectness),)
 
     @property
     def _sampled_from_seconds(self) -> float:

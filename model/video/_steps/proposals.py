@@ -8,8 +8,9 @@ from functools import partial
 from itertools import chain
 from typing import ClassVar
 
+import numpy as np
 import torch
-from jaxtyping import Float
+from jaxtyping import Bool, Float
 from torch import Tensor
 
 from model.masks import Mask, resize_nearest
@@ -22,6 +23,7 @@ from model.video._masks import as_tensor
 from model.video._spool import ProbabilitySpool
 from model.video._steps.base import Context, Estimate, Step
 from model.video._tokens import segment_at
+from model.video.cues._layers import moving_layers
 from model.video.cues._proposals import Proposal, Proposals, added_to, spread
 from model.video.cues._weak_motion import weak_motion
 from model.video.cues.fusion import agreed_between, propagated
@@ -67,7 +69,9 @@ class AddProposedObjects(Step):
         flow = _flow_of(scene.whole, context.networks) if scene.is_sampled else scene.chunk.flow
         if not any(each.patches.is_moving.any() for each in seen) and not needs_memory(context.memory):
             estimate = replace(estimate, warning=_WEAK)
-        return _with_objects(estimate, _in_all_frames(seen, verified, indices, flow), seen[0].patch_px)
+        is_replaced = [each.is_close_up and mask.any() for each, mask in zip(seen, verified, strict=True)]
+        replaced = np.interp(range(len(flow)), indices, is_replaced) > 0
+        return _with_objects(estimate, _in_all_frames(seen, verified, indices, flow), seen[0].patch_px, replaced)
 
     def _proposals(self, indices: list[int], found: ChunkMasks, context: Context) -> Iterator[tuple[Proposal, Change]]:
         """Yield the proposal and the change of each keyframe. The change is computed while the heads run."""
@@ -84,8 +88,15 @@ class AddProposedObjects(Step):
             is_known = resize_nearest(found.masks.group(frame).numpy() > 0.5, size)
             is_changed = change > self.proposals.min_change
             weak = weak_motion(chunk, found.camera, scene.motion.masks, frame)
+            is_close_up = False
+            if not scene.is_sampled and frame not in found.sharp_frames:
+                layers = moving_layers(chunk.flow, frame, chunk.frame_rate, probability.numpy())
+                is_large, keeps_size = (resize_nearest(each, size) for each in layers)
+                is_close_up = bool(2 * (is_known & is_large).sum() < is_large.sum())
+                is_known = is_known & (not is_close_up)
+                weak = np.maximum(weak, is_large | keeps_size)
             proposal = Proposal.of(features, probability, is_known, is_changed, weak, self.proposals.logit_offset)
-            yield replace(proposal, is_sharp=frame in found.sharp_frames), change
+            yield replace(proposal, is_sharp=frame in found.sharp_frames, is_close_up=is_close_up), change
             context.on_progress(frame / len(chunk))
 
     def _run_heads(self, chunk: Chunk, networks: Networks, frames: list[int]) -> list[tuple[Tensor, Tensor]]:
@@ -126,13 +137,19 @@ def _flow_of(chunk: Chunk, networks: Networks) -> ChunkFlow:
     return flow
 
 
-def _with_objects(estimate: Estimate, objects: Iterator[Float[Tensor, "h w"]], patch_px: float) -> Estimate:
-    """Add the objects to the masks, and to the coarse ones, which are seeds and tell objects from scenery."""
+def _with_objects(
+    estimate: Estimate, objects: Iterator[Float[Tensor, "h w"]], patch_px: float, replaced: Bool[np.ndarray, " t"]
+) -> Estimate:
+    """Add the objects to the masks, and to the coarse ones, which are seeds and tell objects from scenery.
+
+    The frames that are ``replaced`` lose their earlier masks.
+    """
     found = estimate.found
     measured = {frame: place for place, frame in enumerate(spread(range(len(found.masks)), len(estimate.coarse)))}
     coarse = estimate.coarse.clone()
     masks = ProbabilitySpool()
-    for frame, (mask, soft) in enumerate(zip(found.masks.groups(), objects, strict=True)):
+    for frame, (earlier, soft) in enumerate(zip(found.masks.groups(), objects, strict=True)):
+        mask = torch.zeros_like(earlier) if replaced[frame] else earlier
         added = added_to(mask, soft, patch_px, is_sharp=frame in found.sharp_frames)
         masks.extend([torch.maximum(mask, resize_mask(added, mask.shape))])
         if frame in measured:

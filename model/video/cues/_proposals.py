@@ -44,6 +44,8 @@ class Proposal:
     """What the other cues have found."""
     is_sharp: bool = False
     """Whether they are the plate's, whose outlines are final."""
+    is_close_up: bool = False
+    """Whether an object fills the frame, and the other cues have taken it for the background."""
     is_candidate: Bool[np.ndarray, "rows columns"]
     patches: Reference
     """The candidates."""
