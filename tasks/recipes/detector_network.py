@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections import deque
 from collections.abc import Iterator, Mapping
 from functools import partial
+from itertools import islice
 from pathlib import Path
 from typing import Any, NamedTuple
 
@@ -31,7 +32,7 @@ _END_PROBABILITY = 0.04  # per frame, so that it sees more different scenes
 _PAST_FRACTION = 0.3  # of the static scenes
 _DRIVING_FRACTION = 0.2  # of the cameras that travel
 
-# Each step renders one new recording. If each is played three times, the network memorises them.
+# Two steps in three render a new recording. If each is played three times, the network memorises them.
 _NUM_RECORDINGS = 400
 _FIRST_RECORDINGS = 200
 
@@ -100,7 +101,7 @@ def _losses(source: _Recordings, network: DetectorNetwork, steps: range) -> Iter
     recordings = deque((next(rendered) for _ in range(min(_FIRST_RECORDINGS, len(steps) // 4 + 1))), _NUM_RECORDINGS)
     episodes: list[DetectorEpisode | None] = [None] * min(_NUM_EPISODES, max(_BATCH_SIZE, len(steps)))
     for step in steps:
-        recordings.append(next(rendered))
+        recordings.extend(islice(rendered, min(1, step % 3)))
         batch = []
         for slot in rng.choice(len(episodes), _BATCH_SIZE, replace=False):
             if (episode := episodes[slot]) is None or episode.is_finished or rng.random() < _END_PROBABILITY:

@@ -18,10 +18,11 @@ from model.video.plate import RunningPlate
 from tasks.footage.rendering.cameras import FILMED, Replay
 from tasks.training.data._episodes import _CELLS, DisturbedEpisode, _covered, _played
 
-_HINDSIGHT_FRACTION = 0.55  # of the static scenes without a past
+_HINDSIGHT_FRACTION = 0.4  # of the static scenes without a past
 _MISTAKEN_FRACTION = 0.7  # of those
 _NUM_SAMPLES = 9
 _INSTANCE_WEIGHT = 0.3
+_GHOST_WEIGHT = 2.0  # of a ghost that the last mask covers; with less, a trail sustains itself
 _EXCLUSION = np.ones((5, 5), np.uint8)
 _NEIGHBOURS = np.ones((3, 3), np.uint8)
 
@@ -68,6 +69,7 @@ class DetectorEpisode(DisturbedEpisode):
         previous = self._plate.probability > 0.3
         features, masks, weights, stale, boxes = super().sample()
         frame = self._frame
+        weights[previous & (self._stale() > 0.5)] *= _GHOST_WEIGHT
         if self._has_hindsight:  # the plate may or may not show an object that moves later
             is_early = frame.is_waiting & self._will_move[frame.ids]
             weights[is_early & (masks == 0)] = 0

@@ -15,7 +15,7 @@ from model.video.registration import CameraStep
 from tasks.footage.rendering.cameras._noise import COLUMNS, ROWS
 from tasks.footage.rendering.cameras._scene import CameraScene, SceneFrame
 
-_MAX_FRAMES = 20
+_MAX_FRAMES = 32
 _PAST_FRAMES = 6
 _STILL_PX = 0.3
 _VISIBLE_PX = 0.8  # a figure's motion shows from this distance on, plus a fraction of its size
