@@ -7,7 +7,7 @@ a mask. It verifies what appearance proposes, and labels the training of a model
 from __future__ import annotations
 
 from collections.abc import Iterable, Iterator, Sequence
-from functools import cache, lru_cache
+from functools import lru_cache
 
 import cv2
 import numpy as np
@@ -102,14 +102,18 @@ class _StretchChanges:
     def of(self, positions: Iterable[int]) -> Iterator[Change]:
         count = len(self._stretch.frames)
         gap = round(_PERSISTENCE_SECONDS * self._frame_rate)
-        plate_at = (cache if self._stretch.is_static else lru_cache(1))(self._plate)
+        plate_at = lru_cache(1)(self._plate)
+
+        @lru_cache(4 * gap + 1)
+        def change_at(position: int, view: int) -> Change:
+            return plate_at(view).change(self._aligned(position, view))
+
         for position in positions:
             view = count // 2 if self._stretch.is_static else position
-            plate = plate_at(view)
-            change = plate.change(self._aligned(position, view))
+            change = change_at(position, view)
             for other in {position - gap, position + gap} - {position}:
                 if 0 <= other < count:
-                    change = np.minimum(change, cv2.dilate(plate.change(self._aligned(other, view)), _NEIGHBOURS))
+                    change = np.minimum(change, cv2.dilate(change_at(other, view), _NEIGHBOURS))
             if not self._stretch.is_static:
                 change = np.pad(change[_BORDER_PX:-_BORDER_PX, _BORDER_PX:-_BORDER_PX], _BORDER_PX)
             yield self._warped(change, view, position, np.zeros_like(change))

@@ -24,6 +24,7 @@ from model.video._spool import ProbabilitySpool
 from model.video._steps import (
     AddProposedObjects,
     AddSmallObjects,
+    AddSteadyRegions,
     ApplyModel,
     CompleteByAppearance,
     CompleteByColour,
@@ -42,6 +43,7 @@ from model.video._steps import (
 from model.video._trained_method import TrainedMethod as TrainedMethod
 from model.video.camera import CameraEstimation
 from model.video.cues._proposals import Proposals
+from model.video.cues._steady import SteadyRegions
 from model.video.cues.colour import ColourSelfTraining
 from model.video.cues.fusion import Fusion
 from model.video.cues.objectness import ObjectnessPrior
@@ -148,6 +150,8 @@ class Default(FromMotion):
             steps.append(AddSmallObjects(self.small_objects, subtraction, self.static_tracking))
         if self.adds_proposals and not facts.is_stills and (cue or not is_proposed):
             steps.append(AddProposedObjects(proposals, self.objectness, uses_model_alone=cue is not None))
+        if facts.has_plate and not facts.is_stills:
+            steps.append(AddSteadyRegions(SteadyRegions()))
         return tuple(steps)
 
     def _seed_steps(self, facts: Facts) -> Plan:

@@ -17,10 +17,12 @@ from model.video._steps.seeds import (
     SeedFromObjectness,
     SeedFromPlate,
 )
+from model.video._steps.steady import AddSteadyRegions
 
 __all__ = [
     "AddProposedObjects",
     "AddSmallObjects",
+    "AddSteadyRegions",
     "ApplyModel",
     "CompleteByAppearance",
     "CompleteByColour",
