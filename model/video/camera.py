@@ -146,7 +146,8 @@ class CameraEstimation:
         step = max(1, min_frames // _SAMPLES_PER_WINDOW)
         while start + max(2, min_frames) <= len(images):
             samples = self._samples_in_place(images[start:], step, min_frames)
-            for rest in self._rests(samples, images[0].shape):
+            stays = 2 * max(samples) > len(images) and self._only_sways(samples, images[0].shape)
+            for rest in [list(samples)] if stays else self._rests(samples, images[0].shape):
                 if len(frames := range(start + rest[0], start + rest[-1] + 1)) >= min_frames:
                     rebased = {index - rest[0]: relative(samples[rest[0]], samples[index]) for index in rest}
                     yield Stretch(frames=frames, images=images[frames.start : frames.stop], samples=rebased)
@@ -176,19 +177,19 @@ class CameraEstimation:
         is_displaced = displacement_px(transform, size) > self.max_drift * size[1]
         return transform if support >= (self.min_displaced_support if is_displaced else self.min_support) else None
 
+    def _only_sways(self, samples: dict[int, Transform], size: tuple[int, ...]) -> bool:
+        """Return whether the samples never get far. Plants that sway together also displace the corners."""
+        reach_px = max(displacement_px(each, size) for each in samples.values())
+        return len(samples) > _SAMPLES_PER_WINDOW and reach_px < _SWAY_DRIFTS * self.max_drift * size[1]
+
     def _rests(self, samples: dict[int, Transform], size: tuple[int, ...]) -> Iterator[list[int]]:
         """Yield the runs of samples between which the camera does not move; none if it mostly does.
 
         The camera moves in a window of ``min_seconds`` if its net displacement exceeds half of its path, unlike shake.
-        That does not count if it never gets far, because plants that sway together also displace the corners.
         """
         indices = list(samples)
         transforms = list(samples.values())
         count = _SAMPLES_PER_WINDOW
-        reach_px = max(displacement_px(each, size) for each in transforms)
-        if len(transforms) > count and reach_px < _SWAY_DRIFTS * self.max_drift * size[1]:
-            yield indices
-            return
         steps = [displacement_px(relative(*pair), size) for pair in pairwise(transforms)]
         travels = []
         for start in range(max(1, len(transforms) - count)):
