@@ -32,9 +32,17 @@ ALL_FACTS = (IMAGE, WEAK, MOVING, STATIC, PANS, LONG, BURST, LAPSE)
         ("DEFAULT", LAPSE, "SeedFromPlate CompleteByAppearance SubtractPlate"),
         ("DEFAULT", MOVING, "SeedFromMotion CompleteByAppearance AddSmallObjects AddProposedObjects"),
         ("DEFAULT", WEAK, "AddProposedObjects CompleteByAppearance AddSmallObjects"),
-        ("DEFAULT", STATIC, "SeedFromPlate CompleteByAppearance SubtractPlate AddProposedObjects"),
-        ("DEFAULT", PANS, "SeedFromPlate CompleteByAppearance SubtractPlate AddSmallObjects AddProposedObjects"),
-        ("DEFAULT", LONG, "SeedFromPlate CompleteByAppearance SubtractSampledPlate AddProposedObjects"),
+        ("DEFAULT", STATIC, "SeedFromPlate CompleteByAppearance SubtractPlate AddProposedObjects AddSteadyRegions"),
+        (
+            "DEFAULT",
+            PANS,
+            "SeedFromPlate CompleteByAppearance SubtractPlate AddSmallObjects AddProposedObjects AddSteadyRegions",
+        ),
+        (
+            "DEFAULT",
+            LONG,
+            "SeedFromPlate CompleteByAppearance SubtractSampledPlate AddProposedObjects AddSteadyRegions",
+        ),
         ("GUIDED", MOVING, "SeedFromMotion CompleteByAppearance ApplyModel AddSmallObjects AddProposedObjects"),
         ("GUIDED", WEAK, "CompleteByAppearance ApplyModel AddSmallObjects AddProposedObjects"),
         (
@@ -42,11 +50,15 @@ ALL_FACTS = (IMAGE, WEAK, MOVING, STATIC, PANS, LONG, BURST, LAPSE)
             replace(WEAK, camera_travels=True),
             "AddProposedObjects CompleteByAppearance ApplyModel AddSmallObjects AddProposedObjects",
         ),
-        ("GUIDED", STATIC, "SeedFromPlate CompleteByAppearance ApplyModel SubtractPlate AddProposedObjects"),
+        (
+            "GUIDED",
+            STATIC,
+            "SeedFromPlate CompleteByAppearance ApplyModel SubtractPlate AddProposedObjects AddSteadyRegions",
+        ),
         (
             "GUIDED",
             LONG,
-            "SeedFromPlate CompleteByAppearance ApplyModel SubtractSampledPlate AddProposedObjects",
+            "SeedFromPlate CompleteByAppearance ApplyModel SubtractSampledPlate AddProposedObjects AddSteadyRegions",
         ),
         ("DEFAULT_RESTING", MOVING, "SeedFromObjectness CompleteByAppearance"),
         ("GUIDED_RESTING", WEAK, "SeedFromObjectness CompleteByAppearance ApplyModel"),
@@ -86,7 +98,7 @@ def test_a_model_needs_less_evidence_unless_there_is_parallax_or_it_only_copied_
 
     def min_change(facts, learns_from_footage):
         preset = preset_of_method(GwmCueConfig(learns_from_footage=learns_from_footage))
-        return preset.pipeline._plan(facts)[-1].proposals.min_change
+        return [each for each in preset.pipeline._plan(facts) if hasattr(each, "proposals")][-1].proposals.min_change
 
     assert min_change(STATIC, True) < usual.min_change
     assert min_change(replace(MOVING, camera_travels=True), True) == min_change(STATIC, False) == usual.min_change
