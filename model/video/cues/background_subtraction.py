@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterator, Sequence
+from collections.abc import Callable, Iterable, Iterator, Sequence
 from dataclasses import dataclass, field, replace
 from functools import reduce
 
@@ -42,8 +42,9 @@ class BackgroundSubtraction:
     """Runs ``ForegroundDetector`` over each static stretch, first alone and then with the other cues as its prior.
 
     The first run unites a forward and a backward pass that each start without a plate, because an object that one pass
-    misses is learned as background. The second starts from the temporal median of the stretch without the objects found
-    so far, and also goes both ways. Starting from the plain median was 8 J worse, because it absorbs slow objects.
+    misses is learned as background. Its regions must change at some time, because a false one can sustain itself. The
+    second run starts from the temporal median of the stretch without the objects found so far, and also goes both ways.
+    Starting from the plain median was 8 J worse, because it absorbs slow objects.
     """
 
     detection: ForegroundDetection = field(default_factory=ForegroundDetection)
@@ -84,7 +85,8 @@ class BackgroundSubtraction:
                 continue
             runs = (self._masks(each, seconds, network) for each in (images, images[::-1]))
             forward, backward = in_parallel(ProbabilitySpool, runs)
-            masks.extend(torch.maximum(mask, backward.group(~index)) for index, mask in enumerate(forward.groups()))
+            united = (torch.maximum(mask, backward.group(~index)) for index, mask in enumerate(forward.groups()))
+            masks.extend(united if chunk.is_burst else _changing(united, stretch, chunk.frame_rate))
         return ChunkMasks(camera=camera, masks=masks)
 
     def _masks(self, images: Sequence[Image], seconds: float, network: ForegroundNetwork) -> Iterator[Tensor]:
@@ -224,12 +226,11 @@ def confirmed_motion(motion: Float[Tensor, "t h w"], change: ChunkMasks) -> tupl
     return kept, changes
 
 
-def _changing(masks: Float[Tensor, "t h w"], stretch: Stretch, frame_rate: float) -> Iterator[Float[Tensor, "h w"]]:
-    """Yield the masks of a close-up without the regions that hardly ever change, which appearance alone has marked."""
-    samples = [stretch.frames[index] for index in evenly_spaced(len(masks))]
+def _changing(masks: Iterable[Tensor], stretch: Stretch, frame_rate: float) -> Iterator[Float[Tensor, "h w"]]:
+    """Yield the masks of a stretch without the regions that hardly ever change, which appearance alone has marked."""
+    samples = [stretch.frames[index] for index in evenly_spaced(len(stretch.frames))]
     strongest = reduce(np.maximum, changes(CameraMotion((stretch,)), samples, frame_rate))
-    has_changed = resize_linear(strongest, masks.shape[1:]) > CLEAR_CHANGE
-    return (_confirmed(mask, has_changed) for mask in masks)
+    return (_confirmed(mask, resize_linear(strongest, mask.shape) > CLEAR_CHANGE) for mask in masks)
 
 
 def _confirmed(soft: Float[Tensor, "h w"], evidence: Mask) -> Float[Tensor, "h w"]:

@@ -23,6 +23,7 @@ class Figure:
     place: Callable[[int], tuple[float, float]]
     is_wanted: bool = True
     has_shadow: bool = False
+    opacity: float = 1.0
 
 
 @dataclass(frozen=True)
@@ -49,7 +50,7 @@ class StagedClip:
             if figure.has_shadow:
                 picture *= 1 - 0.5 * _moved(sprite, x + 0.15 * figure.width_px, y + 0.45 * len(sprite))[..., 3:]
             layer = _moved(sprite, x, y)
-            picture = picture * (1 - layer[..., 3:]) + layer[..., :3]
+            picture = picture + figure.opacity * (layer[..., :3] - picture * layer[..., 3:])
             ids[layer[..., 3] > 0.5] = number * figure.is_wanted
         grain = np.random.default_rng(time).normal(0, 2, picture.shape)
         return (picture + grain).clip(0, 255).astype(np.uint8), ids
@@ -120,6 +121,7 @@ CLIPS = {
     "long close-up": StagedClip(
         48, 6.0, (_van(130, 110, 0.3), replace(_BIRD, width_px=60, place=lambda time: (350 - 6 * time, 50)))
     ),
+    "faint": StagedClip(14, 12.0, (Figure("koi", 44, lambda time: (100 + 5 * time, 190), opacity=0.12),)),
     "van and bird": StagedClip(14, 8.0, (_van(130, 80, 14), replace(_BIRD, width_px=70, is_wanted=False))),
     "van and scenery": StagedClip(48, 6.0, (_van(110, 40, 6.5), _SWAYING)),
     "long pause": StagedClip(36, 12.0, (_van(130, 110, 9, until=10),), lambda time: 3 * time),
