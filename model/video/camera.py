@@ -219,15 +219,19 @@ def registration_to(reference: Image) -> Callable[[Image], tuple[Transform, floa
         transform = None
         if len(sources) > 2:
             transform, flags = cv2.estimateAffinePartial2D(sources, targets, ransacReprojThreshold=_INLIER_PX)
-        if transform is None or not _is_background(transform, sources, inliers := flags[:, 0] > 0, grey.shape):
+        if transform is None:
             return IDENTITY, 0.0
+        inliers = flags[:, 0] > 0
         tighter = _INLIER_PX / 2  # slow objects pass the first threshold, and would drag the transform along
         refit, _ = cv2.estimateAffinePartial2D(sources[inliers], targets[inliers], ransacReprojThreshold=tighter)
         transform = transform if refit is None else refit
         is_still = displacement_px(transform, grey.shape) < _NEGLIGIBLE_PX or (
             2 * _median_difference(grey, target) < _median_difference(warp_affine(grey, transform), target)
         )  # the pixels contradict the corners, which lie on a herd
-        return IDENTITY if is_still else transform, float(inliers.sum() / len(points))
+        transform = IDENTITY if is_still else transform
+        if not _is_background(transform, sources, inliers, grey.shape):
+            return IDENTITY, 0.0
+        return transform, float(inliers.sum() / len(points))
 
     return register
 

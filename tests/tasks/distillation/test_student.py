@@ -110,7 +110,7 @@ def test_a_student_of_hazy_footage_must_be_sure_of_its_objects(overrides, sees_f
     monkeypatch.setattr(training_data, "frame_of", lambda camera, index: 100 + frame_of(camera, index) // 8)
     dataset = write_dataset(tmp_path / "dataset", num_frames=(NUM_FRAMES,), gaps=())
     request = TrainingRequest(datasets=[(dataset, 0)], preset="realtime", overrides=overrides)
-    assert resolve(request, local_settings(tmp_path)).experiment.method.sees_faint == sees_faint
+    assert resolve(request, local_settings(tmp_path)).stages[0].method.sees_faint == sees_faint
 
 
 @pytest.mark.parametrize("sees_faint", [False, True])
