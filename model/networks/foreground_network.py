@@ -2,9 +2,8 @@
 
 from __future__ import annotations
 
-from collections.abc import Mapping
 from itertools import pairwise
-from typing import Any, NamedTuple, cast
+from typing import NamedTuple, cast
 
 import torch
 from jaxtyping import Float
@@ -22,7 +21,6 @@ SIZE_MULTIPLE = 16
 _STEM = 16  # channels at 1/2 of the resolution
 _WIDTHS = (24, 48, 64, 96)  # at 1/4 to 1/32
 _BOX_UNIT_PX = 12.0
-_DETECTOR = "detector"  # begins the names of the layers that ``DetectorNetwork`` adds
 
 
 class Foreground(NamedTuple):
@@ -39,7 +37,7 @@ class Foreground(NamedTuple):
 class ForegroundNetwork(nn.Module):
     """A U-Net of 400 000 parameters that works mostly at a quarter of the resolution and below.
 
-    It is the part of ``DetectorNetwork`` that predicts the masks, and loads the weights of either.
+    ``tasks/recipes/foreground_network.py`` trains it.
     """
 
     def __init__(self) -> None:
@@ -90,19 +88,9 @@ class ForegroundNetwork(nn.Module):
         weight = F.pad(first.weight, (0, 0, 0, 0, 0, padding)) if padding else first.weight
         return cast(Tensor, self.stem[1:](F.conv2d(planes, weight, first.bias, first.stride)))
 
-    def load_state_dict(self, state_dict: Mapping[str, Any], strict: bool = True, assign: bool = False) -> Any:
-        """Load the weights, without those of a detector's second decoder if this network has none."""
-        own = state_dict if hasattr(self, _DETECTOR) else without_detector(state_dict)
-        return super().load_state_dict(own, strict, assign)
-
     def folded(self) -> ForegroundNetwork:
         """Return a faster copy for inference, with the batch normalisations folded into the convolutions."""
         return folded(self)
-
-
-def without_detector(state: Mapping[str, Tensor]) -> dict[str, Tensor]:
-    """Return the weights of a ``DetectorNetwork`` that belong to ``ForegroundNetwork``."""
-    return {name: value for name, value in state.items() if not name.startswith(_DETECTOR)}
 
 
 def _pointwise(layer: nn.Module, x: Float[Tensor, "b c h w"]) -> Float[Tensor, "b d h w"]:

@@ -60,6 +60,9 @@ class FromMotion(Pipeline, WithFormerSettings):
         chunk = measurement.store(images, frame_rate)
         if (inset := find_inset(chunk)) is not None:
             chunk = measurement.store((cropped(image, inset) for image in chunk.images), frame_rate)
+        if networks.detector and not chunk.is_burst:  # it leaves ghosts on the poor plate of a few stills
+            networks = replace(networks, foreground=networks.detector)
+            measurement = replace(measurement, networks=networks)
         if unfamiliar := is_unfamiliar(chunk.images, networks):
             networks = replace(networks, cue=None)
         for scene in self._scenes(measurement, chunk, observer):

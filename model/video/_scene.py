@@ -165,7 +165,7 @@ class Measurement:
         estimator = networks.flow_estimator
         flow = (self.flow, estimator.name, estimator.weights_sha256) if estimator else self.flow
         motion = (self.motion, networks.segmenter)
-        return self.camera, flow, motion, self.subtraction, networks.foreground, networks.device.type
+        return self.camera, flow, motion, self.subtraction, networks.foreground, networks.detector, networks.device.type
 
     def _has_plate(self, chunk: Chunk) -> bool:
         is_possible = self.subtracts_background and self.networks.foreground is not None

@@ -1,4 +1,4 @@
-"""Reads the material of ``detector_network``. The training of a ``ForegroundNetwork`` alone remains for its callers."""
+"""Train ``ForegroundNetwork`` on rendered scenes and on pseudo-labelled videos. An interrupted run resumes."""
 
 from __future__ import annotations
 
@@ -92,7 +92,6 @@ def train_foreground_network(
     """Train from the last ``checkpoint``, or else from the weights ``start``, and save the network to ``path``.
 
     With ``follows``, half of the cameras move. With ``sees_faint``, a third of the scenes have little contrast.
-    No bundled checkpoint comes from this function; ``train_detector_network`` covers all of these scenes.
     """
     return train_resumably(
         ForegroundNetwork, partial(_losses, material, follows, sees_faint), path, checkpoint, recipe, num_steps, start

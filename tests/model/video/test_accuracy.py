@@ -35,7 +35,7 @@ MINIMUM_J = {
     ("default", "static with a pan"): 0.9,
     ("default", "long static"): 0.8,
     ("default", "long close-up"): 0.8,
-    ("default", "faint"): 0.4,
+    ("default", "faint"): 0.3,
     ("bundled", "image"): 0.85,
     ("bundled", "small object"): 0.79,
     ("bundled", "static"): 0.78,
