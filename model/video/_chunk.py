@@ -74,7 +74,7 @@ class Networks:
     foreground: ForegroundNetwork | None = None
     """Folded, on ``device``: the bundled one, or a student's own. With None, there is no background subtraction."""
     detector: ForegroundNetwork | None = None
-    """A ``DetectorNetwork`` that takes its place in the default pipeline, except in bursts."""
+    """A ``DetectorNetwork`` that takes its place in the default pipeline, in chunks of 32 frames or more."""
     following: ForegroundNetwork | None = None
     """Takes the place of ``foreground`` while the plate follows a moving camera."""
     faint: ForegroundNetwork | None = None

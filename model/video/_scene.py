@@ -20,7 +20,7 @@ from model.video.cues.motion import Motion, MotionSegmentation
 from model.video.registration import MIN_TRAVEL
 
 _LONG_SECONDS = 8.0
-_MIN_SAMPLED_FRAMES = 32  # with fewer, 24 samples save too little
+MIN_SAMPLED_FRAMES = 32  # with fewer, 24 samples save too little
 
 
 @dataclass(frozen=True, kw_only=True)
@@ -118,7 +118,7 @@ class Measurement:
 
     def can_sample(self, chunk: Chunk, min_seconds: float) -> bool:
         """Return whether a chunk is one static stretch of ordinary video, and long enough to be sampled."""
-        is_long = len(chunk) >= max(min_seconds * chunk.frame_rate, _MIN_SAMPLED_FRAMES)
+        is_long = len(chunk) >= max(min_seconds * chunk.frame_rate, MIN_SAMPLED_FRAMES)
         if not (is_long and len(chunk.camera.stretches) == 1 and self._has_plate(chunk)):
             return False
         return not flow_fails(chunk.images, self.networks.flow_estimator, self.flow)
