@@ -123,6 +123,6 @@ CLIPS = {
     ),
     "faint": StagedClip(14, 12.0, (Figure("camouflage", 30, lambda time: (100 + 5 * time, 192), opacity=0.25),)),
     "van and bird": StagedClip(14, 8.0, (_van(130, 80, 14), replace(_BIRD, width_px=70, is_wanted=False))),
-    "van and scenery": StagedClip(48, 6.0, (_van(110, 40, 6.5), _SWAYING)),
+    "van and scenery": StagedClip(24, 6.0, (_van(110, 40, 10), _SWAYING)),
     "long pause": StagedClip(36, 12.0, (_van(130, 110, 9, until=10),), lambda time: 3 * time),
 }
