@@ -239,10 +239,10 @@ def registration_to(reference: Image) -> Callable[[Image], tuple[Transform, floa
 def _is_background(
     transform: Transform, points: Points, inliers: Bool[np.ndarray, " n"], size: tuple[int, ...]
 ) -> bool:
-    """Return whether the largest rigid layer is the scene: it has a third of the points, or rests around the others.
+    """Return whether the largest rigid layer is the scene: it has a third of the points, or is static and widespread.
 
     The road of a traffic jam has few corners, but they lie all over the frame. A car's bonnet is confined to a strip,
-    and the distant scenery of a travelling camera drifts.
+    and the distant scenery of a moving camera drifts.
     """
     if 3 * inliers.sum() >= len(points):
         return True

@@ -38,6 +38,7 @@ class SteadyRegions:
     min_area_px: float = 45.0
     """Its usual area in the map of the change, which has half the working resolution. Specks are smaller."""
     min_seconds: float = 0.5
+    """The duration of the track."""
     min_travel: float = 1.25
     """The distance between the ends of the track, in sides of a square of that area."""
 

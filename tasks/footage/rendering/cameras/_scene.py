@@ -89,7 +89,7 @@ class CameraScene:
         is_faint: whether the figures before a photograph have little contrast; see ``LowVisibility``.
         population: which objects the scene has.
         has_plants: whether a photograph gets ``undergrowth`` and drifting specks. More of these scenes are empty.
-        drives: whether a camera that travels does so forwards.
+        drives: whether a camera that translates moves forwards, as a dashcam does.
     """
 
     def __init__(
