@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import math
 from collections import deque
 from collections.abc import Iterator, Mapping
 from functools import partial
@@ -26,6 +27,8 @@ from tasks.recipes._small_networks import train_resumably
 from tasks.training.data import DetectorEpisode, detector_loss
 
 NUM_STEPS = 27_000
+"""Of the first stage."""
+_SECOND_STAGE_FRACTION = 1 / 6
 _BATCH_SIZE = 16
 _NUM_EPISODES = 300  # with fewer, the network memorises those that are being played
 _END_PROBABILITY = 0.04  # per frame, so that it sees more different scenes
@@ -57,16 +60,42 @@ _STYLES = (
 )
 
 
+_HARD_STYLES = (
+    _Style(0.38, video_fraction=0.3, plants=0.35),
+    _Style(0.17, is_faint=True, plants=0.5),
+    _Style(0.10, "dense", plants=0.15),
+    _Style(0.01, "dense", is_faint=True),
+    _Style(0.13, "tiny", plants=0.4),
+    _Style(0.20, video_fraction=0.25, is_moving=True),
+    _Style(0.01, "tiny", is_moving=True),
+)
+
+
+class _Stage(NamedTuple):
+    styles: tuple[_Style, ...]
+    strides: tuple[int, ...]
+    """Frames per step of an episode; large ones imitate a burst of photos."""
+    is_hard: bool
+    first_seed: int
+
+
+_FIRST_STAGE = _Stage(_STYLES, (1, 1, 1, 2), is_hard=False, first_seed=0)
+_SECOND_STAGE = _Stage(_HARD_STYLES, (1, 1, 1, 1, 1, 2, 2, 3, 5), is_hard=True, first_seed=1 << 40)
+
+
 class _Recordings(Dataset[Recording]):
     """The scene of each seed, in one of the styles of the training."""
 
-    def __init__(self, material: Material) -> None:
+    def __init__(self, material: Material, stage: _Stage) -> None:
         self._material = material
+        self.stage = stage
 
     def __getitem__(self, seed: int) -> Recording:
         cv2.setNumThreads(0)  # OpenCV's threads do not survive the fork
+        seed += self.stage.first_seed
         rng = np.random.default_rng((seed, 1))
-        style = _STYLES[rng.choice(len(_STYLES), p=[each.fraction for each in _STYLES])]
+        styles = self.stage.styles
+        style = styles[rng.choice(len(styles), p=[each.fraction for each in styles])]
         scene = CameraScene(
             seed,
             self._material,
@@ -76,6 +105,7 @@ class _Recordings(Dataset[Recording]):
             population=style.population,
             has_plants=rng.random() < style.plants,
             drives=rng.random() < _DRIVING_FRACTION,
+            is_hard=self.stage.is_hard,
         )
         return Recording.of(scene, rng, with_past=rng.random() < _PAST_FRACTION)
 
@@ -88,8 +118,19 @@ def train_detector_network(
     num_steps: int = NUM_STEPS,
     start: Path | None = None,
 ) -> dict[str, float]:
-    """Train from the last ``checkpoint``, or else from the weights ``start``, and save the network to ``path``."""
-    losses = partial(_losses, _Recordings(material))
+    """Train both stages from their last checkpoints, and save the network to ``path``.
+
+    The first stage takes ``num_steps``, unless the weights ``start`` replace it. The second one fine-tunes the network
+    on harder scenes.
+    """
+    if start is None:
+        start = checkpoint.with_suffix(".safetensors")
+        losses = partial(_losses, _Recordings(material, _FIRST_STAGE))
+        train_resumably(DetectorNetwork, losses, start, checkpoint, recipe, num_steps)
+        recipe = {**recipe, "first_stage_steps": num_steps}
+    num_steps = math.ceil(_SECOND_STAGE_FRACTION * num_steps)
+    checkpoint = checkpoint.with_stem(f"{checkpoint.stem}-{num_steps}")
+    losses = partial(_losses, _Recordings(material, _SECOND_STAGE))
     return train_resumably(DetectorNetwork, losses, path, checkpoint, recipe, num_steps, start)
 
 
@@ -106,6 +147,6 @@ def _losses(source: _Recordings, network: DetectorNetwork, steps: range) -> Iter
         for slot in rng.choice(len(episodes), _BATCH_SIZE, replace=False):
             if (episode := episodes[slot]) is None or episode.is_finished or rng.random() < _END_PROBABILITY:
                 replay = Replay(recordings[int(rng.integers(len(recordings)))], rng)
-                episode = episodes[slot] = DetectorEpisode(replay, rng)
+                episode = episodes[slot] = DetectorEpisode(replay, rng, source.stage.strides)
             batch.append(episode)
         yield detector_loss(network, batch, as_mosaics=step % 2 == 1).total

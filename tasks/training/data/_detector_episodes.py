@@ -30,11 +30,11 @@ _NEIGHBOURS = np.ones((3, 3), np.uint8)
 class DetectorEpisode(DisturbedEpisode):
     """Starts as a stream does, with or without a past, or as the default pipeline's second run does, in hindsight."""
 
-    def __init__(self, scene: Replay, rng: np.random.Generator) -> None:
+    def __init__(self, scene: Replay, rng: np.random.Generator, strides: Sequence[int] = (1, 1, 1, 2)) -> None:
         self._has_hindsight = not (scene.is_moving or scene.has_past) and rng.random() < _HINDSIGHT_FRACTION
         with_prior = 0.4 if self._has_hindsight or scene.is_moving else 0.1
         super().__init__(scene, rng, with_past=float(scene.has_past), with_prior=with_prior)
-        self.stride = int(rng.choice([1, 1, 1, 2]))
+        self.stride = int(rng.choice(strides))
         if self._has_hindsight:
             self._start_from_median(rng)
 

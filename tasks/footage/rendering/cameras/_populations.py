@@ -88,10 +88,11 @@ def _places(
 
 
 def tiny_figures(
-    rng: np.random.Generator, material: Material, backdrop: Image, num_frames: int, frame_rate: float
+    rng: np.random.Generator, material: Material, backdrop: Image, num_frames: int, frame_rate: float, is_hard: bool
 ) -> list[Figure]:
     """Return a few distant objects. Each is brighter or darker than the place that it passes, so that it is visible."""
     size_px = log_uniform(rng, 3, 14) if rng.random() < 0.75 else log_uniform(rng, 14, 40)
+    size_px *= rng.uniform(0.6, 1) if is_hard else 1
     kind = int(rng.choice(list(_TINY_KINDS), p=list(_TINY_KINDS.values())))
     flatness = rng.uniform(0.65, 1) if rng.random() < 0.8 else rng.uniform(0.2, 0.65)
     figures = []

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Iterator, Sequence
 from dataclasses import dataclass
 from fractions import Fraction
 
@@ -11,15 +11,18 @@ import cv2
 import numpy as np
 from jaxtyping import Float, UInt8
 
+from model.masks import Image, components
 from model.video.registration import CameraStep
 from tasks.footage.rendering.cameras._noise import COLUMNS, ROWS
-from tasks.footage.rendering.cameras._scene import CameraScene, SceneFrame
+from tasks.footage.rendering.cameras._scene import FILMED, CameraScene, SceneFrame
 
 _MAX_FRAMES = 32
 _PAST_FRAMES = 6
 _STILL_PX = 0.3
 _VISIBLE_PX = 0.8  # a figure's motion shows from this distance on, plus a fraction of its size
 _VISIBLE_FRACTION = 0.015
+_CHANGED_LEVELS = 12
+_NEAR_CHANGE = np.ones((11, 11), np.uint8)
 _MIRROR = np.array([[-1, 0, COLUMNS - 1], [0, 1, 0], [0, 0, 1.0]])
 
 
@@ -49,6 +52,9 @@ class Recording:
         by_id = _motion_flags(scene, indices)
         motion = [each.is_waiting for each in frames[: len(past)]]
         motion += [row[each.ids] for each, row in zip(frames[len(past) :], by_id, strict=True)]
+        if scene.is_hard and not scene.is_moving and any(FILMED in each.ids for each in frames):
+            filmed = _filmed_flags([scene.backdrop(index) for index in (*past, *indices)], frames)
+            motion = [own | other for own, other in zip(motion, filmed, strict=True)]
         images = np.stack([each.image for each in frames])
         flags = [own + 2 * each.shadows + 4 * each.particles for own, each in zip(motion, frames, strict=True)]
         return cls(
@@ -70,6 +76,23 @@ def _motion_flags(scene: CameraScene, indices: range) -> UInt8[np.ndarray, "t 25
         table[reach_px < _VISIBLE_PX + _VISIBLE_FRACTION * size_px, number] = 8
         table[reach_px <= _STILL_PX, number] = 1
     return table
+
+
+def _filmed_flags(backdrops: Sequence[Image], frames: Sequence[SceneFrame]) -> Iterator[UInt8[np.ndarray, "h w"]]:
+    """Yield the same bits for the pseudo-labels of a video, which also cover objects that move only at other times.
+
+    An object without any change is waiting. It is unclear until a tenth of it has changed, and so are its parts that
+    are far from any change.
+    """
+    has_changed = np.zeros(frames[0].ids.shape, np.bool_)
+    for backdrop, frame in zip(backdrops, frames, strict=True):
+        has_changed |= cv2.blur(cv2.absdiff(backdrop, backdrops[0]).max(2), (3, 3)) > _CHANGED_LEVELS
+        is_filmed = frame.ids == FILMED
+        flags = 8 * (is_filmed & (cv2.dilate(has_changed.view(np.uint8), _NEAR_CHANGE) == 0)).view(np.uint8)
+        for region in components(is_filmed, 1)[1]:
+            if (changed := has_changed[region.box][region.mask].mean()) < 0.1:
+                flags[region.box][region.mask] = 8 if changed else 1
+        yield flags
 
 
 def _through_h264(images: UInt8[np.ndarray, "t h w 3"], rng: np.random.Generator) -> UInt8[np.ndarray, "t h w 3"]:

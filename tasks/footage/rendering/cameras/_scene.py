@@ -19,6 +19,7 @@ from tasks.footage.rendering.cameras._figures import Figure, random_figures
 from tasks.footage.rendering.cameras._low_visibility import LowVisibility, _specks, undergrowth
 from tasks.footage.rendering.cameras._material import LabelledVideo, Material, random_view, sampled
 from tasks.footage.rendering.cameras._noise import COLUMNS, ROWS, SIZE, MovingNoise, coloured, log_uniform
+from tasks.footage.rendering.cameras._plumes import diffuse_shade, plumes
 from tasks.footage.rendering.cameras._populations import dense_figures, plain_above, tiny_figures
 from tasks.footage.rendering.cameras._sensor import Sensor
 from tasks.footage.rendering.cameras._side_effects import SideEffects
@@ -90,6 +91,7 @@ class CameraScene:
         population: which objects the scene has.
         has_plants: whether a photograph gets ``undergrowth`` and drifting specks. More of these scenes are empty.
         drives: whether a camera that translates moves forwards, as a dashcam does.
+        is_hard: whether figures may trail smoke and cast diffuse shade, and tiny ones are smaller.
     """
 
     def __init__(
@@ -103,9 +105,11 @@ class CameraScene:
         population: Population = "few",
         has_plants: bool = False,
         drives: bool = False,
+        is_hard: bool = False,
     ) -> None:
         rng = self._rng = np.random.default_rng(seed)
         self._population = population
+        self.is_hard = is_hard
         self.num_frames = int(rng.integers(16, 56))
         self.frame_rate = float(rng.choice(_FRAME_RATES))
         self.is_moving = is_moving
@@ -133,6 +137,8 @@ class CameraScene:
         self._side_effects = SideEffects(rng, has_water=has_water)
         self._blur = rng.uniform(0.2, 0.7) * (rng.random() < 0.3)  # the fraction of a frame that the shutter is open
         self._occluder = self._random_occluder() if rng.random() < 0.2 else None
+        has_plumes = is_hard and population == "few"
+        self._plumes = [*filter(None, [plumes(rng, self.frame_rate), diffuse_shade(rng)])] if has_plumes else []
 
     def _add_effects(self, material: Material, *, is_real: bool, is_faint: bool, has_plants: bool) -> bool:
         """Choose what changes without being an object, and return whether that includes water."""
@@ -165,7 +171,7 @@ class CameraScene:
         if self._population == "dense":
             return dense_figures(rng, material, *timing)
         if self._population == "tiny":
-            return tiny_figures(rng, material, self._backdrop(0, np.zeros(2))[0], *timing)
+            return tiny_figures(rng, material, self._backdrop(0, np.zeros(2))[0], *timing, self.is_hard)
         return random_figures(rng, material, *timing, is_faint)
 
     def _photo(self, material: Material) -> _Backdrop:
@@ -242,6 +248,10 @@ class CameraScene:
             return None
         return CameraStep(self._pose(stop) @ np.linalg.inv(self._pose(start)), (stop - start) * self._parallax_px)
 
+    def backdrop(self, index: int) -> Image:
+        """Return the photograph or the video's frame, without figures, effects or shake."""
+        return self._backdrop(index, np.zeros(2))[0]
+
     def frame(self, index: int) -> SceneFrame:
         """Render a frame. A negative index gives the scene's past, in which only the waiting figures are present."""
         seconds = index / self.frame_rate
@@ -254,6 +264,8 @@ class CameraScene:
         shadows = np.zeros(SIZE, np.bool_)
         if present and not self._medium:  # diffuse light casts no shadows
             image, shadows = self._side_effects.draw(image, [figure for _, figure in present], max(0, index))
+            for plume in self._plumes if index >= 0 else ():
+                image = plume(image, self.figures, index)
         boxes = self._draw_figures(image, ids, present, max(0, index))
         for effect in self._before:
             image = effect(image, seconds)
