@@ -11,7 +11,8 @@ import tempfile
 import time
 from pathlib import Path
 
-from pipelines.request import TrainingRequest, resolve
+from pipelines._resolve import resolve
+from pipelines.request import TrainingRequest
 from tasks.compute import use_threads
 from tasks.dataset.windows import count_frames
 from tasks.distillation import label_datasets

@@ -12,8 +12,9 @@ from pathlib import Path
 from unittest.mock import patch
 
 from model.video import VideoPredictor
+from pipelines._resolve import resolve
 from pipelines.demo import PRESET, isolate_in
-from pipelines.request import TrainingRequest, resolve
+from pipelines.request import TrainingRequest
 from tasks.compute import use_threads
 from tasks.distillation import label_datasets
 from tasks.footage.rendering import render_footage

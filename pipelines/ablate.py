@@ -13,10 +13,10 @@ from typing import Annotated, Any
 
 from prefect import flow, get_run_logger, task
 
+from pipelines._training_steps import train_preset
 from pipelines.evaluate import BenchmarkName, FeatureSourceName, score_sequences
-from pipelines.runtime import EXPERIMENTS, RETRY_TRANSIENT, load_settings, publish_table
+from pipelines.runtime import EXPERIMENTS, load_settings, publish_table, retried
 from pipelines.runtime.parameters import Preset, one_of
-from pipelines.train import run_training
 from tasks.errors import AblationError
 from tasks.evaluation import require_writable
 from tasks.evaluation.ablation import (
@@ -97,7 +97,7 @@ def run_table(request: AblationRequest, folder: Location, json_file: str | None)
     return publish_ablation(plan, records, folder, json_file)
 
 
-@task(retries=2, retry_delay_seconds=[2, 10], **RETRY_TRANSIENT)
+@task(**retried(2, 10))
 def plan_rows(request: AblationRequest, folder: Location, json_file: str | None) -> AblationPlan:
     """Validate the request first, so that a misspelt key or a missing benchmark does not surface after hours."""
     prove_writable(folder)
@@ -129,10 +129,7 @@ def train_and_score(request: AblationRequest, planned: PlannedRow) -> None:
     row = planned.row
     model = row.model or ""
     if planned.dataset is not None and planned.version is not None:
-        overrides = list(planned.overrides)
-        dataset = planned.dataset
-        trained = run_training(planned.experiment, overrides, dataset, planned.version, None, None, None)
-        model = trained["model"]
+        model = train_preset(planned.experiment, planned.overrides, planned.dataset, planned.version).model_uri
     score_sequences(
         folder=model,
         reference=row.name if row.model else model,

@@ -10,16 +10,17 @@ from typing import Any
 
 from prefect import flow
 
+from pipelines._training_steps import pin_version, train_preset
 from pipelines.ablate import run_table
 from pipelines.evaluate import BenchmarkName, find_model
 from pipelines.runtime import EXPERIMENTS, load_settings
-from pipelines.train import pin_version, run_training
 from tasks.errors import ConfigError
 from tasks.evaluation import describe_model
 from tasks.evaluation.ablation import AblationRequest, AblationRow, AblationTable
 from tasks.experiment import available_presets
 from tasks.storage import location
 from tasks.text import plural
+from tasks.training._internal import Override
 
 SMALL_PRESETS = {"gwm": "gwm_unet_davis16", "amd": "amd_davis16", "imas": "imas_davis16"}
 """The preset that a bare method name stands for; each is sized for two CPU cores."""
@@ -113,9 +114,9 @@ def preset_of(name: str) -> str | None:
 
 def seconds_per_step(preset: str, overrides: list[str], dataset: str) -> float:
     """Time a short trial training, whose result later calls reuse."""
-    trial = [*overrides, f"optimisation.num_steps={TRIAL_STEPS}"]
-    trained = run_training(preset, trial, dataset, pin_version(dataset, None), None, None, None)
-    return (describe_model(trained["model"]).training_seconds or 1.0) / TRIAL_STEPS
+    trial: list[str | Override] = [*overrides, Override("optimisation.num_steps", TRIAL_STEPS)]
+    trained = train_preset(preset, trial, dataset, pin_version(dataset, None))
+    return (describe_model(trained.model_uri).training_seconds or 1.0) / TRIAL_STEPS
 
 
 def steps_within(minutes: float, seconds: float) -> int:

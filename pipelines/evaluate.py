@@ -5,23 +5,21 @@ from __future__ import annotations
 import json
 import logging
 import time
-from collections.abc import Mapping, Sequence
 from dataclasses import asdict
 from typing import Annotated, Any
 
 from prefect import flow, task
 
 from pipelines._legacy.parameters import idle
+from pipelines._reports.scores import join_adapted, publish_scores, score_tables
 from pipelines.masks import choose_predictor, progress_position
-from pipelines.runtime import RETRY_TRANSIENT, Progress, load_settings, publish_table
+from pipelines.runtime import Progress, load_settings, retried
 from pipelines.runtime.parameters import CrfName, Natural, one_of
 from tasks.compute import num_cpus, select_device
 from tasks.errors import ConfigError
 from tasks.evaluation import (
-    LABEL_FREE,
     ClusteringBaseline,
     EvaluationJob,
-    EvaluationReport,
     evaluate,
     log_evaluation,
     require_writable,
@@ -44,7 +42,6 @@ BenchmarkName = Annotated[str, one_of(BENCHMARKS)]
 AnyBenchmarkName = Annotated[str, one_of((*BENCHMARKS, *OBJECT_BENCHMARKS))]
 FeatureSourceName = Annotated[str, one_of(FEATURE_NAMES)]
 
-_IMAGES_LISTED = 20  # the worst ones; the JSON has all
 _LEAST_IMAGES_FOR_RAY = 64  # with fewer images, starting Ray costs more than it saves
 
 
@@ -131,13 +128,13 @@ def require_scorable(model: str | None, benchmark: str, adapt_steps: int) -> Non
         raise ConfigError(f"adapt_steps={adapt_steps}: still images have no motion to adapt to; leave it 0")
 
 
-@task(retries=2, retry_delay_seconds=[2, 10], **RETRY_TRANSIENT)
+@task(**retried(2, 10))
 def find_model(model: str) -> str:
     """Return the local folder of the model that a reference names."""
     return str(resolve_model(model, load_settings()))
 
 
-@task(retries=1, retry_delay_seconds=10, **RETRY_TRANSIENT)
+@task(**retried(10))
 def score_sequences(
     folder: str | None,
     reference: str,
@@ -190,16 +187,14 @@ def score_sequences(
         "coverage": opened.coverage,
         "notes": list(evaluation.report.notes),
         "by_name": evaluation.report.headline_by_name(),
-        "sequences": _sequence_rows(evaluation.report),
-        "averages": _average_rows(evaluation.report),
-        "categories": _category_rows(evaluation.report),
+        **score_tables(evaluation.report),
         "adaptations": adaptations,
         **written,
         "mlflow_run": log_evaluation(evaluation, settings),
     }
 
 
-@task(retries=1, retry_delay_seconds=10, **RETRY_TRANSIENT)
+@task(**retried(10))
 def score_objects(
     folder: str | None,
     reference: str,
@@ -255,85 +250,3 @@ def scored_at_once(settings: Settings, benchmark: Benchmark) -> int | None:
         return count
     at_once = min(count, settings.ray_cpus or num_cpus())
     return at_once if at_once > 1 else None
-
-
-def join_adapted(result: dict[str, Any], adapted: dict[str, Any]) -> dict[str, Any]:
-    """Put the scores after adaptation beside those before it."""
-    sequences = beside_adapted(result["sequences"], adapted["sequences"])
-    for row in sequences:
-        skipped = adapted["adaptations"][row["sequence"]]["skipped"]
-        row["adaptation"] = f"none: {skipped}" if skipped else "done"
-    return {
-        **result,
-        "sequences": sequences,
-        "averages": beside_adapted(result["averages"], adapted["averages"]),
-        "categories": beside_adapted(result.get("categories", ()), adapted.get("categories", ())),
-        "adapted_headline": adapted["headline"],
-        "adapted_page": adapted["page"],
-        "adaptations": adapted["adaptations"],
-    }
-
-
-def beside_adapted(before: Sequence[Mapping[str, Any]], after: Sequence[Mapping[str, Any]]) -> list[dict[str, Any]]:
-    """Return rows in which every score, a float or None, is followed by the one after adaptation."""
-    rows = []
-    for first, second in zip(before, after, strict=True):
-        row: dict[str, Any] = {}
-        for column, value in first.items():
-            row[column] = value
-            if value is None or isinstance(value, float):
-                row[f"{column}, adapted"] = second[column]
-        rows.append(row)
-    return rows
-
-
-@task
-def publish_scores(result: dict[str, Any]) -> None:
-    """Attach the scores to the flow run as tables."""
-    publish_table(result["averages"], key="averages", description="Average scores by foreground choice and protocol")
-    if result.get("categories"):
-        publish_table(result["categories"], key="categories", description="CDnet's F-measure by category")
-    publish_table(result["sequences"], key="sequences", description=f"Per sequence, {result['coverage']}")
-
-
-def _sequence_rows(report: EvaluationReport) -> list[dict[str, Any]]:
-    listed = report.worst_first()[:_IMAGES_LISTED] if report.of_images else report.sequences
-    rows = []
-    cdnet = report.f_measures
-    for sequence in listed:
-        row: dict[str, Any] = {"image, worst first" if report.of_images else "sequence": sequence.name}
-        if not report.of_images:
-            row["frames"] = len(sequence.frames)
-        for choice in report.choices:
-            row[f"J {report.title(choice)}"] = sequence.mean("J", report.headline_protocol, choice)
-        other = "accuracy" if report.of_images else "F"
-        row[f"{other} {report.title(LABEL_FREE)}"] = sequence.mean(other, report.headline_protocol, LABEL_FREE)
-        if cdnet:
-            row["CDnet F-measure"] = cdnet.videos[sequence.name]
-        rows.append(row)
-    return with_nulls(rows)
-
-
-def _category_rows(report: EvaluationReport) -> list[dict[str, Any]]:
-    cdnet = report.f_measures
-    scores = [*cdnet.categories.items(), ("overall", cdnet.overall)] if cdnet else []
-    return [{"category": name, f"F-measure {report.title(LABEL_FREE)}": value} for name, value in scores]
-
-
-def _average_rows(report: EvaluationReport) -> list[dict[str, Any]]:
-    rows: dict[tuple[str, str], dict[str, Any]] = {}
-    for score in report.scores():
-        row = rows.setdefault(
-            (score.foreground, score.protocol),
-            {
-                "foreground": report.title(score.foreground),
-                "labels used": "yes"
-                if score.uses_annotations
-                else "in pretraining"
-                if score.supervised_model
-                else "no",
-                "protocol": score.protocol,
-            },
-        )
-        row[score.measure] = score.value
-    return with_nulls(list(rows.values()))

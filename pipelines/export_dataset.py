@@ -7,7 +7,7 @@ from typing import Annotated, Any
 
 from prefect import flow, task
 
-from pipelines.runtime import RETRY_TRANSIENT, Progress, publish_table
+from pipelines.runtime import Progress, publish_table, retried
 from pipelines.runtime.parameters import Natural, one_of
 from tasks.dataset import open_dataset
 from tasks.inspection.export import DEFAULT_TAR_BYTES, EXPORT_FORMATS, export_dataset
@@ -44,7 +44,7 @@ def export_stored(
     return summary
 
 
-@task(retries=2, retry_delay_seconds=[5, 60], **RETRY_TRANSIENT)
+@task(**retried(5, 60))
 def write_export(
     dataset: str,
     version: int | None,
@@ -72,7 +72,7 @@ def write_export(
     return {"dataset": str(snapshot.pin), **asdict(summary)}
 
 
-@task
+@task(**retried(2, 10))
 def publish_export(summary: dict[str, Any]) -> None:
     """Attach a summary table to the flow run."""
     publish_table([summary], key="export", description=f"Exported {summary['dataset']} to {summary['uri']}")

@@ -3,32 +3,24 @@
 from __future__ import annotations
 
 import logging
-import time
-from collections import Counter
-from collections.abc import Callable, Iterator
-from contextlib import contextmanager
-from dataclasses import asdict
-from datetime import timedelta
 from typing import TYPE_CHECKING, Any, TypeVar, cast
 
 from prefect import flow, get_run_logger, task
 from prefect.events import emit_event
-from prefect.utilities.annotations import quote
+from prefect.utilities.annotations import opaque
 
+from pipelines._growth import emit_growth
 from pipelines._legacy.parameters import fields_by_name
+from pipelines._reports.ingest import IngestRates, publish_drift, report_ingest
 from pipelines.runtime import (
     Progress,
     dataset_lock,
     load_settings,
-    log_step,
-    publish_table,
     read_pending_sources,
     retried,
 )
 from tasks.dataset import Recipe, present_recipes
-from tasks.dataset.kept import kept_sentence
 from tasks.errors import ErrorBudgetError, GwmError, InputError
-from tasks.footage import SKIP_REASONS
 from tasks.ingest import (
     IngestPlan,
     IngestSummary,
@@ -46,9 +38,8 @@ if TYPE_CHECKING:
 
 logger = logging.getLogger(__name__)
 
-Value = TypeVar("Value")
-MAX_ROWS = 500
-"""A table lists at most this many videos, rejected ones first."""
+
+_Value = TypeVar("_Value")
 
 _FULL_RECIPE_NOTICE = (
     "this dataset stores every frame and its optical flow at full size, about 4 GB per minute of 1080p; "
@@ -85,39 +76,19 @@ def ingest_footage(
     Raises:
         ErrorBudgetError: More videos were rejected than the policy allows. Everything is recorded first.
     """
-    with ingested(sources, dataset, recipe, policy, allow_empty, keep_everything) as summary:
-        return summary
-
-
-@contextmanager
-def ingested(
-    sources: list[str],
-    dataset: str,
-    recipe: RecipeRequest,
-    policy: IngestPolicy,
-    allow_empty: bool,
-    keep_everything: bool = False,
-) -> Iterator[dict[str, Any]]:
-    """Ingest and yield the summary. If footage was added, emit ``dataset.grown`` when the block ends, also in an error.
-
-    The event starts ``segment-dataset``, which would compete with a training in the block. This is not a
-    subflow, which would block at its end while the Prefect server is down.
-    """
     sources = add_unseen(sources, dataset)
     with dataset_lock(dataset):
-        plan = plan_videos(sources, dataset, choose_recipe(recipe, dataset, keep_everything), policy, allow_empty)
-        if recipe == RecipeRequest() and not present_recipes(dataset):
-            get_run_logger().warning(_FULL_RECIPE_NOTICE)
-        summary = describe_ingest(ingest_videos(_quoted(plan), dataset, recipe.weights))
-    summary["kept"] = _describe_kept(dataset)
-    publish_ingest(summary, dataset)
+        chosen = choose_recipe(recipe, dataset, keep_everything)
+        plan = plan_videos(sources, dataset, chosen, policy, allow_empty)
+        outcome = ingest_videos(_opaque(plan), dataset, recipe.weights)
+    summary = report_ingest(_opaque(outcome), dataset)
     try:
-        summary["drift"] = detect_drift(dataset, summary["num_ingested"])
-        if over := over_budget(summary["num_ingested"], summary["num_rejected"], policy.max_rejected):
-            raise ErrorBudgetError(over, summary)
-        yield summary
+        summary["drift"] = detect_drift(dataset, summary["num_ingested"], wait_for=[summary])
     finally:
         emit_growth(summary, dataset)
+    if over := over_budget(summary["num_ingested"], summary["num_rejected"], policy.max_rejected):
+        raise ErrorBudgetError(over, summary)
+    return summary
 
 
 @task(**retried(2, 10))
@@ -132,6 +103,8 @@ def add_unseen(sources: list[str], dataset: str) -> list[str]:
 @task(**retried(2, 10))
 def choose_recipe(request: RecipeRequest, dataset: str, keep_everything: bool = False) -> Recipe:
     """Resolve the recipe. This fetches the estimator's weights, so that missing weights fail the flow early."""
+    if request == RecipeRequest() and not present_recipes(dataset):
+        logger.warning(_FULL_RECIPE_NOTICE)
     return make_recipe(request, dataset, keep_everything=keep_everything)
 
 
@@ -170,33 +143,6 @@ def ingest_videos(plan: IngestPlan, dataset: str, weights: str | None) -> Ingest
 
 
 @task(**retried(2, 10))
-def _describe_kept(dataset: str) -> str | None:
-    """Return how much of its footage the dataset holds, and how to keep more; None if it is empty."""
-    return kept_sentence(dataset)
-
-
-@task
-def publish_ingest(summary: dict[str, Any], dataset: str) -> None:
-    """Log the outcome, and attach it to the flow run as two tables."""
-    counts = [f"{kind} {summary[f'num_{kind}']}" for kind in ("ingested", "rejected", "skipped")]
-    counts += [f"{kind} {summary[f'num_{kind}']}" for kind in ("renamed", "removed") if summary[f"num_{kind}"]]
-    counts += [f"left out {kind} ({n})" for kind, n in summary["ignored_files"].items() if kind in SKIP_REASONS]
-    version = "is empty" if summary["version"] is None else f"is at version {summary['version']}"
-    publish_table(summary["videos"], key="ingest-videos", description="Outcome of each video")
-    publish_table(summary["reasons"], key="ingest-reasons", description="Videos by outcome")
-    log_step(f"{', '.join(counts)}; {dataset} {version}")
-    if kept := summary.get("kept"):
-        log_step(kept)
-
-
-def emit_growth(summary: dict[str, Any], dataset: str) -> None:
-    """Emit ``dataset.grown`` if footage was added."""
-    if summary["num_ingested"]:
-        payload = {"dataset": dataset, "version": summary["version"], "num_ingested": summary["num_ingested"]}
-        emit_event("dataset.grown", resource={"prefect.resource.id": f"dataset.{dataset}"}, payload=payload)
-
-
-@task
 def detect_drift(dataset: str, num_added: int) -> dict[str, Any] | None:
     """Compare new footage with the champion's training data, and emit ``footage.drifted`` if it differs.
 
@@ -205,17 +151,7 @@ def detect_drift(dataset: str, num_added: int) -> dict[str, Any] | None:
     report = compare_footage(dataset, num_added) if num_added else None
     if report is None:
         return None
-    found = {
-        "has_drifted": report.has_drifted,
-        "sentence": report.sentence,
-        "champion": report.champion,
-        "page": report.page,
-    }
-    measures = [
-        {"measure": compared.measure, "changed": compared.has_drifted, "finding": compared.sentence}
-        for compared in report.comparisons
-    ]
-    publish_table(measures, key="drift", description=f"New footage: {report.sentence}. Plots: {report.page}")
+    found = publish_drift(report)
     if report.has_drifted:
         payload = {**found, "dataset": dataset, "version": report.version, "recommendation": "retrain-on-new-footage"}
         emit_event("footage.drifted", resource={"prefect.resource.id": f"footage.{dataset}"}, payload=payload)
@@ -236,55 +172,6 @@ def compare_footage(dataset: str, num_added: int = 0) -> DriftReport | None:
         return None
 
 
-def describe_ingest(summary: IngestSummary) -> dict[str, Any]:
-    """Return the summary as plain values."""
-    outcomes = summary.videos
-    by_reason = Counter((outcome.status, outcome.explanation.partition(":")[0]) for outcome in outcomes)
-    first = sorted(outcomes, key=lambda outcome: outcome.status != "rejected")[:MAX_ROWS]
-    shown = ("source", "status", "explanation", "clip", "num_frames")
-    return {
-        "version": summary.version,
-        "num_ingested": summary.num("ingested"),
-        "num_skipped": summary.num("skipped"),
-        "num_rejected": summary.num("rejected"),
-        "num_renamed": summary.num("renamed"),
-        "num_removed": summary.num("removed"),
-        "num_frames": sum(outcome.num_frames for outcome in outcomes),
-        "num_near_duplicates": sum(outcome.num_near_duplicates for outcome in outcomes),
-        "ignored_files": dict(summary.ignored_files),
-        "reasons": [
-            {"status": status, "reason": reason, "videos": number} for (status, reason), number in by_reason.items()
-        ],
-        "videos": [{key: asdict(outcome)[key] for key in shown} for outcome in first],
-    }
-
-
-class IngestRates:
-    """Measures the speed of an ingest."""
-
-    def __init__(self, clock: Callable[[], float] = time.monotonic) -> None:
-        self._clock = clock
-        self._started = clock()
-        self._num_frames = self._num_bytes = self._num_rejected = self._num_done = 0
-
-    def add(self, outcome: VideoOutcome) -> int:
-        """Count a finished video; return the number of finished videos."""
-        self._num_done += 1
-        self._num_frames += outcome.num_frames
-        self._num_bytes += outcome.num_bytes
-        self._num_rejected += outcome.status == "rejected"
-        return self._num_done
-
-    def line(self, num_total: int) -> str:
-        """Return a line with frames and megabytes per second, the number of rejections, and the time left."""
-        seconds = max(self._clock() - self._started, 1e-9)
-        left = timedelta(seconds=round(seconds / max(self._num_done, 1) * (num_total - self._num_done)))
-        return (
-            f"{self._num_frames / seconds:.1f} frames/s, {self._num_bytes / seconds / 1e6:.1f} MB/s, "
-            f"{self._num_rejected} rejected, {left} left"
-        )
-
-
-def _quoted(value: Value) -> Value:
-    """Stop Prefect from traversing thousands of videos in search of futures."""
-    return cast(Value, quote(value))
+def _opaque(value: _Value) -> _Value:
+    """Keep the edge to the task that returned a value, but stop Prefect from searching its thousands of videos."""
+    return cast(_Value, opaque(value))

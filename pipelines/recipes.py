@@ -31,6 +31,7 @@ from tasks.recipes.object_features import train_object_features
 from tasks.registry import code_version, load_things_model, publish_copy
 from tasks.storage import location, prove_writable
 from tasks.training import TrainingResult, train
+from tasks.training._internal import Override
 from tasks.weights import (
     CLICK_NETWORK,
     CLOSE_UP_NETWORK,
@@ -98,75 +99,82 @@ def run_recipe(
     if start and not (start.is_file() and name in _RESUMABLE):
         raise InputError(f"--start {start} for {name}: expected a weights file of one of {', '.join(_RESUMABLE)}")
     if flow_weights:
-        sys.stderr.write("--flow-weights has no effect any more, because no recipe runs RAFT\n")
+        sys.stderr.write("--flow-weights has no effect any more, because no training script runs RAFT\n")
     target = out / _BUNDLED[name].name
     settings = load_settings()
-    recipe: dict[str, Any] = {"recipe": name, "short": short, "code_version": code_version()}
+    provenance: dict[str, Any] = {"recipe": name, "short": short, "code_version": code_version()}
     prove_writable(location(str(out)))
     if name == MOTION_MODEL.name:
         stages = SHORT_STAGES if short else STAGES
         preset = load_experiment("motion", EXPERIMENTS)
         results = train_motion_model(preset, stages, location(str(target)), settings)
-        return _record(target, {**recipe, "stages": [asdict(stage) for stage in stages]}, results)
+        return _record(target, {**provenance, "stages": [asdict(stage) for stage in stages]}, results)
     own = _MANIFEST_OF.get(name, _BUNDLED[name]).with_suffix(".csv")
     manifest = manifest or (own if own.exists() else THINGS_MODEL / "CREDITS.csv")
     if footage is None:
         raise InputError(f"{name} is trained on footage: give the folder of the clips in {manifest} with --footage")
-    recipe["clips"] = clips = verify_clips(manifest, footage, _SHORT_CLIPS if short else None)
+    provenance["clips"] = clips = verify_clips(manifest, footage, _SHORT_CLIPS if short else None)
     files = [str(footage.absolute() / file) for file in clips]
     if name == MASK_REFINER.stem:
-        return train_mask_refiner(files, target, recipe, *((_SHORT_COMPOSITES, _SHORT_STEPS) if short else ()))
+        return train_mask_refiner(files, target, provenance, *((_SHORT_COMPOSITES, _SHORT_STEPS) if short else ()))
     work = out / "work" / hashlib.sha256(json.dumps(clips).encode()).hexdigest()[:12]
     if name == GWM_MODEL.name:
-        return _train_head(files, work, target, recipe)
+        return _train_head(files, work, target, provenance)
     if name in _RESUMABLE:
         uses = dict(zip(files, map(uses_of_clips(manifest).__getitem__, clips), strict=True))
-        return _train_resumable(target, uses, work, recipe, start or _CONTINUED_FROM.get(name))
+        return _train_resumable(target, uses, work, provenance, start or _CONTINUED_FROM.get(name))
     things = load_things_model()  # fails early if DINOv2 is not available
-    recipe["features_sha256"] = things.config.features_sha256
+    provenance["features_sha256"] = things.config.features_sha256
     if name == THINGS_MODEL.name:
         _gwm("ingest", *files, "--dataset", str(work / "dataset"), "--gaps", "1")
         num_steps, num_frames = (_SHORT_STEPS, 24) if short else (_THINGS_STEPS, _THINGS_FRAMES)
-        changes = [f"optimisation.num_steps={num_steps}", f"method.num_frames={num_frames}"]
+        changes = [Override("optimisation.num_steps", num_steps), Override("method.num_frames", num_frames)]
         result = train(load_experiment("things", EXPERIMENTS, changes), str(work / "dataset"), None, settings)
         publish_copy(location(result.model_uri), location(str(target)), None)
-        return _record(target, recipe, [result])
+        return _record(target, provenance, [result])
     steps = {"num_steps": _SHORT_STEPS} if short else {}
     if name == CLICK_NETWORK.stem:
         _gwm("segment", *write_excerpts(files, work / "excerpts"), "--quick", "--out", str(work / "masks"))
-        return train_click_network(work / "masks", things, target, recipe, **steps)
+        return train_click_network(work / "masks", things, target, provenance, **steps)
     _gwm("segment", *files, "--out", str(work / "results"))
     composites = {"num_composites": _SHORT_COMPOSITES} if short else {}
-    return train_object_features(work / "results", things, target, recipe, **steps, **composites)
+    return train_object_features(work / "results", things, target, provenance, **steps, **composites)
 
 
 def _train_resumable(
-    target: Path, uses: dict[str, str], work: Path, recipe: dict[str, Any], start: Path | None
+    target: Path, uses: dict[str, str], work: Path, provenance: dict[str, Any], start: Path | None
 ) -> dict[str, float]:
     """Train a foreground network or a detector on the files in ``uses``."""
     name = target.stem
     is_detector = name in (INSTANCE_NETWORK.stem, CLOSE_UP_NETWORK.stem)
-    num_steps = _SHORT_STEPS if recipe["short"] else instance_network.NUM_STEPS if is_detector else NUM_STEPS
-    if name == DETECTOR_NETWORK.stem and not recipe["short"]:
+    num_steps = _SHORT_STEPS if provenance["short"] else instance_network.NUM_STEPS if is_detector else NUM_STEPS
+    if name == DETECTOR_NETWORK.stem and not provenance["short"]:
         num_steps = detector_network.NUM_STEPS
     origin = f"-{hashlib.sha256(start.read_bytes()).hexdigest()[:12]}" if start else ""
     checkpoint = work / f"{name}{origin}-{num_steps}.pt"
     if is_detector:
         labelled = [(use, instance_network.labelled_frames(file, work / "foreground")) for file, use in uses.items()]
-        return instance_network.train_instance_network(labelled, target, checkpoint, recipe, num_steps, start)
+        return instance_network.train_instance_network(labelled, target, checkpoint, provenance, num_steps, start)
     material = read_material(uses, work / "labels")
     if name == DETECTOR_NETWORK.stem:
-        return detector_network.train_detector_network(material, target, checkpoint, recipe, num_steps, start)
+        return detector_network.train_detector_network(material, target, checkpoint, provenance, num_steps, start)
     kind = {"follows": name == FOLLOWING_NETWORK.stem, "sees_faint": name == FAINT_NETWORK.stem}
-    return train_foreground_network(material, target, checkpoint, recipe, num_steps, start, **kind)
+    return train_foreground_network(material, target, checkpoint, provenance, num_steps, start, **kind)
 
 
-def _train_head(files: list[str], work: Path, target: Path, recipe: dict[str, Any]) -> dict[str, float]:
+def _train_head(files: list[str], work: Path, target: Path, provenance: dict[str, Any]) -> dict[str, float]:
     """Train the head of the preset ``gwm`` from random weights."""
-    changes = ["method.starts_from_bundled=false", "method.learns_from_footage=false", "method.dino.dropout=0.3"]
-    experiment = load_experiment("gwm", EXPERIMENTS, [*changes, "method.dino.decoder=upsampling"])
-    metrics = train_head(files, experiment, work, location(str(target)), *([_SHORT_STEPS] if recipe["short"] else []))
-    (target / "recipe.json").write_text(json.dumps({**recipe, **metrics}, indent=2), encoding="utf-8")
+    changes = [
+        Override("method.starts_from_bundled", False),
+        Override("method.learns_from_footage", False),
+        Override("method.dino.dropout", 0.3),
+        Override("method.dino.decoder", "upsampling"),
+    ]
+    experiment = load_experiment("gwm", EXPERIMENTS, changes)
+    metrics = train_head(
+        files, experiment, work, location(str(target)), *([_SHORT_STEPS] if provenance["short"] else [])
+    )
+    (target / "recipe.json").write_text(json.dumps({**provenance, **metrics}, indent=2), encoding="utf-8")
     return metrics
 
 
@@ -176,9 +184,9 @@ def _gwm(*arguments: str) -> None:
         raise SystemExit(status)
 
 
-def _record(model: Path, recipe: dict[str, Any], results: list[TrainingResult]) -> dict[str, Any]:
+def _record(model: Path, provenance: dict[str, Any], results: list[TrainingResult]) -> dict[str, Any]:
     """Write ``recipe.json`` into a model folder and return the metrics of the last training run."""
-    record = {**recipe, "runs": [asdict(result) for result in results]}
+    record = {**provenance, "runs": [asdict(result) for result in results]}
     (model / "recipe.json").write_text(json.dumps(record, indent=2), encoding="utf-8")
     return results[-1].metrics
 

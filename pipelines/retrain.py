@@ -7,6 +7,7 @@ twice.
 
 from __future__ import annotations
 
+from dataclasses import replace
 from datetime import timedelta
 from functools import partial
 from typing import Any
@@ -14,25 +15,24 @@ from typing import Any
 from prefect import flow, task
 from prefect.runtime import flow_run
 
+from pipelines import _training_steps as steps
+from pipelines._growth import growth_deferred
+from pipelines._reports.training import describe_retraining, publish_retraining
+from pipelines._resolve import camera_overrides, experiment_of, suits_realtime
 from pipelines.evaluate import BenchmarkName, require_benchmark
-from pipelines.ingest import compare_footage, ingested
+from pipelines.ingest import compare_footage, ingest_footage
 from pipelines.request import (
     Retraining,
     TrainingRequest,
-    camera_overrides,
-    experiment_of,
-    suits_realtime,
     training_id_prefix,
 )
 from pipelines.runtime import (
     AUTO,
     EXPERIMENTS,
     load_settings,
-    publish_facts,
     retried,
 )
 from pipelines.runtime.parameters import Natural, PresetOrAuto
-from pipelines.train import explain, find_champion, train_and_judge
 from tasks.dataset import open_dataset
 from tasks.experiment import load_experiment
 from tasks.ingest import is_camera_sample
@@ -103,57 +103,58 @@ def retrain_on_new_footage(
     named = check_request(experiment, overrides, benchmark, root)
     recipe = RecipeRequest(weights=weights, keep_recipe=True, excerpts=True)
     policy = IngestPolicy(exclude=tuple(exclude or ()))
-    with ingested(sources, dataset, recipe, policy, allow_empty, keep_everything) as summary:
-        version = summary["version"]
-        given = overrides or []
-        retrain = partial(_retrain, dataset, version, min_new_percent, anew, force, workers)
-        result = retrain(model, named, given, benchmark, root)
-        if version is not None and needs_camera_model(find_champion(model), dataset, version, given):
-            cameras = retrain(camera_model_name(model), REALTIME, camera_overrides(given), None, None)
+    request = TrainingRequest(
+        datasets=[(dataset, None)],
+        preset=named or AUTO,
+        overrides=overrides or (),
+        training_id=flow_run.id if force else None,  # trains again even if the same training has finished
+        workers=workers,
+    )
+    with growth_deferred():
+        # A subflow would block at its end while the Prefect server is down.
+        ingested = ingest_footage.fn(sources, dataset, recipe, policy, allow_empty, keep_everything)
+        retrain = partial(_retrain, ingested=ingested, min_new_percent=min_new_percent, anew=anew, force=force)
+        result = retrain(model, request, benchmark=benchmark, root=root)
+        version = ingested["version"]
+        if version is not None and needs_camera_model(steps.find_champion(model), dataset, version, overrides or []):
+            for_cameras = replace(request, preset=REALTIME, overrides=camera_overrides(request.overrides))
+            cameras = retrain(camera_model_name(model), for_cameras)
             result["cameras"] = f"{camera_model_name(model)}: {cameras['outcome']}, {cameras['reason']}"
-        return publish(result | ({"footage": summary["kept"]} if summary["kept"] else {}))
+        if ingested["kept"]:
+            result["footage"] = ingested["kept"]
+        return publish_retraining(result)
 
 
 def _retrain(
-    dataset: str,
-    version: int | None,
+    name: str,
+    request: TrainingRequest,
+    *,
+    ingested: dict[str, Any],
     min_new_percent: float,
     anew: bool,
     force: bool,
-    workers: int | None,
-    model: str,
-    named: str | None,
-    overrides: list[str],
-    benchmark: str | None,
-    root: str | None,
+    benchmark: str | None = None,
+    root: str | None = None,
 ) -> dict[str, Any]:
     """Train and judge a challenger for one model name, if one is due."""
-    champion = find_champion(model)
-    is_due, cause = should_retrain(model, dataset, version, min_new_percent)
+    ((dataset, _),) = request.datasets
+    version = ingested["version"]
+    champion = steps.find_champion(name)
+    is_due, cause = should_retrain(name, dataset, version, min_new_percent, wait_for=[ingested])
     if version is None or not (is_due or force):
         return {"outcome": "nothing new", "reason": cause, "dataset_version": version, "champion": champion}
-    request = TrainingRequest(
-        datasets=[(dataset, version if force else None)],
-        preset=named or AUTO,
-        overrides=overrides,
-        retraining=Retraining(name=model, champion=champion, anew=anew),
-        training_id=flow_run.id if force else None,  # trains again even if the same training has finished
-        register_as=model,
-        workers=workers,
-    )
-    trained, record = train_and_judge(request, benchmark, root)
-    assert record is not None
-    clean_up(model, trained["model"])
-    return {
-        "outcome": "promoted" if record.promoted else "kept",
-        "reason": explain(record),
-        "challenger": record.challenger,
-        "champion": record.champion,
-        "dataset_version": record.dataset_version,
-        "cause": cause if is_due else "asked for",
-        "verdict": trained["verdict"],
-        "page": f"runs:/{trained['mlflow_run']}/report/{trained['page'].rpartition('/')[2]}",  # its folder is gone
-    } | ({"warning": trained["warning"]} if "warning" in trained else {})
+    retraining = Retraining(name=name, champion=champion, anew=anew)
+    datasets = [(dataset, version if force else None)]
+    request = replace(request, datasets=datasets, retraining=retraining, register_as=name)
+
+    run = steps.resolve_request(request, wait_for=[cause])
+    labels = steps.label_footage(run)
+    model = steps.train_model(run, wait_for=[labels])
+    comparison = steps.compare_with_baseline(run, model, steps.score_on_benchmark(model, benchmark, root))
+    decision = steps.decide_promotion(run, model, comparison)
+    assert decision is not None
+    clean_up(name, model.model_uri, wait_for=[decision])
+    return describe_retraining(labels, model, comparison, decision, cause if is_due else "asked for")
 
 
 @task(**retried(2, 10))
@@ -215,10 +216,3 @@ def clean_up(model: str, trained_model: str) -> None:
     discard_training(trained_model)
     discard_idle_trainings(settings.runs_root, training_id_prefix(model), ABANDONED_AFTER)
     delete_rejected_versions(model, settings)
-
-
-@task
-def publish(result: dict[str, Any]) -> dict[str, Any]:
-    """Log the result and attach it to the flow run as a table."""
-    publish_facts(result, key="retraining", description=f"Retraining: {result['outcome']}")
-    return result

@@ -9,7 +9,7 @@ from prefect import flow, get_run_logger, task
 
 from pipelines.evaluate import find_model
 from pipelines.masks import choose_predictor, resolve_alias, write_masks
-from pipelines.runtime import RETRY_TRANSIENT, Progress, publish_table
+from pipelines.runtime import Progress, publish_table, retried
 from pipelines.runtime.parameters import CrfName, Natural, Seconds, Share, one_of
 from tasks.errors import InputError
 from tasks.footage import discover
@@ -84,7 +84,7 @@ def segment_footage(
     return result
 
 
-@task(retries=2, retry_delay_seconds=[2, 10], **RETRY_TRANSIENT)
+@task(**retried(2, 10))
 def has_footage(inputs: list[str]) -> bool:
     """Return whether the inputs contain any clip."""
     try:
@@ -94,13 +94,13 @@ def has_footage(inputs: list[str]) -> bool:
         return False
 
 
-@task(retries=2, retry_delay_seconds=[2, 10], **RETRY_TRANSIENT)
+@task(**retried(2, 10))
 def pin_model_version(model: str) -> str:
     """Resolve an alias such as ``@champion`` to its current version, so that provenance names a fixed model."""
     return resolve_alias(model)
 
 
-@task(retries=1, retry_delay_seconds=10, persist_result=False, **RETRY_TRANSIENT)
+@task(persist_result=False, **retried(10))
 def segment_clips(
     inputs: list[str], spec: PredictorSpec, out: str, options: SegmentOptions | None = None
 ) -> dict[str, Any]:
@@ -108,7 +108,7 @@ def segment_clips(
     return write_masks(inputs, spec, out, Progress("segment", key="segment"), options)
 
 
-@task(persist_result=False)  # Prefect would hash and store all rows
+@task(persist_result=False, **retried(2, 10))  # Prefect would hash and store all rows
 def publish_clips(result: dict[str, Any]) -> None:
     """Log the clips and attach them to the flow run; a truncated table lists rejected and flagged clips first."""
     rows = result["clips"]

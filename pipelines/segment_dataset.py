@@ -78,7 +78,7 @@ def segment_clips(dataset: str, spec: PredictorSpec, redo: bool) -> dict[str, An
     return {**vars(found), "method": str(found.method)}
 
 
-@task
+@task(**retried(2, 10))
 def publish_masks(result: dict[str, Any]) -> None:
     """Attach a summary table to the flow run."""
     counts = f"segmented {result['num_made']}, skipped {result['num_there']}, failed {len(result['failed'])}"

@@ -6,10 +6,10 @@ from typing import Annotated, Any
 
 from prefect import flow, task
 
+from pipelines._training_steps import pin_version, train_preset
 from pipelines.evaluate import FeatureSourceName, find_model
-from pipelines.runtime import RETRY_TRANSIENT, Progress, load_settings, publish_table
+from pipelines.runtime import Progress, load_settings, publish_table, retried
 from pipelines.runtime.parameters import Preset, one_of
-from pipelines.train import pin_version, run_training
 from tasks.compute import select_device
 from tasks.errors import ConfigError
 from tasks.evaluation.tuning import (
@@ -23,6 +23,7 @@ from tasks.evaluation.tuning import (
     score_options,
 )
 from tasks.storage import location
+from tasks.training._internal import Override
 from tasks.weights.features import MergingFeatures
 
 
@@ -56,7 +57,7 @@ def tune_model(
     require_known(parameters, model, experiment)
     version = pin_version(dataset, None)
     if NUM_SEGMENTS in parameters:
-        varied = {count: [f"method.num_segments={count}"] for count in segments or [3, 4, 5]}
+        varied = {count: [Override("method.num_segments", count)] for count in segments or [3, 4, 5]}
     else:
         varied = {0: []}
     by = MergingFeatures(name=features, weights=feature_weights, sha256=feature_sha256)
@@ -65,8 +66,7 @@ def tune_model(
         if experiment is None:
             folder = find_model(str(model))
         else:
-            trained = run_training(experiment, [*(overrides or []), *sets], dataset, version, None, None, None)
-            folder = trained["model"]
+            folder = train_preset(experiment, [*(overrides or []), *sets], dataset, version).model_uri
         scored[count] = (folder, score_model(folder, dataset, version, by))
     by_count = options_of_segments({count: options for count, (_, options) in scored.items()})
     folder, options = scored[int(best_option(by_count, NUM_SEGMENTS).value)]
@@ -84,14 +84,14 @@ def require_known(parameters: list[str], model: str | None, experiment: str | No
         raise ConfigError(f"{NUM_SEGMENTS} can not be changed in a finished model: give a preset to train")
 
 
-@task(retries=1, retry_delay_seconds=10, **RETRY_TRANSIENT)
+@task(**retried(10))
 def score_model(folder: str, dataset: str, version: int, by: MergingFeatures) -> list[TunedOption]:
     """Return the candidate values of a model's hyperparameters, each with its alignment."""
     with Progress("measure alignment", key="tune") as progress:
         return score_options(folder, dataset, version, by, device=select_device(load_settings()), on_progress=progress)
 
 
-@task
+@task(**retried(2, 10))
 def publish_choice(options: list[TunedOption], parameters: list[str], folder: str, out: str | None) -> dict[str, Any]:
     """Save the tuned model, and attach the table of candidates to the flow run."""
     shown = [option for name in parameters for option in options if option.parameter == name]

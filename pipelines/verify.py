@@ -6,7 +6,7 @@ from typing import Any
 
 from prefect import flow, task
 
-from pipelines.runtime import RETRY_TRANSIENT, Progress, load_settings, publish_table
+from pipelines.runtime import Progress, load_settings, publish_table, retried
 from pipelines.runtime.parameters import Natural
 from tasks.dataset import open_dataset
 from tasks.errors import DatasetError
@@ -42,7 +42,7 @@ def verify_stored(
     return report
 
 
-@task(retries=1, retry_delay_seconds=30, **RETRY_TRANSIENT)
+@task(**retried(30))
 def check(dataset: str, version: int | None, sample: str, seed: int, weights: str | None) -> VerifyReport:
     """Read all shards, and ingest the sample again in Ray actors."""
     snapshot = open_dataset(dataset, version)
@@ -51,13 +51,13 @@ def check(dataset: str, version: int | None, sample: str, seed: int, weights: st
         return verify_dataset(snapshot, settings, sample=sample, seed=seed, weights=weights, on_progress=progress)
 
 
-@task
+@task(**retried(2, 10))
 def publish_problems(report: VerifyReport) -> None:
     """Attach a table of the differences to the flow run."""
     publish_table(problem_rows(report), key="verify-problems", description=verdict(report))
 
 
-@task
+@task(**retried(2, 10))
 def require_sound(report: VerifyReport) -> None:
     """Raise DatasetError that lists the differences, if there are any."""
     if not report.is_sound:

@@ -34,10 +34,9 @@ from tasks._legacy.settings import (
     notify_ignored,
     without_settings,
 )
+from tasks._presets import Override, parse_overrides, preset_files, read_preset, with_overrides
 from tasks.credentials import conceal, map_strings, reveal_all
-from tasks.documents import load_yaml
-from tasks.errors import ConfigError, InputError
-from tasks.text import decode_text
+from tasks.errors import ConfigError
 
 
 class _Frozen(BaseModel):
@@ -221,67 +220,31 @@ class ExperimentConfig(_Frozen):
 
 def available_presets(folder: Path) -> list[str]:
     """Names of the presets in a folder, sorted."""
-    return sorted(_presets(folder))
+    return list(preset_files(folder))
 
 
-def _presets(folder: Path) -> dict[str, Path]:
-    return {path.stem: path for path in folder.glob("*") if path.suffix.lower() in (".yaml", ".yml")}
-
-
-def load_experiment(name: str, folder: Path, overrides: Sequence[str] = ()) -> ExperimentConfig:
+def load_experiment(name: str, folder: Path, overrides: Sequence[str | Override] = ()) -> ExperimentConfig:
     """Read preset ``name`` from ``folder`` and apply ``key.path=value`` overrides; values are YAML.
 
     Raises ConfigError naming the preset, the key and what was expected.
     """
-    path = _presets(folder).get(name)
-    if path is None:
-        raise ConfigError(f"no experiment {name!r}: expected one of {', '.join(available_presets(folder))}")
-    return resolve_experiment({"name": name, **_read_preset(path)}, overrides)
+    return resolve_experiment(read_preset(name, folder), overrides)
 
 
-def _read_preset(path: Path) -> dict[str, Any]:
-    """Return the tree of a preset; raises ConfigError that names the file and the cause."""
-    try:
-        tree = load_yaml(decode_text(path.read_bytes(), str(path)), str(path))
-    except InputError as error:
-        raise ConfigError(str(error)) from error
-    if tree is None:  # probably a failed copy; training with the defaults would take days
-        raise ConfigError(f"{path} is empty: write settings into it, or 'method: {{}}' for the defaults")
-    if not isinstance(tree, dict) or not all(isinstance(key, str) for key in tree):
-        raise ConfigError(f"{path}: expected groups of settings, such as 'optimisation:' with 'num_steps: 500' below")
-    return tree
-
-
-def resolve_experiment(tree: Mapping[str, Any], overrides: Sequence[str] = ()) -> ExperimentConfig:
+def resolve_experiment(tree: Mapping[str, Any], overrides: Sequence[str | Override] = ()) -> ExperimentConfig:
     """Validate a tree of plain values with overrides applied."""
-    merged = json.loads(json.dumps(tree))
-    for override in overrides:
-        _apply_override(merged, override)
+    parsed = parse_overrides(overrides)
+    merged = with_overrides(tree, parsed)
     for former in legacy_settings(merged):
         notify_ignored(former, LEGACY_SETTINGS[former])
     try:
         config = ExperimentConfig.model_validate(merged)
     except ValidationError as error:
         raise ConfigError(_explain(error, merged)) from error
-    for key in (override.partition("=")[0] for override in overrides):
+    for key, _ in parsed:
         if key in LEGACY_STUDENT_SETTINGS and config.method.is_causal:
             notify_ignored(key, "the student is fine-tuned on whole episodes")
     return config
-
-
-def _apply_override(tree: dict[str, Any], override: str) -> None:
-    path, separator, value = override.partition("=")
-    if not separator or not path:
-        raise ConfigError(f"--set {override!r}: expected key.path=value, such as optimisation.num_steps=500")
-    *parents, leaf = path.split(".")
-    for key in parents:
-        tree = tree.setdefault(key, {})
-        if not isinstance(tree, dict):
-            raise ConfigError(f"--set {override!r}: {key!r} is a value, not a group of keys")
-    try:
-        tree[leaf] = load_yaml(value, f"--set {override!r}")
-    except InputError as error:
-        raise ConfigError(f"{error}. The value is not YAML such as 500 or [1, -1]") from error
 
 
 def _keys_beside(path: Sequence[int | str], tree: Mapping[str, Any]) -> str:

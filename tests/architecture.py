@@ -44,14 +44,14 @@ ROOMS = (
 """The rooms of tasks/: each may import those before it."""
 
 INNER_ROOMS = {
-    "training": ("data", "plans", "state", "loop", "driver", "adaptation"),
+    "training": ("data", "plans", "state", "loop", "driver", "adaptation", "_internal"),
     "segmentation": ("objects", "provenance", "measures", "results", "runs", "mask_commits", "dataset"),
     "review": ("corrections", "local_edits", "prompted", "session", "learn_clicks"),
 }
 """The rooms and files in large rooms: each may import those before it."""
 
 LEAVES = (
-    *("errors", "release", "text", "lazy", "limits", "settings", "experiment"),
+    *("errors", "release", "text", "lazy", "limits", "settings", "experiment", "_presets"),
     *("ingest_options", "object_options", "credentials", "documents", "environment"),
 )
 """What lies loose in tasks/, for all rooms. These files import no room."""
@@ -203,7 +203,9 @@ def _why_not_from_there(module: str, name: str) -> str | None:
         return None
     if _may_take_legacy(module, name):
         return None
-    if any(part.startswith("_") for part in name.split(".")):
+    if module.endswith("._internal") and name.startswith(module.removesuffix("_internal")):
+        return None
+    if "._" in name.removesuffix("._internal") and not _is_shared_in_layer(module, name):
         return f"private; take it from {'.'.join(other)}"
     is_leaf = own[-1] in LEAVES or module in LEGACY_HELPERS
     if own[0] == other[0] == "tasks" and is_leaf and other[-1] in ROOMS and depth == 2:
@@ -211,6 +213,14 @@ def _why_not_from_there(module: str, name: str) -> str | None:
     if own[:-1] == other[:-1] and {own[-1], other[-1]} <= set(rooms):
         return f"{other[-1]} comes after {own[-1]}" if rooms.index(other[-1]) > rooms.index(own[-1]) else None
     return None
+
+
+def _is_shared_in_layer(module: str, name: str) -> bool:
+    """Whether a private file or package lies directly in the importer's layer, which may use it anywhere."""
+    layer, _, path = name.partition(".")
+    return (
+        module.startswith(f"{layer}.") and path.startswith("_") and "._" not in path and not path.startswith("_legacy")
+    )
 
 
 def _may_take_legacy(module: str, name: str) -> bool:

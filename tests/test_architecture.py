@@ -152,6 +152,10 @@ def test_a_right_import_passes(module: str, source: str) -> None:
     [
         ("tasks.ingest._plan", "from tasks.dataset._recipe import Recipe", "take it from tasks.dataset"),
         ("pipelines.train", "def f():\n    from tasks.training import _loop", "take it from tasks.training"),
+        ("pipelines.train", "from tasks._presets import Override", "private"),
+        ("pipelines.train", "from pipelines.runtime._lock import dataset_lock", "take it from pipelines.runtime"),
+        ("tasks.ingest._plan", "from tasks.training._internal import hold_out", "training comes after ingest"),
+        ("tasks.training._internal", "from tasks.dataset._recipe import Recipe", "take it from tasks.dataset"),
         ("tasks.dataset._recipe", "from tasks.ingest import plan_ingest", "ingest comes after dataset"),
         ("tasks.training._loop", "from model.losses._folding import fold", "take it from model.losses"),
         ("tasks.segmentation.runs._a", "from tasks.segmentation.results._write import A", "segmentation.results"),
@@ -174,6 +178,8 @@ def test_an_import_of_a_private_file_is_found(module: str, source: str, reason: 
     ("module", "source"),
     [
         ("tasks.ingest._plan", "from tasks.dataset import Recipe\nfrom tasks.ingest._names import ClipNames"),
+        ("pipelines.train", "from tasks.training._internal import Override\nimport pipelines._reports.scores"),
+        ("tasks.training._internal", "from tasks.training.driver._former import restoring_overrides"),
         ("tasks.training._loop", "from tasks.dataset.frames import FrameReader\nfrom tasks.errors import GwmError"),
         (
             "tasks.segmentation.runs._a",

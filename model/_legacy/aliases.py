@@ -166,6 +166,7 @@ NAMES: Names = {
     "model.video.cues.seeds": {"WeakMotion": "model._legacy.weak_motion:WeakMotion"},
     "model.video.cues.trained": {"segment_image": "model._legacy.wrappers:segment_image"},
     "model.video.cues.objectness": {"ObjectnessPrior.diffusion_weight": "weight"},
+    "model.video.pipelines": {"Default.start_shot": "model._legacy.members:start_shot"},
     "model.video.presets": {"with_stationary_objects": "model._legacy.stages:with_stationary_objects"},
     "model.video.registration": {
         "displacement_px": "model.video.camera:displacement_px",

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Iterator
+from dataclasses import replace
 from typing import Any
 
 predicts_objectness = property(lambda config: config.predictor == "objectness")
@@ -26,3 +27,16 @@ def every(batch: Any, stride: int) -> Iterator[tuple[int, Any]]:
 def stride_for(config: Any, num_frames: int, frame_rate: float) -> int:
     """Return the stride of a ``FlowConfig``, which no longer depends on the length of the clip."""
     return config.stride(frame_rate)
+
+
+def start_shot(pipeline: Any) -> Any:
+    """Return a function that passes the memory from each chunk of a ``Default`` pipeline to the next."""
+    memory = ()
+
+    def segment(images: Any, frame_rate: float, networks: Any, observer: Any) -> Any:
+        nonlocal memory
+        result = pipeline.segment(images, frame_rate, replace(networks, references=memory), observer)
+        memory = result.references
+        return result
+
+    return segment

@@ -8,14 +8,14 @@ consecutive chunks, and refines the masks at full resolution.
 from __future__ import annotations
 
 import math
-from collections.abc import Iterable, Sequence
+from collections.abc import Iterable
 from dataclasses import InitVar, dataclass, field, replace
 from itertools import chain, islice
 from typing import ClassVar
 
 from model.masks import Image
 from model.video._cache import MeasurementCache
-from model.video._chunk import ChunkResult, Networks, Observer, Reference, SegmentChunk, needs_no_memory
+from model.video._chunk import ChunkResult, Networks, Observer
 from model.video._familiarity import UNFAMILIAR, is_unfamiliar
 from model.video._from_motion import FromMotion as FromMotion
 from model.video._photo import Photo, learned_objects, main_object
@@ -92,10 +92,6 @@ class Default(FromMotion):
         if paused_objects is None:
             object.__setattr__(self, "adds_proposals", False)
         super().__post_init__(*others, paused_objects or True)
-
-    def start_shot(self) -> SegmentChunk:
-        """Return a function that tells each chunk what the objects of the previous one look like."""
-        return _Shot(self)
 
     def segment(
         self, images: Iterable[Image], frame_rate: float, networks: Networks, observer: Observer
@@ -177,21 +173,6 @@ class Default(FromMotion):
 
     def _trained_cue(self, facts: Facts) -> TrainedCue | None:
         return None
-
-
-class _Shot:
-    """Segments the chunks of a shot in order. ``memory`` is all that passes from one to the next."""
-
-    def __init__(self, pipeline: Default) -> None:
-        self._pipeline = pipeline
-        self.memory: Sequence[Reference] = ()
-
-    def __call__(
-        self, images: Iterable[Image], frame_rate: float, networks: Networks, observer: Observer
-    ) -> ChunkResult:
-        result = self._pipeline.segment(images, frame_rate, replace(networks, references=self.memory), observer)
-        self.memory = result.references
-        return replace(result, references=(), needs_memory=needs_no_memory)  # frees their features
 
 
 @dataclass(frozen=True, kw_only=True)

@@ -1,4 +1,4 @@
-"""The steps of ``retrain-on-new-footage`` that ``pipelines.request`` and ``train_and_judge`` replaced."""
+"""The steps of ``retrain-on-new-footage`` that ``pipelines._training_steps`` replaced."""
 
 from __future__ import annotations
 
@@ -9,9 +9,20 @@ from typing import Any
 from prefect import task
 from prefect.runtime import flow_run
 
-from pipelines import request, train
+from pipelines import _training_steps as steps
+from pipelines._legacy.training import run_training
+from pipelines._reports.training import explain
+from pipelines._resolve import (
+    choose_preset,
+    experiment_of,
+    inherited_preset,
+    resumed_pins,
+    run_on_versions,
+    started_pins,
+    suits_realtime,
+)
 from pipelines.evaluate import find_model
-from pipelines.request import Retraining, TrainingRequest, experiment_of, training_id_prefix
+from pipelines.request import Retraining, TrainingRequest, training_id_prefix
 from pipelines.runtime import EXPERIMENTS, Progress, default_preset, load_settings, retried
 from tasks.compute import select_device
 from tasks.dataset import open_dataset
@@ -20,13 +31,12 @@ from tasks.promotion import BenchmarkScores, Evidence, apply_gate, gather_eviden
 from tasks.registry import REALTIME, find_version, is_no_model
 from tasks.training import (
     can_fine_tune,
-    continued_overrides,
     default_training_id,
     has_static_cameras,
-    held_out_overrides,
     percent_to_hold_out,
     pin_dataset,
 )
+from tasks.training._internal import hold_out, inherited_overrides
 
 
 @task(**retried(2, 10))
@@ -34,9 +44,9 @@ def choose_experiment(champion: str | None, dataset: str, version: int, override
     """Return the champion's preset, ``realtime`` for a first model of static cameras, or else the default."""
     settings = load_settings()
     trained = experiment_of(champion, settings) if champion else None
-    if trained is None and request.suits_realtime(overrides) and _has_static_cameras(dataset, version):
+    if trained is None and suits_realtime(overrides) and _has_static_cameras(dataset, version):
         return REALTIME
-    return request._inherited_preset(trained, overrides) or default_preset(settings)
+    return inherited_preset(trained, overrides) or default_preset(settings)
 
 
 @task(**retried(2, 10))
@@ -68,16 +78,16 @@ def inherit_overrides(champion: str | None, experiment: str, overrides: list[str
         return overrides
     if is_no_model(settings, find_version(champion, settings)):  # it was never trained
         return overrides
-    return [*continued_overrides(trained, load_experiment(experiment, EXPERIMENTS)), *overrides]
+    return [*map(str, inherited_overrides(trained, load_experiment(experiment, EXPERIMENTS))), *overrides]
 
 
 @task(**retried(2, 10))
 def challenger_overrides(model: str, experiment: str, overrides: list[str], dataset: str, version: int) -> list[str]:
     """Return ``overrides`` with those that keep the held-out footage out of training."""
-    champion = train.find_champion.fn(model)
+    champion = steps.find_champion.fn(model)
     trained = experiment_of(champion, load_settings()) if champion else None
     wanted = load_experiment(experiment, EXPERIMENTS, overrides)
-    return [*overrides, *held_out_overrides(wanted, trained, open_dataset(dataset, version))]
+    return [*overrides, *map(str, hold_out(wanted, trained, open_dataset(dataset, version)))]
 
 
 @task(**retried(2, 10))
@@ -97,11 +107,12 @@ def version_to_train(
         preset=experiment,
         overrides=overrides,
         initial_model=initial,
-        retraining=Retraining(name=model, champion=train.find_champion.fn(model)),
+        retraining=Retraining(name=model, champion=steps.find_champion.fn(model)),
     )
     pins = (pin_dataset(dataset, latest),)
-    started = request._started_pins(wanted, pins, lambda each: request._run_on(wanted, settings, each), settings)
-    return request._resumed(wanted, pins, started)[0].version
+    choice = replace(choose_preset(wanted, settings), initial_model=initial)
+    started = started_pins(wanted, choice, pins, partial(run_on_versions, wanted, choice, settings), settings)
+    return resumed_pins(wanted, pins, started)[0].version
 
 
 def train_challenger(
@@ -112,7 +123,7 @@ def train_challenger(
     config = load_experiment(experiment, EXPERIMENTS, overrides)
     training = flow_run.id if force else default_training_id(config, dataset, version, initial)
     name = f"{training_id_prefix(model)}{training}"
-    return train.run_training(
+    return run_training(
         experiment, overrides, dataset, version, initial, model, name, must_register=True, is_judged=True
     )
 
@@ -127,7 +138,7 @@ def judge(
     first_evidence: Evidence | None = None,
 ) -> dict[str, Any]:
     """Compare the challenger with the champion, and apply the gate. Without one, ``first_evidence`` decides."""
-    champion = train.find_champion(model)
+    champion = steps.find_champion(model)
     evidence = first_evidence
     if champion or evidence is None:
         evidence = compare(challenger, champion, dataset, version, benchmark, root)
@@ -142,7 +153,7 @@ def compare(
     evidence = measure_models([find_model(each) for each in references], dataset, version)
     if benchmark is None or root is None:
         return evidence
-    own, *other = (train._benchmark_j(each, benchmark, root) for each in references)
+    own, *other = (steps.benchmark_j(each, benchmark, root) for each in references)
     scores = BenchmarkScores(name=benchmark, challenger=own, champion=other[0] if other else {})
     return replace(evidence, benchmark=scores)
 
@@ -161,8 +172,8 @@ def decide_promotion(
     """Apply the gate, record the decision, move the aliases, and emit an event. ``challenger`` names the model."""
     record = apply_gate(challenger, champion, evidence, pin_dataset(dataset, version), "gate", load_settings())
     return {
-        "outcome": train.emit_decision(record),
-        "reason": train.explain(record),
+        "outcome": steps.emit_decision(record),
+        "reason": explain(record),
         "challenger": challenger,
         "champion": champion,
         "dataset_version": version,

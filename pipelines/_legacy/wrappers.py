@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+from collections.abc import Iterator
+from contextlib import contextmanager
 from dataclasses import dataclass, replace
 from typing import Any
 
@@ -9,6 +11,9 @@ from prefect import task
 from prefect.client.orchestration import SyncPrefectClient
 
 from pipelines import evaluate
+from pipelines._growth import growth_deferred
+from pipelines._reports import ingest as reports
+from pipelines.ingest import ingest_footage
 from pipelines.runtime import retried, servers
 from pipelines.runtime.deploy import create_pool
 from tasks import evaluation as scoring
@@ -56,7 +61,7 @@ def project_version() -> str:
     return VERSION
 
 
-@task
+@task(**retried(2, 10))
 def score_objects(
     folder: str | None,
     reference: str,
@@ -96,3 +101,20 @@ def choose_recipe(request: RecipeRequest) -> Recipe:
 def make_policy(prune: bool, retry: list[str] | None, max_attempts: int, max_rejected: float | None) -> IngestPolicy:
     """Return what is done about footage that was rejected or is gone."""
     return IngestPolicy(prune=prune, retry=tuple(retry or ()), max_attempts=max_attempts, max_rejected=max_rejected)
+
+
+@contextmanager
+def ingested(
+    sources: list[str],
+    dataset: str,
+    recipe: ingest_options.RecipeRequest,
+    policy: IngestPolicy,
+    allow_empty: bool,
+    keep_everything: bool = False,
+) -> Iterator[dict[str, Any]]:
+    """Ingest and yield the summary. If footage was added, emit ``dataset.grown`` when the block ends."""
+    with growth_deferred():
+        yield ingest_footage.fn(sources, dataset, recipe, policy, allow_empty, keep_everything)
+
+
+publish_ingest = task(**retried(2, 10))(reports.publish_ingest)

@@ -60,8 +60,8 @@ def import_checkpoint(
     No code in the checkpoint is executed. A GWM head and its backbone become a model in MLflow. A backbone becomes
     named weights for method.maskformer.backbone_weights, --feature-weights and --backbone.
     """
+    from pipelines._resolve import require_model_name
     from pipelines.runtime import load_settings
-    from pipelines.train import require_model_name
     from tasks.promotion import promote_if_first
     from tasks.registry.imports import ImportRequest, import_checkpoint
 

@@ -106,6 +106,10 @@ MODULES = {
     "tasks.wanted": "tasks.ingest._find",
 }
 
+_OVERRIDES_AS_TEXT = {
+    name: f"tasks._legacy.training:{name}" for name in ("continued_overrides", "held_out_overrides", "legacy_overrides")
+}
+
 NAMES: Names = {
     "tasks.ablation": {
         "AblationRow": Adapted("tasks.evaluation.ablation:AblationRow", ignored="title", overrides="sets"),
@@ -670,7 +674,9 @@ NAMES: Names = {
         "train_on_ray": "tasks.training.driver._ray_train:train_on_ray",
         "train_worker": "tasks.training.driver._ray_train:train_worker",
     },
+    "tasks.training.driver": _OVERRIDES_AS_TEXT,
     "tasks.training": {
+        **_OVERRIDES_AS_TEXT,
         "as_begun": "tasks.training.state:config_as_started",
         "window_context": "tasks.training.data._former:_context",
     },

@@ -12,12 +12,14 @@ from model.foreground import SegmentRoles
 from model.methods import Method
 from model.networks.patch_features import PatchFeatures
 from model.optical_flow import OpticalFlowEstimator
-from tasks.dataset import DatasetPin
+from tasks.dataset import DatasetPin, DatasetSnapshot
 from tasks.evaluation.ablation import ablation_tables
 from tasks.experiment import DataConfig, ExperimentConfig, OptimisationConfig
 from tasks.registry import LoadedModel, Provenance
+from tasks.settings import Settings
 from tasks.storage import Location, OnBytes
 from tasks.training import adaptation
+from tasks.training._internal import hold_out, inherited_overrides, parse_overrides, restoring_overrides
 from tasks.training.loop import _roles, _step
 from tasks.training.state import Checkpoint, pack_checkpoint, read_checkpoint, write_checkpoint
 from tasks.weights.backbones import load_backbone
@@ -101,3 +103,27 @@ def find_roles(
 ) -> SegmentRoles:
     """Count in how many training clips each segment is the foreground."""
     return _roles.find_roles(method, datasets, DataConfig(held_out_percent=held_out_percent), device=device)
+
+
+def continued_overrides(trained: ExperimentConfig, preset: ExperimentConfig) -> list[str]:
+    """Return the overrides that turn a preset into a model's stored experiment."""
+    return list(map(str, inherited_overrides(trained, preset)))
+
+
+def held_out_overrides(
+    wanted: ExperimentConfig, champion: ExperimentConfig | None, snapshot: DatasetSnapshot
+) -> list[str]:
+    """Return the override that holds videos out for the gate."""
+    return list(map(str, hold_out(wanted, champion, snapshot)))
+
+
+def legacy_overrides(
+    preset: ExperimentConfig,
+    overrides: Sequence[str],
+    datasets: Sequence[DatasetPin],
+    initial_model: str | None,
+    settings: Settings,
+) -> list[str]:
+    """Return ``overrides``, after those that restore the earlier preset if the call continues a model of it."""
+    restoring = restoring_overrides(preset, parse_overrides(overrides), datasets, initial_model, settings)
+    return [*map(str, restoring), *overrides]

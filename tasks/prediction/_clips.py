@@ -14,6 +14,7 @@ from contextlib import closing
 from dataclasses import dataclass, replace
 from functools import partial
 from itertools import chain, count, islice
+from typing import NamedTuple
 
 import numpy as np
 
@@ -116,6 +117,22 @@ def _frames_for(pipeline: Pipeline, clip: Clip) -> Iterator[Frame]:
         yield replace(frame, image=pipeline.shrink(frame.image))
 
 
+class _ChunkStart(NamedTuple):
+    frame: Frame
+    rest_of_shot: Iterator[Frame]
+    continues_shot: bool
+    stream: Callable[..., ChunkResult] | None
+    """What segments all chunks of the shot for a causal pipeline."""
+
+
+def _chunk_starts(pipeline: Pipeline, frames: Iterator[Frame]) -> Iterator[_ChunkStart]:
+    """Yield the first frame of each chunk. The caller reads the others from ``rest_of_shot``."""
+    for shot in split_into_shots(frames):
+        stream = pipeline.start_shot() if pipeline.is_causal else None
+        for place, first in enumerate(shot):
+            yield _ChunkStart(first, shot, place > 0, stream)
+
+
 def segment_chunks(
     predictor: VideoPredictor,
     clip: Clip,
@@ -144,36 +161,42 @@ def segment_chunks(
     nominal_rate = clip.frame_rate or FRAME_RATE
     pipeline = predictor.config.pipeline
 
-    def images(first: Frame, shot: Iterator[Frame]) -> Iterator[Image]:
+    def images(start: _ChunkStart) -> Iterator[Image]:
         indices.clear()
-        for frame in chain([first], islice(shot, MAX_CHUNK_FRAMES - 1)):
+        for frame in chain([start.frame], islice(start.rest_of_shot, MAX_CHUNK_FRAMES - 1)):
             indices.append(frame.index)
             yield frame.image
 
     with prefetched(_frames_for(pipeline, clip), FRAMES_AHEAD) as frames:
-        distinct = scan.counted(frames) if pipeline.is_causal else scan.distinct(frames)
-        shots = ((shot, pipeline.start_shot()) for shot in split_into_shots(distinct))
-        starts = ((first, shot, segment, place) for shot, segment in shots for place, first in enumerate(shot))
+        starts = _chunk_starts(pipeline, scan.counted(frames) if pipeline.is_causal else scan.distinct(frames))
         start = next(starts, None)
+        references: Sequence[Reference] = ()
         for number in count():
             if start is None:
                 return
             if is_wanted and not is_wanted(number):
-                deque(images(*start[:2]), maxlen=0)
+                deque(images(start), maxlen=0)
                 start = next(starts, None)
                 continue
+            continues_shot = start.continues_shot
+            if memory:
+                references = memory()
+            elif is_wanted or not continues_shot:
+                references = ()
             result = predictor.segment_chunk(
-                images(*start[:2]),
+                images(start),
                 frame_rate=nominal_rate * scan.distinct_fraction,
-                shot=start[2] if is_wanted is None or pipeline.is_causal else None,
-                memory=memory() if memory else None,
+                shot=start.stream,
+                memory=references,
                 on_batch=on_batch,
                 on_frames=lambda done: on_read(indices[done - 1] + 1),
                 on_progress=lambda fraction: on_fitted(indices[0] + round(fraction * (indices[-1] + 1 - indices[0]))),
             )
-            continues_shot = start[3] > 0
+            references = result.references
+            if is_wanted is None:  # the chunk has had its memory
+                result = replace(result, references=(), needs_memory=ChunkResult.needs_memory)
             start = next(starts, None)  # reads past the duplicates of the chunk's last frame
-            end = start[0].index if start else scan.num_frames
+            end = start.frame.index if start else scan.num_frames
             yield ClipChunk(
                 result=result,
                 end=end,

@@ -57,7 +57,7 @@ def train_resumably(
     losses_at: Callable[[_Network, range], Iterable[Tensor]],
     path: Path,
     checkpoint: Path,
-    recipe: Mapping[str, Any],
+    provenance: Mapping[str, Any],
     num_steps: int,
     start: Path | None = None,
 ) -> dict[str, float]:
@@ -69,7 +69,7 @@ def train_resumably(
         network = architecture().to(memory_format=torch.channels_last)
     if start:
         network.load_state_dict(network.state_dict() | load_state_dict(start))  # a new head keeps its random weights
-        recipe = {**recipe, "continued_from_sha256": sha256_of(start)}
+        provenance = {**provenance, "continued_from_sha256": sha256_of(start)}
     optimiser = MuonAdamW(network.parameters(), weight_decay=_WEIGHT_DECAY)
     losses = list[float]()
     if checkpoint.exists():
@@ -91,14 +91,14 @@ def train_resumably(
             torch.save(state, checkpoint.with_suffix(".partial"))
             checkpoint.with_suffix(".partial").replace(checkpoint)
     metrics = _first_and_last(losses)
-    save_network(network.eval(), path, {**recipe, "num_steps": num_steps, **metrics})
+    save_network(network.eval(), path, {**provenance, "num_steps": num_steps, **metrics})
     return metrics
 
 
-def save_network(network: nn.Module, path: Path, recipe: Mapping[str, Any]) -> None:
-    """Write the weights in half precision, with ``recipe`` as JSON in the metadata field ``source``."""
+def save_network(network: nn.Module, path: Path, provenance: Mapping[str, Any]) -> None:
+    """Write the weights in half precision, with ``provenance`` as JSON in the metadata field ``source``."""
     partial = path.with_name(f".{path.name}.partial")
     save_state_dict(
-        {name: value.half() for name, value in network.state_dict().items()}, partial, source=json.dumps(recipe)
+        {name: value.half() for name, value in network.state_dict().items()}, partial, source=json.dumps(provenance)
     )
     partial.replace(path)

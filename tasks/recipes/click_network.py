@@ -1,4 +1,4 @@
-"""Recipe of the click network: simulated clicks on synthetic errors in the masks of ``gwm segment``.
+"""Training script of the click network: simulated clicks on synthetic errors in the masks of ``gwm segment``.
 
 Each mask is corrupted: a part is removed or added, a whole object is removed, or the boundary is shifted. Parts are
 k-means clusters of DINOv2 features. The network learns to predict the corrupted region from a click near its centre, so

@@ -1,4 +1,4 @@
-"""Training data of the recipes: clips verified against a manifest, and frames with pseudo-labels."""
+"""Training data of the scripts: clips verified against a manifest, and frames with pseudo-labels."""
 
 from __future__ import annotations
 
@@ -68,7 +68,7 @@ def read_photos(files: Sequence[str]) -> list[UInt8[np.ndarray, "H W 3"]]:
 
 
 def write_excerpts(files: Sequence[str], folder: Path) -> list[str]:
-    """Write the first frames of each clip into a folder of images, for recipes that need few pseudo-labels per clip."""
+    """Write the first frames of each clip into a folder of images, for scripts that need few pseudo-labels per clip."""
     excerpts = [folder / f"{number:04d}-{Path(file).stem}" for number, file in enumerate(files)]
     for file, excerpt in zip(files, excerpts, strict=True):
         if not excerpt.exists():

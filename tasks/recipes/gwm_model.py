@@ -1,4 +1,4 @@
-"""Recipe of ``gwm_model``: one head on DINOv2 learns movable objects from video, and main objects from photos.
+"""Training script of ``gwm_model``: one head on DINOv2 learns movable objects from video, and main objects from photos.
 
 Its last segment is what can move. The last two together are the main object of a photo, which may be a house or a sign.
 

@@ -1,4 +1,4 @@
-"""Recipe of the motion network: three training stages on rendered scenes, then a weight average of the last two."""
+"""Training script of the motion network: three stages on rendered scenes, then a weight average of the last two."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Recipe of the instance embedding: a linear projection of DINOv2 features, trained with a pairwise contrastive loss.
+"""Trains the instance embedding: a linear projection of DINOv2 features, trained with a pairwise contrastive loss.
 
 The pseudo-labels are the masks of photos and clips in which ``gwm segment`` found exactly one object. Copy-paste
 composites of two that look alike give pairs of patches on the same object and on different objects. Patches from

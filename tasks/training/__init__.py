@@ -6,6 +6,7 @@ state/          the run's folder, checkpoints, stop requests and the MLflow run
 loop/           the training loop of one worker
 driver/         starts or resumes a training, locally or on Ray Train, and publishes the model
 adaptation.py   fine-tunes a trained model on a single clip at test time
+_internal.py    exports to the other packages, outside the public API
 """
 
 from tasks.training.data import (
@@ -28,11 +29,8 @@ from tasks.training.driver import (
     TrainingResult,
     TrainingRun,
     can_fine_tune,
-    continued_overrides,
     default_training_id,
     generated_id,
-    held_out_overrides,
-    legacy_overrides,
     pin_datasets,
     refine,
     refinement_stages,
@@ -68,7 +66,6 @@ __all__ = [
     "TrainingRun",
     "can_fine_tune",
     "config_as_started",
-    "continued_overrides",
     "default_training_id",
     "detection_quality",
     "discard_idle_trainings",
@@ -77,10 +74,8 @@ __all__ = [
     "generated_id",
     "has_static_cameras",
     "held_out",
-    "held_out_overrides",
     "interrupted_pins",
     "is_static",
-    "legacy_overrides",
     "percent_to_hold_out",
     "pin_dataset",
     "pin_datasets",

@@ -15,6 +15,7 @@ from torch import Tensor
 from model.methods import GwmCueConfig, Method, Student, StudentConfig, build_method
 from model.objective import FootageLabels, MaskTerm, MotionMasks, TeacherMasks
 from model.weights import load_state_dict
+from tasks._presets import Override
 from tasks.dataset import DatasetPin, open_dataset
 from tasks.dataset.keyframes import CACHED_PARTS, split_keyframes
 from tasks.dataset.windows import WindowSample
@@ -78,7 +79,7 @@ class TrainingPlan:
     """Whether the first model of a name is rejected if it is worse than ``baseline``."""
     warning: Callable[[Pins], str | None] = lambda pins: None
     """Returns why the training will gain little on these datasets."""
-    first_overrides: Callable[[WindowSample], Sequence[str]] = lambda sample: ()
+    first_overrides: Callable[[WindowSample], Sequence[Override]] = lambda sample: ()
     """Returns the settings that its footage chooses for a first model."""
 
     def windows(self, pins: Pins) -> WindowSample:
@@ -201,8 +202,8 @@ def _student(plan: TrainingPlan, config: StudentConfig) -> TrainingPlan:
     return replace(plan, pairs=lambda pins: PseudoLabelReader(plan.windows(pins).training, config))
 
 
-def _faint_if_hazy(sample: WindowSample) -> Sequence[str]:
-    return ["method.sees_faint=true"] if is_mostly_hazy(sample.training) else []
+def _faint_if_hazy(sample: WindowSample) -> Sequence[Override]:
+    return [Override("method.sees_faint", True)] if is_mostly_hazy(sample.training) else []
 
 
 def _runs_without_teacher(champion: ExperimentConfig) -> bool:

@@ -75,9 +75,9 @@ _RAFT = {
 
 
 def _raft(name: str, digits: str, what: str) -> NamedWeights:
-    size, _, recipe = name.partition("-")
-    url = f"{_TORCHVISION}/raft_{size}_{recipe.upper().replace('-', '_')}-{digits}.pth"
-    labels = _MEASURED if "skht" in recipe else _SYNTHETIC
+    size, _, schedule = name.partition("-")
+    url = f"{_TORCHVISION}/raft_{size}_{schedule.upper().replace('-', '_')}-{digits}.pth"
+    labels = _MEASURED if "skht" in schedule else _SYNTHETIC
     return NamedWeights(f"raft-{size}", f"RAFT {size}, {what}", labels, _TORCHVISION_LICENCE, url, digits)
 
 

@@ -13,7 +13,7 @@ import pytest
 from model._legacy.importer import Keywords, install
 from tests.public_calls import offered
 from tests.public_calls.calls import Call, format_calls, parse_calls
-from tests.public_calls.record import broken, unrecorded, updated, working_again
+from tests.public_calls.record import broken, undocumented, unrecorded, updated, working_again
 
 SHAPES = """
 from abc import ABC, abstractmethod
@@ -163,6 +163,24 @@ def test_an_addition_only_has_to_be_recorded(checkout: Checkout, old: str, new: 
 @pytest.mark.parametrize(("old", "new"), [("def glue", "def paste"), ("factor=2", "factor: int = 3")])
 def test_private_names_annotations_and_defaults_are_not_recorded(checkout: Checkout, old: str, new: str) -> None:
     assert checkout(FILES) == checkout(edited(old, new))
+
+
+@pytest.mark.parametrize(
+    ("added", "page", "missing"),
+    [
+        ("shop\n  cut(shape,knife=)", "", []),
+        ("shop\n  glue()", "`glue` is only mentioned", ["shop.glue"]),
+        ("shop\n  glue()", "\n### glue\n", []),
+        ("shop\n  Box.open()", "\n### Box\n\n### Door\n**`open()`**", ["shop.Box.open"]),
+        ("shop\n  Box.open()\n  Box.size", "\n### Box\n**`open()`**\n| `size` |", []),
+        ("shop.tools\n  saw()", "", ["shop.tools", "shop.tools.saw"]),
+        ("shop.tools\n  saw()", "\n### saw\n", []),
+    ],
+)
+def test_a_new_public_name_must_be_in_the_api_reference(added: str, page: str, missing: list[str]) -> None:
+    recorded = set(parse_calls("shop\n  cut(shape)\n  Box()\n"))
+    complaints = undocumented(recorded, recorded | set(parse_calls(added)), page)
+    assert [each.split()[0] for each in complaints] == missing
 
 
 def test_a_call_that_works_may_not_be_listed_as_removed(checkout: Checkout) -> None:

@@ -31,7 +31,7 @@ AWAY_SECONDS = 3.0
 OVERRIDES = ["data.gaps=[1,-1]", "optimisation.num_steps=12"]
 WORK = """
 import sys
-from pipelines import ingest, train
+from pipelines import _training_steps as steps, ingest, train
 from tasks.ingest._publisher import Publisher
 
 def say(word):
@@ -43,13 +43,13 @@ def take(publisher, result, take=Publisher.take):
     if len(publisher.outcomes) == 1:
         say("ingested one")
 
-class Progress(train.Progress):
+class Progress(steps.Progress):
     def __call__(self, done, total, note=""):
         super().__call__(done, total, note)
         if (done, total) == (5, 12):  # the comparison with the baseline reports its progress too
             say("trained five steps")
 
-Publisher.take, train.Progress = take, Progress
+Publisher.take, steps.Progress = take, Progress
 footage, dataset, *overrides = sys.argv[1:]
 ingest.ingest_footage([footage], dataset)
 train.train_gwm(dataset, "debug", overrides=overrides, training_id="away", register_as="away")

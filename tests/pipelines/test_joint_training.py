@@ -72,8 +72,10 @@ def test_the_flow_pins_every_version_before_training(tmp_path: Path, monkeypatch
             joint_datasets=[f"{uri} version {number}" for uri, number in joint],
         )
 
-    monkeypatch.setattr("pipelines.train.judge_training", lambda *_, **__: Verdict(has_paid=True, sentence="", page=""))
-    monkeypatch.setattr(train_flow, "train_stages", record)
+    monkeypatch.setattr(
+        "pipelines._training_steps.judge_training", lambda *_, **__: Verdict(has_paid=True, sentence="", page="")
+    )
+    monkeypatch.setattr("pipelines._training_steps.train_stages", record)
     result = train_flow.train_gwm(first, "debug", joint=[second])
     assert calls == [(first, 0, [(second, 0)])]
     assert result["joint_datasets"] == f"{second} version 0"

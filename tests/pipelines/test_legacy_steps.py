@@ -12,7 +12,7 @@ import typer
 from prefect import flow
 from typer.testing import CliRunner
 
-from pipelines import challenger, resume, retrain, train
+from pipelines import challenger, request, resume, retrain, train
 from pipelines.commands.data import DatasetArgument
 from pipelines.runtime import load_settings, servers
 from tasks.dataset import publish
@@ -80,7 +80,7 @@ def test_an_interrupted_training_keeps_its_dataset_version(dataset: str, monkeyp
     def interrupted(**fields: Any) -> None:
         wanted = train.TrainingRequest(datasets=[(dataset, 0)], **fields)
         with pytest.raises(KeyboardInterrupt):
-            _train.train_stages(train.resolve(wanted, load_settings()), load_settings(), None, None)
+            _train.train_stages(request.resolve(wanted, load_settings()), load_settings(), None, None)
 
     model = train.run_training("debug", SHORT, dataset, 0, None, None, "finished")["model"]
     longer = ["optimisation.num_steps=3"]

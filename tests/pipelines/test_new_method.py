@@ -38,7 +38,7 @@ def test_a_new_method_with_a_teacher_is_retrained_and_promoted(tmp_path: Path, m
     monkeypatch.setitem(METHODS, "colour", (ToyConfig, Taught))
     monkeypatch.setitem(TEACHERS, "red", PredictorConfig(name="red", pipeline=RedTeacher()))
     monkeypatch.setenv("GWM_INGEST_ACTORS", "0")  # no other process knows the method
-    monkeypatch.setattr("pipelines.request.EXPERIMENTS", tmp_path)
+    monkeypatch.setattr("pipelines._resolve.EXPERIMENTS", tmp_path)
     preset = experiment("colour", "teacher.preset=red", "teacher.mask_weight=1")
     (tmp_path / "toy.yaml").write_text(preset.model_dump_json(exclude={"name"}))
     dataset = write_dataset(tmp_path / "dataset", num_frames=(12,), gaps=(2,))

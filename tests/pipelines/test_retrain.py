@@ -115,7 +115,7 @@ def test_a_champion_of_another_architecture_is_not_fine_tuned(tmp_path: Path) ->
 def test_a_challenger_starts_from_the_runner_up(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     champion, rejected = (saved_model(tmp_path / name) for name in ("champion", "rejected"))
     dataset = write_dataset(tmp_path / "dataset", num_frames=(4,))
-    monkeypatch.setattr(request, "runner_up", lambda *_: rejected)
+    monkeypatch.setattr("pipelines._resolve.runner_up", lambda *_: rejected)
     assert challenger_of(champion, dataset, ["method.base_channels=2"], "gwm_unet").initial_model == rejected
 
 
@@ -124,7 +124,7 @@ def test_the_fallback_without_dinov2_is_not_promoted_if_it_loses(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr("tests.tasks.support.training_data.frame_of", frame_of)
-    monkeypatch.setattr(request, "default_preset", lambda settings, method: "debug")
+    monkeypatch.setattr("pipelines._resolve.default_preset", lambda settings, method: "debug")
     result = train_gwm(write_dataset(tmp_path / "dataset", num_frames=(16,)), register_as="cats")
     assert "So segment without --model" in result["decision"]
     assert find_alias(load_settings(), name="cats", alias="champion") is None
@@ -136,14 +136,14 @@ def test_a_student_is_chosen_only_for_its_own_settings_or_for_watched_cameras(
     monkeypatch.setattr("tests.tasks.support.training_data.frame_of", frame_of)
     dataset = write_dataset(tmp_path / "dataset", num_frames=(24,))
     champion = saved_model(tmp_path / "champion")
-    monkeypatch.setattr(request, "default_preset", lambda settings: "debug")
+    monkeypatch.setattr("pipelines._resolve.default_preset", lambda settings: "debug")
     without_download = ["method.teacher=no-features"]
     assert challenger_of(None, dataset, without_download).stages[0].name == "realtime"
     assert challenger_of(None, dataset, ["method.base_channels=2"]).stages[0].name == "debug"
     assert challenger_of(None, dataset, []).stages[0].name == "debug"  # the tests switch DINOv2 off
-    monkeypatch.setattr(request, "is_teacher_available", lambda student: True)
+    monkeypatch.setattr("pipelines._resolve.is_teacher_available", lambda student: True)
     assert challenger_of(None, dataset, []).stages[0].name == "debug"
-    monkeypatch.setattr(request, "is_camera_sample", lambda source: True)
+    monkeypatch.setattr("pipelines._resolve.is_camera_sample", lambda source: True)
     assert challenger_of(None, dataset, []).stages[0].name == "realtime"
     assert challenger_of(champion, dataset, []).stages[0].name == "debug"
     needs_own = retrain.needs_camera_model.fn
@@ -215,7 +215,7 @@ def test_retraining_waits_for_footage_then_trains_decides_and_notifies(
 
 def test_only_a_retry_repeats_the_id_of_an_event(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     ids = []
-    monkeypatch.setattr("pipelines.train.emit_event", lambda *_, **fields: ids.append(fields["id"]))
+    monkeypatch.setattr("pipelines._training_steps.emit_event", lambda *_, **fields: ids.append(fields["id"]))
     first = decision_on(write_dataset(tmp_path / "dataset", num_frames=(4,)))
     stored = DecisionRecord.model_validate(first.stored())
     for record in (first, stored, first.model_copy(update={"time": first.time + timedelta(days=1)})):

@@ -98,8 +98,8 @@ def test_an_interrupted_retraining_resumes_unless_a_later_one_was_judged(
 ) -> None:
     decisions = []
     monkeypatch.setattr(LATEST_CHECKPOINT, lambda _: "a checkpoint")
-    monkeypatch.setattr(request, "read_decisions", lambda *_: decisions)
-    monkeypatch.setattr(request, "held_out_overrides", lambda *_: [])
+    monkeypatch.setattr("pipelines._resolve.read_decisions", lambda *_: decisions)
+    monkeypatch.setattr("pipelines._resolve.hold_out", lambda *_: [])
     run = interrupt(grown, request.training_id_prefix("cats"))
     assert resolved(grown, retraining=request.Retraining(name="cats")).datasets[0].version == 0
     run.write("result", {})  # it was interrupted in the gate
@@ -146,10 +146,10 @@ def test_a_retraining_ingests_keyframes_resumes_and_triggers_masks_when_it_ends(
 
     events = []
     dataset = str(tmp_path / "dataset")
-    monkeypatch.setattr("pipelines.ingest.emit_event", lambda name, **_: events.append(name))
-    monkeypatch.setattr("pipelines.train._note", note)
+    monkeypatch.setattr("pipelines._growth.emit_event", lambda name, **_: events.append(name))
+    monkeypatch.setattr("pipelines._training_steps._note", note)
     first, second = (item.uri for item in discover([str(rendered / "footage")]).items)
-    monkeypatch.setattr(request, "held_out_overrides", lambda *_: [])  # holds out no video
+    monkeypatch.setattr("pipelines._resolve.hold_out", lambda *_: [])  # holds out no video
     with pytest.raises(ConfigError, match="interrupted"):
         retrain.retrain_on_new_footage([first], dataset, "birds", "debug", SHORT)
     assert retrain.retrain_on_new_footage([second], dataset, "birds", "debug", SHORT)["dataset_version"] == 0

@@ -8,7 +8,7 @@ import sys
 from tests.architecture import ROOT
 from tests.public_calls.calls import format_calls, parse_calls
 from tests.public_calls.offered import offered_calls
-from tests.public_calls.record import RECORD_COMMAND, broken, unrecorded, updated, working_again
+from tests.public_calls.record import RECORD_COMMAND, broken, undocumented, unrecorded, updated, working_again
 
 RECORD = ROOT / "tests/resources/public_calls.txt"
 REMOVED = ROOT / "tests/resources/removed_calls.txt"
@@ -20,11 +20,12 @@ def main() -> int:
     is_recording = parser.parse_args().record
     recorded = set(parse_calls(RECORD.read_text()))
     offered = set(offered_calls(ROOT))
-    if is_recording:
+    accidental = undocumented(recorded, offered, (ROOT / "docs/api.md").read_text())
+    if is_recording and not accidental:
         recorded = updated(recorded, offered)
         RECORD.write_text(f"# Written by `{RECORD_COMMAND}`. These calls keep working.\n{format_calls(recorded)}")
     removed = set(parse_calls(REMOVED.read_text()))
-    complaints = [*broken(recorded), *working_again(removed), *unrecorded(recorded, offered)]
+    complaints = [*broken(recorded), *working_again(removed), *(accidental or unrecorded(recorded, offered))]
     print("\n".join(complaints) or f"{len(recorded)} public calls work")
     return 1 if complaints else 0
 

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import re
 from collections.abc import Collection
 
 from tests.public_calls.breaks import why_broken
@@ -22,6 +23,22 @@ def unrecorded(recorded: Collection[Call], offered: Collection[Call]) -> list[st
         return []
     more = f" and {len(new) - 1} more" if len(new) > 1 else ""
     return [f"not yet recorded: {new[0]}{more}. Make private what users do not need, and run `{RECORD_COMMAND}`"]
+
+
+def undocumented(recorded: Collection[Call], offered: Collection[Call], page: str) -> list[str]:
+    """Return a complaint for each new name that the API reference lacks. A new member needs its class there too."""
+    sections = {text.partition("\n")[0]: text for text in page.split("\n### ")[1:]}
+
+    def is_documented(call: Call) -> bool:
+        owner, _, member = call.name.partition(".")
+        return owner in sections and (not member or re.search(rf"`{member}[`(]", sections[owner]) is not None)
+
+    known = {call.path for call in recorded}
+    new = [call for call in sorted(offered) if call.path not in known]
+    documented = {path for call in filter(is_documented, new) for path in (call.path, call.module)}
+    advice = "move it into a private module or, if users need it, add it to docs/api.py"
+    missing = [call for call in new if call.path not in documented]
+    return [f"{call.path} is a new public name that docs/api.md lacks: {advice}" for call in missing]
 
 
 def working_again(removed: Collection[Call]) -> list[str]:

@@ -1,6 +1,6 @@
 """Fine-tunes a student on short episodes, each of which is a pure function of a seed and of the current weights.
 
-The recipe keeps hundreds of episodes alive between steps. Here nothing but the weights lasts from one step to the
+The training script keeps hundreds of episodes between steps. Here nothing but the weights lasts from one step to the
 next, so a checkpoint resumes identically, and the batch does not depend on the number of workers.
 """
 

@@ -1,7 +1,6 @@
 """Starts or resumes a training, in this process or on Ray Train workers, and publishes its model."""
 
-from tasks.training.driver._continuation import can_fine_tune, continued_overrides, held_out_overrides
-from tasks.training.driver._former import legacy_overrides
+from tasks.training.driver._continuation import can_fine_tune
 from tasks.training.driver._run import TrainingRun, default_training_id, generated_id, pin_datasets
 from tasks.training.driver._train import (
     TrainingResult,
@@ -16,11 +15,8 @@ __all__ = [
     "TrainingResult",
     "TrainingRun",
     "can_fine_tune",
-    "continued_overrides",
     "default_training_id",
     "generated_id",
-    "held_out_overrides",
-    "legacy_overrides",
     "pin_datasets",
     "refine",
     "refinement_stages",

@@ -2,9 +2,9 @@
 
 from __future__ import annotations
 
-import json
 from collections.abc import Callable
 
+from tasks._presets import Override
 from tasks.dataset import DatasetSnapshot
 from tasks.experiment import ExperimentConfig
 from tasks.registry import flatten, same_architecture
@@ -14,7 +14,7 @@ from tasks.training.plans import plan_training
 _FORMER_LOSS_WEIGHT = 2.0  # of the preset gwm in 0.4.0
 
 
-def continued_overrides(trained: ExperimentConfig, preset: ExperimentConfig) -> list[str]:
+def inherited_overrides(trained: ExperimentConfig, preset: ExperimentConfig) -> list[Override]:
     """Return the overrides that turn a preset into a model's stored experiment, except for steps that grow.
 
     A legacy student gets none, so that today's preset replaces it.
@@ -36,12 +36,10 @@ def continued_overrides(trained: ExperimentConfig, preset: ExperimentConfig) -> 
         stored["method.teacher"] = unpinned_teacher(str(stored["method.teacher"]))
     if stored.get("method.bundled_fraction", 0) is None:
         del stored["method.bundled_fraction"]
-    return [f"{key}={json.dumps(value)}" for key, value in stored.items() if value != shipped.get(key)]
+    return [Override(key, value) for key, value in stored.items() if value != shipped.get(key)]
 
 
-def held_out_overrides(
-    wanted: ExperimentConfig, champion: ExperimentConfig | None, snapshot: DatasetSnapshot
-) -> list[str]:
+def hold_out(wanted: ExperimentConfig, champion: ExperimentConfig | None, snapshot: DatasetSnapshot) -> list[Override]:
     """Return the override that holds videos out for the gate: the champion's, so that they stay held out.
 
     A training with a teacher needs none, because it always holds out windows. Nothing is held out if no video
@@ -52,7 +50,7 @@ def held_out_overrides(
     percent = (champion.data.held_out_percent if champion else 0) or percent_to_hold_out(snapshot)
     if len(held_out(snapshot, percent).videos) == len(snapshot.videos):
         percent = 0
-    return [f"data.held_out_percent={percent}"]
+    return [Override("data.held_out_percent", percent)]
 
 
 def can_fine_tune(trained: ExperimentConfig, wanted: ExperimentConfig, is_static: Callable[[], bool]) -> bool:

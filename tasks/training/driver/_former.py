@@ -6,6 +6,7 @@ from collections.abc import Sequence
 
 from model.methods import MethodConfig
 from tasks._legacy.settings import tell
+from tasks._presets import Override
 from tasks.dataset import DatasetPin
 from tasks.experiment import ExperimentConfig, resolve_experiment
 from tasks.registry import absolute_reference, read_experiment, resolve_model
@@ -17,72 +18,71 @@ from tasks.training.state import Training, find_run_folder, latest_checkpoint, u
 from tasks.weights import imported_path
 
 _IMPORTED_DENSECL = "densecl_r50_imagenet_200ep"
-_ON_DINOV2 = (
-    "method.dino={}",
-    "method.num_segments=4",
-    "optimisation.global_batch_size=8",
-    "optimisation.learning_rate=0.003",
-)
-_PRESETS = {  # of b47bc6c
-    "realtime": (
-        "method={name: realtime, max_pixels: 61440}",
-        "data={gaps: [1], cache_mb: 0}",
-        "optimisation={optimiser: muon, num_steps: 1800, learning_rate: 0.012, gradient_clip_norm: 2.0, "
-        "warmup_steps: 30, precision: auto}",
-        "recording={checkpoint_every_steps: 250, pictures_every_steps: 1800}",
-    ),
-    "gwm_dinov2": (*_ON_DINOV2, "optimisation.num_steps=400"),
-    "imas_dinov2": (
-        *_ON_DINOV2,
-        "method.inference_size=null",
-        "optimisation.num_steps=300",
-        "refinement.step_share=0.1",
-    ),
-    "amd_davis16": ("method.normalise_features=false",),
+_ON_DINOV2 = {
+    "method.dino": {},
+    "method.num_segments": 4,
+    "optimisation.global_batch_size": 8,
+    "optimisation.learning_rate": 0.003,
 }
-_ONLY_TEACHER = ("method.learns_from_footage=false", "method.loss_weight=2.0")  # the preset gwm of 0.4.0
+_PRESETS: dict[str, dict[str, object]] = {  # of b47bc6c
+    "realtime": {
+        "method": {"name": "realtime", "max_pixels": 61440},
+        "data": {"gaps": [1], "cache_mb": 0},
+        "optimisation": {"optimiser": "muon", "num_steps": 1800, "learning_rate": 0.012, "warmup_steps": 30},
+        "optimisation.gradient_clip_norm": 2.0,
+        "optimisation.precision": "auto",
+        "recording": {"checkpoint_every_steps": 250, "pictures_every_steps": 1800},
+    },
+    "gwm_dinov2": {**_ON_DINOV2, "optimisation.num_steps": 400},
+    "imas_dinov2": {
+        **_ON_DINOV2,
+        "method.inference_size": None,
+        "optimisation.num_steps": 300,
+        "refinement.step_share": 0.1,
+    },
+    "amd_davis16": {"method.normalise_features": False},
+}
+_ONLY_TEACHER = (Override("method.learns_from_footage", False), Override("method.loss_weight", 2.0))  # gwm of 0.4.0
 
 
-def legacy_overrides(
+def restoring_overrides(
     preset: ExperimentConfig,
-    overrides: Sequence[str],
+    overrides: Sequence[Override],
     datasets: Sequence[DatasetPin],
     initial_model: str | None,
     settings: Settings,
-) -> list[str]:
-    """Return ``overrides``, after those that restore the earlier preset if the call continues a model of it.
+) -> Sequence[Override]:
+    """Return the overrides that precede the user's, and restore the earlier preset if the call continues its model.
 
     It does if ``initial_model`` is one, or if an earlier release left the same call unfinished. The IMAS presets
     named the authors' DenseCL file, and still start from it where it was imported.
     """
     on_densecl = getattr(preset.method, "backbone_weights", None) == "densecl-resnet50"
     if on_densecl and imported_path(_IMPORTED_DENSECL, settings.weights_path).exists():
-        return [f"method.backbone_weights={_IMPORTED_DENSECL}", *overrides]
+        return [Override("method.backbone_weights", _IMPORTED_DENSECL)]
     if getattr(preset.method, "learns_from_footage", False):
-        restored = [*_ONLY_TEACHER, *overrides]
         start = initial_model and absolute_reference(initial_model)
-        legacy = _restored(preset, restored).stages()[0]
+        legacy = _restored(preset, [*_ONLY_TEACHER, *overrides]).stages()[0]
         wanted = Training(experiment=legacy, datasets=tuple(datasets), initial_model=start)
-        return restored if unfinished_steps(settings.runs_root, wanted, of_any_release=True) else list(overrides)
-    earlier = _PRESETS.get("realtime" if preset.method.is_causal else preset.name)
-    if earlier is None:
-        return list(overrides)
-    restored = [*earlier, *overrides]
+        return _ONLY_TEACHER if unfinished_steps(settings.runs_root, wanted, of_any_release=True) else ()
+    values = _PRESETS.get("realtime" if preset.method.is_causal else preset.name, {})
+    if not (earlier := [Override(key, value) for key, value in values.items()]):
+        return ()
     if initial_model is not None:
         method = read_experiment(location(resolve_model(initial_model, settings))).method
         is_earlier = _network_of(method) == _network_of(_restored(preset, earlier).method)
         is_continued = is_earlier and method.name == preset.method.name
     else:
-        legacy = with_weight_hashes(_restored(preset, restored), settings).stages()[0]
+        legacy = with_weight_hashes(_restored(preset, [*earlier, *overrides]), settings).stages()[0]
         name = generated_id(legacy, datasets, None)
         run = find_run_folder(settings.runs_root, name, Training(experiment=legacy, datasets=tuple(datasets)))
         is_continued = run.read("result") is None and latest_checkpoint(run.checkpoints) is not None
     if is_continued:
         tell(f"continuing a model of an earlier release; a new training of {preset.name} would start another network")
-    return restored if is_continued else list(overrides)
+    return earlier if is_continued else ()
 
 
-def _restored(preset: ExperimentConfig, overrides: Sequence[str]) -> ExperimentConfig:
+def _restored(preset: ExperimentConfig, overrides: Sequence[Override]) -> ExperimentConfig:
     base = {"name": preset.name} if preset.method.is_causal else preset.model_dump(mode="json")
     return resolve_experiment(base, overrides)
 

@@ -5,6 +5,7 @@ from __future__ import annotations
 import hashlib
 from collections.abc import Sequence
 from dataclasses import dataclass
+from functools import cached_property
 
 from tasks.dataset import DatasetPin
 from tasks.dataset.windows import WindowSample
@@ -31,7 +32,7 @@ class TrainingRun:
     training_id: str | None = None
     sample: WindowSample | None = None
 
-    @property
+    @cached_property
     def plan(self) -> TrainingPlan:
         """What the stages need around the training loop."""
         return plan_training(self.stages[-1], self.sample)

@@ -16,6 +16,7 @@ import torch
 
 from model.foreground import count_roles
 from model.methods import StudentConfig, build_method
+from tasks._presets import Override
 from tasks.compute import select_device
 from tasks.errors import ConfigError, StorageError
 from tasks.experiment import ExperimentConfig, resolve_experiment
@@ -149,10 +150,13 @@ def refine(
     return train_stages(run, settings, register_as, on_progress)
 
 
-def refinement_stages(model: str, overrides: Sequence[str], settings: Settings) -> tuple[ExperimentConfig, ...]:
+def refinement_stages(
+    model: str, overrides: Sequence[str | Override], settings: Settings
+) -> tuple[ExperimentConfig, ...]:
     """Return the stages that ``refine`` trains."""
     trained = read_experiment(location(resolve_model(model, settings)))
-    return resolve_experiment(trained.model_dump(mode="json"), ["refinement.enabled=true", *overrides]).stages()[1:]
+    enabled = Override("refinement.enabled", True)
+    return resolve_experiment(trained.model_dump(mode="json"), [enabled, *overrides]).stages()[1:]
 
 
 def train_stages(

@@ -27,6 +27,7 @@ from typing import Any, TypeVar
 from pydantic import ValidationError
 
 from tasks import errors
+from tasks._presets import Override
 from tasks.dataset import DatasetPin, earlier_state, open_dataset
 from tasks.errors import ConfigError, DatasetError, FootageError, GwmError, StorageError, TrainingError
 from tasks.experiment import ExperimentConfig, resolve_experiment
@@ -251,7 +252,7 @@ def find_run_folder(runs_root: str, name: str, training: Training) -> RunFolder:
 
 
 def config_as_started(
-    training_id: str, preset: ExperimentConfig, overrides: Sequence[str], runs_root: str
+    training_id: str, preset: ExperimentConfig, overrides: Sequence[str | Override], runs_root: str
 ) -> ExperimentConfig:
     """Return the config that the run with this id was started with, plus ``overrides``.
 

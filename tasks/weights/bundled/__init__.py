@@ -1,4 +1,4 @@
-"""Paths of the checkpoints that ship with the package. README.md in this folder describes each one and its recipe."""
+"""Paths of the checkpoints that ship with the package. README.md in this folder describes how each is trained."""
 
 from __future__ import annotations
 

@@ -52,8 +52,8 @@ class Recording:
         by_id = _motion_flags(scene, indices)
         motion = [each.is_waiting for each in frames[: len(past)]]
         motion += [row[each.ids] for each, row in zip(frames[len(past) :], by_id, strict=True)]
-        if scene.is_hard and not scene.is_moving and any(FILMED in each.ids for each in frames):
-            filmed = _filmed_flags([scene.backdrop(index) for index in (*past, *indices)], frames)
+        if scene._is_hard and not scene.is_moving and any(FILMED in each.ids for each in frames):
+            filmed = _filmed_flags([scene._backdrop(index, np.zeros(2))[0] for index in (*past, *indices)], frames)
             motion = [own | other for own, other in zip(motion, filmed, strict=True)]
         images = np.stack([each.image for each in frames])
         flags = [own + 2 * each.shadows + 4 * each.particles for own, each in zip(motion, frames, strict=True)]

@@ -109,7 +109,7 @@ class CameraScene:
     ) -> None:
         rng = self._rng = np.random.default_rng(seed)
         self._population = population
-        self.is_hard = is_hard
+        self._is_hard = is_hard
         self.num_frames = int(rng.integers(16, 56))
         self.frame_rate = float(rng.choice(_FRAME_RATES))
         self.is_moving = is_moving
@@ -171,7 +171,7 @@ class CameraScene:
         if self._population == "dense":
             return dense_figures(rng, material, *timing)
         if self._population == "tiny":
-            return tiny_figures(rng, material, self._backdrop(0, np.zeros(2))[0], *timing, self.is_hard)
+            return tiny_figures(rng, material, self._backdrop(0, np.zeros(2))[0], *timing, self._is_hard)
         return random_figures(rng, material, *timing, is_faint)
 
     def _photo(self, material: Material) -> _Backdrop:
@@ -247,10 +247,6 @@ class CameraScene:
         if self._pose is None:
             return None
         return CameraStep(self._pose(stop) @ np.linalg.inv(self._pose(start)), (stop - start) * self._parallax_px)
-
-    def backdrop(self, index: int) -> Image:
-        """Return the photograph or the video's frame, without figures, effects or shake."""
-        return self._backdrop(index, np.zeros(2))[0]
 
     def frame(self, index: int) -> SceneFrame:
         """Render a frame. A negative index gives the scene's past, in which only the waiting figures are present."""

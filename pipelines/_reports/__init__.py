@@ -1,0 +1,1 @@
+"""What the flows return, log, and attach to their runs as tables."""

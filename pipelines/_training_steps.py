@@ -1,0 +1,192 @@
+"""The steps of every training, as Prefect tasks: resolve, label, train, compare, decide.
+
+A retry repeats only the step that failed, and that step continues from what it has stored.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from dataclasses import dataclass, replace
+from uuid import NAMESPACE_URL, uuid5
+
+from prefect import get_run_logger, task
+from prefect.events import emit_event
+
+from pipelines._resolve import ResolvedRun, require_model_name, resolve
+from pipelines.evaluate import find_model, score_sequences
+from pipelines.request import TrainingRequest
+from pipelines.runtime import Progress, load_settings, log_step, retried
+from tasks.distillation import describe_sample, label_datasets, report_speed
+from tasks.errors import StorageError
+from tasks.promotion import BenchmarkScores, DecisionRecord, Evidence, Verdict, apply_gate, judge_training
+from tasks.registry import CHAMPION, find_alias, find_version, is_no_model
+from tasks.text import plural
+from tasks.training import TrainingProgress, TrainingResult, pin_dataset, train_stages
+from tasks.training._internal import Override
+
+
+@dataclass(frozen=True)
+class Labels:
+    """What ``label_footage`` has found. The pseudo-labels and the cached keyframes are stored in the dataset."""
+
+    warning: str | None
+    """Why the training will gain little on this footage."""
+
+
+@dataclass(frozen=True, kw_only=True)
+class Comparison:
+    """A model's results against the champion, or else against what the user would run without a model."""
+
+    champion: str | None
+    benchmark: BenchmarkScores | None = None
+    verdict: Verdict | None = None
+    """None after a training on synthetic scenes, which are not stored."""
+
+
+@task(**retried(2, 10))
+def resolve_request(request: TrainingRequest) -> ResolvedRun:
+    """Resolve the request once, so that retries train on the same data."""
+    require_model_name(request.register_as)
+    run = resolve(request, load_settings())
+    for pin in run.datasets:
+        log_step(f"using {pin}")
+    start = f", starting from {run.initial_model}" if run.initial_model else ""
+    log_step(f"training {'a challenger of ' if request.retraining else ''}the preset {run.stages[0].name}{start}")
+    return run
+
+
+@task(**retried(5, 60))
+def label_footage(run: ResolvedRun) -> Labels:
+    """Let Ray actors run the teacher and cache the keyframes that the dataset still lacks."""
+    plan = run.plan
+    if warning := plan.warning(run.datasets):
+        get_run_logger().warning(warning)
+    if plan.teacher:
+        log_step(describe_sample(plan, run.datasets))
+        with Progress("pseudo-label frames", key="pseudo-labels") as progress:
+            num_labelled = label_datasets(plan.experiment, run.datasets, load_settings(), progress, run.sample)
+        log_step(f"the teacher labelled {plural(num_labelled, 'new frame')}")
+    return Labels(warning)
+
+
+@task(**retried(5, 60))
+def train_model(run: ResolvedRun) -> TrainingResult:
+    """Train to the end on Ray Train, from the last checkpoint if there is one, and log the model to MLflow.
+
+    A retraining needs its challenger in the registry, so an unreachable MLflow raises StorageError for a retry.
+    """
+    settings = load_settings().model_copy(update={} if run.workers is None else {"train_workers": run.workers})
+    verb = "refine" if run.stages[0].refinement.enabled else "train"
+    with Progress(f"{verb} {run.stages[0].name}", key=verb) as progress:
+        model = train_stages(run, settings, run.register_as, lambda now: progress(now.step, now.num_steps, _note(now)))
+    if model.unsent and run.is_retraining:
+        raise StorageError(model.unsent)
+    if model.unsent:
+        get_run_logger().warning(model.unsent)
+    if model.already_finished:
+        log_step(f"training {model.training_id} had already finished with the same data and settings")
+    registered = model.reference
+    log_step(f"registered {registered}" if registered else f"saved the model at {model.model_uri}, unregistered")
+    return model
+
+
+def score_on_benchmark(model: TrainingResult, benchmark: str | None, root: str | None) -> Comparison | None:
+    """Score a challenger and its champion on a labelled benchmark, each in a task; None without either of these."""
+    if not (benchmark and root and model.registered_as and model.reference):
+        return None
+    if (champion := find_champion(model.registered_as)) is None:
+        return None
+    own, other = (benchmark_j(each, benchmark, root) for each in (model.reference, champion))
+    return Comparison(champion=champion, benchmark=BenchmarkScores(name=benchmark, challenger=own, champion=other))
+
+
+def benchmark_j(reference: str, benchmark: str, root: str) -> dict[str, float]:
+    """Return a model's J by sequence."""
+    return dict(score_sequences(find_model(reference), reference, benchmark, root, None, None, None)["by_name"])
+
+
+@task(**retried(5, 60))
+def compare_with_baseline(run: ResolvedRun, model: TrainingResult, scored: Comparison | None = None) -> Comparison:
+    """Compare the model with what the user would otherwise run, without labels, and write its page.
+
+    The champion is read only now, because a user may have promoted another version during the training.
+    """
+    found = scored or Comparison(champion=find_champion.fn(model.registered_as) if model.registered_as else None)
+    if any(pin.uri.startswith("scenes:") for pin in run.datasets):
+        return found
+    settings = load_settings()
+    with Progress("compare with the baseline", key="verdict") as progress:
+        verdict = judge_training(
+            model,
+            settings,
+            progress,
+            plan=run.plan,
+            champion=found.champion,
+            benchmark=found.benchmark,
+            is_decisive=run.wants_best_masks or bool(run.is_retraining and found.champion),
+        )
+    (get_run_logger().warning if verdict.outcome == "worse" else log_step)(verdict.sentence)
+    if speed := report_speed(model, run.plan, settings):
+        log_step(speed)
+    return replace(found, verdict=verdict)
+
+
+@task(**retried(2, 10))
+def decide_promotion(run: ResolvedRun, model: TrainingResult, comparison: Comparison) -> DecisionRecord | None:
+    """Apply the gate to a registered model. Beside a trained champion, only a retraining gets a decision."""
+    evidence = comparison.verdict.evidence if comparison.verdict else None
+    return apply_decision(run, model.reference, comparison.champion, evidence) if model.reference else None
+
+
+def apply_decision(
+    run: ResolvedRun, challenger: str, champion: str | None, evidence: Evidence | None
+) -> DecisionRecord | None:
+    """Record the decision, move the aliases, and emit its event."""
+    settings = load_settings()
+    if not run.is_retraining:
+        champion = find_champion.fn(find_version(challenger, settings).name)  # the comparison may have taken long
+        if champion and not is_no_model(settings, find_version(champion, settings)):
+            return None
+    record = apply_gate(
+        challenger, champion, evidence, run.datasets[0], "gate" if run.is_retraining else "first model", settings
+    )
+    emit_decision(record)
+    return record
+
+
+def train_preset(preset: str, overrides: Sequence[str | Override], dataset: str, version: int) -> TrainingResult:
+    """Run the steps up to an unregistered model, for the flows that compare several trainings."""
+    run = resolve_request(TrainingRequest(datasets=[(dataset, version)], preset=preset, overrides=overrides))
+    return train_model(run, wait_for=[label_footage(run)])
+
+
+@task(**retried(2, 10))
+def find_champion(model: str) -> str | None:
+    """Return the champion as ``models:/NAME/VERSION``, which unlike the alias can not move; None if there is none."""
+    found = find_alias(load_settings(), name=model, alias=CHAMPION)
+    return found.reference if found else None
+
+
+@task(**retried(2, 10))
+def pin_version(dataset: str, version: int | None) -> int:
+    """Resolve the dataset version once, so that retries train on the same data."""
+    pin = pin_dataset(dataset, version)
+    log_step(f"using {pin}")
+    return pin.version
+
+
+def emit_decision(record: DecisionRecord) -> str:
+    """Emit the event ``model.promoted`` or ``model.kept``, and return that outcome."""
+    outcome = "promoted" if record.promoted else "kept"
+    emit_event(
+        f"model.{outcome}",
+        {"prefect.resource.id": f"model.{record.model}"},
+        payload={"challenger": record.challenger, "champion": record.champion, "reason": record.reason},
+        # Prefect drops an id that it has seen: that of a retry, but not that of another registry's model of this name.
+        id=uuid5(NAMESPACE_URL, f"{record.key} {record.time}"),
+    )
+    return outcome
+
+
+def _note(now: TrainingProgress) -> str:
+    return f"loss {now.loss:.4f}, {now.steps_per_second:.2f} steps/s, {now.eta_seconds / 60:.1f} min left"
