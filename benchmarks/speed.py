@@ -41,6 +41,7 @@ CASES = {
     "moving": Case(None, (854, 480), 150, 24),
     "moving-realtime": Case(None, (854, 480), 150, 24, ("--model", "realtime")),
     "static": Case("long_unlabelled/dual_carriageway.mp4", (640, 480), 500, 25),
+    "short-static": Case("long_unlabelled/dual_carriageway.mp4", (640, 480), 60, 25),
     "realtime": Case("long_unlabelled/road_from_above.mp4", (1920, 1080), 300, 30, ("--model", "realtime")),
 }
 

@@ -36,8 +36,8 @@ _NUM_TRAINING = 3
 _NUM_UNSEEN = 2
 _NUM_UNSEEN_FRAMES = 17  # three keyframes
 _HARD = (
-    "This footage was chosen to be hard: it is rendered, and its distant fish have nearly the colour of the water. "
-    "On people and cars the default pipeline is good already, and training gains far less."
+    "This footage was chosen to be hard: it is rendered, its camera pans, and its distant fish have nearly the colour "
+    "of the water. On people and cars the default pipeline is good already, and training gains far less."
 )
 _EASY = "DINOv2 is unavailable, so a small U-Net trains on easy rendered clips. It will not beat the default pipeline."
 

@@ -20,10 +20,10 @@ from model.errors import GwmError
 from pipelines.runtime import EXPERIMENTS, load_settings, prepare_environment
 from tasks.errors import InputError
 from tasks.experiment import load_experiment
-from tasks.recipes import detector_network, instance_network
+from tasks.recipes import detector_network, foreground_network, instance_network
 from tasks.recipes.click_network import train_click_network
 from tasks.recipes.data import uses_of_clips, verify_clips, write_excerpts
-from tasks.recipes.foreground_network import NUM_STEPS, read_material, train_foreground_network
+from tasks.recipes.foreground_network import read_material, train_foreground_network
 from tasks.recipes.gwm_model import train_head
 from tasks.recipes.mask_refiner import train_mask_refiner
 from tasks.recipes.motion_model import SHORT_STAGES, STAGES, train_motion_model
@@ -36,9 +36,7 @@ from tasks.weights import (
     CLICK_NETWORK,
     CLOSE_UP_NETWORK,
     DETECTOR_NETWORK,
-    FAINT_NETWORK,
     FOLLOWING_NETWORK,
-    FOREGROUND_NETWORK,
     GWM_MODEL,
     INSTANCE_NETWORK,
     MASK_REFINER,
@@ -57,25 +55,21 @@ _BUNDLED = {
         CLICK_NETWORK,
         MASK_REFINER,
         DETECTOR_NETWORK,
-        FOREGROUND_NETWORK,
         FOLLOWING_NETWORK,
-        FAINT_NETWORK,
         INSTANCE_NETWORK,
         CLOSE_UP_NETWORK,
     )
 }
-_CONTINUED_FROM = {
-    FOLLOWING_NETWORK.stem: FOREGROUND_NETWORK,
-    FAINT_NETWORK.stem: FOREGROUND_NETWORK,
-    CLOSE_UP_NETWORK.stem: INSTANCE_NETWORK,
+_CONTINUED_FROM = {FOLLOWING_NETWORK.stem: DETECTOR_NETWORK, CLOSE_UP_NETWORK.stem: INSTANCE_NETWORK}
+_MANIFEST_OF = {OBJECT_FEATURES.stem: GWM_MODEL}
+_RESUMABLE = {
+    DETECTOR_NETWORK.stem: detector_network.NUM_STEPS,
+    FOLLOWING_NETWORK.stem: foreground_network.NUM_STEPS,
+    INSTANCE_NETWORK.stem: instance_network.NUM_STEPS,
+    CLOSE_UP_NETWORK.stem: instance_network.NUM_STEPS,
 }
-_MANIFEST_OF = {
-    FOLLOWING_NETWORK.stem: FOREGROUND_NETWORK,
-    FAINT_NETWORK.stem: FOREGROUND_NETWORK,
-    OBJECT_FEATURES.stem: GWM_MODEL,
-}
-_RESUMABLE = (DETECTOR_NETWORK.stem, FOREGROUND_NETWORK.stem, INSTANCE_NETWORK.stem, *_CONTINUED_FROM)
-_FORMER_NAME = "change_network"  # of what foreground_network has replaced
+"""With their numbers of steps."""
+_FORMER_NAMES = ("change_network", "foreground_network", "faint_network")  # of the detector
 _SHORT_CLIPS = 4
 _SHORT_STEPS = 40
 _SHORT_COMPOSITES = 20
@@ -96,6 +90,7 @@ def run_recipe(
     start: Path | None = None,
 ) -> dict[str, Any]:
     """Train the checkpoint ``name`` into the folder ``out`` and return its metrics. ``start`` has initial weights."""
+    name = _current_name(name)
     if start and not (start.is_file() and name in _RESUMABLE):
         raise InputError(f"--start {start} for {name}: expected a weights file of one of {', '.join(_RESUMABLE)}")
     if flow_weights:
@@ -144,22 +139,25 @@ def run_recipe(
 def _train_resumable(
     target: Path, uses: dict[str, str], work: Path, provenance: dict[str, Any], start: Path | None
 ) -> dict[str, float]:
-    """Train a foreground network or a detector on the files in ``uses``."""
-    name = target.stem
-    is_detector = name in (INSTANCE_NETWORK.stem, CLOSE_UP_NETWORK.stem)
-    num_steps = _SHORT_STEPS if provenance["short"] else instance_network.NUM_STEPS if is_detector else NUM_STEPS
-    if name == DETECTOR_NETWORK.stem and not provenance["short"]:
-        num_steps = detector_network.NUM_STEPS
+    """Train a network of background subtraction or an instance network on the files in ``uses``."""
+    num_steps = _SHORT_STEPS if provenance["short"] else _RESUMABLE[target.stem]
     origin = f"-{hashlib.sha256(start.read_bytes()).hexdigest()[:12]}" if start else ""
-    checkpoint = work / f"{name}{origin}-{num_steps}.pt"
-    if is_detector:
-        labelled = [(use, instance_network.labelled_frames(file, work / "foreground")) for file, use in uses.items()]
-        return instance_network.train_instance_network(labelled, target, checkpoint, provenance, num_steps, start)
-    material = read_material(uses, work / "labels")
-    if name == DETECTOR_NETWORK.stem:
+    checkpoint = work / f"{target.stem}{origin}-{num_steps}.pt"
+    if target.stem == FOLLOWING_NETWORK.stem:
+        material = read_material(uses, work / "labels")
+        return train_foreground_network(material, target, checkpoint, provenance, num_steps, start, follows=True)
+    if target.stem == DETECTOR_NETWORK.stem:
+        material = read_material(uses, work / "labels")
         return detector_network.train_detector_network(material, target, checkpoint, provenance, num_steps, start)
-    kind = {"follows": name == FOLLOWING_NETWORK.stem, "sees_faint": name == FAINT_NETWORK.stem}
-    return train_foreground_network(material, target, checkpoint, provenance, num_steps, start, **kind)
+    labelled = [(use, instance_network.labelled_frames(file, work / "foreground")) for file, use in uses.items()]
+    return instance_network.train_instance_network(labelled, target, checkpoint, provenance, num_steps, start)
+
+
+def _current_name(name: str) -> str:
+    if name not in _FORMER_NAMES:
+        return name
+    sys.stderr.write(f"{DETECTOR_NETWORK.stem} has replaced {name}, and is trained instead\n")
+    return DETECTOR_NETWORK.stem
 
 
 def _train_head(files: list[str], work: Path, target: Path, provenance: dict[str, Any]) -> dict[str, float]:
@@ -194,7 +192,7 @@ def _record(model: Path, provenance: dict[str, Any], results: list[TrainingResul
 def main(arguments: list[str] | None = None) -> None:
     """Train one of the bundled checkpoints again, from data verified by SHA-256."""
     parser = argparse.ArgumentParser(prog="python -m pipelines.recipes", description=main.__doc__)
-    parser.add_argument("name", choices=[*_BUNDLED, _FORMER_NAME])
+    parser.add_argument("name", choices=[*_BUNDLED, *_FORMER_NAMES])
     parser.add_argument("--out", type=Path, required=True, help="local folder for the checkpoint")
     parser.add_argument("--footage", type=Path, help="local folder of the clips and photos; motion_model needs none")
     parser.add_argument("--manifest", type=Path, help="CSV of your own clips: file, sha256")
@@ -202,9 +200,7 @@ def main(arguments: list[str] | None = None) -> None:
     parser.add_argument("--flow-weights", help=argparse.SUPPRESS)
     parser.add_argument("--start", type=Path, help=f"initial weights for {', '.join(_RESUMABLE)}")
     options = parser.parse_args(arguments)
-    if options.name == _FORMER_NAME:
-        options.name = FOREGROUND_NETWORK.stem
-        sys.stderr.write(f"{options.name} has replaced {_FORMER_NAME}, and is trained instead\n")
+    options.name = _current_name(options.name)
     logging.basicConfig(format="%(message)s")
     logging.getLogger("tasks.recipes").setLevel(logging.INFO)
     try:

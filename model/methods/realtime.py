@@ -42,8 +42,8 @@ class StudentConfig(MethodConfig):
     max_pixels: int | None = None
     """Frames are resized to about this many pixels, in training and afterwards; None keeps the network's default."""
     sees_faint: bool = False
-    """Start from the network for hazy frames, and like it report only objects of which the network is sure. The
-    commands set this for a first model if most of the footage is hazy."""
+    """Report only objects of which the network is sure, because specks and plants move too. The commands set this for
+    a first model if most of the footage is hazy."""
     video_fraction: float = 0.6
     """Fraction of the episodes that play a pseudo-labelled video. The others are rendered scenes with exact masks."""
     episode_frames: int = 6

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from itertools import pairwise
-from typing import NamedTuple, cast
+from typing import Any, NamedTuple, cast
 
 import torch
 from jaxtyping import Float
@@ -21,6 +21,7 @@ SIZE_MULTIPLE = 16
 _STEM = 16  # channels at 1/2 of the resolution
 _WIDTHS = (24, 48, 64, 96)  # at 1/4 to 1/32
 _BOX_UNIT_PX = 12.0
+_DETECTOR = "detector"  # begins the names of the layers that ``DetectorNetwork`` adds
 
 
 class Foreground(NamedTuple):
@@ -37,7 +38,7 @@ class Foreground(NamedTuple):
 class ForegroundNetwork(nn.Module):
     """A U-Net of 400 000 parameters that works mostly at a quarter of the resolution and below.
 
-    ``tasks/recipes/foreground_network.py`` trains it.
+    It is the part of ``DetectorNetwork`` that predicts the masks, and loads the weights of either.
     """
 
     def __init__(self) -> None:
@@ -87,6 +88,12 @@ class ForegroundNetwork(nn.Module):
         padding = int(planes.shape[1]) - NUM_FEATURES
         weight = F.pad(first.weight, (0, 0, 0, 0, 0, padding)) if padding else first.weight
         return cast(Tensor, self.stem[1:](F.conv2d(planes, weight, first.bias, first.stride)))
+
+    def _load_from_state_dict(self, state_dict: dict[str, Any], prefix: str, *rest: Any, **options: Any) -> None:
+        """Skip the weights of a detector's second decoder if this network has none."""
+        if not hasattr(self, _DETECTOR):
+            state_dict = {name: value for name, value in state_dict.items() if not name.startswith(prefix + _DETECTOR)}
+        super()._load_from_state_dict(state_dict, prefix, *rest, **options)
 
     def folded(self) -> ForegroundNetwork:
         """Return a faster copy for inference, with the batch normalisations folded into the convolutions."""

@@ -73,12 +73,11 @@ class Networks:
     """An ``InstanceEmbedding``. With None, the subjects of two shots are matched by position alone."""
     foreground: ForegroundNetwork | None = None
     """Folded, on ``device``: the bundled one, or a student's own. With None, there is no background subtraction."""
-    detector: ForegroundNetwork | None = None
-    """A ``DetectorNetwork`` that takes its place in the default pipeline, in chunks of 32 frames or more."""
     following: ForegroundNetwork | None = None
     """Takes the place of ``foreground`` while the plate follows a moving camera."""
     faint: ForegroundNetwork | None = None
-    """Takes its place in the hazy frames of a stream. For a student with ``sees_faint``, it is ``foreground``."""
+    """Takes its place in the hazy frames of a stream, which then reports only objects of which it is sure. For the
+    bundled model and a student with ``sees_faint`` it is ``foreground``, so that every frame counts as hazy."""
     instances: InstanceNetwork | None = None
     """Folded, on ``device``. With None, each connected component is detected as one object."""
     close_ups: InstanceNetwork | None = None

@@ -12,7 +12,7 @@ from model.video._chunk import Chunk, ChunkResult, Networks, Observer, Pipeline
 from model.video._familiarity import UNFAMILIAR, is_unfamiliar
 from model.video._former import WithFormerSettings
 from model.video._inset import cropped, find_inset, pasted
-from model.video._scene import MIN_SAMPLED_FRAMES, Facts, Measurement, Scene
+from model.video._scene import Facts, Measurement, Scene
 from model.video._steps import Plan, run_steps, track
 from model.video.camera import CameraEstimation
 from model.video.cues.background_subtraction import BackgroundSubtraction
@@ -60,9 +60,6 @@ class FromMotion(Pipeline, WithFormerSettings):
         chunk = measurement.store(images, frame_rate)
         if (inset := find_inset(chunk)) is not None:
             chunk = measurement.store((cropped(image, inset) for image in chunk.images), frame_rate)
-        if networks.detector and len(chunk) >= MIN_SAMPLED_FRAMES:  # shorter chunks had more false regions
-            networks = replace(networks, foreground=networks.detector)
-            measurement = replace(measurement, networks=networks)
         if unfamiliar := is_unfamiliar(chunk.images, networks):
             networks = replace(networks, cue=None)
         for scene in self._scenes(measurement, chunk, observer):

@@ -20,7 +20,7 @@ from model.video.cues.motion import Motion, MotionSegmentation
 from model.video.registration import MIN_TRAVEL
 
 _LONG_SECONDS = 8.0
-MIN_SAMPLED_FRAMES = 32  # with fewer, 24 samples save too little
+_MIN_SAMPLED_FRAMES = 32  # with fewer, 24 samples save too little
 
 
 @dataclass(frozen=True, kw_only=True)
@@ -118,7 +118,7 @@ class Measurement:
 
     def can_sample(self, chunk: Chunk, min_seconds: float) -> bool:
         """Return whether a chunk is one static stretch of ordinary video, and long enough to be sampled."""
-        is_long = len(chunk) >= max(min_seconds * chunk.frame_rate, MIN_SAMPLED_FRAMES)
+        is_long = len(chunk) >= max(min_seconds * chunk.frame_rate, _MIN_SAMPLED_FRAMES)
         if not (is_long and len(chunk.camera.stretches) == 1 and self._has_plate(chunk)):
             return False
         return not flow_fails(chunk.images, self.networks.flow_estimator, self.flow)
@@ -165,7 +165,7 @@ class Measurement:
         estimator = networks.flow_estimator
         flow = (self.flow, estimator.name, estimator.weights_sha256) if estimator else self.flow
         motion = (self.motion, networks.segmenter)
-        return self.camera, flow, motion, self.subtraction, networks.foreground, networks.detector, networks.device.type
+        return self.camera, flow, motion, self.subtraction, networks.foreground, networks.device.type
 
     def _has_plate(self, chunk: Chunk) -> bool:
         is_possible = self.subtracts_background and self.networks.foreground is not None

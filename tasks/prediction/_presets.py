@@ -47,9 +47,7 @@ from tasks.weights import (
     CLICK_WEIGHTS,
     CLOSE_UP_NETWORK,
     DETECTOR_NETWORK,
-    FAINT_NETWORK,
     FOLLOWING_NETWORK,
-    FOREGROUND_NETWORK,
     GWM_MODEL,
     INSTANCE_NETWORK,
     MASK_REFINER,
@@ -170,8 +168,7 @@ def build_predictor(
         if not isinstance(head, Things) or _stands_for_bundled_head(model):
             bundled_cue = _preloaded_head(device)
     is_bundled = config.pipeline.is_causal and model.weights_sha256 == realtime_files().weights_sha256
-    foreground = _foreground(method, device)
-    own_faint = foreground if isinstance(method, Student) and method.config.sees_faint else None
+    foreground = bundled_foreground(device) if is_bundled else _foreground(method, device)
     networks = Networks(
         segmenter=method,
         flow_estimator=estimator if config.pipeline.uses_flow else None,
@@ -180,9 +177,8 @@ def build_predictor(
         bundled_cue=bundled_cue,
         instance_embedding=_instance_embedding(),
         foreground=foreground,
-        detector=bundled_foreground(device, DETECTOR_NETWORK) if config.pipeline.uses_objectness else None,
         following=bundled_foreground(device, FOLLOWING_NETWORK),
-        faint=bundled_foreground(device, FAINT_NETWORK) if is_bundled else own_faint,
+        faint=foreground if is_bundled or (isinstance(method, Student) and method.config.sees_faint) else None,
         instances=instances_of(method, device),
         close_ups=bundled_instances(device, CLOSE_UP_NETWORK),
         refiner=_bundled_refiner(device),
@@ -231,8 +227,8 @@ def _bundled_refiner(device: str) -> MaskRefiner:
 
 
 @cache
-def bundled_foreground(device: str = "cpu", weights: Path = FOREGROUND_NETWORK) -> ForegroundNetwork:
-    """Return a bundled foreground network, ready for inference."""
+def bundled_foreground(device: str = "cpu", weights: Path = DETECTOR_NETWORK) -> ForegroundNetwork:
+    """Return the bundled detector network, or the network of other ``weights``, ready for inference."""
     state = load_state_dict(weights)
     network = DetectorNetwork() if "detector_head.weight" in state else ForegroundNetwork()
     network.load_state_dict(state)

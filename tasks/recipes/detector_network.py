@@ -28,7 +28,7 @@ from tasks.training.data import DetectorEpisode, detector_loss
 
 NUM_STEPS = 27_000
 """Of the first stage."""
-_SECOND_STAGE_FRACTION = 1 / 4
+_SECOND_STAGE_FRACTION = 1 / 6
 _BATCH_SIZE = 16
 _NUM_EPISODES = 300  # with fewer, the network memorises those that are being played
 _END_PROBABILITY = 0.04  # per frame, so that it sees more different scenes
@@ -61,12 +61,12 @@ _STYLES = (
 
 
 _HARD_STYLES = (
-    _Style(0.38, video_fraction=0.25, plants=0.35),
-    _Style(0.19, is_faint=True, plants=0.6),
+    _Style(0.38, video_fraction=0.3, plants=0.35),
+    _Style(0.17, is_faint=True, plants=0.5),
     _Style(0.10, "dense", plants=0.15),
     _Style(0.01, "dense", is_faint=True),
-    _Style(0.12, "tiny", plants=0.5),
-    _Style(0.19, video_fraction=0.25, is_moving=True),
+    _Style(0.13, "tiny", plants=0.4),
+    _Style(0.20, video_fraction=0.25, is_moving=True),
     _Style(0.01, "tiny", is_moving=True),
 )
 

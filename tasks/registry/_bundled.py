@@ -14,7 +14,7 @@ from tasks.experiment import ExperimentConfig
 from tasks.registry._model_files import DESCRIPTION_FILE, WEIGHTS_FILE, ModelFiles, is_model, read_model_files
 from tasks.registry._versions import ARTIFACT_NAME
 from tasks.storage import location
-from tasks.weights import FOREGROUND_NETWORK, THINGS_MODEL
+from tasks.weights import DETECTOR_NETWORK, THINGS_MODEL
 
 REALTIME = "realtime"
 
@@ -27,10 +27,11 @@ def is_bundled(reference: str) -> bool:
     return reference == REALTIME and not any(map(is_model, (location(REALTIME), location(REALTIME) / ARTIFACT_NAME)))
 
 
-def bundled_files(network: Path = FOREGROUND_NETWORK) -> dict[str, bytes]:
+def bundled_files(network: Path = DETECTOR_NETWORK) -> dict[str, bytes]:
     """Return the two files of the bundled model. They depend only on its weights, so its results can be reused."""
     state = load_safetensors(network.read_bytes())
-    weights = save_safetensors({f"network.{name}": value for name, value in state.items()})
+    for_masks = {name: value for name, value in state.items() if not name.startswith("detector")}
+    weights = save_safetensors({f"network.{name}": value for name, value in for_masks.items()})
     experiment = ExperimentConfig(name=REALTIME, method=StudentConfig(network="causal"))
     description = {
         "format": 1,
@@ -41,8 +42,8 @@ def bundled_files(network: Path = FOREGROUND_NETWORK) -> dict[str, bytes]:
     return {WEIGHTS_FILE: weights, DESCRIPTION_FILE: json.dumps(description, indent=2).encode()}
 
 
-def realtime_files(network: Path = FOREGROUND_NETWORK) -> ModelFiles:
-    """Return the bundled real-time model in memory, or that of another bundled foreground ``network``."""
+def realtime_files(network: Path = DETECTOR_NETWORK) -> ModelFiles:
+    """Return the bundled real-time model in memory, or that of other weights ``network``."""
     files = bundled_files(network)
     folder = location(network.parent)
     return ModelFiles(folder=folder, description=json.loads(files[DESCRIPTION_FILE]), weights=files[WEIGHTS_FILE])

@@ -36,7 +36,7 @@ from tasks.training.data import (
     student_warning,
     window_material,
 )
-from tasks.weights import FAINT_NETWORK, FOREGROUND_NETWORK, GWM_MODEL, INSTANCE_NETWORK
+from tasks.weights import GWM_MODEL, INSTANCE_NETWORK
 
 Pins = Sequence[DatasetPin]
 
@@ -196,9 +196,8 @@ def _student(plan: TrainingPlan, config: StudentConfig) -> TrainingPlan:
     plan = replace(plan, warning=lambda pins: student_warning(experiment, pins, plan.sample))
     plan = replace(plan, baseline=realtime_files, can_score=_runs_without_teacher)
     if config.is_causal:
-        bundled = partial(realtime_files, FAINT_NETWORK if config.sees_faint else FOREGROUND_NETWORK)
-        plan = replace(plan, first_overrides=_faint_if_hazy)
-        return replace(plan, episodes=episodes, bundled=bundled, starting_state=_student_state, must_beat_no_model=True)
+        plan = replace(plan, first_overrides=_faint_if_hazy, bundled=realtime_files)
+        return replace(plan, episodes=episodes, starting_state=_student_state, must_beat_no_model=True)
     return replace(plan, pairs=lambda pins: PseudoLabelReader(plan.windows(pins).training, config))
 
 

@@ -14,7 +14,7 @@ from tasks.prediction import bundled_foreground, bundled_instances, instances_of
 from tasks.registry import camera_model_name, find_alias, load_model, read_experiment, resolve_model
 from tasks.settings import Settings
 from tasks.storage import location
-from tasks.weights import FAINT_NETWORK, FOLLOWING_NETWORK
+from tasks.weights import FOLLOWING_NETWORK
 
 BUNDLED = "realtime"
 _ALIAS = re.compile(r"models:/([^/@']+)@([^/@]+)")
@@ -35,7 +35,7 @@ class WatchModel:
 def load_watch_model(reference: str | None, settings: Settings) -> WatchModel:
     """Load a model; None is the bundled one. Raises InputError if it cannot run on a stream."""
     if reference is None or reference == BUNDLED:
-        return WatchModel(name=BUNDLED, network=bundled_foreground(), faint=bundled_foreground("cpu", FAINT_NETWORK))
+        return WatchModel(name=BUNDLED, network=bundled_foreground(), faint=bundled_foreground())
     method = load_model(str(resolve_model(reference, settings))).method
     if not isinstance(method, Student):
         raise InputError(

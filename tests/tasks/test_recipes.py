@@ -13,6 +13,7 @@ import pytest
 import torch
 
 from model.methods.things import Things, ThingsConfig
+from model.networks.foreground_network import ForegroundNetwork
 from model.video import InstanceEmbedding
 from model.weights import load_state_dict, saved_source
 from pipelines.recipes import main
@@ -36,7 +37,6 @@ from tasks.weights import (
     CLICK_NETWORK,
     CLOSE_UP_NETWORK,
     DETECTOR_NETWORK,
-    FAINT_NETWORK,
     FOLLOWING_NETWORK,
     FOREGROUND_NETWORK,
     GWM_MODEL,
@@ -96,10 +96,8 @@ def test_the_credits_name_every_training_clip_by_file_and_hash() -> None:
         CLOSE_UP_NETWORK,
         DETECTOR_NETWORK,
         FOLLOWING_NETWORK,
-        FOREGROUND_NETWORK,
         MASK_REFINER,
         OBJECT_FEATURES,
-        FAINT_NETWORK,
         THINGS_MODEL,
     ],
 )
@@ -218,7 +216,7 @@ def test_the_foreground_network_learns_and_resumes(results: Path, tmp_path: Path
     checkpoint = tmp_path / "checkpoint.pt"
     metrics = train_foreground_network(material, out, checkpoint, {}, 20)
     assert metrics["last_loss"] < metrics["first_loss"]
-    assert load_state_dict(out).keys() == load_state_dict(FOREGROUND_NETWORK).keys()
+    assert load_state_dict(out).keys() == ForegroundNetwork().state_dict().keys()
     assert train_foreground_network(material, out, checkpoint, {}, 21)["first_loss"] == metrics["first_loss"]
     continued = train_foreground_network(material, out, tmp_path / "other.pt", {}, 4, FOLLOWING_NETWORK, follows=True)
     assert continued["first_loss"] < metrics["first_loss"]

@@ -24,7 +24,7 @@ def track(tracking: MultiObjectTracking, estimate: Estimate, scene: Scene, netwo
         interval = (len(chunk) - 1) / (len(scene.chunk) - 1)  # between the measured frames
         known = [estimate.coarse[round(t / interval)] if t in sharp else torch.ones(1, 1) for t in range(len(chunk))]
         tracks = tracking.without_scenery(
-            tracks, known, chunk.frame_rate, estimate.changes, drops_unsure=bool(found.cells)
+            tracks, known, chunk.frame_rate, estimate.changes, drops_unsure=bool(found.cells) and not chunk.is_stills
         )
         if keyframes := estimate.keyframes:
             keyframes = replace(keyframes, indices=[round(index * interval) for index in keyframes.indices])

@@ -133,7 +133,8 @@ class MultiObjectTracking:
 
         In a brief chunk, a swaying plant moves as far as a distant pedestrian, but its mask comes and goes. Such a
         track must move by its whole length, unless it stands out in ``changes``, which has some of the frames.
-        Specks and glints travel too, so with ``drops_unsure`` a track of low confidence must last, and show a change.
+        With ``drops_unsure``, so must any track of low confidence. Since specks and glints travel too, it must also
+        last, and show a change.
         """
         seen = dict[int, list[tuple[float, ...]]]()
         changed = defaultdict[int, list[float]](list)
@@ -154,12 +155,12 @@ class MultiObjectTracking:
             travel = np.hypot(*np.ptp(np.quantile([x, y], [0.1, 0.9], axis=1), axis=0)) / 0.8
             min_travel = np.quantile(length, 0.9)
             usual_change = np.median(changed[number] or [np.inf])
-            if len(rows) == len(prior) or usual_change > OBJECT_CHANGE:
+            is_sure = not drops_unsure or tracks.confidence.get(number, 1) >= _SURE_CONFIDENCE
+            if is_sure and (len(rows) == len(prior) or usual_change > OBJECT_CHANGE):
                 min_travel = min(min_travel, sizes_travelled * area.mean() ** 0.5)
             travels = len(rows) < 3 or travel >= min_travel  # a still shows an object once
             is_steady = len(rows) >= _UNSURE_SECONDS * frame_rate and usual_change > _UNSURE_CHANGE
-            is_real = not drops_unsure or is_steady or tracks.confidence.get(number, 1) >= _SURE_CONFIDENCE
-            numbers[number] = number * ((travels and is_real) or 4 * known.sum() > area.sum())
+            numbers[number] = number * ((travels and (is_sure or is_steady)) or 4 * known.sum() > area.sum())
         confidence = {number: value for number, value in tracks.confidence.items() if numbers[number]}
         return replace(tracks, ids=RunLengthIds(numbers[labels] for labels in tracks.ids), confidence=confidence)
 

@@ -1,4 +1,4 @@
-"""Footage that is hard on purpose: a static camera films distant fish that have nearly the colour of the water.
+"""Footage that is hard on purpose: a panning camera films distant fish that have nearly the colour of the water.
 
 The default pipeline misses them, but they change enough against the background for a training to learn them. Every
 fourth clip also has a near fish, which the default pipeline finds.
@@ -20,12 +20,12 @@ MURKY_CLIPS = tuple(f"murky_{number}" for number in range(1, 7))
 _WATER = Material(pattern="billows", colours="#4d8076 #56897c #62927f", size=90, contrast=0.5)
 _BED = Material(pattern="pebbles", colours="#477568 #54836f #5f8c74", size=16, contrast=0.3)
 # colour, and length in scene units
-_DISTANT_FISH = (("#487873", 31.0), ("#4a7b78", 31.0), ("#4b7c79", 30.0), ("#4c7d7a", 29.0))
+_DISTANT_FISH = (("#4b7c77", 31.0), ("#4d7f7a", 31.0), ("#4e807b", 30.0), ("#4f817c", 29.0))
 _NEAR_FISH = ("#c4d0d8", 44.0)
 _LANES = (-80.0, -42.0, -4.0, 34.0)  # one fish swims in each, so that they rarely touch
 _OUTLINE = [(0.5, 0), (0.4, 0.11), (0.15, 0.19), (-0.1, 0.15), (-0.32, 0.05), (-0.5, 0.17), (-0.45, 0)]
 _SPEEDS = (3.0, 3.8)  # units per frame
-_STILL = Camera(sways=((0.0, 1.0, 0.0),) * 4)
+_PANNING = Camera(sways=((25.0, 160.0, 0.0), (4.0, 120.0, 0.0), (0.0, 1.0, 0.0), (0.0, 1.0, 0.0)))
 
 
 def murky_scene(name: str, *, seed: int, num_frames: int, size: tuple[int, int]) -> Scene:
@@ -33,13 +33,13 @@ def murky_scene(name: str, *, seed: int, num_frames: int, size: tuple[int, int])
     rng = np.random.default_rng((seed, *name.encode()))
     grounds = [
         Ground(material=_WATER, depth=(0.5, 0, 0)),
-        Ground(material=_BED, depth=(0.9, 0, 0), horizon=70, scale=30),
+        Ground(material=_BED, depth=(0.51, 0, 0), horizon=70, scale=30),
     ]
     kinds = (_NEAR_FISH, *_DISTANT_FISH[1:]) if name in MURKY_CLIPS[3::4] else _DISTANT_FISH
     fish = [partial(_fish, *kind, lane, num_frames) for kind, lane in zip(kinds, rng.permutation(_LANES), strict=True)]
     scene_seed = int(rng.integers(2**32))
     return build_scene(
-        grounds, fish, _STILL, size=size, num_frames=num_frames, seed=scene_seed, frames_per_second=30, draft=True
+        grounds, fish, _PANNING, size=size, num_frames=num_frames, seed=scene_seed, frames_per_second=30, draft=True
     )
 
 

@@ -26,7 +26,7 @@ from tasks.footage.rendering._murky_water import MURKY_CLIPS, murky_scene
 from tasks.footage.rendering.clips import CLIPS, demo_scene
 from tasks.footage.rendering.scene import Scene
 
-_VERSION = 2  # increment when frames, masks or flow change: clips of another version are rendered again
+_VERSION = 3  # increment when frames, masks or flow change: clips of another version are rendered again
 _CRF = 18  # x264's guide calls 17-18 visually lossless; DIS sees no difference from the raw frames
 _SMALLEST_SIDE = 64  # in smaller frames, silhouettes are a few pixels wide and DIS can not build its pyramid
 

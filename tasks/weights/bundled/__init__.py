@@ -19,16 +19,16 @@ OBJECT_FEATURES = Path(__file__).with_name("object_features.safetensors")
 """Linear projection from DINOv2 features to the embeddings that separate object instances."""
 
 DETECTOR_NETWORK = Path(__file__).with_name("detector_network.safetensors")
-"""U-Net that finds masks, centres and boxes against the plate of a static camera, in the default pipeline."""
+"""U-Net that finds masks, centres and boxes against a static camera's plate, also as ``realtime``."""
 
-FOREGROUND_NETWORK = Path(__file__).with_name("foreground_network.safetensors")
-"""U-Net that segments a frame against a running plate: the model ``realtime``."""
+FOREGROUND_NETWORK = DETECTOR_NETWORK
+"""A former name. ``ForegroundNetwork`` loads the part of these weights that predicts the masks."""
 
-FAINT_NETWORK = Path(__file__).with_name("faint_network.safetensors")
-"""The same U-Net, trained further on objects of low contrast. The model ``realtime`` runs it on hazy frames."""
+FAINT_NETWORK = DETECTOR_NETWORK
+"""A former name."""
 
 FOLLOWING_NETWORK = Path(__file__).with_name("following_network.safetensors")
-"""The same U-Net, trained further for a plate that follows a moving camera."""
+"""U-Net that finds masks against a plate that follows a moving camera."""
 
 INSTANCE_NETWORK = Path(__file__).with_name("instance_network.safetensors")
 """Detector that tells the objects in that foreground apart."""

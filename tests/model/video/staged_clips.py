@@ -121,7 +121,7 @@ CLIPS = {
     "long close-up": StagedClip(
         48, 6.0, (_van(130, 110, 0.3), replace(_BIRD, width_px=60, place=lambda time: (350 - 6 * time, 50)))
     ),
-    "faint": StagedClip(14, 12.0, (Figure("camouflage", 30, lambda time: (100 + 5 * time, 192), opacity=0.25),)),
+    "faint": StagedClip(20, 12.0, (Figure("camouflage", 30, lambda time: (100 + 9 * time, 192), opacity=0.4),)),
     "van and bird": StagedClip(14, 8.0, (_van(130, 80, 14), replace(_BIRD, width_px=70, is_wanted=False))),
     "van and scenery": StagedClip(24, 6.0, (_van(110, 40, 10), _SWAYING)),
     "long pause": StagedClip(36, 12.0, (_van(130, 110, 9, until=10),), lambda time: 3 * time),

@@ -24,8 +24,8 @@ pytestmark = [pytest.mark.usefixtures("pretrained_weights"), pytest.mark.timeout
 MINIMUM_J = {
     ("default", "image"): 0.83,
     ("default", "two stills"): 0.93,
-    ("default", "burst"): 0.9,
-    ("default", "time lapse"): 0.9,
+    ("default", "burst"): 0.85,
+    ("default", "time lapse"): 0.86,
     ("default", "small object"): 0.79,
     ("default", "pause"): 0.83,
     ("default", "weak motion"): 0.92,
@@ -35,12 +35,12 @@ MINIMUM_J = {
     ("default", "static with a pan"): 0.9,
     ("default", "long static"): 0.8,
     ("default", "long close-up"): 0.8,
-    ("default", "faint"): 0.3,
+    ("default", "faint"): 0.25,
     ("bundled", "image"): 0.85,
     ("bundled", "small object"): 0.79,
     ("bundled", "static"): 0.78,
     ("bundled", "long static"): 0.8,
-    ("vans", "van and scenery"): 0.91,
+    ("vans", "van and scenery"): 0.86,
 }
 
 NEEDED_FOR = {

@@ -2,8 +2,6 @@
 
 from __future__ import annotations
 
-from dataclasses import replace
-
 import cv2
 import numpy as np
 import pytest
@@ -14,8 +12,7 @@ from model.networks.foreground_network import CELL_PX
 from model.video import VideoPredictor, presets
 from model.video.tracking.detection import detect
 from model.video.tracking.identities import assign
-from tasks.prediction import PredictorSpec, bundled_foreground, bundled_instances
-from tasks.weights import DETECTOR_NETWORK
+from tasks.prediction import PredictorSpec, bundled_instances
 
 SIZE = (224, 400)
 
@@ -56,7 +53,6 @@ CLIPS = {
 def test_each_object_gets_its_own_id(name):
     frames, truth = CLIPS[name]()
     networks = PredictorSpec(preset=presets.NO_FEATURES_QUICK).load().predictor.networks
-    networks = replace(networks, detector=bundled_foreground("cpu", DETECTOR_NETWORK))
     found = [each.ids for each in VideoPredictor(presets.NO_FEATURES_QUICK, networks).predict(frames, 20.0)]
     assert np.mean([f1(found[time], truth[time]) for time in range(12, 20)]) > 0.8
 

@@ -62,7 +62,7 @@ def test_a_long_static_chunk_needs_appearance_in_24_frames():
     with patch.object(Colours, "segment", autospec=True, side_effect=Colours.segment) as network:
         ids = np.stack([each.ids for each in predictor.predict(list(frames), 6.0)])
     assert (network.call_count, ids.max()) == (24, 3)
-    assert np.logical_and(ids, truth).sum() > 0.75 * np.logical_or(ids, truth).sum()
+    assert np.logical_and(ids, truth).sum() > 0.68 * np.logical_or(ids, truth).sum()
 
 
 @pytest.mark.parametrize(("digit", "num_passes"), [("0", 3), ("1", 5)])

@@ -119,7 +119,7 @@ def faint_passage(*, has_post: bool):
 
 
 @pytest.mark.parametrize("has_post", [False, True])
-def test_the_bundled_model_finds_faint_objects_only_in_a_view_without_strong_edges(has_post: bool) -> None:
+def test_the_bundled_model_finds_faint_objects_also_beside_strong_edges(has_post: bool) -> None:
     stream = gwm.Predictor.from_pretrained("realtime").stream(25)
     scores = [iou(stream.update(image).mask, truth) for image, truth in faint_passage(has_post=has_post)]
-    assert scores[-1] == 0 if has_post else scores[-1] > 0.6
+    assert scores[-1] > 0.6

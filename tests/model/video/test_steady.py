@@ -19,7 +19,7 @@ def changes_of(columns, *, radius_px=5.0, peak=5.0, row=30):
 
 
 def test_each_travelling_region_is_one_track_through_all_frames():
-    columns = 10.0 + TIMES
+    columns = 10.0 + 2 * TIMES
     changes = np.maximum(changes_of(columns, row=15), changes_of(100 - columns, row=45))
     tracks = sorted(SteadyRegions().tracks(enumerate(changes), RATE), key=lambda track: track[0].region.top)
     centres = np.array([[each.region.centre[0] for each in track] for track in tracks])

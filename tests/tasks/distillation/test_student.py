@@ -39,7 +39,7 @@ from tasks.training import (
 from tasks.training.data import FineTuning, _crowds, student_windows, window_material
 from tasks.training.loop import _loop
 from tasks.watch._models import load_watch_model
-from tasks.weights import FAINT_NETWORK, FOREGROUND_NETWORK, GWM_MODEL, INSTANCE_NETWORK, THINGS_MODEL
+from tasks.weights import FOREGROUND_NETWORK, GWM_MODEL, INSTANCE_NETWORK, THINGS_MODEL
 from tests.tasks.promotion.test_former_rule import students
 from tests.tasks.support import training_data
 from tests.tasks.support.trained_student import legacy_files
@@ -105,14 +105,12 @@ def test_the_bundled_weights_are_fine_tuned_with_frozen_statistics(trained):
         assert (0 < change < 0.01) if name in dict(tuned.named_parameters()) else change == 0, name
 
 
-@pytest.mark.parametrize(
-    ("overrides", "start"), [([], FAINT_NETWORK), (["method.sees_faint=false"], FOREGROUND_NETWORK)]
-)
-def test_a_student_of_hazy_footage_starts_from_the_faint_network(overrides, start, tmp_path, monkeypatch):
+@pytest.mark.parametrize(("overrides", "sees_faint"), [([], True), (["method.sees_faint=false"], False)])
+def test_a_student_of_hazy_footage_must_be_sure_of_its_objects(overrides, sees_faint, tmp_path, monkeypatch):
     monkeypatch.setattr(training_data, "frame_of", lambda camera, index: 100 + frame_of(camera, index) // 8)
     dataset = write_dataset(tmp_path / "dataset", num_frames=(NUM_FRAMES,), gaps=())
     request = TrainingRequest(datasets=[(dataset, 0)], preset="realtime", overrides=overrides)
-    assert resolve(request, local_settings(tmp_path)).plan.bundled().weights == realtime_files(start).weights
+    assert resolve(request, local_settings(tmp_path)).stages[0].method.sees_faint == sees_faint
 
 
 @pytest.mark.parametrize("sees_faint", [False, True])

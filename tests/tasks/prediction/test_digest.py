@@ -15,11 +15,11 @@ from model.methods import ThingsConfig
 from model.video import PredictorConfig, Sam2Tracking, presets
 from tasks.prediction import PredictorSpec
 from tasks.registry import _digest, read_model_files, realtime_files
-from tasks.weights import CLICK_NETWORK, CLICK_WEIGHTS, FAINT_NETWORK, MOTION_MODEL, NAMED_WEIGHTS, THINGS_MODEL
+from tasks.weights import CLICK_NETWORK, CLICK_WEIGHTS, DETECTOR_NETWORK, MOTION_MODEL, NAMED_WEIGHTS, THINGS_MODEL
 from tests.tasks.support.tiny_models import saved_model
 
 BUNDLED = MOTION_MODEL.parent
-NOT_IN_PRESETS = (CLICK_NETWORK, FAINT_NETWORK, THINGS_MODEL / "model.safetensors")
+NOT_IN_PRESETS = (CLICK_NETWORK, THINGS_MODEL / "model.safetensors")
 WEIGHTS = sorted(
     str(file.relative_to(BUNDLED)) for file in BUNDLED.rglob("*.safetensors") if file not in NOT_IN_PRESETS
 )
@@ -56,10 +56,10 @@ def test_every_bundled_checkpoint_is_in_the_digest(name: str, moved: Path, tmp_p
     assert [replace(spec).digest not in before for spec in specs] == [True, True, name.startswith("close_up")]
 
 
-def test_the_faint_network_is_in_the_digest_of_the_realtime_model(moved: Path) -> None:
+def test_the_detector_network_is_in_the_digest_of_the_realtime_model(moved: Path) -> None:
     spec = PredictorSpec(preset=presets.REALTIME, files=realtime_files())
     before = spec.digest
-    retrain(moved / FAINT_NETWORK.name)
+    retrain(moved / DETECTOR_NETWORK.name)
     assert replace(spec).digest != before
 
 

@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+from types import SimpleNamespace
+
 import cv2
 import numpy as np
 import pytest
@@ -9,7 +11,8 @@ import pytest
 from model.masks import object_extents
 from model.networks.foreground_network import CELL_PX
 from model.video.registration import register
-from tasks.footage.rendering.cameras import CameraScene, Material, Recording, Replay, animated_cut_out
+from tasks.footage.rendering.cameras import FILMED, CameraScene, Material, Recording, Replay, animated_cut_out
+from tasks.footage.rendering.cameras._recording import _filmed_flags
 from tasks.training.data import DetectorEpisode
 
 NOISE = cv2.GaussianBlur(np.random.default_rng(0).random((300, 400, 3), np.float32), (0, 0), 2)
@@ -66,3 +69,25 @@ def test_a_photo_gives_a_cut_out_only_if_its_object_is_whole_and_alone():
     assert not np.array_equal(frames[0], frames[3])
     assert animated_cut_out(rng, MATERIAL.photos[0], np.roll(ids, 170, 1)) is None
     assert animated_cut_out(rng, MATERIAL.photos[0], cv2.circle(ids, (60, 60), 30, 2, -1)) is None
+
+
+def test_a_pseudo_label_counts_only_near_what_has_changed():
+    ids = np.zeros((60, 100), np.uint8)
+    ids[10:50, 5:25] = ids[10:50, 50:90] = FILMED
+    first = np.zeros((60, 100, 3), np.uint8)
+    second = first.copy()
+    second[10:50, 50:60] = 100
+    before, after, returned = _filmed_flags([first, second, first], [SimpleNamespace(ids=ids)] * 3)
+    assert np.array_equal(before, ids == FILMED)  # both are waiting
+    assert after[30, [15, 55, 63, 80]].tolist() == [1, 0, 0, 8]
+    assert np.array_equal(returned, after)
+
+
+def test_smoke_and_shade_change_the_image_and_not_the_labels():
+    scenes = (CameraScene(seed, MATERIAL, is_hard=True) for seed in range(100))
+    seed, scene = next((seed, each) for seed, each in enumerate(scenes) if len(each._plumes) == 2 and each.figures)
+    clear = CameraScene(seed, MATERIAL, is_hard=True)
+    clear._plumes = []
+    pairs = [(scene.frame(index), clear.frame(index)) for index in range(scene.num_frames)]
+    assert all(np.array_equal(own.ids, other.ids) for own, other in pairs)
+    assert max(cv2.absdiff(own.image, other.image)[own.ids == 0].max() for own, other in pairs) > 20

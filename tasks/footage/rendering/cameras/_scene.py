@@ -91,8 +91,7 @@ class CameraScene:
         population: which objects the scene has.
         has_plants: whether a photograph gets ``undergrowth`` and drifting specks. More of these scenes are empty.
         drives: whether a camera that translates moves forwards, as a dashcam does.
-        is_hard: whether figures may trail smoke and cast diffuse shade, tiny ones are smaller, and water, foliage and
-            the camera's shake are more frequent.
+        is_hard: whether figures may trail smoke and cast diffuse shade, and tiny ones are smaller.
     """
 
     def __init__(
@@ -129,8 +128,8 @@ class CameraScene:
         self.figures = [] if is_empty else self._random_figures(material, is_faint)
         has_water = self._add_effects(material, is_real=is_real, is_faint=is_faint, has_plants=has_plants)
         self._sensor = Sensor(rng, is_real=is_real, is_faint=is_faint)
-        self._jitter_px = log_uniform(rng, 0.05, 1.2, 0.45 if is_hard else 0.35)  # what registration leaves of the shake
-        self._drift_px = rng.normal(0, 1, 2) * log_uniform(rng, 0.01, 0.25, 0.25 if is_hard else 0.1)
+        self._jitter_px = log_uniform(rng, 0.05, 1.2, 0.35)  # what registration leaves of the shake
+        self._drift_px = rng.normal(0, 1, 2) * log_uniform(rng, 0.01, 0.25, 0.1)
         if is_moving:
             self._jitter_px /= 2
             self._parallax_px += log_uniform(rng, 0.3, 3, 0.2)  # crowds and captions inflate the estimate
@@ -147,11 +146,7 @@ class CameraScene:
         is_calm = is_real or (self.is_moving and rng.random() < 0.6) or (is_faint and rng.random() < 0.5)
         is_calm = is_calm or (self._population != "few" and rng.random() < 0.6)
         water = None if is_calm else effects.water(rng)
-        if self._is_hard and not (is_calm or water):
-            water = effects.water(rng)
         scenery = [] if is_calm else [effects.sway(rng), water, effects.foliage(rng, material), effects.smoke(rng)]
-        if self._is_hard and not is_calm:
-            scenery.insert(2, effects.foliage(rng, material))
         air = [effects.cloud_shadow(rng), effects.lamp(rng, self.num_frames / self.frame_rate)]
         self._behind = [*filter(None, scenery)]
         self._before = [*filter(None, air)]
