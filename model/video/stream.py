@@ -27,7 +27,9 @@ _MIN_FOLLOWED_TRAVEL_PX = 4.0  # against the scene, before a moving camera
 _FAINT = 0.65
 _FAINT_SPECK = 0.75
 
-_MIN_HAZY_PEAK = 0.985  # in haze, travel proves nothing, because specks drift and plants sway too
+# In haze, specks drift and plants sway too. So the network must be sure, or more than a speck must travel far.
+_MIN_HAZY_PEAK = 0.985
+_MIN_HAZY_TRAVEL = 1.5  # in sides of a square with the area of the object
 
 
 @dataclass(frozen=True, kw_only=True)
@@ -162,7 +164,8 @@ def _is_object(region: Region, travel_px: float, found: Detection) -> bool:
         return travel_px >= _MIN_FOLLOWED_TRAVEL_PX
     values = found.probability[region.box][region.mask]
     if found.is_hazy:
-        return bool(values.max() >= _MIN_HAZY_PEAK)
+        is_large = region.area >= _SPECK_AREA * found.probability.size
+        return bool(values.max() >= _MIN_HAZY_PEAK or (is_large and travel_px >= _MIN_HAZY_TRAVEL * region.area**0.5))
     return travel_px >= _MIN_TRAVEL_PX or _is_distinct(region, float(values.mean()), found.probability.shape)
 
 

@@ -13,6 +13,8 @@ from datetime import datetime
 from functools import cache
 from typing import Any, NamedTuple
 
+import numpy as np
+
 from tasks.watch._layouts import read_path
 from tasks.watch._recordings import Recording
 from tasks.watch._records import Event, FileReport
@@ -20,7 +22,8 @@ from tasks.watch._sources import Camera
 
 _SAME_SECONDS = 2.0
 _GROWN_SECONDS = 60.0  # by which the estimated start of a file may change while a recorder writes it
-_NUM_POINTS = 3
+_NUM_POINTS = 16
+_SAME_PLACE = 0.02  # of the frame
 
 
 class _Stored(NamedTuple):
@@ -91,7 +94,7 @@ class Rescans:
         for each in self._available(event.camera, event.file):  # the file has grown, or its fingerprint is unknown
             is_same_time = abs(each.start - event.start.timestamp()) < _GROWN_SECONDS
             may_be_same = is_same_time or (each.recording is None and event.time_source != "metadata")
-            if may_be_same and (each.offset, each.points) == (offset, event.path[:_NUM_POINTS]):
+            if may_be_same and _is_same_passage(each, offset, event.path):
                 self._stored[event.file].remove(each)
                 return each.id
         return None
@@ -103,3 +106,14 @@ class Rescans:
     def _is_free(self, uri: str, file: FileReport) -> bool:
         """Return whether this run does not also scan the same recording at ``uri``."""
         return uri not in self._recordings or self._identify(self._recordings[uri]) != file.recording
+
+
+def _is_same_passage(stored: _Stored, offset: float, path: Sequence[Sequence[float]]) -> bool:
+    """Return whether two paths are at the same places at the same times. Another model may find an object later."""
+    old = np.reshape(stored.points, (-1, 3)) + np.array([stored.offset, 0, 0])
+    new = np.reshape(path[:_NUM_POINTS], (-1, 3)) + np.array([offset, 0, 0])
+    if not (len(old) and len(new)):
+        return len(old) == len(new) and stored.offset == offset
+    shared = new[(new[:, 0] >= old[0, 0]) & (new[:, 0] <= old[-1, 0])]
+    x, y = (np.interp(shared[:, 0], old[:, 0], old[:, axis]) - shared[:, axis] for axis in (1, 2))
+    return len(shared) >= min(3, len(new)) and bool(np.median(np.hypot(x, y)) < _SAME_PLACE)

@@ -229,8 +229,14 @@ def test_the_detector_network_learns(results: Path, tmp_path: Path, monkeypatch)
     monkeypatch.setattr("tasks.recipes._small_networks._WARMUP_STEPS", 1)
     material = read_material({str(tmp_path / "red"): "photo"}, tmp_path / "labels")
     out = tmp_path / DETECTOR_NETWORK.name
-    metrics = train_detector_network(material, out, tmp_path / "checkpoint.pt", {}, 20)
-    assert metrics["last_loss"] < metrics["first_loss"]
+    train_detector_network(material, out, tmp_path / "checkpoint.pt", {}, 20)
+    first, second = (json.loads(saved_source(each)) for each in (tmp_path / "checkpoint.safetensors", out))
+    assert first["last_loss"] < first["first_loss"]
+    assert (second["first_stage_steps"], second["num_steps"]) == (20, 4)
+    assert (
+        second["continued_from_sha256"]
+        == hashlib.sha256((tmp_path / "checkpoint.safetensors").read_bytes()).hexdigest()
+    )
     assert load_state_dict(out).keys() == load_state_dict(DETECTOR_NETWORK).keys()
 
 

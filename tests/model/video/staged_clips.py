@@ -89,7 +89,7 @@ def _van(width_px: int, start: float, speed: float, row: float = 160, *, until: 
 
 
 _BIRD = Figure("macaw", 30, lambda time: (350 - 9 * time, 50))
-_SWAYING = Figure("koi", 70, lambda time: (300 + 4 * np.sin(time), 50), is_wanted=False)
+_SWAYING = Figure("koi", 70, lambda time: (300 + 12 * np.sin(time), 50), is_wanted=False)
 
 CLIPS = {
     "image": StagedClip(

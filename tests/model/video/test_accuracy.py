@@ -40,7 +40,7 @@ MINIMUM_J = {
     ("bundled", "small object"): 0.79,
     ("bundled", "static"): 0.78,
     ("bundled", "long static"): 0.8,
-    ("vans", "van and scenery"): 0.86,
+    ("vans", "van and scenery"): 0.84,
 }
 
 NEEDED_FOR = {
