@@ -100,16 +100,10 @@ def retrain_on_new_footage(
     Returns:
         The outcome and its reason.
     """
-    named = check_request(experiment, overrides, benchmark, root)
+    preset = check_request(experiment, overrides, benchmark, root) or AUTO
     recipe = RecipeRequest(weights=weights, keep_recipe=True, excerpts=True)
     policy = IngestPolicy(exclude=tuple(exclude or ()))
-    request = TrainingRequest(
-        datasets=[(dataset, None)],
-        preset=named or AUTO,
-        overrides=overrides or (),
-        training_id=flow_run.id if force else None,  # trains again even if the same training has finished
-        workers=workers,
-    )
+    request = TrainingRequest(datasets=[(dataset, None)], preset=preset, overrides=overrides or (), workers=workers)
     with growth_deferred():
         # A subflow would block at its end while the Prefect server is down.
         ingested = ingest_footage.fn(sources, dataset, recipe, policy, allow_empty, keep_everything)
@@ -145,7 +139,8 @@ def _retrain(
         return {"outcome": "nothing new", "reason": cause, "dataset_version": version, "champion": champion}
     retraining = Retraining(name=name, champion=champion, anew=anew)
     datasets = [(dataset, version if force else None)]
-    request = replace(request, datasets=datasets, retraining=retraining, register_as=name)
+    training_id = flow_run.id if force else None  # trains again even if the same training has finished
+    request = replace(request, datasets=datasets, retraining=retraining, register_as=name, training_id=training_id)
 
     run = steps.resolve_request(request, wait_for=[cause])
     labels = steps.label_footage(run)

@@ -29,7 +29,7 @@ _FAINT_SPECK = 0.75
 
 # In haze, specks drift and plants sway too. So the network must be sure, or more than a speck must travel far.
 _MIN_HAZY_PEAK = 0.985
-_MIN_HAZY_TRAVEL = 1.5  # in sides of a square with the area of the object
+_MIN_HAZY_TRAVEL = 0.5  # in sides of a square with the area of the object
 
 
 @dataclass(frozen=True, kw_only=True)

@@ -197,6 +197,6 @@ def test_hard_clips_have_four_faint_fish_whose_masks_follow_them(tmp_path: Path)
         first, *_, last = (frame.to_ndarray(format="rgb24").astype(int) for frame in container.decode(video=0))
     masks = [cv2.imread(str(tmp_path / "truth" / clip.name / f"masks/{time:05d}.png"), 0) for time in (0, 11)]
     assert [cv2.connectedComponents(mask)[0] - 1 for mask in masks] == [4, 4]
-    change = np.abs(last - first).max(2)
-    is_swept = masks[0] != masks[1]
-    assert 2 * change[~is_swept].mean() < change[is_swept].mean() < 25
+    for image, mask in zip((first, last), masks, strict=True):
+        is_around = cv2.dilate(mask, np.ones((15, 15), np.uint8)) > mask
+        assert 3 < np.abs(image[mask > 0].mean(0) - image[is_around].mean(0)).max() < 25
