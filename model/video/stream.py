@@ -27,7 +27,7 @@ _MIN_FOLLOWED_TRAVEL_PX = 4.0  # against the scene, before a moving camera
 _FAINT = 0.65
 _FAINT_SPECK = 0.75
 
-# In haze, specks drift and plants sway too. So the network must be sure, or more than a speck must travel far.
+# In haze, specks drift and plants sway too. So the network must be sure, or more than a speck must travel.
 _MIN_HAZY_PEAK = 0.985
 _MIN_HAZY_TRAVEL = 0.5  # in sides of a square with the area of the object
 
