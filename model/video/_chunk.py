@@ -234,7 +234,7 @@ class Pipeline(ABC):
         return image
 
     def start_shot(self) -> SegmentChunk:
-        """Return the function with which a causal pipeline segments the chunks of one shot, and keeps its state."""
+        """Return the function that segments the chunks of one shot in order. It may keep state between them."""
         return self.segment
 
     @abstractmethod

@@ -122,8 +122,8 @@ class VideoPredictor:
         Args:
             frames: RGB, uint8 [H, W, 3], all of one size.
             frame_rate: converts the settings' durations into frames.
-            shot: for a causal pipeline, the result of ``Pipeline.start_shot``, the same for all chunks of a shot.
-            memory: for any other, ``ChunkResult.references`` of the shot's previous chunk.
+            shot: for a pipeline with a state, the result of ``Pipeline.start_shot``, the same within a shot.
+            memory: for the default pipeline, ``ChunkResult.references`` of the shot's previous chunk.
             on_batch: receives each batch that ``Networks.segmenter`` has segmented, with its output.
             on_frames: receives the number of frames that have passed that network.
             on_progress: receives the finished fraction of the work that follows.

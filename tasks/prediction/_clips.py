@@ -29,6 +29,7 @@ from model.video import (
     Reference,
     VideoPredictor,
 )
+from model.video.pipelines import Default
 from tasks.compute import prefetched
 from tasks.dataset.frames import FrameReader
 from tasks.errors import FootageError
@@ -122,13 +123,14 @@ class _ChunkStart(NamedTuple):
     rest_of_shot: Iterator[Frame]
     continues_shot: bool
     stream: Callable[..., ChunkResult] | None
-    """What segments all chunks of the shot for a causal pipeline."""
+    """What segments all chunks of the shot, for a pipeline that keeps a state of its own."""
 
 
-def _chunk_starts(pipeline: Pipeline, frames: Iterator[Frame]) -> Iterator[_ChunkStart]:
+def _chunk_starts(pipeline: Pipeline, frames: Iterator[Frame], *, is_in_order: bool) -> Iterator[_ChunkStart]:
     """Yield the first frame of each chunk. The caller reads the others from ``rest_of_shot``."""
+    keeps_state = pipeline.is_causal or (is_in_order and not isinstance(pipeline, Default))  # that one gets ``memory``
     for shot in split_into_shots(frames):
-        stream = pipeline.start_shot() if pipeline.is_causal else None
+        stream = pipeline.start_shot() if keeps_state else None
         for place, first in enumerate(shot):
             yield _ChunkStart(first, shot, place > 0, stream)
 
@@ -168,7 +170,8 @@ def segment_chunks(
             yield frame.image
 
     with prefetched(_frames_for(pipeline, clip), FRAMES_AHEAD) as frames:
-        starts = _chunk_starts(pipeline, scan.counted(frames) if pipeline.is_causal else scan.distinct(frames))
+        distinct = scan.counted(frames) if pipeline.is_causal else scan.distinct(frames)
+        starts = _chunk_starts(pipeline, distinct, is_in_order=is_wanted is None)
         start = next(starts, None)
         references: Sequence[Reference] = ()
         for number in count():
