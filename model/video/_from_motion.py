@@ -63,12 +63,14 @@ class FromMotion(Pipeline, WithFormerSettings):
         if unfamiliar := is_unfamiliar(chunk.images, networks):
             networks = replace(networks, cue=None)
         for scene in self._scenes(measurement, chunk, observer):
-            facts = replace(scene.facts, is_unfamiliar=unfamiliar)
+            facts = replace(scene.facts, is_unfamiliar=unfamiliar, has_memory=bool(networks.references))
             plan = self._plan(facts)
             logger.debug("%s: %s", facts, ", ".join(step.name for step in plan))
             estimate = run_steps(plan, scene, networks, observer)
             if estimate.corrected or not scene.is_sampled:  # the samples of a close-up yield no plate
                 break
+        if plan != self._plan(replace(facts, has_memory=True)):
+            estimate = replace(estimate, needs_memory=bool)
         result = track(self.static_tracking, estimate, scene, networks)
         if unfamiliar:
             result = replace(result, flagged_frames={**result.flagged_frames, UNFAMILIAR: len(chunk)})

@@ -46,6 +46,8 @@ class Facts:
     """Whether a plate can follow the camera through a moving stretch."""
     is_unfamiliar: bool = False
     """Whether there is a trained model, and it has learned from no footage like this."""
+    has_memory: bool = False
+    """Whether the shot's previous chunk has handed over its moving objects."""
 
     @property
     def is_stills(self) -> bool:

@@ -121,7 +121,8 @@ class Default(FromMotion):
         is_proposed = any(isinstance(step, AddProposedObjects) for step in steps)
         prior = self.objectness
         if facts.is_sampled:
-            prior = replace(prior, keyframe_seconds=2 * prior.keyframe_seconds)
+            num_patches = prior.num_patches // 2 if facts.is_long else prior.num_patches  # every sample is a keyframe
+            prior = replace(prior, keyframe_seconds=2 * prior.keyframe_seconds, num_patches=num_patches)
         steps.append(
             CompleteByAppearance(
                 prior=prior,
@@ -133,18 +134,15 @@ class Default(FromMotion):
             )
         )
         cue = self._trained_cue(facts)
-        proposals = self._model_proposals(facts) if cue else self.proposals
         if cue:
             steps.append(ApplyModel(cue))
         if facts.is_sampled:
             steps.append(SubtractSampledPlate(subtraction))
         elif facts.has_plate:
             steps.append(SubtractPlate(subtraction))
-        if facts.is_sampled and facts.is_long:
-            proposals = replace(proposals, keyframe_seconds=2 * proposals.keyframe_seconds)  # to keep it fast
         if self.small_objects and facts.can_follow and not facts.is_stills:
             steps.append(AddSmallObjects(self.small_objects, subtraction, self.static_tracking))
-        if self.adds_proposals and not facts.is_stills and (cue or not is_proposed):
+        if (cue or not is_proposed) and (proposals := self._later_proposals(facts)):
             steps.append(AddProposedObjects(proposals, self.objectness, uses_model_alone=cue is not None))
         if facts.has_plate and not facts.is_stills:
             steps.append(AddSteadyRegions(SteadyRegions()))
@@ -164,6 +162,20 @@ class Default(FromMotion):
             return ()  # the model's proposals follow, and the other cues would only blur its small objects
         return (AddProposedObjects(replace(self.proposals, min_matched=_MOVING_PART), self.objectness),)
 
+    def _later_proposals(self, facts: Facts) -> Proposals | None:
+        """Return the settings of the proposals that follow the other cues; None where they would change too little.
+
+        Against a plate, the bundled head adds only what pauses for most of a long chunk, or for the whole of a chunk.
+        """
+        if not self.adds_proposals or facts.is_stills:
+            return None
+        is_long_static = facts.is_sampled and facts.is_long
+        if self._trained_cue(facts):
+            return _sparser(self._model_proposals(facts), 2 if is_long_static else 1)
+        if facts.is_sampled and not (facts.is_long or facts.has_memory):
+            return None
+        return _sparser(self.proposals, 4 if is_long_static else 1)
+
     @property
     def _sampled_from_seconds(self) -> float:
         return self.long_static_seconds
@@ -173,6 +185,10 @@ class Default(FromMotion):
 
     def _trained_cue(self, facts: Facts) -> TrainedCue | None:
         return None
+
+
+def _sparser(proposals: Proposals, factor: int) -> Proposals:
+    return replace(proposals, keyframe_seconds=factor * proposals.keyframe_seconds)
 
 
 @dataclass(frozen=True, kw_only=True)

@@ -158,12 +158,15 @@ def _read_cells(
     is_covered = np.zeros(heat.shape, bool)
     voted = {}
     for group in groups:
+        window = tuple(slice(span.start // CELL_PX, -(-span.stop // CELL_PX)) for span in group.box)
+        if is_centre[window].sum() < min_objects:  # which is far cheaper than its own cells
+            continue
         own = _cells_of(group)
         if is_centre[own].sum() >= min_objects:
             is_covered[own] = True
             left, top, width, height = group.xywh
             votes[own] = votes[own].clip((left, top) * 2, (left + width, top + height) * 2)
-            voted[group] = votes[tuple(slice(span.start // CELL_PX, -(-span.stop // CELL_PX)) for span in group.box)]
+            voted[group] = votes[window]
     return *_peaks(heat * is_covered, votes, _MIN_SCORE), voted
 
 

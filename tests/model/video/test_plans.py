@@ -17,7 +17,8 @@ WEAK = Facts(can_follow=True)
 MOVING = replace(WEAK, has_strong_motion=True)
 STATIC = Facts(is_static=True, has_plate=True, has_strong_motion=True)
 PANS = replace(STATIC, can_follow=True)
-LONG = replace(STATIC, is_sampled=True)
+BRIEF = replace(STATIC, is_sampled=True)
+LONG = replace(BRIEF, is_long=True)
 BURST = replace(STATIC, is_burst=True)
 LAPSE = replace(STATIC, flow_fails=True)
 ALL_FACTS = (IMAGE, WEAK, MOVING, STATIC, PANS, LONG, BURST, LAPSE)
@@ -41,6 +42,12 @@ ALL_FACTS = (IMAGE, WEAK, MOVING, STATIC, PANS, LONG, BURST, LAPSE)
         (
             "DEFAULT",
             LONG,
+            "SeedFromPlate CompleteByAppearance SubtractSampledPlate AddProposedObjects AddSteadyRegions",
+        ),
+        ("DEFAULT", BRIEF, "SeedFromPlate CompleteByAppearance SubtractSampledPlate AddSteadyRegions"),
+        (
+            "DEFAULT",
+            replace(BRIEF, has_memory=True),
             "SeedFromPlate CompleteByAppearance SubtractSampledPlate AddProposedObjects AddSteadyRegions",
         ),
         ("GUIDED", MOVING, "SeedFromMotion CompleteByAppearance ApplyModel AddSmallObjects AddProposedObjects"),
