@@ -14,7 +14,7 @@ from jaxtyping import Bool, Float
 from model.masks import Image, Mask
 from model.video._batching import in_parallel
 from model.video.background import IDENTITY, evenly_spaced, is_featureless, warp_affine
-from model.video.registration import CameraStep, Points, Shift, grid_corners, register, track_points
+from model.video.registration import CameraStep, Points, Shift, grid_corners, register, shift_at, track_points
 
 Transform = Float[np.ndarray, "2 3"]
 """A similarity transform between the pixel coordinates of two frames."""
@@ -24,6 +24,7 @@ _NUM_POINTS = 160
 _INLIER_PX = 1.0
 _MIN_SPAN = 0.66  # of both sides of the frame; a bonnet and the still point ahead span about half of its height
 _SWAY_DRIFTS = 3  # multiples of ``max_drift``
+_FAST_PAN = 0.25  # widths of the frame per second
 _NEGLIGIBLE_PX = 0.3  # warping by less would only blur the image
 
 
@@ -129,9 +130,9 @@ class CameraEstimation:
         """Split a chunk into static and moving stretches. The images should be about 400 pixels wide."""
         count = len(images)
         static = list(self._static_stretches(images, frame_rate))
+        static = [each for each in static if len(each.frames) == count or not _pans_fast(each.images, frame_rate)]
         if sum(len(stretch.frames) for stretch in static) < self.min_static_fraction * count:
-            # Nothing can be registered on open water or sky, but their plate is valid however the camera moves.
-            if count > 1 and is_featureless(np.stack([images[index] for index in evenly_spaced(count)[::2]])):
+            if count > 1 and self._shows_no_texture(images):
                 samples = {0: IDENTITY, count - 1: IDENTITY}
                 return CameraMotion((Stretch(frames=range(count), images=images, samples=samples),))
             return CameraMotion.moving(images)
@@ -139,6 +140,15 @@ class CameraEstimation:
         gaps = [range(start, stop) for start, stop in zip(bounds[::2], bounds[1::2], strict=True) if start < stop]
         moving = [Stretch(frames=gap, images=images[gap.start : gap.stop]) for gap in gaps]
         return CameraMotion(tuple(sorted(static + moving, key=lambda stretch: stretch.frames.start)))
+
+    def _shows_no_texture(self, images: Sequence[Image]) -> bool:
+        """Nothing can be registered on open water or sky, but their plate is valid however the camera moves.
+
+        A dark floor is as flat on average, but its specks pass through the view, and can be registered.
+        """
+        if not is_featureless(np.stack([images[index] for index in evenly_spaced(len(images))[::2]])):
+            return False
+        return bool(np.median([step.support for step in _sampled_steps(images)]) < self.min_displaced_support)
 
     def _static_stretches(self, images: Sequence[Image], frame_rate: float) -> Iterator[Stretch]:
         min_frames = min(len(images), max(2, round(self.min_seconds * frame_rate)))
@@ -202,6 +212,18 @@ class CameraEstimation:
                 if not is_pan:
                     first, *later = run
                     yield indices[first : first + len(later) + 2]
+
+
+def _sampled_steps(images: Sequence[Image]) -> list[CameraStep]:
+    return [register(images[index], images[index + 1]) for index in evenly_spaced(len(images) - 1)[::4]]
+
+
+def _pans_fast(images: Sequence[Image], frame_rate: float) -> bool:
+    """Return whether most of the view rushes by. That blurs its corners, so only captions are tracked."""
+    rows, columns = images[0].shape[:2]
+    centre = np.array([columns / 2, rows / 2])
+    speeds_px = [(step.support > 0.5) * np.linalg.norm(shift_at(centre, step)) for step in _sampled_steps(images)]
+    return bool(np.median(speeds_px) * frame_rate > _FAST_PAN * columns)
 
 
 def registration_to(reference: Image) -> Callable[[Image], tuple[Transform, float]]:

@@ -108,3 +108,19 @@ def test_a_scene_that_changes_gradually_stays_one_stretch():
     first, last = views([0, 300])
     frames = [cv2.addWeighted(first, 1 - part, last, part, 0) for part in np.linspace(0, 1, 90)]
     assert [stretch.is_static for stretch in CameraEstimation().estimate(frames, RATE).stretches] == [True]
+
+
+def test_captions_do_not_make_a_fast_pan_static():
+    frames = [cv2.blur(each, (9, 1)) for each in views(np.r_[[0] * 4, np.arange(1, 37)] * 9)]
+    caption = texture(16, COLUMNS, 1.0, seed=2)
+    for frame in frames[4:]:
+        frame[:16] = frame[-16:] = caption
+    assert not any(is_static(frames))
+
+
+@pytest.mark.parametrize(("contrast", "is_plain"), [(0, True), (40, False)])
+def test_a_plain_floor_has_one_plate_unless_its_specks_show_that_the_camera_moves(contrast, is_plain):
+    specks = cv2.GaussianBlur(np.float32(np.random.default_rng(0).random(SCENE.shape[:2]) > 0.985), (0, 0), 1.2)
+    floor = cv2.cvtColor((20 + contrast * specks / specks.max()).astype(np.uint8), cv2.COLOR_GRAY2RGB)
+    frames = [floor[:ROWS, 3 * time : 3 * time + COLUMNS].copy() for time in range(30)]
+    assert set(is_static(frames)) == {is_plain}
