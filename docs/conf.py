@@ -28,6 +28,7 @@ docs/datasets
 docs/realtime
 docs/models
 docs/training
+docs/detector
 docs/retraining
 docs/evaluation
 docs/clusters

@@ -38,8 +38,8 @@ def watch(
         source: One or more of: a camera's URL, a YAML file of cameras with their zones and lines, a device such as
             ``/dev/video0``, ``-`` for stdin, a video, a folder of videos, or a glob.
         out: Local folder for ``events.jsonl``, thumbnails and clips. With None nothing is stored.
-        model: A model of the preset ``realtime``; None is the bundled one. An alias such as ``models:/gwm@champion`` is
-            followed through promotions and rollbacks.
+        model: A model of the preset ``realtime`` or ``detector``; None is the bundled one. An alias such as
+            ``models:/gwm@champion`` is followed through promotions and rollbacks.
         starts: Also yield each event as soon as its object is confirmed, with an ``end`` of None.
         keep: Disk space for ``out``; the oldest clips are deleted first.
         record: Save training samples to ``GWM_FOOTAGE``.

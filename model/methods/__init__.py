@@ -4,6 +4,8 @@ from __future__ import annotations
 
 from collections.abc import Callable
 
+from model.methods._detector import Detector as _Detector
+from model.methods._detector import DetectorConfig as _DetectorConfig
 from model.methods._former import LegacyStudent
 from model.methods.amd import Amd, AmdConfig
 from model.methods.amd_dino import AmdDino, AmdDinoConfig
@@ -26,6 +28,7 @@ METHODS: dict[str, tuple[type[MethodConfig], Callable[..., Method]]] = {
     "gwm_cue": (GwmCueConfig, GwmCue),
     "things": (ThingsConfig, Things),
     "realtime": (StudentConfig, lambda config: (Student if config.is_causal else LegacyStudent)(config)),
+    "detector": (_DetectorConfig, _Detector),
 }
 """Config class and network class of each method, by name. The first is the default."""
 

@@ -32,9 +32,9 @@ class DetectorNetwork(ForegroundNetwork):
     ``tasks/recipes/detector_network.py`` trains both.
     """
 
-    def __init__(self) -> None:
-        super().__init__()
-        fine, middle, coarse = _WIDTHS[:3]
+    def __init__(self, width: int = 1) -> None:
+        super().__init__(width)
+        fine, middle, coarse = (width * each for each in _WIDTHS[:3])
         self.detector = nn.ModuleList(
             [convolution(fine, fine), convolution(middle, middle), convolution(coarse, coarse, dilation=2)]
         )

@@ -39,24 +39,26 @@ class ForegroundNetwork(nn.Module):
     """A U-Net of 400 000 parameters that works mostly at a quarter of the resolution and below.
 
     It is the part of ``DetectorNetwork`` that predicts the masks, and loads the weights of either.
+    ``width`` multiplies the channels of all layers.
     """
 
-    def __init__(self) -> None:
+    def __init__(self, width: int = 1) -> None:
         super().__init__()
-        first = _WIDTHS[0]
+        stem, *widths = (width * each for each in (_STEM, *_WIDTHS))
+        first = widths[0]
         self.stem = nn.Sequential(
-            nn.Conv2d(NUM_FEATURES, _STEM, 2, 2, bias=False), nn.BatchNorm2d(_STEM), nn.ReLU(inplace=True)
+            nn.Conv2d(NUM_FEATURES, stem, 2, 2, bias=False), nn.BatchNorm2d(stem), nn.ReLU(inplace=True)
         )
         self.down = nn.ModuleList(
             nn.Sequential(convolution(fine, coarse, stride=2), convolution(coarse, coarse))
-            for fine, coarse in pairwise((_STEM, *_WIDTHS))
+            for fine, coarse in pairwise((stem, *widths))
         )
-        self.context = convolution(_WIDTHS[-1], _WIDTHS[-1])
-        self.reduce = nn.ModuleList(nn.Conv2d(coarse, fine, 1) for fine, coarse in pairwise(_WIDTHS))
-        self.up = nn.ModuleList(convolution(fine, fine) for fine in _WIDTHS[:-1])
+        self.context = convolution(widths[-1], widths[-1])
+        self.reduce = nn.ModuleList(nn.Conv2d(coarse, fine, 1) for fine, coarse in pairwise(widths))
+        self.up = nn.ModuleList(convolution(fine, fine) for fine in widths[:-1])
         self.cell_head = nn.Conv2d(first, 5, 1)
-        self.to_stem = nn.Conv2d(first, _STEM, 1)
-        self.pixel_head = nn.Sequential(nn.Conv2d(_STEM, _STEM, 1), nn.ReLU(inplace=True), nn.Conv2d(_STEM, 4, 1))
+        self.to_stem = nn.Conv2d(first, stem, 1)
+        self.pixel_head = nn.Sequential(nn.Conv2d(stem, stem, 1), nn.ReLU(inplace=True), nn.Conv2d(stem, 4, 1))
 
     def forward(self, features: Float[Tensor, "b H W c"]) -> Foreground:
         """Segment frames whose sides are multiples of ``SIZE_MULTIPLE``. Channels of padding are ignored."""

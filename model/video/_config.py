@@ -7,6 +7,7 @@ from typing import Any
 
 from model.errors import InputError
 from model.video._chunk import Pipeline
+from model.video._detection import Detection
 from model.video._flow import FlowConfig
 from model.video.pipelines import Default, WithoutFeatures
 from model.video.realtime import Realtime
@@ -67,6 +68,8 @@ class PredictorConfig:
         """
         pipeline = self.pipeline
         fixed = dict[str, Any](max_pixels=max_pixels, zooms=False)
+        if isinstance(pipeline, Detection):
+            return self.with_settings(max_pixels=max_pixels)
         if isinstance(pipeline, Realtime):
             stream = pipeline.stream
             return self.with_settings(stream=replace(stream, detection=replace(stream.detection, **fixed)))
@@ -75,5 +78,5 @@ class PredictorConfig:
             return self.with_settings(change=replace(change, detection=replace(change.detection, **fixed)))
         raise InputError(
             f"max_pixels={max_pixels} does not apply to this model or to resting: expected the default pipeline, the "
-            "model realtime or one that was fine-tuned from it; leave it out"
+            "model realtime or a detector; leave it out"
         )

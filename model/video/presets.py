@@ -6,6 +6,7 @@ from dataclasses import replace
 from typing import Any
 
 from model.video._config import PredictorConfig
+from model.video._detection import Detection
 from model.video._flow import FlowConfig
 from model.video.cues.colour import ColourSelfTraining
 from model.video.cues.objectness import ObjectnessPrior
@@ -80,3 +81,7 @@ REALTIME = PredictorConfig(name="realtime", pipeline=Realtime())
 
 LEGACY_REALTIME = PredictorConfig(name="realtime", pipeline=LegacyRealtime(refinement=_COARSE))
 """A legacy student. Its masks are refined only while the camera moves."""
+
+
+_DETECTOR = PredictorConfig(name="detector", pipeline=Detection())
+"""A trained detector."""

@@ -6,7 +6,8 @@ Each labelled window is one immutable file::
 
 The NumPy archive holds ``format`` and ``probabilities``, uint8 [frames, rows, columns], where 255 is foreground.
 ``coarse`` has the masks before their refinement, and ``is_sharp`` [frames] marks those of background subtraction. The
-files of releases up to 0.2.0 lack these two, and have the key ``<teacher>-<release>``.
+files of releases up to 0.2.0 lack these two, and have the key ``<teacher>-<release>``. ``ids``, uint16, has the
+teacher's objects at a higher resolution; files up to 0.5.0 lack it.
 """
 
 from __future__ import annotations
@@ -45,6 +46,10 @@ def read_pseudo_labels(window: Window, teacher: str, array: str = "probabilities
 
     The bare name of a teacher, in place of its key, reads what release 0.2.0 stored.
     """
+    return _read(window, teacher, array)
+
+
+def _read(window: Window, teacher: str, array: str, *, is_optional: bool = False) -> np.ndarray:
     file = label_file(window, teacher)
     legacy = label_file(window, f"{teacher}-0.2.0")
     file = legacy if with_retries(legacy.exists) else file
@@ -53,7 +58,8 @@ def read_pseudo_labels(window: Window, teacher: str, array: str = "probabilities
     try:
         with np.load(io.BytesIO(with_retries(file.read_bytes))) as archive:
             row_format = int(archive["format"])
-            probabilities = archive[array] if row_format == _FORMAT else np.zeros(0, np.uint8)
+            is_known = row_format == _FORMAT and not (is_optional and array not in archive)
+            probabilities = archive[array] if is_known else np.zeros(0, np.uint8)
     except (ValueError, KeyError, EOFError, zipfile.BadZipFile, zlib.error) as error:
         raise DatasetError(
             f"{file.uri} is damaged ({error}): delete it, and the next training recomputes it"

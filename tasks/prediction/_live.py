@@ -1,4 +1,4 @@
-"""Runs a ``realtime`` model on frames that a program passes one at a time."""
+"""Runs a ``realtime`` model or a detector on frames that a program passes one at a time."""
 
 from __future__ import annotations
 
@@ -9,7 +9,8 @@ import numpy as np
 from numpy.typing import NDArray
 
 from model.masks import paint_regions, upsample_regions
-from model.video import Realtime, VideoPredictor
+from model.video import Realtime, Stream, VideoPredictor
+from model.video._internal import Detection, DetectorStream, detector_of
 from tasks.errors import InputError
 from tasks.footage.arrays import check_frame_rate, rgb_frame
 from tasks.settings import Settings
@@ -30,20 +31,24 @@ class LiveSegmenter:
     """Validates frames and timestamps, passes them to a ``Stream``, and scales its objects to the frame.
 
     Raises:
-        InputError: if the predictor is not causal, or the frame rate is out of range.
+        InputError: if the predictor cannot stream, or the frame rate is out of range.
     """
 
     def __init__(self, predictor: VideoPredictor, frame_rate: float) -> None:
         config = predictor.config
-        if not isinstance(config.pipeline, Realtime) or config.sam2:
+        if not isinstance(config.pipeline, Realtime | Detection) or config.sam2:
             raise InputError(
                 "this predictor looks at a whole shot before it returns a mask, so it can not stream: expected "
-                'from_pretrained("realtime") or a model that was fine-tuned from that one, without sam2'
+                'from_pretrained("realtime"), a model that was fine-tuned from that one, or a detector, without sam2'
             )
         check_frame_rate(frame_rate)
         networks = predictor.networks
-        min_area = config.track_filter.min_area_fraction
-        self._stream = config.pipeline.open_stream(networks, frame_rate, min_area)
+        min_area = config.track_filter.min_area(math.inf if isinstance(config.pipeline, Detection) else 1.0)
+        self._stream: Stream | DetectorStream
+        if isinstance(config.pipeline, Detection):
+            self._stream = DetectorStream(detector_of(networks), frame_rate, config.pipeline.max_pixels, min_area)
+        else:
+            self._stream = config.pipeline.open_stream(networks, frame_rate, min_area)
         self._limits = Settings().decode
         self._size: tuple[int, ...] | None = None
         self._timestamp: float | None = None

@@ -28,6 +28,7 @@ from model.video import (
     VideoPredictor,
     presets,
 )
+from model.video._internal import DETECTOR
 from model.video.pipelines import Guided
 from model.weights import load_state_dict
 from tasks.errors import ConfigError, WeightsError
@@ -60,7 +61,12 @@ from tasks.weights.sam2 import read_sam2
 
 logger = logging.getLogger(__name__)
 
-_ALONE = {"segments": presets.TRAINED_METHOD, "coarse-segments": presets.REFINED_METHOD, "motion": presets.MOTION_MODEL}
+_ALONE = {
+    "segments": presets.TRAINED_METHOD,
+    "coarse-segments": presets.REFINED_METHOD,
+    "motion": presets.MOTION_MODEL,
+    "detector": DETECTOR,
+}
 _WITH_FLAGS = {  # indexed by resting, then by quick
     "objectness": ((presets.DEFAULT, presets.QUICK), (presets.DEFAULT_RESTING, presets.QUICK_RESTING)),
     "cue": ((presets.GUIDED, presets.GUIDED_QUICK), (presets.GUIDED_RESTING, presets.GUIDED_QUICK_RESTING)),

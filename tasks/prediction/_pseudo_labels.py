@@ -8,12 +8,13 @@ import numpy as np
 from jaxtyping import Float, UInt8
 from torch import Tensor
 
-from model.masks import downscale, resize_area
+from model.masks import Ids, downscale, resize_area, resize_nearest, scaled_size
 from model.video import FramePrediction
 from tasks.dataset.pseudo_labels import write_pseudo_labels
 from tasks.dataset.windows import Window
 
 _LABEL_SIDE_PX = 512  # more than any method sees
+_IDS_SIDE_PX = 854  # and more than a detector does
 
 
 def storing_pseudo_labels(
@@ -24,13 +25,12 @@ def storing_pseudo_labels(
     frames = []
     for index, found in enumerate(predictions, first_frame):
         if window := window_of.get(index):
-            frames.append((as_pseudo_label(found), _levels(found.segments[-1]), found.is_sharp))
+            frames.append((as_pseudo_label(found), _levels(found.segments[-1]), found.is_sharp, _ids(found)))
             if index == window.frames[-1]:
-                masks, before, is_sharp = zip(*frames, strict=True)
+                masks, before, is_sharp, ids = zip(*frames, strict=True)
                 coarse = np.stack([resize_area(each, before[0].shape) for each in before])  # chunks differ in size
-                write_pseudo_labels(
-                    window, teacher, np.stack(masks), coarse=coarse, is_sharp=np.array(is_sharp, np.uint8)
-                )
+                more = {"coarse": coarse, "is_sharp": np.array(is_sharp, np.uint8), "ids": np.stack(ids)}
+                write_pseudo_labels(window, teacher, np.stack(masks), **more)
                 frames.clear()
         yield found
 
@@ -38,6 +38,11 @@ def storing_pseudo_labels(
 def as_pseudo_label(found: FramePrediction) -> UInt8[np.ndarray, "h w"]:
     """Return a frame's foreground probability as it is stored: downscaled, and from 0 to 255."""
     return downscale(_levels(found.soft_mask), _LABEL_SIDE_PX)
+
+
+def _ids(found: FramePrediction) -> Ids:
+    rows, columns = found.ids.shape
+    return resize_nearest(found.ids, scaled_size(rows, columns, _IDS_SIDE_PX)).astype(np.uint16)
 
 
 def _levels(soft: Float[Tensor, "h w"]) -> UInt8[np.ndarray, "h w"]:

@@ -194,7 +194,7 @@ def _candidates(plan: TrainingPlan, pins: Sequence[DatasetPin]) -> tuple[list[_C
     trained = {window.clip.video_id for window in sample.training}
     whole_first = sorted(sample.held_out, key=lambda window: window.clip.video_id in trained)
     found = _varied(_Candidate(window, window.frames) for window in whole_first)
-    ends = ((window, split_keyframes(window)[1]) for window in sample.training if plan.producer)
+    ends = ((window, split_keyframes(window)[1]) for window in sample.training if plan._splits)
     found += _varied(_Candidate(window, range(last[0], window.frames.stop)) for window, last in ends if last)
     return found or _varied(_Candidate(window, window.frames) for window in sample.training), bool(found)
 

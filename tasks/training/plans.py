@@ -13,6 +13,7 @@ from typing import Any, Literal
 from torch import Tensor
 
 from model.methods import GwmCueConfig, Method, Student, StudentConfig, build_method
+from model.methods._internal import Detector, DetectorConfig
 from model.objective import FootageLabels, MaskTerm, MotionMasks, TeacherMasks
 from model.weights import load_state_dict
 from tasks._presets import Override
@@ -34,9 +35,11 @@ from tasks.training.data import (
     open_pairs,
     producer_key,
     student_warning,
+    teacher_key,
     window_material,
 )
-from tasks.weights import GWM_MODEL, INSTANCE_NETWORK
+from tasks.training.data._internal import DetectorRounds
+from tasks.weights import DETECTOR_NETWORK, GWM_MODEL, INSTANCE_NETWORK
 
 Pins = Sequence[DatasetPin]
 
@@ -57,8 +60,8 @@ class TrainingPlan:
     """The windows of a run that has chosen them already."""
     pairs: Callable[[Pins], PairReader]
     """Opens the frame pairs that are trained on."""
-    episodes: Callable[[Pins, Method], FineTuning] | None = None
-    """Replaces ``pairs`` for a method that is trained on-policy, on runs of frames."""
+    episodes: Callable[[Pins, Method], FineTuning | DetectorRounds] | None = None
+    """Replaces ``pairs`` for a method that makes its own samples from runs of frames."""
     teacher: str | None = None
     """The preset whose pseudo-labels are stored before the training, for a sample of ``max_frames`` frames."""
     max_frames: int = 0
@@ -82,13 +85,18 @@ class TrainingPlan:
     first_overrides: Callable[[WindowSample], Sequence[Override]] = lambda sample: ()
     """Returns the settings that its footage chooses for a first model."""
 
+    @property
+    def _splits(self) -> bool:
+        """Whether the last fifth of each training window is held out."""
+        return bool(self.producer) or self.experiment.method.predictor == "detector"
+
     def windows(self, pins: Pins) -> WindowSample:
         """Return the windows that get pseudo-labels."""
         return self.sample or labelled_windows(pins, self.experiment.data, self.max_frames)
 
     def num_keyframes(self, pins: Pins) -> int:
         """Return the number of cached keyframes that are trained on."""
-        return sum(len(split_keyframes(each)[0]) for each in self.windows(pins).training) if self.producer else 0
+        return sum(len(split_keyframes(each)[0]) for each in self.windows(pins).training) if self._splits else 0
 
     def num_steps(self, pins: Pins) -> int:
         """Return the experiment's steps, or more if they grow with the footage. A larger batch needs fewer."""
@@ -127,9 +135,7 @@ def plan_training(experiment: ExperimentConfig, sample: WindowSample | None = No
 def _on_keyframes(plan: TrainingPlan) -> TrainingPlan:
     method = plan.experiment.method
     teacher = plan.experiment.teacher
-    label_free = [name for name, preset in TEACHERS.items() if not preset.supervised_model]
-    if teacher.preset not in label_free:
-        raise ConfigError(f"teacher.preset={teacher.preset}: expected one of {', '.join(label_free)}")
+    _require_label_free(teacher.preset)
     if missing := set(build_method(method).reads) - set(CACHED_PARTS):
         raise ConfigError(
             f"teacher.mask_weight={teacher.mask_weight}: expected 0, because the method {method.name} reads "
@@ -138,6 +144,44 @@ def _on_keyframes(plan: TrainingPlan) -> TrainingPlan:
     producer = producer_key(teacher.preset, method.frozen_tokens)
     plan = replace(plan, teacher=teacher.preset, max_frames=teacher.max_frames, producer=producer)
     return replace(plan, pairs=lambda pins: KeyframeReader(plan.windows(pins).training, producer))
+
+
+def _require_label_free(teacher: str) -> None:
+    label_free = [name for name, preset in TEACHERS.items() if not preset.supervised_model]
+    if teacher not in label_free:
+        raise ConfigError(f"teacher.preset={teacher}: expected one of {', '.join(label_free)}")
+
+
+def _detector(plan: TrainingPlan, config: DetectorConfig) -> TrainingPlan:
+    _require_own_loss(plan.experiment, "detector")
+    teacher = plan.experiment.teacher
+    _require_label_free(teacher.preset)
+    plan = replace(plan, teacher=teacher.preset, max_frames=teacher.max_frames, must_beat_no_model=True)
+
+    def rounds(pins: Pins, method: Method) -> DetectorRounds:
+        assert isinstance(method, Detector)
+        return DetectorRounds(method, plan.windows(pins), teacher_key(teacher.preset))
+
+    return replace(plan, episodes=rounds, bundled=realtime_files, starting_state=_detector_state)
+
+
+def _detector_state(method: Method, state: Mapping[str, Tensor]) -> Mapping[str, Tensor]:
+    """Widen the network of a detector. A model of another kind stands for the bundled network."""
+    assert isinstance(method, Detector)
+    prefix = "network."
+    own = {name.removeprefix(prefix): value for name, value in state.items() if name.startswith(prefix)}
+    weights = method.network.state_from(own if "threshold" in state else load_state_dict(DETECTOR_NETWORK))
+    return method.state_dict() | {prefix + name: value for name, value in weights.items()}
+
+
+def _require_own_loss(experiment: ExperimentConfig, kind: str) -> None:
+    for key, value, expected in (
+        ("optimisation.motion_mask_weight", experiment.optimisation.motion_mask_weight, "0"),
+        ("teacher.mask_weight", experiment.teacher.mask_weight, "0"),
+        ("refinement.enabled", experiment.refinement.enabled, "false"),
+    ):
+        if value:
+            raise ConfigError(f"{key}={str(value).lower()}: expected {expected}, since a {kind} has its teacher")
 
 
 def _cue(plan: TrainingPlan, config: GwmCueConfig) -> TrainingPlan:
@@ -180,13 +224,7 @@ def _little_footage_warning(plan: TrainingPlan, pins: Pins) -> str | None:
 
 def _student(plan: TrainingPlan, config: StudentConfig) -> TrainingPlan:
     experiment = plan.experiment
-    for key, value, expected in (
-        ("optimisation.motion_mask_weight", experiment.optimisation.motion_mask_weight, "0"),
-        ("teacher.mask_weight", experiment.teacher.mask_weight, "0"),
-        ("refinement.enabled", experiment.refinement.enabled, "false"),
-    ):
-        if value:
-            raise ConfigError(f"{key}={str(value).lower()}: expected {expected}, since a student has its teacher")
+    _require_own_loss(experiment, "student")
 
     def episodes(pins: Pins, method: Method) -> FineTuning:
         assert isinstance(method, Student)
@@ -218,7 +256,11 @@ def _student_state(method: Method, state: Mapping[str, Tensor]) -> Mapping[str, 
     return {name: value for name, value in state.items() if not name.startswith(prefix)} | own
 
 
-_BY_METHOD: dict[str, Callable[[TrainingPlan, Any], TrainingPlan]] = {"gwm_cue": _cue, "realtime": _student}
+_BY_METHOD: dict[str, Callable[[TrainingPlan, Any], TrainingPlan]] = {
+    "gwm_cue": _cue,
+    "realtime": _student,
+    "detector": _detector,
+}
 
 
 def _flow_warning(experiment: ExperimentConfig, pins: Pins) -> str | None:

@@ -13,6 +13,7 @@ import cv2
 import numpy as np
 
 from model.masks import Image, Region, components
+from model.video._internal import DetectorStream
 from model.video.foreground import ForegroundDetection
 from model.video.stream import Stream, StreamConfig, StreamFrame
 from tasks.decoding import FeedFrame, Packet, PacketFormat, mux_clip
@@ -66,6 +67,15 @@ class _OpenEvent:
         return min(end, self.track.last_seconds + _ROLL_SECONDS) if self.has_ended else end
 
 
+def _open_stream(camera: Camera, model: WatchModel) -> Stream | DetectorStream:
+    max_pixels = camera.settings.max_pixels or model.max_pixels or ForegroundDetection.max_pixels
+    if model._detector:
+        return DetectorStream(model._detector, camera.settings.fps, max_pixels)
+    config = StreamConfig(detection=ForegroundDetection(max_pixels=max_pixels))
+    fps = camera.settings.fps
+    return Stream(model.network, fps, config, instances=model.instances, following=model.following, faint=model.faint)
+
+
 class Analysis:
     """Receives the frames of a connection or of consecutive files, and passes what it finds to ``report``."""
 
@@ -74,16 +84,7 @@ class Analysis:
         self._model = model
         self._outputs = outputs
         self._report = report
-        max_pixels = camera.settings.max_pixels or model.max_pixels or ForegroundDetection.max_pixels
-        config = StreamConfig(detection=ForegroundDetection(max_pixels=max_pixels))
-        self._stream = Stream(
-            model.network,
-            camera.settings.fps,
-            config,
-            instances=model.instances,
-            following=model.following,
-            faint=model.faint,
-        )
+        self._stream = _open_stream(camera, model)
         self._detector = EventDetector(camera.settings)
         self._buffer = PacketBuffer()
         self._events = list[_OpenEvent]()
@@ -109,8 +110,7 @@ class Analysis:
     def update(self, frame: FeedFrame, moment: Moment, model: WatchModel, regions: Regions) -> StreamFrame:
         """Analyse a frame. The model and the regions may differ from those of the previous frame."""
         if model is not self._model:
-            self._model = model
-            self._stream.switch_to(model.network, model.instances, model.faint)
+            self._switch_to(model)
         if self._seconds is None:
             self._began = self._last_object = self._last_event = moment.seconds
         step = None if self._seconds is None else max(1e-3, moment.seconds - self._seconds)
@@ -159,6 +159,15 @@ class Analysis:
             self._end_events()
             while self._jobs:
                 self._jobs.popleft().result()
+
+    def _switch_to(self, model: WatchModel) -> None:
+        """Change the weights. A detector has a plate and tracks of its own, so the open events then end."""
+        self._model = model
+        if isinstance(self._stream, Stream) and not model._detector:
+            self._stream.switch_to(model.network, model.instances, model.faint)
+        else:
+            self._end_events()
+            self._stream = _open_stream(self._camera, model)
 
     def _end_events(self) -> None:
         self._advance_events(self._detector.end(list(self._detector.tracks)), float("inf"))

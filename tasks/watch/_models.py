@@ -7,6 +7,7 @@ from collections.abc import Callable
 from dataclasses import dataclass, field
 
 from model.methods import Student
+from model.methods._internal import Detector
 from model.networks.foreground_network import ForegroundNetwork
 from model.networks.instance_network import InstanceNetwork
 from tasks.errors import GwmError, InputError
@@ -30,6 +31,8 @@ class WatchModel:
     following: ForegroundNetwork = field(default_factory=lambda: bundled_foreground("cpu", FOLLOWING_NETWORK))
     faint: ForegroundNetwork | None = None
     max_pixels: int | None = None
+    _detector: Detector | None = None
+    """A trained detector, which runs in place of all the other networks."""
 
 
 def load_watch_model(reference: str | None, settings: Settings) -> WatchModel:
@@ -37,10 +40,12 @@ def load_watch_model(reference: str | None, settings: Settings) -> WatchModel:
     if reference is None or reference == BUNDLED:
         return WatchModel(name=BUNDLED, network=bundled_foreground(), faint=bundled_foreground())
     method = load_model(str(resolve_model(reference, settings))).method
+    if isinstance(method, Detector):
+        return WatchModel(name=reference, network=method.network, max_pixels=int(method.max_pixels), _detector=method)
     if not isinstance(method, Student):
         raise InputError(
             f"{reference} cannot run on a live stream: expected a model that this release has trained with "
-            "`--experiment realtime`"
+            "`--experiment realtime` or `--experiment detector`"
         )
     network = method.network.folded()
     return WatchModel(
@@ -78,7 +83,7 @@ class ModelFollower:
                 cameras := find_alias(self._settings, name=camera_model_name(name), alias=alias)
             ):
                 own = read_experiment(location(resolve_model(version.reference, self._settings)))
-                version = version if own.method.is_causal else cameras
+                version = version if own.method.is_causal or own.method.predictor == "detector" else cameras
             if version is None:
                 problem = f"there is no {self._alias[0]} yet"
             elif (wanted := version.reference) not in (self.model.name, self._unusable):

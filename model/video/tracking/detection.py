@@ -121,8 +121,7 @@ def detect(
     missed = boxes_of(parts)[~_claims(boxes, parts).any(0)]
     boxes = np.concatenate([boxes, missed])
     scores = np.append(scores, [_PLAIN_SCORE if votes else 1.0] * len(missed))
-    appearances = np.reshape([_band_colours(image, mask, box) for box in boxes.tolist()], (-1, _NUM_BANDS, 4))
-    appearances = np.log(255 * appearances[..., :3] / (appearances[..., 3:] + 1e-3) + 24).reshape(-1, 3 * _NUM_BANDS)
+    appearances = _appearances(image, mask, boxes)
     return Detections(size=mask.shape, boxes=boxes, scores=scores, appearances=appearances, parts=parts, votes=votes)
 
 
@@ -208,6 +207,11 @@ def _claims(boxes: Boxes, parts: Sequence[Region]) -> np.ndarray:
     margins = _PAD * (boxes[:, 2:] - boxes[:, :2])
     shared = intersections(boxes + np.hstack([-margins, margins]), own)
     return np.asarray(shared > _MIN_OVERLAP * np.minimum(box_areas(boxes)[:, None], box_areas(own)))
+
+
+def _appearances(image: Image, mask: Mask, boxes: Boxes) -> Float[np.ndarray, "n d"]:
+    bands = np.reshape([_band_colours(image, mask, box) for box in boxes.tolist()], (-1, _NUM_BANDS, 4))
+    return np.asarray(np.log(255 * bands[..., :3] / (bands[..., 3:] + 1e-3) + 24).reshape(-1, 3 * _NUM_BANDS))
 
 
 def _band_colours(image: Image, mask: Mask, box: Sequence[float]) -> np.ndarray:

@@ -35,6 +35,7 @@ from tasks.training.data import (
     Sample,
     TrainingLoader,
 )
+from tasks.training.data._internal import DetectorRounds
 from tasks.training.loop._checkpoint_writer import CheckpointWriter
 from tasks.training.loop._recorder import Recorder, training_picture
 from tasks.training.loop._roles import foreground_finder
@@ -74,13 +75,13 @@ def training_loop(job: TrainingJob, worker: WorkerContext, on_progress: Progress
     method = _build(job, plan, worker, begins=checkpoint is None)
     optimiser = build_optimiser(method, config)
     refinement = _refinement(method, job.experiment.refinement, worker)
-    teacher = refinement.teacher if refinement else None
-    if checkpoint is not None:
-        restore_checkpoint(checkpoint, method=method, optimiser=optimiser, teacher=teacher)
     start = checkpoint.step if checkpoint else 0
     if start >= config.num_steps:
         return
     feed = _feed(job, plan, worker, method, refinement, start)
+    teacher = feed.teacher
+    if checkpoint is not None:
+        restore_checkpoint(checkpoint, method=method, optimiser=optimiser, teacher=teacher)
     recorder = Recorder(
         experiment=job.experiment,
         start_step=start,
@@ -109,6 +110,8 @@ class _Feed(NamedTuple):
     network: nn.Module
     batches: Generator[tuple[int, Sample]]
     draw: Callable[[], Image | None]
+    teacher: Method | None = None
+    """An earlier state of the method that makes its labels, and is checkpointed with it."""
 
 
 def _feed(
@@ -123,7 +126,8 @@ def _feed(
     config = job.experiment.optimisation
     if plan.episodes:
         tuning = plan.episodes(job.datasets, method)
-        return _Feed(tuning, tuning.batches(config, start, worker.rank, worker.world_size), tuning.picture)
+        labeller = tuning.labeller if isinstance(tuning, DetectorRounds) else None
+        return _Feed(tuning, tuning.batches(config, start, worker.rank, worker.world_size), tuning.picture, labeller)
     objective = Objective(refinement or method, plan.mask_terms(method))
     reader = plan.pairs(job.datasets)
     loader = TrainingLoader(
@@ -139,7 +143,8 @@ def _feed(
     batches = loader.iterate(start, config.num_steps)
     if refinement:
         batches = _with_foregrounds(batches, loader, reader, job, worker)
-    return _Feed(objective, batches, partial(training_picture, method, reader))
+    teacher = refinement.teacher if refinement else None
+    return _Feed(objective, batches, partial(training_picture, method, reader), teacher)
 
 
 def _refinement(method: Method, config: RefinementConfig, worker: WorkerContext) -> Refinement | None:

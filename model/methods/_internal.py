@@ -1,0 +1,6 @@
+"""What other packages take from the private modules of this one. These names carry no promise."""
+
+from model.methods._detector import Detector, DetectorConfig, working_size
+from model.methods._detector_network import FrameDetector, decoded_cells, tone_of
+
+__all__ = ["Detector", "DetectorConfig", "FrameDetector", "decoded_cells", "tone_of", "working_size"]

@@ -1,0 +1,131 @@
+"""The pipeline of a trained detector: one network pass per frame, and tracks in hindsight."""
+
+from __future__ import annotations
+
+from collections import defaultdict
+from collections.abc import Callable, Iterable, Iterator
+from dataclasses import dataclass, field
+from itertools import chain
+from typing import ClassVar, NamedTuple
+
+import numpy as np
+import torch
+
+from model.errors import InputError
+from model.masks import MAX_ID, Image, RunLengthIds
+from model.masks.boxes import Box
+from model.methods._internal import Detector, FrameDetector
+from model.networks.small_unet import folded
+from model.video._batching import batch_size, batches, in_parallel, on_device
+from model.video._chunk import MAX_BURST_FRAMES, ChunkResult, Networks, Observer, Pipeline
+from model.video._footage import Footage
+from model.video._objects import as_detections, find_objects, painted, scores_of, track_score, within
+from model.video._spool import ObjectSpool, ProbabilitySpool
+from model.video.tracking.detection import Detections
+from model.video.tracking.identities import ChunkTracks
+from model.video.tracking.multi_object import MultiObjectTracking
+
+_MAX_SIDE_PX = 960
+_NO_SPECKS = np.inf  # as a zoom, it lifts the default limit on an object's area, which the threshold replaces
+_STILLS_RATE = 1.0  # frames per second; at the rate of a video, one detection would not confirm a track
+
+
+class BoxTrack(NamedTuple):
+    """An object that a detector has followed."""
+
+    boxes: dict[int, Box]
+    """By frame."""
+    score: float
+
+
+def find_tracks(
+    network: FrameDetector,
+    footage: Footage,
+    tracking: MultiObjectTracking,
+    on_frames: Callable[[int], None] = lambda count: None,
+) -> tuple[ProbabilitySpool, list[BoxTrack]]:
+    """Return the foreground of every frame, and all tracks, whatever their scores."""
+    device = network.detector_head.weight.device
+    probabilities = ProbabilitySpool()
+
+    def run(frames: list[int]) -> list[tuple[np.ndarray, Detections]]:
+        pairs = list(map(footage.pair, frames))
+        outputs = zip(pairs, find_objects(network, pairs), strict=True)
+        return [(found.probability, as_detections(image, found)) for (image, _), found in outputs]
+
+    def detected() -> Iterator[Detections]:
+        frames = batches(range(len(footage)), batch_size(device, footage.size, 2**22))
+        for probability, detections in chain.from_iterable(on_device(run, frames, device)):
+            probabilities.extend([torch.from_numpy(probability)])
+            on_frames(len(probabilities))
+            yield detections
+
+    detections = ObjectSpool(detected())
+    frame_rate = footage.frame_rate if len(footage) > MAX_BURST_FRAMES else _STILLS_RATE
+    paths = defaultdict[int, dict[int, Box]](dict)
+    totals = defaultdict[int, float](float)
+    tracked = tracking._boxes(detections, footage.shifts, frame_rate)
+    for frame, (found, (boxes, _)) in enumerate(zip(detections, tracked, strict=True)):
+        for number, score in scores_of(boxes, found).items():
+            paths[number][frame] = boxes[number]
+            totals[number] += score
+    return probabilities, [BoxTrack(path, track_score(totals[n], len(path), frame_rate)) for n, path in paths.items()]
+
+
+@dataclass(frozen=True, kw_only=True)
+class Detection(Pipeline):
+    """Finds the objects of each frame with the user's detector, and keeps the tracks that reach its threshold."""
+
+    uses_flow: ClassVar[bool] = False
+    reports_progress: ClassVar[bool] = False
+
+    tracking: MultiObjectTracking = field(default_factory=MultiObjectTracking)
+    """Assigns the ids."""
+    max_pixels: int | None = None
+    """Replaces the model's own resolution."""
+    threshold: float | None = None
+    """Replaces the model's own least score of a track."""
+
+    @property
+    def max_side_px(self) -> int:
+        """Enough for the largest resolution that a training chooses."""
+        return max(_MAX_SIDE_PX, round((2 * (self.max_pixels or 0)) ** 0.5))
+
+    def segment(
+        self, images: Iterable[Image], frame_rate: float, networks: Networks, observer: Observer
+    ) -> ChunkResult:
+        """Store the frames, estimate their plates, detect the objects, and track them."""
+        model = detector_of(networks)
+        footage = Footage(images, frame_rate, self.max_pixels or int(model.max_pixels))
+        probabilities, tracks = find_tracks(folded(model.network), footage, self.tracking, observer.on_frames)
+        threshold = float(model.threshold) if self.threshold is None else self.threshold
+        kept = dict(zip(range(1, MAX_ID + 1), (each for each in tracks if each.score > threshold), strict=False))
+        boxes = [dict[int, Box]() for _ in range(len(footage))]
+        for number, track in kept.items():
+            for frame, box in track.boxes.items():
+                boxes[frame][number] = box
+
+        def objects_in(frame: int) -> tuple[np.ndarray, np.ndarray]:
+            probability = probabilities.group(frame).numpy()
+            own = painted(probability, boxes[frame])
+            return own, within(probability, own)
+
+        ids = RunLengthIds()
+        masks = ProbabilitySpool()
+        for own, soft in in_parallel(objects_in, range(len(footage))):
+            ids.append(own)
+            masks.extend([torch.from_numpy(soft)])
+        confidence = {number: track.score for number, track in kept.items()}
+        return ChunkResult(
+            segments=masks,
+            tracks=ChunkTracks(ids=ids, confidence=confidence, embeddings={}, is_exact=True, zoom=_NO_SPECKS),
+            has_static_camera=footage.camera.is_static,
+            is_stills=len(footage) <= MAX_BURST_FRAMES,
+        )
+
+
+def detector_of(networks: Networks) -> Detector:
+    """Return the trained detector; raises InputError if there is none."""
+    if not isinstance(networks.segmenter, Detector):
+        raise InputError("the preset detector got no such model: set Networks.segmenter, or choose another preset")
+    return networks.segmenter

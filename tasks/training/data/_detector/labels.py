@@ -1,0 +1,189 @@
+"""Labels the keyframes of one window: its verified objects, and how sure each other pixel is to be background."""
+
+from __future__ import annotations
+
+from collections import defaultdict
+from collections.abc import Iterator, Mapping, Sequence
+from functools import cached_property, partial
+from itertools import islice
+from typing import NamedTuple
+
+import cv2
+import numpy as np
+import torch
+from jaxtyping import Float, Integer, UInt8
+
+from model.masks import Image, Mask, Region, regions_in, resize_linear, resize_nearest
+from model.masks.boxes import Box, boxes_of
+from model.methods._internal import FrameDetector, tone_of
+from model.video import FRAME_RATE, ProbabilitySpool
+from model.video._internal import BoxTrack, Footage, changes, find_tracks, painted
+from model.video.background import difference
+from model.video.camera import CameraMotion
+from model.video.tracking.multi_object import MultiObjectTracking
+from tasks.dataset._internal import read_label_array
+from tasks.dataset.frames import FrameReader
+from tasks.dataset.windows import Window
+from tasks.training.data._detector import tracks
+from tasks.training.data._detector.tracks import Kind, window_of
+
+WEIGHT_UNIT = 100
+"""Stands for a weight of 1 in the last plane of a keyframe."""
+MAX_LABELS = 200
+
+# weights of what is no label
+_NEAR_CHANGE = 0.03  # probably an object that the teacher has missed
+_FAR_CHANGE = 0.15
+_CLUTTER = 2.0
+
+_MIN_CHANGE = 1.5  # in multiples of the noise
+_MIN_CHANGED = 0.3  # of the box of an object
+_MIN_DIFFERENCE = 2.0  # from a static plate: so many grey levels beyond this multiple of the usual difference
+_MARGIN = np.ones((9, 9), np.uint8)
+_RIM = np.ones((5, 5), np.uint8)
+_MAX_CUT_OUTS = 8  # of a track
+_BORDER_PX = 2  # of a cut-out
+
+
+class Keyframe(NamedTuple):
+    """A labelled frame at the working size."""
+
+    planes: UInt8[np.ndarray, "H W 8"]
+    """The frame, its plate, the ids of the labels, and each pixel's weight."""
+    tone: Float[np.ndarray, " 2"]
+    objects: Float[np.ndarray, "n 2"]
+    """The centre of each label."""
+    clutter: Float[np.ndarray, "m 2"]
+    """The centre of each false detection."""
+
+
+CutOut = UInt8[np.ndarray, "_ _ 4"]
+"""RGB with an opacity."""
+
+
+class LabelledWindow:
+    """A window with the teacher's tracks, and with those of a detector once ``add_tracks`` has run it."""
+
+    def __init__(self, window: Window, teacher: str, max_pixels: int, frames: Sequence[int]) -> None:
+        """``frames`` are the positions in the window that may be labelled."""
+        self._frames = frames
+        self.footage = _footage(window, max_pixels)
+        self._ids = [resize_nearest(each, self.footage.size) for each in teacher_ids(window, teacher)]
+        self.teacher = tracks.tracks_in(self._ids)
+        self._verified = [tracks.verified_frames(each, self._ids, self.footage.shifts) for each in self.teacher]
+        self._is_near = tracks.surroundings(self.teacher, (), self.footage.size, len(self.footage))
+        self._probabilities = ProbabilitySpool()
+        self.judged = list[tuple[BoxTrack, Kind]]()
+
+    def add_tracks(self, network: FrameDetector, min_size_px: float) -> None:
+        """Track the objects that a network finds, and judge each; see ``kind_of``."""
+        footage = self.footage
+        self._probabilities, found = find_tracks(network, footage, MultiObjectTracking())
+        self._is_near = tracks.surroundings(self.teacher, found, footage.size, len(footage))
+        judge = partial(
+            tracks.kind_of,
+            teacher=list(map(tracks.box_path, self.teacher)),
+            shifts=footage.shifts,
+            is_near=self._is_near,
+            changes=self._changes_within,
+            min_size_px=min_size_px,
+        )
+        self.judged = [(each, judge(each)) for each in found]
+
+    def keyframes(self) -> list[Keyframe]:
+        """Return the labelled frames."""
+        return list(map(self._keyframe, self._frames))
+
+    def cut_outs(self) -> list[list[CutOut]]:
+        """Return views of each track of the teacher in which it is verified, whole, and touches no other."""
+        views = defaultdict[int, list[CutOut]](list)
+        for frame in self._frames:
+            image = self.footage.frames[frame]
+            for number, region in self._teacher_labels(frame):
+                if region.is_inside(self.footage.size) and tracks.is_apart(region, self._ids[frame]):
+                    views[number].append(_cut_out(image, region))
+        return [each[:: 1 + len(each) // _MAX_CUT_OUTS] for each in views.values()]
+
+    def _teacher_labels(self, frame: int) -> Iterator[tuple[int, Region]]:
+        return ((n, track[frame]) for n, track in enumerate(self.teacher) if frame in self._verified[n])
+
+    def _keyframe(self, frame: int) -> Keyframe:
+        image, plate = self.footage.pair(frame)
+        weights = np.where(self._is_changed[frame], np.where(self._is_near, _NEAR_CHANGE, _FAR_CHANGE), 1.0)
+        boxes = defaultdict[Kind, list[Box]](list)
+        for track, kind in self.judged:
+            boxes[kind] += [track.boxes[frame]] if frame in track.boxes else []
+        for window in map(window_of, boxes["unknown"]):
+            weights[window] *= weights[window] == 1
+        for window in map(window_of, boxes["clutter"]):
+            weights[window] = _CLUTTER
+        ids = self._labels(frame, boxes["object"])
+        weights[cv2.dilate(ids, _RIM) > 0] = 1
+        weights[(self._ids[frame] > 0) & (ids == 0)] = 0
+        return Keyframe(
+            planes=np.dstack([image, plate, ids, np.rint(WEIGHT_UNIT * weights).astype(np.uint8)]),
+            tone=tone_of(torch.from_numpy(image.copy())[None])[0].numpy(),
+            objects=np.reshape([each.centre for each in regions_in(ids).values()], (-1, 2)).astype(float),
+            clutter=np.reshape(boxes["clutter"], (-1, 2, 2)).mean(1),
+        )
+
+    def _labels(self, frame: int, found: Sequence[Box]) -> UInt8[np.ndarray, "H W"]:
+        """The teacher's labels always stay, so that the detector cannot replace objects by their parts."""
+        ids = np.zeros(self.footage.size, np.uint8)
+        for number, (_, region) in enumerate(islice(self._teacher_labels(frame), MAX_LABELS), 1):
+            ids[region.box][region.mask] = number
+        further = [box for box in found if 2 * np.count_nonzero(ids[window_of(box)]) < ids[window_of(box)].size]
+        if numbered := dict(zip(range(int(ids.max()) + 1, MAX_LABELS + 1), further, strict=False)):
+            added = painted(self._probabilities.group(frame).numpy(), numbered)
+            ids = np.where(ids > 0, ids, added.astype(np.uint8))
+        return ids
+
+    def _changes_within(self, boxes: Mapping[int, Box]) -> bool:
+        seen = [self._change[frame][window_of(box)] for frame, box in boxes.items() if frame in self._change]
+        fractions = [each.mean() for each in seen if each.size]
+        return bool(fractions and np.median(fractions) > _MIN_CHANGED)
+
+    @cached_property
+    def _change(self) -> dict[int, Mask]:
+        """Which pixels of the labelled frames differ from their plates.
+
+        In dense traffic, the local noise of ``changes`` is that of the objects, so a static plate is also compared
+        with the noise of the whole frame.
+        """
+        footage = self.footage
+        found = {}
+        for frame, change in zip(self._frames, changes(footage.camera, self._frames, footage.frame_rate), strict=True):
+            found[frame] = resize_linear(change, footage.size) > _MIN_CHANGE
+            if footage.has_plate(frame):
+                levels = cv2.blur(difference(*footage.pair(frame)).astype(np.float32), _RIM.shape)
+                found[frame] |= levels > _MIN_DIFFERENCE * (np.median(levels[::4, ::4]) + 1)
+        return found
+
+    @cached_property
+    def _is_changed(self) -> dict[int, Mask]:
+        return {frame: cv2.dilate(each.view(np.uint8), _MARGIN) > 0 for frame, each in self._change.items()}
+
+
+def teacher_ids(window: Window, teacher: str) -> Integer[np.ndarray, "t h w"]:
+    """Return the teacher's objects. In a file without them, the connected components of its masks are tracked."""
+    if (ids := read_label_array(window, teacher, "ids", is_optional=True)).size:
+        return ids
+    masks = ProbabilitySpool(
+        torch.from_numpy(each) / 255 for each in read_label_array(window, teacher, "probabilities")
+    )
+    size = masks.frame_shape[1:]
+    camera = CameraMotion.moving([np.zeros((*size, 3), np.uint8)] * len(masks))
+    return np.stack(list(MultiObjectTracking().track(masks, camera, FRAME_RATE).ids))
+
+
+def _footage(window: Window, max_pixels: int) -> Footage:
+    reader = FrameReader.of_clip(window.dataset, window.clip)
+    frames = window.frames
+    images = (np.ascontiguousarray(reader.read_image(0, frame).permute(1, 2, 0).numpy()) for frame in frames)
+    duration = reader.read_seconds(0, frames[-1]) - reader.read_seconds(0, frames[0])
+    return Footage(images, (len(frames) - 1) / duration if duration > 0 else FRAME_RATE, max_pixels)
+
+
+def _cut_out(image: Image, region: Region) -> CutOut:
+    window = window_of(boxes_of([region])[0], _BORDER_PX)
+    return np.dstack([image[window], np.pad(region.mask, _BORDER_PX) * np.uint8(255)])

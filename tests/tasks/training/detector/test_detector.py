@@ -1,0 +1,203 @@
+"""A detector from a dataset to masks, on rolling balls of which the teacher has labelled only the large ones."""
+
+from __future__ import annotations
+
+import re
+
+import cv2
+import numpy as np
+import pytest
+import torch
+
+import gwm
+from model.masks import regions_in
+from model.methods._detector_network import FrameDetector
+from model.video._footage import temporal_median
+from model.video._objects import find_objects
+from model.video.plate import RunningPlate
+from model.weights import load_state_dict
+from pipelines.runtime import EXPERIMENTS
+from tasks.dataset.pseudo_labels import write_pseudo_labels
+from tasks.errors import DatasetError
+from tasks.experiment import load_experiment
+from tasks.ingest_options import RecipeRequest
+from tasks.prediction import bundled_foreground, export_onnx
+from tasks.registry import load_model
+from tasks.storage import location
+from tasks.training import pin_datasets, plan_training, teacher_key, train
+from tasks.weights import DETECTOR_NETWORK
+from tests.architecture import ROOT
+from tests.tasks.ingest.test_excerpts import ingest
+from tests.tasks.support import passing_ball
+from tests.tasks.support.training_data import local_settings
+from tests.tasks.training.test_train import Interrupt, curves, run_of, weights
+
+SIZE = (96, 128)
+COUNT = 24
+RADII = (9, 8, 5, 4)  # the teacher misses the last two
+
+
+def balls(seed, pan_px=0, speed_px=2.0):
+    """Return frames and ids. Each ball keeps to a lane of its own."""
+    rng = np.random.default_rng(seed)
+    noise = rng.integers(0, 70, (SIZE[0] // 6, 2 * SIZE[1] // 6, 1)) + np.array([60, 90, 60])
+    yard = cv2.resize(noise.astype(np.uint8), (2 * SIZE[1], SIZE[0]), interpolation=cv2.INTER_CUBIC)
+    starts = rng.uniform(15, 60, len(RADII))
+    frames = []
+    ids = np.zeros((COUNT, *SIZE), np.uint8)
+    for time in range(COUNT):
+        frames.append(yard[:, pan_px * time :][:, : SIZE[1]].copy())
+        for number, (radius, start) in enumerate(zip(RADII, starts, strict=True), 1):
+            centre = round(start + speed_px * time), 22 * number - 6
+            cv2.circle(frames[-1], centre, radius, (230, 70, 30), -1, cv2.LINE_AA)
+            cv2.circle(ids[time], centre, radius, (number,), -1)
+    return frames, ids
+
+
+def experiment(num_steps, *more):
+    steps = [f"optimisation.num_steps={num_steps}", "optimisation.global_batch_size=6", "optimisation.warmup_steps=2"]
+    recording = ["recording.checkpoint_every_steps=2", "recording.log_every_steps=1"] * (num_steps < 20)
+    return load_experiment("detector", EXPERIMENTS, ["method.crop_px=64", *steps, *recording, *more])
+
+
+def labelled_dataset(folder, num_known=2, has_ids=True):
+    videos = [passing_ball.write(folder / f"{seed}.mp4", balls(seed)[0]) for seed in range(3)]
+    ingest(list(map(str, videos)), folder / "dataset", RecipeRequest(estimator="none"))
+    pins = pin_datasets([(str(folder / "dataset"), None)])
+    for window in plan_training(experiment(1)).windows(pins).windows:
+        ids = balls(int(window.clip.clip))[1]
+        ids *= ids <= num_known
+        more = {"ids": ids.astype(np.uint16)} if has_ids else {}
+        write_pseudo_labels(window, teacher_key("default"), (ids > 0) * np.uint8(255), **more)
+    return pins[0].uri
+
+
+@pytest.fixture(scope="module")
+def dataset(tmp_path_factory):
+    return labelled_dataset(tmp_path_factory.mktemp("balls"))
+
+
+@pytest.fixture(scope="module")
+def model(dataset, tmp_path_factory):
+    return train(experiment(160), dataset, None, local_settings(tmp_path_factory.mktemp("home"))).model_uri
+
+
+def ious(found, truth):
+    """Return for each ball the IoU of the one id that fits it best."""
+    numbers = np.unique(found)[1:]
+    return [
+        max(
+            (((found == n) & (truth == ball)).sum() / ((found == n) | (truth == ball)).sum() for n in numbers),
+            default=0,
+        )
+        for ball in range(1, len(RADII) + 1)
+    ]
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize(
+    ("pan_px", "speed_px", "count"),
+    [(0, 2.0, COUNT), (3, 2.0, COUNT), (0, 0.0, COUNT), (0, 2.0, 1)],
+    ids=["static camera", "moving camera", "at rest", "single image"],
+)
+def test_it_finds_the_objects_that_its_teacher_missed_in_new_footage(model, pan_px, speed_px, count):
+    frames, truth = balls(7, pan_px, speed_px)
+    found = np.stack([each.ids for each in gwm.Predictor.from_pretrained(model).predict(frames[:count], fps=10)])
+    assert found.max() == len(RADII)
+    assert min(ious(found, truth[:count])) > 0.6
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("pan_px", [0, 3])
+def test_it_streams(model, pan_px):
+    frames, truth = balls(7, pan_px)
+    stream = gwm.Predictor.from_pretrained(model).stream(fps=10)
+    found = np.stack([stream.update(frame).ids for frame in frames])
+    assert found.max() == len(RADII)
+    assert min(ious(found, truth)) > 0.55
+    assert stream.is_camera_moving == bool(pan_px)
+
+
+@pytest.mark.slow
+def test_it_watches_a_recording(model, tmp_path):
+    video = passing_ball.write(tmp_path / "yard.mp4", balls(7)[0])
+    assert len(list(gwm.watch(str(video), out=tmp_path / "out", model=model))) == len(RADII)
+
+
+@pytest.mark.slow
+def test_the_documented_code_finds_its_boxes_with_onnx(model, tmp_path, monkeypatch):
+    monkeypatch.setenv("ORT_DISABLE_TELEMETRY", "1")
+    loaded = load_model(model)
+    export_onnx(loaded, location(tmp_path / "model.onnx"))
+    section = (ROOT / "docs/detector.md").read_text().partition("## ONNX")[2]
+    exec(re.findall(r"```python\n(.*?)```", section, re.S)[0], documented := {})
+    frames, truth = balls(7)
+    plate = temporal_median(frames[::2])
+    boxes, mask = documented["detect"](str(tmp_path / "model.onnx"), frames[0], plate)
+    expected = [each.xywh for each in regions_in(truth[0]).values()]
+    np.testing.assert_allclose(sorted(boxes, key=lambda box: box[1]), expected, atol=3)
+    (ours,) = find_objects(loaded.method.network, [(frames[0], plate)])
+    assert (mask != (ours.probability > 0.5)).sum() <= 1
+
+
+@pytest.mark.slow
+def test_a_killed_training_resumes_in_either_round(dataset, tmp_path):
+    settings = local_settings(tmp_path)
+    train(experiment(8), dataset, None, settings, training_id="whole")
+    for step in (3, 5, 7):
+        with pytest.raises(KeyboardInterrupt):
+            train(experiment(8), dataset, None, settings, training_id="broken", on_progress=Interrupt(step))
+    assert train(experiment(8), dataset, None, settings, training_id="broken").resumed_from_step == 6
+    assert weights(run_of(settings, "broken")) == weights(run_of(settings, "whole"))
+
+
+@pytest.mark.minutes
+def test_two_workers_have_the_loss_of_one(dataset, tmp_path):
+    losses = []
+    for workers in (0, 2):
+        settings = local_settings(tmp_path / str(workers), workers=workers)
+        result = train(experiment(6), dataset, None, settings)
+        losses.append([loss for _, loss in curves(settings, result.run_id)["train/loss"]])
+    assert losses[1] == pytest.approx(losses[0], rel=0.01)
+
+
+@pytest.mark.slow
+def test_footage_without_an_object_gives_a_message_and_no_model(tmp_path):
+    settings = local_settings(tmp_path)
+    with pytest.raises(DatasetError, match="a detector has nothing to learn from"):
+        train(experiment(2), labelled_dataset(tmp_path, num_known=0), None, settings, training_id="empty")
+    assert not run_of(settings, "empty").model.exists()
+
+
+@pytest.mark.slow
+def test_pseudo_labels_without_ids_train_a_wider_model_from_an_earlier_one(model, tmp_path):
+    older = labelled_dataset(tmp_path, has_ids=False)
+    wider = train(experiment(2, "method.width=2"), older, None, local_settings(tmp_path), initial_model=model)
+    frames, truth = balls(7)
+    found = np.stack([each.ids for each in gwm.Predictor.from_pretrained(wider.model_uri).predict(frames, fps=10)])
+    assert min(ious(found, truth)) > 0.5
+
+
+@pytest.mark.parametrize("width", [1, 2])
+def test_the_initial_network_computes_what_the_bundled_one_does_on_the_same_planes(width):
+    frame, plate = (balls(seed)[0][0] for seed in (0, 1))
+    running = RunningPlate(plate)
+    running.probability[:] = 1  # so that the exposure is not matched
+    running.observe(frame)
+    running.spread[:] = 0.015
+    features = running.features()
+    features[..., [7, 8, 10, 11, 13, 14]] = 0
+    features[..., 12] = 0.7
+    network = FrameDetector(width).eval().requires_grad_(False)
+    network.load_state_dict(network.state_from(load_state_dict(DETECTOR_NETWORK)))
+    tone = torch.tensor([[running._mean, running.gain]])
+    found = network.find(torch.from_numpy(frame)[None], torch.from_numpy(plate)[None], tone)
+    expected = bundled_foreground().detect(torch.from_numpy(features)[None])
+    torch.testing.assert_close(found.cells, expected.cells, atol=2e-3, rtol=1e-3)
+    torch.testing.assert_close(found.logits, expected.logits, atol=2e-3, rtol=1e-3)
+
+
+@pytest.mark.parametrize("count", [1, 2, 9, 12])
+def test_the_temporal_median_is_that_of_numpy(count):
+    images = np.random.default_rng(count).integers(256, size=(count, 4, 5, 3), dtype=np.uint8)
+    assert np.array_equal(temporal_median(images), np.sort(images, 0)[count // 2])
