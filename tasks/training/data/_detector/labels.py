@@ -32,8 +32,7 @@ WEIGHT_UNIT = 100
 MAX_LABELS = 200
 
 # weights of what is no label
-_NEAR_CHANGE = 0.03  # probably an object that the teacher has missed
-_FAR_CHANGE = 0.15
+_FAR_CHANGE = 0.15  # near the objects it is 0: even 0.03 teaches a long training that the missed ones are background
 _CLUTTER = 2.0
 
 _MIN_CHANGE = 1.5  # in multiples of the noise
@@ -109,7 +108,7 @@ class LabelledWindow:
 
     def _keyframe(self, frame: int) -> Keyframe:
         image, plate = self.footage.pair(frame)
-        weights = np.where(self._is_changed[frame], np.where(self._is_near, _NEAR_CHANGE, _FAR_CHANGE), 1.0)
+        weights = np.where(self._is_changed[frame], _FAR_CHANGE * ~self._is_near, 1.0)
         boxes = defaultdict[Kind, list[Box]](list)
         for track, kind in self.judged:
             boxes[kind] += [track.boxes[frame]] if frame in track.boxes else []
