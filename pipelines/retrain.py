@@ -169,12 +169,12 @@ def check_request(
 
 @task(**retried(2, 10))
 def needs_camera_model(champion: str | None, dataset: str, version: int, overrides: list[str]) -> bool:
-    """Return whether the dataset has samples of ``gwm watch --record``, but a champion of another preset."""
+    """Return whether the dataset has samples of ``gwm watch --record``, but a champion that cannot stream."""
     has_samples = any(is_camera_sample(video.source) for video in open_dataset(dataset, version).videos)
     return (
         has_samples
         and champion is not None
-        and experiment_of(champion, load_settings()).name != REALTIME
+        and experiment_of(champion, load_settings()).method.predictor not in ("student", "objects")
         and suits_realtime(camera_overrides(overrides))
     )
 

@@ -56,6 +56,8 @@ def check(folder: Path) -> None:
         result = train(experiment, pin.uri, pin.version, settings)
         assert any("loop/_step.py" in place for place in syncs)  # the steps ran on the GPU
         assert judge_training(result, settings).evidence.clips
+        detector = load_experiment("detector", EXPERIMENTS, ["optimisation.num_steps=2", "method.crop_px=64"])
+        assert judge_training(train(detector, pin.uri, pin.version, settings), settings).evidence.clips
 
 
 @pytest.mark.shared

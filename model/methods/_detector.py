@@ -59,7 +59,7 @@ class DetectorConfig(MethodConfig):
     @property
     def predictor(self) -> PredictorKind:
         """The network finds the objects itself."""
-        return "detector"
+        return "objects"
 
 
 def working_size(height: int, width: int, max_pixels: int) -> tuple[int, int]:

@@ -25,9 +25,9 @@ from model.methods._training_views import TrainingViews
 from model.networks.dino_segmenter import FrozenTokens
 from model.types import FramePair, LossTerms, PairPart, Segmentation
 
-PredictorKind = Literal["segments", "coarse-segments", "motion", "objectness", "cue", "student", "detector"]
+PredictorKind = Literal["segments", "coarse-segments", "motion", "objectness", "cue", "student", "objects"]
 """How a model segments videos: alone, alone with the mask refiner, as the motion network or the objectness head of the
-default pipeline, as a further cue of that pipeline, against a running background plate, or as a detector."""
+default pipeline, as a further cue of that pipeline, against a running background plate, or as a detector of objects."""
 
 
 @dataclass(frozen=True, kw_only=True)

@@ -65,7 +65,7 @@ _ALONE = {
     "segments": presets.TRAINED_METHOD,
     "coarse-segments": presets.REFINED_METHOD,
     "motion": presets.MOTION_MODEL,
-    "detector": DETECTOR,
+    "objects": DETECTOR,
 }
 _WITH_FLAGS = {  # indexed by resting, then by quick
     "objectness": ((presets.DEFAULT, presets.QUICK), (presets.DEFAULT_RESTING, presets.QUICK_RESTING)),

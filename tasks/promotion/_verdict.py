@@ -103,7 +103,7 @@ def judge_training(
         current = read_model_files(str(resolve_model(champion, settings))) if champion else None
         evidence, clips = comparison.against(current)
         baseline = comparison.baseline_for(current)
-        head = None if baseline else plan.bundled()
+        head = plan.bundled() if plan.producer and not baseline else None
         verdict = _conclude(comparison, replace(evidence, benchmark=benchmark), head, (run.root / _PAGE).uri)
         num_frames = sum(each.num_frames for each in datasets)
         verdict = replace(verdict, champion=champion, num_frames=num_frames)

@@ -38,7 +38,7 @@ def bundled_checkpoints(config: PredictorConfig, method: MethodConfig) -> list[P
         DETECTOR_NETWORK: subtracts or pipeline.is_causal,
         FOLLOWING_NETWORK: (subtracts and pipeline.uses_objectness) or pipeline.is_causal,
         INSTANCE_NETWORK: subtracts or pipeline.is_causal,
-        CLOSE_UP_NETWORK: method.predictor not in ("student", "detector"),
+        CLOSE_UP_NETWORK: method.predictor not in ("student", "objects"),
         MASK_REFINER: isinstance(config.refinement, LearnedRefinement),
     }
     return [path for path, used in is_used.items() if used]

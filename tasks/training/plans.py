@@ -88,7 +88,7 @@ class TrainingPlan:
     @property
     def _splits(self) -> bool:
         """Whether the last fifth of each training window is held out."""
-        return bool(self.producer) or self.experiment.method.predictor == "detector"
+        return bool(self.producer) or self.experiment.method.predictor == "objects"
 
     def windows(self, pins: Pins) -> WindowSample:
         """Return the windows that get pseudo-labels."""

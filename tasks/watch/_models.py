@@ -83,7 +83,7 @@ class ModelFollower:
                 cameras := find_alias(self._settings, name=camera_model_name(name), alias=alias)
             ):
                 own = read_experiment(location(resolve_model(version.reference, self._settings)))
-                version = version if own.method.is_causal or own.method.predictor == "detector" else cameras
+                version = version if own.method.is_causal or own.method.predictor == "objects" else cameras
             if version is None:
                 problem = f"there is no {self._alias[0]} yet"
             elif (wanted := version.reference) not in (self.model.name, self._unusable):

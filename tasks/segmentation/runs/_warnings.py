@@ -7,6 +7,7 @@ from collections.abc import Collection, Iterable, Iterator
 from dataclasses import dataclass, field
 
 from model.video import FramePrediction, RemovedTracks, TrackFilter, presets
+from model.video._internal import DETECTOR
 from model.video.foreground import is_hazy
 from tasks.footage import Frame
 from tasks.prediction import PredictorSpec
@@ -38,7 +39,7 @@ _ADVICE = {
         "objects, training on this footage may help (gwm retrain)"
         for preset in (presets.DEFAULT, presets.QUICK, presets.GUIDED, presets.GUIDED_QUICK)
     },
-    presets.REALTIME.name: "run it again without --model",
+    **dict.fromkeys((presets.REALTIME.name, DETECTOR.name), "run it again without --model"),
 }
 UNCORRECTED = "segmented again without the earlier corrections: open and save it in gwm review to reapply them"
 

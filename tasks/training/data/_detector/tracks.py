@@ -25,6 +25,7 @@ Kind = Literal["known", "object", "unknown", "clutter"]
 # Travel is measured in sizes, the square root of a box's area.
 _MIN_TRAVEL = 0.15
 _MIN_TRAVEL_PX = 2.0
+_MIN_CROWDED_TRAVEL = 1.0  # of a label that touches others; with less, the detector learns the teacher's merged groups
 _MIN_LONE_TRAVEL = 0.7  # far from all that the teacher has found; a plant sways by less
 
 _MIN_FRAMES = 8
@@ -78,7 +79,7 @@ def verified_frames(track: RegionTrack, ids: Sequence[Ids], shifts: Sequence[Shi
     if len(track) < _MIN_FRAMES:
         return set()
     boxes = box_path(track)
-    travels = travel_px(boxes, shifts) >= _MIN_TRAVEL * size_px(boxes)
+    travels = travel_px(boxes, shifts) >= _MIN_CROWDED_TRAVEL * size_px(boxes)
 
     def is_steady(frame: int) -> bool:
         area = track[frame].area

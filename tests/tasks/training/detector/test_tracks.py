@@ -39,7 +39,7 @@ def verified(*paths):
 
 def test_a_track_of_the_teacher_must_last_and_among_others_travel():
     assert verified(path(10), dict(list(path(50, speed=2).items())[:5])) == [COUNT, 0]
-    assert verified(path(10), path(20)) == [0, 0]
+    assert verified(path(10, speed=0.3), path(20, speed=0.3)) == [0, 0]
     assert verified(path(10, speed=1), path(20, speed=1)) == [COUNT, COUNT]
 
 
