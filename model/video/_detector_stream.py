@@ -60,13 +60,15 @@ class _RecentPlate:
             return frame, zoomed_shift(step or register(previous, small), self._zoom)
         view = zoomed_transform(transform, self._zoom)
         self._age_seconds += seconds
-        if self._age_seconds - self._sampled_at > min(_SAMPLE_SECONDS, self._age_seconds / _NUM_SAMPLES):
+        if self._age_seconds - self._sampled_at >= _SAMPLE_SECONDS:
             self._sampled_at = self._age_seconds
             self._samples.append(warp_affine(frame, relative(view, IDENTITY), self._plate))
             self._plate = temporal_median(self._samples)
             self._stabiliser.set_reference(_small(self._plate))
         shift = (transform - before) @ (small.shape[1] / 2, len(small) / 2, 1)
-        return match_exposure(warp_affine(self._plate, view, frame), frame), zoomed_shift(shift, self._zoom)
+        is_young = len(self._samples) < _NUM_SAMPLES  # it still shows the objects of its first frames
+        plate = frame if is_young else match_exposure(warp_affine(self._plate, view, frame), frame)
+        return plate, zoomed_shift(shift, self._zoom)
 
 
 class DetectorStream:

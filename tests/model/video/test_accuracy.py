@@ -117,7 +117,8 @@ def require_minimum_j(model, clip, *, without=None):
         max(iou(ids == found, truth == true) for found in range(1, ids.max() + 2)) for true in np.unique(truth)[1:]
     ]
     assert min(iou(ids > 0, truth > 0), np.mean(objects)) >= MINIMUM_J[model, clip], "J is too low"
-    assert (plans.call_count == 2) == (clip == "long close-up"), "the samples were not enough, which doubles the time"
+    num_scenes = sum(not call.args[1].has_memory for call in plans.call_args_list)
+    assert (num_scenes == 2) == (clip == "long close-up"), "the samples were not enough, which doubles the time"
 
 
 @pytest.mark.parametrize(("model", "clip"), MINIMUM_J)

@@ -29,7 +29,7 @@ _ON_CLUTTER = 0.2
 _SHRUNK = 0.25
 _WITHOUT_PLATE = 0.3  # so that appearance alone must do
 _WITH_CROWD = 0.7
-_WITH_GHOSTS = 0.1  # objects that have left, and that the young plate of a stream still shows
+_WITH_GHOSTS = 0.1  # objects that have left, and that the plate still shows
 
 # fractions of the crowds
 _SHRUNK_CROWD = 0.6

@@ -108,10 +108,13 @@ def test_it_finds_the_objects_that_its_teacher_missed_in_new_footage(model, pan_
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("pan_px", [0, 3])
-def test_it_streams(model, pan_px):
+@pytest.mark.parametrize(("pan_px", "seconds_before"), [(0, 0), (3, 0), (0, 10)])
+def test_it_streams(model, pan_px, seconds_before):
     frames, truth = balls(7, pan_px)
     stream = gwm.Predictor.from_pretrained(model).stream(fps=10)
+    empty = balls(7, speed_px=SIZE[1])[0][-1]
+    for _ in range(10 * seconds_before):
+        assert not stream.update(empty).mask.any()
     found = np.stack([stream.update(frame).ids for frame in frames])
     assert found.max() == len(RADII)
     assert min(ious(found, truth)) > 0.55
