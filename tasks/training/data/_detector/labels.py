@@ -70,7 +70,7 @@ class LabelledWindow:
         self._ids = [resize_nearest(each, self.footage.size) for each in teacher_ids(window, teacher)]
         self.teacher = tracks.tracks_in(self._ids)
         self._verified = [tracks.verified_frames(each, self._ids, self.footage.shifts) for each in self.teacher]
-        self._is_near = tracks.surroundings(self.teacher, (), self.footage.size, len(self.footage))
+        self._is_near = tracks.near_objects(self.teacher, (), self.footage.size, len(self.footage))
         self._probabilities = ProbabilitySpool()
         self.judged = list[tuple[BoxTrack, Kind]]()
 
@@ -78,7 +78,7 @@ class LabelledWindow:
         """Track the objects that a network finds, and judge each; see ``kind_of``."""
         footage = self.footage
         self._probabilities, found = find_tracks(network, footage, MultiObjectTracking())
-        self._is_near = tracks.surroundings(self.teacher, found, footage.size, len(footage))
+        self._is_near = tracks.near_objects(self.teacher, found, footage.size, len(footage))
         judge = partial(
             tracks.kind_of,
             teacher=list(map(tracks.box_path, self.teacher)),

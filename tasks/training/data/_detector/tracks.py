@@ -99,7 +99,7 @@ def is_apart(region: Region, ids: Ids) -> bool:
     return bool(np.count_nonzero(around[is_rim]) <= _MAX_TOUCHING * is_rim.sum())
 
 
-def surroundings(teacher: Sequence[RegionTrack], found: Sequence[BoxTrack], size: tuple[int, ...], count: int) -> Mask:
+def near_objects(teacher: Sequence[RegionTrack], found: Sequence[BoxTrack], size: tuple[int, ...], count: int) -> Mask:
     """Return where an object may rest in a window of ``count`` frames: near the teacher's, or near others that are.
 
     The distant cars of a jam hardly move, and neither does a plant. But they form a chain with the cars that do.
@@ -134,7 +134,7 @@ def kind_of(
         track: at any score.
         teacher: the boxes of the teacher's tracks.
         shifts: of the camera.
-        is_near: from ``surroundings``.
+        is_near: from ``near_objects``.
         changes: returns whether the frames differ from their plates within some boxes.
         min_size_px: anything smaller that is far from the teacher's objects is a speck.
     """

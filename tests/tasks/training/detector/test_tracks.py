@@ -68,7 +68,7 @@ def test_frames_around_a_merge_are_no_labels():
 def test_motion_judges_a_track_of_the_detector(boxes, score, changes, kind):
     teacher = tracks.tracks_in(ids_of(path(10, speed=1)))
     found = BoxTrack(boxes, score)
-    is_near = tracks.surroundings(teacher, [found], SIZE, COUNT)
+    is_near = tracks.near_objects(teacher, [found], SIZE, COUNT)
     facts = {"shifts": STILL, "is_near": is_near, "changes": lambda _: changes, "min_size_px": 5.0}
     assert tracks.kind_of(found, teacher=list(map(tracks.box_path, teacher)), **facts) == kind
 
@@ -76,8 +76,8 @@ def test_motion_judges_a_track_of_the_detector(boxes, score, changes, kind):
 def test_a_queue_extends_the_place_where_objects_may_rest():
     teacher = tracks.tracks_in(ids_of(path(10, speed=1)))
     queue = [BoxTrack(path(left), 0.5) for left in range(45, 150, 15)]
-    assert tracks.surroundings(teacher, queue, SIZE, COUNT)[45, 140]
-    assert not tracks.surroundings(teacher, queue[:2] + queue[4:], SIZE, COUNT)[45, 140]
+    assert tracks.near_objects(teacher, queue, SIZE, COUNT)[45, 140]
+    assert not tracks.near_objects(teacher, queue[:2] + queue[4:], SIZE, COUNT)[45, 140]
 
 
 @pytest.mark.parametrize(
