@@ -12,11 +12,12 @@ from typing import ClassVar, Literal
 
 import torch
 from jaxtyping import Float, Num
-from torch import Tensor, nn
+from torch import Tensor
 from torch.nn import functional as F
 
 from model.errors import InputError
 from model.methods._detector_network import FrameDetector, decoded_cells
+from model.methods._frozen_statistics import freeze_statistics
 from model.methods.base import Method, MethodConfig, PredictorKind
 from model.networks.detector_network import Objects
 from model.networks.foreground_network import SIZE_MULTIPLE
@@ -89,9 +90,7 @@ class Detector(Method):
     def train(self, mode: bool = True) -> Detector:
         """Keep the statistics of the batch normalisations frozen, so that no sample depends on the others."""
         super().train(mode)
-        for layer in self.modules():
-            if isinstance(layer, nn.modules.batchnorm._BatchNorm):
-                layer.eval()
+        freeze_statistics(self)
         return self
 
     def prepare(self, pair: FramePair) -> dict[str, Tensor]:

@@ -12,9 +12,10 @@ from typing import ClassVar, Literal
 
 import torch
 from jaxtyping import Num
-from torch import Tensor, nn
+from torch import Tensor
 
 from model.errors import InputError
+from model.methods._frozen_statistics import freeze_statistics
 from model.methods.base import Method, MethodConfig, PredictorKind
 from model.networks.foreground_network import ForegroundNetwork
 from model.networks.instance_network import InstanceNetwork
@@ -111,9 +112,7 @@ class Student(Method):
     def train(self, mode: bool = True) -> Student:
         """Keep the statistics of the batch normalisations frozen: a few episodes of a few cameras would skew them."""
         super().train(mode)
-        for layer in self.modules():
-            if isinstance(layer, nn.modules.batchnorm._BatchNorm):
-                layer.eval()
+        freeze_statistics(self)
         return self
 
     def prepare(self, pair: FramePair) -> dict[str, Tensor]:
