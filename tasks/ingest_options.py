@@ -38,7 +38,7 @@ class RecipeRequest:
     )
     excerpts: bool = _option(
         False,
-        "Store what training needs, as the deployments do: like --keyframes with flow for every 24th frame, and of "
+        "Store what training needs, as the deployments do: like --keyframes with the gaps 2 and -2, and of "
         "videos over 30 seconds only excerpts in which something moves.",
     )
     excerpt_budget: int | None = _option(
@@ -61,7 +61,10 @@ class RecipeRequest:
     )
     weights: str | None = _option(None, "Weights of the estimator: a name listed by gwm weights, a file or a URI.")
     sha256: str | None = _option(None, "Expected SHA-256 of the weights.")
-    gaps: str = _option("davis", "Frame gaps of the optical flow: davis, fbms, or a list such as 1,-1,2,-2.")
+    gaps: str = _option(
+        "auto",
+        "Frame gaps of the optical flow: davis, fbms, or a list such as 1,-1. auto: davis, or 2,-2 with --excerpts.",
+    )
     shots: ShotDetection = _option(  # noqa: RUF009 - it returns a field
         "auto", "Split footage into shots at its cuts; auto splits videos, but not folders of frames."
     )

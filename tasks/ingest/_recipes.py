@@ -25,8 +25,8 @@ _JPEG_QUALITY = 95
 
 EXCERPT_BUDGET = 240
 _EXCERPT_JPEG_QUALITY = 85
-_EXCERPT_FLOW_STRIDE = 24
-"""A multiple of the default training's stride. All gaps stay, because the presets of the three methods read them."""
+_EXCERPT_GAPS = (2, -2)
+"""What the default training reads at each keyframe: the flow, and the backward flow that verifies it."""
 
 _CAMERA_SAMPLE = re.compile(r"-\d{8}-\d{4}-(event|quiet)\.mp4$")  # as gwm watch --record names them
 
@@ -58,7 +58,9 @@ def make_recipe(
     if keep_everything and recipe.excerpt_budget:
         stride = min(recipe.flow_stride, _FLOW_STRIDE)
         quality = request.jpeg_quality or _JPEG_QUALITY
-        recipe = recipe.model_copy(update={"excerpt_budget": None, "flow_stride": stride, "jpeg_quality": quality})
+        gaps = parse_gaps("davis") if recipe.gaps == _EXCERPT_GAPS else recipe.gaps
+        whole = {"excerpt_budget": None, "flow_stride": stride, "jpeg_quality": quality, "gaps": gaps}
+        recipe = recipe.model_copy(update=whole)
     if not recipe.gaps:
         if request.weights or request.sha256:
             raise InputError(
@@ -85,13 +87,13 @@ def recipe_for(source: str, recipe: Recipe) -> Recipe:
 def _requested(request: RecipeRequest, used: Recipe | None) -> Recipe:
     estimator, sha256 = _estimator(request, used)
     is_sparse = request.keyframes and estimator != "none"
-    stride = _EXCERPT_FLOW_STRIDE if request.excerpts else _FLOW_STRIDE
+    stride, gaps = _flow_frames(request, used)
     budget = request.excerpt_budget or (used.excerpt_budget if used else None) or EXCERPT_BUDGET
     return Recipe(
         fps=request.fps,
         max_side=request.max_side or (_MAX_SIDE if request.keyframes else None),
         jpeg_quality=request.jpeg_quality or (_EXCERPT_JPEG_QUALITY if request.excerpts else _JPEG_QUALITY),
-        gaps=() if estimator == "none" else parse_gaps(request.gaps),
+        gaps=() if estimator == "none" else gaps,
         flow_estimator=estimator,
         flow_weights_sha256=sha256,
         excerpt_budget=budget if request.excerpts else None,
@@ -100,6 +102,15 @@ def _requested(request: RecipeRequest, used: Recipe | None) -> Recipe:
         shots=request.shots,
         schema_version=SCHEMA_VERSION,
     )
+
+
+def _flow_frames(request: RecipeRequest, used: Recipe | None) -> tuple[int, tuple[int, ...]]:
+    """Return the stride and the gaps. A dataset of excerpts keeps its own, so that an upgrade recomputes nothing."""
+    if request.excerpts and used and used.excerpt_budget and used.gaps and used.flow_stride > 1:
+        return used.flow_stride, used.gaps if request.gaps == "auto" else parse_gaps(request.gaps)
+    if request.gaps != "auto":
+        return _FLOW_STRIDE, parse_gaps(request.gaps)
+    return _FLOW_STRIDE, _EXCERPT_GAPS if request.excerpts else parse_gaps("davis")
 
 
 def _estimator(request: RecipeRequest, used: Recipe | None) -> tuple[str, str | None]:

@@ -155,4 +155,4 @@ def test_a_retraining_ingests_keyframes_resumes_and_triggers_masks_when_it_ends(
     assert retrain.retrain_on_new_footage([second], dataset, "birds", "debug", SHORT)["dataset_version"] == 0
     assert events[:4] == [1, 2, 3, "dataset.grown"]
     assert (events.count(1), events.count("dataset.grown"), events[-1]) == (1, 2, "dataset.grown")
-    assert [video.recipe.flow_stride for video in open_dataset(dataset).videos] == [24, 24]
+    assert [video.recipe.flow_stride for video in open_dataset(dataset).videos] == [8, 8]
