@@ -16,6 +16,7 @@ from typing import Any, get_args, get_type_hints
 import gwm
 from model import video
 from model.video.pipelines import FromMotion
+from tasks import promotion
 
 _SETTINGS = (
     FromMotion,
@@ -48,7 +49,10 @@ def render() -> str:
     sections = {
         "import gwm": [getattr(gwm, name) for name in sorted(gwm.__all__, key=_functions_first)],
         "The predictor: model.video": [getattr(video, name) for name in PREDICTOR],
-        "Pipelines and their settings": list(dict.fromkeys(_config_classes(_SETTINGS))),
+        "Pipelines and their settings": [
+            each for each in dict.fromkeys(_config_classes(_SETTINGS)) if each is not video.Pipeline
+        ],
+        "The evidence of a decision: tasks.promotion": [promotion.Evidence, promotion.MaskMeasures],
     }
     blocks = ["# API reference", "Generated from the docstrings by `python docs/api.py`."]
     for title, members in sections.items():

@@ -12,7 +12,7 @@ from pipelines.request import Retraining, TrainingRequest, training_id_prefix
 from pipelines.runtime import AUTO, EXPERIMENTS, default_preset, log_step
 from tasks.dataset import open_dataset
 from tasks.dataset.windows import WindowSample
-from tasks.distillation import has_static_cameras, is_teacher_available
+from tasks.distillation import is_teacher_available
 from tasks.errors import ConfigError
 from tasks.experiment import ExperimentConfig, load_experiment, resolve_experiment
 from tasks.ingest import is_camera_sample
@@ -21,6 +21,7 @@ from tasks.registry import REALTIME, absolute_reference, find_version, is_no_mod
 from tasks.settings import Settings
 from tasks.storage import location
 from tasks.training import (
+    TEACHERS,
     Pins,
     Training,
     TrainingRun,
@@ -36,15 +37,24 @@ from tasks.training import (
 )
 from tasks.training._internal import (
     Override,
+    hardware_overrides,
     hold_out,
     inherited_overrides,
     parse_overrides,
     read_preset,
     restoring_overrides,
+    stored_gap_overrides,
 )
 
 _Override = TypeVar("_Override", bound=str | Override)
 
+
+HEAD = "gwm"
+DETECTOR = "detector"
+"""The presets of the default training."""
+
+_SHARED = ("teacher.preset", "teacher.max_frames", "data.held_out_percent", "data.min_frames", "data.min_motion")
+"""The settings that decide the sample and its pseudo-labels, which both presets must agree on."""
 
 MODEL_NAME = re.compile(r"\w[\w .\-]*")
 """Names that MLflow accepts: slashes and colons are part of its references, and quotes break its search queries."""
@@ -61,6 +71,8 @@ class ResolvedRun(TrainingRun):
     """Only a retraining challenges a trained champion."""
     wants_best_masks: bool = False
     """Whether the user expects no worse masks than without a model."""
+    rival: ResolvedRun | None = None
+    """The detector that a default training trains after its head, on the same sample."""
 
 
 @dataclass(frozen=True, kw_only=True)
@@ -87,11 +99,33 @@ class Choice:
 def resolve(request: TrainingRequest, settings: Settings) -> ResolvedRun:
     """Make every open choice: the preset, its settings, the initial model, the dataset versions and the sample."""
     pins = pin_datasets(request.datasets)
-    choice = choose_preset(request, settings)
-    run_on = cache(partial(run_on_versions, request, choice, settings))
+    choices = _candidates(request, settings)
+    requests = [request, replace(request, training_id=request.training_id and f"{request.training_id}-{DETECTOR}")]
+    runs_on = [cache(partial(run_on_versions, *each, settings)) for each in zip(requests, choices, strict=False)]
     if any(version is None for _, version in request.datasets):
-        pins = resumed_pins(request, pins, started_pins(request, choice, pins, run_on, settings))
-    return run_on(pins)
+        started = (
+            started_pins(request, it, pins, run_on, settings) for it, run_on in zip(choices, runs_on, strict=True)
+        )
+        pins = resumed_pins(request, pins, next(filter(None, started), ()))
+    run, *rivals = (run_on(pins) for run_on in runs_on)
+    return replace(run, rival=rivals[0]) if rivals else run
+
+
+def _candidates(request: TrainingRequest, settings: Settings) -> list[Choice]:
+    """Return the request's preset; or the head and the detector, if it names none and its overrides fit both."""
+    chosen = choose_preset(request, settings)
+    name = chosen.preset["name"]
+    is_open = request.wants_best_masks and not request.initial_model and name in (HEAD, DETECTOR)
+    other_name = DETECTOR if name == HEAD else HEAD
+    if not (is_open and _load(other_name, request.overrides) and default_preset(settings) == HEAD):
+        return [chosen]
+    shared = [str(each) for each in chosen.overrides if each.key in _SHARED]
+    other = choose_preset(replace(request, preset=other_name, overrides=[*shared, *request.overrides]), settings)
+    teacher = TEACHERS.get(other.config(*other.overrides).teacher.preset)
+    if teacher is None or teacher.supervised_model:  # only a detector learns from such a teacher
+        return [chosen if name == DETECTOR else other]
+    head, detector = (chosen, other) if name == HEAD else (other, chosen)
+    return [head, replace(detector, overrides=(Override("method.learns_from_head", True), *detector.overrides))]
 
 
 def run_on_versions(request: TrainingRequest, choice: Choice, settings: Settings, pins: Pins) -> ResolvedRun:
@@ -128,17 +162,18 @@ def run_on_versions(request: TrainingRequest, choice: Choice, settings: Settings
 def _fitted_to_footage(
     choice: Choice, overrides: tuple[Override, ...], pins: Pins, settings: Settings
 ) -> tuple[ExperimentConfig, WindowSample | None]:
-    """Return the config with the settings that follow from the footage, unless overridden, and its sample."""
+    """Return the config with the settings that follow from footage and hardware, unless overridden, and its sample."""
     initial = choice.initial_model
     overrides = (*restoring_overrides(choice.config(), overrides, pins, initial, settings), *overrides)
     config = choice.config(*overrides)
     sample = _sample(config, pins)
-    if sample and not initial:
-        overrides = (*plan_training(config).first_overrides(sample), *overrides)
-        config = choice.config(*overrides)
+    wanted = Training(
+        experiment=config.stages()[0], datasets=pins, initial_model=initial and absolute_reference(initial)
+    )
+    scaling = hardware_overrides(wanted, plan_training(config, sample).num_keyframes(pins), settings)
+    overrides = (*stored_gap_overrides(config, pins), *scaling, *overrides)
+    config = choice.config(*overrides)
     if config.teacher.steps_per_keyframe:
-        start = initial and absolute_reference(initial)
-        wanted = Training(experiment=config.stages()[0], datasets=pins, initial_model=start)
         num_steps = unfinished_steps(settings.runs_root, wanted) or plan_training(config, sample).num_steps(pins)
         config = choice.config(Override("optimisation.num_steps", num_steps), *overrides)
     return config, sample
@@ -163,23 +198,33 @@ def choose_preset(request: TrainingRequest, settings: Settings) -> Choice:
         return Choice(preset=trained, overrides=(Override("refinement.enabled", True), *overrides), initial_model=model)
     if request.retraining:
         return _challenger(request, request.retraining, overrides, settings)
-    name = default_preset(settings, request.method) if request.preset == AUTO else request.preset
+    name = _default(request, settings) if request.preset == AUTO else request.preset
     return Choice(preset=read_preset(name, EXPERIMENTS), overrides=overrides, initial_model=request.initial_model)
+
+
+def _default(request: TrainingRequest, settings: Settings) -> str:
+    """Return the method's default preset, or the detector if the initial model or the overrides fit only that."""
+    name = default_preset(settings, request.method)
+    if not request.wants_best_masks:
+        return name
+    if request.initial_model:
+        return DETECTOR if _is_detector(experiment_of(request.initial_model, settings)) else name
+    return DETECTOR if not _load(name, request.overrides) and _load(DETECTOR, request.overrides) else name
+
+
+def _is_detector(trained: ExperimentConfig) -> bool:
+    return trained.method.predictor == "objects"
 
 
 def _challenger(
     request: TrainingRequest, retraining: Retraining, overrides: tuple[Override, ...], settings: Settings
 ) -> Choice:
-    @cache
-    def is_static() -> bool:
-        return has_static_cameras(open_dataset(*request.datasets[0]))
-
     champion = retraining.champion
     trained = experiment_of(champion, settings) if champion else None
     name = request.preset
     if name == AUTO:
-        name = inherited_preset(trained, overrides) or default_preset(settings)
-        if trained is None and _asks_for_realtime(request, name) and is_static():
+        name = inherited_preset(trained, overrides) or _default(request, settings)
+        if trained is None and _asks_for_realtime(request, name):
             name = REALTIME
     choice = Choice(preset=read_preset(name, EXPERIMENTS), overrides=overrides, champion=trained)
     if champion is None or trained is None:
@@ -187,10 +232,10 @@ def _challenger(
     if request.preset == AUTO and trained.name == name and not is_no_model(settings, find_version(champion, settings)):
         choice = replace(choice, overrides=(*inherited_overrides(trained, choice.config()), *overrides))
     wanted = choice.config(*choice.overrides)
-    if retraining.anew or not can_fine_tune(trained, wanted, is_static):
+    if retraining.anew or not can_fine_tune(trained, wanted):
         return choice
     rejected = runner_up(retraining.name, champion, settings)
-    if rejected and can_fine_tune(experiment_of(rejected, settings), wanted, is_static):
+    if rejected and can_fine_tune(experiment_of(rejected, settings), wanted):
         return replace(choice, initial_model=rejected)  # so that gains that are too small to measure add up
     return replace(choice, initial_model=champion)
 
@@ -213,13 +258,13 @@ def experiment_of(model: str, settings: Settings) -> ExperimentConfig:
 
 def camera_overrides(overrides: Sequence[_Override]) -> list[_Override]:
     """Return those of the overrides that the preset ``realtime`` knows."""
-    return [each for each in overrides if not str(each).startswith("teacher.") and _load(REALTIME, [each])]
+    return [each for each in overrides if _load(REALTIME, [each])]
 
 
 def suits_realtime(overrides: Sequence[str | Override]) -> bool:
     """Return whether the preset ``realtime`` accepts all overrides, and its teacher is available."""
-    student = _load(REALTIME, overrides) if camera_overrides(overrides) == list(overrides) else None
-    return student is not None and is_teacher_available(student)
+    config = _load(REALTIME, overrides)
+    return config is not None and is_teacher_available(config)
 
 
 def _load(preset: str, overrides: Sequence[str | Override]) -> ExperimentConfig | None:

@@ -1,4 +1,4 @@
-"""The steps of every training, as Prefect tasks: resolve, label, train, compare, decide.
+"""The steps of every training, as Prefect tasks: resolve, label, train, choose, compare, decide.
 
 A retry repeats only the step that failed, and that step continues from what it has stored.
 """
@@ -16,13 +16,15 @@ from pipelines._resolve import ResolvedRun, require_model_name, resolve
 from pipelines.evaluate import find_model, score_sequences
 from pipelines.request import TrainingRequest
 from pipelines.runtime import Progress, load_settings, log_step, retried
-from tasks.distillation import describe_sample, label_datasets, report_speed
+from tasks.distillation import describe_sample, label_datasets
+from tasks.distillation._internal import label_with_head
 from tasks.errors import StorageError
 from tasks.promotion import BenchmarkScores, DecisionRecord, Evidence, Verdict, apply_gate, judge_training
+from tasks.promotion._internal import ModelChoice, choose_model
 from tasks.registry import CHAMPION, find_alias, find_version, is_no_model
 from tasks.text import plural
 from tasks.training import TrainingProgress, TrainingResult, pin_dataset, train_stages
-from tasks.training._internal import Override
+from tasks.training._internal import Override, registered
 
 
 @dataclass(frozen=True)
@@ -50,8 +52,9 @@ def resolve_request(request: TrainingRequest) -> ResolvedRun:
     run = resolve(request, load_settings())
     for pin in run.datasets:
         log_step(f"using {pin}")
-    start = f", starting from {run.initial_model}" if run.initial_model else ""
-    log_step(f"training {'a challenger of ' if request.retraining else ''}the preset {run.stages[0].name}{start}")
+    for each in filter(None, (run, run.rival)):
+        start = f", starting from {each.initial_model}" if each.initial_model else ""
+        log_step(f"training {'a challenger of ' if request.retraining else ''}the preset {each.stages[0].name}{start}")
     return run
 
 
@@ -69,6 +72,12 @@ def label_footage(run: ResolvedRun) -> Labels:
     return Labels(warning)
 
 
+def train_models(run: ResolvedRun, labels: Labels) -> TrainingResult:
+    """Train the run's model. A default training also trains a detector, and registers only the better of both."""
+    model = train_model(run, wait_for=[labels])
+    return choose_better(run, model, train_detector(run, model)) if run.rival else model
+
+
 @task(**retried(5, 60))
 def train_model(run: ResolvedRun) -> TrainingResult:
     """Train to the end on Ray Train, from the last checkpoint if there is one, and log the model to MLflow.
@@ -77,17 +86,47 @@ def train_model(run: ResolvedRun) -> TrainingResult:
     """
     settings = load_settings().model_copy(update={} if run.workers is None else {"train_workers": run.workers})
     verb = "refine" if run.stages[0].refinement.enabled else "train"
-    with Progress(f"{verb} {run.stages[0].name}", key=verb) as progress:
-        model = train_stages(run, settings, run.register_as, lambda now: progress(now.step, now.num_steps, _note(now)))
+    name = None if run.rival else run.register_as
+    with Progress(f"{verb} {run.stages[0].name}", key="train-detector" if run._host_id else verb) as progress:
+        model = train_stages(run, settings, name, lambda now: progress(now.step, now.num_steps, _note(now)))
     if model.unsent and run.is_retraining:
         raise StorageError(model.unsent)
     if model.unsent:
         get_run_logger().warning(model.unsent)
     if model.already_finished:
         log_step(f"training {model.training_id} had already finished with the same data and settings")
-    registered = model.reference
-    log_step(f"registered {registered}" if registered else f"saved the model at {model.model_uri}, unregistered")
+    log_step(f"registered {model.reference}" if model.reference else f"saved the model at {model.model_uri}")
     return model
+
+
+@task(**retried(5, 60))
+def train_detector(run: ResolvedRun, head: TrainingResult) -> TrainingResult | None:
+    """Train the second model of a default training, in the MLflow run of the first; None if it has no labels."""
+    assert run.rival
+    with Progress("label with the head", key="head-labels") as progress:
+        key = label_with_head(head.model_uri, run.plan, run.datasets, load_settings(), progress)
+    rival = replace(run.rival, _host_id=head.training_id, _head_labels=key, register_as=None)
+    if obstacle := rival.plan._obstacle(run.datasets):
+        get_run_logger().warning("no detector is trained: %s", obstacle)
+        return None
+    return train_model.fn(rival)
+
+
+@task(**retried(5, 60))
+def choose_better(run: ResolvedRun, head: TrainingResult, detector: TrainingResult | None) -> TrainingResult:
+    """Let the gate compare both models without labels, and register the one that it prefers."""
+    settings = load_settings()
+    choice = ModelChoice(head, "the head on DINOv2, because no object is verified for a detector")
+    if detector:
+        with Progress("compare the detector with the head", key="choice") as progress:
+            choice = choose_model(head, detector, run.plan, settings, progress)
+    log_step(f"chose {choice.sentence}")
+    model = choice.model if choice.model.unsent else registered(choice.model, settings, run.register_as)
+    if model.reference:
+        log_step(f"registered {model.reference}")
+    other = detector if choice.model is head else head
+    other_uri = other.model_uri if other else None
+    return replace(model, training_id=head.training_id, _choice=choice.sentence, _other_model_uri=other_uri)
 
 
 def score_on_benchmark(model: TrainingResult, benchmark: str | None, root: str | None) -> Comparison | None:
@@ -126,8 +165,6 @@ def compare_with_baseline(run: ResolvedRun, model: TrainingResult, scored: Compa
             is_decisive=run.wants_best_masks or bool(run.is_retraining and found.champion),
         )
     (get_run_logger().warning if verdict.outcome == "worse" else log_step)(verdict.sentence)
-    if speed := report_speed(model, run.plan, settings):
-        log_step(speed)
     return replace(found, verdict=verdict)
 
 

@@ -84,7 +84,8 @@ def retrain_on_new_footage(
         sources: Videos, folders, globs or URIs to ingest first.
         dataset: Path or URI of the dataset.
         model: Name in MLflow's model registry.
-        experiment: The preset; by default the champion's, else ``gwm``, or ``realtime`` for samples of ``gwm watch``.
+        experiment: The preset; by default ``gwm`` and ``detector``, unless the champion has another one. Samples of
+            ``gwm watch`` get ``realtime``.
         overrides: Changes to the preset, such as ``optimisation.num_steps=500``.
         anew: Start like a first training instead of from the champion. Either way, old and new footage is used.
         min_new_percent: Skip retraining while fewer of the dataset's frames are new, unless they have drifted.
@@ -144,11 +145,11 @@ def _retrain(
 
     run = steps.resolve_request(request, wait_for=[cause])
     labels = steps.label_footage(run)
-    model = steps.train_model(run, wait_for=[labels])
+    model = steps.train_models(run, labels)
     comparison = steps.compare_with_baseline(run, model, steps.score_on_benchmark(model, benchmark, root))
     decision = steps.decide_promotion(run, model, comparison)
     assert decision is not None
-    clean_up(name, model.model_uri, wait_for=[decision])
+    clean_up(name, model.model_uri, model._other_model_uri, wait_for=[decision])
     return describe_retraining(labels, model, comparison, decision, cause if is_due else "asked for")
 
 
@@ -202,12 +203,13 @@ def should_retrain(model: str, dataset: str, version: int | None, min_new_percen
 
 
 @task(**retried(2, 10))
-def clean_up(model: str, trained_model: str) -> None:
+def clean_up(model: str, trained_model: str, other_model: str | None = None) -> None:
     """Free disk space: delete the checkpoints of judged and abandoned trainings, and old rejected versions.
 
     A retraining is abandoned if it failed, or if the next run had another champion or other settings.
     """
     settings = load_settings()
-    discard_training(trained_model)
+    for model_uri in filter(None, (trained_model, other_model)):
+        discard_training(model_uri)
     discard_idle_trainings(settings.runs_root, training_id_prefix(model), ABANDONED_AFTER)
     delete_rejected_versions(model, settings)

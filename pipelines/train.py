@@ -46,7 +46,7 @@ def train_gwm(
 
     Args:
         dataset: Path or URI of the dataset.
-        experiment: The preset; by default ``gwm``, which suits ordinary videos.
+        experiment: The preset; by default both ``gwm`` and ``detector``, of which the better model is kept.
         version: Dataset version; by default the latest, or that of the training that is resumed.
         overrides: Changes to the preset, such as ``optimisation.num_steps=500``.
         register_as: Name in MLflow's model registry. The first model of a name becomes its champion, unless
@@ -76,7 +76,7 @@ def train_gwm(
     )
     run = steps.resolve_request(request)
     labels = steps.label_footage(run)
-    model = steps.train_model(run, wait_for=[labels])
+    model = steps.train_models(run, labels)
     comparison = steps.compare_with_baseline(run, model)
     decision = steps.decide_promotion(run, model, comparison)
     result = report_training(labels, model, comparison, decision)

@@ -32,6 +32,7 @@ from tasks._legacy.settings import (
     LEGACY_STUDENT_SETTINGS,
     legacy_settings,
     notify_ignored,
+    with_detector_settings,
     without_settings,
 )
 from tasks._presets import Override, parse_overrides, preset_files, read_preset, with_overrides
@@ -211,7 +212,13 @@ class ExperimentConfig(_Frozen):
         tree = self.model_dump(mode="json")
         if self.optimisation.optimiser == "adamw":  # trainings from before this setting keep their ids
             del tree["optimisation"]["optimiser"]
-        for name in ("sees_faint", "inference_size"):  # likewise
+        for name in (
+            "sees_faint",
+            "inference_size",
+            "for_streams",
+            "learns_from_head",
+            "learned_from_sam2",
+        ):  # likewise
             if not tree["method"].get(name):
                 tree["method"].pop(name, None)
         canonical = reveal_all(json.dumps(tree, sort_keys=True))
@@ -234,7 +241,7 @@ def load_experiment(name: str, folder: Path, overrides: Sequence[str | Override]
 def resolve_experiment(tree: Mapping[str, Any], overrides: Sequence[str | Override] = ()) -> ExperimentConfig:
     """Validate a tree of plain values with overrides applied."""
     parsed = parse_overrides(overrides)
-    merged = with_overrides(tree, parsed)
+    merged = with_detector_settings(with_overrides(tree, parsed))
     for former in legacy_settings(merged):
         notify_ignored(former, LEGACY_SETTINGS[former])
     try:

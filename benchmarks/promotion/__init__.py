@@ -1,105 +1,129 @@
 """How often the promotion gate, which sees no label, agrees with labels on which of two models is better.
 
-Takes the scoreboard's annotated footage, and datasets on which to train heads of known kinds::
+    python -m benchmarks promotion --sets congestion,cattle,underwater,moving-objects
 
-    python -m benchmarks promotion --dataset ./davis --dataset ./other --underwater ./underwater
-
-Every model segments every shot through the shipped predictor, which takes some hours; ``--folder`` keeps the heads and
-their masks. The gate's rule then decides each pair of models, in both orders, on each half of the scoreboard.
+Each set of the scoreboard is ingested, and a head and two detectors are trained on it in 10 to 30 core-minutes.
+``--folder`` keeps the results, and takes further models in ``SET/models``. Faults are added to the ids of the default
+pipeline and of the detector. The gate's rule then decides every pair on all held-out excerpts.
 """
 
 from __future__ import annotations
 
 import argparse
-import itertools
-from collections.abc import Mapping, Sequence
+from collections import defaultdict
+from collections.abc import Iterator, Mapping, Sequence
+from dataclasses import replace
+from itertools import combinations
 from pathlib import Path
+from typing import NamedTuple
 
 import numpy as np
-from numpy.typing import NDArray
 
-from benchmarks.promotion.heads import HEADS, NEW_FIELD_HEADS, Head, train_heads
-from benchmarks.promotion.shots import annotated_clips, read_shot, segment, underwater_clips
-from benchmarks.scoreboard.clips import Clip
-from model.masks import downscale
-from model.video import MeasurementCache, changes_in
-from tasks.prediction import PredictorSpec
-from tasks.prediction._pseudo_labels import _LABEL_SIDE_PX
-from tasks.promotion import GateRule, paired_difference
-from tasks.promotion._cues import CueExtractor, score_masks
+from benchmarks.promotion.damage import FAULTS
+from benchmarks.promotion.models import TEACHER, ClipIds, clip_name, prepare, segment
+from benchmarks.scoreboard.clips import Clip, find_clips
+from benchmarks.scoreboard.scores import score
+from model.masks import resize_area, resize_nearest
+from tasks.promotion import Evidence, GateRule, MeasuredClip
+from tasks.promotion._compare import Comparison
+from tasks.promotion._decide import is_no_worse, outcome_of
+from tasks.promotion._excerpts import Excerpt, Segmented, choose_excerpts
+from tasks.promotion._scoring import scoring_of
 from tasks.settings import Settings
-from tasks.weights import GWM_MODEL
+from tasks.training import teacher_key
 from tests.shared import SHARED
 
-_BANDS = {"2 or more higher": (2, 100), "within 0.3": (-0.3, 0.3), "1 or more lower": (-100, -1)}
-_SUBSET_SIZES = (15, 10)
-_NUM_SUBSETS = 100
+_DAMAGED = (TEACHER, "detector")
+_BANDS = {"5 or more": (5, 100), "2 to 5": (2, 5), "within 1": (-1, 1), "-2 to -5": (-5, -2), "-5 or less": (-100, -5)}
 
-Table = NDArray[np.float64]
-"""[shots, models, 2]: the true J or F1 in percent, and the gate's score."""
+
+class Pair(NamedTuple):
+    """A challenger against a baseline. The gains are in points of 100."""
+
+    names: tuple[str, str]
+    true_gain: float
+    evidence: Evidence
 
 
 def main(options: Sequence[str] = ()) -> None:
-    """Measure all models, then compare all pairs."""
+    """Compare all pairs of each set, and print the outcomes by the true gain."""
     parser = argparse.ArgumentParser(prog="python -m benchmarks promotion")
+    parser.add_argument("--sets", default="", help="names of the scoreboard's sets, separated by commas")
     parser.add_argument("--data", type=Path, default=SHARED / "data", help="folder of the scoreboard's footage")
-    parser.add_argument("--dataset", action="append", help="a dataset to train heads on; may be repeated")
-    parser.add_argument("--underwater", help="a dataset of the underwater clips, to rank heads of that field by F1")
-    parser.add_argument("--models", type=Path, help="folder that is searched recursively for further models")
-    parser.add_argument("--folder", type=Path, default=Settings().home_path / "promotion", help="for heads and masks")
+    parser.add_argument("--weights", help="of RAFT small; by default they are downloaded")
+    parser.add_argument("--folder", type=Path, default=Settings().home_path / "promotion", help="for models and masks")
     given = parser.parse_args(options)
-    if not (given.dataset or given.underwater):
-        print("promotion: needs --dataset or --underwater, see benchmarks/promotion/__init__.py")
-    if given.underwater:
-        folders = train_heads(NEW_FIELD_HEADS, [given.underwater], given.folder / "underwater")
-        compare(underwater_clips(given.data), folders, given.folder / "masks")
-    if given.dataset:
-        alone = {f"dataset-{index + 1}-only": Head(dataset=index) for index in range(len(given.dataset))}
-        folders = train_heads(HEADS | alone, given.dataset, given.folder / "heads")
-        if given.models:
-            folders |= {str(file.parent): file.parent for file in sorted(given.models.rglob("model.json"))}
-        compare(annotated_clips(given.data), folders, given.folder / "masks")
+    pairs = []
+    for name in filter(None, given.sets.split(",")):
+        clips = [clip for clip in find_clips(given.data) if clip.set in (name, f"{name}-empty")]
+        pairs += (own := list(compare(clips, given.folder / name, given.weights)))
+        print(f"\n{name}")
+        for (challenger, baseline), true_gain, evidence in own:
+            if "+" not in challenger + baseline and challenger > baseline:
+                gain = 100 * np.mean(evidence.gains)
+                print(
+                    f"  {challenger} against {baseline}: true {true_gain:+.1f}, gate {gain:+.1f}, {_outcome(evidence)}"
+                )
+        report(own)
+    print("\nall sets" if pairs else "promotion: needs --sets, see benchmarks/promotion/__init__.py")
+    report(pairs)
 
 
-def compare(clips: Sequence[Clip], trained: Mapping[str, Path], masks_folder: Path) -> None:
-    """Score no model, the bundled head and the trained ones on every clip, and report each half."""
-    folders = {"bundled": GWM_MODEL, **trained}
-    models = [PredictorSpec.choose(folder).load() for folder in (None, *map(str, folders.values()))]
-    extract = CueExtractor()
-    halves: dict[str, list[list[tuple[float, float]]]] = {"tune": [], "check": []}
-    for clip in clips:
-        shot = read_shot(clip)
-        if not (shot.truth or shot.boxes):
-            continue
-        cache = MeasurementCache()
-        full_size, truths = zip(*(segment(shot, model, masks_folder, cache) for model in models), strict=True)
-        masks = np.array([[downscale(255 * m.view(np.uint8), _LABEL_SIDE_PX) > 127 for m in own] for own in full_size])
-        cues = extract(shot.read, shot.scored, masks[0], changes_in(shot.images, shot.scored, shot.frame_rate))
-        halves[clip.half].append([(truth, score_masks(own, cues)) for truth, own in zip(truths, masks, strict=True)])
-    for half, rows in halves.items():
-        report(half, np.array(rows), ["no model", *folders], GateRule())
+def compare(clips: Sequence[Clip], folder: Path, raft_weights: str | None) -> Iterator[Pair]:
+    """Yield all ordered pairs of a set's models."""
+    run = prepare(clips, folder, raft_weights)
+    windows = run.plan.windows(run.datasets).windows
+    names = [TEACHER, *sorted(each.name for each in (folder / "models").iterdir())]
+    ids = {name: segment(windows, folder, name) for name in names}
+    for name, fault in ((name, fault) for name in _DAMAGED for fault in FAULTS):
+        ids[f"{name}+{fault.__name__}"] = {clip: fault(frames) for clip, frames in ids[name].items()}
+    truth = {name: true_score(clips, each) for name, each in ids.items()}
+    limits = {"max_excerpts": Comparison.max_excerpts, "num_scored": Comparison.num_scored}
+    measured = defaultdict[tuple[str, str], list[MeasuredClip]](list)
+    for excerpt in choose_excerpts(run.plan, run.datasets, **limits)[0]:
+        for pair, clip in measure(excerpt, ids):
+            measured[pair].append(clip)
+    for (challenger, baseline), found in measured.items():
+        evidence = Evidence(has_champion=True, clips=tuple(found), reference="quality")
+        yield Pair((challenger, baseline), truth[challenger] - truth[baseline], evidence)
 
 
-def report(half: str, table: Table, names: Sequence[str], rule: GateRule) -> None:
-    """Print each model against no model, and the rates of all pairs: on all shots, and on random subsets of them."""
-    print(f"\n{half}, against no model")
-    for name, gains in zip(names, (table - table[:, :1]).swapaxes(0, 1), strict=True):
-        found = paired_difference(gains[:, 1].tolist(), rule)
-        print(f"  {name:24} true {np.nanmean(gains[:, 0]):+5.1f}  score {100 * found.mean:+5.2f}  {found.outcome}")
-    print(f"said to be better, on all {len(table)} shots: {said_better([table], rule)}")
-    random = np.random.default_rng(0)
-    for size in _SUBSET_SIZES:
-        subsets = [random.permutation(table)[:size] for _ in range(_NUM_SUBSETS)]
-        print(f"  on {size} of them: {said_better(subsets, rule)}")
+def true_score(clips: Sequence[Clip], ids: ClipIds) -> float:
+    """Return the set's F1 or J in percent. Clips without an annotated object do not count."""
+    scores = []
+    for clip in (clip for clip in clips if not clip.set.endswith("-empty")):
+        size = clip.size()
+        scores.append(
+            np.mean(next(iter(score(clip, [resize_nearest(each, size) for each in ids[clip.name]]).values())))
+        )
+    return 100 * float(np.mean(scores))
 
 
-def said_better(tables: Sequence[Table], rule: GateRule) -> str:
-    """Count the outcome "better" in each band of the true difference."""
-    said: dict[str, list[bool]] = {band: [] for band in _BANDS}
-    for table in tables:
-        for challenger, champion in itertools.permutations(table.swapaxes(0, 1), 2):
-            true_gains, gains = (challenger - champion).T
-            for band, (low, high) in _BANDS.items():
-                if low <= np.nanmean(true_gains) <= high:
-                    said[band].append(paired_difference(gains.tolist(), rule).outcome == "better")
-    return "; ".join(f"{band} {np.mean(each):.1%} of {len(each)}" for band, each in said.items() if each)
+def measure(excerpt: Excerpt, ids: Mapping[str, ClipIds]) -> Iterator[tuple[tuple[str, str], MeasuredClip]]:
+    """Yield the gate's measures of an excerpt for each pair that has an object in it."""
+    labels = excerpt.read_labels(teacher_key(TEACHER))
+    scoring = scoring_of(excerpt, labels, "cpu", with_features=True)
+    found = {}
+    for name, clips in ids.items():
+        frames = clips[clip_name(excerpt.window)]
+        masks = [resize_area(np.float32(frames[frame] > 0), labels.masks.shape[1:]) > 0.5 for frame in excerpt.scored]
+        found[name] = Segmented(masks=np.stack(masks), ids=[frames[frame] for frame in excerpt.tracked])
+    for first, second in combinations(found, 2):
+        if any(each.masks.any() for each in (labels, found[first], found[second])):
+            clip = replace(scoring.measure(found[first], found[second]), recording=excerpt.window.clip.video_id)
+            assert clip.champion
+            yield (first, second), clip
+            yield (second, first), replace(clip, challenger=clip.champion, champion=clip.challenger)
+
+
+def report(pairs: Sequence[Pair]) -> None:
+    """Print how often a challenger is called better, and how often it is accepted as no worse."""
+    for band, (low, high) in _BANDS.items():
+        if found := [pair.evidence for pair in pairs if low <= pair.true_gain <= high]:
+            num_better = sum(outcome_of(each, GateRule()) == "better" for each in found)
+            num_accepted = sum(is_no_worse(each, GateRule()) for each in found)
+            print(f"  true gain {band:11} {len(found):4} pairs, {num_better:4} better, {num_accepted:4} no worse")
+
+
+def _outcome(evidence: Evidence) -> str:
+    return outcome_of(evidence, GateRule())

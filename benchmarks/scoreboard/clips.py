@@ -131,6 +131,11 @@ class Clip:
         alteration = ALTERATIONS.get(self.set)
         return alteration.appearance(alteration.geometry(frames)) if alteration else frames
 
+    def size(self) -> tuple[int, int]:
+        """Return the rows and columns of the source."""
+        with av.open(str(self.files()[0])) as container:
+            return container.streams.video[0].height, container.streams.video[0].width
+
     def annotation_files(self) -> list[Path]:
         """Return the masks in the order of the frames, or ``gt.txt``, or nothing."""
         if self.source.is_dir():

@@ -18,6 +18,8 @@ from torch.nn import functional as F
 from model.errors import InputError
 from model.methods._detector_network import FrameDetector, decoded_cells
 from model.methods._frozen_statistics import freeze_statistics
+from model.methods._known_scenery import KnownScenery
+from model.methods._training_views import TrainingViews
 from model.methods.base import Method, MethodConfig, PredictorKind
 from model.networks.detector_network import Objects
 from model.networks.foreground_network import SIZE_MULTIPLE
@@ -25,6 +27,7 @@ from model.types import FramePair, LossTerms, PairPart, Segmentation
 
 _MAX_ENLARGEMENT = 1.5
 _MAX_WIDTH = 4
+_VIEW_CHANNELS = 384  # of the bundled head's DINOv2
 _LOSS_WEIGHTS = {"cross_entropy": 4.0, "soft_iou_loss": 1.0, "centre_loss": 0.5, "box_loss": 0.75, "quality_loss": 2.0}
 _SMOOTHING_PX = 400.0  # of the soft IoU; with less, a crop without a label would outweigh the others
 
@@ -44,6 +47,12 @@ class DetectorConfig(MethodConfig):
     """The side of a training sample."""
     num_rounds: int = 2
     """The steps are divided among the rounds. Each later round also learns from the tracks of the one before it."""
+    for_streams: bool = False
+    """The model must run on streams, so its first baseline is the bundled real-time model."""
+    learns_from_head: bool = False
+    """Set by the default training, whose head labels the windows in which the teacher finds little."""
+    learned_from_sam2: bool = False
+    """Set for the teacher ``default-sam2``, with which the model is not label-free."""
 
     def __post_init__(self) -> None:
         if self.num_segments != 2:
@@ -71,7 +80,7 @@ def working_size(height: int, width: int, max_pixels: int) -> tuple[int, int]:
 
 
 class Detector(Method):
-    """A ``FrameDetector`` with the resolution and the threshold that its training has chosen."""
+    """A ``FrameDetector`` with the resolution and the threshold that its training chose, and a memory of its field."""
 
     foreground: tuple[int, ...] = (1,)
     reads: ClassVar[tuple[PairPart, ...]] = ("image",)
@@ -84,6 +93,8 @@ class Detector(Method):
         super().__init__(config)
         self.config = config
         self.network = FrameDetector(config.width)
+        self.scenery = KnownScenery()
+        self.views = TrainingViews(_VIEW_CHANNELS)
         self.register_buffer("max_pixels", torch.tensor(config.max_pixels or 224 * 400))
         self.register_buffer("threshold", torch.tensor(0.4))
 

@@ -92,6 +92,8 @@ class Networks:
     """The memory of the shot: ``ChunkResult.references`` of its previous chunk. ``VideoPredictor`` sets it."""
     cache: MeasurementCache | None = None
     """Shares measurements with other predictors of the same frames. It does not change the masks."""
+    default: Callable[[], Networks | None] = lambda: None
+    """Returns the networks of the default pipeline, for footage that a detector does not know; None without DINOv2."""
     device: torch.device = field(default_factory=lambda: torch.device("cpu"))
 
     def head(self) -> Method | None:

@@ -4,20 +4,21 @@ from __future__ import annotations
 
 from collections import defaultdict
 from collections.abc import Callable, Iterable, Iterator
-from dataclasses import dataclass, field
-from itertools import chain
+from dataclasses import dataclass, field, replace
+from itertools import chain, islice
 from typing import ClassVar, NamedTuple
 
 import numpy as np
 import torch
 
 from model.errors import InputError
-from model.masks import MAX_ID, Image, RunLengthIds
+from model.masks import MAX_ID, Image, RunLengthIds, downscale
 from model.masks.boxes import Box
 from model.methods._internal import Detector, FrameDetector
 from model.networks.small_unet import folded
 from model.video._batching import batch_size, batches, in_parallel, on_device
 from model.video._chunk import MAX_BURST_FRAMES, ChunkResult, Networks, Observer, Pipeline
+from model.video._familiarity import UNFAMILIAR, is_another_field
 from model.video._footage import Footage
 from model.video._objects import as_detections, find_objects, painted, scores_of, track_score, within
 from model.video._spool import ObjectSpool, ProbabilitySpool
@@ -26,6 +27,7 @@ from model.video.tracking.identities import ChunkTracks
 from model.video.tracking.multi_object import MultiObjectTracking
 
 _MAX_SIDE_PX = 960
+_NUM_PREVIEWED = 17  # the first and the last of these frames tell the field
 _NO_SPECKS = np.inf  # as a zoom, it lifts the default limit on an object's area, which the threshold replaces
 _STILLS_RATE = 1.0  # frames per second; at the rate of a video, one detection would not confirm a track
 
@@ -85,6 +87,8 @@ class Detection(Pipeline):
     """Replaces the model's own resolution."""
     threshold: float | None = None
     """Replaces the model's own least score of a track."""
+    fallback: Pipeline | None = None
+    """Segments footage of another field. If ``refinement`` is its own, it applies only there."""
 
     @property
     def max_side_px(self) -> int:
@@ -94,8 +98,13 @@ class Detection(Pipeline):
     def segment(
         self, images: Iterable[Image], frame_rate: float, networks: Networks, observer: Observer
     ) -> ChunkResult:
-        """Store the frames, estimate their plates, detect the objects, and track them."""
+        """Store the frames, estimate their plates, detect the objects and track them; or run ``fallback``."""
         model = detector_of(networks)
+        rest = iter(images)
+        first = list(islice(rest, _NUM_PREVIEWED))
+        images = chain(first, rest)
+        if self.fallback and is_another_field(first[:: _NUM_PREVIEWED - 1], model, networks):
+            return _segment_unfamiliar(self.fallback, images, frame_rate, networks, observer)
         footage = Footage(images, frame_rate, self.max_pixels or int(model.max_pixels))
         probabilities, tracks = find_tracks(folded(model.network), footage, self.tracking, observer.on_frames)
         threshold = float(model.threshold) if self.threshold is None else self.threshold
@@ -119,9 +128,20 @@ class Detection(Pipeline):
         return ChunkResult(
             segments=masks,
             tracks=ChunkTracks(ids=ids, confidence=confidence, embeddings={}, is_exact=True, zoom=_NO_SPECKS),
+            sharp_frames=range(len(footage)) if self.fallback and self.fallback.refinement == self.refinement else (),
             has_static_camera=footage.camera.is_static,
             is_stills=len(footage) <= MAX_BURST_FRAMES,
         )
+
+
+def _segment_unfamiliar(
+    pipeline: Pipeline, images: Iterable[Image], frame_rate: float, networks: Networks, observer: Observer
+) -> ChunkResult:
+    default = networks.default()
+    assert default
+    default = replace(default, references=networks.references, cache=networks.cache)
+    result = pipeline.segment((downscale(each, pipeline.max_side_px) for each in images), frame_rate, default, observer)
+    return replace(result, flagged_frames={**result.flagged_frames, UNFAMILIAR: len(result.segments)})
 
 
 def detector_of(networks: Networks) -> Detector:

@@ -83,5 +83,7 @@ LEGACY_REALTIME = PredictorConfig(name="realtime", pipeline=LegacyRealtime(refin
 """A legacy student. Its masks are refined only while the camera moves."""
 
 
-_DETECTOR = PredictorConfig(name="detector", pipeline=Detection())
-"""A trained detector."""
+_DETECTOR = PredictorConfig(
+    name="detector", pipeline=Detection(fallback=DEFAULT.pipeline, refinement=DEFAULT.refinement)
+)
+"""A trained detector, with the default pipeline for footage of another field."""

@@ -9,6 +9,7 @@ from typing import Any
 from prefect import task
 from prefect.runtime import flow_run
 
+from model._legacy.importer import resolve
 from pipelines import _training_steps as steps
 from pipelines._legacy.training import run_training
 from pipelines._reports.training import explain
@@ -32,7 +33,6 @@ from tasks.registry import REALTIME, find_version, is_no_model
 from tasks.training import (
     can_fine_tune,
     default_training_id,
-    has_static_cameras,
     percent_to_hold_out,
     pin_dataset,
 )
@@ -60,7 +60,7 @@ def choose_initial_model(
 
 
 def _has_static_cameras(dataset: str, version: int) -> bool:
-    return has_static_cameras(open_dataset(dataset, version))
+    return bool(resolve("tasks.training:has_static_cameras")(open_dataset(dataset, version)))
 
 
 @task(**retried(2, 10))

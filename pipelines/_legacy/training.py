@@ -165,7 +165,7 @@ def train_and_judge(
     """Take a request to its decision, which a labelled ``benchmark`` makes if there is one."""
     run = steps.resolve_request(request)
     labels = steps.label_footage(run)
-    model = steps.train_model(run)
+    model = steps.train_models(run, labels)
     comparison = steps.compare_with_baseline(run, model, steps.score_on_benchmark(model, benchmark, root))
     record = steps.decide_promotion(run, model, comparison)
     return reports.describe_training(labels, model, comparison) | {

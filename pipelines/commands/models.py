@@ -29,8 +29,8 @@ def train(
     experiment: Annotated[
         str,
         typer.Option(
-            help="Preset: gwm for videos, which auto chooses, or realtime for fixed cameras. docs/models.md has those "
-            "of the papers."
+            help="Preset. auto trains gwm and detector, and keeps the better model; realtime is for gwm watch. "
+            "docs/models.md has those of the papers."
         ),
     ] = "auto",
     dataset: Annotated[

@@ -6,7 +6,7 @@
 method:
   name: detector
 data:
-  gaps: [1] # the detector reads no optical flow, so the dataset needs none
+  gaps: [1] # DIS computes the optical flow of keyframes that the dataset lacks
 teacher:
   steps_per_keyframe: 1.5
 optimisation:

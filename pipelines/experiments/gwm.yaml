@@ -1,5 +1,5 @@
-# The default training: the bundled head's linear layer adapts to GWM's loss, the default pipeline and change in the footage.
-# Command:  gwm train --dataset ./dataset --register gwm
+# The head of the default training: a linear layer adapts to GWM's loss, the default pipeline and change in the footage.
+# Command:  gwm train --experiment gwm --dataset ./dataset --register gwm
 # Hardware: 2 CPU cores, or GPUs
 # Time:     nearly all of it for the pseudo-labels, once per frame
 # Expected: docs/results.md

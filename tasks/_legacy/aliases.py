@@ -110,6 +110,16 @@ _OVERRIDES_AS_TEXT = {
     name: f"tasks._legacy.training:{name}" for name in ("continued_overrides", "held_out_overrides", "legacy_overrides")
 }
 
+_STUDENT = "tasks._legacy.student"
+_STUDENT_DATA = {
+    "FineTuning": f"{_STUDENT}.fine_tuning:FineTuning",
+    "PseudoLabelReader": f"{_STUDENT}.reader:PseudoLabelReader",
+    "detection_quality": f"{_STUDENT}.detection_quality:detection_quality",
+    **{name: f"{_STUDENT}.material:{name}" for name in ("has_static_cameras", "is_mostly_hazy", "is_static")},
+    **{name: f"{_STUDENT}.material:{name}" for name in ("student_warning", "student_windows")},
+    **{name: f"{_STUDENT}.material:{name}" for name in ("window_material", "window_objects")},
+}
+
 NAMES: Names = {
     "tasks.ablation": {
         "AblationRow": Adapted("tasks.evaluation.ablation:AblationRow", ignored="title", overrides="sets"),
@@ -236,6 +246,8 @@ NAMES: Names = {
     "tasks.describe": {"spread": Adapted("tasks.inspection.preview:spread", shards="items")},
     "tasks.devices": {"num_cpus": "tasks.compute:num_cpus", "own_device": "tasks.compute:select_device"},
     "tasks.distillation": {
+        **{name: f"{_STUDENT}.report:{name}" for name in ("StudentReport", "compare_with_teacher", "report_speed")},
+        **{name: _STUDENT_DATA[name] for name in ("has_static_cameras", "student_warning")},
         "comparison_windows": "tasks._legacy.distillation:comparison_windows",
         "is_student": "tasks._legacy.distillation:is_student",
         "judged_preset": "tasks._legacy.distillation:judged_preset",
@@ -678,7 +690,18 @@ NAMES: Names = {
     "tasks.training": {
         **_OVERRIDES_AS_TEXT,
         "as_begun": "tasks.training.state:config_as_started",
-        "window_context": "tasks.training.data._former:_context",
+        "window_context": f"{_STUDENT}.reader:_context",
+        "Reference": "tasks.training.plans:Reference",
+        **_STUDENT_DATA,
+    },
+    "tasks.training.data": _STUDENT_DATA,
+    "tasks.footage.rendering.cameras": {"camera_crowd": f"{_STUDENT}.camera_crowds:camera_crowd"},
+    "tasks.training.plans": {
+        "Reference": "tasks._legacy.training:Reference",
+        "TrainingPlan": Keywords(ignored="reference can_score first_overrides"),
+        "TrainingPlan.can_score": "tasks._legacy.members:can_score",
+        "TrainingPlan.first_overrides": "tasks._legacy.members:first_overrides",
+        "TrainingPlan.reference": "tasks._legacy.members:reference",
     },
     "tasks.training.adaptation": {"LEAST_RATE_SHARE": "tasks.training.adaptation:MIN_RATE_FRACTION"},
     "tasks.training.loop._step": {

@@ -11,6 +11,9 @@ num_rejected = property(lambda summary: summary.num("rejected"))
 num_renamed = property(lambda summary: summary.num("renamed"))
 num_removed = property(lambda summary: summary.num("removed"))
 prune = property(lambda plan: plan.policy.prune)
+reference = property(lambda plan: "quality")
+can_score = property(lambda plan: lambda champion: True)
+first_overrides = property(lambda plan: lambda sample: ())
 
 
 def file_names(folder: Any) -> Iterator[str]:

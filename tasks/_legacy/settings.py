@@ -19,6 +19,12 @@ LEGACY_SETTINGS = {
 LEGACY_STUDENT_SETTINGS = ("method.crop_size", "method.context_dropout")
 """Settings of the method ``realtime`` that only its legacy network reads."""
 
+_MOVED_STUDENT_SETTINGS = {"teacher": "preset", "labelled_frames": "max_frames"}  # from method to teacher
+_STUDENT_SETTINGS = (
+    *("network", "sees_faint", "video_fraction", "episode_frames"),
+    *("crowds", "bundled_fraction", "crop_size", "context_dropout"),
+)
+
 LEGACY_PROVENANCE_KEYS = ("candidates",)
 """Legacy keys of a model's provenance. ``candidates`` listed the checkpoints that the model was selected from."""
 
@@ -41,6 +47,18 @@ def without_settings(tree: Mapping[str, Any]) -> dict[str, Any]:
         group, _, key = name.partition(".")
         kept[group] = {other: value for other, value in kept[group].items() if other != key}
     return kept
+
+
+def with_detector_settings(tree: dict[str, Any]) -> dict[str, Any]:
+    """Translate the settings that the preset ``realtime`` had while it trained a student."""
+    method = dict(_mapping(tree.get("method")))
+    if not method.get("for_streams"):
+        return tree
+    moved = {new: method.pop(old) for old, new in _MOVED_STUDENT_SETTINGS.items() if old in method}
+    for key in [key for key in _STUDENT_SETTINGS if key in method]:
+        notify_ignored(f"method.{key}", "the preset realtime trains a detector")
+        del method[key]
+    return {**tree, "method": method, "teacher": {**_mapping(tree.get("teacher")), **moved}}
 
 
 def legacy_settings(tree: Mapping[str, Any]) -> list[str]:

@@ -25,6 +25,7 @@ from tasks.training.state import Checkpoint, pack_checkpoint, read_checkpoint, w
 from tasks.weights.backbones import load_backbone
 
 AdaptationRate = Literal["final", "full"]
+Reference = Literal["quality", "teacher"]
 BACKBONE_PREFIX = "network.backbone."
 TABLES = ablation_tables()
 

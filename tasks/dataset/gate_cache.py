@@ -1,7 +1,7 @@
 """What the promotion gate keeps between models and between nights, in ``<dataset>/gate``::
 
     gate/measurements/<code>-<frames>.v1.pt        what the predictor measures whatever its model
-    gate/masks/<code>-<model>-<frames>.v1.npz      one model's ``masks`` and ``ids`` in the scored frames
+    gate/masks/<code>-<model>-<frames>.v1.npz      one model's ``masks`` and ``ids`` in a few frames
 
 Everything here can be computed again. A file that is missing, damaged or can not be written only costs time, and the
 folder can be deleted at any moment. ``<code>`` is a hash of the exact version, so that a comparison never mixes the

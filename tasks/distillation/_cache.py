@@ -7,7 +7,7 @@ from __future__ import annotations
 
 import logging
 from collections import deque
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Container, Sequence
 from contextlib import nullcontext
 from dataclasses import replace
 from functools import partial
@@ -124,6 +124,20 @@ def label_datasets(
         missing = _with_masks(missing) if plan.teacher in TEACHERS else missing
         _compute(missing, teacher_spec(plan.teacher, settings), work, settings, on_progress)
     return count_frames(each.window for each in missing if each.needs_labels)
+
+
+def label_windows(
+    windows: Sequence[Window],
+    spec: PredictorSpec,
+    key: str,
+    compared: Container[str],
+    settings: Settings,
+    on_progress: Callable[[int, int], None],
+) -> None:
+    """Store a predictor's pseudo-labels where they are missing. The ``compared`` windows share measurements."""
+    unlabelled = (window for window in windows if not with_retries(label_file(window, key).exists))
+    if missing := [_Missing(window, True, [], is_compared=window.key in compared) for window in unlabelled]:
+        _compute(missing, spec, _Work(key, "", None), settings, on_progress)
 
 
 def describe_sample(plan: TrainingPlan, datasets: Sequence[DatasetPin]) -> str:

@@ -45,8 +45,7 @@ def teacher_preset(name: str) -> PredictorConfig:
     if preset.name != name:
         raise WeightsError(
             f"the teacher {name} needs DINOv2, which is unavailable or switched off by GWM_FEATURES=none: train when "
-            "it can be downloaded, or accept coarser masks with --set teacher.preset=no-features (for realtime: "
-            "--set method.teacher=no-features)"
+            "it can be downloaded, or accept coarser masks with --set teacher.preset=no-features"
         )
     return preset
 

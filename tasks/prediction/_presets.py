@@ -13,6 +13,7 @@ import torch
 
 from model.errors import InputError
 from model.methods import LegacyStudent, Method, MethodConfig, Student, StudentConfig, Things
+from model.methods._internal import DetectorConfig
 from model.networks.detector_network import DetectorNetwork
 from model.networks.foreground_network import ForegroundNetwork
 from model.networks.instance_network import InstanceNetwork
@@ -23,12 +24,13 @@ from model.video import (
     CrfRefinement,
     InstanceEmbedding,
     Networks,
+    Pipeline,
     PredictorConfig,
     Sam2Tracking,
     VideoPredictor,
     presets,
 )
-from model.video._internal import DETECTOR
+from model.video._internal import DETECTOR, Detection
 from model.video.pipelines import Guided
 from model.weights import load_state_dict
 from tasks.errors import ConfigError, WeightsError
@@ -57,6 +59,7 @@ from tasks.weights import (
     THINGS_MODEL,
     fetch_weights,
 )
+from tasks.weights.optical_flow import build_estimator
 from tasks.weights.sam2 import read_sam2
 
 logger = logging.getLogger(__name__)
@@ -65,7 +68,6 @@ _ALONE = {
     "segments": presets.TRAINED_METHOD,
     "coarse-segments": presets.REFINED_METHOD,
     "motion": presets.MOTION_MODEL,
-    "objects": DETECTOR,
 }
 _WITH_FLAGS = {  # indexed by resting, then by quick
     "objectness": ((presets.DEFAULT, presets.QUICK), (presets.DEFAULT_RESTING, presets.QUICK_RESTING)),
@@ -130,10 +132,15 @@ def preset_of_method(
         if isinstance(preset.pipeline, Guided) and not getattr(method, "learns_from_footage", True):
             # a head that only copied its teacher has not learned which scenery is none
             preset = preset.with_settings(model_proposals=preset.pipeline.proposals)
+    elif isinstance(method, DetectorConfig):
+        other = _WITH_FLAGS["objectness"][resting][quick]
+        preset = DETECTOR.with_settings(fallback=other.pipeline, refinement=other.refinement)
+        name = DETECTOR.name + "-quick" * quick + "-resting" * resting
+        preset = replace(preset, name=name, supervised_teacher="SAM 2" if method.learned_from_sam2 else None)
     elif quick or resting:
         raise InputError(
             f"{'quick' if quick else 'resting'} does not apply to a model of the method {method.name}: expected a "
-            "model of the preset things or gwm, or no model; leave one of the two out"
+            "model of the preset things, gwm or detector, or no model; leave one of the two out"
         )
     elif isinstance(method, StudentConfig):
         if not method.is_causal:
@@ -190,9 +197,18 @@ def build_predictor(
         refiner=_bundled_refiner(device),
         sam2=read_sam2(fetch_weights(CLICK_WEIGHTS).path, device) if config.sam2 else None,
         roles=model.roles,
+        default=cache(partial(_default_networks, getattr(config.pipeline, "fallback", None), device)),
         device=torch.device(device),
     )
     return VideoPredictor(config, networks)
+
+
+def _default_networks(pipeline: Pipeline | None, device: str) -> Networks | None:
+    if pipeline is None or not choose_preset().pipeline.uses_objectness:
+        return None
+    estimator = build_estimator(pipeline.flow.estimator, None, device=device)
+    config = replace(presets.DEFAULT, pipeline=pipeline)
+    return build_predictor(config, load_motion_model(device), estimator, device).networks
 
 
 def _stands_for_bundled_head(model: LoadedModel) -> bool:
@@ -221,7 +237,8 @@ def instances_of(method: Method, device: str = "cpu") -> InstanceNetwork:
 
 
 def _with_crf(preset: PredictorConfig, crf: str | None) -> PredictorConfig:
-    max_side_px = 640 if preset.max_side_px and preset.refinement else None  # other models use the full resolution
+    is_coarse = preset.max_side_px and preset.refinement and not isinstance(preset.pipeline, Detection)
+    max_side_px = 640 if is_coarse else None  # other models use the full resolution
     return preset.with_settings(refinement=CrfRefinement(preset=crf, max_side_px=max_side_px)) if crf else preset
 
 

@@ -25,7 +25,7 @@ def storing_pseudo_labels(
     frames = []
     for index, found in enumerate(predictions, first_frame):
         if window := window_of.get(index):
-            frames.append((as_pseudo_label(found), _levels(found.segments[-1]), found.is_sharp, _ids(found)))
+            frames.append((as_pseudo_label(found), _levels(found.segments[-1]), found.is_sharp, as_stored_ids(found)))
             if index == window.frames[-1]:
                 masks, before, is_sharp, ids = zip(*frames, strict=True)
                 coarse = np.stack([resize_area(each, before[0].shape) for each in before])  # chunks differ in size
@@ -40,7 +40,8 @@ def as_pseudo_label(found: FramePrediction) -> UInt8[np.ndarray, "h w"]:
     return downscale(_levels(found.soft_mask), _LABEL_SIDE_PX)
 
 
-def _ids(found: FramePrediction) -> Ids:
+def as_stored_ids(found: FramePrediction) -> Ids:
+    """Return a frame's ids as they are stored."""
     rows, columns = found.ids.shape
     return resize_nearest(found.ids, scaled_size(rows, columns, _IDS_SIDE_PX)).astype(np.uint16)
 

@@ -2,34 +2,26 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Sequence
+from collections import defaultdict
+from collections.abc import Callable, Iterator, Sequence
 from dataclasses import dataclass, replace
-from functools import cached_property, partial
+from functools import cached_property
 
 import numpy as np
 
-from model.metrics.quality import Masks, agreement
 from tasks.compute import select_device
 from tasks.dataset import DatasetPin, open_dataset
 from tasks.dataset.gate_cache import evict_unused, measurements_file
-from tasks.prediction import PredictorSpec, instances_of, preset_of_method
-from tasks.promotion._cues import MIN_AREA, CueExtractor, score_masks
-from tasks.promotion._evidence import Evidence, MaskMeasures, Measure, MeasuredClip
+from tasks.prediction import PredictorSpec, preset_of_method
+from tasks.promotion._cues import MIN_AREA
+from tasks.promotion._decide import is_clear
+from tasks.promotion._evidence import Evidence, GateRule, Measure, MeasuredClip
 from tasks.promotion._excerpts import MIN_EXCERPTS, Excerpt, Known, Segmented, choose_excerpts, segment_excerpts
-from tasks.registry import NO_MODEL, ModelFiles, load_model, read_model_files
+from tasks.promotion._scoring import MAX_AREA, scoring_of
+from tasks.registry import NO_MODEL, ModelFiles, read_model_files
 from tasks.settings import Settings
-from tasks.training import (
-    TEACHERS,
-    Reference,
-    TrainingPlan,
-    detection_quality,
-    plan_training,
-    teacher_key,
-    window_objects,
-)
-
-MAX_AREA = 0.8
-"""A mask that covers a larger fraction of the frame counts as full."""
+from tasks.training import TEACHERS, TrainingPlan, plan_training, teacher_key
+from tasks.training._internal import head_key
 
 Model = ModelFiles | None
 """None is the default pipeline."""
@@ -47,11 +39,10 @@ class ComparedClip:
 
 
 class Comparison:
-    """Scores a challenger and its baselines by mask quality. Each model segments the excerpts once."""
+    """Scores a challenger and its baselines by object F1 and mask quality. A model segments an excerpt only once."""
 
     max_excerpts = 48
     num_scored = 8
-    shows_single_images = True
 
     def __init__(
         self,
@@ -75,38 +66,28 @@ class Comparison:
         self._settings = settings
         self._is_decisive = is_decisive
         self._on_progress = on_progress
-        self._num_done = 0
-        self._segmented = dict[str, list[Segmented]]()
+        self._segmented = defaultdict[str, list[Segmented]](list)
         self._used_files = [measurements_file(each.segmented) for each in self.excerpts]
 
     def baseline_for(self, champion: Model) -> Model:
         """Return what the challenger is compared with: a trained champion, or else the bundled model of its kind."""
-        is_comparable = champion and self._is_trained(champion) and self._plan.can_score(champion.experiment)
-        return champion if is_comparable else self._plan.baseline()
+        return champion if self._is_trained(champion) else self._plan.baseline()
 
     def against(self, champion: Model) -> tuple[Evidence, list[ComparedClip]]:
-        """Measure the challenger and ``baseline_for(champion)`` on the excerpts in which there is an object."""
+        """Measure the challenger and ``baseline_for(champion)`` on ever more excerpts, until the outcome is clear."""
         baseline = self.baseline_for(champion)
-        clips = []
-        for index, (own, other) in enumerate(zip(self.segment(self.challenger), self.segment(baseline), strict=True)):
-            if self._shows_objects(index, own.masks | other.masks):
-                measured = self._measure_clip(index, baseline)
-                clips.append(
-                    ComparedClip(excerpt=self.excerpts[index], challenger=own, baseline=other, measured=measured)
-                )
+        clips = list[ComparedClip]()
+        count = 0
+        while True:
+            done = count
+            count = min(len(self.excerpts), max(MIN_EXCERPTS, 2 * done))
+            clips += self._compare(range(done, count), baseline)
+            evidence = self._evidence(clips, count, baseline, champion)
+            if count == len(self.excerpts) or is_clear(evidence, GateRule()):
+                break
+        self._on_progress(len(self.excerpts), len(self.excerpts))
         for uri in {each.window.dataset.uri for each in self.excerpts}:
             evict_unused(uri, self._used_files)
-        is_lenient = not (self._plan.teacher or (clips and self._is_decisive))
-        evidence = Evidence(
-            has_champion=self._is_decisive,
-            clips=tuple(clip.measured for clip in clips),
-            held_out=self._is_held_out,
-            degenerate=self._degenerate_fraction() if is_lenient else None,
-            reference=self._reference,
-            champion_is_teacher=baseline is None,
-            champion_is_bundled=baseline is not None and baseline is not champion,
-            is_stand_in=baseline is not champion and self._is_trained(champion),
-        )
         return evidence, clips
 
     def spec(self, model: Model) -> PredictorSpec:
@@ -115,23 +96,55 @@ class Comparison:
             return self._default
         return PredictorSpec(preset=preset_of_method(model.experiment.method), files=model)
 
-    def segment(self, model: Model) -> list[Segmented]:
-        """Return a model's masks of all excerpts. Pseudo-labels of the same predictor and frames are reused."""
+    def segment(self, model: Model, count: int | None = None) -> list[Segmented]:
+        """Return a model's masks of the first excerpts. Pseudo-labels of the same predictor and frames are reused."""
         key = repr((model.weights_sha256, model.experiment.method, model.roles)) if model else NO_MODEL
-        if key not in self._segmented:
+        found = self._segmented[key]
+        if excerpts := self.excerpts[len(found) : count]:
             spec = self.spec(model)
-            is_teacher = model is None and TEACHERS.get(self._plan.teacher or "") == spec.preset
-            is_stored = [is_teacher and each.frames == each.window.frames for each in self.excerpts]
-            self._advance(sum(is_stored))
-            missing = [each for each, stored in zip(self.excerpts, is_stored, strict=True) if not stored]
+            labels = self._labels_of(model)
+            missing = [each for each in excerpts if not (labels and each.has_labels(labels))]
             self._used_files += [each.masks_file(spec) for each in missing]
-            computed = iter(segment_excerpts(spec, missing, self._settings, self._advance))
-            self._segmented[key] = [self._labels[n] if stored else next(computed) for n, stored in enumerate(is_stored)]
-        return self._segmented[key]
+            computed = iter(segment_excerpts(spec, missing, self._settings))
+            found += [next(computed) if each in missing else each.read_labels(labels) for each in excerpts]
+        return found[:count]
 
-    def _advance(self, count: int = 1) -> None:
-        self._num_done += count
-        self._on_progress(self._num_done, max(2, len(self._segmented) + 1) * len(self.excerpts))
+    def _labels_of(self, model: Model) -> str:
+        """Return the key of the pseudo-labels that a model may have made in this training; empty if there is none."""
+        if model:
+            return head_key(model.weights_sha256)
+        teacher = self._plan.teacher or ""
+        return teacher_key(teacher) if TEACHERS.get(teacher) == self._default.preset else ""
+
+    def _compare(self, indices: range, baseline: Model) -> Iterator[ComparedClip]:
+        """Yield those of the excerpts in which the teacher or a model has an object."""
+        self._on_progress(indices.start, len(self.excerpts))
+        teacher = self._plan.teacher
+        owns, others = (self.segment(model, indices.stop) for model in (self.challenger, baseline))
+        for index in indices:
+            excerpt = self.excerpts[index]
+            labels = excerpt.read_labels(teacher_key(teacher)) if teacher else self.segment(None, indices.stop)[index]
+            if any(each.masks.any() for each in (labels, owns[index], others[index])):
+                scoring = scoring_of(excerpt, labels, self.device, with_features=self._reference == "quality")
+                measured = scoring.measure(owns[index], others[index])
+                measured = replace(
+                    measured, clip=str(excerpt), recording=excerpt.window.clip.video_id, footage=excerpt.footage
+                )
+                yield ComparedClip(excerpt=excerpt, challenger=owns[index], baseline=others[index], measured=measured)
+            self._on_progress(index + 1, len(self.excerpts))
+
+    def _evidence(self, clips: Sequence[ComparedClip], count: int, baseline: Model, champion: Model) -> Evidence:
+        is_lenient = not (self._plan.teacher or (clips and self._is_decisive))
+        return Evidence(
+            has_champion=self._is_decisive,
+            clips=tuple(clip.measured for clip in clips),
+            held_out=self._is_held_out,
+            degenerate=_degenerate_fraction(self.segment(self.challenger, count)) if is_lenient else None,
+            reference=self._reference,
+            champion_is_teacher=baseline is None,
+            champion_is_bundled=baseline is not None and baseline is not champion,
+            is_faster=_kind(self.challenger) == "objects" and _kind(baseline) in ("cue", "objectness"),
+        )
 
     def _is_trained(self, model: Model) -> bool:
         if model is None or model.experiment.name == NO_MODEL:
@@ -144,88 +157,18 @@ class Comparison:
         """The default pipeline. Without DINOv2 it is the quick variant, which does not train on every clip."""
         return PredictorSpec.choose(quick=self._settings.features == "none")
 
-    @cached_property
-    def _labels(self) -> list[Segmented]:
-        teacher = self._plan.teacher
-        return [each.read_labels(teacher) for each in self.excerpts] if teacher else self.segment(None)
-
     @property
     def _reference(self) -> Measure:
         return "quality" if self._default.preset.pipeline.uses_objectness else "fit"
 
-    @cached_property
-    def _scorers(self) -> list[Callable[[Masks], float]]:
-        extract = CueExtractor(self.device, with_features=self._reference == "quality")
-        return [
-            partial(score_masks, cues=extract(each.read_images, each.scored, labels.masks, each.read_changes()))
-            for each, labels in zip(self.excerpts, self._labels, strict=True)
-        ]
 
-    def _shows_objects(self, index: int, found: Masks) -> bool:
-        return bool(self._labels[index].masks.any() or found.any())
-
-    def _measure_clip(self, index: int, baseline: Model) -> MeasuredClip:
-        own = self.segment(self.challenger)[index].masks
-        other = self.segment(baseline)[index].masks
-        return MeasuredClip(
-            clip=str(self.excerpts[index]),
-            challenger=self._measure(index, own),
-            champion=self._measure(index, other),
-            rectangle=self._measure(index, centre_rectangle(own)),
-            likeness=agreement(own, other),
-            recording=self.excerpts[index].window.clip.video_id,
-            footage=self.excerpts[index].footage,
-        )
-
-    def _measure(self, index: int, masks: Masks) -> MaskMeasures:
-        """Score the masks of an excerpt. A small mask is not empty if the teacher's is as small."""
-        areas = masks.mean((1, 2))
-        min_areas = np.minimum(self._labels[index].masks.mean((1, 2)) / 4, MIN_AREA)
-        return MaskMeasures(
-            agreement=self._scorers[index](masks),
-            empty=float((areas < min_areas).mean()),
-            full=float((areas > MAX_AREA).mean()),
-        )
-
-    def _degenerate_fraction(self) -> float | None:
-        areas = np.array([mask.mean() for each in self.segment(self.challenger) for mask in each.masks])
-        return float(((areas < MIN_AREA) | (areas > MAX_AREA)).mean()) if len(areas) else None
+def _kind(model: Model) -> str | None:
+    return model.experiment.method.predictor if model else None
 
 
-class _TeacherComparison(Comparison):
-    """Scores real-time models by their IoU with the teacher, and by how well they separate pasted objects.
-
-    Optical flow and patches do not resolve the small objects of a static camera. The teacher's errors vary from frame
-    to frame and a student can not learn them, so the better student agrees more with it.
-    """
-
-    max_excerpts = 16
-    num_scored = 32
-    shows_single_images = False
-
-    @property
-    def _reference(self) -> Measure:
-        return "teacher"
-
-    @cached_property
-    def _scorers(self) -> list[Callable[[Masks], float]]:
-        return [partial(agreement, labels.masks) for labels in self._labels]
-
-    def _measure_clip(self, index: int, baseline: Model) -> MeasuredClip:
-        window = self.excerpts[index].window
-        clip = replace(super()._measure_clip(index, baseline), camera="{} at {} x {}".format(*window.camera))
-        assert clip.champion
-        assert self._plan.teacher
-        detectors = [instances_of(load_model(each).method, self.device) for each in (self.challenger, baseline)]
-        if detectors[0] is detectors[1] or not (objects := window_objects(window, teacher_key(self._plan.teacher))):
-            return clip
-        own, other = detection_quality(detectors, objects)
-        challenger = replace(clip.challenger, instances=own)
-        return replace(clip, challenger=challenger, champion=replace(clip.champion, instances=other))
-
-
-COMPARISONS: dict[Reference, type[Comparison]] = {"quality": Comparison, "teacher": _TeacherComparison}
-"""By ``TrainingPlan.reference``."""
+def _degenerate_fraction(segmented: Sequence[Segmented]) -> float | None:
+    areas = np.array([mask.mean() for each in segmented for mask in each.masks])
+    return float(((areas < MIN_AREA) | (areas > MAX_AREA)).mean()) if len(areas) else None
 
 
 def windows_to_measure(plan: TrainingPlan, pins: Sequence[DatasetPin]) -> set[str]:
@@ -234,14 +177,6 @@ def windows_to_measure(plan: TrainingPlan, pins: Sequence[DatasetPin]) -> set[st
         return set()
     excerpts, _ = choose_excerpts(plan, pins, max_excerpts=Comparison.max_excerpts, num_scored=Comparison.num_scored)
     return {each.window.key for each in excerpts if each.frames == each.window.frames}
-
-
-def centre_rectangle(like: Masks) -> Masks:
-    """Return masks of the same shape that cover the central half of the rows and columns, whatever they show."""
-    height, width = like.shape[1:]
-    masks = np.zeros_like(like)
-    masks[:, height // 4 : height - height // 4, width // 4 : width - width // 4] = True
-    return masks
 
 
 def gather_evidence(
@@ -264,7 +199,7 @@ def gather_evidence(
         plan = plan_training(plan.experiment.model_copy(update={"data": data}))
     pins = [open_dataset(dataset_uri, version).pin]
     settings = Settings().model_copy(update={"device": device})
-    comparison = COMPARISONS[plan.reference](challenger, plan, pins, settings, on_progress, is_decisive=bool(others))
+    comparison = Comparison(challenger, plan, pins, settings, on_progress, is_decisive=bool(others))
     return comparison.against(others[0] if others else None)[0]
 
 

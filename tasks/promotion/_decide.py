@@ -8,7 +8,7 @@ large gain, and a few that agree by chance cannot show a small one.
 from __future__ import annotations
 
 from collections.abc import Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from statistics import fmean
 from typing import Literal
 
@@ -19,6 +19,9 @@ from tasks.text import plural
 
 MIN_CLIPS = 5
 """Fewer held-out clips say too little about other footage to replace a trained champion."""
+
+_EARLY_CONFIDENCE = 0.999
+_MIN_OBJECT_F1 = 0.5  # above it, a model has not collapsed; mask quality does not resolve tiny objects
 
 Outcome = Literal["better", "no measurable difference", "worse"]
 
@@ -67,7 +70,7 @@ def _differences(evidence: Evidence, rule: GateRule) -> dict[Footage, Difference
 def decide(evidence: Evidence, rule: GateRule) -> Decision:
     """Decide whether the challenger becomes the champion.
 
-    It must be better than a trained champion, and not worse than a bundled baseline.
+    It must be better than a trained champion, and not worse than a bundled baseline or a slower kind of model.
     """
     if collapse := find_collapse(evidence, rule):
         advice = "if its masks are in fact correct, promote it with `gwm promote`"
@@ -86,7 +89,22 @@ def decide(evidence: Evidence, rule: GateRule) -> Decision:
     if num_held_out < MIN_CLIPS:
         advice = "ingest more footage with moving objects, name a benchmark, or decide with `gwm promote`"
         return Decision(promote=False, reason=f"{facts}; too few to compare, {MIN_CLIPS} must be held out: {advice}")
+    if evidence.is_faster and outcome != "better":
+        return Decision(promote=True, reason=f"{facts}; at equal accuracy, the faster model wins")
     return Decision(promote=outcome == "better", reason=facts)
+
+
+def is_clear(evidence: Evidence, rule: GateRule) -> bool:
+    """Return whether further clips would hardly change the outcome.
+
+    Looking at a test several times raises its error rate, so an early look needs a far higher confidence (Haybittle,
+    1971). A gain on new footage is not enough while a large loss on other footage is still possible.
+    """
+    strict = replace(rule, confidence=_EARLY_CONFIDENCE)
+    outcome = outcome_of(evidence, strict)
+    intervals = [each.interval for each in _differences(evidence, rule).values()]
+    is_safe = all(interval and interval[0] > -rule.max_camera_loss for interval in intervals)
+    return len(evidence.gains) >= MIN_CLIPS and (outcome == "worse" or (outcome == "better" and is_safe))
 
 
 def is_no_worse(evidence: Evidence, rule: GateRule) -> bool:
@@ -159,7 +177,8 @@ def find_collapse(evidence: Evidence, rule: GateRule) -> str | None:
         return f"{degenerate:.0%} of its masks are empty or full"
     own = fmean(clip.challenger.agreement for clip in evidence.clips)
     rectangle = fmean(clip.rectangle.agreement for clip in evidence.clips)
-    if own <= rectangle:
+    finds_objects = fmean(clip.challenger.objects or 0 for clip in evidence.clips) > _MIN_OBJECT_F1
+    if own <= rectangle and not finds_objects:
         own_score = f"its {MEASURES[evidence.reference]} is {own:.3f}"
         return f"{own_score}, no better than a centred rectangle with {rectangle:.3f}"
     return None

@@ -9,7 +9,7 @@ from statistics import fmean
 from typing import Literal, get_args
 
 Measure = Literal["quality", "teacher", "fit", "motion", "coherence"]
-"""``fit`` is mask quality without DINOv2. The last two occur only in old decisions."""
+"""``fit`` is mask quality without DINOv2. ``teacher``, ``motion`` and ``coherence`` occur only in old decisions."""
 
 Footage = Literal["new cameras", "new footage", "earlier footage"]
 """What a clip is to the champion. Without a champion that was trained on the dataset, all footage is new."""
@@ -32,13 +32,15 @@ class MaskMeasures:
             masks are far from any object.
         empty: Fraction of frames whose mask is almost empty.
         full: Fraction of frames whose mask covers almost everything.
-        instances: How well it detects the clip's objects in pasted crowds; None if that was not measured.
+        instances: In old decisions, how well it detects the clip's objects in pasted crowds.
+        objects: Its object F1; None in decisions before format 8.
     """
 
     agreement: float
     empty: float
     full: float
     instances: float | None = None
+    objects: float | None = None
 
 
 @dataclass(frozen=True, kw_only=True)
@@ -50,7 +52,7 @@ class MeasuredClip:
         champion: The baseline, which may be a bundled model.
         likeness: IoU between the two models' foregrounds. It shows how much a promotion changes, and is not used in
             the decision.
-        camera: Set for the windows on which students are compared.
+        camera: Set in old decisions, for the windows on which students were compared.
         recording: The id of its video; None counts as a recording of its own.
     """
 
@@ -88,7 +90,8 @@ class Evidence:
         reference: What ``clips`` are scored by.
         champion_is_teacher: The baseline is the default pipeline.
         champion_is_bundled: The baseline is the bundled real-time model.
-        is_stand_in: That baseline stands in for a trained champion, which the score would favour by construction.
+        is_stand_in: In old decisions, that baseline stands in for a trained champion.
+        is_faster: The challenger runs alone, and the trained model that it is compared with does not.
     """
 
     has_champion: bool
@@ -100,6 +103,7 @@ class Evidence:
     champion_is_teacher: bool = False
     champion_is_bundled: bool = False
     is_stand_in: bool = False
+    is_faster: bool = False
 
     @property
     def challenges_trained(self) -> bool:
@@ -146,10 +150,13 @@ class Evidence:
         return fmean(self.gains_of(clip).values())
 
     def gains_of(self, clip: MeasuredClip) -> dict[str, float]:
-        """Return the gain in each measure of a clip. Objects that were trained on can only show a loss."""
+        """Return the gain in each measure that a rule tests; since format 8 there is one."""
         if clip.champion is None:
             return {}
         gains = {MEASURES[self.reference]: clip.challenger.agreement - clip.champion.agreement}
+        if clip.challenger.objects is not None and clip.champion.objects is not None:
+            ((name, gain),) = gains.items()
+            return {f"object F1 and {name}": (gain + clip.challenger.objects - clip.champion.objects) / 2}
         if clip.challenger.instances is not None and clip.champion.instances is not None:
             gain = clip.challenger.instances - clip.champion.instances
             gains["detection quality"] = gain if self.held_out else min(gain, 0.0)

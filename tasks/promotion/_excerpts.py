@@ -14,9 +14,8 @@ from functools import cache
 from typing import NamedTuple
 
 import numpy as np
-from jaxtyping import Float
 
-from model.masks import Ids, Image, resize_nearest
+from model.masks import Ids, Image
 from model.metrics.quality import Masks
 from model.video import FRAME_RATE
 from tasks.dataset import ClipKey, DatasetPin, DatasetSnapshot, open_dataset
@@ -24,7 +23,7 @@ from tasks.dataset.frames import FrameReader
 from tasks.dataset.gate_cache import masks_file, read_cached, write_cached
 from tasks.dataset.kept import known_frames
 from tasks.dataset.keyframes import split_keyframes
-from tasks.dataset.pseudo_labels import read_pseudo_labels
+from tasks.dataset.pseudo_labels import label_file, read_pseudo_labels
 from tasks.dataset.windows import Window, camera_of, sample_windows
 from tasks.prediction import (
     LoadedPredictor,
@@ -34,13 +33,14 @@ from tasks.prediction import (
     predict_clip,
     sharing_measurements,
     stored_clip,
-    window_changes,
 )
+from tasks.prediction._internal import as_stored_ids
 from tasks.promotion._decide import MIN_CLIPS
 from tasks.promotion._evidence import Footage
 from tasks.settings import Settings
-from tasks.storage import Location
-from tasks.training import TrainingPlan, held_out, shows_motion, teacher_key
+from tasks.storage import Location, with_retries
+from tasks.training import TrainingPlan, held_out, shows_motion
+from tasks.training._internal import teacher_ids
 
 EXCERPT_SECONDS = 10.0
 """From 8 seconds on, the predictor treats a static camera as it does in a long recording."""
@@ -50,6 +50,7 @@ MIN_EXCERPTS = 8
 
 _MIN_OF_KIND = 6  # excerpts of each kind of footage, likewise
 _BUDGET = 0.2  # of teacher.max_frames for each model; with moving cameras, that is almost a third of a night's work
+_NUM_TRACKED = 10
 _MIN_POOL_FRAMES = 400  # fewer are done before a local Ray has started
 
 
@@ -70,9 +71,16 @@ class Excerpt:
         """``frames`` as a window."""
         return replace(self.window, frames=self.frames)
 
+    @property
+    def tracked(self) -> list[int]:
+        """The scored frames, and others across the window that show how far its objects travel."""
+        return sorted({*self.scored, *spread(self.window.frames, _NUM_TRACKED)})
+
     def masks_file(self, spec: PredictorSpec) -> Location:
         """Return where a predictor's masks of the scored frames are kept."""
-        return masks_file(self.segmented, hashlib.sha256(repr((spec.digest, self.scored)).encode()).hexdigest()[:16])
+        return masks_file(
+            self.segmented, hashlib.sha256(repr((spec.digest, self.scored, self.tracked)).encode()).hexdigest()[:16]
+        )
 
     def read_images(self, frames: Sequence[int]) -> list[Image]:
         """Return frames by their index in the clip. One beyond an end of the clip is replaced by that end."""
@@ -80,19 +88,22 @@ class Excerpt:
         inside = np.clip(frames, 0, self.window.clip.num_frames - 1).tolist()
         return [reader.read_image(0, frame).permute(1, 2, 0).contiguous().numpy() for frame in inside]
 
-    def read_changes(self) -> list[Float[np.ndarray, "h w"]]:
-        """Return how much the scored frames differ from their plate."""
-        return window_changes(self.window, self.scored)
+    def has_labels(self, key: str) -> bool:
+        """Return whether there are pseudo-labels with this key whose predictor saw the same frames."""
+        return self.frames == self.window.frames and with_retries(label_file(self.window, key).exists)
 
-    def read_labels(self, teacher: str) -> Segmented:
-        """Return the stored pseudo-labels of the scored frames."""
-        labels = read_pseudo_labels(self.window, teacher_key(teacher))
-        return Segmented(masks=labels[[self.window.frames.index(frame) for frame in self.scored]] > 127)
+    def read_labels(self, key: str) -> Segmented:
+        """Return the masks and ids of the pseudo-labels with this key."""
+        labels = read_pseudo_labels(self.window, key)
+        ids = teacher_ids(self.window, key)
+        place = self.window.frames.index
+        masks = labels[list(map(place, self.scored))] > 127
+        return Segmented(masks=masks, ids=[ids[place(frame)].copy() for frame in self.tracked])
 
 
 @dataclass(frozen=True, kw_only=True, eq=False)
 class Segmented:
-    """A model's masks and object ids in the scored frames of an excerpt, at the size of pseudo-labels."""
+    """A model's masks in an excerpt's scored frames and its ids in the tracked ones, sized like pseudo-labels."""
 
     masks: Masks
     ids: Sequence[Ids] = ()
@@ -212,9 +223,7 @@ def _with_context(window: Window) -> range:
     return range(start, min(start + count, window.clip.num_frames))
 
 
-def segment_excerpts(
-    spec: PredictorSpec, excerpts: Sequence[Excerpt], settings: Settings, on_excerpt: Callable[[], None]
-) -> list[Segmented]:
+def segment_excerpts(spec: PredictorSpec, excerpts: Sequence[Excerpt], settings: Settings) -> list[Segmented]:
     """Segment each excerpt as ``gwm segment`` would, on the workers of the cluster if there is one.
 
     The masks are kept in the dataset, so a champion segments an excerpt in one night only.
@@ -223,14 +232,12 @@ def segment_excerpts(
     for excerpt in excerpts:
         if kept := Segmented.from_bytes(read_cached(excerpt.masks_file(spec))):
             results[excerpt.window.key] = kept
-            on_excerpt()
 
     def take(excerpt: Excerpt, outcome: Segmented | BaseException) -> None:
         if isinstance(outcome, BaseException):
             raise outcome
         results[excerpt.window.key] = outcome
         write_cached(excerpt.masks_file(spec), outcome.to_bytes())
-        on_excerpt()
 
     missing = [each for each in excerpts if each.window.key not in results]
     is_brief = not settings.ray_address and sum(len(each.frames) for each in missing) < _MIN_POOL_FRAMES
@@ -241,13 +248,15 @@ def segment_excerpts(
 
 def _segment(model: LoadedPredictor, excerpt: Excerpt) -> Segmented:
     clip = stored_clip(_reader(excerpt.window), 0, excerpt.frames)
-    scored = {excerpt.frames.index(each) for each in excerpt.scored}
+    tracked = {excerpt.frames.index(each) for each in excerpt.tracked}
     masks = []
     ids = []
     with sharing_measurements(model, excerpt.segmented) as sharing:
-        for _, found in predict_clip(sharing.predictor, clip, only=scored):
-            masks.append(as_pseudo_label(found) > 127)
-            ids.append(resize_nearest(found.ids, masks[-1].shape))
+        predictions = predict_clip(sharing.predictor, clip, only=tracked)
+        for frame, (_, found) in zip(excerpt.tracked, predictions, strict=True):
+            ids.append(as_stored_ids(found))
+            if frame in excerpt.scored:
+                masks.append(as_pseudo_label(found) > 127)
     return Segmented(masks=np.stack(masks), ids=ids)
 
 

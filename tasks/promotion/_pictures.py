@@ -43,9 +43,7 @@ def video_rows(clips: Sequence[ComparedClip], evidence: Evidence) -> list[Row]:
         changed_px = (clip.challenger.masks ^ clip.baseline.masks).sum((1, 2))
         index = int((new_px[clip] if new_px[clip].any() else changed_px).argmax())
         frame = clip.excerpt.scored[index]
-        both = (clip.baseline, clip.challenger)
-        with_ids = clip.measured.challenger.instances is not None
-        before, after = (each.ids[index] if with_ids else each.masks[index] for each in both)
+        before, after = (each.ids[clip.excerpt.tracked.index(frame)] for each in (clip.baseline, clip.challenger))
         pictures = _pictures(clip.excerpt.read_images([frame])[0], before, after)
         rows.append(Row(_title(clip, frame), pictures, 100 * evidence.gain_of(clip.measured)))
     return rows
@@ -53,7 +51,7 @@ def video_rows(clips: Sequence[ComparedClip], evidence: Evidence) -> list[Row]:
 
 def single_image_rows(comparison: Comparison, clips: Sequence[ComparedClip], earlier: Model) -> list[Row]:
     """Show both models on one frame of the first clips, without the video around it."""
-    if not (clips and comparison.shows_single_images):
+    if not clips or comparison.challenger.experiment.method.predictor == "student":
         return []
     predictors = [comparison.spec(each).load(comparison.device).predictor for each in (earlier, comparison.challenger)]
     rows = []

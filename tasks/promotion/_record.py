@@ -16,7 +16,7 @@ from tasks.promotion._former_rule import former_decision
 Kind = Literal["first model", "gate", "by hand", "rollback"]
 """What made the decision: the rule for a name's first model, the promotion gate, or a user."""
 
-FORMAT: Final = 7
+FORMAT: Final = 8
 
 
 class DecisionRecord(BaseModel):
@@ -34,7 +34,7 @@ class DecisionRecord(BaseModel):
 
     model_config = ConfigDict(frozen=True, extra="forbid")
 
-    format: Literal[1, 2, 3, 4, 5, 6, 7] = FORMAT
+    format: Literal[1, 2, 3, 4, 5, 6, 7, 8] = FORMAT
     key: str
     kind: Kind
     model: str

@@ -11,7 +11,7 @@ from pydantic import TypeAdapter
 
 from tasks.dataset import DatasetSnapshot, open_dataset
 from tasks.errors import ConfigError, StorageError
-from tasks.promotion._compare import COMPARISONS, ComparedClip, Comparison, Model, OnProgress
+from tasks.promotion._compare import ComparedClip, Comparison, Model, OnProgress
 from tasks.promotion._decide import Outcome, describe, find_collapse, outcome_of
 from tasks.promotion._evidence import BenchmarkScores, Evidence, GateRule
 from tasks.promotion._excerpts import Known
@@ -26,7 +26,7 @@ from tasks.visualisation.pages import render, scatter
 logger = logging.getLogger(__name__)
 
 _RECORD = "verdict"
-_FORMAT = 2
+_FORMAT = 3
 _PAGE = "training.html"
 _FRAMES_TAG = "gwm.dataset_frames"
 _GAIN_TAG = "gwm.gain_over_baseline"
@@ -38,7 +38,7 @@ class Verdict:
     """The outcome of a training.
 
     Attributes:
-        has_paid: whether the training itself improved the video masks, and not only the head that it started from.
+        has_paid: whether the model's video masks are better than the baseline's.
         page: URI of the page with the frames.
         evidence: the comparison with the baseline, on which the gate decides.
         num_frames: in the datasets of the training.
@@ -98,13 +98,12 @@ def judge_training(
         pins = load_model(model).provenance.datasets
         datasets = [open_dataset(pin.uri, pin.version) for pin in pins]
         known = _known_to(champion, datasets[0], settings)
-        compare = COMPARISONS[plan.reference]
-        comparison = compare(model, plan, pins, settings, on_progress, is_decisive=is_decisive, known=known)
+        comparison = Comparison(model, plan, pins, settings, on_progress, is_decisive=is_decisive, known=known)
         current = read_model_files(str(resolve_model(champion, settings))) if champion else None
         evidence, clips = comparison.against(current)
         baseline = comparison.baseline_for(current)
         head = plan.bundled() if plan.producer and not baseline else None
-        verdict = _conclude(comparison, replace(evidence, benchmark=benchmark), head, (run.root / _PAGE).uri)
+        verdict = _conclude(replace(evidence, benchmark=benchmark), (run.root / _PAGE).uri)
         num_frames = sum(each.num_frames for each in datasets)
         verdict = replace(verdict, champion=champion, num_frames=num_frames)
         _write_page(verdict, result, settings, comparison, clips, baseline, head)
@@ -130,8 +129,7 @@ def read_verdict(result: TrainingResult) -> Verdict | None:
     return TypeAdapter(Verdict).validate_python({**stored, "page": (run.root / _PAGE).uri})
 
 
-def _conclude(comparison: Comparison, evidence: Evidence, head: Model, page: str) -> Verdict:
-    """State the outcome. If there is a difference, measure how much of it the bundled ``head`` had already."""
+def _conclude(evidence: Evidence, page: str) -> Verdict:
     rule = GateRule()
     outcome = outcome_of(evidence, rule)
     has_paid = outcome == "better"
@@ -139,10 +137,6 @@ def _conclude(comparison: Comparison, evidence: Evidence, head: Model, page: str
     if collapse := find_collapse(evidence, rule):
         has_paid = False
         sentence += f". The model has collapsed: {collapse}"
-    elif head and outcome != "no measurable difference":
-        of_training, _ = comparison.against(head)
-        has_paid = has_paid and outcome_of(of_training, rule) == "better"
-        sentence += f". Training alone: {describe(of_training, rule, 'the bundled head')}"
     return Verdict(has_paid=has_paid, sentence=sentence, page=page, evidence=evidence, outcome=outcome)
 
 

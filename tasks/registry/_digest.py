@@ -29,7 +29,7 @@ from tasks.weights import (
 
 def bundled_checkpoints(config: PredictorConfig, method: MethodConfig) -> list[Path]:
     """Return the bundled files and model folders that a preset runs besides a model of ``method``."""
-    pipeline = config.pipeline
+    pipeline = getattr(config.pipeline, "fallback", None) or config.pipeline
     subtracts = getattr(pipeline, "subtracts_background", False) and getattr(pipeline, "camera", None)
     is_used = {
         MOTION_MODEL: pipeline.uses_objectness and method.predictor != "motion",
@@ -38,7 +38,7 @@ def bundled_checkpoints(config: PredictorConfig, method: MethodConfig) -> list[P
         DETECTOR_NETWORK: subtracts or pipeline.is_causal,
         FOLLOWING_NETWORK: (subtracts and pipeline.uses_objectness) or pipeline.is_causal,
         INSTANCE_NETWORK: subtracts or pipeline.is_causal,
-        CLOSE_UP_NETWORK: method.predictor not in ("student", "objects"),
+        CLOSE_UP_NETWORK: method.predictor != "student",
         MASK_REFINER: isinstance(config.refinement, LearnedRefinement),
     }
     return [path for path, used in is_used.items() if used]

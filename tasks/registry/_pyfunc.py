@@ -54,7 +54,7 @@ def log_model(run: TrackedRun, package: Location) -> str:
         warnings.filterwarnings("ignore", message=".*Any type hint is inferred as AnyType", category=UserWarning)
         import mlflow.pyfunc  # local: see mlflow_client in _runs.py
 
-    needs_motion = read_experiment(package).method.predictor in ("objectness", "cue")
+    needs_motion = read_experiment(package).method.predictor in ("objectness", "cue", "objects")
     example = np.zeros((1, 16, 24, 3), np.uint8)
     example[:, 4:12, 8:16] = 255
     with tempfile.TemporaryDirectory(prefix="gwm-model-") as name:
@@ -72,7 +72,7 @@ def log_model(run: TrackedRun, package: Location) -> str:
                 input_example=example,
             )
         run.log_folder(folder / "pyfunc", ARTIFACT_NAME)
-    return f"runs:/{run.run_id}/{ARTIFACT_NAME}"
+    return f"runs:/{run.run_id}/{run._prefix}{ARTIFACT_NAME}"
 
 
 def _pinned(name: str) -> str:

@@ -6,6 +6,7 @@ A model reference is one of::
     models:/gwm@champion     the version that has an alias
     models:/gwm/3            a version
     runs:/0123abcd           the model of an MLflow run
+    runs:/0123abcd/detector  the detector that a default training has trained beside it
     a path or URI            a folder with model.json, or the folder of a training run
 """
 
@@ -28,6 +29,7 @@ from tasks.registry._runs import find_or_create_run, mlflow_client, mlflow_error
 from tasks.registry._versions import (
     ARTIFACT_NAME,
     NO_MODEL_TAG,
+    RIVAL,
     RegisteredModel,
     as_registered,
     existing_models,
@@ -46,22 +48,36 @@ logger = logging.getLogger(__name__)
 MODELS_KEPT = 16
 """Size of the cache of downloaded models in the home folder; nightly retraining would otherwise fill the disk."""
 
-_RUN_REFERENCE = re.compile(r"^runs:/(?P<run>[0-9a-zA-Z]+)(/.*)?$")
+_RIVAL_MODEL = f"{RIVAL}/{ARTIFACT_NAME}"
+_RUN_REFERENCE = re.compile(r"^runs:/(?P<run>[0-9a-zA-Z]+)(?P<path>/.*)?$")
 
 
 def register_model(settings: Settings, *, name: str, run_id: str) -> RegisteredModel:
     """Register the model that ``log_model`` stored in a run as a version of ``name``; idempotent."""
+    return register_logged(settings, name=name, logged_model=f"runs:/{run_id}")
+
+
+def register_logged(settings: Settings, *, name: str, logged_model: str) -> RegisteredModel:
+    """Like ``register_model``, for the reference that ``log_model`` has returned."""
+    run = _RUN_REFERENCE.match(logged_model)
+    assert run
+    run_id = run["run"]
+    artifact = _artifact_of(run)
     versions = list_models(settings, name=name)
     for version in versions:
-        if version.run_id == run_id:
+        if version.run_id == run_id and version.artifact_uri.endswith(_RIVAL_MODEL) == (artifact != ARTIFACT_NAME):
             return version
     client = mlflow_client(settings)
     with mlflow_errors(f"register {name}"):
-        source = f"{client.get_run(run_id).info.artifact_uri}/{ARTIFACT_NAME}"
+        source = f"{client.get_run(run_id).info.artifact_uri}/{artifact}"
         _repair(run_id, source, settings)  # an earlier release may have logged it
         if not versions and not client.search_registered_models(f"name='{name}'"):
             client.create_registered_model(name)
         return as_registered(client.create_model_version(name, source, run_id))
+
+
+def _artifact_of(run: re.Match[str]) -> str:
+    return _RIVAL_MODEL if f"{run['path']}/".startswith(f"/{RIVAL}/") else ARTIFACT_NAME
 
 
 def register_no_model(settings: Settings, *, name: str, realtime: bool = False) -> RegisteredModel:
@@ -117,7 +133,7 @@ def resolve_model(reference: str, settings: Settings) -> Path:
                 root = mlflow_client(settings).get_run(run["run"]).info.artifact_uri
         except StorageError as error:
             raise ModelNotFoundError(f"no model at {reference}: {error}") from error
-        return _fetch_from_mlflow(f"{root}/{ARTIFACT_NAME}", reference, settings)
+        return _fetch_from_mlflow(f"{root}/{_artifact_of(run)}", reference, settings)
     place = model_location(reference)
     for folder in (place, place / ARTIFACT_NAME):
         if is_model(folder) and folder.is_local:

@@ -60,12 +60,19 @@ class TrackedRun:
     def __init__(self, client: Any, run_id: str) -> None:
         self._client = client
         self.run_id = run_id
+        self._prefix = ""
+
+    def _part(self, name: str) -> TrackedRun:
+        """Return a handle for a further model of the run, whose metrics, files and tags get the prefix ``name/``."""
+        part = TrackedRun(self._client, self.run_id)
+        part._prefix = f"{name}/"
+        return part
 
     def send(self, points: Sequence[MetricPoint]) -> None:
         """Log metric points; sending a point again changes nothing. Raises StorageError."""
         from mlflow.entities import Metric  # local: see mlflow_client
 
-        rows = [Metric(point.key, point.value, point.timestamp_ms, point.step) for point in points]
+        rows = [Metric(self._prefix + point.key, point.value, point.timestamp_ms, point.step) for point in points]
         with self._request("log metrics"):
             for start in range(0, len(rows), _BATCH_LIMIT):
                 self._client.log_batch(self.run_id, metrics=rows[start : start + _BATCH_LIMIT])
@@ -92,7 +99,7 @@ class TrackedRun:
         with self._request(f"store {name}"), tempfile.TemporaryDirectory(prefix="gwm-artifact-") as folder:
             file = Path(folder) / Path(name).name
             file.write_bytes(content)
-            self._client.log_artifact(self.run_id, str(file), str(Path(name).parent))
+            self._client.log_artifact(self.run_id, str(file), str(Path(self._prefix + name).parent))
 
     def download(self, name: str, folder: Path) -> Path:
         """Copy artifact ``name`` into ``folder``, and return the copy. Some MLflow versions keep its subfolder."""
@@ -103,12 +110,12 @@ class TrackedRun:
     def log_json(self, name: str, value: Any) -> None:
         """Store a value as JSON artifact ``name``."""
         with self._request(f"store {name}"):
-            self._client.log_text(self.run_id, json.dumps(value, indent=2), name)
+            self._client.log_text(self.run_id, json.dumps(value, indent=2), self._prefix + name)
 
     def log_folder(self, folder: Path, name: str) -> None:
         """Store a folder's files under artifact path ``name``."""
         with self._request(f"store {name}"):
-            self._client.log_artifacts(self.run_id, str(folder), name)
+            self._client.log_artifacts(self.run_id, str(folder), self._prefix + name)
 
     def delete_files(self, *names: str) -> None:
         """Delete the artifact files or folders with these names, if they exist."""
@@ -136,7 +143,7 @@ class TrackedRun:
         with self._request("set tags"):
             for key, value in tags.items():
                 if value is not None:
-                    self._client.set_tag(self.run_id, key, str(map_strings(value, conceal)))
+                    self._client.set_tag(self.run_id, self._prefix + key, str(map_strings(value, conceal)))
 
     def tags(self) -> dict[str, str]:
         """Return the run's tags."""

@@ -23,6 +23,9 @@ logger = logging.getLogger(__name__)
 ARTIFACT_NAME = "model"
 """Artifact path of the pyfunc folder in a run: ``runs:/<id>/model``."""
 
+RIVAL = "detector"
+"""The part of a default training's run that has its second model: ``runs:/<id>/detector/model``."""
+
 CHAMPION = "champion"
 """Alias of the version in use. Retraining starts from it and replaces it if the result is better."""
 
@@ -98,7 +101,7 @@ def set_alias(settings: Settings, *, name: str, alias: str, version: int) -> Non
 def delete_version(settings: Settings, version: RegisteredModel) -> None:
     """Delete a version with its files and pictures; its run keeps parameters and metrics."""
     if version.run_id:
-        open_run(settings, version.run_id).delete_files(ARTIFACT_NAME, "pictures")
+        open_run(settings, version.run_id).delete_files(ARTIFACT_NAME, "pictures", RIVAL)
     with mlflow_errors(f"delete {version.reference}"):
         mlflow_client(settings).delete_model_version(version.name, str(version.version))
 

@@ -11,19 +11,13 @@ _internal.py    exports to the other packages, outside the public API
 
 from tasks.training.data import (
     TEACHERS,
-    detection_quality,
-    has_static_cameras,
     held_out,
-    is_static,
     percent_to_hold_out,
     pin_dataset,
     scenes_for,
     shows_motion,
-    student_warning,
-    student_windows,
     teacher_files,
     teacher_key,
-    window_objects,
 )
 from tasks.training.driver import (
     TrainingResult,
@@ -39,7 +33,7 @@ from tasks.training.driver import (
     with_weight_hashes,
 )
 from tasks.training.loop import ClipProbe, foreground_of, probe_clip, probe_clips
-from tasks.training.plans import Reference, TrainingPlan, plan_training
+from tasks.training.plans import TrainingPlan, plan_training
 from tasks.training.state import (
     Pins,
     RunFolder,
@@ -57,7 +51,6 @@ __all__ = [
     "TEACHERS",
     "ClipProbe",
     "Pins",
-    "Reference",
     "RunFolder",
     "Training",
     "TrainingPlan",
@@ -67,15 +60,12 @@ __all__ = [
     "can_fine_tune",
     "config_as_started",
     "default_training_id",
-    "detection_quality",
     "discard_idle_trainings",
     "discard_training",
     "foreground_of",
     "generated_id",
-    "has_static_cameras",
     "held_out",
     "interrupted_pins",
-    "is_static",
     "percent_to_hold_out",
     "pin_dataset",
     "pin_datasets",
@@ -87,13 +77,10 @@ __all__ = [
     "refinement_stages",
     "scenes_for",
     "shows_motion",
-    "student_warning",
-    "student_windows",
     "teacher_files",
     "teacher_key",
     "train",
     "train_stages",
     "unfinished_steps",
-    "window_objects",
     "with_weight_hashes",
 ]

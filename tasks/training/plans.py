@@ -8,15 +8,15 @@ from __future__ import annotations
 from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass, replace
 from functools import partial
-from typing import Any, Literal
+from typing import Any, cast
 
 from torch import Tensor
 
-from model.methods import GwmCueConfig, Method, Student, StudentConfig, build_method
+from model._legacy.importer import resolve
+from model.methods import GwmCueConfig, Method, MethodConfig, build_method
 from model.methods._internal import Detector, DetectorConfig
 from model.objective import FootageLabels, MaskTerm, MotionMasks, TeacherMasks
 from model.weights import load_state_dict
-from tasks._presets import Override
 from tasks.dataset import DatasetPin, open_dataset
 from tasks.dataset.keyframes import CACHED_PARTS, split_keyframes
 from tasks.dataset.windows import WindowSample
@@ -26,29 +26,21 @@ from tasks.registry import ModelFiles, load_motion_model, read_model_files, real
 from tasks.text import plural
 from tasks.training.data import (
     TEACHERS,
-    FineTuning,
     KeyframeReader,
     PairReader,
-    PseudoLabelReader,
-    is_mostly_hazy,
     labelled_windows,
     open_pairs,
     producer_key,
-    student_warning,
     teacher_key,
-    window_material,
 )
-from tasks.training.data._internal import DetectorRounds
-from tasks.weights import DETECTOR_NETWORK, GWM_MODEL, INSTANCE_NETWORK
+from tasks.training.data._internal import NO_OBJECTS, DetectorRounds, Teachers, has_labels
+from tasks.weights import DETECTOR_NETWORK, GWM_MODEL
 
 Pins = Sequence[DatasetPin]
 
 _MIN_KEYFRAMES = 30  # about ten seconds
 _LOGIT_SCALE = 0.25  # of the bundled head at the start of a training
 _REFERENCE_BATCH = 8  # of teacher.steps_per_keyframe
-
-Reference = Literal["quality", "teacher"]
-"""What masks are scored by: ``mask_quality``, or the IoU with the teacher's masks."""
 
 
 @dataclass(frozen=True, kw_only=True)
@@ -60,10 +52,12 @@ class TrainingPlan:
     """The windows of a run that has chosen them already."""
     pairs: Callable[[Pins], PairReader]
     """Opens the frame pairs that are trained on."""
-    episodes: Callable[[Pins, Method], FineTuning | DetectorRounds] | None = None
+    episodes: Callable[[Pins, Method], DetectorRounds] | None = None
     """Replaces ``pairs`` for a method that makes its own samples from runs of frames."""
     teacher: str | None = None
     """The preset whose pseudo-labels are stored before the training, for a sample of ``max_frames`` frames."""
+    _head_labels: str | None = None
+    """The key of pseudo-labels that replace the teacher's in the windows that have them."""
     max_frames: int = 0
     producer: str | None = None
     """The key of the cached keyframes, if the pairs come from them."""
@@ -73,17 +67,14 @@ class TrainingPlan:
     """Fits the weights of the bundled or initial model to the method."""
     teacher_term: Callable[[float], MaskTerm] = TeacherMasks
     """Returns the loss on the teacher's pseudo-labels, given its weight."""
-    reference: Reference = "quality"
     baseline: Callable[[], ModelFiles | None] = lambda: None
     """Returns the bundled model that a user would run without this training; None is the default pipeline."""
-    can_score: Callable[[ExperimentConfig], bool] = lambda champion: True
-    """Returns whether ``reference`` is fair to both sides against this champion; if not, ``baseline`` stands in."""
     must_beat_no_model: bool = False
     """Whether the first model of a name is rejected if it is worse than ``baseline``."""
     warning: Callable[[Pins], str | None] = lambda pins: None
     """Returns why the training will gain little on these datasets."""
-    first_overrides: Callable[[WindowSample], Sequence[Override]] = lambda sample: ()
-    """Returns the settings that its footage chooses for a first model."""
+    _obstacle: Callable[[Pins], str | None] = lambda pins: None
+    """Returns why the training would fail on these datasets, once they have their pseudo-labels."""
 
     @property
     def _splits(self) -> bool:
@@ -119,11 +110,14 @@ class TrainingPlan:
         return terms
 
 
-def plan_training(experiment: ExperimentConfig, sample: WindowSample | None = None) -> TrainingPlan:
+def plan_training(
+    experiment: ExperimentConfig, sample: WindowSample | None = None, head_labels: str | None = None
+) -> TrainingPlan:
     """Return the plan of an experiment; raises ConfigError for settings that exclude each other."""
     plan = TrainingPlan(
         experiment=experiment,
         sample=sample,
+        _head_labels=head_labels,
         pairs=lambda pins: open_pairs(pins, experiment.data),
         warning=lambda pins: _flow_warning(experiment, pins),
     )
@@ -155,14 +149,19 @@ def _require_label_free(teacher: str) -> None:
 def _detector(plan: TrainingPlan, config: DetectorConfig) -> TrainingPlan:
     _require_own_loss(plan.experiment, "detector")
     teacher = plan.experiment.teacher
-    _require_label_free(teacher.preset)
     plan = replace(plan, teacher=teacher.preset, max_frames=teacher.max_frames, must_beat_no_model=True)
+    teachers = Teachers(teacher_key(teacher.preset), plan._head_labels)
+    if config.for_streams:
+        plan = replace(plan, baseline=realtime_files)
 
     def rounds(pins: Pins, method: Method) -> DetectorRounds:
         assert isinstance(method, Detector)
-        return DetectorRounds(method, plan.windows(pins), teacher_key(teacher.preset))
+        return DetectorRounds(method, plan.windows(pins), teachers)
 
-    return replace(plan, episodes=rounds, bundled=realtime_files, starting_state=_detector_state)
+    def obstacle(pins: Pins) -> str | None:
+        return None if has_labels(plan.windows(pins), teachers, config) else NO_OBJECTS
+
+    return replace(plan, episodes=rounds, _obstacle=obstacle, bundled=realtime_files, starting_state=_detector_state)
 
 
 def _detector_state(method: Method, state: Mapping[str, Tensor]) -> Mapping[str, Tensor]:
@@ -222,38 +221,8 @@ def _little_footage_warning(plan: TrainingPlan, pins: Pins) -> str | None:
     )
 
 
-def _student(plan: TrainingPlan, config: StudentConfig) -> TrainingPlan:
-    experiment = plan.experiment
-    _require_own_loss(experiment, "student")
-
-    def episodes(pins: Pins, method: Method) -> FineTuning:
-        assert isinstance(method, Student)
-        return FineTuning(method, window_material(plan.windows(pins).training, config))
-
-    plan = replace(plan, teacher=config.teacher, max_frames=config.labelled_frames, reference="teacher")
-    plan = replace(plan, warning=lambda pins: student_warning(experiment, pins, plan.sample))
-    plan = replace(plan, baseline=realtime_files, can_score=_runs_without_teacher)
-    if config.is_causal:
-        plan = replace(plan, first_overrides=_faint_if_hazy, bundled=realtime_files)
-        return replace(plan, episodes=episodes, starting_state=_student_state, must_beat_no_model=True)
-    return replace(plan, pairs=lambda pins: PseudoLabelReader(plan.windows(pins).training, config))
-
-
-def _faint_if_hazy(sample: WindowSample) -> Sequence[Override]:
-    return [Override("method.sees_faint", True)] if is_mostly_hazy(sample.training) else []
-
-
-def _runs_without_teacher(champion: ExperimentConfig) -> bool:
-    """A model that runs inside the teacher's pipeline always agrees with the teacher."""
-    return champion.method.predictor not in ("objectness", "cue")
-
-
-def _student_state(method: Method, state: Mapping[str, Tensor]) -> Mapping[str, Tensor]:
-    """Add the bundled instance network to weights that have none, or drop theirs if the student has none."""
-    prefix = "instances."
-    known = {**{prefix + name: value for name, value in load_state_dict(INSTANCE_NETWORK).items()}, **state}
-    own = {name: known.get(name, value) for name, value in method.state_dict().items() if name.startswith(prefix)}
-    return {name: value for name, value in state.items() if not name.startswith(prefix)} | own
+def _student(plan: TrainingPlan, config: MethodConfig) -> TrainingPlan:
+    return cast(TrainingPlan, resolve("tasks._legacy.student.plan:student_plan")(plan, config))
 
 
 _BY_METHOD: dict[str, Callable[[TrainingPlan, Any], TrainingPlan]] = {

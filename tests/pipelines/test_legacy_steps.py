@@ -58,7 +58,7 @@ def test_the_preset_and_the_initial_model_of_a_challenger(dataset: str, tmp_path
     assert retrain.find_start.fn(champion, "gwm_unet", []) == champion
     assert retrain.find_start.fn(champion, "amd", []) is None
     assert not challenger.needs_camera_model.fn(champion, dataset, 0, [])
-    assert challenger.camera_overrides([*SHORT, "method.base_channels=2", "teacher.max_frames=9"]) == SHORT
+    assert challenger.camera_overrides([*SHORT, "method.base_channels=2"]) == SHORT
     assert challenger.training_id_prefix("cats") == "retrain-d936608baaac-"
 
 

@@ -136,7 +136,7 @@ def test_a_student_is_chosen_only_for_its_own_settings_or_for_watched_cameras(
     monkeypatch.setattr("tests.tasks.support.training_data.frame_of", frame_of)
     dataset = write_dataset(tmp_path / "dataset", num_frames=(24,))
     champion = saved_model(tmp_path / "champion")
-    monkeypatch.setattr("pipelines._resolve.default_preset", lambda settings: "debug")
+    monkeypatch.setattr("pipelines._resolve.default_preset", lambda settings, method="gwm": "debug")
     without_download = ["method.teacher=no-features"]
     assert challenger_of(None, dataset, without_download).stages[0].name == "realtime"
     assert challenger_of(None, dataset, ["method.base_channels=2"]).stages[0].name == "debug"

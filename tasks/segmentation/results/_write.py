@@ -8,6 +8,7 @@ from __future__ import annotations
 from collections.abc import Callable, Iterable, Iterator, Mapping
 from contextlib import ExitStack
 from dataclasses import dataclass, field, replace
+from functools import partial
 from pathlib import Path
 
 import numpy as np
@@ -318,13 +319,13 @@ class _PageRows:
     """Samples frames for the page evenly from a clip of unknown length."""
 
     def __init__(self) -> None:
-        self._rows: dict[int, PageRow] = {}
+        self._rows: dict[int, Callable[[], PageRow]] = {}
         self._stride = 1
 
     @property
     def rows(self) -> tuple[PageRow, ...]:
         """The rows in the order of their frames."""
-        return tuple(self._rows.values())
+        return tuple(draw() for draw in self._rows.values())
 
     def offer(self, each: SegmentedFrame, picture: Image) -> None:
         """Keep the frame if its index is a multiple of the stride, which doubles when there are too many rows."""
@@ -336,10 +337,14 @@ class _PageRows:
             self._rows = {index: row for index, row in self._rows.items() if index % self._stride == 0}
 
 
-def _page_row(each: SegmentedFrame, picture: Image) -> PageRow:
+def _page_row(each: SegmentedFrame, picture: Image) -> Callable[[], PageRow]:
+    """Keep small copies, and draw the row later: most rows that are offered do not stay."""
     frame = each.frame
-    small = resized(frame.image, height=_PICTURE_HEIGHT)
-    soft = segments_picture(each.probabilities.numpy(), frame=small)
-    tiles = {"frame": small, "segments": soft, "foreground": picture}
+    small, overlay = (resized(image, height=_PICTURE_HEIGHT) for image in (frame.image, picture))
+    return partial(_drawn_row, frame.index, frame.time_seconds, small, each.probabilities.numpy(), overlay)
+
+
+def _drawn_row(index: int, seconds: float, frame: Image, probabilities: np.ndarray, overlay: Image) -> PageRow:
+    tiles = {"frame": frame, "segments": segments_picture(probabilities, frame=frame), "foreground": overlay}
     uris = {name: jpeg_data_uri(tile, height=_PICTURE_HEIGHT) for name, tile in tiles.items()}
-    return PageRow(frame=frame.index, seconds=frame.time_seconds, tiles=uris)
+    return PageRow(frame=index, seconds=seconds, tiles=uris)

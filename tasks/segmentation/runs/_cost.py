@@ -55,7 +55,7 @@ def estimate_masks(
         else:
             samples[clip.source] = outcome
 
-    limit = len(clips) if should_parallelise(spec, workload(clips), settings) else 0  # the pool of the real run
+    limit = len(clips) if should_parallelise(spec, workload(clips, spec), settings) else 0  # the pool of the real run
     reads = {"the footage": [clip.source for clip in chosen]}
     num_workers = map_items(spec, chosen, partial(_sample, options), take, settings, limit=limit, reads=reads)
     return total_cost(kinds, footage, samples, num_workers, problems, by_frames=True) if samples else None

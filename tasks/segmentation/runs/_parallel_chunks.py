@@ -7,8 +7,9 @@ A chunk that needs the memory of the previous one is segmented again by the driv
 
 from __future__ import annotations
 
-from collections.abc import Iterator
+from collections.abc import Iterable, Iterator
 from contextlib import contextmanager, suppress
+from itertools import accumulate
 
 from tasks.errors import FootageError
 from tasks.footage import FootageItem, probe
@@ -35,11 +36,15 @@ MAX_WORKERS = 64
 """The driver, which refines and writes all masks, cannot keep up with more."""
 
 
-def is_long(item: FootageItem) -> bool:
-    """Return whether the header of a clip announces enough frames for parallel chunks."""
+def are_long(items: Iterable[FootageItem]) -> bool:
+    """Return whether the headers of some clips announce enough frames, together, to start workers."""
+    return any(total >= MIN_FRAMES for total in accumulate(map(_announced_frames, items)))
+
+
+def _announced_frames(item: FootageItem) -> int:
     with suppress(FootageError):  # reported when the clip is segmented
-        return (probe(item).num_frames or 0) >= MIN_FRAMES
-    return False
+        return 1 if item.kind == "image" else probe(item).num_frames or 0
+    return 0
 
 
 @contextmanager

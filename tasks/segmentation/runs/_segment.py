@@ -27,13 +27,22 @@ from functools import partial
 from pathlib import Path
 from typing import TypeVar
 
+from model.video._internal import Detection
 from tasks.errors import FootageError, Rejection, StorageError, describe_unavailable
 from tasks.footage import FootageItem, discover, possible_names, split_albums
-from tasks.prediction import MIN_ITEMS, LoadedPredictor, WorkerDiedError, chunk_store, map_items, should_parallelise
+from tasks.prediction import (
+    MIN_ITEMS,
+    LoadedPredictor,
+    PredictorSpec,
+    WorkerDiedError,
+    chunk_store,
+    map_items,
+    should_parallelise,
+)
 from tasks.release import VERSION
 from tasks.segmentation.results import ClipCard, ResultFolder, require_formats, write_gallery
 from tasks.segmentation.runs._clip_run import ClipRun, ClipTask, SegmentOptions, segment_task
-from tasks.segmentation.runs._parallel_chunks import is_long
+from tasks.segmentation.runs._parallel_chunks import are_long
 from tasks.segmentation.runs._progress import SegmentProgress
 from tasks.settings import Settings
 from tasks.storage import location, with_retries
@@ -94,7 +103,11 @@ def segment(
     def segment_rest() -> Sequence[Rejection]:
         """Segment the clips that are untried or were temporarily unavailable."""
         left = [task for task in tasks if outcomes.is_pending(task)]
-        if settings and should_parallelise(loaded.spec, workload(left), settings) and not _by_chunks(loaded, left):
+        if (
+            settings
+            and should_parallelise(loaded.spec, workload(left, loaded.spec), settings)
+            and not _by_chunks(loaded, left)
+        ):
             uri = run.results.place.uri
             reads = {"the footage": (task.source for task in left)}
             writes = {"the output folder": uri}
@@ -135,16 +148,21 @@ def reject_crash(task: ClipTask, outcome: Done | BaseException) -> Done | Reject
     return outcome
 
 
-def workload(tasks: Sequence[ClipTask]) -> int:
-    """Return the number of clips that take about as long as these clips and photos."""
+def workload(tasks: Sequence[ClipTask], spec: PredictorSpec | None = None) -> int:
+    """Return the number of clips that take about as long as these clips and photos.
+
+    A detector has finished a few thousand frames before a pool of workers has started, so these count as one.
+    """
     num_photos = sum(task.item.kind == "image" for task in tasks)
-    return len(tasks) - num_photos + num_photos // _PHOTOS_PER_CLIP
+    count = len(tasks) - num_photos + num_photos // _PHOTOS_PER_CLIP
+    is_fast = spec is not None and isinstance(spec.preset.pipeline, Detection)
+    return 1 if is_fast and count > 1 and not are_long(task.item for task in tasks) else count
 
 
 def _by_chunks(loaded: LoadedPredictor, clips: Sequence[ClipTask]) -> bool:
     """Return whether to parallelise over the chunks of each clip instead of over clips."""
     is_divisible = not loaded.spec.preset.pipeline.is_causal
-    return is_divisible and len(clips) < MIN_ITEMS and any(is_long(clip.item) for clip in clips)
+    return is_divisible and len(clips) < MIN_ITEMS and any(are_long([clip.item]) for clip in clips)
 
 
 class _Outcomes:

@@ -1,22 +1,11 @@
 """What a training reads: the split into training and held-out clips, sources of frame pairs, sampling and loading."""
 
 from tasks.training.data._clip_samples import choose_pairs, clip_samples
-from tasks.training.data._crowds import CrowdSample, crowd_loss, crowd_samples, detection_quality
+from tasks.training.data._crowds import CrowdSample, crowd_loss, crowd_samples
 from tasks.training.data._detector_episodes import DetectorEpisode, detector_loss
 from tasks.training.data._episodes import DisturbedEpisode, Episode, play_frame
-from tasks.training.data._fine_tuning import FineTuning
-from tasks.training.data._former import PseudoLabelReader
 from tasks.training.data._keyframes import KeyframeReader
 from tasks.training.data._loader import PairReader, Sample, TrainingLoader, require_flow
-from tasks.training.data._pseudo_labelled import (
-    has_static_cameras,
-    is_mostly_hazy,
-    is_static,
-    student_warning,
-    student_windows,
-    window_material,
-    window_objects,
-)
 from tasks.training.data._sampling import random_seed_for
 from tasks.training.data._selection import held_out, labelled_windows, percent_to_hold_out, shows_motion, training_clips
 from tasks.training.data._sources import open_pairs, pin_dataset, scenes_for
@@ -35,22 +24,16 @@ __all__ = [
     "DetectorEpisode",
     "DisturbedEpisode",
     "Episode",
-    "FineTuning",
     "KeyframeReader",
     "PairReader",
-    "PseudoLabelReader",
     "Sample",
     "TrainingLoader",
     "choose_pairs",
     "clip_samples",
     "crowd_loss",
     "crowd_samples",
-    "detection_quality",
     "detector_loss",
-    "has_static_cameras",
     "held_out",
-    "is_mostly_hazy",
-    "is_static",
     "labelled_windows",
     "open_pairs",
     "percent_to_hold_out",
@@ -62,12 +45,8 @@ __all__ = [
     "require_flow",
     "scenes_for",
     "shows_motion",
-    "student_warning",
-    "student_windows",
     "teacher_files",
     "teacher_key",
     "training_clips",
     "unpinned_teacher",
-    "window_material",
-    "window_objects",
 ]

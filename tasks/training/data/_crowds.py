@@ -11,19 +11,13 @@ from jaxtyping import Float
 
 from model.losses.instances import NUM_TARGETS, instance_loss, instance_targets
 from model.masks import Image, components, resize_area, resize_nearest
-from model.masks.boxes import box_areas, box_iou
 from model.networks.foreground_network import CELL_PX
 from model.networks.instance_network import InstanceNetwork
 from model.types import LossTerms
-from model.video import TrackerConfig
 from model.video.tracking.atlas import Tile, pack, tiles_of
-from model.video.tracking.detection import detect
-from model.video.tracking.identities import assign
-from tasks.footage.rendering.cameras import CameraObjects, Crowd, Kind, camera_crowd, random_crowd
+from tasks.footage.rendering.cameras import Crowd, Kind, random_crowd
 
 _MIN_AREA_PX = 7
-_NUM_SCORED = 150
-_MIN_VISIBLE = 0.15  # of its box, for an object to count as missed
 
 CrowdSample = tuple[Tile, Float[np.ndarray, "7 h w"]]
 """A tile and its targets."""
@@ -53,28 +47,6 @@ def crowd_loss(network: InstanceNetwork, samples: Sequence[CrowdSample]) -> Loss
         targets[:, *place] = own
     *inputs, wanted = (torch.from_numpy(each).to(network.head.weight.device) for each in (*atlas[:2], targets))
     return instance_loss(network(*inputs), wanted)
-
-
-def detection_quality(networks: Sequence[InstanceNetwork], camera: CameraObjects) -> list[float]:
-    """Score folded networks on the same pasted crowds, from 0 to 1.
-
-    A crowd's score is the panoptic quality (Kirillov et al., 2019) of the boxes: their F1 at an IoU of 0.5, in which a
-    match counts as its IoU. All crowds weigh the same, so a network cannot win by splitting single objects.
-    """
-    rng = np.random.default_rng(0)
-    crowds = (camera_crowd(rng, camera) for _ in range(_NUM_SCORED))
-    return [float(mean) for mean in np.mean([[_quality(each, crowd) for each in networks] for crowd in crowds], 0)]
-
-
-def _quality(network: InstanceNetwork, crowd: Crowd) -> float:
-    config = TrackerConfig()
-    areas = np.bincount(crowd.ids[crowd.mask], minlength=len(crowd.boxes))[1:]
-    found = detect(crowd.image, crowd.mask, network, config.min_area)
-    iou = box_iou(crowd.boxes[1:], found.boxes[found.scores >= config.min_score])
-    matches = assign(iou * (iou > 0.5))
-    counts = areas > _MIN_VISIBLE * box_areas(crowd.boxes[1:])
-    counts[list(matches)] = True
-    return float(2 * sum(iou[pair] for pair in matches.items()) / max(1, counts.sum() + iou.shape[1]))
 
 
 def _targets(tile: Tile, crowd: Crowd) -> Float[np.ndarray, "7 h w"]:

@@ -35,6 +35,7 @@ TEACHERS: dict[str, PredictorConfig] = {
         replace(presets.DEFAULT, name="default-sam2", sam2=Sam2Tracking()),
     )
 }
+HEAD_PREFIX = "head-"
 _CONTEXT = "window"  # the footage that a teacher sees; under earlier keys it was sometimes the whole clip
 _PIN = "#sha256="
 
@@ -54,12 +55,12 @@ def unpinned_teacher(name: str) -> str:
 def teacher_files(name: str, settings: Settings) -> ModelFiles:
     """Read a trained teacher. Raises ConfigError if it is missing or of another kind, or no longer the pinned one."""
     reference, _, sha256 = name.partition(_PIN)
-    expected = f"method.teacher={reference}: expected {', '.join(TEACHERS)}, or a model of the preset gwm or things"
+    expected = f"teacher {reference}: expected {', '.join(TEACHERS)}, or a model of the preset gwm, detector or things"
     try:
         files = read_model_files(str(resolve_model(reference, settings)))
     except ModelNotFoundError as error:
         raise ConfigError(f"{expected}; {error}") from error
-    if files.experiment.method.predictor not in ("cue", "objectness"):
+    if files.experiment.method.predictor not in ("cue", "objectness", "objects"):
         raise ConfigError(f"{expected}, but this is one of {files.experiment.name}")
     if sha256 not in ("", files.weights_sha256):
         raise ConfigError(f"the teacher {reference} has been replaced since this training started; start it again")
@@ -76,6 +77,11 @@ def teacher_key(name: str) -> str:
     weights = read_description(motion)["weights_sha256"]
     networks = describe_networks(preset, read_experiment(motion).method, weights, None)
     return f"{name}-{_digest(RELEASE, values_of(preset), networks, _CONTEXT)}"
+
+
+def head_key(weights_sha256: str) -> str:
+    """Return the folder name of the pseudo-labels that a default training's head makes for its detector."""
+    return HEAD_PREFIX + _digest(teacher_key(presets.DEFAULT.name), values_of(presets.GUIDED), weights_sha256)
 
 
 def producer_key(teacher: str, tokens: FrozenTokens | None) -> str:

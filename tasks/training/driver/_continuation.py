@@ -2,10 +2,12 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
 
+from model.methods import StudentConfig, build_method
+from model.methods._internal import DetectorConfig
 from tasks._presets import Override
-from tasks.dataset import DatasetSnapshot
+from tasks.dataset import DatasetPin, DatasetSnapshot, open_dataset
 from tasks.experiment import ExperimentConfig
 from tasks.registry import flatten, same_architecture
 from tasks.training.data import held_out, percent_to_hold_out, unpinned_teacher
@@ -17,25 +19,27 @@ _FORMER_LOSS_WEIGHT = 2.0  # of the preset gwm in 0.4.0
 def inherited_overrides(trained: ExperimentConfig, preset: ExperimentConfig) -> list[Override]:
     """Return the overrides that turn a preset into a model's stored experiment, except for steps that grow.
 
-    A legacy student gets none, so that today's preset replaces it.
+    Of a student, only the teacher is passed on to the detector that today's preset trains.
     """
+    if isinstance(trained.method, StudentConfig) and not isinstance(preset.method, StudentConfig):
+        teacher = unpinned_teacher(trained.method.teacher)
+        return [Override("teacher.preset", teacher)] if teacher != preset.teacher.preset else []
     if trained.method.is_causal != preset.method.is_causal:
         return []
     stored, shipped = (flatten(each.model_dump(mode="json")) for each in (trained, preset))
     if trained.teacher.steps_per_keyframe:
         del stored["optimisation.num_steps"]
-    if stored.get("method.crowds", 0) is None:  # of an earlier release, whose steps went to the foreground alone
-        del stored["method.crowds"], stored["method.episode_frames"]
+    if isinstance(trained.method, DetectorConfig):  # these follow the present hardware and request
+        del stored["optimisation.global_batch_size"], stored["teacher.steps_per_keyframe"]
+        del stored["method.learns_from_head"]
     if stored.get("method.learns_from_footage") is False:  # of an earlier release, which only copied its teacher
         del stored["method.learns_from_footage"]
         if stored["method.loss_weight"] == _FORMER_LOSS_WEIGHT:
             del stored["method.loss_weight"]
     if (stored.get("method.dino.decoder"), shipped.get("method.dino.decoder")) == ("upsampling", "linear"):
         del stored["method.dino.decoder"]  # a former default, whose frozen convolutions hide the objects of a new field
-    if "method.teacher" in stored:  # an alias may name a better teacher by now
-        stored["method.teacher"] = unpinned_teacher(str(stored["method.teacher"]))
-    if stored.get("method.bundled_fraction", 0) is None:
-        del stored["method.bundled_fraction"]
+    for key in stored.keys() & {"method.teacher", "teacher.preset"}:  # an alias may name a better teacher by now
+        stored[key] = unpinned_teacher(str(stored[key]))
     return [Override(key, value) for key, value in stored.items() if value != shipped.get(key)]
 
 
@@ -53,11 +57,24 @@ def hold_out(wanted: ExperimentConfig, champion: ExperimentConfig | None, snapsh
     return [Override("data.held_out_percent", percent)]
 
 
-def can_fine_tune(trained: ExperimentConfig, wanted: ExperimentConfig, is_static: Callable[[], bool]) -> bool:
+def stored_gap_overrides(wanted: ExperimentConfig, pins: Sequence[DatasetPin]) -> list[Override]:
+    """Return the override that trains on the stored gaps of excerpts, if these lack the gaps of a paper's preset."""
+    stored = [open_dataset(pin.uri, pin.version) for pin in pins if not pin.uri.startswith("scenes:")]
+    recipes = {video.recipe for snapshot in stored for video in snapshot.videos}
+    lacks_gaps = any(each.excerpt_budget and each.gaps and set(wanted.data.gaps) - set(each.gaps) for each in recipes)
+    reads_pairs = lacks_gaps and not plan_training(wanted).teacher and "flow" in build_method(wanted.method).reads
+    return [Override("data.gaps_from", "recipe")] if reads_pairs else []
+
+
+def can_fine_tune(
+    trained: ExperimentConfig, wanted: ExperimentConfig, is_static: Callable[[], bool] = lambda: True
+) -> bool:
     """Return whether a training can start from a model: if both have the same architecture.
 
     A legacy student of moving cameras is fine-tuned all the same, because today's student needs static ones.
     """
+    if isinstance(trained.method, DetectorConfig) and isinstance(wanted.method, DetectorConfig):
+        return trained.method.width <= wanted.method.width
     is_legacy = trained.method.name == wanted.method.name and trained.method.is_causal != wanted.method.is_causal
     are_students = trained.method.is_causal and wanted.method.is_causal  # with an instance network or without
     return are_students or same_architecture(trained, wanted) or (is_legacy and not is_static())

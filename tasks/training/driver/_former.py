@@ -8,6 +8,7 @@ from model.methods import MethodConfig
 from tasks._legacy.settings import tell
 from tasks._presets import Override
 from tasks.dataset import DatasetPin
+from tasks.errors import ConfigError
 from tasks.experiment import ExperimentConfig, resolve_experiment
 from tasks.registry import absolute_reference, read_experiment, resolve_model
 from tasks.settings import Settings
@@ -24,8 +25,19 @@ _ON_DINOV2 = {
     "optimisation.global_batch_size": 8,
     "optimisation.learning_rate": 0.003,
 }
-_PRESETS: dict[str, dict[str, object]] = {  # of b47bc6c
-    "realtime": {
+_CAUSAL = {"name": "realtime", "network": "causal", "crowds": 10, "bundled_fraction": 0.3, "episode_frames": 2}
+_STUDENT: dict[str, object] = {  # realtime of 0.5.0
+    "teacher": {},
+    "method": _CAUSAL,
+    "optimisation": {"optimiser": "muon", "num_steps": 400, "learning_rate": 5e-4, "warmup_steps": 20},
+    "optimisation.gradient_clip_norm": 2.0,
+    "recording": {"checkpoint_every_steps": 50, "pictures_every_steps": 200},
+}
+_STUDENTS: list[dict[str, object]] = [
+    _STUDENT,
+    {**_STUDENT, "method": {**_CAUSAL, "sees_faint": True}},  # its choice for hazy footage
+    {  # of b47bc6c
+        "teacher": {},
         "method": {"name": "realtime", "max_pixels": 61440},
         "data": {"gaps": [1], "cache_mb": 0},
         "optimisation": {"optimiser": "muon", "num_steps": 1800, "learning_rate": 0.012, "warmup_steps": 30},
@@ -33,6 +45,8 @@ _PRESETS: dict[str, dict[str, object]] = {  # of b47bc6c
         "optimisation.precision": "auto",
         "recording": {"checkpoint_every_steps": 250, "pictures_every_steps": 1800},
     },
+]
+_PRESETS: dict[str, dict[str, object]] = {  # of b47bc6c
     "gwm_dinov2": {**_ON_DINOV2, "optimisation.num_steps": 400},
     "imas_dinov2": {
         **_ON_DINOV2,
@@ -65,26 +79,39 @@ def restoring_overrides(
         legacy = _restored(preset, [*_ONLY_TEACHER, *overrides]).stages()[0]
         wanted = Training(experiment=legacy, datasets=tuple(datasets), initial_model=start)
         return _ONLY_TEACHER if unfinished_steps(settings.runs_root, wanted, of_any_release=True) else ()
-    values = _PRESETS.get("realtime" if preset.method.is_causal else preset.name, {})
-    if not (earlier := [Override(key, value) for key, value in values.items()]):
-        return ()
+    is_realtime = getattr(preset.method, "for_streams", False)
+    for values in _STUDENTS if is_realtime else filter(None, [_PRESETS.get(preset.name)]):
+        earlier = [Override(key, value) for key, value in values.items()]
+        try:
+            legacy = _restored(preset, [*earlier, *overrides])
+        except ConfigError:  # the overrides fit only today's preset
+            continue
+        if _is_continued(legacy, _restored(preset, earlier), datasets, initial_model, settings):
+            tell(
+                f"continuing a model of an earlier release; a new training of {preset.name} would start another network"
+            )
+            return earlier
+    return ()
+
+
+def _is_continued(
+    legacy: ExperimentConfig,
+    shipped: ExperimentConfig,
+    datasets: Sequence[DatasetPin],
+    initial_model: str | None,
+    settings: Settings,
+) -> bool:
     if initial_model is not None:
         method = read_experiment(location(resolve_model(initial_model, settings))).method
-        is_earlier = _network_of(method) == _network_of(_restored(preset, earlier).method)
-        is_continued = is_earlier and method.name == preset.method.name
-    else:
-        legacy = with_weight_hashes(_restored(preset, [*earlier, *overrides]), settings).stages()[0]
-        name = generated_id(legacy, datasets, None)
-        run = find_run_folder(settings.runs_root, name, Training(experiment=legacy, datasets=tuple(datasets)))
-        is_continued = run.read("result") is None and latest_checkpoint(run.checkpoints) is not None
-    if is_continued:
-        tell(f"continuing a model of an earlier release; a new training of {preset.name} would start another network")
-    return earlier if is_continued else ()
+        return method.name == shipped.method.name and _network_of(method) == _network_of(shipped.method)
+    legacy = with_weight_hashes(legacy, settings).stages()[0]
+    name = generated_id(legacy, datasets, None)
+    run = find_run_folder(settings.runs_root, name, Training(experiment=legacy, datasets=tuple(datasets)))
+    return run.read("result") is None and latest_checkpoint(run.checkpoints) is not None
 
 
 def _restored(preset: ExperimentConfig, overrides: Sequence[Override]) -> ExperimentConfig:
-    base = {"name": preset.name} if preset.method.is_causal else preset.model_dump(mode="json")
-    return resolve_experiment(base, overrides)
+    return resolve_experiment(preset.model_dump(mode="json"), overrides)
 
 
 def _network_of(method: MethodConfig) -> tuple[object, ...]:

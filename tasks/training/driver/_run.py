@@ -24,6 +24,8 @@ class TrainingRun:
         initial_model: reference of the model that the first stage starts from.
         training_id: of the first stage; None derives it from the other fields.
         sample: the windows of a training with a teacher; with None, every worker computes them.
+        _host_id: the training whose MLflow run this one shares, as its second model.
+        _head_labels: the key of the pseudo-labels that the model of that training has made.
     """
 
     stages: tuple[ExperimentConfig, ...]
@@ -31,11 +33,13 @@ class TrainingRun:
     initial_model: str | None = None
     training_id: str | None = None
     sample: WindowSample | None = None
+    _host_id: str | None = None
+    _head_labels: str | None = None
 
     @cached_property
     def plan(self) -> TrainingPlan:
         """What the stages need around the training loop."""
-        return plan_training(self.stages[-1], self.sample)
+        return plan_training(self.stages[-1], self.sample, self._head_labels)
 
 
 def generated_id(experiment: ExperimentConfig, datasets: Sequence[DatasetPin], initial_model: str | None) -> str:

@@ -16,6 +16,7 @@ import torch
 
 from model.foreground import count_roles
 from model.methods import StudentConfig, build_method
+from model.methods._internal import DetectorConfig
 from tasks._presets import Override
 from tasks.compute import select_device
 from tasks.errors import ConfigError, StorageError
@@ -30,9 +31,9 @@ from tasks.registry import (
     publish_copy,
     read_description,
     read_experiment,
-    register_model,
     resolve_model,
 )
+from tasks.registry._internal import register_logged
 from tasks.settings import Settings
 from tasks.storage import location, prove_writable
 from tasks.training.data import pinned_teacher, require_flow
@@ -74,6 +75,7 @@ class TrainingResult:
         resumed_from_step: 0 for a new run.
         already_finished: an earlier call had completed the run.
         unsent: a message for the user if MLflow was unreachable; ``run_id`` and ``logged_model`` may then be None.
+        _choice: why a default training has preferred this model to the one in the folder ``_other_model_uri``.
     """
 
     training_id: str
@@ -90,6 +92,8 @@ class TrainingResult:
     resumed_from_step: int = 0
     already_finished: bool = False
     unsent: str | None = None
+    _choice: str | None = None
+    _other_model_uri: str | None = None
 
     @property
     def reference(self) -> str | None:
@@ -202,7 +206,7 @@ def _train_stage(
     finished = run.read("result")
     if finished is not None:
         result = known_fields(TrainingResult, {**finished, "already_finished": True, "model_uri": run.model.uri})
-        return _registered(result, run, settings, register_as)
+        return registered(result, settings, register_as)
     job = with_mlflow_run(
         TrainingJob(
             training_id=name,
@@ -215,11 +219,13 @@ def _train_stage(
             mlflow_run_id=None,
             settings=settings,
             sample=inputs.sample,
+            _host_id=inputs._host_id,
+            _head_labels=inputs._head_labels,
         )
     )
     with _failure_recorded(job):
         result = _train(job, on_progress)
-    reported = report_with_retries(run, lambda: _registered(_log_result(job, result), run, settings, register_as))
+    reported = report_with_retries(run, lambda: registered(_log_result(job, result), settings, register_as))
     return replace(result, unsent=reported) if isinstance(reported, str) else reported
 
 
@@ -228,6 +234,10 @@ def with_weight_hashes(experiment: ExperimentConfig, settings: Settings) -> Expe
     method = experiment.method.pinned(lambda name: fetch_weights(name, cache=settings.weights_path).sha256)
     if isinstance(method, StudentConfig):
         method = replace(method, teacher=pinned_teacher(method.teacher, settings))
+    if isinstance(method, DetectorConfig):
+        teacher = experiment.teacher.model_copy(update={"preset": pinned_teacher(experiment.teacher.preset, settings)})
+        method = replace(method, learned_from_sam2=method.learned_from_sam2 or teacher.preset.endswith("-sam2"))
+        experiment = experiment.model_copy(update={"teacher": teacher})
     return experiment.model_copy(update={"method": method})
 
 
@@ -310,14 +320,14 @@ def _publish_model(job: TrainingJob, last: Checkpoint) -> None:
         publish_copy(last.folder, job.run.model, roles)
 
 
-def _registered(result: TrainingResult, run: RunFolder, settings: Settings, register_as: str | None) -> TrainingResult:
+def registered(result: TrainingResult, settings: Settings, register_as: str | None) -> TrainingResult:
     """Register the model under ``register_as`` unless that was done before."""
     if register_as is None or result.registered_as == register_as or result.run_id is None:
         return result
-    model = register_model(settings, name=register_as, run_id=result.run_id)
+    model = register_logged(settings, name=register_as, logged_model=result.logged_model or f"runs:/{result.run_id}")
     open_run(settings, result.run_id).set_tags({"gwm.registered_as": model.reference})
     found = {**vars(result), "registered_as": model.name, "registered_version": model.version}
-    run.write("result", {**found, "already_finished": False})
+    RunFolder(root=location(result.model_uri).parent).write("result", {**found, "already_finished": False})
     return TrainingResult(**found)
 
 

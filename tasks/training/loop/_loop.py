@@ -35,7 +35,6 @@ from tasks.training.data import (
     Sample,
     TrainingLoader,
 )
-from tasks.training.data._internal import DetectorRounds
 from tasks.training.loop._checkpoint_writer import CheckpointWriter
 from tasks.training.loop._recorder import Recorder, training_picture
 from tasks.training.loop._roles import foreground_finder
@@ -71,7 +70,7 @@ def training_loop(job: TrainingJob, worker: WorkerContext, on_progress: Progress
     torch.set_num_threads(job.settings.train_threads or max(1, num_cpus() // worker.local_world_size))
     cv2.setNumThreads(1)  # the loader has threads of its own
     checkpoint = _agreed_checkpoint(job, worker)
-    plan = plan_training(job.experiment, job.sample)
+    plan = plan_training(job.experiment, job.sample, job._head_labels)
     method = _build(job, plan, worker, begins=checkpoint is None)
     optimiser = build_optimiser(method, config)
     refinement = _refinement(method, job.experiment.refinement, worker)
@@ -126,8 +125,8 @@ def _feed(
     config = job.experiment.optimisation
     if plan.episodes:
         tuning = plan.episodes(job.datasets, method)
-        labeller = tuning.labeller if isinstance(tuning, DetectorRounds) else None
-        return _Feed(tuning, tuning.batches(config, start, worker.rank, worker.world_size), tuning.picture, labeller)
+        batches = tuning.batches(config, start, worker.rank, worker.world_size)
+        return _Feed(tuning, batches, tuning.picture, tuning.labeller)
     objective = Objective(refinement or method, plan.mask_terms(method))
     reader = plan.pairs(job.datasets)
     loader = TrainingLoader(

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import re
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Sequence, Set
 from contextlib import suppress
 
 from tasks.dataset import DatasetPin
@@ -78,6 +78,15 @@ def unfinished_steps(runs_root: str, wanted: Training, *, of_any_release: bool =
         is_earlier = of_any_release or not started.datasets[0].content
         if is_same and is_earlier and not run.read("result") and run.has_same_footage(started):
             return started.experiment.optimisation.num_steps
+    return None
+
+
+def unfinished_config(runs_root: str, wanted: Training, free_keys: Set[str]) -> ExperimentConfig | None:
+    """Return the config of an unfinished run that differs from ``wanted`` only in settings with these last names."""
+    for run, started in _runs_named(runs_root, f"(.*-)?{re.escape(wanted.experiment.name)}"):
+        is_same = {key.rpartition(".")[2] for key in started.changes(wanted)} <= free_keys
+        if is_same and not run.read("result") and latest_checkpoint(run.checkpoints) and run.has_same_footage(started):
+            return started.experiment
     return None
 
 

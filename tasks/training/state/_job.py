@@ -28,6 +28,8 @@ class TrainingJob:
         mlflow_run_id: None if MLflow was unreachable when the attempt started.
         initial_files: the contents of ``initial_model``, for the workers of a cluster, which may not see its store.
         sample: the windows of a training with a teacher.
+        _host_id: the training whose MLflow run this one shares, as its second model.
+        _head_labels: the key of the pseudo-labels that the model of that training has made.
     """
 
     training_id: str
@@ -41,6 +43,8 @@ class TrainingJob:
     settings: Settings
     initial_files: ModelFiles | None = None
     sample: WindowSample | None = None
+    _host_id: str | None = None
+    _head_labels: str | None = None
 
     @property
     def run(self) -> RunFolder:

@@ -28,6 +28,7 @@ from tasks.registry import (
     flatten,
     open_run,
 )
+from tasks.registry._internal import RIVAL
 from tasks.storage import Location
 from tasks.training.state._job import TrainingJob
 from tasks.training.state._run_folder import RunFolder
@@ -100,9 +101,14 @@ def with_mlflow_run(job: TrainingJob) -> TrainingJob:
 def open_mlflow_run(job: TrainingJob) -> TrackedRun:
     """Return the job's MLflow run, creating it if needed. Raises StorageError if MLflow is unreachable."""
     if job.mlflow_run_id is not None:
-        return open_run(job.settings, job.mlflow_run_id)
+        run = open_run(job.settings, job.mlflow_run_id)
+        return run._part(RIVAL) if job._host_id else run
     description = job.recorded.model_dump(mode="json")
-    run = find_or_create_run(job.settings, job.training_id, tags=_tags(job), params=flatten(description))
+    if job._host_id:
+        run = find_or_create_run(job.settings, job._host_id, tags={}, params=flatten({RIVAL: description}))._part(RIVAL)
+        run.set_tags({**_tags(job), "gwm.training_id": job.training_id})
+    else:
+        run = find_or_create_run(job.settings, job.training_id, tags=_tags(job), params=flatten(description))
     run.log_json("experiment.json", description)
     run.log_datasets(job.datasets)
     return run

@@ -1,4 +1,4 @@
-"""A student from a dataset to masks: pseudo-labels, training, the report, and the gate's evidence."""
+"""A legacy student from a dataset to masks: pseudo-labels, training, the report, and the gate's evidence."""
 
 import json
 import shutil
@@ -10,6 +10,7 @@ import cv2
 import numpy as np
 import pytest
 import torch
+import yaml
 
 import gwm
 from model.methods import StudentConfig, build_method
@@ -32,11 +33,13 @@ from tasks.training import (
     can_fine_tune,
     continued_overrides,
     legacy_overrides,
+    plan_training,
     teacher_files,
     train,
+    train_stages,
     with_weight_hashes,
 )
-from tasks.training.data import FineTuning, _crowds, student_windows, window_material
+from tasks.training.data import FineTuning, student_windows, window_material
 from tasks.training.loop import _loop
 from tasks.watch._models import load_watch_model
 from tasks.weights import FOREGROUND_NETWORK, GWM_MODEL, INSTANCE_NETWORK, THINGS_MODEL
@@ -63,6 +66,14 @@ TREE = {
 }
 
 
+PRESET_OF_0_5 = """
+method: {name: realtime, network: causal, crowds: 10, bundled_fraction: 0.3, episode_frames: 2}
+data: {gaps: [1]}
+optimisation: {optimiser: muon, num_steps: 400, learning_rate: 5.0e-4, gradient_clip_norm: 2.0, warmup_steps: 20}
+recording: {checkpoint_every_steps: 50, pictures_every_steps: 200}
+"""
+
+
 def frame_of(camera, index):
     """A red square crosses the textured scene of a static camera. The first frame, a stream's plate, is empty."""
     scene = np.random.default_rng(camera).integers(40, 160, (HEIGHT // 4, WIDTH // 4, 3), np.uint8)
@@ -87,11 +98,6 @@ def trained(tmp_path_factory):
     return SimpleNamespace(dataset=dataset, settings=settings, labelled=labelled, result=result)
 
 
-@pytest.fixture(autouse=True)
-def few_scored_crowds(monkeypatch):
-    monkeypatch.setattr(_crowds, "_NUM_SCORED", 8)
-
-
 def test_only_new_footage_is_labelled(trained):
     assert trained.labelled == [NUM_FRAMES, 22, 0]
     assert has_static_cameras(open_dataset(trained.dataset))
@@ -105,12 +111,24 @@ def test_the_bundled_weights_are_fine_tuned_with_frozen_statistics(trained):
         assert (0 < change < 0.01) if name in dict(tuned.named_parameters()) else change == 0, name
 
 
-@pytest.mark.parametrize(("overrides", "sees_faint"), [([], True), (["method.sees_faint=false"], False)])
-def test_a_student_of_hazy_footage_must_be_sure_of_its_objects(overrides, sees_faint, tmp_path, monkeypatch):
-    monkeypatch.setattr(training_data, "frame_of", lambda camera, index: 100 + frame_of(camera, index) // 8)
-    dataset = write_dataset(tmp_path / "dataset", num_frames=(NUM_FRAMES,), gaps=())
-    request = TrainingRequest(datasets=[(dataset, 0)], preset="realtime", overrides=overrides)
-    assert resolve(request, local_settings(tmp_path)).stages[0].method.sees_faint == sees_faint
+def test_the_preset_realtime_trains_a_detector_and_accepts_the_settings_of_a_student(capsys):
+    given = ["method.teacher=quick", "method.labelled_frames=99", "method.max_pixels=5000", "method.sees_faint=true"]
+    config = load_experiment("realtime", EXPERIMENTS, given)
+    assert (config.method.name, config.method.max_pixels) == ("detector", 5000)
+    assert (config.teacher.preset, config.teacher.max_frames) == ("quick", 99)
+    assert "method.sees_faint has no effect" in capsys.readouterr().err
+    assert plan_training(config).baseline() == realtime_files()
+
+
+def test_an_unfinished_student_of_the_last_release_is_continued(trained, monkeypatch):
+    recorded = {"name": "realtime", **yaml.safe_load(PRESET_OF_0_5)}
+    given = ["method.teacher=no-features-quick", "method.crowds=1", "optimisation.num_steps=2"]
+    given += ["optimisation.global_batch_size=2", "recording.checkpoint_every_steps=1"]
+    request = TrainingRequest(datasets=[(trained.dataset, None)], preset="realtime", overrides=given)
+    assert resolve(request, trained.settings).stages[0].method.name == "detector"
+    with interrupt_at(1, monkeypatch):
+        train(resolve_experiment(recorded, given), trained.dataset, None, trained.settings)
+    assert train_stages(resolve(request, trained.settings), trained.settings).resumed_from_step == 1
 
 
 @pytest.mark.parametrize("sees_faint", [False, True])
@@ -151,9 +169,9 @@ def test_the_instance_network_is_fine_tuned_and_used(trained):
         assert torch.equal(user.instances.head.weight, tuned.head.weight)
 
 
-def test_an_earlier_student_is_retrained_with_crowds():
-    earlier = load_experiment("realtime", EXPERIMENTS, ["method.crowds=null", "method.episode_frames=6"])
-    assert continued_overrides(earlier, load_experiment("realtime", EXPERIMENTS)) == []
+def test_a_student_passes_its_teacher_on_to_a_detector():
+    preset = load_experiment("realtime", EXPERIMENTS)
+    assert continued_overrides(resolve_experiment(TREE), preset) == ['teacher.preset="no-features-quick"']
 
 
 def test_every_batch_has_a_rendered_scene_and_is_the_same_for_any_number_of_workers(trained):
@@ -234,23 +252,18 @@ def test_the_report_is_made_once_and_logged(trained):
     assert run._client.get_run(run.run_id).data.metrics["student/agreement"] == report.agreement
 
 
-def test_the_gate_scores_a_student_against_its_teacher(trained):
+def test_the_gate_scores_a_student_like_any_model(trained):
     evidence = gather_evidence([trained.result.model_uri] * 2, trained.dataset, 1, percent=10)
-    assert (evidence.reference, evidence.held_out, len(evidence.clips)) == ("teacher", False, 2)
+    assert (evidence.reference, evidence.held_out, len(evidence.clips)) == ("fit", False, 2)
     assert all(clip.challenger == clip.champion and clip.likeness == 1 for clip in evidence.clips)
     assert "too few to compare" in decide(evidence, GateRule()).reason
-
-
-def test_the_bundled_model_stands_in_for_a_champion_that_runs_in_the_teacher(trained):
-    evidence = gather_evidence([trained.result.model_uri, str(GWM_MODEL)], trained.dataset, 0)
-    assert (evidence.baseline, evidence.challenges_trained) == ("the bundled model", True)
 
 
 def test_the_bundled_model_is_the_champion_if_the_first_student_is_worse(trained):
     settings = trained.settings
     verdict = judge_training(trained.result, settings)
     assert verdict.sentence.startswith("no measurable difference from the bundled model")
-    assert all(clip.challenger.instances > 0 < clip.champion.instances for clip in verdict.evidence.clips)
+    assert all(clip.challenger.objects > 0 < clip.champion.objects for clip in verdict.evidence.clips)
     first = register_model(settings, name="cameras", run_id=trained.result.run_id)
     assert not promote_if_first(first.reference, settings, measure=lambda: students((-0.1, 0))).promoted
     champion = "models:/cameras@champion"
@@ -261,7 +274,7 @@ def test_the_bundled_model_is_the_champion_if_the_first_student_is_worse(trained
 
 def test_missing_pseudo_labels_and_a_missing_teacher_are_explained(trained):
     experiment = resolve_experiment(TREE, ["method.teacher=default"])
-    with pytest.raises(WeightsError, match=r"--set method\.teacher=no-features"):
+    with pytest.raises(WeightsError, match=r"--set teacher\.preset=no-features"):
         label_datasets(experiment, [open_dataset(trained.dataset).pin], trained.settings)
     with pytest.raises(DatasetError, match="gwm train and gwm retrain compute them"):
         train(experiment, trained.dataset, None, trained.settings)
@@ -297,5 +310,5 @@ def test_a_trained_model_teaches_a_student(trained, tmp_path, monkeypatch):
 
 @pytest.mark.parametrize("name", ["defualt", "realtime"])
 def test_a_wrong_teacher_is_explained(name, tmp_path):
-    with pytest.raises(ConfigError, match=f"method.teacher={name}: expected default, quick"):
+    with pytest.raises(ConfigError, match=f"teacher {name}: expected default, quick"):
         with_weight_hashes(resolve_experiment(TREE, [f"method.teacher={name}"]), local_settings(tmp_path))

@@ -1,7 +1,5 @@
 """Which frames the gate scores, what its score rewards, and what its page shows."""
 
-from types import SimpleNamespace
-
 import cv2
 import numpy as np
 import pytest
@@ -11,14 +9,16 @@ from model.video import changes_in
 from pipelines.runtime import EXPERIMENTS
 from tasks.dataset import open_dataset
 from tasks.dataset.keyframes import training_views
+from tasks.dataset.pseudo_labels import write_pseudo_labels
 from tasks.experiment import load_experiment
+from tasks.promotion._compare import Comparison
 from tasks.promotion._cues import CueExtractor, score_masks
-from tasks.promotion._excerpts import choose_excerpts
+from tasks.promotion._excerpts import Segmented, choose_excerpts
 from tasks.promotion._pictures import ADDED, REMOVED, difference_picture
-from tasks.promotion._verdict import _conclude
-from tasks.training import plan_training
-from tests.tasks.promotion.test_decide import gains
-from tests.tasks.support.training_data import write_dataset
+from tasks.registry import realtime_files
+from tasks.training import plan_training, teacher_key
+from tests.tasks.distillation.test_student import frame_of as textured_frame
+from tests.tasks.support.training_data import local_settings, write_dataset
 
 
 @pytest.mark.slow
@@ -76,13 +76,26 @@ def test_a_model_wins_by_a_moving_object_that_its_teacher_misses(with_features, 
         assert mask_quality(wrong, cues) < mask_quality(both, cues) - 0.05
 
 
-@pytest.mark.parametrize(("over_head", "has_paid"), [(0.0, False), (0.05, True)])
-def test_training_gets_no_credit_for_the_gain_of_the_bundled_head(over_head, has_paid):
-    comparison = SimpleNamespace(against=lambda head: (gains(*[over_head] * 5), []))
-    head = plan_training(load_experiment("gwm", EXPERIMENTS)).bundled()
-    verdict = _conclude(comparison, gains(*[0.1] * 5, champion_is_teacher=True), head, "")
-    assert (verdict.outcome, verdict.has_paid) == ("better", has_paid)
-    assert f"the bundled head: mask quality {100 * over_head:+.2f}" in verdict.sentence
+@pytest.mark.slow
+def test_a_clear_outcome_needs_few_excerpts_and_the_teacher_does_not_run_again(tmp_path, monkeypatch):
+    monkeypatch.setattr("tests.tasks.support.training_data.frame_of", textured_frame)
+    pins = [open_dataset(write_dataset(tmp_path, num_frames=(16,) * 10, gaps=())).pin]
+    plan = plan_training(load_experiment("detector", EXPERIMENTS, ["teacher.preset=no-features-quick"]))
+    for window in plan.windows(pins).windows:
+        ids = np.stack([(textured_frame(0, frame)[..., 0] == 240) for frame in window.frames]).astype(np.uint8)
+        write_pseudo_labels(window, teacher_key(plan.teacher), 255 * ids, ids=ids.astype(np.uint16))
+    segmented = []
+
+    def find_nothing(spec, excerpts, settings):
+        segmented.extend(excerpts)
+        labels = (each.read_labels(teacher_key(plan.teacher)) for each in excerpts)
+        return [Segmented(masks=each.masks & False, ids=[0 * ids for ids in each.ids]) for each in labels]
+
+    monkeypatch.setattr("tasks.promotion._compare.segment_excerpts", find_nothing)
+    gate = Comparison(realtime_files(), plan, pins, local_settings(tmp_path))
+    evidence, _ = gate.against(None)
+    assert (len(gate.excerpts), len(segmented), len(evidence.clips)) == (10, 8, 8)
+    assert {(clip.challenger.objects, clip.champion.objects) for clip in evidence.clips} == {(0, 1)}
 
 
 def test_added_and_removed_pixels_have_colours_of_their_own():

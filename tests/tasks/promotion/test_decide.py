@@ -7,6 +7,7 @@ import pytest
 from scipy.stats import t, ttest_1samp
 
 from tasks.promotion import BenchmarkScores, DecisionRecord, GateRule, decide, paired_difference
+from tasks.promotion._decide import is_clear
 from tests.tasks.promotion.test_former_rule import compared, students
 
 RULE = GateRule()
@@ -56,6 +57,22 @@ def test_decisions_of_format_6_keep_their_rule():
         assert record.replayed().reason.endswith(reason)
 
 
+def with_objects(evidence, gain):
+    def counted(clip):
+        own = replace(clip.challenger, objects=0.5 + gain)
+        return replace(clip, challenger=own, champion=replace(clip.champion, objects=0.5))
+
+    return replace(evidence, clips=tuple(map(counted, evidence.clips)))
+
+
+def test_a_comparison_stops_early_only_if_further_clips_would_hardly_change_it():
+    assert is_clear(gains(*[0.1] * 8), RULE)
+    assert is_clear(gains(*[-0.1] * 8), RULE)
+    assert not is_clear(of_kinds([0.3] * 4, [0.05, -0.05, 0.05, -0.05]), RULE)  # the earlier footage may be worse
+    trials = np.random.default_rng(0).normal(0, 0.05, (300, 32)).tolist()
+    assert np.mean([any(is_clear(gains(*each[:count]), RULE) for count in (8, 16, 32)) for each in trials]) < 0.05
+
+
 LABELLED = BenchmarkScores(name="davis16", challenger=dict.fromkeys("abcde", 0.8), champion=dict.fromkeys("abcde", 0.7))
 
 
@@ -85,6 +102,11 @@ LABELLED = BenchmarkScores(name="davis16", challenger=dict.fromkeys("abcde", 0.8
         (gains(champion_is_teacher=True), False, "no held-out frame shows a moving object"),
         (gains(-0.3, -0.3, has_champion=False), True, "no champion yet"),
         (gains(has_champion=False, degenerate=1.0), False, "100% of its masks are empty or full"),
+        (with_objects(gains(*[-0.05] * 5), 0.25), True, "object F1 and mask quality +10.00"),
+        (with_objects(gains(*[0.02] * 5), -0.1), False, "worse than the champion"),
+        (gains(*[0.001] * 5, is_faster=True), True, "at equal accuracy, the faster model wins"),
+        (gains(*[-0.015] * 5, is_faster=True), False, "worse than the champion"),
+        (gains(-0.3, *[0.03] * 4, is_faster=True), False, "falls by 3.6 points on average"),
         (students((0, 0.1), (0, 0.1)), True, "better than the bundled model: IoU with teacher masks averaged with"),
         (students((0, 0.1), (0, 0.1), held_out=False), True, "no measurable difference"),
         (of_one_camera(students((0.1, 0.3), *[(0.1, -0.03)] * 3)), False, "falls by 3.0 points on the camera 1"),
@@ -98,5 +120,5 @@ def test_decisions_and_their_replay(evidence, promote, reason):
     assert reason in decision.reason
     fields = {"key": "", "kind": "gate", "model": "", "challenger": "", "champion": None, "reason": ""}
     stored = DecisionRecord(**fields, promoted=promote, evidence=evidence, rule=RULE).stored()
-    assert stored["format"] == 7
+    assert stored["format"] == 8
     assert DecisionRecord.model_validate(stored).replayed() == decision

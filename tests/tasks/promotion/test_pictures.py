@@ -15,9 +15,9 @@ def compared(name, gain, added):
     before[:, 8:16, :8] = True
     after = before.copy()
     after[1, 8:16, added] = True
-    clip = Mock(baseline=Mock(masks=before), challenger=Mock(masks=after))
-    clip.measured = Mock(gain=gain, challenger=Mock(instances=None))
-    clip.excerpt = Mock(scored=(3, 7), read_images=lambda frames: [np.zeros((32, 32, 3), np.uint8)])
+    clip = Mock(baseline=Mock(masks=before, ids=before), challenger=Mock(masks=after, ids=after))
+    clip.measured = Mock(gain=gain)
+    clip.excerpt = Mock(scored=(3, 7), tracked=[3, 7], read_images=lambda frames: [np.zeros((32, 32, 3), np.uint8)])
     clip.excerpt.window.clip.clip = name
     return clip
 

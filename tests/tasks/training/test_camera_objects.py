@@ -7,11 +7,11 @@ import torch
 from model.masks import resize_linear
 from model.methods.realtime import Student, StudentConfig
 from model.networks.instance_network import InstanceNetwork
+from tasks._legacy.student.camera_objects import View, camera_kinds, cameras_of, view_of
 from tasks.experiment import OptimisationConfig
 from tasks.footage.rendering.cameras import Material, Specimen, camera_crowd
 from tasks.prediction import bundled_instances
-from tasks.training.data import FineTuning, _crowds, detection_quality
-from tasks.training.data._camera_objects import View, camera_kinds, cameras_of, view_of
+from tasks.training.data import FineTuning, detection_quality
 
 SIZE = (128, 192)
 
@@ -58,7 +58,7 @@ def test_crowds_keep_the_perspective() -> None:
 
 
 def test_a_damaged_detector_has_a_lower_quality(monkeypatch) -> None:
-    monkeypatch.setattr(_crowds, "_NUM_SCORED", 20)
+    monkeypatch.setattr("tasks._legacy.student.detection_quality._NUM_SCORED", 20)
     torch.manual_seed(0)
     (camera,) = cameras_of([View(plate(0), [track(1, 0.4)])])
     bundled, untrained = detection_quality([bundled_instances(), InstanceNetwork(for_cameras=True).eval()], camera)

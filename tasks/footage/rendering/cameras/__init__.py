@@ -5,7 +5,6 @@ subtraction and is not foreground: shadows, reflections, foliage, water, smoke, 
 haze, camera shake, parallax, captions, sensor noise and compression.
 """
 
-from tasks.footage.rendering.cameras._camera_crowds import camera_crowd
 from tasks.footage.rendering.cameras._crowds import Crowd, Kind, Sprite, drawn_kinds, random_crowd, sprite_of
 from tasks.footage.rendering.cameras._material import (
     CameraKind,
@@ -41,7 +40,6 @@ __all__ = [
     "Specimen",
     "Sprite",
     "animated_cut_out",
-    "camera_crowd",
     "cut_outs",
     "drawn_kinds",
     "mask_core",

@@ -11,7 +11,7 @@ from jaxtyping import Float
 from model.masks import object_extents
 from model.video._internal import BoxTrack
 from tasks.dataset.windows import Window
-from tasks.training.data._detector.labels import teacher_ids
+from tasks.training.data._detector.labels import Teachers, teacher_ids
 from tasks.training.data._detector.tracks import Kind
 
 _MIN_PIXELS = 40_000
@@ -33,12 +33,12 @@ class Resolution(NamedTuple):
     """The size of the teacher's small objects at that resolution."""
 
 
-def choose_resolution(windows: Sequence[Window], teacher: str, max_pixels: int | None) -> Resolution | None:
+def choose_resolution(windows: Sequence[Window], teachers: Teachers, max_pixels: int | None) -> Resolution | None:
     """Follow the lower quartile of the sizes of the teacher's objects; None if it has found none."""
     sizes = [
         (extent.area / ids.size) ** 0.5
         for window in windows
-        for ids in teacher_ids(window, teacher)[::8]
+        for ids in teacher_ids(window, teachers.key_for(window))[::8]
         for extent in object_extents(ids).values()
     ]
     if not sizes:

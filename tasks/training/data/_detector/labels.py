@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections import defaultdict
 from collections.abc import Iterator, Mapping, Sequence
 from functools import cached_property, partial
-from itertools import islice
+from itertools import chain, islice
 from typing import NamedTuple
 
 import cv2
@@ -13,18 +13,19 @@ import numpy as np
 import torch
 from jaxtyping import Float, Integer, UInt8
 
-from model.masks import Image, Mask, Region, regions_in, resize_linear, resize_nearest
+from model.masks import Image, Mask, Region, regions_in, resize_nearest
 from model.masks.boxes import Box, boxes_of
 from model.methods._internal import FrameDetector, tone_of
 from model.video import FRAME_RATE, ProbabilitySpool
-from model.video._internal import BoxTrack, Footage, changes, find_tracks, painted
-from model.video.background import difference
+from model.video._internal import BoxTrack, find_tracks, painted
 from model.video.camera import CameraMotion
 from model.video.tracking.multi_object import MultiObjectTracking
 from tasks.dataset._internal import read_label_array
-from tasks.dataset.frames import FrameReader
+from tasks.dataset.pseudo_labels import label_file
 from tasks.dataset.windows import Window
-from tasks.training.data._detector import tracks
+from tasks.storage import with_retries
+from tasks.training.data._detector import flow, tracks
+from tasks.training.data._detector.motion import Motion, read_footage
 from tasks.training.data._detector.tracks import Kind, window_of
 
 WEIGHT_UNIT = 100
@@ -35,9 +36,6 @@ MAX_LABELS = 200
 _FAR_CHANGE = 0.15  # near the objects it is 0: even 0.03 teaches a long training that the missed ones are background
 _CLUTTER = 2.0
 
-_MIN_CHANGE = 1.5  # in multiples of the noise
-_MIN_CHANGED = 0.3  # of the box of an object
-_MIN_DIFFERENCE = 2.0  # from a static plate: so many grey levels beyond this multiple of the usual difference
 _MARGIN = np.ones((9, 9), np.uint8)
 _RIM = np.ones((5, 5), np.uint8)
 _MAX_CUT_OUTS = 8  # of a track
@@ -60,16 +58,35 @@ CutOut = UInt8[np.ndarray, "_ _ 4"]
 """RGB with an opacity."""
 
 
+class Teachers(NamedTuple):
+    """The keys of the teacher's pseudo-labels, and of those that a head has made for some windows."""
+
+    teacher: str
+    head: str | None = None
+
+    def key_for(self, window: Window) -> str:
+        """Return the key by which a window is labelled."""
+        return self.head if self.head and with_retries(label_file(window, self.head).exists) else self.teacher
+
+
 class LabelledWindow:
     """A window with the teacher's tracks, and with those of a detector once ``add_tracks`` has run it."""
 
-    def __init__(self, window: Window, teacher: str, max_pixels: int, frames: Sequence[int]) -> None:
+    def __init__(self, window: Window, teachers: Teachers, max_pixels: int, frames: Sequence[int]) -> None:
         """``frames`` are the positions in the window that may be labelled."""
         self._frames = frames
-        self.footage = _footage(window, max_pixels)
-        self._ids = [resize_nearest(each, self.footage.size) for each in teacher_ids(window, teacher)]
+        self.footage = read_footage(window, max_pixels)
+        self._motion = Motion(self.footage, frames)
+        key = teachers.key_for(window)
+        self._is_from_head = key == teachers.head
+        self._ids = [resize_nearest(each, self.footage.size) for each in teacher_ids(window, key)]
         self.teacher = tracks.tracks_in(self._ids)
-        self._verified = [tracks.verified_frames(each, self._ids, self.footage.shifts) for each in self.teacher]
+        flows = flow.read_flows(window, self.footage.size) if self.teacher else {}
+        self._parts = [flow.parted(each, flows) for each in self.teacher]
+        self._verified = [
+            set() if parts else self._verify(track, flows)
+            for track, parts in zip(self.teacher, self._parts, strict=True)
+        ]
         self._is_near = tracks.near_objects(self.teacher, (), self.footage.size, len(self.footage))
         self._probabilities = ProbabilitySpool()
         self.judged = list[tuple[BoxTrack, Kind]]()
@@ -84,10 +101,15 @@ class LabelledWindow:
             teacher=list(map(tracks.box_path, self.teacher)),
             shifts=footage.shifts,
             is_near=self._is_near,
-            changes=self._changes_within,
+            changes=self._motion.changes_within,
             min_size_px=min_size_px,
         )
         self.judged = [(each, judge(each)) for each in found]
+
+    @property
+    def has_labels(self) -> bool:
+        """Whether any of the teacher's objects is verified in a labelled frame."""
+        return any(not verified.isdisjoint(self._frames) for verified in self._verified)
 
     def keyframes(self) -> list[Keyframe]:
         """Return the labelled frames."""
@@ -102,6 +124,15 @@ class LabelledWindow:
                 if region.is_inside(self.footage.size) and tracks.is_apart(region, self._ids[frame]):
                     views[number].append(_cut_out(image, region))
         return [each[:: 1 + len(each) // _MAX_CUT_OUTS] for each in views.values()]
+
+    def _verify(self, track: tracks.RegionTrack, flows: Mapping[int, flow.Flow]) -> set[int]:
+        """The head finds objects by their appearance, so its tracks must also travel."""
+        shifts = self.footage.shifts
+        boxes = tracks.box_path(track)
+        if self._is_from_head and not tracks.moves(boxes, shifts, is_alone=False):
+            return set()
+        follows_flow = flow.confirms(boxes, flows, shifts)
+        return tracks.verified_frames(track, self._ids, shifts, follows_flow=follows_flow)
 
     def _teacher_labels(self, frame: int) -> Iterator[tuple[int, Region]]:
         return ((n, track[frame]) for n, track in enumerate(self.teacher) if frame in self._verified[n])
@@ -129,7 +160,9 @@ class LabelledWindow:
     def _labels(self, frame: int, found: Sequence[Box]) -> UInt8[np.ndarray, "H W"]:
         """The teacher's labels always stay, so that the detector cannot replace objects by their parts."""
         ids = np.zeros(self.footage.size, np.uint8)
-        for number, (_, region) in enumerate(islice(self._teacher_labels(frame), MAX_LABELS), 1):
+        whole = (region for _, region in self._teacher_labels(frame))
+        parts = (part for each in self._parts for part in each.get(frame, ()))
+        for number, region in enumerate(islice(chain(whole, parts), MAX_LABELS), 1):
             ids[region.box][region.mask] = number
         further = [box for box in found if 2 * np.count_nonzero(ids[window_of(box)]) < ids[window_of(box)].size]
         if numbered := dict(zip(range(int(ids.max()) + 1, MAX_LABELS + 1), further, strict=False)):
@@ -137,30 +170,9 @@ class LabelledWindow:
             ids = np.where(ids > 0, ids, added.astype(np.uint8))
         return ids
 
-    def _changes_within(self, boxes: Mapping[int, Box]) -> bool:
-        seen = [self._change[frame][window_of(box)] for frame, box in boxes.items() if frame in self._change]
-        fractions = [each.mean() for each in seen if each.size]
-        return bool(fractions and np.median(fractions) > _MIN_CHANGED)
-
-    @cached_property
-    def _change(self) -> dict[int, Mask]:
-        """Which pixels of the labelled frames differ from their plates.
-
-        In dense traffic, the local noise of ``changes`` is that of the objects, so a static plate is also compared
-        with the noise of the whole frame.
-        """
-        footage = self.footage
-        found = {}
-        for frame, change in zip(self._frames, changes(footage.camera, self._frames, footage.frame_rate), strict=True):
-            found[frame] = resize_linear(change, footage.size) > _MIN_CHANGE
-            if footage.has_plate(frame):
-                levels = cv2.blur(difference(*footage.pair(frame)).astype(np.float32), _RIM.shape)
-                found[frame] |= levels > _MIN_DIFFERENCE * (np.median(levels[::4, ::4]) + 1)
-        return found
-
     @cached_property
     def _is_changed(self) -> dict[int, Mask]:
-        return {frame: cv2.dilate(each.view(np.uint8), _MARGIN) > 0 for frame, each in self._change.items()}
+        return {frame: cv2.dilate(each.view(np.uint8), _MARGIN) > 0 for frame, each in self._motion.changed.items()}
 
 
 def teacher_ids(window: Window, teacher: str) -> Integer[np.ndarray, "t h w"]:
@@ -173,14 +185,6 @@ def teacher_ids(window: Window, teacher: str) -> Integer[np.ndarray, "t h w"]:
     size = masks.frame_shape[1:]
     camera = CameraMotion.moving([np.zeros((*size, 3), np.uint8)] * len(masks))
     return np.stack(list(MultiObjectTracking().track(masks, camera, FRAME_RATE).ids))
-
-
-def _footage(window: Window, max_pixels: int) -> Footage:
-    reader = FrameReader.of_clip(window.dataset, window.clip)
-    frames = window.frames
-    images = (np.ascontiguousarray(reader.read_image(0, frame).permute(1, 2, 0).numpy()) for frame in frames)
-    duration = reader.read_seconds(0, frames[-1]) - reader.read_seconds(0, frames[0])
-    return Footage(images, (len(frames) - 1) / duration if duration > 0 else FRAME_RATE, max_pixels)
 
 
 def _cut_out(image: Image, region: Region) -> CutOut:

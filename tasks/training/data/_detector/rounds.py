@@ -21,7 +21,7 @@ from torch import distributed as dist
 from torch.utils.data import DataLoader, Dataset
 
 from model.masks import Image
-from model.methods._internal import Detector, FrameDetector
+from model.methods._internal import Detector, DetectorConfig, FrameDetector
 from model.networks.small_unet import folded
 from model.types import LossTerms
 from tasks.compute import num_cpus
@@ -30,7 +30,8 @@ from tasks.dataset.windows import Window, WindowSample, count_frames
 from tasks.errors import ConfigError, DatasetError
 from tasks.experiment import OptimisationConfig
 from tasks.training.data._detector import calibration
-from tasks.training.data._detector.labels import CutOut, Keyframe, LabelledWindow
+from tasks.training.data._detector.field import remember_field
+from tasks.training.data._detector.labels import CutOut, Keyframe, LabelledWindow, Teachers
 from tasks.training.data._detector.samples import Material, compose
 from tasks.training.data._loader import Sample
 from tasks.visualisation.pictures import contact_sheet, overlay
@@ -69,10 +70,10 @@ class _Batches(Dataset[Sample]):
 class DetectorRounds(nn.Module):
     """The training wrapper of a detector. After the last step, it calibrates the threshold."""
 
-    def __init__(self, detector: Detector, sample: WindowSample, teacher: str) -> None:
-        """``teacher`` is the key of the pseudo-labels. Raises DatasetError if they have no object."""
+    def __init__(self, detector: Detector, sample: WindowSample, teachers: Teachers) -> None:
+        """Raises DatasetError if the pseudo-labels have no object."""
         super().__init__()
-        resolution = calibration.choose_resolution(sample.training, teacher, detector.config.max_pixels)
+        resolution = calibration.choose_resolution(sample.training, teachers, detector.config.max_pixels)
         if resolution is None:
             raise DatasetError(NO_OBJECTS)
         detector.max_pixels.fill_(resolution.max_pixels)
@@ -80,8 +81,8 @@ class DetectorRounds(nn.Module):
         self._labeller = (deepcopy(detector),)  # in a tuple, so that it is no submodule
         self._resolution = resolution
         self._sample = sample
-        self._teacher = teacher
-        self._stride = int(np.clip(count_frames(sample.training) // _NUM_KEYFRAMES, *_STRIDES))
+        self._teachers = teachers
+        self._stride = _stride(sample)
         self._material = Material()
         self._is_last_step = False
 
@@ -117,9 +118,10 @@ class DetectorRounds(nn.Module):
         return self.detector.training_loss(batch, progress)
 
     def after_step(self) -> None:
-        """After the last step, choose the threshold on the held-out windows and on the ends of the others."""
+        """After the last step, store the field, and choose the threshold on the frames that were held out."""
         if not self._is_last_step:
             return
+        remember_field(self.detector, self._sample.training)
         network = folded(self.detector.network)
 
         def score(window: Window) -> np.ndarray:
@@ -155,7 +157,7 @@ class DetectorRounds(nn.Module):
 
     def _open(self, window: Window, num_labelled: int, network: FrameDetector | None) -> LabelledWindow:
         max_pixels, small_px = self._resolution
-        labelled = LabelledWindow(window, self._teacher, max_pixels, range(0, num_labelled, self._stride))
+        labelled = LabelledWindow(window, self._teachers, max_pixels, range(0, num_labelled, self._stride))
         if network is not None:
             labelled.add_tracks(network, _SPECK * small_px)
         return labelled
@@ -176,6 +178,22 @@ class DetectorRounds(nn.Module):
                 pin_memory=torch.cuda.is_available(),
             )
         )
+
+
+def has_labels(sample: WindowSample, teachers: Teachers, config: DetectorConfig) -> bool:
+    """Return whether the first round would have anything to learn from."""
+    if (resolution := calibration.choose_resolution(sample.training, teachers, config.max_pixels)) is None:
+        return False
+    return any(
+        LabelledWindow(
+            window, teachers, resolution.max_pixels, range(0, _num_trained(window), _stride(sample))
+        ).has_labels
+        for window in sample.training
+    )
+
+
+def _stride(sample: WindowSample) -> int:
+    return int(np.clip(count_frames(sample.training) // _NUM_KEYFRAMES, *_STRIDES))
 
 
 def _num_trained(window: Window) -> int:

@@ -60,26 +60,28 @@ def size_px(boxes: Mapping[int, Box]) -> float:
     return float(np.median(box_areas(np.array([*boxes.values()]))) ** 0.5)
 
 
-def travel_px(boxes: Mapping[int, Box], shifts: Sequence[Shift]) -> float:
+def travel_px(boxes: Mapping[int, Box], shifts: Sequence[Shift] = ()) -> float:
     """Return how far a box gets from its first place in the scene. One that only grows or jitters stays."""
     path = [np.zeros(4)]
     for start, stop in pairwise(sorted(boxes)):
         centre = (boxes[start][:2] + boxes[start][2:]) / 2
-        camera = np.sum([shift_at(centre, shift) for shift in shifts[start + 1 : stop + 1]], 0)
+        camera = sum((shift_at(centre, shift) for shift in shifts[start + 1 : stop + 1]), np.zeros(2))
         path.append(path[-1] + boxes[stop] - boxes[start] - np.tile(camera, 2))
     first, *later = (np.median(part, 0).tolist() for part in np.array_split(path, min(6, len(path))))
     return max((math.hypot(*translation(first, each)) for each in later), default=0.0)
 
 
-def verified_frames(track: RegionTrack, ids: Sequence[Ids], shifts: Sequence[Shift]) -> set[int]:
+def verified_frames(
+    track: RegionTrack, ids: Sequence[Ids], shifts: Sequence[Shift], *, follows_flow: bool = False
+) -> set[int]:
     """Return the frames in which a track of the teacher is a label: it lasts, and its area is steady.
 
-    Among others it must also travel, since the teacher cannot tell apart what hardly moves.
+    Among others it must also travel or follow the optical flow, since the teacher cannot tell apart what hardly moves.
     """
     if len(track) < _MIN_FRAMES:
         return set()
     boxes = box_path(track)
-    travels = travel_px(boxes, shifts) >= _MIN_CROWDED_TRAVEL * size_px(boxes)
+    travels = follows_flow or travel_px(boxes, shifts) >= _MIN_CROWDED_TRAVEL * size_px(boxes)
 
     def is_steady(frame: int) -> bool:
         area = track[frame].area
@@ -143,13 +145,23 @@ def kind_of(
     ious = [box_iou(track.boxes[frame][None], each).max(initial=0) for frame, each in zip(frames, others, strict=True)]
     if np.median(ious) > _SAME_IOU:
         return "known"
-    size = size_px(track.boxes)
-    is_alone = not np.median([is_near[window_of(track.boxes[frame])].any() for frame in frames])
-    min_travel_px = max(_MIN_TRAVEL_PX, (_MIN_LONE_TRAVEL if is_alone else _MIN_TRAVEL) * size)
-    moves = travel_px(track.boxes, shifts) > min_travel_px and changes(track.boxes)
-    if is_alone and not (moves and size > min_size_px and track.score > _MIN_UNKNOWN_SCORE):
+    alone = is_alone(track.boxes, is_near)
+    is_verified = moves(track.boxes, shifts, is_alone=alone) and changes(track.boxes)
+    if alone and not (is_verified and size_px(track.boxes) > min_size_px and track.score > _MIN_UNKNOWN_SCORE):
         return "clutter"
-    return "object" if moves and track.score > _MIN_OBJECT_SCORE and len(track.boxes) > _MIN_FRAMES else "unknown"
+    is_sure = track.score > _MIN_OBJECT_SCORE and len(track.boxes) > _MIN_FRAMES
+    return "object" if is_verified and is_sure else "unknown"
+
+
+def is_alone(boxes: Mapping[int, Box], is_near: Mask) -> bool:
+    """Return whether a track mostly stays outside of ``near_objects``."""
+    return not np.median([is_near[window_of(box)].any() for box in list(boxes.values())[:: 1 + len(boxes) // 8]])
+
+
+def moves(boxes: Mapping[int, Box], shifts: Sequence[Shift], *, is_alone: bool) -> bool:
+    """Return whether a track travels far enough to be an object."""
+    min_travel = _MIN_LONE_TRAVEL if is_alone else _MIN_TRAVEL
+    return travel_px(boxes, shifts) > max(_MIN_TRAVEL_PX, min_travel * size_px(boxes))
 
 
 def window_of(box: Box, margin_px: float = 0.0) -> tuple[slice, slice]:

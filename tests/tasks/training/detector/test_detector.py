@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import re
+from unittest.mock import patch
 
 import cv2
 import numpy as np
@@ -12,6 +13,7 @@ import torch
 import gwm
 from model.masks import regions_in
 from model.methods._detector_network import FrameDetector
+from model.networks.frozen_vit import FrozenVit
 from model.video._footage import temporal_median
 from model.video._objects import find_objects
 from model.video.plate import RunningPlate
@@ -23,10 +25,12 @@ from tasks.experiment import load_experiment
 from tasks.ingest_options import RecipeRequest
 from tasks.prediction import bundled_foreground, export_onnx
 from tasks.registry import load_model
+from tasks.served_model import ServedModel
 from tasks.storage import location
 from tasks.training import pin_datasets, plan_training, teacher_key, train
 from tasks.weights import DETECTOR_NETWORK
 from tests.architecture import ROOT
+from tests.model.video.staged_clips import CLIPS
 from tests.tasks.ingest.test_excerpts import ingest
 from tests.tasks.support import passing_ball
 from tests.tasks.support.training_data import local_settings
@@ -119,6 +123,26 @@ def test_it_streams(model, pan_px, seconds_before):
     assert found.max() == len(RADII)
     assert min(ious(found, truth)) > 0.55
     assert stream.is_camera_moving == bool(pan_px)
+
+
+@pytest.mark.slow
+def test_it_is_served(model):
+    frames, truth = balls(7)
+    masks = ServedModel(load_model(model)).predict(np.stack(frames[:2]))["masks"]
+    assert (masks & (truth[:2] > 0)).sum() / (masks | (truth[:2] > 0)).sum() > 0.7
+
+
+@pytest.mark.usefixtures("pretrained_weights")
+def test_another_field_gets_the_default_pipeline_and_its_own_needs_no_dinov2(dataset, model, tmp_path, caplog):
+    informed = train(experiment(2), dataset, None, local_settings(tmp_path), initial_model=model).model_uri
+    with patch.object(FrozenVit, "forward", side_effect=AssertionError):
+        assert len(gwm.segment(balls(7)[0], model=informed, fps=10).objects) == len(RADII)
+    assert "resembles none" not in caplog.text
+    frames = CLIPS["pause"].render()[0][:12]
+    found, expected = (gwm.segment(frames, model=each, quick=True) for each in (informed, None))
+    assert "resembles none that the model was trained on" in caplog.text
+    assert np.any(expected.masks)
+    assert np.array_equal(found.masks, expected.masks)
 
 
 @pytest.mark.slow

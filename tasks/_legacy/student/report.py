@@ -4,23 +4,27 @@ from __future__ import annotations
 
 import logging
 import time
+from collections.abc import Sequence
 from dataclasses import asdict, dataclass, replace
 from statistics import fmean
 
 from pydantic import TypeAdapter
 
 from model.methods import StudentConfig
+from model.metrics.quality import agreement
 from model.video import VideoPredictor
 from tasks.compute import select_device
+from tasks.dataset import DatasetPin
 from tasks.dataset.windows import Window
 from tasks.distillation._labelling import predict_window, teacher_spec
 from tasks.errors import ConfigError, StorageError
 from tasks.prediction import build_predictor, preset_of_method
 from tasks.promotion import Evidence, Verdict, judge_training, read_verdict
-from tasks.registry import MetricPoint, load_model, open_run
+from tasks.promotion._compare import Comparison
+from tasks.registry import MetricPoint, load_model, open_run, read_model_files
 from tasks.settings import Settings
 from tasks.storage import location
-from tasks.training import RunFolder, TrainingPlan, TrainingResult, plan_training
+from tasks.training import RunFolder, TrainingPlan, TrainingResult, plan_training, teacher_key
 
 logger = logging.getLogger(__name__)
 
@@ -93,7 +97,7 @@ def compare_with_teacher(
 ) -> StudentReport:
     """Time a finished student and its teacher, once, and keep the report in its run folder and in MLflow.
 
-    The agreement and the page are those of the gate. ``verdict`` and ``bundled_agreement`` are ignored.
+    The page is that of the gate. ``verdict`` and ``bundled_agreement`` are ignored.
     """
     run = RunFolder(root=location(result.model_uri).parent)
     if stored := run.read(_RECORD):
@@ -128,21 +132,30 @@ def _write_report(run: RunFolder, verdict: Verdict, plan: TrainingPlan | None, s
     timed = replace(window, frames=window.frames[:_TIMED_FRAMES])
     student = build_predictor(preset_of_method(model.experiment.method), model, None, device)
     teacher = teacher_spec(plan.teacher, settings).load(device).predictor
-    bundled = [clip.champion.agreement for clip in evidence.clips if clip.champion and evidence.champion_is_bundled]
+    agreements = _agreements(run, plan, model.provenance.datasets, settings)
     report = StudentReport(
         teacher=plan.teacher,
-        agreement=fmean([clip.challenger.agreement for clip in evidence.clips] or [1.0]),  # both found nothing
+        agreement=agreements[0],
         num_windows=len(evidence.clips),
         held_out=evidence.held_out,
         student_fps=_frames_per_second(student, timed),
         teacher_fps=_frames_per_second(teacher, timed),
         page=(run.root / _PAGE).uri,
-        bundled_agreement=fmean(bundled) if bundled else None,
+        bundled_agreement=agreements[1] if evidence.champion_is_bundled else None,
     )
     (run.root / _PAGE).write_bytes(location(verdict.page).read_bytes())
     run.write("evidence", TypeAdapter(Evidence).dump_python(evidence, mode="json"))
     run.write(_RECORD, {name: value for name, value in asdict(report).items() if value is not None})
     return report
+
+
+def _agreements(run: RunFolder, plan: TrainingPlan, pins: Sequence[DatasetPin], settings: Settings) -> list[float]:
+    """Return the IoU with the teacher of the student and of the bundled model. The gate has cached their masks."""
+    assert plan.teacher
+    gate = Comparison(read_model_files(run.model.uri), plan, pins, settings, is_decisive=False)
+    labels = [each.read_labels(teacher_key(plan.teacher)).masks for each in gate.excerpts]
+    found = ([each.masks for each in gate.segment(model)] for model in (gate.challenger, plan.baseline()))
+    return [fmean([*map(agreement, labels, masks)] or [1.0]) for masks in found]
 
 
 def _frames_per_second(predictor: VideoPredictor, window: Window) -> float:

@@ -19,9 +19,10 @@ from model.types import LossTerms
 from model.video import Stream, StreamConfig
 from model.video.foreground import ForegroundDetection
 from model.weights import load_state_dict
+from tasks._legacy.student.camera_crowds import camera_crowd
 from tasks.errors import ConfigError
 from tasks.experiment import OptimisationConfig
-from tasks.footage.rendering.cameras import CameraScene, Kind, Material, Sprite, camera_crowd, drawn_kinds, random_crowd
+from tasks.footage.rendering.cameras import CameraScene, Kind, Material, Sprite, drawn_kinds, random_crowd
 from tasks.training.data._crowds import CrowdSample, crowd_loss, samples_of
 from tasks.training.data._episodes import DisturbedEpisode, Episode, play_frame
 from tasks.training.data._loader import Sample
@@ -42,6 +43,8 @@ _PICTURE_HEIGHT = 128
 
 class FineTuning(nn.Module):
     """The training wrapper of a student: its batch holds the seeds of episodes, and which of them play a video."""
+
+    labeller = None
 
     def __init__(self, student: Student, material: Material) -> None:
         super().__init__()

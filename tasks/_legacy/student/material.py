@@ -17,6 +17,7 @@ from model.video.background import IDENTITY, warp_affine
 from model.video.camera import CameraEstimation, CameraMotion, relative
 from model.video.foreground import ForegroundDetection, is_hazy
 from model.video.tracking.multi_object import MultiObjectTracking
+from tasks._legacy.student.camera_objects import View, cameras_of, view_of
 from tasks.dataset import DatasetPin, DatasetSnapshot
 from tasks.dataset.frames import FrameReader
 from tasks.dataset.pseudo_labels import read_pseudo_labels
@@ -24,7 +25,6 @@ from tasks.dataset.windows import WINDOW_FRAMES, Window, WindowSample, sample_wi
 from tasks.experiment import DataConfig, ExperimentConfig
 from tasks.footage.rendering.cameras import CameraObjects, LabelledVideo, Material, cut_outs
 from tasks.text import plural
-from tasks.training.data._camera_objects import View, cameras_of, view_of
 from tasks.training.data._selection import labelled_windows
 from tasks.training.data._teachers import teacher_key
 
@@ -55,7 +55,7 @@ def student_warning(
     if not student.is_causal:
         return (
             "this is the legacy student, which starts from random weights unless it continues a model or a checkpoint: "
-            "a new training with --experiment realtime fine-tunes the bundled model instead"
+            "a new training with --experiment realtime trains a detector instead"
         )
     windows = (sample or student_windows(datasets, experiment.data, student)).training
     tested = windows[:: len(windows) // _NUM_WINDOWS + 1]

@@ -1,0 +1,82 @@
+"""Trains models on a set of the scoreboard, and keeps their ids of all its frames."""
+
+from __future__ import annotations
+
+import io
+import shutil
+from collections import defaultdict
+from collections.abc import Sequence
+from pathlib import Path
+
+import numpy as np
+
+from benchmarks.scoreboard.clips import Clip
+from model.masks import Ids
+from pipelines._resolve import resolve
+from pipelines.request import TrainingRequest
+from tasks.dataset.windows import Window
+from tasks.distillation import label_datasets
+from tasks.distillation._labelling import predict_window
+from tasks.ingest import make_recipe, prepare_ingest, run_ingest
+from tasks.ingest_options import RecipeRequest
+from tasks.prediction import PredictorSpec, sharing_measurements
+from tasks.settings import Settings
+from tasks.storage import location
+from tasks.training import TrainingRun, teacher_key, train_stages
+from tasks.training._internal import teacher_ids
+
+TEACHER = "default"
+TRAININGS = {
+    "head": ("gwm",),
+    "detector": ("detector",),
+    "brief-detector": ("detector", "optimisation.num_steps=100"),
+}
+"""The preset and the overrides of each model."""
+
+ClipIds = dict[str, list[Ids]]
+"""The ids of every frame, by the name of the clip."""
+
+
+def prepare(clips: Sequence[Clip], folder: Path, raft_weights: str | None) -> TrainingRun:
+    """Ingest the clips, and train the models that ``folder`` lacks. Return the run of the head."""
+    dataset = str(folder / "dataset")
+    settings = Settings()
+    if not Path(dataset).exists():
+        recipe = make_recipe(RecipeRequest(excerpts=True, weights=raft_weights, shots="off"), dataset)
+        run_ingest(
+            prepare_ingest([str(clip.source) for clip in clips], dataset, recipe),
+            dataset,
+            settings,
+            weights=raft_weights,
+        )
+    runs = {}
+    for name, (preset, *overrides) in TRAININGS.items():
+        run = runs[name] = resolve(
+            TrainingRequest(datasets=[(dataset, None)], preset=preset, overrides=overrides), settings
+        )
+        if not (folder / "models" / name).exists():
+            label_datasets(run.plan.experiment, run.datasets, settings, sample=run.sample)
+            shutil.copytree(location(train_stages(run, settings).model_uri).local_path, folder / "models" / name)
+    return runs["head"]
+
+
+def clip_name(window: Window) -> str:
+    return window.clip.clip.rpartition("/")[2]
+
+
+def segment(windows: Sequence[Window], folder: Path, name: str) -> ClipIds:
+    """Return a model's ids of the windows, which ``folder`` keeps."""
+    files = {clip_name(window): folder / "ids" / name / f"{clip_name(window)}.npz" for window in windows}
+    if not all(file.exists() for file in files.values()):
+        model = None if name == TEACHER else PredictorSpec.choose(str(folder / "models" / name)).load()
+        found = defaultdict[str, list[Ids]](list)
+        for window in sorted(windows, key=lambda window: window.frames.start):
+            if model is None:
+                found[clip_name(window)] += list(teacher_ids(window, teacher_key(TEACHER)))
+                continue
+            with sharing_measurements(model, window) as sharing:
+                found[clip_name(window)] += [each.ids for _, each in predict_window(sharing.predictor, window)]
+        for clip, ids in found.items():
+            np.savez_compressed(content := io.BytesIO(), ids=np.stack(ids))
+            location(files[clip]).write_bytes(content.getvalue())
+    return {clip: list(np.load(file)["ids"].astype(np.uint16)) for clip, file in files.items()}

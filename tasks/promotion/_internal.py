@@ -1,0 +1,5 @@
+"""What other packages take from the private modules of this one. These names carry no promise."""
+
+from tasks.promotion._choice import ModelChoice, choose_model
+
+__all__ = ["ModelChoice", "choose_model"]

@@ -1,0 +1,70 @@
+"""Object F1 on discs whose truth is known: what a model gains and loses against its teacher."""
+
+import cv2
+import numpy as np
+import pytest
+
+from model.video._internal import Footage
+from tasks.promotion._objects import ObjectScoring
+from tasks.training._internal import Motion
+
+SIZE = (144, 256)
+FRAMES = range(20)
+UPPER, LOWER, LARGE, SMALL, PARKED, STONE = range(1, 7)
+DISCS = {  # column, row, radius, and speed in columns per frame
+    UPPER: (30, 25, 12, 3),
+    LOWER: (48, 45, 12, 1),  # it is overtaken
+    LARGE: (60, 110, 18, 2),
+    SMALL: (170, 20, 4, 2),
+    PARKED: (125, 105, 9, 0),
+    STONE: (230, 120, 8, 0),
+}
+
+
+def truth_at(frame):
+    ids = np.zeros(SIZE, np.uint16)
+    for number, (column, row, radius, speed) in DISCS.items():
+        cv2.circle(ids, (column + speed * frame, row), radius, (number,), -1)
+    return ids
+
+
+def model(*objects):
+    """Return ids in which each argument is one object, given as the discs that it covers."""
+    table = np.zeros(len(DISCS) + 1, np.uint16)
+    for number, discs in enumerate(objects, 1):
+        table[np.ravel(discs)] = number
+    return {frame: table[truth_at(frame)] for frame in FRAMES[1::2]}
+
+
+TEACHER = model((UPPER, LOWER), LARGE)
+
+
+@pytest.fixture(scope="module")
+def scoring():
+    yard = cv2.resize(np.random.default_rng(0).integers(40, 110, (18, 32, 3), np.uint8), SIZE[::-1])
+    images = [np.where(truth_at(frame)[..., None] > 0, np.uint8([240, 80, 40]), yard) for frame in FRAMES]
+    return ObjectScoring(Motion(Footage(images, 10.0, SIZE[0] * SIZE[1]), [15, 17, 19]), TEACHER)
+
+
+def halved(ids):
+    return {
+        frame: each + (each == 2) * (np.arange(SIZE[0])[:, None] > 110) * np.uint16(9) for frame, each in ids.items()
+    }
+
+
+@pytest.mark.parametrize(
+    ("challenger", "own", "teachers"),
+    [
+        (TEACHER, 1, 1),
+        (model(UPPER, LOWER, LARGE), 1, 4 / 5),
+        (model((UPPER, LOWER), LARGE, SMALL), 1, 4 / 5),
+        (model((UPPER, LOWER), LARGE, PARKED), 1, 1),
+        (model((UPPER, LOWER), LARGE, STONE), 4 / 5, 1),
+        (halved(TEACHER), 4 / 5, 1),
+        (model(LARGE), 2 / 3, 1),
+    ],
+    ids=["same", "parts a group", "finds a small one", "one at rest nearby", "clutter", "splits one", "misses one"],
+)
+def test_object_f1_of_a_challenger_and_of_its_teacher(scoring, challenger, own, teachers):
+    assert scoring.scores(challenger, TEACHER) == pytest.approx([own, teachers])
+    assert scoring.scores(TEACHER, challenger) == pytest.approx([teachers, own])
