@@ -4,7 +4,7 @@
 
 Each set of the scoreboard is ingested, and a head and two detectors are trained on it in 10 to 30 core-minutes.
 ``--folder`` keeps the results, and takes further models in ``SET/models``. Faults are added to the ids of the default
-pipeline and of the detector. The gate's rule then decides every pair on all held-out excerpts.
+pipeline and of the detector. The gate's rule then decides every pair on its excerpts, without stopping early.
 """
 
 from __future__ import annotations
@@ -25,7 +25,7 @@ from benchmarks.scoreboard.clips import Clip, find_clips
 from benchmarks.scoreboard.scores import score
 from model.masks import resize_area, resize_nearest
 from tasks.promotion import Evidence, GateRule, MeasuredClip
-from tasks.promotion._compare import Comparison
+from tasks.promotion._compare import Comparison, excerpt_limit
 from tasks.promotion._decide import is_no_worse, outcome_of
 from tasks.promotion._excerpts import Excerpt, Segmented, choose_excerpts
 from tasks.promotion._scoring import scoring_of
@@ -78,7 +78,7 @@ def compare(clips: Sequence[Clip], folder: Path, raft_weights: str | None) -> It
     for name, fault in ((name, fault) for name in _DAMAGED for fault in FAULTS):
         ids[f"{name}+{fault.__name__}"] = {clip: fault(frames) for clip, frames in ids[name].items()}
     truth = {name: true_score(clips, each) for name, each in ids.items()}
-    limits = {"max_excerpts": Comparison.max_excerpts, "num_scored": Comparison.num_scored}
+    limits = {"max_excerpts": excerpt_limit(run.plan, run.datasets), "num_scored": Comparison.num_scored}
     measured = defaultdict[tuple[str, str], list[MeasuredClip]](list)
     for excerpt in choose_excerpts(run.plan, run.datasets, **limits)[0]:
         for pair, clip in measure(excerpt, ids):

@@ -48,7 +48,7 @@ def choose_model(
         run.write(_RECORD, {"head": files.weights_sha256, "evidence": recorded})
     has_won = is_no_worse(evidence, GateRule())
     facts = describe(evidence, GateRule(), "the head")
-    sentence = f"{'the detector' if has_won else 'the head on DINOv2'}; the detector's result is {facts}"
+    sentence = f"{'the detector' if has_won else 'the head on DINOv2'}. The detector's result: {facts}"
     _upload(sentence, head.run_id, settings)
     return ModelChoice(detector if has_won else head, sentence)
 

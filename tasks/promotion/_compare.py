@@ -58,7 +58,7 @@ class Comparison:
         """Choose the excerpts; only a few unless the challenger's promotion depends on the outcome."""
         self.challenger = challenger
         self.device = select_device(settings)
-        limit = self.max_excerpts if is_decisive else MIN_EXCERPTS
+        limit = excerpt_limit(plan, pins) if is_decisive else MIN_EXCERPTS
         self.excerpts, self._is_held_out = choose_excerpts(
             plan, pins, max_excerpts=limit, num_scored=self.num_scored, known=known
         )
@@ -160,6 +160,12 @@ class Comparison:
     @property
     def _reference(self) -> Measure:
         return "quality" if self._default.preset.pipeline.uses_objectness else "fit"
+
+
+def excerpt_limit(plan: TrainingPlan, pins: Sequence[DatasetPin]) -> int:
+    """Return how many excerpts may be compared: half of the labelled windows, since a head costs as much as labels."""
+    wanted = len(plan.windows(pins).windows) // 2 if plan.teacher else Comparison.max_excerpts
+    return min(max(wanted, 2 * MIN_EXCERPTS), Comparison.max_excerpts)
 
 
 def _kind(model: Model) -> str | None:

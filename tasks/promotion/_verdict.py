@@ -157,6 +157,7 @@ def _write_page(
         _PAGE,
         title=f"Training of {result.registered_as or comparison.challenger.experiment.name}",
         verdict=verdict,
+        choice=result._choice,
         min_gain=100 * GateRule().min_gain,
         videos=video_rows(clips, verdict.evidence),
         single_images=single_image_rows(comparison, clips, baseline or head),
