@@ -209,7 +209,7 @@ def test_the_package_starts_its_servers_and_its_deployments_train_and_segment(
     assert not any(map(is_running, family))
 
 
-@pytest.mark.minutes(cpu=6)
+@pytest.mark.minutes(cpu=9)
 @pytest.mark.timeout(2400)
 @pytest.mark.usefixtures("pretrained_weights")
 def test_the_commands_of_the_tutorial(package: Path, video: Path, tmp_path: Path, monkeypatch) -> None:
