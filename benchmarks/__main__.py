@@ -17,7 +17,9 @@ _HELPERS |= {"camera_only", "gate_cost", "gate_sharing", "watch"}
 _HELPERS |= {"doc_pictures", "readme_film", "stage_figure", "training_film"}
 KNOWN = sorted(module.name for module in pkgutil.iter_modules(benchmarks.__path__) if module.name not in _HELPERS)
 ONLY_BY_NAME = {
-    **dict.fromkeys(("clicks", "keyframes", "long_recording", "mask_storage", "promotion", "speed"), "needs options"),
+    **dict.fromkeys(
+        ("clicks", "detector", "keyframes", "long_recording", "mask_storage", "promotion", "speed"), "needs options"
+    ),
     **dict.fromkeys(
         ("cluster", "excerpts", "long_videos", "month", "new_field", "scoreboard", "segment_workers", "thousand_hours"),
         "takes long",

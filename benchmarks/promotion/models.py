@@ -39,25 +39,33 @@ ClipIds = dict[str, list[Ids]]
 
 def prepare(clips: Sequence[Clip], folder: Path, raft_weights: str | None) -> TrainingRun:
     """Ingest the clips, and train the models that ``folder`` lacks. Return the run of the head."""
+    ingest(clips, folder, raft_weights)
+    runs = {name: plan(folder, preset, overrides) for name, (preset, *overrides) in TRAININGS.items()}
+    for name, run in runs.items():
+        train(run, folder, name)
+    return runs["head"]
+
+
+def ingest(clips: Sequence[Clip], folder: Path, raft_weights: str | None) -> None:
+    """Create the folder's dataset unless it exists."""
     dataset = str(folder / "dataset")
-    settings = Settings()
     if not Path(dataset).exists():
         recipe = make_recipe(RecipeRequest(excerpts=True, weights=raft_weights, shots="off"), dataset)
-        run_ingest(
-            prepare_ingest([str(clip.source) for clip in clips], dataset, recipe),
-            dataset,
-            settings,
-            weights=raft_weights,
-        )
-    runs = {}
-    for name, (preset, *overrides) in TRAININGS.items():
-        run = runs[name] = resolve(
-            TrainingRequest(datasets=[(dataset, None)], preset=preset, overrides=overrides), settings
-        )
-        if not (folder / "models" / name).exists():
-            label_datasets(run.plan.experiment, run.datasets, settings, sample=run.sample)
-            shutil.copytree(location(train_stages(run, settings).model_uri).local_path, folder / "models" / name)
-    return runs["head"]
+        prepared = prepare_ingest([str(clip.source) for clip in clips], dataset, recipe)
+        run_ingest(prepared, dataset, Settings(), weights=raft_weights)
+
+
+def plan(folder: Path, preset: str, overrides: Sequence[str]) -> TrainingRun:
+    """Return a training on the folder's dataset."""
+    request = TrainingRequest(datasets=[(str(folder / "dataset"), None)], preset=preset, overrides=overrides)
+    return resolve(request, Settings())
+
+
+def train(run: TrainingRun, folder: Path, name: str) -> None:
+    """Store a model in the folder unless it exists."""
+    if not (folder / "models" / name).exists():
+        label_datasets(run.plan.experiment, run.datasets, Settings(), sample=run.sample)
+        shutil.copytree(location(train_stages(run, Settings()).model_uri).local_path, folder / "models" / name)
 
 
 def clip_name(window: Window) -> str:

@@ -14,7 +14,7 @@ method:
   flow_resize: area
   flow_clip_px: 1000 # the camera's motion is large in a crop
   flow_scaling: residual
-  loss_weight: 0.5
+  loss_weight: 2.0
 teacher:
   mask_weight: 1.0
   steps_per_keyframe: 1.5

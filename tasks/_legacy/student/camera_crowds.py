@@ -30,7 +30,8 @@ def camera_crowd(rng: np.random.Generator, camera: CameraObjects, stand_ins: Seq
     image = camera.plates[int(rng.integers(len(camera.plates)))].copy()
     sprites, boxes = _arranged(rng, camera, stand_ins)
     limits = np.array(image.shape[1::-1])
-    start, end = boxes[:, :2].min(0) - _MARGIN_PX, boxes[:, 2:].max(0) + _MARGIN_PX
+    start = boxes[:, :2].min(0) - _MARGIN_PX
+    end = boxes[:, 2:].max(0) + _MARGIN_PX
     canvas = np.asarray(cv2.getRectSubPix(image, (end - start).tolist(), ((start + end - 1) / 2).tolist()), np.uint8)
     own = np.zeros(canvas.shape[:2], np.uint8)
     local = boxes - np.tile(start, 2)
@@ -86,8 +87,10 @@ def _arranged(
         if boxes:
             column = (left + right + rng.choice([-1, 1]) * rng.uniform(0.15, 1.15) * (right - left + width)) / 2
         else:
-            column, row = rng.uniform(0, columns), np.clip(row, height / 2, rows + height / 2)
-        x, y = round(column - width / 2), round(row)
+            column = rng.uniform(0, columns)
+            row = np.clip(row, height / 2, rows + height / 2)
+        x = round(column - width / 2)
+        y = round(row)
         box = [x, y - height, x + width, y]
         if not boxes or box_iou(np.array([box], float), np.array(boxes, float)).max() < _MAX_IOU:
             sprites.append(sprite)

@@ -13,8 +13,6 @@ from tasks.registry import flatten, same_architecture
 from tasks.training.data import held_out, percent_to_hold_out, unpinned_teacher
 from tasks.training.plans import plan_training
 
-_FORMER_LOSS_WEIGHT = 2.0  # of the preset gwm in 0.4.0
-
 
 def inherited_overrides(trained: ExperimentConfig, preset: ExperimentConfig) -> list[Override]:
     """Return the overrides that turn a preset into a model's stored experiment, except for steps that grow.
@@ -34,8 +32,6 @@ def inherited_overrides(trained: ExperimentConfig, preset: ExperimentConfig) -> 
         del stored["method.learns_from_head"]
     if stored.get("method.learns_from_footage") is False:  # of an earlier release, which only copied its teacher
         del stored["method.learns_from_footage"]
-        if stored["method.loss_weight"] == _FORMER_LOSS_WEIGHT:
-            del stored["method.loss_weight"]
     if (stored.get("method.dino.decoder"), shipped.get("method.dino.decoder")) == ("upsampling", "linear"):
         del stored["method.dino.decoder"]  # a former default, whose frozen convolutions hide the objects of a new field
     for key in stored.keys() & {"method.teacher", "teacher.preset"}:  # an alias may name a better teacher by now

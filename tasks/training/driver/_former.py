@@ -56,7 +56,7 @@ _PRESETS: dict[str, dict[str, object]] = {  # of b47bc6c
     },
     "amd_davis16": {"method.normalise_features": False},
 }
-_ONLY_TEACHER = (Override("method.learns_from_footage", False), Override("method.loss_weight", 2.0))  # gwm of 0.4.0
+_ONLY_TEACHER = (Override("method.learns_from_footage", False),)  # gwm of 0.4.0
 
 
 def restoring_overrides(

@@ -1,0 +1,176 @@
+"""What limits a trained detector: its labels, its steps, its footage, its width, or the loader.
+
+    python -m benchmarks detector --sets congestion,underwater --parts supervised,steps,footage,width,loader
+
+Each model is trained on a set of the scoreboard in a few core-minutes, and scored on all its frames. Only ``supervised``
+sees annotations: it learns from the given boxes of one half of the clips, is scored on the other half, and vice versa.
+``--folder`` keeps the datasets and the models, and shares them with ``benchmarks promotion``.
+"""
+
+from __future__ import annotations
+
+import argparse
+import time
+from collections import defaultdict
+from collections.abc import Iterator, Mapping, Sequence
+from contextlib import ExitStack, contextmanager
+from dataclasses import dataclass, replace
+from pathlib import Path
+from unittest.mock import patch
+
+import cv2
+import numpy as np
+import torch
+
+from benchmarks.promotion import true_score
+from benchmarks.promotion.models import ClipIds, clip_name, ingest, plan, segment, train
+from benchmarks.scoreboard.clips import Clip, find_clips
+from model.methods._internal import Detector, DetectorConfig
+from tasks.dataset.windows import Window, WindowSample, count_frames
+from tasks.evaluation._mot import parse_boxes
+from tasks.settings import Settings
+from tasks.training import TrainingRun, teacher_key
+from tasks.training.data._detector import flow, labels, tracks
+from tasks.training.data._detector.rounds import DetectorRounds
+from tests.shared import SHARED
+
+_PRESET = "detector"
+_NUM_TIMED_STEPS = 40
+
+
+@dataclass(frozen=True)
+class Field:
+    """The clips of a set, and the folder of their dataset."""
+
+    clips: Sequence[Clip]
+    folder: Path
+
+    def run(self, *overrides: str) -> TrainingRun:
+        return plan(self.folder, _PRESET, overrides)
+
+    def ids(self, name: str, run: TrainingRun) -> ClipIds:
+        """Train a model unless it exists, and return its ids of all clips."""
+        train(run, self.folder, name)
+        whole = self.run()
+        return segment(whole.plan.windows(whole.datasets).windows, self.folder, name)
+
+    def score(self, *overrides: str) -> float:
+        return true_score(self.clips, self.ids("-".join((_PRESET, *overrides)), self.run(*overrides)))
+
+
+def steps(field: Field) -> Iterator[tuple[str, float]]:
+    usual = field.run().stages[0].optimisation.num_steps
+    yield f"{usual // 4} steps", field.score(f"optimisation.num_steps={usual // 4}")
+    yield f"{usual} steps", field.score()
+    yield f"{4 * usual} steps", field.score(f"optimisation.num_steps={4 * usual}")
+
+
+def footage(field: Field) -> Iterator[tuple[str, float]]:
+    run = field.run()
+    count = count_frames(run.plan.windows(run.datasets).windows)
+    for part in (16, 4):
+        yield f"{count // part} frames", field.score(f"teacher.max_frames={count // part}")
+    yield f"{count} frames", field.score()
+
+
+def width(field: Field) -> Iterator[tuple[str, float]]:
+    yield "width 1", field.score()
+    yield "width 2", field.score("method.width=2")
+
+
+def supervised(field: Field) -> Iterator[tuple[str, float]]:
+    """A set without a *check* half is cut in the middle."""
+    is_first = [clip.half == "tune" for clip in field.clips]
+    if all(is_first):
+        is_first = [2 * index < len(is_first) for index in range(len(is_first))]
+    run = field.run("method.num_rounds=1")
+    ids: ClipIds = {}
+    for half in (True, False):
+        given = {clip.name: clip for clip, own in zip(field.clips, is_first, strict=True) if own == half}
+        windows = tuple(each for each in run.plan.windows(run.datasets).windows if clip_name(each) in given)
+        name = f"supervised-{field.folder.name}-{int(half)}"
+        with given_boxes(given):
+            found = field.ids(name, replace(run, sample=WindowSample(training=windows, held_out=()), training_id=name))
+        ids |= {clip: frames for clip, frames in found.items() if clip not in given}
+    yield "given boxes of the other half", true_score(field.clips, ids)
+
+
+@contextmanager
+def given_boxes(clips: Mapping[str, Clip]) -> Iterator[None]:
+    """Make every annotated box a label and all else background, and apply a model to any footage."""
+
+    def ids_of(window: Window, teacher: str) -> np.ndarray:
+        return ellipses(clips[clip_name(window)], window)
+
+    with ExitStack() as stack:
+        for each in (
+            patch.object(labels, "teacher_ids", ids_of),
+            patch("tasks.training.data._detector.calibration.teacher_ids", ids_of),
+            patch.object(flow, "read_flows", lambda *_: {}),
+            patch.object(tracks, "verified_frames", lambda track, *_, **__: set(track)),
+            patch.object(labels.LabelledWindow, "_is_changed", property(_nothing_changed)),
+            patch("model.video._detection.is_another_field", lambda *_: False),
+        ):
+            stack.enter_context(each)
+        yield
+
+
+def _nothing_changed(window: labels.LabelledWindow) -> Mapping[int, np.ndarray]:
+    return defaultdict(lambda: np.zeros(window.footage.size, bool))
+
+
+def ellipses(clip: Clip, window: Window) -> np.ndarray:
+    """Return ids [t, h, w] with an ellipse in each box. Those that stand further down hide the others."""
+    ids = np.zeros((len(window.frames), *clip.size()), np.uint16)
+    for file in clip.annotation_files():
+        truth = parse_boxes(file.read_text(), file.name)
+        for labelled, frame in zip(ids, window.frames, strict=True):
+            boxes = truth.boxes[truth.is_scored & (truth.frames == frame)]
+            for number, box in enumerate(sorted(boxes, key=lambda box: box[1] + box[3]), 1):
+                cv2.ellipse(labelled, (box[:2] - 1 + box[2:] / 2, box[2:], 0), number, cv2.FILLED)
+    return ids
+
+
+def loader(field: Field) -> Iterator[tuple[str, float]]:
+    """Return the samples per CPU-second of composing them, and of the network's forward and backward pass."""
+    run = field.run()
+    config = run.stages[0].optimisation
+    teachers = labels.Teachers(teacher_key("default"))
+    rounds = DetectorRounds(Detector(DetectorConfig()), run.plan.windows(run.datasets), teachers)
+    batches = rounds.batches(config, 0)
+    next(batches)
+    started = time.process_time()
+    composed = [next(batches)[1] for _ in range(_NUM_TIMED_STEPS)]
+    count = _NUM_TIMED_STEPS * config.global_batch_size
+    yield "samples/s of the loader", count / (time.process_time() - started)
+    for each in (1, 2):
+        detector = Detector(DetectorConfig(width=each)).train()
+        started = time.process_time()
+        for batch in composed:
+            detector.training_loss(batch).total.backward()
+        yield f"samples/s of width {each}", count / (time.process_time() - started)
+
+
+PARTS = {part.__name__: part for part in (supervised, steps, footage, width, loader)}
+
+
+def main(options: Sequence[str] = ()) -> None:
+    """Print the figures of each part on each set; scores are the scoreboard's F1 or J."""
+    parser = argparse.ArgumentParser(prog="python -m benchmarks detector")
+    parser.add_argument("--sets", required=True, help="names of the scoreboard's sets, separated by commas")
+    parser.add_argument("--parts", default=",".join(PARTS), help="default: %(default)s")
+    parser.add_argument("--data", type=Path, default=SHARED / "data", help="folder of the scoreboard's footage")
+    parser.add_argument("--weights", help="of RAFT small; by default they are downloaded")
+    parser.add_argument("--folder", type=Path, default=Settings().home_path / "promotion", help="for models and masks")
+    given = parser.parse_args(options)
+    if unknown := set(given.parts.split(",")) - PARTS.keys():
+        parser.error(f"--parts {', '.join(sorted(unknown))}: expected any of {', '.join(PARTS)}")
+    torch.set_num_threads(1)
+    for name in given.sets.split(","):
+        clips = [clip for clip in find_clips(given.data) if clip.set in (name, f"{name}-empty")]
+        if not clips:
+            parser.error(f"--sets {name}: expected a set of the scoreboard whose clips are in {given.data}")
+        ingest(clips, given.folder / name, given.weights)
+        for part in given.parts.split(","):
+            for what, value in PARTS[part](Field(clips, given.folder / name)):
+                print(f"{name}, {what}: {value:.1f}", flush=True)
