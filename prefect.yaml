@@ -23,6 +23,7 @@ definitions:
         PREFECT_LOGGING_TO_API_WHEN_MISSING_FLOW: ignore
         # A flow that ends while the server is unreachable retries with exponential backoff, for 68 minutes in all.
         PREFECT_CLIENT_MAX_RETRIES: "11"
+        PREFECT_CLIENT_RETRY_EXTRA_CODES: "500" # the server's answer while its database is down
   # The variables are read at deployment; `gwm up` gives the unset ones their defaults.
   footage: &footage
     sources: ["{{ $GWM_FOOTAGE }}"]

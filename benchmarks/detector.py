@@ -2,8 +2,8 @@
 
     python -m benchmarks detector --sets congestion,underwater --parts supervised,steps,footage,width,loader
 
-Each model is trained on a set of the scoreboard in a few core-minutes, and scored on all its frames. Only ``supervised``
-sees annotations: it learns from the given boxes of one half of the clips, is scored on the other half, and vice versa.
+Each model is trained on a set of the scoreboard in a few core-minutes, and scored on all its frames. Only
+``supervised`` sees annotations: the given boxes of each half of the clips train the model that segments the other.
 ``--folder`` keeps the datasets and the models, and shares them with ``benchmarks promotion``.
 """
 

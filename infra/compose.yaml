@@ -10,7 +10,7 @@ name: gwm
 
 x-gwm: &gwm
   image: gwm:0.5.0
-  build: {context: .., dockerfile: infra/Dockerfile}
+  pull_policy: never # `prefect` builds it; several builds of one tag would collide
   restart: unless-stopped
   volumes: [data:/data]
   secrets: [ray_token]
@@ -30,8 +30,10 @@ x-gwm: &gwm
     GWM_TRAIN_WORKERS: # by default one GPU per 8 samples of the batch
     AWS_ENDPOINT_URL:
     AWS_REGION:
+    AWS_DEFAULT_REGION:
     AWS_ACCESS_KEY_ID:
     AWS_SECRET_ACCESS_KEY:
+    AWS_SESSION_TOKEN:
 
 services:
   postgres: # not published; the password counts only at the first start
@@ -46,6 +48,7 @@ services:
   # Both servers wait for PostgreSQL and create their databases. If the SQLite file of an earlier release exists, they keep it.
   prefect:
     <<: *gwm
+    build: {context: .., dockerfile: infra/Dockerfile}
     command: >
       python -m pipelines.runtime.start_server prefect --postgres gwm@postgres --sqlite /data/prefect/prefect.db
       --host 0.0.0.0 --port 4200
@@ -60,7 +63,7 @@ services:
       PREFECT_SERVER_LOGS_STREAM_PUBLISHING_ENABLED: "true"
     ports: ["127.0.0.1:4200:4200"]
     healthcheck:
-      test: [CMD, wget, --quiet, --output-document=-, "http://127.0.0.1:4200/api/health"]
+      test: [CMD, wget, --quiet, --output-document=-, "http://127.0.0.1:4200/api/ready"]
       interval: 5s
       timeout: 5s
       retries: 120
@@ -108,8 +111,11 @@ services:
     command: >
       sh -c "python -m tasks.compute.start_node --address ray-head:6379 --num-cpus 0 --num-gpus 0 --disable-usage-stats
       && python -m pipelines.runtime.deploy
-      && exec python -m pipelines.runtime.start_worker gwm-compose"
-    environment: {<<: *environment, PREFECT_CLIENT_MAX_RETRIES: "8"} # survives an hour's outage of the server
+      && exec python -m pipelines.runtime.start_worker gwm-compose --with-ray-node"
+    environment:
+      <<: *environment
+      PREFECT_CLIENT_MAX_RETRIES: "8" # survives an hour's outage of the server
+      PREFECT_CLIENT_RETRY_EXTRA_CODES: "500" # or of its database
     shm_size: 2gb
     depends_on:
       prefect: {condition: service_healthy}

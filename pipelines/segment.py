@@ -7,6 +7,7 @@ from typing import Annotated, Any
 
 from prefect import flow, get_run_logger, task
 
+from pipelines._priority import yield_cpus
 from pipelines.evaluate import find_model
 from pipelines.masks import choose_predictor, resolve_alias, write_masks
 from pipelines.runtime import Progress, publish_table, retried
@@ -63,6 +64,7 @@ def segment_footage(
     Returns:
         A row for each clip and each rejected input, and the URI of the overview page.
     """
+    yield_cpus()
     if allow_empty and not has_footage(inputs):
         return {"clips": [], "page": None, "num_rejected": 0, "ignored_files": {}, "hint": None}
     reference = pin_model_version(model) if model else None

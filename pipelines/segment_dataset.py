@@ -8,6 +8,7 @@ from typing import Any
 
 from prefect import flow, get_run_logger, task
 
+from pipelines._priority import yield_cpus
 from pipelines.evaluate import find_model
 from pipelines.masks import choose_predictor
 from pipelines.runtime import Progress, load_settings, publish_facts, retried
@@ -63,6 +64,7 @@ def has_dataset(dataset: str) -> bool:
 @task(**retried(10))
 def segment_clips(dataset: str, spec: PredictorSpec, redo: bool) -> dict[str, Any]:
     """Segment the clips without masks. A retry does only the remainder."""
+    yield_cpus()
     began = time.monotonic()
     num_frames = 0
     with Progress("segment", key="segment") as progress:

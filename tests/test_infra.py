@@ -96,6 +96,12 @@ def test_compose_chooses_the_device_and_the_workers_by_the_gpus_that_it_reserves
     assert plain["worker"]["environment"]["GWM_TRAIN_WORKERS"] is None  # passed through
 
 
+def test_compose_builds_its_image_once_and_passes_on_temporary_credentials() -> None:
+    own = [it for it in COMPOSE["services"].values() if it["image"] == IMAGE]
+    assert sum("build" in it for it in own) == 1
+    assert all(it["pull_policy"] == "never" and "AWS_SESSION_TOKEN" in it["environment"] for it in own)
+
+
 def test_the_browser_gets_an_api_address_that_compose_publishes(monkeypatch: pytest.MonkeyPatch) -> None:
     from prefect.settings import Settings as PrefectSettings
 

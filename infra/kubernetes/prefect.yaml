@@ -45,7 +45,7 @@ spec:
             - {name: PREFECT_SERVER_LOGS_STREAM_OUT_ENABLED, value: "true"}
             - {name: PREFECT_SERVER_LOGS_STREAM_PUBLISHING_ENABLED, value: "true"}
           readinessProbe:
-            httpGet: {path: /api/health, port: 4200}
+            httpGet: {path: /api/ready, port: 4200} # also tests the database
             timeoutSeconds: 10
           resources:
             requests: {cpu: "1", memory: 2Gi}

@@ -29,7 +29,7 @@ spec:
             - sh
             - -ec
             - |
-              until wget --quiet --output-document=- "$PREFECT_API_URL/health"; do sleep 2; done
+              until wget --quiet --output-document=- "$PREFECT_API_URL/ready"; do sleep 2; done
               python -m tasks.compute.start_node --address "$GWM_RAY_ADDRESS" --num-cpus 0 --num-gpus 0 \
                 --object-store-memory 2000000000 --disable-usage-stats
               python -m pipelines.runtime.deploy
@@ -43,6 +43,7 @@ spec:
             - name: RAY_AUTH_TOKEN
               valueFrom: {secretKeyRef: {name: gwm-ray, key: auth_token}} # the KubeRay operator creates it
             - {name: PREFECT_CLIENT_MAX_RETRIES, value: "8"} # survives an hour's outage of the server
+            - {name: PREFECT_CLIENT_RETRY_EXTRA_CODES, value: "500"} # or of its database
           livenessProbe: # a Ray node exits when its head is replaced, so the pod must restart to join the new one
             exec:
               command: [wget, --quiet, --output-document=-, "http://127.0.0.1:52365/api/local_raylet_healthz"]

@@ -213,7 +213,8 @@ class CorrelationPyramid:
         read = []
         for level in self._levels:
             grid = torch.addcmul(level.offsets, centres, level.scale)
-            values = F.grid_sample(level.volume, grid, align_corners=True)  # (n h w, 1, side, side)
+            # Bilinear, with zeros outside. F.grid_sample would call cuDNN, which refuses 65 536 samples or more.
+            values = torch.grid_sampler_2d(level.volume, grid, 0, 0, align_corners=True)  # (n h w, 1, side, side)
             read.append(values.view(num_pairs, height, width, -1))
         return torch.cat(read, dim=-1)
 

@@ -6,6 +6,7 @@ import re
 from collections.abc import Iterator, Mapping
 from typing import Any
 
+from pipelines.runtime._stored_secrets import references_in
 from tasks.credentials import map_strings
 
 _VARIABLE = re.compile(r"\{\{ \$(\w+) }}")
@@ -53,10 +54,22 @@ def differences(values: Any, defaults: Any, path: str = "") -> Iterator[str]:
 def former_defaults(template: Mapping[str, Any], present: Mapping[str, Any]) -> dict[str, Any]:
     """Infer the defaults of a deployment that has no record of them, from its entry in prefect.yaml and its values.
 
-    Its queue and the parameters that come from variables count as unedited.
+    Its queue and the parameters that come from variables count as unedited, and so do the secrets that
+    ``prefect deploy`` has filled in.
     """
     from_variables = [name for name, value in template.get("parameters", {}).items() if _VARIABLE.search(str(value))]
     parameters = _DROPPED_DEFAULTS.get(template["name"], {}) | {
         name: value for name, value in present["parameters"].items() if name in from_variables
     }
-    return {"parameters": parameters, "work_queue_name": present["work_queue_name"]}
+    stored = present.get("job_variables", {}).get("env", {})
+    resolved = {name: stored[name] for name in references_in(job_variables_of(template)) if name in stored}
+    return {
+        "parameters": parameters,
+        "work_queue_name": present["work_queue_name"],
+        **({"job_variables": {"env": resolved}} if resolved else {}),
+    }
+
+
+def job_variables_of(template: Mapping[str, Any]) -> dict[str, Any]:
+    """Return those of an entry of prefect.yaml."""
+    return template.get("work_pool", {}).get("job_variables") or {}

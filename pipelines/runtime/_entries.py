@@ -9,6 +9,7 @@ from typing import Any, Literal
 from pydantic import BaseModel, ConfigDict, ValidationError
 
 from pipelines.runtime._edits import with_variables
+from pipelines.runtime._stored_secrets import without_references
 
 
 class _Strict(BaseModel):
@@ -44,7 +45,8 @@ class Entry(_Strict):
 def parse_entry(template: Mapping[str, Any], variables: Mapping[str, str]) -> Entry | None:
     """Return an entry, or None if it has other keys or placeholders, which only ``prefect deploy`` interprets."""
     fields = with_variables(dict(template), variables)
-    if "{{" in json.dumps({**fields, "triggers": None}, default=str):  # those of triggers are filled in by events
+    pool = without_references(fields.get("work_pool"))
+    if "{{" in json.dumps({**fields, "work_pool": pool, "triggers": None}, default=str):  # events fill in the triggers
         return None
     try:
         return Entry.model_validate(fields)

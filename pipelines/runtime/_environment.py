@@ -78,6 +78,7 @@ def environment_defaults(settings: Settings, *, debug: bool = False) -> dict[str
     if api_url or os.environ.get("PREFECT_API_URL"):
         # Wait up to 68 minutes for a server that is restarting. Prefect's temporary server would never come back.
         variables["PREFECT_CLIENT_MAX_RETRIES"] = "11"
+        variables["PREFECT_CLIENT_RETRY_EXTRA_CODES"] = "500"  # its answer while its database is down
     return variables
 
 

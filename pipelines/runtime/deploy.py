@@ -11,6 +11,8 @@ import json
 import os
 import re
 import subprocess
+from collections import defaultdict
+from collections.abc import Iterator
 from pathlib import Path
 from tempfile import NamedTemporaryFile
 from typing import Any
@@ -27,9 +29,10 @@ from prefect.exceptions import ObjectNotFound
 from prefect.flows import Flow, load_flow_from_entrypoint
 from prefect.workers.process import ProcessWorker
 
-from pipelines.runtime._edits import differences, former_defaults, with_edits
+from pipelines.runtime._edits import differences, former_defaults, job_variables_of, with_edits
 from pipelines.runtime._entries import Entry, parse_entry
 from pipelines.runtime._environment import load_settings
+from pipelines.runtime._stored_secrets import CLEAR_TEXT, clear_secrets, references_in, without_references
 from pipelines.runtime.servers import SERIAL_QUEUES, SILENT_RUNS, WORK_POOL, deployment_variables, module
 from tasks.credentials import redact
 
@@ -81,14 +84,15 @@ def deploy_flows(client: SyncPrefectClient, templates: list[_Tree]) -> list[str]
 
     A variable that is not set in the environment keeps its value of the last deployment.
     """
-    records = {each.name: _record_of(each) for each in client.read_deployments()}
+    deployments = client.read_deployments()
+    records = {each.name: _record_of(each) for each in deployments}
     in_order = (records.get(template["name"]) for template in templates)  # the first is the newest
     previous: _Tree = next((record["variables"] for record in in_order if record), {})
     variables = {
         name: value if os.environ.get(name) else previous.get(name, value)
         for name, value in deployment_variables(load_settings()).items()
     }
-    lines = [_PLACES.format(**variables)]
+    lines = [_PLACES.format(**variables), *_secret_warnings(client, deployments)]
     others = []
     for template in templates:
         if entry := parse_entry(template, variables):
@@ -96,16 +100,36 @@ def deploy_flows(client: SyncPrefectClient, templates: list[_Tree]) -> list[str]
         else:
             others.append(template)
     if others:
-        _deploy_by_prefect(others, variables)
+        _deploy_by_prefect(client, others, variables)
         lines.append(_NOT_MERGED.format(", ".join(template["name"] for template in others)))
     return lines
 
 
-def _deploy_by_prefect(templates: list[_Tree], variables: dict[str, str]) -> None:
+def _secret_warnings(client: SyncPrefectClient, deployments: list[DeploymentResponse]) -> Iterator[str]:
+    """Yield a line for each secret that some of the pool's deployments have in clear text."""
+    known = [str(each.data.get("value")) for each in client.read_block_documents_by_type("secret")]
+    owners = defaultdict[str, list[str]](list)
+    for each in (each for each in deployments if each.work_pool_name == WORK_POOL):
+        for path in clear_secrets(each.model_dump(include={"parameters", "job_variables"}), known):
+            owners[path].append(each.name)
+    return (CLEAR_TEXT.format(", ".join(names), path) for path, names in owners.items())
+
+
+def _deploy_by_prefect(client: SyncPrefectClient, templates: list[_Tree], variables: dict[str, str]) -> None:
+    """``prefect deploy`` would store the values of blocks, so the references are added afterwards."""
+    references = {template["name"]: references_in(job_variables_of(template)) for template in templates}
+    plain = [
+        each | {"work_pool": without_references(each["work_pool"])} if "work_pool" in each else each
+        for each in templates
+    ]
     with NamedTemporaryFile("w", suffix=".yaml") as file:
-        yaml.safe_dump({"deployments": templates}, file)
+        yaml.safe_dump({"deployments": plain}, file)
         command = module("prefect", "--no-prompt", "deploy", "--all", "--prefect-file", file.name)
         subprocess.run(command, env=os.environ | variables, check=True)
+    for each in client.read_deployments():
+        if each.work_pool_name == WORK_POOL and (own := references.get(each.name)):
+            job_variables = each.job_variables | {"env": each.job_variables["env"] | own}
+            client.update_deployment(each.id, DeploymentUpdate(job_variables=job_variables))
 
 
 def _deploy(client: SyncPrefectClient, entry: Entry, template: _Tree, variables: dict[str, str]) -> list[str]:

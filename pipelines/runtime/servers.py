@@ -96,9 +96,8 @@ def up(
     tell(_deploy(env, project_root))
     env["PREFECT_LOGGING_HANDLERS_CONSOLE_LEVEL"] = "INFO"
     command = _own_module("start_worker", "gwm-local")
-    worker = start(
-        "worker", command, url=api, env={**env, "PREFECT_CLIENT_MAX_RETRIES": WORKER_RETRIES}, settings=settings
-    )
+    env |= {"PREFECT_CLIENT_MAX_RETRIES": WORKER_RETRIES, "PREFECT_CLIENT_RETRY_EXTRA_CODES": "500"}
+    worker = start("worker", command, url=api, env=env, settings=settings)
     wait_until(
         lambda: b'"ONLINE"' in (answer(f"{api}/work_pools/{WORK_POOL}/workers/filter", b"{}") or b""), worker, settings
     )

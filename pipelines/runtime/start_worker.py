@@ -8,7 +8,10 @@ machine that does not come back.
 from __future__ import annotations
 
 import argparse
+import errno
 import logging
+import os
+import socket
 import sys
 import threading
 import time
@@ -29,16 +32,41 @@ logger = logging.getLogger(__name__)
 
 _MAX_PENDING = timedelta(minutes=9)  # as in silent_runs.yaml
 _CHECK_SECONDS = 60.0
+_RAY_AGENT = ("127.0.0.1", 52365)  # it ends with its node
+_MAX_REFUSED = 12
 
 
 def _main() -> None:
     parser = argparse.ArgumentParser(description=__doc__)
     parser.add_argument("name")
-    name = parser.parse_args().name
+    parser.add_argument(
+        "--with-ray-node",
+        action="store_true",
+        help="exit when this host's Ray node is gone, as after a restart of its head, so that both are started again",
+    )
+    given = parser.parse_args()
+    name = given.name
+    if given.with_ray_node:
+        threading.Thread(target=_exit_with_ray_node, daemon=True).start()
     _crash_runs(partial(_was_taken_by, name), "its worker was restarted")
     threading.Thread(target=_watch_pending_runs, daemon=True).start()
     sys.argv = ["prefect", "worker", "start", "--pool", WORK_POOL, "--name", name]
     app()
+
+
+def _exit_with_ray_node() -> None:
+    _wait_until_closed(_RAY_AGENT)
+    logger.error("the Ray node of this worker is gone, so the worker exits; start both again")
+    os._exit(1)  # Prefect would wait for its flow runs, which wait for Ray
+
+
+def _wait_until_closed(address: tuple[str, int], interval_seconds: float = 5.0) -> None:
+    """Return once a port has refused several connections in a row. A busy machine is slow, but does not refuse."""
+    num_refused = 0
+    while num_refused < _MAX_REFUSED:
+        time.sleep(interval_seconds)
+        with socket.socket() as probe:
+            num_refused = num_refused + 1 if probe.connect_ex(address) == errno.ECONNREFUSED else 0
 
 
 def _was_taken_by(worker: str, run: FlowRun) -> bool:

@@ -75,17 +75,29 @@ class ActorGroup:
         self._max_failed_starts = max_attempts * share.num_actors
         self._num_failed_starts = 0  # in a row
         self._reported: set[str] = set()
+        self.max_with_gpu: int | None = None
+        """Set while other jobs hold GPUs."""
         self.alive: set[Actor] = set()
         self.starting: dict[ray.ObjectRef, Actor] = {}
 
     def add(self) -> None:
         """Create an actor. Those with a GPU come first, so that the others cannot take the CPUs beside the GPUs."""
         share = self._share
-        lacks_gpus = sum(actor.has_gpu for actor in self.alive) < share.num_actors - share.num_without_gpu
+        lacks_gpus = self._num_with_gpu < share.num_actors - share.num_without_gpu
         has_gpu = lacks_gpus or (len(self.alive) >= share.num_actors and not share.grows_on_cpus)
+        has_gpu = has_gpu and (self.max_with_gpu is None or self._num_with_gpu < self.max_with_gpu)
         actor = Actor(self._new(has_gpu), has_gpu)
         self.alive.add(actor)
         self.starting[actor.handle.start.remote(self._factory)] = actor
+
+    def surplus_with_gpu(self, idle: Sequence[Actor]) -> list[Actor]:
+        """Return the actors beyond ``max_with_gpu`` that have no item."""
+        count = 0 if self.max_with_gpu is None else max(0, self._num_with_gpu - self.max_with_gpu)
+        return [actor for actor in (*reversed(self.starting.values()), *idle) if actor.has_gpu][:count]
+
+    @property
+    def _num_with_gpu(self) -> int:
+        return sum(actor.has_gpu for actor in self.alive)
 
     def _new(self, has_gpu: bool) -> ActorHandle:
         share = self._share

@@ -10,7 +10,7 @@ from __future__ import annotations
 import logging
 import time
 from collections import deque
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
 from dataclasses import dataclass
 from typing import Any, Generic, Literal, TypeVar
 
@@ -18,7 +18,8 @@ import ray
 from ray.exceptions import RayError, RayTaskError
 
 from tasks.compute._actors import Actor, ActorGroup, cause_of
-from tasks.compute.contention import choose_yielding, describe_claims, read_claims, read_nodes, read_precedence
+from tasks.compute._free_gpus import gpus_for_pool
+from tasks.compute.contention import Claim, choose_yielding, describe_claims, read_claims, read_nodes, read_precedence
 from tasks.compute.shares import PoolResources
 from tasks.errors import DeviceError, GwmError
 
@@ -27,7 +28,7 @@ Item = TypeVar("Item")
 logger = logging.getLogger(__name__)
 
 POLL_SECONDS = 3.0
-"""How often background work looks for pending jobs."""
+"""How often a pool looks at the other jobs."""
 
 _MAX_FAILURES = 3  # in a row, before an actor is replaced
 
@@ -76,8 +77,9 @@ class Scheduler(Generic[Item]):
 
     def assign(self, is_wanted: Callable[[Item], bool] = lambda item: True) -> None:
         """Give items to idle actors, and request the actors that the remaining items need."""
-        if self._share.is_background and time.monotonic() >= self._next_poll:
-            self._yield_to_others()
+        if time.monotonic() >= self._next_poll:
+            self._look_at_others()
+        self._stop(self._actors.surplus_with_gpu(self._idle))
         for actor in list(self._idle):
             while self.queue and not is_wanted(self.queue[0]):
                 self.queue.popleft()
@@ -148,25 +150,41 @@ class Scheduler(Generic[Item]):
             self._failed_places.add(actor.place)
             self._actors.stop(actor)
 
+    def _look_at_others(self) -> None:
+        share = self._share
+        self._next_poll = time.monotonic() + POLL_SECONDS
+        if share.is_cluster and share.num_gpus and not share.requires_gpu:
+            nodes = read_nodes()
+            count = gpus_for_pool(share, nodes, self._claims_of_others(), read_precedence())
+            is_limited = count < sum(node.get("GPU", 0) for node in nodes.values())
+            self._actors.max_with_gpu = count * int(1 / share.num_gpus) if is_limited else None
+        if share.is_background:
+            self._yield_to_others()
+
+    def _claims_of_others(self) -> list[Claim]:
+        pool = ray.get_runtime_context().get_job_id(), self._share.purpose
+        return [claim for claim in read_claims(pending=False) if (claim.job_id, claim.purpose) != pool]
+
     def _yield_to_others(self) -> None:
         """Stop the actors whose resources pending jobs lack: first unused ones, then those with the newest items."""
         pending = read_precedence()
-        self._next_poll = time.monotonic() + POLL_SECONDS
         self._is_contended = bool(pending)
         if not pending:
             return
         self._actors.stop(*self._actors.starting.values())
         actors = [*self._idle, *(work.actor for work in reversed(self._busy.values()))]
         own = [self._actors.claim_of(actor) for actor in actors]
-        pool = ray.get_runtime_context().get_job_id(), self._share.purpose
-        others = [claim for claim in read_claims(pending=False) if (claim.job_id, claim.purpose) != pool]
+        others = self._claims_of_others()
         yielding = [actors[number] for number in choose_yielding(pending, read_nodes(), others, own)]
         if yielding:
             logger.warning("%s yields to %s, and continues afterwards", self._share.purpose, describe_claims(pending))
-        self._actors.stop(*yielding)
-        self._idle = [actor for actor in self._idle if actor not in yielding]
+        self._stop(yielding)
         for call in [call for call, work in reversed(self._busy.items()) if work.actor in yielding]:
             self.queue.appendleft(self._busy.pop(call).item)
+
+    def _stop(self, actors: Sequence[Actor]) -> None:
+        self._actors.stop(*actors)
+        self._idle = [actor for actor in self._idle if actor not in actors]
 
     def _stop_unused(self) -> None:
         self._actors.stop(*self._actors.starting.values(), *self._idle)

@@ -9,6 +9,7 @@ from dataclasses import replace
 from functools import cached_property
 from typing import Any
 
+import torch
 from ray.exceptions import OutOfMemoryError
 
 from tasks.compute.pool import PoolResult
@@ -215,7 +216,8 @@ class Publisher:
         error = result.error
         if isinstance(error, GwmError) and not isinstance(error, InputError | FootageError):
             raise error
-        if error is not None and (is_transient(error) or isinstance(error, OutOfMemoryError)):
+        is_out_of_memory = isinstance(error, OutOfMemoryError | torch.OutOfMemoryError | MemoryError)
+        if error is not None and (is_transient(error) or is_out_of_memory):
             cause = FootageError("unavailable", f"{type(error).__name__}: {error}")
         elif result.status == "died":
             cause = FootageError("crashed", f"the process that read it died, {plural(result.attempts, 'time')}")

@@ -23,6 +23,7 @@ from tasks.errors import FootageError, InputError
 from tasks.footage import (
     Frame,
 )
+from tasks.ingest._flow_memory import require_memory
 from tasks.ingest._reuse import StoredFlows
 
 FLOWS_AHEAD = 2
@@ -49,6 +50,8 @@ def frame_rows(
 
     def images() -> Iterator[Tensor]:
         for frame in frames:
+            if gaps:
+                require_memory(frame.image.shape, recipe, str(getattr(estimator, "device", "cpu")))
             waiting.append(frame)
             # Copies only when necessary: torch accepts neither negative strides nor read-only arrays.
             yield torch.from_numpy(np.require(frame.image, requirements=["C", "W"])).permute(2, 0, 1)

@@ -36,6 +36,7 @@ from tasks.footage import (
     stamp_of,
 )
 from tasks.ingest._excerpts import Excerpts, excerpt_budget, find_excerpts, is_short, stored_rate
+from tasks.ingest._flow_memory import reserved_bytes
 from tasks.ingest._plan import IngestPlan, PlannedVideo
 from tasks.ingest._recipes import recipe_for
 from tasks.ingest._recordings import Relation, relate
@@ -49,7 +50,7 @@ from tasks.weights.optical_flow import build_estimator, uses_device
 
 _logger = logging.getLogger(__name__)
 
-_MEMORY = 1.3e9  # bytes per actor, enough for an hour of 1080p video
+_MEMORY = 1.3e9  # bytes per actor, enough for an hour of 1080p video; RAFT on whole frames adds to it
 _GPU_FRACTION = 0.25  # with flow on keyframes, an actor mostly decodes video and encodes JPEG
 
 # Rough CPU times; only their ratios matter, so they also hold on a slower or busier machine.
@@ -85,8 +86,11 @@ def ingest_pool(
 ) -> Iterator[tuple[IngestJob, PoolResources]]:
     """Open a pool sized for ``num_videos`` videos, and yield the actors' job settings and resource allocation."""
     with pool_session(settings):
-        recipes = {recipe_for(video.source, plan.recipe) for video in plan.to_ingest}
-        share = resources(needs_of(recipes), num_videos, settings)
+        videos = [(video.item, recipe_for(video.source, plan.recipe)) for video in plan.to_ingest]
+        needs = needs_of({recipe for _, recipe in videos})
+        if settings.ingest_actors != 0:
+            needs = replace(needs, memory=needs.memory + reserved_bytes(videos, settings.decode))
+        share = resources(needs, num_videos, settings)
         job = IngestJob(
             dataset_uri=dataset_uri,
             recipe=plan.recipe,

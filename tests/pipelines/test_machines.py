@@ -20,6 +20,7 @@ import psutil
 import pytest
 import requests
 
+from pipelines._priority import yield_cpus
 from pipelines.runtime import prepare_environment, servers
 from pipelines.runtime._temporary_server import require_readable_database
 from tasks.errors import ServiceError
@@ -94,6 +95,7 @@ def write_database(folder: Path, revision: str) -> None:
 
 
 FLOW = """
+from pipelines._priority import yield_cpus
 from pipelines.runtime import load_settings, prepare_environment
 prepare_environment(load_settings())
 from prefect import flow
@@ -199,6 +201,7 @@ def test_an_exit_handler_cannot_delay_the_end_after_sigterm() -> None:
 COMMAND_IN_A_FLOW = """
 import sys, time
 import gwm.__main__
+from pipelines._priority import yield_cpus
 from pipelines.cli import app
 
 @app.command()
@@ -228,3 +231,14 @@ def test_ctrl_c_ends_a_flow_which_is_recorded_as_crashed() -> None:
 @pytest.mark.minutes
 def test_sigterm_ends_a_flow_and_its_temporary_server() -> None:
     assert interrupt(["-c", COMMAND_IN_A_FLOW, "wait"], signal.SIGTERM)[0] == 143
+
+
+@pytest.mark.parametrize(("run_id", "address", "steps"), [("a", "", [10]), ("", "", []), ("a", "head:6379", [])])
+def test_only_scheduled_masks_on_a_single_machine_lower_their_priority(monkeypatch, run_id, address, steps):
+    asked = []
+    monkeypatch.setattr(os, "nice", lambda step: asked.append(step) or 0)
+    monkeypatch.setenv("PREFECT__FLOW_RUN_ID", run_id)
+    if address:
+        monkeypatch.setenv("GWM_RAY_ADDRESS", address)
+    yield_cpus()
+    assert list(filter(None, asked)) == steps

@@ -3,8 +3,10 @@
 from __future__ import annotations
 
 import os
+import socket
 import subprocess
 import sys
+from concurrent.futures import ThreadPoolExecutor
 from copy import deepcopy
 from datetime import UTC, datetime, timedelta
 from functools import partial
@@ -12,6 +14,7 @@ from types import SimpleNamespace
 from uuid import uuid4
 
 import pytest
+from prefect.blocks.system import Secret
 from prefect.client.orchestration import get_client
 from prefect.client.schemas.actions import DeploymentUpdate, WorkPoolUpdate
 from prefect.client.schemas.schedules import CronSchedule
@@ -20,6 +23,7 @@ from prefect.states import Pending, Running, Scheduled
 from pipelines.runtime import deploy, load_settings, start_worker
 from pipelines.runtime._edits import former_defaults, with_edits
 from pipelines.runtime._entries import parse_entry
+from pipelines.runtime._stored_secrets import clear_secrets
 from pipelines.runtime.servers import WORK_POOL, deployment_variables
 from pipelines.runtime.status import read_status
 from tests.architecture import ROOT
@@ -116,6 +120,45 @@ def test_an_entry_with_keys_and_variables_of_the_user_is_deployed_whole(client, 
     assert found["ingest-footage"].tags == ["birds"]
     assert [each.schedule.interval for each in found["ingest-footage"].schedules] == [timedelta(days=1)]
     assert found["verify-dataset"].parameters == {"dataset": "/data/birds/north"}
+
+
+@pytest.mark.slow
+@pytest.mark.usefixtures("prefect_server")
+def test_a_secret_stays_a_reference_and_one_in_clear_text_is_reported(client, monkeypatch):
+    def stored():
+        deployments = client.read_deployments()
+        assert "hunter2hunter2" not in str([each.model_dump() for each in deployments])
+        return {each.job_variables["env"]["AWS_SECRET_ACCESS_KEY"] for each in deployments if each.name in names}
+
+    monkeypatch.setenv("PREFECT_API_URL", str(client.api_url))
+    Secret(value="hunter2hunter2").save("s3-key", overwrite=True)
+    pool = {"name": WORK_POOL, "job_variables": {"env": {"AWS_SECRET_ACCESS_KEY": SECRET}}}
+    names = ("verify-dataset", "export-dataset")
+    plain, tagged = (DEPLOYMENTS[name] | {"work_pool": pool} for name in names)
+    assert len(deploy.deploy_flows(client, [plain, tagged | {"tags": ["birds"]}])) == 2
+    assert stored() == {SECRET}
+
+    (old,) = (each for each in client.read_deployments() if each.name == names[0])
+    as_resolved = {"env": {"AWS_SECRET_ACCESS_KEY": "rotated since"}}
+    client.update_deployment(old.id, DeploymentUpdate(job_variables=as_resolved, description="without a record"))
+    (warning,) = deploy.deploy_flows(client, [plain])[1:]
+    assert warning.startswith("verify-dataset has stored the secret job_variables.env.AWS_SECRET_ACCESS_KEY in clear")
+    assert stored() == {SECRET}
+
+
+def test_a_secret_is_known_by_its_name_or_its_value():
+    variables = {"HF_TOKEN": "a", "OWN": "x-hunter2hunter2", "PGPASSWORD": SECRET, "RAY_AUTH_TOKEN_PATH": "/token"}
+    assert list(clear_secrets({"env": variables}, ["hunter2hunter2", "token"])) == ["env.HF_TOKEN", "env.OWN"]
+
+
+def test_a_worker_notices_that_its_ray_node_is_gone():
+    with ThreadPoolExecutor() as threads:
+        with socket.create_server(("127.0.0.1", 0)) as agent:
+            waiting = threads.submit(start_worker._wait_until_closed, agent.getsockname(), 0.001)
+            for _ in range(2 * start_worker._MAX_REFUSED):
+                agent.accept()[0].close()
+            assert not waiting.done()
+        waiting.result(60)
 
 
 @pytest.mark.usefixtures("prefect_server")

@@ -1,4 +1,4 @@
-"""Checks of the nodes before a training starts: whether their GPUs work, and whether they see its folders."""
+"""Checks before a training starts: whether the GPUs are free and work, and whether the nodes see its folders."""
 
 from __future__ import annotations
 
@@ -9,10 +9,11 @@ from typing import Any, TypeVar
 from urllib.parse import urlsplit
 
 import ray
+from ray.util import placement_group, remove_placement_group
 from ray.util.scheduling_strategies import NodeAffinitySchedulingStrategy
 
 from tasks.compute import gpu_problem_of_worker
-from tasks.compute.contention import Claim, num_fitting
+from tasks.compute.contention import TRAINING, Claim, num_fitting
 from tasks.compute.shared_paths import SharedPath, read_paths, require_visible
 from tasks.errors import ConfigError
 from tasks.settings import Settings
@@ -30,6 +31,26 @@ def free_units(nodes: Nodes, granted: Sequence[Claim]) -> dict[str, int]:
     """Return how many whole CPUs and GPUs are free, or held by background work, which yields them."""
     held = {name: [each for each in granted if each.node_id == name and not each.is_background] for name in nodes}
     return {unit: sum(num_fitting({unit: 1}, nodes[name], held[name]) for name in nodes) for unit in ("CPU", "GPU")}
+
+
+def gpus_to_wait_for(wanted: int, nodes: Nodes, granted: Sequence[Claim], *, can_add: bool) -> int:
+    """Return how many GPUs a training should gather before it starts; 0 if waiting would bring it no more.
+
+    Pools give up their GPUs or end, and an autoscaler adds some. Other trainings keep theirs.
+    """
+    trainings = [claim for claim in granted if claim.purpose == TRAINING]
+    count = wanted if can_add else min(wanted, free_units(nodes, trainings)["GPU"])
+    return count if count > max(1, free_units(nodes, granted)["GPU"]) else 0
+
+
+def gather_gpus(count: int, seconds: float) -> None:
+    """Ask for some GPUs until all are free at once, or the time is up."""
+    logger.warning("training waits up to %d minutes for %d GPUs", seconds // 60, count)
+    group = placement_group([{"GPU": 1}] * count)
+    try:
+        group.wait(seconds)
+    finally:
+        remove_placement_group(group)
 
 
 def nodes_with_unusable_gpus(nodes: Nodes, settings: Settings) -> list[str]:

@@ -25,7 +25,14 @@ from tasks.compute.contention import TRAINING, explained_waits, read_claims, rea
 from tasks.compute.shared_paths import SharedPath, marked_folders, require_visible
 from tasks.errors import ConfigError, GwmError, StorageError, TrainingError
 from tasks.settings import Settings
-from tasks.training.driver._nodes import check_paths, free_units, inputs_of, nodes_with_unusable_gpus
+from tasks.training.driver._nodes import (
+    check_paths,
+    free_units,
+    gather_gpus,
+    gpus_to_wait_for,
+    inputs_of,
+    nodes_with_unusable_gpus,
+)
 from tasks.training.loop import ProgressCallback, WorkerContext, training_loop
 from tasks.training.state import ProgressWatcher, RunFolder, TrainingJob, TrainingProgress
 
@@ -39,6 +46,8 @@ MIN_BATCH_PER_GPU = 8
 
 _RESIZE_EVERY_SECONDS = 900.0
 """To use nodes that have joined, Ray Train restarts all workers, which loses the steps since the last checkpoint."""
+
+_GATHER_SECONDS = 600.0  # about the start of a cloud's GPU node
 
 _MALLOC_ENVIRONMENT = {
     "MALLOC_MMAP_THRESHOLD_": str(32 << 20),  # glibc's maximum
@@ -120,8 +129,10 @@ def train_on_ray(job: TrainingJob, on_progress: ProgressCallback | None) -> None
         TrainingError: if the workers died too often.
         ConfigError: if Ray has too few CPUs or GPUs for them, or they do not see the run's folder or its inputs.
     """
-    nodes = read_nodes()
     settings = job.settings
+    if settings.ray_address and settings.device != "cpu":
+        _wait_for_gpus(settings, job.experiment.optimisation.global_batch_size)
+    nodes = read_nodes()
     if settings.ray_address and job.initial_model:
         with suppress(GwmError):  # a training that resumes may not need it; otherwise the workers report the error
             job = replace(job, initial_files=job.read_initial_model())
@@ -145,6 +156,15 @@ def train_on_ray(job: TrainingJob, on_progress: ProgressCallback | None) -> None
                 [name for name, has in nodes.items() if has.get(unit) and name not in excluded], paths, settings
             )
         _fit(job, scaling, paths, on_progress)
+
+
+def _wait_for_gpus(settings: Settings, batch_size: int) -> None:
+    """Ray Train would start on the first GPU, and may keep to that."""
+    nodes = read_nodes()
+    there = int(sum(has.get("GPU", 0) for has in nodes.values()))
+    wanted = min(settings.train_workers or min(there, batch_size // MIN_BATCH_PER_GPU), batch_size)
+    if count := gpus_to_wait_for(wanted, nodes, read_claims(pending=False), can_add=settings.ray_adds_gpus):
+        gather_gpus(count, _GATHER_SECONDS)
 
 
 def _fit(
@@ -191,9 +211,9 @@ def worker_scaling(
     workers avoid the nodes whose ids are in ``unusable``.
 
     On a cluster, where nodes come and go, training is elastic and uses as many workers as fit, at least one. While
-    other jobs hold some CPUs or GPUs, it asks only for the ``free`` ones. With ``GWM_RAY_ADDS_GPUS``, several
-    workers or ``GWM_DEVICE=cuda`` wait for a GPU node. On a single machine, too few resources raise ConfigError,
-    because Ray would wait for them for ever.
+    other jobs hold some CPUs or GPUs, it asks only for the ``free`` ones. With ``GWM_RAY_ADDS_GPUS`` it asks for all
+    GPUs, and several workers or ``GWM_DEVICE=cuda`` wait for a GPU node. On a single machine, too few resources raise
+    ConfigError, because Ray would wait for them for ever.
     """
     gpus = int(cluster.get("GPU", 0))
     cpus = int(cluster.get("CPU", 0))
@@ -212,7 +232,8 @@ def worker_scaling(
         )
         wanted = batch_size
     num_free = free["GPU" if use_gpu else "CPU"] if free and settings.ray_address else there
-    if num_free < min(there, wanted):  # Ray Train counts the occupied ones too, and would wait for all of them
+    # Ray Train counts the occupied ones too, and would wait for all of them.
+    if num_free < min(there, wanted) and not (use_gpu and can_add_gpus):
         logger.warning(
             "training asks for %d of %d %s, because other jobs hold the rest", max(1, num_free), wanted, unit
         )

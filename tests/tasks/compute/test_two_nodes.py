@@ -93,3 +93,53 @@ def test_all_cpus_work_beside_a_gpu_and_the_driver_learns_that_it_is_unusable(tm
     expected = [f"{with_gpu}:0", f"{with_gpu}:0", f"{with_gpu}:", f"{without}:"]
     assert sorted(done.stdout.split()) == sorted(expected), done.stderr
     assert done.stderr.count("but torch sees none") == (not torch.cuda.is_available())
+
+
+TAKING_TURNS = """
+import os, time
+from concurrent.futures import ThreadPoolExecutor
+from ray.util import placement_group
+from tasks.compute.cluster import ray_session, resources
+from tasks.compute.pool import run_pool
+from tasks.compute.shares import Needs
+from tasks.settings import Settings
+from tasks.training.driver._nodes import gather_gpus
+
+class Seeing:
+    def run(self, item):
+        time.sleep(0.1)
+        return os.environ["CUDA_VISIBLE_DEVICES"]
+
+def ingest(items, seen, gpu):
+    share = resources(Needs(memory=1e8, gpu=gpu), 1, Settings())
+    run_pool(Seeing, (), items, resources=share, on_result=lambda result: seen.append(result.value))
+
+with ray_session(Settings()), ThreadPoolExecutor() as threads:
+    seen = []
+    running = threads.submit(ingest, iter(lambda: seen[-1:] == [""], True), seen, 0.5)
+    while not (seen or running.done()):
+        time.sleep(0.1)
+    gather_gpus(1, 300)
+    training = placement_group([{"GPU": 1}])
+    assert training.wait(300)
+    running.result()
+    print(seen[0], seen[-1] or "none")
+    ingest([0], seen := [], 1)
+    print(seen[0] or "none")
+"""
+
+
+@pytest.mark.minutes
+@pytest.mark.timeout(600)
+def test_a_pool_leaves_its_gpu_to_a_training_and_the_next_one_does_not_wait_for_it() -> None:
+    """The GPU exists only as a resource of Ray."""
+    cluster = Cluster(initialize_head=True, head_node_args={"num_cpus": 0, "include_dashboard": False})
+    try:
+        cluster.add_node(num_cpus=2, num_gpus=1)
+        cluster.wait_for_nodes()
+        environment = {**os.environ, "GWM_RAY_ADDRESS": cluster.address, "GWM_DEVICE": "auto"}
+        command = [sys.executable, "-c", TAKING_TURNS]
+        done = subprocess.run(command, env=environment, cwd=ROOT, capture_output=True, text=True)
+    finally:
+        cluster.shutdown()
+    assert done.stdout.split() == ["0", "none", "none"], done.stderr

@@ -10,7 +10,7 @@ import pytest
 import torch
 
 from model.methods import build_method
-from tasks.compute.contention import Claim
+from tasks.compute.contention import TRAINING, Claim
 from tasks.errors import ConfigError
 from tasks.settings import Settings
 from tasks.training import plan_training
@@ -54,6 +54,23 @@ def test_a_training_starts_on_the_gpus_that_other_jobs_leave() -> None:
     for granted, most in (([masks] * 16, 8), ([ingest, masks], 7)):
         free = _nodes.free_units(nodes, granted)
         assert worker_scaling(settings, {"CPU": 96, "GPU": 8}, 64, free=free).num_workers == (1, most)
+
+
+@pytest.mark.parametrize(
+    ("holder", "num_held", "can_add", "count", "most"),
+    [
+        ("the ingest", 0, False, 0, 8),
+        ("the ingest", 8, False, 8, 1),
+        (TRAINING, 6, False, 0, 2),
+        (TRAINING, 6, True, 8, 8),
+    ],
+)
+def test_a_training_waits_for_the_gpus_that_it_can_get(holder, num_held, can_add, count, most) -> None:
+    nodes = {"a": {"CPU": 48, "GPU": 8}}
+    granted = [Claim(job_id="1", purpose=holder, resources={"GPU": 1}, node_id="a")] * num_held
+    assert _nodes.gpus_to_wait_for(8, nodes, granted, can_add=can_add) == count
+    settings = Settings(ray_address="auto", train_workers=8, device="auto", ray_adds_gpus=can_add)
+    assert worker_scaling(settings, nodes["a"], 64, free=_nodes.free_units(nodes, granted)).max_workers == most
 
 
 @pytest.mark.parametrize(("device", "workers", "use_gpu"), [("auto", 8, True), ("auto", 1, False), ("cuda", 1, True)])
