@@ -89,7 +89,7 @@ def decide(evidence: Evidence, rule: GateRule) -> Decision:
     if num_held_out < MIN_CLIPS:
         advice = "ingest more footage with moving objects, name a benchmark, or decide with `gwm promote`"
         return Decision(promote=False, reason=f"{facts}; too few to compare, {MIN_CLIPS} must be held out: {advice}")
-    if evidence.is_faster and outcome != "better":
+    if evidence.is_faster and outcome != "better" and is_as_good(evidence, rule):
         return Decision(promote=True, reason=f"{facts}; at equal accuracy, the faster model wins")
     return Decision(promote=outcome == "better", reason=facts)
 
@@ -111,6 +111,11 @@ def is_no_worse(evidence: Evidence, rule: GateRule) -> bool:
     """Return whether a challenger was compared, and nothing speaks against it except a lack of gain."""
     has_fault = find_collapse(evidence, rule) or _find_large_loss(evidence, rule)
     return bool(evidence.gains) and not has_fault and outcome_of(evidence, rule) != "worse"
+
+
+def is_as_good(evidence: Evidence, rule: GateRule) -> bool:
+    """Return whether a challenger is no worse, and not behind on average either. A faster one then wins."""
+    return is_no_worse(evidence, rule) and fmean(evidence.gains) >= -rule.min_gain
 
 
 def describe(evidence: Evidence, rule: GateRule, baseline: str | None = None) -> str:

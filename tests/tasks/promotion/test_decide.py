@@ -105,6 +105,7 @@ LABELLED = BenchmarkScores(name="davis16", challenger=dict.fromkeys("abcde", 0.8
         (with_objects(gains(*[-0.05] * 5), 0.25), True, "object F1 and mask quality +10.00"),
         (with_objects(gains(*[0.02] * 5), -0.1), False, "worse than the champion"),
         (gains(*[0.001] * 5, is_faster=True), True, "at equal accuracy, the faster model wins"),
+        (gains(-0.1, 0.06, 0, 0, 0, is_faster=True), False, "no measurable difference"),
         (gains(*[-0.015] * 5, is_faster=True), False, "worse than the champion"),
         (gains(-0.3, *[0.03] * 4, is_faster=True), False, "falls by 3.6 points on average"),
         (students((0, 0.1), (0, 0.1)), True, "better than the bundled model: IoU with teacher masks averaged with"),
