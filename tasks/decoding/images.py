@@ -18,6 +18,7 @@ from numpy.typing import NDArray
 from PIL import Image, ImageOps, ImageSequence
 from pillow_heif import register_heif_opener
 
+from tasks.decoding._profiles import in_srgb, srgb_transform
 from tasks.decoding.checkerboard import Checkerboard
 from tasks.errors import FootageError
 from tasks.limits import DecodeLimits
@@ -42,7 +43,7 @@ class DecodedImage:
 
     Attributes:
         image: uint8 [H, W, 3], RGB, upright.
-        is_plain_jpeg: Whether the file is an upright 8-bit RGB JPEG, which can be stored without re-encoding.
+        is_plain_jpeg: Whether the file is an upright 8-bit sRGB JPEG, which can be stored without re-encoding.
         num_pictures: Number of images in the file. ``image`` is the first.
     """
 
@@ -58,7 +59,7 @@ def decode_image(
     levels: Levels | None = None,
     board: Checkerboard | None = None,
 ) -> DecodedImage:
-    """Decode an image file to RGB as a viewer shows it: EXIF orientation applied, transparency over a checkerboard.
+    """Decode an image file to sRGB as a viewer shows it: EXIF orientation applied, transparency over a checkerboard.
 
     The frames of a clip share ``levels`` (the value range of high-bit-depth greyscale images) and ``board``, so that
     they look alike; None derives them from this image.
@@ -67,7 +68,7 @@ def decode_image(
     """
     picture = load_picture(data, name, limits)
     orientation = picture.getexif().get(_EXIF_ORIENTATION, 1)
-    is_plain = picture.format == "JPEG" and picture.mode == "RGB" and orientation == 1
+    is_plain = picture.format == "JPEG" and picture.mode == "RGB" and orientation == 1 and not srgb_transform(picture)
     upright = picture if orientation == 1 else ImageOps.exif_transpose(picture)
     image = to_rgb(upright, levels, board or Checkerboard())
     return DecodedImage(image=image, is_plain_jpeg=is_plain, num_pictures=count_pictures(picture))
@@ -125,9 +126,9 @@ def to_rgb(picture: Image.Image, levels: Levels | None, board: Checkerboard) -> 
     if own is not None and _is_deep(picture):
         return grey_to_rgb(np.asarray(picture, np.float32), own)
     if picture.has_transparency_data:
-        rgba = np.asarray(picture.convert("RGBA"))
-        return board.composite(rgba[..., :3], rgba[..., 3])
-    return np.ascontiguousarray(np.asarray(picture.convert("RGB")))
+        rgba = picture.convert("RGBA")
+        return board.composite(np.asarray(in_srgb(rgba)), np.asarray(rgba.getchannel("A")))
+    return np.ascontiguousarray(np.asarray(in_srgb(picture)))
 
 
 def grey_to_rgb(values: NDArray[Any], levels: Levels) -> NDArray[np.uint8]:

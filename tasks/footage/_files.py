@@ -33,7 +33,9 @@ VIDEO_EXTENSIONS = RAW_EXTENSIONS | frozenset({
 """Extensions that cameras, recorders and discs use for the supported containers. Camera proxies (.lrv) and thumbnails
 (.thm) are deliberately excluded."""
 
-IMAGE_EXTENSIONS = frozenset({".jpg", ".jpeg", ".png", ".bmp", ".tif", ".tiff", ".webp", ".heic", ".heif"})
+IMAGE_EXTENSIONS = frozenset({
+    ".bmp", ".heic", ".heif", ".hif", ".jfif", ".jpe", ".jpeg", ".jpg", ".png", ".tif", ".tiff", ".webp",
+})  # fmt: skip
 
 _FILESYSTEMS: WeakKeyDictionary[BinaryIO, Any] = WeakKeyDictionary()
 """Keeps the file system of every open file alive: an archive is closed when its file system is garbage-collected."""

@@ -61,6 +61,8 @@ def _hashed_name(uri: str) -> str:
 
 
 def _safe(name: str) -> str:
-    """Keep letters and digits of any script, ``-``, ``_`` and inner dots; anything else becomes ``_``."""
-    cleaned = re.sub(r"[^\w.\-]+", "_", unicodedata.normalize("NFC", name)).strip("._-")
+    """Keep letters, their marks and digits of any script, ``-``, ``_`` and inner dots; anything else becomes ``_``."""
+    name = unicodedata.normalize("NFC", name)
+    marks = "".join(each for each in name if unicodedata.category(each).startswith("M"))
+    cleaned = re.sub(rf"[^\w.\-{marks}]+", "_", name).strip("._-")
     return cleaned.encode()[:MAX_CLIP_NAME_BYTES].decode(errors="ignore") or "clip"

@@ -85,7 +85,7 @@ def trace(target: str, settings: Settings, *, version: int | None = None) -> Tra
     place = model_location(target)
     if (provenance := _provenance_at(place)) is not None:
         return _trace_mask(place, provenance, settings)
-    if is_model(place) or is_model(place / ARTIFACT_NAME):
+    if any(map(is_model, (place, place / ARTIFACT_NAME, place / "data" / "package"))):
         return _trace_model(target, settings)
     named = _FRAME.fullmatch(place.uri)
     if named and dataset_exists(named["dataset"]):

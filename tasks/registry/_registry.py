@@ -135,7 +135,7 @@ def resolve_model(reference: str, settings: Settings) -> Path:
             raise ModelNotFoundError(f"no model at {reference}: {error}") from error
         return _fetch_from_mlflow(f"{root}/{_artifact_of(run)}", reference, settings)
     place = model_location(reference)
-    for folder in (place, place / ARTIFACT_NAME):
+    for folder in (place, place / ARTIFACT_NAME, place / "data" / "package"):  # the last is MLflow's layout
         if is_model(folder) and folder.is_local:
             return folder.local_path
         if is_model(folder):

@@ -180,6 +180,11 @@ def test_equal_stems_get_their_folder_then_a_hash(tmp_path: Path) -> None:
     assert {item.uri: item.clip for item in turned} == {item.uri: item.clip for item in items}
 
 
+def test_clip_names_keep_their_vowel_and_tone_signs() -> None:
+    names = ["दिन", "दान", "เสื้อ"]
+    assert list(clip_names(f"/x/{name}.jpg" for name in names).values()) == names
+
+
 def test_clip_names_are_safe_as_file_names() -> None:
     uris = ["/x/../..mp4", "/x/a b\n/c$.mp4", "/x/видео 1.mp4", f"/x/{'й' * 200}.mp4", "/x/___.mp4", "/y/v1.2.mov"]
     names = clip_names(uris)

@@ -96,6 +96,12 @@ def test_the_input_example_is_a_valid_request(version: RegisteredModel) -> None:
     assert served.predict(images)["masks"].shape == (1, 16, 24)
 
 
+@pytest.mark.slow
+def test_a_copy_of_its_folder_is_a_model(version: RegisteredModel, tmp_path: Path) -> None:
+    copy = shutil.copytree(folder_of(version), tmp_path / "copied")
+    assert resolve_model(str(copy), Settings()) == copy / "data" / "package"
+
+
 def log_as_earlier_release(settings: Settings, name: str, folder: Path) -> str:
     run = find_or_create_run(settings, name, tags={}, params={})
     files = saved_model(folder / "package")
