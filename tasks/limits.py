@@ -29,8 +29,8 @@ class DecodeLimits:
         memory_mb: Decoder memory. H.264 may keep 17 reference frames: 3.0 GB at 10-bit 8K, with two RGB copies.
         threads: Decoder threads. Each needs its own memory, and an actor has one CPU.
         follow_links: Whether symbolic links may point outside the input folder.
-        frame_rate: Frames per second of raw H.264, H.265 and MJPEG streams that declare none; by default 25 is
-            assumed, with a warning.
+        frame_rate: Frames per second of image folders, TIFF stacks, and raw H.264, H.265 and MJPEG streams that declare
+            none. By default, 24 is assumed for images and 25 for streams, with a warning.
     """
 
     __pydantic_config__ = {"extra": "forbid"}  # noqa: RUF012 - read by pydantic, not a field
@@ -62,12 +62,12 @@ class DecodeLimits:
         """The frame rate of a raw stream that declares none."""
         return DEFAULT_FRAME_RATE if self.frame_rate is None else self.frame_rate
 
-    def frame_rate_notice(self) -> str | None:
-        """Return the warning for a stream that declares no frame rate; None if the user has set one."""
+    def frame_rate_notice(self, assumed: float | None = None) -> str | None:
+        """Return the warning for footage that declares no frame rate; None if the user has set one."""
         if self.frame_rate is not None:
             return None
         return (
-            f"the file has no frame rate, so {DEFAULT_FRAME_RATE:g} frames per second are assumed: "
+            f"the footage has no frame rate, so {assumed or DEFAULT_FRAME_RATE:g} frames per second are assumed: "
             f"set {environment_name('frame_rate')} to the true rate"
         )
 

@@ -70,6 +70,10 @@ def segment(
     plan: Annotated[
         bool, typer.Option("--plan", help="Only estimate the run time and the output size, from a small sample.")
     ] = False,
+    frame_rate: Annotated[
+        float | None,
+        typer.Option(min=0.01, max=1000, help="Frames per second of image folders, TIFF stacks and raw streams."),
+    ] = None,
 ) -> None:
     """Segment and track the moving objects in videos. Needs no training, prompts or labels.
 
@@ -80,6 +84,7 @@ def segment(
     with _loading_libraries():
         from pipelines.masks import choose_predictor, resolve_alias, write_masks
         from pipelines.runtime import ConsoleProgress, load_settings
+        from tasks.footage import DecodeOptions
         from tasks.registry import resolve_model
         from tasks.segmentation import SegmentOptions
 
@@ -87,7 +92,8 @@ def segment(
         folder = str(resolve_model(reference, load_settings())) if reference else None
     spec = choose_predictor(folder, reference, adapt_steps=adapt, quick=quick, resting=resting, sam2=sam2, crf=crf)
     spec = replace(spec, limits=ObjectOptions(min_size=min_size, min_seconds=min_seconds), max_pixels=max_pixels)
-    options = SegmentOptions(formats=tuple(formats or ()), chosen=tuple(objects or ()))
+    decode = DecodeOptions(assumed_frame_rate=frame_rate)
+    options = SegmentOptions(decode=decode, formats=tuple(formats or ()), chosen=tuple(objects or ()))
     if plan:
         from pipelines.commands.cost import plan_masks
 

@@ -5,6 +5,7 @@ from __future__ import annotations
 import dataclasses
 import json
 import sys
+from collections import defaultdict
 from collections.abc import Mapping, Sequence
 from datetime import datetime
 from itertools import chain
@@ -13,6 +14,15 @@ from typing import Any
 from tasks.credentials import map_strings, redact
 from tasks.errors import printable
 
+_UNSEARCHED = "ignored files that have no video or image extension: {}"
+_BESIDE_VIDEOS = (
+    "left out images that lie beside videos, as thumbnails do, or that are hidden: {}. "
+    "To read them, name the files, as in 'FOLDER/*.jpg', or move the frames of a clip into a folder of their own"
+)
+_OTHER_IMAGES = {".gif": "left out animations that a search skips: {}. To read one, name its file"} | dict.fromkeys(
+    (".arw", ".cr2", ".cr3", ".dng", ".exr", ".jp2", ".jxl", ".nef", ".orf", ".psd", ".raf", ".rw2"),
+    "left out images that gwm cannot decode: {}. Export them as JPEG or TIFF",
+)
 _UNITS = ("bytes", "kB", "MB", "GB", "TB", "PB")
 
 
@@ -44,11 +54,14 @@ def print_facts(facts: Mapping[str, Any], *, title: str) -> None:
 def print_ignored_files(counts: Mapping[str, int]) -> None:
     """List the ignored files by extension, so that the user notices if footage is among them."""
     from tasks.footage import SKIP_REASONS  # imported late to keep --help fast
+    from tasks.footage._internal import IMAGE_EXTENSIONS
 
-    extensions = {name: count for name, count in counts.items() if name not in SKIP_REASONS}
-    if extensions:
-        listed = ", ".join(f"{count} {name}" for name, count in extensions.items())
-        print(f"ignored files that have no video or image extension: {listed}")  # noqa: T201
+    by_cause = defaultdict[str, list[str]](list)
+    for name in (name for name in counts if name not in SKIP_REASONS):
+        cause = _UNSEARCHED if name not in IMAGE_EXTENSIONS else _BESIDE_VIDEOS
+        by_cause[_OTHER_IMAGES.get(name, cause)].append(f"{counts[name]} {name}")
+    for cause, listed in by_cause.items():
+        print(cause.format(", ".join(listed)))  # noqa: T201
     for reason in filter(counts.get, SKIP_REASONS):
         print(f"left out: {reason} ({counts[reason]})")  # noqa: T201
 

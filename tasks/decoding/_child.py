@@ -6,7 +6,7 @@
 ``probe``        return the properties of a video
 ``video``        stream its frames, as far ahead as the shared memory allows
 ``audio``        stream the PCM samples of one of its audio tracks
-``images``       return one image, mask, value range or page count per request
+``images``       return one image, mask, value range, page count or time per request
 ``feed``         stream sampled frames and the compressed packets of a file or a live source
 ``mux``          return an MP4 file of such packets
 ``confinement``  return whether system calls are filtered, for ``gwm doctor``
@@ -36,17 +36,18 @@ from numpy.typing import NDArray
 from PIL import Image
 
 from model.masks import downscale, resize_nearest, scaled_size
+from tasks.decoding._alpha import NoBoard, WatchedBoard
 from tasks.decoding._channel import Channel, ChannelError, SharedBlock
 from tasks.decoding._confinement import confine
 from tasks.decoding._containers import HEAD_BYTES
 from tasks.decoding._feed import serve_feed
 from tasks.decoding._interlaced import deinterlacer
 from tasks.decoding._link import Link, opened
+from tasks.decoding._metadata import capture_seconds, stack_layout
 from tasks.decoding._remux import serve_mux
 from tasks.decoding._stacks import StackReader, is_stack
 from tasks.decoding._video import VideoReader
 from tasks.decoding.annotations import decode_annotation
-from tasks.decoding.checkerboard import Checkerboard
 from tasks.decoding.images import FORMATS, STACK_FORMATS, count_pictures, decode_image, levels_of, load_picture
 from tasks.errors import FootageError
 from tasks.limits import DecodeLimits
@@ -62,6 +63,7 @@ def warm_up() -> None:
     for module in pkgutil.walk_packages(av.__path__, "av."):
         if not module.name.endswith("__main__"):
             importlib.import_module(module.name)
+    importlib.import_module("_strptime")
     Image.init()
     picture = np.zeros((16, 16, 3), np.uint8)
     codecs.lookup("unicode_escape")  # for the error messages of libheif
@@ -113,26 +115,31 @@ def _is_short_of_memory(error: Exception) -> bool:
     return is_opencv or isinstance(error, MemoryError) or getattr(error, "errno", None) == errno.ENOMEM
 
 
-def _reader(job: dict[str, Any], limits: DecodeLimits, link: Link) -> VideoReader | StackReader:
+def _reader(job: dict[str, Any], limits: DecodeLimits, link: Link, board: WatchedBoard) -> VideoReader | StackReader:
     file = opened(job, link)
     head = file.read(HEAD_BYTES)
     file.seek(0)
-    return (StackReader if is_stack(head) else VideoReader)(file, job["name"], limits)
+    return (StackReader if is_stack(head) else VideoReader)(file, job["name"], limits, board)
+
+
+def _board(job: dict[str, Any]) -> WatchedBoard:
+    return NoBoard() if job.get("keeps_alpha") else WatchedBoard()
 
 
 def _probe(job: dict[str, Any], limits: DecodeLimits, link: Link) -> None:
-    with _reader(job, limits, link) as video:
+    with _reader(job, limits, link, _board(job)) as video:
         link.channel.send({"header": asdict(video.header_with_first_frame())})
 
 
 def _video(job: dict[str, Any], limits: DecodeLimits, link: Link) -> None:
-    with _reader(job, limits, link) as video:
+    board = _board(job)
+    with _reader(job, limits, link, board) as video:
         spans = [(start, end) for start, end in job.get("spans", ())]
         side = job["max_side"] if job.get("is_rough") else None
         frames = video.frames(job["fps"], on_decoded=_heartbeat(link.channel), spans=spans, thumbnail_side=side)
         for seconds, image, is_damaged in frames:
             shrunk = downscale(_stretched(image, job.get("pixel_aspect", 1)), job["max_side"])
-            link.send_picture(shrunk, {"seconds": seconds, "is_damaged": is_damaged})
+            link.send_picture(shrunk, {"seconds": seconds, "is_damaged": is_damaged, "has_alpha": board.is_visible})
     link.channel.send({"end": True})
 
 
@@ -167,7 +174,7 @@ def _heartbeat(channel: Channel) -> Callable[[int, float], None]:
 
 
 def _images(job: dict[str, Any], limits: DecodeLimits, link: Link) -> None:
-    board = Checkerboard()
+    board = _board(job)
     while True:
         request = link.wait_for("want") | {"board": board}
         _ANSWERS[request["want"]](request, limits, link)
@@ -181,7 +188,8 @@ def _picture(request: dict[str, Any], limits: DecodeLimits, link: Link) -> None:
         raise FootageError("not_video", f"{held}: name the file itself to have them as a clip")
     height, width = decoded.image.shape[:2]
     shrunk = downscale(decoded.image, request["max_side"])
-    link.send_picture(shrunk, {"size": (height, width), "is_plain_jpeg": decoded.is_plain_jpeg})
+    facts = {"is_plain_jpeg": decoded.is_plain_jpeg, "has_alpha": request["board"].is_visible}
+    link.send_picture(shrunk, {"size": (height, width), **facts})
 
 
 def _mask(request: dict[str, Any], limits: DecodeLimits, link: Link) -> None:
@@ -200,11 +208,21 @@ def _count(request: dict[str, Any], limits: DecodeLimits, link: Link) -> None:
     link.channel.send({"count": count_pictures(opened(request, link))})
 
 
+def _time(request: dict[str, Any], limits: DecodeLimits, link: Link) -> None:
+    link.channel.send({"seconds": capture_seconds(Image.open(opened(request, link), formats=FORMATS))})
+
+
+def _interval(request: dict[str, Any], limits: DecodeLimits, link: Link) -> None:
+    link.channel.send({"seconds": stack_layout(Image.open(opened(request, link), formats=FORMATS)).interval_seconds})
+
+
 _ANSWERS: dict[str, Callable[[dict[str, Any], DecodeLimits, Link], None]] = {
     "picture": _picture,
     "mask": _mask,
     "levels": _levels,
     "count": _count,
+    "time": _time,
+    "interval": _interval,
 }
 """Handlers of the requests about an image file."""
 

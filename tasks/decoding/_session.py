@@ -26,7 +26,7 @@ _AHEAD_BYTES = 32 << 20
 """Shared memory for the frames that a child decodes ahead, divided into 2 to 8 slots."""
 _MIN_SLOTS = 2
 _MAX_SLOTS = 8
-_BYTES_PER_PIXEL = 3
+_MAX_CHANNELS = 4
 
 
 @dataclass(frozen=True, kw_only=True)
@@ -54,6 +54,7 @@ class DecodeSession:
         """Start a job on the file ``source``, which stays open. Raises FootageError, ServiceError."""
         self._limits = limits
         self._name = str(job["name"])
+        self._channel_axes = ((), (3,), (_MAX_CHANNELS,)) if job.get("keeps_alpha") else ((), (3,))
         self._source = source
         self._num_bytes = 0
         self._waited = self._stalled = 0.0
@@ -118,12 +119,12 @@ class DecodeSession:
                 raise self.protocol_error(error) from error
 
     def picture(self, message: dict[str, Any]) -> NDArray[np.uint8]:
-        """Return a copy of the array that ``message`` refers to, uint8 [H, W] or [H, W, 3], and free its slot."""
+        """Return a copy of the array that ``message`` refers to, uint8 [H, W] or [H, W, C], and free its slot."""
         try:
             shape = tuple(int(side) for side in message["shape"])
             slot = int(message["slot"])
             num_bytes = int(np.prod(shape))
-            is_picture = len(shape) in (2, 3) and min(shape) > 0 and shape[2:] in ((), (_BYTES_PER_PIXEL,))
+            is_picture = len(shape) in (2, 3) and min(shape) > 0 and shape[2:] in self._channel_axes
             if self._ring is None or not is_picture or num_bytes > self._slot_bytes:
                 raise ValueError(f"a picture of shape {shape}")
             pixels = np.frombuffer(self._ring.memory, np.uint8, num_bytes, slot * self._slot_bytes)
@@ -216,7 +217,7 @@ class DecodeSession:
 
     def _reserve(self, num_bytes: int) -> None:
         """Give the child a new ring of shared-memory slots of ``num_bytes`` each."""
-        if not 0 < num_bytes <= max(_WINDOW_BYTES, self._limits.max_frame_pixels * _BYTES_PER_PIXEL):
+        if not 0 < num_bytes <= max(_WINDOW_BYTES, self._limits.max_frame_pixels * _MAX_CHANNELS):
             raise ValueError(f"asked for slots of {num_bytes} bytes")
         if self._ring is not None:
             self._ring.close()

@@ -12,6 +12,8 @@ from PIL import Image
 
 from model.masks import downscale
 from tasks.decoding._channel import VideoInfo
+from tasks.decoding._metadata import stack_layout
+from tasks.decoding._rates import image_frame_rate
 from tasks.decoding._resampling import resample
 from tasks.decoding._spans import Span, is_within
 from tasks.decoding.checkerboard import Checkerboard
@@ -24,10 +26,8 @@ from tasks.decoding.images import (
     pictures_in,
     to_rgb,
 )
+from tasks.errors import FootageError
 from tasks.limits import DecodeLimits
-
-STACK_FRAME_RATE = 24.0
-"""Frames per second of files without durations; the same as for frame folders."""
 
 _MAGIC = (b"GIF8", b"\x89PNG", b"II*\0", b"MM\0*", b"II+\0", b"MM\0+")
 
@@ -41,8 +41,10 @@ def is_stack(head: bytes) -> bool:
 class StackReader:
     """A multi-frame image file that is open inside a ``with`` block. Has the interface of ``VideoReader``."""
 
-    def __init__(self, file: BinaryIO, name: str, limits: DecodeLimits) -> None:
+    def __init__(self, file: BinaryIO, name: str, limits: DecodeLimits, board: Checkerboard | None = None) -> None:
         self._name = name
+        self._board = board or Checkerboard()
+        self._rate = image_frame_rate(limits)
         self._limits = limits
         num_bytes = file.seek(0, io.SEEK_END)
         file.seek(0)
@@ -54,6 +56,12 @@ class StackReader:
             self._picture = Image.open(self._file, formats=STACK_FORMATS)
             self._width, self._height = self._picture.size
             self._limits.check_frame_size(self._width, self._height, self._name)
+        if (count := stack_layout(self._picture).num_planes) > 1:
+            raise FootageError(
+                "not_video",
+                f"{self._name} has {count} channels or slices for each moment; expected one page per frame: save one "
+                "channel, an RGB composite or a Z projection (in Fiji: Image > Color, and Image > Stacks)",
+            )
         return self
 
     def __exit__(self, *exception: object) -> None:
@@ -78,25 +86,26 @@ class StackReader:
     def header_with_first_frame(self) -> VideoInfo:
         """Return size, length and rate."""
         with explained(self._name):
-            times = [seconds for seconds, _ in self._timed()]
-        rate = (len(times) - 1) / times[-1] if len(times) > 1 and times[-1] else STACK_FRAME_RATE
+            timed = [(seconds, bool(picture.info.get("duration"))) for seconds, picture in self._timed()]
+        times, have_durations = zip(*timed, strict=True)
+        rate = (len(times) - 1) / times[-1] if any(have_durations[:-1]) else self._rate
         return VideoInfo(
             width=self._width,
             height=self._height,
             num_frames=len(times),
             frame_rate=rate,
             duration_seconds=times[-1] + 1 / rate,
+            is_rate_assumed=len(times) > 1 and not any(have_durations),
         )
 
     def _shown(
         self, levels: Levels | None, on_decoded: Callable[[int, float], None] | None
     ) -> Iterator[tuple[float, NDArray[np.uint8]]]:
-        board = Checkerboard()
         for number, (seconds, picture) in enumerate(self._timed(), start=1):
             self._limits.check_length(number, seconds, self._name)
             if on_decoded is not None:
                 on_decoded(number, seconds)
-            yield seconds, to_rgb(picture, levels, board)
+            yield seconds, to_rgb(picture, levels, self._board)
 
     def _common_levels(self) -> Levels | None:
         """Return the value range over all frames of high-bit-depth greyscale files; None for others."""
@@ -116,4 +125,4 @@ class StackReader:
                 continue
             picture.load()
             yield seconds, picture
-            seconds += picture.info.get("duration", 0) / 1000 or 1 / STACK_FRAME_RATE
+            seconds += picture.info.get("duration", 0) / 1000 or 1 / self._rate

@@ -48,8 +48,9 @@ class VideoReader:
     "corrupt". Damage may be detected only after some frames were yielded.
     """
 
-    def __init__(self, file: BinaryIO, name: str, limits: DecodeLimits) -> None:
+    def __init__(self, file: BinaryIO, name: str, limits: DecodeLimits, board: Checkerboard | None = None) -> None:
         self._file = file
+        self._board = board or Checkerboard()
         self._name = name
         self._limits = limits
         self._resources = ExitStack()
@@ -97,7 +98,7 @@ class VideoReader:
                 self._decoder.skip_frame = "NONREF"
             timed = self._timed(on_decoded, spans)
             frames = ((each.seconds, each) for each in (timed if side else deinterlaced(timed)))
-            converter = _Converter(self._stream.codec_context, levels, uses_alpha=uses_alpha)
+            converter = _Converter(self._stream.codec_context, levels, self._board if uses_alpha else None)
             for seconds, each in frames if fps is None else resample(frames, fps):
                 self._limits.check_frame_size(each.frame.width, each.frame.height, self._name)
                 if not spans or is_within(seconds, spans):
@@ -263,15 +264,14 @@ class _Converter:
     Args:
         codec: The stream's codec context.
         levels: Black and white point of high-bit-depth greyscale video.
-        uses_alpha: Whether to composite frames over a checkerboard.
+        board: The background of a video with transparency.
     """
 
-    def __init__(self, codec: Any, levels: Levels | None = None, *, uses_alpha: bool = False) -> None:
+    def __init__(self, codec: Any, levels: Levels | None = None, board: Checkerboard | None = None) -> None:
         self._codec = codec
         self._levels = levels
-        self._uses_alpha = uses_alpha
         self._to_rgb = RgbConverter()
-        self._board = Checkerboard()
+        self._board = board
         self._pixel_aspects: dict[tuple[int, int], float] = {}  # by (width, height), in order of appearance
         self._scaler = VideoReformatter()
         self._thumbnail_size: tuple[int, int] | None = None
@@ -302,7 +302,7 @@ class _Converter:
             image = self._to_rgb.convert(frame, self._codec.color_trc, self._codec.color_primaries)
         else:
             image = grey_to_rgb(frame.to_ndarray(), self._levels)
-        if self._uses_alpha:
+        if self._board:
             image = self._board.composite(image, _alpha(frame))
         first_size, first_aspect = next(iter(self._pixel_aspects.items()))
         if size != first_size:
@@ -317,7 +317,7 @@ def _letterboxed(image: NDArray[np.uint8], size: tuple[int, int], pixel_aspect: 
     wider = 1.0 if abs(wider - 1) < _ASPECT_TOLERANCE else wider
     columns, rows = max(1, round(width * min(wider, 1))), max(1, round(height / max(wider, 1)))
     interpolation = cv2.INTER_AREA if rows < image.shape[0] else cv2.INTER_CUBIC
-    canvas = np.zeros((height, width, 3), np.uint8)
+    canvas = np.zeros((height, width, image.shape[2]), np.uint8)
     top, left = (height - rows) // 2, (width - columns) // 2
     canvas[top : top + rows, left : left + columns] = cv2.resize(image, (columns, rows), interpolation=interpolation)
     return canvas

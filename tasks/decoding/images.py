@@ -26,9 +26,9 @@ from tasks.limits import DecodeLimits
 register_heif_opener(thumbnails=False, depth_images=False, aux_images=False)
 
 _LIMITS = DecodeLimits()
-_HAS_AVIF = find_spec("PIL.AvifImagePlugin") is not None  # Pillow 11.3 and later
-FORMATS = ("JPEG", "PNG", "WEBP", "BMP", "TIFF", "HEIF")
-STACK_FORMATS = ("PNG", "WEBP", "TIFF", "GIF", *(("AVIF",) if _HAS_AVIF else ()))
+_AVIF = ("AVIF",) if find_spec("PIL.AvifImagePlugin") else ()  # Pillow 11.3 and later
+FORMATS = ("JPEG", "PNG", "WEBP", "BMP", "TIFF", *_AVIF, "HEIF")
+STACK_FORMATS = ("PNG", "WEBP", "TIFF", "GIF", *_AVIF)
 """Of single pictures, and of files that may hold several."""
 _EXIF_ORIENTATION = 0x0112  # Exif 2.32, tag Orientation; 1 is upright
 _OUTLIER_PERCENT = 0.1  # of the pixels at either end of the value range: dead pixels and reflections

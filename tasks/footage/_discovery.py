@@ -6,7 +6,8 @@ The first rule that matches a source decides how it is read:
   file with several frames is a video too.
 - A folder that contains ``JPEGImages`` is a DAVIS root. Of several resolutions ``480p`` is read, as in the benchmarks,
   or else the first; pass ``JPEGImages/<resolution>`` to read another.
-- A folder of videos is searched recursively. Images next to videos are treated as thumbnails and skipped.
+- A folder of videos is searched recursively. Images next to videos are skipped; ``split_albums`` adds the photos
+  among them.
 - A folder of images is one clip, with the files in natural order as its frames.
 - Every match of a glob is read by these rules, but a matched file needs a known extension.
 
@@ -59,6 +60,7 @@ class Discovery:
     rejections: tuple[Rejection, ...] = ()
     ignored_files: Mapping[str, int] = field(default_factory=dict)
     hint: str | None = None
+    _beside_videos: Sequence[tuple[Sequence[str], str | None]] = ()  # by folder, with where their links must stay
 
 
 def discover(sources: Sequence[str], *, follow_links: bool | None = None, exclude: Sequence[str] = ()) -> Discovery:
@@ -104,7 +106,8 @@ def discover(sources: Sequence[str], *, follow_links: bool | None = None, exclud
         for uri, item in search.items.items()
     )
     hint = _hint(images) if len(images) == len(items) else None
-    return Discovery(items=items, rejections=rejections, ignored_files=ignored_files, hint=hint)
+    beside = tuple(search.beside_videos.values())
+    return Discovery(items=items, rejections=rejections, ignored_files=ignored_files, hint=hint, _beside_videos=beside)
 
 
 def _hint(images: Sequence[tuple[str, str | None]]) -> str | None:

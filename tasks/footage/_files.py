@@ -34,7 +34,7 @@ VIDEO_EXTENSIONS = RAW_EXTENSIONS | frozenset({
 (.thm) are deliberately excluded."""
 
 IMAGE_EXTENSIONS = frozenset({
-    ".bmp", ".heic", ".heif", ".hif", ".jfif", ".jpe", ".jpeg", ".jpg", ".png", ".tif", ".tiff", ".webp",
+    ".avif", ".bmp", ".heic", ".heif", ".hif", ".jfif", ".jpe", ".jpeg", ".jpg", ".png", ".tif", ".tiff", ".webp",
 })  # fmt: skip
 
 _FILESYSTEMS: WeakKeyDictionary[BinaryIO, Any] = WeakKeyDictionary()

@@ -3,8 +3,8 @@
 Only a few frames are in memory at a time. Footage is untrusted, so each clip is decoded in its own sandboxed process
 (``tasks/decoding``). This module lists folders, reads files, and pairs annotations with frames.
 
-A frame folder has no timestamps and is given ``FOLDER_FRAME_RATE``, the rate of DAVIS (Perazzi et al., CVPR 2016,
-section 3). An annotation belongs to the frame of the same name; a frame may have none.
+A frame folder plays at the rate that the user states, or else at ``FOLDER_FRAME_RATE``; ``_times.py`` reads when its
+images were taken. An annotation belongs to the frame of the same name; a frame may have none.
 """
 
 from __future__ import annotations
@@ -22,6 +22,7 @@ import numpy as np
 from numpy.typing import NDArray
 
 from tasks.decoding import AudioChunk, DecodeSession, Span, VideoInfo, resample
+from tasks.decoding._internal import IMAGE_FRAME_RATE, image_frame_rate
 from tasks.decoding.images import Levels, common_levels
 from tasks.errors import UNREAD_REASONS, FootageError, InputError
 from tasks.footage._files import base_name, list_images, open_footage, unreadable
@@ -30,7 +31,7 @@ from tasks.footage._seekable import seekable
 from tasks.limits import DecodeLimits
 from tasks.settings import Settings
 
-FOLDER_FRAME_RATE = 24.0
+FOLDER_FRAME_RATE = IMAGE_FRAME_RATE
 _logger = logging.getLogger(__name__)
 
 
@@ -41,7 +42,7 @@ class DecodeOptions:
     Attributes:
         fps: Frames per second to keep, selected by timestamp; None keeps all.
         max_side: Frames with a longer side are downscaled to it; None keeps the size. Frames are never enlarged.
-        assumed_frame_rate: Replaces ``DecodeLimits.frame_rate``, to read a raw stream as an earlier run has.
+        assumed_frame_rate: Replaces ``DecodeLimits.frame_rate``, the rate of footage that has none.
         spans: If any are given, only these sorted parts of a video are read.
         pixel_aspect: Stretches the width of a video by this factor, before ``max_side`` applies.
     """
@@ -51,6 +52,7 @@ class DecodeOptions:
     assumed_frame_rate: float | None = field(default=None, repr=False)  # the repr is a part of the results' cache key
     spans: tuple[Span, ...] = field(default=(), repr=False)
     pixel_aspect: float = field(default=1.0, repr=False)
+    _keeps_alpha: bool = field(default=False, repr=False)
 
     def __post_init__(self) -> None:
         if self.fps is not None and not (math.isfinite(self.fps) and self.fps > 0):
@@ -90,6 +92,7 @@ class Frame:
     annotation: NDArray[np.bool_] | None = None
     source_name: str
     is_damaged: bool = False
+    _has_alpha: bool = False  # it, or an earlier frame, has a checkerboard behind its transparency
 
 
 _ALL = DecodeOptions()
@@ -149,8 +152,9 @@ def probe(item: FootageItem, limits: DecodeLimits | None = None) -> VideoInfo:
         width=first.size[1],
         height=first.size[0],
         num_frames=len(uris),
-        frame_rate=FOLDER_FRAME_RATE,
-        duration_seconds=len(uris) / FOLDER_FRAME_RATE,
+        frame_rate=image_frame_rate(limits),
+        duration_seconds=len(uris) / image_frame_rate(limits),
+        is_rate_assumed=len(uris) > 1,
     )
 
 
@@ -175,7 +179,8 @@ def _video_frames(
     item: FootageItem, options: DecodeOptions, limits: DecodeLimits, *, is_rough: bool = False
 ) -> Iterator[Frame]:
     name = base_name(item.uri)
-    with _video_session(item, limits, do="video", is_rough=is_rough, **vars(options)) as session:
+    job = {name.lstrip("_"): value for name, value in vars(options).items()}
+    with _video_session(item, limits, do="video", is_rough=is_rough, **job) as session:
         index = 0
         while "end" not in (message := session.answer()):
             seconds = _seconds(session, message)
@@ -186,6 +191,7 @@ def _video_frames(
                 image=session.picture(message),
                 source_name=name,
                 is_damaged=bool(message.get("is_damaged")),
+                _has_alpha=bool(message.get("has_alpha")),
             )
             index += 1
 
@@ -199,11 +205,11 @@ def _seconds(session: DecodeSession, message: dict[str, Any]) -> float:
 
 def _image_frames(item: FootageItem, options: DecodeOptions, limits: DecodeLimits) -> Iterator[Frame]:
     annotations = _annotation_uris(item)
-    timed = [(position / FOLDER_FRAME_RATE, uri) for position, uri in enumerate(_image_uris(item))]
+    timed = [(position / image_frame_rate(limits), uri) for position, uri in enumerate(_image_uris(item))]
     limits.check_length(len(timed), timed[-1][0], base_name(item.uri))
     chosen = timed if options.fps is None else list(resample(timed, options.fps))
     size: tuple[int, int] | None = None
-    with _image_session(item, limits) as session:
+    with _image_session(item, limits, keeps_alpha=options._keeps_alpha) as session:
         decoder = _ImageDecoder(session, limits, item.within)
         is_folder = item.kind == "frames"
         levels = decoder.common_levels([uri for _, uri in timed]) if is_folder else None
@@ -225,6 +231,7 @@ def _image_frames(item: FootageItem, options: DecodeOptions, limits: DecodeLimit
                 jpeg=decoded.jpeg,
                 annotation=None if mask_uri is None else decoder.mask(mask_uri, size, options.max_side),
                 source_name=base_name(uri),
+                _has_alpha=decoded.has_alpha,
             )
 
 
@@ -235,6 +242,7 @@ class _DecodedFile:
     image: NDArray[np.uint8]
     size: tuple[int, int]
     jpeg: bytes | None
+    has_alpha: bool
 
 
 class _ImageDecoder:
@@ -267,7 +275,9 @@ class _ImageDecoder:
         message, data = self._ask(uri, request)
         image, size = self._picture(message, num_axes=3)
         is_same = bool(message.get("is_plain_jpeg")) and image.shape[:2] == size
-        return _DecodedFile(image=image, size=size, jpeg=data if is_same else None)
+        return _DecodedFile(
+            image=image, size=size, jpeg=data if is_same else None, has_alpha=bool(message.get("has_alpha"))
+        )
 
     def mask(self, uri: str, expected: tuple[int, int], max_side: int | None) -> NDArray[np.bool_]:
         message, _ = self._ask(uri, {"want": "mask", "max_side": max_side})
@@ -321,8 +331,8 @@ def _annotation_uris(item: FootageItem) -> dict[str, str]:
     return by_stem
 
 
-def _image_session(item: FootageItem, limits: DecodeLimits) -> DecodeSession:
-    return DecodeSession({"do": "images", "name": base_name(item.uri)}, limits)
+def _image_session(item: FootageItem, limits: DecodeLimits, *, keeps_alpha: bool = False) -> DecodeSession:
+    return DecodeSession({"do": "images", "name": base_name(item.uri), "keeps_alpha": keeps_alpha}, limits)
 
 
 def _stem(uri: str) -> str:

@@ -2,8 +2,11 @@
 
 from __future__ import annotations
 
+import re
 from collections.abc import Iterable
 from pathlib import PurePosixPath
+
+from tasks.footage._files import base_name
 
 OWN_RESULTS = "results of gwm segment"
 OWN_EXPORTS = "exports of gwm export-dataset"
@@ -24,6 +27,9 @@ _HOUSEKEEPING_FOLDERS = (
     *("proxy media", "proxymedia", "render files", "transcoded media", "cacheclip", "adobe premiere pro * previews"),
 )
 
+_ARTWORK = re.compile(r"(^|[-_.])(thumb|thumbnail|poster|cover|folder|fanart|backdrop|banner)$")
+_LIVE_PHOTO = re.compile(r"^img_|\.hei[cf]$")
+
 
 def matches(uri: str, globs: Iterable[str]) -> bool:
     """Return whether any glob matches the last parts of a path or URI, in any case."""
@@ -35,3 +41,16 @@ def matches(uri: str, globs: Iterable[str]) -> bool:
 def is_housekeeping(folder: str) -> bool:
     """Return whether a folder holds only derived or deleted files, according to its name."""
     return matches(folder, _HOUSEKEEPING_FOLDERS)
+
+
+def photos_beside(videos: Iterable[str], images: Iterable[str]) -> tuple[str, ...]:
+    """Return the images that are no thumbnails of the videos. The still of a Live Photo has its video's name too."""
+    names = [base_name(uri).lower() for uri in videos]
+    taken = {*names, *(name.rpartition(".")[0] for name in names)}
+
+    def is_photo(uri: str) -> bool:
+        name = base_name(uri).lower()
+        stem = name.rpartition(".")[0]
+        return not _ARTWORK.search(stem) and (stem not in taken or bool(_LIVE_PHOTO.search(name)))
+
+    return tuple(filter(is_photo, images))

@@ -32,8 +32,8 @@ def clip_names(uris: Iterable[str]) -> Mapping[str, str]:
 def possible_names(uris: Iterable[str]) -> Callable[[str], tuple[str, ...]]:
     """Return a function that lists candidate names for a clip, best first, for use where some may be taken already.
 
-    The candidates are the stem, the stem prefixed with more and more parent folders, and a unique name with a hash.
-    Candidates that another of the clips could also use come last.
+    The candidates are the stem, the stem prefixed with more and more parent folders, the stem with its extension, and a
+    unique name with a hash. Candidates that another of the clips could also use come last.
     """
     counts = Counter(name.casefold() for uri in uris for name in _longer_names(uri))
     return lambda uri: tuple(sorted(_longer_names(uri), key=lambda name: counts[name.casefold()] > 1))
@@ -42,7 +42,8 @@ def possible_names(uris: Iterable[str]) -> Callable[[str], tuple[str, ...]]:
 def _longer_names(uri: str) -> tuple[str, ...]:
     folders = [part for part in PurePosixPath(uri).parent.parts if part.strip("/") and not part.endswith(":")]
     stem = _stem(uri)
-    longer = ("_".join([*folders[len(folders) - count :], stem]) for count in range(len(folders) + 1))
+    longer = ["_".join([*folders[len(folders) - count :], stem]) for count in range(len(folders) + 1)]
+    longer.append(base_name(uri).replace(".", "_"))
     readable = [_safe(name) for name in longer if len(name.encode()) <= MAX_CLIP_NAME_BYTES]
     return tuple(dict.fromkeys([*readable, _hashed_name(uri)]))
 

@@ -33,6 +33,7 @@ from tasks.footage._libraries import (
     OWN_RESULTS,
     is_housekeeping,
     matches,
+    photos_beside,
 )
 from tasks.storage import fsspec_view, location
 
@@ -87,6 +88,11 @@ def source_uri(source: str) -> str:
     return uri if is_web(uri) else child_uri(uri, fsspec_view(uri)[1])
 
 
+def is_davis_sequence(uri: str) -> bool:
+    """Return whether a folder of images lies in the layout of DAVIS, which has only videos of a known rate."""
+    return f"/{DAVIS_FRAMES}/" in uri
+
+
 def is_stream(source: str) -> bool:
     scheme, separator, _ = source.partition("://")
     return bool(separator and STREAM_SCHEMES.fullmatch(scheme.lower()))
@@ -102,6 +108,7 @@ class Search:
         self.items: dict[str, FootageItem] = {}
         self.rejections: list[Rejection] = []
         self.ignored_files: set[str] = set()
+        self.beside_videos: dict[str, tuple[Sequence[str], str | None]] = {}
         self.skipped: dict[str, str] = {}
         self._seen_folders: dict[str, bool] = {}
 
@@ -228,6 +235,9 @@ class Search:
         ]
         self.rejections += [entry for entry in rejected if not self._skips(entry.source, is_folder=True)]
         self.ignored_files.update(listing.others, () if is_clip else listing.images)
+        if listing.videos:
+            wanted = [image for image in listing.images if not matches(image, self._exclude)]
+            self.beside_videos[uri] = photos_beside(listing.videos, wanted), self._within
         for video in videos:
             self._add_file(video)
         if is_clip:

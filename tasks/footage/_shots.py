@@ -9,6 +9,8 @@ Optical flow across a cut is meaningless, so every shot is processed on its own.
    their colour histograms agree. It is also discarded if the whole frame turns brighter or darker and the scene returns
    within ``MAX_FLASH_FRAMES``.
 
+A switch between colour and the monochrome image of infrared is always a cut, because neither background fits the other.
+
 Blank (uniform) frames have nothing to compare. A short run of them stays in the current shot, and the frames on either
 side are compared instead. A longer run is a shot of its own if it is black or begins abruptly, so a fade through black
 separates two shots. Slow dissolves, and jump cuts that keep the background, are not detected.
@@ -44,6 +46,8 @@ _MIN_COLOUR_OVERLAP = 0.62  # histogram overlap of two frames of one fast-moving
 _MIN_GREY_OVERLAP = 0.85  # the same for greyscale footage, whose histograms differ less between scenes
 _FLASH_FRACTION = 0.9  # of the pixels, which a flash changes in the same direction
 _EDGE_FLASH_FRAMES = 2  # at the start or end of a video, where the scene cannot be seen on both sides of a flash
+_MAX_MONOCHROME_CHROMA = 1.0  # of 255: the mean range of a pixel's channels
+_MIN_COLOUR_CHROMA = 4.0
 _BLANK_RANGE = 12  # of 255: the largest contrast of a blank frame, and the brightest value of a black one
 
 
@@ -109,6 +113,8 @@ class _CutDetector:
 
     def _is_cut(self, current: _Thumbnail) -> bool:
         before = self._reference
+        if before is not None and _switches_colour(before, current.image):
+            return True
         if before is None or (not self._follows_blank and current.change < _MIN_CHANGE):
             return False
         ahead = self._ahead()
@@ -135,6 +141,16 @@ def _thumbnails(frames: Iterable[Frame]) -> Iterator[_Thumbnail]:
         hsv = cv2.cvtColor(cv2.resize(image, _COARSE_SIZE, interpolation=cv2.INTER_AREA), cv2.COLOR_RGB2HSV)
         yield _Thumbnail(frame, image, 0.0 if previous is None else float(cv2.absdiff(hsv, previous).mean()))
         previous = hsv
+
+
+def _switches_colour(first: Image, second: Image) -> bool:
+    """Return whether one frame is monochrome and the other has colour. A flash to white or black is no switch."""
+    channels = (cv2.split(image) for image in (first, second))
+    ranges = (np.maximum.reduce(each) - np.minimum.reduce(each) for each in channels)
+    low, high = sorted(np.minimum(each, 2 * _MIN_COLOUR_CHROMA).mean() for each in ranges)  # a logo counts for little
+    if low > _MAX_MONOCHROME_CHROMA or high < _MIN_COLOUR_CHROMA:
+        return False
+    return all(_BLANK_RANGE < np.median(image) < 255 - _BLANK_RANGE for image in (first, second))
 
 
 def _is_flash(before: Image, after: Image) -> bool:

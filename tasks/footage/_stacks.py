@@ -6,7 +6,7 @@ import io
 import re
 from collections.abc import Iterable, Sequence
 from itertools import pairwise
-from typing import Any, BinaryIO
+from typing import Any, BinaryIO, Literal
 
 import numpy as np
 from numpy.typing import NDArray
@@ -16,7 +16,7 @@ from tasks.footage._files import base_name, extension, natural_key, open_footage
 from tasks.limits import DecodeLimits
 from tasks.settings import Settings
 
-_STACK_EXTENSIONS = frozenset({".webp", ".png", ".tif", ".tiff"})
+_STACK_EXTENSIONS = frozenset({".avif", ".webp", ".png", ".tif", ".tiff"})
 _MIN_FRAMES = 3  # consecutively numbered files that may be frames of one video
 _MAX_FRAME_DIFFERENCE = 16.0  # mean absolute difference of adjacent frames, of 255; separate photographs differ more
 _SMALL_SIDE = 32
@@ -85,6 +85,15 @@ class ImageInspector:
         except Exception:  # file systems raise errors of their own
             self.__exit__()
             return 1
+
+    def seconds(self, want: Literal["time", "interval"], uri: str, within: str | None) -> float | None:
+        """Return when a photo was taken, or the time between the frames of a stack; None if the file does not say."""
+        with open_footage(uri, within) as stream:
+            try:
+                return float(self._ask({"want": want}, uri, stream)["seconds"])
+            except Exception:
+                self.__exit__()
+                return None
 
     def thumbnail(self, uri: str, within: str | None, max_side_px: int = _SMALL_SIDE) -> NDArray[np.uint8] | None:
         """Return a thumbnail of an image; None if it cannot be decoded."""

@@ -232,7 +232,7 @@ class IngestWorker:
         if video.item.kind != "video":
             return None
         header = self._header(video.wanted)
-        rate = self._job.limits.frame_rate_notice() if header.is_rate_assumed else None
+        rate = self._job.limits.frame_rate_notice(header.frame_rate) if header.is_rate_assumed else None
         return "; ".join(filter(None, (rate and f"{rate}, and ingest it into a new dataset", header.stream_notice)))
 
     def clips(self, video: PlannedVideo, stored: StoredVideo | None = None) -> Iterator[Clip]:

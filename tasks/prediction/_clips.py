@@ -78,7 +78,7 @@ class ClipChunk:
 def footage_clip(item: FootageItem, decode: DecodeOptions | None = None) -> Clip:
     """Open a video, a folder of frames or an image. The result can be pickled."""
     options = decode or DecodeOptions()
-    header = probe(item)
+    header = probe(item, options.limits())
     return Clip(
         read=partial(_decoded, item, options),
         num_frames=header.num_frames,

@@ -21,7 +21,7 @@ from __future__ import annotations
 
 import json
 from collections.abc import Callable, Collection, Iterable, Iterator, Mapping, Sequence
-from contextlib import ExitStack
+from contextlib import ExitStack, closing
 from dataclasses import replace
 from functools import partial
 from pathlib import Path
@@ -36,6 +36,7 @@ from model.video import FramePrediction
 from tasks.compute import prefetched
 from tasks.errors import InputError
 from tasks.footage import DecodeOptions, FootageItem, Frame, base_name, iterate_frames
+from tasks.footage._internal import SourceAlpha, capture_clock
 from tasks.prediction import FRAMES_AHEAD
 from tasks.segmentation.objects import OBJECT_FOLDER, FoundObject, read_ids
 from tasks.segmentation.results._tables import CsvWriter, MotWriter
@@ -120,7 +121,10 @@ class FormatWriter:
         self._formats = formats
         self._tables = [name for name in formats if name not in IMAGE_FORMATS]
         self._frames = list[Frame]()
-        self._cut_outs = {chosen: _CutOutWriter(chosen) for name, chosen in formats.items() if name in IMAGE_FORMATS}
+        self._decode = decode
+        alpha = stack.enter_context(closing(SourceAlpha(item, decode)))
+        shown = (chosen for name, chosen in formats.items() if name in IMAGE_FORMATS)
+        self._cut_outs = {chosen: _CutOutWriter(chosen, alpha) for chosen in shown}
         for name, chosen in formats.items():
             if name == "rgba":
                 (folder / name).mkdir(exist_ok=True)
@@ -150,6 +154,8 @@ class FormatWriter:
     def finish(self, summary: ClipSummary, on_frame: Callable[[int], None] = lambda done: None) -> ClipSummary:
         """Write the tables, and return the summary with all formats. ``on_frame`` receives the frames done so far."""
         objects = {each.id: each for each in summary.objects}
+        needs_clock = "csv" in self._tables and summary.assumed_frame_rate is None
+        clock = capture_clock(self._item, self._decode.limits()) if needs_clock else None
         with ExitStack() as stack:
             documents = [
                 _JsonWriter(self._folder / f"{name}.json", self._item, name)
@@ -163,7 +169,7 @@ class FormatWriter:
             for frame in self._frames:
                 ids = self._stored_ids(frame)
                 for writer in writers:
-                    writer.write(frame, ids)
+                    writer.write(replace(frame, time_seconds=clock(frame)) if clock else frame, ids)
                 on_frame(frame.index + 1)
         for document in documents:
             document.finish(objects)
@@ -176,13 +182,15 @@ class FormatWriter:
 class _CutOutWriter:
     """Mattes the chosen objects once per frame, and passes the RGBA image to each of ``outputs``."""
 
-    def __init__(self, chosen: Collection[int]) -> None:
+    def __init__(self, chosen: Collection[int], alpha: SourceAlpha) -> None:
+        self._alpha = alpha
         self.outputs: list[Callable[[Frame, Image], None]] = []
         self._chosen = list(chosen)
         self._matting = VideoMatting()
 
     def write(self, frame: Frame, ids: Ids) -> None:
         rgba = self._matting.cut_out(frame.image, np.isin(ids, self._chosen) if self._chosen else ids > 0)
+        rgba = self._alpha.restore(frame, rgba)
         for output in self.outputs:
             output(frame, rgba)
 

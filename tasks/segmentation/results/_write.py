@@ -20,7 +20,7 @@ from model.masks import Extent, Ids, Image, narrowed, object_extents
 from model.video import FramePrediction
 from tasks.compute import prefetched
 from tasks.footage import DecodeOptions, FootageItem, FootageKind, Frame, probe
-from tasks.limits import DecodeLimits
+from tasks.footage._internal import Clock, capture_clock, is_davis_sequence, playback_clock
 from tasks.prediction import FRAMES_AHEAD
 from tasks.segmentation.measures import FrameMeasures
 from tasks.segmentation.objects import OBJECT_FOLDER, FoundObject, ObjectTally
@@ -190,8 +190,9 @@ def write_drawn(
     pieces = list[tuple[int, Grouping]]()
     files = list[str]()
     damaged = list[int]()
-    rows = _PageRows()
-    masks = _MaskFiles(folder, provenance)
+    clock = capture_clock(item, decode.limits())
+    rows = _PageRows(clock or playback_clock)
+    masks = _MaskFiles(folder, provenance, clock or playback_clock)
     size = (0, 0)
     with ExitStack() as stack:
         header = None if item.kind == "image" else probe(item, decode.limits())
@@ -233,19 +234,23 @@ def write_drawn(
     )
     if header and header.stream_notice:
         summary = replace(summary, notices=(header.stream_notice, *summary.notices))
-    return _with_assumed_rate(summary, decode.limits()) if header and header.is_rate_assumed else summary
+    if header and header.is_rate_assumed and clock is None:
+        return _with_assumed_rate(summary, header.frame_rate, decode)
+    return summary
 
 
-def _with_assumed_rate(summary: ClipSummary, limits: DecodeLimits) -> ClipSummary:
+def _with_assumed_rate(summary: ClipSummary, frame_rate: float | None, decode: DecodeOptions) -> ClipSummary:
     """Return the summary of footage that has no frame rate."""
-    notices = filter(None, (limits.frame_rate_notice(), *summary.notices))
-    return replace(summary, assumed_frame_rate=limits.assumed_frame_rate, notices=tuple(notices))
+    notice = None if is_davis_sequence(summary.source) else decode.limits().frame_rate_notice(frame_rate)
+    notices = filter(None, (notice and f"{notice}, or pass --frame-rate", *summary.notices))
+    return replace(summary, assumed_frame_rate=frame_rate, notices=tuple(notices))
 
 
 class _MaskFiles:
     """Writes the mask and label map of each frame, and accumulates statistics of the objects."""
 
-    def __init__(self, folder: Path, provenance: MaskProvenance | None) -> None:
+    def __init__(self, folder: Path, provenance: MaskProvenance | None, clock: Clock) -> None:
+        self._clock = clock
         self._masks = folder / MASK_FOLDER
         self._objects = folder / OBJECT_FOLDER
         self._provenance = provenance
@@ -279,7 +284,7 @@ class _MaskFiles:
         palette = OBJECT_PALETTE if ids.dtype == np.uint8 else None
         (self._objects / f"{number:05d}.png").write_bytes(plane_png_bytes(ids, self._pixels[1], text, palette))
         extents = self._tally.add(number, ids, each.extents)
-        self._cards.offer(each.frame.time_seconds, extents, picture)
+        self._cards.offer(self._clock(each.frame), extents, picture)
         self.counts.append(len(extents))
         if each.confidence is not self._latest:  # it changes only with the chunk, and may have hundreds of entries
             self._confidence |= each.confidence
@@ -318,7 +323,8 @@ def _are_equal(first: np.ndarray, second: np.ndarray) -> bool:
 class _PageRows:
     """Samples frames for the page evenly from a clip of unknown length."""
 
-    def __init__(self) -> None:
+    def __init__(self, clock: Clock) -> None:
+        self._clock = clock
         self._rows: dict[int, Callable[[], PageRow]] = {}
         self._stride = 1
 
@@ -331,17 +337,17 @@ class _PageRows:
         """Keep the frame if its index is a multiple of the stride, which doubles when there are too many rows."""
         if each.frame.index % self._stride:
             return
-        self._rows[each.frame.index] = _page_row(each, picture)
+        self._rows[each.frame.index] = _page_row(each, picture, self._clock(each.frame))
         if len(self._rows) >= 2 * _MIN_PAGE_ROWS:
             self._stride *= 2
             self._rows = {index: row for index, row in self._rows.items() if index % self._stride == 0}
 
 
-def _page_row(each: SegmentedFrame, picture: Image) -> Callable[[], PageRow]:
+def _page_row(each: SegmentedFrame, picture: Image, seconds: float) -> Callable[[], PageRow]:
     """Keep small copies, and draw the row later: most rows that are offered do not stay."""
     frame = each.frame
     small, overlay = (resized(image, height=_PICTURE_HEIGHT) for image in (frame.image, picture))
-    return partial(_drawn_row, frame.index, frame.time_seconds, small, each.probabilities.numpy(), overlay)
+    return partial(_drawn_row, frame.index, seconds, small, each.probabilities.numpy(), overlay)
 
 
 def _drawn_row(index: int, seconds: float, frame: Image, probabilities: np.ndarray, overlay: Image) -> PageRow:

@@ -135,7 +135,7 @@ class ClipRun:
             "max_side": options.decode.max_side,
         }
         key = f"{request_key(origin, asked)}-{self.loaded.digest}"
-        found = find_reusable(result, key, asked)
+        found = find_reusable(result, key, asked, options.decode.assumed_frame_rate)
         finished = self._reuse(item, progress, found) if found else self._segment(item, progress, origin, key)
         if not (found and footage.is_stored):
             footage.store(result)

@@ -68,9 +68,11 @@ def request_key(origin: MaskProvenance, asked: Mapping[str, Any]) -> str:
     return cache_key(origin.source_sha256, model.experiment if is_bundled else model.weights_sha256, options)
 
 
-def find_reusable(result: Location, key: str, asked: Mapping[str, Any]) -> Reusable | None:
+def find_reusable(
+    result: Location, key: str, asked: Mapping[str, Any], frame_rate: float | None = None
+) -> Reusable | None:
     """Return the finished result that answers ``key`` and its options ``asked``; None if it has to be segmented."""
-    if (stored := read_summary(result)) is None:
+    if (stored := read_summary(result, frame_rate)) is None:
         return None
     found = Reusable(key=stored[0], summary=stored[1])
     if found.key == key:

@@ -217,6 +217,10 @@ class _Outcomes:
 
 
 def clip_tasks(items: Sequence[FootageItem]) -> Sequence[ClipTask]:
-    """Return one task per clip."""
+    """Return one task per clip. A photo keeps the name that it shares with a video, as in a Live Photo."""
     names = possible_names(item.uri for item in items)
-    return [ClipTask(item, names(item.uri), number, len(items)) for number, item in enumerate(items)]
+    photo_names = possible_names(item.uri for item in items if item.kind == "image")
+    return [
+        ClipTask(item, (photo_names if item.kind == "image" else names)(item.uri), number, len(items))
+        for number, item in enumerate(items)
+    ]

@@ -16,6 +16,7 @@ from tasks.footage._frames import Frame
 from tasks.footage._shots import MAX_FLASH_FRAMES, split_into_shots
 from tasks.ingest import IngestJob, IngestWorker, prepare_ingest, splits_shots
 from tests.shared import SHARED, davis_sequences
+from tests.tasks.support.moving_square import square_clip
 from tests.tasks.support.small_footage import HEIGHT, WIDTH, pictures
 from tests.video_files import write_video
 
@@ -168,3 +169,10 @@ def test_no_stored_flow_crosses_a_cut(tmp_path: Path) -> None:
                 else:
                     with pytest.raises(DatasetError, match="no optical flow"):
                         reader.read_pair(clip, frame, gap)
+
+
+def test_a_switch_to_infrared_and_back_is_a_cut_but_a_flash_to_white_is_not() -> None:
+    colour = square_clip(12)[0]
+    grey = [np.repeat((0.6 * image.mean(-1, keepdims=True)).astype(np.uint8), 3, -1) for image in colour]
+    assert shot_lengths([*colour[:6], *grey[6:9], *colour[9:]]) == [6, 3, 3]
+    assert shot_lengths([*colour[:6], (colour[6] * 5.0 + 200).clip(0, 255).astype(np.uint8), *colour[7:]]) == [12]

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import re
 import shutil
 from unittest.mock import patch
 
@@ -12,6 +13,7 @@ from PIL import Image
 
 import gwm
 from model.networks.frozen_vit import FrozenVit
+from pipelines.commands.tables import print_ignored_files
 from tasks.errors import FootageError
 from tasks.footage import FootageItem, discover, iterate_frames, split_albums
 from tasks.prediction import PredictorSpec
@@ -121,3 +123,44 @@ def test_real_photos_of_mixed_sizes_and_a_heic_file_get_their_masks(tmp_path):
         truth = np.array(Image.open(davis / f"Annotations/480p/{name}/00010.png").convert("L").resize(size)) > 127
         found = np.array(Image.open(tmp_path / f"out/{name}/masks/00000.png")) > 0
         assert (found & truth).sum() / (found | truth).sum() > 0.85
+
+
+def write_shots(folder, seeds):
+    """Equal seeds give shots of one subject."""
+    folder.mkdir()
+    for index, seed in enumerate(seeds):
+        texture(seed, (112, 64)).crop((index, 0, index + 96, 64)).save(folder / f"DSC_{index}.jpg")
+    return str(folder)
+
+
+@pytest.mark.parametrize("seeds", [(0, 0, 1, 1, 2, 2, 3, 3), (0, 0, 0, 1, 1, 1), (0,)])
+def test_several_shots_of_each_subject_and_a_single_one_are_photos(tmp_path, seeds):
+    assert clips_in(write_shots(tmp_path / "album", seeds)) == {f"DSC_{n}": "image" for n in range(len(seeds))}
+
+
+def test_a_scene_that_returns_stays_one_clip_and_the_hint_says_how_to_get_photos(tmp_path):
+    found = split_albums(discover([card := write_shots(tmp_path / "card", (0, 0, 1, 1, 0, 0, 1, 1, 0))]))
+    assert [item.kind for item in found.items] == ["frames"]
+    assert f"name the files, as in '{card}/*'" in found.hint
+
+
+def test_photos_beside_videos_keep_their_names_and_thumbnails_are_left_out_with_the_reason(tmp_path, capsys):
+    photos = ("IMG_0001.HEIC", "IMG_0002.JPG", "swan.avif")
+    write_album(folder := tmp_path / "phone", dict.fromkeys((*photos, "film.jpg", "film-poster.jpg"), (96, 64)))
+    for name in ("IMG_0001.MOV", "film.mp4", "IMG_0002.DNG"):
+        (folder / name).touch()
+    found = split_albums(discover([str(folder)]))
+    names = {task.source.rpartition("/")[2]: task.names[0] for task in clip_tasks(found.items)}
+    assert names == {"IMG_0001.MOV": "IMG_0001_MOV", "film.mp4": "film"} | {each: each.split(".")[0] for each in photos}
+    assert next(iterate_frames(found.items[-1])).image.shape == (64, 96, 3)
+    print_ignored_files(found.ignored_files)
+    printed = capsys.readouterr().out
+    assert re.search(r"beside videos.*: 2 \.jpg.*name the files", printed)
+    assert "cannot decode: 1 .dng" in printed
+
+
+def test_the_frames_of_a_video_beside_it_are_left_out(tmp_path):
+    write_shots(tmp_path / "film", [0] * 14)
+    (tmp_path / "film/film.mp4").touch()
+    found = split_albums(discover([str(tmp_path)]))
+    assert (len(found.items), found.ignored_files) == (1, {".jpg": 14})

@@ -1,0 +1,56 @@
+"""The times at which the images of a folder or a TIFF stack were taken.
+
+They are used for measurements only. Such a clip still plays at a video's rate, since a time lapse may span months.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Sequence
+from itertools import pairwise, takewhile
+
+from tasks.decoding._internal import IMAGE_FRAME_RATE
+from tasks.footage._files import extension, list_images
+from tasks.footage._frames import Frame
+from tasks.footage._search import FootageItem, FootageKind
+from tasks.footage._stacks import ImageInspector
+from tasks.limits import DecodeLimits
+
+Clock = Callable[[Frame], float]
+"""Returns the seconds from a clip's first frame to a frame."""
+
+
+def playback_clock(frame: Frame) -> float:
+    """Return when a frame is shown."""
+    return frame.time_seconds
+
+
+def is_image_sequence(kind: FootageKind, uri: str) -> bool:
+    """Return whether a clip's format has no frame rate."""
+    return kind == "frames" or (kind == "video" and extension(uri) in (".tif", ".tiff"))
+
+
+def capture_clock(item: FootageItem, limits: DecodeLimits) -> Clock | None:
+    """Return the clock by which a sequence was recorded; None if its files have none, or the user states a rate."""
+    if limits.frame_rate is not None or not is_image_sequence(item.kind, item.uri):
+        return None
+    with ImageInspector() as inspector:
+        if item.kind == "video":
+            interval = inspector.seconds("interval", item.uri, item.within)
+            return None if interval is None else lambda frame: interval * _position(frame)
+        images = list_images(item.uri, item.within)
+        asked = (inspector.seconds("time", uri, item.within) for uri in images)
+        times = list(filter(None, takewhile(bool, asked)))
+    if len(times) < len(images) or not are_frame_times(times):
+        return None
+    return lambda frame: times[_position(frame)] - times[0]
+
+
+def are_frame_times(times: Sequence[float]) -> bool:
+    """Return whether times are in order, and fine enough to tell at least half of the neighbours apart."""
+    steps = [later - earlier for earlier, later in pairwise(times)]
+    return min(steps, default=0) >= 0 and 2 * sum(step > 0 for step in steps) >= len(steps)
+
+
+def _position(frame: Frame) -> int:
+    """Unlike ``Frame.index``, it also counts the frames that were skipped."""
+    return round(frame.time_seconds * IMAGE_FRAME_RATE)
