@@ -56,7 +56,10 @@ _PRESETS: dict[str, dict[str, object]] = {  # of b47bc6c
     },
     "amd_davis16": {"method.normalise_features": False},
 }
-_ONLY_TEACHER = (Override("method.learns_from_footage", False),)  # gwm of 0.4.0
+_HEADS = (
+    (Override("method.learns_from_footage", False),),  # gwm of 0.4.0
+    (Override("method.loss_weight", 0.5),),  # of 0.5.0
+)
 
 
 def restoring_overrides(
@@ -76,9 +79,12 @@ def restoring_overrides(
         return [Override("method.backbone_weights", _IMPORTED_DENSECL)]
     if getattr(preset.method, "learns_from_footage", False):
         start = initial_model and absolute_reference(initial_model)
-        legacy = _restored(preset, [*_ONLY_TEACHER, *overrides]).stages()[0]
-        wanted = Training(experiment=legacy, datasets=tuple(datasets), initial_model=start)
-        return _ONLY_TEACHER if unfinished_steps(settings.runs_root, wanted, of_any_release=True) else ()
+        for head in _HEADS:
+            legacy = _restored(preset, [*head, *overrides]).stages()[0]
+            wanted = Training(experiment=legacy, datasets=tuple(datasets), initial_model=start)
+            if unfinished_steps(settings.runs_root, wanted, of_any_release=True):
+                return head
+        return ()
     is_realtime = getattr(preset.method, "for_streams", False)
     for values in _STUDENTS if is_realtime else filter(None, [_PRESETS.get(preset.name)]):
         earlier = [Override(key, value) for key, value in values.items()]
