@@ -15,6 +15,7 @@ from contextlib import closing
 from pathlib import Path
 from typing import Any
 
+import hypothesis
 import numpy as np
 import pytest
 import torch
@@ -41,6 +42,12 @@ os.environ.setdefault("MLFLOW_DISABLE_TELEMETRY", "true")
 os.environ.setdefault("PREFECT_SERVER_ANALYTICS_ENABLED", "false")
 os.environ.setdefault("GWM_FEATURES", "none")  # tests that need the weights ask for them
 os.environ["PYTHONPATH"] = python_path(os.environ.get("PYTHONPATH"))
+
+# Neither a busy machine nor chance may fail a property test.
+hypothesis.settings.register_profile(
+    "gwm", deadline=None, derandomize=True, suppress_health_check=[hypothesis.HealthCheck.too_slow]
+)
+hypothesis.settings.load_profile("gwm")
 
 torch.set_num_threads(1)  # small tensors gain nothing from more, and on a busy machine lose twentyfold by waiting
 

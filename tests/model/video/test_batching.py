@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import os
 import subprocess
 import sys
 from dataclasses import replace
@@ -19,7 +18,6 @@ from model.weights import load_state_dict
 from tasks.weights import MASK_REFINER
 from tests.architecture import ROOT
 from tests.model.video.support import networks_of, student_masks
-from tests.shared import SHARED, shared_or_skip
 from tests.tasks.support.trained_student import legacy_student
 
 CPU = torch.device("cpu")
@@ -86,29 +84,26 @@ def test_large_frames_make_small_batches() -> None:
     assert batch_size(CPU, (192, 320)) == 1
 
 
-def check_on_pretend_gpu() -> None:
-    """Runs in a process of its own, because the pretend GPU patches torch."""
-    from pretend_gpu import CUDA, Mode, syncs
+def check_on_imitated_gpu() -> None:
+    """Runs in a process of its own, because the imitated GPU patches torch."""
+    from tests.imitated_gpu import DEVICE, OnDevice, waits
 
     for masks_of in PATHS:
         expected = masks_of(CPU, [])
-        syncs.clear()
-        with Mode():
-            torch.testing.assert_close(masks_of(CUDA, []), expected, atol=1e-3, rtol=0)
-        assert 0 < syncs.total() <= 6, syncs
+        waits.clear()
+        with OnDevice():
+            torch.testing.assert_close(masks_of(DEVICE, []), expected, atol=1e-3, rtol=0)
+        assert 0 < waits.total() <= 6, waits
     student = legacy_student(64 * 128).train()
     planes = torch.from_numpy(np.random.default_rng(0).integers(0, 256, (4, 11, 64 * 128), np.uint8))
     batch = {"planes": planes, "size": torch.tensor([[64, 128]] * 4), "thumbnail": student.thumbnails[:4].clone()}
-    syncs.clear()
-    with Mode():
-        student.to(CUDA).training_loss({name: value.to(CUDA) for name, value in batch.items()})
-    assert syncs.total() == 2, syncs  # the sizes and the labels
+    waits.clear()
+    with OnDevice():
+        student.to(DEVICE).training_loss({name: value.to(DEVICE) for name, value in batch.items()})
+    assert waits.total() == 2, waits  # the sizes and the labels
 
 
-@pytest.mark.shared
 @pytest.mark.minutes
 def test_a_gpu_is_waited_for_once_per_batch() -> None:
-    tools = shared_or_skip(SHARED / "tools" / "pretend_gpu.py").parent
-    code = f"from {__name__} import check_on_pretend_gpu; check_on_pretend_gpu()"
-    environment = {**os.environ, "PYTHONPATH": os.pathsep.join([str(tools), str(ROOT)])}
-    subprocess.run([sys.executable, "-c", code], cwd=ROOT, env=environment, check=True)
+    code = f"from {__name__} import check_on_imitated_gpu; check_on_imitated_gpu()"
+    subprocess.run([sys.executable, "-c", code], cwd=ROOT, check=True)

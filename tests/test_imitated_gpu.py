@@ -1,8 +1,7 @@
-"""The default predictor, training and gate on a pretend GPU, which refuses mixed devices as a real one does."""
+"""The default predictor, training and gate on an imitated GPU, which refuses mixed devices as a real one does."""
 
 from __future__ import annotations
 
-import os
 import subprocess
 import sys
 from pathlib import Path
@@ -11,12 +10,11 @@ import numpy as np
 import pytest
 
 from tests.architecture import ROOT
-from tests.shared import SHARED, shared_or_skip
 
 
 def check(folder: Path) -> None:
-    """Runs in a process of its own, because the pretend GPU patches torch."""
-    from pretend_gpu import CUDA, Mode, syncs
+    """Runs in a process of its own, because the imitated GPU patches torch."""
+    from tests.imitated_gpu import DEVICE, OnDevice, waits  # isort: skip
 
     from pipelines.runtime import EXPERIMENTS
     from tasks.compute import _devices
@@ -40,8 +38,8 @@ def check(folder: Path) -> None:
     static = list(CLIPS["long pause"].render()[0][:12])
     for frames in (moving, static, moving[:1]):
         expected = masks("cpu", frames)
-        with Mode():
-            found = masks(str(CUDA), frames)
+        with OnDevice():
+            found = masks(str(DEVICE), frames)
         assert (found & expected).sum() > 0.9 * (found | expected).sum()
 
     videos = [str(write(folder / f"{name}.mp4", frames)) for name, frames in (("moving", moving), ("static", static))]
@@ -49,23 +47,41 @@ def check(folder: Path) -> None:
     pin = open_dataset(str(folder / "dataset")).pin
     settings = Settings(home=folder / "home", device="auto", ingest_actors=0, train_workers=0)
     experiment = load_experiment("gwm", EXPERIMENTS, ["optimisation.num_steps=2", "optimisation.global_batch_size=2"])
-    _devices.usable = lambda device: str(CUDA)
-    with Mode():
+    _devices.usable = lambda device: str(DEVICE)
+    with OnDevice():
         label_datasets(experiment, [pin], settings)
-        syncs.clear()
+        waits.clear()
         result = train(experiment, pin.uri, pin.version, settings)
-        assert any("loop/_step.py" in place for place in syncs)  # the steps ran on the GPU
+        assert any("loop/_step.py" in place for place in waits)  # the steps ran on the GPU
         assert judge_training(result, settings).evidence.clips
         detector = load_experiment("detector", EXPERIMENTS, ["optimisation.num_steps=2", "method.crop_px=64"])
         assert judge_training(train(detector, pin.uri, pin.version, settings), settings).evidence.clips
 
 
-@pytest.mark.shared
+def check_refusals() -> None:
+    import torch
+
+    from tests.imitated_gpu import DEVICE, OnDevice, waits
+
+    with OnDevice():
+        here, there = torch.ones(2), torch.ones(2, device=DEVICE)
+        for refused in (lambda: here + there, lambda: here[there.long()], lambda: torch.stack([here[0], there[0]])):
+            with pytest.raises(RuntimeError, match="on the CPU"):
+                refused()
+        assert (there * here[0] + 1).sum().item() == 4
+    assert waits.total() == 1
+
+
+@pytest.mark.slow
+def test_the_imitation_refuses_mixed_devices() -> None:
+    subprocess.run(
+        [sys.executable, "-c", f"from {__name__} import check_refusals; check_refusals()"], cwd=ROOT, check=True
+    )
+
+
 @pytest.mark.minutes(cpu=3)
 @pytest.mark.timeout(1200)
 @pytest.mark.usefixtures("pretrained_weights")
 def test_the_default_predictor_training_and_gate_run_on_one_device(tmp_path: Path) -> None:
-    tools = shared_or_skip(SHARED / "tools" / "pretend_gpu.py").parent
     code = f"import sys, pathlib; from {__name__} import check; check(pathlib.Path(sys.argv[1]))"
-    environment = {**os.environ, "PYTHONPATH": os.pathsep.join([str(tools), str(ROOT)])}
-    subprocess.run([sys.executable, "-c", code, tmp_path], cwd=ROOT, env=environment, check=True)
+    subprocess.run([sys.executable, "-c", code, tmp_path], cwd=ROOT, check=True)
