@@ -3,4 +3,4 @@
 from model._legacy import aliases as _aliases
 from model._legacy import importer as _importer
 
-_importer.install(_aliases.MODULES, _aliases.NAMES)
+_importer.install(_aliases.MODULES, _aliases.NAMES, _aliases.SUCCESSORS)

@@ -3,4 +3,4 @@
 from model._legacy import importer as _importer
 from tasks._legacy import aliases as _aliases
 
-_importer.install(_aliases.MODULES, _aliases.NAMES)
+_importer.install(_aliases.MODULES, _aliases.NAMES, _aliases.SUCCESSORS)

@@ -1,7 +1,7 @@
 """Where the legacy modules and names of ``model`` are today. ``model/_legacy/importer.py`` describes the format."""
 
-from model._legacy.importer import Adapted, Keywords, Names
-from model._legacy.units import as_frame_rate, in_patches, in_seconds
+from model._legacy.importer import Adapted, Keywords, Names, Overload
+from model._legacy.units import as_frame_rate, as_size, in_frames, in_patches, in_seconds
 
 MODULES = {
     "model.border_rule": "model.foreground._choose",
@@ -85,6 +85,10 @@ NAMES: Names = {
         "Keyframe": "model.masks.propagation:Keyframe",
         "PackedRegion.window": "box",
         "Picture": "model.masks:Image",
+        "Region.displacement": "model._legacy.former_calls:displacement",
+        "Region.histogram": "model._legacy.former_calls:histogram",
+        "Region.points": "model._legacy.former_calls:points",
+        "Region.split": "model._legacy.former_calls:split",
         "Roi.cuts": "truncates",
         "Roi.marked": "paste_mask",
         "Roi.part": "crop",
@@ -125,6 +129,10 @@ NAMES: Names = {
         "region_similarity": "model._legacy.wrappers:region_similarity",
         "statistics": "model.metrics.video:statistics",
     },
+    "model.motion_guide": {
+        "MOVING": "model.objective:MotionMasks.name",
+        "MotionGuided": "model._legacy.former_calls:MotionGuided",
+    },
     "model.networks": {
         "FLOW_NETWORK": "model.networks.released_names:FLOW_NETWORK",
         "HEAD_PREFIX": "model.networks.released_names:HEAD_PREFIX",
@@ -142,7 +150,13 @@ NAMES: Names = {
         "Chunk": "model._legacy.stages:Chunk",
         "Cue": "model.video._masks:Cue",
         "FlowConfig": Keywords(
-            ignored="gaps dense_up_to_frames min_strided_frame_rate batch_size static_camera_speed",
+            ignored={
+                "gaps": (1, -1),
+                "dense_up_to_frames": -1,
+                "min_strided_frame_rate": 18.0,
+                "batch_size": 8,
+                "static_camera_speed": 0.001,
+            },
             stride=as_frame_rate,
         ),
         "FlowConfig.stride_for": "model._legacy.members:stride_for",
@@ -150,9 +164,11 @@ NAMES: Names = {
         "FramePrediction": Keywords(soft_mask="probability"),
         "Image": "model.masks:Image",
         "Networks": Keywords(ignored="change detector"),
+        "Networks.change": "foreground",
         "Networks.detector": "foreground",
+        "PredictorConfig": Overload("model._legacy.former_calls:predictor_config"),
         "PredictorConfig.stages": "model._legacy.stages:stages",
-        "PredictorConfig.with_stage": "model._legacy.stages:with_stage",
+        "PredictorConfig.with_stage": "model._legacy.members:with_stage",
         "ProbabilitySpool.append": "model._legacy.members:append",
         "ProbabilitySpool.num_frames": "model._legacy.members:num_frames",
         "ProbabilitySpool.num_segments": "model._legacy.members:num_segments",
@@ -163,10 +179,14 @@ NAMES: Names = {
         "resize_mask": "model.masks.soft:resize_mask",
     },
     "model.video._chunk": {"Stage": "model._legacy.stages:Stage"},
-    "model.video.cues.change": {"Change": "model.video._chunk:ChunkMasks"},
+    "model.video.cues.change": {"Change": "model._legacy.former_calls:Change"},
     "model.video.cues.seeds": {"WeakMotion": "model._legacy.weak_motion:WeakMotion"},
     "model.video.cues.trained": {"segment_image": "model._legacy.wrappers:segment_image"},
     "model.video.cues.objectness": {"ObjectnessPrior.diffusion_weight": "weight"},
+    "model.video.foreground": {
+        "Detection": Overload("model._legacy.former_calls:detection"),
+        "Detection.distances_px": "model._legacy.former_calls:distances_px",
+    },
     "model.video.pipelines": {"Default.start_shot": "model._legacy.members:start_shot"},
     "model.video.presets": {"with_stationary_objects": "model._legacy.stages:with_stationary_objects"},
     "model.video.registration": {
@@ -177,34 +197,64 @@ NAMES: Names = {
     "model.video.stages.background_subtraction": {
         "BackgroundSubtraction": Adapted(
             "model.video.cues.background_subtraction:BackgroundSubtraction",
-            ignored="max_pixels max_enlargement min_frames num_samples num_passes max_shake max_drift_px "
-            "min_inliers featureless_contrast featureless_spread neighbour_gap exclusion_margin_px "
-            "flat_gradient min_flat_inside min_support regions",
+            ignored={
+                "max_pixels": 240 * 426,
+                "max_enlargement": 2.0,
+                "min_frames": 8,
+                "num_samples": 24,
+                "num_passes": 2,
+                "max_shake": 0.025,
+                "max_drift_px": 2.0,
+                "min_inliers": 0.1,
+                "featureless_contrast": 8.0,
+                "featureless_spread": 16.0,
+                "neighbour_gap": 2,
+                "exclusion_margin_px": 2,
+                "flat_gradient": 4,
+                "min_flat_inside": 0.3,
+                "min_support": 0.1,
+                "regions": None,
+            },
         )
     },
-    "model.video.stages.fusion": {"Fusion": Adapted("model.video.cues.fusion:Fusion", ignored="max_probability")},
+    "model.video.stages.fusion": {
+        "Fusion": Adapted("model.video.cues.fusion:Fusion", ignored={"max_probability": 0.98})
+    },
     "model.video.stages.motion_segmentation": {
         "MotionSegmentation": Adapted(
-            "model.video.cues.motion:MotionSegmentation", ignored="consistency_frames consistency_window_px"
+            "model.video.cues.motion:MotionSegmentation", ignored={"consistency_frames": 12, "consistency_window_px": 9}
         ),
+        "MotionSegmentation.remove_noise": Overload("model._legacy.former_calls:remove_noise"),
+        "MotionSegmentation.segment": Overload("model._legacy.former_calls:segment_batch"),
         "interpolate_frames": "model._legacy.wrappers:interpolate_frames",
     },
     "model.video.stages.motion_verification": {"MotionVerification": "model._legacy.stages:MotionVerification"},
     "model.video.stages.multi_object_tracking": {
         "MultiObjectTracking": Adapted(
-            "model.video.tracking.multi_object:MultiObjectTracking", ignored="max_split_frames"
+            "model.video.tracking.multi_object:MultiObjectTracking", ignored={"max_split_frames": 50}
         )
     },
     "model.video.stages.objectness": {
         "ObjectnessPrior": Adapted(
             "model.video.cues.objectness:ObjectnessPrior",
-            ignored="long_chunk_frames static_keyframe_stride include_stationary min_agreement "
-            "min_agreement_area agreement_keyframes min_contrast min_speed",
+            ignored={
+                "long_chunk_frames": 128,
+                "static_keyframe_stride": 6,
+                "include_stationary": False,
+                "min_agreement": 0.84,
+                "min_agreement_area": 0.002,
+                "agreement_keyframes": 8,
+                "min_contrast": 0.08,
+                "min_speed": 0.001,
+            },
             keyframe_stride=in_seconds("keyframe_seconds"),
             input_size=in_patches("num_patches"),
             single_image_size=in_patches("single_image_patches"),
             diffusion_weight="weight",
-        )
+        ),
+        "ObjectnessPrior.input_size": as_size("num_patches"),
+        "ObjectnessPrior.keyframe_stride": in_frames("keyframe_seconds"),
+        "ObjectnessPrior.single_image_size": as_size("single_image_patches"),
     },
     "model.video.stages.pause_filling": {
         "PauseFilling": Adapted(
@@ -214,7 +264,13 @@ NAMES: Names = {
             margin_frames=in_seconds("margin_seconds"),
             max_frames=in_seconds("max_seconds"),
             max_open_frames=in_seconds("max_open_seconds"),
-        )
+        ),
+        "PauseFilling.context_frames": in_frames("context_seconds"),
+        "PauseFilling.drop_frames": in_frames("drop_seconds"),
+        "PauseFilling.margin_frames": in_frames("margin_seconds"),
+        "PauseFilling.max_frames": in_frames("max_seconds"),
+        "PauseFilling.max_open_frames": in_frames("max_open_seconds"),
+        "PauseFilling.find_pauses": Overload("model._legacy.former_calls:find_pauses"),
     },
     "model.video.stages.propagation": {
         "Propagation": "model._legacy.stages:Propagation",
@@ -225,23 +281,45 @@ NAMES: Names = {
             "model.video.tracking.sam2:Sam2Tracking",
             probe_stride=in_seconds("probe_seconds"),
             long_chunk_frames=in_seconds("long_chunk_seconds"),
-        )
+        ),
+        "Sam2Tracking.long_chunk_frames": in_frames("long_chunk_seconds"),
+        "Sam2Tracking.probe_stride": in_frames("probe_seconds"),
     },
     "model.video.stages.self_training": {
         "SelfTraining": Adapted(
-            "model.video.cues.self_training:SelfTraining", ignored="max_keyframes refinement diffusion weight seed"
+            "model.video.cues.self_training:SelfTraining",
+            ignored={"max_keyframes": 48, "refinement": None, "diffusion": None, "weight": 2.0, "seed": 0},
         )
     },
     "model.video.stages.student": {
-        "StudentSegmentation": Adapted("model.video.former:StudentSegmentation", ignored="refine_static"),
+        "StudentSegmentation": Adapted("model.video.former:StudentSegmentation", ignored={"refine_static": False}),
         "UNFAMILIAR": "model.video.former._segmentation:UNFAMILIAR",
     },
     "model.video.stages.tracking": {
         "InstanceEmbedding": "model.video.tracking.appearance:InstanceEmbedding",
         "InstanceTracking": Adapted(
             "model.video.tracking.instances:InstanceTracking",
-            ignored="max_objects k_means_iterations reidentification_similarity stride",
+            ignored={"max_objects": 255, "k_means_iterations": 12, "reidentification_similarity": 0.5, "stride": 3},
+        ),
+        "InstanceTracking.track": Overload(
+            "model._legacy.former_calls:assign_ids", lambda *arguments, **_: isinstance([*arguments, 0, 0, 0][3], list)
         ),
     },
-    "model.weights": {"check_sha256": "model._legacy.wrappers:check_sha256"},
+    "model.weights": {
+        "check_sha256": "model._legacy.wrappers:check_sha256",
+        "load_state_dict": Overload("model._legacy.wrappers:load_checked"),
+    },
+}
+
+SUCCESSORS = {
+    "model.dense_crf.DenseCrf": (
+        "model.compiled model.dense_crf model.dense_crf_compiled model.dense_crf_kernels model.dense_crf_messages "
+        "model.dense_crf_tensor model.permutohedral"
+    ),
+    "model.foreground.choose_grouping": "model.agreement model.foreground model.foreground.merging model.merging",
+    "model.methods.dino_clustering": "model.clustering model.methods.dino_clustering",
+    "model.metrics.image": "model.image_metrics",
+    "model.optical_flow.pwc": "model.networks.correlation model.networks.pwc_lite model.networks.pwc_net",
+    "model.sam2.Sam2": "model.sam2",
+    "model.video.tracking.multi_object": "model.objects",
 }

@@ -6,6 +6,8 @@ from collections.abc import Iterator
 from dataclasses import replace
 from typing import Any
 
+from model._legacy.importer import resolve
+
 predicts_objectness = property(lambda config: config.predictor == "objectness")
 takes_flow = property(lambda config: config.predictor == "motion")
 has_coarse_masks = property(lambda config: config.predictor == "coarse-segments")
@@ -40,3 +42,8 @@ def start_shot(pipeline: Any) -> Any:
         return result
 
     return segment
+
+
+def with_stage(config: Any, stage: Any) -> Any:
+    """Return a ``PredictorConfig`` in which ``stage`` replaces the settings of its class."""
+    return resolve("model._legacy.stages:with_stage")(config, stage)

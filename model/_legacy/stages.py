@@ -8,7 +8,7 @@ from __future__ import annotations
 
 from abc import ABC, abstractmethod
 from collections import defaultdict
-from collections.abc import Iterable, Iterator
+from collections.abc import Callable, Iterable, Iterator, Sequence
 from dataclasses import dataclass, field, fields, is_dataclass, make_dataclass, replace
 from functools import cache
 from typing import Any, ClassVar
@@ -17,31 +17,42 @@ import torch
 from jaxtyping import Float
 from torch import Tensor
 
-from model._legacy.keywords import former_keywords
+from model._legacy.importer import Keywords
 from model.errors import InputError
 from model.foreground import ClipEvidence, Grouping
 from model.masks import Image, downscale
 from model.video import (
     FRAME_RATE,
     ChunkResult,
+    ChunkTracks,
+    FlowConfig,
     FrameBatch,
     FrameSpool,
     Networks,
     Observer,
+    OnBatch,
     Pipeline,
     PredictorConfig,
     ProbabilitySpool,
     Sam2Tracking,
     presets,
 )
+from model.video._flow import ChunkFlow, batches_with_flow
 from model.video._masks import Cue, logit_mean
+from model.video.cues.motion import MotionSegmentation
 from model.video.tracking.multi_object import MultiObjectTracking
 
 _TRACKED_SIDE_PX = 320
-_TIME_LAPSE_SETTINGS = (
-    *("weak_area", "confirming_area", "slow_probability", "slow_area"),
-    *("time_lapse_stride", "time_lapse_gaps", "time_lapse_side_px", "segmentation"),
-)
+_TIME_LAPSE_SETTINGS = {
+    "weak_area": 0.003,
+    "confirming_area": 0.0005,
+    "slow_probability": 0.6,
+    "slow_area": 0.01,
+    "time_lapse_stride": 4,
+    "time_lapse_gaps": (1, -1, 3, -3),
+    "time_lapse_side_px": 427,
+    "segmentation": MotionSegmentation(),
+}
 
 
 @dataclass(kw_only=True, eq=False)
@@ -57,6 +68,21 @@ class Chunk:
     cues: dict[str, Cue] = field(default_factory=dict)
     """Further masks [t, h, w], which are averaged in logit space with the foreground, whose weight is 1."""
     warning: str | None = None
+    flow_config: FlowConfig = field(default_factory=FlowConfig)
+    flow: ChunkFlow = field(default_factory=ChunkFlow)
+    """Of every frame, once all have been observed."""
+    stride: int = 1
+    weak_motion: None = None
+    """The pipeline has confirmed or dropped it before a user's stage runs, and has freed the keyframes."""
+    keyframes: None = None
+    static_frames: Sequence[Image] | None = None
+    """Small copies of all frames, if the camera is static."""
+    is_refined: bool = False
+    """Set it to skip the refinement."""
+    tracks: ChunkTracks | None = None
+    """Set them to skip the tracker."""
+    on_batch: OnBatch | None = None
+    on_progress: Callable[[float], None] = lambda fraction: None
 
     @property
     def num_frames(self) -> int:
@@ -91,7 +117,7 @@ class Stage(ABC):
         """Update the chunk, after all frames were observed."""
 
 
-@former_keywords(**dict.fromkeys(_TIME_LAPSE_SETTINGS))
+@Keywords(_TIME_LAPSE_SETTINGS).added_to
 @dataclass(frozen=True, kw_only=True)
 class MotionVerification:
     """Settings that now belong to ``MotionSegmentation``."""
@@ -167,12 +193,18 @@ def _with_stages(kind: Any) -> Any:
     def segment(
         self: Any, images: Iterable[Image], frame_rate: float, networks: Networks, observer: Observer
     ) -> ChunkResult:
-        chunk = Chunk(networks=networks)
+        chunk = Chunk(networks=networks, flow_config=self.flow, on_batch=observer.on_batch)
         small = FrameSpool(as_jpeg=False)
         result = kind.segment(self, _observed(images, self.stages, chunk, small), frame_rate, networks, observer)
+        for batch in batches_with_flow(small, networks.flow_estimator, self.flow):
+            chunk.flow.extend(batch.flows, batch.images)
+        chunk.static_frames = small if result.has_static_camera else None
         _run(self.stages, chunk, result)
+        result = replace(result, sharp_frames=range(len(small))) if chunk.is_refined else result
         foreground = chunk.grouping.segments
-        tracks = MultiObjectTracking().track_segments(chunk.segments, foreground, small, frame_rate, networks)
+        tracks = chunk.tracks or MultiObjectTracking().track_segments(
+            chunk.segments, foreground, small, frame_rate, networks
+        )
         return replace(result, segments=chunk.segments, grouping=chunk.grouping, tracks=tracks, warning=chunk.warning)
 
     own = [("stages", tuple[Stage, ...], ())]

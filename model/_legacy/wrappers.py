@@ -85,3 +85,12 @@ def check_sha256(path: Path, expected: str) -> None:
 def segment_image(model: Method, image: Image, cache: MeasurementCache | None = None) -> Float[Tensor, "h w"]:
     """Return the foreground of a single image by the model alone."""
     return learned_objects(model, image, cache or MeasurementCache()).mask
+
+
+def load_checked(
+    present: Callable[[Path], dict[str, Tensor]], path: Path, sha256: str | None = None
+) -> dict[str, Tensor]:
+    """Read named tensors from a file that must have this hash."""
+    if sha256 is not None:
+        check_sha256(path, sha256)
+    return present(path)

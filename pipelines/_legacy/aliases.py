@@ -157,3 +157,17 @@ NAMES: Names = {
         "check_stored": "pipelines.verify:check",
     },
 }
+
+SUCCESSORS = {
+    "pipelines.runtime": "pipelines.progress pipelines.services",
+    "pipelines.tune": "pipelines.candidates",
+    "tasks.evaluation.comparison": "pipelines.ablate",
+    "tasks.evaluation.evaluate": "pipelines.evaluate pipelines.evaluate_images pipelines.scoring",
+    "tasks.ingest.run_ingest": "pipelines.ingest",
+    "tasks.ingest_options": "pipelines.commands.data",
+    "tasks.inspection.describe": "pipelines.chains pipelines.datasets",
+    "tasks.inspection.export": "pipelines.export_dataset",
+    "tasks.prediction.PredictorSpec": "pipelines.masks",
+    "tasks.promotion.judge_training": "pipelines.retrain",
+    "tasks.weights": "pipelines.doctor pipelines.runtime.doctor",
+}

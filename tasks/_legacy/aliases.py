@@ -1,6 +1,6 @@
 """Where the legacy modules and names of ``tasks`` are today. ``model/_legacy/importer.py`` describes the format."""
 
-from model._legacy.importer import Adapted, Keywords, Names
+from model._legacy.importer import Adapted, Keywords, Names, Overload
 
 MODULES = {
     "tasks.ablation": "tasks.evaluation.ablation",
@@ -162,7 +162,10 @@ NAMES: Names = {
         "stem": "tasks.evaluation.benchmarks._files:stem",
         "subfolders": "tasks.evaluation.benchmarks._files:subfolders",
     },
-    "tasks.benchmarks.images": {"cut_central_square": "tasks.evaluation.benchmarks._types:crop_central_square"},
+    "tasks.benchmarks.images": {
+        "cut_central_square": "tasks.evaluation.benchmarks._types:crop_central_square",
+        "open_image_benchmark": "tasks._legacy.still_images:open_image_benchmark",
+    },
     "tasks.benchmarks.segtrackv2": {
         "SEGTRACKV2": "tasks.evaluation.benchmarks._videos:SEGTRACKV2",
         "SEGTRACKV2_SEQUENCES": "tasks.evaluation.benchmarks._videos:SEGTRACKV2.published",
@@ -228,7 +231,7 @@ NAMES: Names = {
         "WINDOW_FRAMES": "tasks.dataset.windows:WINDOW_FRAMES",
         "WindowSample": "tasks.dataset.windows:WindowSample",
     },
-    "tasks.dataset.windows": {"Window.file": "tasks.dataset.pseudo_labels:label_file"},
+    "tasks.dataset.windows": {"Window.file": "tasks._legacy.members:label_file"},
     "tasks.dead_letters": {
         "DeadLetter": "tasks.dataset.rejections:RecordedRejection",
         "REJECTED_TABLE": "tasks.dataset._tables:REJECTED_TABLE",
@@ -259,6 +262,12 @@ NAMES: Names = {
         "StorageAwayError": "tasks.errors:TransientStorageError",
         "describe_away": "tasks.errors:describe_unavailable",
         "is_tried_again": "tasks.errors:is_retried",
+    },
+    "tasks.evaluate_images": {
+        "ImageEvaluation": "tasks._legacy.still_images:ImageEvaluation",
+        "ImageEvaluationJob": "tasks._legacy.still_images:ImageEvaluationJob",
+        "ImageProgress": "tasks._legacy.still_images:ImageProgress",
+        "evaluate_images": "tasks._legacy.still_images:evaluate_images",
     },
     "tasks.evaluate_sequence": {
         "SequenceResult": "tasks.evaluation._sequence:SequenceResult",
@@ -297,6 +306,9 @@ NAMES: Names = {
         "clip_names": "tasks.footage._names:clip_names",
     },
     "tasks.footage._files": {"FolderListing.refused": "rejected"},
+    "tasks.footage.rendering.static_scenes": {
+        "MovingNoise": "tasks.footage.rendering.cameras._noise:MovingNoise",
+    },
     "tasks.footage_files": {"FolderListing": Adapted("tasks.footage._files:FolderListing", refused="rejected")},
     "tasks.former": {
         "FORMER_PROVENANCE": "tasks._legacy.settings:LEGACY_PROVENANCE_KEYS",
@@ -343,9 +355,26 @@ NAMES: Names = {
         "WorkDone.refusal": "rejection",
         "add_up": "tasks.ingest:total_cost",
         "plan_ingest": Adapted("tasks.ingest._plan:plan_ingest", refusals="rejections"),
+        "BatchResult": "tasks._legacy.ingest:BatchResult",
+        "IngestProgress": "tasks._legacy.ingest:IngestProgress",
+        "DEFAULT_BATCH_VIDEOS": "tasks.ingest_options:IngestPolicy.batch_videos",
+        "ingest_batch": "tasks.ingest_batch:ingest_batch",
+        "IngestPlan.batches": "tasks._legacy.ingest:batches",
+        "IngestPlan.to_remove": "tasks._legacy.members:to_remove",
+        "IngestSummary.num_frames": "tasks._legacy.members:num_frames",
+        "make_recipe": Overload("tasks._legacy.ingest:recipe_of_keywords"),
+        "run_ingest": Overload("tasks._legacy.ingest:run_in_batches"),
     },
     "tasks.ingest._report": {"PlanTotal.num_untold": "num_unknown"},
-    "tasks.ingest_batch": {"DEFAULT_PUBLISH_SECONDS": "tasks.ingest._publisher:PUBLISH_SECONDS"},
+    "tasks.ingest_batch": {
+        "DEFAULT_PUBLISH_SECONDS": "tasks.ingest._publisher:PUBLISH_SECONDS",
+        "BatchResult": "tasks._legacy.ingest:BatchResult",
+        "IngestProgress": "tasks._legacy.ingest:IngestProgress",
+        "NearDuplicates": "tasks._legacy.ingest:NearDuplicates",
+        "ProgressCallback": "tasks._legacy.ingest:ProgressCallback",
+        "silent": "tasks._legacy.ingest:silent",
+        "ingest_batch": Adapted("tasks._legacy.ingest:ingest_batch", ignored="publish_seconds more_to_come"),
+    },
     "tasks.ingest_plan": {
         "IngestPolicy": "tasks.ingest_options:IngestPolicy",
         "MAX_ATTEMPTS": "tasks.ingest_options:IngestPolicy.max_attempts",
@@ -443,6 +472,8 @@ NAMES: Names = {
     "tasks.refine": {
         "MaskRefiner": Adapted("tasks._legacy.segmentation:MaskRefiner", ignored="device"),
         "build_refiner": Adapted("tasks._legacy.segmentation:build_refiner", ignored="device"),
+        "foreground_mask": "tasks._legacy.clips:foreground_mask",
+        "foreground_masks": "tasks._legacy.clips:foreground_masks",
     },
     "tasks.rendering": {
         "RenderedClip": "tasks.footage.rendering.footage:RenderedClip",
@@ -603,8 +634,14 @@ NAMES: Names = {
         "segment": "tasks._legacy.segmentation:segment",
     },
     "tasks.segment_clip": {
-        "ClipOptions": Adapted("tasks._legacy.segmentation:ClipOptions", ignored="gaps batch_size"),
+        "ClipOptions": Adapted(
+            "tasks._legacy.segmentation:ClipOptions",
+            ignored={"gaps": (1, -1), "batch_size": 8, "stride": 1},
+            flow_side=lambda side: {"flow_max_side": side or 427},
+        ),
         "native_mask": "tasks._legacy.segmentation:native_mask",
+        "ClipSegmenter": "tasks._legacy.clips:ClipSegmenter",
+        "ClipSegments": "tasks._legacy.clips:ClipSegments",
     },
     "tasks.segment_roles": {"find_roles": "tasks._legacy.training:find_roles"},
     "tasks.segmentation": {
@@ -612,14 +649,23 @@ NAMES: Names = {
         "build_refiner": Adapted("tasks._legacy.segmentation:build_refiner", ignored="device"),
         "needs_of_clip": "tasks._legacy.segmentation:needs_of_clip",
         "request_of": "tasks.segmentation.results:cache_key_of",
+        "ClipOptions": "tasks.segment_clip:ClipOptions",
+        "ClipSegmenter": "tasks._legacy.clips:ClipSegmenter",
+        "ClipSegments": "tasks._legacy.clips:ClipSegments",
+        "foreground_mask": "tasks._legacy.clips:foreground_mask",
     },
     "tasks.segmentation.masks": {
         "MaskRefiner": Adapted("tasks._legacy.segmentation:MaskRefiner", ignored="device"),
         "ProbabilitySpool": "model.video:ProbabilitySpool",
         "build_refiner": Adapted("tasks._legacy.segmentation:build_refiner", ignored="device"),
         "resized": Adapted("model.masks.soft:resize_mask", soft="mask"),
+        "ClipSegments": "tasks._legacy.clips:ClipSegments",
+        "foreground_mask": "tasks._legacy.clips:foreground_mask",
     },
-    "tasks.segmentation.motion": {},
+    "tasks.segmentation.motion": {
+        "ClipOptions": "tasks.segment_clip:ClipOptions",
+        "ClipSegmenter": "tasks._legacy.clips:ClipSegmenter",
+    },
     "tasks.segmentation.motion.surroundings": {
         "cut": "tasks._legacy.segmentation:cut",
         "cut_mask": Adapted("model.masks.soft:crop_mask", box="roi"),
@@ -634,11 +680,14 @@ NAMES: Names = {
     "tasks.segmentation.results": {
         "name_request": "tasks.segmentation.results:cache_key",
         "request_of": "tasks.segmentation.results:cache_key_of",
+        "read_summary": Overload("tasks._legacy.segmentation:read_summary"),
     },
     "tasks.segmentation.runs": {
         "Findings": Keywords(median_change="change"),
         "Findings.median_change": "change",
         "needs_of_clip": "tasks._legacy.segmentation:needs_of_clip",
+        "SegmentOptions": Overload("tasks._legacy.segmentation:former_options"),
+        "segment": Overload("tasks._legacy.segmentation:segment_with_model"),
     },
     "tasks.shards": {"write_video": Adapted("tasks.dataset.writer:write_video", ignored="min_frames")},
     "tasks.shots": {
@@ -740,6 +789,71 @@ NAMES: Names = {
         "ids_in": "model.masks:ids_in",
         "narrowed": "model.masks:narrowed",
     },
+    "tasks.watch": {
+        "EventStore.forget_recordings": "tasks._legacy.members:forget_recordings",
+    },
     "tasks.weights": {"NamedWeights": Adapted("tasks.weights._catalogue:NamedWeights", ignored="converter")},
     "tasks.weights.features": {"build_patch_features": "tasks._legacy.training:build_patch_features"},
+}
+
+SUCCESSORS = {
+    "tasks.compute.pool": "tasks.cluster tasks.compute.cluster tasks.finishing tasks.pool tasks.ray_pool",
+    "tasks.dataset": (
+        "tasks.catalog tasks.clips tasks.dead_letters tasks.delta_log tasks.fingerprint tasks.fingerprint_index "
+        "tasks.ledger tasks.log_checkpoint tasks.log_follower tasks.publish tasks.revisions tasks.row_table "
+        "tasks.shard_upload tasks.snapshot tasks.spool tasks.vacuum"
+    ),
+    "tasks.dataset.flow_codec": "tasks.flow_codec tasks.flow_grid",
+    "tasks.decoding.AudioChunk": "tasks.decoding",
+    "tasks.evaluation.benchmarks.open_benchmark": (
+        "tasks.benchmarks.files tasks.benchmarks.images tasks.benchmarks.types"
+    ),
+    "tasks.evaluation.comparison": "tasks.ablation tasks.ablation_plan tasks.ablation_results",
+    "tasks.evaluation.evaluate": (
+        "tasks.adapted_scores tasks.clustering tasks.evaluate tasks.evaluate_image tasks.evaluate_images "
+        "tasks.evaluate_sequence tasks.evaluation_run tasks.foreground_choices tasks.image_report tasks.image_scores "
+        "tasks.published tasks.published.davis16 tasks.published.fbms59 tasks.published.images "
+        "tasks.published.segtrackv2 tasks.published.types tasks.rule_scores tasks.scores"
+    ),
+    "tasks.evaluation.tuning": (
+        "tasks.candidate_costs tasks.candidates tasks.checkpoint_choice tasks.checkpoint_report"
+    ),
+    "tasks.footage": "tasks.clip_names tasks.footage_files tasks.local_files tasks.shots",
+    "tasks.footage.rendering": (
+        "tasks.footage.rendering.sprites tasks.footage.rendering.static_scenes tasks.rendering tasks.rendering.actors "
+        "tasks.rendering.choreography tasks.rendering.footage tasks.rendering.materials tasks.rendering.motion "
+        "tasks.rendering.noise tasks.rendering.painting tasks.rendering.renderer tasks.rendering.scene "
+        "tasks.rendering.stages tasks.rendering.truth tasks.rendering.vehicles"
+    ),
+    "tasks.ingest.prepare_ingest and tasks.ingest.run_ingest": (
+        "tasks.gone tasks.identity tasks.ingest tasks.ingest_batch tasks.ingest_metrics tasks.ingest_plan "
+        "tasks.ingest_worker tasks.plan_cost tasks.plan_report tasks.recipe_changes tasks.reuse tasks.wanted"
+    ),
+    "tasks.inspection.describe": "tasks.describe",
+    "tasks.inspection.export": "tasks.export_files tasks.export_plan",
+    "tasks.inspection.preview": "tasks.preview",
+    "tasks.inspection.trace": "tasks.trace_target",
+    "tasks.inspection.verify": "tasks.row_comparison tasks.verify_shards",
+    "tasks.prediction.PredictorSpec and tasks.prediction.predict_clip": (
+        "tasks.prediction tasks.refine tasks.segment_clip tasks.segmentation tasks.segmentation.dataset "
+        "tasks.segmentation.masks tasks.segmentation.motion tasks.segmentation.motion.surroundings "
+        "tasks.segmentation.objects tasks.segmentation.pieces tasks.segmentation.runs tasks.segmentation.things"
+    ),
+    "tasks.promotion.judge_training": "tasks.promotion",
+    "tasks.recipes.detector_network": "tasks.recipes.change_network",
+    "tasks.registry": "tasks.model_package",
+    "tasks.registry.imports.import_checkpoint": "tasks.import_checkpoint tasks.released_checkpoint",
+    "tasks.release.VERSION": "tasks.code_version",
+    "tasks.review.corrections": (
+        "tasks.review tasks.review.learn_clicks tasks.review.nearby tasks.review.outlines tasks.review.pixels"
+    ),
+    "tasks.segmentation.results": "tasks.clip_page tasks.clip_writer tasks.mask_provenance",
+    "tasks.storage.location": "tasks.s3 tasks.storage",
+    "tasks.training.adaptation": "tasks.adapt",
+    "tasks.training.train": (
+        "tasks.clip_filter tasks.clip_samples tasks.compilation tasks.held_out tasks.loader tasks.recorder "
+        "tasks.sampling tasks.starting_weights tasks.train_workers tasks.training_pictures"
+    ),
+    "tasks.visualisation.pictures": "tasks.pictures",
+    "tasks.weights": "tasks.named_weights tasks.weights tasks.weights.bundled",
 }

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Collection, Sequence
 from dataclasses import dataclass, field, replace
 from pathlib import Path
 from typing import Any
@@ -17,14 +17,16 @@ from model.foreground import ForegroundRule, group_mask
 from model.masks import CLICK_RADIUS, Image, Mask, Pixel
 from model.masks.soft import paste_masks, resize_mask, roi_slices
 from model.optical_flow import OpticalFlowEstimator
-from model.video import CrfRefinement, presets
+from model.video import CrfRefinement, PredictorConfig, presets
 from tasks.compute.shares import Needs
 from tasks.errors import InputError
 from tasks.footage import DecodeOptions
+from tasks.object_options import ObjectOptions
 from tasks.prediction import LoadedPredictor, PredictorSpec, build_predictor
 from tasks.registry import LoadedModel
 from tasks.segmentation import runs
 from tasks.segmentation.results._png import png_bytes
+from tasks.storage import Location
 from tasks.training.adaptation import AdaptationOptions, ClipAdapter
 from tasks.visualisation.pictures import resized
 
@@ -45,6 +47,11 @@ class SegmentOptions:
     decode: DecodeOptions = field(default_factory=DecodeOptions)
     crf: str | None = None
     model_reference: str | None = None
+    crf_max_side: int | None = None
+    preset: PredictorConfig | None = None
+    objects: ObjectOptions | None = None
+    formats: tuple[str, ...] = ()
+    chosen: tuple[int, ...] = ()
 
 
 def segment(
@@ -60,20 +67,46 @@ def segment(
 ) -> runs.SegmentResult:
     """Segment footage with a trained GWM, AMD or IMAS, and write the results into ``out``."""
     options = options or SegmentOptions()
-    pipeline: Any = presets.TRAINED_METHOD.pipeline
-    preset = presets.TRAINED_METHOD.with_settings(
-        flow=replace(pipeline.flow, side_px=options.clip.flow_max_side),
-        segmentation=replace(pipeline.segmentation, rule=options.clip.rule),
-        refinement=CrfRefinement(preset=options.crf) if options.crf else None,
+    preset = options.preset or presets.TRAINED_METHOD
+    if options.preset is None:
+        pipeline: Any = preset.pipeline
+        flow = replace(pipeline.flow, side_px=options.clip.flow_max_side)
+        preset = preset.with_settings(flow=flow, segmentation=replace(pipeline.segmentation, rule=options.clip.rule))
+    if options.crf:
+        preset = preset.with_settings(refinement=CrfRefinement(preset=options.crf, max_side_px=options.crf_max_side))
+    spec = PredictorSpec(
+        preset=preset, reference=options.model_reference, limits=options.objects, adaptation=adaptation
     )
     loaded = LoadedPredictor(
-        spec=PredictorSpec(preset=preset, reference=options.model_reference, adaptation=adaptation),
+        spec=spec,
         model=model,
-        predictor=build_predictor(preset, model, estimator, device),
+        predictor=build_predictor(spec.config, model, estimator, device),
         adapter=ClipAdapter(model, estimator, adaptation, device=device) if adaptation else None,
     )
-    today = runs.SegmentOptions(decode=options.decode)
+    today = runs.SegmentOptions(decode=options.decode, formats=options.formats, chosen=options.chosen)
     return runs.segment(inputs, loaded, out, today, on_progress=on_progress or (lambda progress: None))
+
+
+def former_options(present: Callable[..., None], options: runs.SegmentOptions, **given: Any) -> None:
+    """Initialise today's options, and add the fields that only ``segment_with_model`` reads."""
+    former = SegmentOptions(**given)
+    present(options, decode=former.decode, formats=former.formats, chosen=former.chosen)
+    vars(options).update(vars(former))
+
+
+def segment_with_model(present: Any, *arguments: Any, options: Any = None, workers: None = None, **given: Any) -> Any:
+    """Call ``segment`` with a model and an estimator in place of a ``LoadedPredictor``."""
+    return segment(*arguments, options=SegmentOptions(**vars(options)) if options else None, **given)
+
+
+def read_summary(
+    present: Any, result: Location, keys: Collection[str] | str = (), *, request: str | None = None
+) -> object:
+    """Return the key and the summary of a result with one of ``keys``, or the summary alone for a single key."""
+    found = present(result)
+    if isinstance(wanted := request or keys, str):
+        return found[1] if found and found[0] == wanted else None
+    return found if found and found[0] in wanted else None
 
 
 class MaskRefiner:

@@ -9,16 +9,34 @@ import pytest
 import torch
 
 from model.errors import InputError
-from model.video import ChunkResult, Cue, Networks, Pipeline, PredictorConfig, ProbabilitySpool, VideoPredictor, presets
+from model.masks.soft import resize_mask
+from model.optical_flow.dis import DisEstimator
+from model.video import (
+    ChunkResult,
+    ChunkTracks,
+    Cue,
+    FlowConfig,
+    Networks,
+    Pipeline,
+    PredictorConfig,
+    ProbabilitySpool,
+    VideoPredictor,
+    presets,
+)
 from model.video._chunk import Chunk, Stage
+from model.video._flow import ChunkFlow, batches_with_flow
 from model.video.camera import CameraEstimation
 from model.video.stages.fusion import Fusion
+from model.video.stages.motion_segmentation import MotionSegmentation
 from model.video.stages.motion_verification import MotionVerification
 from model.video.stages.objectness import ObjectnessPrior
+from model.video.stages.pause_filling import PauseFilling
 from model.video.stages.propagation import Propagation
 from model.video.stages.sam2_tracking import Sam2Tracking
+from model.video.stages.tracking import InstanceTracking
 from model.video.tracking.multi_object import MultiObjectTracking
 from tasks.registry import load_motion_model
+from tests.tasks.support.moving_square import square_clip
 
 
 @dataclass(frozen=True, kw_only=True)
@@ -108,3 +126,50 @@ def test_stationary_objects_give_the_resting_presets() -> None:
     assert presets.with_stationary_objects(presets.QUICK) == presets.QUICK_RESTING
     resting = presets.with_stationary_objects(presets.DEFAULT)
     assert replace(resting.pipeline, refinement=None) == replace(presets.DEFAULT_RESTING.pipeline, refinement=None)
+
+
+def test_a_config_is_built_from_a_list_of_stages():
+    stages = (MotionSegmentation(window_seconds=2.0), PauseFilling(max_frames=48), InstanceTracking(), Horizon())
+    config = PredictorConfig(name="own", stages=stages, flow=FlowConfig(side_px=200))
+    pipeline = config.pipeline
+    assert (pipeline.motion.window_seconds, pipeline.pauses.max_frames, config.flow.side_px) == (2, 48, 200)
+    assert (pipeline.subtracts_background, config.refinement, config.stages[-1]) == (False, None, Horizon())
+    assert replace(presets.DEFAULT, stages=presets.DEFAULT.stages) == presets.DEFAULT
+    assert replace(presets.DEFAULT, refinement=None) == presets.DEFAULT.with_settings(refinement=None)
+
+
+def test_settings_are_read_in_their_earlier_units():
+    prior = ObjectnessPrior(keyframe_stride=6)
+    assert (prior.keyframe_stride, prior.input_size, prior.single_image_size) == (6, (252, 448), (378, 672))
+    assert (Fusion().max_probability, FlowConfig().gaps, MotionVerification().time_lapse_stride) == (0.98, (1, -1), 4)
+
+
+def test_the_methods_of_stages_take_their_earlier_arguments():
+    frames, truth = square_clip(8, height=144, width=192, step_px=3)
+    networks = Networks(segmenter=load_motion_model().method)
+    batch = next(batches_with_flow(frames, DisEstimator("ultrafast"), FlowConfig()))
+    (flow := ChunkFlow()).extend(batch.flows, batch.images)
+    masks = MotionSegmentation().segment(networks, batch).probabilities[:, 1]
+    cleaned = torch.stack(list(MotionSegmentation().remove_noise(iter(masks), flow)))
+    found = torch.stack([resize_mask(each, flow.size) > 0.5 for each in cleaned])
+    soft = resize_mask(cleaned[2], (144, 192)).numpy()
+    assert soft[truth[2]].mean() > 0.5 > 5 * soft[~truth[2]].mean()
+    indices = list(range(len(found)))
+    ids, clusters = InstanceTracking().track(found, torch.zeros(found.shape, dtype=torch.long), indices, flow)
+    assert (ids[2].unique().tolist(), clusters) == ([0, 1], {1: 0})
+    pauses = PauseFilling().find_pauses(torch.tensor([0.1] * 30 + [0.0] * 10 + [0.1] * 30))
+    assert (bool(pauses[35]), bool(pauses[10])) == (True, False)
+
+
+def test_a_stage_gets_the_optical_flow_and_can_set_the_tracks():
+    @dataclass(frozen=True, kw_only=True)
+    class OneTrack(Stage):
+        def run(self, chunk: Chunk) -> None:
+            assert len(chunk.flow) == chunk.num_frames
+            ids = (torch.stack(list(chunk.foregrounds())) > 0.5).byte().numpy()
+            chunk.tracks = ChunkTracks(ids=ids, confidence={1: 0.75}, embeddings={})
+
+    frames = [np.full((64, 96, 3), 255, np.uint8)] * 12
+    config = PredictorConfig(name="own", pipeline=Bright()).with_stage(OneTrack())
+    found = next(VideoPredictor(config, Networks(segmenter=load_motion_model().method)).predict(frames))
+    assert found.confidence == {1: 0.75}

@@ -45,7 +45,7 @@ def write_summary(folder: Path, request: str, summary: ClipSummary) -> None:
     (folder / POSTER_FILE).write_bytes(jpeg_of(summary.poster))
 
 
-def read_summary(result: Location, frame_rate: float | None = None) -> tuple[str, ClipSummary] | None:
+def read_summary(result: Location, *, frame_rate: float | None = None) -> tuple[str, ClipSummary] | None:
     """Return the key and the summary of a complete result; None if the clip has to be segmented.
 
     ``frame_rate`` is that of footage that has none; by default it comes from the settings.

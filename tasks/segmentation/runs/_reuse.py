@@ -72,7 +72,7 @@ def find_reusable(
     result: Location, key: str, asked: Mapping[str, Any], frame_rate: float | None = None
 ) -> Reusable | None:
     """Return the finished result that answers ``key`` and its options ``asked``; None if it has to be segmented."""
-    if (stored := read_summary(result, frame_rate)) is None:
+    if (stored := read_summary(result, frame_rate=frame_rate)) is None:
         return None
     found = Reusable(key=stored[0], summary=stored[1])
     if found.key == key:
