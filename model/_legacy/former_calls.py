@@ -7,14 +7,12 @@ from collections.abc import Callable, Iterable, Iterator, Sequence
 from dataclasses import dataclass, field
 from typing import Any
 
-import cv2
 import numpy as np
 import torch
-from jaxtyping import Float, Int
+from jaxtyping import Float
 from torch import Tensor
 
 from model._legacy.stages import with_stage
-from model.masks import Image, Region
 from model.methods.base import Method, Segmenter
 from model.networks.detector_network import instances_in
 from model.networks.foreground_network import CELL_PX
@@ -24,7 +22,6 @@ from model.video import FRAME_RATE, FrameBatch, Networks, PredictorConfig, Proba
 from model.video._chunk import ChunkMasks
 from model.video._flow import ChunkFlow
 
-_COLOUR_LEVELS = 6  # per channel
 _DISTANCE_UNIT_PX = 1024.0  # a spool stores values up to 1
 _STATIC_CAMERA_SPEED = 0.001  # of the frame's width per frame
 _PRESET_OF_STAGE = {
@@ -123,39 +120,3 @@ def distances_px(found: Any) -> Any:
 
 def _distances_in(cells: Float[np.ndarray, "6 h w"]) -> Float[np.ndarray, "4 h w"]:
     return instances_in(torch.from_numpy(cells))[2].numpy()
-
-
-def points(region: Region, count: int) -> Int[np.ndarray, "n 2"]:
-    """Return columns and rows of pixels that are spread evenly over a region."""
-    pixels = np.flatnonzero(region.mask)[np.arange(count) * (region.area - 1) // max(1, count - 1)]
-    rows, columns = np.divmod(pixels, region.mask.shape[1])
-    return np.column_stack([columns + region.left, rows + region.top])
-
-
-def displacement(region: Region, later: Region, size: tuple[int, ...]) -> Float[np.ndarray, " 2"]:
-    """Return the mean shift of the box's edges in columns and rows. Edges on the frame's border do not count."""
-    shifts = []
-    for before, after, side in zip(region.box, later.box, size, strict=True):
-        edges = [(before.start, after.start), (before.stop, after.stop)]
-        free = [second - first for first, second in edges if 0 < first < side and 0 < second < side]
-        shifts.append(sum(free) / max(1, len(free)))
-    return np.array(shifts[::-1])
-
-
-def histogram(region: Region, image: Image) -> Float[np.ndarray, " bins"]:
-    """Return the square root of the normalised colour histogram, a unit vector."""
-    mask = region.mask.view(np.uint8)
-    counts = cv2.calcHist([image[region.box]], [0, 1, 2], mask, [_COLOUR_LEVELS] * 3, [0, 256] * 3)
-    return np.sqrt(counts.ravel() / region.area, dtype=np.float64)
-
-
-def split(region: Region, seeds: Sequence[Region]) -> list[Region]:
-    """Give each pixel to the nearest seed. Where seeds overlap, the lowest one in the frame is in front."""
-    size = [max(each.box[axis].stop for each in (region, *seeds)) for axis in (0, 1)]
-    distances = []
-    for seed in seeds:
-        outside = np.ones(size, np.uint8)
-        outside[seed.box] = ~seed.mask
-        distances.append(cv2.distanceTransform(outside, cv2.DIST_L2, 3)[region.box] - 1e-4 * seed.box[0].stop)
-    nearest = np.argmin(distances, 0)
-    return [Region.around(region.left, region.top, region.mask & (nearest == n)) for n in range(len(seeds))]

@@ -186,7 +186,7 @@ class _Loader:
 def _member(target: str | property) -> object:
     if isinstance(target, property):
         return target
-    if "._legacy.members:" in target:  # these modules import nothing of the project
+    if "members:" in target:  # these modules import nothing of the project
         return resolve(target)
     return _AddedMember(target) if ":" in target else _RenamedMember(target)
 
