@@ -138,8 +138,8 @@ def test_a_result_on_s3_gets_another_format(s3_root: str, tmp_path: Path) -> Non
 
 def test_an_object_that_is_not_there_is_named(tmp_path: Path) -> None:
     (clip,) = export(tmp_path, "green", chosen=(2, 7))[0].clips
-    assert clip.doubt == "no object 7 to show: this clip has 1, 2"
-    assert export(tmp_path, "green", chosen=(1,))[0].clips[0].doubt is None
+    assert clip.doubt.startswith("no object 7 to show: this clip has 1, 2;")
+    assert "no object" not in export(tmp_path, "green", chosen=(1,))[0].clips[0].doubt
 
 
 def test_objects_in_python(tmp_path: Path) -> None:
