@@ -41,7 +41,7 @@ from tests.tasks.support.small_images import write_images
 from tests.tasks.support.tiny_models import saved_model
 from tests.tasks.support.training_data import tiny_experiment
 
-FRAMES, MASKS = square_clip(6)
+FRAMES, MASKS = square_clip(8)  # fewer images of two sizes would be an album
 CLIPS: dict[str, list[NDArray[np.uint8]]] = {
     "empty": [],
     "one-frame": FRAMES[:1],
@@ -65,10 +65,10 @@ EXPECTED: dict[str, dict[str, str]] = {
         "adapt": "not adapted: 1 frame make no pair at the gaps of the training",
     },
     "black": {
-        "ingest": "6 frames",
+        "ingest": "8 frames",
         "train": "finite",
         "evaluate": "J from 0 to 1",
-        "segment": "6 frames, chosen by appearance",
+        "segment": "8 frames, chosen by appearance",
         "adapt": "not adapted: .* of one flat colour",
     },
     "mixed-sizes": {
@@ -80,7 +80,7 @@ EXPECTED: dict[str, dict[str, str]] = {
     "nan-flow": {
         "ingest": "InputError: .*contains NaN",
         "evaluate": "J from 0 to 1",
-        "segment": "6 frames, chosen by appearance",
+        "segment": "8 frames, chosen by appearance",
         "adapt": "adapted in 1 step .*: loss 0.* before, 0.* after",
     },
 }
@@ -168,7 +168,7 @@ def cut(kind: str, root: Path, adaptation: AdaptationOptions | None = None) -> s
     model = load_model(saved_model(root / "model"))
     result = segment([str(folder)], in_memory(model, estimator_for(kind), adaptation=adaptation), root / "out")
     (clip,) = result.clips
-    masks = sorted((root / "out" / "clip" / "masks").glob("*.png"))
+    masks = sorted((root / "out" / clip.name / "masks").glob("*.png"))
     assert len(masks) == clip.num_frames
     if clip.adapted is not None:
         return clip.adapted
