@@ -6,6 +6,7 @@ Its last segment is what can move. The last two together are the main object of 
 2. It labels the photos. The labels are spread to similar patches, and the mask refiner aligns them with edges. A new
    head learns from them and labels the photos again (self-training). They then cover kinds that no clip shows.
 3. The final head learns from both. The object of a photo counts as movable if the first head has marked most of it.
+   In a clip, the main object also includes what a head of the photos alone is sure of, such as a parked car.
 """
 
 from __future__ import annotations
@@ -58,6 +59,7 @@ _NUM_ROUNDS = 4
 _LOGIT_OFFSET = 0.6  # a head misses parts of objects far more often than it adds background
 _SURE_LOGIT = 1.5
 _MIN_SURE = 0.02  # of a photo
+_SURE_AT_REST = 0.98  # the probability from which a still part of a clip is a main object
 _RIDGE = 0.5
 _INNER_WEIGHT = 0.3  # of the background, except near the photo's border, where it is more certain
 _REFINEMENT = LearnedRefinement(object_side_px=60, min_side_px=0, adds_coarse_logits=True)  # coarse, to reach far
@@ -94,9 +96,12 @@ def train_head(
         raise InputError("the default pipeline finds no object in the clips: expected videos in which something moves")
     video = [[each for each in views if each.tokens.shape[:2] == patch_grid(size)] for size in (_WIDE, _SQUARE)]
     labelled = []
+    photo_head = None
     if photos := [inputs.photo(item) for item in items if item.kind == "image"]:
-        labelled = [_self_trained(experiment.method, video, photos, inputs.predictor, num_steps)] * _PHOTO_SHARES
-    video = [[each._replace(main=each.movable) for each in group] for group in video]  # or smoke could become one
+        samples = _self_trained(experiment.method, video, photos, inputs.predictor, num_steps)
+        photo_head, _ = _trained(experiment.method, [samples], num_steps, _calibrated_loss)
+        labelled = [samples] * _PHOTO_SHARES
+    video = [[_with_main_object(each, photo_head) for each in group] for group in video]
     head, metrics = _trained(experiment.method, [*video, *labelled], _FINAL_FACTOR * num_steps, mask_loss)
     save_model(target, head, experiment=experiment, provenance=Provenance(code_version=code_version()))
     return metrics
@@ -177,6 +182,15 @@ def _self_trained(
         head, _ = _trained(config, [samples], num_steps, _calibrated_loss)
         samples = labelled(_raised(_probability(head, tokens, _MAIN)) for _, tokens in photos)
     return list(map(with_movable, samples))
+
+
+def _with_main_object(view: _Sample, photo_head: Method | None) -> _Sample:
+    """Label the main object of a clip's frame. All else is background, or smoke could become a main object."""
+    assert view.movable is not None
+    if photo_head is None:
+        return view._replace(main=view.movable)
+    is_sure = _probability(photo_head, view.tokens, _MAIN) > _SURE_AT_REST
+    return view._replace(main=view.movable.maximum(is_sure))
 
 
 def _smoothed(soft: Float[Tensor, "h w"], tokens: Float[Tensor, "rows columns c"]) -> Float[Tensor, "h w"]:

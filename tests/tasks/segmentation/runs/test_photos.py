@@ -125,6 +125,17 @@ def test_real_photos_of_mixed_sizes_and_a_heic_file_get_their_masks(tmp_path):
         assert (found & truth).sum() / (found | truth).sum() > 0.85
 
 
+@pytest.mark.shared
+@pytest.mark.usefixtures("pretrained_weights")
+def test_a_car_that_was_parked_in_a_training_clip_is_the_main_object(tmp_path):
+    video = cv2.VideoCapture(str(shared_or_skip(SHARED / "data/footage/red_sports_car_parked_people_behind.mp4")))
+    cv2.imwrite(photo := str(tmp_path / "car.jpg"), video.read()[1])
+    segment([photo], PredictorSpec.choose().load(), tmp_path / "out")
+    found = np.array(Image.open(tmp_path / "out/car/masks/00000.png")) > 0
+    assert found[120:190, 110:310].mean() > 0.95  # the bonnet
+    assert not found[210:, 380:].any()  # the lawn
+
+
 def write_shots(folder, seeds):
     """Equal seeds give shots of one subject."""
     folder.mkdir()
