@@ -122,6 +122,8 @@ def _nothing_changed(window: labels.LabelledWindow) -> Mapping[int, np.ndarray]:
 def ellipses(clip: Clip, window: Window) -> np.ndarray:
     """Return ids [t, h, w] with an ellipse in each box. Those that stand further down hide the others."""
     ids = np.zeros((len(window.frames), *clip.size()), np.uint16)
+    if clip.set.endswith("-empty"):
+        return ids
     for file in clip.annotation_files():
         truth = parse_boxes(file.read_text(), file.name)
         for labelled, frame in zip(ids, window.frames, strict=True):

@@ -106,19 +106,22 @@ def require_minimum_j(model, clip, *, without=None):
     """Check the J of the foreground, and the mean J of the objects by their ids."""
     frames, truth = rendered(clip)
     plan = Default._plan
+    scenes = []
+    num_scenes = 2 if clip == "long close-up" else 1
 
     def shortened(pipeline, facts):
+        scenes.append(not facts.has_memory)
+        assert sum(scenes) <= num_scenes, "the samples were not enough, which doubles the time"
         return tuple(step for step in plan(pipeline, facts) if step.name != without)
 
-    with patch.object(Default, "_plan", autospec=True, side_effect=shortened) as plans:
+    with patch.object(Default, "_plan", autospec=True, side_effect=shortened):
         predictions = predictor_of(model).with_cache(CACHES[clip]).predict(frames, CLIPS[clip].frame_rate)
         ids = np.stack([each.ids for each in predictions])
     objects = [
         max(iou(ids == found, truth == true) for found in range(1, ids.max() + 2)) for true in np.unique(truth)[1:]
     ]
     assert min(iou(ids > 0, truth > 0), np.mean(objects)) >= MINIMUM_J[model, clip], "J is too low"
-    num_scenes = sum(not call.args[1].has_memory for call in plans.call_args_list)
-    assert (num_scenes == 2) == (clip == "long close-up"), "the samples were not enough, which doubles the time"
+    assert sum(scenes) == num_scenes or clip == "image"
 
 
 @pytest.mark.parametrize(("model", "clip"), MINIMUM_J)
