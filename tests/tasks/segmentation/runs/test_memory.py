@@ -41,10 +41,10 @@ def test_memory_does_not_grow_with_length(tmp_path, monkeypatch):
     monkeypatch.setattr("model.threads.ThreadPoolExecutor", ImmediateExecutor)
     monkeypatch.setattr("tasks.prediction._duplicates._MAX_WAITING_FRAMES", 4)  # both clips exceed the look-ahead
     short = write_video(tmp_path / "short.mp4", 24)
-    long = write_video(tmp_path / "long.mp4", 144)
+    long = write_video(tmp_path / "long.mp4", 192)  # a power of two apart, so the pages have equally many rows
     peak(short, "first")  # it imports and fills caches
     frame_bytes = HEIGHT * WIDTH * 3
     # The lesser of two runs, because Python resizes its table of interned strings in one of many.
     least = [min(peak(video, f"{video.stem}{number}") for number in range(2)) for video in (short, long)]
     # Within a chunk, the tracker keeps about 1 kB per frame, a twentieth of these tiny frames.
-    assert least[1] < least[0] + (144 - 24) * frame_bytes / 12
+    assert least[1] < least[0] + (192 - 24) * frame_bytes / 12
