@@ -59,7 +59,7 @@ $(MEDIAMTX) $(KUSTOMIZE): | $(STAMP)
 $(POSTGRES): | $(STAMP)
 	-micromamba create --quiet --yes --prefix $(abspath $(VENV))/postgresql --override-channels --channel conda-forge postgresql=17
 
-demo: $(STAMP) ## Train on hard rendered footage, and score unseen clips before and after (about 7 minutes on two slow cores)
+demo: $(STAMP) ## Train on hard rendered footage, and compare accuracy and speed on unseen clips (2 to 4 minutes on two cores)
 	$(BIN)/python -m pipelines.demo $(DEMO_DIR)
 
 test: $(STAMP) ## Unit tests, and one path from ingest to masks (under 5 minutes on two cores)

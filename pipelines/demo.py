@@ -1,10 +1,11 @@
-"""``make demo``: render hard footage, train on it without labels, and score unseen clips before and after.
+"""``make demo``: render hard footage, train on it without labels, and segment unseen clips before and after.
 
 Everything is written to one folder. Finished steps are skipped, so a second run resumes the first.
 """
 
 from __future__ import annotations
 
+import json
 import os
 import shlex
 import sys
@@ -12,7 +13,7 @@ import time
 from collections.abc import Callable
 from functools import partial
 from pathlib import Path
-from typing import TypeVar
+from typing import NamedTuple, TypeVar
 
 from pipelines.interrupt import interruptible
 from pipelines.runtime import ConsoleProgress, default_preset, load_settings, prepare_environment
@@ -27,19 +28,29 @@ from tasks.visualisation.pages import percent, render
 PRESET = "gwm"
 WITHOUT_DINOV2 = "demo"
 MODEL = "demo"
-NUM_FRAMES = 26  # per training clip: keyframes to train on, and one to judge on
+NUM_FRAMES = 33  # per clip
 CLEARED_VARIABLES = ("GWM_MLFLOW_TRACKING_URI", "GWM_RUNS_URI", "PREFECT_API_URL", "PREFECT_HOME")
 """Variables that would send the demo's records to other servers and folders."""
 Result = TypeVar("Result")
 
-_NUM_TRAINING = 3
+_NUM_TRAINING = 1
+_NUM_EASY_TRAINING = 3
 _NUM_UNSEEN = 2
-_NUM_UNSEEN_FRAMES = 17  # three keyframes
+_NUM_STEPS = 75  # of each model; the presets have more than one second of footage needs
 _HARD = (
-    "This footage was chosen to be hard: it is rendered, its camera pans, and its distant fish have nearly the colour "
-    "of the water. On people and cars the default pipeline is good already, and training gains far less."
+    "This footage was chosen to be hard: it is rendered, and most of its fish only drift, so that the default pipeline "
+    "takes them for background. On a few objects that move clearly, training gains speed at most."
 )
 _EASY = "DINOv2 is unavailable, so a small U-Net trains on easy rendered clips. It will not beat the default pipeline."
+
+
+class _Measured(NamedTuple):
+    """The results of the unseen clips."""
+
+    film: str
+    """The link to the first overlay."""
+    j: float
+    frames_per_second: float
 
 
 class _Page:
@@ -48,10 +59,20 @@ class _Page:
     def __init__(self, folder: Path, footage: str) -> None:
         self.file = folder / "index.html"
         self._values: dict[str, object] = {"footage": footage, "num_unseen": _NUM_UNSEEN}
-        self._values |= dict.fromkeys(("clip", "film_before", "j_before", "film_after", "j_after", "verdict"))
+        self._values |= dict.fromkeys(("clip", "before", "after", "verdict"))
 
     def link(self, file: Path | str) -> str:
         return os.path.relpath(file, self.file.parent)
+
+    def measure(self, results: Path, rendered: Path, names: list[str]) -> _Measured:
+        """The time is that of the clips themselves, from decoding to the written files."""
+        from tasks.evaluation import score_rendered_results
+        from tasks.segmentation import RESULT_FILE
+
+        records = [json.loads((results / name / RESULT_FILE).read_bytes()) for name in names]
+        speed = sum(each["num_frames"] for each in records) / sum(each["seconds"] for each in records)
+        film = self.link(results / names[0] / "overlay.mp4")
+        return _Measured(film, score_rendered_results(results, rendered, names), speed)
 
     def show(self, step: str | None, **values: object) -> None:
         self._values |= values
@@ -71,65 +92,58 @@ def run_demo(folder: Path, seed: int = 0) -> None:
     """Run every step in ``folder`` and print the result. Another ``seed`` renders other footage."""
     started = time.monotonic()
     settings = isolate_in(folder)
-    preset = _choose_preset(settings)
-    is_hard = preset == PRESET
+    is_hard = _has_dinov2(settings)
     footage = _HARD if is_hard else _EASY
     _say(footage)
     page = _Page(folder, footage)
     rendered = folder / "rendered"
     clips = page.step("1/6 render footage", lambda: _render(rendered, seed, is_hard))
-    training = [str(each) for each in clips[:_NUM_TRAINING]]
-    unseen = clips[_NUM_TRAINING:]
-    names = [each.stem for each in unseen]
-    shown = unseen[0]
-    page.show("Starting", clip=page.link(shown))
+    training = [str(each) for each in clips[:-_NUM_UNSEEN]]
+    unseen = [str(each) for each in clips[-_NUM_UNSEEN:]]
+    names = [Path(each).stem for each in unseen]
+    page.show("Starting", clip=page.link(unseen[0]))
     _say(f"   to watch the demo, open {page.file}")
     # Prefect reads its environment on import, so the flows are imported only now.
     from pipelines.evaluate import evaluate_model
     from pipelines.ingest import ingest_footage
     from pipelines.segment import segment_footage
     from pipelines.train import train_gwm
-    from tasks.compute.cluster import ray_session
-    from tasks.evaluation import score_rendered_results
 
     instant = folder / "instant"
-    page.step("2/6 segment without training", lambda: segment_footage(list(map(str, unseen)), out=str(instant)))
-    j_before = score_rendered_results(instant, rendered, names)
-    page.show("Starting Ray", film_before=page.link(instant / shown.stem / "overlay.mp4"), j_before=j_before)
+    page.step("2/6 segment without training", lambda: segment_footage(unseen, out=str(instant)))
+    before = page.measure(instant, rendered, names)
+    page.show("Starting", before=before)
     recipe = RecipeRequest(keyframes=True, gaps="2") if is_hard else RecipeRequest()
     dataset = str(folder / "dataset")
-    with ray_session(settings):  # one local Ray for both steps; each would start its own otherwise
-        page.step("3/6 ingest", lambda: ingest_footage(training, dataset, recipe))
-        trained = page.step("4/6 train, and compare", lambda: train_gwm(dataset, preset, register_as=MODEL))
+    page.step("3/6 ingest", lambda: ingest_footage(training, dataset, recipe))
+    preset = None if is_hard else WITHOUT_DINOV2
+    overrides = [f"optimisation.num_steps={_NUM_STEPS}"] if is_hard else []
+    train = partial(train_gwm, dataset, preset, overrides=overrides, register_as=MODEL)
+    trained = page.step("4/6 train, and compare", train)
     model = trained["registered"]
     files = (str(folder / "scores.json"), str(folder / "report"))
     scores = page.step("5/6 evaluate", lambda: evaluate_model(model, "rendered", str(rendered), names, *files))
     masks = folder / "masks"
-    page.step("6/6 segment with the model", lambda: segment_footage([str(shown)], model, str(masks)))
-    page.show(
-        None,
-        film_after=page.link(masks / shown.stem / "overlay.mp4"),
-        j_after=scores["headline"],
-        report=page.link(scores["page"]),
-        verdict=trained["verdict"],
-        training=page.link(trained["page"]),
-        **_next_commands(settings),
-    )
+    page.step("6/6 segment with the model", lambda: segment_footage(unseen, model, str(masks)))
+    after = page.measure(masks, rendered, names)
+    pages = {"report": page.link(scores["page"]), "training": page.link(trained["page"])}
+    page.show(None, after=after, verdict=trained["verdict"], **pages, **_next_commands(settings))
     _say(
-        f"\nJ on {_NUM_UNSEEN} clips that were not trained on: {percent(j_before)} before training, "
-        f"{percent(scores['headline'])} after.\n"
+        f"\nOn {_NUM_UNSEEN} clips that were not trained on:\n"
+        f"  J         {percent(before.j)} before training, {percent(after.j)} after\n"
+        f"  frames/s  {before.frames_per_second:4.1f} before training, {after.frames_per_second:4.1f} after\n"
         f"The promotion gate, which sees no labels, says: {trained['verdict']}.\n\n"
         f"Done in {(time.monotonic() - started) / 60:.1f} minutes. Open {page.file}"
     )
 
 
-def _choose_preset(settings: Settings) -> str:
-    """Return the default training, or switch DINOv2 off for this demo if it can not be downloaded."""
+def _has_dinov2(settings: Settings) -> bool:
+    """Return whether the default training can run; switch DINOv2 off for this demo if it can not be downloaded."""
     try:
-        return PRESET if default_preset(settings) == PRESET else WITHOUT_DINOV2
+        return default_preset(settings) == PRESET
     except WeightsError:
         os.environ["GWM_FEATURES"] = "none"
-        return WITHOUT_DINOV2
+        return False
 
 
 def isolate_in(folder: Path) -> Settings:
@@ -146,11 +160,11 @@ def isolate_in(folder: Path) -> Settings:
 
 def _render(folder: Path, seed: int, is_hard: bool) -> list[Path]:
     """Return the videos of the training clips, and then those of the unseen ones."""
-    draw = partial(render_footage, folder, seed=seed, is_hard=is_hard)
-    with ConsoleProgress("training clips") as progress:
-        clips = draw(num_clips=_NUM_TRAINING, num_frames=NUM_FRAMES, on_progress=progress)
-    with ConsoleProgress("unseen clips") as progress:
-        clips += draw(num_clips=_NUM_UNSEEN, num_frames=_NUM_UNSEEN_FRAMES, first_clip=len(clips), on_progress=progress)
+    count = _NUM_UNSEEN + (_NUM_TRAINING if is_hard else _NUM_EASY_TRAINING)
+    with ConsoleProgress("render") as progress:
+        clips = render_footage(
+            folder, num_clips=count, num_frames=NUM_FRAMES, seed=seed, is_hard=is_hard, on_progress=progress
+        )
     return [clip.video for clip in clips]
 
 

@@ -29,7 +29,7 @@ from tasks.evaluation import (
 )
 from tasks.evaluation.benchmarks import BENCHMARKS, Benchmark, check_annotations, open_benchmark
 from tasks.evaluation.objects import OBJECT_BENCHMARKS, evaluate_objects
-from tasks.prediction import baseline_preset, choose_preset
+from tasks.prediction import MIN_ITEMS, baseline_preset, choose_preset
 from tasks.registry import MOTION_MODEL, resolve_model
 from tasks.settings import Settings
 from tasks.storage import location
@@ -249,4 +249,4 @@ def scored_at_once(settings: Settings, benchmark: Benchmark) -> int | None:
     if settings.ray_address is not None:
         return count
     at_once = min(count, settings.ray_cpus or num_cpus())
-    return at_once if at_once > 1 else None
+    return at_once if at_once > 1 and count >= MIN_ITEMS else None

@@ -78,7 +78,8 @@ class Settings(BaseSettings):
         default=None,
         ge=0,
         description="Number of Ray Train workers, which share the global batch; at most its size. By default one GPU "
-        "per 8 samples of the batch, and at least one worker. 0 trains in the calling process, for debugging.",
+        "per 8 samples of the batch, and at least one worker; none for a small head on local CPUs. "
+        "0 trains in the calling process.",
     )
     train_threads: int | None = Field(
         default=None,

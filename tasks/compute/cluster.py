@@ -162,6 +162,7 @@ def _own_ray_processes() -> list[psutil.Process]:
 
 def _start_local(settings: Settings) -> None:
     variables = {"PYTHONPATH": _python_path(), **_WORKER_TIMEOUTS, **_worker_environment(settings)}
+    variables["RAY_TRAIN_ENABLE_PREEMPTION_WATCHER"] = "0"  # a further process, which only a cluster needs
     object_store = settings.ray_object_store_mb * _MEBIBYTE
     with _killed_on_failure(), without_usage_stats_process(), long_start_timeout():
         ray.init(

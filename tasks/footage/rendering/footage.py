@@ -22,7 +22,7 @@ import cv2
 import numpy as np
 
 from tasks.errors import InputError
-from tasks.footage.rendering._murky_water import MURKY_CLIPS, murky_scene
+from tasks.footage.rendering._shoal import SHOAL_CLIPS, shoal_scene
 from tasks.footage.rendering.clips import CLIPS, demo_scene
 from tasks.footage.rendering.scene import Scene
 
@@ -57,7 +57,7 @@ def render_footage(
 ) -> list[RenderedClip]:
     """Render ``num_clips`` of six clips, from the index ``first_clip`` on; another seed gives other textures and paths.
 
-    Each shows one large object, or with ``is_hard`` small fish in murky water, which the default pipeline often misses.
+    Each shows one large object, or with ``is_hard`` a shoal of fish, of which the default pipeline misses many.
 
     Raises InputError for a number or a size (height, width) out of range.
     """
@@ -74,7 +74,7 @@ def render_footage(
         )
     record = json.dumps({"version": _VERSION, "seed": seed, "num_frames": num_frames, "size": size})
     clips: list[RenderedClip] = []
-    names, build = (MURKY_CLIPS, murky_scene) if is_hard else (CLIPS, demo_scene)
+    names, build = (SHOAL_CLIPS, shoal_scene) if is_hard else (CLIPS, demo_scene)
     for name in names[first_clip:][:num_clips]:
         before = len(clips) * num_frames
 

@@ -39,7 +39,7 @@ from tasks.storage import location, prove_writable
 from tasks.training.data import pinned_teacher, require_flow
 from tasks.training.driver._run import TrainingRun, generated_id, pin_datasets
 from tasks.training.loop import ProgressCallback, WorkerContext, find_roles, training_loop
-from tasks.training.plans import plan_training
+from tasks.training.plans import TrainingPlan, plan_training
 from tasks.training.state import (
     SECOND_STAGE,
     Checkpoint,
@@ -59,6 +59,7 @@ from tasks.training.state import (
 from tasks.weights import fetch_weights
 
 _TRAINING_ID = re.compile(r"^[A-Za-z0-9][A-Za-z0-9_.\-]{0,127}$")
+_MAX_BRIEF_STEPS = 600  # on cached tokens, these take about as long as the start of Ray Train
 
 
 @dataclass(frozen=True, kw_only=True)
@@ -289,12 +290,21 @@ def _log_result(job: TrainingJob, result: TrainingResult) -> TrainingResult:
     return logged
 
 
+def trains_in_process(plan: TrainingPlan, settings: Settings) -> bool:
+    """Return whether Ray Train is left out: on request, or if its start would double a head's time on local CPUs."""
+    if settings.train_workers is not None:
+        return settings.train_workers == 0
+    is_brief = bool(plan.producer) and plan.experiment.optimisation.num_steps <= _MAX_BRIEF_STEPS
+    return is_brief and not settings.ray_address and select_device(settings) == "cpu"
+
+
 def _launch(job: TrainingJob, on_progress: ProgressCallback | None) -> None:
     """Run the training loop in this process, or on as many Ray workers as the settings ask for."""
+    plan = plan_training(job.experiment, job.sample)
     if "flow" in (reads := build_method(job.experiment.method).reads):  # before a cluster starts any worker
-        require_flow(plan_training(job.experiment, job.sample).pairs(job.datasets), reads, job.experiment.data)
+        require_flow(plan.pairs(job.datasets), reads, job.experiment.data)
     before_sigterm = checkpoint_before_sigterm(job.run, job.attempt, job.settings.train_stop_seconds)
-    if job.settings.train_workers == 0:
+    if trains_in_process(plan, job.settings):
         with before_sigterm:
             training_loop(job, WorkerContext(device=torch.device(select_device(job.settings))), on_progress)
         return

@@ -191,12 +191,13 @@ def test_bad_parameters_are_an_input_error(tmp_path: Path, change: dict[str, obj
         render_footage(tmp_path, **{"num_frames": 10, **change})
 
 
-def test_hard_clips_have_four_faint_fish_whose_masks_follow_them(tmp_path: Path) -> None:
+def test_hard_clips_have_a_shoal_whose_masks_follow_it_before_a_static_camera(tmp_path: Path) -> None:
     (clip,) = render_footage(tmp_path, num_clips=1, num_frames=12, is_hard=True)
     with av.open(str(clip.video)) as container:
         first, *_, last = (frame.to_ndarray(format="rgb24").astype(int) for frame in container.decode(video=0))
     masks = [cv2.imread(str(tmp_path / "truth" / clip.name / f"masks/{time:05d}.png"), 0) for time in (0, 11)]
-    assert [cv2.connectedComponents(mask)[0] - 1 for mask in masks] == [4, 4]
     for image, mask in zip((first, last), masks, strict=True):
-        is_around = cv2.dilate(mask, np.ones((15, 15), np.uint8)) > mask
-        assert 3 < np.abs(image[mask > 0].mean(0) - image[is_around].mean(0)).max() < 25
+        assert cv2.connectedComponents(mask)[0] > 10
+        is_orange = image[..., 0] > image[..., 1]
+        assert (is_orange & (mask > 0)).sum() > 0.7 * (is_orange | (mask > 0)).sum()
+    assert np.abs(first - last)[(masks[0] | masks[1]) == 0].mean() < 3
