@@ -37,6 +37,7 @@ from tasks.limits import DecodeLimits
 
 _PIPE_DEMUXERS = "mpegts,matroska,flv,nut,mov,h264,hevc,mjpeg,mpjpeg,yuv4mpegpipe"
 _MAX_DELAY_SECONDS = 1.0  # that a live packet may wait for the decoder
+_FIRST_REQUEST_SECONDS = 0.5  # the caller can request a frame only after it has read that the source is open
 _MAX_FRAMELESS_SECONDS = 30  # of live packets without one intact frame; cameras send an I-frame every few seconds
 _MAX_QUEUED_PACKETS = 256
 _MAX_UNSENT_BYTES = 64 << 20
@@ -240,10 +241,11 @@ class _Sender:
 
     def _offer(self, frame: Any) -> None:
         seconds = frame.pts / TICKS
+        min_wait = 0.0 if self._has_decoded else _FIRST_REQUEST_SECONDS
         self._has_decoded = True
         captured = None if self.clock_offset is None else self.clock_offset + seconds
         if not self._is_requested:
-            interval = self._link.next_request(None if captured is None else max(0.0, captured - time.monotonic()))
+            interval = self._link.next_request(None if captured is None else max(min_wait, captured - time.monotonic()))
             self._is_requested = interval is not None
             self._sampler.interval = interval or self._sampler.interval
         if not self._sampler.take(seconds):
