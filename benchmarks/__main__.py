@@ -20,10 +20,8 @@ ONLY_BY_NAME = {
     **dict.fromkeys(
         ("clicks", "detector", "keyframes", "long_recording", "mask_storage", "promotion", "speed"), "needs options"
     ),
-    **dict.fromkeys(
-        ("cluster", "excerpts", "long_videos", "month", "new_field", "scoreboard", "segment_workers", "thousand_hours"),
-        "takes long",
-    ),
+    **dict.fromkeys(("cluster", "excerpts", "long_videos", "month", "new_field", "sample_first"), "takes long"),
+    **dict.fromkeys(("scoreboard", "segment_workers", "thousand_hours"), "takes long"),
 }
 
 

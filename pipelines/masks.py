@@ -19,6 +19,7 @@ from tasks.errors import ConfigError
 from tasks.prediction import PredictorSpec
 from tasks.registry import find_version
 from tasks.segmentation import SegmentOptions, SegmentProgress, segment
+from tasks.segmentation._internal import ClipTask
 from tasks.storage import location
 from tasks.training.adaptation import AdaptationOptions
 
@@ -70,6 +71,7 @@ def write_masks(
     out: str,
     progress: ConsoleProgress,
     options: SegmentOptions | None = None,
+    on_long_videos: Callable[[Sequence[ClipTask]], None] | None = None,
 ) -> dict[str, Any]:
     """Segment all inputs, and return a summary with a row for each clip and each rejected input.
 
@@ -86,6 +88,7 @@ def write_masks(
             options,
             on_progress=lambda now: progress(*progress_position(now, time.monotonic() - began)),
             settings=settings,
+            on_long_videos=on_long_videos,
         )
     place = location(out)
     finished = (

@@ -8,6 +8,7 @@ import sys
 from collections.abc import Iterator, Mapping, Sequence
 from contextlib import contextmanager
 from dataclasses import replace
+from functools import partial
 from typing import Annotated, Any, Literal
 
 import typer
@@ -82,6 +83,7 @@ def segment(
     also in a folder of unrelated photos. Running the command again with another --format only adds that format.
     """
     with _loading_libraries():
+        from pipelines.commands._long_footage import announce_long_run
         from pipelines.masks import choose_predictor, resolve_alias, write_masks
         from pipelines.runtime import ConsoleProgress, load_settings
         from tasks.footage import DecodeOptions
@@ -99,7 +101,9 @@ def segment(
 
         plan_masks(inputs, spec, options)
         return
-    result = write_masks(inputs, spec, out, ConsoleProgress("segment"), options)
+    progress = ConsoleProgress("segment")
+    announce = partial(announce_long_run, inputs, spec, options, progress)
+    result = write_masks(inputs, spec, out, progress, options, announce)
     rows = notable(result["clips"]) if sys.stdout.isatty() else result["clips"]
     print_table(rows, title="segmented")
     if num_hidden := len(result["clips"]) - len(rows):

@@ -40,7 +40,7 @@ from tasks.prediction import (
     should_parallelise,
 )
 from tasks.release import VERSION
-from tasks.segmentation.results import ClipCard, ResultFolder, require_formats, write_gallery
+from tasks.segmentation.results import RESULT_FILE, ClipCard, ResultFolder, require_formats, write_gallery
 from tasks.segmentation.runs._clip_run import ClipRun, ClipTask, SegmentOptions, segment_task
 from tasks.segmentation.runs._parallel_chunks import are_long
 from tasks.segmentation.runs._progress import SegmentProgress
@@ -82,11 +82,13 @@ def segment(
     on_progress: Callable[[SegmentProgress], None] = lambda now: None,
     settings: Settings | None = None,
     splits_albums: bool = True,
+    on_long_videos: Callable[[Sequence[ClipTask]], None] | None = None,
 ) -> SegmentResult:
     """Segment videos, folders of frames, globs and images into ``out``; rejected inputs do not stop the others.
 
     With ``settings``, Ray workers load ``loaded.spec`` and share the clips, or the chunks of long ones, if that pays.
     With ``splits_albums``, each image in a folder of unrelated photos gets a result of its own.
+    ``on_long_videos`` first gets the videos that have no result yet, if these have thousands of frames.
 
     Raises:
         InputError: No footage was found.
@@ -99,6 +101,8 @@ def segment(
     run = ClipRun(loaded, options, ResultFolder(location(out)), on_progress, settings)
     tasks = clip_tasks(found.items)
     outcomes = _Outcomes(run.results, found.rejections, on_progress)
+    if on_long_videos and (videos := _long_new_videos(tasks, run.results)):
+        on_long_videos(videos)
 
     def segment_rest() -> Sequence[Rejection]:
         """Segment the clips that are untried or were temporarily unavailable."""
@@ -157,6 +161,12 @@ def workload(tasks: Sequence[ClipTask], spec: PredictorSpec | None = None) -> in
     count = len(tasks) - num_photos + num_photos // _PHOTOS_PER_CLIP
     is_fast = spec is not None and isinstance(spec.preset.pipeline, Detection)
     return 1 if is_fast and count > 1 and not are_long(task.item for task in tasks) else count
+
+
+def _long_new_videos(tasks: Sequence[ClipTask], results: ResultFolder) -> list[ClipTask]:
+    videos = (task for task in tasks if task.item.kind == "video")
+    new = [task for task in videos if not with_retries((results.place / task.names[0] / RESULT_FILE).exists)]
+    return new if are_long(task.item for task in new) else []
 
 
 def _by_chunks(loaded: LoadedPredictor, clips: Sequence[ClipTask]) -> bool:

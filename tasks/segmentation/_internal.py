@@ -1,0 +1,5 @@
+"""What other packages take from the private modules of this one. These names carry no promise."""
+
+from tasks.segmentation.runs._clip_run import ClipTask
+
+__all__ = ["ClipTask"]
