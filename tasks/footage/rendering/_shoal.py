@@ -22,7 +22,8 @@ _BED = Material(pattern="pebbles", colours="#477568 #54836f #5f8c74", size=16, c
 _SKIN = Material(pattern="patches", colours="#c8702a #e8b860", size=5, contrast=0.5)
 _OUTLINE = [(0.5, 0), (0.4, 0.11), (0.15, 0.19), (-0.1, 0.15), (-0.32, 0.05), (-0.5, 0.17), (-0.45, 0)]
 _LENGTH = 24.0  # in scene units
-_SPEEDS = (2.0,) * 6 + (0.4,) * 8 + (0.2,) * 6  # of each fish, in units per frame
+_SPEEDS = (2.0,) * 7 + (0.3,) * 17  # of each fish, in units per frame
+_PLACES = [(-84 + 48 * column + 24 * (row % 2), -75 + 24 * row) for row in range(6) for column in range(4)]
 _STATIC = Camera(sways=((0.0, 1.0, 0.0),) * 4)
 
 
@@ -33,21 +34,21 @@ def shoal_scene(name: str, *, seed: int, num_frames: int, size: tuple[int, int])
         Ground(material=_WATER, depth=(0.5, 0, 0)),
         Ground(material=_BED, depth=(0.51, 0, 0), horizon=70, scale=30),
     ]
-    lanes = rng.permutation(np.linspace(-90, 60, len(_SPEEDS)))
-    fish = [partial(_fish, speed, lane, num_frames) for speed, lane in zip(_SPEEDS, lanes, strict=True)]
+    places = rng.permutation(_PLACES) + rng.uniform(-6, 6, (len(_PLACES), 2))
+    fish = [partial(_fish, speed, (x, y), num_frames) for speed, (x, y) in zip(_SPEEDS, places, strict=True)]
     scene_seed = int(rng.integers(2**32))
     return build_scene(
         grounds, fish, _STATIC, size=size, num_frames=num_frames, seed=scene_seed, frames_per_second=30, draft=True
     )
 
 
-def _fish(speed: float, lane: float, num_frames: int, painter: Painter) -> Thing:
+def _fish(speed: float, centre: tuple[float, float], num_frames: int, painter: Painter) -> Thing:
     rng = painter.rng
     length = _LENGTH * rng.uniform(0.85, 1.15)
     body = painter.draw(Piece(outlines=[length * smooth_outline(_OUTLINE, mirrored=True)], material=_SKIN))
     heading = rng.choice([0, np.pi]) + rng.uniform(-0.1, 0.1)
     speed *= rng.uniform(0.8, 1.2)
-    path = _Line(centre=(rng.uniform(-160, 160), lane), heading=heading, speed=speed, start=-speed * num_frames / 2)
+    path = _Line(centre=centre, heading=heading, speed=speed, start=-speed * num_frames / 2)
     return Thing(parts=(body,), path=path, bend=Bend(sway=(0.05 * length, length / 2, length, 0.08)))
 
 
