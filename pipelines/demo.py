@@ -36,10 +36,10 @@ Result = TypeVar("Result")
 _NUM_TRAINING = 1
 _NUM_EASY_TRAINING = 3
 _NUM_UNSEEN = 2
-_NUM_STEPS = 60  # of each model; the presets have more than one second of footage needs
+_NUM_STEPS = 80  # of each model; the presets have more than one second of footage needs
 _HARD = (
     "This footage was chosen to be hard: it is rendered, and most of its fish only drift, so that the default pipeline "
-    "takes them for background. On a few objects that move clearly, training gains speed at most."
+    "takes them for background. On a few objects that move clearly, that pipeline is good already."
 )
 _EASY = "DINOv2 is unavailable, so a small U-Net trains on easy rendered clips. It will not beat the default pipeline."
 

@@ -19,10 +19,10 @@ SHOAL_CLIPS = tuple(f"shoal_{number}" for number in range(1, 7))
 
 _WATER = Material(pattern="billows", colours="#4d8076 #56897c #62927f", size=90, contrast=0.5)
 _BED = Material(pattern="pebbles", colours="#477568 #54836f #5f8c74", size=16, contrast=0.3)
-_SKIN = Material(pattern="patches", colours="#c8702a #e8b860", size=5, contrast=0.5)
+_SKIN = Material(pattern="patches", colours="#8a9096 #c9ced2", size=5, contrast=0.5)
 _OUTLINE = [(0.5, 0), (0.4, 0.11), (0.15, 0.19), (-0.1, 0.15), (-0.32, 0.05), (-0.5, 0.17), (-0.45, 0)]
 _LENGTH = 24.0  # in scene units
-_SPEEDS = (2.0,) * 7 + (0.3,) * 17  # of each fish, in units per frame
+_SPEEDS = (2.0,) * 7 + (0.2,) * 17  # of each fish, in units per frame
 _PLACES = [(-84 + 48 * column + 24 * (row % 2), -75 + 24 * row) for row in range(6) for column in range(4)]
 _STATIC = Camera(sways=((0.0, 1.0, 0.0),) * 4)
 

@@ -198,6 +198,6 @@ def test_hard_clips_have_a_shoal_whose_masks_follow_it_before_a_static_camera(tm
     masks = [cv2.imread(str(tmp_path / "truth" / clip.name / f"masks/{time:05d}.png"), 0) for time in (0, 11)]
     for image, mask in zip((first, last), masks, strict=True):
         assert cv2.connectedComponents(mask)[0] > 10
-        is_orange = image[..., 0] > image[..., 1]
-        assert (is_orange & (mask > 0)).sum() > 0.7 * (is_orange | (mask > 0)).sum()
+        is_silver = image[..., 0] > 0.87 * image[..., 1]
+        assert (is_silver & (mask > 0)).sum() > 0.7 * (is_silver | (mask > 0)).sum()
     assert np.abs(first - last)[(masks[0] | masks[1]) == 0].mean() < 3
