@@ -18,9 +18,10 @@ from model import video
 from model.video.pipelines import FromMotion
 from tasks import promotion
 
+_PIPELINES = [type(it.pipeline) for it in vars(video.presets).values() if isinstance(it, video.PredictorConfig)]
 _SETTINGS = (
     FromMotion,
-    *(type(preset.pipeline) for preset in vars(video.presets).values() if isinstance(preset, video.PredictorConfig)),
+    *(kind for kind in _PIPELINES if not kind.__name__.startswith("Legacy")),
     video.Sam2Tracking,
     video.TrackFilter,
 )
@@ -82,7 +83,7 @@ def _describe(member: Any) -> Iterator[str]:
         yield f"`{_signature(node)}`"
     yield _markdown(ast.get_docstring(node))
     if isinstance(node, ast.ClassDef):
-        bases = [base for base in member.__mro__[1:] if dataclasses.is_dataclass(base)]
+        bases = [base for base in member.__mro__[1:] if dataclasses.is_dataclass(base) and dataclasses.fields(base)]
         if public := [f"`{base.__name__}`" for base in bases]:
             yield f"It also has the fields of {', '.join(public)}."
         if rows := list(_field_rows(node)):
@@ -104,7 +105,7 @@ def _field_rows(node: ast.ClassDef) -> Iterator[str]:
     for field, following in pairwise([*node.body, None]):
         if not isinstance(field, ast.AnnAssign) or ast.unparse(field.target).startswith("_"):
             continue
-        if "ClassVar" not in (kind := ast.unparse(field.annotation)):
+        if not (kind := ast.unparse(field.annotation)).startswith(("ClassVar", "InitVar")):  # the latter are obsolete
             default = ast.unparse(field.value) if field.value else ""
             default = _FACTORY.sub(lambda match: match[1] or f"{match[2]}()", default)
             text = ast.literal_eval(following.value) if isinstance(following, ast.Expr) else ""

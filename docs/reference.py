@@ -40,6 +40,9 @@ def render_commands() -> str:
     for name, command in sorted(root.commands.items(), key=lambda item: item[1].hidden):
         if (title := "Commands that `gwm --help` omits" if command.hidden else command.rich_help_panel) != group:
             blocks.append(f"## {(group := title)}")
+        if command.help.startswith("Deprecated"):
+            blocks += [f"### gwm {name}", _prose(command.help)]
+            continue
         example = command.epilog.removeprefix("Example: ")
         blocks += [f"### gwm {name}", _prose(command.help), f"```bash\n{example}\n```", _parameters(command)]
     return "\n\n".join(filter(None, blocks)) + "\n"

@@ -1,4 +1,4 @@
-"""The structure of the project: who may import whom, short files, and a ``model/`` that needs only torch.
+"""The structure of the project: who may import whom, and a ``model/`` that needs only torch.
 
 The first half applies each rule to the project, the second half to a snippet that breaks it.
 """

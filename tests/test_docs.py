@@ -23,9 +23,10 @@ def test_the_generated_pages_are_current() -> None:
 def test_the_api_page_has_every_step_and_no_private_field() -> None:
     page = (ROOT / "docs/api.md").read_text()
     source = (ROOT / "model/video/pipelines.py").read_text()
-    names = {*re.findall(r"default_factory=(\w+)", source), "Default", "Realtime", "FrameSkipping", "Sam2Tracking"}
+    names = {*re.findall(r"default_factory=(\w+)", source), "Default", "Realtime", "Detection", "Sam2Tracking"}
     assert names <= set(re.findall(r"^### (\w+)", page, re.MULTILINE))
     assert "| `_" not in page
+    assert "Deprecated" not in page
 
 
 def test_the_settings_page_has_every_variable_of_the_source() -> None:

@@ -27,7 +27,7 @@ def plan(
     sources: Sources,
     recipe: RecipeRequest,
     policy: IngestPolicy,
-    dataset: DatasetUri | None = None,
+    dataset: Annotated[str | None, typer.Option(help="The dataset to ingest into; not with --segment.")] = None,
     masks: Annotated[
         bool,
         typer.Option("--segment", help="Plan `gwm segment` instead. For other options, use `gwm segment --plan`."),

@@ -52,8 +52,8 @@ class BackgroundSubtraction:
     min_object_px: float = 8.0
     """If the typical object is smaller than a square of this side at the working resolution, that is raised."""
     close_up_area: float = 0.01
-    """A stretch keeps the prior if most of that, and this fraction of the frame, hides unseen background, unless
-    the first run found the objects without it."""
+    """A stretch is a close-up, and gets no plate, if the background is never seen behind half of the prior's mask and
+    behind this fraction of the frame. That does not apply if the first run has found the objects."""
     max_frame_rate: float = 40.0
     """In faster footage, the two directions of the second run take alternate frames, and interpolate the others."""
 
