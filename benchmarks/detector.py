@@ -68,7 +68,7 @@ def steps(field: Field) -> Iterator[tuple[str, float]]:
 def footage(field: Field) -> Iterator[tuple[str, float]]:
     run = field.run()
     count = count_frames(run.plan.windows(run.datasets).windows)
-    for part in (16, 4):
+    for part in (8, 4):
         yield f"{count // part} frames", field.score(f"teacher.max_frames={count // part}")
     yield f"{count} frames", field.score()
 

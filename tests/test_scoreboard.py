@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import runpy
+from dataclasses import replace
 from pathlib import Path
 
 import cv2
@@ -215,3 +216,15 @@ def test_detections_are_matched_one_to_one_in_each_frame_regardless_of_ids():
     assert score_detections(annotations, found) == {"F1": [4 / 7], "precision": [2 / 3], "recall": [0.5]}
     unscored = "2,3,8,8,3,3,0\n1,3,8,8,3,3,0\n"  # the first covers id 3, and nothing matches the second
     assert score_detections(annotations + unscored, found) == {"F1": [4 / 6], "precision": [1.0], "recall": [0.5]}
+
+
+def test_the_summary_has_the_best_peer_also_where_lower_is_better() -> None:
+    def with_peers(name: str, measure: str) -> list:
+        ours = replace(row("dog", [0.0], name), scores={measure: [0.5]})
+        return [ours, *(replace(ours, method=f"peer {value}", scores={measure: [value]}) for value in (0.2, 0.7))]
+
+    rows = [*with_peers("davis", "J"), *with_peers("nothing-moves", "frames with a mask")]
+    assert tables.summary_table(rows).splitlines()[2:] == [
+        "| `nothing-moves` (1) | frames with a mask | 50.0 | | 50.0 | 20.0 | 100 |",
+        "| `davis` (1) | J | 50.0 | | 50.0 | 70.0 | 100 |",
+    ]

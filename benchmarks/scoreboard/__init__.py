@@ -2,7 +2,7 @@
 
     python -m benchmarks scoreboard --subset --json before.json      # a few clips of most sets
     python -m benchmarks scoreboard --subset --compare before.json   # after a change
-    python -m benchmarks scoreboard --write-docs                     # all sets, into docs/results.md
+    python -m benchmarks scoreboard --write-docs                     # the table of docs/results.md
 
 It uses one thread, so that CPU times are comparable; processes with different --sets can share the cache. Results are
 cached clip by clip until the predictor's code, weights or settings change, so an interrupted run resumes.
@@ -22,7 +22,7 @@ import torch
 
 from benchmarks.scoreboard import tables
 from benchmarks.scoreboard.cache import ROOT
-from benchmarks.scoreboard.clips import SETS, Clip, absent_clips, find_clips
+from benchmarks.scoreboard.clips import SETS, SOURCES, Clip, absent_clips, find_clips
 from benchmarks.scoreboard.measure import Row, measure
 from benchmarks.scoreboard.product import Product
 from model.memory import reuse_frame_memory
@@ -31,6 +31,7 @@ from tasks.settings import Settings
 from tests.shared import SHARED
 
 _PAGE = ROOT / "docs/results.md"
+_UNDOCUMENTED = ("fly-overs", "moving-targets", "davis-150", "davis-train", "davis-objects")
 _FLAGS = ("quick", "resting", "sam2")
 
 
@@ -49,10 +50,12 @@ def _parse(arguments: Sequence[str]) -> argparse.Namespace:
     add("--peers-python", help="also score GSOC and ByteTrack with this interpreter; see scoreboard/external.py")
     add("--json", type=Path, help="write the scores of every clip to this file")
     add("--compare", type=_read_rows, metavar="JSON", help="also print the changes since that run")
-    add("--write-docs", action="store_true", help="replace this preset's tables in docs/results.md")
+    add("--write-docs", action="store_true", help="replace this preset's table in docs/results.md")
     options = parser.parse_args(arguments)
     if options.write_docs and (options.subset or options.model or options.sets != SETS):
-        parser.error("--write-docs writes all sets of a preset: leave out --subset, --sets and --model")
+        parser.error("--write-docs chooses the sets of a preset: leave out --subset, --sets and --model")
+    if options.write_docs:
+        options.sets = [name for name in SOURCES if name not in _UNDOCUMENTED]
     if options.json and (options.json.is_dir() or not options.json.parent.is_dir()):
         parser.error(f"--json {options.json}: expected a file in a folder that exists")
     return options
@@ -103,4 +106,4 @@ def main(arguments: Sequence[str] = ()) -> None:
     if options.json:
         options.json.write_text(json.dumps([asdict(row) for row in rows], indent=1))
     if options.write_docs:
-        _PAGE.write_text(tables.between_markers(_PAGE.read_text(), product.preset, text))
+        _PAGE.write_text(tables.between_markers(_PAGE.read_text(), product.preset, tables.summary_table(rows)))

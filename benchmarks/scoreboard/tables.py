@@ -39,6 +39,21 @@ def accuracy_table(rows: Sequence[Row]) -> str:
     return _table(["set (clips)", "measure", *_PARTS, *methods, "worst clips"], lines)
 
 
+def summary_table(rows: Sequence[Row]) -> str:
+    """Return a line per set: its first measure by half, the score of the best peer, and the CPU time per frame."""
+    lines = []
+    for name in SOURCES:
+        if not (ours := _select(rows, name)):
+            continue
+        measure = next(iter(ours[0].scores))
+        methods = {row.method for row in rows if row.set == name} - {PRODUCT}
+        peers = [value for peer in methods if (value := _mean(_select(rows, name, peer), measure)) is not None]
+        best = (min if measure == FALSE_ALARMS else max)(peers, default=None)
+        scores = map(_text, (*_by_half(ours, measure), best))
+        lines.append([f"`{name}` ({len(ours)})", measure, *scores, _cpu_text(ours)])
+    return _table(["set (clips)", "measure", *_PARTS, "best peer", "CPU ms per frame"], lines)
+
+
 def alterations_table(rows: Sequence[Row]) -> str:
     """Return J of the altered copies, and of their originals if these were scored."""
     originals = [row for name in ("fixed-cameras", "davis") for row in _select(rows, name) if row.clip in ALTERED]
