@@ -19,7 +19,7 @@ from tasks.errors import ConfigError
 from tasks.prediction import PredictorSpec
 from tasks.registry import find_version
 from tasks.segmentation import SegmentOptions, SegmentProgress, segment
-from tasks.segmentation._internal import ClipTask
+from tasks.segmentation.runs._internal import ClipTask
 from tasks.storage import location
 from tasks.training.adaptation import AdaptationOptions
 

@@ -7,12 +7,11 @@ import re
 import shlex
 from collections.abc import Sequence
 
-from model.video._internal import Detection
 from pipelines.runtime import ConsoleProgress, load_settings
 from tasks.credentials import redact
 from tasks.prediction import PredictorSpec
 from tasks.segmentation import SegmentOptions, estimate_masks
-from tasks.segmentation._internal import ClipTask
+from tasks.segmentation.runs._internal import ClipTask
 
 logger = logging.getLogger(__name__)
 
@@ -30,8 +29,6 @@ def announce_long_run(
     clips: Sequence[ClipTask],
 ) -> None:
     """Time a sample of the clips if they have many frames, and print the estimate if it is long."""
-    if spec.preset.pipeline.is_causal or isinstance(spec.preset.pipeline, Detection):
-        return
     from pipelines.commands.cost import duration_text  # these import Ray, which a short video does not need
     from tasks.ingest import read_headers
 

@@ -88,7 +88,8 @@ def segment(
 
     With ``settings``, Ray workers load ``loaded.spec`` and share the clips, or the chunks of long ones, if that pays.
     With ``splits_albums``, each image in a folder of unrelated photos gets a result of its own.
-    ``on_long_videos`` first gets the videos that have no result yet, if these have thousands of frames.
+    ``on_long_videos`` first gets the videos that have no result yet, if these have thousands of frames and the
+    predictor is neither a detector nor the real-time model.
 
     Raises:
         InputError: No footage was found.
@@ -101,7 +102,7 @@ def segment(
     run = ClipRun(loaded, options, ResultFolder(location(out)), on_progress, settings)
     tasks = clip_tasks(found.items)
     outcomes = _Outcomes(run.results, found.rejections, on_progress)
-    if on_long_videos and (videos := _long_new_videos(tasks, run.results)):
+    if on_long_videos and (videos := _slow_new_videos(tasks, loaded.spec, run.results)):
         on_long_videos(videos)
 
     def segment_rest() -> Sequence[Rejection]:
@@ -163,7 +164,9 @@ def workload(tasks: Sequence[ClipTask], spec: PredictorSpec | None = None) -> in
     return 1 if is_fast and count > 1 and not are_long(task.item for task in tasks) else count
 
 
-def _long_new_videos(tasks: Sequence[ClipTask], results: ResultFolder) -> list[ClipTask]:
+def _slow_new_videos(tasks: Sequence[ClipTask], spec: PredictorSpec, results: ResultFolder) -> list[ClipTask]:
+    if spec.preset.pipeline.is_causal or isinstance(spec.preset.pipeline, Detection):
+        return []
     videos = (task for task in tasks if task.item.kind == "video")
     new = [task for task in videos if not with_retries((results.place / task.names[0] / RESULT_FILE).exists)]
     return new if are_long(task.item for task in new) else []
