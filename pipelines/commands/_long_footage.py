@@ -16,7 +16,7 @@ from tasks.segmentation.runs._internal import ClipTask
 logger = logging.getLogger(__name__)
 
 _MIN_FRAMES = 10_000  # for fewer, the estimate would be a large part of the work
-_MIN_SECONDS = 1800  # about three times the ingest and training of a sample
+_MIN_SECONDS = 1800  # a shorter run may end before a detector is trained
 _SAMPLE_FRAMES = 2000
 _MAX_BUDGET = 200  # seconds per hour; from 240 on, a new dataset keeps more than its budget
 
